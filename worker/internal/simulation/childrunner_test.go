@@ -3,6 +3,7 @@ package simulation
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -50,6 +51,7 @@ const (
 	childSpan      = "SIM_CHILD_SPAN" // from:to:stride
 	childBug       = "SIM_CHILD_BUG"  // a planted bug
 	childRuntime   = "SIM_RUNTIME"    // the runtime draws from the seed from its start
+	logVariable    = "SIM_LOG"        // 1: the trace has all log lines of all processes too
 	referencesFile = "references.json"
 	dataName       = "data" // of the data set's directory, beside the child's
 )
@@ -206,7 +208,7 @@ func TestChild(t *testing.T) {
 		fmt.Printf("\n@start %d\n", seed)
 		plan := PlanOf(seed)
 		seedRuntime(seed)
-		rep := play(t, plan, Options{Reference: ref[plan.Evaluate], Scratch: "."})
+		rep := play(t, plan, Options{Reference: ref[plan.Evaluate], Scratch: ".", Log: os.Getenv(logVariable) == "1"})
 		line, err := json.Marshal(outcome{
 			Seed:       seed,
 			Digest:     fmt.Sprintf("%x", rep.Digest()),
@@ -268,6 +270,7 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 	cmd.Env = []string{
 		fmt.Sprintf("%s=%d:%d:%d", childSpan, s.from, s.to, s.stride),
 		childBug + "=" + g.bug,
+		logVariable + "=" + cmp.Or(os.Getenv(logVariable), "0"),
 		"GOMAXPROCS=1",
 	}
 	if replays {

@@ -283,7 +283,7 @@ type logHandler struct {
 }
 
 func (h *logHandler) Enabled(_ context.Context, l slog.Level) bool {
-	return h.p.world.Log != nil || l >= slog.LevelError
+	return h.p.world.Log || l >= slog.LevelError
 }
 
 func (h *logHandler) Handle(_ context.Context, r slog.Record) error {

@@ -2,7 +2,6 @@ package simulation
 
 import (
 	"crypto/sha256"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -24,8 +23,8 @@ type Options struct {
 	Scratch string
 	// Data is the directory of the job's data set; empty means the embedded one.
 	Data string
-	// Log receives all log lines of all processes, if it is not nil.
-	Log io.Writer
+	// Log adds all log lines of all processes to the trace.
+	Log bool
 
 	// Settings changes the plan's job, if it is not nil.
 	Settings func(*job.Settings)

@@ -259,17 +259,14 @@ func (w *world) recordLocked(format string, args ...any) {
 	if !w.shuttingDown {
 		w.report.Trace = append(w.report.Trace, line)
 	}
-	if w.Log != nil {
-		fmt.Fprintln(w.Log, ">>>>", line)
-	}
 }
 
 // checkLog looks at a line that a process logs.
 func (w *world) checkLog(p *process, level slog.Level, message, text string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.Log != nil {
-		fmt.Fprintln(w.Log, w.now(), p, level, text)
+	if w.Log && !p.dead {
+		w.recordLocked("    %v %v %s", p, level, text)
 	}
 	if message == "worker expelled" && !strings.Contains(text, "worker="+badHost+" ") && !p.dead && !w.shuttingDown {
 		w.violationLocked("%v: %s", p, text)

@@ -32,8 +32,9 @@ func main() {
 	out := flag.String("o", "", "path for the program, which is removed without this flag")
 	seed := flag.Int64("seed", -1, "the seed to play; none without this flag")
 	bug := flag.String("bug", "", "a bug to plant")
+	log := flag.Bool("log", false, "print what the processes log too")
 	flag.Parse()
-	exit(run(*out, *seed, *bug))
+	exit(run(*out, *seed, *bug, *log))
 }
 
 // exit ends this program. If err is that of a program it ran, it ends with the same exit status.
@@ -51,7 +52,7 @@ func exit(err error) {
 
 // run builds the program at out, or somewhere if out is "", and has it play seed unless that is
 // negative.
-func run(out string, seed int64, bug string) error {
+func run(out string, seed int64, bug string, log bool) error {
 	if out == "" && seed < 0 {
 		return errors.New("found neither -o nor -seed, want one of them")
 	}
@@ -74,6 +75,9 @@ func run(out string, seed int64, bug string) error {
 	}
 	cmd := exec.Command(out, "-test.run", "^TestSimulation$", "-test.v", "-test.timeout", "0")
 	cmd.Env = append(os.Environ(), fmt.Sprintf("SIM_FROM=%d", seed), "SIM_SEEDS=1", "SIM_BUG="+bug)
+	if log {
+		cmd.Env = append(cmd.Env, "SIM_LOG=1")
+	}
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	return cmd.Run()
 }
