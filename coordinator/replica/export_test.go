@@ -48,3 +48,9 @@ func (n *Node) GreetAs(c net.Conn, id string, knowsCluster bool) error {
 func (n *Node) Configuration() []raft.Server {
 	return n.raft.GetConfiguration().Configuration().Servers
 }
+
+// Campaign has raft stand for election at once, as a leader that hands over does.
+func (n *Node) Campaign() { n.transport.campaign() }
+
+// Tell passes a message to raft as if another replica had sent it, and returns the response.
+func (n *Node) Tell(message any) any { return n.transport.tell(message) }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
 const (
@@ -53,6 +54,9 @@ func (n *Node) hello(to raft.ServerID) *hello {
 // judge answers another replica's greeting. A greeting from the cluster that this replica has
 // founded or was admitted to makes it part of that.
 func (n *Node) judge(h *hello) *answer {
+	// A replica that is entering one cluster must not pass for new, and so help to found another.
+	n.entering <- struct{}{}
+	<-n.entering
 	i, a := n.identity(), &answer{Replica: string(n.id)}
 	if h.To != a.Replica {
 		a.Refusal = fmt.Sprintf("this is replica %s, not %s", a.Replica, h.To)
@@ -109,23 +113,54 @@ func (n *Node) enter(i identity) error {
 		return err
 	}
 	n.machine.admittedAfter(i.Since)
+
+	// The first entry comes before any other replica's message, which the identity lets in.
+	if len(i.Founders) > 0 {
+		if !n.transport.appendFirst(foundingEntry(i.Founders)) {
+			return cmp.Or(n.log.err(), raft.ErrRaftShutdown)
+		}
+	}
 	n.identityMu.Lock()
 	n.self = &i
 	n.identityMu.Unlock()
 	n.logger.Info("this replica is part of a cluster", "replica", i.Replica, "cluster", clusterName(i.Cluster),
 		"founded", len(i.Founders) > 0)
-	if len(i.Founders) == 0 {
-		return nil
-	}
-	// Another founder's message may have come first; then the log comes from it.
-	err := n.raft.BootstrapCluster(configuration(i.Founders)).Error()
-	if errors.Is(err, raft.ErrCantBootstrap) {
-		return nil
-	}
-	if err == nil && i.Founders[0].ID == i.Replica {
+	if len(i.Founders) > 0 && i.Founders[0].ID == i.Replica {
 		n.transport.campaign() // nobody has to wait for a leader that never was
 	}
-	return err
+	return nil
+}
+
+// foundingEntry is the first entry of a cluster's log, as raft.BootstrapCluster makes it. Every
+// founder writes the same, so it does not matter which is first.
+func foundingEntry(founders []founder) *raft.Log {
+	members := raft.EncodeConfiguration(configuration(founders))
+	return &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: members}
+}
+
+// termKey is where raft keeps its term in the log's file.
+var termKey = []byte("CurrentTerm")
+
+// completeFounding gives a founder's log its first term and entry before raft starts, unless it has
+// entries or has seen an election. These are two writes: raft.BootstrapCluster refuses a log that a
+// crash has left between them, and raft then waits for ever.
+func completeFounding(log *checkedLog, founders []founder) error {
+	last, err := log.LastIndex()
+	if err != nil || last > 0 || len(founders) == 0 {
+		return err
+	}
+	term, err := log.GetUint64(termKey)
+	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		return err
+	}
+	entry := foundingEntry(founders)
+	if term > entry.Term || term > 0 && plantedHalfFounding {
+		return nil
+	}
+	if err := log.SetUint64(termKey, entry.Term); err != nil {
+		return err
+	}
+	return log.StoreLog(entry)
 }
 
 // ask greets another replica and returns its answer, which a refusal has too. Without one the error

@@ -124,8 +124,7 @@ func membershipError(f raft.IndexFuture) error {
 func (n *Node) manageMembers(ctx context.Context) {
 	ticker := time.NewTicker(reviewInterval)
 	defer ticker.Stop()
-	var settled uint64 // the term in which the configuration is known to be committed
-	var failed string  // the last error, which is logged once
+	var failed string // the last error, which is logged once
 	for {
 		select {
 		case <-ticker.C:
@@ -135,11 +134,8 @@ func (n *Node) manageMembers(ctx context.Context) {
 		if !n.IsLeader() {
 			continue
 		}
-		if term := n.Term(); settled != term {
-			if n.Barrier() != nil {
-				continue
-			}
-			settled = term
+		if n.caughtUp.Load() != n.Term() && n.Barrier() != nil {
+			continue // the configuration is not known to be committed
 		}
 		err := n.reviewMembers(ctx)
 		if errors.Is(err, ErrDeposed) || ctx.Err() != nil {

@@ -27,6 +27,7 @@ type Node struct {
 	leadership <-chan bool  // raft sends
 	broken     <-chan error // fail sends, once
 	fail       func(error)
+	caughtUp   atomic.Uint64 // the last term in which Barrier has succeeded
 
 	// What follows is for replicas that are not alone.
 	transport *transport    // nil when alone
@@ -50,7 +51,7 @@ type Node struct {
 func (n *Node) Close() error {
 	var err error
 	if n.log.err() == nil && n.machine.err() == nil && !n.Stopped() {
-		err = n.raft.Snapshot().Error()
+		err = n.snapshot()
 		// raft has no error value for a change of the members that is not committed yet.
 		if errors.Is(err, raft.ErrNothingNewToSnapshot) ||
 			err != nil && strings.HasPrefix(err.Error(), "cannot take snapshot now") {
@@ -58,6 +59,18 @@ func (n *Node) Close() error {
 		}
 	}
 	return errors.Join(err, n.stop())
+}
+
+// snapshot takes a snapshot. A disk that fails meanwhile may end the goroutine that raft waits for.
+func (n *Node) snapshot() error {
+	taken := make(chan error, 1)
+	go func() { taken <- n.raft.Snapshot().Error() }()
+	select {
+	case err := <-taken:
+		return err
+	case err := <-n.broken:
+		return err
+	}
 }
 
 // stop stops the replica as it is, without a snapshot.

@@ -196,14 +196,7 @@ func (n *Node) connect(conf *raft.Config, rep *Replication) raft.Transport {
 		Timeout:         ioTimeout,
 		Logger:          conf.Logger,
 	})
-	n.transport = newTransport(network, n.book, func() uint64 {
-		select {
-		case <-n.started:
-			return n.Term()
-		default:
-			return 0
-		}
-	})
+	n.transport = newTransport(network, n)
 	return n.transport
 }
 
@@ -231,29 +224,26 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 			"replica", n.self.Replica)
 	}
 
-	transport := n.connect(conf, rep) // from here on others reach this replica
-	switch {
-	case !existing && rep == nil:
-		alone := raft.Configuration{Servers: []raft.Server{{ID: n.id, Address: transport.LocalAddr()}}}
-		err = raft.BootstrapCluster(conf, n.log, n.log, snapshots, transport, alone)
-	case !existing && len(n.self.Founders) > 0:
-		// Every founder bootstraps the same configuration, so it does not matter which is first.
-		err = raft.BootstrapCluster(conf, n.log, n.log, snapshots, transport, configuration(n.self.Founders))
-	}
-	if err != nil {
-		return fmt.Errorf("bootstrap raft: %w", err)
-	}
-
 	// What raft starts from. A damaged snapshot matters only if raft cannot start without it.
-	logs, err := raft.NewLogCache(cachedLogs, n.log)
-	if err != nil {
-		return fmt.Errorf("raft log: %w", err)
-	}
 	var damaged error
 	if dir, ok := snapshots.(*snapshotDir); ok {
 		if _, damaged, err = dir.all(); err != nil {
 			return err
 		}
+	}
+	founders := n.self.Founders
+	if rep == nil {
+		founders = []founder{{ID: aloneID, Addr: aloneID}}
+	}
+	if err := completeFounding(n.log, founders); err != nil {
+		return err
+	}
+	logs, err := raft.NewLogCache(cachedLogs, n.log)
+	if err != nil {
+		return fmt.Errorf("raft log: %w", err)
+	}
+	if snapshots, err = newSupersedingSnapshots(snapshots, logs, n.fail); err != nil {
+		return err
 	}
 	last, err := lastCommand(n.log)
 	if err != nil {
@@ -262,6 +252,7 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 
 	n.machine.self = n.id
 	n.machine.replayTo(math.MaxUint64) // until raft has started
+	transport := n.connect(conf, rep)  // from here on others reach this replica
 	r, err := newRaft(conf, n.machine, logs, n.log, snapshots, transport)
 	if err != nil {
 		// Without the damaged snapshot the log does not reach back far enough, or it would have
@@ -269,6 +260,10 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 		return fmt.Errorf("start raft: %w", errors.Join(err, damaged))
 	}
 	n.raft = r
+	if r.LastIndex() == 0 && (rep == nil || damaged != nil) {
+		return errors.Join(fmt.Errorf("%w: found neither entries nor a good snapshot, want what term %d has left",
+			errDamaged, r.CurrentTerm()), damaged)
+	}
 	n.machine.join(r.GetConfiguration().Configuration())
 	n.machine.replayTo(last)
 	n.log.running.Store(true)
@@ -298,7 +293,9 @@ func lastCommand(logs raft.LogStore) (uint64, error) {
 	}
 	for ; at > 0 && at >= first; at-- {
 		var l raft.Log
-		if err := logs.GetLog(at, &l); err != nil {
+		if err := logs.GetLog(at, &l); errors.Is(err, raft.ErrLogNotFound) {
+			break // a gap, which raft refuses unless a snapshot covers it
+		} else if err != nil {
 			return 0, fmt.Errorf("raft log: %w", err)
 		}
 		if l.Type == raft.LogCommand {

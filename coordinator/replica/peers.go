@@ -23,6 +23,8 @@ type peer struct {
 	// contact is when it last answered an append, lastLog the last entry of its log then.
 	contact time.Time
 	lastLog uint64
+	// followed numbers the newest append that it has answered without knowing of a later term.
+	followed uint64
 	// admitted is the incarnation under which this replica, as the leader, has added it, and since
 	// the last entry before that.
 	admitted string
@@ -76,6 +78,14 @@ func (b *peerBook) answered(id raft.ServerID, lastLog uint64) {
 	defer b.mu.Unlock()
 	p := b.peer(id)
 	p.contact, p.lastLog = time.Now(), lastLog
+}
+
+// follows notes that a replica knew of no later term when it got the append of a number.
+func (b *peerBook) follows(id raft.ServerID, number uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	p := b.peer(id)
+	p.followed = max(p.followed, number)
 }
 
 // admit notes that the leader has added a new replica.

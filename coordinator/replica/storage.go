@@ -61,3 +61,6 @@ var plantedNoChecksum bool
 // plantedAmnesia is another one: a replica that has lost its log votes and acknowledges before it
 // is admitted again.
 var plantedAmnesia bool
+
+// plantedHalfFounding is a third: a log that has its first term and not its first entry stays so.
+var plantedHalfFounding bool

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
@@ -13,24 +14,26 @@ import (
 // is no replica's, and the last possible term would end all elections.
 const maxTermJump = 1 << 32
 
-// transport is raft's network transport, with two differences: the book says where a replica is,
-// and messages of an absurd term are refused.
+// transport is raft's network transport, with these differences: the book says where a replica is,
+// messages of an absurd term are refused, what is applied is not sent to raft again, and the replica
+// can send messages to its own raft.
 type transport struct {
 	*raft.NetworkTransport
-	book *peerBook
-	term func() uint64 // this replica's; 0 before raft has started
-	rpcs chan raft.RPC
+	book    *peerBook
+	node    *Node // its raft is valid once it has started
+	rpcs    chan raft.RPC
+	appends atomic.Uint64 // numbers the appends and heartbeats that this replica sends
 
 	closing   sync.Once
 	closed    chan struct{}
 	forwarder sync.WaitGroup
 }
 
-func newTransport(network *raft.NetworkTransport, book *peerBook, term func() uint64) *transport {
+func newTransport(network *raft.NetworkTransport, n *Node) *transport {
 	t := &transport{
 		NetworkTransport: network,
-		book:             book,
-		term:             term,
+		book:             n.book,
+		node:             n,
 		rpcs:             make(chan raft.RPC),
 		closed:           make(chan struct{}),
 	}
@@ -51,11 +54,20 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // forward passes messages on to raft.
 func (t *transport) forward() {
+	select {
+	case <-t.node.started:
+	case <-t.closed:
+		return
+	}
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			if t.refuse(rpc) {
+			applied := t.node.raft.AppliedIndex()
+			if t.refuse(rpc) || acknowledgeApplied(rpc, t.term(), applied) {
 				continue
+			}
+			if m, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
+				skipApplied(m, applied)
 			}
 			select {
 			case t.rpcs <- rpc:
@@ -81,6 +93,16 @@ func (t *transport) SetHeartbeatHandler(handle func(rpc raft.RPC)) {
 	})
 }
 
+// term is this replica's; 0 before raft has started.
+func (t *transport) term() uint64 {
+	select {
+	case <-t.node.started:
+		return t.node.Term()
+	default:
+		return 0
+	}
+}
+
 // refuse answers a message of an absurd term, and reports whether it is one.
 func (t *transport) refuse(rpc raft.RPC) bool {
 	var term uint64
@@ -103,13 +125,33 @@ func (t *transport) refuse(rpc raft.RPC) bool {
 	return true
 }
 
-// campaign makes raft stand for election at once.
-func (t *transport) campaign() {
-	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+// ownHeader starts the messages that a replica sends to its own raft.
+var ownHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
+
+// tell sends a message to this replica's raft, and returns the response; nil once it is closed.
+func (t *transport) tell(message any) any {
+	responses := make(chan raft.RPCResponse, 1)
 	select {
-	case t.rpcs <- raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}:
+	case t.rpcs <- raft.RPC{Command: message, RespChan: responses}:
 	case <-t.closed:
 	}
+	select {
+	case r := <-responses:
+		return r.Response
+	case <-t.closed:
+		return nil
+	}
+}
+
+// campaign makes raft forget its leader and stand for election at once.
+func (t *transport) campaign() { t.tell(&raft.TimeoutNowRequest{RPCHeader: ownHeader}) }
+
+// appendFirst gives the empty log of a running raft its first entry, and reports whether that is on
+// disk. raft's own BootstrapCluster would never answer if the disk failed.
+func (t *transport) appendFirst(entry *raft.Log) bool {
+	request := &raft.AppendEntriesRequest{RPCHeader: ownHeader, Term: entry.Term, Entries: []*raft.Log{entry}}
+	response, ok := t.tell(request).(*raft.AppendEntriesResponse)
+	return ok && response.Success
 }
 
 // byID is what stands for the replica's address below raft: raftStream dials it by the book.
@@ -122,9 +164,13 @@ func (t *transport) byID(id raft.ServerID, addr raft.ServerAddress) raft.ServerA
 func (t *transport) AppendEntries(
 	id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
+	number := t.appends.Add(1)
 	err := t.NetworkTransport.AppendEntries(id, t.byID(id, addr), req, resp)
 	if err == nil {
 		t.book.answered(id, resp.LastLog)
+		if resp.Term <= req.Term {
+			t.book.follows(id, number)
+		}
 	}
 	return err
 }

@@ -49,6 +49,7 @@ func (n *Node) watchLeader(ctx context.Context) {
 			next = time.Now().Add(silentWait)
 			continue
 		}
+		n.forgetSilentLeader()
 		if time.Now().Before(next) {
 			continue
 		}

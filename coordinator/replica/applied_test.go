@@ -1,0 +1,58 @@
+package replica
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+func TestSkipApplied(t *testing.T) {
+	const applied, committed = 4, 6
+	for _, c := range []struct {
+		name             string
+		previous, last   uint64 // of the append
+		compared, commit uint64 // that raft is given
+		entries          []uint64
+	}{
+		{"all is applied", 1, 3, 0, 3, nil},
+		{"some is applied", 2, 5, 0, 5, []uint64{5}},
+		{"it follows what is applied", 4, 7, 0, 6, []uint64{5, 6, 7}},
+		{"it follows an entry that may differ", 5, 6, 5, 6, []uint64{6}},
+		{"it is empty", 5, 5, 5, 5, nil},
+	} {
+		m := &raft.AppendEntriesRequest{PrevLogEntry: c.previous, LeaderCommitIndex: committed}
+		for i := c.previous + 1; i <= c.last; i++ {
+			m.Entries = append(m.Entries, &raft.Log{Index: i})
+		}
+		skipApplied(m, applied)
+		same := slices.EqualFunc(m.Entries, c.entries, func(l *raft.Log, i uint64) bool { return l.Index == i })
+		if !same || m.PrevLogEntry != c.compared || m.LeaderCommitIndex != c.commit {
+			t.Errorf("raft gets %+v, want %+v", m, c)
+		}
+	}
+}
+
+func TestAcknowledgeApplied(t *testing.T) {
+	const term, applied = 3, 6
+	for _, c := range []struct {
+		name       string
+		term, last uint64
+		want       bool
+	}{
+		{"older", 3, 5, true},
+		{"as far, of a new leader", 4, 6, true},
+		{"newer", 3, 7, false},
+		{"of a deposed leader", 2, 5, false},
+	} {
+		data, responses := strings.NewReader("state"), make(chan raft.RPCResponse, 1)
+		m := &raft.InstallSnapshotRequest{Term: c.term, LastLogIndex: c.last}
+		got := acknowledgeApplied(raft.RPC{Command: m, Reader: data, RespChan: responses}, term, applied)
+		if got != c.want || (data.Len() == 0) != c.want {
+			t.Errorf("%s: acknowledged %v with %d bytes unread, want %v", c.name, got, data.Len(), c.want)
+		} else if got && !(<-responses).Response.(*raft.InstallSnapshotResponse).Success {
+			t.Errorf("%s: the leader hears of a failure", c.name)
+		}
+	}
+}

@@ -1,0 +1,52 @@
+package replica_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/dptune/dpt/coordinator/replica"
+)
+
+var header = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("c"), Addr: []byte("c")}
+
+// A leader whose followers are gone does not vouch for its state, although its lease still runs.
+func TestConfirmLeadership(t *testing.T) {
+	t.Parallel()
+	s := newReplicaSet(t)
+	s.startThree("1")
+	var leader *replica.Node
+	eventually(t, "a leader is confirmed", func() bool {
+		leader = s.leader()
+		return leader.ConfirmLeadership(t.Context()) == nil
+	})
+	for id := range s.open {
+		if id != leader.ID() {
+			s.stop(id)
+		}
+	}
+	if err := leader.ConfirmLeadership(t.Context()); !errors.Is(err, replica.ErrDeposed) {
+		t.Errorf("without followers: %v, want %v", err, replica.ErrDeposed)
+	}
+}
+
+// A replica that is behind stands for election at once, and hears one heartbeat of a leader that
+// then dies. It has to vote for the other survivor.
+func TestCandidateForgetsDeadLeader(t *testing.T) {
+	t.Parallel()
+	s := newReplicaSet(t)
+	s.startThree("1")
+	s.commit(1)
+	s.mustHave(1)
+	s.stop("a")
+	s.commit(5)
+	term := s.leader().Term()
+	s.stop("b", "c")
+	a := s.start("a:1", "b:1", "c:1")
+	a.Tell(&raft.AppendEntriesRequest{RPCHeader: header, Term: term + 10})
+	a.Campaign()
+	a.Tell(&raft.AppendEntriesRequest{RPCHeader: header, Term: term + 11})
+	s.start("b:1", "c:1", "a:1")
+	s.commit(6)
+}

@@ -1,0 +1,76 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+)
+
+// A follower that is far behind gets the leader's snapshot. raft 1.7 keeps the follower's old
+// entries beside it, although they may never have been committed, and a gap follows them. As a
+// leader, the replica would pass them on. The Raft paper (section 7) discards them unless the log
+// has the snapshot's last entry, and so does supersedingSnapshots.
+
+// supersedingSnapshots is a store that removes the entries which a snapshot supersedes.
+type supersedingSnapshots struct {
+	raft.SnapshotStore
+	logs raft.LogStore
+	fail func(error) // ends the replica
+}
+
+// newSupersedingSnapshots also completes a removal that a crash has prevented.
+func newSupersedingSnapshots(
+	store raft.SnapshotStore, logs raft.LogStore, fail func(error),
+) (*supersedingSnapshots, error) {
+	s := &supersedingSnapshots{SnapshotStore: store, logs: logs, fail: fail}
+	list, err := store.List()
+	if err != nil || len(list) == 0 {
+		return s, err
+	}
+	return s, s.supersede(list[0].Index, list[0].Term)
+}
+
+// supersede removes the entries up to a snapshot's last one, unless the log has that very entry.
+func (s *supersedingSnapshots) supersede(index, term uint64) error {
+	first, err := s.logs.FirstIndex()
+	if err != nil || first == 0 || first > index {
+		return err
+	}
+	var entry raft.Log
+	switch err := s.logs.GetLog(index, &entry); {
+	case err == nil && entry.Term == term:
+		return nil
+	case err != nil && !errors.Is(err, raft.ErrLogNotFound):
+		return fmt.Errorf("compare the log with its snapshot: %w", err)
+	}
+	return s.logs.DeleteRange(first, index)
+}
+
+// Create implements raft.SnapshotStore.
+func (s *supersedingSnapshots) Create(
+	version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
+	sink, err := s.SnapshotStore.Create(version, index, term, c, at, t)
+	if err != nil {
+		return nil, err
+	}
+	return &supersedingSink{SnapshotSink: sink, store: s, index: index, term: term}, nil
+}
+
+// supersedingSink is a snapshot that is being written, with the index and term of its last entry.
+type supersedingSink struct {
+	raft.SnapshotSink
+	store       *supersedingSnapshots
+	index, term uint64
+}
+
+// Close implements raft.SnapshotSink. A failure ends the replica, as that of any write does: raft
+// would only try again, while the replica falls behind or its log grows.
+func (s *supersedingSink) Close() error {
+	if err := s.SnapshotSink.Close(); err != nil {
+		s.store.fail(fmt.Errorf("store a snapshot: %w", err))
+		return err
+	}
+	return s.store.supersede(s.index, s.term)
+}

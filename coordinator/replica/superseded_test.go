@@ -1,0 +1,87 @@
+package replica
+
+import (
+	"errors"
+	"syscall"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+// logOf returns a log with an entry for each term, from index 1. Term 0 leaves a gap.
+func logOf(t *testing.T, terms ...uint64) raft.LogStore {
+	t.Helper()
+	logs, err := openBolt(t.TempDir() + "/raft.db")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { logs.Close() })
+	for i, term := range terms {
+		if term == 0 {
+			continue
+		}
+		if err := logs.StoreLog(&raft.Log{Index: uint64(i + 1), Term: term, Type: raft.LogNoop}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return logs
+}
+
+// storeSnapshot stores one that ends with entry 4 of term 3.
+func storeSnapshot(store raft.SnapshotStore) error {
+	sink, err := store.Create(1, 4, 3, raft.Configuration{}, 1, nil)
+	if err != nil {
+		return err
+	}
+	return sink.Close()
+}
+
+func TestSnapshotSupersedesEntries(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		terms []uint64
+		first uint64 // entry that is left; 0 for none
+	}{
+		{"the log has the snapshot's last entry", []uint64{1, 2, 3, 3, 3}, 1},
+		{"the log ends before", []uint64{1, 2}, 0},
+		{"the log has another leader's entries", []uint64{1, 2, 2, 2, 2}, 5},
+		{"the log has a gap", []uint64{1, 2, 0, 0, 3}, 5},
+	} {
+		for _, crashed := range []bool{false, true} { // between the snapshot and the removal
+			logs, store := logOf(t, c.terms...), raft.NewInmemSnapshotStore()
+			s, err := newSupersedingSnapshots(store, logs, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !crashed {
+				err = storeSnapshot(s)
+			} else if err = storeSnapshot(store); err == nil {
+				_, err = newSupersedingSnapshots(store, logs, nil)
+			}
+			if first, _ := logs.FirstIndex(); err != nil || first != c.first {
+				t.Errorf("%s, crashed %v: the log starts at %d (%v), want %d", c.name, crashed, first, err, c.first)
+			}
+		}
+	}
+}
+
+// A gap that an earlier build has left in the log does not keep a replica from starting.
+func TestLastCommandStopsAtGap(t *testing.T) {
+	if last, err := lastCommand(logOf(t, 1, 2, 0, 0, 3)); last != 0 || err != nil {
+		t.Errorf("found entry %d, %v; want none", last, err)
+	}
+}
+
+// fullSink is a snapshot on a full disk.
+type fullSink struct{ raft.SnapshotSink }
+
+func (fullSink) Close() error { return syscall.ENOSPC }
+
+func TestFailedSnapshotEndsReplica(t *testing.T) {
+	var ended error
+	store := &supersedingSnapshots{fail: func(err error) { ended = err }}
+	err := (&supersedingSink{SnapshotSink: fullSink{}, store: store}).Close()
+	if !errors.Is(err, syscall.ENOSPC) || !errors.Is(ended, syscall.ENOSPC) {
+		t.Errorf("raft hears %v and the replica ends with %v, want the full disk in both", err, ended)
+	}
+}
