@@ -5,15 +5,24 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"syscall"
+	"time"
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 )
 
+// loadGrace is how long the files of a job may keep the outputs of another one waiting.
+const loadGrace = 30 * time.Second
+
+// errPostponed means that a job gives way to another one after loadGrace.
+var errPostponed = errors.New("its files are not read yet, and another job waits")
+
 // RecordQueue records the queue's jobs in their order, until ctx ends or this replica's disk fails.
 // A job that has failed, was cancelled or is forgotten does not end it, nor does one that cannot be
-// recorded here: its files may be on other machines only, or differ.
+// recorded here: its files may be on other machines only, or differ. A job whose files are slow to
+// come is recorded after the others.
 func RecordQueue(ctx context.Context, o Options, cache *job.Cache) error {
 	changes := o.Node.Changes()
 	done, err := openRecorded(filepath.Join(o.DataDir, "recorded.json"))
@@ -37,7 +46,7 @@ func RecordQueue(ctx context.Context, o Options, cache *job.Cache) error {
 
 		own := o
 		own.Dir = filepath.Join(o.Dir, q.Name)
-		err = recordJob(ctx, own, q, cache, changes)
+		err = recordJob(ctx, own, q, done, cache, changes)
 		var failed *FailedError
 		switch {
 		case err == nil:
@@ -46,6 +55,10 @@ func RecordQueue(ctx context.Context, o Options, cache *job.Cache) error {
 			o.Logger.Error("job failed", "job", q.Name, "step", failed.Step, "reason", failed.Reason)
 		case errors.Is(err, errCancelled):
 			o.Logger.Info("job cancelled", "job", q.Name)
+		case errors.Is(err, errPostponed):
+			o.Logger.Warn("job is recorded later: is the storage of its files there?", "job", q.Name, "reason", err)
+			done.postponed[q.ID] = true
+			continue
 		case ctx.Err() != nil || isDiskError(err):
 			return err
 		default:
@@ -67,13 +80,14 @@ func recordJob(
 	ctx context.Context,
 	o Options,
 	q fsm.Queued,
+	done *recorded,
 	cache *job.Cache,
 	changes <-chan struct{},
 ) error {
 	if rel, err := filepath.Rel(o.Dir, o.DataDir); err == nil && filepath.IsLocal(rel) {
 		return fmt.Errorf("its output directory %s holds this replica's data directory", o.Dir)
 	}
-	j, err := loadWhileWanted(ctx, o, q, cache, changes)
+	j, err := loadWhileWanted(ctx, o, q, done, cache, changes)
 	if err != nil {
 		return err
 	}
@@ -81,11 +95,12 @@ func recordJob(
 	return newRecorder(o, j, changes).Run(ctx)
 }
 
-// loadWhileWanted loads a job, unless it ends meanwhile without results.
+// loadWhileWanted loads a job, unless it is cancelled meanwhile or has to give way to another.
 func loadWhileWanted(
 	ctx context.Context,
 	o Options,
 	q fsm.Queued,
+	done *recorded,
 	cache *job.Cache,
 	changes <-chan struct{},
 ) (*job.Job, error) {
@@ -100,18 +115,26 @@ func loadWhileWanted(
 		j, err := cache.Load(ctx, q.ID, q.Name, q.Request)
 		result <- loaded{j, err}
 	}()
+	grace := time.After(loadGrace)
+	givesWay := done.postponed[q.ID]
+	waits := func(other fsm.Queued) bool { return other.ID != q.ID && !done.postponed[other.ID] }
 	for {
 		select {
 		case l := <-result:
 			return l.job, l.err
+		case <-grace:
+			givesWay = true
 		case <-changes:
-			o.Node.View(func(m *fsm.Machine) {
-				for _, e := range m.Ended() {
-					if e.ID == q.ID && e.Status == fsm.Cancelled {
-						abandon(errCancelled)
-					}
+		}
+		o.Node.View(func(m *fsm.Machine) {
+			for _, e := range m.Ended() {
+				if e.ID == q.ID && e.Status == fsm.Cancelled {
+					abandon(errCancelled)
 				}
-			})
+			}
+		})
+		if givesWay && slices.ContainsFunc(done.lacking(o.Node), waits) {
+			abandon(errPostponed)
 		}
 	}
 }
@@ -129,25 +152,13 @@ func isDiskError(err error) bool {
 // nextToRecord returns the first job that has started and whose outputs this replica lacks; the
 // zero value if there is none. It adds those to done whose outputs an earlier process has written.
 func nextToRecord(o Options, done *recorded) (next fsm.Queued, err error) {
-	var ended []fsm.Queued
-	var running fsm.Queued
 	var unqueued bool // the log's job came by no queue
-	o.Node.View(func(m *fsm.Machine) {
-		unqueued = m.Started() && m.Request().ID == ""
-		for _, e := range m.Ended() {
-			if !done.has(e.ID) && e.Archive() != nil {
-				ended = append(ended, e.Queued)
-			}
-		}
-		if m.Status() == fsm.Running && !done.has(m.JobID()) {
-			running = m.Request()
-		}
-	})
+	o.Node.View(func(m *fsm.Machine) { unqueued = m.Started() && m.Request().ID == "" })
 	if unqueued {
 		return next, fmt.Errorf("data directory %s holds one job that came by no queue, "+
 			"want that of a coordinator that serves one; use another --data-dir", o.DataDir)
 	}
-	for _, q := range ended {
+	for _, q := range done.lacking(o.Node) {
 		// What cannot be read is written again, or refused by name.
 		if there, err := IsRecorded(filepath.Join(o.Dir, q.Name), q.ID); err != nil || !there {
 			return q, nil
@@ -157,5 +168,5 @@ func nextToRecord(o Options, done *recorded) (next fsm.Queued, err error) {
 		}
 		o.Settled.Add(q.ID)
 	}
-	return running, nil
+	return next, nil
 }

@@ -328,6 +328,10 @@ func (r *Recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 	} else if err := r.renewPrompt(); err != nil {
 		return false, err
 	}
+	// Once job.json says that the job is over, a queue never looks at its files again.
+	if err := r.writer.sync(); err != nil {
+		return false, err
+	}
 	err = r.writeJobFile()
 	switch {
 	case s.finished:

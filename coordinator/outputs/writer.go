@@ -108,6 +108,9 @@ func (w *writer) readLines(committed ids.Step) error {
 	}
 }
 
+// sync puts the files that grow with each step on disk. All others are synced as they are written.
+func (w *writer) sync() error { return errors.Join(w.metrics.Sync(), w.trackers.events.Sync()) }
+
 func (w *writer) close() error { return errors.Join(w.metrics.Close(), w.trackers.close()) }
 
 // writeStep appends a committed step's line to metrics.jsonl.

@@ -116,6 +116,9 @@ func Read(dir string, f func(step int64, scalars []Scalar)) error {
 // Close closes the file.
 func (e *File) Close() error { return e.f.Close() }
 
+// Sync puts the events on disk.
+func (e *File) Sync() error { return e.f.Sync() }
+
 // write appends one record, or none of it.
 func (e *File) write(event []byte) error {
 	record := appendRecord(nil, event)
