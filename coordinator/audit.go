@@ -174,6 +174,10 @@ func (c *controller) claimFailure(s *session, f *coordpb.Failure) {
 	if step <= status.Step {
 		return // others have computed it
 	}
+	if plantedOneClaim {
+		c.failJob(step, f.Error)
+		return
+	}
 	// What is true of a micro-batch of a step is true in every generation. Only a worker that was
 	// dealt it can know.
 	if !slices.Contains(c.dealt[step][s], micro) {

@@ -76,7 +76,7 @@ func (c *controller) settleProbe(s *session) {
 	if len(p.asked) > 0 && time.Since(p.since) < probeGrace {
 		return
 	}
-	if s.probe = nil; p.why == "" {
+	if s.probe = nil; p.why == "" || plantedNoRest {
 		return
 	}
 	s.unreached = p.why
@@ -101,7 +101,7 @@ func (c *controller) probeAgain(now time.Time) {
 // complain notes why a worker's part in the present generation, or in the one that has just ended,
 // has failed. Only a ring's members know.
 func (c *controller) complain(s *session, g *generation, m *coordpb.Failure) {
-	if m.PassedOn || g.rank(s) < 0 {
+	if m.PassedOn || g.rank(s) < 0 || plantedNoRest {
 		return
 	}
 	k := complaint{by: s, text: m.Error}

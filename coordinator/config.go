@@ -83,6 +83,8 @@ type Config struct {
 	Storage Storage            // files in DataDir
 	Dial    replica.DialFunc   // TCP, to the leader's port for workers
 	Mark    func(point string) // called at the points that Marks names
+	// FindData returns the directory of a queued job's data on this replica's machine.
+	FindData func(data string) (dir string)
 }
 
 // Storage is what a replica keeps: the raft log with its votes and the snapshots, and the large

@@ -252,12 +252,11 @@ func (c *controller) propose(a *applied) {
 // onApplied goes on from an entry that the log now holds, or has rejected.
 func (c *controller) onApplied(a *applied) {
 	if errors.Is(a.err, fsm.ErrRejected) {
-		if !c.cfg.Serve || c.runsLoggedJob() {
+		if a.job != nil {
+			c.onStartRejected(a.job, a.err)
+		} else if !c.cfg.Serve || c.runsLoggedJob() {
 			c.fail("%w", a.err)
 		} // else the job was cancelled before the entry came to the log
-		if q, running := c.nextJob(); a.job != nil && q.ID == a.job.ID && !running {
-			c.refuseJob(q, a.err) // or it would be started again and again
-		}
 		return
 	}
 	if a.err != nil {
@@ -267,8 +266,8 @@ func (c *controller) onApplied(a *applied) {
 		return
 	}
 	c.cfg.mark(AfterCommit)
-	if c.cfg.Serve && c.job != nil && !c.runsLoggedJob() {
-		return
+	if c.cfg.Serve && a.job == nil && !c.runsLoggedJob() {
+		return // the entry's job is over
 	}
 	switch b := a.entry.Body.(type) {
 	case *fsmpb.Entry_JobStarted:

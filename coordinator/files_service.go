@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"io"
@@ -19,7 +20,7 @@ import (
 
 // Files implements coordpb.JobsServer.
 func (f *service) Files(m *coordpb.ListFiles, stream grpc.ServerStreamingServer[coordpb.JobFile]) error {
-	dir, err := f.writtenOutputs(m.Job)
+	dir, err := f.writtenOutputs(stream.Context(), m.Job)
 	if err != nil {
 		return err
 	}
@@ -47,7 +48,7 @@ func (f *service) Files(m *coordpb.ListFiles, stream grpc.ServerStreamingServer[
 
 // ReadFile implements coordpb.JobsServer.
 func (f *service) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingServer[coordpb.FilePiece]) error {
-	dir, err := f.writtenOutputs(m.Job)
+	dir, err := f.writtenOutputs(stream.Context(), m.Job)
 	if err != nil {
 		return err
 	}
@@ -92,8 +93,8 @@ func (r whileWanted) Read(p []byte) (int, error) {
 
 // writtenOutputs is the output directory of a job that is over and whose files this replica has
 // written.
-func (f *service) writtenOutputs(of string) (dir string, err error) {
-	if err := f.refuseUnlessLeader(false); err != nil {
+func (f *service) writtenOutputs(ctx context.Context, of string) (dir string, err error) {
+	if err := f.refuseUnlessLeader(ctx, false); err != nil {
 		return "", err
 	}
 	settled := f.isSettled(of)

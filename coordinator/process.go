@@ -97,6 +97,7 @@ func open(cfg *Config) (*process, error) {
 			Logger:    cfg.Logger,
 			Notes:     filepath.Join(cfg.DataDir, "loading.json"),
 			FindModel: cfg.FindModel,
+			FindData:  cfg.FindData,
 		}
 	} else {
 		var err error
@@ -278,7 +279,12 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 		case lead := <-p.node.Leadership():
 			if current != nil {
 				current.stop(replica.ErrDeposed)
-				if <-current.done; endsProcess(current.err) {
+				select {
+				case <-current.done:
+				case err := <-p.node.Broken(): // raft may never answer the term's last proposal
+					return fmt.Errorf("%w: %w", errBroken, err)
+				}
+				if endsProcess(current.err) {
 					return current.err
 				}
 				current, termOver = nil, nil

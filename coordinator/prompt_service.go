@@ -30,8 +30,8 @@ import (
 const maxPromptParameters = coordpb.MaxMessage/4 - 1<<18
 
 // Get implements coordpb.PromptsServer.
-func (f *service) Get(_ context.Context, m *coordpb.GetPrompt) (*coordpb.JobPrompt, error) {
-	if err := f.refuseUnlessLeader(false); err != nil {
+func (f *service) Get(ctx context.Context, m *coordpb.GetPrompt) (*coordpb.JobPrompt, error) {
+	if err := f.refuseUnlessLeader(ctx, false); err != nil {
 		return nil, err
 	}
 	var t *outputs.Trained

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 
@@ -21,10 +22,13 @@ type loadedJob struct {
 	err    error
 }
 
+// errAbandoned ends the loading of a job that is not the next one any more.
+var errAbandoned = errors.New("it is not the job's turn any more")
+
 // runsLoggedJob reports whether the log still runs the job at hand.
 func (c *controller) runsLoggedJob() bool {
 	s := c.node.Status()
-	return s.JobID == c.jobID && !s.Over
+	return c.job != nil && s.JobID == c.jobID && !s.Over
 }
 
 // advanceQueue ends the run of a job that is over, and loads the next one.
@@ -40,16 +44,16 @@ func (c *controller) advanceQueue() {
 	}
 	q, _ := c.nextJob()
 	if c.loading != "" && c.loading != q.ID {
-		c.abandon() // the job was cancelled
+		c.abandon() // the job was cancelled or overtaken
 	}
 	if c.loading != "" || c.inFlight > 0 || q.ID == "" {
 		return
 	}
 	c.loading = q.ID
-	ctx, abandon := context.WithCancel(c.life)
-	c.abandon = abandon
+	ctx, abandon := context.WithCancelCause(c.life)
+	c.abandon = func() { abandon(errAbandoned) }
 	c.loads.Go(func() {
-		defer abandon()
+		defer abandon(nil)
 		j, err := c.cache.Load(ctx, q.ID, q.Name, q.Request)
 		select {
 		case c.events <- event{loaded: &loadedJob{queued: q, job: j, err: err}}:
@@ -75,12 +79,16 @@ func (c *controller) nextJob() (q fsm.Queued, running bool) {
 // this replica cannot go on with fails, and not the replica: the others wait for their turn.
 func (c *controller) onLoaded(l *loadedJob) {
 	c.loading = ""
+	if c.life.Err() != nil {
+		return // this replica stops or is deposed, which may have cut the loading short
+	}
 	q, running := c.nextJob()
-	if running && l.err == nil && q.ID == l.queued.ID {
+	if running && l.err == nil && q.ID == l.queued.ID && !plantedAnyFiles {
 		l.err = c.checkSameJob(l.job)
 	}
 	switch {
-	case q.ID != l.queued.ID:
+	case q.ID != l.queued.ID || errors.Is(l.err, errAbandoned):
+		c.cache.Survived(l.queued.ID) // its turn may come again
 	case l.err != nil && running:
 		s := c.node.Status()
 		reason := clipReason(fmt.Sprintf("replica %s leads now and cannot go on with it: %s",
@@ -105,6 +113,15 @@ func (c *controller) onLoaded(l *loadedJob) {
 	}
 }
 
+// onStartRejected fails a job whose start the log has rejected, or it would be started again and
+// again. It is no fault of the job's that a user's call has come first.
+func (c *controller) onStartRejected(j *job.Job, why error) {
+	c.cache.Survived(j.ID)
+	if q, running := c.nextJob(); q.ID == j.ID && !running && !errors.Is(why, fsm.ErrNotNext) {
+		c.refuseJob(q, why)
+	}
+}
+
 // checkOutputDir refuses a job whose name is that of a directory with another job's outputs, as one
 // of an earlier queue may have left it.
 func (c *controller) checkOutputDir(q fsm.Queued) error {
@@ -123,6 +140,9 @@ func (c *controller) checkOutputDir(q fsm.Queued) error {
 // not quote files.
 func (c *controller) refuseJob(q fsm.Queued, why error) {
 	c.logger.Error("job cannot start", "job", q.Name, "reason", why)
+	if plantedFatalJob {
+		c.failed = why
+	}
 	c.propose(&applied{entry: jobCancelled(q.ID, guard.Withhold(why))})
 }
 

@@ -25,10 +25,10 @@ import (
 var jobName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,199}$`)
 
 // refuseUnlessLeader refuses what only the leader can do, and with queue what only a coordinator
-// that serves a queue can do.
-func (f *service) refuseUnlessLeader(queue bool) error {
+// that serves a queue can do. After it, the state machine holds all that was ever acknowledged.
+func (f *service) refuseUnlessLeader(ctx context.Context, queue bool) error {
 	switch {
-	case !f.node.IsLeader():
+	case !f.node.IsLeader() || !plantedStaleRead && f.node.ConfirmLeadership(ctx) != nil:
 		return f.redirect()
 	case queue && !f.serve:
 		return status.Error(codes.FailedPrecondition,
@@ -39,7 +39,7 @@ func (f *service) refuseUnlessLeader(queue bool) error {
 
 // Submit implements coordpb.JobsServer.
 func (f *service) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.Job, error) {
-	if err := f.refuseUnlessLeader(true); err != nil {
+	if err := f.refuseUnlessLeader(ctx, true); err != nil {
 		return nil, err
 	}
 	if !jobName.MatchString(m.Name) {
@@ -88,7 +88,12 @@ func (f *service) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.Jo
 // may take longer than the caller waits.
 func (f *service) checkFiles(ctx context.Context, name string, s job.Settings) error {
 	checked := make(chan error, 1)
-	go func() { checked <- s.CheckFiles() }()
+	go func() {
+		if f.findData != nil {
+			s.Data = f.findData(s.Data)
+		}
+		checked <- s.CheckFiles()
+	}()
 	select {
 	case err := <-checked:
 		if err != nil {
@@ -121,7 +126,7 @@ func (f *service) resubmitted(have *coordpb.Job, name string, request []byte) (*
 
 // List implements coordpb.JobsServer.
 func (f *service) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobList, error) {
-	if err := f.refuseUnlessLeader(false); err != nil {
+	if err := f.refuseUnlessLeader(ctx, false); err != nil {
 		return nil, err
 	}
 	wanted := map[string]bool{}
@@ -151,20 +156,22 @@ func (f *service) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobLi
 }
 
 // Cancel implements coordpb.JobsServer.
-func (f *service) Cancel(_ context.Context, m *coordpb.CancelJob) (*coordpb.Job, error) {
+func (f *service) Cancel(ctx context.Context, m *coordpb.CancelJob) (*coordpb.Job, error) {
 	cancel := func(id string) *fsmpb.Entry { return jobCancelled(id, "") }
-	return f.changeJob(m.Job, cancel, "cancelled", "one that waits or runs")
+	return f.changeJob(ctx, m.Job, cancel, "cancelled", "one that waits or runs")
 }
 
 // Prioritize implements coordpb.JobsServer.
-func (f *service) Prioritize(_ context.Context, m *coordpb.PrioritizeJob) (*coordpb.Job, error) {
-	return f.changeJob(m.Job, jobPrioritized, "next", "one that waits")
+func (f *service) Prioritize(ctx context.Context, m *coordpb.PrioritizeJob) (*coordpb.Job, error) {
+	return f.changeJob(ctx, m.Job, jobPrioritized, "next", "one that waits")
 }
 
 // changeJob proposes an entry for a job of the queue, and returns the job as it is then. what the
 // job becomes is for the log; want is the kind of job that the entry is for.
-func (f *service) changeJob(of string, entry func(id string) *fsmpb.Entry, what, want string) (*coordpb.Job, error) {
-	if err := f.refuseUnlessLeader(true); err != nil {
+func (f *service) changeJob(
+	ctx context.Context, of string, entry func(id string) *fsmpb.Entry, what, want string,
+) (*coordpb.Job, error) {
+	if err := f.refuseUnlessLeader(ctx, true); err != nil {
 		return nil, err
 	}
 	have := f.job(of)

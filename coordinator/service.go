@@ -29,9 +29,10 @@ type service struct {
 	coordpb.UnimplementedPromptsServer
 	node         *replica.Node
 	blobs        *blobsync.Sync
-	serve        bool   // jobs come by the queue
-	reserved     string // the directory among those of the jobs that holds the log; "" if it lies elsewhere
-	version      string // of this build
+	serve        bool                // jobs come by the queue
+	reserved     string              // the directory in out that holds the log; "" if it lies elsewhere
+	version      string              // of this build
+	findData     func(string) string // Config.FindData
 	logger       *slog.Logger
 	readyWorkers atomic.Int32 // while this replica leads; set by the controller
 	openSessions atomic.Int32
@@ -52,6 +53,7 @@ func newService(n *replica.Node, blobs *blobsync.Sync, cfg *Config) *service {
 		blobs:    blobs,
 		serve:    cfg.Serve,
 		version:  cfg.Version,
+		findData: cfg.FindData,
 		logger:   cfg.Logger,
 		out:      cfg.Out,
 		stopping: make(chan struct{}),
@@ -103,6 +105,8 @@ func (f *service) Session(stream coordpb.Coordinator_SessionServer) error {
 			return f.redirect()
 		}
 		select {
+		case <-f.stopping:
+			deadline = time.Time{} // one more look: the job may just have ended
 		case <-poll.C:
 		case <-stream.Context().Done():
 			return context.Cause(stream.Context())

@@ -68,8 +68,8 @@ func (b *board) commit(job string, through int64) {
 }
 
 // Trace implements coordpb.JobsServer.
-func (f *service) Trace(_ context.Context, m *coordpb.TraceSteps) (*coordpb.StepTraces, error) {
-	if err := f.refuseUnlessLeader(false); err != nil {
+func (f *service) Trace(ctx context.Context, m *coordpb.TraceSteps) (*coordpb.StepTraces, error) {
+	if err := f.refuseUnlessLeader(ctx, false); err != nil {
 		return nil, err
 	}
 	f.board.mu.Lock()

@@ -51,6 +51,9 @@ func (f *service) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) er
 		event:   m.EventsAfter,
 		points:  pointsOf(m.Points),
 	}
+	if err := f.refuseUnlessLeader(stream.Context(), false); err != nil {
+		return err
+	}
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for stopping := false; ; {
@@ -110,8 +113,8 @@ type watcher struct {
 // next is what the watcher has not been told; nil if there is nothing. over means that there will
 // be nothing more.
 func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
-	if err := w.refuseUnlessLeader(false); err != nil {
-		return nil, false, err
+	if !w.node.IsLeader() {
+		return nil, false, w.redirect()
 	}
 	id := w.job.GetId()
 	if id == "" {
@@ -223,7 +226,7 @@ func (f *service) outputDir(j *coordpb.Job) string {
 
 // Steps implements coordpb.JobsServer.
 func (f *service) Steps(ctx context.Context, m *coordpb.ListSteps) (*coordpb.StepList, error) {
-	if err := f.refuseUnlessLeader(false); err != nil {
+	if err := f.refuseUnlessLeader(ctx, false); err != nil {
 		return nil, err
 	}
 	j := f.job(m.Job)

@@ -55,6 +55,10 @@ const maxCoordinators = 64
 // ErrRejected is what every rejection wraps.
 var ErrRejected = errors.New("entry rejected")
 
+// ErrNotNext is the ErrRejected of a job that starts after a user has cancelled it, or has put
+// another one before it.
+var ErrNotNext = reject("the job is not the next of the queue")
+
 func reject(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrRejected, fmt.Sprintf(format, args...))
 }

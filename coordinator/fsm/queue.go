@@ -207,12 +207,12 @@ func (m *Machine) dequeueJob(jobID string) error {
 	switch {
 	case m.job != nil && !m.Over():
 		return reject("job %s is already started", m.job.JobId)
-	case len(m.queue) == 0 && m.job == nil:
+	case len(m.queue) == 0 && m.job == nil && len(m.ended) == 0:
 		return nil // the only job, with which the replicas were started
 	case len(m.queue) == 0:
-		return reject("job %s after job %s, which is %s; none waits", jobID, m.job.JobId, m.Status())
+		return fmt.Errorf("%w: job %s starts, none waits", ErrNotNext, jobID)
 	case m.queue[0].ID != jobID:
-		return reject("job %s starts, job %s is next", jobID, m.queue[0].ID)
+		return fmt.Errorf("%w: job %s starts, job %s is next", ErrNotNext, jobID, m.queue[0].ID)
 	}
 	*m = Machine{
 		request:         m.queue[0],

@@ -146,3 +146,18 @@ func TestQueueBounds(t *testing.T) {
 	mustApply(t, alone, job(1, 1))
 	mustReject(t, alone, "a queue behind a job that did not come from one", queued("a"), "one job of its own")
 }
+
+// A user's call may come between the leader's choice of a job and its start, also of the very first
+// one, which must not pass for the job of a coordinator without a queue.
+func TestStartAfterUsersCall(t *testing.T) {
+	for name, before := range map[string][]*fsmpb.Entry{
+		"cancelled":            {queued("a"), cancelled("a", "")},
+		"cancelled, one waits": {queued("a"), queued("b"), cancelled("a", "")},
+		"overtaken":            {queued("a"), queued("b"), prioritized("b")},
+	} {
+		m := New()
+		mustApply(t, m, before...)
+		mustReject(t, m, name, started("a", 1), ErrNotNext.Error())
+		mustApply(t, m, queued("c"))
+	}
+}

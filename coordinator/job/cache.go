@@ -25,6 +25,8 @@ type Cache struct {
 	// FindModel returns the directory of a model that a job names; nil takes the name for the
 	// directory. Its context ends when nobody waits for the job any more.
 	FindModel func(ctx context.Context, model string) (dir string, err error)
+	// FindData returns the directory of a job's data; nil takes the setting as it is.
+	FindData func(data string) (dir string)
 
 	mu    sync.Mutex
 	id    string // of job; "" before the first
@@ -132,6 +134,9 @@ func (c *Cache) read(ctx context.Context, request []byte) (j *Job, err error) {
 		if s.Model, err = c.FindModel(ctx, s.Model); err != nil {
 			return nil, err
 		}
+	}
+	if c.FindData != nil {
+		s.Data = c.FindData(s.Data)
 	}
 	return Load(s, c.Logger)
 }
