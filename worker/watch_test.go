@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -19,6 +20,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/worker"
 )
 
 // watch collects what a coordinator tells a watcher, until its stream ends. seen gets each update.
@@ -72,15 +74,28 @@ func TestWatcherIsToldWhatTheFilesSay(t *testing.T) {
 	s.Epochs, s.EvalEvery, s.EvalFirst = 4, 6, true
 	c := startCoordinator(t, s, 2, t.TempDir(), "")
 	var waiting, working, spec string
+
+	// The workers dawdle until the watcher has seen them, or the job might end between two looks.
+	seen, markSeen := context.WithCancel(t.Context())
+	defer markSeen()
+	dawdle := func(point string) {
+		if point == worker.BeforeReduce {
+			select {
+			case <-seen.Done():
+			case <-time.After(time.Second):
+			}
+		}
+	}
 	all, err := c.watch(&coordpb.WatchJob{IntervalMs: 50}, func(u *coordpb.JobUpdate) {
 		if text := u.Cluster.GetWaiting(); text != "" && waiting == "" {
 			waiting = text
-			c.startWorkers(2, nil)
+			c.startWorkers(2, func(cfg *worker.Config) { cfg.Mark = dawdle })
 		}
 		spec += string(u.Job.GetSpec())
 		for _, w := range u.Cluster.GetWorkers() {
 			if w.State == "working" && w.Speed > 0 && (w.Memory > 0 || runtime.GOOS != "linux") && w.LagSeconds >= 0 {
 				working = w.Engine
+				markSeen()
 			}
 		}
 	})
