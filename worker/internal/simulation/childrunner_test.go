@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,9 +17,11 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/cryptotest"
 	"testing/synctest"
+	"time"
 
 	"github.com/dptune/dpt/dataset/mini"
 )
@@ -36,6 +39,7 @@ type outcome struct {
 	Trace      []string
 	Took       float64 // seconds of simulated time
 	Commits    int
+	Calls      int
 	Processes  int
 	Redone     int
 	MostRedone int
@@ -123,7 +127,14 @@ var dataDir = sync.OnceValue(func() string {
 		return filepath.Join("..", dataName) // its parent has made it
 	}
 	dir := filepath.Join(scratchDir(), dataName)
-	files := mini.New(mini.Seed, mini.Sizes{Train: 16, Val: 96, Test: 1})
+	writeData(dir, mini.Seed)
+	writeData(filepath.Join(dir, DifferentData), mini.Seed+1)
+	return dir
+})
+
+// writeData writes the data set of a seed.
+func writeData(dir string, seed uint64) {
+	files := mini.New(seed, mini.Sizes{Train: 16, Val: 96, Test: 1})
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		panic(err)
 	}
@@ -136,8 +147,7 @@ var dataDir = sync.OnceValue(func() string {
 			panic(err)
 		}
 	}
-	return dir
-})
+}
 
 // play runs a plan in a bubble of its own.
 func play(t *testing.T, plan Plan, options Options) (rep *Report) {
@@ -156,17 +166,25 @@ func play(t *testing.T, plan Plan, options Options) (rep *Report) {
 	return rep
 }
 
-// references returns the undisturbed runs, without and with evaluations.
-func references(t *testing.T) map[bool]*Reference {
+// madeReferences keeps what references returns. The tests run one after another.
+var madeReferences References
+
+// references returns the undisturbed runs of all jobs: the only one, without and with evaluations,
+// and those of queues.
+func references(t *testing.T) References {
 	t.Helper()
-	refs := map[bool]*Reference{}
-	for _, evaluate := range []bool{false, true} {
-		rep := play(t, Undisturbed(evaluate), Options{})
-		if len(rep.Violations) > 0 || rep.Reference == nil {
-			t.Fatalf("undisturbed run: %q", rep.Violations)
-		}
-		refs[evaluate] = rep.Reference
+	if madeReferences != nil {
+		return madeReferences
 	}
+	refs := References{}
+	for _, plan := range append(UndisturbedQueues(), Undisturbed(false), Undisturbed(true)) {
+		rep := play(t, plan, Options{})
+		if len(rep.Violations) > 0 || len(rep.References) == 0 {
+			t.Fatalf("undisturbed run: %q\n%s", rep.Violations, strings.Join(rep.Trace, "\n"))
+		}
+		maps.Copy(refs, rep.References)
+	}
+	madeReferences = refs
 	return refs
 }
 
@@ -194,7 +212,7 @@ func TestChild(t *testing.T) {
 	if _, err := fmt.Sscanf(os.Getenv(childSpan), "%d:%d:%d", &s.from, &s.to, &s.stride); err != nil {
 		t.Fatal(err)
 	}
-	var refs []*Reference // without and with evaluations
+	var refs References
 	data, err := os.ReadFile(referencesFile)
 	if err == nil {
 		err = json.Unmarshal(data, &refs)
@@ -203,12 +221,11 @@ func TestChild(t *testing.T) {
 		t.Fatal(err)
 	}
 	plant(t, os.Getenv(childBug))
-	ref := map[bool]*Reference{false: refs[0], true: refs[1]}
 	for seed := s.from; seed < s.to; seed += s.stride {
 		fmt.Printf("\n@start %d\n", seed)
 		plan := PlanOf(seed)
 		seedRuntime(seed)
-		rep := play(t, plan, Options{Reference: ref[plan.Evaluate], Scratch: ".", Log: os.Getenv(logVariable) == "1"})
+		rep := play(t, plan, Options{References: refs, Scratch: ".", Log: os.Getenv(logVariable) == "1"})
 		line, err := json.Marshal(outcome{
 			Seed:       seed,
 			Digest:     fmt.Sprintf("%x", rep.Digest()),
@@ -216,6 +233,7 @@ func TestChild(t *testing.T) {
 			Trace:      rep.Trace,
 			Took:       rep.Took.Seconds(),
 			Commits:    rep.Commits,
+			Calls:      rep.Calls,
 			Processes:  rep.Processes,
 			Redone:     rep.Redone,
 			MostRedone: rep.MostRedone,
@@ -227,6 +245,9 @@ func TestChild(t *testing.T) {
 		fmt.Printf("\n@seed %s\n", line)
 	}
 }
+
+// seedTimeout bounds the real time of a seed, which usually takes a tenth of a second.
+const seedTimeout = 3 * time.Minute
 
 // childRunner runs the children of one test.
 type childRunner struct {
@@ -243,7 +264,7 @@ func newChildRunner(t *testing.T, bug string) *childRunner {
 			ref.Steps[i].Seconds = 0 // the real time differs from run to run
 		}
 	}
-	data, err := json.Marshal([]*Reference{refs[false], refs[true]})
+	data, err := json.Marshal(refs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -265,7 +286,7 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 		return err
 	}
 
-	cmd := exec.CommandContext(ctx, exe, "-test.run", "^TestChild$", "-test.timeout", "20m")
+	cmd := exec.CommandContext(ctx, exe, "-test.run", "^TestChild$", "-test.timeout", "0")
 	cmd.Dir = dir
 	cmd.Env = []string{
 		fmt.Sprintf("%s=%d:%d:%d", childSpan, s.from, s.to, s.stride),
@@ -286,6 +307,10 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 		return err
 	}
 
+	// A goroutine that spins stops the child's clocks. The signal has it print where.
+	watchdog := time.AfterFunc(seedTimeout, func() { _ = cmd.Process.Signal(syscall.SIGQUIT) })
+	defer watchdog.Stop()
+
 	// Read the outcomes. The lines after a seed's start belong to a crash's output.
 	lines := bufio.NewScanner(out)
 	lines.Buffer(nil, 16<<20)
@@ -294,6 +319,7 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 		text := lines.Text()
 		if seed, ok := strings.CutPrefix(text, "@start "); ok {
 			current, rest = seed, nil
+			watchdog.Reset(seedTimeout)
 			continue
 		}
 		data, ok := strings.CutPrefix(text, "@seed ")

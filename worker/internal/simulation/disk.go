@@ -39,6 +39,13 @@ func newDisk() *disk {
 	return &disk{logs: map[uint64]*raft.Log{}, stable: map[string][]byte{}, files: map[string][]byte{}}
 }
 
+// hasLog reports whether the disk holds a cluster's entries, or a snapshot of them.
+func (d *disk) hasLog() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.logs) > 0 || len(d.snapshots) > 0
+}
+
 // The errors of a disk that fails, and of one that is full.
 var (
 	errSync = errors.New("fsync: input/output error (simulated)")
@@ -50,13 +57,15 @@ var errNotFound = raftboltdb.ErrKeyNotFound // what the product's store returns
 // mount is one process's access to a disk. After the process has crashed, its writes change only
 // its own view.
 type mount struct {
-	disk *disk
-	rand *rand.Rand
+	disk     *disk
+	rand     *rand.Rand
+	slowSync time.Duration // Plan.SlowSync
 
 	// Guarded by disk.mu.
 	view     *disk       // the disk as the process sees it
 	crashed  bool        // the process has crashed
 	writeErr error       // what the next write returns, and all after it; nil: they succeed
+	failIn   int         // counts down to the write to the log that fails first; 0: none is chosen
 	pending  []*raft.Log // an append that is being synced
 }
 
@@ -98,11 +107,20 @@ func (m *mount) failWrites(err error) {
 	m.writeErr = err
 }
 
+// countWriteLocked counts a write to the log, and fails the disk if it is the chosen one.
+func (m *mount) countWriteLocked() {
+	if m.failIn == 1 {
+		m.writeErr = errSync
+	}
+	m.failIn = max(0, m.failIn-1)
+}
+
 // StoreLogs implements raft.LogStore. It takes as long as a disk takes.
 func (m *mount) StoreLogs(logs []*raft.Log) error {
 	// The append is pending until the disk has synced it.
 	m.disk.mu.Lock()
-	took := between(m.rand, 50*time.Microsecond, 3*time.Millisecond)
+	m.countWriteLocked()
+	took := between(m.rand, 50*time.Microsecond, 3*time.Millisecond+m.slowSync)
 	if !m.crashed {
 		for _, l := range logs {
 			m.pending = append(m.pending, cloneLog(l))
@@ -190,6 +208,7 @@ func (m *mount) DeleteRange(lo, hi uint64) error {
 func (m *mount) Set(key, value []byte) error {
 	m.disk.mu.Lock()
 	defer m.disk.mu.Unlock()
+	m.countWriteLocked()
 	if m.writeErr != nil && !m.crashed {
 		return m.writeErr
 	}

@@ -18,7 +18,9 @@
 //     is alive and wrong: it computes or reports wrongly, keeps messages back, accuses others, or
 //     is not reached.
 //   - process (process.go): one process of a coordinator or worker. It is crashed at any instant,
-//     or at a crash point of its code.
+//     or at a crash point of its code. The next one finds its outputs (outputdir.go).
+//   - users (queue.go, client.go): under a sixth of the seeds they call a coordinator that serves a
+//     queue, whose jobs' files may be missing, differ or block on one replica (jobfiles.go).
 //
 // # A run
 //
@@ -45,7 +47,9 @@
 //   - the job has finished, in time, and no process ended for a reason of its own, but a bad
 //     member, which alone may be expelled;
 //   - the state, the history of all steps and the prompt's file are those of the undisturbed run;
-//   - metrics.jsonl has each step once, and in each epoch each example once.
+//   - metrics.jsonl has each step once, and in each epoch each example once;
+//   - of a queue: the users' calls are linearizable (history.go), a job has failed only for its own
+//     files, and each replica that has a finished job's files has its outputs.
 //
 // # What a stream can do
 //

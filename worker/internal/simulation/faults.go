@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/dptune/dpt/coordinator"
@@ -70,11 +71,13 @@ func (w *world) inject(f Fault) {
 	case LostDisk, Replace:
 		p.crash(true, string(f.Kind))
 		w.mu.Lock()
-		p.diskLost, w.joins[f.Host] = true, f.Kind == Replace
 		delete(w.disks, f.Host)
 		delete(w.flippedBits, f.Host)
+		// Before a cluster is founded there is nothing to join: the new machine founds it too.
+		joins := f.Kind == Replace && slices.ContainsFunc(slices.Collect(maps.Values(w.disks)), (*disk).hasLog)
+		p.diskLost, w.joins[f.Host] = true, joins
 		w.mu.Unlock()
-		if f.Kind == Replace {
+		if joins {
 			w.replace(p, f)
 			return // which has another one started
 		}

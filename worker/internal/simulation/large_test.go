@@ -22,7 +22,7 @@ func TestRingOf64(t *testing.T) {
 		{At: 1500 * ms, For: 700 * ms, Kind: Crash, Host: Leader}, // back before the job can end
 		{At: 2850 * ms, For: 2000 * ms, Kind: Hang, Host: "w5"},
 	}}
-	rep := play(t, plan, Options{Reference: references(t)[false]})
+	rep := play(t, plan, Options{References: references(t)})
 	trace := strings.Join(rep.Trace, "\n")
 	for _, v := range rep.Violations {
 		t.Error(v)

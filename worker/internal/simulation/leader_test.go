@@ -19,14 +19,14 @@ func TestWorkOutlivesTheLeader(t *testing.T) {
 			{At: 3 * time.Second, For: 20 * time.Second, Kind: Crash, Host: Leader},
 		}}
 		rep := play(t, plan, Options{
-			Reference: references(t)[false],
+			References: references(t),
 			ComputeTime: func(string, []model.Pair) time.Duration {
 				computed.Add(1)
 				return time.Second
 			},
 		})
 		trace := strings.Join(rep.Trace, "\n")
-		if len(rep.Violations) > 0 || rep.Reference == nil {
+		if len(rep.Violations) > 0 || len(rep.References) != 1 {
 			t.Fatalf("%q\n%s", rep.Violations, trace)
 		}
 		if !strings.Contains(trace, "starts generation 2 of 3 workers") {

@@ -27,7 +27,7 @@ func TestBadMembers(t *testing.T) {
 					Evaluate:     true,
 					Bad:          kind,
 				}
-				rep := play(t, plan, Options{Reference: refs[true]})
+				rep := play(t, plan, Options{References: refs})
 				slowest = max(slowest, rep.Took)
 				for _, v := range rep.Violations {
 					t.Errorf("seed %d: %s", seed, v)

@@ -22,9 +22,16 @@ type Plan struct {
 	CommitWindow int
 	Evaluate     bool // the job has evaluations
 	Compact      replica.Compaction
-	Large        bool // every trainer state counts as too large for the log
-	Bad          Bad  // one more worker, which is bad; "" is none
+	Large        bool          // every trainer state counts as too large for the log
+	Bad          Bad           // one more worker, which is bad; "" is none
+	SlowSync     time.Duration // the most that is added to the time of each append to a log
 	Faults       []Fault
+	// Users are the scripts of those who call a queue. Without any, the coordinator runs one job.
+	Users [][]Call
+	Flaws []Flaw // of the queue's jobs
+	// FailingWrite is, by replica, the write to its log at which the disk fails under its first
+	// process, from 1. The first writes follow each other too closely for a fault to fall between.
+	FailingWrite map[string]int
 }
 
 // Kind tells what a fault does.
@@ -105,6 +112,9 @@ func (f Fault) String() string {
 // faultWindow is the time, from the start, in which faults begin.
 const faultWindow = 4 * time.Second
 
+// firstWrites is how many writes take a replica from an empty disk through its first election.
+const firstWrites = 12
+
 // PlanOf draws the plan of a seed.
 func PlanOf(seed uint64) Plan {
 	// The cluster and the job.
@@ -116,6 +126,14 @@ func PlanOf(seed uint64) Plan {
 		CommitEvery:  pick(r, []int64{1, 1, 1, 2}),
 		CommitWindow: r.IntN(3),
 		Evaluate:     r.IntN(3) == 0,
+	}
+
+	// Every sixth coordinator serves a queue, more often as three replicas than alone.
+	if r := seededRand(seed, "queue"); r.IntN(6) == 0 {
+		p.Replicas = pick(r, []int{1, 3, 3})
+		p.SlowSync = pick(r, []time.Duration{0, 100 * time.Millisecond})
+		p.drawUsers(r)
+		p.drawFlaws(r)
 	}
 
 	// Up to eight faults, every second soon after another: recovery is where faults hurt most.
@@ -164,6 +182,9 @@ func PlanOf(seed uint64) Plan {
 			Host: pick(r, append(p.coordinators(), Leader)),
 			Kind: pick(r, []Kind{LostDisk, Replace}),
 		})
+	}
+	if r := seededRand(seed, "failing write"); r.IntN(8) == 0 {
+		p.FailingWrite = map[string]int{pick(r, p.coordinators()): 1 + r.IntN(1+r.IntN(firstWrites))}
 	}
 	sort.SliceStable(p.Faults, func(i, j int) bool { return p.Faults[i].At < p.Faults[j].At })
 	return p
@@ -219,6 +240,9 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 	return f
 }
 
+// serves reports whether jobs come by the queue.
+func (p *Plan) serves() bool { return len(p.Users) > 0 }
+
 // coordinators returns the names of the replicas.
 func (p *Plan) coordinators() (names []string) {
 	for i := range p.Replicas {
@@ -240,6 +264,10 @@ func (p *Plan) hosts() []string {
 	names := append(p.coordinators(), p.workers()...)
 	if p.Bad != "" {
 		names = append(names, badHost)
+	}
+	names = append(names, adminHost)
+	for i := range p.Users {
+		names = append(names, userHost(i))
 	}
 	for _, f := range p.Faults {
 		if f.Kind == Join {

@@ -23,6 +23,24 @@ var plantedAnyOrder bool
 //go:linkname plantedOneAnswer github.com/dptune/dpt/coordinator.plantedOneAnswer
 var plantedOneAnswer bool
 
+//go:linkname plantedStaleRead github.com/dptune/dpt/coordinator.plantedStaleRead
+var plantedStaleRead bool
+
+//go:linkname plantedAnyFiles github.com/dptune/dpt/coordinator.plantedAnyFiles
+var plantedAnyFiles bool
+
+//go:linkname plantedFatalJob github.com/dptune/dpt/coordinator.plantedFatalJob
+var plantedFatalJob bool
+
+//go:linkname plantedOneClaim github.com/dptune/dpt/coordinator.plantedOneClaim
+var plantedOneClaim bool
+
+//go:linkname plantedNoRest github.com/dptune/dpt/coordinator.plantedNoRest
+var plantedNoRest bool
+
+//go:linkname plantedHalfFounding github.com/dptune/dpt/coordinator/replica.plantedHalfFounding
+var plantedHalfFounding bool
+
 //go:linkname plantedNoChecksum github.com/dptune/dpt/coordinator/replica.plantedNoChecksum
 var plantedNoChecksum bool
 
@@ -67,6 +85,18 @@ var bugs = map[string]func(){
 	"checksums not looked at": func() { plantedNoChecksum = true },
 	// A replica that has lost its disk goes on as if it had promised nothing.
 	"lost disk ignored": func() { plantedAmnesia = true },
+	// A coordinator whose disk has failed between the first two writes of its log never starts.
+	"founding left half done": func() { plantedHalfFounding = true },
+	// A new leader tells users of the queue before it has applied its log.
+	"stale queue shown": func() { plantedStaleRead = true },
+	// A new leader trains the rest of a job on other examples.
+	"files not compared": func() { plantedAnyFiles = true },
+	// A job whose files are missing takes the queue with it.
+	"job ends the queue": func() { plantedFatalJob = true },
+	// A worker ends the job by claiming that an example cannot be computed.
+	"false claim believed": func() { plantedOneClaim = true },
+	// A worker that nobody reaches breaks one ring after the other.
+	"unreachable worker enlisted": func() { plantedNoRest = true },
 	// After a regroup the first step is applied twice.
 	"step applied twice": func() {
 		plantedUpdate = func(_ string, first bool, s *optim.State, again func() error) {

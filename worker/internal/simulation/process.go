@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -41,15 +40,16 @@ type process struct {
 	err    error               // the same
 
 	// Guarded by world.mu.
-	dead            bool     // it has ended or crashed: what it does from then on has no effect
-	powerLost       bool     // it crashed with its machine
-	stopping        bool     // it was asked to stop
-	diskFailing     bool     // its disk was made to fail
-	diskLost        bool     // its disk is gone
-	metricsSize     int64    // bytes of metrics.jsonl that it wrote before it crashed; no bound if it has not
-	generationStart ids.Step // the step after which its last generation started
-	plansDealt      ids.Step // steps that it has dealt out in that generation
-	lastKnown       ids.Step // the last step that it has made known; -1 before the first
+	dead            bool       // it has ended or crashed: what it does from then on has no effect
+	powerLost       bool       // it crashed with its machine
+	stopping        bool       // it was asked to stop
+	diskFailing     bool       // its disk was made to fail
+	diskLost        bool       // its disk is gone
+	left            []leftFile // its outputs when it ended
+	ledger          *ledger    // of the job whose steps it makes known; nil before the first
+	generationStart ids.Step   // the step after which its last generation started
+	plansDealt      ids.Step   // steps that it has dealt out in that generation
+	lastKnown       ids.Step   // the last step that it has made known; -1 before the first
 }
 
 // errCrash ends a crashed process's goroutines, whose effects nobody sees.
@@ -76,8 +76,6 @@ func (w *world) start(name string) {
 		done:      make(chan struct{}),
 		lastKnown: -1,
 		slowdown:  w.slowdown(name),
-
-		metricsSize: math.MaxInt64,
 	}
 	if old != nil {
 		p.life = old.life + 1
@@ -173,25 +171,23 @@ func (p *process) workerConfig() worker.Config {
 func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err error) {
 	w := p.world
 	p.mount = w.disk(p.name).mount(p.rand("disk"))
+	p.mount.slowSync = w.plan.SlowSync
 	p.out = filepath.Join(w.dir, p.String())
 	if err := os.Mkdir(p.out, 0o755); err != nil {
 		return cfg, err
 	}
 	if old != nil && !old.diskLost {
-		data, err := os.ReadFile(filepath.Join(old.out, "metrics.jsonl"))
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return cfg, err
-		}
-		data = data[:min(int64(len(data)), old.metricsSize)]
-		if old.powerLost {
-			data = data[:p.rand("metrics").IntN(len(data)+1)] // the file is never synced
-		}
-		if err := os.WriteFile(filepath.Join(p.out, "metrics.jsonl"), data, 0o644); err != nil {
+		if err := p.restoreOutputs(old); err != nil {
 			return cfg, err
 		}
 	}
+	if n := w.plan.FailingWrite[p.name]; n > 0 && old == nil {
+		p.mount.failIn, p.diskFailing = n, true
+	}
 	cfg = coordinator.Config{
 		Settings:         w.settings(),
+		Serve:            w.plan.serves(),
+		FindData:         p.findData,
 		Nodes:            w.plan.Workers,
 		MinNodes:         1,
 		Listener:         p.host.listen(workerPort),
@@ -246,9 +242,7 @@ func (p *process) crash(powerLost bool, why string) {
 		return
 	}
 	p.dead, p.powerLost = true, powerLost
-	if info, err := os.Stat(filepath.Join(p.out, "metrics.jsonl")); err == nil && !p.isWorker() {
-		p.metricsSize = info.Size()
-	}
+	p.keepOutputs()
 	w.recordLocked("%v crashes: %s", p, why)
 	w.mu.Unlock()
 	p.host.takeDown(powerLost)
@@ -264,8 +258,8 @@ type progressChecker struct {
 	process *process
 }
 
-func (c *progressChecker) Start(_ job.Spec, step, _ ids.Step) {
-	c.process.world.checkStart(c.process, step)
+func (c *progressChecker) Start(spec job.Spec, step, _ ids.Step) {
+	c.process.world.checkStart(c.process, spec, step)
 }
 
 func (c *progressChecker) Step(r fsm.StepRecord, _ int64, _ float64) {

@@ -16,8 +16,8 @@ import (
 
 // Options tell how to run a plan.
 type Options struct {
-	// Reference is what the run must end with; nil for the run that makes it.
-	Reference *Reference
+	// References are what jobs must end with; nil for the runs that make them.
+	References References
 	// Scratch is a directory for outputs, better in memory. Empty means the system's for temporary
 	// files.
 	Scratch string
@@ -43,7 +43,8 @@ type Report struct {
 	Redone     int            // steps that were done again
 	MostRedone int            // steps that were done again after one failure, at most
 	Crashed    map[string]int // crashes by crash point
-	Reference  *Reference     // of the run itself; nil unless it ended the job
+	Calls      int            // of users, that the queue has answered or may have taken
+	References References     // of the jobs that the run itself has finished
 }
 
 // Digest identifies the trace: two runs with equal digests saw the same events at the same times.

@@ -1,8 +1,8 @@
 package simulation
 
 import (
-	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -14,7 +14,6 @@ func TestScenarios(t *testing.T) {
 	if testing.Short() || raceEnabled {
 		seeds = 2
 	}
-	refs := references(t)
 	cluster := func(replicas, workers int, faults ...[]Fault) Plan {
 		return Plan{Replicas: replicas, Workers: workers, Faults: slices.Concat(faults...)}
 	}
@@ -75,17 +74,36 @@ func TestScenarios(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for seed := range seeds {
 				plan.Seed, plan.CommitEvery, plan.CommitWindow, plan.Large = seed, 1, 1, seed%2 == 1
-				rep := play(t, plan, Options{Reference: refs[false]})
-				for _, v := range rep.Violations {
-					t.Errorf("seed %d: %s", seed, v)
-				}
-				if t.Failed() {
-					for _, line := range rep.Trace {
-						fmt.Println(line)
-					}
-					return
-				}
+				mustPass(t, plan)
 			}
 		})
 	}
+}
+
+// TestFailingFirstWrites fails a disk at each write from the empty directory through the first
+// election. Of three replicas another one is then away, so that the job needs this one.
+func TestFailingFirstWrites(t *testing.T) {
+	for write := 1; write <= firstWrites; write++ {
+		alone := Undisturbed(false)
+		alone.FailingWrite = map[string]int{"c1": write}
+		mustPass(t, alone)
+		for _, host := range []string{"c1", "c2"} { // the first one stands for election at once
+			three := alone
+			three.Replicas, three.FailingWrite = 3, map[string]int{host: write}
+			three.Faults = []Fault{{At: 2 * time.Second, For: time.Minute, Kind: Crash, Host: "c3"}}
+			if rep := mustPass(t, three); rep.Took > time.Minute {
+				t.Errorf("write %d of %s fails: the job waits for c3, want it to end without", write, host)
+			}
+		}
+	}
+}
+
+// mustPass plays a plan, and ends the test with the trace if the checker finds anything.
+func mustPass(t *testing.T, plan Plan) *Report {
+	t.Helper()
+	rep := play(t, plan, Options{References: references(t)})
+	if len(rep.Violations) > 0 {
+		t.Fatalf("%+v: %s\n%s", plan, strings.Join(rep.Violations, "\n"), strings.Join(rep.Trace, "\n"))
+	}
+	return rep
 }

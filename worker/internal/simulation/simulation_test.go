@@ -25,11 +25,11 @@ func TestSimulation(t *testing.T) {
 	g := newChildRunner(t, bug)
 	began := time.Now()
 	told := began // when the last line of progress was logged
-	var seeds, failed, commits, processes, redone, most int
+	var seeds, failed, commits, calls, processes, redone, most int
 	var took float64
 	crashed := map[string]int{}
 	g.playSeeds(t, from, n, func(o outcome) bool {
-		seeds++
+		seeds, calls = seeds+1, calls+o.Calls
 		commits, processes, took = commits+o.Commits, processes+o.Processes, took+o.Took
 		redone, most = redone+o.Redone, max(most, o.MostRedone)
 		for point, k := range o.Crashed {
@@ -54,8 +54,8 @@ func TestSimulation(t *testing.T) {
 		t.Errorf("%d seeds were played, want %d", seeds, n)
 	}
 	t.Logf("%d seeds in %v: %.0f s of simulated time, %d steps committed, %d done again, "+
-		"at most %d after one failure, %d processes started, crashes at crash points: %v",
-		seeds, time.Since(began).Round(time.Millisecond), took, commits, redone, most, processes, crashed)
+		"at most %d after one failure, %d calls of queues, %d processes started, crashes at crash points: %v",
+		seeds, time.Since(began).Round(time.Millisecond), took, commits, redone, most, calls, processes, crashed)
 	if n >= 1000 {
 		for _, point := range slices.Concat(coordinator.Marks(), worker.Marks()) {
 			if crashed[point] == 0 {

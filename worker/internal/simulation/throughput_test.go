@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"testing"
@@ -59,10 +60,10 @@ func (s workload) play(t *testing.T) (job.Settings, []fsm.StepRecord) {
 		}
 		return time.Duration(rows) * rowTime
 	}})
-	if len(rep.Violations) > 0 || rep.Reference == nil {
+	if len(rep.Violations) > 0 || len(rep.References) != 1 {
 		t.Fatalf("%q\n%q", rep.Violations, rep.Trace)
 	}
-	return settings, rep.Reference.Steps
+	return settings, slices.Collect(maps.Values(rep.References))[0].Steps
 }
 
 // ideals returns the seconds that steps take at best, if the work is divisible and if it is not.

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -35,13 +34,16 @@ type world struct {
 
 	ended   chan *process   // processes that have ended, to the director
 	crashes chan crashEvent // crashes at crash points, which the director remedies
+	drained chan struct{}   // closed when the queue's jobs are over and checked
+	over    chan struct{}   // closed when the run is over
+	history history         // of the users' calls
 
 	// Only the director uses these.
 	timetable taskHeap
 	taskCount int                      // numbers the tasks in the order of scheduling
 	slowdowns map[string]*atomic.Int64 // by host: the factor by which its computing is slower
 
-	helpers sync.WaitGroup // counts the goroutines of sendGarbage and replace
+	helpers sync.WaitGroup // counts the goroutines of sendGarbage, replace and useQueue
 
 	mu           sync.Mutex // guards what follows
 	report       *Report
@@ -54,11 +56,10 @@ type world struct {
 	shuttingDown bool                // the run is over, and what happens is not looked at
 
 	// What the checker has seen.
-	leader         string                      // the replica that started the last generation
-	steps          map[ids.Step]fsm.StepRecord // committed steps as first seen
-	lastKnown      ids.Step                    // the last step that was made known as committed
-	lastGeneration ids.Generation              // the last generation that was started
-	lastDealer     *process                    // the process that started it
+	leader         string             // the replica that started the last generation
+	ledgers        map[string]*ledger // by specKey
+	lastGeneration ids.Generation     // the last generation that was started
+	lastDealer     *process           // the process that started it
 }
 
 // crashEvent is a process that has crashed at the crash point of a fault.
@@ -76,14 +77,16 @@ func newWorld(plan Plan, options Options, dir string) *world {
 		startTime:    time.Now(),
 		ended:        make(chan *process, 1<<10),
 		crashes:      make(chan crashEvent, 1<<10),
-		report:       &Report{Plan: plan, Crashed: map[string]int{}},
+		report:       &Report{Plan: plan, Crashed: map[string]int{}, References: References{}},
 		current:      map[string]*process{},
 		disks:        map[string]*disk{},
 		slowdowns:    map[string]*atomic.Int64{},
 		armedCrashes: map[string][]*Fault{},
 		flippedBits:  map[string]func(){},
 		joins:        map[string]bool{},
-		steps:        map[ids.Step]fsm.StepRecord{},
+		ledgers:      map[string]*ledger{},
+		drained:      make(chan struct{}),
+		over:         make(chan struct{}),
 	}
 	w.net.createLinks(plan.hosts())
 	return w
@@ -101,41 +104,51 @@ func (w *world) runScript() {
 	for _, f := range w.plan.Faults {
 		w.schedule(f.At, func() { w.inject(f) })
 	}
+	if w.plan.serves() {
+		w.helpers.Go(w.useQueue)
+	}
+	winner := w.direct()
+	w.report.Took = w.now()
+	w.shutDown()
+	w.checkEnd(winner)
+}
 
-	// Until a coordinator has finished the job: wait for the next event, then do what is due.
+// direct waits for the next event and does what is due, until the queue is drained, patience runs
+// out, or a coordinator has finished the one job: that is the winner.
+func (w *world) direct() (winner *process) {
 	deadline := w.plan.end() + patience
-	var winner *process
-	for winner == nil {
+	for w.now() < deadline {
 		wait := deadline
 		if len(w.timetable) > 0 {
 			wait = min(wait, w.timetable[0].at)
 		}
-		timer := time.NewTimer(wait - w.now())
 		select {
 		case p := <-w.ended:
-			winner = w.handleEnd(p)
+			if winner = w.handleEnd(p); winner != nil {
+				return winner
+			}
+		case <-w.drained:
+			return nil
 		case c := <-w.crashes:
 			w.schedule(w.now()+c.fault.For, func() { w.restart(c.process.name) })
-		case <-timer.C:
+		case <-time.After(wait - w.now()):
 		}
-		timer.Stop()
-		for winner == nil && len(w.timetable) > 0 && w.timetable[0].at <= w.now() {
+		for len(w.timetable) > 0 && w.timetable[0].at <= w.now() {
 			heap.Pop(&w.timetable).(*task).do()
 		}
-		if w.now() >= deadline && winner == nil {
-			w.violation("the job has not ended %v after the last remedy: step %d of %d is committed",
-				patience, w.lastKnown, w.totalSteps())
-			break
-		}
 	}
-	w.report.Took = w.now()
-	w.shutDown()
-	if winner != nil {
-		w.checkOutputs(winner)
+	w.violation("the work has not ended %v after the last remedy", patience)
+	return nil
+}
+
+// sleep waits for a time, and reports whether the run still goes on.
+func (w *world) sleep(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-w.over:
+		return false
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.report.Commits, w.report.Processes = len(w.steps), len(w.processes)
 }
 
 // shutDown ends all processes. Workers that no coordinator told of the job's end are still waiting.
@@ -157,6 +170,7 @@ func (w *world) shutDown() {
 				w.plan.Seed, p, patience, strings.Join(w.report.Trace, "\n")))
 		}
 	}
+	close(w.over)
 	w.helpers.Wait() // the bubble's time stands still once this goroutine returns
 }
 
@@ -169,12 +183,15 @@ func (w *world) handleEnd(p *process) (winner *process) {
 		return nil
 	}
 	p.dead = true
+	if p.err != nil || w.plan.serves() { // else no process comes after it
+		p.keepOutputs()
+	}
 	p.host.takeDown(false)
 	if p.mount != nil {
 		p.mount.crash()
 	}
 	switch {
-	case p.err == nil:
+	case p.err == nil && !w.plan.serves():
 		w.recordLocked("%v has finished", p)
 		if !p.isWorker() {
 			return p
@@ -187,7 +204,7 @@ func (w *world) handleEnd(p *process) (winner *process) {
 		w.recordLocked("%v gives up: %v", p, p.err)
 	case p.name == badHost:
 		w.recordLocked("%v is sent away: %v", p, p.err)
-	case w.joins[p.name] && strings.Contains(p.err.Error(), "was removed"):
+	case w.joins[p.name] && strings.Contains(fmt.Sprint(p.err), "was removed"):
 		// Another fault's remedy had started it before it was removed.
 		w.recordLocked("%v learns that it is removed", p)
 		p.diskLost = true
