@@ -12,7 +12,7 @@
 //	machine              the state machine behind a lock: views, status and changes
 //	checkedlog, bolt     raft's log and vote in a bolt file, with a checksum for every entry
 //	snapshots            raft's snapshots, each a file with a digest
-//	superseded, applied  entries that a leader's snapshot replaces; messages that bring nothing new
+//	superseded, applied  entries that a snapshot replaces; messages that bring nothing new
 //	hclog                raft's own log lines as slog lines
 //	storage              what a simulation replaces the files with
 //

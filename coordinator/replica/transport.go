@@ -15,8 +15,8 @@ import (
 const maxTermJump = 1 << 32
 
 // transport is raft's network transport, with these differences: the book says where a replica is,
-// messages of an absurd term are refused, what is applied is not sent to raft again, and the replica
-// can send messages to its own raft.
+// messages of an absurd term are refused, raft does not get again what it has applied, and the
+// replica can send messages to its own raft.
 type transport struct {
 	*raft.NetworkTransport
 	book    *peerBook
