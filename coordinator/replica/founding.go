@@ -180,6 +180,7 @@ func (n *Node) ask(ctx context.Context, id raft.ServerID) (*answer, error) {
 // found asks the other replicas until this one is part of a cluster. It founds one with them when
 // all of them have answered that they have no log.
 func (n *Node) found(ctx context.Context) {
+	var unconfirmed []founder // of the last round that was complete and slow
 	for pause := foundingPause; ; pause = min(2*pause, maxFoundingPause) {
 		i := n.identity()
 		if i.Cluster != "" {
@@ -187,6 +188,7 @@ func (n *Node) found(ctx context.Context) {
 		}
 		founders := []founder{{ID: i.Replica, Addr: n.addr, Incarnation: i.Incarnation}}
 		var founded *answer
+		began := time.Now()
 		for _, p := range n.peers {
 			if p.ID == i.Replica {
 				continue
@@ -205,6 +207,12 @@ func (n *Node) found(ctx context.Context) {
 			err = n.enter(identity{Cluster: founded.Cluster, Founders: founded.Founders})
 		case len(founders) == len(n.peers):
 			slices.SortFunc(founders, func(a, b founder) int { return cmp.Compare(a.ID, b.ID) })
+			// While one answer was late, another replica may have come back with a new disk. The
+			// others would found a second cluster with that one.
+			if time.Since(began) > foundingPause && !slices.Equal(founders, unconfirmed) {
+				unconfirmed = founders
+				continue
+			}
 			err = n.enter(identity{Cluster: clusterOf(founders), Founders: founders})
 		}
 		if err != nil && !deposed(err) {
