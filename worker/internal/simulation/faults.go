@@ -1,8 +1,10 @@
 package simulation
 
 import (
+	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/dptune/dpt/coordinator"
 )
@@ -94,8 +96,10 @@ func (w *world) inject(f Fault) {
 		files := !slices.ContainsFunc(w.plan.Faults, loses)
 		w.mu.Lock()
 		what, undo := w.disk(f.Host).flipBit(p.rand("bit flip"), files)
-		if undo != nil && w.flippedBits[f.Host] == nil {
-			w.flippedBits[f.Host] = undo
+		// The same holds for a state whose other copy was damaged before.
+		lastCopy := strings.HasPrefix(what, "file ") && cmp.Or(w.damaged[what], f.Host) != f.Host
+		if undo != nil && w.flippedBits[f.Host] == nil && !lastCopy {
+			w.flippedBits[f.Host], w.damaged[what] = undo, f.Host
 			w.recordLocked("%v: a bit of %s flips", p, what)
 		} else if undo != nil {
 			undo()

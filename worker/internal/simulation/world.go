@@ -52,6 +52,7 @@ type world struct {
 	disks        map[string]*disk    // by host
 	armedCrashes map[string][]*Fault // by host: CrashAtPoint faults that wait for their point
 	flippedBits  map[string]func()   // by host: flips the bit on its disk back
+	damaged      map[string]string   // by what has had a bit flipped: on which host
 	joins        map[string]bool     // by host: its replica was replaced by one that joins
 	shuttingDown bool                // the run is over, and what happens is not looked at
 
@@ -83,6 +84,7 @@ func newWorld(plan Plan, options Options, dir string) *world {
 		slowdowns:    map[string]*atomic.Int64{},
 		armedCrashes: map[string][]*Fault{},
 		flippedBits:  map[string]func(){},
+		damaged:      map[string]string{},
 		joins:        map[string]bool{},
 		ledgers:      map[string]*ledger{},
 		drained:      make(chan struct{}),
