@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -64,7 +65,24 @@ func (h *history) linearizable() bool {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return len(h.calls) == 0 || porcupine.CheckOperations(model.ToModel(), h.calls)
+	return len(h.calls) == 0 || porcupine.CheckOperations(model.ToModel(), withoutRepeats(h.calls))
+}
+
+// withoutRepeats keeps the earliest of equal calls that have no answer, since each doubles the
+// search. A job is submitted or cancelled once at most; it may be put first again. Leaving out such
+// a call excuses no answer.
+func withoutRepeats(calls []porcupine.Operation) []porcupine.Operation {
+	byStart := func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) }
+	kept := map[Method]int{Submit: 1, Cancel: 1, Prioritize: 2}
+	seen := map[string]int{}
+	return slices.DeleteFunc(slices.SortedFunc(slices.Values(calls), byStart), func(o porcupine.Operation) bool {
+		if !o.Output.(reply).lost {
+			return false
+		}
+		c := o.Input.(Call)
+		seen[c.String()]++
+		return seen[c.String()] > kept[c.Method]
+	})
 }
 
 // queue is the model of a queue, as coordpb/jobs.proto describes it: the jobs that are over, oldest

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"slices"
 	"testing"
 
 	"google.golang.org/grpc/codes"
@@ -37,6 +38,7 @@ func TestHistory(t *testing.T) {
 		{"an acknowledged job is not found", false, []answered{submitA, do(Cancel, "a", codes.NotFound)}},
 		{"an unanswered call comes late", true, []answered{lostA, list(), list(a(fsm.Waiting, 0))}},
 		{"an unanswered call is undone", false, []answered{lostA, list(a(fsm.Waiting, 0)), list()}},
+		{"many are undone", false, append(slices.Repeat([]answered{lostA}, 50), list(a(fsm.Waiting, 0)), list())},
 		{"a name is given twice", false, []answered{submitA, rivalA}},
 		{"a cancelled job ends", false, []answered{submitA, do(Cancel, "a", codes.OK), list(a(fsm.Finished, 3))}},
 		{"steps go back", false, []answered{submitA, list(a(fsm.Running, 2)), list(a(fsm.Running, 1))}},
