@@ -19,9 +19,9 @@ PROTOC_GEN_GO_GRPC := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
 # there. All others run without it.
 RACE_PACKAGES := ./worker/... ./coordinator/... ./allreduce/... ./cmd/internal/tlsconf
 # Of these, what one goroutine computes in each test runs without.
-NO_RACE_PACKAGES := ./coordinator/job ./coordinator/lab/report
+NO_RACE_PACKAGES := ./coordinator/job ./coordinator/sweep/report
 # And what is worth both: the simulation plays 1,000 seeds without the race detector, 50 with it.
-BOTH_PACKAGES := ./worker/internal/simulation
+BOTH_PACKAGES := ./internal/sim
 
 race_packages = $$($(GO) list $(RACE_PACKAGES) | grep -vxF "$$($(GO) list $(NO_RACE_PACKAGES))")
 unit_packages = $$($(GO) list ./... | grep -vxF "$(race_packages)") $(BOTH_PACKAGES)
@@ -232,8 +232,8 @@ SIM_FROM ?= 1
 .PHONY: simulate
 simulate: ## Simulate clusters under faults, SIM_SEEDS (1000) seeds from SIM_FROM (1).
 	@mkdir -p bin
-	$(GO) run ./worker/internal/simulation/replay -o bin/simulation.test
-	cd worker/internal/simulation && SIM_SEEDS=$(SIM_SEEDS) SIM_FROM=$(SIM_FROM) \
+	$(GO) run ./internal/sim/replay -o bin/simulation.test
+	cd internal/sim && SIM_SEEDS=$(SIM_SEEDS) SIM_FROM=$(SIM_FROM) \
 	  ../../../bin/simulation.test -test.run '^TestSimulation$$' -test.v -test.timeout 0
 
 .PHONY: bench

@@ -17,8 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/allreduce/refusals"
-	"github.com/dptune/dpt/allreduce/strangers"
+	"github.com/dptune/dpt/internal/connlimit"
 )
 
 // Config is what a Node needs. Exactly one of Listener and Registrar is set; every other field has
@@ -83,7 +82,7 @@ type Node struct {
 	jobs    map[string]membership       // by job id
 	live    map[*Ring]struct{}          // rings that hold goroutines or connections
 	pending map[*pendingStream]struct{} // streams that came before their generation was joined
-	refused refusals.Counter            // streams without a hello
+	refused connlimit.LogLimiter        // streams without a hello
 }
 
 // membership is a job's latest generation here and its ring.
@@ -132,7 +131,7 @@ func NewNode(config Config) (*Node, error) {
 	}
 	n.server = grpc.NewServer(serverOptions(config)...)
 	n.server.RegisterService(&serviceDesc, n)
-	guarded := strangers.Listen(config.Listener, strangers.Options{
+	guarded := connlimit.Listen(config.Listener, connlimit.Options{
 		Places:     maxStrangers,
 		Patience:   config.pendingTimeout + connectionTimeout,
 		ReadBuffer: ioBuffer,
@@ -230,7 +229,7 @@ func (n *Node) pass(stream grpc.ServerStream) error {
 			"job", h.job, "generation", h.generation, "from", h.from, "reason", err)
 		return err
 	}
-	strangers.IntroduceCaller(stream.Context())
+	connlimit.IntroduceCaller(stream.Context())
 	return r.serve(i, stream)
 }
 

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/allreduce/dial"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // reachMethod is served by no node: the answer says so, and with it that a node is there.

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/allreduce/dial"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // Member is one member of a ring, as all others know it.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/dptune/dpt/allreduce/strangers"
+	"github.com/dptune/dpt/internal/connlimit"
 )
 
 // The gRPC service has one method: a stream on which a member passes messages
@@ -61,7 +61,7 @@ const (
 )
 
 func serverOptions(c Config) []grpc.ServerOption {
-	options := append(strangers.ServerOptions(),
+	options := append(connlimit.ServerOptions(),
 		grpc.MaxRecvMsgSize(c.MaxMessageBytes),
 		grpc.InitialWindowSize(window),
 		grpc.InitialConnWindowSize(window),

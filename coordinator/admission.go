@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/dptune/dpt/allreduce/strangers"
+	"github.com/dptune/dpt/internal/connlimit"
 )
 
 const (
@@ -22,8 +22,8 @@ const (
 )
 
 // admission guards the workers' port against strangers. nodes is the number of workers in a job.
-func admission(l net.Listener, nodes int, logger *slog.Logger) *strangers.Listener {
-	return strangers.Listen(l, strangers.Options{
+func admission(l net.Listener, nodes int, logger *slog.Logger) *connlimit.Listener {
+	return connlimit.Listen(l, connlimit.Options{
 		Places:     max(maxStrangers, 2*nodes),
 		Patience:   strangerTimeout,
 		ReadBuffer: 32 << 10,
@@ -34,7 +34,7 @@ func admission(l net.Listener, nodes int, logger *slog.Logger) *strangers.Listen
 // introduceUnary and introduceStream introduce the caller once its request is there. Who sends a
 // stream of messages introduces himself by the first: a worker by its hello, not by its call.
 func introduceUnary(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-	strangers.IntroduceCaller(ctx)
+	connlimit.IntroduceCaller(ctx)
 	return handle(ctx, request)
 }
 
@@ -53,7 +53,7 @@ type requestStream struct{ grpc.ServerStream }
 func (s requestStream) RecvMsg(m any) error {
 	err := s.ServerStream.RecvMsg(m)
 	if err == nil {
-		strangers.IntroduceCaller(s.Context())
+		connlimit.IntroduceCaller(s.Context())
 	}
 	return err
 }

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dptune/dpt/allreduce/dial"
 	"github.com/dptune/dpt/coordinator/blobs"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
@@ -21,6 +20,7 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/coordinator/roles"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // Config is how a coordinator runs a job. Nothing in it changes the job's result.

@@ -12,8 +12,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/dptune/dpt/allreduce/dial"
-	"github.com/dptune/dpt/allreduce/strangers"
 	"github.com/dptune/dpt/coordinator/blobsync"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
@@ -22,6 +20,8 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // LoadError means that the model, the data or the settings of Config.Settings cannot be used.
@@ -124,7 +124,7 @@ func open(cfg *Config) (*process, error) {
 		Serve:      cfg.Serve,
 		LoadedJob:  p.loadedJob,
 		Dial:       cfg.dialReplica,
-		Introduced: strangers.IntroduceCaller,
+		Introduced: connlimit.IntroduceCaller,
 		Silence:    cfg.HeartbeatTimeout,
 		Logger:     cfg.Logger,
 	})
@@ -235,7 +235,7 @@ func (p *process) run(ctx context.Context) error {
 
 // newServer is the gRPC server of the port for workers and clients.
 func (p *process) newServer() *grpc.Server {
-	srv := grpc.NewServer(append(strangers.ServerOptions(),
+	srv := grpc.NewServer(append(connlimit.ServerOptions(),
 		grpc.Creds(p.cfg.Credentials),
 		grpc.ConnectionTimeout(connectionTimeout),
 		grpc.MaxRecvMsgSize(coordpb.MaxMessage),

@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // The leader's part in the queue: jobs run one after another on the same workers, which keep what
@@ -92,7 +92,7 @@ func (c *controller) onLoaded(l *loadedJob) {
 	case l.err != nil && running:
 		s := c.node.Status()
 		reason := clipReason(fmt.Sprintf("replica %s leads now and cannot go on with it: %s",
-			c.node.ID(), guard.Withhold(l.err)))
+			c.node.ID(), redact.Message(l.err)))
 		c.logger.Error("job cannot go on", "job", q.Name, "reason", l.err)
 		c.propose(&applied{entry: jobFailed(s.Step, reason)})
 	case l.err != nil:
@@ -143,7 +143,7 @@ func (c *controller) refuseJob(q fsm.Queued, why error) {
 	if plantedFatalJob {
 		c.failed = why
 	}
-	c.propose(&applied{entry: jobCancelled(q.ID, guard.Withhold(why))})
+	c.propose(&applied{entry: jobCancelled(q.ID, redact.Message(why))})
 }
 
 // checkSameJob refuses to go on with a job from other data, or another model, than it was started

@@ -13,9 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/allreduce/refusals"
-	"github.com/dptune/dpt/allreduce/strangers"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/connlimit"
 )
 
 // outboxSize bounds the messages that wait for one worker. The leader sends at most a few per step
@@ -149,7 +148,7 @@ type server struct {
 	closed  <-chan struct{} // closed when the controller takes no more events
 
 	mu      sync.Mutex
-	refused refusals.Counter // workers that speak another protocol; under mu
+	refused connlimit.LogLimiter // workers that speak another protocol; under mu
 }
 
 // post hands an event to the controller, or reports that there is none any more.
@@ -172,7 +171,7 @@ func (s *server) serve(stream coordpb.Coordinator_SessionServer) error {
 	if err != nil {
 		return err
 	}
-	strangers.IntroduceCaller(ctx)
+	connlimit.IntroduceCaller(ctx)
 	ses := &session{
 		id:      hello.WorkerId,
 		addr:    hello.RingAddr,

@@ -10,9 +10,9 @@ import (
 
 	"github.com/dptune/dpt/coordinator/blobsync"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/deal"
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/assign"
 	"github.com/dptune/dpt/coordinator/job"
 )
 
@@ -177,9 +177,9 @@ func (c *controller) noteDealt(t ids.Step, s *session, micros []int) {
 }
 
 // workOf is what there is to deal of a step.
-func (c *controller) workOf(t ids.Step, p *job.StepPlan) deal.Work {
+func (c *controller) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 	held, begun := c.heldContributions(t)
-	work := deal.Work{
+	work := assign.Work{
 		Costs:    p.Costs,
 		Speeds:   c.gen.speeds(),
 		Held:     held,

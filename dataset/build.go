@@ -3,7 +3,7 @@ package dataset
 import (
 	"fmt"
 
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/sysmem"
 )
 
 // Example is one pair of texts: what the encoder reads and what the decoder should generate.
@@ -53,7 +53,7 @@ func newBuilder(s *spec, tmpl Template, split string) *builder {
 		labeled := true
 		b.labeled = &labeled
 	}
-	b.most = guard.MostMemory()
+	b.most = sysmem.Limit()
 	return b
 }
 

@@ -11,7 +11,9 @@ import (
 	"strings"
 
 	"github.com/BurntSushi/toml"
-	"github.com/dptune/dpt/dataset/guard"
+
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // Description is all that makes a task: how a row of data becomes a pair of texts, and how answers
@@ -92,13 +94,13 @@ const maxDescription = 1 << 20
 
 // ReadDescription reads and checks a description's file in TOML.
 func ReadDescription(path string) (Description, error) {
-	data, err := guard.ReadFile(path)
+	data, err := fsutil.ReadFile(path)
 	if err != nil {
 		return Description{}, fmt.Errorf("cannot read the description of a task: %w", err)
 	}
 	d, err := ParseDescription(data)
 	if err != nil {
-		return Description{}, guard.Contents(path, fmt.Errorf("%s: %w", path, err))
+		return Description{}, redact.Contents(path, fmt.Errorf("%s: %w", path, err))
 	}
 	return d, nil
 }

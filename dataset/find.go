@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // splitNames are the names of a split's files without their format, the published one first.
@@ -59,7 +59,7 @@ func findSplit(fsys fs.FS, task Task, split string) (splitFiles, error) {
 		done()
 		shown := displayPath(in, dir)
 		err = fmt.Errorf("cannot open the %s split of %s: %w", split, task.Name(), err)
-		return splitFiles{}, guard.Contents(shown, err)
+		return splitFiles{}, redact.Contents(shown, err)
 	}
 	return splitFiles{in, names, done}, nil
 }

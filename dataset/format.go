@@ -14,8 +14,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/dptune/dpt/dataset/guard"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/dptune/dpt/internal/sysmem"
 )
 
 // rowReader gives the rows of a file, in their order.
@@ -75,7 +76,7 @@ func openRows(f fs.File, name string, longest int) (rowReader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("unpacking failed: %w", err)
 	}
-	return formats[format](nil, guard.Unpacked(r), longest)
+	return formats[format](nil, sysmem.LimitReader(r), longest)
 }
 
 // jsonRows reads one JSON object a line.
@@ -203,7 +204,7 @@ func inMemory(f fs.File, r io.Reader) (io.ReaderAt, int64, error) {
 		}
 		return at, info.Size(), nil
 	}
-	data, err := io.ReadAll(guard.Unpacked(r))
+	data, err := io.ReadAll(sysmem.LimitReader(r))
 	if err != nil {
 		return nil, 0, err
 	}

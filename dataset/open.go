@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/dptune/dpt/dataset/guard"
 	"github.com/dptune/dpt/dataset/mini"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // wantDir describes a data directory, for errors.
@@ -32,13 +32,13 @@ func OpenDir(dir string) (fs.FS, error) {
 	if !info.IsDir() && strings.EqualFold(filepath.Ext(dir), ".zip") {
 		// The file stays open as long as the result is used, and is closed when that is collected.
 		parent := filepath.Dir(dir)
-		archive, _, err := openZip(namedFS{FS: guard.DirFS(parent), dir: parent}, filepath.Base(dir))
+		archive, _, err := openZip(namedFS{FS: fsutil.DirFS(parent), dir: parent}, filepath.Base(dir))
 		return archive, err
 	}
 	if !info.IsDir() {
 		return nil, fmt.Errorf("data directory %q is a file, want %s", dir, wantDir)
 	}
-	return namedFS{FS: guard.DirFS(dir), dir: dir}, nil
+	return namedFS{FS: fsutil.DirFS(dir), dir: dir}, nil
 }
 
 // namedFS is a file system whose files have names for errors that start with dir.

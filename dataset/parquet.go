@@ -11,8 +11,9 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"github.com/dptune/dpt/dataset/guard"
 	"github.com/parquet-go/parquet-go"
+
+	"github.com/dptune/dpt/internal/sysmem"
 )
 
 // parquetRows reads the rows of a Parquet file, whatever its schema.
@@ -46,7 +47,7 @@ func checkRowGroups(file *parquet.File) error {
 		for _, c := range group.Columns {
 			size += max(0, c.MetaData.TotalUncompressedSize)
 		}
-		if err := guard.CheckMemory(size); err != nil {
+		if err := sysmem.Check(size); err != nil {
 			return fmt.Errorf("row group %d: %w", i, err)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"io/fs"
 	"strings"
 
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // The names of the splits.
@@ -105,12 +105,12 @@ func (r *splitReader) readFile(fsys fs.FS, name string, longest int) error {
 	file, err := fsys.Open(name)
 	if err != nil {
 		err = fmt.Errorf("cannot open the %s split of %s: %w", r.split, r.task.Name(), renamePath(err, shown))
-		return guard.Contents(shown, err)
+		return redact.Contents(shown, err)
 	}
 	defer file.Close()
 	rows, err := openRows(file, name, longest)
 	if err != nil {
-		return guard.Contents(shown, fmt.Errorf("%s: %w", shown, err))
+		return redact.Contents(shown, fmt.Errorf("%s: %w", shown, err))
 	}
 	return r.readRows(rows, shown)
 }
@@ -132,7 +132,7 @@ func (r *splitReader) readRows(rows rowReader, shown string) error {
 		}
 		if err != nil {
 			at := shown + rows.at()
-			return guard.Contents(at, fmt.Errorf("%s: %w", at, err))
+			return redact.Contents(at, fmt.Errorf("%s: %w", at, err))
 		}
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/sysmem"
 )
 
 // zipFS is a zip file's content. What a file in it unpacks to is bounded.
@@ -24,7 +25,7 @@ func (z zipFS) Open(name string) (fs.File, error) {
 	if dir, ok := f.(fs.ReadDirFile); ok {
 		return dir, nil
 	}
-	return zipFile{f, guard.Unpacked(f)}, nil
+	return zipFile{f, sysmem.LimitReader(f)}, nil
 }
 
 type zipFile struct {
@@ -40,7 +41,7 @@ func openZip(fsys fs.FS, name string) (archive fs.FS, done func(), err error) {
 	shown := displayPath(fsys, name)
 	f, err := fsys.Open(name)
 	if err != nil {
-		return nil, nil, guard.Contents(shown, renamePath(err, shown))
+		return nil, nil, redact.Contents(shown, renamePath(err, shown))
 	}
 	at, size, err := inMemory(f, f)
 	if err == nil {
@@ -53,7 +54,7 @@ func openZip(fsys fs.FS, name string) (archive fs.FS, done func(), err error) {
 		}
 	}
 	_ = f.Close()
-	return nil, nil, guard.Contents(shown, fmt.Errorf("%s: not a zip file that can be read: %w", shown, err))
+	return nil, nil, redact.Contents(shown, fmt.Errorf("%s: not a zip file that can be read: %w", shown, err))
 }
 
 // checkNames refuses names that would break an error's line.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/lab/meter"
 	"github.com/dptune/dpt/model/lab/unfused"
+	"github.com/dptune/dpt/model/meter"
 )
 
 // TestMicroBatchesTogether: on every engine of the build and in every dtype, micro-batches in one

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/internal/gauss"
 	"github.com/dptune/dpt/model/t5"
 )
 

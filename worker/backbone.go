@@ -14,9 +14,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/allreduce/transfer"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -188,15 +189,15 @@ func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb
 		}
 		return &weightsReader{session: s, stream: stream, cancel: cancel}, nil
 	}
-	return transfer.Fetch(ctx, path, transfer.File{Size: f.Size}, source, transfer.Options{
+	return download.Fetch(ctx, path, download.File{Size: f.Size}, source, download.Options{
 		Attempts: fetchAttempts,
 		Logger:   s.Logger,
 		Volatile: true,
 		Progress: func(there int64) {
 			if time.Since(word) >= fetchWord {
 				word = time.Now()
-				s.Logger.Info("fetching the model", "file", f.Name, "there", transfer.Bytes(there),
-					"of", transfer.Bytes(f.Size))
+				s.Logger.Info("fetching the model", "file", f.Name, "there", format.Bytes(there),
+					"of", format.Bytes(f.Size))
 			}
 		},
 	})
@@ -218,7 +219,7 @@ func (r *weightsReader) Read(b []byte) (int, error) {
 		if err == io.EOF {
 			return 0, err
 		} else if status.Code(err) == codes.NotFound { // the job is over, or another coordinator leads
-			return 0, &transfer.FinalError{Err: fmt.Errorf("%w: %w", errNoModel, plainError(err))}
+			return 0, &download.FinalError{Err: fmt.Errorf("%w: %w", errNoModel, plainError(err))}
 		} else if err != nil {
 			return 0, fmt.Errorf("%w: %w", errNoModel, plainError(err))
 		}

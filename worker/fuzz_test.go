@@ -17,8 +17,8 @@ import (
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/lab/tinyrandom"
 	"github.com/dptune/dpt/model/optim"
 )
 
@@ -78,7 +78,7 @@ func (s *scriptedStream) CloseSend() error { return nil }
 // The first byte is how many messages of a good beginning (welcome, generation, plan) come first.
 // Then comes each message after its length.
 func FuzzCoordinatorMessages(f *testing.F) {
-	backbone, err := model.Open(tinyrandom.Dir(f), model.Options{Threads: 1})
+	backbone, err := model.Open(testmodel.Dir(f), model.Options{Threads: 1})
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/sysmem"
 )
 
 const (
@@ -64,6 +64,6 @@ func (s *session) sendHeartbeats(ctx context.Context, interval time.Duration) {
 
 // sendHeartbeat sends one heartbeat, with what memory this process uses.
 func (s *session) sendHeartbeat() error {
-	beat := &coordpb.Heartbeat{Memory: guard.UsedMemory(), Time: time.Now().UnixNano()}
+	beat := &coordpb.Heartbeat{Memory: sysmem.Resident(), Time: time.Now().UnixNano()}
 	return s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Heartbeat{Heartbeat: beat}})
 }

@@ -17,10 +17,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/allreduce"
-	"github.com/dptune/dpt/allreduce/dial"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -299,7 +299,7 @@ func (s *session) takeJob(ctx context.Context, w *coordpb.Welcome) (*trainer, er
 		return job, err
 	}
 	s.Logger.Error("this worker cannot take part in the job, and waits for the next", "job", w.JobId, "reason", err)
-	m := &coordpb.Unfit{JobId: w.JobId, Error: guard.Withhold(err)}
+	m := &coordpb.Unfit{JobId: w.JobId, Error: redact.Message(err)}
 	if err := s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Unfit{Unfit: m}}); err != nil {
 		return nil, s.streamError(err)
 	}
@@ -326,7 +326,7 @@ func (s *session) prepareJob(ctx context.Context, w *coordpb.Welcome) (*trainer,
 	case err != nil && ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	case err != nil:
-		return nil, &localError{guard.Contents("model "+tiny.NameOf(w.ModelName), err)}
+		return nil, &localError{redact.Contents("model "+tiny.NameOf(w.ModelName), err)}
 	}
 	job, err := newTrainer(s.worker, w)
 	if err != nil {

@@ -28,9 +28,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/allreduce"
-	"github.com/dptune/dpt/allreduce/dial"
-	"github.com/dptune/dpt/allreduce/transfer"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/model"
 )
 
@@ -47,7 +47,7 @@ type Config struct {
 	// Model is the backbone's path on this machine. Empty means the path that the coordinator names
 	// or, if the job's backbone is not there, a copy in Cache, which the coordinator fills.
 	Model   string
-	Cache   *transfer.Cache // nil keeps no copies
+	Cache   *download.Cache // nil keeps no copies
 	Options model.Options
 	Version string // of this build, for messages to people
 	Logger  *slog.Logger
@@ -111,7 +111,7 @@ type worker struct {
 	ring          *allreduce.Node
 	backbone      Backbone        // nil before the first job
 	backbonePath  string          // the path that backbone was loaded from
-	copy          *transfer.Entry // of Cache, if backbone was loaded from there; else nil
+	copy          *download.Entry // of Cache, if backbone was loaded from there; else nil
 	contributions contributionCache
 	trainer       *trainer    // the last session's, for its memory and its state; nil before the first
 	gen           *generation // the latest; nil while there is none

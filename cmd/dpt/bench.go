@@ -16,10 +16,11 @@ import (
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/cmd/internal/usage"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/lab/meter"
 	"github.com/dptune/dpt/model/lab/unfused"
+	"github.com/dptune/dpt/model/meter"
 	"github.com/dptune/dpt/model/t5"
 )
 
@@ -242,7 +243,7 @@ func (f *benchFlags) measure(ctx context.Context, b *bench, batches [][]model.Pa
 			f.line.Draw(int64(n), int64(f.passes), fmt.Sprintf("pass %d of %d", n, f.passes))
 		} else {
 			f.line.Draw(int64(total), int64(f.time), plural(n, "pass", "passes"),
-				fmt.Sprintf("%s of %s", progress.Duration(total.Seconds()), progress.Duration(f.time.Seconds())))
+				fmt.Sprintf("%s of %s", format.Duration(total.Seconds()), format.Duration(f.time.Seconds())))
 		}
 		if f.passes > 0 && n >= f.passes || f.passes == 0 && n >= 3 && total >= f.time {
 			break

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/lab/meter"
+	"github.com/dptune/dpt/model/meter"
 )
 
 // benchReport is the result of a measurement, as --json prints it. Rates are those of the median

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/certs"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/internal/certs"
 )
 
 // oneDay is the unit of --days.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestCerts(t *testing.T) {
@@ -49,7 +49,7 @@ func TestCertsForSecrets(t *testing.T) {
 		}
 		same := map[string]string{"ca.crt": "ca.pem", "tls.crt": files + ".pem", "tls.key": files + "-key.pem"}
 		for _, e := range entries {
-			if !bytes.Equal(cmdtest.ReadFile(t, dir, folder, e.Name()), cmdtest.ReadFile(t, dir, same[e.Name()])) {
+			if !bytes.Equal(testutil.ReadFile(t, dir, folder, e.Name()), testutil.ReadFile(t, dir, same[e.Name()])) {
 				t.Errorf("%s/%s differs from %s", folder, e.Name(), same[e.Name()])
 			}
 		}

@@ -10,17 +10,17 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // startReplica runs a replica without workers and returns its addresses for workers and for
 // replicas.
 func startReplica(t *testing.T, id string, join bool, options ...func(*coordinator.Config)) (work, raft string) {
 	t.Helper()
-	workers, replicas := cmdtest.Listen(t), cmdtest.Listen(t)
+	workers, replicas := testutil.Listen(t), testutil.Listen(t)
 	raft = replicas.Addr().String()
 	s := job.DefaultSettings()
 	s.Model, s.PromptLength, s.Bottleneck = tinyModel, 4, 2

@@ -16,13 +16,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dptune/dpt/allreduce/dial"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/dashboard"
 	"github.com/dptune/dpt/cmd/internal/httpport"
 	"github.com/dptune/dpt/cmd/internal/tlsconf"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/lab/sweep"
+	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // runDashboard shows a coordinator's dashboard on this machine.

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/lab/sweep"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/sweep"
 )
 
 // fileJobs is a jobs service for what runs have left in a directory, where no coordinator serves

@@ -13,7 +13,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // textRow is a row of a converted split. The task dataset.Pairs reads it.
@@ -90,7 +90,7 @@ func runDataConvert(ctx context.Context, args []string, std cli.IO) error {
 // writeTexts writes a split to a file, whole or not at all.
 func writeTexts(ctx context.Context, path string, split examples, format func(io.Writer) rowWriter) error {
 	_, training := split.(*dataset.Training)
-	return checkpoint.WriteAtomic(path, func(file io.Writer) error {
+	return fsutil.WriteAtomic(path, func(file io.Writer) error {
 		w := format(file)
 		for i := range split.Len() {
 			if i%1024 == 0 && ctx.Err() != nil {

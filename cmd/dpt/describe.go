@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // runDescribe says all about a job.
@@ -85,9 +86,9 @@ func writeJob(w io.Writer, j *coordpb.Job, s *standing) error {
 	runs := j.Status == string(fsm.Running)
 	if j.TotalSteps > 0 {
 		row("Step", "%d of %d", j.Step, j.TotalSteps)
-		took := progress.Duration(j.Seconds)
+		took := format.Duration(j.Seconds)
 		if j.SecondsLeft > 0 {
-			took += ", about " + progress.Duration(j.SecondsLeft) + " left"
+			took += ", about " + format.Duration(j.SecondsLeft) + " left"
 		}
 		row("Time", "%s", took)
 		row("State", "%s", j.StateDigest)

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // writeRun writes the files of a run whose state after each step is named by a letter.
@@ -27,12 +27,12 @@ func writeRun(t *testing.T, name string, lr float64, states string) string {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	cmdtest.WriteFile(t, filepath.Join(dir, "job.json"), data)
+	testutil.WriteFile(t, filepath.Join(dir, "job.json"), data)
 	var lines strings.Builder
 	for i, state := range states {
 		fmt.Fprintf(&lines, `{"step":%d,"loss":%g,"seconds":0.5,"state_digest":"%c"}`+"\n", i+1, lr, state)
 	}
-	cmdtest.WriteFile(t, filepath.Join(dir, "metrics.jsonl"), []byte(lines.String()))
+	testutil.WriteFile(t, filepath.Join(dir, "metrics.jsonl"), []byte(lines.String()))
 	return dir
 }
 

@@ -18,13 +18,13 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"github.com/dptune/dpt/allreduce/dial"
-	"github.com/dptune/dpt/allreduce/transfer"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/cmd/internal/tlsconf"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
 )
 
@@ -81,7 +81,7 @@ func runDoctor(ctx context.Context, args []string, std cli.IO) error {
 	all := []finding{{
 		machine: "this machine",
 		found: fmt.Sprintf("dpt %s, engines %s, %s, %s of memory free", cli.Version(), commaList(model.Engines()),
-			progress.Count(runtime.NumCPU(), "CPU"), transfer.Bytes(guard.FreeMemory())),
+			progress.Count(runtime.NumCPU(), "CPU"), format.Bytes(sysmem.Available())),
 	}}
 	for _, addr := range f.coord {
 		all = append(all, a.examineReplicas(ctx, addr)...)
@@ -212,7 +212,7 @@ func (a *asker) examineMembers(ctx context.Context) (list []finding) {
 			f.found = fmt.Sprintf("lacks the last %d of the log's entries", r.Lag)
 		}
 		if r.SilentSeconds > 0 {
-			f.found = "has not answered the leader for " + progress.Duration(r.SilentSeconds)
+			f.found = "has not answered the leader for " + format.Duration(r.SilentSeconds)
 			f.do = fmt.Sprintf("see whether it runs, and whether the others reach %s", r.Addr)
 		}
 		if r.Id != members.Leader {
@@ -252,9 +252,9 @@ func describeClock(ahead float64, than string) string {
 	case math.Abs(ahead) <= 1:
 		return "clock as " + than
 	case ahead > 0:
-		return fmt.Sprintf("clock %s ahead of %s", progress.Duration(ahead), than)
+		return fmt.Sprintf("clock %s ahead of %s", format.Duration(ahead), than)
 	}
-	return fmt.Sprintf("clock %s behind %s", progress.Duration(-ahead), than)
+	return fmt.Sprintf("clock %s behind %s", format.Duration(-ahead), than)
 }
 
 // examineWorker judges a worker by what the leader knows of it.

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 )
@@ -144,7 +145,7 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 	if err := os.MkdirAll(f.submission, 0o777); err != nil {
 		return fmt.Errorf("--submission: %w", err)
 	}
-	return checkpoint.WriteFileAtomic(filepath.Join(f.submission, split.Task.SubmissionFile()), data)
+	return fsutil.WriteFileAtomic(filepath.Join(f.submission, split.Task.SubmissionFile()), data)
 }
 
 // readTasks returns the tasks of --task, else those that the prompt's file describes. The template
@@ -293,5 +294,5 @@ func writePredictions(path string, predictions []prediction) error {
 			return err
 		}
 	}
-	return checkpoint.WriteFileAtomic(path, b.Bytes())
+	return fsutil.WriteFileAtomic(path, b.Bytes())
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestEval(t *testing.T) {
@@ -38,7 +38,7 @@ func TestEval(t *testing.T) {
 			report["examples"] != 3.0 {
 			t.Errorf("%s: report %s", name, out)
 		}
-		for _, p := range jsonLines[prediction](t, string(cmdtest.ReadFile(t, predictions))) {
+		for _, p := range jsonLines[prediction](t, string(testutil.ReadFile(t, predictions))) {
 			if p.ID == "" || (p.Target == "") == (p.Answers == nil) {
 				t.Errorf("%s: prediction %+v, want an id and a target or answers", name, p)
 			}
@@ -69,7 +69,7 @@ func TestEvalSeveralTasks(t *testing.T) {
 		t.Errorf("report %s, want a line of COPA and one of CB", out)
 	}
 	var tasks []string
-	for _, p := range jsonLines[prediction](t, string(cmdtest.ReadFile(t, predictions))) {
+	for _, p := range jsonLines[prediction](t, string(testutil.ReadFile(t, predictions))) {
 		tasks = append(tasks, p.Task)
 	}
 	if got := strings.Join(tasks, " "); got != "copa copa cb cb" {
@@ -105,7 +105,7 @@ labels = [{data = "good", target = "copy"}, "bad"]
 	if !strings.Contains(out, `"accuracy":`) || !strings.Contains(out, `"task":"reviews","split":"val"`) {
 		t.Errorf("report %s, want the accuracy of reviews", out)
 	}
-	if lines := jsonLines[prediction](t, string(cmdtest.ReadFile(t, answers))); len(lines) != 2 ||
+	if lines := jsonLines[prediction](t, string(testutil.ReadFile(t, answers))); len(lines) != 2 ||
 		lines[0].Target != "copy" || lines[1].ID != "1" {
 		t.Errorf("predictions %+v", lines)
 	}
@@ -126,7 +126,7 @@ func TestEvalSubmission(t *testing.T) {
 	}
 	mustRun(t, nil, append(args, "--submission", dir)...)
 	for _, file := range []string{"CB.jsonl", "WSC.jsonl"} {
-		text := string(cmdtest.ReadFile(t, filepath.Join(dir, file)))
+		text := string(testutil.ReadFile(t, filepath.Join(dir, file)))
 		if strings.Count(text, "\n") != 3 || !strings.HasPrefix(text, `{"idx":0,"label":"`) {
 			t.Errorf("%s holds %s, want three lines with idx and label", file, text)
 		}

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
@@ -45,7 +45,7 @@ func TestExport(t *testing.T) {
 	// The other format is the file that a run writes.
 	again := filepath.Join(dir, "again.safetensors")
 	mustRun(t, nil, "export", "--prompt", file, "--format", "prompt", "--out", again)
-	if !bytes.Equal(cmdtest.ReadFile(t, again), cmdtest.ReadFile(t, file)) {
+	if !bytes.Equal(testutil.ReadFile(t, again), testutil.ReadFile(t, file)) {
 		t.Error("a prompt exported as it is has other bytes")
 	}
 	if code, _, errs := dpt(t, nil, "export", "--prompt", file, "--format", "prompt", "--out", again); code != 1 ||
@@ -82,7 +82,7 @@ func TestExportWantsOneSource(t *testing.T) {
 
 func checkAdapter(t *testing.T, dir string, p checkpoint.Prompt, base string) {
 	t.Helper()
-	data := cmdtest.ReadFile(t, dir, "adapter_config.json")
+	data := testutil.ReadFile(t, dir, "adapter_config.json")
 	var config struct {
 		Base   string `json:"base_model_name_or_path"`
 		Type   string `json:"peft_type"`

@@ -12,10 +12,11 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/dptune/dpt/allreduce/transfer"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // runFetch copies the files of a job that is over.
@@ -119,12 +120,12 @@ func fetchJob(ctx context.Context, f *coordFlags, job, dir string, log cli.Log, 
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}
-		want := transfer.File{Size: file.Size, Sum: file.Sha256}
-		err := transfer.Fetch(ctx, path, want, jobFile(a, job, file.Path), transfer.Options{
+		want := download.File{Size: file.Size, Sum: file.Sha256}
+		err := download.Fetch(ctx, path, want, jobFile(a, job, file.Path), download.Options{
 			Logger: logger,
 			Progress: func(there int64) {
 				line.Draw(size+there, all, fmt.Sprintf("file %d of %d", i+1, len(files)),
-					fmt.Sprintf("%s of %s", transfer.Bytes(size+there), transfer.Bytes(all)), file.Path)
+					fmt.Sprintf("%s of %s", format.Bytes(size+there), format.Bytes(all)), file.Path)
 			},
 		})
 		if err != nil {
@@ -133,12 +134,12 @@ func fetchJob(ctx context.Context, f *coordFlags, job, dir string, log cli.Log, 
 		size += file.Size
 	}
 	line.Stop()
-	_, err = fmt.Fprintf(std.Out, "%s: %s, %s\n", dir, progress.Count(len(files), "file"), transfer.Bytes(size))
+	_, err = fmt.Fprintf(std.Out, "%s: %s, %s\n", dir, progress.Count(len(files), "file"), format.Bytes(size))
 	return err
 }
 
 // jobFile gives the bytes of a job's file.
-func jobFile(a *asker, job, path string) transfer.Source {
+func jobFile(a *asker, job, path string) download.Source {
 	return func(ctx context.Context, offset int64) (io.ReadCloser, error) {
 		r, w := io.Pipe()
 		ctx, cancel := context.WithCancel(ctx)
@@ -163,7 +164,7 @@ func jobFile(a *asker, job, path string) transfer.Source {
 					return none, err
 				})
 			if _, final := errors.AsType[*cli.FinalError](err); final {
-				err = &transfer.FinalError{Err: err}
+				err = &download.FinalError{Err: err}
 			}
 			w.CloseWithError(err) // nil is io.EOF
 		}()

@@ -6,7 +6,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/dptune/dpt/allreduce/dial"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // lingerLimit bounds how long the end of a connection may take.

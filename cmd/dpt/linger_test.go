@@ -5,13 +5,13 @@ import (
 	"io"
 	"testing"
 
-	"github.com/dptune/dpt/allreduce/dial"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // A peer whose last bytes nobody has read sees the end of the connection, and no reset.
 func TestLingering(t *testing.T) {
-	l := cmdtest.Listen(t)
+	l := testutil.Listen(t)
 	ended := make(chan error, 1)
 	go func() {
 		c, err := l.Accept()

@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // runLogs prints what has happened in a job, and with --follow what happens.
@@ -136,7 +137,7 @@ func (p *logPrinter) print(u *coordpb.JobUpdate) {
 		for ; len(evaluations) > 0 && evaluations[0].Step < step; evaluations = evaluations[1:] {
 			e := evaluations[0]
 			p.line("evaluation after step %d: %s, loss %.4f (%s of %s, %s)", e.Step, progress.Score(e), e.Loss,
-				progress.Count(e.Examples, "example"), e.Split, progress.Duration(e.Seconds))
+				progress.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds))
 		}
 	}
 	for _, s := range u.Steps {

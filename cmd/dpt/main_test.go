@@ -13,9 +13,9 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/lab/tinyrandom"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -26,7 +26,7 @@ var tinyModel string
 func TestMain(m *testing.M) {
 	os.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
 	os.Unsetenv("NO_PROXY")
-	os.Exit(tinyrandom.Main(m, &tinyModel))
+	os.Exit(testmodel.Main(m, &tinyModel))
 }
 
 // dpt runs the program and returns its exit code and what it wrote. A command that runs a model has
@@ -65,14 +65,14 @@ func mustRun(t *testing.T, stdin io.Reader, args ...string) string {
 func writeFile(t *testing.T, dir, name, text string) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
-	cmdtest.WriteFile(t, path, []byte(text))
+	testutil.WriteFile(t, path, []byte(text))
 	return path
 }
 
 // newPrompt is a small prompt with factors for the model, drawn from a seed.
 func newPrompt(t *testing.T) checkpoint.Prompt {
 	t.Helper()
-	return newPromptOf(t, tinyrandom.DModel)
+	return newPromptOf(t, testmodel.DModel)
 }
 
 func newPromptOf(t *testing.T, dim int) checkpoint.Prompt {
@@ -157,7 +157,7 @@ func TestWrongUsage(t *testing.T) {
 
 func TestFailures(t *testing.T) {
 	dir := t.TempDir()
-	const dim = tinyrandom.DModel
+	const dim = testmodel.DModel
 	misfit := fmt.Sprintf("vectors of %d numbers, want %d, the d_model of model", dim/2, dim)
 	good := `{"source":"a","target":"b"}` + "\n"
 	other := writePrompt(t, dir, "other.safetensors", newPromptOf(t, dim/2))

@@ -9,10 +9,10 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/dptune/dpt/allreduce/transfer"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
@@ -82,7 +82,7 @@ func runModelList(_ context.Context, args []string, std cli.IO) error {
 		return err
 	}
 	for _, s := range list {
-		if _, err := fmt.Fprintf(std.Out, "%s\t%s\t%s\n", s.Repo, transfer.Bytes(s.Size), s.Dir); err != nil {
+		if _, err := fmt.Fprintf(std.Out, "%s\t%s\t%s\n", s.Repo, format.Bytes(s.Size), s.Dir); err != nil {
 			return err
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub/hubtest"
 	"github.com/dptune/dpt/model/tiny"
@@ -19,7 +19,7 @@ func TestModelsByName(t *testing.T) {
 	mustRun(t, nil, "model", "export", "--out", dir)
 	files := map[string][]byte{}
 	for _, name := range listDir(t, dir) {
-		files[name] = cmdtest.ReadFile(t, dir, name)
+		files[name] = testutil.ReadFile(t, dir, name)
 	}
 	all := []string{"config.json", "model.safetensors", "tokenizer_config.json"}
 	if names := listDir(t, dir); !slices.Equal(names, all) {

@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/device"
 	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/lab/pretrain"
@@ -107,7 +108,7 @@ func runPretrain(ctx context.Context, args []string, std cli.IO) error {
 	o.Report, o.Evaluation = reporter.report, reporter.evaluation
 	o.Stepped = func(p pretrain.Report) {
 		line.Draw(p.Step, p.Steps, fmt.Sprintf("step %d of %d", p.Step, p.Steps),
-			progress.Duration(p.Left.Seconds())+" left", fmt.Sprintf("loss %.4f", p.Loss),
+			format.Duration(p.Left.Seconds())+" left", fmt.Sprintf("loss %.4f", p.Loss),
 			fmt.Sprintf("%.0f tokens/s", p.PerSecond))
 	}
 	return errors.Join(pretrain.Run(ctx, o), reporter.err, metrics.Close())

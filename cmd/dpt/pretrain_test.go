@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestPretrain trains a model of the world's texts, goes on with it, and scores with it.
@@ -23,7 +23,7 @@ func TestPretrain(t *testing.T) {
 			t.Fatalf("exit %d, log %s\nwant %s", code, errs, want)
 		}
 	}
-	metrics := string(cmdtest.ReadFile(t, out, "metrics.jsonl"))
+	metrics := string(testutil.ReadFile(t, out, "metrics.jsonl"))
 	if strings.Count(metrics, `"loss"`) != 3 || !strings.Contains(metrics, `"held_out_loss"`) {
 		t.Errorf("metrics.jsonl holds %s", metrics)
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/hub/hubtest"
 )
 
@@ -32,7 +32,7 @@ func TestPush(t *testing.T) {
 		t.Fatalf("the adapter has %v, %v", entries, err)
 	}
 	for _, e := range entries {
-		if want := cmdtest.ReadFile(t, run, "adapter", e.Name()); string(h.Files[e.Name()]) != string(want) {
+		if want := testutil.ReadFile(t, run, "adapter", e.Name()); string(h.Files[e.Name()]) != string(want) {
 			t.Errorf("the hub has %d bytes of %s, want %d", len(h.Files[e.Name()]), e.Name(), len(want))
 		}
 	}

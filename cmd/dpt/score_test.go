@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/lab/tinyrandom"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -83,7 +83,7 @@ func TestScoreLogits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := []int{i%5 + 1, tinyrandom.VocabSize}; !slices.Equal(tensor.Shape, want) || tensor.DType != "F32" {
+		if want := []int{i%5 + 1, testmodel.VocabSize}; !slices.Equal(tensor.Shape, want) || tensor.DType != "F32" {
 			t.Errorf("%s is %s %v, want F32 %v", tensor.Name, tensor.DType, tensor.Shape, want)
 		}
 	}
@@ -93,7 +93,7 @@ func TestScoreLogits(t *testing.T) {
 func TestScoreGradient(t *testing.T) {
 	dir := t.TempDir()
 	data := writeFile(t, dir, "pairs.jsonl", manyPairs(passPairs+1))
-	const dim = tinyrandom.DModel
+	const dim = testmodel.DModel
 	loss := func(p checkpoint.Prompt, more ...string) float64 {
 		path := writePrompt(t, dir, "p.safetensors", p)
 		out := mustRun(t, nil, append([]string{"score", "--data", data, "--prompt", path}, more...)...)

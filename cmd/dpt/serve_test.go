@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
@@ -38,7 +38,7 @@ func TestServeAnswersAsPredict(t *testing.T) {
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	var log cmdtest.Output
+	var log testutil.Output
 	ended := make(chan int, 1)
 	args := []string{"serve", "--model", tinyModel, "--prompt", "named=" + cb, "--prompt-dir", dir,
 		"--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--max-target-length", "5"}

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // watchPause is the time between two looks at the jobs with --watch.
@@ -171,10 +172,10 @@ func writeJobs(w io.Writer, s *standing) error {
 		var steps, took, left, loss, speed string
 		if j.TotalSteps > 0 {
 			steps = fmt.Sprintf("%d/%d", j.Step, j.TotalSteps)
-			took = progress.Duration(j.Seconds)
+			took = format.Duration(j.Seconds)
 		}
 		if j.SecondsLeft > 0 {
-			left = progress.Duration(j.SecondsLeft)
+			left = format.Duration(j.SecondsLeft)
 		}
 		if j.Last != nil {
 			loss = fmt.Sprintf("%.4f", j.Last.Loss)

@@ -14,8 +14,9 @@ import (
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
-	"github.com/dptune/dpt/coordinator/lab/sweep"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // lookAtDir finds out how the jobs stand whose outputs are in --out: by the coordinator that writes
@@ -176,7 +177,7 @@ func (f *coordFlags) lookAtSweep(ctx context.Context, cmd *cli.Command) (*standi
 	}
 	switch {
 	case list != nil && o.SecondsLeft > 0:
-		s.remark += fmt.Sprintf(", about %s left; %s", progress.Duration(o.SecondsLeft), describeCluster(list.Cluster))
+		s.remark += fmt.Sprintf(", about %s left; %s", format.Duration(o.SecondsLeft), describeCluster(list.Cluster))
 	case list != nil:
 		s.remark += "; " + describeCluster(list.Cluster)
 	case o.Count(fsm.Finished) < o.Total:

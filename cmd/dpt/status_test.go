@@ -9,20 +9,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/lab/sweep"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestStatusOfFiles: dpt status --out tells of runs and sweeps by their files, when nothing runs.
 func TestStatusOfFiles(t *testing.T) {
 	runs := filepath.Dir(writeRun(t, "one", 0.3, "abcd"))
 	killed := writeRun(t, "two", 0.1, "ab")
-	file := strings.Replace(string(cmdtest.ReadFile(t, killed, "job.json")), `"finished"`, `"running"`, 1)
-	cmdtest.WriteFile(t, filepath.Join(killed, "job.json"), []byte(file))
-	cmdtest.WriteFile(t, filepath.Join(killed, "eval.jsonl"),
+	file := strings.Replace(string(testutil.ReadFile(t, killed, "job.json")), `"finished"`, `"running"`, 1)
+	testutil.WriteFile(t, filepath.Join(killed, "job.json"), []byte(file))
+	testutil.WriteFile(t, filepath.Join(killed, "eval.jsonl"),
 		[]byte(`{"step":0,"score":5,"metrics":{"accuracy":5}}
 {"step":2,"score":70,"metrics":{"accuracy":70}}
 `))

@@ -16,9 +16,10 @@ import (
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/lab/report"
-	"github.com/dptune/dpt/coordinator/lab/sweep"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/coordinator/sweep/report"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // sweepPoll is the time between two looks at the queue.
@@ -180,7 +181,7 @@ func drawSweep(line *progress.Line, p sweep.Progress) {
 	done := int64(p.Done) * one
 	parts := []string{fmt.Sprintf("%d of %s", p.Done, progress.Count(p.Total, "run")), "", p.Run}
 	if p.Left > 0 {
-		parts[1] = progress.Duration(p.Left.Seconds()) + " left"
+		parts[1] = format.Duration(p.Left.Seconds()) + " left"
 	}
 	if j := p.Job; j.GetTotalSteps() > 0 {
 		done += one * j.Step / j.TotalSteps

@@ -16,7 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/lab/sweep"
+	"github.com/dptune/dpt/coordinator/sweep"
 )
 
 // queue is the queue of the coordinator that --coord names. Without one it starts a coordinator

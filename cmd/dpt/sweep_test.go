@@ -7,7 +7,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/lab/sweep"
+	"github.com/dptune/dpt/coordinator/sweep"
 )
 
 // TestSweepOfTheEmbeddedModel: without --models the paper's sizes become those of the embedded

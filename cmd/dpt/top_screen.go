@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // key is a key that dpt top knows.
@@ -201,9 +202,9 @@ func (s *topScreen) writeCourse(b *strings.Builder, j *coordpb.Job, width int) {
 		b.WriteString("no job runs\n")
 		return
 	}
-	fmt.Fprintf(b, "%s  step %d of %d after %s", j.Name, j.Step, j.TotalSteps, progress.Duration(j.Seconds))
+	fmt.Fprintf(b, "%s  step %d of %d after %s", j.Name, j.Step, j.TotalSteps, format.Duration(j.Seconds))
 	if j.SecondsLeft > 0 {
-		fmt.Fprintf(b, ", %s left", progress.Duration(j.SecondsLeft))
+		fmt.Fprintf(b, ", %s left", format.Duration(j.SecondsLeft))
 	}
 	if j.Last != nil {
 		fmt.Fprintf(b, ", %.0f tokens/s", j.Last.TokensPerSecond)

@@ -15,7 +15,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // runTrace says what the workers did when in a job's last steps.
@@ -70,7 +70,7 @@ func runTrace(ctx context.Context, args []string, std cli.IO) error {
 	if err != nil {
 		return err
 	}
-	if err := checkpoint.WriteFileAtomic(file, data); err != nil {
+	if err := fsutil.WriteFileAtomic(file, data); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(std.Out, "%s: %s up to step %d, for ui.perfetto.dev\n", file,

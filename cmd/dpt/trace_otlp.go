@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/allreduce/dial"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // exportTraces sends each committed step to a collector, until ctx ends. A collector must be there

@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // runWait waits for the end of a job.
@@ -107,7 +108,7 @@ func watchJob(ctx context.Context, a *asker, w *progress.Watcher, logger *slog.L
 // describeEnd says in a line how a job has ended.
 func describeEnd(j *coordpb.Job) string {
 	text := fmt.Sprintf("%s is %s: step %d of %d in %s", j.Name, j.Status, j.Step, j.TotalSteps,
-		progress.Duration(j.Seconds))
+		format.Duration(j.Seconds))
 	if j.Best != nil {
 		text += fmt.Sprintf("; best %s at step %d", progress.Score(j.Best), j.Best.Step)
 	}

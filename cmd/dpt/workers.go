@@ -6,10 +6,9 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/dptune/dpt/allreduce/transfer"
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // writeWorkers prints a table of workers: how fast they are, and how much later than the first one
@@ -20,10 +19,10 @@ func writeWorkers(w io.Writer, workers []*coordpb.Worker) error {
 	for _, o := range workers {
 		var speed, lag, memory string
 		if o.Speed > 0 {
-			speed, lag = fmt.Sprintf("%.1f", o.Speed), progress.Duration(o.LagSeconds)
+			speed, lag = fmt.Sprintf("%.1f", o.Speed), format.Duration(o.LagSeconds)
 		}
 		if o.Memory > 0 {
-			memory = transfer.Bytes(o.Memory)
+			memory = format.Bytes(o.Memory)
 		}
 		state := o.State
 		if o.Reason != "" {

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // loadTimeout bounds the loading of a job: storage that has gone away keeps its readers waiting.
@@ -122,7 +122,7 @@ func (c *Cache) run(ctx context.Context, l *load, id string, request []byte) {
 func (c *Cache) read(ctx context.Context, request []byte) (j *Job, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = guard.Contents("one of its files", fmt.Errorf("its files cannot be read: %v", p))
+			err = redact.Contents("one of its files", fmt.Errorf("its files cannot be read: %v", p))
 			c.Logger.Error("loading a job panics", "reason", p, "stack", string(debug.Stack()))
 		}
 	}()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // How several tasks are mixed (Settings.Mixture).
@@ -87,7 +87,7 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 	for _, task := range tasks {
 		train, err := dataset.LoadTraining(fsys, task, dataset.Template(s.Template))
 		if err != nil {
-			return nil, guard.Contents(fmt.Sprintf("split train of %s in %s", task.Name(), s.Data), err)
+			return nil, redact.Contents(fmt.Sprintf("split train of %s in %s", task.Name(), s.Data), err)
 		}
 		eval, err := loadEval(fsys, task, train.Template, s, logger)
 		if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/guard"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // loadEval reads the evaluation split of a task; nil where the settings ask for no evaluation or
@@ -28,7 +28,7 @@ func loadEval(
 	if name == "" {
 		there, err := dataset.HasSplit(fsys, task, "val")
 		if err != nil {
-			return nil, guard.Contents(fmt.Sprintf("split val of %s in %s", task.Name(), s.Data), err)
+			return nil, redact.Contents(fmt.Sprintf("split val of %s in %s", task.Name(), s.Data), err)
 		}
 		if !there {
 			logger.Warn("no validation split: training goes without evaluation, and the last prompt is the one kept "+
@@ -39,7 +39,7 @@ func loadEval(
 	}
 	split, err := dataset.Load(fsys, task, name, tmpl)
 	if err != nil {
-		return nil, guard.Contents(fmt.Sprintf("split %s of %s in %s", name, task.Name(), s.Data), err)
+		return nil, redact.Contents(fmt.Sprintf("split %s of %s in %s", name, task.Name(), s.Data), err)
 	}
 	if !split.Labeled {
 		return nil, fmt.Errorf("evaluation split %q of %s has no labels, want a labeled one such as val",

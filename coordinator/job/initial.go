@@ -10,7 +10,8 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
@@ -124,7 +125,7 @@ func (j *Job) initialize(s Settings, m *checkpoint.Model) error {
 func (j *Job) parameters(s Settings, m *checkpoint.Model) ([]float32, error) {
 	if j.Spec.FineTunes() {
 		params, err := j.allWeights(m)
-		return params, guard.Contents("model "+tiny.NameOf(s.Model), err)
+		return params, redact.Contents("model "+tiny.NameOf(s.Model), err)
 	}
 	conf := j.Spec.Prompt()
 	if err := conf.Validate(); err != nil {
@@ -136,8 +137,8 @@ func (j *Job) parameters(s Settings, m *checkpoint.Model) ([]float32, error) {
 	return j.firstParams(s, conf, m)
 }
 
-// checkMemory is guard.CheckMemory; a test replaces it.
-var checkMemory = guard.CheckMemory
+// checkMemory is sysmem.Check; a test replaces it.
+var checkMemory = sysmem.Check
 
 // checkStateMemory refuses more parameters than there is memory for: they, both moments and the
 // encoding of all three, of 4 bytes each.
@@ -157,10 +158,10 @@ func (j *Job) firstParams(s Settings, conf prompt.Config, m *checkpoint.Model) (
 	case prompt.StartFile:
 		p, err := checkpoint.ReadPrompt(s.Init)
 		if err != nil {
-			return nil, guard.Contents("--init "+s.Init, err)
+			return nil, redact.Contents("--init "+s.Init, err)
 		}
 		if params, err = conf.Continue(p, start); err != nil {
-			return nil, guard.Contents("--init "+s.Init, fmt.Errorf("--init %s: %w", s.Init, err))
+			return nil, redact.Contents("--init "+s.Init, fmt.Errorf("--init %s: %w", s.Init, err))
 		}
 		return params, nil
 	default:
@@ -169,7 +170,7 @@ func (j *Job) firstParams(s Settings, conf prompt.Config, m *checkpoint.Model) (
 			return nil, err
 		}
 		if start.Rows, err = rowsOf(m, j.vocabulary, conf, tokens); err != nil {
-			return nil, guard.Contents("model "+tiny.NameOf(s.Model), err)
+			return nil, redact.Contents("model "+tiny.NameOf(s.Model), err)
 		}
 	}
 	return conf.Init(start)

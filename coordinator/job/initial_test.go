@@ -8,13 +8,13 @@ import (
 
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/lab/tinyrandom"
 	"github.com/dptune/dpt/model/prompt"
 )
 
 // dim is the width of the model: of a row of the prompt.
-const dim = tinyrandom.DModel
+const dim = testmodel.DModel
 
 // embeddingOf returns the rows of the model's table of embeddings.
 func embeddingOf(t *testing.T) (row func(id int) []float32) {
@@ -24,7 +24,7 @@ func embeddingOf(t *testing.T) (row func(id int) []float32) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { m.Close() })
-	data, err := m.Float32("shared.weight", tinyrandom.VocabSize, dim)
+	data, err := m.Float32("shared.weight", testmodel.VocabSize, dim)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestStartFromVocabulary(t *testing.T) {
 		got := params(t, func(s *job.Settings) { s.Method, s.PromptLength, s.Seed = "pt", 40, seed })
 		for i := range 40 {
 			id := -1
-			for k := range tinyrandom.VocabSize {
+			for k := range testmodel.VocabSize {
 				if slices.Equal(row(k), got[i*dim:(i+1)*dim]) {
 					id = k
 				}

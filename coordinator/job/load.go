@@ -8,8 +8,8 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/dataset/guard"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
@@ -29,13 +29,13 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 
 	m, err := tiny.OpenModel(s.Model)
 	if err != nil {
-		return nil, guard.Contents("model "+s.Model, err)
+		return nil, redact.Contents("model "+s.Model, err)
 	}
 	defer m.Close()
 	job := &Job{}
 	config, err := job.checkModel(s, m)
 	if err != nil {
-		return nil, guard.Contents("model "+tiny.NameOf(s.Model), err)
+		return nil, redact.Contents("model "+tiny.NameOf(s.Model), err)
 	}
 	if err := job.loadTokenizer(s); err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (j *Job) checkModel(s Settings, m *checkpoint.Model) (config t5.Config, err
 // loadTokenizer opens the tokenizer, and refuses one whose ids the model does not embed.
 func (j *Job) loadTokenizer(s Settings) (err error) {
 	if j.Tokenizer, err = openTokenizer(s); err != nil {
-		return guard.Contents("tokenizer "+cmp.Or(s.Tokenizer, tiny.NameOf(s.Model)), err)
+		return redact.Contents("tokenizer "+cmp.Or(s.Tokenizer, tiny.NameOf(s.Model)), err)
 	}
 	if have, room := j.Tokenizer.VocabSize(), j.vocabulary; have > room {
 		return fmt.Errorf("tokenizer has %d ids, model %s embeds %d: they do not belong together",

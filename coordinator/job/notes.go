@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // maxStarts is how often a process may end while it loads a job before the job is refused.
@@ -73,5 +73,5 @@ func (c *Cache) writeNotes(starts map[string]int) error {
 	if err != nil {
 		return fmt.Errorf("notes about jobs: %w", err)
 	}
-	return checkpoint.WriteFileAtomic(c.Notes, data)
+	return fsutil.WriteFileAtomic(c.Notes, data)
 }

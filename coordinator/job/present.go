@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -39,7 +39,7 @@ func (s Settings) CheckFiles() error {
 	for _, task := range tasks {
 		there, err := dataset.HasSplit(data, task, "train")
 		if err != nil {
-			return errors.New(guard.Withhold(err))
+			return errors.New(redact.Message(err))
 		}
 		if !there {
 			return fmt.Errorf("data directory %s has no training split of task %s, want it in a directory %s",

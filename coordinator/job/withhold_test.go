@@ -8,7 +8,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // Whoever submits a job with another's file in it learns where it was read and whether it is there,
@@ -50,7 +50,7 @@ func TestErrorsWithholdWhatFilesHold(t *testing.T) {
 			if err == nil {
 				t.Fatalf("%s: no error, want %q", name, tt.want)
 			}
-			if got := guard.Withhold(err); got != tt.want {
+			if got := redact.Message(err); got != tt.want {
 				t.Errorf("%s: a submitter reads %q, want %q; the error is %v", name, got, tt.want, err)
 			}
 		}

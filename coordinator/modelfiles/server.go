@@ -18,8 +18,9 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/dataset/guard"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -61,7 +62,7 @@ func (m model) openWeights(name string, offset int64) (f io.ReadCloser, err erro
 	if m.dir == "" {
 		f, err = m.Open(name)
 	} else {
-		f, err = guard.Open(filepath.Join(m.dir, filepath.FromSlash(name))) // it may be larger than the memory
+		f, err = fsutil.Open(filepath.Join(m.dir, filepath.FromSlash(name))) // it may be larger than the memory
 	}
 	if err != nil {
 		return nil, err
@@ -85,7 +86,7 @@ func (s *Server) find(digest []byte) (m model, err error) {
 	if j.ModelPath == "" {
 		return model{FS: tiny.FS()}, nil
 	}
-	return model{guard.DirFS(j.ModelPath), j.ModelPath}, nil
+	return model{fsutil.DirFS(j.ModelPath), j.ModelPath}, nil
 }
 
 // Describe implements coordpb.ModelsServer.
@@ -97,7 +98,7 @@ func (s *Server) Describe(_ context.Context, m *coordpb.DescribeModel) (*coordpb
 	files, err := describe(from)
 	if err != nil {
 		s.logger.Error("the model cannot be given to workers", "reason", err)
-		return nil, status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", guard.Withhold(err))
+		return nil, status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", redact.Message(err))
 	}
 	return files, nil
 }
@@ -153,7 +154,7 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 	}
 	if err != nil {
 		s.logger.Error("weights not sent", "reason", err)
-		return status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", guard.Withhold(err))
+		return status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", redact.Message(err))
 	}
 	defer f.Close()
 
@@ -200,7 +201,7 @@ func (s *Server) send(f io.Reader, stream grpc.ServerStreamingServer[coordpb.Mod
 			return nil
 		} else if err != nil {
 			s.logger.Error("weights not sent", "reason", err)
-			return status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", guard.Withhold(err))
+			return status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", redact.Message(err))
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/model/lab/tinyrandom"
+	"github.com/dptune/dpt/internal/testmodel"
 )
 
 // reader is a worker's end of a stream. It takes a message when somebody receives from it.
@@ -49,7 +49,7 @@ func fetch(ctx context.Context, s *Server, m *coordpb.FetchModel) (*reader, <-ch
 }
 
 func serve(t *testing.T) (*Server, *job.Job) {
-	j := &job.Job{ModelPath: tinyrandom.Dir(t), ModelDigest: ids.Digest{1}}
+	j := &job.Job{ModelPath: testmodel.Dir(t), ModelDigest: ids.Digest{1}}
 	return NewServer(func() *job.Job { return j }, slog.New(slog.DiscardHandler)), j
 }
 

@@ -13,7 +13,7 @@ import (
 func TestOnlyOutputsAreListedAndOpened(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{
-		"job.json", "adapter/adapter_config.json", "secret", "state/log", "adapter/.x.0123456789abcdef.tmp",
+		"job.json", "adapter/adapter_config.json", "secret", "state/log", "adapter/.x.json1234567890123456789",
 	} {
 		path := filepath.Join(dir, filepath.FromSlash(name))
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600)); err != nil {

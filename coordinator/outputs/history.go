@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // Steps reads the lines of metrics.jsonl in an output directory after one step and through another,
@@ -18,7 +18,7 @@ import (
 // evenly spread, the first and the last among them. It does not read the whole file, and may be
 // called while the recorder writes.
 func Steps(dir string, after, through int64, most int) ([]StepLine, error) {
-	f, err := guard.Open(filepath.Join(dir, "metrics.jsonl"))
+	f, err := fsutil.Open(filepath.Join(dir, "metrics.jsonl"))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil, nil
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // Proto is the step as the jobs service tells it.
@@ -97,7 +97,7 @@ func readEvaluations(dir string) (list []EvalLine, err error) {
 	for dec := json.NewDecoder(bytes.NewReader(data)); dec.More(); {
 		var l EvalLine
 		if err := dec.Decode(&l); err != nil {
-			return nil, guard.Contents(path, fmt.Errorf("%s: %w", path, err))
+			return nil, redact.Contents(path, fmt.Errorf("%s: %w", path, err))
 		}
 		list = append(list, l)
 	}

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/dptune/dpt/dataset/guard"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // An output directory belongs to the job that its job.json names, and to one process at a time,
@@ -53,7 +53,7 @@ func ReadJobFile(dir string) (*JobFile, error) {
 	}
 	f := new(JobFile)
 	if err := json.Unmarshal(data, f); err != nil {
-		return nil, guard.Contents(path, fmt.Errorf("%s: %w", path, err))
+		return nil, redact.Contents(path, fmt.Errorf("%s: %w", path, err))
 	}
 	return f, nil
 }
@@ -80,7 +80,7 @@ func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
 		}
 	}
 	for _, name := range append([]string{""}, resultNames...) {
-		if err := checkpoint.RemoveLeftovers(filepath.Join(dir, name)); err != nil {
+		if err := fsutil.RemoveTempFiles(filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("output directory: %w", err)
 		}
 	}

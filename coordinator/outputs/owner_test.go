@@ -18,14 +18,14 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 	j := jobtest.Load(t, func(*job.Settings) {})
 	o := &Options{Dir: t.TempDir()}
 	files := map[string]string{
-		"metrics.jsonl":                     `{"step":1,"loss":1}` + "\n",
-		"eval.jsonl":                        "{}\n",
-		"prompt.safetensors":                "prompt",
-		"adapter/adapter_model.safetensors": "adapter",
-		"job.json":                          `{"job_id":"a","status":"finished","step":1,"settings":{"task":"cb"}}`,
-		"notes.tmp":                         "the user's own",
-		".prompt.safetensors.0123456789abcdef.tmp":   "half written",
-		"adapter/.adapter_conf.0123456789abcdef.tmp": "half written",
+		"metrics.jsonl":                          `{"step":1,"loss":1}` + "\n",
+		"eval.jsonl":                             "{}\n",
+		"prompt.safetensors":                     "prompt",
+		"adapter/adapter_model.safetensors":      "adapter",
+		"job.json":                               `{"job_id":"a","status":"finished","step":1,"settings":{"task":"cb"}}`,
+		"notes.tmp":                              "the user's own",
+		".prompt.safetensors1234567890123456789": "half written",
+		"adapter/.adapter_config.json123456789012345678": "half written",
 	}
 	for name, text := range files {
 		path := filepath.Join(o.Dir, filepath.FromSlash(name))

@@ -10,7 +10,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/replica"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // recorded are the ended jobs of the queue whose outputs this replica has written. It remembers
@@ -79,7 +79,7 @@ func (r *recorded) add(id string, n *replica.Node) error {
 	if err != nil {
 		return err
 	}
-	if err := checkpoint.WriteFileAtomic(r.path, data); err != nil {
+	if err := fsutil.WriteFileAtomic(r.path, data); err != nil {
 		return fmt.Errorf("list of recorded jobs: %w", err)
 	}
 	return nil

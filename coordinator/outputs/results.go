@@ -13,8 +13,8 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/guard"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/tiny"
@@ -207,7 +207,7 @@ func (w *writer) writeModel(name string, r result) error {
 func tokenizerFiles(model string) (map[string][]byte, error) {
 	var from fs.FS = tiny.FS()
 	if model != "" {
-		from = guard.DirFS(model)
+		from = fsutil.DirFS(model)
 	}
 	files := map[string][]byte{}
 	for _, name := range append(tokenizer.Files(), "generation_config.json") {

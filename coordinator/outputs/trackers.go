@@ -10,7 +10,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs/tensorboard"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // trackers are a run's numbers in the formats of other programs of the field: TensorBoard's event
@@ -176,5 +176,5 @@ func (t *trackers) writeState() error {
 	if err != nil {
 		return fmt.Errorf("trainer_state.json: %w", err)
 	}
-	return checkpoint.WriteFileAtomic(filepath.Join(t.dir, "trainer_state.json"), append(data, '\n'))
+	return fsutil.WriteFileAtomic(filepath.Join(t.dir, "trainer_state.json"), append(data, '\n'))
 }

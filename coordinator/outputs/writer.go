@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // writer writes one job's files. The recorder's goroutine uses it.
@@ -172,7 +172,7 @@ func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 		}
 		buf.Write(append(line, '\n'))
 	}
-	if err := checkpoint.WriteFileAtomic(filepath.Join(w.dir, "eval.jsonl"), buf.Bytes()); err != nil {
+	if err := fsutil.WriteFileAtomic(filepath.Join(w.dir, "eval.jsonl"), buf.Bytes()); err != nil {
 		return err
 	}
 	return w.trackers.evaluate(all)
@@ -214,5 +214,5 @@ func (w *writer) writeJobFile(m *fsm.Machine, version string, flags map[string]s
 	if err != nil {
 		return fmt.Errorf("job.json: %w", err)
 	}
-	return checkpoint.WriteFileAtomic(filepath.Join(w.dir, "job.json"), append(data, '\n'))
+	return fsutil.WriteFileAtomic(filepath.Join(w.dir, "job.json"), append(data, '\n'))
 }

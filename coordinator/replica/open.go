@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 const (
@@ -109,7 +109,7 @@ func Open(
 		}
 	}
 	for _, d := range []string{dir, filepath.Join(dir, snapshotsDir)} {
-		if err := checkpoint.RemoveLeftovers(d); err != nil {
+		if err := fsutil.RemoveTempFiles(d); err != nil {
 			return nil, errors.Join(fmt.Errorf("data directory: %w", err), storage.Log.Close())
 		}
 	}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 const (
@@ -187,7 +187,7 @@ func (s *snapshotSink) Close() error {
 	data := append([]byte(snapshotMagic), binary.LittleEndian.AppendUint32(nil, uint32(len(meta)))...)
 	data = append(append(data, meta...), s.body.Bytes()...)
 	sum := sha256.Sum256(data)
-	if err := checkpoint.WriteFileAtomic(s.dir.path(s.meta.ID), append(data, sum[:]...)); err != nil {
+	if err := fsutil.WriteFileAtomic(s.dir.path(s.meta.ID), append(data, sum[:]...)); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	return s.dir.reap()

@@ -12,9 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/dptune/dpt/allreduce/dial"
-	"github.com/dptune/dpt/allreduce/refusals"
-	"github.com/dptune/dpt/allreduce/strangers"
+	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 const (
@@ -43,7 +42,7 @@ type raftStream struct {
 	mu      sync.Mutex // guards the fields below
 	conns   map[*raftConn]struct{}
 	closed  bool
-	refused refusals.Counter // greetings
+	refused connlimit.LogLimiter // greetings
 }
 
 // raftAddr is a replica's id in the place of its address.
@@ -54,7 +53,7 @@ func (a raftAddr) String() string { return string(a) }
 
 func newRaftStream(n *Node, rep *Replication) *raftStream {
 	s := &raftStream{
-		Listener: strangers.Listen(rep.Listener, strangers.Options{
+		Listener: connlimit.Listen(rep.Listener, connlimit.Options{
 			Places:     maxUngreeted,
 			Patience:   2 * greetingTimeout,
 			ReadBuffer: 4 << 10, // raft has a buffer of its own
@@ -198,7 +197,7 @@ func (c *raftConn) Read(p []byte) (int, error) {
 			return 0, err
 		}
 		c.awaitsGreeting = false
-		strangers.Introduce(c.RemoteAddr())
+		connlimit.Introduce(c.RemoteAddr())
 	}
 	n, err := c.Conn.Read(p)
 	c.mu.Lock()

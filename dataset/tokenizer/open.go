@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 const (
@@ -39,7 +39,7 @@ const maxFileBytes = 256 << 20
 // tokens that tokenizer_config.json or special_tokens_map.json name and none of
 // the files gives an id.
 func Open(dir string) (Tokenizer, error) {
-	return OpenFS(guard.DirFS(dir), dir)
+	return OpenFS(fsutil.DirFS(dir), dir)
 }
 
 // OpenPath is Open for a directory and OpenFile for a file.
@@ -114,7 +114,7 @@ func OpenFile(path string) (Tokenizer, error) {
 	if dir == "" {
 		dir = "."
 	}
-	data, err := readFile(guard.DirFS(dir), file)
+	data, err := readFile(fsutil.DirFS(dir), file)
 	if err != nil {
 		return nil, fmt.Errorf("open tokenizer %s: %w", path, err)
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // TestDiskFull writes in a process whose files may not exceed 64 KiB: as on a
@@ -26,7 +28,7 @@ func TestDiskFull(t *testing.T) {
 	}
 	dir := t.TempDir()
 	path := filepath.Join(dir, "w")
-	if err := WriteFileAtomic(path, []byte("old")); err != nil {
+	if err := fsutil.WriteFileAtomic(path, []byte("old")); err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(os.Args[0], "-test.run=^TestDiskFull$")
@@ -41,5 +43,7 @@ func TestDiskFull(t *testing.T) {
 	if got, _ := os.ReadFile(path); string(got) != "old" {
 		t.Errorf("the old file became %d bytes", len(got))
 	}
-	onlyFile(t, dir)
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 1 {
+		t.Errorf("got directory entries %v, want one (%v)", entries, err)
+	}
 }

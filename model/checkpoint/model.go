@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // Names of the files in a model directory, as Transformers writes them.
@@ -60,13 +60,13 @@ func OpenModel(dir string) (*Model, error) {
 	st, err := os.Stat(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open model %s: %w; want a directory with %s and %s",
-			dir, bareError(err), configFile, weightsFile)
+			dir, fsutil.StripPath(err), configFile, weightsFile)
 	}
 	if !st.IsDir() {
 		return nil, fmt.Errorf("open model %s: is a file, want a directory with %s and %s",
 			dir, configFile, weightsFile)
 	}
-	fsys := guard.DirFS(dir)
+	fsys := fsutil.DirFS(dir)
 	return openModel(dir, source{
 		read: func(file string) ([]byte, error) { return readSmall(fsys, file) },
 		open: func(file string) (*File, error) { return Open(filepath.Join(dir, filepath.FromSlash(file))) },
@@ -82,7 +82,7 @@ func OpenModelFS(fsys fs.FS, name string) (*Model, error) {
 		open: func(file string) (*File, error) {
 			data, err := fs.ReadFile(fsys, file)
 			if err != nil {
-				return nil, fmt.Errorf("read %s: %w", file, bareError(err))
+				return nil, fmt.Errorf("read %s: %w", file, fsutil.StripPath(err))
 			}
 			return parseWeights(file, data)
 		},
@@ -316,7 +316,7 @@ func exists(fsys fs.FS, file string) bool {
 func readSmall(fsys fs.FS, file string) ([]byte, error) {
 	st, err := fs.Stat(fsys, file)
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", file, bareError(err))
+		return nil, fmt.Errorf("read %s: %w", file, fsutil.StripPath(err))
 	}
 	if st.Size() > maxJSON {
 		return nil, fmt.Errorf("read %s: %d bytes, want at most %d", file, st.Size(), maxJSON)
@@ -326,7 +326,7 @@ func readSmall(fsys fs.FS, file string) ([]byte, error) {
 		err = checkLFS(data)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", file, bareError(err))
+		return nil, fmt.Errorf("read %s: %w", file, fsutil.StripPath(err))
 	}
 	return data, nil
 }

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/dptune/dpt/dataset/guard"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // Names of the files of a PEFT adapter.
@@ -90,23 +90,23 @@ func ExportPEFT(dir string, p Prompt, baseModel string, config []byte, about ...
 		return fmt.Errorf("export adapter %s: %w", dir, err)
 	}
 	if err := os.MkdirAll(dir, 0o777); err != nil {
-		return fmt.Errorf("export adapter %s: %w", dir, bareError(err))
+		return fmt.Errorf("export adapter %s: %w", dir, fsutil.StripPath(err))
 	}
 	weights := F32(tensorPEFT, []int{p.Length, p.Dim}, p.Embeddings)
 	if err := Write(filepath.Join(dir, adapterWeights), []Tensor{weights},
 		p.withMetadata(map[string]string{"format": "pt"})); err != nil {
 		return err
 	}
-	if err := WriteFileAtomic(filepath.Join(dir, adapterCard), card(p, baseModel, about)); err != nil {
+	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), card(p, baseModel, about)); err != nil {
 		return err
 	}
-	return WriteFileAtomic(filepath.Join(dir, adapterConfig), buf.Bytes())
+	return fsutil.WriteFileAtomic(filepath.Join(dir, adapterConfig), buf.Bytes())
 }
 
 // readAdapterConfig reads the adapter_config.json in dir; nil if there is none. It refuses adapters
 // of other methods than prompt tuning, whatever their tensors are.
 func readAdapterConfig(dir string) (*adapter, error) {
-	data, err := guard.ReadFile(filepath.Join(dir, adapterConfig))
+	data, err := fsutil.ReadFile(filepath.Join(dir, adapterConfig))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -114,7 +114,7 @@ func readAdapterConfig(dir string) (*adapter, error) {
 		err = checkLFS(data)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", adapterConfig, bareError(err))
+		return nil, fmt.Errorf("%s: %w", adapterConfig, fsutil.StripPath(err))
 	}
 	var a adapter
 	// Fields of other methods may have other types: the method is told first.

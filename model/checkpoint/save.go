@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // BF16 returns a tensor of data rounded to bfloat16: to nearest, ties to even. A number beyond
@@ -38,9 +40,9 @@ func WriteModel(dir string, config []byte, tensors []Tensor, extra map[string][]
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(extra)) {
-		if err := WriteFileAtomic(filepath.Join(dir, name), extra[name]); err != nil {
+		if err := fsutil.WriteFileAtomic(filepath.Join(dir, name), extra[name]); err != nil {
 			return err
 		}
 	}
-	return WriteFileAtomic(filepath.Join(dir, configFile), config)
+	return fsutil.WriteFileAtomic(filepath.Join(dir, configFile), config)
 }

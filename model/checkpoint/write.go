@@ -10,10 +10,12 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // Write writes tensors as a safetensors file, atomically (see
-// WriteFileAtomic). The bytes depend on the tensors and metadata alone, not on
+// fsutil.WriteFileAtomic). The bytes depend on the tensors and metadata alone, not on
 // their order: tensors come as in the reference implementation, the most
 // strictly aligned dtype first and then by name, metadata by key, and the
 // tensor area starts at a multiple of 8 bytes.
@@ -22,7 +24,7 @@ func Write(path string, tensors []Tensor, metadata map[string]string) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	return WriteAtomic(path, func(w io.Writer) error {
+	return fsutil.WriteAtomic(path, func(w io.Writer) error {
 		if _, err := w.Write(header); err != nil {
 			return err
 		}

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/dptune/dpt/allreduce/transfer"
+	"github.com/dptune/dpt/internal/download"
 )
 
 // Fetch brings files of a commit into the cache, those that it lacks, and returns the directory of
@@ -44,14 +44,14 @@ func (c *Client) fetchFile(ctx context.Context, r Repo, commit, name, path strin
 			return fmt.Errorf("the hub's cache: %w", err)
 		}
 	}
-	lock, err := transfer.Lock(ctx, filepath.Join(locks, f.etag+".lock"), false, func() {
+	lock, err := download.Lock(ctx, filepath.Join(locks, f.etag+".lock"), false, func() {
 		c.Logger.Info("another process fetches this file: waiting for it", "file", name)
 	})
 	if err != nil {
 		return fmt.Errorf("the hub's cache: %w", err)
 	}
 	blob := filepath.Join(blobs, f.etag)
-	err = transfer.Fetch(ctx, blob, f.File, c.source(r, at), transfer.Options{
+	err = download.Fetch(ctx, blob, f.File, c.source(r, at), download.Options{
 		Logger: c.Logger,
 		Pause:  c.Pause,
 		Progress: func(there int64) {

@@ -18,8 +18,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/allreduce/dial"
-	"github.com/dptune/dpt/allreduce/transfer"
+	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/download"
 )
 
 // Client asks a hub and keeps what it gives.
@@ -32,7 +32,7 @@ type Client struct {
 	Logger   *slog.Logger
 	// Progress is called as the bytes of a file come, with how many are there.
 	Progress func(file string, there, size int64)
-	// Pause is transfer.Options.Pause, for tests; 0 is a second.
+	// Pause is download.Options.Pause, for tests; 0 is a second.
 	Pause time.Duration
 }
 
@@ -140,7 +140,7 @@ func (c *Client) retry(ctx context.Context, f func(context.Context) error) error
 		once, cancel := context.WithTimeout(ctx, answerTimeout)
 		err := f(once)
 		cancel()
-		if _, final := errors.AsType[*transfer.FinalError](err); err == nil || final {
+		if _, final := errors.AsType[*download.FinalError](err); err == nil || final {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -150,7 +150,7 @@ func (c *Client) retry(ctx context.Context, f func(context.Context) error) error
 			return fmt.Errorf("%w (after %d attempts)", err, failures)
 		}
 		now := wait
-		if later, ok := errors.AsType[*transfer.LaterError](err); ok {
+		if later, ok := errors.AsType[*download.LaterError](err); ok {
 			now = max(now, later.After)
 		}
 		c.Logger.Warn("the hub does not answer as it should: asking again", "after", now, "reason", err)
@@ -164,7 +164,7 @@ func (c *Client) retry(ctx context.Context, f func(context.Context) error) error
 }
 
 // ask sends a request, and returns the answer if that is a good one. Its errors are those of a
-// transfer.Source.
+// download.Source.
 func (c *Client) ask(ctx context.Context, method, at string, r Repo, header http.Header) (*http.Response, error) {
 	return c.send(ctx, method, at, r, header, nil)
 }
@@ -175,7 +175,7 @@ func (c *Client) send(
 ) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, at, bytes.NewReader(body))
 	if err != nil {
-		return nil, &transfer.FinalError{Err: err}
+		return nil, &download.FinalError{Err: err}
 	}
 	for k, v := range header {
 		req.Header[k] = v
@@ -224,7 +224,7 @@ func (c *Client) refusal(resp *http.Response, r Repo) error {
 		if err != nil || after < 0 {
 			return errors.New(text)
 		}
-		return &transfer.LaterError{Err: errors.New(text), After: min(time.Duration(after)*time.Second, maxWait)}
+		return &download.LaterError{Err: errors.New(text), After: min(time.Duration(after)*time.Second, maxWait)}
 	case code == http.StatusUnauthorized && c.Token == "":
 		text += ": there is none of this name, or it is private: check the name, or set HF_TOKEN"
 	case code == http.StatusUnauthorized:
@@ -234,13 +234,13 @@ func (c *Client) refusal(resp *http.Response, r Repo) error {
 	case code == http.StatusNotFound:
 		text += ": want the name of a repository there, a revision that it has and a file that is in it"
 	}
-	return &transfer.FinalError{Err: &RefusedError{resp.StatusCode, text}}
+	return &download.FinalError{Err: &RefusedError{resp.StatusCode, text}}
 }
 
 // remote is a file as the hub describes it.
 type remote struct {
 	etag string // names its bytes in the cache
-	transfer.File
+	download.File
 }
 
 // describe asks for a file's size and digest.
@@ -259,7 +259,7 @@ func (c *Client) describe(ctx context.Context, r Repo, at string) (f remote, err
 		f.etag = strings.Trim(strings.TrimPrefix(etag, "W/"), `"`)
 		size := cmp.Or(h.Get("X-Linked-Size"), h.Get("Content-Length"))
 		if f.Size, err = strconv.ParseInt(size, 10, 64); err != nil || f.Size < 0 {
-			return &transfer.FinalError{Err: fmt.Errorf("%s: found size %.50q, want a number of bytes", at, size)}
+			return &download.FinalError{Err: fmt.Errorf("%s: found size %.50q, want a number of bytes", at, size)}
 		}
 		return nil
 	})
@@ -275,7 +275,7 @@ func (c *Client) describe(ctx context.Context, r Repo, at string) (f remote, err
 }
 
 // source is the content of a file.
-func (c *Client) source(r Repo, at string) transfer.Source {
+func (c *Client) source(r Repo, at string) download.Source {
 	return func(ctx context.Context, offset int64) (io.ReadCloser, error) {
 		header := http.Header{"Accept-Encoding": {"identity"}}
 		if offset > 0 {

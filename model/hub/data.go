@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dptune/dpt/allreduce/transfer"
+	"github.com/dptune/dpt/internal/download"
 )
 
 // converted is the branch in which the hub keeps data sets of other formats as Parquet.
@@ -140,7 +140,7 @@ func (c *Client) saveFile(ctx context.Context, r Repo, commit string, p part, pa
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return err
 	}
-	return transfer.Fetch(ctx, path, f.File, c.source(r, at), transfer.Options{
+	return download.Fetch(ctx, path, f.File, c.source(r, at), download.Options{
 		Logger: c.Logger,
 		Pause:  c.Pause,
 		Progress: func(there int64) {

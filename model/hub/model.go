@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dptune/dpt/dataset/guard"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
@@ -53,7 +53,7 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 	}
 	shards := []string{weights}
 	if index != "" {
-		if shards, _, err = checkpoint.ModelFiles(guard.DirFS(dir)); err != nil {
+		if shards, _, err = checkpoint.ModelFiles(fsutil.DirFS(dir)); err != nil {
 			return "", fmt.Errorf("model %s: %w", r, err)
 		}
 	}
@@ -79,7 +79,7 @@ func (c *Client) Resolve(ctx context.Context, r Repo) (commit string, err error)
 // missingFrom returns what a directory lacks of a model, and of its tokenizer if that is wanted:
 // other programs fetch single files.
 func missingFrom(dir string, wantTokenizer bool) error {
-	fsys := guard.DirFS(dir)
+	fsys := fsutil.DirFS(dir)
 	weights, _, err := checkpoint.ModelFiles(fsys)
 	if err != nil {
 		return err

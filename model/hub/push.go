@@ -16,7 +16,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/dptune/dpt/allreduce/transfer"
+	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/format"
 )
 
 const (
@@ -83,7 +84,7 @@ func filesOf(dir string) (files []*pushed, err error) {
 			return err
 		}
 		if info.Size() > maxPush {
-			return fmt.Errorf("%s has %s, want at most %s", path, transfer.Bytes(info.Size()), transfer.Bytes(maxPush))
+			return fmt.Errorf("%s has %s, want at most %s", path, format.Bytes(info.Size()), format.Bytes(maxPush))
 		}
 		data, err := os.ReadFile(path)
 		if err != nil {
@@ -238,7 +239,7 @@ func (c *Client) upload(ctx context.Context, r Repo, f *pushed, to *lfsAction) e
 		}
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, to.Href, read)
 		if err != nil {
-			return &transfer.FinalError{Err: err}
+			return &download.FinalError{Err: err}
 		}
 		req.ContentLength = int64(len(f.data))
 		for k, v := range to.Header {

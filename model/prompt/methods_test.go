@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dptune/dpt/model/internal/gauss"
+	"github.com/dptune/dpt/internal/gauss"
 )
 
 // others are configurations of the methods other than dpt, at shapes at which

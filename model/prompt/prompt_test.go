@@ -12,7 +12,7 @@ import (
 
 	"gonum.org/v1/gonum/blas"
 
-	"github.com/dptune/dpt/model/internal/gauss"
+	"github.com/dptune/dpt/internal/gauss"
 )
 
 func dpt(e, b, c int) Config { return Config{Method: "dpt", Dim: e, Bottleneck: b, Length: c} }

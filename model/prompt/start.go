@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/dptune/dpt/model/internal/gauss"
+	"github.com/dptune/dpt/internal/gauss"
 )
 
 // The sources of a prompt's first numbers: elements of Method.Starts.

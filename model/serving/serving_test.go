@@ -13,15 +13,15 @@ import (
 	"time"
 	"weak"
 
+	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/lab/tinyrandom"
 	"github.com/dptune/dpt/model/prompt"
 )
 
 func open(t *testing.T) *model.Backbone {
 	t.Helper()
-	b, err := model.Open(tinyrandom.Dir(t), model.Options{Threads: 1})
+	b, err := model.Open(testmodel.Dir(t), model.Options{Threads: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func files(t *testing.T, n int) []checkpoint.Prompt {
 	list := make([]checkpoint.Prompt, n)
 	for i := range list {
 		method := []string{"dpt", "pt"}[i%2]
-		c := prompt.Config{Method: method, Dim: tinyrandom.DModel, Length: 3 + i%3}
+		c := prompt.Config{Method: method, Dim: testmodel.DModel, Length: 3 + i%3}
 		if method == "dpt" {
 			c.Bottleneck = 2
 		}
@@ -264,7 +264,7 @@ func TestLimits(t *testing.T) {
 	if err := <-results; !errors.Is(err, context.Canceled) {
 		t.Errorf("the client that left gets %v", err)
 	}
-	ask(t.Context(), Query{Source: []int32{tinyrandom.VocabSize}, MaxNew: 1})
+	ask(t.Context(), Query{Source: []int32{testmodel.VocabSize}, MaxNew: 1})
 	await(2)
 	ask(t.Context(), good)
 	await(3)

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/model/engine/portable"
-	"github.com/dptune/dpt/model/lab/meter"
+	"github.com/dptune/dpt/model/meter"
 )
 
 // TestMemoryEstimates: calls take at most the estimated memory, and not much less when it counts,

@@ -17,7 +17,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // settings are bound to one flag of each kind.
@@ -78,7 +78,7 @@ func (s *settings) command() *Command {
 func TestParse(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "f")
-	cmdtest.WriteFile(t, file, nil)
+	testutil.WriteFile(t, file, nil)
 	s := newSettings()
 	c := s.command()
 	err := c.Parse(strings.Fields("--nodes=2 --steps 9000000000 --seed 18446744073709551615 --lr 1e-3 --warmup 1 " +
@@ -123,7 +123,7 @@ func TestAlias(t *testing.T) {
 func TestUsageErrors(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "f")
-	cmdtest.WriteFile(t, file, nil)
+	testutil.WriteFile(t, file, nil)
 	for _, test := range []struct{ args, want string }{
 		{"", "--prompt is missing, want --prompt FILE (prompt FILE)"},
 		{"--prompt p --bogus", "unknown flag --bogus"},

@@ -20,7 +20,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/httpport"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
-	"github.com/dptune/dpt/cmd/internal/metrics"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/cmd/internal/tlsconf"
@@ -31,6 +30,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/internal/metrics"
 	"github.com/dptune/dpt/model"
 )
 

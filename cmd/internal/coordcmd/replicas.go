@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/certs"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/tlsconf"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/internal/certs"
 )
 
 // peerEntry checks for one replica as ID=HOST:PORT.

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestListenForReplicas(t *testing.T) {
-	var log cmdtest.Output
+	var log testutil.Output
 	logger := slog.New(slog.NewTextHandler(&log, nil))
 	l, err := listenForReplicas(t.Context(), "127.0.0.1:0", logger)
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -123,7 +124,7 @@ func describeTime(res *coordinator.Result, took time.Duration) string {
 		evaluations += e.Seconds
 	}
 	steps := res.Seconds - evaluations
-	text := fmt.Sprintf("%s in %s", progress.Duration(steps), progress.Count(int64(res.Steps), "step"))
+	text := fmt.Sprintf("%s in %s", format.Duration(steps), progress.Count(int64(res.Steps), "step"))
 
 	// The mean speed, by the metrics: all lines, or as many as say enough.
 	lines, err := outputs.Steps(res.Out, 0, int64(res.Steps), 10_000)
@@ -135,7 +136,7 @@ func describeTime(res *coordinator.Result, took time.Duration) string {
 		text += fmt.Sprintf(" (%.0f tokens/s)", tokens/seconds)
 	}
 	if len(res.Evaluations) > 0 {
-		text += fmt.Sprintf(", %s in %s", progress.Duration(evaluations),
+		text += fmt.Sprintf(", %s in %s", format.Duration(evaluations),
 			progress.Count(len(res.Evaluations), "evaluation"))
 	}
 	rest := took.Seconds() - res.Seconds
@@ -143,7 +144,7 @@ func describeTime(res *coordinator.Result, took time.Duration) string {
 		return text + ", earlier runs included"
 	}
 	return fmt.Sprintf("%s: %s, %s loading and waiting",
-		progress.Duration(took.Seconds()), text, progress.Duration(rest))
+		format.Duration(took.Seconds()), text, format.Duration(rest))
 }
 
 // nextCommands are dpt commands that evaluate what was trained, use it, and train on from it. They

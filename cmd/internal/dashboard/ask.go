@@ -24,8 +24,9 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/guard"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/serving"
 	"github.com/dptune/dpt/model/tiny"
@@ -107,7 +108,7 @@ func (o *oracle) answer(ctx context.Context, job string, row map[string]string) 
 	defer o.mu.Unlock()
 	if err := o.open(ctx, spec.Model); err != nil {
 		return "", status.Errorf(codes.FailedPrecondition, "the model %s cannot be opened here: %v; "+
-			"dpt predict asks the prompt where the model is", tiny.NameOf(spec.Model), guard.Withhold(err))
+			"dpt predict asks the prompt where the model is", tiny.NameOf(spec.Model), redact.Message(err))
 	}
 	asker := answer.Asker{Tokenizer: o.tok, MaxSource: spec.MaxSourceLength, MaxTarget: spec.MaxTargetLength}
 	q, err := asker.Row(form, dataset.TextRow(row))
@@ -149,7 +150,7 @@ func (o *oracle) open(ctx context.Context, name string) error {
 	o.close()
 	if dir == "" {
 		o.tok, err = tokenizer.OpenFS(tiny.FS(), tiny.Name)
-	} else if err = guard.CheckMemory(sizeOf(dir)); err == nil {
+	} else if err = sysmem.Check(sizeOf(dir)); err == nil {
 		o.tok, err = tokenizer.Open(dir)
 	}
 	if err != nil {

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/allreduce/transfer"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // parts are the templates whose HTML the page's script puts in place, each in the element of its
@@ -23,7 +23,7 @@ var functions = template.FuncMap{
 	"number":   number,
 	"exact":    func(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) },
 	"duration": duration,
-	"bytes":    transfer.Bytes,
+	"bytes":    format.Bytes,
 	"seconds":  func(s float64) string { return duration(time.Duration(s * float64(time.Second))) },
 	"count":    func(n int, thing string) string { return progress.Count(n, thing) },
 	"event":    progress.Event,

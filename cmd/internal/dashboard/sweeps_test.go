@@ -9,7 +9,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/lab/sweep"
+	"github.com/dptune/dpt/coordinator/sweep"
 )
 
 // run is a job of a sweep; an accuracy above 0 says that it has finished. The score, a mean of all

@@ -11,11 +11,11 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -184,5 +184,5 @@ func short(d time.Duration) string {
 	if d < time.Second {
 		return fmt.Sprintf("%d ms", d.Milliseconds())
 	}
-	return progress.Duration(d.Seconds())
+	return format.Duration(d.Seconds())
 }

@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/certs"
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/cmd/internal/tlsconf"
 	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // open serves a port with a page for users, with the program's arguments.
@@ -148,14 +148,14 @@ func TestAccess(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	cmdtest.WriteFile(t, filepath.Join(dir, "ca.pem"), ca.CertPEM)
+	testutil.WriteFile(t, filepath.Join(dir, "ca.pem"), ca.CertPEM)
 	issue := func(name string, may ...roles.Role) tls.Certificate {
 		leaf, err := certs.Issue(ca, []string{name, elsewhere}, may, certs.ValidFor(time.Now(), time.Hour))
 		if err != nil {
 			t.Fatal(err)
 		}
-		cmdtest.WriteFile(t, filepath.Join(dir, name+".pem"), leaf.CertPEM)
-		cmdtest.WriteFile(t, filepath.Join(dir, name+"-key.pem"), leaf.KeyPEM)
+		testutil.WriteFile(t, filepath.Join(dir, name+".pem"), leaf.CertPEM)
+		testutil.WriteFile(t, filepath.Join(dir, name+"-key.pem"), leaf.KeyPEM)
 		pair, err := tls.X509KeyPair(leaf.CertPEM, leaf.KeyPEM)
 		if err != nil {
 			t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"path"
 	"time"
 
-	"github.com/dptune/dpt/allreduce/transfer"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // Files reports files that come over a network: on a line of a terminal each, elsewhere by log
@@ -41,10 +41,10 @@ func (f *Files) Report(file string, there, size int64) {
 	}
 	f.since = time.Now()
 	if f.line == nil {
-		f.Logger.Info("fetching", "file", file, "there", transfer.Bytes(there), "of", transfer.Bytes(size))
+		f.Logger.Info("fetching", "file", file, "there", format.Bytes(there), "of", format.Bytes(size))
 		return
 	}
-	f.line.Draw(there, size, path.Base(file), fmt.Sprintf("%s of %s", transfer.Bytes(there), transfer.Bytes(size)))
+	f.line.Draw(there, size, path.Base(file), fmt.Sprintf("%s of %s", format.Bytes(there), format.Bytes(size)))
 }
 
 // Stop ends the line of the last file.

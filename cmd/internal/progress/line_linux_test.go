@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestOneLineOnATerminal draws a job's bar and a command's line on terminals of all usual widths,
@@ -14,12 +14,12 @@ import (
 func TestOneLineOnATerminal(t *testing.T) {
 	t.Setenv("TERM", "xterm")
 	for _, columns := range []int{60, 80, 120, 200} {
-		for name, draw := range map[string]func(*cmdtest.Terminal) (above func(string), again func(), stop func()){
-			"job": func(w *cmdtest.Terminal) (func(string), func(), func()) {
+		for name, draw := range map[string]func(*testutil.Terminal) (above func(string), again func(), stop func()){
+			"job": func(w *testutil.Terminal) (func(string), func(), func()) {
 				b := NewBar(w.File)
 				return func(s string) { fmt.Fprintln(b.Above(), s) }, func() { b.Show(running()) }, b.Stop
 			},
-			"command": func(w *cmdtest.Terminal) (func(string), func(), func()) {
+			"command": func(w *testutil.Terminal) (func(string), func(), func()) {
 				line, _, logger := Beside(w.File, cli.DefaultLog())
 				if line == nil {
 					t.Fatal("no line on a terminal")
@@ -29,7 +29,7 @@ func TestOneLineOnATerminal(t *testing.T) {
 				}, line.Stop
 			},
 		} {
-			w := cmdtest.NewTerminal(t, columns)
+			w := testutil.NewTerminal(t, columns)
 			above, again, stop := draw(w)
 			for i := range 4 {
 				again()
@@ -62,7 +62,7 @@ func TestOneLineOnATerminal(t *testing.T) {
 // one takes the place of all of it.
 func TestLineAfterResize(t *testing.T) {
 	t.Setenv("TERM", "xterm")
-	w := cmdtest.NewTerminal(t, 100)
+	w := testutil.NewTerminal(t, 100)
 	l := NewLine(w.File)
 	l.Draw(1, 2, strings.Repeat("x", 40))
 	w.Wrap(30)

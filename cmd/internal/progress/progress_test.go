@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // running is a job in the middle of its steps.
@@ -107,7 +108,7 @@ func TestDuration(t *testing.T) {
 	for seconds, want := range map[float64]string{
 		0.04: "0.0s", 9.94: "9.9s", 59: "59s", 61: "1m01s", 3723: "1h02m", 1e6: "11d13h", 1e300: "years",
 	} {
-		if got := Duration(seconds); got != want {
+		if got := format.Duration(seconds); got != want {
 			t.Errorf("%v seconds are %q, want %q", seconds, got, want)
 		}
 	}

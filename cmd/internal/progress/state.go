@@ -3,13 +3,13 @@ package progress
 import (
 	"encoding/json"
 	"fmt"
-	"math"
 	"strings"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // Display shows jobs to people. One goroutine at a time calls its methods.
@@ -66,27 +66,7 @@ func (s *state) left() string {
 	if s.job.GetSecondsLeft() <= 0 {
 		return ""
 	}
-	return Duration(s.job.SecondsLeft) + " left"
-}
-
-// Duration is a number of seconds for people, with its two largest units.
-func Duration(seconds float64) string {
-	switch d := time.Duration(seconds * float64(time.Second)); {
-	case seconds > math.MaxInt64/1e9:
-		return "years"
-	case d < 10*time.Second:
-		return fmt.Sprintf("%.1fs", seconds)
-	case d < time.Minute:
-		return fmt.Sprintf("%.0fs", seconds)
-	case d < time.Hour:
-		d = d.Round(time.Second)
-		return fmt.Sprintf("%dm%02ds", d/time.Minute, d%time.Minute/time.Second)
-	case d < 48*time.Hour:
-		d = d.Round(time.Minute)
-		return fmt.Sprintf("%dh%02dm", d/time.Hour, d%time.Hour/time.Minute)
-	default:
-		return fmt.Sprintf("%dd%02dh", d/(24*time.Hour), d%(24*time.Hour)/time.Hour)
-	}
+	return format.Duration(s.job.SecondsLeft) + " left"
 }
 
 // Count is a number of things: "1 worker", "2 workers".

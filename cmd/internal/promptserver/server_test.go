@@ -16,25 +16,25 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/answer"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/cmd/internal/tlsconf"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/lab/tinyrandom"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/serving"
 )
 
 var modelDir string
 
-func TestMain(m *testing.M) { os.Exit(tinyrandom.Main(m, &modelDir)) }
+func TestMain(m *testing.M) { os.Exit(testmodel.Main(m, &modelDir)) }
 
 // newPrompt is a prompt for the tasks, drawn from a seed.
 func newPrompt(t *testing.T, seed uint64, tasks ...string) checkpoint.Prompt {
 	t.Helper()
-	c := prompt.Config{Method: "dpt", Dim: tinyrandom.DModel, Length: 5, Bottleneck: 3}
+	c := prompt.Config{Method: "dpt", Dim: testmodel.DModel, Length: 5, Bottleneck: 3}
 	params, err := c.Init(prompt.Start{Seed: seed, Std: 0.7})
 	if err != nil {
 		t.Fatal(err)
@@ -267,7 +267,7 @@ func TestBadRequests(t *testing.T) {
 
 func TestTokens(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "tokens")
-	cmdtest.WriteFile(t, path, []byte("# one a line\nsecret-of-the-tests\n"))
+	testutil.WriteFile(t, path, []byte("# one a line\nsecret-of-the-tests\n"))
 	tokens, err := ReadTokens(path)
 	if err != nil {
 		t.Fatal(err)
@@ -282,10 +282,10 @@ func TestTokens(t *testing.T) {
 	check("", 401)
 	check("Bearer secret-of-the-test", 401)
 	check("Bearer secret-of-the-tests", 200)
-	cmdtest.WriteFile(t, path, []byte("another-secret-of-the-tests\n"))
+	testutil.WriteFile(t, path, []byte("another-secret-of-the-tests\n"))
 	check("Bearer secret-of-the-tests", 401)
 	check("Bearer another-secret-of-the-tests", 200)
-	cmdtest.WriteFile(t, path, []byte("short\n"))
+	testutil.WriteFile(t, path, []byte("short\n"))
 	check("Bearer another-secret-of-the-tests", 200)
 	if _, err := ReadTokens(path); err == nil || !strings.Contains(err.Error(), "line 1 has 5 characters") {
 		t.Errorf("a short token: %v", err)
@@ -309,8 +309,8 @@ func TestFiles(t *testing.T) {
 	first, second := newPrompt(t, 1, "cb"), newPrompt(t, 2, "cb")
 	write("a.safetensors", first)
 	write("run/prompt.safetensors", first)
-	cmdtest.WriteFile(t, filepath.Join(dir, "notes.txt"), []byte("no prompt"))
-	cmdtest.WriteFile(t, filepath.Join(dir, "bad.safetensors"), []byte("no prompt"))
+	testutil.WriteFile(t, filepath.Join(dir, "notes.txt"), []byte("no prompt"))
+	testutil.WriteFile(t, filepath.Join(dir, "bad.safetensors"), []byte("no prompt"))
 	config := fmt.Appendf(nil, `{"d_model":%d}`, first.Dim)
 	if err := checkpoint.ExportPEFT(filepath.Join(dir, "adapter"), first, "", config); err != nil {
 		t.Fatal(err)
@@ -340,7 +340,7 @@ func TestFiles(t *testing.T) {
 	if err := files.Poll(); err != nil || f.Library.Get("run") == before {
 		t.Errorf("a new prompt is not served (%v)", err)
 	}
-	cmdtest.WriteFile(t, filepath.Join(dir, "run", "prompt.safetensors"), bytes.Repeat([]byte("?"), 99))
+	testutil.WriteFile(t, filepath.Join(dir, "run", "prompt.safetensors"), bytes.Repeat([]byte("?"), 99))
 	before = f.Library.Get("run")
 	if err := files.Poll(); err != nil || f.Library.Get("run") != before {
 		t.Errorf("a file that is no prompt changes what is served (%v)", err)

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/allreduce"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // benchConfs are the same connections without and with TLS.
@@ -49,7 +49,7 @@ func BenchmarkAllReduce(b *testing.B) {
 			for i := range members {
 				server, client := conf.ServerCredentials("the ring"), conf.ClientCredentials("the ring neighbour", true)
 				node, err := allreduce.NewNode(allreduce.Config{
-					Listener:      cmdtest.Listen(b),
+					Listener:      testutil.Listen(b),
 					ServerOptions: []grpc.ServerOption{grpc.Creds(server)},
 					DialOptions:   []grpc.DialOption{grpc.WithTransportCredentials(client)},
 				})

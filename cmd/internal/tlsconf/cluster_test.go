@@ -10,13 +10,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/lab/tinyrandom"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -24,7 +24,7 @@ import (
 func quickJob(t *testing.T) job.Settings {
 	t.Helper()
 	s := job.DefaultSettings()
-	s.Model = tinyrandom.Dir(t)
+	s.Model = testmodel.Dir(t)
 	s.Task, s.PromptLength, s.Bottleneck, s.Shots, s.Epochs, s.BatchSize, s.MicroBatch = "rte", 4, 2, 12, 4, 4, 1
 	s.MaxSourceLength, s.MaxTargetLength, s.EvalEvery = 32, 4, -1
 	return s
@@ -50,7 +50,7 @@ type run struct {
 
 func coordinate(t *testing.T, conf *Conf, nodes int, log *slog.Logger) *run {
 	t.Helper()
-	l, settings := cmdtest.Listen(t), quickJob(t)
+	l, settings := testutil.Listen(t), quickJob(t)
 	r := &run{
 		t: t, out: t.TempDir(), addr: l.Addr().String(),
 		steps: make(chan ids.Step, 1024), ended: make(chan error, 1),
@@ -72,7 +72,7 @@ func coordinate(t *testing.T, conf *Conf, nodes int, log *slog.Logger) *run {
 // workerConfig is the configuration of a worker for the run, with its connections secured by conf.
 func (r *run) workerConfig(conf *Conf, id string, log *slog.Logger) worker.Config {
 	return worker.Config{
-		Coordinators: []string{r.addr}, ID: id, Listener: cmdtest.Listen(r.t),
+		Coordinators: []string{r.addr}, ID: id, Listener: testutil.Listen(r.t),
 		Options: model.Options{Threads: 1}, Version: "test", Logger: log,
 		Credentials: worker.Credentials{
 			Coordinator: conf.ClientCredentials("the coordinator", false),
@@ -96,7 +96,7 @@ func (r *run) prompt() []byte {
 	if err := await(r.t, r.ended, "the job to end"); err != nil {
 		r.t.Fatalf("coordinator: %v", err)
 	}
-	return cmdtest.ReadFile(r.t, r.out, "prompt.safetensors")
+	return testutil.ReadFile(r.t, r.out, "prompt.safetensors")
 }
 
 // await receives a value. It fails the test only long after something is wrong.

@@ -9,8 +9,8 @@ import (
 	"net"
 	"time"
 
-	"github.com/dptune/dpt/allreduce/dial"
 	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // handshakeTimeout bounds a handshake on the serving side.

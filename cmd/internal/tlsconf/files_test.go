@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/certs"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestBadFilesAreNamed(t *testing.T) {
@@ -30,43 +30,43 @@ func TestBadFilesAreNamed(t *testing.T) {
 		{"good", func(*testing.T, Files) {}, 0, ""},
 		{"good with several CAs", func(t *testing.T, f Files) { f.put(t, leaf, other, ca) }, 0, ""},
 		{"good with text around",
-			func(t *testing.T, f Files) { cmdtest.WriteFile(t, f.CA, append([]byte("# ours\n"), ca.CertPEM...)) }, 0,
+			func(t *testing.T, f Files) { testutil.WriteFile(t, f.CA, append([]byte("# ours\n"), ca.CertPEM...)) }, 0,
 			""},
-		{"no certificate file", func(t *testing.T, f Files) { cmdtest.RemoveFile(t, f.Cert) }, 0,
+		{"no certificate file", func(t *testing.T, f Files) { testutil.RemoveFile(t, f.Cert) }, 0,
 			"--tls-cert: open {cert}: no such file"},
-		{"no key file", func(t *testing.T, f Files) { cmdtest.RemoveFile(t, f.Key) }, 0,
+		{"no key file", func(t *testing.T, f Files) { testutil.RemoveFile(t, f.Key) }, 0,
 			"--tls-key: open {key}: no such file"},
-		{"no CA file", func(t *testing.T, f Files) { cmdtest.RemoveFile(t, f.CA) }, 0,
+		{"no CA file", func(t *testing.T, f Files) { testutil.RemoveFile(t, f.CA) }, 0,
 			"--tls-ca: open {ca}: no such file"},
-		{"empty certificate", func(t *testing.T, f Files) { cmdtest.WriteFile(t, f.Cert, nil) }, 0,
+		{"empty certificate", func(t *testing.T, f Files) { testutil.WriteFile(t, f.Cert, nil) }, 0,
 			"--tls-cert {cert}: found nothing of PEM, want PEM with a CERTIFICATE block"},
-		{"key for a certificate", func(t *testing.T, f Files) { cmdtest.WriteFile(t, f.Cert, leaf.KeyPEM) }, 0,
+		{"key for a certificate", func(t *testing.T, f Files) { testutil.WriteFile(t, f.Cert, leaf.KeyPEM) }, 0,
 			`--tls-cert {cert}: found "PRIVATE KEY", want PEM with a CERTIFICATE block`},
-		{"certificate for a key", func(t *testing.T, f Files) { cmdtest.WriteFile(t, f.Key, leaf.CertPEM) }, 0,
+		{"certificate for a key", func(t *testing.T, f Files) { testutil.WriteFile(t, f.Key, leaf.CertPEM) }, 0,
 			`--tls-key {key}: found "CERTIFICATE", want PEM with a PRIVATE KEY block`},
-		{"DER", func(t *testing.T, f Files) { cmdtest.WriteFile(t, f.CA, ca.Cert.Raw) }, 0,
+		{"DER", func(t *testing.T, f Files) { testutil.WriteFile(t, f.CA, ca.Cert.Raw) }, 0,
 			"--tls-ca {ca}: found nothing of PEM"},
 		{"garbled CA", func(t *testing.T, f Files) {
-			cmdtest.WriteFile(t, f.CA, append(ca.CertPEM[:len(ca.CertPEM):len(ca.CertPEM)], garbled...))
+			testutil.WriteFile(t, f.CA, append(ca.CertPEM[:len(ca.CertPEM):len(ca.CertPEM)], garbled...))
 		}, 0, "--tls-ca {ca}: certificate 2: x509:"},
-		{"garbled certificate", func(t *testing.T, f Files) { cmdtest.WriteFile(t, f.Cert, garbled) }, 0,
+		{"garbled certificate", func(t *testing.T, f Files) { testutil.WriteFile(t, f.Cert, garbled) }, 0,
 			"--tls-cert {cert}: certificate 1: x509:"},
 		{"garbled key", func(t *testing.T, f Files) {
-			cmdtest.WriteFile(t, f.Key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("no DER")}))
+			testutil.WriteFile(t, f.Key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("no DER")}))
 		}, 0, "--tls-key {key} is not the key of --tls-cert {cert}: tls: failed to parse private key"},
 		{"key under a password", func(t *testing.T, f Files) {
-			cmdtest.WriteFile(t, f.Key, pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}}))
+			testutil.WriteFile(t, f.Key, pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}}))
 		}, 0, "--tls-key {key}: found a key under a password, want PEM with a PRIVATE KEY block that needs none"},
 		{"old key under a password", func(t *testing.T, f Files) {
 			headers := map[string]string{"Proc-Type": "4,ENCRYPTED", "DEK-Info": "x"}
 			block := &pem.Block{Type: "EC PRIVATE KEY", Headers: headers, Bytes: []byte{1}}
-			cmdtest.WriteFile(t, f.Key, pem.EncodeToMemory(block))
+			testutil.WriteFile(t, f.Key, pem.EncodeToMemory(block))
 		}, 0, "found a key under a password"},
-		{"mismatched key", func(t *testing.T, f Files) { cmdtest.WriteFile(t, f.Key, second.KeyPEM) }, 0,
+		{"mismatched key", func(t *testing.T, f Files) { testutil.WriteFile(t, f.Key, second.KeyPEM) }, 0,
 			"--tls-key {key} is not the key of --tls-cert {cert}: tls: private key does not match public key"},
-		{"leaf for a CA", func(t *testing.T, f Files) { cmdtest.WriteFile(t, f.CA, second.CertPEM) }, 0,
+		{"leaf for a CA", func(t *testing.T, f Files) { testutil.WriteFile(t, f.CA, second.CertPEM) }, 0,
 			`--tls-ca {ca}: certificate 1 ("b") is not a CA's`},
-		{"foreign CA", func(t *testing.T, f Files) { cmdtest.WriteFile(t, f.CA, other.CertPEM) }, 0,
+		{"foreign CA", func(t *testing.T, f Files) { testutil.WriteFile(t, f.CA, other.CertPEM) }, 0,
 			`--tls-cert {cert}: certificate "a" is not signed by a CA in --tls-ca {ca}: its issuer is "ours", the ` +
 				`file holds "theirs"`},
 		{"expired", func(*testing.T, Files) {}, 24*time.Hour + time.Second, `--tls-cert {cert}: certificate "a" ` +

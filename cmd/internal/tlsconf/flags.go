@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/certs"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/internal/certs"
 )
 
 // expiresSoon is the remaining validity of a certificate below which Open logs a warning.

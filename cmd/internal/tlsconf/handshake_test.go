@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dptune/dpt/cmd/internal/certs"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func peerOf(info credentials.AuthInfo) *x509.Certificate {
@@ -176,7 +176,7 @@ func TestNetworkFailuresAreNoRefusals(t *testing.T) {
 	ca := newCA(t, "ca")
 	var log record
 	conf := open(t, files(t, newLeaf(t, ca, "a", start), ca), newClock(), &log)
-	l := cmdtest.Listen(t)
+	l := testutil.Listen(t)
 	hungUp := make(chan struct{})
 	go func() {
 		defer close(hungUp)

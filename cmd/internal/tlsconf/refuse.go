@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dptune/dpt/allreduce/dial"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // RefusedError tells why this side or the peer refused a connection.

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/certs"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // mustMeet connects the two and wants the server to show a certificate of this name, and the client
@@ -96,7 +96,7 @@ func (v *secretVolume) put(t *testing.T, leaf, ca *certs.KeyPair) {
 	for name, text := range map[string][]byte{
 		certs.SecretCert: leaf.CertPEM, certs.SecretKey: leaf.KeyPEM, certs.SecretCA: ca.CertPEM,
 	} {
-		cmdtest.WriteFile(t, filepath.Join(v.dir, folder, name), text)
+		testutil.WriteFile(t, filepath.Join(v.dir, folder, name), text)
 		if before == "" {
 			must(os.Symlink(filepath.Join("..data", name), filepath.Join(v.dir, name)))
 		}
@@ -151,9 +151,9 @@ func TestBrokenFilesLeaveTheOldCertificate(t *testing.T) {
 		want    string
 		breakIt func()
 	}{
-		{"nothing of PEM", func() { cmdtest.WriteFile(t, f.Cert, []byte("half a fi")) }},
-		{"is not the key of", func() { cmdtest.WriteFile(t, f.Cert, newLeaf(t, ca, "b", start).CertPEM) }},
-		{"no such file", func() { cmdtest.RemoveFile(t, f.Key) }},
+		{"nothing of PEM", func() { testutil.WriteFile(t, f.Cert, []byte("half a fi")) }},
+		{"is not the key of", func() { testutil.WriteFile(t, f.Cert, newLeaf(t, ca, "b", start).CertPEM) }},
+		{"no such file", func() { testutil.RemoveFile(t, f.Key) }},
 		{"is not signed by", func() { f.put(t, newLeaf(t, other, "c", start), ca) }},
 		{"is not valid before", func() { f.put(t, newLeaf(t, ca, "early", start.Add(time.Hour)), ca) }},
 	} {
@@ -196,16 +196,16 @@ func TestAuthorityIsReplacedWithoutARestart(t *testing.T) {
 	// First everyone trusts both, then each changes its certificate, then nobody trusts the old
 	// one.
 	trust := append(append([]byte{}, before.CertPEM...), after.CertPEM...)
-	cmdtest.WriteFile(t, af.CA, trust)
+	testutil.WriteFile(t, af.CA, trust)
 	both("a-1", "b-1")
-	cmdtest.WriteFile(t, bf.CA, trust)
+	testutil.WriteFile(t, bf.CA, trust)
 	both("a-1", "b-1")
 	af.put(t, newLeaf(t, after, "a-2", start), before, after)
 	both("a-2", "b-1")
 	bf.put(t, newLeaf(t, after, "b-2", start), after, before)
 	both("a-2", "b-2")
-	cmdtest.WriteFile(t, af.CA, after.CertPEM)
-	cmdtest.WriteFile(t, bf.CA, after.CertPEM)
+	testutil.WriteFile(t, af.CA, after.CertPEM)
+	testutil.WriteFile(t, bf.CA, after.CertPEM)
 	both("a-2", "b-2")
 
 	stale := open(t, files(t, newLeaf(t, before, "stale", start), before, after), c, &log)

@@ -12,11 +12,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/allreduce/dial"
-	"github.com/dptune/dpt/cmd/internal/certs"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestRoles calls what a worker, a replica, a user and an admin call, with the certificate of each
@@ -34,7 +34,7 @@ func TestRoles(t *testing.T) {
 	}
 	server := holder(roles.Replica)
 	r := coordinate(t, server, 1, log.logger())
-	raft := cmdtest.Listen(t)
+	raft := testutil.Listen(t)
 	echo(t, server.Only(roles.Replica).Listen(raft, "replicas", "dpt-test"))
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // echo serves a listener whose clients speak first, until the test ends.
@@ -39,7 +39,7 @@ func TestStreams(t *testing.T) {
 	server := open(t, files(t, newLeaf(t, ours, "a", start), ours), newClock(), &log)
 	client := open(t, files(t, newLeaf(t, ours, "b", start), ours), newClock(), &clientLog)
 	foreign := open(t, files(t, newLeaf(t, theirs, "c", start), theirs, ours), newClock(), &clientLog)
-	l := cmdtest.Listen(t)
+	l := testutil.Listen(t)
 	addr := l.Addr().String()
 	echo(t, server.Listen(l, "replicas", "dpt-test"))
 
@@ -97,7 +97,7 @@ func TestStreams(t *testing.T) {
 	}
 
 	plain := Plain(clientLog.logger())
-	open := cmdtest.Listen(t)
+	open := testutil.Listen(t)
 	if plain.Listen(open, "replicas", "dpt-test") != open || plain.Server("x") != nil || plain.Client("a", "x") != nil {
 		t.Error("without TLS something is secured")
 	}
@@ -124,7 +124,7 @@ func TestRaftSpeaksOverStreams(t *testing.T) {
 	var log record
 	conf := open(t, files(t, newLeaf(t, ca, "a", start), ca), newClock(), &log)
 	layer := func() raftStream {
-		return raftStream{Listener: conf.Listen(cmdtest.Listen(t), "replicas", "dpt-raft"),
+		return raftStream{Listener: conf.Listen(testutil.Listen(t), "replicas", "dpt-raft"),
 			dial: func(a raft.ServerAddress, _ time.Duration) (net.Conn, error) {
 				return conf.Dial(t.Context(), string(a), "dpt-raft")
 			}}

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/certs"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // Certificates come from the code behind dpt certs; the clock is the test's, so nothing waits for
@@ -76,13 +76,13 @@ func (f Files) put(t testing.TB, leaf *certs.KeyPair, cas ...*certs.KeyPair) {
 	for _, ca := range cas {
 		trusted = append(trusted, ca.CertPEM...)
 	}
-	cmdtest.WriteFile(t, f.CA, trusted)
-	cmdtest.WriteFile(t, f.Key, leaf.KeyPEM)
-	cmdtest.WriteFile(t, f.Cert, leaf.CertPEM)
+	testutil.WriteFile(t, f.CA, trusted)
+	testutil.WriteFile(t, f.Key, leaf.KeyPEM)
+	testutil.WriteFile(t, f.Cert, leaf.CertPEM)
 }
 
 // record keeps the lines of a logger.
-type record struct{ cmdtest.Output }
+type record struct{ testutil.Output }
 
 func (r *record) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(r, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -109,7 +109,7 @@ const greeting = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 // meet connects two sides by their gRPC credentials.
 func meet(t testing.TB, server, client *Conf) (m meeting, refused error) {
 	t.Helper()
-	l := cmdtest.Listen(t)
+	l := testutil.Listen(t)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

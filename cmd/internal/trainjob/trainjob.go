@@ -20,10 +20,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/allreduce/dial"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // What the Trainer sets where its feature TrainJobStatus is on. The last two name files, which it

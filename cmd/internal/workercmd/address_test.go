@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dptune/dpt/allreduce/dial"
-	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // resolvesAfter is a resolver that knows every name after a number of failures.
@@ -23,7 +23,7 @@ func resolvesAfter(failures int) dial.Lookup {
 	}
 }
 
-func own(log *cmdtest.Output, lookup dial.Lookup) ownAddress {
+func own(log *testutil.Output, lookup dial.Lookup) ownAddress {
 	return ownAddress{dialer: dial.Dialer{Lookup: lookup}, logger: slog.New(slog.NewTextHandler(log, nil))}
 }
 
@@ -46,7 +46,7 @@ func TestFindAddr(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			var log cmdtest.Output
+			var log testutil.Output
 			o := own(&log, resolvesAfter(test.failures))
 			got, err := o.findAddr(t.Context(), test.listening, test.coord)
 			if err != nil || got != test.want {
@@ -63,7 +63,7 @@ func TestFindAddrStops(t *testing.T) {
 	ctx, stop := context.WithCancelCause(t.Context())
 	why := errors.New("stopped")
 	time.AfterFunc(50*time.Millisecond, func() { stop(why) })
-	var log cmdtest.Output
+	var log testutil.Output
 	o := own(&log, resolvesAfter(1000))
 	if _, err := o.findAddr(ctx, &net.TCPAddr{IP: net.IPv4zero, Port: 7}, []string{"trainer.test:1"}); err != why {
 		t.Errorf("error %v, want %v", err, why)
@@ -74,7 +74,7 @@ func TestFindAddrStops(t *testing.T) {
 }
 
 func TestAwaitName(t *testing.T) {
-	var log cmdtest.Output
+	var log testutil.Output
 	o := own(&log, resolvesAfter(1))
 	if err := o.awaitName(t.Context(), "w.test:1"); err != nil {
 		t.Error(err)

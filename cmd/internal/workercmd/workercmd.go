@@ -13,13 +13,13 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/dptune/dpt/allreduce/transfer"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/device"
 	"github.com/dptune/dpt/cmd/internal/httpport"
-	"github.com/dptune/dpt/cmd/internal/metrics"
 	"github.com/dptune/dpt/cmd/internal/tlsconf"
 	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/metrics"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
 )
@@ -158,7 +158,7 @@ func run(ctx context.Context, name string, local bool, args []string, std cli.IO
 	}
 	err = worker.Run(ctx, worker.Config{
 		Coordinators: coord, ID: id, Listener: listener, Advertise: advertise, Model: modelDir,
-		Cache:   &transfer.Cache{Dir: cacheDir, Max: int64(cacheGB * 1e9), Logger: logger},
+		Cache:   &download.Cache{Dir: cacheDir, Max: int64(cacheGB * 1e9), Logger: logger},
 		Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
 		Credentials: worker.Credentials{
 			Coordinator: secure.Toward(tlsconf.Coordinator).ClientCredentials("the coordinator", false),

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/model/lab/tinyrandom"
+	"github.com/dptune/dpt/internal/testmodel"
 )
 
 // Model is the directory of the model while Main runs.
@@ -17,7 +17,7 @@ var Model string
 
 // Main is for the TestMain of a package that uses the others. It runs the tests and returns the
 // exit status.
-func Main(m *testing.M) int { return tinyrandom.Main(m, &Model) }
+func Main(m *testing.M) int { return testmodel.Main(m, &Model) }
 
 // Settings are the defaults, with Model.
 func Settings() job.Settings {

@@ -4,7 +4,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/dptune/dpt/model/internal/gauss"
+	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/t5"
 )
 

@@ -6,8 +6,8 @@ import (
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/internal/enginetest"
-	"github.com/dptune/dpt/model/lab/meter"
 	"github.com/dptune/dpt/model/lab/unfused"
+	"github.com/dptune/dpt/model/meter"
 )
 
 // TestConformance: an engine whose fused ops are taken apart still fulfills the contract.

@@ -15,7 +15,7 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/tiny/internal/provenance"
 )
 
@@ -53,7 +53,7 @@ func run(args []string, to, date, note string, unfinished bool) error {
 		if err != nil {
 			return err
 		}
-		if err := checkpoint.WriteFileAtomic(filepath.Join(to, "data", name), data); err != nil {
+		if err := fsutil.WriteFileAtomic(filepath.Join(to, "data", name), data); err != nil {
 			return err
 		}
 	}
@@ -69,5 +69,5 @@ func run(args []string, to, date, note string, unfinished bool) error {
 	if err != nil {
 		return err
 	}
-	return checkpoint.WriteFileAtomic(filepath.Join(to, "provenance.json"), append(text, '\n'))
+	return fsutil.WriteFileAtomic(filepath.Join(to, "provenance.json"), append(text, '\n'))
 }

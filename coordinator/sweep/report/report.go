@@ -1,0 +1,102 @@
+package report
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/internal/fsutil"
+)
+
+// Write renders the sweep in dir from its results: report.html, one page with the tables, the
+// figures and the settings; the same as report.md, with an SVG and a PNG for each figure; and
+// tables.csv. It replaces the files of an earlier rendering and returns the path of the page.
+func Write(dir string) (string, error) {
+	g, err := sweep.ReadGrid(dir)
+	if err != nil {
+		return "", err
+	}
+	results, err := sweep.Read(dir)
+	if err != nil {
+		return "", err
+	}
+	if len(results) == 0 {
+		return "", fmt.Errorf("%s: no finished run yet, want at least one", filepath.Join(dir, sweep.File))
+	}
+	d := document{
+		Title: "Sweep " + g.Preset, Intro: fmt.Sprintf("%d of %d runs are finished.", len(results), g.Total()),
+	}
+	whole := results
+	if g.Halving != nil {
+		d.Sections = append(d.Sections, halvingSection(g, results))
+		whole = slices.DeleteFunc(slices.Clone(results), func(r sweep.Result) bool { return r.Rung > 0 })
+	}
+	if len(whole) == 0 {
+		d.Intro += " No run with the whole budget is finished yet."
+	} else if err := d.addScores(dir, g.Preset, newGrid(whole)); err != nil {
+		return "", err
+	}
+	d.Sections = append(d.Sections, section{Title: "All runs", Table: runsTable(results), Long: true})
+	if t := settingsTable(results); len(t.Groups[0].Rows) > 0 {
+		d.Sections = append(d.Sections, section{Title: "Settings", Table: t})
+	}
+
+	if err := fsutil.WriteFileAtomic(filepath.Join(dir, "report.md"), d.markdown()); err != nil {
+		return "", err
+	}
+	text, err := d.html()
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "report.html")
+	return path, fsutil.WriteFileAtomic(path, text)
+}
+
+// addScores adds the tables of scores and the figures, and writes them into dir as files too.
+func (d *document) addScores(dir, preset string, all *grid) error {
+	d.Sections = append(d.Sections, section{
+		Title: "Scores",
+		Text: fmt.Sprintf("In percent, by each task's first metric, on the evaluation split; mean of the best "+
+			"evaluation of each run over %s, as the paper's Table 1.", plural(all.seeds(), "seed")),
+		Table: all.means(),
+	})
+	if all.seeds() > 1 {
+		d.Sections = append(d.Sections, section{
+			Title: "Standard deviation", Text: "Over seeds, as the paper's Table 3.", Table: all.deviations(),
+		})
+	}
+	text, err := all.csv()
+	if err != nil {
+		return err
+	}
+	if err := fsutil.WriteFileAtomic(filepath.Join(dir, "tables.csv"), text); err != nil {
+		return err
+	}
+
+	figures := section{Title: "Figures"}
+	for _, f := range all.figures(preset) {
+		p, err := f.draw()
+		if err != nil {
+			return err
+		}
+		for suffix, data := range map[string][]byte{".svg": p.svg, ".png": p.png} {
+			if err := fsutil.WriteFileAtomic(filepath.Join(dir, f.name+suffix), data); err != nil {
+				return err
+			}
+		}
+		figures.Figures = append(figures.Figures, drawn{f, p})
+	}
+	if len(figures.Figures) > 0 {
+		d.Sections = append(d.Sections, figures)
+	}
+	return nil
+}
+
+// plural counts things: "one seed", "3 seeds".
+func plural(n int, what string) string {
+	if n == 1 {
+		return "one " + what
+	}
+	return fmt.Sprintf("%d %ss", n, what)
+}

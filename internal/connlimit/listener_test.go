@@ -1,0 +1,144 @@
+package connlimit
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// port is a listener whose connections come from addresses that the test names.
+type port chan net.Conn
+
+func (p port) Accept() (net.Conn, error) { return <-p, nil }
+func (p port) Close() error              { return nil }
+func (p port) Addr() net.Addr            { return place("port") }
+
+type place string
+
+func (place) Network() string  { return "tcp" }
+func (a place) String() string { return string(a) }
+
+type from struct {
+	net.Conn
+	addr place
+}
+
+func (f from) RemoteAddr() net.Addr { return f.addr }
+
+// visit connects from an address, and returns both ends of the connection.
+func visit(t *testing.T, l *Listener, addr string) (client, server net.Conn) {
+	t.Helper()
+	client, there := net.Pipe()
+	go func() { l.Listener.(port) <- from{there, place(addr)} }()
+	server, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return client, server
+}
+
+// isOpen reports whether the server has not closed the connection. Nobody writes to it.
+func isOpen(client net.Conn) bool {
+	_ = client.SetReadDeadline(time.Now().Add(time.Millisecond))
+	_, err := client.Read(make([]byte, 1))
+	return err != io.EOF
+}
+
+func listen(places int) *Listener {
+	return Listen(make(port), Options{
+		Places:     places,
+		Patience:   time.Minute,
+		ReadBuffer: 4096,
+		Logger:     slog.New(slog.DiscardHandler),
+	})
+}
+
+// Where places run out, one of the address with the most strangers goes: never the newcomer, nor
+// one from elsewhere or one that is introduced. Who stays too long goes too.
+func TestWhoGoesWherePlacesRunOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := listen(4)
+		friend, introduced := visit(t, l, "[2001:db8::1]:1")
+		Introduce(introduced.RemoteAddr())
+		alone, _ := visit(t, l, "192.0.2.1:1")
+		var crowd []net.Conn // of one network
+		for _, addr := range []string{"[2001:db8::1]:2", "[2001:db8::2]:1", "[2001:db8::3%eth0]:1"} {
+			c, _ := visit(t, l, addr)
+			crowd = append(crowd, c)
+		}
+		for i := range 20 {
+			c, _ := visit(t, l, "[2001:db8::4]:1")
+			if !isOpen(c) || !isOpen(alone) || !isOpen(friend) {
+				t.Fatalf("visit %d: newcomer, lone stranger and friend open: %v, %v, %v, want all",
+					i, isOpen(c), isOpen(alone), isOpen(friend))
+			}
+			crowd = append(crowd, c)
+			open := 0
+			for _, c := range crowd {
+				if isOpen(c) {
+					open++
+				}
+			}
+			if open != 3 {
+				t.Fatalf("visit %d: %d of the crowd have a place, want 3", i, open)
+			}
+		}
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if isOpen(alone) || !isOpen(friend) {
+			t.Error("want that the stranger has to go after a minute, and the friend stays")
+		}
+		late, _ := visit(t, l, "192.0.2.1:2")
+		if err := l.Close(); err != nil {
+			t.Error(err)
+		}
+		if isOpen(late) || !isOpen(friend) {
+			t.Error("want that who has said nothing goes with the listener, and the friend stays")
+		}
+	})
+}
+
+// A stranger's bytes are read up to its allowance and the rest once it is introduced; none is lost.
+func TestAllowance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, server := visit(t, listen(1), "192.0.2.1:1")
+		const size = 3 * handshake
+		go func() {
+			for i := range size {
+				if _, err := client.Write([]byte{byte(i % 251)}); err != nil {
+					t.Error(err)
+				}
+			}
+			client.Close()
+		}()
+		var got []byte
+		done := make(chan error)
+		go func() {
+			for {
+				p := make([]byte, 1000)
+				n, err := server.Read(p)
+				got = append(got, p[:n]...)
+				if err != nil {
+					done <- err
+					return
+				}
+			}
+		}()
+		synctest.Wait()
+		if len(got) == 0 || len(got) > handshake {
+			t.Errorf("%d bytes of a stranger are read, want 1 to %d", len(got), handshake)
+		}
+		Introduce(server.RemoteAddr())
+		if err := <-done; err != io.EOF || len(got) != size {
+			t.Errorf("read %d bytes and %v, want %d and the end", len(got), err, size)
+		}
+		for i, b := range got {
+			if b != byte(i%251) {
+				t.Fatalf("byte %d is wrong", i)
+			}
+		}
+	})
+}

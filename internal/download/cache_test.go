@@ -1,0 +1,166 @@
+package download
+
+import (
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func newCache(t *testing.T, most int64) *Cache {
+	return &Cache{Dir: filepath.Join(t.TempDir(), "cache"), Max: most, Logger: slog.New(slog.DiscardHandler)}
+}
+
+// filler fills an entry with a file of a size.
+func filler(size int) func(string, func(int64) error) error {
+	return func(dir string, makeRoom func(int64) error) error {
+		if err := makeRoom(int64(size)); err != nil {
+			return err
+		}
+		return os.WriteFile(filepath.Join(dir, "file"), make([]byte, size), 0o600)
+	}
+}
+
+// entries are the names of the cache's whole entries.
+func (c *Cache) entries(t *testing.T) (names []string) {
+	t.Helper()
+	all, err := os.ReadDir(c.Dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range all {
+		if e.IsDir() {
+			names = append(names, e.Name())
+		}
+	}
+	return names
+}
+
+func TestCacheStaysWithinItsBound(t *testing.T) {
+	c := newCache(t, 100)
+	open := func(name string, size int) *Entry {
+		t.Helper()
+		e, err := c.Open(t.Context(), name, filler(size))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return e
+	}
+	expect := func(names ...string) {
+		t.Helper()
+		if got := c.entries(t); !slices.Equal(got, names) {
+			t.Errorf("the cache has %v, want %v", got, names)
+		}
+	}
+	// The order of use, whatever the clock's resolution.
+	used := func(name string, ago time.Duration) {
+		t.Helper()
+		then := time.Now().Add(-ago)
+		if err := os.Chtimes(filepath.Join(c.Dir, name+lockSuffix), then, then); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a, b := open("a", 40), open("b", 40)
+	a.Close()
+	b.Close()
+	used("a", time.Hour)
+	used("b", 2*time.Hour)
+	open("c", 40).Close() // b was used before a
+	expect("a", "c")
+
+	a = open("a", 1000) // is there: not filled again
+	used("a", 2*time.Hour)
+	open("d", 60).Close() // a is in use
+	expect("a", "d")
+	_, err := c.Open(t.Context(), "e", filler(61))
+	if err == nil || !strings.Contains(err.Error(), "40 bytes are in use, want room for 61 bytes more within the 100") {
+		t.Errorf("no room beside what is in use: %v", err)
+	}
+	a.Close()
+	_, err = c.Open(t.Context(), "e", filler(101))
+	if err == nil || !strings.Contains(err.Error(), "101 bytes are to come, want at most the 100 bytes") {
+		t.Errorf("larger than the cache: %v", err)
+	}
+}
+
+// What an attempt leaves is there for the next one, and a damaged entry is filled again.
+func TestCacheFills(t *testing.T) {
+	c := newCache(t, 100)
+	broken := errors.New("broken off")
+	_, err := c.Open(t.Context(), "a", func(dir string, _ func(int64) error) error {
+		return errors.Join(os.WriteFile(filepath.Join(dir, "half"), nil, 0o600), broken)
+	})
+	if !errors.Is(err, broken) {
+		t.Fatalf("an attempt that breaks off: %v", err)
+	}
+	fills := 0
+	fill := func(dir string, makeRoom func(int64) error) error {
+		fills++
+		if _, err := os.Stat(filepath.Join(dir, "half")); (err == nil) != (fills == 1) {
+			t.Errorf("fill %d: what was left of the attempt before: %v", fills, err)
+		}
+		return filler(10)(dir, makeRoom)
+	}
+	for want := range 2 {
+		one, err := c.Open(t.Context(), "a", fill)
+		if err != nil {
+			t.Fatal(err)
+		}
+		two, err := c.Open(t.Context(), "a", fill)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if fills != want+1 {
+			t.Errorf("filled %d times, want %d", fills, want+1)
+		}
+		// Both find it damaged; the second must not remove what the next Open has filled.
+		if err := one.Discard(); err != nil {
+			t.Fatal(err)
+		}
+		three, err := c.Open(t.Context(), "a", filler(10))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := two.Discard(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(filepath.Join(three.Dir, "file")); err != nil {
+			t.Error(err)
+		}
+		if err := three.Discard(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestCacheIsShared(t *testing.T) {
+	c := newCache(t, 100)
+	var fills atomic.Int32
+	var wg sync.WaitGroup
+	for range 8 {
+		wg.Go(func() {
+			e, err := c.Open(t.Context(), "a", func(dir string, makeRoom func(int64) error) error {
+				fills.Add(1)
+				return filler(10)(dir, makeRoom)
+			})
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			if _, err := os.Stat(filepath.Join(e.Dir, "file")); err != nil {
+				t.Error(err)
+			}
+			e.Close()
+		})
+	}
+	wg.Wait()
+	if n := fills.Load(); n != 1 {
+		t.Errorf("filled %d times, want once", n)
+	}
+}

@@ -1,0 +1,94 @@
+package download
+
+import (
+	"bytes"
+	"crypto/sha1"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"io/fs"
+	"os"
+)
+
+// File says which bytes a file must have.
+type File struct {
+	Size int64 // in bytes
+	// Sum is the SHA-256 of the bytes, or the name by which git knows them as a blob: 20 bytes, of
+	// a SHA-1 over a header and the bytes. Empty leaves it to who reads the file to check it.
+	Sum []byte
+}
+
+// check refuses a File that names nothing.
+func (f File) check() error {
+	switch len(f.Sum) {
+	case 0, sha1.Size, sha256.Size:
+		if f.Size >= 0 {
+			return nil
+		}
+	}
+	return fmt.Errorf("file of %d bytes with a digest of %d, want a size of at least 0 and a digest of 0, 20 or 32",
+		f.Size, len(f.Sum))
+}
+
+// hash begins the digest of the file's kind.
+func (f File) hash() hash.Hash {
+	switch len(f.Sum) {
+	case sha256.Size:
+		return sha256.New()
+	case sha1.Size:
+		h := sha1.New()
+		fmt.Fprintf(h, "blob %d\x00", f.Size) // a hash's Write never fails
+		return h
+	}
+	return unchecked{}
+}
+
+// unchecked is the hash of a File without one.
+type unchecked struct{}
+
+func (unchecked) Write(p []byte) (int, error) { return len(p), nil }
+func (unchecked) Sum(b []byte) []byte         { return b }
+func (unchecked) Reset()                      {}
+func (unchecked) Size() int                   { return 0 }
+func (unchecked) BlockSize() int              { return 1 }
+
+// mismatch returns a *ContentError unless sum is the file's.
+func (f File) mismatch(sum []byte) error {
+	if bytes.Equal(sum, f.Sum) {
+		return nil
+	}
+	return &ContentError{Text: fmt.Sprintf("%d bytes with digest %s, want %s",
+		f.Size, hex.EncodeToString(sum), hex.EncodeToString(f.Sum))}
+}
+
+// Is reports whether the file at path has these bytes. It is false where there is none.
+func (f File) Is(path string) (bool, error) {
+	if err := f.check(); err != nil {
+		return false, err
+	}
+	info, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	if !info.Mode().IsRegular() || info.Size() != f.Size {
+		return false, nil
+	}
+	if len(f.Sum) == 0 {
+		return true, nil
+	}
+	r, err := os.Open(path)
+	if err != nil {
+		return false, err
+	}
+	defer r.Close()
+	h := f.hash()
+	if _, err := io.Copy(h, r); err != nil {
+		return false, err
+	}
+	return f.mismatch(h.Sum(nil)) == nil, nil
+}

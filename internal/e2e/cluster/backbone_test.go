@@ -1,0 +1,266 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/worker"
+)
+
+// elsewhere makes a worker one of another machine: the coordinator's model is not there. dir is the
+// cache of that machine.
+func elsewhere(coordinatorsModel, dir string) func(*worker.Config) {
+	return func(c *worker.Config) {
+		c.Cache = &download.Cache{Dir: dir, Max: 1 << 30, Logger: c.Logger}
+		c.Open = func(path string, options model.Options) (worker.Backbone, error) {
+			if path == coordinatorsModel {
+				return nil, fs.ErrNotExist
+			}
+			return model.Open(path, options)
+		}
+	}
+}
+
+// cutConn breaks off once some bytes have come.
+type cutConn struct {
+	net.Conn
+	left *atomic.Int64
+}
+
+func (c cutConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if left := c.left.Add(-int64(n)); left < 0 && left+int64(n) >= 0 {
+		return 0, errors.Join(errors.New("cut"), c.Close())
+	}
+	return n, err
+}
+
+// Workers that know the coordinator's address alone train to the same bits: two that share a cache,
+// one whose connection breaks off while the model comes, and one whose copy is damaged.
+func TestWorkersGetTheModelFromTheCoordinator(t *testing.T) {
+	alone := startCoordinator(t, settings(), 1, t.TempDir(), "")
+	alone.startWorker("alone", nil)
+	want := alone.finish()
+
+	c := startCoordinator(t, settings(), 4, t.TempDir(), "")
+	shared, own, damaged := t.TempDir(), t.TempDir(), t.TempDir()
+	c.startWorker("a", elsewhere(tinyModel, shared))
+	c.startWorker("b", elsewhere(tinyModel, shared))
+	c.startWorker("cut", func(cfg *worker.Config) {
+		elsewhere(tinyModel, own)(cfg)
+		var left atomic.Int64
+		left.Store(300_000)
+		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+			if err != nil {
+				return nil, err
+			}
+			return cutConn{conn, &left}, nil
+		}
+	})
+	digest := digestOf(t, tinyModel)
+	spoiled := &download.Cache{Dir: damaged, Max: 1 << 30, Logger: slog.New(slog.DiscardHandler)}
+	entry, err := spoiled.Open(t.Context(), digest, func(dir string, _ func(int64) error) error {
+		return errors.Join(os.CopyFS(dir, os.DirFS(tinyModel)), spoil(dir))
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	entry.Close()
+	c.startWorker("damaged", elsewhere(tinyModel, damaged))
+
+	if got := c.finish(); got.StateDigest != want.StateDigest {
+		t.Errorf("state %s, want %s as with the model at hand", got.StateDigest, want.StateDigest)
+	}
+	for _, dir := range []string{shared, own, damaged} {
+		for _, name := range []string{"config.json", "model.safetensors", "tokenizer_config.json"} {
+			got, err := os.ReadFile(filepath.Join(dir, digest, name))
+			original, err2 := os.ReadFile(filepath.Join(tinyModel, name))
+			if err := errors.Join(err, err2); err != nil || !bytes.Equal(got, original) {
+				t.Errorf("%s has %d bytes in the cache (%v), want the coordinator's %d",
+					name, len(got), err, len(original))
+			}
+		}
+	}
+}
+
+// digestOf returns the digest of a model, by which a cache knows it.
+func digestOf(t *testing.T, dir string) string {
+	t.Helper()
+	m, err := checkpoint.OpenModel(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	digest, err := m.Digest()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return hex.EncodeToString(digest[:])
+}
+
+// spoil changes a weight of the model in a directory.
+func spoil(dir string) error {
+	path := filepath.Join(dir, "model.safetensors")
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	data[len(data)-1] ^= 1
+	return os.WriteFile(path, data, 0o600)
+}
+
+// Bytes that are not those of the job's model, and a cache without room, end the worker with the
+// reason.
+func TestModelsThatDoNotCome(t *testing.T) {
+	s := settings()
+	s.Model = testmodel.Dir(t)
+	c := startCoordinator(t, s, 1, t.TempDir(), "")
+	openSession(t, c.addr) // the coordinator has loaded the model
+	if err := spoil(s.Model); err != nil {
+		t.Fatal(err)
+	}
+	small := t.TempDir()
+	for want, change := range map[string]func(*worker.Config){
+		"the coordinator's files are not those that its job began with": elsewhere(s.Model, t.TempDir()),
+		"want at most the 1000 bytes that it may hold": func(c *worker.Config) {
+			elsewhere(s.Model, small)(c)
+			c.Cache.Max = 1000
+		},
+	} {
+		_, ended := c.startWorker("w", change)
+		if err := endOf(t, ended); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("the worker ends with %v, want %q", err, want)
+		}
+	}
+}
+
+// liar is a coordinator that offers a model and gives something else.
+type liar struct {
+	coordpb.UnimplementedCoordinatorServer
+	coordpb.UnimplementedModelsServer
+	files []*coordpb.ModelFile
+	give  []byte // of the weights, again and again
+	end   bool   // once only
+}
+
+func (l *liar) Session(stream coordpb.Coordinator_SessionServer) error {
+	if _, err := stream.Recv(); err != nil {
+		return err
+	}
+	if err := stream.Send(&coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Welcome{
+		Welcome: &coordpb.Welcome{
+			JobId:               "job",
+			ModelName:           "/elsewhere",
+			ModelDigest:         make([]byte, 32),
+			HeartbeatIntervalMs: 1000,
+			HeartbeatTimeoutMs:  60_000,
+		},
+	}}); err != nil {
+		return err
+	}
+	<-stream.Context().Done()
+	return nil
+}
+
+func (l *liar) Describe(context.Context, *coordpb.DescribeModel) (*coordpb.ModelFiles, error) {
+	return &coordpb.ModelFiles{Files: l.files}, nil
+}
+
+func (l *liar) Fetch(_ *coordpb.FetchModel, stream grpc.ServerStreamingServer[coordpb.ModelPiece]) error {
+	for {
+		if err := stream.Send(&coordpb.ModelPiece{Data: l.give}); err != nil || l.end {
+			return err
+		}
+	}
+}
+
+// A coordinator that lies ends the worker with the reason, and leaves nothing outside its cache.
+func TestLiesAboutModels(t *testing.T) {
+	weights := func(name string, size int64) []*coordpb.ModelFile {
+		return []*coordpb.ModelFile{{Name: name, Size: size}}
+	}
+	for want, l := range map[string]*liar{
+		"1000 bytes and more, want 999":            {files: weights("model.safetensors", 999), give: make([]byte, 500)},
+		"want at most the 1.1 GB that it may hold": {files: weights("model.safetensors", 1<<60)},
+		`file "../model.safetensors" of 9 bytes`:   {files: weights("../model.safetensors", 9)},
+		`of -1 bytes`:                              {files: weights("model.safetensors", -1)},
+		"not those that its job began with": {
+			files: append(weights("model.safetensors", 9), &coordpb.ModelFile{
+				Name:    "config.json",
+				Size:    2,
+				Content: []byte("{}"),
+			}),
+			give: make([]byte, 9),
+			end:  true,
+		},
+	} {
+		srv := grpc.NewServer()
+		coordpb.RegisterCoordinatorServer(srv, l)
+		coordpb.RegisterModelsServer(srv, l)
+		listener := listen(t, "127.0.0.1:0")
+		go srv.Serve(listener)
+		c := &cluster{t: t, addr: listener.Addr().String()}
+		_, ended := c.startWorker("w", elsewhere("/elsewhere", t.TempDir()))
+		if err := endOf(t, ended); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("the worker ends with %v, want %q", err, want)
+		}
+		srv.Stop()
+	}
+}
+
+// endOf returns what a worker ends with.
+func endOf(t *testing.T, ended <-chan error) error {
+	t.Helper()
+	select {
+	case err := <-ended:
+		return err
+	case <-time.After(2 * time.Minute):
+		t.Fatal("the worker goes on")
+		return nil
+	}
+}
+
+// The end of the job ends a worker that still waits for the model.
+func TestJobEndsWhileTheModelComes(t *testing.T) {
+	c := startCoordinator(t, settings(), 1, t.TempDir(), "")
+	cache := t.TempDir()
+	other, err := download.Lock(t.Context(), filepath.Join(cache, digestOf(t, tinyModel)+".lock"), false, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	waiting := make(chan string, 4096)
+	_, ended := c.startWorker("late", func(cfg *worker.Config) {
+		cfg.Logger = testLogger(t, "late", waiting)
+		elsewhere(tinyModel, cache)(cfg)
+	})
+	for m := range waiting {
+		if strings.HasPrefix(m, "another process fetches the same") {
+			break
+		}
+	}
+	c.startWorker("a", nil)
+	c.finish()
+	if err := endOf(t, ended); err != nil {
+		t.Errorf("the worker ends with %v, want no error", err)
+	}
+}

@@ -1,0 +1,197 @@
+package cluster
+
+import (
+	"bytes"
+	"encoding/json"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/worker"
+)
+
+// howNotWhat are the fields in a run's outputs that tell how it went: how long it took, which ring
+// did it, and the random id of the job. All else is the result.
+var howNotWhat = []string{
+	"seconds", "tokens_per_s", "generation", "workers", "job_id", "eval_runtime", "eval_samples_per_second",
+}
+
+// resultFiles returns the files of an output directory by name, without what howNotWhat names. The
+// log is left out, and TensorBoard's file, which repeats metrics.jsonl with the times of all lines.
+func resultFiles(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			if d != nil && (d.Name() == "state" || d.Name() == "tensorboard") {
+				return fs.SkipDir
+			}
+			return err
+		}
+		data, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		name := strings.TrimPrefix(path, dir+"/")
+		switch filepath.Ext(name) {
+		case ".json", ".jsonl":
+			if data, err = withoutHow(data); err != nil {
+				return err
+			}
+		}
+		files[name] = string(data)
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+// withoutHow drops the fields that howNotWhat names from a sequence of JSON objects.
+func withoutHow(data []byte) (rest []byte, err error) {
+	d := json.NewDecoder(bytes.NewReader(data))
+	d.UseNumber() // every digit counts
+	for d.More() {
+		var object map[string]any
+		if err := d.Decode(&object); err != nil {
+			return nil, err
+		}
+		dropHow(object)
+		line, err := json.Marshal(object)
+		if err != nil {
+			return nil, err
+		}
+		rest = append(append(rest, line...), '\n')
+	}
+	return rest, nil
+}
+
+func dropHow(value any) {
+	switch v := value.(type) {
+	case map[string]any:
+		for _, name := range howNotWhat {
+			delete(v, name)
+		}
+		for _, inner := range v {
+			dropHow(inner)
+		}
+	case []any:
+		for _, inner := range v {
+			dropHow(inner)
+		}
+	}
+}
+
+// One worker of four lies, and all micro-batches are audited: every file of the result is the
+// undisturbed run's, and the liar is named.
+func TestLiarLeavesNoTrace(t *testing.T) {
+	s := settings()
+	s.EvalEvery, s.EvalFirst = 2, true
+	alone := startCoordinator(t, s, 1, t.TempDir(), "")
+	alone.startWorker("alone", nil)
+	alone.finish()
+	want := resultFiles(t, alone.out)
+	for _, name := range []string{
+		"prompt.safetensors", "final.safetensors", "metrics.jsonl", "eval.jsonl", "job.json",
+	} {
+		if want[name] == "" {
+			t.Fatalf("the undisturbed run leaves no %s", name)
+		}
+	}
+
+	// sending alters reports of steps after the first.
+	sending := func(alter func(m *coordpb.WorkerMessage, r *coordpb.Report)) func(*worker.Config) {
+		return func(cfg *worker.Config) {
+			cfg.Send = func(m *coordpb.WorkerMessage) bool {
+				if r := m.GetReport(); r != nil && r.Step > 1 {
+					alter(m, r)
+				}
+				return true
+			}
+		}
+	}
+	type lie struct {
+		liar, others func(*worker.Config)
+		named        string // in the reason
+	}
+	lies := map[string]lie{
+		"gradients": {
+			liar: alteringResults(func(_ []float32, _ []model.Pair, _ *model.Result, grad []float32) {
+				grad[0] = math.Nextafter32(grad[0], 2)
+			}),
+			named: "this machine computes differently",
+		},
+		"reports: the state": {
+			liar:  sending(func(_ *coordpb.WorkerMessage, r *coordpb.Report) { r.StateDigest[0]++ }),
+			named: "step 2",
+		},
+		"reports: the loss": {
+			liar:  sending(func(_ *coordpb.WorkerMessage, r *coordpb.Report) { r.LossSum *= 2 }),
+			named: "step 2",
+		},
+		"claims: another contribution": {
+			liar: sending(func(_ *coordpb.WorkerMessage, r *coordpb.Report) {
+				for _, c := range r.Contributions {
+					c.Digest[0]++
+				}
+			}),
+			named: "this machine computes differently",
+		},
+		"claims: an example cannot be computed": {
+			liar: sending(func(m *coordpb.WorkerMessage, r *coordpb.Report) {
+				m.Body = &coordpb.WorkerMessage_Failure{Failure: &coordpb.Failure{
+					Generation: r.Generation,
+					Step:       r.Step,
+					Error:      "it cannot be computed",
+					Fatal:      true,
+					MicroBatch: 1 + r.Contributions[0].MicroBatch,
+				}}
+			}),
+			named: "this machine computes differently",
+		},
+	}
+
+	// In an evaluation the others answer after the liar, so that it is asked.
+	lied := make(chan struct{})
+	tell := sync.OnceFunc(func() { close(lied) })
+	lies["evaluations"] = lie{
+		liar: withBackbone(func(b worker.Backbone) worker.Backbone {
+			return &lyingEvaluation{b, func(outputs [][]int32, res *model.Result) {
+				outputs[0], res.Losses[0] = []int32{7}, res.Losses[0]/2
+				tell()
+			}}
+		}),
+		others: withBackbone(func(b worker.Backbone) worker.Backbone {
+			return &lyingEvaluation{b, func([][]int32, *model.Result) { <-lied }}
+		}),
+		named: "evaluation chunk ",
+	}
+
+	for name, l := range lies {
+		t.Run(name, func(t *testing.T) {
+			c := startCoordinatorWith(t, s, 4, t.TempDir(), "", withAudit(1))
+			c.startWorkers(3, l.others)
+			_, ended := c.startWorker("liar", l.liar)
+			c.finish()
+			mustFail(t, "the liar", <-ended, "worker liar (", l.named)
+			got := resultFiles(t, c.out)
+			for name := range want {
+				if got[name] != want[name] {
+					t.Errorf("%s differs from the undisturbed run's", name)
+				}
+			}
+			for name := range got {
+				if _, there := want[name]; !there {
+					t.Errorf("%s is not there in the undisturbed run", name)
+				}
+			}
+		})
+	}
+}

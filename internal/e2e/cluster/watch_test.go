@@ -1,0 +1,370 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"io"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/worker"
+)
+
+// watch collects what a coordinator tells a watcher, until its stream ends. seen gets each update.
+func (c *cluster) watch(m *coordpb.WatchJob, seen func(*coordpb.JobUpdate)) (all *coordpb.JobUpdate, err error) {
+	c.t.Helper()
+	var stream coordpb.Jobs_WatchClient
+	var u *coordpb.JobUpdate
+	err = retryWhileUnavailable(func() (err error) {
+		if stream, err = c.jobs().Watch(context.Background(), m); err == nil {
+			u, err = stream.Recv()
+		}
+		return err
+	})
+	all = &coordpb.JobUpdate{}
+	for ; err == nil; u, err = stream.Recv() {
+		if u.Job != nil {
+			all.Job = u.Job
+		}
+		if u.Cluster != nil {
+			all.Cluster = u.Cluster
+		}
+		all.Steps = append(all.Steps, u.Steps...)
+		all.Evaluations = append(all.Evaluations, u.Evaluations...)
+		all.Events = append(all.Events, u.Events...)
+		if seen != nil {
+			seen(u)
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return all, err
+}
+
+// decodeLines reads a file of JSON lines.
+func decodeLines[T any](t *testing.T, parts ...string) (list []T) {
+	t.Helper()
+	for line := range bytes.Lines(readFile(t, parts...)) {
+		var v T
+		if err := json.Unmarshal(line, &v); err != nil {
+			t.Fatal(err)
+		}
+		list = append(list, v)
+	}
+	return list
+}
+
+// TestWatcherIsToldWhatTheFilesSay looks on at a job from before its first worker to its end.
+func TestWatcherIsToldWhatTheFilesSay(t *testing.T) {
+	s := settings()
+	s.Epochs, s.EvalEvery, s.EvalFirst = 4, 6, true
+	c := startCoordinator(t, s, 2, t.TempDir(), "")
+	var waiting, working, spec string
+
+	// The workers dawdle until the watcher has seen them, or the job might end between two looks.
+	seen, markSeen := context.WithCancel(t.Context())
+	defer markSeen()
+	dawdle := func(point string) {
+		if point == worker.BeforeReduce {
+			select {
+			case <-seen.Done():
+			case <-time.After(time.Second):
+			}
+		}
+	}
+	all, err := c.watch(&coordpb.WatchJob{IntervalMs: 50}, func(u *coordpb.JobUpdate) {
+		if text := u.Cluster.GetWaiting(); text != "" && waiting == "" {
+			waiting = text
+			c.startWorkers(2, func(cfg *worker.Config) { cfg.Mark = dawdle })
+		}
+		spec += string(u.Job.GetSpec())
+		for _, w := range u.Cluster.GetWorkers() {
+			if w.State == "working" && w.Speed > 0 && (w.Memory > 0 || runtime.GOOS != "linux") && w.LagSeconds >= 0 {
+				working = w.Engine
+				markSeen()
+			}
+		}
+	})
+	if err != nil {
+		t.Fatalf("the stream ended with %v, want the end of the job", err)
+	}
+
+	// The stream ends when the files are there.
+	steps := decodeLines[outputs.StepLine](t, c.out, "metrics.jsonl")
+	if len(all.Steps) != len(steps) {
+		t.Fatalf("told of %d steps, metrics.jsonl has %d", len(all.Steps), len(steps))
+	}
+	for i, l := range steps {
+		got := all.Steps[i]
+		told := outputs.StepLine{
+			Step: got.Step, Epoch: got.Epoch, Loss: got.Loss, LR: got.LearningRate, GradNorm: got.GradNorm,
+			TokensPerSec: got.TokensPerSecond, Seconds: got.Seconds, Generation: got.Generation,
+			Workers: int(got.Workers), StateDigest: l.StateDigest,
+		}
+		l.Examples = nil
+		if a, b := mustJSON(t, told), mustJSON(t, l); a != b {
+			t.Errorf("told %s\nwant %s", a, b)
+		}
+	}
+	evaluations := decodeLines[outputs.EvalLine](t, c.out, "eval.jsonl")
+	if len(all.Evaluations) != len(evaluations) || len(evaluations) < 2 {
+		t.Fatalf("told of %d evaluations, eval.jsonl has %d, want at least 2", len(all.Evaluations), len(evaluations))
+	}
+	for i, l := range evaluations {
+		if e := all.Evaluations[i]; e.Step != l.Step || e.Loss != l.Loss || e.Score != l.Score ||
+			string(e.Metrics) != string(l.Metrics) || e.Examples != l.Examples || e.Seconds != l.Seconds {
+			t.Errorf("told of evaluation %v, want %+v", e, l)
+		}
+	}
+	file := outputs.JobFile{}
+	if err := json.Unmarshal(readFile(t, c.out, "job.json"), &file); err != nil {
+		t.Fatal(err)
+	}
+	if j := all.Job; j.Status != file.Status || j.Step != file.Step || j.StateDigest != file.StateDigest ||
+		j.Best.Score != file.BestScore || j.Best.Step != file.PromptStep {
+		t.Errorf("told of job %v, want %+v", j, file)
+	}
+	readFile(t, c.out, "prompt.safetensors")
+
+	if want := "waiting for 2 workers; start one with dpt-worker --coord " + c.addr; waiting != want {
+		t.Errorf("told that the job is %q, want %q", waiting, want)
+	}
+	if !json.Valid([]byte(spec)) {
+		t.Errorf("told of settings %q, want one JSON object", spec)
+	}
+	if working == "" {
+		t.Error("not told of a worker that works, with its speed")
+	}
+	// A worker may be lost and come back on a machine that is very busy.
+	connected, started := 0, false
+	for _, e := range all.Events {
+		switch e.Kind {
+		case "joined":
+			connected++
+		case "left":
+			connected--
+		case "started":
+			if !started && connected != 2 {
+				t.Errorf("told that the first generation started with %d workers, want 2: %v", connected, all.Events)
+			}
+			started = true
+		}
+	}
+	if !started {
+		t.Errorf("told of %v, want a generation that started", all.Events)
+	}
+	c.finish()
+}
+
+func mustJSON(t *testing.T, v any) string {
+	t.Helper()
+	data, err := json.Marshal(v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(data)
+}
+
+// TestWatchersOfAQueue look on at jobs that wait, run, are cancelled or are not there.
+func TestWatchersOfAQueue(t *testing.T) {
+	c := startQueue(t, 1, t.TempDir(), "")
+	long := settings()
+	long.Epochs = 100_000
+	c.submit("first", settings())
+	c.submit("long", long)
+	c.submit("waits", settings())
+	if _, err := c.watch(&coordpb.WatchJob{Job: "other"}, nil); status.Code(err) != codes.NotFound {
+		t.Errorf("watch a job that is not there: %v, want %v", err, codes.NotFound)
+	}
+	jobs := c.jobs()
+
+	// Many look on at once; each sees the whole job.
+	const watchers, most = 50, 50 << 20
+	before := memoryInUse()
+	var looking, watching sync.WaitGroup
+	looking.Add(watchers)
+	for range watchers {
+		watching.Go(func() {
+			look := sync.OnceFunc(looking.Done)
+			all, err := c.watch(&coordpb.WatchJob{Job: "first"}, func(*coordpb.JobUpdate) { look() })
+			look()
+			if err != nil || all.Job.GetStatus() != "finished" || len(all.Steps) != int(all.Job.TotalSteps) {
+				t.Errorf("a watcher was told of %d steps and %v, %v; want the whole job", len(all.Steps), all.Job, err)
+			}
+		})
+	}
+	looking.Wait()
+	if used := memoryInUse(); used > before+most {
+		t.Errorf("%d watchers take %d bytes, want at most %d", watchers, used-before, most)
+	}
+	c.startWorker("a", nil)
+	watching.Wait()
+	c.checkFiles("first")
+	traces, err := jobs.Trace(t.Context(), &coordpb.TraceSteps{Most: 3})
+	if err != nil || len(traces.Steps) != 3 {
+		t.Fatalf("traces %v, %v, want those of 3 steps", traces, err)
+	}
+	for _, s := range traces.Steps {
+		w := s.Workers[0]
+		times := []int64{w.Began, w.Computed, w.Reported, s.Completed}
+		if w.Id != "a" || w.Rows < 1 || !slices.IsSorted(times) || s.Committed > 0 && s.Committed < s.Completed {
+			t.Errorf("the course of a step is %v", s)
+		}
+	}
+
+	cancelled := false // updates from before may still come
+	all, err := c.watch(&coordpb.WatchJob{Job: "long", AfterStep: 5, IntervalMs: 50}, func(u *coordpb.JobUpdate) {
+		if u.Job.GetStatus() == "running" && u.Job.Step > 20 && !cancelled {
+			cancelled = true
+			if _, err := c.readJobFile("long", "job.json", 0); status.Code(err) != codes.Aborted {
+				t.Errorf("a file of a job that runs: %v, want %v", err, codes.Aborted)
+			}
+			for _, name := range []string{"waits", "long"} {
+				// The second time it is over.
+				_, _ = jobs.Cancel(context.Background(), &coordpb.CancelJob{Job: name})
+			}
+		}
+	})
+	if err != nil || all.Job.GetStatus() != "cancelled" || all.Steps[0].Step != 6 {
+		t.Errorf("watch a job that is cancelled: %v, %v, steps from %v", err, all.Job, all.Steps[0])
+	}
+	all, err = c.watch(&coordpb.WatchJob{Job: "waits"}, nil)
+	if err != nil || all.Job.GetStatus() != "cancelled" || len(all.Steps) > 0 {
+		t.Errorf("watch a job that never ran: %v, %v", err, all)
+	}
+
+	part, err := jobs.Steps(context.Background(), &coordpb.ListSteps{Job: "long", After: 2, Through: 12, Points: 5})
+	n := len(part.GetSteps())
+	if err != nil || n < 3 || n > 5 || part.Steps[0].Step != 3 || part.Steps[n-1].Step != 12 {
+		t.Errorf("steps 3 to 12 on 5 points: %v, %v", part, err)
+	}
+	if entries, err := filepath.Glob(filepath.Join(c.out, "waits")); err != nil || len(entries) > 0 {
+		t.Errorf("a job that never ran has %v, %v", entries, err)
+	}
+	c.stop()
+	if o := <-c.result; o.err != nil {
+		t.Error(o.err)
+	}
+}
+
+// checkFiles fetches the files of a job that is over, and compares them with those that the
+// coordinator has written.
+func (c *cluster) checkFiles(name string) {
+	c.t.Helper()
+	jobs, dir := c.jobs(), filepath.Join(c.out, name)
+	stream, err := jobs.Files(context.Background(), &coordpb.ListFiles{Job: name})
+	seen := map[string]bool{}
+	for err == nil {
+		var f *coordpb.JobFile
+		if f, err = stream.Recv(); err != nil {
+			break
+		}
+		seen[f.Path] = true
+		want := readFile(c.t, dir, filepath.FromSlash(f.Path))
+		if sum := sha256.Sum256(want); f.Size != int64(len(want)) || !bytes.Equal(f.Sha256, sum[:]) {
+			c.t.Errorf("%s has %d bytes with digest %x, want %d with %x", f.Path, f.Size, f.Sha256, len(want), sum)
+		}
+		offset := f.Size / 2
+		got, err := c.readJobFile(name, f.Path, offset)
+		if err != nil || !bytes.Equal(got, want[offset:]) {
+			c.t.Errorf("%s from byte %d on: %d bytes, %v; want %d", f.Path, offset, len(got), err, f.Size-offset)
+		}
+	}
+	if !errors.Is(err, io.EOF) {
+		c.t.Errorf("the list of files ended with %v", err)
+	}
+	for _, want := range []string{"prompt.safetensors", "adapter/adapter_config.json", "metrics.jsonl", "job.json"} {
+		if !seen[want] {
+			c.t.Errorf("found files %v, want %s among them", seen, want)
+		}
+	}
+	for _, path := range []string{"other", "../first/job.json", "/etc/passwd", "adapter", ""} {
+		if _, err := c.readJobFile(name, path, 0); status.Code(err) != codes.NotFound {
+			c.t.Errorf("read %q: %v, want %v", path, err, codes.NotFound)
+		}
+	}
+}
+
+func (c *cluster) readJobFile(job, path string, offset int64) (data []byte, err error) {
+	m := &coordpb.ReadJobFile{Job: job, Path: path, Offset: offset}
+	stream, err := c.jobs().ReadFile(context.Background(), m)
+	for err == nil {
+		var piece *coordpb.FilePiece
+		if piece, err = stream.Recv(); err == nil {
+			data = append(data, piece.Data...)
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return data, err
+}
+
+func memoryInUse() uint64 {
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return m.HeapInuse + m.StackInuse
+}
+
+// TestEveryReplicaShowsTheJob looks on from within the processes of three replicas, of which one
+// leads.
+func TestEveryReplicaShowsTheJob(t *testing.T) {
+	s := settings()
+	s.Epochs = 8
+	c := newReplicaSet(t, s, "a", "b", "c")
+	var watching sync.WaitGroup
+	t.Cleanup(watching.Wait)
+	c.change = func(cfg *coordinator.Config) {
+		id := cfg.Replication.ID
+		cfg.Jobs = func(jobs coordpb.JobsClient) {
+			watching.Go(func() {
+				var step int64
+				var job *coordpb.Job
+				err := retryWhileUnavailable(func() error {
+					stream, err := jobs.Watch(context.Background(), &coordpb.WatchJob{AfterStep: step})
+					for err == nil {
+						var u *coordpb.JobUpdate
+						if u, err = stream.Recv(); err != nil {
+							break
+						}
+						if u.Job != nil {
+							job = u.Job
+						}
+						for _, l := range u.Steps {
+							if step++; l.Step != step {
+								t.Errorf("replica %s shows step %d, want %d", id, l.Step, step)
+							}
+						}
+					}
+					return err
+				})
+				// A replica that has the outputs may go before the leader says that it has them.
+				if job == nil || step < 1 || !errors.Is(err, io.EOF) && status.Code(err) != codes.Canceled {
+					t.Errorf("replica %s shows %d steps of job %v, and then %v", id, step, job, err)
+				}
+			})
+		}
+	}
+	c.start("a", "b", "c")
+	c.startWorkers(2, nil)
+	for _, id := range []string{"a", "b", "c"} {
+		if o := c.ended(id); o.err != nil {
+			t.Errorf("replica %s: %v", id, o.err)
+		}
+	}
+}

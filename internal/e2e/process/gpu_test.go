@@ -1,0 +1,45 @@
+//go:build gpu && cgo
+
+package process
+
+import (
+	"bytes"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/engine/cuda/emulated"
+)
+
+// buildTags are those of the programs that the tests start.
+const buildTags = "gpu"
+
+// TestGPUJob: a job on two GPUs ends with the bytes of one on one GPU, and the workers say what
+// they compute on.
+func TestGPUJob(t *testing.T) {
+	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "2"})
+	var prompts [][]byte
+	for _, gpus := range []string{"1", "2"} {
+		out := filepath.Join(t.TempDir(), gpus)
+		p := start(t, "dpt-coord", smallJob(out, "--local", "--gpus", gpus, "--dtype", "bf16", "--steps", "5")...)
+		p.mustEnd(0)
+		prompts = append(prompts, testutil.ReadFile(t, out, "prompt.safetensors"))
+		if log := p.stderr.String(); !strings.Contains(log, "cuda/bf16/Emulated GPU") {
+			t.Errorf("the log does not name the GPU:\n%s", log)
+		}
+	}
+	if !bytes.Equal(prompts[0], prompts[1]) {
+		t.Error("the prompt of two GPUs differs from that of one")
+	}
+}
+
+// TestGPUMissing: a worker says which GPUs there are, and ends.
+func TestGPUMissing(t *testing.T) {
+	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "2"})
+	w := start(t, "dpt-worker", "--gpu", "3") // before it looks for a coordinator
+	w.mustEnd(1)
+	if want := "--gpu 3: this machine has 2 GPUs"; !strings.Contains(w.stderr.String(), want) {
+		t.Errorf("says %q, want %q", w.stderr.String(), want)
+	}
+}

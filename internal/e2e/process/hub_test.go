@@ -1,0 +1,175 @@
+package process
+
+import (
+	"archive/zip"
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/hub/hubtest"
+)
+
+// TestModelsOfAHubTrain trains on a hub's model by its name, in each form that weights have there,
+// while the store cuts every file once. The same command offline starts from the cache, and asks
+// for nothing. All give the prompt that the model's directory gives.
+func TestModelsOfAHubTrain(t *testing.T) {
+	t.Parallel()
+	weights, err := checkpoint.Open(filepath.Join(tinyModel, "model.safetensors"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer weights.Close()
+	var tensors []checkpoint.Tensor
+	for _, name := range weights.Names() {
+		tensor, err := weights.Tensor(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tensors = append(tensors, tensor)
+	}
+	half := len(tensors) / 2
+	forms := map[string]map[string][]byte{
+		"safetensors": {"model.safetensors": safetensors(t, tensors)},
+		"shards": {
+			"model.safetensors.index.json":     shardIndex(t, tensors[:half], tensors[half:]),
+			"model-00001-of-00002.safetensors": safetensors(t, tensors[:half]),
+			"model-00002-of-00002.safetensors": safetensors(t, tensors[half:]),
+		},
+		"bin": {"pytorch_model.bin": torchSave(t, tensors)},
+	}
+
+	dir := t.TempDir()
+	train := func(t *testing.T, model, out string, env ...string) []byte {
+		t.Helper()
+		out = filepath.Join(dir, out)
+		args := append([]string{"train"}, smallJob(out, "--steps", "2", "--model", model)...)
+		startIn(t, env, "dpt", args...).mustEnd(0)
+		return testutil.ReadFile(t, out, "prompt.safetensors")
+	}
+	want := train(t, tinyModel, "directory")
+
+	for form, files := range forms {
+		t.Run(form, func(t *testing.T) {
+			for _, name := range []string{"config.json", "tokenizer_config.json"} {
+				files[name] = testutil.ReadFile(t, tinyModel, name)
+			}
+			h := hubtest.New(t, files)
+			cut := map[string]bool{}
+			h.Fault = func(w http.ResponseWriter, r *http.Request) bool {
+				if strings.Count(r.URL.Path, "/") != 1 || cut[r.URL.Path] {
+					return false // not the store, or not the first time
+				}
+				cut[r.URL.Path] = true
+				data := h.Stored(r.URL.Path)
+				w.Header().Set("Content-Length", fmt.Sprint(len(data)))
+				_, _ = w.Write(data[:len(data)/2])
+				_ = http.NewResponseController(w).Flush()
+				panic(http.ErrAbortHandler)
+			}
+			env := []string{"HF_HOME=" + t.TempDir(), "HF_ENDPOINT=" + h.URL}
+			if !bytes.Equal(train(t, "o/n", form, env...), want) {
+				t.Error("the hub's model gives another prompt than its directory")
+			}
+			all, n := h.Since(0)
+			resumed := slices.DeleteFunc(slices.Clone(all), func(r string) bool { // of the store
+				return strings.Contains(r, "/resolve/") || !strings.Contains(r, " bytes=")
+			})
+			if len(cut) == 0 || len(resumed) != len(cut) {
+				t.Errorf("%d files were cut, and %q ask for the rest", len(cut), resumed)
+			}
+
+			again := train(t, "o/n", form+"-offline", append(env, "HF_HUB_OFFLINE=1")...)
+			if !bytes.Equal(again, want) {
+				t.Error("offline, the cached model gives another prompt")
+			}
+			train(t, "o/n", form+"-again", env...)
+			if more, _ := h.Since(n); len(more) > 0 {
+				t.Errorf("later starts ask for %q, want nothing", more)
+			}
+		})
+	}
+}
+
+// safetensors returns tensors as a file.
+func safetensors(t *testing.T, tensors []checkpoint.Tensor) []byte {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file")
+	if err := checkpoint.Write(path, tensors, map[string]string{"format": "pt"}); err != nil {
+		t.Fatal(err)
+	}
+	data, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+func shardIndex(t *testing.T, shards ...[]checkpoint.Tensor) []byte {
+	t.Helper()
+	files := map[string]string{}
+	for i, tensors := range shards {
+		for _, tensor := range tensors {
+			files[tensor.Name] = fmt.Sprintf("model-%05d-of-%05d.safetensors", i+1, len(shards))
+		}
+	}
+	index, err := json.Marshal(map[string]any{"weight_map": files})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return index
+}
+
+// torchSave returns float32 tensors as torch.save writes a state dictionary of views of one
+// storage.
+func torchSave(t *testing.T, tensors []checkpoint.Tensor) []byte {
+	t.Helper()
+	var pickle, storage bytes.Buffer
+	text := func(s string) string {
+		return "X" + string(binary.LittleEndian.AppendUint32(nil, uint32(len(s)))) + s
+	}
+	number := func(n int) string { return "J" + string(binary.LittleEndian.AppendUint32(nil, uint32(n))) }
+	total := 0
+	for _, tensor := range tensors {
+		total += len(tensor.Data) / 4
+	}
+	pickle.WriteString("\x80\x02}(")
+	for _, tensor := range tensors {
+		shape, strides, stride := "", "", 1
+		for _, n := range slices.Backward(tensor.Shape) {
+			shape, strides, stride = number(n)+shape, number(stride)+strides, stride*n
+		}
+		pickle.WriteString(text(tensor.Name) + "ctorch._utils\n_rebuild_tensor_v2\n((" +
+			text("storage") + "ctorch\nFloatStorage\n" + text("0") + text("cpu") + number(total) + "tQ" +
+			number(storage.Len()/4) + "(" + shape + "t(" + strides + "t\x89)tR")
+		storage.Write(tensor.Data)
+	}
+	pickle.WriteString("u.")
+
+	var file bytes.Buffer
+	w := zip.NewWriter(&file)
+	parts := map[string]io.Reader{"m/data.pkl": &pickle, "m/data/0": &storage}
+	for _, name := range slices.Sorted(maps.Keys(parts)) {
+		part, err := w.CreateHeader(&zip.FileHeader{Name: name, Method: zip.Store})
+		if err == nil {
+			_, err = io.Copy(part, parts[name])
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return file.Bytes()
+}

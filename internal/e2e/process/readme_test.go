@@ -1,0 +1,142 @@
+package process
+
+import (
+	"bytes"
+	"encoding/csv"
+	"encoding/json"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+// readme returns a command between backticks and the indented commands of a section of README.md.
+func readme(t *testing.T, heading string) (first string, commands []string) {
+	t.Helper()
+	_, section, found := strings.Cut(string(testutil.ReadFile(t, "../../..", "README.md")), "\n## "+heading+"\n")
+	if !found {
+		t.Fatalf("README.md has no section %q", heading)
+	}
+	section, _, _ = strings.Cut(section, "\n## ")
+	if m := regexp.MustCompile("`(sh [^`]*)`").FindStringSubmatch(section); m != nil {
+		first = m[1]
+	}
+	section = strings.ReplaceAll(section, "\\\n", " ")
+	for _, m := range regexp.MustCompile(`(?m)^    (bin/.*)$`).FindAllStringSubmatch(section, -1) {
+		commands = append(commands, m[1])
+	}
+	return first, commands
+}
+
+// TestReadmeFromTableToAnswers runs the commands by which README.md trains on a user's table, as
+// they are there but for fewer steps and a smaller model. The same rows as JSON lines and as
+// Parquet give the same prompt.
+func TestReadmeFromTableToAnswers(t *testing.T) {
+	t.Parallel()
+	data, commands := readme(t, "From your own table to answers")
+	if data == "" || len(commands) != 4 {
+		t.Fatalf("README.md makes data by %q and has the commands %q, want four", data, commands)
+	}
+	dir := t.TempDir()
+	docs, err := filepath.Abs("../../../docs")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, to := range map[string]string{"bin": programs, "docs": docs} {
+		if err := os.Symlink(to, filepath.Join(dir, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	shell := func(command string) *process {
+		return start(t, "/bin/sh", "-c", `cd "$0" && export DPT_MODEL="$1" DPT_LISTEN=127.0.0.1:0 && `+
+			`case "$2" in bin/*) eval "exec $2";; *) eval "$2";; esac`, dir, tinyModel, command)
+	}
+	shell(data).mustEnd(0)
+	train := strings.Replace(commands[0], "--steps 40", "--steps 2", 1)
+	if train == commands[0] {
+		t.Fatalf("README.md trains by %q, want --steps 40 in it", train)
+	}
+	shell(train).mustEnd(0)
+
+	// Other formats of the same rows.
+	want := testutil.ReadFile(t, dir, "runs/comments/prompt.safetensors")
+	for _, format := range []string{"jsonl", "parquet"} {
+		convertComments(t, filepath.Join(dir, "comments"), filepath.Join(dir, format), format)
+		shell(strings.NewReplacer("comments/", format+"/", "runs/comments", "runs/"+format).Replace(train)).mustEnd(0)
+		if !bytes.Equal(testutil.ReadFile(t, dir, "runs/"+format+"/prompt.safetensors"), want) {
+			t.Errorf("the same rows as %s give another prompt than as CSV", format)
+		}
+	}
+
+	eval := shell(commands[1])
+	eval.mustEnd(0)
+	if out := eval.stdout.String(); !strings.Contains(out, `"task":"comments","split":"test"`) {
+		t.Errorf("%s prints %s", commands[1], out)
+	}
+	predict := shell(commands[2])
+	predict.mustEnd(0)
+	answer := predict.stdout.String()
+	if !strings.HasPrefix(answer, `{"label":"`) || !strings.Contains(answer, `"neutral":`) {
+		t.Errorf("%s prints %s", commands[2], answer)
+	}
+
+	serve := shell(commands[3])
+	if !serve.stderr.Await("serving prompts") {
+		t.Fatalf("%s does not serve: %s", commands[3], serve.stderr.String())
+	}
+	url := regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(serve.stderr.String())[1]
+	res, err := http.Post(url+"v1/classify", "application/json", strings.NewReader(
+		`{"prompt":"comments","inputs":[{"comment":"Eli hopes that Ada ran.","about":"Ada ran"}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	var served struct{ Outputs []json.RawMessage }
+	if err := json.NewDecoder(res.Body).Decode(&served); err != nil || len(served.Outputs) != 1 ||
+		string(served.Outputs[0])+"\n" != answer {
+		t.Errorf("served %s (%v), predicted %s", served.Outputs, err, answer)
+	}
+}
+
+// comment is a row of the example's table.
+type comment struct {
+	Comment   string `json:"comment" parquet:"comment"`
+	About     string `json:"about" parquet:"about"`
+	Sentiment string `json:"sentiment" parquet:"sentiment"`
+}
+
+// convertComments writes the example's task in another format.
+func convertComments(t *testing.T, from, to, format string) {
+	t.Helper()
+	if err := os.Mkdir(to, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	testutil.WriteFile(t, filepath.Join(to, "comments.toml"), testutil.ReadFile(t, from, "comments.toml"))
+	for _, split := range []string{"train", "val", "test"} {
+		table, err := csv.NewReader(bytes.NewReader(testutil.ReadFile(t, from, split+".csv"))).ReadAll()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var rows []comment
+		var b bytes.Buffer
+		for _, r := range table[1:] {
+			rows = append(rows, comment{r[0], r[1], r[2]})
+		}
+		if format == "parquet" {
+			err = parquet.Write(&b, rows)
+		}
+		for i := 0; format == "jsonl" && err == nil && i < len(rows); i++ {
+			err = json.NewEncoder(&b).Encode(rows[i])
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		testutil.WriteFile(t, filepath.Join(to, split+"."+format), b.Bytes())
+	}
+}

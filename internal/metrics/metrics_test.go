@@ -1,0 +1,104 @@
+package metrics
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/worker"
+)
+
+// filled are collectors that have all metrics there can be.
+func filled() (*Coordinator, *Worker) {
+	c := NewCoordinator(coordinator.Silent{})
+	c.Opened(func() coordinator.ReplicaState {
+		return coordinator.ReplicaState{
+			ID: "a", Leader: "a", Leads: true, Replicas: []replica.Member{{ID: "a"}, {ID: "b", Lag: 3}},
+			Job: "<job>", Step: 7, TotalSteps: 9,
+			Last:       &fsm.StepRecord{Step: 7, LossSum: 1, Tokens: 3, LearningRate: .1, GradNorm: 2},
+			Evaluation: &fsm.Evaluation{Step: 6, Split: "val", Loss: .7, Score: 98.8},
+			Best:       &fsm.Best{Step: 3, Score: 99.6},
+		}
+	})
+	c.Start(job.Spec{}, 0, 9)
+	c.Step(fsm.StepRecord{Step: 7, Seconds: .5}, 1, 1234.5)
+	c.Committed(time.Millisecond)
+	w := NewWorker()
+	w.Joined(true)
+	w.Step(worker.StepStats{Step: 7, Generation: 2, Sent: 10, Received: 20})
+	return c, w
+}
+
+// TestConventions holds all metrics to Prometheus' conventions, and docs/metrics.md to the metrics.
+func TestConventions(t *testing.T) {
+	r := prometheus.NewPedanticRegistry()
+	c, w := filled()
+	r.MustRegister(c, w)
+	problems, err := testutil.GatherAndLint(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range problems {
+		t.Errorf("%s: %s", p.Metric, p.Text)
+	}
+	families, err := r.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"dpt_build_info"} // package httpport's
+	for _, f := range families {
+		want = append(want, f.GetName())
+	}
+	slices.Sort(want)
+	page, err := os.ReadFile("../../docs/metrics.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, m := range regexp.MustCompile("(?m)^\\| `(dpt_[a-z_]+)").FindAllStringSubmatch(string(page), -1) {
+		got = append(got, m[1])
+	}
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
+		t.Errorf("docs/metrics.md lists\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+
+	// Grafana's dashboard and the alerts ask for nothing else.
+	for _, name := range []string{"dpt.json", "alerts.yaml"} {
+		text, err := os.ReadFile(filepath.Join("../../deploy/components/monitoring", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		asked := regexp.MustCompile(`\bdpt_[a-z_]+`).FindAllString(string(text), -1)
+		if len(asked) == 0 {
+			t.Errorf("%s asks for no metrics", name)
+		}
+		for _, metric := range asked {
+			family := regexp.MustCompile("_(bucket|sum|count)$").ReplaceAllString(metric, "")
+			if !slices.Contains(want, family) {
+				t.Errorf("%s asks for %s, want a metric of docs/metrics.md", name, metric)
+			}
+		}
+	}
+}
+
+// TestReady: neither is ready before it has said so.
+func TestReady(t *testing.T) {
+	if c, w := NewCoordinator(coordinator.Silent{}), NewWorker(); c.Ready() == nil || w.Ready() == nil {
+		t.Error("ready from the start")
+	}
+	if c, w := filled(); c.Ready() != nil || w.Ready() != nil {
+		t.Errorf("%v, %v; want both ready", c.Ready(), w.Ready())
+	}
+}

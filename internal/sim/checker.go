@@ -1,0 +1,219 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/joboutputs"
+)
+
+// The checker: it compares what coordinators make known, and what the job leaves, with the
+// undisturbed run.
+
+// References are undisturbed runs, by their jobs' specKey.
+type References map[string]*Reference
+
+// Reference is what an undisturbed run of a job ends with.
+type Reference struct {
+	Steps     []fsm.StepRecord // by step, from 1
+	History   string           // digest over all steps
+	Prompt    string           // digest of prompt.safetensors
+	Different bool             // it has trained on DifferentData
+}
+
+// specKey identifies a job by its canonical spec: its settings, data and model.
+func specKey(spec []byte) string { return ids.Sum(spec).Short() }
+
+// ledger is what the checker has seen of a job. world.mu guards it.
+type ledger struct {
+	want      *Reference                  // nil in the run that makes it
+	got       *Reference                  // nil until the job's outputs are checked
+	steps     map[ids.Step]fsm.StepRecord // committed steps as first seen
+	lastKnown ids.Step                    // the last step that was made known as committed
+}
+
+// ledgerOf returns the ledger of the job with a canonical spec. w.mu is held.
+func (w *world) ledgerOf(spec []byte) *ledger {
+	key := specKey(spec)
+	if w.ledgers[key] == nil {
+		w.ledgers[key] = &ledger{want: w.References[key], steps: map[ids.Step]fsm.StepRecord{}}
+		if w.References != nil && w.References[key] == nil {
+			w.violationLocked("no undisturbed run has the job %s", spec)
+		}
+	}
+	return w.ledgers[key]
+}
+
+// violation reports that the cluster did what it must not do.
+func (w *world) violation(format string, args ...any) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.violationLocked(format, args...)
+}
+
+func (w *world) violationLocked(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	w.report.Violations = append(w.report.Violations, text)
+	w.recordLocked("VIOLATION: %s", text)
+}
+
+// checkStart is called when a coordinator has applied its log up to what it knows to be committed.
+func (w *world) checkStart(p *process, spec job.Spec, step ids.Step) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p.dead || w.shuttingDown {
+		return
+	}
+	p.ledger, p.lastKnown = w.ledgerOf(spec.Canonical()), step
+	w.recordLocked("%v goes on after step %d", p, step)
+}
+
+// checkGeneration is called when a coordinator has started a generation after a step.
+func (w *world) checkGeneration(p *process, g ids.Generation, workers int, after ids.Step) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p.dead || w.shuttingDown {
+		return
+	}
+	w.leader = p.name
+	w.recordLocked("%v starts generation %d of %d workers after step %d", p, g, workers, after)
+	if g <= w.lastGeneration {
+		w.violationLocked("%v starts generation %d after generation %d", p, g, w.lastGeneration)
+	}
+	if !w.plan.serves() { // the call does not tell which job of a queue it is about
+		w.checkResume(p, g, after)
+	}
+	w.lastGeneration = g
+}
+
+// checkResume checks the step after which a generation of the only job starts. w.mu is held.
+func (w *world) checkResume(p *process, g ids.Generation, after ids.Step) {
+	if known := p.ledger.lastKnown; after < known {
+		w.violationLocked("%v starts generation %d after step %d, but step %d was made known as committed",
+			p, g, after, known)
+	}
+
+	// Steps that were dealt out and are not committed are done again.
+	if q := w.lastDealer; q != nil {
+		redone := q.generationStart + q.plansDealt - after
+		most := ids.Step(w.plan.CommitEvery) + ids.Step(w.plan.CommitWindow)
+		if redone > most {
+			w.violationLocked(
+				"%v starts generation %d after step %d: %d steps of generation %d are done again, want at most %d",
+				p, g, after, redone, w.lastGeneration, most)
+		} else {
+			w.report.Redone += max(0, int(redone))
+			w.report.MostRedone = max(w.report.MostRedone, int(redone))
+		}
+	}
+	w.lastDealer, p.generationStart, p.plansDealt = p, after, 0
+}
+
+// checkCommit is called when a coordinator makes a committed step known.
+func (w *world) checkCommit(p *process, r fsm.StepRecord) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p.dead || w.shuttingDown {
+		return
+	}
+	w.recordLocked("%v commits step %d of generation %d with state %s",
+		p, r.Step, r.Generation, r.StateDigest.Short())
+
+	// The process makes steps known in order, and every process the same ones.
+	if r.Step != p.lastKnown+1 {
+		w.violationLocked("%v makes step %d known after step %d", p, r.Step, p.lastKnown)
+	}
+	p.lastKnown = r.Step
+	l := p.ledger
+	first, seen := l.steps[r.Step]
+	if !seen {
+		l.steps[r.Step] = r
+	} else if first.StateDigest != r.StateDigest || first.BatchDigest != r.BatchDigest ||
+		first.Generation != r.Generation {
+		w.violationLocked("%v: step %d has state %s of generation %d, it was committed with %s of generation %d",
+			p, r.Step, r.StateDigest.Short(), r.Generation, first.StateDigest.Short(), first.Generation)
+	}
+	l.lastKnown = max(l.lastKnown, r.Step)
+
+	// They are the undisturbed run's.
+	if l.want == nil {
+		return
+	}
+	if int(r.Step) > len(l.want.Steps) {
+		w.violationLocked("%v: step %d of %d", p, r.Step, len(l.want.Steps))
+		return
+	}
+	want := l.want.Steps[r.Step-1]
+	if r.StateDigest != want.StateDigest || r.BatchDigest != want.BatchDigest ||
+		r.LossSum != want.LossSum || r.Tokens != want.Tokens {
+		w.violationLocked("%v: step %d has state %s, batch %s, loss %v; the undisturbed run has %s, %s, %v",
+			p, r.Step, r.StateDigest.Short(), r.BatchDigest.Short(), r.LossSum,
+			want.StateDigest.Short(), want.BatchDigest.Short(), want.LossSum)
+	}
+}
+
+// checkEnd checks what is left when all processes have ended, and completes the report. winner is
+// the coordinator that has finished the only job; nil if none has.
+func (w *world) checkEnd(winner *process) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.history.linearizable() {
+		w.violationLocked("the users' calls are not linearizable: no single queue gives these answers")
+	}
+	if winner != nil && len(w.ledgers) != 1 {
+		w.violationLocked("%v has finished, and %d jobs were made known, want one", winner, len(w.ledgers))
+	}
+	w.report.Processes, w.report.Calls = len(w.processes), len(w.history.calls)
+	for key, l := range w.ledgers {
+		if winner != nil {
+			if err := l.checkOutputs(winner.out, winner.result.StateDigest.String()); err != nil {
+				w.violationLocked("%v: %v", winner, err)
+			}
+		}
+		w.report.Commits += len(l.steps)
+		if l.got != nil {
+			l.got.Different = len(w.plan.Flaws) > 0
+			w.report.References[key] = l.got
+		}
+	}
+}
+
+// checkOutputs compares the outputs of a job that has finished in a state with what was committed,
+// and with the undisturbed run's.
+func (l *ledger) checkOutputs(dir, state string) error {
+	o, err := joboutputs.Read(dir)
+	if err != nil {
+		return fmt.Errorf("outputs: %w", err)
+	}
+	if o.Job.StateDigest != state {
+		return fmt.Errorf("job.json has state %s, want %s", o.Job.StateDigest, state)
+	}
+	l.got = &Reference{History: o.Job.HistoryDigest, Prompt: ids.Sum(o.Prompt).String()}
+	for _, line := range o.Steps {
+		r, ok := l.steps[ids.Step(line.Step)]
+		if !ok {
+			continue // no live process has made it known
+		}
+		if r.StateDigest.String() != line.StateDigest {
+			return fmt.Errorf("metrics.jsonl has step %d with state %s, it was committed with %s",
+				line.Step, line.StateDigest, r.StateDigest)
+		}
+		l.got.Steps = append(l.got.Steps, r)
+	}
+
+	if l.want == nil {
+		return nil
+	}
+	switch last := l.want.Steps[len(l.want.Steps)-1].StateDigest.String(); {
+	case l.got.History != l.want.History:
+		return fmt.Errorf("history %s, the undisturbed run has %s", l.got.History, l.want.History)
+	case l.got.Prompt != l.want.Prompt:
+		return errors.New("prompt.safetensors differs from the undisturbed run's")
+	case state != last:
+		return fmt.Errorf("final state %s, the undisturbed run has %s", state, last)
+	}
+	return nil
+}

@@ -1,0 +1,92 @@
+package sim
+
+import (
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+// FlawKind tells what is wrong with a job's files.
+type FlawKind string
+
+// The flaws.
+const (
+	// Missing files are not there.
+	Missing FlawKind = "missing"
+	// Different files hold other examples: those in DifferentData.
+	Different FlawKind = "different"
+	// Blocking files keep their reader waiting, and nothing interrupts it.
+	Blocking FlawKind = "blocking"
+)
+
+// DifferentData is the directory in Options.Data that holds other examples of the same task.
+const DifferentData = "different"
+
+// Flaw is something wrong with the files of one job of the queue, on one replica's machine.
+type Flaw struct {
+	At   time.Duration // since the start of the run
+	For  time.Duration // 0 is for good
+	Kind FlawKind
+	Host string
+	Job  string
+}
+
+// drawFlaws draws up to two flaws. Half of them are there from the start, and half stay.
+func (p *Plan) drawFlaws(r *rand.Rand) {
+	for range r.IntN(3) {
+		p.Flaws = append(p.Flaws, Flaw{
+			At:   pick(r, []time.Duration{0, between(r, 0, faultWindow)}),
+			For:  pick(r, []time.Duration{0, between(r, time.Millisecond, faultWindow)}),
+			Kind: pick(r, []FlawKind{Missing, Different, Different, Blocking}),
+			Host: pick(r, p.coordinators()),
+			Job:  pick(r, jobNames),
+		})
+
+		// A flaw matters most to whoever takes over in the middle of a job.
+		p.Faults = append(p.Faults, Fault{
+			At:    between(r, 0, faultWindow/4),
+			For:   between(r, 50*time.Millisecond, faultWindow),
+			Kind:  CrashAtPoint,
+			Host:  Leader,
+			Point: coordinator.HalfPlan,
+			Count: 1 + r.IntN(3*len(jobNames)),
+		})
+	}
+}
+
+// hasFlaw reports whether a job's files have a flaw at some time, on a host or, for "", on any.
+func (p *Plan) hasFlaw(host, job string) bool {
+	return slices.ContainsFunc(p.Flaws, func(f Flaw) bool { return f.Job == job && (host == "" || f.Host == host) })
+}
+
+// findData returns the directory that holds a job's data on this replica's machine now.
+func (p *process) findData(job string) (dir string) {
+	w := p.world
+	for _, f := range w.plan.Flaws {
+		if f.Host != p.name || f.Job != job || w.now() < f.At || f.For > 0 && w.now() >= f.At+f.For {
+			continue
+		}
+		w.record("%v finds the files of job %s %s", p, job, f.Kind)
+		switch {
+		case f.Kind == Missing:
+			return filepath.Join(w.Data, "missing")
+		case f.Kind == Different:
+			return filepath.Join(w.Data, DifferentData)
+		case f.For > 0:
+			w.sleep(f.At + f.For - w.now())
+		default:
+			<-w.over
+		}
+	}
+	return w.Data
+}
+
+// mustRecord reports whether a replica has had, at all times, the files that a job was trained on.
+func (w *world) mustRecord(replica string, j *coordpb.Job) bool {
+	reference := w.References[specKey(j.Spec)]
+	return reference == nil || !reference.Different && !w.plan.hasFlaw(replica, j.Name)
+}

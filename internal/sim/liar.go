@@ -1,0 +1,213 @@
+package sim
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"time"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/worker"
+)
+
+// badHost is the host of a bad member.
+const badHost = "w90"
+
+// Bad is a worker that is alive and wrong.
+type Bad string
+
+// The kinds of bad members. They take part beside honest workers, and come back whenever they are
+// sent away.
+const (
+	// Unreachable is honest, but nobody reaches its ring address.
+	Unreachable Bad = "unreachable"
+	// WrongGradient computes some gradients wrongly.
+	WrongGradient Bad = "wrong gradient"
+	// WrongEvaluation returns some outputs and losses that the model does not give.
+	WrongEvaluation Bad = "wrong evaluation"
+	// Mutation changes a field of some of its messages to any value.
+	Mutation Bad = "mutation"
+	// Silence holds back some of its messages.
+	Silence Bad = "silence"
+	// Accusation claims now and then that a neighbour has failed, or that an example cannot be
+	// computed.
+	Accusation Bad = "accusation"
+	// Standstill joins rings and computes its share, and sometimes sends no sum for long.
+	Standstill Bad = "standstill"
+	// Sloth claims to need ages for what it computes, and sometimes does need long.
+	Sloth Bad = "sloth"
+)
+
+var badKinds = []Bad{
+	Unreachable, WrongGradient, WrongEvaluation, Mutation, Silence, Accusation, Standstill, Sloth,
+}
+
+// badPause is how long a Standstill or a Sloth does nothing: as long as the simulated run lasts.
+const badPause = 10 * time.Minute
+
+// makeBad makes the worker of a configuration a bad one, until its process is over.
+func (b Bad) makeBad(cfg *worker.Config, r *rand.Rand, over <-chan struct{}) {
+	now := func() bool { return r.IntN(4) == 0 }
+	pause := func() {
+		select {
+		case <-over:
+		case <-time.After(badPause):
+		}
+	}
+	switch b {
+	case Unreachable:
+		cfg.Advertise = addressOf(badHost, ringPort+1).String()
+	case WrongGradient, WrongEvaluation:
+		open := cfg.Open
+		cfg.Open = func(dir string, options model.Options) (worker.Backbone, error) {
+			honest, err := open(dir, options)
+			return &lyingBackbone{Backbone: honest, kind: b, now: now}, err
+		}
+	case Mutation:
+		cfg.Send = func(m *coordpb.WorkerMessage) bool {
+			if now() {
+				mutate(m.ProtoReflect(), r)
+			}
+			return true
+		}
+	case Silence:
+		cfg.Send = func(m *coordpb.WorkerMessage) bool {
+			return m.GetReady() != nil || m.GetHeartbeat() != nil || !now()
+		}
+	case Standstill:
+		mark := cfg.Mark
+		cfg.Mark = func(point string) {
+			if mark(point); point == worker.BeforeReduce && now() {
+				pause()
+			}
+		}
+	case Sloth:
+		open := cfg.Open
+		cfg.Open = func(dir string, options model.Options) (worker.Backbone, error) {
+			honest, err := open(dir, options)
+			return &slowBackbone{honest, func() {
+				if now() {
+					pause()
+				}
+			}}, err
+		}
+		cfg.Send = func(m *coordpb.WorkerMessage) bool {
+			if p := m.GetReport(); p != nil {
+				p.GradientNs, p.GradientCost = math.MaxInt64, 1
+			}
+			if p := m.GetStandby(); p != nil {
+				p.GradientNs, p.GradientCost = math.MaxInt64, 1
+			}
+			return true
+		}
+	case Accusation:
+		cfg.Send = func(m *coordpb.WorkerMessage) bool {
+			if p := m.GetProgress(); p != nil && now() {
+				m.Body = &coordpb.WorkerMessage_Failure{Failure: &coordpb.Failure{
+					Generation: p.Generation,
+					Step:       p.Step,
+					Error:      "it says so",
+					PeerId:     fmt.Sprintf("w%d", 1+r.IntN(3)),
+					Fatal:      r.IntN(2) == 0,
+					MicroBatch: int32(r.IntN(5)),
+				}}
+			}
+			return true
+		}
+	}
+}
+
+// lyingBackbone changes some results of an honest one.
+type lyingBackbone struct {
+	worker.Backbone
+	kind Bad
+	now  func() bool
+}
+
+// LossGrads implements worker.Backbone.
+func (b *lyingBackbone) LossGrads(prompt []float32, microBatches [][]model.Pair) (
+	[]model.Result, [][]float32, error,
+) {
+	results, grads, err := b.Backbone.LossGrads(prompt, microBatches)
+	if err == nil && b.kind == WrongGradient && b.now() {
+		grads[0][0] = math.Nextafter32(grads[0][0], 2)
+	}
+	return results, grads, err
+}
+
+// Evaluate implements worker.Backbone.
+func (b *lyingBackbone) Evaluate(prompt []float32, pairs []model.Pair, maxNew int) (
+	[][]int32, model.Result, error,
+) {
+	outputs, res, err := b.Backbone.Evaluate(prompt, pairs, maxNew)
+	if err == nil && b.kind == WrongEvaluation && b.now() {
+		outputs[0], res.Losses[0] = pairs[0].Target, 0
+	}
+	return outputs, res, err
+}
+
+// slowBackbone pauses before it computes gradients.
+type slowBackbone struct {
+	worker.Backbone
+	pause func()
+}
+
+// LossGrads implements worker.Backbone.
+func (b *slowBackbone) LossGrads(prompt []float32, microBatches [][]model.Pair) (
+	[]model.Result, [][]float32, error,
+) {
+	b.pause()
+	return b.Backbone.LossGrads(prompt, microBatches)
+}
+
+// mutate changes one field of a message, or of a message in it, to any value.
+func mutate(m protoreflect.Message, r *rand.Rand) {
+	var set []protoreflect.FieldDescriptor
+	for i := range m.Descriptor().Fields().Len() {
+		if f := m.Descriptor().Fields().Get(i); f.ContainingOneof() == nil || m.Has(f) {
+			set = append(set, f)
+		}
+	}
+	if len(set) == 0 {
+		return
+	}
+	f := set[r.IntN(len(set))]
+	if f.IsList() {
+		if list := m.Mutable(f).List(); list.Len() > 0 {
+			switch i := r.IntN(list.Len()); {
+			case r.IntN(3) == 0:
+				list.Truncate(i)
+			case f.Message() != nil:
+				mutate(list.Get(i).Message(), r)
+			}
+		}
+		return
+	}
+	whole := []int64{0, 1, -1, math.MaxInt32, math.MinInt32, math.MaxInt64, math.MinInt64, r.Int64N(20)}
+	number := pick(r, whole)
+	switch f.Kind() {
+	case protoreflect.MessageKind:
+		mutate(m.Mutable(f).Message(), r)
+	case protoreflect.BoolKind:
+		m.Set(f, protoreflect.ValueOfBool(!m.Get(f).Bool()))
+	case protoreflect.Int32Kind:
+		m.Set(f, protoreflect.ValueOfInt32(int32(number)))
+	case protoreflect.Int64Kind:
+		m.Set(f, protoreflect.ValueOfInt64(number))
+	case protoreflect.Uint64Kind:
+		m.Set(f, protoreflect.ValueOfUint64(uint64(number)))
+	case protoreflect.DoubleKind:
+		m.Set(f, protoreflect.ValueOfFloat64(pick(r, []float64{0, math.NaN(), math.Inf(-1), math.MaxFloat64, 0.5})))
+	case protoreflect.StringKind:
+		m.Set(f, protoreflect.ValueOfString(pick(r, []string{"", "w1", badHost, string(make([]byte, 9999))})))
+	case protoreflect.BytesKind:
+		b := append([]byte{0}, m.Get(f).Bytes()...)
+		if b[len(b)-1]++; r.IntN(2) == 0 {
+			b = b[1:]
+		}
+		m.Set(f, protoreflect.ValueOfBytes(b))
+	}
+}

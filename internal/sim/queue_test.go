@@ -1,0 +1,47 @@
+package sim
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestCallsAsJobStarts has users cancel and overtake the first job at each moment around its start.
+// Slow disks leave time for a call between the leader's choice of the job and its entry in the log.
+func TestCallsAsJobStarts(t *testing.T) {
+	const ms = time.Millisecond
+	loads := Flaw{Kind: Blocking, Host: "c1", Job: "b", At: 1020 * ms, For: 980 * ms} // until 2 s
+	submit := func(name string, after time.Duration) []Call {
+		return []Call{{After: after, Method: Submit, Job: name}}
+	}
+	for at := 1960 * ms; at <= 2020*ms; at += 20 * ms {
+		for _, others := range [][][]Call{
+			{{{After: at, Method: Cancel, Job: "b"}, {Method: Submit, Job: "c", After: time.Second}}},
+			{submit("c", 1500*ms), {{After: at, Method: Prioritize, Job: "c"}, {Method: Prioritize, Job: "b"}}},
+		} {
+			plan := Undisturbed(false)
+			plan.Seed, plan.SlowSync, plan.Flaws = uint64(at), 100*ms, []Flaw{loads}
+			plan.Users = append(others, submit("b", time.Second))
+			rep := mustPass(t, plan)
+			if slices.ContainsFunc(rep.Trace, func(line string) bool { return strings.Contains(line, "has failed") }) {
+				t.Errorf("a job has failed:\n%s", strings.Join(rep.Trace, "\n"))
+			}
+		}
+	}
+}
+
+// TestFlawOnOneReplica spoils the files of one job on each replica in turn, for good. The other
+// jobs finish, and every replica writes their outputs.
+func TestFlawOnOneReplica(t *testing.T) {
+	for _, kind := range []FlawKind{Missing, Different, Blocking} {
+		for _, host := range []string{"c1", "c2"} {
+			plan := UndisturbedQueues()[0]
+			plan.Replicas, plan.Flaws = 3, []Flaw{{Kind: kind, Host: host, Job: "b"}}
+			plan.Users[0] = append(plan.Users[0], Call{After: 15 * time.Second, Method: List})
+			if rep := mustPass(t, plan); len(rep.References) < 2 {
+				t.Errorf("files %s on %s: %d jobs have finished, want the two others", kind, host, len(rep.References))
+			}
+		}
+	}
+}

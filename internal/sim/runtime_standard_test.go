@@ -1,0 +1,9 @@
+//go:build !replay
+
+package sim
+
+// replaysExactly reports whether the Go runtime draws its random numbers from the seed: see command
+// replay.
+const replaysExactly = false
+
+func seedRuntime(uint64) {}

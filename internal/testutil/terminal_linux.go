@@ -1,0 +1,155 @@
+package testutil
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
+)
+
+// Terminal is a pseudo-terminal, and the screen of who looks at it.
+type Terminal struct {
+	*os.File // for the program
+
+	t       testing.TB
+	master  *os.File
+	columns int
+	pending []byte // the beginning of a character or a sequence
+
+	rows        [][]rune
+	row, column int
+}
+
+// NewTerminal opens a pseudo-terminal, which is closed when the test ends.
+func NewTerminal(t testing.TB, columns int) *Terminal {
+	t.Helper()
+	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
+	if err != nil {
+		t.Skipf("this machine has no pseudo-terminals: %v", err)
+	}
+	t.Cleanup(func() { master.Close() })
+	number, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
+	if err == nil {
+		err = unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	program, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { program.Close() })
+	s := &Terminal{File: program, t: t, master: master, rows: [][]rune{nil}}
+	s.resize(columns)
+	return s
+}
+
+// Wrap changes the number of columns, and wraps the lines that are there, as tmux does.
+func (s *Terminal) Wrap(columns int) {
+	s.t.Helper()
+	s.Read()
+	s.resize(columns)
+	var rows [][]rune
+	for i, row := range s.rows {
+		for len(row) > columns {
+			rows, row = append(rows, row[:columns:columns]), row[columns:]
+		}
+		if rows = append(rows, row); i == s.row {
+			s.column = len(row)
+		}
+	}
+	s.rows, s.row = rows, len(rows)-1
+}
+
+func (s *Terminal) resize(columns int) {
+	s.t.Helper()
+	size := &unix.Winsize{Row: 24, Col: uint16(columns)}
+	if err := unix.IoctlSetWinsize(int(s.master.Fd()), unix.TIOCSWINSZ, size); err != nil {
+		s.t.Fatal(err)
+	}
+	s.columns = columns
+}
+
+// sequence is a control sequence or a character.
+var sequence = regexp.MustCompile("^(?:\x1b\\[[0-9;?]*[A-Za-z]|[^\x1b])")
+
+// Read takes in what the program has written, which is at most a few kilobytes.
+func (s *Terminal) Read() {
+	s.t.Helper()
+	// What the program has written is here already: an own mark after it ends the reading.
+	const mark = "\x1b[99z"
+	if _, err := s.WriteString(mark); err != nil {
+		s.t.Fatal(err)
+	}
+	for buf := make([]byte, 1<<12); !strings.HasSuffix(string(s.pending), mark); {
+		n, err := s.master.Read(buf)
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		s.pending = append(s.pending, buf[:n]...)
+	}
+	for rest := string(s.pending); rest != ""; {
+		next := sequence.FindString(rest)
+		if next == "" {
+			s.t.Fatalf("found %q, want a control sequence that a line needs", rest)
+		}
+		s.show(next)
+		rest = rest[len(next):]
+	}
+	s.pending = nil
+}
+
+// show does what a terminal does with a character or a control sequence.
+func (s *Terminal) show(next string) {
+	switch next {
+	case "\r":
+		s.column = 0
+	case "\n":
+		s.down()
+	case "\x1b[A":
+		s.row = max(0, s.row-1)
+	case "\x1b[K":
+		s.rows[s.row] = s.rows[s.row][:min(s.column, len(s.rows[s.row]))]
+	case "\x1b[J":
+		s.rows[s.row] = s.rows[s.row][:min(s.column, len(s.rows[s.row]))]
+		s.rows = s.rows[:s.row+1]
+	default:
+		if strings.HasPrefix(next, "\x1b") {
+			return // colors, and the mark
+		}
+		if s.column == s.columns {
+			s.column = 0
+			s.down()
+		}
+		line := s.rows[s.row]
+		for len(line) <= s.column {
+			line = append(line, ' ')
+		}
+		line[s.column], _ = utf8.DecodeRuneInString(next)
+		s.rows[s.row] = line
+		s.column++
+	}
+}
+
+func (s *Terminal) down() {
+	if s.row++; s.row == len(s.rows) {
+		s.rows = append(s.rows, nil)
+	}
+}
+
+// Lines are the lines on the screen that have any text.
+func (s *Terminal) Lines() (lines []string) {
+	s.t.Helper()
+	s.Read()
+	for _, row := range s.rows {
+		if text := strings.TrimRight(string(row), " "); text != "" {
+			lines = append(lines, text)
+		}
+	}
+	return lines
+}

@@ -1,0 +1,134 @@
+// Package testutil has helpers that the tests of the programs share. Their errors end the test.
+package testutil
+
+import (
+	"bytes"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// ReadFile returns the contents of the file whose path the parts make up.
+func ReadFile(t testing.TB, parts ...string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(parts...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+// WriteFile writes the file at once: whoever reads it meanwhile gets the old contents or the new.
+func WriteFile(t testing.TB, path string, data []byte) {
+	t.Helper()
+	if err := os.WriteFile(path+".new", data, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(path+".new", path); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// RemoveFile removes the file whose path the parts make up.
+func RemoveFile(t testing.TB, parts ...string) {
+	t.Helper()
+	if err := os.Remove(filepath.Join(parts...)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Listen returns a listener on a free port of loopback, which is closed when the test ends.
+func Listen(t testing.TB) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	return l
+}
+
+// Output collects what is written to it. Any goroutine may write and read it.
+type Output struct {
+	mu  sync.Mutex
+	buf bytes.Buffer
+}
+
+// Write implements io.Writer.
+func (o *Output) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.buf.Write(p)
+}
+
+// String is everything that has been written so far.
+func (o *Output) String() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.buf.String()
+}
+
+// Reset forgets everything that has been written so far.
+func (o *Output) Reset() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.buf.Reset()
+}
+
+// Await waits until all texts have been written, and reports whether that happened within a minute.
+func (o *Output) Await(texts ...string) bool {
+	for range 6000 {
+		all := o.String()
+		missing := false
+		for _, text := range texts {
+			missing = missing || !strings.Contains(all, text)
+		}
+		if !missing {
+			return true
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	return false
+}
+
+// Eventually polls done until it reports true. The deadline only turns a hang into a failure that
+// names the condition, so it is far longer than any correct run needs.
+func Eventually(t testing.TB, what string, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(5 * time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting for %s", what)
+		}
+	}
+}
+
+// Extended skips the test unless DPT_TEST_ALL is set, as it is by "make test-all". Tests call it if
+// they download checkpoints or are too expensive for "make test".
+func Extended(t testing.TB) {
+	t.Helper()
+	if !IsExtended() {
+		t.Skip("extended test; run make test-all or set DPT_TEST_ALL=1")
+	}
+}
+
+// IsExtended reports whether extended tests are enabled. See [Extended].
+func IsExtended() bool { return os.Getenv("DPT_TEST_ALL") != "" }
+
+// DataPath returns a path below DPT_TEST_DATA, a directory of public data sets that the repository
+// cannot include. It skips the test if the variable is unset, and fails it if the path is missing.
+func DataPath(t testing.TB, parts ...string) string {
+	t.Helper()
+	root := os.Getenv("DPT_TEST_DATA")
+	if root == "" {
+		t.Skip("requires public data sets; set DPT_TEST_DATA as described in docs/testing.md")
+	}
+	path := filepath.Join(append([]string{root}, parts...)...)
+	if _, err := os.Stat(path); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
