@@ -10,6 +10,7 @@ import (
 	"testing/fstest"
 
 	"github.com/dptune/dpt/dataset/mini"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // fields is a JSON object.
@@ -79,7 +80,7 @@ func hubRows(task Task, line fields) []fields {
 // TestHubRows: rows of Hugging Face's super_glue are the same examples as SuperGLUE's own files,
 // and a row's fields alone give the same source.
 func TestHubRows(t *testing.T) {
-	data := mini.New(5, mini.Sizes{Train: 24, Val: 24, Test: 24})
+	data := testutil.HeadSplits(mini.FS(), 24, 24, 24)
 	for _, name := range Tasks() {
 		task := lookup(t, name)
 		for _, split := range []string{"train", "val", "test"} {

@@ -47,7 +47,6 @@ func tree() *cli.Tree {
 			{Name: "trace", Short: "what each worker did when in the last steps", Run: runTrace},
 			{Name: "push", Short: "upload an adapter to the Hugging Face hub", Run: runPush},
 			{Name: "diff", Short: "what differs between two runs, and from which step on", Run: runDiff},
-			{Name: "pretrain", Short: "a small T5 from nothing", Run: runPretrain},
 			{Name: "certs", Short: "a private CA and certificates for mutual TLS", Run: runCerts},
 			{Name: "coord", Short: "a coordinator's replicas: list, add, remove, recover", Tree: coordTree()},
 			{Name: "completion", Short: "what bash, zsh or fish read to complete command lines", Run: runCompletion},

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
-	"strings"
 	"testing"
 	"testing/fstest"
 
@@ -56,33 +55,8 @@ func TestBytesNeverChange(t *testing.T) {
 	}
 }
 
-func TestSeedsDiffer(t *testing.T) {
-	sizes := mini.Sizes{Train: 4, Val: 2, Test: 2}
-	for _, name := range []string{"BoolQ/train.jsonl", "WSC/val.jsonl"} {
-		a, err := fs.ReadFile(mini.New(1, sizes), name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		b, err := fs.ReadFile(mini.New(2, sizes), name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(a) == 0 || bytes.Equal(a, b) {
-			t.Errorf("%s is empty or the same for two seeds", name)
-		}
-	}
-}
-
-// A world that is too small must say so rather than search for ever or repeat itself.
-func TestExhaustedWorld(t *testing.T) {
-	_, err := fs.ReadFile(mini.New(1, mini.Sizes{Train: 50_000, Val: 1, Test: 1}), "WSC/train.jsonl")
-	if err == nil || !strings.Contains(err.Error(), "found no new line") {
-		t.Errorf("100,000 lines of WSC give %v, want an error that says that there are no more", err)
-	}
-}
-
 func TestSizesLabelsAndLengths(t *testing.T) {
-	sizes := map[string]int{"train": mini.Standard.Train, "val": mini.Standard.Val, "test": mini.Standard.Test}
+	sizes := map[string]int{"train": 512, "val": 256, "test": 256}
 	for _, name := range dataset.Tasks() {
 		task, err := dataset.Lookup(name)
 		if err != nil {

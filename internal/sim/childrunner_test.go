@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/dataset/mini"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // The tests play each seed in a process of its own, a child, at most one per core at a time and
@@ -127,14 +128,14 @@ var dataDir = sync.OnceValue(func() string {
 		return filepath.Join("..", dataName) // its parent has made it
 	}
 	dir := filepath.Join(scratchDir(), dataName)
-	writeData(dir, mini.Seed)
-	writeData(filepath.Join(dir, DifferentData), mini.Seed+1)
+	writeData(dir, 16)
+	writeData(filepath.Join(dir, DifferentData), 17)
 	return dir
 })
 
-// writeData writes the data set of a seed.
-func writeData(dir string, seed uint64) {
-	files := mini.New(seed, mini.Sizes{Train: 16, Val: 96, Test: 1})
+// writeData writes a data set with the given number of training examples.
+func writeData(dir string, train int) {
+	files := testutil.HeadSplits(mini.FS(), train, 96, 1)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		panic(err)
 	}

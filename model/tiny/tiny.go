@@ -5,29 +5,11 @@
 // layers, d_model 192, 2.9 million weights in bfloat16, with ByT5's byte-level vocabulary of 384,
 // in the files and the layout that Transformers' save_pretrained writes.
 //
-// # How it was made
+// # Provenance
 //
-// [github.com/dptune/dpt/model/lab/pretrain] made it on two CPU cores, from random weights and text
-// that [github.com/dptune/dpt/dataset/lab/corpus] generates: nine in ten examples are pairs of
-// source and target that teach skills, the others documents with spans taken out. provenance.json
-// has the details: the command with its seed, the steps and tokens, the date, the model's scores on
-// texts that the run had not seen, and the digests of its files. To replace the model by that of
-// another run:
-//
-//	go run ./model/tiny/internal/embed RUN
-//
-// # What it has not seen
-//
-// It has seen neither the examples, formats and labels of the embedded data set (package
-// dataset/mini) nor those of SuperGLUE: package dataset/lab/corpus documents exactly what is held
-// out, and a test proves it. So the score on those tasks is the prompt's own achievement; all it
-// can build on is a model that reads the small world's sentences and follows mappings from answers
-// to labels.
-//
-// # License
-//
-// The weights are this project's own work, made from text of its own, and under its license like
-// the rest of it.
+// The weights are frozen. They were pretrained from scratch on synthetic text that excludes the
+// examples, formats and labels of package dataset/mini and of SuperGLUE, and are covered by the
+// project's license. provenance.json names the commit and the command that rebuild them.
 package tiny
 
 import (

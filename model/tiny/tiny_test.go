@@ -1,70 +1,71 @@
 package tiny
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"io/fs"
-	"os"
 	"reflect"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/model/lab/pretrain"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/t5"
-	"github.com/dptune/dpt/model/tiny/internal/provenance"
 )
 
 // maxBytes is what the embedded model may add to the program.
 const maxBytes = 6_000_000
 
-// TestProvenance: provenance.json describes the embedded files, and a run like that of the package
-// documentation.
+// TestProvenance checks that provenance.json describes the embedded files.
 func TestProvenance(t *testing.T) {
-	data, err := os.ReadFile("provenance.json")
+	var p struct {
+		Model struct {
+			Digest string
+			Files  map[string]struct {
+				Bytes  int
+				SHA256 string
+			}
+		}
+	}
+	if err := json.Unmarshal(testutil.ReadFile(t, "provenance.json"), &p); err != nil {
+		t.Fatal(err)
+	}
+	total := 0
+	for name, want := range p.Model.Files {
+		data, err := fs.ReadFile(FS(), name)
+		if sum := fmt.Sprintf("%x", sha256.Sum256(data)); err != nil || len(data) != want.Bytes || sum != want.SHA256 {
+			t.Errorf("%s: got %d bytes with SHA-256 %s (%v), want %+v", name, len(data), sum, err, want)
+		}
+		total += len(data)
+	}
+	if entries, _ := fs.ReadDir(FS(), "."); len(entries) != len(p.Model.Files) || total > maxBytes {
+		t.Errorf("got %d files of %d bytes, want %d of at most %d", len(entries), total, len(p.Model.Files), maxBytes)
+	}
+	m, err := Open()
 	if err != nil {
 		t.Fatal(err)
 	}
-	var p provenance.Provenance
-	dec := json.NewDecoder(strings.NewReader(string(data)))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&p); err != nil {
-		t.Fatal(err)
-	}
-	got, err := provenance.Describe(FS())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !reflect.DeepEqual(got, p.Model) {
-		t.Errorf("embedded is %+v,\nprovenance.json tells of %+v: go run ./model/tiny/internal/embed RUN makes both",
-			got, p.Model)
-	}
-	if _, err := time.Parse(time.DateOnly, p.Date); err != nil {
-		t.Error(err)
-	}
-	want := pretrain.DefaultSettings()
-	was := p.Run.Settings
-	// A run may change these on the way.
-	want.Steps, want.Decay, want.Optimizer.LR = was.Steps, was.Decay, was.Optimizer.LR
-	if !reflect.DeepEqual(was, want) {
-		t.Errorf("the run had the settings %+v, want the default's but for steps, decay and rate, %+v", was, want)
-	}
-	if p.Run.Settings.Model.DModel != p.Model.Config.DModel || p.Run.Steps < 1 || p.Run.Steps > p.Run.Settings.Steps ||
-		p.Run.Tokens < p.Run.Steps {
-		t.Errorf("a run of %d steps of %d and %d tokens, d_model %d; the model's is %d",
-			p.Run.Steps, p.Run.Settings.Steps, p.Run.Tokens, p.Run.Settings.Model.DModel, p.Model.Config.DModel)
-	}
-	if len(p.HeldOut) == 0 || p.HeldOut[len(p.HeldOut)-1].Kind != "all" || p.HeldOut[0].Step > p.Run.Steps {
-		t.Errorf("held-out evaluations %+v, want those of one step of the run, all kinds together last", p.HeldOut)
+	if digest, err := m.Digest(); err != nil || hex.EncodeToString(digest[:]) != p.Model.Digest {
+		t.Errorf("got digest %x (%v), want %s", digest, err, p.Model.Digest)
 	}
 }
 
-// TestShape: the model has the shape that the documentation gives, and at most maxBytes.
+// TestShape checks that the model has the documented architecture.
 func TestShape(t *testing.T) {
-	m, err := provenance.Describe(FS())
+	m, err := Open()
 	if err != nil {
 		t.Fatal(err)
 	}
+	got, err := t5.ParseConfig(m.Config())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := t5.Check(got, m); err != nil {
+		t.Fatal(err)
+	}
+	params := got.Parameters(t5.Tied(m))
+	last := params[len(params)-1]
 	want := t5.Config{ModelType: "t5",
 		VocabSize:        384,
 		DModel:           192,
@@ -78,19 +79,8 @@ func TestShape(t *testing.T) {
 		LayerNormEpsilon: 1e-6,
 		GatedGELU:        true,
 		EOSTokenIDs:      []int32{1}}
-	if !reflect.DeepEqual(m.Config, want) || m.Parameters != 2_878_848 {
-		t.Errorf("%d weights of %+v, want 2878848 of %+v", m.Parameters, m.Config, want)
-	}
-	entries, err := fs.ReadDir(FS(), ".")
-	if err != nil {
-		t.Fatal(err)
-	}
-	total := 0
-	for _, e := range entries {
-		total += m.Files[e.Name()].Bytes
-	}
-	if len(entries) != len(m.Files) || total > maxBytes {
-		t.Errorf("%d files of %d bytes, want %d of at most %d", len(entries), total, len(m.Files), maxBytes)
+	if n := last.Offset + last.Size(); !reflect.DeepEqual(got, want) || n != 2_878_848 {
+		t.Errorf("got %d parameters and %+v, want 2878848 and %+v", n, got, want)
 	}
 	tok, err := tokenizer.OpenFS(FS(), Name)
 	if err != nil || tok.VocabSize() != 384 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 var (
@@ -20,7 +21,7 @@ func TestMain(m *testing.M) {
 	os.Unsetenv("NO_PROXY")
 	dir, err := os.MkdirTemp("", "small-data-")
 	if err == nil {
-		err = os.CopyFS(dir, mini.New(mini.Seed, mini.Sizes{Train: 512, Val: 64, Test: 1}))
+		err = os.CopyFS(dir, testutil.HeadSplits(mini.FS(), 512, 64, 1))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "write the data for tests:", err)

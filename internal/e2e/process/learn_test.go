@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/coordcmd"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/mini"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestPromptLearns tunes a prompt for the embedded model with two workers until it can do a task:
@@ -25,11 +26,9 @@ func TestPromptLearns(t *testing.T) {
 	}
 	t.Parallel()
 	const want = 98 // per cent
-	sizes := mini.Standard
-	sizes.Val = 96
 	dir := t.TempDir()
 	data, out := filepath.Join(dir, "data"), filepath.Join(dir, "out")
-	if err := os.CopyFS(data, mini.New(mini.Seed, sizes)); err != nil {
+	if err := os.CopyFS(data, testutil.HeadSplits(mini.FS(), 512, 96, 1)); err != nil {
 		t.Fatal(err)
 	}
 	job := start(t, "dpt", "train", "--nodes", "2", "--data", data, "--task", "cb", "--out", out,

@@ -26,7 +26,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	data := filepath.Join(dir, "data") // a small split to evaluate on
-	if err := os.CopyFS(data, mini.New(mini.Seed, mini.Sizes{Train: 64, Val: 1, Test: 1})); err != nil {
+	if err := os.CopyFS(data, testutil.HeadSplits(mini.FS(), 64, 1, 1)); err != nil {
 		t.Fatal(err)
 	}
 	args := func(out string) []string {
