@@ -37,7 +37,7 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 	for _, frame := range []int{1, 1025, 16384} {
 		synctest.Test(t, func(t *testing.T) {
 			p := &process{blobs: new(blobsync.Sync), cfg: &Config{
-				Serve:            true,
+				Queue:            true,
 				Credentials:      insecure.NewCredentials(),
 				HeartbeatTimeout: time.Minute,
 				Logger:           slog.New(slog.DiscardHandler),

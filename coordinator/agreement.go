@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/injected"
 )
 
 // outcomesAgree reports whether all ranks report the same outcome of step t. A minority that
@@ -16,7 +17,7 @@ func (c *controller) outcomesAgree(t ids.Step, reports *stepReports) bool {
 	for rank := range reports.reports {
 		votes[reports.outcome(rank)]++
 	}
-	if _, fails := votes[stepOutcome{fails: true}]; len(votes) == 1 && !fails || plantedNoAgreement {
+	if _, fails := votes[stepOutcome{fails: true}]; len(votes) == 1 && !fails || injected.Enabled(injected.SkipDigestComparison) {
 		return true
 	}
 	for right, n := range votes {

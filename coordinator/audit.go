@@ -11,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/injected"
 )
 
 // isAudited reports whether a micro-batch of a step is computed twice. A share of all are; which
@@ -174,7 +175,7 @@ func (c *controller) claimFailure(s *session, f *coordpb.Failure) {
 	if step <= status.Step {
 		return // others have computed it
 	}
-	if plantedOneClaim {
+	if injected.Enabled(injected.TrustSingleFailure) {
 		c.failJob(step, f.Error)
 		return
 	}

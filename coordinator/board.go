@@ -92,9 +92,9 @@ func (c *controller) showWorkers(now time.Time) {
 	}
 	c.boardAt = now
 	p := &coordpb.Cluster{
-		Ready:   int32(len(c.roster.ready)),
-		Wanted:  int32(c.neededWorkers()),
-		Waiting: c.awaited(),
+		Ready:    int32(len(c.roster.ready)),
+		Required: int32(c.neededWorkers()),
+		Waiting:  c.awaited(),
 	}
 	if c.gen != nil {
 		p.Generation = uint64(c.gen.number)
@@ -134,17 +134,17 @@ func (c *controller) describeWorker(s *session, now time.Time) *coordpb.Worker {
 	case c.gen != nil && c.gen.rank(s) >= 0:
 		w.State, w.Rank = "working", int32(s.rank)
 	case s.unfit != "":
-		w.State, w.Reason = "unfit", s.unfit
+		w.State, w.Reason = "incompatible", s.unfit
 	case !s.ready && c.job == nil:
 		w.State = "idle"
 	case !s.ready:
 		w.State = "loading"
 	case s.standsDown:
-		w.State = "late"
+		w.State = "suspended"
 	case s.unreached != "":
-		w.State, w.Reason = "unreached", s.unreached
+		w.State, w.Reason = "unreachable", s.unreached
 	case s.restsUntil.After(now):
-		w.State = "resting"
+		w.State = "quarantined"
 	default:
 		w.State = "ready"
 	}

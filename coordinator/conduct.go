@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/injected"
 )
 
 // Which workers take part: those whose ring address the others reach, and that do not break one
@@ -45,7 +46,7 @@ func (c *controller) probeAddress(s *session) {
 }
 
 // onProbed takes a worker's answer to a probe.
-func (c *controller) onProbed(by *session, m *coordpb.Probed) {
+func (c *controller) onProbed(by *session, m *coordpb.ProbeResult) {
 	for _, s := range c.roster.ready {
 		if s.addr != m.RingAddr || s.probe == nil || !s.probe.asked[by] {
 			continue
@@ -76,7 +77,7 @@ func (c *controller) settleProbe(s *session) {
 	if len(p.asked) > 0 && time.Since(p.since) < probeGrace {
 		return
 	}
-	if s.probe = nil; p.why == "" || plantedNoRest {
+	if s.probe = nil; p.why == "" || injected.Enabled(injected.SkipQuarantine) {
 		return
 	}
 	s.unreached = p.why
@@ -101,7 +102,7 @@ func (c *controller) probeAgain(now time.Time) {
 // complain notes why a worker's part in the present generation, or in the one that has just ended,
 // has failed. Only a ring's members know.
 func (c *controller) complain(s *session, g *generation, m *coordpb.Failure) {
-	if m.PassedOn || g.rank(s) < 0 || plantedNoRest {
+	if m.Propagated || g.rank(s) < 0 || injected.Enabled(injected.SkipQuarantine) {
 		return
 	}
 	k := complaint{by: s, text: m.Error}

@@ -26,13 +26,12 @@ func TestWorkerThatNobodyReachesRests(t *testing.T) {
 			ModelDigest: f.c.job.ModelDigest[:],
 			Numerics:    "n",
 			Engine:      "e",
-			Probes:      true,
 		})
 		return f.sessions[i]
 	}
 	answer := func(by, about *session, why string) {
-		f.send(by, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Probed{
-			Probed: &coordpb.Probed{RingAddr: about.addr, Error: why},
+		f.send(by, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_ProbeResult{
+			ProbeResult: &coordpb.ProbeResult{RingAddr: about.addr, Error: why},
 		}})
 	}
 	bad := newcomer(2)
@@ -101,7 +100,7 @@ func TestWhoeverBreaksRingsRests(t *testing.T) {
 						m.PeerId = fmt.Sprintf("worker-%05d", k.about)
 					}
 					f.c.complain(ranks[k.by], g, m)
-					f.c.complain(ranks[k.by], g, &coordpb.Failure{PeerId: ranks[3].id, PassedOn: true}) // says nothing
+					f.c.complain(ranks[k.by], g, &coordpb.Failure{PeerId: ranks[3].id, Propagated: true}) // says nothing
 				}
 				f.c.settleComplaints()
 			}

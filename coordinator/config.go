@@ -28,7 +28,7 @@ type Config struct {
 	Settings job.Settings
 	// Serve runs the jobs that come by the queue, one after another until ctx ends, instead of one
 	// of Settings. Out then has a directory for each, of its name.
-	Serve bool
+	Queue bool
 	// FindModel returns the directory of the model that a queue's job names, which may have to come
 	// from elsewhere; nil takes the name for the directory.
 	FindModel func(ctx context.Context, model string) (dir string, err error)
@@ -47,8 +47,8 @@ type Config struct {
 	Out string
 	// Overwrite lets a job take an output directory that holds another job's outputs.
 	Overwrite bool
-	// DataDir holds the raft log, snapshots and large trainer states; "" is Out/state.
-	DataDir string
+	// StateDir holds the raft log, snapshots and large trainer states; "" is Out/state.
+	StateDir string
 	// Replication of nil: this replica is the only one.
 	Replication *replica.Replication
 
@@ -68,7 +68,6 @@ type Config struct {
 	// Flags are the program's flags as they were resolved, for job.json.
 	Flags    map[string]string
 	Logger   *slog.Logger
-	Progress Reporter
 	Observer Observer // nil for none
 	// Jobs is given a client of the jobs service, for what this process shows or does beside the
 	// coordinator; nil is for none. Its calls go to the replica that leads, as a replica's, until
@@ -80,7 +79,7 @@ type Config struct {
 
 	// A simulation of a whole cluster puts these in place of the real thing. Zero is the real
 	// thing.
-	Storage Storage            // files in DataDir
+	Storage Storage            // files in StateDir
 	Dial    replica.DialFunc   // TCP, to the leader's port for workers
 	Mark    func(point string) // called at the points that Marks names
 	// FindData returns the directory of a queued job's data on this replica's machine.
@@ -117,10 +116,10 @@ func (s Storage) inline() int {
 // queuedStateSize stands in for the size of the trainer state, which a queue's next job decides.
 const queuedStateSize = 1 << 20
 
-// blobsName is the directory of the trainer states that are too large for the log, in DataDir.
+// blobsName is the directory of the trainer states that are too large for the log, in StateDir.
 const blobsName = "blobs"
 
-func (c *Config) blobDir() string { return filepath.Join(c.DataDir, blobsName) }
+func (c *Config) blobDir() string { return filepath.Join(c.StateDir, blobsName) }
 
 // workerAddr is where workers and other replicas reach this one's services.
 func (c *Config) workerAddr() string {
@@ -158,13 +157,13 @@ type Result struct {
 // StoppedError means that the job was stopped before its end and can be continued.
 type StoppedError struct {
 	Step, Total ids.Step
-	DataDir     string
+	StateDir    string
 	Cause       error
 }
 
 func (e *StoppedError) Error() string {
 	return fmt.Sprintf("stopped after committed step %d of %d; "+
-		"the same command with data directory %s goes on from there", e.Step, e.Total, e.DataDir)
+		"the same command with data directory %s goes on from there", e.Step, e.Total, e.StateDir)
 }
 
 func (e *StoppedError) Unwrap() error { return e.Cause }

@@ -29,7 +29,6 @@ type controller struct {
 	readyWorkers *atomic.Int32 // for others to read
 	board        *board        // the same; nil in tests
 	logger       *slog.Logger
-	progress     Reporter
 
 	events    chan event
 	proposals chan *applied // on their way to the log, in order
@@ -117,7 +116,6 @@ func newController(cfg *Config, j *job.Job, n *replica.Node, blobs *blobsync.Syn
 		node:      n,
 		blobs:     blobs,
 		logger:    cfg.Logger,
-		progress:  cfg.Progress,
 		events:    make(chan event, 256),
 		proposals: make(chan *applied, cfg.CommitWindow+8),
 		roster:    newRoster(),
@@ -138,7 +136,7 @@ func (c *controller) loop(ctx context.Context) error {
 		defer close(waiter)
 		for a := range c.proposals {
 			a.err = a.proposal.Wait()
-			if o := c.cfg.Observer; o != nil && a.err == nil && a.entry.GetStepCommitted() != nil {
+			if o := c.cfg.Observer; o.Committed != nil && a.err == nil && a.entry.GetStepCommitted() != nil {
 				o.Committed(time.Since(a.proposed))
 			}
 			a.proposal = replica.Proposal{}
@@ -174,7 +172,7 @@ func (c *controller) react(e event) {
 	if c.readyWorkers != nil {
 		c.readyWorkers.Store(int32(len(c.roster.ready)))
 	}
-	if c.cfg.Serve {
+	if c.cfg.Queue {
 		c.advanceQueue()
 	}
 	if c.job != nil && c.failed == nil && c.deposed == nil && !c.done && !c.failing {
@@ -254,7 +252,7 @@ func (c *controller) onApplied(a *applied) {
 	if errors.Is(a.err, fsm.ErrRejected) {
 		if a.job != nil {
 			c.onStartRejected(a.job, a.err)
-		} else if !c.cfg.Serve || c.runsLoggedJob() {
+		} else if !c.cfg.Queue || c.runsLoggedJob() {
 			c.fail("%w", a.err)
 		} // else the job was cancelled before the entry came to the log
 		return
@@ -266,7 +264,7 @@ func (c *controller) onApplied(a *applied) {
 		return
 	}
 	c.cfg.mark(AfterCommit)
-	if c.cfg.Serve && a.job == nil && !c.runsLoggedJob() {
+	if c.cfg.Queue && a.job == nil && !c.runsLoggedJob() {
 		return // the entry's job is over
 	}
 	switch b := a.entry.Body.(type) {
@@ -284,7 +282,7 @@ func (c *controller) onApplied(a *applied) {
 		c.eval = nil
 		c.lastStep = time.Now()
 	case *fsmpb.Entry_JobFinished, *fsmpb.Entry_JobFailed:
-		c.done = !c.cfg.Serve
+		c.done = !c.cfg.Queue
 	}
 }
 
@@ -292,7 +290,7 @@ func (c *controller) onApplied(a *applied) {
 // queue, it fails the job: the other jobs must not suffer for this one.
 func (c *controller) fail(format string, args ...any) {
 	err := fmt.Errorf(format, args...)
-	if c.cfg.Serve && c.job != nil {
+	if c.cfg.Queue && c.job != nil {
 		c.failJob(0, err.Error())
 		return
 	}

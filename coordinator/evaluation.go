@@ -116,7 +116,6 @@ func (c *controller) evaluate(step ids.Step) {
 		c.eval = newEvaluation(step, len(c.job.Eval), func(chunk int) bool {
 			return isAudited(c.job.Spec.Seed, step, -1-chunk, c.cfg.Audit)
 		})
-		c.progress.Evaluating(step, len(c.job.Eval))
 	}
 	e := c.eval
 	held := map[*session]int{}

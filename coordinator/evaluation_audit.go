@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/injected"
 )
 
 // What becomes of the answers to an evaluation: a chunk is decided by its first answer, or where it
@@ -63,7 +64,7 @@ func (c *controller) settleChunk(chunk int) {
 	right, decided := h.claims.verdict()
 	switch {
 	case decided:
-	case len(h.claims.who) >= h.wanted && h.claims.unanimous(), plantedOneAnswer:
+	case len(h.claims.who) >= h.wanted && h.claims.unanimous(), injected.Enabled(injected.SkipEvaluationAudit):
 		right = h.claims.by[h.claims.who[0]]
 	case len(h.holders) == 0 && !slices.Contains(e.queue, chunk):
 		e.queue = append(e.queue, chunk)
@@ -106,7 +107,6 @@ func (c *controller) acceptChunk(chunk int, right claim) {
 	h.decided, h.outputs = true, nil
 	e.queue = slices.DeleteFunc(e.queue, func(o int) bool { return o == chunk })
 	e.missing--
-	c.progress.Evaluated(e.done(), len(e.outputs))
 	c.expelLiars(c.describeChunk(chunk), &h.claims, right)
 	if e.missing == 0 {
 		c.proposeEvaluation(e)

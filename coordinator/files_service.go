@@ -47,7 +47,7 @@ func (f *service) Files(m *coordpb.ListFiles, stream grpc.ServerStreamingServer[
 }
 
 // ReadFile implements coordpb.JobsServer.
-func (f *service) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingServer[coordpb.FilePiece]) error {
+func (f *service) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingServer[coordpb.FileChunk]) error {
 	dir, err := f.writtenOutputs(stream.Context(), m.Job)
 	if err != nil {
 		return err
@@ -62,11 +62,11 @@ func (f *service) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingSe
 	if _, err := file.Seek(m.Offset, io.SeekStart); err != nil {
 		return status.Errorf(codes.InvalidArgument, "offset %d, want at least 0", m.Offset)
 	}
-	piece := make([]byte, coordpb.PieceSize)
+	piece := make([]byte, coordpb.ChunkSize)
 	for {
 		n, err := io.ReadFull(file, piece)
 		if n > 0 {
-			if err := stream.Send(&coordpb.FilePiece{Data: piece[:n]}); err != nil {
+			if err := stream.Send(&coordpb.FileChunk{Data: piece[:n]}); err != nil {
 				return err
 			}
 		}

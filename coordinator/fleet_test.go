@@ -157,7 +157,6 @@ func fleetController(t testing.TB, j *job.Job, n *replica.Node, workers int) *co
 		StepTimeout:      time.Hour,
 		Version:          "v",
 		Logger:           slog.New(slog.DiscardHandler),
-		Progress:         Silent{},
 	}
 	store, err := blobs.Open(t.TempDir(), cfg.Logger)
 	if err != nil {

@@ -120,7 +120,7 @@ func seedMessages() []*coordpb.WorkerMessage {
 		failure(0),
 		progress(-5),
 		progress(math.MaxInt32),
-		{Body: &coordpb.WorkerMessage_Standby{Standby: &coordpb.Standby{
+		{Body: &coordpb.WorkerMessage_Suspended{Suspended: &coordpb.Suspended{
 			Generation:   1,
 			GradientCost: -1,
 			GradientNs:   1,

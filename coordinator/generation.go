@@ -82,7 +82,9 @@ func (c *controller) onGeneration(e *fsmpb.GenerationStarted, members []*session
 	c.lastStep = time.Now()
 	c.logger.Info("generation started",
 		"generation", c.gen.number, "workers", len(members), "after_step", e.ResumeStep)
-	c.progress.Generation(c.gen.number, len(members), resume)
+	if f := c.cfg.Observer.GenerationStarted; f != nil {
+		f(c.gen.number, len(members), resume)
+	}
 	c.note("started", nil, "")
 }
 

@@ -47,17 +47,3 @@ func (c *Config) markHalf(point string, i, n int) {
 		c.mark(point)
 	}
 }
-
-// Bugs of the protocol that the simulation's tests plant, to see that they are found. Nothing else
-// sets them.
-var (
-	plantedNoAgreement bool // the first report counts, whatever digests the others have
-	plantedStaleReport bool // a report of an ended generation counts for the present one
-	plantedAnyOrder    bool // a worker may leave out the report of a step
-	plantedOneAnswer   bool // the first answer to an evaluation counts, audited or not
-	plantedStaleRead   bool // a replica answers users as soon and as long as it takes itself for the leader
-	plantedAnyFiles    bool // a new leader goes on with a job from whatever its own files hold
-	plantedFatalJob    bool // a job that cannot start ends the coordinator
-	plantedOneClaim    bool // one worker's word that an example cannot be computed fails the job
-	plantedNoRest      bool // a worker takes part although nobody reaches it and rings fail with it
-)

@@ -38,7 +38,7 @@ func welcomeMessage(cfg *Config, jobID string, j *job.Job) *coordpb.CoordinatorM
 		HeartbeatIntervalMs: cfg.heartbeatInterval().Milliseconds(),
 		HeartbeatTimeoutMs:  cfg.HeartbeatTimeout.Milliseconds(),
 		StepTimeoutMs:       cfg.StepTimeout.Milliseconds(),
-		Queued:              cfg.Serve,
+		Queued:              cfg.Queue,
 	}
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Welcome{Welcome: m}}
 }
@@ -78,14 +78,14 @@ func evaluateMessage(m *coordpb.Evaluate) *coordpb.CoordinatorMessage {
 
 // standDownMessage takes a straggler out of its generation until it answers.
 func standDownMessage(number ids.Generation) *coordpb.CoordinatorMessage {
-	m := &coordpb.StandDown{Generation: uint64(number)}
-	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StandDown{StandDown: m}}
+	m := &coordpb.Suspend{Generation: uint64(number)}
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Suspend{Suspend: m}}
 }
 
 // stalledMessage asks a worker whom it waits for in a step.
 func stalledMessage(number ids.Generation, t ids.Step) *coordpb.CoordinatorMessage {
-	m := &coordpb.Stalled{Generation: uint64(number), Step: int64(t)}
-	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Stalled{Stalled: m}}
+	m := &coordpb.StallQuery{Generation: uint64(number), Step: int64(t)}
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StallQuery{StallQuery: m}}
 }
 
 // probeMessage asks a worker whether it reaches a ring address.

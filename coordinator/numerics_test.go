@@ -73,7 +73,7 @@ func TestOlderWorkerOfOtherNumericsTriesAgain(t *testing.T) {
 func TestQueuedJobFailsIfItsWorkersDoNotFitTogether(t *testing.T) {
 	j := fleetJob(t, 2)
 	f := emptyFleet(t, j, fleetNode(t, j), 2)
-	f.c.cfg.Serve = true
+	f.c.cfg.Queue = true
 	f.connect(0, f.ready("one"))
 	f.connect(1, noticing(f.ready("another")))
 	now := time.Now()

@@ -6,17 +6,25 @@ import (
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// Observer is told how a replica does, beside what a Reporter is told of the job: for metrics and
-// readiness. Calls come from several goroutines and must not block.
-type Observer interface {
-	// Opened is the first call, once the replica's log is open. state may be called from any
-	// goroutine until Run returns.
-	Opened(state func() ReplicaState)
-	// Committed reports how long a step took from its proposal until a majority's log held it.
-	Committed(took time.Duration)
+// Observer is a set of callbacks that report the activity of a replica. Any of them may be nil.
+// They may be called concurrently and must not block.
+type Observer struct {
+	// Opened is called once the raft log is open. state is safe for concurrent use until Run returns.
+	Opened func(state func() ReplicaState)
+	// JobStarted is called when a job starts or resumes, with the number of committed steps.
+	JobStarted func(spec job.Spec, step ids.Step)
+	// Step is called for each committed step. tokensPerSecond counts source and target tokens.
+	Step func(r fsm.StepRecord, tokensPerSecond float64)
+	// Evaluation is called for each committed evaluation.
+	Evaluation func(e fsm.Evaluation)
+	// GenerationStarted is called on the leader when a new ring resumes after the given step.
+	GenerationStarted func(g ids.Generation, workers int, after ids.Step)
+	// Committed is called on the leader with the time from a step's proposal to its commit.
+	Committed func(latency time.Duration)
 }
 
 // ReplicaState is what a replica knows at one moment.

@@ -48,7 +48,7 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	}
 	err = p.run(ctx)
 	if cerr := p.node.Close(); cerr != nil && err == nil {
-		err = fmt.Errorf("close the raft log in %s: %w", cfg.DataDir, cerr)
+		err = fmt.Errorf("close the raft log in %s: %w", cfg.StateDir, cerr)
 	}
 	return p.result(ctx, err)
 }
@@ -74,16 +74,12 @@ type process struct {
 
 // open loads the job, if it is one, and opens this replica's data directory. It completes cfg.
 func open(cfg *Config) (*process, error) {
-	if cfg.DataDir == "" {
-		cfg.DataDir = filepath.Join(cfg.Out, "state")
+	if cfg.StateDir == "" {
+		cfg.StateDir = filepath.Join(cfg.Out, "state")
 	}
 	if cfg.Credentials == nil {
 		cfg.Credentials = insecure.NewCredentials()
 	}
-	if cfg.Progress == nil {
-		cfg.Progress = Silent{}
-	}
-	cfg.Progress = &serialReporter{to: cfg.Progress}
 	if cfg.Roles.Roleless == nil {
 		cfg.Roles = roles.Default
 	}
@@ -92,10 +88,10 @@ func open(cfg *Config) (*process, error) {
 	p := &process{cfg: cfg}
 	p.leader.process = p
 	stateSize := queuedStateSize
-	if cfg.Serve {
+	if cfg.Queue {
 		p.cache = &job.Cache{
 			Logger:    cfg.Logger,
-			Notes:     filepath.Join(cfg.DataDir, "loading.json"),
+			Notes:     filepath.Join(cfg.StateDir, "loading.json"),
 			FindModel: cfg.FindModel,
 			FindData:  cfg.FindData,
 		}
@@ -108,20 +104,20 @@ func open(cfg *Config) (*process, error) {
 	}
 	// The log comes first: it refuses a directory that another process has open.
 	var err error
-	p.node, err = replica.Open(cfg.DataDir, cfg.Storage.Storage, cfg.Replication, stateSize, cfg.Logger)
+	p.node, err = replica.Open(cfg.StateDir, cfg.Storage.Storage, cfg.Replication, stateSize, cfg.Logger)
 	if err != nil {
 		return nil, err
 	}
 	store, err := cfg.Storage.openBlobs(cfg.blobDir(), cfg.Logger)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("data directory %s: %w", cfg.DataDir, err), p.node.Close())
+		return nil, errors.Join(fmt.Errorf("data directory %s: %w", cfg.StateDir, err), p.node.Close())
 	}
 	p.blobs = blobsync.New(blobsync.Options{
 		Node:       p.node,
 		Blobs:      store,
 		Dir:        cfg.blobDir(),
 		WorkerAddr: cfg.workerAddr(),
-		Serve:      cfg.Serve,
+		Queue:      cfg.Queue,
 		LoadedJob:  p.loadedJob,
 		Dial:       cfg.dialReplica,
 		Introduced: connlimit.IntroduceCaller,
@@ -129,13 +125,13 @@ func open(cfg *Config) (*process, error) {
 		Logger:     cfg.Logger,
 	})
 	p.service = newService(p.node, p.blobs, cfg)
-	if rel, err := filepath.Rel(cfg.Out, cfg.DataDir); err == nil && filepath.IsLocal(rel) {
+	if rel, err := filepath.Rel(cfg.Out, cfg.StateDir); err == nil && filepath.IsLocal(rel) {
 		p.service.reserved, _, _ = strings.Cut(filepath.ToSlash(rel), "/")
 	}
-	if !cfg.Serve {
+	if !cfg.Queue {
 		p.recorder = outputs.NewRecorder(p.outputs(), p.job)
 	}
-	if cfg.Observer != nil {
+	if cfg.Observer.Opened != nil {
 		cfg.Observer.Opened(p.state)
 	}
 	return p, nil
@@ -144,19 +140,21 @@ func open(cfg *Config) (*process, error) {
 // outputs are the recorder's options.
 func (p *process) outputs() outputs.Options {
 	return outputs.Options{
-		Node:        p.node,
-		Blobs:       p.blobs,
-		Dir:         p.cfg.Out,
-		DataDir:     p.cfg.DataDir,
-		Serve:       p.cfg.Serve,
-		LogExamples: p.cfg.LogExamples,
-		Settled:     &p.service.settled,
-		Overwrite:   p.cfg.Overwrite,
-		Version:     p.cfg.Version,
-		Flags:       p.cfg.Flags,
-		Progress:    p.cfg.Progress,
-		Mark:        p.cfg.Mark,
-		Logger:      p.cfg.Logger,
+		Node:         p.node,
+		Blobs:        p.blobs,
+		Dir:          p.cfg.Out,
+		StateDir:     p.cfg.StateDir,
+		Queue:        p.cfg.Queue,
+		LogExamples:  p.cfg.LogExamples,
+		Settled:      &p.service.settled,
+		Overwrite:    p.cfg.Overwrite,
+		Version:      p.cfg.Version,
+		Flags:        p.cfg.Flags,
+		OnStart:      p.cfg.Observer.JobStarted,
+		OnStep:       p.cfg.Observer.Step,
+		OnEvaluation: p.cfg.Observer.Evaluation,
+		Mark:         p.cfg.Mark,
+		Logger:       p.cfg.Logger,
 	}
 }
 
@@ -203,7 +201,7 @@ func (p *process) run(ctx context.Context) error {
 	serving := start(func() error { return srv.Serve(admission(p.cfg.Listener, p.cfg.Nodes, p.cfg.Logger)) })
 	recordCtx, stopRecorder := context.WithCancel(context.WithoutCancel(ctx))
 	recording := start(func() error {
-		if p.cfg.Serve {
+		if p.cfg.Queue {
 			return outputs.RecordQueue(recordCtx, p.outputs(), p.cache)
 		}
 		defer func() { p.service.settled.Add(p.node.Status().JobID) }()
@@ -300,7 +298,7 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 			}
 		case <-recorded:
 			recorded = nil
-			if p.cfg.Serve || recording.err != nil && !errors.As(recording.err, &failed) {
+			if p.cfg.Queue || recording.err != nil && !errors.As(recording.err, &failed) {
 				return recording.err
 			}
 			linger = time.After(lingerTimeout)
@@ -376,7 +374,7 @@ func (p *process) reportFinished(ctx context.Context) bool {
 // result is what Run returns after the replica has stopped.
 func (p *process) result(ctx context.Context, err error) (*Result, error) {
 	stopped := ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
-	if p.cfg.Serve {
+	if p.cfg.Queue {
 		if stopped {
 			err = nil
 		}
@@ -408,9 +406,9 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 	case errors.As(err, &failed):
 		return nil, err
 	case stopped:
-		return nil, &StoppedError{Step: res.Steps, Total: s.TotalSteps, DataDir: p.cfg.DataDir, Cause: err}
+		return nil, &StoppedError{Step: res.Steps, Total: s.TotalSteps, StateDir: p.cfg.StateDir, Cause: err}
 	case !s.Started:
 		return nil, err
 	}
-	return nil, fmt.Errorf("%w%s", err, outputs.WhatIsKept(res.Steps, s.TotalSteps, p.cfg.DataDir))
+	return nil, fmt.Errorf("%w%s", err, outputs.WhatIsKept(res.Steps, s.TotalSteps, p.cfg.StateDir))
 }

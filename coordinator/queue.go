@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/internal/redact"
 )
 
@@ -83,7 +84,7 @@ func (c *controller) onLoaded(l *loadedJob) {
 		return // this replica stops or is deposed, which may have cut the loading short
 	}
 	q, running := c.nextJob()
-	if running && l.err == nil && q.ID == l.queued.ID && !plantedAnyFiles {
+	if running && l.err == nil && q.ID == l.queued.ID && !injected.Enabled(injected.SkipFileComparison) {
 		l.err = c.checkSameJob(l.job)
 	}
 	switch {
@@ -140,7 +141,7 @@ func (c *controller) checkOutputDir(q fsm.Queued) error {
 // not quote files.
 func (c *controller) refuseJob(q fsm.Queued, why error) {
 	c.logger.Error("job cannot start", "job", q.Name, "reason", why)
-	if plantedFatalJob {
+	if injected.Enabled(injected.ExitOnInvalidJob) {
 		c.failed = why
 	}
 	c.propose(&applied{entry: jobCancelled(q.ID, redact.Message(why))})

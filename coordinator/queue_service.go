@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/injected"
 )
 
 // jobName is what a job's name must be: it names a directory too.
@@ -28,7 +29,7 @@ var jobName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,199}$`)
 // that serves a queue can do. After it, the state machine holds all that was ever acknowledged.
 func (f *service) refuseUnlessLeader(ctx context.Context, queue bool) error {
 	switch {
-	case !f.node.IsLeader() || !plantedStaleRead && f.node.ConfirmLeadership(ctx) != nil:
+	case !f.node.IsLeader() || !injected.Enabled(injected.ServeStaleRead) && f.node.ConfirmLeadership(ctx) != nil:
 		return f.redirect()
 	case queue && !f.serve:
 		return status.Error(codes.FailedPrecondition,

@@ -51,7 +51,7 @@ func newService(n *replica.Node, blobs *blobsync.Sync, cfg *Config) *service {
 	return &service{
 		node:     n,
 		blobs:    blobs,
-		serve:    cfg.Serve,
+		serve:    cfg.Queue,
 		version:  cfg.Version,
 		findData: cfg.FindData,
 		logger:   cfg.Logger,
@@ -271,7 +271,7 @@ func (f *service) unfinishedReplicas() ([]string, error) {
 }
 
 // Holds implements coordpb.ReplicasServer.
-func (f *service) Holds(ctx context.Context, m *coordpb.ReplicaHolds) (*coordpb.ReplicaHoldsAck, error) {
+func (f *service) ReportBlobs(ctx context.Context, m *coordpb.BlobReport) (*coordpb.BlobReportAck, error) {
 	if !f.node.IsLeader() {
 		return nil, f.redirect()
 	}
@@ -286,5 +286,5 @@ func (f *service) Holds(ctx context.Context, m *coordpb.ReplicaHolds) (*coordpb.
 			return nil, err
 		}
 	}
-	return &coordpb.ReplicaHoldsAck{}, nil
+	return &coordpb.BlobReportAck{}, nil
 }

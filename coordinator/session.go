@@ -41,7 +41,7 @@ type session struct {
 	engine   string // for messages to people
 	numerics string // what decides the bits of its gradients
 	probes   bool   // it understands a Probe and a Notice
-	stalls   bool   // it understands a Stalled
+	stalls   bool   // it understands a StallQuery
 	unfit    string // why it cannot take part in the job; "" if it can, or is still preparing
 	pace
 	attendance
@@ -120,16 +120,16 @@ func (c *controller) onMessage(s *session, m *coordpb.WorkerMessage) {
 		c.onFailure(s, b.Failure)
 	case *coordpb.WorkerMessage_Progress:
 		c.onProgress(s, b.Progress)
-	case *coordpb.WorkerMessage_Awaited:
-		c.onAwaited(s, b.Awaited)
-	case *coordpb.WorkerMessage_Standby:
-		c.onStandby(s, b.Standby)
-	case *coordpb.WorkerMessage_Unfit:
-		if b.Unfit.JobId == c.jobID && !s.ready {
-			c.refuse(s, "%s cannot take part: %s", s, clipReason(b.Unfit.Error))
+	case *coordpb.WorkerMessage_StallReport:
+		c.onAwaited(s, b.StallReport)
+	case *coordpb.WorkerMessage_Suspended:
+		c.onStandby(s, b.Suspended)
+	case *coordpb.WorkerMessage_Incompatible:
+		if b.Incompatible.JobId == c.jobID && !s.ready {
+			c.refuse(s, "%s cannot take part: %s", s, clipReason(b.Incompatible.Error))
 		}
-	case *coordpb.WorkerMessage_Probed:
-		c.onProbed(s, b.Probed)
+	case *coordpb.WorkerMessage_ProbeResult:
+		c.onProbed(s, b.ProbeResult)
 	case *coordpb.WorkerMessage_Leave:
 		s.close(codes.OK, "")
 		c.drop(s, errors.New("it asked to leave"))

@@ -78,7 +78,7 @@ func (r *stepReports) mayWait(s *session, rank int, now time.Time) bool {
 }
 
 // onAwaited notes whom a member of a ring that has stalled waits for.
-func (c *controller) onAwaited(s *session, m *coordpb.Awaited) {
+func (c *controller) onAwaited(s *session, m *coordpb.StallReport) {
 	if !c.isCurrent(m.Generation) || c.gen.rank(s) < 0 {
 		return
 	}

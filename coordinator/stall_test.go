@@ -27,17 +27,17 @@ func TestStalledRingNamesWhoSendsNothing(t *testing.T) {
 		for ; m.GetPlan() != nil; m = <-s.outbox {
 			continue
 		}
-		if m.GetStalled().GetStep() != 1 {
+		if m.GetStallQuery().GetStep() != 1 {
 			t.Fatalf("message %v, want the question whom worker %d waits for", m, i)
 		}
 	}
 	// The second one sends nothing: the third waits for it, the first for the third.
 	answer := func(who, peer, hops int) {
-		a := &coordpb.Awaited{Generation: uint64(g.number), Step: 1, Hops: int32(hops), Text: "it has sent nothing"}
+		a := &coordpb.StallReport{Generation: uint64(g.number), Step: 1, Hops: int32(hops), Text: "it has sent nothing"}
 		if peer >= 0 {
 			a.PeerId = f.sessions[peer].id
 		}
-		f.send(f.sessions[who], &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Awaited{Awaited: a}})
+		f.send(f.sessions[who], &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
 	}
 	answer(0, 2, 2)
 	answer(2, 1, 1)
@@ -83,8 +83,8 @@ func TestLateReportIsAskedAbout(t *testing.T) {
 		want    bool
 	}{{false, now, false}, {true, now, true}} {
 		if c.answers {
-			a := &coordpb.Awaited{Generation: uint64(f.c.gen.number), Step: 1}
-			f.send(late, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Awaited{Awaited: a}})
+			a := &coordpb.StallReport{Generation: uint64(f.c.gen.number), Step: 1}
+			f.send(late, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
 		}
 		if f.c.relieveStragglers(c.at); late.standsDown != c.want {
 			t.Errorf("it has answered: %v; it stands down: %v", c.answers, late.standsDown)

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/assign"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/injected"
 )
 
 // stepReports is one step under way: what each rank has to do, what it has done and its report.
@@ -216,7 +217,7 @@ func (c *controller) stuckDispute(t ids.Step) *dispute {
 
 // onReport files a report and commits every step that is now complete.
 func (c *controller) onReport(s *session, r *coordpb.Report) {
-	if c.gen == nil || uint64(c.gen.number) != r.Generation && !plantedStaleReport {
+	if c.gen == nil || uint64(c.gen.number) != r.Generation && !injected.Enabled(injected.AcceptStaleReport) {
 		return // of an ended generation
 	}
 	rank := c.gen.rank(s)
@@ -226,7 +227,7 @@ func (c *controller) onReport(s *session, r *coordpb.Report) {
 			s, r.Step, r.Generation)
 		return
 	}
-	if t, first := c.gen.oldestStep(); t < ids.Step(r.Step) && first.reports[rank] == nil && !plantedAnyOrder {
+	if t, first := c.gen.oldestStep(); t < ids.Step(r.Step) && first.reports[rank] == nil && !injected.Enabled(injected.AcceptReportOutOfOrder) {
 		s.close(codes.InvalidArgument, "%s reports step %d before step %d", s, r.Step, t)
 		return
 	}

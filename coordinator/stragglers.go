@@ -265,12 +265,12 @@ func (c *controller) standDown(s *session, reports *stepReports, rank int, now t
 		}
 	}
 	c.logger.Warn("worker stands down", "worker", s.id, "host", s.host, "reason", why, "times", s.delays)
-	c.note("late", s, why.Error())
+	c.note("suspended", s, why.Error())
 	s.send(standDownMessage(c.gen.number))
 }
 
 // onStandby takes back a straggler that has answered.
-func (c *controller) onStandby(s *session, m *coordpb.Standby) {
+func (c *controller) onStandby(s *session, m *coordpb.Suspended) {
 	if !s.standsDown {
 		return
 	}
@@ -282,7 +282,7 @@ func (c *controller) onStandby(s *session, m *coordpb.Standby) {
 	}
 	s.left = nil
 	c.logger.Info("worker is back", "worker", s.id, "host", s.host, "rests", s.remainingRest())
-	c.note("back", s, "")
+	c.note("resumed", s, "")
 }
 
 // noteComplete counts the steps that each rank has done in time, and those that it had no work in.
@@ -336,7 +336,7 @@ func (c *controller) onProgress(s *session, p *coordpb.Progress) {
 	}
 	rank, t := c.gen.rank(s), ids.Step(p.Step)
 	if reports := c.gen.steps[t]; rank >= 0 && reports != nil {
-		c.noteComputed(t, reports, rank, int(p.Done), int(p.Begun))
+		c.noteComputed(t, reports, rank, int(p.Done), int(p.InProgress))
 	}
 }
 
@@ -377,7 +377,7 @@ func (c *controller) noteComputed(t ids.Step, reports *stepReports, rank, done, 
 const maxHeld = 1 << 16
 
 // noteHeld notes what a worker has computed for the leader before this one, or computes since then.
-func (c *controller) noteHeld(s *session, list []*coordpb.Held) {
+func (c *controller) noteHeld(s *session, list []*coordpb.CachedContribution) {
 	// Workers are ahead of the log by the commit window, and by the steps up to the next commit.
 	status := c.node.Status()
 	last := status.Step + ids.Step(c.cfg.CommitWindow) + ids.Step(c.commitInterval())
@@ -387,13 +387,13 @@ func (c *controller) noteHeld(s *session, list []*coordpb.Held) {
 			continue
 		}
 		other := c.holders[t][micro]
-		if _, there := c.roster.place(other.id); there && (h.Begun || !other.begun) {
+		if _, there := c.roster.place(other.id); there && (h.InProgress || !other.begun) {
 			continue
 		}
 		if c.holders[t] == nil {
 			c.holders[t] = map[int]holder{}
 		}
-		c.holders[t][micro] = holder{s.id, h.Begun}
+		c.holders[t][micro] = holder{s.id, h.InProgress}
 	}
 }
 

@@ -64,7 +64,7 @@ func TestBegunMicroBatchesStayWhereTheyAre(t *testing.T) {
 		f.send(s, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: &coordpb.Progress{
 			Generation: p.Generation,
 			Step:       p.Step,
-			Begun:      int32(len(p.Shard)),
+			InProgress: int32(len(p.Shard)),
 		}}})
 	}
 	f.c.cfg.MinNodes = 1
@@ -92,19 +92,21 @@ func TestBegunMicroBatchesStayWhereTheyAre(t *testing.T) {
 // A new leader believes workers about the steps that may be under way, and reads no endless list.
 func TestHeldContributions(t *testing.T) {
 	j := fleetJob(t, 4)
-	held := func(step int64, micro int32) *coordpb.Held { return &coordpb.Held{Step: step, MicroBatch: micro} }
+	held := func(step int64, micro int32) *coordpb.CachedContribution {
+		return &coordpb.CachedContribution{Step: step, MicroBatch: micro}
+	}
 	for name, c := range map[string]struct {
-		list []*coordpb.Held
+		list []*coordpb.CachedContribution
 		want int // micro-batches that the leader takes for held
 	}{
-		"of steps under way": {[]*coordpb.Held{held(1, 0), held(1, 3), held(2, 1)}, 3},
-		"of others":          {[]*coordpb.Held{held(0, 0), held(-1, 0), held(1<<30, 0), held(1, 4), held(1, -1)}, 0},
-		"after too many":     {append(slices.Repeat([]*coordpb.Held{held(0, 0)}, maxHeld), held(1, 0)), 0},
+		"of steps under way": {[]*coordpb.CachedContribution{held(1, 0), held(1, 3), held(2, 1)}, 3},
+		"of others":          {[]*coordpb.CachedContribution{held(0, 0), held(-1, 0), held(1<<30, 0), held(1, 4), held(1, -1)}, 0},
+		"after too many":     {append(slices.Repeat([]*coordpb.CachedContribution{held(0, 0)}, maxHeld), held(1, 0)), 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := emptyFleet(t, j, fleetNode(t, j), 4)
 			ready := f.ready("n")
-			ready.Held = c.list
+			ready.Cached = c.list
 			f.connect(0, ready)
 			got := 0
 			for _, step := range f.c.holders {

@@ -30,7 +30,7 @@ func (p *process) runTerm(ctx context.Context) error {
 	if err := n.Propose(coordinatorJoined(n.ID(), p.cfg.workerAddr())).Wait(); err != nil {
 		return err
 	}
-	if !p.cfg.Serve {
+	if !p.cfg.Queue {
 		if over, err := p.ensureJob(ctx); over || err != nil {
 			return err
 		}

@@ -75,8 +75,8 @@ func (f *service) Trace(ctx context.Context, m *coordpb.TraceSteps) (*coordpb.St
 	f.board.mu.Lock()
 	defer f.board.mu.Unlock()
 	all := f.board.traces
-	if m.Most > 0 {
-		all = all[max(0, len(all)-int(m.Most)):]
+	if m.Limit > 0 {
+		all = all[max(0, len(all)-int(m.Limit)):]
 	}
 	return &coordpb.StepTraces{Steps: slices.Clone(all)}, nil
 }

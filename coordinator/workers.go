@@ -52,7 +52,7 @@ func (c *controller) onReady(s *session, r *coordpb.Ready) {
 		s.close(codes.InvalidArgument, "%s: model %v", s, err)
 		return
 	}
-	s.probes, s.stalls = r.Probes, r.Stalls
+	s.probes, s.stalls = true, true
 	if want := c.job.ModelDigest; got != want {
 		c.refuse(s, "worker %s has model %q with digest %s, the job's model %q has digest %s",
 			s.id, tiny.NameOf(r.ModelName), got.Short(), tiny.NameOf(c.job.Spec.Model), want.Short())
@@ -64,18 +64,12 @@ func (c *controller) onReady(s *session, r *coordpb.Ready) {
 	if !c.fitsNumerics(s, r.Numerics) {
 		return
 	}
-	if c.statesAreBlobs() && !r.Blobs {
-		c.refuse(s, "worker %s (version %s) cannot store and fetch a trainer state of %d bytes "+
-			"in pieces, which this job needs: want a worker of version %s",
-			s.id, s.version, c.job.Spec.StateSize(), c.cfg.Version)
-		return
-	}
 	s.engine, s.numerics = r.Engine, r.Numerics
 	if !c.tellOtherNumerics(s) {
 		return
 	}
 	c.roster.enlist(s)
-	c.noteHeld(s, r.Held)
+	c.noteHeld(s, r.Cached)
 	c.restNewcomer(s)
 	c.probeAddress(s)
 	c.logger.Info("worker joined", "worker", s.id, "host", s.host, "engine", shortEngine(s.engine),
@@ -96,7 +90,7 @@ func (c *controller) refuse(s *session, format string, args ...any) {
 	why := fmt.Errorf(format, args...)
 	c.logger.Error("worker refused", "worker", s.id, "host", s.host, "version", s.version, "reason", why)
 	c.note("refused", s, why.Error())
-	if !c.cfg.Serve {
+	if !c.cfg.Queue {
 		s.close(codes.FailedPrecondition, "%s", why)
 		return
 	}
@@ -152,7 +146,7 @@ func (c *controller) drop(s *session, why error) {
 func (c *controller) expel(s *session, format string, args ...any) {
 	why := fmt.Errorf(format, args...)
 	c.logger.Error("worker expelled", "worker", s.id, "host", s.host, "reason", why)
-	c.note("expelled", s, why.Error())
+	c.note("evicted", s, why.Error())
 	s.close(codes.FailedPrecondition, "%s", why)
 	c.roster.noteEnd(s)
 	c.drop(s, why)

@@ -206,7 +206,7 @@ func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb
 // weightsReader reads the bytes of a stream of weights.
 type weightsReader struct {
 	session *session
-	stream  grpc.ServerStreamingClient[coordpb.ModelPiece]
+	stream  grpc.ServerStreamingClient[coordpb.ModelChunk]
 	cancel  context.CancelFunc
 	rest    []byte // of the last piece: what is not read yet
 	ahead   int32  // as last logged
@@ -223,9 +223,9 @@ func (r *weightsReader) Read(b []byte) (int, error) {
 		} else if err != nil {
 			return 0, fmt.Errorf("%w: %w", errNoModel, plainError(err))
 		}
-		if len(m.Data) > coordpb.MaxPieceSize {
+		if len(m.Data) > coordpb.MaxChunkSize {
 			return 0, fmt.Errorf("%w: a piece of %d bytes, want at most %d",
-				errNoModel, len(m.Data), coordpb.MaxPieceSize)
+				errNoModel, len(m.Data), coordpb.MaxChunkSize)
 		}
 		if m.Ahead != r.ahead && m.Ahead > 0 {
 			r.session.Logger.Info("waiting for the model: other workers fetch it first", "ahead", m.Ahead)

@@ -81,7 +81,7 @@ func (t *trainer) fetchBlob(ctx context.Context, from coordpb.BlobsClient, b ids
 
 // pieceReader reads the bytes of a stream of pieces.
 type pieceReader struct {
-	stream grpc.ServerStreamingClient[coordpb.BlobPiece]
+	stream grpc.ServerStreamingClient[coordpb.BlobChunk]
 	rest   []byte // of the last piece: what is not read yet
 }
 
@@ -94,9 +94,9 @@ func (p *pieceReader) Read(b []byte) (int, error) {
 		} else if err != nil {
 			return 0, transferError(err)
 		}
-		if len(m.Data) > coordpb.MaxPieceSize {
+		if len(m.Data) > coordpb.MaxChunkSize {
 			return 0, fmt.Errorf("%w: a piece of %d bytes, want at most %d",
-				errTransfer, len(m.Data), coordpb.MaxPieceSize)
+				errTransfer, len(m.Data), coordpb.MaxChunkSize)
 		}
 		p.rest = m.Data
 	}
@@ -114,7 +114,7 @@ func (t *trainer) storeState(ctx context.Context, to coordpb.BlobsClient, genera
 	if err != nil {
 		return transferError(err)
 	}
-	err = stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Head{Head: &coordpb.BlobHead{
+	err = stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Head{Head: &coordpb.BlobHeader{
 		WorkerId:   t.workerID,
 		Generation: generation,
 		Step:       t.state.Step,
@@ -142,7 +142,7 @@ type pieceWriter struct {
 func (s pieceWriter) Write(p []byte) (int, error) {
 	sent := 0
 	for len(p) > 0 {
-		n := min(len(p), coordpb.MaxPieceSize)
+		n := min(len(p), coordpb.MaxChunkSize)
 		if err := s.stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Data{Data: p[:n]}}); err != nil {
 			return sent, err
 		}

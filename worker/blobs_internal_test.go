@@ -27,13 +27,13 @@ type fakeBlobs struct {
 	failure error    // after the pieces; nil is their end
 	fetched int      // counts calls of Fetch
 
-	head   *coordpb.BlobHead // of the last Store
-	stored []byte            // by the last Store
-	answer error             // to Store
+	head   *coordpb.BlobHeader // of the last Store
+	stored []byte              // by the last Store
+	answer error               // to Store
 }
 
 func (d *fakeBlobs) Fetch(ctx context.Context, _ *coordpb.FetchBlob, _ ...grpc.CallOption) (
-	grpc.ServerStreamingClient[coordpb.BlobPiece], error,
+	grpc.ServerStreamingClient[coordpb.BlobChunk], error,
 ) {
 	d.fetched++
 	return &fakeFetch{ctx: ctx, pieces: d.fetch, failure: d.failure}, nil
@@ -54,7 +54,7 @@ type fakeFetch struct {
 	failure error
 }
 
-func (g *fakeFetch) Recv() (*coordpb.BlobPiece, error) {
+func (g *fakeFetch) Recv() (*coordpb.BlobChunk, error) {
 	if err := g.ctx.Err(); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
@@ -65,7 +65,7 @@ func (g *fakeFetch) Recv() (*coordpb.BlobPiece, error) {
 	}
 	p := g.pieces[0]
 	g.pieces = g.pieces[1:]
-	return &coordpb.BlobPiece{Data: p}, nil
+	return &coordpb.BlobChunk{Data: p}, nil
 }
 
 // fakeStore is the stream of a Store.
@@ -169,7 +169,7 @@ func TestFetchRefuses(t *testing.T) {
 		"other": {[][]byte{data}, nil, other,
 			"with digest " + b.Digest.Short() + ", want " + other.Digest.Short()},
 		"not finite":  {[][]byte{data[:28], {0, 0, 0x80, 0x7f}, data[32:]}, nil, b, "parameter 0 is +Inf"},
-		"big pieces":  {[][]byte{data[:8], make([]byte, coordpb.MaxPieceSize+1)}, nil, b, "a piece of 1048577 bytes"},
+		"big pieces":  {[][]byte{data[:8], make([]byte, coordpb.MaxChunkSize+1)}, nil, b, "a piece of 1048577 bytes"},
 		"unavailable": {[][]byte{data[:40]}, gone, b, "gone"},
 		"not found":   {nil, missing, b, "no blob"},
 	} {

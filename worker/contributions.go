@@ -94,14 +94,14 @@ func (cache *contributionCache) computing() bool {
 }
 
 // list returns what is cached, and what is being computed, in no order.
-func (cache *contributionCache) list() (held []*coordpb.Held) {
+func (cache *contributionCache) list() (held []*coordpb.CachedContribution) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	for k := range cache.entries {
-		held = append(held, &coordpb.Held{Step: k.step, MicroBatch: k.index})
+		held = append(held, &coordpb.CachedContribution{Step: k.step, MicroBatch: k.index})
 	}
 	for _, k := range cache.begun {
-		held = append(held, &coordpb.Held{Step: k.step, MicroBatch: k.index, Begun: true})
+		held = append(held, &coordpb.CachedContribution{Step: k.step, MicroBatch: k.index, InProgress: true})
 	}
 	return held
 }

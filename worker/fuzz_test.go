@@ -146,8 +146,8 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		e.Generation = 1
 		return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Evaluate{Evaluate: e}}
 	}
-	standDown := &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StandDown{
-		StandDown: &coordpb.StandDown{Generation: 1},
+	standDown := &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Suspend{
+		Suspend: &coordpb.Suspend{Generation: 1},
 	}}
 	idle := func(ms int64) *coordpb.CoordinatorMessage {
 		return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Idle{

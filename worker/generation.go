@@ -229,7 +229,7 @@ func (g *generation) sendProgress(step int64, done, begun int) error {
 		Generation: uint64(g.number),
 		Step:       step,
 		Done:       int32(done),
-		Begun:      int32(begun),
+		InProgress: int32(begun),
 	}}})
 }
 
@@ -249,7 +249,7 @@ func (g *generation) reportFailure(err error) {
 	var data *dataError
 	switch {
 	case errors.As(err, &peer):
-		f.PeerId, f.PassedOn = peer.ID, peer.Aborted
+		f.PeerId, f.Propagated = peer.ID, peer.Aborted
 	case errors.As(err, &data):
 		f.Fatal, f.MicroBatch = true, data.microBatch
 	default:

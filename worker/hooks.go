@@ -6,7 +6,6 @@ import (
 
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/optim"
 )
 
 // Test hooks: where a simulation of a whole cluster crashes a worker, what it replaces, and the
@@ -78,14 +77,3 @@ func (w *worker) open(dir string) (Backbone, error) {
 	}
 	return b, nil
 }
-
-// Bugs of the protocol that the simulation's tests plant, to see that its checker finds them.
-// Nothing else sets them.
-var (
-	// plantedUpdate is called after an update of the state of worker id. first reports whether the
-	// step is the generation's first; again applies the update once more.
-	plantedUpdate func(id string, first bool, state *optim.State, again func() error)
-	// plantedRestore returns the state that a generation starts with, instead of the one that was
-	// sent.
-	plantedRestore func(have, sent optim.State) optim.State
-)

@@ -24,13 +24,13 @@ func (s *session) probe(ctx context.Context, m *coordpb.Probe) {
 		defer s.probing.Add(-1)
 		bounded, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
-		answer := &coordpb.Probed{RingAddr: m.RingAddr}
+		answer := &coordpb.ProbeResult{RingAddr: m.RingAddr}
 		if err := s.ring.Reach(bounded, m.RingAddr); err != nil {
 			answer.Error = err.Error()
 		}
 		if ctx.Err() == nil {
 			// If this fails, the reader learns why.
-			_ = s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Probed{Probed: answer}})
+			_ = s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_ProbeResult{ProbeResult: answer}})
 		}
 	})
 }

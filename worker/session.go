@@ -55,7 +55,7 @@ type session struct {
 	// unfinished counts the generations that have not ended, including the present one, and the
 	// Standbys that wait for the end of one. The goroutines that wait lower it.
 	unfinished atomic.Int32
-	// standDowns waits for the goroutines that send a Standby when a generation has ended.
+	// standDowns waits for the goroutines that send a Suspended when a generation has ended.
 	standDowns sync.WaitGroup
 	probes     sync.WaitGroup // the same for those that answer a Probe
 	probing    atomic.Int32   // how many of these there are
@@ -200,7 +200,7 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 			silence.Reset(timeout)
 		case *coordpb.CoordinatorMessage_Idle:
 			s.stopGeneration()
-			job = nil // after Unfit, too
+			job = nil // after Incompatible, too
 		case *coordpb.CoordinatorMessage_StartGeneration:
 			if job == nil {
 				return &localError{fmt.Errorf("coordinator %s: generation %d without a job, want a welcome first",
@@ -213,14 +213,14 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 			s.queue(b.Plan.Generation, m)
 		case *coordpb.CoordinatorMessage_Evaluate:
 			s.queue(b.Evaluate.Generation, m)
-		case *coordpb.CoordinatorMessage_StandDown:
-			if err := s.standDown(ctx, b.StandDown.Generation); err != nil {
+		case *coordpb.CoordinatorMessage_Suspend:
+			if err := s.standDown(ctx, b.Suspend.Generation); err != nil {
 				return err
 			}
 		case *coordpb.CoordinatorMessage_Probe:
 			s.probe(beatCtx, b.Probe)
-		case *coordpb.CoordinatorMessage_Stalled:
-			if err := s.tellAwaited(b.Stalled); err != nil {
+		case *coordpb.CoordinatorMessage_StallQuery:
+			if err := s.tellAwaited(b.StallQuery); err != nil {
 				return s.streamError(err)
 			}
 		case *coordpb.CoordinatorMessage_Notice:
@@ -299,8 +299,8 @@ func (s *session) takeJob(ctx context.Context, w *coordpb.Welcome) (*trainer, er
 		return job, err
 	}
 	s.Logger.Error("this worker cannot take part in the job, and waits for the next", "job", w.JobId, "reason", err)
-	m := &coordpb.Unfit{JobId: w.JobId, Error: redact.Message(err)}
-	if err := s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Unfit{Unfit: m}}); err != nil {
+	m := &coordpb.Incompatible{JobId: w.JobId, Error: redact.Message(err)}
+	if err := s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Incompatible{Incompatible: m}}); err != nil {
 		return nil, s.streamError(err)
 	}
 	return nil, nil
@@ -339,9 +339,6 @@ func (s *session) prepareJob(ctx context.Context, w *coordpb.Welcome) (*trainer,
 		Engine:      s.backbone.EngineName(),
 		Numerics:    s.backbone.Numerics(),
 		JobId:       w.JobId,
-		Blobs:       true,
-		Probes:      true,
-		Stalls:      true,
 	}
 	return job, s.sendReady(job)
 }
@@ -351,7 +348,7 @@ func (s *session) prepareJob(ctx context.Context, w *coordpb.Welcome) (*trainer,
 func (s *session) sendReady(t *trainer) error {
 	s.Logger.Info("joined the coordinator", "coordinator", s.addr, "job", t.jobID, "ring", s.Advertise)
 	m := proto.CloneOf(s.ready)
-	m.Held = t.contributions.list()
+	m.Cached = t.contributions.list()
 	if err := s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Ready{Ready: m}}); err != nil {
 		return s.streamError(err)
 	}
@@ -427,7 +424,7 @@ func (s *session) addUnfinished() error {
 	return nil
 }
 
-// standDown abandons a generation that goes on without this worker, and sends a Standby when that
+// standDown abandons a generation that goes on without this worker, and sends a Suspended when that
 // has ended here: late, if the worker hangs or computes slowly. ctx is the session's.
 func (s *session) standDown(ctx context.Context, generation uint64) error {
 	if err := s.addUnfinished(); err != nil {
@@ -439,7 +436,7 @@ func (s *session) standDown(ctx context.Context, generation uint64) error {
 	}
 	s.standDowns.Go(func() {
 		defer s.unfinished.Add(-1)
-		m := &coordpb.Standby{Generation: generation}
+		m := &coordpb.Suspended{Generation: generation}
 		if g != nil && uint64(g.number) == generation {
 			select {
 			case <-g.done:
@@ -449,21 +446,21 @@ func (s *session) standDown(ctx context.Context, generation uint64) error {
 			m.GradientNs, m.GradientCost = g.abandonedWork.took.Nanoseconds(), g.abandonedWork.cost
 		}
 		// If this fails, the reader learns why.
-		_ = s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Standby{Standby: m}})
+		_ = s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Suspended{Suspended: m}})
 	})
 	return nil
 }
 
 // tellAwaited tells the coordinator which ring neighbour this worker waits for.
-func (s *session) tellAwaited(m *coordpb.Stalled) error {
-	answer := &coordpb.Awaited{Generation: m.Generation, Step: m.Step}
+func (s *session) tellAwaited(m *coordpb.StallQuery) error {
+	answer := &coordpb.StallReport{Generation: m.Generation, Step: m.Step}
 	if g := s.gen; g != nil && uint64(g.number) == m.Generation {
 		peer, hops := s.ring.Awaited(g.trainer.jobID, g.number)
 		if peer != nil && (peer.Action == allreduce.Joining || peer.Step == allreduce.Step(m.Step)) {
 			answer.PeerId, answer.Hops, answer.Text = peer.ID, int32(hops), peer.Error()
 		}
 	}
-	return s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Awaited{Awaited: answer}})
+	return s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: answer}})
 }
 
 // stopGeneration abandons the step in flight, interrupts the call of the model that it is in, and

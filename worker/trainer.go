@@ -10,6 +10,7 @@ import (
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/optim"
 )
@@ -107,8 +108,9 @@ func (t *trainer) restore(data []byte, step int64) error {
 		return fmt.Errorf("state after step %d with %d parameters, want step %d and %d",
 			s.Step, len(s.Params), step, t.objective.parameters())
 	}
-	if plantedRestore != nil {
-		s = plantedRestore(t.state, s)
+	if injected.Enabled(injected.KeepStaleState) && t.state.Step > s.Step {
+		t.state.Step = s.Step
+		s = t.state
 	}
 	t.state, t.resumedAfter, t.work = s, step, gradientWork{}
 	t.contributions.dropThrough(step)
@@ -167,8 +169,12 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	if err := t.update(r); err != nil {
 		return nil, &dataError{err: fmt.Errorf("step %d: %w", p.Step, err)}
 	}
-	if plantedUpdate != nil {
-		plantedUpdate(t.workerID, t.state.Step == t.resumedAfter+1, &t.state, func() error { return t.update(r) })
+	if injected.Enabled(injected.SkipDigestComparison) && t.workerID == "w2" && t.state.Step == 4 {
+		t.state.Params[0]++
+	}
+	if injected.Enabled(injected.ApplyStepTwice) && t.state.Step == t.resumedAfter+1 && t.state.Step > 1 {
+		t.state.Step--
+		_ = t.update(r) // The same update has just succeeded.
 	}
 	t.mark(afterUpdate)
 	t.digest = t.state.Digest()

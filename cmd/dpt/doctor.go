@@ -271,12 +271,12 @@ func examineWorker(w *coordpb.Worker, version string) finding {
 	f.found = strings.Join(parts, ", ")
 	_, port, _ := net.SplitHostPort(w.Addr)
 	switch {
-	case w.State == "unreached":
+	case w.State == "unreachable":
 		f.do = fmt.Sprintf("open port %s there for the other workers, or name an address that they reach by "+
 			"--advertise", port)
-	case w.State == "unfit":
+	case w.State == "incompatible":
 		f.do = "give it the job's model and the engine that the others have; the reason says which"
-	case w.State == "late", w.State == "resting":
+	case w.State == "suspended", w.State == "quarantined":
 		f.do = "see what else keeps the machine or its network busy"
 	case math.Abs(w.ClockSeconds) > clockTolerance:
 		f.do = setClock

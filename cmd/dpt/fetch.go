@@ -151,7 +151,7 @@ func jobFile(a *asker, job, path string) download.Source {
 					m := &coordpb.ReadJobFile{Job: job, Path: path, Offset: offset}
 					stream, err := coordpb.NewJobsClient(c).ReadFile(ctx, m)
 					for err == nil {
-						var piece *coordpb.FilePiece
+						var piece *coordpb.FileChunk
 						if piece, err = stream.Recv(); err == nil {
 							var n int
 							n, err = w.Write(piece.Data)

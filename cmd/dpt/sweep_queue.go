@@ -40,8 +40,8 @@ func (f *sweepFlags) queue(
 		jobsLogger = slog.New(warningsOnly{logger.Handler()}).With("from", "coordinator")
 	}
 	cfg := coordinator.Config{
-		Serve: true, Nodes: f.nodes, MinNodes: 1, Listener: listener,
-		Out: filepath.Join(f.out, sweep.RunsDir), DataDir: filepath.Join(f.out, "state"),
+		Queue: true, Nodes: f.nodes, MinNodes: 1, Listener: listener,
+		Out: filepath.Join(f.out, sweep.RunsDir), StateDir: filepath.Join(f.out, "state"),
 		CommitEvery: 1, CommitWindow: 1,
 		HeartbeatTimeout: coordinator.DefaultHeartbeatTimeout, StepTimeout: coordinator.DefaultStepTimeout,
 		Version: cli.Version(), Logger: jobsLogger,

@@ -16,7 +16,7 @@ func TestTopFitsTheScreen(t *testing.T) {
 	v.list = &coordpb.JobList{Workers: 1, Cluster: &coordpb.Cluster{
 		Waiting: "waiting for 1 worker; start one with dpt-worker --coord h1:7070",
 		Workers: []*coordpb.Worker{{
-			Id: "gpu-1", Host: "h2", State: "late", Speed: 12.5, LagSeconds: 2, Memory: 3e9, Engine: "cuda/bf16",
+			Id: "gpu-1", Host: "h2", State: "suspended", Speed: 12.5, LagSeconds: 2, Memory: 3e9, Engine: "cuda/bf16",
 		}},
 	}}
 	for i := range 50 {
@@ -49,7 +49,7 @@ func TestTopFitsTheScreen(t *testing.T) {
 	text := strings.Join(v.lines(80, 24), "\n")
 	at := 0
 	for _, part := range []string{
-		"cb-1  step 4 of 8", "3.0s left", "loss 1.0000  █▄▂▁", "waiting for 1 worker;", "gpu-1", "late", "12.5",
+		"cb-1  step 4 of 8", "3.0s left", "loss 1.0000  █▄▂▁", "waiting for 1 worker;", "gpu-1", "suspended", "12.5",
 		"2.0s", "3.0 GB", "\n> cb-1 ", "\n  over-49 ",
 	} {
 		next := strings.Index(text[at:], part)
@@ -72,7 +72,7 @@ func TestHostileNamesDoNotSteerTheTerminal(t *testing.T) {
 	const evil = "\x1b]0;evil\a\x1b[2J\u202e"
 	j := &coordpb.Job{Id: "1", Name: evil, Status: "running", Reason: evil, Step: 1, TotalSteps: 2}
 	cluster := &coordpb.Cluster{Workers: []*coordpb.Worker{{
-		Id: evil, Host: evil, State: "unfit", Reason: evil, Engine: evil,
+		Id: evil, Host: evil, State: "incompatible", Reason: evil, Engine: evil,
 	}}}
 	s := &standing{jobs: []*coordpb.Job{j}, cluster: cluster, remark: evil}
 	event := &coordpb.ClusterEvent{Kind: "joined", Worker: evil, Host: evil, Reason: evil}

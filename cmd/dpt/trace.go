@@ -48,7 +48,7 @@ func runTrace(ctx context.Context, args []string, std cli.IO) error {
 		return err
 	}
 	question := func(ctx context.Context, c grpc.ClientConnInterface) (*coordpb.StepTraces, error) {
-		return coordpb.NewJobsClient(c).Trace(ctx, &coordpb.TraceSteps{Most: int32(steps)})
+		return coordpb.NewJobsClient(c).Trace(ctx, &coordpb.TraceSteps{Limit: int32(steps)})
 	}
 	if collector != "" {
 		a, err := f.asker()

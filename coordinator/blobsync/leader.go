@@ -58,7 +58,7 @@ func (s *Sync) noteTransfer(worker string) {
 }
 
 // RecordReport records a replica's report of what it holds. It refuses a malformed one.
-func (s *Sync) RecordReport(m *coordpb.ReplicaHolds) error {
+func (s *Sync) RecordReport(m *coordpb.BlobReport) error {
 	h := holder{addr: m.WorkerAddr, generation: ids.Generation(m.Generation), step: ids.Step(m.Step)}
 	if len(h.addr) > coordpb.MaxNameLength || len(m.Digests) > maxHeld {
 		return status.Errorf(codes.InvalidArgument,
@@ -116,7 +116,7 @@ func (s *Sync) report(ctx context.Context, wanted []ids.Blob, offer *fsm.Offer) 
 	}
 
 	// What is here, and whether the offered blob is.
-	m := &coordpb.ReplicaHolds{Id: s.opts.Node.ID(), WorkerAddr: s.opts.WorkerAddr}
+	m := &coordpb.BlobReport{Id: s.opts.Node.ID(), WorkerAddr: s.opts.WorkerAddr}
 	for _, b := range wanted {
 		if !s.opts.Blobs.Has(b.Digest) {
 			continue
@@ -138,7 +138,7 @@ func (s *Sync) report(ctx context.Context, wanted []ids.Blob, offer *fsm.Offer) 
 	conn, err := s.opts.Dial(addr)
 	if err == nil {
 		defer conn.Close()
-		_, err = coordpb.NewReplicasClient(conn).Holds(ctx, m)
+		_, err = coordpb.NewReplicasClient(conn).ReportBlobs(ctx, m)
 	}
 	if err != nil {
 		s.opts.Logger.Debug("leader not told which trainer states are here", "leader", addr, "reason", err)

@@ -86,8 +86,8 @@ func (s *Sync) receive(b ids.Blob, next func() ([]byte, error)) error {
 			if err = w.Commit(); err == nil {
 				return nil
 			}
-		case err == nil && len(piece) > coordpb.MaxPieceSize:
-			text := fmt.Sprintf("a piece of %d bytes, want at most %d", len(piece), coordpb.MaxPieceSize)
+		case err == nil && len(piece) > coordpb.MaxChunkSize:
+			text := fmt.Sprintf("a piece of %d bytes, want at most %d", len(piece), coordpb.MaxChunkSize)
 			err = &blobs.ContentError{Text: text}
 		case err == nil:
 			if _, err = w.Write(piece); err == nil {
@@ -105,7 +105,7 @@ func (s *Sync) receive(b ids.Blob, next func() ([]byte, error)) error {
 }
 
 // Fetch implements coordpb.BlobsServer: it sends a blob to a replica or a worker.
-func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coordpb.BlobPiece]) error {
+func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coordpb.BlobChunk]) error {
 	d, err := ids.DigestOf(m.Digest)
 	if err != nil || len(m.WorkerId) > coordpb.MaxNameLength {
 		return status.Errorf(codes.InvalidArgument, "blob for a worker id of %d bytes, want at most %d: %v",
@@ -113,11 +113,11 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 	}
 	var sent error // of the stream
 	err = s.read(ids.Blob{Digest: d}, func(r io.Reader) error {
-		piece := make([]byte, coordpb.PieceSize)
+		piece := make([]byte, coordpb.ChunkSize)
 		for {
 			n, err := io.ReadFull(r, piece)
 			if n > 0 {
-				if sent = stream.Send(&coordpb.BlobPiece{Data: piece[:n]}); sent != nil {
+				if sent = stream.Send(&coordpb.BlobChunk{Data: piece[:n]}); sent != nil {
 					return sent
 				}
 				s.noteTransfer(m.WorkerId)

@@ -88,7 +88,7 @@ func newTestReplica(t *testing.T) *testReplica {
 }
 
 // store sends a head, unless it is nil, and pieces, and returns the answer.
-func (r *testReplica) store(head *coordpb.BlobHead, pieces ...[]byte) error {
+func (r *testReplica) store(head *coordpb.BlobHeader, pieces ...[]byte) error {
 	stream, err := r.client.Store(context.Background())
 	if err != nil {
 		return err
@@ -213,41 +213,41 @@ func stateOf(step int64, size int) []byte { return bytes.Repeat([]byte{byte(step
 func blobOf(data []byte) ids.Blob { return ids.Blob{Digest: ids.Sum(data), Size: int64(len(data))} }
 
 // headOf announces the state after a step.
-func headOf(step int64, b ids.Blob) *coordpb.BlobHead {
-	return &coordpb.BlobHead{WorkerId: "w", Generation: 1, Step: step, Digest: b.Digest[:], Size: b.Size}
+func headOf(step int64, b ids.Blob) *coordpb.BlobHeader {
+	return &coordpb.BlobHeader{WorkerId: "w", Generation: 1, Step: step, Digest: b.Digest[:], Size: b.Size}
 }
 
 // TestStoreRefuses: what a worker stores is taken if it was asked for and is what its head
 // announces. Anything else is refused, with what was found, and leaves nothing behind.
 func TestStoreRefuses(t *testing.T) {
 	r := newTestReplica(t)
-	data := stateOf(1, 3*coordpb.PieceSize/2)
+	data := stateOf(1, 3*coordpb.ChunkSize/2)
 	b := blobOf(data)
 	r.sync.ExpectUpload(Upload{"w", 1, 1}, b.Size)
-	halves := [][]byte{data[:coordpb.PieceSize], data[coordpb.PieceSize:]}
+	halves := [][]byte{data[:coordpb.ChunkSize], data[coordpb.ChunkSize:]}
 	for name, c := range map[string]struct {
-		change func(h *coordpb.BlobHead)
+		change func(h *coordpb.BlobHeader)
 		code   codes.Code
 		want   string
 	}{
 		"another worker's": {
-			func(h *coordpb.BlobHead) { h.WorkerId = "x" },
+			func(h *coordpb.BlobHeader) { h.WorkerId = "x" },
 			codes.Aborted, "nobody waits for the state after step 1 of generation 1 from worker x",
 		},
 		"another step's": {
-			func(h *coordpb.BlobHead) { h.Step = 2 },
+			func(h *coordpb.BlobHeader) { h.Step = 2 },
 			codes.Aborted, "nobody waits for the state after step 2",
 		},
 		"another generation's": {
-			func(h *coordpb.BlobHead) { h.Generation = 2 },
+			func(h *coordpb.BlobHeader) { h.Generation = 2 },
 			codes.Aborted, "of generation 2",
 		},
 		"of another size": {
-			func(h *coordpb.BlobHead) { h.Size = 5 },
+			func(h *coordpb.BlobHeader) { h.Size = 5 },
 			codes.InvalidArgument, "of 5 bytes, want 393216",
 		},
 		"without a digest": {
-			func(h *coordpb.BlobHead) { h.Digest = nil },
+			func(h *coordpb.BlobHeader) { h.Digest = nil },
 			codes.InvalidArgument, "digest of 0 bytes, want 32",
 		},
 	} {
@@ -264,7 +264,7 @@ func TestStoreRefuses(t *testing.T) {
 		"torn":       {halves[:1], "ends after 262144 bytes, want 393216"},
 		"too much":   {append(halves[:2:2], []byte("!")), "393217 bytes and more, want 393216"},
 		"wrong":      {[][]byte{halves[0], bytes.Repeat([]byte("x"), len(halves[1]))}, "has digest"},
-		"big pieces": {[][]byte{make([]byte, coordpb.MaxPieceSize+1)}, "of 1048577 bytes, want at most 1048576"},
+		"big pieces": {[][]byte{make([]byte, coordpb.MaxChunkSize+1)}, "of 1048577 bytes, want at most 1048576"},
 	} {
 		refused(t, name, r.store(headOf(1, b), c.pieces...), codes.InvalidArgument, c.want)
 		if r.sync.Has(b) {
@@ -285,11 +285,11 @@ func TestStoreRefuses(t *testing.T) {
 // is one at a time, and one state after a step.
 func TestStore(t *testing.T) {
 	r := newTestReplica(t)
-	data := stateOf(1, 3*coordpb.PieceSize/2)
+	data := stateOf(1, 3*coordpb.ChunkSize/2)
 	b := blobOf(data)
 	u := Upload{"w", 1, 1}
 	r.sync.ExpectUpload(u, b.Size)
-	halves := [][]byte{data[:coordpb.PieceSize], data[coordpb.PieceSize:]}
+	halves := [][]byte{data[:coordpb.ChunkSize], data[coordpb.ChunkSize:]}
 
 	// One stream sends its head and breaks off later; another comes meanwhile.
 	ctx, breakOff := context.WithCancel(context.Background())
@@ -380,7 +380,7 @@ func TestFetchDiscardsADamagedBlob(t *testing.T) {
 	}
 
 	// While this replica of a queue has not loaded the job, the blob may be its initial state.
-	r.sync.opts.Serve = true
+	r.sync.opts.Queue = true
 	r.sync.round(t.Context())
 	r.sync.opts.LoadedJob = func() *job.Job { return &job.Job{ID: "another"} }
 	r.sync.round(t.Context())
@@ -411,7 +411,7 @@ func TestStoreOnAFullDisk(t *testing.T) {
 // what it asked for.
 func TestFetchFromAReplica(t *testing.T) {
 	from, to := newTestReplica(t), newTestReplica(t)
-	b := from.put(t, 1, stateOf(1, 3*coordpb.PieceSize/2))
+	b := from.put(t, 1, stateOf(1, 3*coordpb.ChunkSize/2))
 	if err := to.sync.fetch(t.Context(), from.addr, b); !errors.Is(err, errUnwanted) {
 		t.Errorf("a blob that nothing refers to: error %v, want %v", err, errUnwanted)
 	}

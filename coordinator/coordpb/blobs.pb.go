@@ -76,28 +76,28 @@ func (x *FetchBlob) GetWorkerId() string {
 	return ""
 }
 
-// BlobPiece comes from the replica.
-type BlobPiece struct {
+// BlobChunk comes from the replica.
+type BlobChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"` // the next bytes, at most 1 MiB
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *BlobPiece) Reset() {
-	*x = BlobPiece{}
+func (x *BlobChunk) Reset() {
+	*x = BlobChunk{}
 	mi := &file_blobs_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *BlobPiece) String() string {
+func (x *BlobChunk) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*BlobPiece) ProtoMessage() {}
+func (*BlobChunk) ProtoMessage() {}
 
-func (x *BlobPiece) ProtoReflect() protoreflect.Message {
+func (x *BlobChunk) ProtoReflect() protoreflect.Message {
 	mi := &file_blobs_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -109,12 +109,12 @@ func (x *BlobPiece) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use BlobPiece.ProtoReflect.Descriptor instead.
-func (*BlobPiece) Descriptor() ([]byte, []int) {
+// Deprecated: Use BlobChunk.ProtoReflect.Descriptor instead.
+func (*BlobChunk) Descriptor() ([]byte, []int) {
 	return file_blobs_proto_rawDescGZIP(), []int{1}
 }
 
-func (x *BlobPiece) GetData() []byte {
+func (x *BlobChunk) GetData() []byte {
 	if x != nil {
 		return x.Data
 	}
@@ -170,7 +170,7 @@ func (x *StoreBlob) GetBody() isStoreBlob_Body {
 	return nil
 }
 
-func (x *StoreBlob) GetHead() *BlobHead {
+func (x *StoreBlob) GetHead() *BlobHeader {
 	if x != nil {
 		if x, ok := x.Body.(*StoreBlob_Head); ok {
 			return x.Head
@@ -193,7 +193,7 @@ type isStoreBlob_Body interface {
 }
 
 type StoreBlob_Head struct {
-	Head *BlobHead `protobuf:"bytes,1,opt,name=head,proto3,oneof"` // first and once
+	Head *BlobHeader `protobuf:"bytes,1,opt,name=head,proto3,oneof"` // first and once
 }
 
 type StoreBlob_Data struct {
@@ -204,8 +204,8 @@ func (*StoreBlob_Head) isStoreBlob_Body() {}
 
 func (*StoreBlob_Data) isStoreBlob_Body() {}
 
-// BlobHead names the blob that follows.
-type BlobHead struct {
+// BlobHeader names the blob that follows.
+type BlobHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	WorkerId      string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"` // that of the worker's Hello
 	Generation    uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`            // of the plan that asked for the state
@@ -216,20 +216,20 @@ type BlobHead struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *BlobHead) Reset() {
-	*x = BlobHead{}
+func (x *BlobHeader) Reset() {
+	*x = BlobHeader{}
 	mi := &file_blobs_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *BlobHead) String() string {
+func (x *BlobHeader) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*BlobHead) ProtoMessage() {}
+func (*BlobHeader) ProtoMessage() {}
 
-func (x *BlobHead) ProtoReflect() protoreflect.Message {
+func (x *BlobHeader) ProtoReflect() protoreflect.Message {
 	mi := &file_blobs_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -241,40 +241,40 @@ func (x *BlobHead) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use BlobHead.ProtoReflect.Descriptor instead.
-func (*BlobHead) Descriptor() ([]byte, []int) {
+// Deprecated: Use BlobHeader.ProtoReflect.Descriptor instead.
+func (*BlobHeader) Descriptor() ([]byte, []int) {
 	return file_blobs_proto_rawDescGZIP(), []int{3}
 }
 
-func (x *BlobHead) GetWorkerId() string {
+func (x *BlobHeader) GetWorkerId() string {
 	if x != nil {
 		return x.WorkerId
 	}
 	return ""
 }
 
-func (x *BlobHead) GetGeneration() uint64 {
+func (x *BlobHeader) GetGeneration() uint64 {
 	if x != nil {
 		return x.Generation
 	}
 	return 0
 }
 
-func (x *BlobHead) GetStep() int64 {
+func (x *BlobHeader) GetStep() int64 {
 	if x != nil {
 		return x.Step
 	}
 	return 0
 }
 
-func (x *BlobHead) GetDigest() []byte {
+func (x *BlobHeader) GetDigest() []byte {
 	if x != nil {
 		return x.Digest
 	}
 	return nil
 }
 
-func (x *BlobHead) GetSize() int64 {
+func (x *BlobHeader) GetSize() int64 {
 	if x != nil {
 		return x.Size
 	}
@@ -326,13 +326,14 @@ const file_blobs_proto_rawDesc = "" +
 	"\tFetchBlob\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x1b\n" +
 	"\tworker_id\x18\x02 \x01(\tR\bworkerId\"\x1f\n" +
-	"\tBlobPiece\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"W\n" +
-	"\tStoreBlob\x12,\n" +
-	"\x04head\x18\x01 \x01(\v2\x16.dpt.coord.v1.BlobHeadH\x00R\x04head\x12\x14\n" +
+	"\tBlobChunk\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"Y\n" +
+	"\tStoreBlob\x12.\n" +
+	"\x04head\x18\x01 \x01(\v2\x18.dpt.coord.v1.BlobHeaderH\x00R\x04head\x12\x14\n" +
 	"\x04data\x18\x02 \x01(\fH\x00R\x04dataB\x06\n" +
-	"\x04body\"\x87\x01\n" +
-	"\bBlobHead\x12\x1b\n" +
+	"\x04body\"\x89\x01\n" +
+	"\n" +
+	"BlobHeader\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
@@ -343,7 +344,7 @@ const file_blobs_proto_rawDesc = "" +
 	"\n" +
 	"StoredBlob2\x82\x01\n" +
 	"\x05Blobs\x12;\n" +
-	"\x05Fetch\x12\x17.dpt.coord.v1.FetchBlob\x1a\x17.dpt.coord.v1.BlobPiece0\x01\x12<\n" +
+	"\x05Fetch\x12\x17.dpt.coord.v1.FetchBlob\x1a\x17.dpt.coord.v1.BlobChunk0\x01\x12<\n" +
 	"\x05Store\x12\x17.dpt.coord.v1.StoreBlob\x1a\x18.dpt.coord.v1.StoredBlob(\x01B+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
 
 var (
@@ -361,16 +362,16 @@ func file_blobs_proto_rawDescGZIP() []byte {
 var file_blobs_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_blobs_proto_goTypes = []any{
 	(*FetchBlob)(nil),  // 0: dpt.coord.v1.FetchBlob
-	(*BlobPiece)(nil),  // 1: dpt.coord.v1.BlobPiece
+	(*BlobChunk)(nil),  // 1: dpt.coord.v1.BlobChunk
 	(*StoreBlob)(nil),  // 2: dpt.coord.v1.StoreBlob
-	(*BlobHead)(nil),   // 3: dpt.coord.v1.BlobHead
+	(*BlobHeader)(nil), // 3: dpt.coord.v1.BlobHeader
 	(*StoredBlob)(nil), // 4: dpt.coord.v1.StoredBlob
 }
 var file_blobs_proto_depIdxs = []int32{
-	3, // 0: dpt.coord.v1.StoreBlob.head:type_name -> dpt.coord.v1.BlobHead
+	3, // 0: dpt.coord.v1.StoreBlob.head:type_name -> dpt.coord.v1.BlobHeader
 	0, // 1: dpt.coord.v1.Blobs.Fetch:input_type -> dpt.coord.v1.FetchBlob
 	2, // 2: dpt.coord.v1.Blobs.Store:input_type -> dpt.coord.v1.StoreBlob
-	1, // 3: dpt.coord.v1.Blobs.Fetch:output_type -> dpt.coord.v1.BlobPiece
+	1, // 3: dpt.coord.v1.Blobs.Fetch:output_type -> dpt.coord.v1.BlobChunk
 	4, // 4: dpt.coord.v1.Blobs.Store:output_type -> dpt.coord.v1.StoredBlob
 	3, // [3:5] is the sub-list for method output_type
 	1, // [1:3] is the sub-list for method input_type

@@ -33,7 +33,7 @@ const (
 type BlobsClient interface {
 	// Fetch streams a blob from its first byte to its last, to a worker or to another replica.
 	// NOT_FOUND means that this replica does not have it; another one may.
-	Fetch(ctx context.Context, in *FetchBlob, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BlobPiece], error)
+	Fetch(ctx context.Context, in *FetchBlob, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BlobChunk], error)
 	// Store takes the trainer state that a plan asked a worker to store, and answers once it is
 	// durable on this replica. The first message is the head, all others are pieces. INVALID_ARGUMENT
 	// means that the bytes are not those that the head names, ABORTED that nobody waits for this
@@ -49,13 +49,13 @@ func NewBlobsClient(cc grpc.ClientConnInterface) BlobsClient {
 	return &blobsClient{cc}
 }
 
-func (c *blobsClient) Fetch(ctx context.Context, in *FetchBlob, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BlobPiece], error) {
+func (c *blobsClient) Fetch(ctx context.Context, in *FetchBlob, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BlobChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Blobs_ServiceDesc.Streams[0], Blobs_Fetch_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	x := &grpc.GenericClientStream[FetchBlob, BlobPiece]{ClientStream: stream}
+	x := &grpc.GenericClientStream[FetchBlob, BlobChunk]{ClientStream: stream}
 	if err := x.ClientStream.SendMsg(in); err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func (c *blobsClient) Fetch(ctx context.Context, in *FetchBlob, opts ...grpc.Cal
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Blobs_FetchClient = grpc.ServerStreamingClient[BlobPiece]
+type Blobs_FetchClient = grpc.ServerStreamingClient[BlobChunk]
 
 func (c *blobsClient) Store(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[StoreBlob, StoredBlob], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -89,7 +89,7 @@ type Blobs_StoreClient = grpc.ClientStreamingClient[StoreBlob, StoredBlob]
 type BlobsServer interface {
 	// Fetch streams a blob from its first byte to its last, to a worker or to another replica.
 	// NOT_FOUND means that this replica does not have it; another one may.
-	Fetch(*FetchBlob, grpc.ServerStreamingServer[BlobPiece]) error
+	Fetch(*FetchBlob, grpc.ServerStreamingServer[BlobChunk]) error
 	// Store takes the trainer state that a plan asked a worker to store, and answers once it is
 	// durable on this replica. The first message is the head, all others are pieces. INVALID_ARGUMENT
 	// means that the bytes are not those that the head names, ABORTED that nobody waits for this
@@ -105,7 +105,7 @@ type BlobsServer interface {
 // pointer dereference when methods are called.
 type UnimplementedBlobsServer struct{}
 
-func (UnimplementedBlobsServer) Fetch(*FetchBlob, grpc.ServerStreamingServer[BlobPiece]) error {
+func (UnimplementedBlobsServer) Fetch(*FetchBlob, grpc.ServerStreamingServer[BlobChunk]) error {
 	return status.Error(codes.Unimplemented, "method Fetch not implemented")
 }
 func (UnimplementedBlobsServer) Store(grpc.ClientStreamingServer[StoreBlob, StoredBlob]) error {
@@ -137,11 +137,11 @@ func _Blobs_Fetch_Handler(srv interface{}, stream grpc.ServerStream) error {
 	if err := stream.RecvMsg(m); err != nil {
 		return err
 	}
-	return srv.(BlobsServer).Fetch(m, &grpc.GenericServerStream[FetchBlob, BlobPiece]{ServerStream: stream})
+	return srv.(BlobsServer).Fetch(m, &grpc.GenericServerStream[FetchBlob, BlobChunk]{ServerStream: stream})
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Blobs_FetchServer = grpc.ServerStreamingServer[BlobPiece]
+type Blobs_FetchServer = grpc.ServerStreamingServer[BlobChunk]
 
 func _Blobs_Store_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(BlobsServer).Store(&grpc.GenericServerStream[StoreBlob, StoredBlob]{ServerStream: stream})

@@ -42,10 +42,10 @@ type WorkerMessage struct {
 	//	*WorkerMessage_Heartbeat
 	//	*WorkerMessage_Leave
 	//	*WorkerMessage_Progress
-	//	*WorkerMessage_Standby
-	//	*WorkerMessage_Probed
-	//	*WorkerMessage_Unfit
-	//	*WorkerMessage_Awaited
+	//	*WorkerMessage_Suspended
+	//	*WorkerMessage_ProbeResult
+	//	*WorkerMessage_Incompatible
+	//	*WorkerMessage_StallReport
 	Body          isWorkerMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -160,37 +160,37 @@ func (x *WorkerMessage) GetProgress() *Progress {
 	return nil
 }
 
-func (x *WorkerMessage) GetStandby() *Standby {
+func (x *WorkerMessage) GetSuspended() *Suspended {
 	if x != nil {
-		if x, ok := x.Body.(*WorkerMessage_Standby); ok {
-			return x.Standby
+		if x, ok := x.Body.(*WorkerMessage_Suspended); ok {
+			return x.Suspended
 		}
 	}
 	return nil
 }
 
-func (x *WorkerMessage) GetProbed() *Probed {
+func (x *WorkerMessage) GetProbeResult() *ProbeResult {
 	if x != nil {
-		if x, ok := x.Body.(*WorkerMessage_Probed); ok {
-			return x.Probed
+		if x, ok := x.Body.(*WorkerMessage_ProbeResult); ok {
+			return x.ProbeResult
 		}
 	}
 	return nil
 }
 
-func (x *WorkerMessage) GetUnfit() *Unfit {
+func (x *WorkerMessage) GetIncompatible() *Incompatible {
 	if x != nil {
-		if x, ok := x.Body.(*WorkerMessage_Unfit); ok {
-			return x.Unfit
+		if x, ok := x.Body.(*WorkerMessage_Incompatible); ok {
+			return x.Incompatible
 		}
 	}
 	return nil
 }
 
-func (x *WorkerMessage) GetAwaited() *Awaited {
+func (x *WorkerMessage) GetStallReport() *StallReport {
 	if x != nil {
-		if x, ok := x.Body.(*WorkerMessage_Awaited); ok {
-			return x.Awaited
+		if x, ok := x.Body.(*WorkerMessage_StallReport); ok {
+			return x.StallReport
 		}
 	}
 	return nil
@@ -232,20 +232,20 @@ type WorkerMessage_Progress struct {
 	Progress *Progress `protobuf:"bytes,8,opt,name=progress,proto3,oneof"`
 }
 
-type WorkerMessage_Standby struct {
-	Standby *Standby `protobuf:"bytes,9,opt,name=standby,proto3,oneof"`
+type WorkerMessage_Suspended struct {
+	Suspended *Suspended `protobuf:"bytes,9,opt,name=suspended,proto3,oneof"`
 }
 
-type WorkerMessage_Probed struct {
-	Probed *Probed `protobuf:"bytes,10,opt,name=probed,proto3,oneof"`
+type WorkerMessage_ProbeResult struct {
+	ProbeResult *ProbeResult `protobuf:"bytes,10,opt,name=probe_result,json=probeResult,proto3,oneof"`
 }
 
-type WorkerMessage_Unfit struct {
-	Unfit *Unfit `protobuf:"bytes,11,opt,name=unfit,proto3,oneof"`
+type WorkerMessage_Incompatible struct {
+	Incompatible *Incompatible `protobuf:"bytes,11,opt,name=incompatible,proto3,oneof"`
 }
 
-type WorkerMessage_Awaited struct {
-	Awaited *Awaited `protobuf:"bytes,12,opt,name=awaited,proto3,oneof"`
+type WorkerMessage_StallReport struct {
+	StallReport *StallReport `protobuf:"bytes,12,opt,name=stall_report,json=stallReport,proto3,oneof"`
 }
 
 func (*WorkerMessage_Hello) isWorkerMessage_Body() {}
@@ -264,13 +264,13 @@ func (*WorkerMessage_Leave) isWorkerMessage_Body() {}
 
 func (*WorkerMessage_Progress) isWorkerMessage_Body() {}
 
-func (*WorkerMessage_Standby) isWorkerMessage_Body() {}
+func (*WorkerMessage_Suspended) isWorkerMessage_Body() {}
 
-func (*WorkerMessage_Probed) isWorkerMessage_Body() {}
+func (*WorkerMessage_ProbeResult) isWorkerMessage_Body() {}
 
-func (*WorkerMessage_Unfit) isWorkerMessage_Body() {}
+func (*WorkerMessage_Incompatible) isWorkerMessage_Body() {}
 
-func (*WorkerMessage_Awaited) isWorkerMessage_Body() {}
+func (*WorkerMessage_StallReport) isWorkerMessage_Body() {}
 
 // CoordinatorMessage is what the coordinator sends.
 type CoordinatorMessage struct {
@@ -283,11 +283,11 @@ type CoordinatorMessage struct {
 	//	*CoordinatorMessage_Evaluate
 	//	*CoordinatorMessage_Finish
 	//	*CoordinatorMessage_Heartbeat
-	//	*CoordinatorMessage_StandDown
+	//	*CoordinatorMessage_Suspend
 	//	*CoordinatorMessage_Idle
 	//	*CoordinatorMessage_Probe
 	//	*CoordinatorMessage_Notice
-	//	*CoordinatorMessage_Stalled
+	//	*CoordinatorMessage_StallQuery
 	Body          isCoordinatorMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -384,10 +384,10 @@ func (x *CoordinatorMessage) GetHeartbeat() *Heartbeat {
 	return nil
 }
 
-func (x *CoordinatorMessage) GetStandDown() *StandDown {
+func (x *CoordinatorMessage) GetSuspend() *Suspend {
 	if x != nil {
-		if x, ok := x.Body.(*CoordinatorMessage_StandDown); ok {
-			return x.StandDown
+		if x, ok := x.Body.(*CoordinatorMessage_Suspend); ok {
+			return x.Suspend
 		}
 	}
 	return nil
@@ -420,10 +420,10 @@ func (x *CoordinatorMessage) GetNotice() *Notice {
 	return nil
 }
 
-func (x *CoordinatorMessage) GetStalled() *Stalled {
+func (x *CoordinatorMessage) GetStallQuery() *StallQuery {
 	if x != nil {
-		if x, ok := x.Body.(*CoordinatorMessage_Stalled); ok {
-			return x.Stalled
+		if x, ok := x.Body.(*CoordinatorMessage_StallQuery); ok {
+			return x.StallQuery
 		}
 	}
 	return nil
@@ -457,8 +457,8 @@ type CoordinatorMessage_Heartbeat struct {
 	Heartbeat *Heartbeat `protobuf:"bytes,6,opt,name=heartbeat,proto3,oneof"`
 }
 
-type CoordinatorMessage_StandDown struct {
-	StandDown *StandDown `protobuf:"bytes,7,opt,name=stand_down,json=standDown,proto3,oneof"`
+type CoordinatorMessage_Suspend struct {
+	Suspend *Suspend `protobuf:"bytes,7,opt,name=suspend,proto3,oneof"`
 }
 
 type CoordinatorMessage_Idle struct {
@@ -473,8 +473,8 @@ type CoordinatorMessage_Notice struct {
 	Notice *Notice `protobuf:"bytes,10,opt,name=notice,proto3,oneof"`
 }
 
-type CoordinatorMessage_Stalled struct {
-	Stalled *Stalled `protobuf:"bytes,11,opt,name=stalled,proto3,oneof"`
+type CoordinatorMessage_StallQuery struct {
+	StallQuery *StallQuery `protobuf:"bytes,11,opt,name=stall_query,json=stallQuery,proto3,oneof"`
 }
 
 func (*CoordinatorMessage_Welcome) isCoordinatorMessage_Body() {}
@@ -489,7 +489,7 @@ func (*CoordinatorMessage_Finish) isCoordinatorMessage_Body() {}
 
 func (*CoordinatorMessage_Heartbeat) isCoordinatorMessage_Body() {}
 
-func (*CoordinatorMessage_StandDown) isCoordinatorMessage_Body() {}
+func (*CoordinatorMessage_Suspend) isCoordinatorMessage_Body() {}
 
 func (*CoordinatorMessage_Idle) isCoordinatorMessage_Body() {}
 
@@ -497,7 +497,7 @@ func (*CoordinatorMessage_Probe) isCoordinatorMessage_Body() {}
 
 func (*CoordinatorMessage_Notice) isCoordinatorMessage_Body() {}
 
-func (*CoordinatorMessage_Stalled) isCoordinatorMessage_Body() {}
+func (*CoordinatorMessage_StallQuery) isCoordinatorMessage_Body() {}
 
 // Hello opens a session.
 type Hello struct {
@@ -589,7 +589,7 @@ type Welcome struct {
 	// After how much silence either side gives the other up. 0, as builds before this field send:
 	// five intervals.
 	HeartbeatTimeoutMs int64 `protobuf:"varint,8,opt,name=heartbeat_timeout_ms,json=heartbeatTimeoutMs,proto3" json:"heartbeat_timeout_ms,omitempty"`
-	Queued             bool  `protobuf:"varint,9,opt,name=queued,proto3" json:"queued,omitempty"` // there are other jobs: a worker that cannot do this one sends Unfit
+	Queued             bool  `protobuf:"varint,9,opt,name=queued,proto3" json:"queued,omitempty"` // there are other jobs: a worker that cannot do this one sends Incompatible
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -687,9 +687,9 @@ func (x *Welcome) GetQueued() bool {
 	return false
 }
 
-// Unfit answers a Welcome to a queue's job that the worker cannot take part in. It keeps its session
+// Incompatible answers a Welcome to a queue's job that the worker cannot take part in. It keeps its session
 // and waits for the next job.
-type Unfit struct {
+type Incompatible struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	JobId         string                 `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"` // of the Welcome
 	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`              // why, such as a model that is not there
@@ -697,20 +697,20 @@ type Unfit struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Unfit) Reset() {
-	*x = Unfit{}
+func (x *Incompatible) Reset() {
+	*x = Incompatible{}
 	mi := &file_coord_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Unfit) String() string {
+func (x *Incompatible) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Unfit) ProtoMessage() {}
+func (*Incompatible) ProtoMessage() {}
 
-func (x *Unfit) ProtoReflect() protoreflect.Message {
+func (x *Incompatible) ProtoReflect() protoreflect.Message {
 	mi := &file_coord_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -722,19 +722,19 @@ func (x *Unfit) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Unfit.ProtoReflect.Descriptor instead.
-func (*Unfit) Descriptor() ([]byte, []int) {
+// Deprecated: Use Incompatible.ProtoReflect.Descriptor instead.
+func (*Incompatible) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *Unfit) GetJobId() string {
+func (x *Incompatible) GetJobId() string {
 	if x != nil {
 		return x.JobId
 	}
 	return ""
 }
 
-func (x *Unfit) GetError() string {
+func (x *Incompatible) GetError() string {
 	if x != nil {
 		return x.Error
 	}
@@ -936,12 +936,9 @@ type Ready struct {
 	Engine      string                 `protobuf:"bytes,3,opt,name=engine,proto3" json:"engine,omitempty"`
 	Numerics    string                 `protobuf:"bytes,4,opt,name=numerics,proto3" json:"numerics,omitempty"`        // what decides the bits of its gradients
 	JobId       string                 `protobuf:"bytes,5,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"` // of the Welcome that this answers
-	Blobs       bool                   `protobuf:"varint,6,opt,name=blobs,proto3" json:"blobs,omitempty"`             // the worker can store and fetch trainer states as blobs
-	Probes      bool                   `protobuf:"varint,7,opt,name=probes,proto3" json:"probes,omitempty"`           // the worker understands Probe and Notice
-	Stalls      bool                   `protobuf:"varint,8,opt,name=stalls,proto3" json:"stalls,omitempty"`           // the worker understands Stalled
 	// What the worker has computed, or computes now, of steps that were not committed when it lost the
 	// coordinator before: it need not compute that again.
-	Held          []*Held `protobuf:"bytes,9,rep,name=held,proto3" json:"held,omitempty"`
+	Cached        []*CachedContribution `protobuf:"bytes,9,rep,name=cached,proto3" json:"cached,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1011,58 +1008,37 @@ func (x *Ready) GetJobId() string {
 	return ""
 }
 
-func (x *Ready) GetBlobs() bool {
+func (x *Ready) GetCached() []*CachedContribution {
 	if x != nil {
-		return x.Blobs
-	}
-	return false
-}
-
-func (x *Ready) GetProbes() bool {
-	if x != nil {
-		return x.Probes
-	}
-	return false
-}
-
-func (x *Ready) GetStalls() bool {
-	if x != nil {
-		return x.Stalls
-	}
-	return false
-}
-
-func (x *Ready) GetHeld() []*Held {
-	if x != nil {
-		return x.Held
+		return x.Cached
 	}
 	return nil
 }
 
-// Held is a contribution that a worker has, or will have.
-type Held struct {
+// CachedContribution is a contribution that a worker has, or will have.
+type CachedContribution struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Step          int64                  `protobuf:"varint,1,opt,name=step,proto3" json:"step,omitempty"`
 	MicroBatch    int32                  `protobuf:"varint,2,opt,name=micro_batch,json=microBatch,proto3" json:"micro_batch,omitempty"` // index within the global batch
-	Begun         bool                   `protobuf:"varint,3,opt,name=begun,proto3" json:"begun,omitempty"`                             // the worker computes it now
+	InProgress    bool                   `protobuf:"varint,3,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"` // the worker computes it now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Held) Reset() {
-	*x = Held{}
+func (x *CachedContribution) Reset() {
+	*x = CachedContribution{}
 	mi := &file_coord_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Held) String() string {
+func (x *CachedContribution) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Held) ProtoMessage() {}
+func (*CachedContribution) ProtoMessage() {}
 
-func (x *Held) ProtoReflect() protoreflect.Message {
+func (x *CachedContribution) ProtoReflect() protoreflect.Message {
 	mi := &file_coord_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1074,28 +1050,28 @@ func (x *Held) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Held.ProtoReflect.Descriptor instead.
-func (*Held) Descriptor() ([]byte, []int) {
+// Deprecated: Use CachedContribution.ProtoReflect.Descriptor instead.
+func (*CachedContribution) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *Held) GetStep() int64 {
+func (x *CachedContribution) GetStep() int64 {
 	if x != nil {
 		return x.Step
 	}
 	return 0
 }
 
-func (x *Held) GetMicroBatch() int32 {
+func (x *CachedContribution) GetMicroBatch() int32 {
 	if x != nil {
 		return x.MicroBatch
 	}
 	return 0
 }
 
-func (x *Held) GetBegun() bool {
+func (x *CachedContribution) GetInProgress() bool {
 	if x != nil {
-		return x.Begun
+		return x.InProgress
 	}
 	return false
 }
@@ -1146,8 +1122,8 @@ func (x *Probe) GetRingAddr() string {
 	return ""
 }
 
-// Probed answers a Probe.
-type Probed struct {
+// ProbeResult answers a Probe.
+type ProbeResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RingAddr      string                 `protobuf:"bytes,1,opt,name=ring_addr,json=ringAddr,proto3" json:"ring_addr,omitempty"` // of the Probe
 	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`                       // why the worker does not reach it; empty if it does
@@ -1155,20 +1131,20 @@ type Probed struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Probed) Reset() {
-	*x = Probed{}
+func (x *ProbeResult) Reset() {
+	*x = ProbeResult{}
 	mi := &file_coord_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Probed) String() string {
+func (x *ProbeResult) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Probed) ProtoMessage() {}
+func (*ProbeResult) ProtoMessage() {}
 
-func (x *Probed) ProtoReflect() protoreflect.Message {
+func (x *ProbeResult) ProtoReflect() protoreflect.Message {
 	mi := &file_coord_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1180,19 +1156,19 @@ func (x *Probed) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Probed.ProtoReflect.Descriptor instead.
-func (*Probed) Descriptor() ([]byte, []int) {
+// Deprecated: Use ProbeResult.ProtoReflect.Descriptor instead.
+func (*ProbeResult) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *Probed) GetRingAddr() string {
+func (x *ProbeResult) GetRingAddr() string {
 	if x != nil {
 		return x.RingAddr
 	}
 	return ""
 }
 
-func (x *Probed) GetError() string {
+func (x *ProbeResult) GetError() string {
 	if x != nil {
 		return x.Error
 	}
@@ -1798,7 +1774,7 @@ type Progress struct {
 	Done       int32                  `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"` // micro-batches of Plan.shard and then Plan.audit, in their order
 	// How many after these the worker now computes, all at once. It completes them even if the
 	// generation ends, and then has their contributions.
-	Begun         int32 `protobuf:"varint,4,opt,name=begun,proto3" json:"begun,omitempty"`
+	InProgress    int32 `protobuf:"varint,4,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1854,16 +1830,16 @@ func (x *Progress) GetDone() int32 {
 	return 0
 }
 
-func (x *Progress) GetBegun() int32 {
+func (x *Progress) GetInProgress() int32 {
 	if x != nil {
-		return x.Begun
+		return x.InProgress
 	}
 	return 0
 }
 
-// Stalled says that all members of a ring have computed a step and this one has not reported it for
+// StallQuery says that all members of a ring have computed a step and this one has not reported it for
 // long.
-type Stalled struct {
+type StallQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	Step          int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
@@ -1871,20 +1847,20 @@ type Stalled struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Stalled) Reset() {
-	*x = Stalled{}
+func (x *StallQuery) Reset() {
+	*x = StallQuery{}
 	mi := &file_coord_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Stalled) String() string {
+func (x *StallQuery) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Stalled) ProtoMessage() {}
+func (*StallQuery) ProtoMessage() {}
 
-func (x *Stalled) ProtoReflect() protoreflect.Message {
+func (x *StallQuery) ProtoReflect() protoreflect.Message {
 	mi := &file_coord_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1896,27 +1872,27 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
-func (*Stalled) Descriptor() ([]byte, []int) {
+// Deprecated: Use StallQuery.ProtoReflect.Descriptor instead.
+func (*StallQuery) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{20}
 }
 
-func (x *Stalled) GetGeneration() uint64 {
+func (x *StallQuery) GetGeneration() uint64 {
 	if x != nil {
 		return x.Generation
 	}
 	return 0
 }
 
-func (x *Stalled) GetStep() int64 {
+func (x *StallQuery) GetStep() int64 {
 	if x != nil {
 		return x.Step
 	}
 	return 0
 }
 
-// Awaited answers a Stalled: it names the neighbour that the worker waits for.
-type Awaited struct {
+// StallReport answers a StallQuery: it names the neighbour that the worker waits for.
+type StallReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	Step          int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
@@ -1927,20 +1903,20 @@ type Awaited struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Awaited) Reset() {
-	*x = Awaited{}
+func (x *StallReport) Reset() {
+	*x = StallReport{}
 	mi := &file_coord_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Awaited) String() string {
+func (x *StallReport) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Awaited) ProtoMessage() {}
+func (*StallReport) ProtoMessage() {}
 
-func (x *Awaited) ProtoReflect() protoreflect.Message {
+func (x *StallReport) ProtoReflect() protoreflect.Message {
 	mi := &file_coord_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1952,69 +1928,69 @@ func (x *Awaited) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Awaited.ProtoReflect.Descriptor instead.
-func (*Awaited) Descriptor() ([]byte, []int) {
+// Deprecated: Use StallReport.ProtoReflect.Descriptor instead.
+func (*StallReport) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{21}
 }
 
-func (x *Awaited) GetGeneration() uint64 {
+func (x *StallReport) GetGeneration() uint64 {
 	if x != nil {
 		return x.Generation
 	}
 	return 0
 }
 
-func (x *Awaited) GetStep() int64 {
+func (x *StallReport) GetStep() int64 {
 	if x != nil {
 		return x.Step
 	}
 	return 0
 }
 
-func (x *Awaited) GetPeerId() string {
+func (x *StallReport) GetPeerId() string {
 	if x != nil {
 		return x.PeerId
 	}
 	return ""
 }
 
-func (x *Awaited) GetHops() int32 {
+func (x *StallReport) GetHops() int32 {
 	if x != nil {
 		return x.Hops
 	}
 	return 0
 }
 
-func (x *Awaited) GetText() string {
+func (x *StallReport) GetText() string {
 	if x != nil {
 		return x.Text
 	}
 	return ""
 }
 
-// StandDown takes a worker out of its generation; the others go on without it. The worker abandons
-// what it does and answers with a Standby.
-type StandDown struct {
+// Suspend takes a worker out of its generation; the others go on without it. The worker abandons
+// what it does and answers with a Suspended.
+type Suspend struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *StandDown) Reset() {
-	*x = StandDown{}
+func (x *Suspend) Reset() {
+	*x = Suspend{}
 	mi := &file_coord_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *StandDown) String() string {
+func (x *Suspend) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*StandDown) ProtoMessage() {}
+func (*Suspend) ProtoMessage() {}
 
-func (x *StandDown) ProtoReflect() protoreflect.Message {
+func (x *Suspend) ProtoReflect() protoreflect.Message {
 	mi := &file_coord_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2026,20 +2002,20 @@ func (x *StandDown) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use StandDown.ProtoReflect.Descriptor instead.
-func (*StandDown) Descriptor() ([]byte, []int) {
+// Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
+func (*Suspend) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{22}
 }
 
-func (x *StandDown) GetGeneration() uint64 {
+func (x *Suspend) GetGeneration() uint64 {
 	if x != nil {
 		return x.Generation
 	}
 	return 0
 }
 
-// Standby reports that the worker has left the generation and can take part in another.
-type Standby struct {
+// Suspended reports that the worker has left the generation and can take part in another.
+type Suspended struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	GradientNs    int64                  `protobuf:"varint,2,opt,name=gradient_ns,json=gradientNs,proto3" json:"gradient_ns,omitempty"`       // of what it computed in the step that it abandoned
@@ -2048,20 +2024,20 @@ type Standby struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Standby) Reset() {
-	*x = Standby{}
+func (x *Suspended) Reset() {
+	*x = Suspended{}
 	mi := &file_coord_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Standby) String() string {
+func (x *Suspended) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Standby) ProtoMessage() {}
+func (*Suspended) ProtoMessage() {}
 
-func (x *Standby) ProtoReflect() protoreflect.Message {
+func (x *Suspended) ProtoReflect() protoreflect.Message {
 	mi := &file_coord_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2073,26 +2049,26 @@ func (x *Standby) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Standby.ProtoReflect.Descriptor instead.
-func (*Standby) Descriptor() ([]byte, []int) {
+// Deprecated: Use Suspended.ProtoReflect.Descriptor instead.
+func (*Suspended) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{23}
 }
 
-func (x *Standby) GetGeneration() uint64 {
+func (x *Suspended) GetGeneration() uint64 {
 	if x != nil {
 		return x.Generation
 	}
 	return 0
 }
 
-func (x *Standby) GetGradientNs() int64 {
+func (x *Suspended) GetGradientNs() int64 {
 	if x != nil {
 		return x.GradientNs
 	}
 	return 0
 }
 
-func (x *Standby) GetGradientCost() int64 {
+func (x *Suspended) GetGradientCost() int64 {
 	if x != nil {
 		return x.GradientCost
 	}
@@ -2314,7 +2290,7 @@ type Failure struct {
 	Fatal         bool                   `protobuf:"varint,4,opt,name=fatal,proto3" json:"fatal,omitempty"`                             // the same input would fail again on every machine, so the job must stop
 	PeerId        string                 `protobuf:"bytes,5,opt,name=peer_id,json=peerId,proto3" json:"peer_id,omitempty"`              // the ring neighbour that it failed with, if any
 	MicroBatch    int32                  `protobuf:"varint,6,opt,name=micro_batch,json=microBatch,proto3" json:"micro_batch,omitempty"` // 1 + index of the micro-batch that fails fatally; 0: all ranks' work
-	PassedOn      bool                   `protobuf:"varint,7,opt,name=passed_on,json=passedOn,proto3" json:"passed_on,omitempty"`       // that neighbour has ended the ring because of yet another member
+	Propagated    bool                   `protobuf:"varint,7,opt,name=propagated,proto3" json:"propagated,omitempty"`                   // that neighbour has ended the ring because of yet another member
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2391,9 +2367,9 @@ func (x *Failure) GetMicroBatch() int32 {
 	return 0
 }
 
-func (x *Failure) GetPassedOn() bool {
+func (x *Failure) GetPropagated() bool {
 	if x != nil {
-		return x.PassedOn
+		return x.Propagated
 	}
 	return false
 }
@@ -2591,7 +2567,7 @@ var File_coord_proto protoreflect.FileDescriptor
 
 const file_coord_proto_rawDesc = "" +
 	"\n" +
-	"\vcoord.proto\x12\fdpt.coord.v1\"\xf5\x04\n" +
+	"\vcoord.proto\x12\fdpt.coord.v1\"\xad\x05\n" +
 	"\rWorkerMessage\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.dpt.coord.v1.HelloH\x00R\x05hello\x12+\n" +
 	"\x05ready\x18\x02 \x01(\v2\x13.dpt.coord.v1.ReadyH\x00R\x05ready\x12.\n" +
@@ -2602,27 +2578,27 @@ const file_coord_proto_rawDesc = "" +
 	"\afailure\x18\x05 \x01(\v2\x15.dpt.coord.v1.FailureH\x00R\afailure\x127\n" +
 	"\theartbeat\x18\x06 \x01(\v2\x17.dpt.coord.v1.HeartbeatH\x00R\theartbeat\x12+\n" +
 	"\x05leave\x18\a \x01(\v2\x13.dpt.coord.v1.LeaveH\x00R\x05leave\x124\n" +
-	"\bprogress\x18\b \x01(\v2\x16.dpt.coord.v1.ProgressH\x00R\bprogress\x121\n" +
-	"\astandby\x18\t \x01(\v2\x15.dpt.coord.v1.StandbyH\x00R\astandby\x12.\n" +
-	"\x06probed\x18\n" +
-	" \x01(\v2\x14.dpt.coord.v1.ProbedH\x00R\x06probed\x12+\n" +
-	"\x05unfit\x18\v \x01(\v2\x13.dpt.coord.v1.UnfitH\x00R\x05unfit\x121\n" +
-	"\aawaited\x18\f \x01(\v2\x15.dpt.coord.v1.AwaitedH\x00R\aawaitedB\x06\n" +
-	"\x04body\"\xd8\x04\n" +
+	"\bprogress\x18\b \x01(\v2\x16.dpt.coord.v1.ProgressH\x00R\bprogress\x127\n" +
+	"\tsuspended\x18\t \x01(\v2\x17.dpt.coord.v1.SuspendedH\x00R\tsuspended\x12>\n" +
+	"\fprobe_result\x18\n" +
+	" \x01(\v2\x19.dpt.coord.v1.ProbeResultH\x00R\vprobeResult\x12@\n" +
+	"\fincompatible\x18\v \x01(\v2\x1a.dpt.coord.v1.IncompatibleH\x00R\fincompatible\x12>\n" +
+	"\fstall_report\x18\f \x01(\v2\x19.dpt.coord.v1.StallReportH\x00R\vstallReportB\x06\n" +
+	"\x04body\"\xdb\x04\n" +
 	"\x12CoordinatorMessage\x121\n" +
 	"\awelcome\x18\x01 \x01(\v2\x15.dpt.coord.v1.WelcomeH\x00R\awelcome\x12J\n" +
 	"\x10start_generation\x18\x02 \x01(\v2\x1d.dpt.coord.v1.StartGenerationH\x00R\x0fstartGeneration\x12(\n" +
 	"\x04plan\x18\x03 \x01(\v2\x12.dpt.coord.v1.PlanH\x00R\x04plan\x124\n" +
 	"\bevaluate\x18\x04 \x01(\v2\x16.dpt.coord.v1.EvaluateH\x00R\bevaluate\x12.\n" +
 	"\x06finish\x18\x05 \x01(\v2\x14.dpt.coord.v1.FinishH\x00R\x06finish\x127\n" +
-	"\theartbeat\x18\x06 \x01(\v2\x17.dpt.coord.v1.HeartbeatH\x00R\theartbeat\x128\n" +
-	"\n" +
-	"stand_down\x18\a \x01(\v2\x17.dpt.coord.v1.StandDownH\x00R\tstandDown\x12(\n" +
+	"\theartbeat\x18\x06 \x01(\v2\x17.dpt.coord.v1.HeartbeatH\x00R\theartbeat\x121\n" +
+	"\asuspend\x18\a \x01(\v2\x15.dpt.coord.v1.SuspendH\x00R\asuspend\x12(\n" +
 	"\x04idle\x18\b \x01(\v2\x12.dpt.coord.v1.IdleH\x00R\x04idle\x12+\n" +
 	"\x05probe\x18\t \x01(\v2\x13.dpt.coord.v1.ProbeH\x00R\x05probe\x12.\n" +
 	"\x06notice\x18\n" +
-	" \x01(\v2\x14.dpt.coord.v1.NoticeH\x00R\x06notice\x121\n" +
-	"\astalled\x18\v \x01(\v2\x15.dpt.coord.v1.StalledH\x00R\astalledB\x06\n" +
+	" \x01(\v2\x14.dpt.coord.v1.NoticeH\x00R\x06notice\x12;\n" +
+	"\vstall_query\x18\v \x01(\v2\x18.dpt.coord.v1.StallQueryH\x00R\n" +
+	"stallQueryB\x06\n" +
 	"\x04body\"\x8b\x01\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
@@ -2640,8 +2616,8 @@ const file_coord_proto_rawDesc = "" +
 	"\x15heartbeat_interval_ms\x18\x06 \x01(\x03R\x13heartbeatIntervalMs\x12&\n" +
 	"\x0fstep_timeout_ms\x18\a \x01(\x03R\rstepTimeoutMs\x120\n" +
 	"\x14heartbeat_timeout_ms\x18\b \x01(\x03R\x12heartbeatTimeoutMs\x12\x16\n" +
-	"\x06queued\x18\t \x01(\bR\x06queued\"4\n" +
-	"\x05Unfit\x12\x15\n" +
+	"\x06queued\x18\t \x01(\bR\x06queued\";\n" +
+	"\fIncompatible\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\"l\n" +
 	"\x04Idle\x122\n" +
@@ -2663,26 +2639,24 @@ const file_coord_proto_rawDesc = "" +
 	" \x01(\x01R\vmaxGradNorm\x12!\n" +
 	"\fwarmup_steps\x18\v \x01(\x03R\vwarmupSteps\x12\x1f\n" +
 	"\vtotal_steps\x18\f \x01(\x03R\n" +
-	"totalSteps\"\x82\x02\n" +
+	"totalSteps\"\xd4\x01\n" +
 	"\x05Ready\x12!\n" +
 	"\fmodel_digest\x18\x01 \x01(\fR\vmodelDigest\x12\x1d\n" +
 	"\n" +
 	"model_name\x18\x02 \x01(\tR\tmodelName\x12\x16\n" +
 	"\x06engine\x18\x03 \x01(\tR\x06engine\x12\x1a\n" +
 	"\bnumerics\x18\x04 \x01(\tR\bnumerics\x12\x15\n" +
-	"\x06job_id\x18\x05 \x01(\tR\x05jobId\x12\x14\n" +
-	"\x05blobs\x18\x06 \x01(\bR\x05blobs\x12\x16\n" +
-	"\x06probes\x18\a \x01(\bR\x06probes\x12\x16\n" +
-	"\x06stalls\x18\b \x01(\bR\x06stalls\x12&\n" +
-	"\x04held\x18\t \x03(\v2\x12.dpt.coord.v1.HeldR\x04held\"Q\n" +
-	"\x04Held\x12\x12\n" +
+	"\x06job_id\x18\x05 \x01(\tR\x05jobId\x128\n" +
+	"\x06cached\x18\t \x03(\v2 .dpt.coord.v1.CachedContributionR\x06cachedJ\x04\b\x06\x10\t\"j\n" +
+	"\x12CachedContribution\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x1f\n" +
 	"\vmicro_batch\x18\x02 \x01(\x05R\n" +
-	"microBatch\x12\x14\n" +
-	"\x05begun\x18\x03 \x01(\bR\x05begun\"$\n" +
+	"microBatch\x12\x1f\n" +
+	"\vin_progress\x18\x03 \x01(\bR\n" +
+	"inProgress\"$\n" +
 	"\x05Probe\x12\x1b\n" +
-	"\tring_addr\x18\x01 \x01(\tR\bringAddr\";\n" +
-	"\x06Probed\x12\x1b\n" +
+	"\tring_addr\x18\x01 \x01(\tR\bringAddr\"@\n" +
+	"\vProbeResult\x12\x1b\n" +
 	"\tring_addr\x18\x01 \x01(\tR\bringAddr\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\"\x1c\n" +
 	"\x06Notice\x12\x12\n" +
@@ -2742,32 +2716,34 @@ const file_coord_proto_rawDesc = "" +
 	"\fContribution\x12\x1f\n" +
 	"\vmicro_batch\x18\x01 \x01(\x05R\n" +
 	"microBatch\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\fR\x06digest\"h\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\"s\n" +
 	"\bProgress\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\x05R\x04done\x12\x14\n" +
-	"\x05begun\x18\x04 \x01(\x05R\x05begun\"=\n" +
-	"\aStalled\x12\x1e\n" +
+	"\x04done\x18\x03 \x01(\x05R\x04done\x12\x1f\n" +
+	"\vin_progress\x18\x04 \x01(\x05R\n" +
+	"inProgress\"@\n" +
+	"\n" +
+	"StallQuery\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
-	"\x04step\x18\x02 \x01(\x03R\x04step\"~\n" +
-	"\aAwaited\x12\x1e\n" +
+	"\x04step\x18\x02 \x01(\x03R\x04step\"\x82\x01\n" +
+	"\vStallReport\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x17\n" +
 	"\apeer_id\x18\x03 \x01(\tR\x06peerId\x12\x12\n" +
 	"\x04hops\x18\x04 \x01(\x05R\x04hops\x12\x12\n" +
-	"\x04text\x18\x05 \x01(\tR\x04text\"+\n" +
-	"\tStandDown\x12\x1e\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text\")\n" +
+	"\aSuspend\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
-	"generation\"o\n" +
-	"\aStandby\x12\x1e\n" +
+	"generation\"q\n" +
+	"\tSuspended\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x1f\n" +
@@ -2793,7 +2769,7 @@ const file_coord_proto_rawDesc = "" +
 	"\x06tokens\x18\x01 \x03(\x05R\x06tokens\x12\x19\n" +
 	"\bloss_sum\x18\x02 \x01(\x01R\alossSum\x12\x1f\n" +
 	"\vloss_tokens\x18\x03 \x01(\x03R\n" +
-	"lossTokens\"\xc0\x01\n" +
+	"lossTokens\"\xc3\x01\n" +
 	"\aFailure\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2803,8 +2779,10 @@ const file_coord_proto_rawDesc = "" +
 	"\x05fatal\x18\x04 \x01(\bR\x05fatal\x12\x17\n" +
 	"\apeer_id\x18\x05 \x01(\tR\x06peerId\x12\x1f\n" +
 	"\vmicro_batch\x18\x06 \x01(\x05R\n" +
-	"microBatch\x12\x1b\n" +
-	"\tpassed_on\x18\a \x01(\bR\bpassedOn\"7\n" +
+	"microBatch\x12\x1e\n" +
+	"\n" +
+	"propagated\x18\a \x01(\bR\n" +
+	"propagated\"7\n" +
 	"\tHeartbeat\x12\x16\n" +
 	"\x06memory\x18\x01 \x01(\x03R\x06memory\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\"C\n" +
@@ -2836,13 +2814,13 @@ var file_coord_proto_goTypes = []any{
 	(*CoordinatorMessage)(nil), // 1: dpt.coord.v1.CoordinatorMessage
 	(*Hello)(nil),              // 2: dpt.coord.v1.Hello
 	(*Welcome)(nil),            // 3: dpt.coord.v1.Welcome
-	(*Unfit)(nil),              // 4: dpt.coord.v1.Unfit
+	(*Incompatible)(nil),       // 4: dpt.coord.v1.Incompatible
 	(*Idle)(nil),               // 5: dpt.coord.v1.Idle
 	(*TrainSpec)(nil),          // 6: dpt.coord.v1.TrainSpec
 	(*Ready)(nil),              // 7: dpt.coord.v1.Ready
-	(*Held)(nil),               // 8: dpt.coord.v1.Held
+	(*CachedContribution)(nil), // 8: dpt.coord.v1.CachedContribution
 	(*Probe)(nil),              // 9: dpt.coord.v1.Probe
-	(*Probed)(nil),             // 10: dpt.coord.v1.Probed
+	(*ProbeResult)(nil),        // 10: dpt.coord.v1.ProbeResult
 	(*Notice)(nil),             // 11: dpt.coord.v1.Notice
 	(*Member)(nil),             // 12: dpt.coord.v1.Member
 	(*StartGeneration)(nil),    // 13: dpt.coord.v1.StartGeneration
@@ -2852,10 +2830,10 @@ var file_coord_proto_goTypes = []any{
 	(*Report)(nil),             // 17: dpt.coord.v1.Report
 	(*Contribution)(nil),       // 18: dpt.coord.v1.Contribution
 	(*Progress)(nil),           // 19: dpt.coord.v1.Progress
-	(*Stalled)(nil),            // 20: dpt.coord.v1.Stalled
-	(*Awaited)(nil),            // 21: dpt.coord.v1.Awaited
-	(*StandDown)(nil),          // 22: dpt.coord.v1.StandDown
-	(*Standby)(nil),            // 23: dpt.coord.v1.Standby
+	(*StallQuery)(nil),         // 20: dpt.coord.v1.StallQuery
+	(*StallReport)(nil),        // 21: dpt.coord.v1.StallReport
+	(*Suspend)(nil),            // 22: dpt.coord.v1.Suspend
+	(*Suspended)(nil),          // 23: dpt.coord.v1.Suspended
 	(*Evaluate)(nil),           // 24: dpt.coord.v1.Evaluate
 	(*EvaluationReport)(nil),   // 25: dpt.coord.v1.EvaluationReport
 	(*Output)(nil),             // 26: dpt.coord.v1.Output
@@ -2874,23 +2852,23 @@ var file_coord_proto_depIdxs = []int32{
 	28, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
 	30, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
 	19, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
-	23, // 8: dpt.coord.v1.WorkerMessage.standby:type_name -> dpt.coord.v1.Standby
-	10, // 9: dpt.coord.v1.WorkerMessage.probed:type_name -> dpt.coord.v1.Probed
-	4,  // 10: dpt.coord.v1.WorkerMessage.unfit:type_name -> dpt.coord.v1.Unfit
-	21, // 11: dpt.coord.v1.WorkerMessage.awaited:type_name -> dpt.coord.v1.Awaited
+	23, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
+	10, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
+	4,  // 10: dpt.coord.v1.WorkerMessage.incompatible:type_name -> dpt.coord.v1.Incompatible
+	21, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
 	3,  // 12: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
 	13, // 13: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
 	16, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
 	24, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
 	31, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
 	28, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	22, // 18: dpt.coord.v1.CoordinatorMessage.stand_down:type_name -> dpt.coord.v1.StandDown
+	22, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
 	5,  // 19: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
 	9,  // 20: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
 	11, // 21: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
-	20, // 22: dpt.coord.v1.CoordinatorMessage.stalled:type_name -> dpt.coord.v1.Stalled
+	20, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
 	6,  // 23: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
-	8,  // 24: dpt.coord.v1.Ready.held:type_name -> dpt.coord.v1.Held
+	8,  // 24: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
 	12, // 25: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
 	14, // 26: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
 	15, // 27: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
@@ -2921,10 +2899,10 @@ func file_coord_proto_init() {
 		(*WorkerMessage_Heartbeat)(nil),
 		(*WorkerMessage_Leave)(nil),
 		(*WorkerMessage_Progress)(nil),
-		(*WorkerMessage_Standby)(nil),
-		(*WorkerMessage_Probed)(nil),
-		(*WorkerMessage_Unfit)(nil),
-		(*WorkerMessage_Awaited)(nil),
+		(*WorkerMessage_Suspended)(nil),
+		(*WorkerMessage_ProbeResult)(nil),
+		(*WorkerMessage_Incompatible)(nil),
+		(*WorkerMessage_StallReport)(nil),
 	}
 	file_coord_proto_msgTypes[1].OneofWrappers = []any{
 		(*CoordinatorMessage_Welcome)(nil),
@@ -2933,11 +2911,11 @@ func file_coord_proto_init() {
 		(*CoordinatorMessage_Evaluate)(nil),
 		(*CoordinatorMessage_Finish)(nil),
 		(*CoordinatorMessage_Heartbeat)(nil),
-		(*CoordinatorMessage_StandDown)(nil),
+		(*CoordinatorMessage_Suspend)(nil),
 		(*CoordinatorMessage_Idle)(nil),
 		(*CoordinatorMessage_Probe)(nil),
 		(*CoordinatorMessage_Notice)(nil),
-		(*CoordinatorMessage_Stalled)(nil),
+		(*CoordinatorMessage_StallQuery)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -928,7 +928,7 @@ func (x *StepList) GetSteps() []*JobStep {
 // TraceSteps comes from the user.
 type TraceSteps struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Most          int32                  `protobuf:"varint,1,opt,name=most,proto3" json:"most,omitempty"` // of them, the last ones; 0: all that the leader keeps
+	Limit         int32                  `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"` // of them, the last ones; 0: all that the leader keeps
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -963,9 +963,9 @@ func (*TraceSteps) Descriptor() ([]byte, []int) {
 	return file_jobs_proto_rawDescGZIP(), []int{12}
 }
 
-func (x *TraceSteps) GetMost() int32 {
+func (x *TraceSteps) GetLimit() int32 {
 	if x != nil {
-		return x.Most
+		return x.Limit
 	}
 	return 0
 }
@@ -1352,27 +1352,27 @@ func (x *ReadJobFile) GetOffset() int64 {
 	return 0
 }
 
-type FilePiece struct {
+type FileChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"` // up to 1 MiB
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FilePiece) Reset() {
-	*x = FilePiece{}
+func (x *FileChunk) Reset() {
+	*x = FileChunk{}
 	mi := &file_jobs_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FilePiece) String() string {
+func (x *FileChunk) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FilePiece) ProtoMessage() {}
+func (*FileChunk) ProtoMessage() {}
 
-func (x *FilePiece) ProtoReflect() protoreflect.Message {
+func (x *FileChunk) ProtoReflect() protoreflect.Message {
 	mi := &file_jobs_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1384,12 +1384,12 @@ func (x *FilePiece) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FilePiece.ProtoReflect.Descriptor instead.
-func (*FilePiece) Descriptor() ([]byte, []int) {
+// Deprecated: Use FileChunk.ProtoReflect.Descriptor instead.
+func (*FileChunk) Descriptor() ([]byte, []int) {
 	return file_jobs_proto_rawDescGZIP(), []int{19}
 }
 
-func (x *FilePiece) GetData() []byte {
+func (x *FileChunk) GetData() []byte {
 	if x != nil {
 		return x.Data
 	}
@@ -1402,7 +1402,7 @@ type Cluster struct {
 	Generation uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"` // of the ring that computes; 0 while there is none
 	Workers    []*Worker              `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`        // all that are connected: by rank, then the others by id
 	Ready      int32                  `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`           // of the workers: hold the job's model, and can take part
-	Wanted     int32                  `protobuf:"varint,4,opt,name=wanted,proto3" json:"wanted,omitempty"`         // workers that the next generation needs
+	Required   int32                  `protobuf:"varint,4,opt,name=required,proto3" json:"required,omitempty"`     // workers that the next generation needs
 	Waiting    string                 `protobuf:"bytes,5,opt,name=waiting,proto3" json:"waiting,omitempty"`        // what the job waits for, and how to end that; empty if for nothing
 	// An evaluation under way: of how many examples the outputs are there. Absent while there is none.
 	Evaluation    *EvaluationProgress `protobuf:"bytes,6,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
@@ -1461,9 +1461,9 @@ func (x *Cluster) GetReady() int32 {
 	return 0
 }
 
-func (x *Cluster) GetWanted() int32 {
+func (x *Cluster) GetRequired() int32 {
 	if x != nil {
-		return x.Wanted
+		return x.Required
 	}
 	return 0
 }
@@ -1879,10 +1879,10 @@ const file_jobs_proto_rawDesc = "" +
 	"\athrough\x18\x03 \x01(\x03R\athrough\x12\x16\n" +
 	"\x06points\x18\x04 \x01(\x05R\x06points\"7\n" +
 	"\bStepList\x12+\n" +
-	"\x05steps\x18\x01 \x03(\v2\x15.dpt.coord.v1.JobStepR\x05steps\" \n" +
+	"\x05steps\x18\x01 \x03(\v2\x15.dpt.coord.v1.JobStepR\x05steps\"\"\n" +
 	"\n" +
-	"TraceSteps\x12\x12\n" +
-	"\x04most\x18\x01 \x01(\x05R\x04most\";\n" +
+	"TraceSteps\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\x05R\x05limit\";\n" +
 	"\n" +
 	"StepTraces\x12-\n" +
 	"\x05steps\x18\x01 \x03(\v2\x17.dpt.coord.v1.StepTraceR\x05steps\"\xc2\x01\n" +
@@ -1912,15 +1912,15 @@ const file_jobs_proto_rawDesc = "" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\"\x1f\n" +
-	"\tFilePiece\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xe3\x01\n" +
+	"\tFileChunk\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xe7\x01\n" +
 	"\aCluster\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12.\n" +
 	"\aworkers\x18\x02 \x03(\v2\x14.dpt.coord.v1.WorkerR\aworkers\x12\x14\n" +
-	"\x05ready\x18\x03 \x01(\x05R\x05ready\x12\x16\n" +
-	"\x06wanted\x18\x04 \x01(\x05R\x06wanted\x12\x18\n" +
+	"\x05ready\x18\x03 \x01(\x05R\x05ready\x12\x1a\n" +
+	"\brequired\x18\x04 \x01(\x05R\brequired\x12\x18\n" +
 	"\awaiting\x18\x05 \x01(\tR\awaiting\x12@\n" +
 	"\n" +
 	"evaluation\x18\x06 \x01(\v2 .dpt.coord.v1.EvaluationProgressR\n" +
@@ -1967,7 +1967,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x05Steps\x12\x17.dpt.coord.v1.ListSteps\x1a\x16.dpt.coord.v1.StepList\x12;\n" +
 	"\x05Trace\x12\x18.dpt.coord.v1.TraceSteps\x1a\x18.dpt.coord.v1.StepTraces\x129\n" +
 	"\x05Files\x12\x17.dpt.coord.v1.ListFiles\x1a\x15.dpt.coord.v1.JobFile0\x01\x12@\n" +
-	"\bReadFile\x12\x19.dpt.coord.v1.ReadJobFile\x1a\x17.dpt.coord.v1.FilePiece0\x01B+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
+	"\bReadFile\x12\x19.dpt.coord.v1.ReadJobFile\x1a\x17.dpt.coord.v1.FileChunk0\x01B+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
 
 var (
 	file_jobs_proto_rawDescOnce sync.Once
@@ -2002,7 +2002,7 @@ var file_jobs_proto_goTypes = []any{
 	(*ListFiles)(nil),          // 16: dpt.coord.v1.ListFiles
 	(*JobFile)(nil),            // 17: dpt.coord.v1.JobFile
 	(*ReadJobFile)(nil),        // 18: dpt.coord.v1.ReadJobFile
-	(*FilePiece)(nil),          // 19: dpt.coord.v1.FilePiece
+	(*FileChunk)(nil),          // 19: dpt.coord.v1.FileChunk
 	(*Cluster)(nil),            // 20: dpt.coord.v1.Cluster
 	(*EvaluationProgress)(nil), // 21: dpt.coord.v1.EvaluationProgress
 	(*Worker)(nil),             // 22: dpt.coord.v1.Worker
@@ -2041,7 +2041,7 @@ var file_jobs_proto_depIdxs = []int32{
 	11, // 29: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
 	13, // 30: dpt.coord.v1.Jobs.Trace:output_type -> dpt.coord.v1.StepTraces
 	17, // 31: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
-	19, // 32: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FilePiece
+	19, // 32: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
 	24, // [24:33] is the sub-list for method output_type
 	15, // [15:24] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name

@@ -67,7 +67,7 @@ type JobsClient interface {
 	// written it. Each file comes when its digest is known. Before that it ends ABORTED.
 	Files(ctx context.Context, in *ListFiles, opts ...grpc.CallOption) (grpc.ServerStreamingClient[JobFile], error)
 	// ReadFile streams one of these files.
-	ReadFile(ctx context.Context, in *ReadJobFile, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FilePiece], error)
+	ReadFile(ctx context.Context, in *ReadJobFile, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FileChunk], error)
 }
 
 type jobsClient struct {
@@ -176,13 +176,13 @@ func (c *jobsClient) Files(ctx context.Context, in *ListFiles, opts ...grpc.Call
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Jobs_FilesClient = grpc.ServerStreamingClient[JobFile]
 
-func (c *jobsClient) ReadFile(ctx context.Context, in *ReadJobFile, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FilePiece], error) {
+func (c *jobsClient) ReadFile(ctx context.Context, in *ReadJobFile, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FileChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Jobs_ServiceDesc.Streams[2], Jobs_ReadFile_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	x := &grpc.GenericClientStream[ReadJobFile, FilePiece]{ClientStream: stream}
+	x := &grpc.GenericClientStream[ReadJobFile, FileChunk]{ClientStream: stream}
 	if err := x.ClientStream.SendMsg(in); err != nil {
 		return nil, err
 	}
@@ -193,7 +193,7 @@ func (c *jobsClient) ReadFile(ctx context.Context, in *ReadJobFile, opts ...grpc
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Jobs_ReadFileClient = grpc.ServerStreamingClient[FilePiece]
+type Jobs_ReadFileClient = grpc.ServerStreamingClient[FileChunk]
 
 // JobsServer is the server API for Jobs service.
 // All implementations must embed UnimplementedJobsServer
@@ -230,7 +230,7 @@ type JobsServer interface {
 	// written it. Each file comes when its digest is known. Before that it ends ABORTED.
 	Files(*ListFiles, grpc.ServerStreamingServer[JobFile]) error
 	// ReadFile streams one of these files.
-	ReadFile(*ReadJobFile, grpc.ServerStreamingServer[FilePiece]) error
+	ReadFile(*ReadJobFile, grpc.ServerStreamingServer[FileChunk]) error
 	mustEmbedUnimplementedJobsServer()
 }
 
@@ -265,7 +265,7 @@ func (UnimplementedJobsServer) Trace(context.Context, *TraceSteps) (*StepTraces,
 func (UnimplementedJobsServer) Files(*ListFiles, grpc.ServerStreamingServer[JobFile]) error {
 	return status.Error(codes.Unimplemented, "method Files not implemented")
 }
-func (UnimplementedJobsServer) ReadFile(*ReadJobFile, grpc.ServerStreamingServer[FilePiece]) error {
+func (UnimplementedJobsServer) ReadFile(*ReadJobFile, grpc.ServerStreamingServer[FileChunk]) error {
 	return status.Error(codes.Unimplemented, "method ReadFile not implemented")
 }
 func (UnimplementedJobsServer) mustEmbedUnimplementedJobsServer() {}
@@ -424,11 +424,11 @@ func _Jobs_ReadFile_Handler(srv interface{}, stream grpc.ServerStream) error {
 	if err := stream.RecvMsg(m); err != nil {
 		return err
 	}
-	return srv.(JobsServer).ReadFile(m, &grpc.GenericServerStream[ReadJobFile, FilePiece]{ServerStream: stream})
+	return srv.(JobsServer).ReadFile(m, &grpc.GenericServerStream[ReadJobFile, FileChunk]{ServerStream: stream})
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Jobs_ReadFileServer = grpc.ServerStreamingServer[FilePiece]
+type Jobs_ReadFileServer = grpc.ServerStreamingServer[FileChunk]
 
 // Jobs_ServiceDesc is the grpc.ServiceDesc for Jobs service.
 // It's only intended for direct use with grpc.RegisterService,

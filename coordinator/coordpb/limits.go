@@ -11,7 +11,7 @@ const (
 	// MaxFirstSettings bounds those in a client's first request on a connection: little is read of
 	// strangers. A client with longer ones asks something else before.
 	MaxFirstSettings = 4 << 10
-	// PieceSize is the number of bytes of a blob that a message carries; MaxPieceSize is the bound.
-	PieceSize    = 256 << 10
-	MaxPieceSize = 1 << 20
+	// ChunkSize is the number of bytes of a blob that a message carries; MaxChunkSize is the bound.
+	ChunkSize    = 256 << 10
+	MaxChunkSize = 1 << 20
 )

@@ -234,8 +234,8 @@ func (x *FetchModel) GetOffset() int64 {
 	return 0
 }
 
-// ModelPiece comes from the replica.
-type ModelPiece struct {
+// ModelChunk comes from the replica.
+type ModelChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`    // the next bytes, at most 1 MiB
 	Ahead         int32                  `protobuf:"varint,2,opt,name=ahead,proto3" json:"ahead,omitempty"` // in a message without data: how many workers are served before this one
@@ -243,20 +243,20 @@ type ModelPiece struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ModelPiece) Reset() {
-	*x = ModelPiece{}
+func (x *ModelChunk) Reset() {
+	*x = ModelChunk{}
 	mi := &file_models_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ModelPiece) String() string {
+func (x *ModelChunk) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ModelPiece) ProtoMessage() {}
+func (*ModelChunk) ProtoMessage() {}
 
-func (x *ModelPiece) ProtoReflect() protoreflect.Message {
+func (x *ModelChunk) ProtoReflect() protoreflect.Message {
 	mi := &file_models_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -268,19 +268,19 @@ func (x *ModelPiece) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ModelPiece.ProtoReflect.Descriptor instead.
-func (*ModelPiece) Descriptor() ([]byte, []int) {
+// Deprecated: Use ModelChunk.ProtoReflect.Descriptor instead.
+func (*ModelChunk) Descriptor() ([]byte, []int) {
 	return file_models_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *ModelPiece) GetData() []byte {
+func (x *ModelChunk) GetData() []byte {
 	if x != nil {
 		return x.Data
 	}
 	return nil
 }
 
-func (x *ModelPiece) GetAhead() int32 {
+func (x *ModelChunk) GetAhead() int32 {
 	if x != nil {
 		return x.Ahead
 	}
@@ -307,12 +307,12 @@ const file_models_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\"6\n" +
 	"\n" +
-	"ModelPiece\x12\x12\n" +
+	"ModelChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x14\n" +
 	"\x05ahead\x18\x02 \x01(\x05R\x05ahead2\x8a\x01\n" +
 	"\x06Models\x12A\n" +
 	"\bDescribe\x12\x1b.dpt.coord.v1.DescribeModel\x1a\x18.dpt.coord.v1.ModelFiles\x12=\n" +
-	"\x05Fetch\x12\x18.dpt.coord.v1.FetchModel\x1a\x18.dpt.coord.v1.ModelPiece0\x01B+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
+	"\x05Fetch\x12\x18.dpt.coord.v1.FetchModel\x1a\x18.dpt.coord.v1.ModelChunk0\x01B+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
 
 var (
 	file_models_proto_rawDescOnce sync.Once
@@ -332,14 +332,14 @@ var file_models_proto_goTypes = []any{
 	(*ModelFiles)(nil),    // 1: dpt.coord.v1.ModelFiles
 	(*ModelFile)(nil),     // 2: dpt.coord.v1.ModelFile
 	(*FetchModel)(nil),    // 3: dpt.coord.v1.FetchModel
-	(*ModelPiece)(nil),    // 4: dpt.coord.v1.ModelPiece
+	(*ModelChunk)(nil),    // 4: dpt.coord.v1.ModelChunk
 }
 var file_models_proto_depIdxs = []int32{
 	2, // 0: dpt.coord.v1.ModelFiles.files:type_name -> dpt.coord.v1.ModelFile
 	0, // 1: dpt.coord.v1.Models.Describe:input_type -> dpt.coord.v1.DescribeModel
 	3, // 2: dpt.coord.v1.Models.Fetch:input_type -> dpt.coord.v1.FetchModel
 	1, // 3: dpt.coord.v1.Models.Describe:output_type -> dpt.coord.v1.ModelFiles
-	4, // 4: dpt.coord.v1.Models.Fetch:output_type -> dpt.coord.v1.ModelPiece
+	4, // 4: dpt.coord.v1.Models.Fetch:output_type -> dpt.coord.v1.ModelChunk
 	3, // [3:5] is the sub-list for method output_type
 	1, // [1:3] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name

@@ -36,7 +36,7 @@ type ModelsClient interface {
 	Describe(ctx context.Context, in *DescribeModel, opts ...grpc.CallOption) (*ModelFiles, error)
 	// Fetch streams a file of weights from an offset to its end. Where many workers fetch at the same
 	// time, some wait for their turn.
-	Fetch(ctx context.Context, in *FetchModel, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ModelPiece], error)
+	Fetch(ctx context.Context, in *FetchModel, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ModelChunk], error)
 }
 
 type modelsClient struct {
@@ -57,13 +57,13 @@ func (c *modelsClient) Describe(ctx context.Context, in *DescribeModel, opts ...
 	return out, nil
 }
 
-func (c *modelsClient) Fetch(ctx context.Context, in *FetchModel, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ModelPiece], error) {
+func (c *modelsClient) Fetch(ctx context.Context, in *FetchModel, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ModelChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Models_ServiceDesc.Streams[0], Models_Fetch_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	x := &grpc.GenericClientStream[FetchModel, ModelPiece]{ClientStream: stream}
+	x := &grpc.GenericClientStream[FetchModel, ModelChunk]{ClientStream: stream}
 	if err := x.ClientStream.SendMsg(in); err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (c *modelsClient) Fetch(ctx context.Context, in *FetchModel, opts ...grpc.C
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Models_FetchClient = grpc.ServerStreamingClient[ModelPiece]
+type Models_FetchClient = grpc.ServerStreamingClient[ModelChunk]
 
 // ModelsServer is the server API for Models service.
 // All implementations must embed UnimplementedModelsServer
@@ -87,7 +87,7 @@ type ModelsServer interface {
 	Describe(context.Context, *DescribeModel) (*ModelFiles, error)
 	// Fetch streams a file of weights from an offset to its end. Where many workers fetch at the same
 	// time, some wait for their turn.
-	Fetch(*FetchModel, grpc.ServerStreamingServer[ModelPiece]) error
+	Fetch(*FetchModel, grpc.ServerStreamingServer[ModelChunk]) error
 	mustEmbedUnimplementedModelsServer()
 }
 
@@ -101,7 +101,7 @@ type UnimplementedModelsServer struct{}
 func (UnimplementedModelsServer) Describe(context.Context, *DescribeModel) (*ModelFiles, error) {
 	return nil, status.Error(codes.Unimplemented, "method Describe not implemented")
 }
-func (UnimplementedModelsServer) Fetch(*FetchModel, grpc.ServerStreamingServer[ModelPiece]) error {
+func (UnimplementedModelsServer) Fetch(*FetchModel, grpc.ServerStreamingServer[ModelChunk]) error {
 	return status.Error(codes.Unimplemented, "method Fetch not implemented")
 }
 func (UnimplementedModelsServer) mustEmbedUnimplementedModelsServer() {}
@@ -148,11 +148,11 @@ func _Models_Fetch_Handler(srv interface{}, stream grpc.ServerStream) error {
 	if err := stream.RecvMsg(m); err != nil {
 		return err
 	}
-	return srv.(ModelsServer).Fetch(m, &grpc.GenericServerStream[FetchModel, ModelPiece]{ServerStream: stream})
+	return srv.(ModelsServer).Fetch(m, &grpc.GenericServerStream[FetchModel, ModelChunk]{ServerStream: stream})
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Models_FetchServer = grpc.ServerStreamingServer[ModelPiece]
+type Models_FetchServer = grpc.ServerStreamingServer[ModelChunk]
 
 // Models_ServiceDesc is the grpc.ServiceDesc for Models service.
 // It's only intended for direct use with grpc.RegisterService,

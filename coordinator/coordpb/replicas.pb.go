@@ -367,8 +367,8 @@ func (*ReplicaFinishedAck) Descriptor() ([]byte, []int) {
 	return file_replicas_proto_rawDescGZIP(), []int{6}
 }
 
-// ReplicaHolds comes from the replica and replaces what it reported before.
-type ReplicaHolds struct {
+// BlobReport comes from the replica and replaces what it reported before.
+type BlobReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	WorkerAddr    string                 `protobuf:"bytes,2,opt,name=worker_addr,json=workerAddr,proto3" json:"worker_addr,omitempty"` // host:port where it serves Blobs
@@ -379,20 +379,20 @@ type ReplicaHolds struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ReplicaHolds) Reset() {
-	*x = ReplicaHolds{}
+func (x *BlobReport) Reset() {
+	*x = BlobReport{}
 	mi := &file_replicas_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ReplicaHolds) String() string {
+func (x *BlobReport) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ReplicaHolds) ProtoMessage() {}
+func (*BlobReport) ProtoMessage() {}
 
-func (x *ReplicaHolds) ProtoReflect() protoreflect.Message {
+func (x *BlobReport) ProtoReflect() protoreflect.Message {
 	mi := &file_replicas_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -404,66 +404,66 @@ func (x *ReplicaHolds) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ReplicaHolds.ProtoReflect.Descriptor instead.
-func (*ReplicaHolds) Descriptor() ([]byte, []int) {
+// Deprecated: Use BlobReport.ProtoReflect.Descriptor instead.
+func (*BlobReport) Descriptor() ([]byte, []int) {
 	return file_replicas_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *ReplicaHolds) GetId() string {
+func (x *BlobReport) GetId() string {
 	if x != nil {
 		return x.Id
 	}
 	return ""
 }
 
-func (x *ReplicaHolds) GetWorkerAddr() string {
+func (x *BlobReport) GetWorkerAddr() string {
 	if x != nil {
 		return x.WorkerAddr
 	}
 	return ""
 }
 
-func (x *ReplicaHolds) GetDigests() [][]byte {
+func (x *BlobReport) GetDigests() [][]byte {
 	if x != nil {
 		return x.Digests
 	}
 	return nil
 }
 
-func (x *ReplicaHolds) GetGeneration() uint64 {
+func (x *BlobReport) GetGeneration() uint64 {
 	if x != nil {
 		return x.Generation
 	}
 	return 0
 }
 
-func (x *ReplicaHolds) GetStep() int64 {
+func (x *BlobReport) GetStep() int64 {
 	if x != nil {
 		return x.Step
 	}
 	return 0
 }
 
-type ReplicaHoldsAck struct {
+type BlobReportAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ReplicaHoldsAck) Reset() {
-	*x = ReplicaHoldsAck{}
+func (x *BlobReportAck) Reset() {
+	*x = BlobReportAck{}
 	mi := &file_replicas_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ReplicaHoldsAck) String() string {
+func (x *BlobReportAck) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ReplicaHoldsAck) ProtoMessage() {}
+func (*BlobReportAck) ProtoMessage() {}
 
-func (x *ReplicaHoldsAck) ProtoReflect() protoreflect.Message {
+func (x *BlobReportAck) ProtoReflect() protoreflect.Message {
 	mi := &file_replicas_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -475,8 +475,8 @@ func (x *ReplicaHoldsAck) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ReplicaHoldsAck.ProtoReflect.Descriptor instead.
-func (*ReplicaHoldsAck) Descriptor() ([]byte, []int) {
+// Deprecated: Use BlobReportAck.ProtoReflect.Descriptor instead.
+func (*BlobReportAck) Descriptor() ([]byte, []int) {
 	return file_replicas_proto_rawDescGZIP(), []int{8}
 }
 
@@ -503,8 +503,9 @@ const file_replicas_proto_rawDesc = "" +
 	"\acluster\x18\x03 \x01(\tR\acluster\"!\n" +
 	"\x0fReplicaFinished\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x14\n" +
-	"\x12ReplicaFinishedAck\"\x8d\x01\n" +
-	"\fReplicaHolds\x12\x0e\n" +
+	"\x12ReplicaFinishedAck\"\x8b\x01\n" +
+	"\n" +
+	"BlobReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vworker_addr\x18\x02 \x01(\tR\n" +
 	"workerAddr\x12\x18\n" +
@@ -512,14 +513,14 @@ const file_replicas_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
-	"\x04step\x18\x05 \x01(\x03R\x04step\"\x11\n" +
-	"\x0fReplicaHoldsAck2\xdb\x02\n" +
+	"\x04step\x18\x05 \x01(\x03R\x04step\"\x0f\n" +
+	"\rBlobReportAck2\xdd\x02\n" +
 	"\bReplicas\x12@\n" +
 	"\aMembers\x12\x1a.dpt.coord.v1.ListReplicas\x1a\x19.dpt.coord.v1.ReplicaList\x12:\n" +
 	"\x03Add\x12\x18.dpt.coord.v1.AddReplica\x1a\x19.dpt.coord.v1.ReplicaList\x12@\n" +
 	"\x06Remove\x12\x1b.dpt.coord.v1.RemoveReplica\x1a\x19.dpt.coord.v1.ReplicaList\x12K\n" +
-	"\bFinished\x12\x1d.dpt.coord.v1.ReplicaFinished\x1a .dpt.coord.v1.ReplicaFinishedAck\x12B\n" +
-	"\x05Holds\x12\x1a.dpt.coord.v1.ReplicaHolds\x1a\x1d.dpt.coord.v1.ReplicaHoldsAckB+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
+	"\bFinished\x12\x1d.dpt.coord.v1.ReplicaFinished\x1a .dpt.coord.v1.ReplicaFinishedAck\x12D\n" +
+	"\vReportBlobs\x12\x18.dpt.coord.v1.BlobReport\x1a\x1b.dpt.coord.v1.BlobReportAckB+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
 
 var (
 	file_replicas_proto_rawDescOnce sync.Once
@@ -542,8 +543,8 @@ var file_replicas_proto_goTypes = []any{
 	(*ReplicaList)(nil),        // 4: dpt.coord.v1.ReplicaList
 	(*ReplicaFinished)(nil),    // 5: dpt.coord.v1.ReplicaFinished
 	(*ReplicaFinishedAck)(nil), // 6: dpt.coord.v1.ReplicaFinishedAck
-	(*ReplicaHolds)(nil),       // 7: dpt.coord.v1.ReplicaHolds
-	(*ReplicaHoldsAck)(nil),    // 8: dpt.coord.v1.ReplicaHoldsAck
+	(*BlobReport)(nil),         // 7: dpt.coord.v1.BlobReport
+	(*BlobReportAck)(nil),      // 8: dpt.coord.v1.BlobReportAck
 }
 var file_replicas_proto_depIdxs = []int32{
 	0, // 0: dpt.coord.v1.AddReplica.replica:type_name -> dpt.coord.v1.Replica
@@ -552,12 +553,12 @@ var file_replicas_proto_depIdxs = []int32{
 	2, // 3: dpt.coord.v1.Replicas.Add:input_type -> dpt.coord.v1.AddReplica
 	3, // 4: dpt.coord.v1.Replicas.Remove:input_type -> dpt.coord.v1.RemoveReplica
 	5, // 5: dpt.coord.v1.Replicas.Finished:input_type -> dpt.coord.v1.ReplicaFinished
-	7, // 6: dpt.coord.v1.Replicas.Holds:input_type -> dpt.coord.v1.ReplicaHolds
+	7, // 6: dpt.coord.v1.Replicas.ReportBlobs:input_type -> dpt.coord.v1.BlobReport
 	4, // 7: dpt.coord.v1.Replicas.Members:output_type -> dpt.coord.v1.ReplicaList
 	4, // 8: dpt.coord.v1.Replicas.Add:output_type -> dpt.coord.v1.ReplicaList
 	4, // 9: dpt.coord.v1.Replicas.Remove:output_type -> dpt.coord.v1.ReplicaList
 	6, // 10: dpt.coord.v1.Replicas.Finished:output_type -> dpt.coord.v1.ReplicaFinishedAck
-	8, // 11: dpt.coord.v1.Replicas.Holds:output_type -> dpt.coord.v1.ReplicaHoldsAck
+	8, // 11: dpt.coord.v1.Replicas.ReportBlobs:output_type -> dpt.coord.v1.BlobReportAck
 	7, // [7:12] is the sub-list for method output_type
 	2, // [2:7] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name

@@ -21,11 +21,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Replicas_Members_FullMethodName  = "/dpt.coord.v1.Replicas/Members"
-	Replicas_Add_FullMethodName      = "/dpt.coord.v1.Replicas/Add"
-	Replicas_Remove_FullMethodName   = "/dpt.coord.v1.Replicas/Remove"
-	Replicas_Finished_FullMethodName = "/dpt.coord.v1.Replicas/Finished"
-	Replicas_Holds_FullMethodName    = "/dpt.coord.v1.Replicas/Holds"
+	Replicas_Members_FullMethodName     = "/dpt.coord.v1.Replicas/Members"
+	Replicas_Add_FullMethodName         = "/dpt.coord.v1.Replicas/Add"
+	Replicas_Remove_FullMethodName      = "/dpt.coord.v1.Replicas/Remove"
+	Replicas_Finished_FullMethodName    = "/dpt.coord.v1.Replicas/Finished"
+	Replicas_ReportBlobs_FullMethodName = "/dpt.coord.v1.Replicas/ReportBlobs"
 )
 
 // ReplicasClient is the client API for Replicas service.
@@ -47,7 +47,7 @@ type ReplicasClient interface {
 	// leader need not wait for it.
 	Finished(ctx context.Context, in *ReplicaFinished, opts ...grpc.CallOption) (*ReplicaFinishedAck, error)
 	// Holds tells the leader which blobs a replica has, and where others can fetch them.
-	Holds(ctx context.Context, in *ReplicaHolds, opts ...grpc.CallOption) (*ReplicaHoldsAck, error)
+	ReportBlobs(ctx context.Context, in *BlobReport, opts ...grpc.CallOption) (*BlobReportAck, error)
 }
 
 type replicasClient struct {
@@ -98,10 +98,10 @@ func (c *replicasClient) Finished(ctx context.Context, in *ReplicaFinished, opts
 	return out, nil
 }
 
-func (c *replicasClient) Holds(ctx context.Context, in *ReplicaHolds, opts ...grpc.CallOption) (*ReplicaHoldsAck, error) {
+func (c *replicasClient) ReportBlobs(ctx context.Context, in *BlobReport, opts ...grpc.CallOption) (*BlobReportAck, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ReplicaHoldsAck)
-	err := c.cc.Invoke(ctx, Replicas_Holds_FullMethodName, in, out, cOpts...)
+	out := new(BlobReportAck)
+	err := c.cc.Invoke(ctx, Replicas_ReportBlobs_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +127,7 @@ type ReplicasServer interface {
 	// leader need not wait for it.
 	Finished(context.Context, *ReplicaFinished) (*ReplicaFinishedAck, error)
 	// Holds tells the leader which blobs a replica has, and where others can fetch them.
-	Holds(context.Context, *ReplicaHolds) (*ReplicaHoldsAck, error)
+	ReportBlobs(context.Context, *BlobReport) (*BlobReportAck, error)
 	mustEmbedUnimplementedReplicasServer()
 }
 
@@ -150,8 +150,8 @@ func (UnimplementedReplicasServer) Remove(context.Context, *RemoveReplica) (*Rep
 func (UnimplementedReplicasServer) Finished(context.Context, *ReplicaFinished) (*ReplicaFinishedAck, error) {
 	return nil, status.Error(codes.Unimplemented, "method Finished not implemented")
 }
-func (UnimplementedReplicasServer) Holds(context.Context, *ReplicaHolds) (*ReplicaHoldsAck, error) {
-	return nil, status.Error(codes.Unimplemented, "method Holds not implemented")
+func (UnimplementedReplicasServer) ReportBlobs(context.Context, *BlobReport) (*BlobReportAck, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportBlobs not implemented")
 }
 func (UnimplementedReplicasServer) mustEmbedUnimplementedReplicasServer() {}
 func (UnimplementedReplicasServer) testEmbeddedByValue()                  {}
@@ -246,20 +246,20 @@ func _Replicas_Finished_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Replicas_Holds_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ReplicaHolds)
+func _Replicas_ReportBlobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BlobReport)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(ReplicasServer).Holds(ctx, in)
+		return srv.(ReplicasServer).ReportBlobs(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Replicas_Holds_FullMethodName,
+		FullMethod: Replicas_ReportBlobs_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ReplicasServer).Holds(ctx, req.(*ReplicaHolds))
+		return srv.(ReplicasServer).ReportBlobs(ctx, req.(*BlobReport))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -288,8 +288,8 @@ var Replicas_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Replicas_Finished_Handler,
 		},
 		{
-			MethodName: "Holds",
-			Handler:    _Replicas_Holds_Handler,
+			MethodName: "ReportBlobs",
+			Handler:    _Replicas_ReportBlobs_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -135,7 +135,7 @@ func describe(dir fs.FS) (*coordpb.ModelFiles, error) {
 }
 
 // Fetch implements coordpb.ModelsServer.
-func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[coordpb.ModelPiece]) error {
+func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[coordpb.ModelChunk]) error {
 	from, err := s.find(m.Digest)
 	if err != nil {
 		return err
@@ -170,7 +170,7 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 			continue
 		default:
 		}
-		if err := stream.Send(&coordpb.ModelPiece{Ahead: s.line.ahead(turn)}); err != nil {
+		if err := stream.Send(&coordpb.ModelChunk{Ahead: s.line.ahead(turn)}); err != nil {
 			return err
 		}
 		select {
@@ -187,12 +187,12 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 }
 
 // send sends a file to its end, and calls sent after each piece.
-func (s *Server) send(f io.Reader, stream grpc.ServerStreamingServer[coordpb.ModelPiece], sent func()) error {
-	piece := make([]byte, coordpb.PieceSize)
+func (s *Server) send(f io.Reader, stream grpc.ServerStreamingServer[coordpb.ModelChunk], sent func()) error {
+	piece := make([]byte, coordpb.ChunkSize)
 	for {
 		n, err := io.ReadFull(f, piece)
 		if n > 0 {
-			if err := stream.Send(&coordpb.ModelPiece{Data: piece[:n]}); err != nil {
+			if err := stream.Send(&coordpb.ModelChunk{Data: piece[:n]}); err != nil {
 				return err
 			}
 			sent()

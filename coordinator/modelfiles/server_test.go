@@ -24,14 +24,14 @@ import (
 type reader struct {
 	grpc.ServerStream
 	ctx    context.Context
-	pieces chan *coordpb.ModelPiece
+	pieces chan *coordpb.ModelChunk
 }
 
 func (r *reader) Context() context.Context { return r.ctx }
 
-func (r *reader) Send(m *coordpb.ModelPiece) error {
+func (r *reader) Send(m *coordpb.ModelChunk) error {
 	// The message is on its way when Send returns, so the caller may use its memory again.
-	m = &coordpb.ModelPiece{Data: bytes.Clone(m.Data), Ahead: m.Ahead}
+	m = &coordpb.ModelChunk{Data: bytes.Clone(m.Data), Ahead: m.Ahead}
 	select {
 	case r.pieces <- m:
 		return nil
@@ -42,7 +42,7 @@ func (r *reader) Send(m *coordpb.ModelPiece) error {
 
 // fetch begins to fetch; the error of the call goes to the channel.
 func fetch(ctx context.Context, s *Server, m *coordpb.FetchModel) (*reader, <-chan error) {
-	r := &reader{ctx: ctx, pieces: make(chan *coordpb.ModelPiece)}
+	r := &reader{ctx: ctx, pieces: make(chan *coordpb.ModelChunk)}
 	ended := make(chan error, 1)
 	go func() { ended <- s.Fetch(m, r); close(r.pieces) }()
 	return r, ended
@@ -122,7 +122,7 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	var streams []*reader
 	var ends []<-chan error
-	begin := func() *coordpb.ModelPiece {
+	begin := func() *coordpb.ModelChunk {
 		r, ended := fetch(ctx, s, ask)
 		streams, ends = append(streams, r), append(ends, ended)
 		return <-r.pieces

@@ -18,7 +18,7 @@ func TestFailedErrorSaysWhatIsKept(t *testing.T) {
 			Failure:   fsm.Failure{Step: 3, Reason: "why"},
 			Committed: ids.Step(committed),
 			Total:     9,
-			DataDir:   "d",
+			StateDir:  "d",
 		}
 		if got := err.Error(); !strings.HasSuffix(got, want) {
 			t.Errorf("after %d steps: %q, want it to end with %q", committed, got, want)

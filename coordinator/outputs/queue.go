@@ -25,7 +25,7 @@ var errPostponed = errors.New("its files are not read yet, and another job waits
 // come is recorded after the others.
 func RecordQueue(ctx context.Context, o Options, cache *job.Cache) error {
 	changes := o.Node.Changes()
-	done, err := openRecorded(filepath.Join(o.DataDir, "recorded.json"))
+	done, err := openRecorded(filepath.Join(o.StateDir, "recorded.json"))
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func recordJob(
 	cache *job.Cache,
 	changes <-chan struct{},
 ) error {
-	if rel, err := filepath.Rel(o.Dir, o.DataDir); err == nil && filepath.IsLocal(rel) {
+	if rel, err := filepath.Rel(o.Dir, o.StateDir); err == nil && filepath.IsLocal(rel) {
 		return fmt.Errorf("its output directory %s holds this replica's data directory", o.Dir)
 	}
 	j, err := loadWhileWanted(ctx, o, q, done, cache, changes)
@@ -156,7 +156,7 @@ func nextToRecord(o Options, done *recorded) (next fsm.Queued, err error) {
 	o.Node.View(func(m *fsm.Machine) { unqueued = m.Started() && m.Request().ID == "" })
 	if unqueued {
 		return next, fmt.Errorf("data directory %s holds one job that came by no queue, "+
-			"want that of a coordinator that serves one; use another --data-dir", o.DataDir)
+			"want that of a coordinator that serves one; use another --data-dir", o.StateDir)
 	}
 	for _, q := range done.lacking(o.Node) {
 		// What cannot be read is written again, or refused by name.

@@ -27,29 +27,16 @@ const (
 	AfterPrompts = "coordinator: after the prompts"
 )
 
-// Reporter is told of a job's progress as its outputs are written. Calls come one at a time and
-// must not block. A job that was over when the recorder started has none.
-type Reporter interface {
-	// Start is the first call: of total steps the log has committed those up to step.
-	Start(spec job.Spec, step, total ids.Step)
-	// Step reports a committed step; tokensPerSecond counts source and target tokens.
-	Step(r fsm.StepRecord, epoch int64, tokensPerSecond float64)
-	// Evaluation reports an evaluation, and whether it is the best so far.
-	Evaluation(e fsm.Evaluation, best bool)
-	// Stop is the last call: the job is over.
-	Stop()
-}
-
 // Options are what a Recorder works with.
 type Options struct {
 	Node  *replica.Node
 	Blobs *blobsync.Sync
 	// Dir is the output directory. RecordQueue makes a directory in it for each job, of its name.
 	Dir string
-	// DataDir is the replica's data directory, for messages.
-	DataDir string
+	// StateDir is the replica's data directory, for messages.
+	StateDir string
 	// Serve means that jobs come by the queue, so that the log may hold others than the recorder's.
-	Serve bool
+	Queue bool
 	// LogExamples adds the ids of the batch to every line of metrics.jsonl.
 	LogExamples bool
 	// Settled learns of the jobs that are done with, unless it is nil.
@@ -57,9 +44,13 @@ type Options struct {
 	// Overwrite lets a job take a directory that holds another job's outputs. These are lost.
 	Overwrite bool
 	// Version is the program's, and Flags are its flags, for job.json.
-	Version  string
-	Flags    map[string]string
-	Progress Reporter
+	Version string
+	Flags   map[string]string
+	// OnStart, OnStep and OnEvaluation, if not nil, are called as the outputs of a running job are
+	// written. See coordinator.Observer.
+	OnStart      func(spec job.Spec, step ids.Step)
+	OnStep       func(r fsm.StepRecord, tokensPerSecond float64)
+	OnEvaluation func(e fsm.Evaluation)
 	// Mark is called at the points that the constants name, unless it is nil.
 	Mark   func(point string)
 	Logger *slog.Logger
@@ -77,13 +68,13 @@ type FailedError struct {
 	fsm.Failure
 	Committed ids.Step // the last committed step
 	Total     ids.Step // of the whole job
-	DataDir   string
+	StateDir  string
 }
 
 func (e *FailedError) Error() string {
 	return fmt.Sprintf("the job failed at step %d of %d: %s; "+
 		"the same data would fail again: correct it and start the job with another --out or --data-dir%s",
-		e.Step, e.Total, e.Reason, WhatIsKept(e.Committed, e.Total, e.DataDir))
+		e.Step, e.Total, e.Reason, WhatIsKept(e.Committed, e.Total, e.StateDir))
 }
 
 // WhatIsKept ends the sentence that a job cannot go on with the steps that its log holds: in
@@ -267,9 +258,11 @@ func (r *Recorder) open(s jobState) (err error) {
 	}
 	if s.step > 0 {
 		r.opts.Logger.Info("job goes on from its committed step",
-			"step", s.step, "of", s.total, "data_dir", r.opts.DataDir)
+			"step", s.step, "of", s.total, "data_dir", r.opts.StateDir)
 	}
-	r.opts.Progress.Start(r.job.Spec, s.step, s.total)
+	if r.opts.OnStart != nil {
+		r.opts.OnStart(r.job.Spec, s.step)
+	}
 	return nil
 }
 
@@ -289,8 +282,8 @@ func (r *Recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 			return err
 		}
 		r.opts.mark(AfterOutput)
-		if report {
-			r.opts.Progress.Step(rec, p.Epoch, tokensPerSecond(rec, p))
+		if report && r.opts.OnStep != nil {
+			r.opts.OnStep(rec, tokensPerSecond(rec, p))
 		}
 	}
 	return nil
@@ -306,9 +299,9 @@ func (r *Recorder) recordEvaluations(s jobState) error {
 	if err := r.writer.writeEvaluations(s.evaluations); err != nil {
 		return err
 	}
-	if r.evaluations >= 0 {
+	if r.evaluations >= 0 && r.opts.OnEvaluation != nil {
 		for _, e := range s.evaluations[min(r.evaluations, n):] {
-			r.opts.Progress.Evaluation(e, s.best == e.Step)
+			r.opts.OnEvaluation(e)
 		}
 	}
 	r.evaluations = n
@@ -317,9 +310,6 @@ func (r *Recorder) recordEvaluations(s jobState) error {
 
 // recordEnd records how a job that is over has ended: with results, or with an error.
 func (r *Recorder) recordEnd(ctx context.Context, s jobState) (done bool, err error) {
-	if !r.alreadyOver {
-		r.opts.Progress.Stop()
-	}
 	if s.finished {
 		r.opts.mark(BeforePrompts)
 		if err := r.writeResults(ctx); err != nil {
@@ -344,7 +334,7 @@ func (r *Recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 	case err != nil:
 		return false, err
 	case s.failure != nil:
-		return false, &FailedError{Failure: *s.failure, Committed: s.step, Total: s.total, DataDir: r.opts.DataDir}
+		return false, &FailedError{Failure: *s.failure, Committed: s.step, Total: s.total, StateDir: r.opts.StateDir}
 	}
 	return false, errCancelled
 }
@@ -361,7 +351,7 @@ func (r *Recorder) writeJobFile() (err error) {
 // job of the queue that is over. It reports whether the log still holds the job.
 func (r *Recorder) view(f func(m *fsm.Machine)) (found bool) {
 	r.opts.Node.View(func(m *fsm.Machine) {
-		if !r.opts.Serve || m.JobID() == r.job.ID {
+		if !r.opts.Queue || m.JobID() == r.job.ID {
 			f(m)
 			found = true
 			return
@@ -387,20 +377,20 @@ func (r *Recorder) checkJob() error {
 	})
 	switch {
 	case err != nil:
-		return fmt.Errorf("data directory %s: %w", r.opts.DataDir, err)
+		return fmt.Errorf("data directory %s: %w", r.opts.StateDir, err)
 	case diff == "":
 		return nil
-	case r.opts.Serve:
+	case r.opts.Queue:
 		return fmt.Errorf("job %s in the log differs from the one that this replica has loaded: %s; "+
 			"every replica needs the same data and models", r.job.ID, diff)
 	case r.opts.Node.Alone() && failure != nil:
 		return fmt.Errorf("data directory %s holds a job that failed at step %d (%s), and this is another one: %s; "+
 			"start it with another --out or --data-dir, or delete %s",
-			r.opts.DataDir, failure.Step, failure.Reason, diff, r.opts.DataDir)
+			r.opts.StateDir, failure.Step, failure.Reason, diff, r.opts.StateDir)
 	case r.opts.Node.Alone():
 		return fmt.Errorf("data directory %s holds another job: %s; "+
-			"use another --out or --data-dir, or the settings it was started with", r.opts.DataDir, diff)
+			"use another --out or --data-dir, or the settings it was started with", r.opts.StateDir, diff)
 	}
 	return fmt.Errorf("the replicas' log in %s holds another job than replica %s is started with: %s; "+
-		"every replica needs the same settings, data and model", r.opts.DataDir, r.opts.Node.ID(), diff)
+		"every replica needs the same settings, data and model", r.opts.StateDir, r.opts.Node.ID(), diff)
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/dptune/dpt/internal/injected"
 )
 
 // errDamaged is wrapped by every error about data on disk that cannot be trusted.
@@ -131,7 +133,7 @@ func (l *checkedLog) GetLog(index uint64, entry *raft.Log) error {
 		return l.halt(fmt.Errorf("raft log %s: entry %d: %w: found entry %d in its place",
 			l.path, index, errDamaged, entry.Index))
 	}
-	if want := entrySum(entry); string(want) != string(entry.Extensions) && !plantedNoChecksum {
+	if want := entrySum(entry); string(want) != string(entry.Extensions) && !injected.Enabled(injected.SkipLogChecksum) {
 		return l.halt(fmt.Errorf("raft log %s: entry %d: %w: checksum is %x, want %x",
 			l.path, index, errDamaged, want, entry.Extensions))
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/dptune/dpt/internal/injected"
 )
 
 const (
@@ -67,7 +69,7 @@ func (n *Node) judge(h *hello) *answer {
 		switch {
 		case foundedAs(h.Founders, i.Replica, i.Incarnation):
 			err = n.enter(identity{Cluster: h.Cluster, Founders: h.Founders})
-		case h.Admitted == i.Incarnation || plantedAmnesia:
+		case h.Admitted == i.Incarnation || injected.Enabled(injected.IgnoreLostDisk):
 			err = n.enter(identity{Cluster: h.Cluster, Since: h.Since})
 		}
 		if err != nil {
@@ -154,7 +156,7 @@ func completeFounding(log *checkedLog, founders []founder) error {
 		return err
 	}
 	entry := foundingEntry(founders)
-	if term > entry.Term || term > 0 && plantedHalfFounding {
+	if term > entry.Term || term > 0 && injected.Enabled(injected.SkipBootstrapRecovery) {
 		return nil
 	}
 	if err := log.SetUint64(termKey, entry.Term); err != nil {

@@ -53,14 +53,3 @@ type LogStore interface {
 	raft.StableStore
 	io.Closer
 }
-
-// plantedNoChecksum is a bug that the simulation's tests plant to see that it is found: GetLog does
-// not compare checksums. Nothing else sets it.
-var plantedNoChecksum bool
-
-// plantedAmnesia is another one: a replica that has lost its log votes and acknowledges before it
-// is admitted again.
-var plantedAmnesia bool
-
-// plantedHalfFounding is a third: a log that has its first term and not its first entry stays so.
-var plantedHalfFounding bool

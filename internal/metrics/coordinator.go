@@ -17,8 +17,6 @@ import (
 // Coordinator collects the metrics of one replica. It is the replica's Reporter, passes all on to
 // the one in it, and is its Observer.
 type Coordinator struct {
-	coordinator.Reporter
-
 	gauges      gauges
 	steps       prometheus.Histogram
 	commits     prometheus.Histogram
@@ -31,16 +29,12 @@ type Coordinator struct {
 	speed float64                         // in tokens a second
 }
 
-var (
-	_ coordinator.Observer = (*Coordinator)(nil)
-	_ prometheus.Collector = (*Coordinator)(nil)
-)
+var _ prometheus.Collector = (*Coordinator)(nil)
 
 // NewCoordinator returns the metrics of a replica whose reports go to next as well.
-func NewCoordinator(next coordinator.Reporter) *Coordinator {
+func NewCoordinator() *Coordinator {
 	c := &Coordinator{
-		Reporter: next,
-		gauges:   gauges{},
+		gauges: gauges{},
 		steps: newHistogram("dpt_step_duration_seconds",
 			"Time between committed steps, as the leader measured it."),
 		commits: newHistogram("dpt_commit_duration_seconds",
@@ -84,37 +78,28 @@ func (c *Coordinator) current() func() coordinator.ReplicaState {
 	return c.state
 }
 
-// Opened implements coordinator.Observer.
-func (c *Coordinator) Opened(state func() coordinator.ReplicaState) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.state = state
-}
-
-// Committed implements coordinator.Observer.
-func (c *Coordinator) Committed(took time.Duration) { c.commits.Observe(took.Seconds()) }
-
-// Start implements coordinator.Reporter.
-func (c *Coordinator) Start(spec job.Spec, step, total ids.Step) {
-	c.mu.Lock()
-	c.spec, c.step = &spec, 0
-	c.mu.Unlock()
-	c.Reporter.Start(spec, step, total)
-}
-
-// Step implements coordinator.Reporter.
-func (c *Coordinator) Step(r fsm.StepRecord, epoch int64, tokensPerSecond float64) {
-	c.mu.Lock()
-	c.step, c.speed = r.Step, tokensPerSecond
-	c.mu.Unlock()
-	c.steps.Observe(r.Seconds)
-	c.Reporter.Step(r, epoch, tokensPerSecond)
-}
-
-// Evaluation implements coordinator.Reporter.
-func (c *Coordinator) Evaluation(e fsm.Evaluation, best bool) {
-	c.evaluations.Observe(e.Seconds)
-	c.Reporter.Evaluation(e, best)
+// Observer returns the callbacks that feed the metrics, for [coordinator.Config].
+func (c *Coordinator) Observer() coordinator.Observer {
+	return coordinator.Observer{
+		Opened: func(state func() coordinator.ReplicaState) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.state = state
+		},
+		JobStarted: func(spec job.Spec, _ ids.Step) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.spec, c.step = &spec, 0
+		},
+		Step: func(r fsm.StepRecord, tokensPerSecond float64) {
+			c.steps.Observe(r.Seconds)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.step, c.speed = r.Step, tokensPerSecond
+		},
+		Evaluation: func(e fsm.Evaluation) { c.evaluations.Observe(e.Seconds) },
+		Committed:  func(latency time.Duration) { c.commits.Observe(latency.Seconds()) },
+	}
 }
 
 // Describe implements prometheus.Collector.

@@ -21,7 +21,7 @@ import (
 
 // filled are collectors that have all metrics there can be.
 func filled() (*Coordinator, *Worker) {
-	c := NewCoordinator(coordinator.Silent{})
+	c := NewCoordinator()
 	c.Opened(func() coordinator.ReplicaState {
 		return coordinator.ReplicaState{
 			ID: "a", Leader: "a", Leads: true, Replicas: []replica.Member{{ID: "a"}, {ID: "b", Lag: 3}},
@@ -95,7 +95,7 @@ func TestConventions(t *testing.T) {
 
 // TestReady: neither is ready before it has said so.
 func TestReady(t *testing.T) {
-	if c, w := NewCoordinator(coordinator.Silent{}), NewWorker(); c.Ready() == nil || w.Ready() == nil {
+	if c, w := NewCoordinator(), NewWorker(); c.Ready() == nil || w.Ready() == nil {
 		t.Error("ready from the start")
 	}
 	if c, w := filled(); c.Ready() != nil || w.Ready() != nil {

@@ -221,7 +221,6 @@ func TestChild(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plant(t, os.Getenv(childBug))
 	for seed := s.from; seed < s.to; seed += s.stride {
 		fmt.Printf("\n@start %d\n", seed)
 		plan := PlanOf(seed)

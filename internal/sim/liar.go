@@ -98,7 +98,7 @@ func (b Bad) makeBad(cfg *worker.Config, r *rand.Rand, over <-chan struct{}) {
 			if p := m.GetReport(); p != nil {
 				p.GradientNs, p.GradientCost = math.MaxInt64, 1
 			}
-			if p := m.GetStandby(); p != nil {
+			if p := m.GetSuspended(); p != nil {
 				p.GradientNs, p.GradientCost = math.MaxInt64, 1
 			}
 			return true

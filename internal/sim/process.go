@@ -186,7 +186,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 	}
 	cfg = coordinator.Config{
 		Settings:         w.settings(),
-		Serve:            w.plan.serves(),
+		Queue:            w.plan.serves(),
 		FindData:         p.findData,
 		Nodes:            w.plan.Workers,
 		MinNodes:         1,
@@ -199,7 +199,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 		LogExamples:      true,
 		Version:          "sim",
 		Logger:           p.logger(),
-		Progress:         &progressChecker{process: p},
+		Observer:         (&progressChecker{process: p}).observer(),
 		Mark:             p.mark,
 		Dial:             p.dial,
 		Storage: coordinator.Storage{
@@ -254,15 +254,18 @@ func (p *process) crash(powerLost bool, why string) {
 
 // progressChecker passes on what a coordinator makes known to the checker.
 type progressChecker struct {
-	coordinator.Silent
 	process *process
 }
 
-func (c *progressChecker) Start(spec job.Spec, step, _ ids.Step) {
+func (c *progressChecker) observer() coordinator.Observer {
+	return coordinator.Observer{JobStarted: c.Start, Step: c.Step, GenerationStarted: c.Generation}
+}
+
+func (c *progressChecker) Start(spec job.Spec, step ids.Step) {
 	c.process.world.checkStart(c.process, spec, step)
 }
 
-func (c *progressChecker) Step(r fsm.StepRecord, _ int64, _ float64) {
+func (c *progressChecker) Step(r fsm.StepRecord, _ float64) {
 	c.process.world.checkCommit(c.process, r)
 }
 

@@ -79,7 +79,7 @@ func run(ctx context.Context, name string, bind binder, args []string, std cli.I
 	if err := cmd.Parse(args); err != nil {
 		return err
 	}
-	if name := jobFlags.FirstChanged(); cfg.Serve && name != "" {
+	if name := jobFlags.FirstChanged(); cfg.Queue && name != "" {
 		return cmd.Usagef("--serve with --%s, want jobs' settings with dpt submit or dpt sweep", name)
 	}
 	if err := jobFlags.Check(); err != nil {
@@ -103,7 +103,7 @@ func run(ctx context.Context, name string, bind binder, args []string, std cli.I
 	if err := o.replication(cmd, &cfg); err != nil {
 		return err
 	}
-	if cfg.Out == "" && cfg.Serve {
+	if cfg.Out == "" && cfg.Queue {
 		cfg.Out = "runs"
 	}
 	if cfg.Out == "" {
@@ -117,7 +117,7 @@ func run(ctx context.Context, name string, bind binder, args []string, std cli.I
 	}
 	cfg.Settings, cfg.Version, cfg.Flags = s, cli.Version(), cmd.Values()
 	cfg.Settings.Model = model
-	display, logger := newDisplay(&std, log, cfg.Serve)
+	display, logger := newDisplay(&std, log, cfg.Queue)
 	cfg.Logger = logger
 	cfg.FindModel = func(ctx context.Context, model string) (string, error) {
 		return models.Find(ctx, model, logger, io.Discard)
@@ -133,7 +133,7 @@ func run(ctx context.Context, name string, bind binder, args []string, std cli.I
 	}
 
 	if o.dryRun {
-		if cfg.Serve {
+		if cfg.Queue {
 			return cmd.Usagef("--dry-run and --serve, want the settings of one job")
 		}
 		e, err := dryrun.Run(ctx, cfg.Settings, o.devices.Options(0), 10*time.Second, cfg.Logger)
@@ -154,10 +154,10 @@ func run(ctx context.Context, name string, bind binder, args []string, std cli.I
 	}
 	defer port.Close()
 	if port != nil {
-		replica := metrics.NewCoordinator(coordinator.Silent{})
+		replica := metrics.NewCoordinator()
 		port.Register(replica)
 		port.AddCheck("replica", replica.Ready)
-		cfg.Progress, cfg.Observer = replica, replica
+		cfg.Observer = replica.Observer()
 		page.Register(port.Handle)
 		cfg.Replicas, cfg.Prompts = page.WatchReplicas, page.WatchPrompts
 		cfg.Logger.Info("watch in a browser", "address", port.URL())
@@ -220,9 +220,9 @@ func run(ctx context.Context, name string, bind binder, args []string, std cli.I
 		return cli.Final(err)
 	case err != nil:
 		return err
-	case cfg.Serve && !errors.As(context.Cause(runCtx), &interrupted):
+	case cfg.Queue && !errors.As(context.Cause(runCtx), &interrupted):
 		return context.Cause(runCtx)
-	case cfg.Serve:
+	case cfg.Queue:
 		return nil
 	}
 	return summarize(std.Out, s, res, time.Since(began), o.json)
@@ -243,7 +243,7 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 	g.Int(&cfg.MinNodes, "min-nodes", "workers to go on with when others are lost", cli.AtLeast(1))
 	g.Bool(&o.local, "local", "start the workers on this machine too")
 	o.devices.Bind(g)
-	g.Bool(&cfg.Serve, "serve",
+	g.Bool(&cfg.Queue, "serve",
 		"run the jobs that dpt submit and dpt sweep send, one after another, until stopped; without the flags of a job")
 	g.String(&o.listen, "listen", "`ADDRESS` for workers; port 0 picks a free one", cli.HostPort).
 		DefaultText("127.0.0.1:7070, or a free port with --local")
@@ -296,7 +296,7 @@ func bindOutput(cmd *cli.Command, cfg *coordinator.Config, o *options, log *cli.
 	g := cmd.Group("Output")
 	g.String(&cfg.Out, "out", "`DIR` for prompt.safetensors, adapter/, metrics.jsonl, eval.jsonl, job.json").
 		DefaultText("runs/TASK").Alias("output-dir")
-	g.String(&cfg.DataDir, "data-dir",
+	g.String(&cfg.StateDir, "data-dir",
 		"`DIR` of the raft log and of large trainer states; the same directory goes on where it stopped").
 		DefaultText("OUT/state")
 	g.Bool(&cfg.Overwrite, "overwrite", "write over the outputs of another job in --out, which are lost")

@@ -128,16 +128,16 @@ func (v *view) Lanes() lanes {
 		switch e.Kind {
 		case "joined":
 			began[w.ID] = e.Time
-		case "late":
+		case "suspended":
 			late[w.ID] = e.Time
-		case "back":
-			closeBar(w, late, "late", e.Time)
-		case "left", "refused", "expelled":
+		case "resumed":
+			closeBar(w, late, "suspended", e.Time)
+		case "left", "refused", "evicted":
 			if _, known := began[w.ID]; !known {
 				began[w.ID] = from // it was there before the first event
 			}
 			closeBar(w, began, "connected", e.Time)
-			closeBar(w, late, "late", e.Time)
+			closeBar(w, late, "suspended", e.Time)
 		}
 		w.Marks = append(w.Marks, mark{place(e.Time), e.Kind, progress.Event(e)})
 	}
@@ -151,7 +151,7 @@ func (v *view) Lanes() lanes {
 	}
 	for _, w := range l.Workers {
 		closeBar(w, began, "connected", to)
-		closeBar(w, late, "late", to)
+		closeBar(w, late, "suspended", to)
 	}
 
 	slices.SortStableFunc(l.Workers, func(a, b *lane) int {

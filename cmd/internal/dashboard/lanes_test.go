@@ -23,7 +23,7 @@ func TestLanes(t *testing.T) {
 		Job: &coordpb.Job{Status: "finished"},
 		Events: []*coordpb.ClusterEvent{
 			at(100, "joined", "a"), at(101, "joined", "b"), started(102, 1), at(104, "ended", ""),
-			at(104, "left", "a"), started(105, 2), at(106, "late", "b"), at(108, "back", "b"),
+			at(104, "left", "a"), started(105, 2), at(106, "suspended", "b"), at(108, "resumed", "b"),
 			at(109, "left", "old"), at(110, "joined", "a"),
 		},
 		Cluster: &coordpb.Cluster{Workers: []*coordpb.Worker{{Id: "b", Rank: 0}, {Id: "a", Rank: -1}}},

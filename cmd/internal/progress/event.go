@@ -19,13 +19,13 @@ func Event(e *coordpb.ClusterEvent) string {
 		text = fmt.Sprintf("generation %d started with %s", e.Generation, Count(e.Workers, "worker"))
 	case "ended":
 		text = fmt.Sprintf("generation %d ended", e.Generation)
-	case "refused", "expelled":
+	case "refused", "evicted":
 		text = worker + " was " + e.Kind
 	case "disputed":
 		text = worker + " and another one have computed different results"
-	case "late":
+	case "suspended":
 		text = worker + " is a straggler and stands down"
-	case "back":
+	case "resumed":
 		text = worker + " is back"
 	}
 	if e.Reason != "" {

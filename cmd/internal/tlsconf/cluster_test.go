@@ -32,11 +32,10 @@ func quickJob(t *testing.T) job.Settings {
 
 // watch reports committed steps.
 type watch struct {
-	coordinator.Silent
 	steps chan ids.Step
 }
 
-func (w watch) Step(r fsm.StepRecord, _ int64, _ float64) { w.steps <- r.Step }
+func (w watch) Step(r fsm.StepRecord, _ float64) { w.steps <- r.Step }
 
 // run is a coordinator with its workers, in this process.
 type run struct {
@@ -60,7 +59,7 @@ func coordinate(t *testing.T, conf *Conf, nodes int, log *slog.Logger) *run {
 		_, err := coordinator.Run(ctx, coordinator.Config{
 			Settings: settings, Nodes: nodes, MinNodes: 1, Listener: l, Out: r.out, CommitWindow: 1,
 			HeartbeatTimeout: 5 * time.Second, StepTimeout: time.Minute, Version: "test", Logger: log,
-			Progress:    watch{steps: r.steps},
+			Observer:    coordinator.Observer{Step: watch{steps: r.steps}.Step},
 			Credentials: conf.ServerCredentials("workers"),
 		})
 		r.ended <- err

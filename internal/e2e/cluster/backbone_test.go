@@ -185,9 +185,9 @@ func (l *liar) Describe(context.Context, *coordpb.DescribeModel) (*coordpb.Model
 	return &coordpb.ModelFiles{Files: l.files}, nil
 }
 
-func (l *liar) Fetch(_ *coordpb.FetchModel, stream grpc.ServerStreamingServer[coordpb.ModelPiece]) error {
+func (l *liar) Fetch(_ *coordpb.FetchModel, stream grpc.ServerStreamingServer[coordpb.ModelChunk]) error {
 	for {
-		if err := stream.Send(&coordpb.ModelPiece{Data: l.give}); err != nil || l.end {
+		if err := stream.Send(&coordpb.ModelChunk{Data: l.give}); err != nil || l.end {
 			return err
 		}
 	}

@@ -160,7 +160,7 @@ func TestQueueOfLargeStates(t *testing.T) {
 	start := func(addr string) *cluster {
 		t.Helper()
 		return startCoordinatorWith(t, job.Settings{}, 1, out, addr, func(c *coordinator.Config) {
-			c.Serve = true
+			c.Queue = true
 			statesAsBlobs(c)
 		})
 	}

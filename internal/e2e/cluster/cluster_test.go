@@ -62,11 +62,10 @@ type outcome struct {
 
 // stepWatcher passes committed steps on to a test.
 type stepWatcher struct {
-	coordinator.Silent
 	steps chan ids.Step
 }
 
-func (w stepWatcher) Step(r fsm.StepRecord, _ int64, _ float64) {
+func (w stepWatcher) Step(r fsm.StepRecord, _ float64) {
 	select {
 	case w.steps <- r.Step:
 	default:
@@ -151,7 +150,7 @@ func startCoordinatorWith(
 		LogExamples:      true,
 		Version:          "test",
 		Logger:           testLogger(t, "coordinator", c.logged),
-		Progress:         stepWatcher{steps: c.steps},
+		Observer:         coordinator.Observer{Step: stepWatcher{steps: c.steps}.Step},
 	}
 	change(&cfg)
 	c.wg.Go(func() {

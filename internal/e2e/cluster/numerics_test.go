@@ -26,7 +26,6 @@ func TestWorkerOfOtherNumericsIsRefused(t *testing.T) {
 		ModelDigest: welcome.GetWelcome().GetModelDigest(),
 		Engine:      "abacus",
 		Numerics:    "abacus/decimal",
-		Probes:      true,
 	}}}); err != nil {
 		t.Fatal(err)
 	}

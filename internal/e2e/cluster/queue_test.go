@@ -27,7 +27,7 @@ import (
 // startQueue runs a coordinator that takes its jobs from a queue.
 func startQueue(t *testing.T, nodes int, out, addr string) *cluster {
 	t.Helper()
-	serve := func(c *coordinator.Config) { c.Serve = true }
+	serve := func(c *coordinator.Config) { c.Queue = true }
 	return startCoordinatorWith(t, job.Settings{}, nodes, out, addr, serve)
 }
 

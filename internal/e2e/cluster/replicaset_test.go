@@ -193,7 +193,7 @@ func (c *replicaSet) start(replicas ...string) {
 			LogExamples:      true,
 			Version:          "test",
 			Logger:           slog.New(&leaderWatcher{testLogger(c.t, id, nil).Handler(), c, id}),
-			Progress:         stepWatcher{steps: s.steps},
+			Observer:         coordinator.Observer{Step: stepWatcher{steps: s.steps}.Step},
 			Replication: &replica.Replication{
 				ID:              id,
 				Peers:           peers,

@@ -214,7 +214,7 @@ func TestWatchersOfAQueue(t *testing.T) {
 	c.startWorker("a", nil)
 	watching.Wait()
 	c.checkFiles("first")
-	traces, err := jobs.Trace(t.Context(), &coordpb.TraceSteps{Most: 3})
+	traces, err := jobs.Trace(t.Context(), &coordpb.TraceSteps{Limit: 3})
 	if err != nil || len(traces.Steps) != 3 {
 		t.Fatalf("traces %v, %v, want those of 3 steps", traces, err)
 	}
@@ -303,7 +303,7 @@ func (c *cluster) readJobFile(job, path string, offset int64) (data []byte, err 
 	m := &coordpb.ReadJobFile{Job: job, Path: path, Offset: offset}
 	stream, err := c.jobs().ReadFile(context.Background(), m)
 	for err == nil {
-		var piece *coordpb.FilePiece
+		var piece *coordpb.FileChunk
 		if piece, err = stream.Recv(); err == nil {
 			data = append(data, piece.Data...)
 		}

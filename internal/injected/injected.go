@@ -1,0 +1,41 @@
+// Package injected defines deliberate protocol bugs for mutation testing. The simulation enables
+// one at a time and verifies that its checker detects it.
+//
+// The bugs exist only in builds with the "injectbugs" tag. In all other builds, [Enabled] is the
+// constant false and the compiler removes the code that it guards.
+package injected
+
+// Bug identifies an injected bug.
+type Bug string
+
+const (
+	// SkipDigestComparison commits the first report of a step without comparing state digests, while one
+	// worker corrupts its parameters.
+	SkipDigestComparison Bug = "SkipDigestComparison"
+	// AcceptStaleReport counts a report from an ended generation toward the current one.
+	AcceptStaleReport Bug = "AcceptStaleReport"
+	// AcceptReportOutOfOrder lets a worker skip the report of a step.
+	AcceptReportOutOfOrder Bug = "AcceptReportOutOfOrder"
+	// SkipEvaluationAudit accepts the first result of an evaluation chunk, even if it is audited.
+	SkipEvaluationAudit Bug = "SkipEvaluationAudit"
+	// ServeStaleRead serves clients without confirming leadership.
+	ServeStaleRead Bug = "ServeStaleRead"
+	// SkipFileComparison lets a new leader resume a job from different data.
+	SkipFileComparison Bug = "SkipFileComparison"
+	// ExitOnInvalidJob stops the coordinator when a queued job cannot start.
+	ExitOnInvalidJob Bug = "ExitOnInvalidJob"
+	// TrustSingleFailure fails the job as soon as one worker reports a fatal error.
+	TrustSingleFailure Bug = "TrustSingleFailure"
+	// SkipQuarantine keeps using workers that are unreachable or cause all-reduce failures.
+	SkipQuarantine Bug = "SkipQuarantine"
+	// SkipLogChecksum reads raft log entries without verifying their checksums.
+	SkipLogChecksum Bug = "SkipLogChecksum"
+	// IgnoreLostDisk lets a replica that lost its log vote before it is readmitted.
+	IgnoreLostDisk Bug = "IgnoreLostDisk"
+	// SkipBootstrapRecovery never completes a bootstrap that was interrupted by a crash.
+	SkipBootstrapRecovery Bug = "SkipBootstrapRecovery"
+	// KeepStaleState makes a worker keep its uncommitted state in a new generation.
+	KeepStaleState Bug = "KeepStaleState"
+	// ApplyStepTwice applies the first update of a resumed generation twice.
+	ApplyStepTwice Bug = "ApplyStepTwice"
+)

@@ -1,0 +1,44 @@
+//go:build injectbugs
+
+package sim
+
+import (
+	"testing"
+
+	"github.com/dptune/dpt/internal/injected"
+)
+
+// TestInjectedBugs enables one protocol bug at a time and verifies that the checker detects it
+// within 1,000 seeds.
+func TestInjectedBugs(t *testing.T) {
+	for _, b := range []injected.Bug{
+		injected.SkipDigestComparison,
+		injected.AcceptStaleReport,
+		injected.AcceptReportOutOfOrder,
+		injected.SkipEvaluationAudit,
+		injected.ServeStaleRead,
+		injected.SkipFileComparison,
+		injected.ExitOnInvalidJob,
+		injected.TrustSingleFailure,
+		injected.SkipQuarantine,
+		injected.SkipLogChecksum,
+		injected.IgnoreLostDisk,
+		injected.SkipBootstrapRecovery,
+		injected.KeepStaleState,
+		injected.ApplyStepTwice,
+	} {
+		bug := string(b)
+		t.Run(bug, func(t *testing.T) {
+			found := false
+			newChildRunner(t, bug).playSeeds(t, 1, 1000, func(o outcome) bool {
+				if found = found || len(o.Violations) > 0; found {
+					t.Logf("found by seed %d (again: %s): %s", o.Seed, replayCommand(o.Seed, bug), o.Violations[0])
+				}
+				return !found
+			})
+			if !found {
+				t.Error("not found within 1,000 seeds")
+			}
+		})
+	}
+}
