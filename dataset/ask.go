@@ -6,10 +6,10 @@ import (
 	"slices"
 )
 
-// Row is one row of data: fields with values. Its zero value has none.
+// Row maps field names to values. The zero Row has no fields.
 type Row struct {
 	fields map[string]json.RawMessage
-	loose  bool // all values are strings, whatever they mean
+	loose  bool // If loose is set, every value is a string, as in CSV.
 }
 
 // ParseRow reads a row from a JSON object.
@@ -21,7 +21,8 @@ func ParseRow(line []byte) (Row, error) {
 	return Row{fields: o.fields}, *o.err
 }
 
-// TextRow is a row of texts, as flags and CSV files give them. Numbers may be written as texts.
+// TextRow returns a row of string fields, such as those of a CSV record. Numeric fields are parsed
+// from their strings.
 func TextRow(fields map[string]string) Row {
 	r := Row{fields: make(map[string]json.RawMessage, len(fields)), loose: true}
 	for name, text := range fields {
@@ -34,10 +35,10 @@ func TextRow(fields map[string]string) Row {
 	return r
 }
 
-// object is the row for a parser.
+// object returns a parser for the row.
 func (r Row) object() object { return object{fields: r.fields, loose: r.loose, err: new(error)} }
 
-// Fields lists the fields that Source needs, in the order of the text.
+// Fields returns the fields that Source requires, in template order.
 func (t Task) Fields(tmpl Template) ([]string, error) {
 	if t.spec == nil {
 		return nil, errNoTask
@@ -52,9 +53,9 @@ func (t Task) Fields(tmpl Template) ([]string, error) {
 	return t.spec.wordings[tmpl].source.fields(), nil
 }
 
-// Source is the text that a model of the task reads for a row: the same as in training. The row
-// needs no answer, and only what Fields lists. Rows of MultiRC and ReCoRD are those of Hugging
-// Face, with one answer and one query each.
+// Source renders the encoder input for a row exactly as in training. The row needs only the fields
+// that Fields returns. MultiRC and ReCoRD rows use the Hugging Face layout, with one answer or
+// query per row.
 func (t Task) Source(tmpl Template, row Row) (string, error) {
 	if t.spec == nil {
 		return "", errNoTask

@@ -6,44 +6,44 @@ import (
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
-// Example is one pair of texts: what the encoder reads and what the decoder should generate.
+// Example is an encoder input paired with the expected decoder output.
 type Example struct {
-	// ID is unique within its list and stable: it comes from the field that the description names,
-	// or is the row's number. SuperGLUE's have idx fields ("17"; passage/question/answer for
-	// MultiRC; passage/query, and in Train the answer's number, for ReCoRD). Where a file repeats
-	// an ID, the second use gets "#2", the third "#3", and so on in the order of the file.
+	// ID is stable and unique within a split. It is the value of the task config's ID field, or the
+	// row number. SuperGLUE IDs join the idx fields: passage/question/answer for MultiRC, and
+	// passage/query (plus the answer index in Train) for ReCoRD. Duplicates get the suffixes "#2",
+	// "#3" and so on, in file order.
 	ID string
-	// Source is the encoder's text.
+	// Source is the encoder input.
 	Source string
-	// Target is the text that the model should generate. For an unlabeled split it is "". In
-	// ReCoRD's Eval it is the first of Answers; in WSC's Eval it is the noun in question, whether
-	// or not the pronoun stands for it, and with or without labels.
+	// Target is the expected output, or "" in an unlabeled split. For ReCoRD evaluation it is the
+	// first of Answers. For WSC evaluation it is always the candidate noun, regardless of the
+	// label.
 	Target string
-	// Label is the class's number as SuperGLUE counts them (WSC: 1 where the pronoun stands for
-	// Target), -1 where there is none.
+	// Label is the class index, or -1 if there is none. For WSC it is 1 if the pronoun refers to
+	// Target.
 	Label int
-	// Answers are the accepted answers where they are free text: ReCoRD's without repetition, in
-	// byte order. It is nil for classes and for WSC.
+	// Answers holds the references of a free-text task. ReCoRD's are deduplicated and sorted. It is
+	// nil for classification tasks and WSC.
 	Answers []string
-	// Group is the question that a MultiRC answer belongs to; "" for the other tasks.
+	// Group identifies the question of a MultiRC answer. It is empty for other tasks.
 	Group string
 }
 
-// builder collects the examples of a split while its file is read. One goroutine uses it.
+// builder accumulates the examples of a split. It is not safe for concurrent use.
 type builder struct {
 	spec     *spec
 	template Template
 	split    string
-	asking   bool              // rows are questions: they need no id and no answer
-	rows     int               // read so far, with the one that is being read
-	uses     map[string]int    // how often each base ID came up
-	groups   map[string]string // of MultiRC's rows of one answer: the group of each question
-	labeled  *bool             // whether the lines have labels; nil before the first line of a test split
+	asking   bool              // During inference, rows need no ID or answer.
+	rows     int               // rows counts the rows read, including the current one.
+	uses     map[string]int    // uses counts the occurrences of each base ID.
+	groups   map[string]string // groups maps MultiRC questions to their group IDs.
+	labeled  *bool             // labeled is nil until the first row of a test split is read.
 	train    []Example
 	eval     []Example
 
-	// size is about the bytes that the examples take. A small file may unpack to a lot: most is the
-	// memory that was free before the first.
+	// size estimates the memory of the examples in bytes. It must stay below limit, which protects
+	// against decompression bombs.
 	size, most int64
 }
 
@@ -75,18 +75,17 @@ func (b *builder) source(values map[string]string) string {
 	return b.spec.wordings[b.template].source.fill(func(field string) string { return values[field] })
 }
 
-// id returns base, or base with "#2", "#3" and so on where it came up before.
+// id returns base, with the suffix "#2", "#3" and so on if base is a duplicate.
 func (b *builder) id(base string) string {
 	b.uses[base]++
 	if n := b.uses[base]; n > 1 {
-		return b.id(fmt.Sprintf("%s#%d", base, n)) // which a file may have as an id of its own
+		return b.id(fmt.Sprintf("%s#%d", base, n)) // The suffixed ID may also occur in the file.
 	}
 	return base
 }
 
-// checkLabel checks that a label is present: training and validation data must have it, test data
-// has it throughout or not at all. has reports whether the line has it; want describes a label for
-// the error.
+// checkLabel checks that training and validation rows have a label, and that either all or no test
+// rows do. has tells whether this row has one; want describes a valid label for the error message.
 func (b *builder) checkLabel(o object, field string, has bool, want string) {
 	if b.asking {
 		return
@@ -97,17 +96,17 @@ func (b *builder) checkLabel(o object, field string, has bool, want string) {
 	switch {
 	case has == *b.labeled || !o.ok():
 	case has:
-		o.fail("field %q is there, but earlier examples have none, want all or none to have it", o.name(field))
+		o.fail("field %q is present, but earlier examples have none, want all or none to have it", o.name(field))
 	case b.split == splitTest:
 		o.fail("field %q is missing, but earlier examples have it, want all or none to have it", o.name(field))
 	case o.has(field):
-		o.fail("field %q is %s, which stands for no label, want %s", o.name(field), describe(o.fields[field]), want)
+		o.fail("field %q is %s, which means unlabeled, want %s", o.name(field), describe(o.fields[field]), want)
 	default:
 		o.fail("field %q is missing, want %s", o.name(field), want)
 	}
 }
 
-// classified adds an example whose target is a class; class is -1 where the line has no label.
+// addClassExample adds a classification example. class is -1 for an unlabeled row.
 func (b *builder) classified(e Example, class int) {
 	e.Label = class
 	if class >= 0 {

@@ -16,46 +16,48 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// Description is all that makes a task: how a row of data becomes a pair of texts, and how answers
-// are judged. SuperGLUE's tasks are descriptions too, in the directory tasks. A file holds one in
-// TOML, a trained prompt in JSON, with the same names.
+// TaskConfig defines a task: how a row becomes a source and a target, and how predictions are
+// scored. It is stored as TOML in files and as JSON in adapter metadata, with the same keys. The
+// configs of the SuperGLUE tasks are in the tasks directory.
 type Description struct {
-	// Name tells the task from others: letters, digits, "-" and "_". Flags and results use it.
+	// Name identifies the task. It may contain letters, digits, "-" and "_".
 	Name string `toml:"name" json:"name"`
-	// Title is the name for tables, and that of the task's directory; "" is Name.
+	// Title is the display name and the name of the task's data directory. It defaults to Name.
 	Title string `toml:"title" json:"title,omitempty"`
-	// Source is what the encoder reads. A field's name in braces stands for the field's text, as in
-	// "premise: {premise} hypothesis: {hypothesis}"; "{{" and "}}" are braces.
+	// Source is the template of the encoder input. A field name in braces is replaced by the
+	// field's value, as in "premise: {premise} hypothesis: {hypothesis}". "{{" and "}}" are literal
+	// braces.
 	Source string `toml:"source" json:"source"`
-	// Answer is the field with the answer: a class where there are Labels, else a text or a list of
-	// texts that all are right.
+	// Answer names the field that holds the class if Labels is set, and otherwise a reference text
+	// or a list of references.
 	Answer string `toml:"answer" json:"answer,omitempty"`
-	// Labels are the classes, in the order of their numbers; none where answers are free text.
+	// Labels lists the classes in index order. It is empty for free-text tasks.
 	Labels []Label `toml:"labels" json:"labels,omitempty"`
-	// Metrics are what Score computes, in this order, of Metrics(); the first stands in tables.
+	// Metrics lists the metrics that Score computes (see MetricNames). Tables show the first.
 	Metrics []string `toml:"metrics" json:"metrics,omitempty"`
-	// ID is a field that tells rows apart; "" is the row's number, from 0.
+	// ID names the field that identifies a row. The default is the zero-based row number.
 	ID string `toml:"id" json:"id,omitempty"`
-	// Rules names rules of reading that no description can express; they are SuperGLUE's.
+	// Rules selects the built-in parser of a SuperGLUE task that a config cannot express.
 	Rules string `toml:"rules" json:"rules,omitempty"`
-	// Files are the files of the splits "train", "val" and "test" below the data directory, where
-	// they have other names than the splits.
+	// Files maps the splits "train", "val" and "test" to files below the data directory, overriding
+	// the default names.
 	Files map[string]string `toml:"files" json:"files,omitempty"`
-	// Templates are further ways to put the same rows, by name. What stands outside is "dpt".
+	// Templates holds alternative formats by name. The top-level Source and Labels form the
+	// template "dpt".
 	Templates map[Template]Wording `toml:"templates" json:"templates,omitempty"`
 }
 
-// Label is a class. In TOML a string stands for a label that has it as all three.
+// Label is a class. In TOML, a plain string sets all three fields.
 type Label struct {
-	Data   string `toml:"data" json:"data"`     // what the data holds
-	Target string `toml:"target" json:"target"` // what the model writes; "" is Data
-	Name   string `toml:"name" json:"name"`     // what people read; "" is Target
+	Data   string `toml:"data" json:"data"`     // Data is the value in the data files.
+	Target string `toml:"target" json:"target"` // Target is the text to generate. It defaults to Data.
+	Name   string `toml:"name" json:"name"`     // Name is the display name. It defaults to Target.
 }
 
-// Wording is one way to put a task's rows into texts.
+// TemplateConfig is an alternative text format for a task.
 type Wording struct {
 	Source string `toml:"source" json:"source"`
-	// Targets are those of the labels, in their order; none are those of Labels.
+	// Targets overrides the targets of the task's labels, in the same order.
 	Targets []string `toml:"targets" json:"targets,omitempty"`
 }
 
@@ -89,14 +91,14 @@ func (l *Label) UnmarshalTOML(value any) error {
 	return nil
 }
 
-// maxDescription bounds a description's file in bytes.
+// maxTaskConfig is the size limit of a task config in bytes.
 const maxDescription = 1 << 20
 
-// ReadDescription reads and checks a description's file in TOML.
+// ReadTaskConfig reads and validates a TOML task config.
 func ReadDescription(path string) (Description, error) {
 	data, err := fsutil.ReadFile(path)
 	if err != nil {
-		return Description{}, fmt.Errorf("cannot read the description of a task: %w", err)
+		return Description{}, fmt.Errorf("read task config: %w", err)
 	}
 	d, err := ParseDescription(data)
 	if err != nil {
@@ -105,11 +107,11 @@ func ReadDescription(path string) (Description, error) {
 	return d, nil
 }
 
-// ParseDescription reads and checks a description in TOML, and fills in what it leaves out.
+// ParseTaskConfig parses and validates a TOML task config and applies its defaults.
 func ParseDescription(data []byte) (Description, error) {
 	var d Description
 	if len(data) > maxDescription {
-		return d, fmt.Errorf("description of %d bytes, want at most %d", len(data), maxDescription)
+		return d, fmt.Errorf("task config has %d bytes, want at most %d", len(data), maxDescription)
 	}
 	meta, err := toml.Decode(string(data), &d)
 	if err != nil {
@@ -128,7 +130,7 @@ func ParseDescription(data []byte) (Description, error) {
 // oneLine joins the lines of a text.
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
 
-// complete fills in the defaults and checks everything.
+// complete applies the defaults and validates the config.
 func (d Description) complete() (Description, error) {
 	if d.Name == "" || strings.Trim(d.Name, nameCharacters) != "" || len(d.Name) > 64 {
 		return d, fmt.Errorf("name is %s, want 1 to 64 letters, digits, - and _", clip(d.Name))
@@ -169,22 +171,22 @@ func (d Description) complete() (Description, error) {
 
 const nameCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 
-// Digest identifies what the description makes of data. Where the files lie plays no part.
+// Digest returns the SHA-256 of the config, excluding file locations.
 func (d Description) Digest() [32]byte {
 	d.Files = nil
 	return sha256.Sum256(d.encode())
 }
 
-// encode is the description in JSON, always the same bytes.
+// encode returns the canonical JSON encoding.
 func (d Description) encode() []byte {
 	data, err := json.Marshal(d)
 	if err != nil {
-		panic(fmt.Sprintf("dataset: a description of plain strings does not marshal: %v", err))
+		panic(fmt.Sprintf("dataset: marshal task config: %v", err))
 	}
 	return data
 }
 
-// compile makes a task's spec of a complete description. It returns the first fault.
+// compile builds a spec from a config whose defaults have been applied.
 func compile(d Description) (*spec, error) {
 	s := &spec{Description: d, wordings: map[Template]*wording{}}
 	if d.Rules != "" {
@@ -199,7 +201,7 @@ func compile(d Description) (*spec, error) {
 	for i, l := range d.Labels {
 		targets[i] = l.Target
 		if slices.ContainsFunc(d.Labels[:i], func(o Label) bool { return o.Data == l.Data }) {
-			return nil, fmt.Errorf("label %s is there twice, want each once", clip(l.Data))
+			return nil, fmt.Errorf("duplicate label %s", clip(l.Data))
 		}
 	}
 	wordings := map[Template]Wording{DPT: {d.Source, targets}}
@@ -236,33 +238,33 @@ func compile(d Description) (*spec, error) {
 	return s, nil
 }
 
-// checkTargets checks that a prediction names one class at most.
+// checkTargets checks that every label has a distinct, non-empty target.
 func checkTargets(targets []string, labels int) error {
 	if len(targets) != labels {
 		return fmt.Errorf("%d targets, want %d, one for each label", len(targets), labels)
 	}
 	for i, t := range targets {
 		if strings.TrimFunc(t, pythonSpace) != t || t == "" {
-			return fmt.Errorf("target %s, want a text without white space around it", clip(t))
+			return fmt.Errorf("target %s is empty or has leading or trailing white space", clip(t))
 		}
 		if slices.Contains(targets[:i], t) {
-			return fmt.Errorf("target %s stands for two labels, want one", clip(t))
+			return fmt.Errorf("target %s is used by two labels", clip(t))
 		}
 	}
 	return nil
 }
 
-// Metadata keys of a prompt that tell how it is asked.
+// These keys of a prompt's metadata record its input format.
 const (
-	// TasksKey holds the descriptions of the prompt's tasks, a JSON array.
+	// TasksKey holds the task configs as a JSON array.
 	TasksKey = "tasks"
-	// TaskKey holds their names with commas between them.
+	// TaskKey holds the comma-separated task names.
 	TaskKey = "task"
 	// TemplateKey holds the name of the template.
 	TemplateKey = "template"
 )
 
-// DescribeTasks is the metadata of a prompt that answers some tasks in a template.
+// DescribeTasks returns the metadata of a prompt trained on tasks with the given template.
 func DescribeTasks(tasks []Task, tmpl Template) map[string]string {
 	names := make([]string, len(tasks))
 	var list bytes.Buffer
@@ -280,8 +282,8 @@ func DescribeTasks(tasks []Task, tmpl Template) map[string]string {
 	}
 }
 
-// DescribedTasks returns the tasks and the template of a prompt by its metadata. There are no tasks
-// where the metadata names none, as in prompts of other programs.
+// DescribedTasks is the inverse of DescribeTasks. It returns no tasks if the metadata names none,
+// as in adapters written by other tools.
 func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, err error) {
 	if tmpl = Template(metadata[TemplateKey]); tmpl == "" {
 		tmpl = DPT
@@ -289,16 +291,16 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 	if list := metadata[TasksKey]; list != "" {
 		var descriptions []Description
 		if err := json.Unmarshal([]byte(list), &descriptions); err != nil {
-			return nil, "", fmt.Errorf("the prompt's description of its tasks cannot be read: %w", err)
+			return nil, "", fmt.Errorf("parse the prompt's task configs: %w", err)
 		}
 		for _, d := range descriptions {
 			t, err := NewTask(d)
 			if err != nil {
-				return nil, "", fmt.Errorf("the prompt's description of task %s: %w", clip(d.Name), err)
+				return nil, "", fmt.Errorf("the prompt's config for task %s: %w", clip(d.Name), err)
 			}
 			tasks = append(tasks, t)
 		}
-	} else if names := metadata[TaskKey]; names != "" { // a prompt of before there were descriptions
+	} else if names := metadata[TaskKey]; names != "" { // Built-in tasks need only their names.
 		for _, name := range strings.Split(names, ",") {
 			t, err := Lookup(name)
 			if err != nil {

@@ -13,22 +13,22 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// splitNames are the names of a split's files without their format, the published one first.
+// splitNames lists the accepted file stems of each split, starting with SuperGLUE's.
 var splitNames = map[string][]string{
 	splitTrain: {"train"},
 	splitVal:   {"val", "validation", "dev", "valid"},
 	splitTest:  {"test"},
 }
 
-// splitFiles are the files of a split, in their order. close ends their use.
+// splitFiles lists the files of a split in order. The caller must call close.
 type splitFiles struct {
 	fsys  fs.FS
 	names []string
 	close func()
 }
 
-// HasSplit reports whether fsys has files for the split, without reading them. An error says why
-// what is there cannot be used.
+// HasSplit reports whether fsys has files for the split, without reading them. It returns an error
+// if the files are ambiguous, incomplete or of an unknown format.
 func HasSplit(fsys fs.FS, task Task, split string) (bool, error) {
 	split, err := resolveSplit(split)
 	if err != nil {
@@ -80,11 +80,11 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 		return nil, renamePath(err, displayPath(fsys, dir))
 	}
 
-	// Of several files for a split the published name counts. Others are as good as each other.
+	// NAME.jsonl takes precedence. Any other pair of candidates is ambiguous.
 	var found [][]string
 	var unknown string
 	for _, name := range splitNames[split] {
-		shards := map[string][]string{} // by format
+		shards := map[string][]string{} // Shards are grouped by format.
 		for _, e := range entries {
 			stem, format, packing, ok := formatOf(e.Name())
 			shard := shardName.FindStringSubmatch(stem)
@@ -120,12 +120,12 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 	return nil, &fs.PathError{Op: "open", Path: displayPath(fsys, path.Join(dir, split+".jsonl")), Err: fs.ErrNotExist}
 }
 
-// shardName is the name of one of several files of a split, as Hugging Face's hub has them.
+// shardName matches the shard names of the Hugging Face Hub.
 var shardName = regexp.MustCompile(`^(.+)-\d{5}-of-(\d{5})$`)
 
-// findTask finds the directory of a task: one of its name in any case, the published one first;
-// else one in a zip file of that name, as SuperGLUE publishes them; else the data directory itself
-// if it holds a split, or its directory data. done ends the use of the result.
+// findTask locates a task's directory. It tries, in order: a directory named after the task
+// (ignoring case), a zip archive of that name, the root if it holds a split, and the subdirectory
+// "data". The caller must call done.
 func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err error) {
 	if dir, err = taskDir(fsys, task); dir != "" || err != nil {
 		return fsys, dir, func() {}, err
@@ -151,7 +151,7 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 	if slices.ContainsFunc(entries, isSplitFile) {
 		return fsys, ".", func() {}, nil
 	}
-	const inner = "data" // where many data sets of Hugging Face's hub have their files
+	const inner = "data" // Many Hugging Face data sets use this directory.
 	if files, err := fs.ReadDir(fsys, inner); err == nil && slices.ContainsFunc(files, isSplitFile) {
 		return fsys, inner, func() {}, nil
 	}
@@ -162,12 +162,12 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 		"%s.jsonl", task.Name(), displayPath(fsys, task.Dir()), splitTrain, splitVal, splitTest)
 }
 
-// named reports whether a directory's name is the task's, in any case.
+// named reports whether name is the task's name or title, ignoring case.
 func (t Task) named(name string) bool {
 	return strings.EqualFold(name, t.Title()) || strings.EqualFold(name, t.Name())
 }
 
-// taskDir returns the directory of a task's name, or "" if there is none.
+// taskDir returns the directory named after the task, or "" if there is none.
 func taskDir(fsys fs.FS, task Task) (string, error) {
 	if info, err := fs.Stat(fsys, task.Dir()); err == nil && info.IsDir() {
 		return task.Dir(), nil
@@ -188,7 +188,7 @@ func taskDir(fsys fs.FS, task Task) (string, error) {
 	return "", nil
 }
 
-// isSplitFile reports whether a file is one of a split's by its name.
+// isSplitFile reports whether e has the name of a split file.
 func isSplitFile(e fs.DirEntry) bool {
 	stem, _, _, ok := formatOf(e.Name())
 	if shard := shardName.FindStringSubmatch(stem); shard != nil {

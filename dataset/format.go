@@ -19,15 +19,15 @@ import (
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
-// rowReader gives the rows of a file, in their order.
+// rowReader iterates over the rows of a file.
 type rowReader interface {
-	// next returns the next row, or io.EOF. A fault of the row itself is left in the row.
+	// next returns the next row, or io.EOF. A malformed row carries its own error.
 	next() (object, error)
-	// at is where the row stands that next returned last, such as "line 3" as ":3".
+	// at returns the position of the last row as a file name suffix, such as ":3".
 	at() string
 }
 
-// formats are the file formats by the end of a file's name.
+// formats maps file extensions to readers.
 var formats = map[string]func(f fs.File, r io.Reader, longest int) (rowReader, error){
 	".jsonl":   openJSONL,
 	".ndjson":  openJSONL,
@@ -37,11 +37,11 @@ var formats = map[string]func(f fs.File, r io.Reader, longest int) (rowReader, e
 	".parquet": openParquet,
 }
 
-// packings are the compressions of whole files by the last end of a file's name.
+// decompressors maps file extensions to decompressors.
 var packings = map[string]func(r io.Reader) (io.Reader, error){
 	".gz": func(r io.Reader) (io.Reader, error) { return gzip.NewReader(r) },
 	".zst": func(r io.Reader) (io.Reader, error) {
-		// 128 MiB is the largest window that the zstd program unpacks without being asked to.
+		// 128 MiB is the default window limit of the zstd command.
 		d, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20))
 		if err != nil {
 			return nil, err
@@ -51,9 +51,10 @@ var packings = map[string]func(r io.Reader) (io.Reader, error){
 }
 
 // wantFormats describes the names of data files, for errors.
-const wantFormats = ".jsonl, .csv, .tsv or .parquet, also with .gz or .zst behind it"
+const wantFormats = ".jsonl, .csv, .tsv or .parquet, optionally followed by .gz or .zst"
 
-// formatOf cuts a file's name into its stem, its format and its compression, if they are known.
+// formatOf splits a file name into its stem and its format and compression extensions. ok reports
+// whether the format is supported.
 func formatOf(name string) (stem, format, packing string, ok bool) {
 	lower := strings.ToLower(name)
 	if ext := path.Ext(lower); packings[ext] != nil {
@@ -63,7 +64,7 @@ func formatOf(name string) (stem, format, packing string, ok bool) {
 	return name[:len(lower)-len(format)], format, packing, formats[format] != nil
 }
 
-// openRows opens a data file for reading its rows. longest bounds a row in bytes.
+// openRows returns a reader for a data file. maxRow is the size limit of a row in bytes.
 func openRows(f fs.File, name string, longest int) (rowReader, error) {
 	_, format, packing, ok := formatOf(name)
 	if !ok {
@@ -74,12 +75,12 @@ func openRows(f fs.File, name string, longest int) (rowReader, error) {
 	}
 	r, err := packings[packing](f)
 	if err != nil {
-		return nil, fmt.Errorf("unpacking failed: %w", err)
+		return nil, fmt.Errorf("decompress: %w", err)
 	}
 	return formats[format](nil, sysmem.LimitReader(r), longest)
 }
 
-// jsonRows reads one JSON object a line.
+// jsonRows reads JSON Lines.
 type jsonRows struct{ lines *lineReader }
 
 func openJSONL(_ fs.File, r io.Reader, longest int) (rowReader, error) {
@@ -96,8 +97,8 @@ func (j jsonRows) next() (object, error) {
 
 func (j jsonRows) at() string { return fmt.Sprintf(":%d", j.lines.line) }
 
-// csvRows reads a table with the names of its fields in the first line, as RFC 4180 and pandas
-// write it: fields in quotes may hold separators and line ends.
+// csvRows reads RFC 4180 files with a header line. Quoted fields may contain delimiters and
+// newlines.
 type csvRows struct {
 	r     *csv.Reader
 	names []string
@@ -120,7 +121,7 @@ func openCSV(r io.Reader, comma rune, longest int) (rowReader, error) {
 	names[0] = strings.TrimPrefix(names[0], "\ufeff")
 	for i, name := range names {
 		if slices.Contains(names[:i], name) {
-			return nil, fmt.Errorf("two columns have the name %s, want a name for each", clip(name))
+			return nil, fmt.Errorf("duplicate column name %s", clip(name))
 		}
 	}
 	c.names = slices.Clone(names)
@@ -161,26 +162,26 @@ func (c *csvRows) next() (object, error) {
 
 func (c *csvRows) at() string { return fmt.Sprintf(":%d", c.line) }
 
-// csvError says what is wrong with a line of a table, without its number.
+// csvError rewords a CSV parse error and removes its line number.
 func csvError(err error) error {
 	if at, ok := errors.AsType[*csv.ParseError](err); ok {
 		if errors.Is(at.Err, csv.ErrFieldCount) {
-			return errors.New("the line has another number of fields than the first, want one for each name there")
+			return errors.New("the line and the header have different numbers of fields")
 		}
-		return fmt.Errorf("the line's quotes cannot be read: %w", at.Err)
+		return fmt.Errorf("invalid quoting: %w", at.Err)
 	}
 	return err
 }
 
-// recordLimit bounds what a reader takes for one record: encoding/csv would read a whole file for a
-// quotation mark that is never closed.
+// recordLimit limits the bytes read for one record. Without it, encoding/csv would buffer the rest
+// of the file after an unclosed quote.
 type recordLimit struct {
 	r       io.Reader
 	longest int
 	left    int
 }
 
-// readAhead is more than csv.Reader reads beyond the record that it returns.
+// readAhead is an upper bound on the input that csv.Reader buffers.
 const readAhead = 64 << 10
 
 func (l *recordLimit) reset() { l.left = l.longest + readAhead }
@@ -188,14 +189,14 @@ func (l *recordLimit) reset() { l.left = l.longest + readAhead }
 // Read implements io.Reader.
 func (l *recordLimit) Read(p []byte) (int, error) {
 	if l.left <= 0 {
-		return 0, fmt.Errorf("a row is longer than %d bytes: is a quotation mark not closed?", l.longest)
+		return 0, fmt.Errorf("a row is longer than %d bytes; check for an unclosed quote", l.longest)
 	}
 	n, err := l.r.Read(p[:min(len(p), l.left)])
 	l.left -= n
 	return n, err
 }
 
-// inMemory is a file's content for a format that is not read from start to end.
+// randomAccess returns f if it supports random access, and otherwise reads r into memory.
 func inMemory(f fs.File, r io.Reader) (io.ReaderAt, int64, error) {
 	if at, ok := f.(io.ReaderAt); ok {
 		info, err := f.Stat()

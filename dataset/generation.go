@@ -6,16 +6,16 @@ import (
 	"strings"
 )
 
-// rougeWords are the words of a text as rouge_score counts them: lower-case letters and digits of
-// ASCII, without stemming.
+// rougeWords tokenizes like rouge_score without stemming: tokens are runs of lowercase ASCII
+// letters and digits.
 func rougeWords(text string) []string {
 	return strings.FieldsFunc(pythonLower(text), func(c rune) bool {
 		return (c < 'a' || c > 'z') && (c < '0' || c > '9')
 	})
 }
 
-// rouge is the mean of an F-measure of words over all predictions, each against the answer that
-// scores best.
+// rouge returns a metric that averages fMeasure over the predictions, using the best reference for
+// each.
 func rouge(fMeasure func(answer, prediction []string) float64) func(*Split, []string) float64 {
 	return func(s *Split, predictions []string) float64 {
 		var sum float64
@@ -31,7 +31,7 @@ func rouge(fMeasure func(answer, prediction []string) float64) func(*Split, []st
 	}
 }
 
-// harmonic is the F-measure of some hits among predicted and wanted ones.
+// harmonic returns the harmonic mean of precision and recall.
 func harmonic(hits, predicted, wanted int) float64 {
 	if hits == 0 {
 		return 0
@@ -40,7 +40,7 @@ func harmonic(hits, predicted, wanted int) float64 {
 	return 2 * precision * recall / (precision + recall)
 }
 
-// rougeN compares the sequences of n words.
+// rougeN returns the n-gram F-measure.
 func rougeN(n int) func(answer, prediction []string) float64 {
 	return func(answer, prediction []string) float64 {
 		wanted, predicted := map[string]int{}, map[string]int{}
@@ -54,9 +54,9 @@ func rougeN(n int) func(answer, prediction []string) float64 {
 	}
 }
 
-// rougeL compares by the longest common subsequence.
+// rougeL returns the F-measure of the longest common subsequence.
 func rougeL(answer, prediction []string) float64 {
-	lengths := make([]int, len(prediction)+1) // of the part of the answer so far, for each part of the prediction
+	lengths := make([]int, len(prediction)+1) // This is one row of the dynamic programming table.
 	for _, a := range answer {
 		diagonal := 0
 		for j, p := range prediction {
@@ -72,18 +72,17 @@ func rougeL(answer, prediction []string) float64 {
 	return harmonic(lengths[len(prediction)], len(prediction), len(answer))
 }
 
-// countSequences adds the sequences of n words to counts. Words hold no spaces.
+// countNGrams adds the n-grams of words to counts. Words must not contain spaces.
 func countSequences(counts map[string]int, words []string, n int) {
 	for i := 0; i+n <= len(words); i++ {
 		counts[strings.Join(words[i:i+n], " ")]++
 	}
 }
 
-// bleuOrder is the longest sequence of words that BLEU counts.
+// bleuOrder is the maximum n-gram order.
 const bleuOrder = 4
 
-// bleu is the corpus BLEU of all predictions with sacrebleu's defaults: its tokenizer 13a, and the
-// smoothing of NIST's mteval.
+// bleu computes corpus BLEU with sacrebleu's defaults: the 13a tokenizer and exponential smoothing.
 func bleu(s *Split, predictions []string) float64 {
 	var hits, total [bleuOrder]int
 	length, wantedLength := 0, 0
@@ -120,8 +119,8 @@ func bleu(s *Split, predictions []string) float64 {
 
 func distance(a, b int) int { return max(a-b, b-a) }
 
-// bleuOf is the BLEU of the numbers of sequences of 1 to 4 words that are right, and of all, and of
-// the lengths of predictions and answers.
+// bleuOf computes BLEU from the matched and total n-gram counts and from the prediction and
+// reference lengths.
 func bleuOf(hits, total [bleuOrder]int, length, wanted int) float64 {
 	if hits == [bleuOrder]int{} {
 		return 0
@@ -145,7 +144,7 @@ func bleuOf(hits, total [bleuOrder]int, length, wanted int) float64 {
 	return 100 * brevity * math.Exp(logs/bleuOrder)
 }
 
-// The rules of sacrebleu's tokenizer 13a.
+// These are the rules of sacrebleu's 13a tokenizer.
 var (
 	bleuEntities = [][2]string{{"&quot;", `"`}, {"&amp;", "&"}, {"&lt;", "<"}, {"&gt;", ">"}}
 	bleuRules    = []struct {
@@ -159,11 +158,11 @@ var (
 	}
 )
 
-// bleuWords are the words of a text as sacrebleu counts them.
+// bleuWords tokenizes text like sacrebleu.
 func bleuWords(text string) []string {
 	text = strings.ReplaceAll(strings.TrimRightFunc(text, pythonSpace), "<skipped>", "")
 	text = strings.ReplaceAll(strings.ReplaceAll(text, "-\n", ""), "\n", " ")
-	for _, e := range bleuEntities { // one after the other: &amp;lt; becomes <
+	for _, e := range bleuEntities { // The order matters: "&amp;lt;" becomes "<".
 		text = strings.ReplaceAll(text, e[0], e[1])
 	}
 	text = " " + text + " "

@@ -8,15 +8,14 @@ import (
 	"io"
 )
 
-// maxLine bounds one line of a JSONL file in bytes. SuperGLUE's longest, of MultiRC and ReCoRD,
-// have a few tens of kilobytes.
+// maxLine is the size limit of a line in bytes. The longest SuperGLUE lines have tens of kilobytes.
 const maxLine = 64 << 20
 
 // lineReader reads a file line by line in bounded memory.
 type lineReader struct {
 	r    *bufio.Reader
-	max  int // longest line accepted, in bytes without its end
-	line int // number of the line that next returned last, from 1
+	max  int // max is the line limit in bytes, excluding the terminator.
+	line int // line is the one-based number of the last line returned.
 	buf  []byte
 }
 

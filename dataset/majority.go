@@ -2,10 +2,9 @@ package dataset
 
 import "slices"
 
-// Majority gives the metrics of the best constant guess: the same class for every example, the
-// class that scores best. For WSC the two guesses are the noun in question and any other text. A
-// prompt must beat it to have learned anything. Where answers are free text, as ReCoRD's, there is
-// no constant guess: Majority returns nil.
+// Majority returns the metrics of the majority-class baseline: the best score of any constant
+// prediction. For WSC the two candidates are the given noun and any other text. It returns nil for
+// free-text tasks.
 func (s *Split) Majority() (best Metrics, err error) {
 	if s.Task.spec == nil {
 		return nil, nil
@@ -26,7 +25,7 @@ func (s *Split) Majority() (best Metrics, err error) {
 	return best, nil
 }
 
-// guessClasses guesses each class throughout.
+// guessClasses returns one constant prediction list per class.
 func guessClasses(s *Split) (guesses [][]string) {
 	for _, label := range s.Task.Labels(s.Template) {
 		guesses = append(guesses, slices.Repeat([]string{label}, len(s.Eval)))

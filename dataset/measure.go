@@ -8,26 +8,27 @@ import (
 	"strings"
 )
 
-// metric is one way to judge predictions.
+// metric scores predictions.
 type metric struct {
 	name    string
-	heading string // above the task's column in tables
+	heading string // heading is the abbreviation used in tables.
 	// compute returns the metric of one prediction for each example of s.Eval, in percent.
 	compute func(s *Split, predictions []string) float64
 	needs   need
 }
 
-// need is what a metric wants of a task.
+// need is the kind of task that a metric requires.
 type need int
 
 const (
 	anything need = iota
-	classes       // labels, or rules that tell classes
+	classes       // The task has labels, or rules that derive a class.
 	twoClasses
 	freeText
 )
 
-// measures are those that a description may name. f1 and em are two each: of classes and of texts.
+// metricTable holds the supported metrics. f1 and em have one variant for classification and one
+// for free text.
 var measures = map[string][]metric{
 	"accuracy": {{heading: "Acc.", needs: classes, compute: func(s *Split, p []string) float64 {
 		return s.accuracy(s.classesOf(p))
@@ -50,10 +51,10 @@ var measures = map[string][]metric{
 	"bleu":   {{heading: "BLEU", needs: freeText, compute: bleu}},
 }
 
-// MetricNames lists the metrics that a description may name.
+// MetricNames lists the metrics that a task config may use.
 func MetricNames() []string { return slices.Sorted(maps.Keys(measures)) }
 
-// lookupMetric returns the metric of a name for a task.
+// lookupMetric returns the variant of the named metric that applies to the task.
 func lookupMetric(name string, s *spec) (metric, error) {
 	variants, ok := measures[name]
 	if !ok {
@@ -71,13 +72,13 @@ func lookupMetric(name string, s *spec) (metric, error) {
 		}
 	}
 	if labels == 0 {
-		return metric{}, errors.New("metric " + name + " needs labels, want labels, or em and f1 for free text")
+		return metric{}, errors.New("metric " + name + " needs labels; add labels, or use em and f1 for free text")
 	}
 	return metric{}, fmt.Errorf("metric %s does not fit %d labels, want accuracy or f1_macro", name, labels)
 }
 
-// macroF1 is the mean F1 of the classes. An invalid prediction is a miss of its class and a false
-// alarm of none.
+// macroF1 returns the unweighted mean of the per-class F1. An invalid prediction counts only as a
+// false negative.
 func macroF1(s *Split, predictions []string) float64 {
 	classes := s.classesOf(predictions)
 	var sum float64
@@ -100,8 +101,8 @@ func answerF1(s *Split, predictions []string) float64 {
 	return s.f1(classes, 1)
 }
 
-// groupsRight is the share of groups, such as MultiRC's questions, with every example judged right.
-// An example without a group is one.
+// groupExactMatch returns the percentage of groups, such as MultiRC questions, whose examples are
+// all correct. An ungrouped example forms its own group.
 func groupsRight(s *Split, predictions []string) float64 {
 	wrong := map[string]bool{}
 	for i, c := range s.classesOf(predictions) {
@@ -121,8 +122,8 @@ func groupsRight(s *Split, predictions []string) float64 {
 	return percent(right, len(wrong))
 }
 
-// squadF1 is the mean word F1 after SQuAD's normalization, each against the answer that scores
-// best.
+// squadF1 returns the mean token F1 after SQuAD normalization, using the best reference for each
+// prediction.
 func squadF1(s *Split, predictions []string) float64 {
 	var sum float64
 	for i, p := range predictions {
@@ -136,7 +137,8 @@ func squadF1(s *Split, predictions []string) float64 {
 	return 100 * sum / float64(len(predictions))
 }
 
-// squadExact is the share of predictions that equal an answer after SQuAD's normalization.
+// squadExact returns the percentage of predictions that match a reference after SQuAD
+// normalization.
 func squadExact(s *Split, predictions []string) float64 {
 	exact := 0
 	for i, p := range predictions {

@@ -7,17 +7,16 @@ import (
 	"strings"
 )
 
-// Metric is one number of a task's evaluation, in percent.
+// Metric is a named score between 0 and 100.
 type Metric struct {
 	Name  string
-	Value float64 // 0 to 100
+	Value float64
 }
 
 // Metrics are a task's metrics in a fixed order.
 type Metrics []Metric
 
-// Primary is the task's one number, the mean of its metrics, as SuperGLUE averages them. It is 0
-// where there are none.
+// Primary returns the mean of the metrics, which is SuperGLUE's task score, or 0 if m is empty.
 func (m Metrics) Primary() float64 {
 	if len(m) == 0 {
 		return 0
@@ -29,7 +28,7 @@ func (m Metrics) Primary() float64 {
 	return sum / float64(len(m))
 }
 
-// Get returns the metric of a name.
+// Get returns the value of the named metric.
 func (m Metrics) Get(name string) (value float64, ok bool) {
 	for _, one := range m {
 		if one.Name == name {
@@ -39,7 +38,7 @@ func (m Metrics) Get(name string) (value float64, ok bool) {
 	return 0, false
 }
 
-// String is the metrics on one line with two decimals, such as "f1 71.25, em 70.00".
+// String formats the metrics with two decimals, such as "f1 71.25, em 70.00".
 func (m Metrics) String() string {
 	parts := make([]string, len(m))
 	for i, one := range m {
@@ -48,7 +47,7 @@ func (m Metrics) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// MarshalJSON gives an object of the metrics, in their order.
+// MarshalJSON encodes the metrics as an object, preserving their order.
 func (m Metrics) MarshalJSON() ([]byte, error) {
 	var out bytes.Buffer
 	out.WriteByte('{')
@@ -72,7 +71,7 @@ func (m Metrics) MarshalJSON() ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// UnmarshalJSON reads what MarshalJSON wrote, in its order.
+// UnmarshalJSON decodes an object of metrics, preserving their order.
 func (m *Metrics) UnmarshalJSON(data []byte) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	open, err := dec.Token()
@@ -80,7 +79,7 @@ func (m *Metrics) UnmarshalJSON(data []byte) error {
 		return fmt.Errorf("reading metrics: %w", err)
 	}
 	if open == nil {
-		return nil // null leaves a value as it is
+		return nil // By convention, null is a no-op.
 	}
 	if open != json.Delim('{') {
 		return fmt.Errorf("metrics are %s, want an object of names and numbers", clip(string(data)))

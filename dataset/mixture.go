@@ -6,8 +6,8 @@ import (
 	"github.com/dptune/dpt/dataset/internal/prng"
 )
 
-// Shares gives the number of examples that each of several tasks has in an epoch of their mixture.
-// sizes[i] is the number of examples of task i; the result has the same length.
+// Shares maps the sizes of a mixture's tasks to the number of examples that each contributes to an
+// epoch.
 type Shares func(sizes []int) []int
 
 // Proportional is T5's examples-proportional mixing (Raffel et al. 2020, section 3.5.2) with an
@@ -35,24 +35,22 @@ func Equal(sizes []int) []int {
 	return out
 }
 
-// Mixture determines which examples of several tasks each step sees. It is a Sampler over the
-// concatenated examples of all tasks. Every epoch has exactly each task's share of examples, in one
-// random order. A task's examples come in turn: all of them, in a fresh random order, before any
-// comes again, across the bounds of epochs. Like a Sampler's, the answer is a pure function of the
-// settings and the step's number, and a Mixture is for one goroutine.
+// Mixture is a Sampler over the concatenated examples of several tasks. Each epoch contains exactly
+// each task's share of examples, shuffled together. Within a task, sampling is without replacement
+// across epochs: no example repeats until all have been used. Batches are a pure function of the
+// settings and the step. A Mixture is not safe for concurrent use.
 type Mixture struct {
 	sizes, shares []int
-	slots         int // examples of an epoch: the sum of shares
+	slots         int // slots is the epoch size, the sum of shares.
 	batch, micro  int
 	seed          uint64
 
-	epoch int64 // the epoch that order belongs to
-	order []int // the examples of that epoch; nil before the first step
+	epoch int64
+	order []int // order caches the examples of epoch.
 }
 
-// NewMixture returns the mixture of tasks that have sizes examples, in batches of batch examples,
-// each cut into micro-batches of micro. There must be a task, and every size, share and batch must
-// be at least 1.
+// NewMixture returns a mixture of tasks with the given sizes, batch size and micro-batch size. It
+// returns an error unless there is at least one task and all sizes and shares are positive.
 func NewMixture(sizes []int, shares Shares, batch, micro int, seed uint64) (*Mixture, error) {
 	m := &Mixture{sizes: sizes, shares: shares(sizes), batch: batch, micro: micro, seed: seed}
 	for i, n := range sizes {
@@ -69,7 +67,7 @@ func NewMixture(sizes []int, shares Shares, batch, micro int, seed uint64) (*Mix
 	return m, nil
 }
 
-// StepsPerEpoch is the number of batches of an epoch.
+// StepsPerEpoch returns the number of batches in an epoch.
 func (m *Mixture) StepsPerEpoch() int64 { return (int64(m.slots)-1)/int64(m.batch) + 1 }
 
 // Step returns the epoch of step t, counted from 0, and its micro-batches, as Sampler.Step does.
@@ -94,7 +92,7 @@ func (m *Mixture) orderOf(epoch int64) []int {
 		var perm []int
 		round := int64(-1)
 		for k := range m.shares[i] {
-			at := epoch*int64(m.shares[i]) + int64(k) // in the endless sequence of the task's examples
+			at := epoch*int64(m.shares[i]) + int64(k) // This indexes the task's concatenated permutations.
 			if r := at / int64(n); r != round {
 				round, perm = r, prng.New("dpt/dataset/mixture/task/v1", m.seed, uint64(i), uint64(r)).Perm(n)
 			}
@@ -109,7 +107,7 @@ func (m *Mixture) orderOf(epoch int64) []int {
 	return order
 }
 
-// groups cuts a batch into consecutive groups of at most micro examples.
+// groups splits a batch into micro-batches of at most micro examples.
 func groups(batch []int, micro int) (out [][]int) {
 	for len(batch) > 0 {
 		n := min(micro, len(batch))

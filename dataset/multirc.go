@@ -5,9 +5,8 @@ import (
 	"strings"
 )
 
-// parseMultiRC makes an example of each answer of each question. Each question object is a group of
-// its own, even where a file gives two of them the same idx. Hugging Face's rows hold one answer
-// each.
+// parseMultiRC adds one example per answer. Each question object forms its own group, even if two
+// share an idx.
 func parseMultiRC(b *builder, o object) {
 	if !o.has("passage") && o.has("paragraph") {
 		parseMultiRCAnswer(b, o)
@@ -32,7 +31,7 @@ func parseMultiRC(b *builder, o object) {
 	}
 }
 
-// parseMultiRCAnswer reads a row of Hugging Face's.
+// parseMultiRCAnswer parses a row in the Hugging Face layout, which has one answer per row.
 func parseMultiRCAnswer(b *builder, o object) {
 	question, answer, paragraph := o.text("question"), o.text("answer"), o.text("paragraph")
 	if b.asking {
@@ -55,7 +54,7 @@ func parseMultiRCAnswer(b *builder, o object) {
 	b.judgeAnswer(o, b.groups[key], answerIdx, question, answer, paragraph)
 }
 
-// judgeAnswer adds the example of one answer, whose label is in o.
+// addMultiRCAnswer adds the example for one answer, whose label is in o.
 func (b *builder) judgeAnswer(o object, group string, idx int, question, answer, paragraph string) {
 	class := -1
 	if !b.asking {
@@ -76,8 +75,7 @@ func (b *builder) judgeAnswer(o object, group string, idx int, question, answer,
 	}, class)
 }
 
-// lineBreak and bold clean MultiRC's HTML as both codes do: first they replace each <br> by a
-// space, then they remove <b> and </b>.
+// lineBreak and bold strip MultiRC's HTML tags, as the T5 and DPT reference implementations do.
 var lineBreak, bold = strings.NewReplacer("<br>", " "), strings.NewReplacer("<b>", "", "</b>", "")
 
 func removeMarkup(text string) string { return bold.Replace(lineBreak.Replace(text)) }

@@ -11,13 +11,12 @@ import (
 	"unicode/utf8"
 )
 
-// object is one JSON object of a line. Its accessors check presence and type. The first failure of
-// any object of the line stays in err, and later accessors still return zero values, so that a
-// parser reads all fields first and checks err once.
+// object is a JSON object within a row. Its accessors check presence and type. All objects of a row
+// share a sticky error, so a parser can read every field and check err once.
 type object struct {
-	path   string // where it stands in the line, such as "passage.questions[1]", or "" for the line itself
+	path   string // path locates the object in the row, such as "passage.questions[1]".
 	fields map[string]json.RawMessage
-	loose  bool // its format knows texts alone, as CSV does: a number may be a string
+	loose  bool // If loose is set, numbers may be strings, as in CSV.
 	err    *error
 }
 
@@ -39,7 +38,7 @@ func parseLine(line []byte) object {
 	return o
 }
 
-// fail keeps the first error of the line.
+// fail records an error unless the row already has one.
 func (o object) fail(format string, args ...any) {
 	if *o.err == nil {
 		*o.err = fmt.Errorf(format, args...)
@@ -49,7 +48,7 @@ func (o object) fail(format string, args ...any) {
 // ok reports whether the line has no error so far.
 func (o object) ok() bool { return *o.err == nil }
 
-// name is the path of a field, for errors.
+// name returns the full path of a field for error messages.
 func (o object) name(field string) string {
 	if o.path == "" {
 		return field
@@ -57,14 +56,14 @@ func (o object) name(field string) string {
 	return o.path + "." + field
 }
 
-// has reports whether the field is there and not null.
+// has reports whether the field is present and not null.
 func (o object) has(field string) bool {
 	raw, ok := o.fields[field]
 	return ok && string(raw) != "null"
 }
 
-// get returns a field that must be there. isType judges the value's type by its first byte; want
-// describes it for the error.
+// get returns a required field. isType checks the first byte of its value; want describes the type
+// for the error message.
 func (o object) get(field, want string, isType func(first byte) bool) (json.RawMessage, bool) {
 	raw, ok := o.fields[field]
 	if !ok {
@@ -78,7 +77,7 @@ func (o object) get(field, want string, isType func(first byte) bool) (json.RawM
 	return raw, true
 }
 
-// mistyped reports a field whose value is not what was wanted.
+// mistyped records a type error for the field.
 func (o object) mistyped(field, want string) {
 	o.fail("field %q is %s, want %s", o.name(field), describe(o.fields[field]), want)
 }
@@ -159,13 +158,13 @@ func (o object) strings(field string) (texts []string) {
 		return nil
 	}
 	if err := json.Unmarshal(raw, &texts); err != nil {
-		o.fail("field %q is an array of other things, want an array of strings", o.name(field))
+		o.fail("field %q has a non-string element, want an array of strings", o.name(field))
 	}
 	return texts
 }
 
-// find returns the value of a field. A name that the object does not have as it stands may be a
-// path of names with dots between them.
+// find returns the value of a field. If no field has that exact name, it is treated as a dotted
+// path.
 func (o object) find(field string) (json.RawMessage, bool) {
 	if raw, ok := o.fields[field]; ok {
 		return raw, true
@@ -180,10 +179,10 @@ func (o object) find(field string) (json.RawMessage, bool) {
 	return nil, false
 }
 
-// plain returns a field that is a string, a number or a boolean as the text that Python's str makes
-// of it: the data's Parquet, JSON and CSV then say the same.
+// plain formats a scalar field like Python's str, so that Parquet, JSON and CSV files yield the
+// same text.
 func (o object) plain(field string) string {
-	const want = "a text or a number"
+	const want = "a string or a number"
 	raw, ok := o.find(field)
 	if !ok {
 		o.fail("field %q is missing, want %s; the row has %s", o.name(field), want, o.fieldNames())
@@ -212,7 +211,7 @@ func (o object) fieldNames() string {
 	return strings.Join(names, ", ")
 }
 
-// plainText is the text of a value that is neither null nor made of others.
+// plainText formats a non-null scalar. ok is false for other values.
 func plainText(raw json.RawMessage) (text string, ok bool) {
 	switch c := raw[0]; {
 	case c == '"':
@@ -237,7 +236,7 @@ func pythonFloat(f float64) string {
 	scientific := strconv.FormatFloat(f, 'e', -1, 64)
 	_, exponent, ok := strings.Cut(scientific, "e")
 	if n, err := strconv.Atoi(exponent); !ok || err != nil || n < -4 || n >= 16 {
-		return scientific // or NaN and the infinities
+		return scientific // This also covers NaN and the infinities.
 	}
 	text := strconv.FormatFloat(f, 'f', -1, 64)
 	if !strings.Contains(text, ".") {
@@ -246,8 +245,8 @@ func pythonFloat(f float64) string {
 	return text
 }
 
-// answers returns the texts of a field that is one or a list of them. There are none where the
-// field is missing, null or empty.
+// answers returns a field that is a scalar or an array of strings. It returns nil if the field is
+// missing, null or empty.
 func (o object) answers(field string) []string {
 	raw, ok := o.find(field)
 	if !ok || string(raw) == "null" {
@@ -256,7 +255,7 @@ func (o object) answers(field string) []string {
 	if raw[0] == '[' {
 		var texts []string
 		if err := json.Unmarshal(raw, &texts); err != nil {
-			o.fail("field %q is an array of other things, want a text or an array of texts", o.name(field))
+			o.fail("field %q has a non-string element, want a string or an array of strings", o.name(field))
 		}
 		return texts
 	}
@@ -266,9 +265,9 @@ func (o object) answers(field string) []string {
 	return nil
 }
 
-// class returns the number of the label in a field, or -1 where there is none. Labels are found by
-// what the description says that the data holds, and by their numbers, as Hugging Face's datasets
-// have them: there -1 is no label. True and false are 1 and 0.
+// class returns the index of the label in a field, or -1 if the row is unlabeled. The field may
+// hold a Label.Data value or, as in Hugging Face datasets, a class index with -1 for unlabeled.
+// Booleans map to 1 and 0.
 func (o object) class(field string, labels []Label) int {
 	raw, ok := o.find(field)
 	if !ok || string(raw) == "null" {
@@ -314,7 +313,7 @@ var trueOrFalse = []Label{{Data: "false"}, {Data: "true"}}
 
 func isNumber(c byte) bool { return c == '-' || '0' <= c && c <= '9' }
 
-// describe names a JSON value for an error, on one line and in a few words.
+// describe summarizes a JSON value for an error message.
 func describe(raw json.RawMessage) string {
 	switch c := raw[0]; {
 	case c == '{':
@@ -324,16 +323,16 @@ func describe(raw json.RawMessage) string {
 	case c == '"':
 		var s string
 		if err := json.Unmarshal(raw, &s); err != nil {
-			return "a broken string"
+			return "an invalid string"
 		}
 		return "the string " + clip(s)
 	case isNumber(c):
 		return "the number " + strings.Trim(clip(string(raw)), `"`)
 	}
-	return string(raw) // true, false or null
+	return string(raw) // The value is true, false or null.
 }
 
-// clip quotes a text for an error and shortens a long one.
+// clip quotes s for an error message, truncating it if it is long.
 func clip(s string) string {
 	const most = 40
 	if utf8.RuneCountInString(s) <= most {

@@ -15,9 +15,9 @@ import (
 // wantDir describes a data directory, for errors.
 const wantDir = "a directory with BoolQ, CB, COPA and so on inside"
 
-// OpenDir returns the file system of a data directory, which holds the files of one task, or a
-// directory for each of several. A zip file counts as a directory. "" is the data set embedded in
-// the program (package mini). On the result, errors of Load name files by paths that include dir.
+// OpenDir opens a data directory or zip archive that holds either one task's files or one
+// subdirectory per task. An empty dir selects the embedded data set (package mini). Errors from
+// Load on the result include dir in file names.
 func OpenDir(dir string) (fs.FS, error) {
 	if dir == "" {
 		return namedFS{FS: mini.FS(), dir: "embedded"}, nil
@@ -30,7 +30,7 @@ func OpenDir(dir string) (fs.FS, error) {
 		return nil, fmt.Errorf("cannot open the data directory: %w", err)
 	}
 	if !info.IsDir() && strings.EqualFold(filepath.Ext(dir), ".zip") {
-		// The file stays open as long as the result is used, and is closed when that is collected.
+		// The file is closed when the archive is garbage collected.
 		parent := filepath.Dir(dir)
 		archive, _, err := openZip(namedFS{FS: fsutil.DirFS(parent), dir: parent}, filepath.Base(dir))
 		return archive, err
@@ -41,13 +41,13 @@ func OpenDir(dir string) (fs.FS, error) {
 	return namedFS{FS: fsutil.DirFS(dir), dir: dir}, nil
 }
 
-// namedFS is a file system whose files have names for errors that start with dir.
+// namedFS is a file system whose paths are prefixed with dir in error messages.
 type namedFS struct {
 	fs.FS
 	dir string
 }
 
-// displayPath is the name of a file of a file system in errors.
+// displayPath returns the path of a file for error messages.
 func displayPath(fsys fs.FS, name string) string {
 	if n, ok := fsys.(namedFS); ok {
 		return filepath.Join(n.dir, filepath.FromSlash(name))

@@ -5,13 +5,13 @@ import (
 	"strings"
 )
 
-// Descriptions of a label, for errors.
+// These phrases describe valid labels in error messages.
 const (
 	wantBool = "true or false"
 	wantBit  = "0 or 1"
 )
 
-// parseRow makes an example of a row by the task's description alone.
+// parseRow adds the example for a row of a task without special rules.
 func parseRow(b *builder, o object) {
 	s := b.spec
 	source := s.wordings[b.template].source.fill(func(field string) string { return b.text(o, field) })
@@ -41,8 +41,7 @@ func parseRow(b *builder, o object) {
 	b.eval = append(b.eval, e)
 }
 
-// rowID is what tells a row from others: the field that the description names, else the row's
-// number.
+// rowID returns the value of the task's ID field, or the row number if there is none.
 func (b *builder) rowID(o object) string {
 	switch {
 	case b.asking:
@@ -55,7 +54,7 @@ func (b *builder) rowID(o object) string {
 	return o.plain(b.spec.ID)
 }
 
-// text is a field's text. Of a published task it must be a string.
+// text returns a field as text. SuperGLUE tasks require a JSON string.
 func (b *builder) text(o object, field string) string {
 	if b.spec.published {
 		return o.text(field)
@@ -75,7 +74,7 @@ func wantLabel(labels []Label) string {
 	return "one of " + strings.Join(data, ", ")
 }
 
-// checkQuestion checks a row of COPA.
+// checkQuestion validates the question field of a COPA row.
 func checkQuestion(o object) {
 	if question := o.text("question"); question != "cause" && question != "effect" {
 		o.fail("field %q is the string %s, want \"cause\" or \"effect\"", "question", clip(question))

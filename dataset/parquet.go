@@ -16,10 +16,10 @@ import (
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
-// parquetRows reads the rows of a Parquet file, whatever its schema.
+// parquetRows reads a Parquet file with any schema.
 type parquetRows struct {
 	r       *parquet.GenericReader[any]
-	row     int // number of the row that next returned last, from 1
+	row     int // row is the one-based number of the last row returned.
 	longest int
 }
 
@@ -29,10 +29,10 @@ func openParquet(f fs.File, r io.Reader, longest int) (rows rowReader, err error
 	if err != nil {
 		return nil, err
 	}
-	// Indexes and filters are for queries, and a broken one harms no reader of rows.
+	// A sequential scan needs neither page indexes nor Bloom filters, even if they are corrupt.
 	file, err := parquet.OpenFile(at, size, parquet.SkipPageIndex(true), parquet.SkipBloomFilters(true))
 	if err != nil {
-		return nil, fmt.Errorf("not a Parquet file that can be read: %w", err)
+		return nil, fmt.Errorf("invalid Parquet file: %w", err)
 	}
 	if err := checkRowGroups(file); err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func openParquet(f fs.File, r io.Reader, longest int) (rows rowReader, err error
 	return &parquetRows{r: parquet.NewGenericReader[any](file), longest: longest}, nil
 }
 
-// checkRowGroups refuses a file whose parts unpack to more than the free memory.
+// checkRowGroups rejects a file if an uncompressed row group exceeds the available memory.
 func checkRowGroups(file *parquet.File) error {
 	for i, group := range file.Metadata().RowGroups {
 		var size int64
@@ -54,10 +54,10 @@ func checkRowGroups(file *parquet.File) error {
 	return nil
 }
 
-// recoverParquet makes an error of a panic: the library has them for some broken files.
+// recoverParquet converts a panic into an error. The library panics on some corrupt files.
 func recoverParquet(err *error) {
 	if p := recover(); p != nil {
-		*err = fmt.Errorf("not a Parquet file that can be read: %s", oneLine(fmt.Sprint(p)))
+		*err = fmt.Errorf("invalid Parquet file: %s", oneLine(fmt.Sprint(p)))
 	}
 }
 
@@ -93,8 +93,8 @@ func (p *parquetRows) next() (o object, err error) {
 
 func (p *parquetRows) at() string { return fmt.Sprintf(": row %d", p.row) }
 
-// appendJSON appends a value that the library made of a column. Numbers are written as Python
-// writes them: 1.0 stays a float.
+// appendJSON appends a decoded column value as JSON. Floats use Python's format, so 1.0 keeps its
+// decimal point.
 func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 	for v.IsValid() && (v.Kind() == reflect.Interface || v.Kind() == reflect.Pointer) {
 		v = v.Elem()
@@ -113,7 +113,7 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 		if f := v.Float(); !math.IsNaN(f) && !math.IsInf(f, 0) {
 			return append(b, pythonFloat(f)...), nil
 		}
-		return append(b, "null"...), nil // as pandas has a missing number
+		return append(b, "null"...), nil // pandas stores missing numbers as NaN.
 	case reflect.String:
 		return appendString(b, v.String())
 	case reflect.Slice, reflect.Array:
@@ -124,12 +124,12 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 	case reflect.Map:
 		return appendMap(b, v)
 	}
-	return b, fmt.Errorf("has values of type %s, want texts, numbers, booleans, lists or structs", v.Type())
+	return b, fmt.Errorf("has values of type %s, want strings, numbers, booleans, lists or structs", v.Type())
 }
 
 func appendString(b []byte, text string) ([]byte, error) {
 	if !utf8.ValidString(text) {
-		return b, errors.New("is not valid UTF-8, want texts")
+		return b, errors.New("is not valid UTF-8")
 	}
 	raw, err := json.Marshal(text)
 	return append(b, raw...), err

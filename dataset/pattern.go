@@ -7,16 +7,17 @@ import (
 	"strings"
 )
 
-// pattern is a text with places for fields.
+// pattern is a parsed source template.
 type pattern []piece
 
-// piece is a text as it stands, or the place of a field.
+// piece is a literal or a placeholder.
 type piece struct {
 	text  string
-	field bool // text is a field's name
+	field bool // If field is set, text is a field name.
 }
 
-// parsePattern reads a text in which "{name}" stands for a field, and "{{" and "}}" for braces.
+// parsePattern parses a template in which "{name}" is a placeholder and "{{" and "}}" are literal
+// braces.
 func parsePattern(text string) (pattern, error) {
 	var p pattern
 	var plain strings.Builder
@@ -48,12 +49,12 @@ func parsePattern(text string) (pattern, error) {
 		p = append(p, piece{text: plain.String()})
 	}
 	if len(p.fields()) == 0 {
-		return nil, errors.New("no field in it, want at least one, such as {text}")
+		return nil, errors.New("no placeholder, want at least one, such as {text}")
 	}
 	return p, nil
 }
 
-// fields are the names of the fields, each once, in the order of the text.
+// fields returns the distinct field names in template order.
 func (p pattern) fields() (names []string) {
 	for _, one := range p {
 		if one.field && !slices.Contains(names, one.text) {
@@ -63,7 +64,7 @@ func (p pattern) fields() (names []string) {
 	return names
 }
 
-// fill is the text with the fields' values in their places.
+// fill substitutes values for the placeholders.
 func (p pattern) fill(value func(field string) string) string {
 	var b strings.Builder
 	for _, one := range p {

@@ -6,12 +6,11 @@ import (
 	"strings"
 )
 
-// parseReCoRD makes an evaluation example of each query and a training example of each of its
-// answers. A row has a passage with its queries as SuperGLUE publishes it, or one query as Hugging
-// Face's.
+// parseReCoRD adds one evaluation example per query and one training example per answer. A row is
+// either a passage with its queries (SuperGLUE layout) or a single query (Hugging Face layout).
 //
-// The Hugging Face loader gave the entities in byte order up to version 1.0.2, as T5's data does,
-// and in the changing order of a Python set since. Byte order is the one that can be reproduced.
+// Entities are sorted, as in T5's data and the Hugging Face loader up to version 1.0.2. Later
+// versions use Python's set order, which is not reproducible.
 func parseReCoRD(b *builder, o object) {
 	if !o.has("qas") && o.has("query") {
 		parseReCoRDQuery(b, o)
@@ -38,7 +37,7 @@ func parseReCoRD(b *builder, o object) {
 	}
 }
 
-// parseReCoRDQuery reads a row of Hugging Face's.
+// parseReCoRDQuery parses a row in the Hugging Face layout.
 func parseReCoRDQuery(b *builder, o object) {
 	query, passage, entities := o.text("query"), o.text("passage"), o.strings("entities")
 	var answers []string
@@ -56,7 +55,7 @@ func parseReCoRDQuery(b *builder, o object) {
 // query adds the examples of one query, whose answers are in o.
 func (b *builder) query(o object, id, query string, entities []string, passage string, answers []string) {
 	answers = distinct(answers)
-	// A test file may have an empty list where others have no field.
+	// Test files either omit the field or leave it empty.
 	b.checkLabel(o, "answers", len(answers) > 0, "at least one answer")
 	if !o.ok() {
 		return
@@ -85,9 +84,8 @@ func distinct(texts []string) []string {
 	return slices.Compact(texts)
 }
 
-// entityTexts returns the distinct entities of a passage in byte order. The file gives the first
-// and the last character of each. A last one beyond the text means the text's end, as in a Python
-// slice.
+// entityTexts returns the sorted, distinct entities of a passage. Spans are inclusive character
+// offsets. As in a Python slice, the end is clamped to the text.
 func entityTexts(passage object, text string) []string {
 	runes := []rune(text)
 	var entities []string
@@ -109,8 +107,8 @@ func entityTexts(passage object, text string) []string {
 	return distinct(entities)
 }
 
-// joinHighlights makes sentences of a passage's bullet points, as T5 does: a bullet gets a full
-// stop at its end unless it ends in a stop or a quotation mark.
+// joinHighlights joins a passage's bullet points into sentences as T5 does, adding a period unless
+// a bullet ends in punctuation or a quote.
 func joinHighlights(passage string) string {
 	const bullet = "\n@highlight\n"
 	parts := strings.Split(passage, bullet)

@@ -11,7 +11,7 @@ import (
 // paperOrder are SuperGLUE's tasks in the order of the columns of the paper's Table 1.
 var paperOrder = []string{"wsc", "wic", "boolq", "cb", "copa", "multirc", "record", "rte"}
 
-// Pairs is the name of the task whose rows hold both texts as they are, as "source" and "target".
+// Pairs is the name of the built-in task that uses the fields "source" and "target" verbatim.
 const Pairs = "pairs"
 
 //go:embed tasks/*.toml
@@ -46,17 +46,17 @@ func Tasks() []string { return slices.Sorted(slices.Values(paperOrder)) }
 // the paper's Table 1.
 func PaperOrder() []string { return slices.Clone(paperOrder) }
 
-// Lookup returns the embedded task of a name, in any case. The error for another name lists those
-// that exist.
+// Lookup returns the built-in task with the given name, ignoring case. The error for an unknown
+// name lists the valid ones.
 func Lookup(name string) (Task, error) {
 	if s, ok := registry[strings.ToLower(name)]; ok {
 		return Task{s}, nil
 	}
-	return Task{}, fmt.Errorf("unknown task %q, want one of %s, %s (lines with source and target), "+
-		"or a description of your own, FILE.toml", name, strings.Join(Tasks(), ", "), Pairs)
+	return Task{}, fmt.Errorf("unknown task %q, want one of %s, %s (rows with source and target), or a task "+
+		"config, FILE.toml", name, strings.Join(Tasks(), ", "), Pairs)
 }
 
-// NewTask returns the task of a description. An embedded task's own description gives that task.
+// NewTask validates a config and returns its task. The config of a built-in task returns that task.
 func NewTask(d Description) (Task, error) {
 	d, err := d.complete()
 	if err != nil {
@@ -64,7 +64,7 @@ func NewTask(d Description) (Task, error) {
 	}
 	if s, ok := registry[d.Name]; ok {
 		if s.Digest() != d.Digest() {
-			return Task{}, fmt.Errorf("name is %s, which is another task's, want a name of its own", clip(d.Name))
+			return Task{}, fmt.Errorf("name %s is reserved for a built-in task; choose another name", clip(d.Name))
 		}
 		return Task{s}, nil
 	}

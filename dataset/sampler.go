@@ -6,24 +6,22 @@ import (
 	"github.com/dptune/dpt/dataset/internal/prng"
 )
 
-// Sampler determines which examples each step sees. The answer is a pure function of its four
-// settings and the step's number, on every platform and in every version. Epoch e visits the
-// examples in the order of a permutation, cut into batches; the last batch of an epoch may be
-// short. ChaCha8, keyed with SHA-256 of the seed and e, draws the permutation (see package
-// internal/prng). The data and the number of workers play no part.
+// Sampler selects the examples of each step. Batches are a pure function of its settings and the
+// step, on every platform and for any number of workers. Each epoch is a permutation split into
+// batches, of which the last may be short. The permutation comes from ChaCha8, keyed with the
+// SHA-256 of the seed and the epoch.
 //
-// A Sampler keeps the permutation of the last epoch, so steps in order cost nothing. It is for one
-// goroutine; two Samplers with the same settings agree.
+// A Sampler caches the current permutation and is not safe for concurrent use.
 type Sampler struct {
 	examples, batch, micro int
 	seed                   uint64
 
-	epoch int64 // the epoch that perm belongs to
-	perm  []int // the examples of that epoch; nil before the first step
+	epoch int64
+	perm  []int // perm caches the permutation of epoch.
 }
 
-// NewSampler returns the sampler of a number of examples in batches of batch examples, each cut
-// into micro-batches of micro examples. All three must be positive.
+// NewSampler returns a sampler for the given number of examples, batch size and micro-batch size.
+// All three must be positive.
 func NewSampler(examples, batch, micro int, seed uint64) (*Sampler, error) {
 	for _, n := range []struct {
 		name  string

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Score compares predictions with the labels. predictions holds one decoded text for each example
-// of s.Eval, in that order. The metrics are those of the T5 code and of SuperGLUE, as the package
-// documentation explains. A prediction that is no label counts as wrong.
+// Score computes the task's metrics. predictions holds one decoded output per example of s.Eval, in
+// order. A prediction that matches no label is incorrect. Score returns an error if the split is
+// empty or unlabeled.
 func (s *Split) Score(predictions []string) (Metrics, error) {
 	switch {
 	case s.Task.spec == nil:
@@ -29,7 +29,7 @@ func (s *Split) Score(predictions []string) (Metrics, error) {
 	return m, nil
 }
 
-// classesOf returns the class that each prediction names, or -1.
+// classesOf returns the class of each prediction, or -1 for an invalid one.
 func (s *Split) classesOf(predictions []string) []int {
 	classes := make([]int, len(predictions))
 	for i, p := range predictions {
@@ -38,8 +38,8 @@ func (s *Split) classesOf(predictions []string) []int {
 	return classes
 }
 
-// classOf returns the class that a prediction for an example names, or -1. White space around a
-// label is dropped, as the paper's code does, but not with the T5 template: T5's code keeps it.
+// classOf returns the class of a prediction, or -1. Surrounding white space is ignored, as in the
+// DPT reference implementation, except with the T5 template, whose reference keeps it.
 func (s *Split) classOf(e Example, prediction string) int {
 	if classOf := s.Task.spec.rules.classOf; classOf != nil {
 		return classOf(e, prediction)
@@ -50,7 +50,7 @@ func (s *Split) classOf(e Example, prediction string) int {
 	return slices.Index(s.Task.spec.labels(s.Template), prediction)
 }
 
-// accuracy is the share of examples whose class was predicted, in percent.
+// accuracy returns the percentage of correct classes.
 func (s *Split) accuracy(classes []int) float64 {
 	right := 0
 	for i, c := range classes {
@@ -61,7 +61,7 @@ func (s *Split) accuracy(classes []int) float64 {
 	return percent(right, len(classes))
 }
 
-// f1 is the F1 of one class, in percent. It is 0 where no prediction and no label is of the class.
+// f1 returns the F1 of one class in percent, or 0 if the class never occurs.
 func (s *Split) f1(classes []int, class int) float64 {
 	var hit, predicted, actual int
 	for i, c := range classes {

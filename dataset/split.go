@@ -13,40 +13,38 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// The names of the splits.
+// These are the canonical split names.
 const (
 	splitTrain = "train"
 	splitVal   = "val"
 	splitTest  = "test"
 )
 
-// Split is a part of a task's data as texts. Its slices belong to it: do not change them. It is
-// safe for concurrent reading.
+// Split holds the rendered examples of one split. It is safe for concurrent reading; callers must
+// not modify its slices.
 type Split struct {
 	Task     Task
-	Name     string // "train", "val" or "test"
+	Name     string // Name is "train", "val" or "test".
 	Template Template
-	// Train holds the training examples: one per answer of each ReCoRD query, only the true ones of
-	// WSC, all of the other tasks. It is empty where the split has no labels.
+	// Train holds the training examples. ReCoRD has one per answer, and WSC has only its positive
+	// rows. It is empty if the split is unlabeled.
 	Train []Example
-	// Eval holds the examples to decode, once each: a ReCoRD query with all its answers, all
-	// examples of the other tasks.
+	// Eval holds the examples to predict. ReCoRD has one per query.
 	Eval []Example
 	// Labeled reports whether the rows have answers. Only a test split may lack them.
 	Labeled bool
-	// Digest is the SHA-256 of the task, the template, the split's name and the examples, whatever
-	// the format of the files.
+	// Digest is the SHA-256 of the task, template, split name and examples. It does not depend on
+	// the file format.
 	Digest [32]byte
 }
 
 var errNoTask = fmt.Errorf("no task given, want one of %s", strings.Join(Tasks(), ", "))
 
-// Load reads a split of a task: the files that the package documentation lists. split is "train",
-// "val" (or "validation") or "test"; "" as tmpl is the default template.
+// Load reads a split of a task. split is "train", "val" (or "validation") or "test". An empty tmpl
+// selects the default template. Unused fields and blank lines are ignored.
 //
-// An error is one line. It names the file and, where a row is at fault, its line or number, what
-// was found there and what was wanted. A split without rows is an error, and so is a training split
-// with nothing to train on. Fields that the task does not need are ignored, and blank lines too.
+// Errors name the file, the line or row, and the actual and expected values. An empty split is an
+// error, as is a training split without training examples.
 func Load(fsys fs.FS, task Task, split string, tmpl Template) (*Split, error) {
 	r, shown, err := readSplit(fsys, task, split, tmpl, nil)
 	if err != nil {
@@ -55,15 +53,15 @@ func Load(fsys fs.FS, task Task, split string, tmpl Template) (*Split, error) {
 	return r.finish(shown)
 }
 
-// splitReader makes a split of the rows of its files.
+// splitReader builds a split from the rows of its files.
 type splitReader struct {
 	*builder
 	task     Task
-	store    *store // takes the training examples, if there is one; else they stay in the builder
+	store    *store // If store is set, it receives the training examples.
 	hash     hash.Hash
-	digested int // how many of eval the hash has
-	examples int // of eval, with those that are dropped
-	trained  int // of train, with those in the store
+	digested int // digested counts the entries of eval already hashed.
+	examples int // examples counts all evaluation examples read.
+	trained  int // trained counts the examples moved to store.
 	buf      []byte
 }
 
@@ -74,7 +72,7 @@ func newSplitReader(task Task, split string, tmpl Template, s *store) *splitRead
 	}
 }
 
-// readSplit reads the files of a split. shown is the name of the first one in errors.
+// readSplit reads the files of a split. shown is the display path of the first file.
 func readSplit(fsys fs.FS, task Task, split string, tmpl Template, s *store) (r *splitReader, shown string, err error) {
 	if task.spec == nil {
 		return nil, "", errNoTask
@@ -99,7 +97,7 @@ func readSplit(fsys fs.FS, task Task, split string, tmpl Template, s *store) (r 
 	return r, displayPath(files.fsys, files.names[0]), nil
 }
 
-// readFile adds the rows of one file. longest bounds a row in bytes.
+// readFile adds the rows of one file. maxRow is the size limit of a row in bytes.
 func (r *splitReader) readFile(fsys fs.FS, name string, longest int) error {
 	shown := displayPath(fsys, name)
 	file, err := fsys.Open(name)
@@ -115,7 +113,7 @@ func (r *splitReader) readFile(fsys fs.FS, name string, longest int) error {
 	return r.readRows(rows, shown)
 }
 
-// readRows adds rows. shown is their file's name in errors.
+// readRows adds all rows. shown is the display path of their file.
 func (r *splitReader) readRows(rows rowReader, shown string) error {
 	for {
 		o, err := rows.next()
@@ -137,14 +135,14 @@ func (r *splitReader) readRows(rows rowReader, shown string) error {
 	}
 }
 
-// take digests the examples of the last row, and puts them into the store if there is one.
+// take hashes the examples of the last row and moves them to the store, if there is one.
 func (r *splitReader) take() error {
 	added := r.eval[r.digested:]
 	r.examples += len(added)
 	for _, e := range added {
 		r.hash.Write(r.encode(e))
 		if r.store == nil {
-			const each = 256 // bytes of an example besides its texts
+			const each = 256 // This is the approximate overhead of an example in bytes.
 			r.size += int64(len(e.Source)) + each
 		}
 	}
@@ -158,13 +156,13 @@ func (r *splitReader) take() error {
 		r.size = r.store.size
 	}
 	if r.size > r.most {
-		return fmt.Errorf("the examples up to here take %.1f GB, want at most the memory that is free",
+		return fmt.Errorf("the examples read so far need %.1f GB, which exceeds the available memory",
 			float64(r.size)/1e9)
 	}
 	return nil
 }
 
-// encode is an example for the digest, valid until the next call.
+// encode serializes an example for hashing. The result is valid until the next call.
 func (r *splitReader) encode(e Example) []byte {
 	number := func(n int) { r.buf = binary.LittleEndian.AppendUint64(r.buf, uint64(int64(n))) }
 	text := func(s string) {
@@ -183,10 +181,10 @@ func (r *splitReader) encode(e Example) []byte {
 	return r.buf
 }
 
-// digest identifies what the rows say, in whatever format they are kept.
+// digest returns the hash of the examples read.
 func (r *splitReader) digest() [32]byte { return [32]byte(r.hash.Sum(nil)) }
 
-// complete checks that the files have what the split needs. shown is the name of the first one.
+// complete checks that the split is not empty. shown is the display path of its first file.
 func (r *splitReader) complete(shown string) error {
 	if r.examples == 0 {
 		return fmt.Errorf("%s has no examples, want at least one row", shown)
@@ -198,7 +196,7 @@ func (r *splitReader) complete(shown string) error {
 	return nil
 }
 
-// finish returns the split. shown is the name of its first file in errors.
+// finish validates and returns the split.
 func (r *splitReader) finish(shown string) (*Split, error) {
 	if err := r.complete(shown); err != nil {
 		return nil, err
@@ -210,7 +208,7 @@ func (r *splitReader) finish(shown string) (*Split, error) {
 	}, nil
 }
 
-// resolveSplit returns the split that a name or its alias stands for.
+// resolveSplit returns the canonical name of a split.
 func resolveSplit(name string) (string, error) {
 	switch name {
 	case splitTrain, splitVal, splitTest:
@@ -221,7 +219,7 @@ func resolveSplit(name string) (string, error) {
 	return "", fmt.Errorf("unknown split %q, want %q, %q or %q", name, splitTrain, splitVal, splitTest)
 }
 
-// renamePath replaces the path in an error of a file system by shown, which the user can find.
+// renamePath replaces the path in an fs.PathError with its display path.
 func renamePath(err error, shown string) error {
 	var perr *fs.PathError
 	if errors.As(err, &perr) {
@@ -230,8 +228,7 @@ func renamePath(err error, shown string) error {
 	return err
 }
 
-// newDigest starts a SHA-256 with parts. The length precedes each part, so that no two lists of
-// parts give the same bytes.
+// newDigest returns a SHA-256 hash seeded with the length-prefixed parts.
 func newDigest(parts ...string) hash.Hash {
 	h := sha256.New()
 	for _, p := range parts {

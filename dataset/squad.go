@@ -17,8 +17,8 @@ func normalizeSQuAD(answer string) []string {
 	return strings.FieldsFunc(removeArticles(answer), pythonSpace)
 }
 
-// removeArticles replaces a, an and the by a space where they stand between word boundaries as
-// Python's regular expressions define them.
+// removeArticles replaces "a", "an" and "the" with a space, using the word boundaries of Python's
+// regular expressions.
 func removeArticles(s string) string {
 	var out strings.Builder
 	rest := s
@@ -76,10 +76,8 @@ func pythonSpace(r rune) bool {
 	return unicode.IsSpace(r) || 0x1c <= r && r <= 0x1f
 }
 
-// pythonLower is Python's str.lower. The dotted capital I is the only letter whose lower case has
-// two characters; it becomes both. A capital sigma at a word's end becomes ς: one with a cased
-// letter before it and none behind it, not counting characters that case ignores (Unicode's
-// Final_Sigma).
+// pythonLower implements Python's str.lower, which differs from strings.ToLower in two cases:
+// U+0130 expands to two characters, and a word-final sigma becomes ς (Unicode's Final_Sigma rule).
 func pythonLower(s string) string {
 	const sigma = 'Σ'
 	if !strings.ContainsRune(s, sigma) {
@@ -100,8 +98,8 @@ func pythonLower(s string) string {
 	return b.String()
 }
 
-// casedNext reports whether the first character from i on in a direction that case does not ignore
-// is cased.
+// casedNext reports whether the nearest character that is not case-ignorable, searching from i in
+// the direction of step, is cased.
 func casedNext(runes []rune, i, step int) bool {
 	for i += step; i >= 0 && i < len(runes); i += step {
 		if !caseIgnorable(runes[i]) {

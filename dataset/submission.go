@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Answer is the class that a prediction for an example names: its number, and the label as data
-// have it. It is -1 and "" where the prediction names none, or answers are free text.
+// Answer returns the class index and the Label.Data value of a prediction. It returns -1 and "" for
+// an invalid prediction or a free-text task.
 func (s *Split) Answer(example int, prediction string) (class int, label string) {
 	if s.Task.spec == nil || !s.Task.spec.classifies() {
 		return -1, ""
@@ -21,16 +21,15 @@ func (s *Split) Answer(example int, prediction string) (class int, label string)
 	if labels := s.Task.spec.Description.Labels; len(labels) > 0 {
 		return class, labels[class].Data
 	}
-	return class, []string{"False", "True"}[class] // of WSC
+	return class, []string{"False", "True"}[class] // WSC has classes but no labels.
 }
 
-// Submission is the file that SuperGLUE's leaderboard takes for a task's test split, by the name
-// SubmissionFile, in JSON lines. predictions holds one text for each example of s.Eval. The
-// leaderboard takes only labels: the first one stands for a prediction that is none, and invalid
-// counts these.
+// Submission formats predictions, one per example of s.Eval, as JSON Lines for the SuperGLUE
+// leaderboard. The leaderboard accepts only valid labels, so an invalid prediction is replaced with
+// the first label and counted in invalid.
 func (s *Split) Submission(predictions []string) (file []byte, invalid int, err error) {
 	if s.Task.spec == nil || !s.Task.spec.published {
-		return nil, 0, fmt.Errorf("task %s is none of SuperGLUE's, which are %s",
+		return nil, 0, fmt.Errorf("task %s is not a SuperGLUE task (%s)",
 			s.Task.Name(), strings.Join(Tasks(), ", "))
 	}
 	if len(predictions) != len(s.Eval) {
@@ -48,7 +47,7 @@ func (s *Split) Submission(predictions []string) (file []byte, invalid int, err 
 			}
 			label = text
 			if _, err := strconv.Atoi(text); err == nil {
-				label = class // of COPA and MultiRC, whose labels are numbers
+				label = class // COPA and MultiRC have numeric labels.
 			}
 		}
 		if err := out.add(e, label); err != nil {
@@ -65,8 +64,8 @@ func (s *Split) firstLabel() string {
 	return "False"
 }
 
-// SubmissionFile is the name of the file that SuperGLUE's leaderboard takes for the task, such as
-// "BoolQ.jsonl". It is "" for a task of one's own.
+// SubmissionFile returns the file name that the SuperGLUE leaderboard expects, such as
+// "BoolQ.jsonl", or "" for other tasks.
 func (t Task) SubmissionFile() string {
 	if t.spec == nil || !t.spec.published {
 		return ""
@@ -74,14 +73,14 @@ func (t Task) SubmissionFile() string {
 	return t.Title() + ".jsonl"
 }
 
-// submission writes lines. Those of MultiRC hold a passage with its questions and their answers.
+// submission builds a leaderboard file. MultiRC nests answers in questions and passages.
 type submission struct {
 	bytes.Buffer
 	passage *passageAnswers
-	group   string // of the last question
+	group   string // group identifies the current question.
 }
 
-// labeled is a line of the other tasks, and an answer of MultiRC's.
+// labeled is a MultiRC answer, or a whole line for other tasks.
 type labeled struct {
 	Index int `json:"idx"`
 	Label any `json:"label"`
@@ -101,13 +100,13 @@ type questionAnswers struct {
 
 // add adds the label of an example.
 func (f *submission) add(e Example, label any) error {
-	// An id is made of the numbers that the file gives, with "#2" behind one that comes up again.
+	// An ID joins the idx fields with "/". Duplicates have a suffix such as "#2".
 	var idx []int
 	for _, part := range strings.Split(e.ID, "/") {
 		number, _, _ := strings.Cut(part, "#")
 		n, err := strconv.Atoi(number)
 		if err != nil {
-			return fmt.Errorf("example %s has no number of SuperGLUE's", clip(e.ID))
+			return fmt.Errorf("example %s has no numeric SuperGLUE index", clip(e.ID))
 		}
 		idx = append(idx, n)
 	}
@@ -136,7 +135,7 @@ func (f *submission) line(value any) error {
 
 func (f *submission) endPassage() {
 	if f.passage != nil {
-		_ = f.line(f.passage) // numbers and texts alone
+		_ = f.line(f.passage) // Encoding numbers and strings cannot fail.
 	}
 	f.passage, f.group = nil, ""
 }

@@ -7,43 +7,42 @@ import (
 	"strings"
 )
 
-// Task is how the rows of some data are put to a model, and how its answers are judged. The zero
-// Task is none; Lookup returns an embedded one, NewTask that of a Description. Embedded tasks
-// compare with ==.
+// Task converts rows to model inputs and scores predictions. Use Lookup for a built-in task or
+// NewTask for a TaskConfig; the zero Task is invalid. Built-in tasks are comparable with ==.
 type Task struct {
 	spec *spec
 }
 
-// spec is a description made ready for use. It does not change.
+// spec is a compiled TaskConfig. It is immutable.
 type spec struct {
 	Description
-	published bool // SuperGLUE's: numbers and texts are checked to have the types that are published
+	published bool // SuperGLUE tasks check field types strictly.
 	rules     rule
 	metrics   []metric
 	wordings  map[Template]*wording
 }
 
-// wording is how a template puts an example.
+// compiledTemplate is a parsed TemplateConfig.
 type wording struct {
 	source  pattern
-	targets []string // of the labels
+	targets []string
 }
 
-// rule is what a task needs beyond its description. Whatever is nil goes by the description.
+// rule customizes a task beyond what its config can express. Nil fields use the default behavior.
 type rule struct {
-	// parse adds the examples of one row to b. A fault of the row is left in o.
+	// parse adds the examples of one row to b, recording any error in o.
 	parse func(b *builder, o object)
-	// check looks for faults in a row, which it leaves in o, before the description reads it.
+	// check validates a row before it is parsed, recording any error in o.
 	check func(o object)
-	// fields are what an unlabeled row needs; nil are the fields of the source.
+	// fields lists the fields required for inference. The default is those of the template.
 	fields []string
-	// classOf returns the class that a prediction for an example names, or -1.
+	// classOf returns the class of a prediction, or -1.
 	classOf func(e Example, prediction string) int
-	// guesses gives the predictions of each constant guess, for Majority.
+	// guesses returns the constant predictions that Majority compares.
 	guesses func(s *Split) [][]string
 }
 
-// rules are those that descriptions name.
+// rules holds the valid values of TaskConfig.Rules.
 var rules = map[string]rule{
 	"copa":    {check: checkQuestion},
 	"multirc": {parse: parseMultiRC},
@@ -65,7 +64,7 @@ func (t Task) Name() string {
 	return t.spec.Name
 }
 
-// String is Name.
+// String returns the task's name.
 func (t Task) String() string { return t.Name() }
 
 // Title is the task's name as tables print it, such as "ReCoRD", or "" for the zero Task.
@@ -79,7 +78,7 @@ func (t Task) Title() string {
 	return t.spec.Name
 }
 
-// Description returns what the task was made of. The caller must not change it.
+// Config returns the task's config. The caller must not modify it.
 func (t Task) Description() Description {
 	if t.spec == nil {
 		return Description{}
@@ -87,11 +86,10 @@ func (t Task) Description() Description {
 	return t.spec.Description
 }
 
-// Embedded reports whether the task is one that Lookup finds.
+// Embedded reports whether the task is built in.
 func (t Task) Embedded() bool { return t.spec != nil && registry[t.spec.Name] == t.spec }
 
-// Heading is what the paper's tables write above the task's column: its title and its first metric,
-// such as "ReCoRD F1". It is "" for the zero Task.
+// Heading returns the task's column heading in the paper's tables, such as "ReCoRD F1".
 func (t Task) Heading() string {
 	if t.spec == nil {
 		return ""
@@ -110,7 +108,7 @@ func (t Task) Templates() []Template {
 	return append([]Template{DPT}, slices.Sorted(maps.Keys(t.spec.Description.Templates))...)
 }
 
-// template returns the template of a name; "" is the default.
+// template validates a template name. An empty name selects the default.
 func (t Task) template(name Template) (Template, error) {
 	if name == "" {
 		name = DPT
@@ -125,8 +123,8 @@ func (t Task) template(name Template) (Template, error) {
 	return name, nil
 }
 
-// Labels lists the targets that tmpl gives to the task's classes, in the order of the class
-// numbers: what a model writes. It is nil where answers are free text, as ReCoRD's and WSC's.
+// Labels returns the target text of each class under tmpl, in class order. It returns nil if
+// targets are free text, as for ReCoRD and WSC.
 func (t Task) Labels(tmpl Template) []string {
 	if t.spec == nil {
 		return nil
@@ -134,7 +132,7 @@ func (t Task) Labels(tmpl Template) []string {
 	return slices.Clone(t.spec.labels(tmpl))
 }
 
-// LabelNames lists what people call the task's classes, in the order of Labels.
+// LabelNames returns the display name of each class, in class order.
 func (t Task) LabelNames() []string {
 	if t.spec == nil {
 		return nil
@@ -154,7 +152,8 @@ func (t Task) Metrics() []string {
 	return slices.Clone(t.spec.Description.Metrics)
 }
 
-// classifies reports whether answers are classes, as WSC's are although the model writes a noun.
+// classifies reports whether predictions map to classes. This includes WSC, where the model
+// generates a noun.
 func (s *spec) classifies() bool { return len(s.Description.Labels) > 0 || s.rules.classOf != nil }
 
 // labels is Labels without the copy.

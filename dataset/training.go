@@ -14,19 +14,19 @@ import (
 	"github.com/dptune/dpt/dataset/internal/prng"
 )
 
-// Training holds the training examples of a split. They lie compressed in memory, so that a hundred
-// thousand long texts take tens of megabytes. It is safe for concurrent use.
+// Training holds training examples compressed in memory, so that 100,000 long examples need only
+// tens of megabytes. It is safe for concurrent use.
 type Training struct {
 	Task     Task
 	Template Template
-	// Digest is that of the same Split; of a KShot, that of its parent's digest, k and the seed.
+	// Digest equals Split.Digest. For a KShot subset it also covers k and the seed.
 	Digest [32]byte
 
 	store  *store
-	chosen []int // the numbers of a KShot's examples; nil are all
+	chosen []int // chosen holds the indices of a KShot subset, or nil for all examples.
 }
 
-// LoadTraining reads the training split of a task as Load does, and keeps what Split.Train has.
+// LoadTraining is like Load for the training split, but keeps only the examples of Split.Train.
 func LoadTraining(fsys fs.FS, task Task, tmpl Template) (*Training, error) {
 	r, shown, err := readSplit(fsys, task, splitTrain, tmpl, &store{})
 	if err != nil {
@@ -55,9 +55,9 @@ func (t *Training) At(i int) Example {
 	return t.store.at(i)
 }
 
-// KShot returns k of the examples, in the order of the files, drawn without replacement. Every
-// choice is equally likely. The choice depends on k, the seed and the number of examples alone, and
-// a smaller k gives a subset of what a larger one gives. k must be 1 to Len.
+// KShot samples k examples uniformly without replacement and returns them in file order. The sample
+// depends only on k, the seed and Len, and a smaller k yields a subset of a larger one. k must be
+// between 1 and Len.
 func (t *Training) KShot(k int, seed uint64) (*Training, error) {
 	n := t.Len()
 	if k < 1 || k > n {
@@ -80,14 +80,14 @@ func (t *Training) KShot(k int, seed uint64) (*Training, error) {
 	return &few, nil
 }
 
-// store keeps examples in compressed blocks. Neighbours often share a text, and so compress well.
+// store keeps examples in compressed blocks. Adjacent examples often share a passage.
 type store struct {
 	n      int
-	blocks [][]byte // of perBlock examples each, but the last
-	open   []byte   // examples that are not compressed yet
-	size   int64    // of blocks, in bytes
+	blocks [][]byte // Every block except the last has perBlock examples.
+	open   []byte   // open holds the examples not yet compressed.
+	size   int64    // size is the total size of blocks in bytes.
 
-	last atomic.Pointer[openBlock] // the one that was read last
+	last atomic.Pointer[openBlock] // last caches the most recently read block.
 }
 
 type openBlock struct {
@@ -95,11 +95,10 @@ type openBlock struct {
 	data   []byte
 }
 
-// perBlock is the number of examples that are compressed together. To read one takes a tenth of a
-// millisecond for texts of a kilobyte.
+// perBlock is the number of examples compressed together.
 const perBlock = 64
 
-// packer and unpacker serve all stores: EncodeAll and DecodeAll are safe for concurrent use.
+// encoder and decoder are shared because EncodeAll and DecodeAll are safe for concurrent use.
 var (
 	packer = sync.OnceValue(func() *zstd.Encoder {
 		return must(zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1)))
@@ -109,7 +108,7 @@ var (
 	})
 )
 
-// must is for options that are constants.
+// must panics on an error, which constant options cannot cause.
 func must[T any](made T, err error) T {
 	if err != nil {
 		panic(fmt.Sprintf("dataset: %v", err))
@@ -136,12 +135,12 @@ func appendText(b []byte, text string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
 }
 
-// seal compresses what is open.
+// seal compresses the pending examples into a block.
 func (s *store) seal() {
 	if len(s.open) == 0 {
 		return
 	}
-	block := bytes.Clone(packer().EncodeAll(s.open, nil)) // without the room that it allocates
+	block := bytes.Clone(packer().EncodeAll(s.open, nil)) // Cloning releases the spare capacity.
 	s.blocks, s.open = append(s.blocks, block), s.open[:0]
 	s.size += int64(len(block))
 }
@@ -152,7 +151,7 @@ func (s *store) at(i int) Example {
 	if block == nil || block.number != i/perBlock {
 		data, err := unpacker().DecodeAll(s.blocks[i/perBlock], nil)
 		if err != nil {
-			panic(fmt.Sprintf("dataset: examples in memory are damaged: %v", err))
+			panic(fmt.Sprintf("dataset: corrupt in-memory block: %v", err))
 		}
 		block = &openBlock{i / perBlock, data}
 		s.last.Store(block)

@@ -2,14 +2,13 @@ package dataset
 
 import "unicode/utf8"
 
-// checkSpans checks that a row of WiC says where its word stands in both sentences.
+// checkSpans validates the word offsets of a WiC row.
 func checkSpans(o object) {
 	checkSpan(o, "start1", "end1", o.text("sentence1"))
 	checkSpan(o, "start2", "end2", o.text("sentence2"))
 }
 
-// checkSpan checks that two fields are the start and the end (exclusive), in characters, of a part
-// of a text that is not empty.
+// checkSpan checks that two fields delimit a non-empty, half-open character range of text.
 func checkSpan(o object, startField, endField, text string) {
 	start, end := o.integer(startField), o.integer(endField)
 	n := utf8.RuneCountInString(text)

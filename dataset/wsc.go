@@ -7,9 +7,9 @@ import (
 	"unicode/utf8"
 )
 
-// parseWSC makes an evaluation example of each row, and a training example of each row whose label
-// is true. The source marks the pronoun; the target is the noun that it stands for. The spans are
-// in an object "target" as SuperGLUE publishes them, or in the row itself as Hugging Face's are.
+// parseWSC adds an evaluation example for every row and a training example for every positive row.
+// The source marks the pronoun, and the target is the candidate noun. Spans are nested in "target"
+// (SuperGLUE layout) or at the top level (Hugging Face layout).
 func parseWSC(b *builder, o object) {
 	id := b.rowID(o)
 	text := o.text("text")
@@ -46,15 +46,15 @@ func parseWSC(b *builder, o object) {
 	}
 }
 
-// span is a noun or a pronoun, and the number of its first word in the text.
+// span is a noun or pronoun with the index of its first word.
 type span struct {
 	text string
 	word int
 }
 
-// wscSpan reads a span. Where its text is not a part of the text, it corrects it as the loaders of
-// wsc.fixed do: the first letter in the case that the text has, no full stop at the end, spaces for
-// line ends. What this does not mend stays as published.
+// wscSpan reads a span. If the span does not occur in the text, it applies the corrections of
+// wsc.fixed: match the case of the first letter, remove a trailing period, and replace newlines
+// with spaces. A span that still does not match is left unchanged.
 func wscSpan(target object, name, text string) span {
 	s := span{text: target.text(name + "_text"), word: target.integer(name + "_index")}
 	words := strings.Count(text, " ") + 1
@@ -84,10 +84,9 @@ func wscSpan(target object, name, text string) span {
 	return s
 }
 
-// markDPT puts "* " and " *" around the pronoun. The paper's code skips as many words as the index
-// says, each followed by one white space character. Where it does not find the pronoun there, it
-// leaves the text as it is; markDPT then marks the place that wordAt finds, so that no example
-// lacks its mark. It returns "" if the pronoun is not in the text.
+// markDPT surrounds the pronoun with "* " and " *". If the pronoun is not at its index, the
+// reference implementation leaves the text unmarked, whereas markDPT falls back to wordAt. It
+// returns "" if the pronoun does not occur.
 func markDPT(text string, pronoun span) string {
 	at := afterWords(text, pronoun.word)
 	if at < 0 || !strings.HasPrefix(text[at:], pronoun.text) {
@@ -98,10 +97,9 @@ func markDPT(text string, pronoun span) string {
 	return text[:at] + "* " + pronoun.text + " *" + text[at+len(pronoun.text):]
 }
 
-// markT5 puts "*" on both sides of the pronoun. T5 does so where the pronoun is a word by itself.
-// In the one published example with punctuation right behind the pronoun, T5 puts a space between
-// them and drops the spaces at the text's end; markT5 does that wherever punctuation follows. It
-// returns "" if the pronoun is not in the text.
+// markT5 surrounds the pronoun with "*". If punctuation follows, it inserts a space and trims
+// trailing spaces, which generalizes a special case in T5's preprocessing. It returns "" if the
+// pronoun does not occur.
 func markT5(text string, pronoun span) string {
 	at := wordAt(text, pronoun)
 	if at < 0 {
@@ -114,8 +112,7 @@ func markT5(text string, pronoun span) string {
 	return before + "*" + pronoun.text + "*" + after
 }
 
-// afterWords returns the offset behind n words that are each followed by one white space character,
-// or -1.
+// afterWords returns the offset after n words, each followed by one white space character, or -1.
 func afterWords(text string, n int) int {
 	at := 0
 	for range n {
@@ -129,9 +126,8 @@ func afterWords(text string, n int) int {
 	return at
 }
 
-// wordAt returns the offset of the pronoun at its index among the words between single spaces.
-// Where the published index is wrong, it returns the nearest place (the later of two) where the
-// pronoun stands as a whole word. It returns -1 if there is none.
+// wordAt returns the offset of the whole-word occurrence of the pronoun closest to its index,
+// preferring the later one in a tie, or -1 if there is none.
 func wordAt(text string, pronoun span) int {
 	best, bestDistance := -1, 0
 	for at := 0; at < len(text); {
@@ -165,9 +161,9 @@ var determiners = []string{
 	"these", "this", "those", "which", "whose", "your",
 }
 
-// predictsReferent is T5's judgement of a WSC prediction: 1 where it means the noun, 0 where it
-// means another, -1 where it is empty. It means the noun where the words of one are among the words
-// of the other, ignoring case and determiners. A possessive matches only a possessive.
+// predictsReferent implements T5's wsc_simple postprocessing. It returns 1 if the prediction
+// matches the noun, 0 if it does not, and -1 if it is empty. They match if the words of one are a
+// subset of the other's, ignoring case and determiners. A possessive matches only a possessive.
 func predictsReferent(prediction, noun string) int {
 	p, n := bareWords(prediction), bareWords(noun)
 	if strings.Join(p, " ") == "" {
@@ -193,7 +189,7 @@ func bareWords(text string) []string {
 	return words
 }
 
-// subset reports whether every word of a is one of b.
+// subset reports whether every word of a occurs in b.
 func subset(a, b []string) bool {
 	for _, w := range a {
 		if !slices.Contains(b, w) {
@@ -203,8 +199,7 @@ func subset(a, b []string) bool {
 	return true
 }
 
-// guessNouns makes two guesses: the noun in question throughout, which is right where the label is
-// true, and another noun throughout.
+// guessNouns returns WSC's two constant predictions: always the candidate noun, and never.
 func guessNouns(s *Split) [][]string {
 	nouns := make([]string, len(s.Eval))
 	for i, e := range s.Eval {

@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
-// zipFS is a zip file's content. What a file in it unpacks to is bounded.
+// zipFS is a zip archive that limits the decompressed size of its files.
 type zipFS struct{ *zip.Reader }
 
 // Open implements fs.FS.
@@ -36,7 +36,7 @@ type zipFile struct {
 // Read implements fs.File.
 func (f zipFile) Read(p []byte) (int, error) { return f.r.Read(p) }
 
-// openZip opens a zip file of a file system as a file system. done closes it.
+// openZip opens a zip archive in fsys. The caller must call done to close it.
 func openZip(fsys fs.FS, name string) (archive fs.FS, done func(), err error) {
 	shown := displayPath(fsys, name)
 	f, err := fsys.Open(name)
@@ -54,14 +54,14 @@ func openZip(fsys fs.FS, name string) (archive fs.FS, done func(), err error) {
 		}
 	}
 	_ = f.Close()
-	return nil, nil, redact.Contents(shown, fmt.Errorf("%s: not a zip file that can be read: %w", shown, err))
+	return nil, nil, redact.Contents(shown, fmt.Errorf("%s: invalid zip file: %w", shown, err))
 }
 
-// checkNames refuses names that would break an error's line.
+// checkNames rejects file names that are unsafe to print.
 func checkNames(z *zip.Reader) error {
 	for _, f := range z.File {
 		if !utf8.ValidString(f.Name) || strings.ContainsFunc(f.Name, unicode.IsControl) {
-			return fmt.Errorf("a file in it has the name %s, want text without control characters", clip(f.Name))
+			return fmt.Errorf("file name %s contains control characters or invalid UTF-8", clip(f.Name))
 		}
 	}
 	return nil

@@ -11,50 +11,51 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// loadTimeout bounds the loading of a job: storage that has gone away keeps its readers waiting.
+// loadTimeout limits how long a job may load, because reads from unavailable storage can block
+// forever.
 const loadTimeout = 30 * time.Minute
 
-// Cache loads the queue's jobs. The leader and the recorder ask for the same job: it is loaded
-// once, and stays until another one is. The methods may be called from any goroutine; one that
-// comes while the same job is being loaded waits for it.
+// Cache loads jobs and keeps the most recent one, which the leader and the recorder share. It is
+// safe for concurrent use; concurrent loads of the same job are deduplicated.
 type Cache struct {
 	Logger *slog.Logger
-	// Notes is a file about the jobs that are being loaded, from which the next process learns
-	// which of them have ended this one. "" keeps none.
+	// CrashLog is the path of a file that records the jobs being loaded, so that a restarted
+	// process can detect a job that crashed it. An empty path disables the detection.
 	Notes string
-	// FindModel returns the directory of a model that a job names; nil takes the name for the
-	// directory. Its context ends when nobody waits for the job any more.
+	// FindModel resolves a job's model name to a directory. If it is nil, the name is used as a
+	// path. ctx is canceled when no caller is waiting for the job.
 	FindModel func(ctx context.Context, model string) (dir string, err error)
-	// FindData returns the directory of a job's data; nil takes the setting as it is.
+	// FindData resolves a job's data setting to a directory. If it is nil, the setting is used as a
+	// path.
 	FindData func(data string) (dir string)
 
 	mu    sync.Mutex
-	id    string // of job; "" before the first
+	id    string // id identifies the cached job.
 	job   *Job
-	loads map[string]*load // under way, by id
+	loads map[string]*load // loads holds the loads in progress by job ID.
 }
 
-// load is the loading of a job.
+// load is a load in progress.
 type load struct {
-	waiting int           // who wants it; under Cache.mu
-	abandon func()        // called when nobody does
-	done    chan struct{} // closed when job or err is set
+	waiting int           // waiting counts the callers. It is guarded by Cache.mu.
+	abandon func()        // abandon cancels the load.
+	done    chan struct{} // done is closed after job or err is set.
 	job     *Job
 	err     error
 }
 
-// Loaded returns the job that was loaded last; nil if none was.
+// Loaded returns the cached job, or nil.
 func (c *Cache) Loaded() *Job {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.job
 }
 
-// Load returns the job of an id, a name and a request (see Settings.Request), from the cache or
-// from its files. When ctx ends, it returns ctx's error, and leaves the goroutine behind that reads
-// the files: a read cannot be interrupted.
+// Load returns the job for an encoded request (see Settings.Request), loading it if necessary. If
+// ctx is canceled, Load returns immediately, but the loading goroutine may continue because file
+// reads cannot be interrupted.
 //
-// Until the caller calls Survived, the end of this process is held against the job.
+// Until the caller calls Survived, a crash of the process is attributed to the job.
 func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (*Job, error) {
 	c.mu.Lock()
 	if c.id == id {
@@ -87,14 +88,14 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (*Job
 			return l.job, nil
 		}
 	case <-timeout.C:
-		err = fmt.Errorf("its files are not read after %v: is their storage there?", loadTimeout)
+		err = fmt.Errorf("reading its files timed out after %v; check that their storage is available", loadTimeout)
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	}
 	c.mu.Lock()
 	l.waiting--
 	if l.waiting == 0 && c.loads[id] == l {
-		delete(c.loads, id) // what comes of it is not wanted any more
+		delete(c.loads, id) // The result is discarded.
 		l.abandon()
 	}
 	c.mu.Unlock()
@@ -102,7 +103,7 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (*Job
 	return nil, fmt.Errorf("job %s: %w", name, err)
 }
 
-// run loads a job from its files, and keeps it if it is still wanted.
+// run loads a job and caches it unless the load was abandoned.
 func (c *Cache) run(ctx context.Context, l *load, id string, request []byte) {
 	defer l.abandon()
 	l.job, l.err = c.read(ctx, request)
@@ -118,12 +119,12 @@ func (c *Cache) run(ctx context.Context, l *load, id string, request []byte) {
 	close(l.done)
 }
 
-// read loads what a request asks for. Files that make it panic end the job, not the process.
+// read loads the job for a request. A panic in a parser fails the job instead of the process.
 func (c *Cache) read(ctx context.Context, request []byte) (j *Job, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = redact.Contents("one of its files", fmt.Errorf("its files cannot be read: %v", p))
-			c.Logger.Error("loading a job panics", "reason", p, "stack", string(debug.Stack()))
+			c.Logger.Error("panic while loading a job", "reason", p, "stack", string(debug.Stack()))
 		}
 	}()
 	s, err := ParseRequest(request)

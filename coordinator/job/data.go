@@ -13,32 +13,32 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// How several tasks are mixed (Settings.Mixture).
+// These are the values of Settings.Mixture.
 const (
-	// mixProportional draws a task by its number of examples, or MixtureLimit if it has more.
+	// mixProportional samples tasks in proportion to their sizes, capped at MixtureLimit.
 	mixProportional = "proportional"
-	// mixEqual draws as many examples of each task.
+	// mixEqual samples all tasks equally.
 	mixEqual = "equal"
 )
 
 // Mixtures are the values of Settings.Mixture.
 var Mixtures = []string{mixProportional, mixEqual}
 
-// defaultMixtureLimit is that of the DPT authors' code.
+// defaultMixtureLimit matches the DPT reference implementation.
 const defaultMixtureLimit = 1 << 18
 
-// training is what a job trains on: the training split of one task, or a mixture of several.
+// training is the training split of one task, or a mixture of several.
 type training struct {
-	name     string // the tasks' names, with commas between them
+	name     string // name is the comma-separated list of task names.
 	template dataset.Template
-	parts    []*dataset.Training // of each task
+	parts    []*dataset.Training // parts has one entry per task.
 	digest   ids.Digest
-	mixture  string // one of Mixtures; "" for a single task
-	limit    int    // of a proportional mixture, else 0
+	mixture  string // mixture is empty for a single task.
+	limit    int    // limit is set only for a proportional mixture.
 }
 
-// ParseTasks returns the tasks of a setting such as "rte" or "rte,cb". A name is that of one of the
-// descriptions, or of an embedded task.
+// ParseTasks resolves a comma-separated list such as "rte,cb". Each name refers to one of configs
+// or to a built-in task.
 func ParseTasks(list string, descriptions ...dataset.Description) ([]dataset.Task, error) {
 	var out []dataset.Task
 	for _, name := range strings.Split(list, ",") {
@@ -47,7 +47,7 @@ func ParseTasks(list string, descriptions ...dataset.Description) ([]dataset.Tas
 			return nil, err
 		}
 		if slices.ContainsFunc(out, func(t dataset.Task) bool { return t.Name() == task.Name() }) {
-			return nil, fmt.Errorf("task %s is there twice in %q, want each once", task.Name(), list)
+			return nil, fmt.Errorf("duplicate task %s in %q", task.Name(), list)
 		}
 		out = append(out, task)
 	}
@@ -67,7 +67,7 @@ func lookupTask(name string, descriptions []dataset.Description) (dataset.Task, 
 	return dataset.Lookup(name)
 }
 
-// loadData reads the tasks' training splits, and into j those of the evaluation if there is one.
+// loadData returns the training data and stores the evaluation splits, if any, in j.
 func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 	fsys, err := dataset.OpenDir(s.Data)
 	if err != nil {
@@ -79,8 +79,6 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 	}
 	j.Tasks = tasks
 
-	// Every task's training split, as large as the settings want it, and its evaluation split in
-	// the same template.
 	t := &training{}
 	var digests []ids.Digest
 	var names []string
@@ -110,7 +108,7 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 	}
 	t.name, t.digest = strings.Join(names, ","), digestOf(digests)
 
-	// A mixture has defaults of its own, and a single task has none of them.
+	// The mixture defaults apply only to multi-task jobs.
 	if len(tasks) > 1 {
 		t.mixture = cmp.Or(s.Mixture, mixProportional)
 		if t.mixture == mixProportional {
@@ -128,7 +126,7 @@ func (t *training) size() (n int) {
 	return n
 }
 
-// example returns example i of all tasks, task after task.
+// example returns example i of the concatenated tasks.
 func (t *training) example(i int) dataset.Example {
 	p := 0
 	for ; i >= t.parts[p].Len(); p++ {
@@ -137,8 +135,7 @@ func (t *training) example(i int) dataset.Example {
 	return named(t.parts[p].At(i), t.parts[p].Task, len(t.parts))
 }
 
-// named puts the task's name in front of an example's id if the job has several tasks, whose ids
-// may be equal.
+// named prefixes an example's ID with its task in a multi-task job, where IDs may collide.
 func named(e dataset.Example, task dataset.Task, tasks int) dataset.Example {
 	if tasks > 1 {
 		e.ID = task.Name() + ":" + e.ID
@@ -146,7 +143,7 @@ func named(e dataset.Example, task dataset.Task, tasks int) dataset.Example {
 	return e
 }
 
-// digestOf identifies the data of one split, or of several in their order.
+// digestOf combines the digests of one or more splits.
 func digestOf(splits []ids.Digest) ids.Digest {
 	if len(splits) == 1 {
 		return splits[0]
@@ -158,7 +155,7 @@ func digestOf(splits []ids.Digest) ids.Digest {
 	return ids.Digest(h.Sum(nil))
 }
 
-// sampler returns what chooses the examples of each step.
+// sampler returns the batch sampler for the settings.
 func (t *training) sampler(s Settings) (sampler, error) {
 	if t.mixture == "" {
 		return dataset.NewSampler(t.size(), s.BatchSize, s.MicroBatch, s.Seed)

@@ -9,8 +9,8 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// Descriptions are those of the tasks that are not embedded, as a list in JSON; "" if there are
-// none. They do not say where the data lie. Equal ones are equal strings.
+// TaskConfigs is the canonical JSON array of a job's custom task configs, without file locations.
+// It is empty if all tasks are built in.
 type Descriptions string
 
 func describe(tasks []dataset.Task) Descriptions {
@@ -27,12 +27,12 @@ func describe(tasks []dataset.Task) Descriptions {
 	}
 	data, err := json.Marshal(list)
 	if err != nil {
-		panic(fmt.Sprintf("job: descriptions of plain strings do not marshal: %v", err))
+		panic(fmt.Sprintf("job: marshal task configs: %v", err))
 	}
 	return Descriptions(data)
 }
 
-// String is short, for messages: the digest tells descriptions apart.
+// String returns a digest of the configs for use in messages.
 func (d Descriptions) String() string {
 	if d == "" {
 		return "none"
@@ -40,7 +40,7 @@ func (d Descriptions) String() string {
 	return ids.Sum([]byte(d)).String()
 }
 
-// MarshalJSON gives the list.
+// MarshalJSON implements json.Marshaler.
 func (d Descriptions) MarshalJSON() ([]byte, error) {
 	if d == "" {
 		return []byte("null"), nil
@@ -48,7 +48,7 @@ func (d Descriptions) MarshalJSON() ([]byte, error) {
 	return []byte(d), nil
 }
 
-// UnmarshalJSON reads the list, whatever the white space in it.
+// UnmarshalJSON implements json.Unmarshaler. It normalizes white space.
 func (d *Descriptions) UnmarshalJSON(data []byte) error {
 	var list []dataset.Description
 	if err := json.Unmarshal(data, &list); err != nil {
@@ -71,7 +71,7 @@ func (s Spec) Tasks() ([]dataset.Task, error) {
 	var list []dataset.Description
 	if s.Descriptions != "" {
 		if err := json.Unmarshal([]byte(s.Descriptions), &list); err != nil {
-			return nil, fmt.Errorf("the job's task descriptions: %w", err)
+			return nil, fmt.Errorf("parse the job's task configs: %w", err)
 		}
 	}
 	return ParseTasks(s.Task, list...)

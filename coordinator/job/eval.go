@@ -12,8 +12,8 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// loadEval reads the evaluation split of a task; nil where the settings ask for no evaluation or
-// the data has nothing to evaluate on.
+// loadEval reads a task's evaluation split. It returns nil if evaluation is disabled or the data
+// has no validation split.
 func loadEval(
 	fsys fs.FS,
 	task dataset.Task,
@@ -31,8 +31,8 @@ func loadEval(
 			return nil, redact.Contents(fmt.Sprintf("split val of %s in %s", task.Name(), s.Data), err)
 		}
 		if !there {
-			logger.Warn("no validation split: training goes without evaluation, and the last prompt is the one kept "+
-				"(--eval-split train scores the training examples)", "task", task.Name())
+			logger.Warn("no validation split; evaluation is disabled and the final prompt is saved",
+				"task", task.Name())
 			return nil, nil
 		}
 		name = "val"
@@ -48,7 +48,7 @@ func loadEval(
 	return split, nil
 }
 
-// EvalDue reports whether the state after the given number of steps is to be evaluated.
+// EvalDue reports whether the state after the given step must be evaluated.
 func (j *Job) EvalDue(step ids.Step) bool {
 	t, every := int64(step), j.Spec.EvalEvery
 	if every == 0 {
@@ -63,7 +63,8 @@ func (j *Job) EvalDue(step ids.Step) bool {
 	return t%every == 0 || t == j.Spec.Steps
 }
 
-// EvalExamples are the evaluation examples [from, to), tokenized. The caller must not change them.
+// EvalExamples returns the tokenized evaluation examples in [from, to). The caller must not modify
+// them.
 func (j *Job) EvalExamples(from, to int) []*coordpb.Example {
 	for i := from; i < to; i++ {
 		if j.evalTokens[i] == nil {
@@ -78,9 +79,9 @@ func (j *Job) EvalExamples(from, to int) []*coordpb.Example {
 	return j.evalTokens[from:to]
 }
 
-// Score returns the metrics of one prediction for each example of Eval, and the score that the best
-// state is chosen by. For several tasks each metric's name has its task in front, as in
-// "rte.accuracy", and the score is the mean of the tasks' scores.
+// Score takes one prediction per example of Eval and returns the metrics and the score that selects
+// the best state. In a multi-task job, metric names are prefixed with the task, as in
+// "rte.accuracy", and the score is the mean over tasks.
 func (j *Job) Score(texts []string) (dataset.Metrics, float64, error) {
 	if len(j.EvalSplits) == 1 {
 		metrics, err := j.EvalSplits[0].Score(texts)

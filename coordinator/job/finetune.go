@@ -7,14 +7,14 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// FineTuningLR is full fine-tuning's learning rate if the user gives none; a prompt's would destroy
-// the weights in a step.
+// FineTuningLR is the default learning rate of full fine-tuning, which diverges at the rates used
+// for prompts.
 const FineTuningLR = 1e-4
 
 // FineTunes reports whether the job trains all weights.
 func (s Spec) FineTunes() bool { return s.Method == FineTuning }
 
-// validateFineTuning refuses the settings that full fine-tuning has no use for.
+// validateFineTuning rejects the settings that do not apply to full fine-tuning.
 func (s Settings) validateFineTuning() error {
 	for _, r := range []struct{ flag, found string }{
 		{"init", s.Init},
@@ -25,17 +25,17 @@ func (s Settings) validateFineTuning() error {
 			return &SettingError{
 				Flag:  r.flag,
 				Found: r.found,
-				Want:  "none with --method ft, which starts from the model's own weights",
+				Want:  "none with method ft, which starts from the model's weights",
 			}
 		}
 	}
 	if s.Bottleneck > 0 {
-		return &SettingError{Flag: "bottleneck", Found: fmt.Sprint(s.Bottleneck), Want: "none with --method ft"}
+		return &SettingError{Flag: "bottleneck", Found: fmt.Sprint(s.Bottleneck), Want: "none with method ft"}
 	}
 	return nil
 }
 
-// allWeights are the parameters that full fine-tuning starts from: the model's.
+// allWeights returns the model's weights as the initial parameters of full fine-tuning.
 func (j *Job) allWeights(m *checkpoint.Model) ([]float32, error) {
 	config, err := t5.ParseConfig(m.Config())
 	if err != nil {

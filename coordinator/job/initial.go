@@ -20,20 +20,20 @@ import (
 
 // InitFroms are the values of Settings.InitFrom.
 var InitFroms = []string{
-	prompt.StartGaussian,   // numbers from a normal distribution of standard deviation InitStd
-	prompt.StartUniform,    // numbers from ±0.5, as the DPT authors' code draws A and B
-	prompt.StartVocabulary, // embeddings of tokens drawn among the 5,000 most frequent (Lester et al. 2021)
-	prompt.StartLabels,     // embeddings of the task's labels (the same), and further rows as with vocabulary
+	prompt.StartGaussian,   // Sample from a normal distribution with standard deviation InitStd.
+	prompt.StartUniform,    // Sample uniformly from ±0.5, as the DPT reference implementation does.
+	prompt.StartVocabulary, // Embed tokens sampled from the 5,000 most frequent (Lester et al. 2021).
+	prompt.StartLabels,     // Embed the task's labels, followed by sampled tokens.
 }
 
 const (
 	uniformRange = 0.5
-	// commonTokens is how many ids tokens are drawn from: a SentencePiece vocabulary lists its
-	// pieces by falling frequency.
+	// commonTokens is the number of token IDs to sample from. SentencePiece sorts its vocabulary by
+	// descending frequency.
 	commonTokens = 5000
 )
 
-// validateStart checks the method and where the prompt starts from.
+// validateInit validates the method and the prompt initialization.
 func (s Settings) validateStart() error {
 	method, err := LookupMethod(s.Method)
 	if err != nil {
@@ -46,7 +46,7 @@ func (s Settings) validateStart() error {
 		return &SettingError{
 			Flag:  "bottleneck",
 			Found: fmt.Sprint(s.Bottleneck),
-			Want:  "none with --method " + s.Method,
+			Want:  "none with method " + s.Method,
 		}
 	}
 	if s.InitFrom != "" && s.Init == "" && s.InitText == "" {
@@ -54,10 +54,10 @@ func (s Settings) validateStart() error {
 			return &SettingError{Flag: "init-from", Found: s.InitFrom, Want: "one of " + strings.Join(InitFroms, ", ")}
 		}
 	} else if s.InitFrom != "" {
-		return &SettingError{Flag: "init-from", Found: s.InitFrom, Want: "nothing beside --init or --init-text"}
+		return &SettingError{Flag: "init-from", Found: s.InitFrom, Want: "none when init or init-text is set"}
 	}
 	if s.Init != "" && s.InitText != "" {
-		return &SettingError{Flag: "init-text", Found: s.InitText, Want: "nothing beside --init"}
+		return &SettingError{Flag: "init-text", Found: s.InitText, Want: "none when init is set"}
 	}
 	if from := s.initFrom(); !slices.Contains(method.Prompt.Starts, from) {
 		flag := "init-from"
@@ -70,21 +70,20 @@ func (s Settings) validateStart() error {
 		return &SettingError{
 			Flag:  flag,
 			Found: from,
-			Want:  strings.Join(method.initFroms(), " or ") + " with --method " + s.Method,
+			Want:  strings.Join(method.initFroms(), " or ") + " with method " + s.Method,
 		}
 	}
 	return nil
 }
 
-// initFroms are the values that Settings.InitFrom may have with a prompt's method.
+// initFroms returns the values of Settings.InitFrom that a prompt method supports.
 func (m Method) initFroms() []string {
 	return slices.DeleteFunc(slices.Clone(InitFroms), func(from string) bool {
 		return !slices.Contains(m.Prompt.Starts, from)
 	})
 }
 
-// initFrom is where the parameters of a valid method start from: "model" for full fine-tuning, else
-// a start of package prompt.
+// initFrom returns the resolved initialization, which is "model" for full fine-tuning.
 func (s Settings) initFrom() string {
 	method, err := LookupMethod(s.Method)
 	switch {
@@ -102,7 +101,7 @@ func (s Settings) initFrom() string {
 	return method.Prompt.DefaultStart
 }
 
-// initialize makes the state before the first step and names the job.
+// initialize creates the initial trainer state and the job ID.
 func (j *Job) initialize(s Settings, m *checkpoint.Model) error {
 	params, err := j.parameters(s, m)
 	if err != nil {
@@ -114,14 +113,14 @@ func (j *Job) initialize(s Settings, m *checkpoint.Model) error {
 	j.Spec.InitDigest = j.InitialBlob.Digest.String()
 	var nonce [4]byte
 	if _, err := rand.Read(nonce[:]); err != nil {
-		return fmt.Errorf("name the job: %w", err)
+		return fmt.Errorf("generate job ID: %w", err)
 	}
 	spec := ids.Sum(j.Spec.Canonical())
 	j.ID = hex.EncodeToString(spec[:4]) + "-" + hex.EncodeToString(nonce[:])
 	return nil
 }
 
-// parameters are those that training starts from.
+// parameters returns the initial trainable parameters.
 func (j *Job) parameters(s Settings, m *checkpoint.Model) ([]float32, error) {
 	if j.Spec.FineTunes() {
 		params, err := j.allWeights(m)
@@ -140,8 +139,8 @@ func (j *Job) parameters(s Settings, m *checkpoint.Model) ([]float32, error) {
 // checkMemory is sysmem.Check; a test replaces it.
 var checkMemory = sysmem.Check
 
-// checkStateMemory refuses more parameters than there is memory for: they, both moments and the
-// encoding of all three, of 4 bytes each.
+// checkStateMemory checks that the parameters, both AdamW moments and an encoded copy of all three
+// fit in memory as float32.
 func checkStateMemory(parameters int64) error {
 	if err := checkMemory(2 * 3 * 4 * parameters); err != nil {
 		return fmt.Errorf("a trainer state of %d parameters: %w", parameters, err)
@@ -158,10 +157,10 @@ func (j *Job) firstParams(s Settings, conf prompt.Config, m *checkpoint.Model) (
 	case prompt.StartFile:
 		p, err := checkpoint.ReadPrompt(s.Init)
 		if err != nil {
-			return nil, redact.Contents("--init "+s.Init, err)
+			return nil, redact.Contents("initial prompt "+s.Init, err)
 		}
 		if params, err = conf.Continue(p, start); err != nil {
-			return nil, redact.Contents("--init "+s.Init, fmt.Errorf("--init %s: %w", s.Init, err))
+			return nil, redact.Contents("initial prompt "+s.Init, fmt.Errorf("initial prompt %s: %w", s.Init, err))
 		}
 		return params, nil
 	default:
@@ -176,17 +175,16 @@ func (j *Job) firstParams(s Settings, conf prompt.Config, m *checkpoint.Model) (
 	return conf.Init(start)
 }
 
-// startTokens are the tokens behind each row that the prompt starts from: the row is the mean of
-// their embeddings.
+// initTokens returns the tokens whose mean embedding initializes each prompt row.
 func (j *Job) startTokens(s Settings, from string) ([][]int32, error) {
 	rows := make([][]int32, 0, s.PromptLength)
 	switch from {
 	case prompt.StartText:
 		tokens := j.Tokenizer.Encode(s.InitText)
 		if len(tokens) == 0 {
-			return nil, fmt.Errorf("--init-text %q: has no tokens, want at least one", s.InitText)
+			return nil, fmt.Errorf("initialization text %q has no tokens, want at least one", s.InitText)
 		}
-		for i := range s.PromptLength { // repeated to the length, or cut to it
+		for i := range s.PromptLength { // Repeat or truncate the text to the prompt length.
 			rows = append(rows, tokens[i%len(tokens):][:1])
 		}
 		return rows, nil
@@ -211,7 +209,7 @@ func (j *Job) startTokens(s Settings, from string) ([][]int32, error) {
 	return rows, nil
 }
 
-// labels are the targets of the job's tasks.
+// labels returns the distinct label targets of the job's tasks.
 func (j *Job) labels() ([]string, error) {
 	var labels []string
 	for _, task := range j.Tasks {
@@ -222,13 +220,13 @@ func (j *Job) labels() ([]string, error) {
 		}
 	}
 	if len(labels) == 0 {
-		return nil, fmt.Errorf("--init-from labels: task %s answers with spans of its text and has no labels; "+
-			"want vocabulary, gaussian or uniform, or --init-text", j.Spec.Task)
+		return nil, fmt.Errorf("cannot initialize from labels: task %s has no labels; use vocabulary, gaussian, "+
+			"uniform or a text", j.Spec.Task)
 	}
 	return labels, nil
 }
 
-// rowsOf looks rows up in the model's table of embeddings, of vocabulary rows: c×e.
+// meanEmbeddings returns the mean embedding of each token list, with shape [conf.Length, conf.Dim].
 func rowsOf(m *checkpoint.Model, vocabulary int, conf prompt.Config, tokens [][]int32) ([]float32, error) {
 	var table []float32
 	var err error
@@ -239,10 +237,10 @@ func rowsOf(m *checkpoint.Model, vocabulary int, conf prompt.Config, tokens [][]
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("embeddings to start from: %w", err)
+		return nil, fmt.Errorf("read embeddings for initialization: %w", err)
 	}
 	if table == nil {
-		return nil, errors.New("embeddings to start from: found no shared.weight in the model")
+		return nil, errors.New("read embeddings for initialization: the model has no shared.weight")
 	}
 	rows := make([]float32, conf.Length*conf.Dim)
 	for i, ids := range tokens {

@@ -13,41 +13,41 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// Job is a job's settings resolved against its files: the data, the tokenizer, the initial state.
-// The coordinator holds the data set; workers get tokenized examples.
+// Job holds the resolved settings, data, tokenizer and initial state of a training job. Only the
+// coordinator reads the data; workers receive tokenized examples.
 //
-// Load fills the exported fields, and Cache.Load replaces ID; nobody changes them afterwards. Plan
-// may be called from any goroutine, EvalExamples from one at a time.
+// The exported fields are immutable after loading. Plan is safe for concurrent use, but
+// EvalExamples is not.
 type Job struct {
-	ID          string // a new job's; a job that the log holds already keeps the log's
+	ID          string // A resumed job keeps the ID in the raft log.
 	Spec        Spec
-	ModelPath   string // absolute; "" is the embedded model
+	ModelPath   string // ModelPath is absolute, or empty for the embedded model.
 	ModelDigest ids.Digest
-	ModelConfig []byte         // the model's config.json
-	Layout      []t5.Parameter // of the trained weights in full fine-tuning; nil for prompts
+	ModelConfig []byte         // ModelConfig is the content of config.json.
+	Layout      []t5.Parameter // Layout is set only for full fine-tuning.
 	Tokenizer   tokenizer.Tokenizer
 	Tasks       []dataset.Task
-	EvalSplits  []*dataset.Split  // one a task; none without evaluation
-	Eval        []dataset.Example // the examples of EvalSplits, task after task
-	Initial     *optim.State      // the trainer state before the first step
-	InitialBlob ids.Blob          // that names Initial
+	EvalSplits  []*dataset.Split  // EvalSplits has one split per task, or none.
+	Eval        []dataset.Example // Eval concatenates the examples of EvalSplits.
+	Initial     *optim.State      // Initial is the trainer state at step 0.
+	InitialBlob ids.Blob          // InitialBlob is the digest and size of Initial.
 
-	vocabulary int                // rows of the model's table of embeddings
-	evalTokens []*coordpb.Example // of Eval; EvalExamples fills them in as they are asked for
+	vocabulary int
+	evalTokens []*coordpb.Example // evalTokens caches the tokenized Eval.
 
 	mu      sync.Mutex
-	planner *planner               // used under mu
-	plans   map[ids.Step]*StepPlan // the last keptPlans that Plan has made; under mu
+	planner *planner               // planner is guarded by mu.
+	plans   map[ids.Step]*StepPlan // plans caches recent plans. It is guarded by mu.
 }
 
 // Vocabulary is the number of token ids that the model embeds and outputs.
 func (j *Job) Vocabulary() int { return j.vocabulary }
 
-// keptPlans bounds the plans that are kept: those of the steps in flight, which a new generation
-// deals again and the recorder reads for the metrics.
+// keptPlans is the capacity of the plan cache. Recent plans are reused when a new generation
+// repeats a step and when the recorder writes metrics.
 const keptPlans = 64
 
-// Plan is the plan of step t, from 1. The caller must not change it.
+// Plan returns the global batch of step t, counted from 1. The caller must not modify it.
 func (j *Job) Plan(t ids.Step) *StepPlan {
 	j.mu.Lock()
 	defer j.mu.Unlock()

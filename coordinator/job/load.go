@@ -17,8 +17,8 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// Load reads and checks everything that the settings name: the model, its tokenizer, the data, and
-// where training starts from.
+// Load validates the settings and reads the model, tokenizer, data and initial prompt that they
+// refer to.
 func Load(s Settings, logger *slog.Logger) (*Job, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
@@ -63,8 +63,7 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 	return job, job.initialize(s, m)
 }
 
-// checkModel checks the model's files against its configuration, and fills in the job's fields
-// about the model.
+// checkModel validates the model's tensors against its config and sets the job's model fields.
 func (j *Job) checkModel(s Settings, m *checkpoint.Model) (config t5.Config, err error) {
 	if config, err = t5.ParseConfig(m.Config()); err != nil {
 		return config, fmt.Errorf("model %s: %w", tiny.NameOf(s.Model), err)
@@ -86,13 +85,13 @@ func (j *Job) checkModel(s Settings, m *checkpoint.Model) (config t5.Config, err
 	return config, nil
 }
 
-// loadTokenizer opens the tokenizer, and refuses one whose ids the model does not embed.
+// loadTokenizer opens the tokenizer and checks that its vocabulary fits the model's.
 func (j *Job) loadTokenizer(s Settings) (err error) {
 	if j.Tokenizer, err = openTokenizer(s); err != nil {
 		return redact.Contents("tokenizer "+cmp.Or(s.Tokenizer, tiny.NameOf(s.Model)), err)
 	}
 	if have, room := j.Tokenizer.VocabSize(), j.vocabulary; have > room {
-		return fmt.Errorf("tokenizer has %d ids, model %s embeds %d: they do not belong together",
+		return fmt.Errorf("tokenizer has %d ids, model %s embeds %d; use the model's own tokenizer",
 			have, tiny.NameOf(s.Model), room)
 	}
 	return nil
@@ -108,7 +107,7 @@ func openTokenizer(s Settings) (tokenizer.Tokenizer, error) {
 	return tokenizer.OpenFS(tiny.FS(), "embedded model")
 }
 
-// resolveSpec is what the settings and the training data decide of the spec.
+// resolveSpec returns the part of the spec that the settings and the training data determine.
 func resolveSpec(s Settings, train *training, stepsPerEpoch int64) Spec {
 	total := s.Steps
 	if total == 0 {
@@ -149,8 +148,8 @@ func resolveSpec(s Settings, train *training, stepsPerEpoch int64) Spec {
 	}
 }
 
-// specifyEvaluation completes the spec with what is evaluated. Without an evaluation split nothing
-// is, and the spec says so, whatever the settings ask for.
+// specifyEvaluation sets the evaluation fields of the spec. Without an evaluation split, it
+// disables evaluation.
 func (j *Job) specifyEvaluation(s Settings) error {
 	j.evalTokens = make([]*coordpb.Example, len(j.Eval))
 	if len(j.EvalSplits) > 0 {

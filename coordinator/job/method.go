@@ -9,12 +9,12 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// Method is what Settings.Method may name: a prompt of package prompt, or full fine-tuning.
+// Method is a training method: a prompt parameterization or full fine-tuning.
 type Method struct {
-	Name    string         // as flags, specs and results name it
-	Title   string         // as tables and figures print it
-	Summary string         // what is trained, in a few words for a help text
-	Prompt  *prompt.Method // nil for full fine-tuning, which trains no prompt
+	Name    string         // Name is the value of Settings.Method.
+	Title   string         // Title is the display name.
+	Summary string         // Summary is a short description for help text.
+	Prompt  *prompt.Method // Prompt is nil for full fine-tuning.
 }
 
 // FineTuning is the method that trains all weights instead of a prompt.
@@ -46,7 +46,7 @@ func MethodNames() []string {
 	return names
 }
 
-// LookupMethod returns the method of a name.
+// LookupMethod returns the named method.
 func LookupMethod(name string) (Method, error) {
 	for _, m := range Methods() {
 		if m.Name == name {

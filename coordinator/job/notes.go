@@ -10,15 +10,14 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// maxStarts is how often a process may end while it loads a job before the job is refused.
+// maxStarts is the number of crashes during loading after which a job is rejected.
 const maxStarts = 2
 
-// A job may need more than a machine has, and end the process that loads it: whoever starts that
-// again would load it again. So the process notes what it begins to load, and strikes that out when
-// the worst is over. What stands there at its start has ended the one before.
+// A job that exhausts memory while loading would crash the coordinator after every restart. To
+// break the loop, the crash log records each load attempt and clears it on completion.
 
-// noteStart notes that a job is about to be loaded. It refuses one that has ended the process
-// maxStarts times. c.mu is held.
+// noteStart records a load attempt. It returns an error if maxStarts earlier attempts crashed the
+// process. c.mu must be held.
 func (c *Cache) noteStart(id string) error {
 	if c.Notes == "" {
 		return nil
@@ -28,14 +27,14 @@ func (c *Cache) noteStart(id string) error {
 		return err
 	}
 	if n := starts[id]; n >= maxStarts {
-		return fmt.Errorf("this process has ended %d times while it loaded the job, so it is not tried again: "+
-			"does the job need more memory than there is?", n)
+		return fmt.Errorf("the coordinator crashed %d times while loading the job, so it is not retried; check that "+
+			"the job fits in memory", n)
 	}
 	starts[id]++
 	return c.writeNotes(starts)
 }
 
-// Survived notes that a job which was loaded, or could not be, has not ended this process.
+// Survived records that loading the job completed, successfully or not, without a crash.
 func (c *Cache) Survived(id string) {
 	if c.Notes == "" {
 		return
@@ -48,11 +47,11 @@ func (c *Cache) Survived(id string) {
 		err = c.writeNotes(starts)
 	}
 	if err != nil {
-		c.Logger.Warn("jobs that end this process may not be found", "reason", err)
+		c.Logger.Warn("failed to update the crash log", "reason", err)
 	}
 }
 
-// readNotes returns how often each job was begun and not struck out.
+// readCrashLog returns the number of incomplete load attempts by job ID.
 func (c *Cache) readNotes() (map[string]int, error) {
 	starts := map[string]int{}
 	data, err := os.ReadFile(c.Notes)
@@ -60,10 +59,10 @@ func (c *Cache) readNotes() (map[string]int, error) {
 		return starts, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("notes about jobs: %w", err)
+		return nil, fmt.Errorf("read crash log: %w", err)
 	}
 	if err := json.Unmarshal(data, &starts); err != nil || starts == nil {
-		return map[string]int{}, nil // torn: they only help
+		return map[string]int{}, nil // The log is advisory, so a corrupt one is ignored.
 	}
 	return starts, nil
 }
@@ -71,7 +70,7 @@ func (c *Cache) readNotes() (map[string]int, error) {
 func (c *Cache) writeNotes(starts map[string]int) error {
 	data, err := json.Marshal(starts)
 	if err != nil {
-		return fmt.Errorf("notes about jobs: %w", err)
+		return fmt.Errorf("encode crash log: %w", err)
 	}
 	return fsutil.WriteFileAtomic(c.Notes, data)
 }

@@ -11,16 +11,15 @@ import (
 	"github.com/dptune/dpt/dataset/tokenizer"
 )
 
-// planner decides what each step trains on. Step t's global batch and its micro-batches are a pure
-// function of (data, settings, seed, t): the number of workers has no influence. One goroutine at a
-// time uses it.
+// planner builds global batches. The batch of a step is a pure function of the data, the settings
+// and the step, independent of the number of workers. It is not safe for concurrent use.
 type planner struct {
-	example      func(i int) dataset.Example // of the training examples
+	example      func(i int) dataset.Example
 	tokenizer    tokenizer.Tokenizer
 	sampler      sampler
-	maxSource    int // tokens
-	maxTarget    int // tokens
-	promptLength int // rows that the prompt adds to each source
+	maxSource    int // All lengths are in tokens.
+	maxTarget    int
+	promptLength int
 }
 
 func newPlanner(s Settings, train *training, tok tokenizer.Tokenizer) (*planner, error) {
@@ -38,8 +37,8 @@ func newPlanner(s Settings, train *training, tok tokenizer.Tokenizer) (*planner,
 	}, nil
 }
 
-// Plans returns a function that gives the plan of each step, from 1, of the settings' job. It reads
-// the data and the tokenizer, and nothing else of the model.
+// Plans returns a function that builds the plan of a step, counted from 1. Unlike Load, it does not
+// read the model's weights.
 func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
@@ -48,7 +47,7 @@ func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, erro
 	if err != nil {
 		return nil, err
 	}
-	s.EvalEvery = -1 // reads no evaluation split
+	s.EvalEvery = -1 // Skip the evaluation split.
 	train, err := (&Job{}).loadData(&s, logger)
 	if err != nil {
 		return nil, err
@@ -64,24 +63,24 @@ func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, erro
 // tasks.
 type sampler interface {
 	StepsPerEpoch() int64
-	Step(t int64) (epoch int64, micro [][]int) // t and epoch from 0
+	Step(t int64) (epoch int64, micro [][]int) // t and epoch count from 0.
 }
 
 // StepPlan is one step's global batch.
 type StepPlan struct {
-	Epoch  int64 // from 1
+	Epoch  int64 // Epoch counts from 1.
 	Micro  []*coordpb.MicroBatch
-	Costs  []int      // rows of each micro-batch: source, prompt and target tokens
-	Tokens int        // source and target tokens of the global batch, the prompt's not counted
-	Digest ids.Digest // of the step, and of the ids and tokens of its examples by micro-batch
+	Costs  []int      // Costs holds the source, prompt and target tokens of each micro-batch.
+	Tokens int        // Tokens counts source and target tokens, excluding the prompt.
+	Digest ids.Digest // Digest covers the step and each example's ID and tokens.
 }
 
-// plan is the plan of step t, from 1.
+// plan builds the plan of step t, counted from 1.
 func (p *planner) plan(t ids.Step) *StepPlan {
 	epoch, groups := p.sampler.Step(int64(t) - 1)
 	plan := &StepPlan{Epoch: epoch + 1}
 	h := sha256.New()
-	var digested []byte // bytes that h has not got yet
+	var digested []byte // This buffers the input of h.
 	word := func(v int) { digested = binary.LittleEndian.AppendUint32(digested, uint32(v)) }
 	word(int(t))
 	for i, group := range groups {
@@ -100,8 +99,7 @@ func (p *planner) plan(t ids.Step) *StepPlan {
 			plan.Tokens += rows
 			cost += rows + p.promptLength
 
-			// Every list is digested with its length in front, so that different plans are
-			// different bytes.
+			// Length prefixes make the encoding unambiguous.
 			word(len(x.Id))
 			digested = append(digested, x.Id...)
 			for _, tokens := range [][]int32{x.Source, x.Target} {
@@ -121,7 +119,7 @@ func (p *planner) plan(t ids.Step) *StepPlan {
 	return plan
 }
 
-// IDs are the plan's example ids in the order of the batch.
+// IDs returns the example IDs in batch order.
 func (p *StepPlan) IDs() []string {
 	var ids []string
 	for _, mb := range p.Micro {

@@ -12,9 +12,8 @@ import (
 	"github.com/dptune/dpt/model/hub"
 )
 
-// CheckFiles reports an error if a file or directory that the settings name is not there, or has
-// another kind. It reads no contents, so that it takes no longer than the file system does: what
-// lies in the files, Load finds, and whether a hub has a model of a name.
+// CheckFiles checks that the files and directories in the settings exist. It does not read them or
+// contact the hub; Load reports those errors.
 func (s Settings) CheckFiles() error {
 	if s.Model != "" && !hub.IsName(s.Model) {
 		if err := wantFile("model", s.Model, "config.json"); err != nil {
@@ -49,8 +48,8 @@ func (s Settings) CheckFiles() error {
 	return nil
 }
 
-// wantFile reports an error if a path does not exist; with a file, it must be a directory that has
-// it.
+// wantFile checks that path exists and, if file is not empty, that it is a directory containing
+// file.
 func wantFile(what, path, file string) error {
 	info, err := os.Stat(path)
 	switch {

@@ -8,8 +8,8 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// Request is the encoding of the settings that a queue keeps. It is an error if they are out of
-// range or too long.
+// Request encodes the settings for the job queue. It returns an error if they are invalid or too
+// large.
 func (s Settings) Request() ([]byte, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
@@ -19,14 +19,14 @@ func (s Settings) Request() ([]byte, error) {
 		return nil, fmt.Errorf("settings: %w", err)
 	}
 	if len(data) > coordpb.MaxSettings {
-		return nil, fmt.Errorf("settings of %d bytes, want at most %d: shorten the paths, the text of --init-text or "+
-			"the task's description", len(data), coordpb.MaxSettings)
+		return nil, fmt.Errorf("settings of %d bytes, want at most %d; shorten the paths, the initialization text "+
+			"or the task config", len(data), coordpb.MaxSettings)
 	}
 	return data, nil
 }
 
-// ParseRequest reads what Request wrote, and checks it. A field that this build does not know is an
-// error: it might decide the result.
+// ParseRequest decodes and validates the output of Request. Unknown fields are an error because
+// they might affect the result.
 func ParseRequest(data []byte) (Settings, error) {
 	var s Settings
 	dec := json.NewDecoder(bytes.NewReader(data))
@@ -35,7 +35,7 @@ func ParseRequest(data []byte) (Settings, error) {
 		return Settings{}, fmt.Errorf("settings: %w", err)
 	}
 	if rest := bytes.TrimSpace(data[dec.InputOffset():]); len(rest) > 0 {
-		return Settings{}, fmt.Errorf("settings: %d bytes after their end, want none", len(rest))
+		return Settings{}, fmt.Errorf("settings: %d trailing bytes", len(rest))
 	}
 	_, err := s.Request()
 	return s, err

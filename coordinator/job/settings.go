@@ -9,54 +9,55 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// Settings are what a user asks of a job. The zero value of a field means a default where the
-// field's comment says so.
+// Settings configure a training job. Start from DefaultSettings; a zero field selects a default
+// only where its comment says so.
 type Settings struct {
-	Model     string // a directory as Transformers writes it; "" is the embedded tiny T5
-	Tokenizer string // a file or directory; "" is the model's own
-	Data      string // a directory in SuperGLUE's layout; "" is the embedded mini set
-	Task      string // or several with commas between them: of Descriptions, or embedded ones
-	Template  string // how an example becomes text: a dataset.Template
-	EvalSplit string // "" is "val" where the data has one, else no evaluation
-	Shots     int    // train on this many examples of each task, drawn by the seed; 0 is all
+	Model     string // Model is a Transformers model directory. Empty selects the embedded model.
+	Tokenizer string // Tokenizer is a file or directory. Empty selects the model's tokenizer.
+	Data      string // Data is a data directory. Empty selects the embedded data set.
+	Task      string // Task is a comma-separated list of built-in tasks or names in TaskConfigs.
+	Template  string // Template names a dataset.Template.
+	EvalSplit string // EvalSplit defaults to "val" if the data has that split.
+	Shots     int    // Shots is the number of training examples sampled per task. Zero uses all.
 
-	// Descriptions are the tasks that are not embedded, whole: no replica needs their files.
+	// TaskConfigs holds custom tasks by value, so that replicas do not need the config files.
 	Descriptions []dataset.Description `json:",omitempty"`
 
-	Mixture      string // how several tasks are mixed, one of Mixtures; "" is proportional
-	MixtureLimit int    // a proportional mixture counts no more examples of a task; 0 is 2^18
+	Mixture      string // Mixture is one of Mixtures. It defaults to proportional.
+	MixtureLimit int    // MixtureLimit caps task sizes in a proportional mixture. It defaults to 2^18.
 
-	Method       string  // one of Methods
-	PromptLength int     // c, virtual tokens
-	Bottleneck   int     // b; 0 is the method's own
-	Init         string  // a prompt file to start from
-	InitText     string  // a text whose tokens' embeddings the prompt starts from
-	InitFrom     string  // without Init and InitText, one of InitFroms; "" is the method's own
-	InitStd      float64 // standard deviation where the prompt is drawn from a Gaussian
+	Method       string  // Method is one of MethodNames.
+	PromptLength int     // PromptLength is the number of virtual tokens, c in the paper.
+	Bottleneck   int     // Bottleneck is b in the paper. Zero selects the method's default.
+	Init         string  // Init is a prompt file to initialize from.
+	InitText     string  // InitText is a text whose token embeddings initialize the prompt.
+	InitFrom     string  // InitFrom is one of InitFroms. Empty selects the method's default.
+	InitStd      float64 // InitStd is the standard deviation of Gaussian initialization.
 
-	Epochs      int     // passes over the training examples
-	Steps       int64   // 0 is by Epochs
-	BatchSize   int     // examples of a global batch
-	MicroBatch  int     // examples of a micro-batch
-	LR          float64 // the peak learning rate
-	Warmup      float64 // above 1 a number of steps, else a share of all
+	Epochs      int
+	Steps       int64   // Steps overrides Epochs if it is positive.
+	BatchSize   int     // BatchSize is the global batch size across all workers.
+	MicroBatch  int     // MicroBatch is the number of examples in a unit of work.
+	LR          float64 // LR is the peak learning rate.
+	Warmup      float64 // Warmup is a fraction of all steps, or a step count if greater than 1.
 	WeightDecay float64
-	MaxGradNorm float64 // of the global gradient; 0 is no clipping
+	MaxGradNorm float64 // MaxGradNorm clips the global gradient norm. Zero disables clipping.
 
-	MaxSourceLength int // tokens, </s> included, prompt not
-	MaxTargetLength int // tokens, </s> included
+	MaxSourceLength int // MaxSourceLength is in tokens, including </s> but not the prompt.
+	MaxTargetLength int // MaxTargetLength is in tokens, including </s>.
 	Seed            uint64
-	EvalEvery       int64 // steps; 0 is once an epoch, -1 never
-	EvalFirst       bool  // evaluate the initial prompt too
-	// Patience stops the job after this many evaluations in a row without an improvement; 0 is
-	// after the last step.
+	EvalEvery       int64 // EvalEvery is in steps. Zero evaluates every epoch, and -1 never.
+	EvalFirst       bool  // EvalFirst also evaluates before the first step.
+	// Patience stops the job after this many consecutive evaluations without improvement. Zero
+	// disables early stopping.
 	Patience int `json:",omitempty"`
 }
 
-// maxLength bounds sources and targets, in tokens: workers refuse to write longer outputs.
+// maxLength is the limit that workers enforce on sequence lengths, in tokens.
 const maxLength = 1 << 16
 
-// DefaultSettings are the paper's (section 4.2), and where it is silent those of the authors' code.
+// DefaultSettings returns the settings of the paper (section 4.2), supplemented by those of its
+// reference implementation.
 func DefaultSettings() Settings {
 	return Settings{
 		Task:            "rte",
@@ -78,9 +79,9 @@ func DefaultSettings() Settings {
 	}
 }
 
-// SettingError is a setting that is out of its range.
+// SettingError reports an invalid setting.
 type SettingError struct {
-	Flag  string // that sets it, without the dashes
+	Flag  string // Flag is the name of the setting in kebab case.
 	Found string
 	Want  string
 }
@@ -99,18 +100,16 @@ func (s Settings) Validate() error {
 	}
 	several := strings.Contains(s.Task, ",")
 	for _, r := range []rule{
-		// The prompt.
 		{
 			s.PromptLength <= 1<<16 && (s.PromptLength >= 1 || s.Method == FineTuning),
 			"prompt-length", s.PromptLength, "1 to 65536",
 		},
 		{
 			s.Bottleneck >= 0 && s.Bottleneck <= 1<<20,
-			"bottleneck", s.Bottleneck, "0 (the method's own) to 1048576",
+			"bottleneck", s.Bottleneck, "0 (the method's default) to 1048576",
 		},
 		{isFinite(s.InitStd) && s.InitStd > 0, "init-std", s.InitStd, "a positive number"},
 
-		// Training.
 		{s.Epochs >= 1, "epochs", s.Epochs, "at least 1"},
 		{s.Steps >= 0, "steps", s.Steps, "at least 0"},
 		{s.BatchSize >= 1 && s.BatchSize <= 1<<16, "batch-size", s.BatchSize, "1 to 65536"},
@@ -131,7 +130,6 @@ func (s Settings) Validate() error {
 			"max-target-length", s.MaxTargetLength, fmt.Sprint("1 to ", maxLength),
 		},
 
-		// Evaluation.
 		{
 			s.EvalEvery >= -1,
 			"eval-every", s.EvalEvery, "a number of steps, 0 (every epoch) or -1 (never)",
@@ -139,10 +137,9 @@ func (s Settings) Validate() error {
 		{s.Patience >= 0, "patience", s.Patience, "at least 0"},
 		{
 			s.Patience == 0 || s.EvalEvery >= 0,
-			"patience", s.Patience, "0 where --eval-every -1 leaves nothing to wait for",
+			"patience", s.Patience, "0 when evaluation is disabled",
 		},
 
-		// The data.
 		{s.Shots >= 0, "shots", s.Shots, "at least 0"},
 		{
 			s.Mixture == "" || slices.Contains(Mixtures, s.Mixture),
@@ -150,7 +147,7 @@ func (s Settings) Validate() error {
 		},
 		{
 			several || s.Mixture == "" && s.MixtureLimit == 0,
-			"mixture", s.Mixture, "several tasks, such as --task rte,cb",
+			"mixture", s.Mixture, "several tasks, such as rte,cb",
 		},
 		{s.MixtureLimit >= 0, "mixture-limit", s.MixtureLimit, "at least 0"},
 	} {

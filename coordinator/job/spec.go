@@ -11,33 +11,34 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// Spec is everything that decides a job's result, resolved: two jobs with equal specs end with
-// equal bits on one engine build and instruction set. A restart must match it.
+// Spec holds every resolved value that determines a job's result. Within one numerics class, equal
+// specs produce bitwise-identical results. A job can be resumed only with a matching spec. Fields
+// have the meanings documented in Settings.
 type Spec struct {
 	Task            string  `json:"task"`
 	Template        string  `json:"template"`
-	Mixture         string  `json:"mixture,omitempty"`       // of several tasks
-	MixtureLimit    int     `json:"mixture_limit,omitempty"` // of a proportional mixture
-	Model           string  `json:"model"`                   // absolute; "" is the embedded model
+	Mixture         string  `json:"mixture,omitempty"`
+	MixtureLimit    int     `json:"mixture_limit,omitempty"`
+	Model           string  `json:"model"`
 	ModelDigest     string  `json:"model_digest"`
 	TokenizerDigest string  `json:"tokenizer_digest"`
 	TrainDigest     string  `json:"train_digest"`
 	TrainExamples   int     `json:"train_examples"`
-	EvalSplit       string  `json:"eval_split"` // "" without evaluation
+	EvalSplit       string  `json:"eval_split"` // EvalSplit is empty without evaluation.
 	EvalDigest      string  `json:"eval_digest,omitempty"`
 	EvalExamples    int     `json:"eval_examples"`
 	Shots           int     `json:"shots"`
 	Method          string  `json:"method"`
 	Dim             int     `json:"d_model"`
-	PromptLength    int     `json:"prompt_length"` // 0 in full fine-tuning
+	PromptLength    int     `json:"prompt_length"` // PromptLength is 0 for full fine-tuning.
 	Bottleneck      int     `json:"bottleneck"`
 	Parameters      int     `json:"trainable_parameters"`
-	InitFrom        string  `json:"init_from"` // one of InitFroms, "text", "file" or "model"
+	InitFrom        string  `json:"init_from"` // InitFrom is one of InitFroms, "text", "file" or "model".
 	InitStd         float64 `json:"init_std"`
-	InitDigest      string  `json:"init_digest"` // of the initial trainer state
+	InitDigest      string  `json:"init_digest"` // InitDigest identifies the initial trainer state.
 	Epochs          int     `json:"epochs"`
 	StepsPerEpoch   int64   `json:"steps_per_epoch"`
-	Steps           int64   `json:"steps"` // of the whole job
+	Steps           int64   `json:"steps"`
 	BatchSize       int     `json:"batch_size"`
 	MicroBatch      int     `json:"micro_batch"`
 	LR              float64 `json:"lr"`
@@ -52,27 +53,26 @@ type Spec struct {
 	Seed            uint64  `json:"seed"`
 	EvalEvery       int64   `json:"eval_every"`
 	EvalFirst       bool    `json:"eval_first"`
-	// Patience is that of early stopping. The learning rate's schedule is that of all Steps.
-	Patience int `json:"patience,omitempty"`
-	// Descriptions are those of the tasks that are not embedded.
+	// Patience does not affect the learning rate schedule, which always spans Steps.
+	Patience     int          `json:"patience,omitempty"`
 	Descriptions Descriptions `json:"task_descriptions,omitempty"`
 }
 
-// Canonical is the spec's one encoding.
+// Canonical returns the canonical JSON encoding of the spec.
 func (s Spec) Canonical() []byte {
 	b, err := json.Marshal(s)
 	if err != nil {
-		panic(fmt.Sprintf("job: a spec of plain numbers and strings does not marshal: %v", err))
+		panic(fmt.Sprintf("job: marshal spec: %v", err))
 	}
 	return b
 }
 
-// Prompt is the prompt's parametrization.
+// Prompt returns the prompt's configuration.
 func (s Spec) Prompt() prompt.Config {
 	return prompt.Config{Method: s.Method, Dim: s.Dim, Length: s.PromptLength, Bottleneck: s.Bottleneck}
 }
 
-// TrainSpec is the part of the spec that a worker needs.
+// TrainSpec returns the part of the spec that workers need.
 func (s Spec) TrainSpec() *coordpb.TrainSpec {
 	return &coordpb.TrainSpec{
 		Method:       s.Method,
@@ -90,8 +90,8 @@ func (s Spec) TrainSpec() *coordpb.TrainSpec {
 	}
 }
 
-// DiffSpec names the settings in which the stored spec differs from the wanted one; "" if they
-// agree. A model may lie somewhere else: its digest counts.
+// DiffSpec describes the differences between a stored spec and want, or returns "" if they match.
+// Models are compared by digest, not by path.
 func DiffSpec(stored []byte, want Spec) (string, error) {
 	var have Spec
 	dec := json.NewDecoder(bytes.NewReader(stored))

@@ -2,29 +2,27 @@ package job
 
 import "github.com/dptune/dpt/model/optim"
 
-// InlineState is the largest trainer state that log entries and messages carry, in bytes. A larger
-// one is a blob.
+// InlineState is the size limit, in bytes, of a trainer state stored in a log entry or message.
+// Larger states are stored as blobs.
 const InlineState = 16 << 20
 
 const (
-	// statePerStep bounds the trainer states that full fine-tuning puts into the log, in bytes a
-	// step on average: a larger state is committed less often.
+	// statePerStep limits the average bytes per step that full fine-tuning writes to the log.
+	// Larger states are committed less often.
 	statePerStep = 2 << 20
-	// blobPerStep bounds the states that are blobs in the same way: each replica writes them, and
-	// the worker that sends one does not compute meanwhile.
+	// blobPerStep is the corresponding limit for blobs, which every replica must write and which
+	// pause the worker that uploads them.
 	blobPerStep = 8 << 20
 )
 
 // StateSize is the size of the job's encoded trainer state in bytes.
 func (s Spec) StateSize() int { return optim.StateSize(s.Parameters) }
 
-// NeedsBlobs reports whether the job's states are too large for entries and messages, which carry
-// up to inline bytes.
+// NeedsBlobs reports whether the trainer state exceeds inline bytes.
 func (s Spec) NeedsBlobs(inline int) bool { return s.StateSize() > inline }
 
-// CommitInterval is the number of steps between commits: every, as the user asks, or more if the
-// state is so large that more than statePerStep or blobPerStep bytes a step would be written.
-// inline is that of NeedsBlobs.
+// CommitInterval returns the number of steps between commits: every, increased if necessary to
+// limit the bytes written per step. inline is as for NeedsBlobs.
 func (s Spec) CommitInterval(every int64, inline int) int64 {
 	state, perStep := int64(s.StateSize()), int64(statePerStep)
 	switch {
