@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// fractionBits is the number of bits behind the binary point: the unit is 2^-96.
+	// fractionBits is the number of fractional bits, so the unit is 2^-96.
 	fractionBits = 96
 	// rangeEnd is the end of the representable range: [-2^31, 2^31).
 	rangeEnd = 1 << 31
@@ -16,10 +16,9 @@ const (
 // word is one signed 128-bit number in two's complement.
 type word struct{ lo, hi uint64 }
 
-// Accumulator is a vector of signed 128-bit fixed-point numbers with the unit
-// 2^-96, that is of values in [-2^31, 2^31). Adding to it is integer addition
-// and so independent of order; it never wraps: an addition that would leave the
-// range is an error. An Accumulator is for one goroutine at a time.
+// Accumulator is a vector of signed 128-bit fixed-point values in [-2^31, 2^31) with a unit of
+// 2^-96. Addition is exact and therefore independent of order. Overflow is an error. An Accumulator
+// is not safe for concurrent use.
 type Accumulator struct {
 	words []word
 }
@@ -29,10 +28,10 @@ func NewAccumulator(n int) *Accumulator {
 	return &Accumulator{words: make([]word, n)}
 }
 
-// length is the number of numbers.
+// length returns the number of elements.
 func (a *Accumulator) length() int { return len(a.words) }
 
-// Reset makes every number zero.
+// Reset sets every element to zero.
 func (a *Accumulator) Reset() { clear(a.words) }
 
 // Equal reports whether both hold the same integers.
@@ -48,31 +47,24 @@ func (a *Accumulator) Equal(b *Accumulator) bool {
 	return true
 }
 
-// Limit returns the limit to give to Add and AddFloat64 so that `contributions`
-// additions to one number, over all ranks together, cannot leave the range:
-// 2^30, or 2^31/contributions rounded down to a power of two if that is less.
+// Limit returns the bound to pass to Add and AddFloat64 so that the given total number of
+// contributions per element, across all ranks, cannot overflow. It is 2^31/contributions rounded
+// down to a power of two, and at most 2^30.
 //
-// Proof. Let L be the limit and c the number of contributions, so c·L <= 2^31. A
-// contribution v has |v| < L. L is a power of two of at least 2^-32 (an int
-// holds c < 2^63), and the largest float32 or float64 below L is a multiple of the
-// unit, so rounding to the unit cannot reach L either: |round(v)| < L. Every sum that is
-// ever formed, in a rank's accumulator or on its way round the ring, is the sum
-// of a subset of the contributions, hence less than c·L <= 2^31 in magnitude. No
-// assumption is made about order, grouping or the number of ranks.
-//
-// Less than one contribution counts as one.
+// Let L be the limit and c the number of contributions, so that c·L <= 2^31. L is a power of two of
+// at least 2^-32, and the largest float below L is a multiple of the unit, so |v| < L implies
+// |round(v)| < L. Every partial sum covers a subset of the contributions and is therefore below
+// 2^31 in magnitude, for any order and grouping.
 func Limit(contributions int) float64 {
 	exponent := 31 - bits.Len(uint(max(contributions, 1)-1))
 	return math.Ldexp(1, min(exponent, 30))
 }
 
-// Add adds values to the numbers offset, offset+1, ... Values of magnitude
-// 2^-73 or more are added exactly, smaller ones are rounded to a multiple of
-// 2^-96, halves to even.
+// Add adds values to the elements starting at offset. Magnitudes of at least 2^-73 are added
+// exactly; smaller ones are rounded to the nearest multiple of 2^-96, with ties to even.
 //
-// A value that is not finite or whose magnitude is not below limit is a
-// *RangeError, a sum that would leave the range an *OverflowError; on any error
-// the accumulator is unchanged. limit is above 0 and at most 2^31; take it from Limit.
+// Add returns a *RangeError if a value is not finite or its magnitude is not below limit (see
+// Limit), and an *OverflowError if a sum overflows. On error the accumulator is unchanged.
 func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 	if err := checkLimit(limit); err != nil {
 		return err
@@ -107,8 +99,7 @@ func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 	return &OverflowError{Index: index}
 }
 
-// AddFloat64 adds v to number i: exactly if |v| >= 2^-44, else rounded as in Add.
-// Errors are as in Add.
+// AddFloat64 adds v to element i, exactly if |v| >= 2^-44. Rounding and errors are as for Add.
 func (a *Accumulator) AddFloat64(i int, v float64, limit float64) error {
 	if err := checkLimit(limit); err != nil {
 		return err
@@ -119,9 +110,8 @@ func (a *Accumulator) AddFloat64(i int, v float64, limit float64) error {
 	return a.addWord(i, fromFloat64(v))
 }
 
-// AddInt adds the integer v to number i. A magnitude of 2^31 or more is a
-// *RangeError, a sum that would leave the range an *OverflowError; both leave the
-// accumulator unchanged.
+// AddInt adds v to element i. It returns a *RangeError if |v| >= 2^31 and an *OverflowError if the
+// sum overflows. On error the accumulator is unchanged.
 func (a *Accumulator) AddInt(i int, v int64) error {
 	if v <= -rangeEnd || v >= rangeEnd {
 		return &RangeError{Index: i, Value: float64(v), Limit: rangeEnd}
@@ -138,14 +128,14 @@ func (a *Accumulator) addWord(i int, x word) error {
 	return nil
 }
 
-// Float64 returns number i, rounded once to the nearest float64, halves to even.
+// Float64 returns element i rounded to the nearest float64, with ties to even.
 func (a *Accumulator) Float64(i int) float64 { return a.words[i].float64() }
 
-// Int returns number i if it is an integer.
+// Int returns element i, or an error if it is not an integer.
 func (a *Accumulator) Int(i int) (int64, error) {
 	w := a.words[i]
 	if w.lo != 0 || uint32(w.hi) != 0 {
-		return 0, fmt.Errorf("number %d of the accumulator is %v, want an integer", i, w.float64())
+		return 0, fmt.Errorf("element %d of the accumulator is %v, want an integer", i, w.float64())
 	}
 	return int64(w.hi) >> (fractionBits - 64), nil
 }
@@ -157,24 +147,24 @@ func checkLimit(limit float64) error {
 	return fmt.Errorf("limit of a contribution is %v, want above 0 and at most 2^31", limit)
 }
 
-// RangeError says that a contribution cannot be added: it is not finite, or too
-// large for the sum to be safe.
+// RangeError reports that the contribution Value to element Index is not finite, or that its
+// magnitude is not below Limit.
 type RangeError struct {
-	Index int     // in the accumulator
-	Value float64 // what was to be added
-	Limit float64 // magnitudes below it are allowed
+	Index int
+	Value float64
+	Limit float64
 }
 
 func (e *RangeError) Error() string {
-	return fmt.Sprintf("number %d: contribution %v, want a magnitude below %v", e.Index, e.Value, e.Limit)
+	return fmt.Sprintf("element %d: contribution %v, want a magnitude below %v", e.Index, e.Value, e.Limit)
 }
 
-// OverflowError says that a sum would leave the range [-2^31, 2^31), which
-// happens only when more is added than the limit was made for.
+// OverflowError reports that the sum of element Index is outside [-2^31, 2^31). It occurs only if
+// there are more contributions than were passed to Limit.
 type OverflowError struct {
-	Index int // in the accumulator
+	Index int
 }
 
 func (e *OverflowError) Error() string {
-	return fmt.Sprintf("number %d: the sum leaves the range ±2^31", e.Index)
+	return fmt.Sprintf("element %d: the sum overflows the range ±2^31", e.Index)
 }

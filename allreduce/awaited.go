@@ -2,10 +2,10 @@ package allreduce
 
 import "errors"
 
-// Awaited returns the neighbour that this member waits for in a job's ring of a generation, to join
-// it or to go on with an all-reduce; nil if it waits for none. hops counts the hops that precede
-// the wait in any member's schedule. Where all members wait, whoever is awaited with the fewest
-// hops before is the one that keeps the others waiting, or the one that it hears nothing from.
+// Awaited returns the peer on which this member is blocked while joining or reducing in the given
+// generation, or nil. hops is the position of the wait in the schedule and is comparable across
+// members. In a stalled ring, the wait with the fewest hops identifies the slow member or the
+// broken link.
 func (n *Node) Awaited(job string, g Generation) (peer *PeerError, hops int) {
 	n.mu.Lock()
 	m := n.jobs[job]
@@ -27,12 +27,12 @@ func (r *Ring) awaited() (peer *PeerError, hops int) {
 	default:
 		for _, i := range r.inLinks {
 			if !i.claimed {
-				return r.peerErrorLocked(i.rank, Joining, errors.New("its stream has not come")), 0
+				return r.peerErrorLocked(i.rank, Joining, errors.New("the peer has not connected")), 0
 			}
 		}
 		for _, o := range r.outLinks {
 			if o.stream == nil {
-				return r.peerErrorLocked(o.rank, Joining, errors.New("it has not accepted the stream")), 0
+				return r.peerErrorLocked(o.rank, Joining, errors.New("the peer has not accepted the stream")), 0
 			}
 		}
 		return nil, 0
@@ -43,13 +43,13 @@ func (r *Ring) awaited() (peer *PeerError, hops int) {
 	h := r.op.hop()
 	switch {
 	case r.op.sending != nil:
-		peer = r.peerErrorLocked(r.op.sending.rank, Sending, errors.New("it takes no more"))
+		peer = r.peerErrorLocked(r.op.sending.rank, Sending, errors.New("the peer is not reading"))
 	case h.from != noRank:
-		peer = r.peerErrorLocked(h.from, Receiving, errors.New("it has sent nothing"))
+		peer = r.peerErrorLocked(h.from, Receiving, errors.New("the peer has sent nothing"))
 	default:
 		return nil, 0
 	}
-	// A large vector goes round several times.
+	// A large vector needs several rounds.
 	perPhase := max(1, len(r.members)-1)
 	return peer, 1 + (2*(h.index/perPhase)+int(h.phase-Reduce))*len(r.members) + h.index%perPhase
 }

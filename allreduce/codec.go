@@ -14,14 +14,14 @@ const codecName = "dpt-ring"
 
 func init() { encoding.RegisterCodecV2(codec{}) }
 
-// codec passes the bytes of messages through: no copy when sending, one copy
-// into a buffer that the receiver reuses when receiving.
+// codec passes raw bytes through. Sending copies nothing, and receiving copies once into a reused
+// buffer.
 type codec struct{}
 
-// outbound is what the ring gives to SendMsg. The buffer's reference passes to gRPC.
+// outbound is the argument of SendMsg. gRPC takes ownership of the buffer.
 type outbound struct{ buffer mem.Buffer }
 
-// inbound is what the ring gives to RecvMsg. Its bytes are overwritten by the next RecvMsg.
+// inbound is the argument of RecvMsg. The next call overwrites its bytes.
 type inbound struct{ bytes []byte }
 
 func (codec) Name() string { return codecName }

@@ -1,9 +1,8 @@
-// Package allreduce sums vectors over a ring of processes, exactly.
+// Package allreduce computes exact sums of vectors across processes.
 //
-// It knows nothing about training. A process holds one [Node], which serves its side of the ring
-// and dials its neighbours. Each membership of the ring is a generation: [Node.Join] turns a list
-// of members into a [Ring], and [Ring.AllReduce] leaves in every member's [Accumulator] the sum of
-// all members' accumulators.
+// Each process has one [Node], which accepts and dials peer connections. A generation is a fixed
+// membership: [Node.Join] turns a member list into a [Ring], and [Ring.AllReduce] replaces each
+// member's [Accumulator] with the sum over all members.
 //
 //	node, err := allreduce.NewNode(allreduce.Config{Listener: lis})
 //	ring, err := node.Join(ctx, job, generation, rank, members)
@@ -11,29 +10,25 @@
 //	err = acc.Add(0, gradient, allreduce.Limit(microBatches))
 //	err = ring.AllReduce(ctx, step, acc)
 //
-// # Same bits for every split
+// # Determinism
 //
-// Numbers are 128-bit integers in units of 2^-96. A float32 of magnitude 2^-73 or more is such an
-// integer exactly, a smaller one is rounded to the nearest. From there on only integers are added,
-// and integer addition is associative: how contributions are split over ranks, and in which order
-// the ring adds them, cannot change a bit of the result. [Limit] explains why no sum wraps.
+// Elements are 128-bit fixed-point values with a unit of 2^-96. A float32 of magnitude 2^-73 or
+// more converts exactly. Because integer addition is associative, the result is bitwise identical
+// for any assignment of contributions to ranks and any summation order. [Limit] rules out overflow.
 //
 // # Transport
 //
-// Who sends which chunk when is a pure function (schedule.go). Small vectors, prompts among them,
-// are summed by recursive doubling: log2(n) hops of the whole vector, because a hop costs more than
-// its bytes. Large vectors go round the ring: reduce-scatter and all-gather, 2(n-1) hops of a
-// chunk. Sums are exact, so the choice cannot change the result.
+// Small vectors, including prompt gradients, are latency-bound and use recursive doubling: log2(n)
+// hops of the whole vector. Large vectors use the ring algorithm: a reduce-scatter and an
+// all-gather, with 2(n-1) hops of one chunk. The choice does not affect the result.
 //
-// A member keeps one gRPC stream to each member that it sends to. Messages flow only in that
-// direction, in a format of their own (message.go) that carries job, generation, step, phase, hop
-// and a checksum. The wire form (wire.go) leaves out the bytes of a number that carry no
-// information: gradients take a third. The goroutine that reads a stream also adds and sends on, so
-// a hop needs no hand-off between goroutines.
+// A member keeps one unidirectional gRPC stream to each peer that it sends to. Messages carry the
+// job, generation, step, phase, hop and a checksum. A lossless encoding shrinks typical gradients
+// to a third. The goroutine that reads a stream also adds and forwards, so a hop needs no goroutine
+// handoff.
 //
-// # Failure
+// # Failures
 //
-// A failure ends the ring, never the node. A ring that has returned an error is dead, its members
-// abort and wake their neighbours, and the node joins a later generation. Errors that concern a
-// neighbour are a [*PeerError].
+// A failure ends the ring but not the node. The abort propagates to all members, which can then
+// join a later generation. An error caused by a peer is a [*PeerError].
 package allreduce

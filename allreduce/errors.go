@@ -5,15 +5,14 @@ import (
 	"fmt"
 )
 
-// ErrClosed is in the chain of errors of a node or ring that was closed here,
-// by Close or because the node joined a later generation.
+// ErrClosed indicates that the local node or ring was closed, either by Close or by joining a later
+// generation.
 var ErrClosed = errors.New("closed")
 
-// ErrLeft is in the chain of a PeerError whose neighbour closed its ring in good
-// order while it was still needed.
-var ErrLeft = errors.New("it has left the ring")
+// ErrLeft indicates that a peer closed its ring gracefully while it was still needed.
+var ErrLeft = errors.New("the peer left the ring")
 
-// Action is what a member was doing with a neighbour when an error occurred.
+// Action is the operation on a peer during which an error occurred.
 type Action string
 
 const (
@@ -25,22 +24,21 @@ const (
 	Receiving Action = "receive from"
 )
 
-// PeerError says that a ring ended because of a neighbour, or while waiting for
-// it.
+// PeerError reports that a ring failed because of a peer, or while waiting for it. Rank, ID and
+// Addr identify the peer.
 //
-// If Aborted is set, the neighbour is alive and has itself ended the ring, for the reason
-// that Err gives; the culprit is elsewhere. If every member's deadline passes at
-// once, each blames the neighbour that it waits for: the lowest Step, Phase and Hop
-// among them is the one next to the member that hangs.
+// If Aborted is set, the peer is alive and only propagated the failure in Err. If all members time
+// out together, each reports the peer it was waiting for, and the report with the lowest Step,
+// Phase and Hop points to the stalled member.
 type PeerError struct {
 	Generation Generation
-	Rank       Rank   // the neighbour's
-	ID         string // the neighbour's
-	Addr       string // the neighbour's
+	Rank       Rank
+	ID         string
+	Addr       string
 	Action     Action
-	Step       Step  // of the all-reduce in progress; not set when joining
-	Phase      Phase // what was awaited; zero between all-reduces
-	Hop        int   // within the phase
+	Step       Step  // Step is zero while joining.
+	Phase      Phase // Phase is zero between steps.
+	Hop        int   // Hop counts within Phase.
 	Aborted    bool
 	Err        error
 }

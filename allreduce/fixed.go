@@ -5,9 +5,8 @@ import (
 	"math/bits"
 )
 
-// A shift count in this file may be 64 or more, or be the wrapped difference of
-// two unsigned counts, which is huge: Go defines such shifts to give zero, so that
-// in a sum of shifted halves exactly the right terms vanish.
+// Shift counts in this file may be 64 or more, including wrapped unsigned differences. Go defines
+// such shifts to yield zero, which removes the inapplicable terms from each expression.
 
 // plus returns w+x modulo 2^128. The top bit of overflow is set if the signed
 // sum does not fit.
@@ -50,7 +49,7 @@ func fromFloat32(v float32) word {
 	b := math.Float32bits(v)
 	exponent := int(b>>mantissa) & 0xff
 	if exponent == 0 {
-		return word{} // zero or below 2^-126: rounds to zero
+		return word{} // Zero and subnormals round to zero.
 	}
 	m := uint64(b&(1<<mantissa-1) | 1<<mantissa)
 	return signedShift(m, exponent-bias-mantissa+fractionBits, uint64(int64(int32(b)>>31)))
@@ -101,11 +100,11 @@ func (w word) roundedShift(s uint) uint64 {
 	return q
 }
 
-// float64 returns the number that w stands for, rounded to nearest even.
+// float64 returns the value of w, rounded to nearest even.
 func (w word) float64() float64 {
 	negative := int64(w.hi) < 0
 	if negative {
-		w = word{}.minus(w) // the smallest number stays 2^127, which is its magnitude
+		w = word{}.minus(w) // The minimum value maps to 2^127, its unsigned magnitude.
 	}
 	length := bits.Len64(w.lo)
 	if w.hi != 0 {

@@ -15,19 +15,18 @@ const (
 	// acceptKey is the response metadata by which a stream is accepted.
 	acceptKey = "dpt-ring-accept"
 
-	helloSize = 1 + 8 + 4 + 4 + sha256.Size // without the job's id
-	// maxJob bounds a job's id, in bytes.
+	helloSize = 1 + 8 + 4 + 4 + sha256.Size // The job ID follows.
+	// maxJob is the maximum length of a job ID in bytes.
 	maxJob = 256
 )
 
-// hello says who opens a stream, and what ring it believes to be in. It travels
-// in the request's metadata, so that a stream that does not belong here is
-// refused before any of its messages is read.
+// hello is the handshake that identifies a stream's sender and ring. It is sent as request metadata
+// so that a stream can be rejected before any message is read.
 type hello struct {
 	generation Generation
 	from       Rank
 	size       int
-	members    [sha256.Size]byte // membershipDigest
+	members    [sha256.Size]byte // See membershipDigest.
 	job        string
 }
 
@@ -45,7 +44,7 @@ func decodeHello(b []byte) (hello, error) {
 		return hello{}, fmt.Errorf("hello of %d bytes, want %d to %d", len(b), helloSize+1, helloSize+maxJob)
 	}
 	if b[0] != wireVersion {
-		return hello{}, fmt.Errorf("hello speaks version %d of the ring protocol, want %d", b[0], wireVersion)
+		return hello{}, fmt.Errorf("hello uses version %d of the ring protocol, want %d", b[0], wireVersion)
 	}
 	h := hello{
 		generation: Generation(binary.LittleEndian.Uint64(b[1:])),
@@ -71,8 +70,8 @@ func helloOf(ctx context.Context) (hello, error) {
 	return decodeHello([]byte(values[0]))
 }
 
-// membershipDigest identifies a ring's members by their ids, in order. Addresses
-// are left out: they may look different from different hosts.
+// membershipDigest hashes the member IDs in rank order. Addresses are excluded because they may
+// differ between hosts.
 func membershipDigest(members []Member) [sha256.Size]byte {
 	var b []byte
 	for _, m := range members {

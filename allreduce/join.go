@@ -22,14 +22,13 @@ const (
 	retryMax   = 250 * time.Millisecond
 )
 
-// Join enters the ring of a job's generation as the given rank. It returns when all neighbours have
-// accepted this member's streams, for which they must have joined too, and their streams have
-// arrived. ctx bounds the wait for neighbours that are there and have not joined yet. Join tries
-// again to reach one that does not listen yet, and gives it up after a few seconds.
+// Join joins a job's ring for a generation at the given rank. It returns once the streams to and
+// from all peers are established. It waits for a reachable peer to join until ctx is done, and
+// retries an unreachable peer for a few seconds.
 //
-// Every member passes the same list of members. Joining ends the job's earlier rings on this node.
-// A generation can be joined once, whether that succeeds or not, and after it only later ones. A
-// ring of one member needs no network.
+// All members must pass the same list. Joining closes the job's previous ring on this node.
+// Generations must increase, even after a failed attempt. A ring with one member does not use the
+// network.
 func (n *Node) Join(
 	ctx context.Context, job string, generation Generation, rank Rank, members []Member,
 ) (*Ring, error) {
@@ -92,7 +91,7 @@ func checkMembers(job string, rank Rank, members []Member) error {
 	seen := make(map[string]Rank, len(members))
 	for i, m := range members {
 		if other, ok := seen[m.ID]; ok || m.ID == "" {
-			return fmt.Errorf("member %d has the id %q of member %d, want ids that differ and are not empty",
+			return fmt.Errorf("member %d has the id %q of member %d, want unique, non-empty ids",
 				i, m.ID, other)
 		}
 		seen[m.ID] = Rank(i)
@@ -100,14 +99,13 @@ func checkMembers(job string, rank Rank, members []Member) error {
 	return nil
 }
 
-// connectNeighbours connects to the neighbours that this member sends to, all at once, and waits
-// for the streams of those that send here.
+// connectPeers opens all outgoing streams concurrently and waits for the incoming ones.
 func (r *Ring) connectNeighbours(ctx context.Context) error {
-	// The first failure stops the other attempts, and is the one to return.
+	// The first failure cancels the other attempts and is returned.
 	connecting, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var wait sync.WaitGroup
-	var first error // set before stop is called
+	var first error
 	var once sync.Once
 	for _, o := range r.outLinks {
 		wait.Go(func() {
@@ -117,7 +115,7 @@ func (r *Ring) connectNeighbours(ctx context.Context) error {
 		})
 	}
 	wait.Wait()
-	// Streams that were accepted are watched even so: run waits for their end.
+	// Accepted streams must be watched even after a failure, because run waits for them.
 	for _, o := range r.outLinks {
 		if o.stream != nil {
 			go r.watch(o)
@@ -132,7 +130,7 @@ func (r *Ring) connectNeighbours(ctx context.Context) error {
 		case <-r.life.Done():
 			return context.Cause(r.life)
 		case <-ctx.Done():
-			return r.peerError(i.rank, Joining, fmt.Errorf("its stream has not come: %w", context.Cause(ctx)))
+			return r.peerError(i.rank, Joining, fmt.Errorf("the peer has not connected: %w", context.Cause(ctx)))
 		}
 	}
 	return nil
@@ -148,7 +146,7 @@ func (r *Ring) firstError(err error) error {
 	return err
 }
 
-// connect opens the stream to a neighbour. It tries again while the neighbour cannot be reached.
+// connect opens the stream to a peer, retrying while it is unavailable.
 func (r *Ring) connect(ctx context.Context, o *outLink) error {
 	conn, err := dial.Client(r.members[o.rank].Addr, r.node.config.Dial, dialOptions(r.node.config)...)
 	if err != nil {
@@ -163,7 +161,7 @@ func (r *Ring) connect(ctx context.Context, o *outLink) error {
 		members:    membershipDigest(r.members),
 		job:        r.job,
 	}.append(nil)))
-	reached := time.Now() // when the neighbour was last there
+	reached := time.Now() // This is the last time the peer was reachable.
 	for delay := retryFirst; ; delay = min(2*delay, retryMax) {
 		err := r.open(ctx, outCtx, o)
 		if err == nil {
@@ -182,7 +180,7 @@ func (r *Ring) connect(ctx context.Context, o *outLink) error {
 				peer.Err = fmt.Errorf("not reached within %v: %w", r.node.config.reachTimeout, peer.Err)
 				return peer
 			}
-			r.node.log.Debug("all-reduce neighbour does not take this member yet, will try again",
+			r.node.log.Debug("all-reduce peer is not ready; retrying",
 				"job", r.job, "generation", r.generation, "in", delay, "reason", peer)
 		case codes.Aborted:
 			peer.Aborted = true
@@ -192,7 +190,7 @@ func (r *Ring) connect(ctx context.Context, o *outLink) error {
 			if ctx.Err() == nil {
 				return peer
 			}
-			peer.Err = errors.New("it has not accepted the stream")
+			peer.Err = errors.New("the peer has not accepted the stream")
 		}
 		select {
 		case <-time.After(delay):
@@ -205,7 +203,7 @@ func (r *Ring) connect(ctx context.Context, o *outLink) error {
 	}
 }
 
-// refusal returns why the latest connection to a neighbour was refused for good, nil if it was not.
+// refusal returns the permanent error of the latest connection to a peer, or nil.
 func (r *Ring) refusal(o *outLink) error {
 	if r.node.config.Refusal == nil {
 		return nil
@@ -213,7 +211,7 @@ func (r *Ring) refusal(o *outLink) error {
 	return r.node.config.Refusal(r.members[o.rank].Addr)
 }
 
-// open makes one attempt to open the stream and to have it accepted.
+// open makes one attempt to open the stream and complete the handshake.
 func (r *Ring) open(ctx, outCtx context.Context, o *outLink) error {
 	streamCtx, cancel := context.WithCancel(outCtx)
 	stopWaiting := context.AfterFunc(ctx, cancel)
@@ -222,9 +220,9 @@ func (r *Ring) open(ctx, outCtx context.Context, o *outLink) error {
 	if err == nil {
 		var md metadata.MD
 		if md, err = stream.Header(); err == nil && len(md.Get(acceptKey)) == 0 {
-			// The neighbour refuses: the status comes in place of a message.
+			// The peer rejected the stream. RecvMsg returns the status.
 			if err = stream.RecvMsg(new(inbound)); err == nil {
-				err = status.Error(codes.Internal, "it answered with a message, want none")
+				err = status.Error(codes.Internal, "the peer sent an unexpected message")
 			}
 		}
 	}
@@ -237,7 +235,7 @@ func (r *Ring) open(ctx, outCtx context.Context, o *outLink) error {
 	}
 	cancel()
 	if err == nil {
-		err = status.Error(codes.Canceled, "the wait ended")
+		err = status.Error(codes.Canceled, "the handshake was canceled")
 	}
 	return err
 }

@@ -15,32 +15,31 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// inLink is the stream from a neighbour that sends here.
+// inLink is an incoming stream from a peer.
 type inLink struct {
 	rank     Rank
-	stream   grpc.ServerStream // serve sets it before it closes attached
-	attached chan struct{}     // closed when the stream is here
-	received chan struct{}     // closed when receive has returned
-	wakeup   chan struct{}     // tells receive that the message it holds may be due
+	stream   grpc.ServerStream // stream is set before attached is closed.
+	attached chan struct{}     // attached is closed when the stream arrives.
+	received chan struct{}     // received is closed when receive returns.
+	wakeup   chan struct{}     // wakeup tells receive to retry an early message.
 
-	claimed bool       // the neighbour's stream has come; guarded by Ring.mu
-	left    *PeerError // set when the neighbour left in good order; guarded by Ring.mu
+	claimed bool       // claimed is set once the peer connects. Ring.mu guards it.
+	left    *PeerError // left is set if the peer left gracefully. Ring.mu guards it.
 }
 
-// outLink is the stream to a neighbour that this member sends to.
+// outLink is an outgoing stream to a peer.
 type outLink struct {
 	rank    Rank
 	conn    *grpc.ClientConn
-	stream  grpc.ClientStream  // nil until the neighbour has accepted it; open sets it, under Ring.mu
-	cancel  context.CancelFunc // ends the stream; set with it
-	watched chan struct{}      // closed when the stream has ended
-	mu      sync.Mutex         // serializes SendMsg and CloseSend
+	stream  grpc.ClientStream  // stream is set under Ring.mu after the handshake.
+	cancel  context.CancelFunc // cancel is set with stream and ends it.
+	watched chan struct{}      // watched is closed when the stream ends.
+	mu      sync.Mutex         // mu serializes SendMsg and CloseSend.
 
-	ended *PeerError // set when the stream has ended; guarded by Ring.mu
+	ended *PeerError // ended is the reason the stream ended. Ring.mu guards it.
 }
 
-// neighbours makes a link for every rank that the plans' hops send to or receive from. It connects
-// nothing.
+// peerLinks returns an unconnected link for every rank that the schedules use.
 func neighbours(plans ...schedule) (ins []*inLink, outs []*outLink) {
 	var from, to []Rank
 	for _, plan := range plans {
@@ -72,7 +71,7 @@ func ranks(list []Rank) []Rank {
 	return list
 }
 
-// inFrom returns the link from rank, nil if it sends nothing here.
+// inFrom returns the link from rank, or nil.
 func (r *Ring) inFrom(rank Rank) *inLink {
 	for _, i := range r.inLinks {
 		if i.rank == rank {
@@ -82,7 +81,7 @@ func (r *Ring) inFrom(rank Rank) *inLink {
 	return nil
 }
 
-// outTo returns the link to rank, nil if this member sends it nothing.
+// outTo returns the link to rank, or nil.
 func (r *Ring) outTo(rank Rank) *outLink {
 	for _, o := range r.outLinks {
 		if o.rank == rank {
@@ -92,8 +91,7 @@ func (r *Ring) outTo(rank Rank) *outLink {
 	return nil
 }
 
-// wake has receive check again whether the message it holds is due. It never blocks: one pending
-// wakeup is enough.
+// wake tells receive to retry an early message. It never blocks.
 func (i *inLink) wake() {
 	select {
 	case i.wakeup <- struct{}{}:
@@ -110,16 +108,17 @@ func (r *Ring) claimLink(h hello) (*inLink, error) {
 	case r.err != nil:
 		return nil, status.Error(codes.Aborted, r.reasonFor(r.err))
 	case h.size != len(r.members):
-		return nil, status.Errorf(codes.FailedPrecondition, "generation %d has %d members here, %d there",
+		return nil, status.Errorf(codes.FailedPrecondition, "generation %d has %d members at the receiver and %d "+
+			"at the sender",
 			r.generation, len(r.members), h.size)
 	case h.members != membershipDigest(r.members):
 		return nil, status.Errorf(codes.FailedPrecondition,
-			"generation %d has other members or another order here than there", r.generation)
+			"generation %d has different member lists at the sender and the receiver", r.generation)
 	}
 	i := r.inFrom(h.from)
 	switch {
 	case i == nil:
-		return nil, status.Errorf(codes.FailedPrecondition, "stream from rank %d, rank %d wants none from it",
+		return nil, status.Errorf(codes.FailedPrecondition, "unexpected stream from rank %d to rank %d",
 			h.from, r.rank)
 	case i.claimed:
 		return nil, status.Errorf(codes.AlreadyExists, "rank %d already has a stream to rank %d in generation %d",
@@ -141,10 +140,10 @@ func (r *Ring) serve(i *inLink, stream grpc.ServerStream) error {
 	close(i.attached)
 	go r.receive(i)
 	select {
-	case <-i.received: // the neighbour left, or the ring has failed
+	case <-i.received: // The peer left, or the ring failed.
 	case <-r.life.Done():
 	}
-	// Returning ends the stream, which wakes receive if it still reads.
+	// Returning ends the stream, which unblocks receive.
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.err != nil && !r.graceful {
@@ -153,15 +152,14 @@ func (r *Ring) serve(i *inLink, stream grpc.ServerStream) error {
 	return nil
 }
 
-// watch waits for the end of the stream to a neighbour. That member sends no messages on it, so
-// whatever arrives is the end.
+// watch waits for an outgoing stream to end. The peer never sends messages on it.
 func (r *Ring) watch(o *outLink) {
 	defer close(o.watched)
 	err := o.stream.RecvMsg(new(inbound))
 	peer := r.peerError(o.rank, Sending, nil)
 	switch {
 	case err == nil:
-		peer.Err = errors.New("it answered with a message, want none")
+		peer.Err = errors.New("the peer sent an unexpected message")
 	case err == io.EOF:
 		peer.Err = ErrLeft
 	case status.Code(err) == codes.Aborted:
@@ -171,8 +169,8 @@ func (r *Ring) watch(o *outLink) {
 	}
 	r.mu.Lock()
 	o.ended = peer
-	// A neighbour that has all it needs for the step in progress may go, in whatever way, without
-	// spoiling the step here. The next step will fail.
+	// If the peer has already received everything for the current step, its departure fails only
+	// the next step.
 	needed := r.op.running && r.op.plan.sendsTo(o.rank, r.op.next)
 	if !r.op.running {
 		needed = err != io.EOF
@@ -183,13 +181,11 @@ func (r *Ring) watch(o *outLink) {
 	}
 }
 
-// send passes a message to a neighbour. It may wait for flow control.
+// send sends a message to a peer. It may block on flow control.
 //
-// Members cannot deadlock by all waiting to send, however large the chunks: gRPC takes a whole
-// message as soon as the earlier ones on the stream are nearly written. So a member that waits with
-// hop k's message has a neighbour that has not yet received an earlier hop's. That neighbour will,
-// once it gets there, and can itself only wait with a message of a hop before k, and so on down to
-// the first hop.
+// Blocked senders cannot deadlock, because gRPC accepts a whole message once the earlier ones are
+// nearly written. A member blocked at hop k therefore waits for a peer that is at an earlier hop,
+// and the first hop never blocks.
 func (r *Ring) send(o *outLink, buffer *[]byte) error {
 	r.node.sent.Add(uint64(len(*buffer)))
 	o.mu.Lock()
@@ -201,17 +197,17 @@ func (r *Ring) send(o *outLink, buffer *[]byte) error {
 	if err != io.EOF {
 		return r.peerError(o.rank, Sending, plainError(err))
 	}
-	<-o.watched // watch learns why the stream has ended
+	<-o.watched // watch records why the stream ended.
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.repeatLocked(o.ended)
 }
 
-// sendGrace bounds how long a ring that ends waits for a message that is being sent.
+// sendGrace is how long a closing ring waits for a send in progress.
 const sendGrace = 50 * time.Millisecond
 
-// close ends the stream, with the abort message if it is not nil, waits for at most linger until
-// the neighbour has taken what was sent, and closes the connection.
+// close sends abort if it is not nil, half-closes the stream, waits up to linger for the peer to
+// drain it, and closes the connection.
 func (o *outLink) close(abort []byte, linger time.Duration) {
 	if o.stream != nil {
 		grace := time.AfterFunc(sendGrace, o.cancel)
@@ -219,15 +215,15 @@ func (o *outLink) close(abort []byte, linger time.Duration) {
 		grace.Stop()
 		lingering := time.AfterFunc(linger, o.cancel)
 		if abort != nil {
-			_ = o.stream.SendMsg(&outbound{mem.SliceBuffer(abort)}) // the stream may have ended already
+			_ = o.stream.SendMsg(&outbound{mem.SliceBuffer(abort)}) // The stream may have ended.
 		}
-		_ = o.stream.CloseSend() // always nil
+		_ = o.stream.CloseSend() // CloseSend always returns nil.
 		o.mu.Unlock()
 		<-o.watched
 		lingering.Stop()
 		o.cancel()
 	}
 	if o.conn != nil {
-		_ = o.conn.Close() // fails only if closed before
+		_ = o.conn.Close() // Close fails only if it is called twice.
 	}
 }

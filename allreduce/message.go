@@ -9,24 +9,24 @@ import (
 	"strings"
 )
 
-// A message is a fixed header and a payload, all little endian:
+// A message is a fixed header followed by a payload, all little-endian:
 //
-//	 0  magic "dpr" and the version of the format, 2
+//	 0  magic "dpr" and format version 2
 //	 4  kind: 1 reduce, 2 gather, 3 abort
-//	 5  zero
+//	 5  reserved, zero
 //	 6  hop, uint16
-//	 8  tag of the job, uint64: the first bytes of the SHA-256 of its id
+//	 8  job tag, uint64: a prefix of the SHA-256 of the job ID
 //	16  generation, uint64
 //	24  step, uint64
 //	32  sender's rank, uint32
-//	36  length of the vector, uint32
-//	40  chunk, uint32
-//	44  count, uint32: numbers in the payload; bytes in an abort
-//	48  CRC-32C of the bytes before it and of the payload
-//	52  payload: the chunk's numbers (wire.go); an abort's reason as text
+//	36  vector length, uint32
+//	40  chunk index, uint32
+//	44  count, uint32: payload elements, or bytes in an abort
+//	48  CRC-32C of the preceding bytes and the payload
+//	52  payload: the encoded chunk (wire.go), or the reason for an abort
 //
-// The checksum guards what neither TCP's 16 bits nor the digest of the result
-// do: a chunk that is damaged in the reduce phase is damaged alike for everyone.
+// The checksum is necessary because corruption in the reduce phase reaches all members alike, so
+// comparing their results would not detect it.
 const (
 	headerSize     = 52
 	checksumOffset = 48
@@ -35,9 +35,9 @@ const (
 
 	// maxReason bounds the reason in an abort, in bytes.
 	maxReason = 512
-	// maxHops bounds a schedule's hops of each phase: a hop's index has 16 bits.
+	// maxHops is the limit on hops per phase, whose index has 16 bits.
 	maxHops = 1<<16 - 1
-	// maxMembers bounds the size of a ring: its hops are not more than maxHops.
+	// maxMembers is the largest ring whose schedule fits maxHops.
 	maxMembers = 1 << 16
 )
 
@@ -62,7 +62,7 @@ type header struct {
 	count      int
 }
 
-// message is a decoded message; payload is a part of the bytes it was decoded from.
+// message is a decoded message. Its payload aliases the input buffer.
 type message struct {
 	header
 	payload []byte
@@ -70,8 +70,8 @@ type message struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// appendHeader begins a message in b, which is empty; its payload is to be
-// appended and the message finished by seal.
+// appendHeader starts a message in the empty buffer b. The caller appends the payload and calls
+// seal.
 func appendHeader(b []byte, h header) []byte {
 	b = append(b, magic...)
 	b = append(b, wireVersion, byte(h.kind), 0)
@@ -95,8 +95,7 @@ func checksum(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[:checksumOffset], castagnoli), castagnoli, b[headerSize:])
 }
 
-// decodeMessage reads one message that fills b. It checks all that can be checked
-// without knowing the ring.
+// decodeMessage decodes b and validates everything that does not depend on the ring's state.
 func decodeMessage(b []byte) (message, error) {
 	if len(b) < headerSize {
 		return message{}, fmt.Errorf("message of %d bytes, want at least %d", len(b), headerSize)
@@ -105,7 +104,7 @@ func decodeMessage(b []byte) (message, error) {
 		return message{}, fmt.Errorf("message begins with % x, want %q and version %d", b[:4], magic, wireVersion)
 	}
 	if got, want := binary.LittleEndian.Uint32(b[checksumOffset:]), checksum(b); got != want {
-		return message{}, fmt.Errorf("message has checksum %08x, its bytes give %08x", got, want)
+		return message{}, fmt.Errorf("message has checksum %08x, want %08x", got, want)
 	}
 	m := message{
 		header: header{
@@ -133,7 +132,7 @@ func decodeMessage(b []byte) (message, error) {
 			return message{}, fmt.Errorf("abort with a reason of %d bytes, want at most %d", m.count, maxReason)
 		}
 		if m.count != len(m.payload) {
-			err = errors.New("its reason has another length")
+			err = errors.New("the length of its reason differs")
 		}
 	default:
 		return message{}, fmt.Errorf("message of kind %d, want 1 to 3", b[4])
@@ -144,18 +143,18 @@ func decodeMessage(b []byte) (message, error) {
 	return m, nil
 }
 
-// reason is the text of an abort, made printable.
+// reason returns the payload of an abort as valid UTF-8.
 func (m message) reason() string {
 	return strings.ToValidUTF8(string(m.payload), "\ufffd")
 }
 
-// jobTag stands for a job's id in messages; the whole id is in the stream's hello.
+// jobTag abbreviates a job ID for message headers. The handshake carries the full ID.
 func jobTag(job string) uint64 {
 	sum := sha256.Sum256([]byte(job))
 	return binary.LittleEndian.Uint64(sum[:])
 }
 
-// clipReason cuts a reason to what fits into an abort or a status, between two characters.
+// clipReason truncates s to maxReason bytes at a character boundary.
 func clipReason(s string) string {
 	if len(s) > maxReason {
 		s = s[:maxReason]

@@ -20,84 +20,77 @@ import (
 	"github.com/dptune/dpt/internal/connlimit"
 )
 
-// Config is what a Node needs. Exactly one of Listener and Registrar is set; every other field has
-// a default.
+// Config configures a Node. Exactly one of Listener and Registrar must be set.
 type Config struct {
-	// Listener is served by a gRPC server of the node's own, which Close stops.
+	// Listener is served by the node's own gRPC server, which Close stops.
 	Listener net.Listener
-	// Registrar is a server of the caller's, not yet serving, on which the node registers its
-	// service. The caller sets that server's message size (the default of grpc-go receives 4 MiB),
-	// window sizes and credentials, and stops it after Close.
+	// Registrar is a gRPC server that has not started yet. The caller configures its message size,
+	// windows and credentials, and stops it after Close.
 	Registrar grpc.ServiceRegistrar
-	// ServerOptions are for the node's own server, credentials for example.
+	// ServerOptions, such as credentials, apply to the node's own server.
 	ServerOptions []grpc.ServerOption
-	// Dial connects to a neighbour's address; nil is TCP to each of its addresses in turn.
+	// Dial connects to a peer. The default tries each of its TCP addresses in turn.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// DialOptions are for connections to neighbours. Without credentials among them, connections
-	// are in plain text.
+	// DialOptions apply to peer connections, which are unencrypted unless credentials are given.
 	DialOptions []grpc.DialOption
-	// Refusal, if set, returns why the latest connection to the neighbour at addr was refused, if
-	// another attempt would be refused too, for example because of a certificate. It returns nil if
-	// the connection was not refused, or if Refusal was asked about it before. After a refusal Join
-	// fails at once.
+	// Refusal, if set, returns and clears the permanent error of the latest connection to addr,
+	// such as a rejected certificate. Join does not retry after such an error.
 	Refusal func(addr string) error
-	// MaxMessageBytes bounds a message, and so a chunk; all members need the same. A longer vector
-	// goes round the ring in rounds. The default is 16 MiB, which is room for at least a million
-	// numbers per member and round.
+	// MaxMessageBytes limits the message size and must be equal on all members. Longer vectors are
+	// reduced in several rounds. The default of 16 MiB holds at least a million elements.
 	MaxMessageBytes int
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 
-	// What follows has a default that only tests change.
+	// Only tests change the remaining fields.
 
-	// smallVector is the length of the longest vector, in numbers, that is summed by recursive
-	// doubling; longer ones go round the ring. All members need the same. Negative means none.
+	// smallVector is the maximum vector length for recursive doubling, and must be equal on all
+	// members. A negative value always selects the ring algorithm.
 	smallVector int
-	// maxPending bounds the streams that wait for this node to join their generation, and
-	// pendingTimeout how long each waits.
+	// maxPending and pendingTimeout limit how many streams may wait for this node to join their
+	// generation, and for how long.
 	maxPending     int
 	pendingTimeout time.Duration
-	// reachTimeout bounds the attempts to reach a neighbour's address.
+	// reachTimeout is how long Join retries an unreachable peer.
 	reachTimeout time.Duration
-	// linger bounds how long a ring that ends waits for its neighbours to take what was sent.
+	// linger is how long a closing ring waits for its peers to drain their streams.
 	linger time.Duration
 }
 
-// Node is a process's part in all rings that it joins, one after another. Its methods may be called
-// from any goroutine.
+// Node is a process's endpoint for all the rings that it joins. It is safe for concurrent use.
 type Node struct {
 	config  Config
 	log     *slog.Logger
-	server  *grpc.Server  // nil with a Registrar
-	served  chan struct{} // closed when server accepts no more connections
+	server  *grpc.Server  // server is nil with a Registrar.
+	served  chan struct{} // served is closed when server stops.
 	buffers bufferPool
 
-	sent, received atomic.Uint64 // bytes of messages to and from neighbours
+	sent, received atomic.Uint64 // These count message bytes.
 
-	done     chan struct{}  // closed by Close
-	handlers sync.WaitGroup // counts the streams being served; added to under mu
+	done     chan struct{}  // done is closed by Close.
+	handlers sync.WaitGroup // handlers counts active streams. Add is called under mu.
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // mu guards the fields below.
 	closed  bool
-	jobs    map[string]membership       // by job id
-	live    map[*Ring]struct{}          // rings that hold goroutines or connections
-	pending map[*pendingStream]struct{} // streams that came before their generation was joined
-	refused connlimit.LogLimiter        // streams without a hello
+	jobs    map[string]membership
+	live    map[*Ring]struct{} // live holds the rings that still own resources.
+	pending map[*pendingStream]struct{}
+	refused connlimit.LogLimiter // refused limits logs about invalid handshakes.
 }
 
-// membership is a job's latest generation here and its ring.
+// membership is the latest generation of a job that this node joined.
 type membership struct {
 	generation Generation
 	ring       *Ring
 }
 
-// pendingStream is an incoming stream for a generation that is not joined here yet.
+// pendingStream is an incoming stream for a generation that this node has not joined yet.
 type pendingStream struct {
 	hello     hello
-	admission chan admission // has room for one
+	admission chan admission // The channel has capacity 1.
 }
 
-// admission is the decision on an incoming stream: its ring, or why the node refuses it.
+// admission is the ring for an incoming stream, or the reason for rejecting it.
 type admission struct {
 	ring *Ring
 	err  error
@@ -153,8 +146,7 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// Addr returns the listener's address, at which other members reach it if the listener is bound to
-// one interface; empty with a Registrar.
+// Addr returns the listener's address, or "" with a Registrar.
 func (n *Node) Addr() string {
 	if n.config.Listener == nil {
 		return ""
@@ -162,13 +154,11 @@ func (n *Node) Addr() string {
 	return n.config.Listener.Addr().String()
 }
 
-// Traffic returns how many bytes this node has sent to neighbours, and received from them, in the
-// messages of all generations.
+// Traffic returns the message bytes sent and received across all generations.
 func (n *Node) Traffic() (sent, received uint64) { return n.sent.Load(), n.received.Load() }
 
-// Close closes all rings (in good order where no all-reduce is in progress), stops the node's own
-// server, and waits for all of the node's goroutines. It takes about two seconds at most. Closing
-// twice is fine. The error is always nil.
+// Close closes all rings, stops the node's own server and waits for its goroutines, which takes at
+// most about two seconds. It is idempotent and always returns nil.
 func (n *Node) Close() error {
 	n.mu.Lock()
 	if !n.closed {
@@ -197,8 +187,8 @@ func (n *Node) Close() error {
 	return nil
 }
 
-// pass serves one incoming stream: it finds the ring that the stream belongs to, waiting for it if
-// need be, and returns when that ring has no more use for the stream.
+// pass handles an incoming stream. It waits for the stream's ring to be joined and returns when
+// that ring ends.
 func (n *Node) pass(stream grpc.ServerStream) error {
 	n.mu.Lock()
 	if n.closed {
@@ -233,9 +223,8 @@ func (n *Node) pass(stream grpc.ServerStream) error {
 	return r.serve(i, stream)
 }
 
-// admit returns the ring of the hello's generation. If that generation is yet to be joined here, it
-// waits. Errors are gRPC statuses for the sender: Unavailable and ResourceExhausted mean that it
-// may try again.
+// admit returns the ring for a handshake, waiting until this node joins it. Errors are gRPC
+// statuses, of which Unavailable and ResourceExhausted are retryable.
 func (n *Node) admit(ctx context.Context, h hello) (*Ring, error) {
 	n.mu.Lock()
 	if m, ok := n.jobs[h.job]; ok && h.generation <= m.generation {
@@ -269,8 +258,8 @@ func (n *Node) admit(ctx context.Context, h hello) (*Ring, error) {
 	}
 }
 
-// displacePending refuses a random stream of those that wait, to make room for another: whoever
-// fills the places keeps no neighbour out. The caller holds mu.
+// evictPending rejects a random pending stream, so that a flood of streams cannot lock out a real
+// peer. n.mu must be held.
 func (n *Node) displacePending() {
 	waiting := slices.Collect(maps.Keys(n.pending))
 	w := waiting[rand.IntN(len(waiting))]
@@ -288,8 +277,8 @@ func (m membership) admit(h hello) (*Ring, error) {
 	return m.ring, nil
 }
 
-// register makes r the latest ring of its job, ends the one before it and decides on the streams
-// that wait.
+// register makes r the current ring of its job, closes the previous one and resolves the pending
+// streams.
 func (n *Node) register(r *Ring) error {
 	n.mu.Lock()
 	if n.closed {
@@ -320,7 +309,7 @@ func (n *Node) register(r *Ring) error {
 	return nil
 }
 
-// unregister forgets a ring that holds no goroutines and connections any more.
+// unregister removes a ring that has released its resources.
 func (n *Node) unregister(r *Ring) {
 	n.mu.Lock()
 	delete(n.live, r)

@@ -9,11 +9,11 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// reachMethod is served by no node: the answer says so, and with it that a node is there.
+// reachMethod is deliberately not implemented: an Unimplemented status proves that the node is
+// reachable.
 const reachMethod = "/" + serviceName + "/Reach"
 
-// Reach connects to the node at addr, HOST:PORT, as Join does to a neighbour's, and returns why it
-// cannot. ctx bounds the attempt.
+// Reach checks that the node at addr (HOST:PORT) accepts a connection made the same way as in Join.
 func (n *Node) Reach(ctx context.Context, addr string) error {
 	conn, err := dial.Client(addr, n.config.Dial, dialOptions(n.config)...)
 	if err != nil {

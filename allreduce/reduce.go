@@ -7,13 +7,12 @@ import (
 	"io"
 )
 
-// AllReduce replaces acc's numbers by their sums over all members of the ring. All members call it
-// for the same steps, each greater than the one before, with accumulators of one length; all end
-// with the same integers.
+// AllReduce replaces acc with the element-wise sum over all members. All members must call it with
+// the same increasing steps and the same length, and all receive identical results.
 //
-// ctx bounds the wait. After an error the ring is dead, and acc's contents are unspecified. A sum
-// that leaves the range is an *OverflowError at the member that computes it, and ends the ring for
-// all. One call at a time; acc belongs to the ring until it returns.
+// Calls must not overlap, and acc must not be used during one. After an error, including the expiry
+// of ctx, the ring is unusable and acc is unspecified. The member that detects an overflow returns
+// an *OverflowError.
 func (r *Ring) AllReduce(ctx context.Context, step Step, acc *Accumulator) error {
 	if err := r.allReduce(ctx, step, acc); err != nil {
 		return fmt.Errorf("all-reduce of job %q at rank %d: %w", r.job, r.rank, err)
@@ -26,7 +25,7 @@ func (r *Ring) allReduce(ctx context.Context, step Step, acc *Accumulator) error
 		r.fail(err)
 		return r.firstError(err)
 	}
-	// A member alone has the sums already.
+	// A single member already has the sum.
 	if len(r.members) == 1 {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -36,8 +35,7 @@ func (r *Ring) allReduce(ctx context.Context, step Step, acc *Accumulator) error
 	stop := context.AfterFunc(ctx, func() { r.expire(step, context.Cause(ctx)) })
 	defer stop()
 
-	// Send what needs no message first. From then on the receivers do the work, and the last of
-	// them reports on done.
+	// Send the initial messages. The receive goroutines drive the remaining hops and signal done.
 	r.mu.Lock()
 	err := r.advanceLocked(nil)
 	r.mu.Unlock()
@@ -53,7 +51,7 @@ func (r *Ring) allReduce(ctx context.Context, step Step, acc *Accumulator) error
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.op.running {
-		return nil // completed before the ring ended
+		return nil // The step completed before the ring ended.
 	}
 	r.op = operation{}
 	return r.err
@@ -76,7 +74,7 @@ func (r *Ring) beginStep(step Step, acc *Accumulator) error {
 	}
 	r.started, r.last = true, step
 	r.op = operation{running: true, acc: acc, plan: plan}
-	// A neighbour that left or failed between steps spoils this one.
+	// A peer that left or failed between steps fails this step.
 	for _, i := range r.inLinks {
 		if i.left != nil {
 			return r.repeatLocked(i.left)
@@ -94,8 +92,8 @@ func (r *Ring) beginStep(step Step, acc *Accumulator) error {
 	return nil
 }
 
-// planFor chooses the schedule for a vector of length numbers, such that each chunk fits a message
-// whatever the numbers are. All members choose alike. r.mu is held.
+// planFor selects a schedule whose chunks fit in a message even in the worst-case encoding. All
+// members select the same one. r.mu must be held.
 func (r *Ring) planFor(length int) (*schedule, error) {
 	size, room := len(r.members), r.node.largestPayload()
 	if size == 1 {
@@ -104,21 +102,21 @@ func (r *Ring) planFor(length int) (*schedule, error) {
 	if length <= r.node.config.smallVector && maxPacked(length) <= room {
 		return &r.doublingPlan, nil
 	}
-	// Go round the ring as often as it takes for a round's chunks to fit.
+	// Use as many rounds as are needed for each chunk to fit.
 	rounds := 1
 	if chunk := (length + size - 1) / size; maxPacked(chunk) > room {
-		fits := room / maxPacked(blockSize) * blockSize // numbers whose wire form fits: whole blocks,
+		fits := room / maxPacked(blockSize) * blockSize // Count the elements in whole blocks.
 		if fits == 0 {
-			fits = (room - blockHeader) / wordSize // or a part of one
+			fits = (room - blockHeader) / wordSize // Only a partial block fits.
 		}
 		if fits < 1 {
-			return nil, fmt.Errorf("messages of at most %d bytes, want at least %d for a number",
+			return nil, fmt.Errorf("messages of at most %d bytes, want at least %d for one element",
 				room+headerSize, maxPacked(1)+headerSize)
 		}
 		rounds = (chunk + fits - 1) / fits
 	}
 	if hops := rounds * (size - 1); hops > maxHops {
-		return nil, fmt.Errorf("%d numbers in messages of at most %d bytes take %d hops, want at most %d",
+		return nil, fmt.Errorf("%d elements in messages of at most %d bytes take %d hops, want at most %d",
 			length, room+headerSize, hops, maxHops)
 	}
 	if rounds == 1 {
@@ -130,11 +128,11 @@ func (r *Ring) planFor(length int) (*schedule, error) {
 	return &r.roundsPlan, nil
 }
 
-// largestPayload returns the most bytes that a message's payload may have.
+// largestPayload returns the maximum payload size in bytes.
 func (n *Node) largestPayload() int { return n.config.MaxMessageBytes - headerSize }
 
-// expire ends the ring because the context of a step's caller ended first. The error names the
-// neighbour that the step waits for.
+// expire fails the ring after a step's context is done. The error names the peer that the step was
+// waiting for.
 func (r *Ring) expire(step Step, cause error) {
 	r.mu.Lock()
 	running := r.op.running && r.last == step
@@ -154,9 +152,8 @@ func (r *Ring) expire(step Step, cause error) {
 	}
 }
 
-// advanceLocked goes on with the operation in progress until the next message must come or the step
-// is complete. by is the link whose receive calls it, nil if AllReduce does. It releases the lock
-// while it sends.
+// advanceLocked runs hops until one must wait for a message or the step completes. by is the link
+// whose goroutine is calling, or nil for AllReduce. The lock is released while sending.
 func (r *Ring) advanceLocked(by *inLink) error {
 	for ; r.err == nil; r.op.next++ {
 		if r.op.next == len(r.op.plan.hops) {
@@ -164,7 +161,6 @@ func (r *Ring) advanceLocked(by *inLink) error {
 			r.done <- struct{}{}
 			return nil
 		}
-		// The hop's send half.
 		h := r.op.plan.hops[r.op.next]
 		if h.to != noRank {
 			o, buffer := r.outTo(h.to), r.messageLocked(h)
@@ -177,7 +173,7 @@ func (r *Ring) advanceLocked(by *inLink) error {
 				return err
 			}
 		}
-		// Its receive half: deliver goes on from here when the message comes.
+		// deliver resumes from here when the message arrives.
 		if h.from != noRank {
 			r.op.awaiting = true
 			if i := r.inFrom(h.from); i != by {
@@ -189,7 +185,7 @@ func (r *Ring) advanceLocked(by *inLink) error {
 	return r.err
 }
 
-// messageLocked encodes what a hop sends, in a buffer of the node's pool. The ring has not ended.
+// messageLocked encodes a hop's outgoing message into a pooled buffer. The ring must be alive.
 func (r *Ring) messageLocked(h hop) *[]byte {
 	acc := r.op.acc
 	lo, hi := span(acc.length(), r.op.plan.chunks, h.send)
@@ -210,9 +206,8 @@ func (r *Ring) messageLocked(h hop) *[]byte {
 	return buffer
 }
 
-// receive reads the stream from a neighbour until it ends. It applies a chunk that the operation in
-// progress awaits and sends on what is next, without a hand-off. It keeps a message that is early,
-// and flow control holds back those behind it: a neighbour may be a step ahead.
+// receive reads an incoming stream until it ends, applying each chunk and sending the next message.
+// A peer may be one step ahead, so an early message is held and flow control blocks the rest.
 func (r *Ring) receive(i *inLink) {
 	defer close(i.received)
 	var in inbound
@@ -239,8 +234,8 @@ func (r *Ring) receive(i *inLink) {
 	}
 }
 
-// neighbourLeft notes that a neighbour has left in good order. That fails the step in progress if
-// it still needs a message from that neighbour.
+// peerLeft records a graceful departure. It fails the current step if that step still needs a
+// message from the peer.
 func (r *Ring) neighbourLeft(i *inLink) {
 	peer := r.peerError(i.rank, Receiving, ErrLeft)
 	r.mu.Lock()
@@ -252,7 +247,7 @@ func (r *Ring) neighbourLeft(i *inLink) {
 	}
 }
 
-// handle works on one message, or drops it if it is stale. An error ends the ring.
+// handle processes a message, or drops it if it is stale. An error ends the ring.
 func (r *Ring) handle(i *inLink, m message) error {
 	switch {
 	case m.job != r.tag:
@@ -282,7 +277,7 @@ func (r *Ring) handle(i *inLink, m message) error {
 		case when == due:
 			return nil
 		}
-		// It is early: try again when the operation in progress has moved.
+		// The message is early. Retry when the operation advances.
 		select {
 		case <-i.wakeup:
 		case <-r.life.Done():
@@ -296,12 +291,12 @@ func (r *Ring) handle(i *inLink, m message) error {
 type timing uint8
 
 const (
-	stale timing = iota // it belongs to a step that is over
-	early               // it belongs to a later hop or step
-	due                 // it is the one awaited
+	stale timing = iota // The message belongs to a completed step.
+	early               // The message belongs to a later hop or step.
+	due                 // The message belongs to the current hop.
 )
 
-// deliver applies a message's chunk and goes on with the operation, if the message is due.
+// deliver applies a message and advances the operation if the message is due.
 func (r *Ring) deliver(i *inLink, m message) (timing, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -317,8 +312,7 @@ func (r *Ring) deliver(i *inLink, m message) (timing, error) {
 	return due, r.advanceLocked(i)
 }
 
-// timingLocked returns a message's timing, and an error if the protocol allows the message at no
-// time.
+// timingLocked classifies a message. It returns an error for a protocol violation.
 func (r *Ring) timingLocked(i *inLink, m message) (timing, error) {
 	current := r.started && m.step == r.last
 	switch {
@@ -342,15 +336,15 @@ func (r *Ring) timingLocked(i *inLink, m message) (timing, error) {
 	return early, nil
 }
 
-// applyLocked checks the chunk that is due, and adds it or replaces the accumulator's by it.
+// applyLocked validates a chunk and adds it (reduce phase) or stores it (gather phase).
 func (r *Ring) applyLocked(i *inLink, m message) error {
 	acc, want := r.op.acc, r.op.hop()
 	lo, hi := span(acc.length(), r.op.plan.chunks, want.receive)
 	switch {
 	case m.length != acc.length():
-		return r.badMessageLocked(i, "a vector of %d numbers, want %d", m.length, acc.length())
+		return r.badMessageLocked(i, "a vector of %d elements, want %d", m.length, acc.length())
 	case m.kind != kind(want.phase) || m.hop != want.index || m.chunk != want.receive || m.count != hi-lo:
-		return r.badMessageLocked(i, "%v hop %d, chunk %d of %d numbers, want %v hop %d, chunk %d of %d",
+		return r.badMessageLocked(i, "%v hop %d, chunk %d of %d elements, want %v hop %d, chunk %d of %d",
 			Phase(m.kind), m.hop, m.chunk, m.count, want.phase, want.index, want.receive, hi-lo)
 	}
 	if want.phase == Gather {
@@ -363,7 +357,7 @@ func (r *Ring) applyLocked(i *inLink, m message) error {
 	return nil
 }
 
-// badMessage returns the error for a message that does not belong here.
+// badMessage returns the error for a protocol violation by a peer.
 func (r *Ring) badMessage(i *inLink, format string, args ...any) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -11,75 +11,65 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// Member is one member of a ring, as all others know it.
+// Member identifies a member of a ring.
 type Member struct {
 	ID   string
-	Addr string // host:port of its node
+	Addr string // Addr is the HOST:PORT of the member's node.
 }
 
-// Ring is one generation's membership seen from one rank, made by Node.Join. Once a method other
-// than Close has returned an error the ring is dead, and the other members' rings soon are too; the
-// node joins a later generation.
+// Ring is one rank's view of a generation, created by Node.Join. After AllReduce returns an error,
+// the ring is unusable on all members and they must join a later generation.
 //
-// Its neighbours are the members that it exchanges chunks with, whichever schedule a vector takes.
-// These goroutines belong to it:
-//
-//   - for every neighbour that sends here, gRPC runs serve, which starts receive and then waits for
-//     the end of the ring;
-//   - for every neighbour that it sends to, watch waits for the end of the stream;
-//   - run waits for the end of the ring and tears it down.
-//
-// All of them end with the ring, and Node.Close waits for them.
+// A ring owns two goroutines per incoming stream (serve and receive), one per outgoing stream
+// (watch), and one for teardown (run). All exit when the ring ends, and Node.Close waits for them.
 type Ring struct {
-	// Set by Node.Join and constant from then on.
+	// These fields are immutable. The links are sorted by rank.
 	node         *Node
 	job          string
-	tag          uint64 // jobTag of job
+	tag          uint64
 	generation   Generation
 	rank         Rank
 	members      []Member
-	ringPlan     schedule   // for large vectors
-	doublingPlan schedule   // for small vectors
-	inLinks      []*inLink  // sorted by rank
-	outLinks     []*outLink // sorted by rank
+	ringPlan     schedule
+	doublingPlan schedule
+	inLinks      []*inLink
+	outLinks     []*outLink
 
-	// roundsPlan is for vectors whose chunks do not fit a message: the plan for the last such
-	// length. planFor writes it, under mu.
+	// roundsPlan caches the latest multi-round schedule. It is guarded by mu.
 	roundsPlan schedule
 
-	life     context.Context         // ends with the ring
-	end      context.CancelCauseFunc // ends life; endWith calls it, under mu
-	joinOver chan struct{}           // closed when Join returns
-	finished chan struct{}           // closed when the ring holds no goroutine and no connection
-	done     chan struct{}           // tells AllReduce that the step is complete
+	life     context.Context         // life is canceled when the ring ends.
+	end      context.CancelCauseFunc // end cancels life. It is called under mu.
+	joinOver chan struct{}           // joinOver is closed when Join returns.
+	finished chan struct{}           // finished is closed after teardown.
+	done     chan struct{}           // done signals that a step is complete.
 
-	mu       sync.Mutex // guards what follows
-	err      error      // why the ring ended; nil while it lives
-	graceful bool       // the ring ended in good order
-	started  bool       // a step was begun, so last is set
-	last     Step       // the last step that was begun
+	mu       sync.Mutex // mu guards the fields below.
+	err      error      // err is the reason the ring ended, or nil.
+	graceful bool       // graceful is set if the ring was closed between steps.
+	started  bool       // started reports whether last is valid.
+	last     Step       // last is the most recently started step.
 	op       operation
 }
 
-// operation is the all-reduce in progress, of step Ring.last. Ring.mu guards it. One goroutine at a
-// time works on it: the one that calls AllReduce at first, then the receive of each hop's
-// neighbour.
+// operation is the state of the all-reduce for step Ring.last, guarded by Ring.mu. It is advanced
+// first by the caller of AllReduce and then by each hop's receive goroutine.
 type operation struct {
-	running  bool // AllReduce is in progress
+	running  bool
 	acc      *Accumulator
 	plan     *schedule
-	next     int      // index of the current hop in the plan; those before it are done
-	awaiting bool     // the current hop's message is sent, and the neighbour's is awaited
-	sending  *outLink // the link whose SendMsg is running, if any
+	next     int      // next is the index of the current hop.
+	awaiting bool     // awaiting is set between a hop's send and its receive.
+	sending  *outLink // sending is the link blocked in SendMsg, if any.
 }
 
 // hop returns the current hop, or the last one once all are done.
 func (o *operation) hop() hop { return o.plan.hops[min(o.next, len(o.plan.hops)-1)] }
 
-// fail ends the ring because of err. The first reason counts.
+// fail ends the ring with err. Only the first error is kept.
 func (r *Ring) fail(err error) { r.endWith(err, false) }
 
-// leave ends the ring in good order if no all-reduce is in progress, else because of err.
+// leave ends the ring gracefully, or with err if an all-reduce is in progress.
 func (r *Ring) leave(err error) { r.endWith(err, true) }
 
 // endWith ends the ring, unless it has ended before.
@@ -91,7 +81,7 @@ func (r *Ring) endWith(err error, graceful bool) {
 	}
 	r.err = err
 	r.graceful = graceful && !r.op.running
-	r.op.acc = nil // the caller has it back from here on
+	r.op.acc = nil // Ownership returns to the caller.
 	r.end(err)
 	if !r.graceful {
 		r.node.log.Debug("all-reduce ring ended",
@@ -99,9 +89,9 @@ func (r *Ring) endWith(err error, graceful bool) {
 	}
 }
 
-// Close leaves the ring. If no all-reduce is in progress it waits, for about a second at most,
-// until the neighbours have taken what they were sent, so that a process may exit after its last
-// step. Otherwise that all-reduce ends with ErrClosed. The error is always nil.
+// Close leaves the ring. Between steps it waits up to about a second for peers to drain their
+// streams, so that the process can exit after its last step. An all-reduce in progress fails with
+// ErrClosed. Close always returns nil.
 func (r *Ring) Close() error {
 	r.leave(fmt.Errorf("generation %d: ring: %w", r.generation, ErrClosed))
 	r.mu.Lock()
@@ -113,7 +103,7 @@ func (r *Ring) Close() error {
 	return nil
 }
 
-// run waits for the end of the ring, tells the neighbours and releases all that the ring holds.
+// run waits for the ring to end, notifies the peers and releases all resources.
 func (r *Ring) run() {
 	defer close(r.finished)
 	defer r.node.unregister(r)
@@ -140,7 +130,7 @@ func (r *Ring) run() {
 	}
 }
 
-// abortMessage encodes the message that ends the streams to the neighbours with a reason.
+// abortMessage encodes the message that notifies peers of a failure.
 func (r *Ring) abortMessage(err error) []byte {
 	reason := r.reasonFor(err)
 	b := appendHeader(make([]byte, 0, headerSize+len(reason)), header{
@@ -155,8 +145,8 @@ func (r *Ring) abortMessage(err error) []byte {
 	return b
 }
 
-// reasonFor returns what this member tells its neighbours when err ends its ring. It passes on an
-// abort that came from another member as it is: the first cause is what matters.
+// reasonFor returns the abort reason to send for err. A peer's abort is forwarded unchanged to
+// preserve the root cause.
 func (r *Ring) reasonFor(err error) string {
 	if peer, ok := errors.AsType[*PeerError](err); ok && peer.Aborted {
 		return clipReason(peer.Err.Error())
@@ -164,7 +154,7 @@ func (r *Ring) reasonFor(err error) string {
 	return clipReason(fmt.Sprintf("rank %d (%s): %v", r.rank, r.members[r.rank].ID, err))
 }
 
-// peerError describes err as something between this member and rank at this point.
+// peerError wraps err with the peer's identity and the current position in the schedule.
 func (r *Ring) peerError(rank Rank, action Action, err error) *PeerError {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -188,14 +178,14 @@ func (r *Ring) peerErrorLocked(rank Rank, action Action, err error) *PeerError {
 	return e
 }
 
-// repeatLocked returns an earlier error with a neighbour as it affects what is in progress now.
+// repeatLocked returns an earlier peer error, updated to the current position in the schedule.
 func (r *Ring) repeatLocked(earlier *PeerError) *PeerError {
 	e := r.peerErrorLocked(earlier.Rank, earlier.Action, earlier.Err)
 	e.Aborted = earlier.Aborted
 	return e
 }
 
-// plainError turns a gRPC status into an error that reads as a sentence.
+// plainError formats a gRPC status without gRPC's prefixes.
 func plainError(err error) error {
 	s, ok := status.FromError(err)
 	if !ok {

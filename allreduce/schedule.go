@@ -6,23 +6,23 @@ import (
 	"slices"
 )
 
-// Generation numbers a membership of the ring. It only grows within a job.
+// Generation identifies a ring membership. It increases within a job.
 type Generation uint64
 
-// Step numbers an all-reduce. It only grows within a generation.
+// Step identifies an all-reduce. It increases within a generation.
 type Step uint64
 
-// Rank is a member's place in the ring, from 0. In the ring schedule, rank r sends to rank r+1
-// modulo the ring's size.
+// Rank is a member's zero-based index. In the ring algorithm, rank r sends to rank r+1 modulo the
+// ring size.
 type Rank int
 
 // Phase is one of the two halves of an all-reduce.
 type Phase uint8
 
 const (
-	// Reduce is the reduce-scatter: partial sums travel, and each hop adds its own numbers.
+	// Reduce is the reduce-scatter phase, which accumulates partial sums.
 	Reduce Phase = 1
-	// Gather is the all-gather: finished sums travel.
+	// Gather is the all-gather phase, which distributes the final sums.
 	Gather Phase = 2
 )
 
@@ -36,22 +36,20 @@ func (p Phase) String() string {
 	return fmt.Sprintf("phase(%d)", uint8(p))
 }
 
-// noRank stands for a rank in a hop that only sends or only receives.
+// noRank marks the missing peer of a hop that only sends or only receives.
 const noRank Rank = -1
 
-// hop is what one rank does in one hop: it sends the chunk of index send to rank to, and then
-// receives the chunk of index receive from rank from. It adds that chunk in the reduce phase, and
-// replaces its own by it in the gather phase. Either half may be missing, but not both.
+// hop is one exchange: a rank sends one chunk and then receives one. It adds the received chunk in
+// the reduce phase and stores it in the gather phase. One of the two halves may be absent.
 type hop struct {
 	phase         Phase
-	index         int  // within the phase, from 0
-	to, from      Rank // noRank if nothing is sent or received
-	send, receive int  // indices of chunks
+	index         int  // index counts from 0 within the phase.
+	to, from      Rank // Either may be noRank.
+	send, receive int  // These are chunk indices.
 }
 
-// schedule is one rank's part in an all-reduce of a vector that is cut into chunks. Its hops are
-// done one after the other. The transport relies on this property: what a rank sends to another in
-// a hop, the other receives in its hop of the same phase and index, and in no other.
+// schedule is the sequence of hops of one rank. The transport requires that a message sent in a hop
+// is received in the peer's hop with the same phase and index.
 type schedule struct {
 	chunks int
 	hops   []hop
@@ -67,10 +65,9 @@ func (s *schedule) receivesFrom(rank Rank, hops int) bool {
 	return slices.ContainsFunc(s.hops[hops:], func(h hop) bool { return h.from == rank })
 }
 
-// ringSchedule is the ring all-reduce: size-1 hops of each phase, none in a ring of one, each
-// between neighbours. A member sends and receives less than two vectors, which is the least
-// possible, but in many hops: it suits large vectors. A vector whose chunks would not fit a message
-// goes round in several rounds, one part of the vector after another.
+// ringSchedule returns the ring all-reduce, with size-1 hops per phase. It is bandwidth-optimal,
+// transferring less than twice the vector per member, and so suits large vectors. With several
+// rounds, each round reduces one part of the vector.
 func ringSchedule(rank Rank, size, rounds int) schedule {
 	chunk := func(i int) int { return ((int(rank)+i)%size + size) % size }
 	to, from := Rank(chunk(1)), Rank(chunk(-1))
@@ -88,13 +85,12 @@ func ringSchedule(rank Rank, size, rounds int) schedule {
 	return s
 }
 
-// doublingSchedule is recursive doubling: in each hop, two ranks that differ in one bit exchange
-// all that they have summed so far. That takes log2(size) hops of the whole vector: it suits small
-// vectors, where a hop costs more than its bytes.
+// doublingSchedule returns recursive doubling, in which ranks that differ in one bit exchange their
+// partial sums. It needs log2(size) hops of the whole vector and so suits small, latency-bound
+// vectors.
 //
-// If size is not a power of two, the ranks from the next lower power on are folded: each first
-// sends its vector to the rank that is lower by that power, and receives the sum from it at the
-// end.
+// If size is not a power of two, each excess rank first sends its vector to a lower rank and
+// receives the sum from it at the end.
 func doublingSchedule(rank Rank, size int) schedule {
 	s := schedule{chunks: 1}
 	if size == 1 {
@@ -102,7 +98,7 @@ func doublingSchedule(rank Rank, size int) schedule {
 	}
 	doublings := bits.Len(uint(size)) - 1
 	low := Rank(1) << doublings
-	first := 0 // index of the first doubling
+	first := 0 // This is the hop index of the first exchange.
 	folded := int(low) < size
 	if folded {
 		first = 1
@@ -126,9 +122,8 @@ func doublingSchedule(rank Rank, size int) schedule {
 	return s
 }
 
-// span returns the half-open range of the numbers of a chunk when a vector of length numbers is cut
-// into size chunks. Chunks differ in length by at most one, and some are empty if there are more
-// members than numbers.
+// span returns the half-open element range of a chunk when length elements are split into size
+// chunks. Chunk lengths differ by at most one and may be zero.
 func span(length, size, chunk int) (lo, hi int) {
 	quotient, rest := length/size, length%size
 	lo = chunk*quotient + min(chunk, rest)

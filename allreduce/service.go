@@ -12,12 +12,9 @@ import (
 	"github.com/dptune/dpt/internal/connlimit"
 )
 
-// The gRPC service has one method: a stream on which a member passes messages
-// (message.go) to another one. The receiver answers with response metadata once it
-// has accepted the stream, and with a status at its end: OK when it leaves
-// the ring in good order, Aborted with a reason when its ring failed. It is written by
-// hand and not generated, because its messages are not protocol buffers: those would cost
-// an allocation and two copies of every chunk.
+// The gRPC service has one streaming method. The receiver sends response metadata to accept a
+// stream, and ends it with OK on a graceful close or Aborted on failure. The descriptor is
+// hand-written because protocol buffers would add an allocation and two copies per chunk.
 const (
 	serviceName = "dpt.allreduce.Ring"
 	methodName  = "Pass"
@@ -39,7 +36,7 @@ var serviceDesc = grpc.ServiceDesc{
 	Streams:     []grpc.StreamDesc{streamDesc},
 }
 
-// ringServer is what serves the streams: a *Node.
+// ringServer is implemented by *Node.
 type ringServer interface {
 	pass(grpc.ServerStream) error
 }
@@ -48,15 +45,15 @@ const (
 	// window is a stream's flow-control window. It bounds the unread bytes that the receiver
 	// buffers, and is large enough that a step's chunks of a prompt never wait for flow control.
 	window = 1 << 20
-	// ioBuffer lets a chunk of a prompt leave in one write.
+	// ioBuffer is large enough to send a prompt's chunk in one write.
 	ioBuffer = 128 << 10
-	// pingAfter and pingTimeout find a neighbour's host that has vanished while
-	// nothing is being sent.
+	// pingAfter and pingTimeout configure keepalives, which detect a dead host on an idle
+	// connection.
 	pingAfter   = 10 * time.Second
 	pingTimeout = 5 * time.Second
 	// connectionTimeout bounds the handshakes of a new connection.
 	connectionTimeout = 10 * time.Second
-	// maxStrangers bounds the connections on which no stream has joined a ring yet.
+	// maxPendingConns limits the connections that have not completed a ring handshake.
 	maxStrangers = 256
 )
 
@@ -79,7 +76,7 @@ func dialOptions(c Config) []grpc.DialOption {
 		grpc.WithDefaultCallOptions(
 			grpc.CallContentSubtype(codecName),
 			grpc.MaxCallSendMsgSize(math.MaxInt32),
-			grpc.MaxCallRecvMsgSize(0), // the receiver answers with no messages
+			grpc.MaxCallRecvMsgSize(0), // The receiver sends no messages.
 		),
 		grpc.WithWriteBufferSize(ioBuffer),
 		grpc.WithDisableRetry(),

@@ -9,31 +9,29 @@ import (
 	"unsafe"
 )
 
-// The wire form of a span of numbers is exact and short: sums of float32 that are of one order of
-// magnitude have the same sign bits on top and the same zero bits below, so of a number's 16 bytes
-// only about 5 carry information. Numbers travel in blocks of blockSize (the last one may be
-// shorter). A block is
+// The wire encoding is lossless. Sums of similar float32 values share leading sign bits and
+// trailing zero bits, so only about 5 of an element's 16 bytes carry information. Elements are
+// encoded in blocks of up to blockSize:
 //
-//	0  shift: 0 to 127; every number of the block is a multiple of 2^shift units
-//	1  width: 0 to 16
-//	2  the numbers, divided by 2^shift: two's complement of width bytes each, little endian
+//	0  shift, 0 to 127: every element is a multiple of 2^shift units
+//	1  width, 0 to 16
+//	2  the elements divided by 2^shift, as little-endian two's complement of width bytes
 //
-// where the highest bit of a number, shift and width together, lies within 128 bits, or beyond them
-// by less than the byte that it is in. A block of zeros has width 0.
+// shift+8*width may exceed 128 by at most 7 bits. A block of zeros has width 0.
 const (
-	wordSize    = 16 // bytes of a number in memory; the most that it takes on the wire
+	wordSize    = 16 // This is an element's size in memory and its maximum encoded size.
 	blockSize   = 32
 	blockHeader = 2
-	// slack is how far beyond the end of a number the encoder and decoder may reach.
+	// slack is how many bytes past an element the encoder and decoder may access.
 	slack = wordSize
 )
 
-var errCut = errors.New("the last block is cut off")
+var errCut = errors.New("the last block is truncated")
 
-// maxPacked returns the most bytes that the wire form of n numbers takes.
+// maxPacked returns the maximum encoded size of n elements.
 func maxPacked(n int) int { return wordSize*n + blockHeader*((n+blockSize-1)/blockSize) }
 
-// checkPacked checks that data is the wire form of n numbers, to its last byte.
+// checkPacked checks that data is exactly the encoding of n elements.
 func checkPacked(data []byte, n int) error {
 	total := len(data)
 	for n > 0 {
@@ -42,7 +40,8 @@ func checkPacked(data []byte, n int) error {
 		}
 		shift, width := int(data[0]), int(data[1])
 		if width > wordSize || shift > 127 || shift+8*width > 128+7 {
-			return fmt.Errorf("a block of numbers of %d bytes shifted by %d bits, want at most 128 bits", width, shift)
+			return fmt.Errorf("a block has elements of %d bytes shifted by %d bits, want at most 128 bits",
+				width, shift)
 		}
 		size := blockHeader + width*min(n, blockSize)
 		if len(data) < size {
@@ -52,12 +51,12 @@ func checkPacked(data []byte, n int) error {
 		n -= min(n, blockSize)
 	}
 	if len(data) != 0 {
-		return fmt.Errorf("the numbers end %d bytes before the %d of the payload", len(data), total)
+		return fmt.Errorf("%d trailing bytes remain of %d", len(data), total)
 	}
 	return nil
 }
 
-// appendSpan appends the wire form of the numbers lo to hi-1.
+// appendSpan appends the encoding of the elements in [lo, hi).
 func (a *Accumulator) appendSpan(b []byte, lo, hi int) []byte {
 	b = slices.Grow(b, maxPacked(hi-lo)+slack)
 	n := len(b)
@@ -67,17 +66,17 @@ func (a *Accumulator) appendSpan(b []byte, lo, hi int) []byte {
 	return b[:n]
 }
 
-// packBlock writes the wire form of the words into b at n and returns where it ends. It may
-// overwrite the slack behind that.
+// packBlock encodes words at b[n:] and returns the end offset. It may overwrite up to slack bytes
+// beyond it.
 func packBlock(b []byte, n int, words []word) int {
 	// Find the highest bit that differs from the sign in any word, and the lowest bit that is set.
-	var low, high word // the bits that are set, and those that differ from the sign
+	var low, high word
 	for i := range words {
 		w := &words[i]
 		low.lo |= w.lo
 		high.hi |= w.hi ^ uint64(int64(w.hi)>>63)
 	}
-	length := 65 + bits.Len64(high.hi) // with the sign
+	length := 65 + bits.Len64(high.hi) // This includes the sign bit.
 	if high.hi == 0 {
 		for i := range words {
 			high.lo |= words[i].lo ^ uint64(int64(words[i].hi)>>63)
@@ -95,7 +94,7 @@ func packBlock(b []byte, n int, words []word) int {
 		}
 		shift = 64 + bits.TrailingZeros64(low.hi)
 	}
-	// Write the numbers whole words at a time: each overwrites the surplus bytes of the one before.
+	// Each store writes a whole word and overwrites the previous store's excess bytes.
 	width := max(1, (length-shift+7)/8)
 	b[n], b[n+1] = byte(shift), byte(width)
 	n += blockHeader
@@ -125,15 +124,15 @@ func packBlock(b []byte, n int, words []word) int {
 	return end
 }
 
-// block is a block of the wire form that checkPacked has accepted.
+// block is an encoded block that checkPacked has validated.
 type block struct {
 	shift, width int
-	in           unsafe.Pointer // its numbers, and slack behind them
+	in           unsafe.Pointer // in points to the elements, followed by slack bytes.
 	padded       [wordSize*blockSize + slack]byte
 }
 
-// next reads the header of the block of n numbers that data begins with, and returns what follows
-// the block.
+// next reads the header of the first block in data, which has n elements, and returns the remaining
+// data.
 func (b *block) next(data []byte, n int) []byte {
 	b.shift, b.width = int(data[0]), int(data[1])
 	numbers := data[blockHeader:]
@@ -146,10 +145,10 @@ func (b *block) next(data []byte, n int) []byte {
 	return rest
 }
 
-// narrow reports whether the block's numbers have at most 8 bytes and begin in the lower word.
+// narrow reports whether the elements have at most 8 bytes and start in the low word.
 func (b *block) narrow() bool { return b.width > 0 && b.width <= 8 && b.shift < 64 }
 
-// word returns number i of the block.
+// word decodes element i.
 func (b *block) word(i int) word {
 	at, unused := unsafe.Add(b.in, i*b.width), uint(-8*b.width)&63
 	switch {
@@ -167,7 +166,7 @@ func (b *block) word(i int) word {
 func store(at unsafe.Pointer, v uint64) { binary.LittleEndian.PutUint64((*[8]byte)(at)[:], v) }
 func load(at unsafe.Pointer) uint64     { return binary.LittleEndian.Uint64((*[8]byte)(at)[:]) }
 
-// setSpan replaces the numbers lo to hi-1 by those of data, which checkPacked has accepted.
+// setSpan decodes validated data into the elements in [lo, hi).
 func (a *Accumulator) setSpan(lo, hi int, data []byte) {
 	var b block
 	for ; lo < hi; lo += blockSize {
@@ -179,8 +178,8 @@ func (a *Accumulator) setSpan(lo, hi int, data []byte) {
 	}
 }
 
-// addSpan adds the numbers of data, which checkPacked has accepted, to the numbers lo to hi-1. On
-// an *OverflowError the span's contents are unspecified.
+// addSpan adds validated data to the elements in [lo, hi). After an *OverflowError their values are
+// unspecified.
 func (a *Accumulator) addSpan(lo, hi int, data []byte) error {
 	var b block
 	for ; lo < hi; lo += blockSize {
@@ -196,8 +195,7 @@ func (a *Accumulator) addSpan(lo, hi int, data []byte) error {
 			}
 			continue
 		}
-		// The common case, without branches: overflows are noted, and looked for only if there is
-		// one.
+		// The common case is branch-free. The overflowing element is located only if there is one.
 		at, unused, shift := b.in, uint(-8*b.width)&63, uint(b.shift)&63
 		var wrapped uint64
 		for i := range dst {

@@ -31,20 +31,20 @@ type Example struct {
 
 // builder accumulates the examples of a split. It is not safe for concurrent use.
 type builder struct {
-	spec     *spec
-	template Template
-	split    string
-	asking   bool              // During inference, rows need no ID or answer.
-	rows     int               // rows counts the rows read, including the current one.
-	uses     map[string]int    // uses counts the occurrences of each base ID.
-	groups   map[string]string // groups maps MultiRC questions to their group IDs.
-	labeled  *bool             // labeled is nil until the first row of a test split is read.
-	train    []Example
-	eval     []Example
+	spec      *spec
+	template  Template
+	split     string
+	inference bool              // During inference, rows need no ID or answer.
+	rows      int               // rows counts the rows read, including the current one.
+	uses      map[string]int    // uses counts the occurrences of each base ID.
+	groups    map[string]string // groups maps MultiRC questions to their group IDs.
+	labeled   *bool             // labeled is nil until the first row of a test split is read.
+	train     []Example
+	eval      []Example
 
 	// size estimates the memory of the examples in bytes. It must stay below limit, which protects
 	// against decompression bombs.
-	size, most int64
+	size, limit int64
 }
 
 func newBuilder(s *spec, tmpl Template, split string) *builder {
@@ -53,14 +53,14 @@ func newBuilder(s *spec, tmpl Template, split string) *builder {
 		labeled := true
 		b.labeled = &labeled
 	}
-	b.most = sysmem.Limit()
+	b.limit = sysmem.Limit()
 	return b
 }
 
 // parse adds the examples of a row.
 func (b *builder) parse(o object) {
 	b.rows++
-	if b.spec.rules.check != nil && !b.asking {
+	if b.spec.rules.check != nil && !b.inference {
 		b.spec.rules.check(o)
 	}
 	if b.spec.rules.parse != nil {
@@ -72,7 +72,7 @@ func (b *builder) parse(o object) {
 
 // source fills the template with the values of its fields.
 func (b *builder) source(values map[string]string) string {
-	return b.spec.wordings[b.template].source.fill(func(field string) string { return values[field] })
+	return b.spec.templates[b.template].source.fill(func(field string) string { return values[field] })
 }
 
 // id returns base, with the suffix "#2", "#3" and so on if base is a duplicate.
@@ -87,7 +87,7 @@ func (b *builder) id(base string) string {
 // checkLabel checks that training and validation rows have a label, and that either all or no test
 // rows do. has tells whether this row has one; want describes a valid label for the error message.
 func (b *builder) checkLabel(o object, field string, has bool, want string) {
-	if b.asking {
+	if b.inference {
 		return
 	}
 	if b.labeled == nil {
@@ -107,7 +107,7 @@ func (b *builder) checkLabel(o object, field string, has bool, want string) {
 }
 
 // addClassExample adds a classification example. class is -1 for an unlabeled row.
-func (b *builder) classified(e Example, class int) {
+func (b *builder) addClassExample(e Example, class int) {
 	e.Label = class
 	if class >= 0 {
 		e.Target = b.spec.labels(b.template)[class]

@@ -86,11 +86,11 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 	for _, name := range splitNames[split] {
 		shards := map[string][]string{} // Shards are grouped by format.
 		for _, e := range entries {
-			stem, format, packing, ok := formatOf(e.Name())
+			stem, format, compression, ok := formatOf(e.Name())
 			shard := shardName.FindStringSubmatch(stem)
 			switch {
 			case shard != nil && strings.EqualFold(shard[1], name) && ok:
-				key := "-of-" + shard[2] + format + packing
+				key := "-of-" + shard[2] + format + compression
 				shards[key] = append(shards[key], path.Join(dir, e.Name()))
 			case e.Name() == name+".jsonl":
 				return []string{path.Join(dir, e.Name())}, nil
@@ -155,7 +155,7 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 	if files, err := fs.ReadDir(fsys, inner); err == nil && slices.ContainsFunc(files, isSplitFile) {
 		return fsys, inner, func() {}, nil
 	}
-	if !task.spec.published {
+	if !task.spec.superGLUE {
 		return fsys, ".", func() {}, nil
 	}
 	return nil, "", nil, fmt.Errorf("no data for task %s: found no directory %s, want it to hold %s.jsonl, %s.jsonl, "+

@@ -28,17 +28,17 @@ type rowReader interface {
 }
 
 // formats maps file extensions to readers.
-var formats = map[string]func(f fs.File, r io.Reader, longest int) (rowReader, error){
+var formats = map[string]func(f fs.File, r io.Reader, maxRow int) (rowReader, error){
 	".jsonl":   openJSONL,
 	".ndjson":  openJSONL,
 	".json":    openJSONL,
-	".csv":     func(_ fs.File, r io.Reader, longest int) (rowReader, error) { return openCSV(r, ',', longest) },
-	".tsv":     func(_ fs.File, r io.Reader, longest int) (rowReader, error) { return openCSV(r, '\t', longest) },
+	".csv":     func(_ fs.File, r io.Reader, maxRow int) (rowReader, error) { return openCSV(r, ',', maxRow) },
+	".tsv":     func(_ fs.File, r io.Reader, maxRow int) (rowReader, error) { return openCSV(r, '\t', maxRow) },
 	".parquet": openParquet,
 }
 
 // decompressors maps file extensions to decompressors.
-var packings = map[string]func(r io.Reader) (io.Reader, error){
+var decompressors = map[string]func(r io.Reader) (io.Reader, error){
 	".gz": func(r io.Reader) (io.Reader, error) { return gzip.NewReader(r) },
 	".zst": func(r io.Reader) (io.Reader, error) {
 		// 128 MiB is the default window limit of the zstd command.
@@ -55,36 +55,36 @@ const wantFormats = ".jsonl, .csv, .tsv or .parquet, optionally followed by .gz 
 
 // formatOf splits a file name into its stem and its format and compression extensions. ok reports
 // whether the format is supported.
-func formatOf(name string) (stem, format, packing string, ok bool) {
+func formatOf(name string) (stem, format, compression string, ok bool) {
 	lower := strings.ToLower(name)
-	if ext := path.Ext(lower); packings[ext] != nil {
-		packing, lower = ext, strings.TrimSuffix(lower, ext)
+	if ext := path.Ext(lower); decompressors[ext] != nil {
+		compression, lower = ext, strings.TrimSuffix(lower, ext)
 	}
 	format = path.Ext(lower)
-	return name[:len(lower)-len(format)], format, packing, formats[format] != nil
+	return name[:len(lower)-len(format)], format, compression, formats[format] != nil
 }
 
 // openRows returns a reader for a data file. maxRow is the size limit of a row in bytes.
-func openRows(f fs.File, name string, longest int) (rowReader, error) {
-	_, format, packing, ok := formatOf(name)
+func openRows(f fs.File, name string, maxRow int) (rowReader, error) {
+	_, format, compression, ok := formatOf(name)
 	if !ok {
 		return nil, errors.New("unknown format, want " + wantFormats)
 	}
-	if packing == "" {
-		return formats[format](f, f, longest)
+	if compression == "" {
+		return formats[format](f, f, maxRow)
 	}
-	r, err := packings[packing](f)
+	r, err := decompressors[compression](f)
 	if err != nil {
 		return nil, fmt.Errorf("decompress: %w", err)
 	}
-	return formats[format](nil, sysmem.LimitReader(r), longest)
+	return formats[format](nil, sysmem.LimitReader(r), maxRow)
 }
 
 // jsonRows reads JSON Lines.
 type jsonRows struct{ lines *lineReader }
 
-func openJSONL(_ fs.File, r io.Reader, longest int) (rowReader, error) {
-	return jsonRows{newLineReader(r, longest)}, nil
+func openJSONL(_ fs.File, r io.Reader, maxRow int) (rowReader, error) {
+	return jsonRows{newLineReader(r, maxRow)}, nil
 }
 
 func (j jsonRows) next() (object, error) {
@@ -106,8 +106,8 @@ type csvRows struct {
 	input *recordLimit
 }
 
-func openCSV(r io.Reader, comma rune, longest int) (rowReader, error) {
-	input := &recordLimit{r: r, longest: longest}
+func openCSV(r io.Reader, comma rune, maxRow int) (rowReader, error) {
+	input := &recordLimit{r: r, maxRow: maxRow}
 	input.reset()
 	c := &csvRows{r: csv.NewReader(input), line: 1, input: input}
 	c.r.Comma = comma
@@ -176,20 +176,20 @@ func csvError(err error) error {
 // recordLimit limits the bytes read for one record. Without it, encoding/csv would buffer the rest
 // of the file after an unclosed quote.
 type recordLimit struct {
-	r       io.Reader
-	longest int
-	left    int
+	r      io.Reader
+	maxRow int
+	left   int
 }
 
 // readAhead is an upper bound on the input that csv.Reader buffers.
 const readAhead = 64 << 10
 
-func (l *recordLimit) reset() { l.left = l.longest + readAhead }
+func (l *recordLimit) reset() { l.left = l.maxRow + readAhead }
 
 // Read implements io.Reader.
 func (l *recordLimit) Read(p []byte) (int, error) {
 	if l.left <= 0 {
-		return 0, fmt.Errorf("a row is longer than %d bytes; check for an unclosed quote", l.longest)
+		return 0, fmt.Errorf("a row is longer than %d bytes; check for an unclosed quote", l.maxRow)
 	}
 	n, err := l.r.Read(p[:min(len(p), l.left)])
 	l.left -= n
@@ -197,7 +197,7 @@ func (l *recordLimit) Read(p []byte) (int, error) {
 }
 
 // randomAccess returns f if it supports random access, and otherwise reads r into memory.
-func inMemory(f fs.File, r io.Reader) (io.ReaderAt, int64, error) {
+func randomAccess(f fs.File, r io.Reader) (io.ReaderAt, int64, error) {
 	if at, ok := f.(io.ReaderAt); ok {
 		info, err := f.Stat()
 		if err != nil {

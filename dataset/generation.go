@@ -44,8 +44,8 @@ func harmonic(hits, predicted, wanted int) float64 {
 func rougeN(n int) func(answer, prediction []string) float64 {
 	return func(answer, prediction []string) float64 {
 		wanted, predicted := map[string]int{}, map[string]int{}
-		countSequences(wanted, answer, n)
-		countSequences(predicted, prediction, n)
+		countNGrams(wanted, answer, n)
+		countNGrams(predicted, prediction, n)
 		hits := 0
 		for s, k := range wanted {
 			hits += min(k, predicted[s])
@@ -73,7 +73,7 @@ func rougeL(answer, prediction []string) float64 {
 }
 
 // countNGrams adds the n-grams of words to counts. Words must not contain spaces.
-func countSequences(counts map[string]int, words []string, n int) {
+func countNGrams(counts map[string]int, words []string, n int) {
 	for i := 0; i+n <= len(words); i++ {
 		counts[strings.Join(words[i:i+n], " ")]++
 	}
@@ -98,7 +98,7 @@ func bleu(s *Split, predictions []string) float64 {
 			}
 			counts := map[string]int{}
 			for n := 1; n <= bleuOrder; n++ {
-				countSequences(counts, answer, n)
+				countNGrams(counts, answer, n)
 			}
 			for sequence, k := range counts {
 				wanted[sequence] = max(wanted[sequence], k)
@@ -107,7 +107,7 @@ func bleu(s *Split, predictions []string) float64 {
 		wantedLength += nearest
 		for n := range bleuOrder {
 			counts := map[string]int{}
-			countSequences(counts, words, n+1)
+			countNGrams(counts, words, n+1)
 			for sequence, k := range counts {
 				hits[n] += min(k, wanted[sequence])
 				total[n] += k

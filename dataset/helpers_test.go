@@ -51,8 +51,8 @@ func mustLoadLines(t testing.TB, task, split string, tmpl Template, lines ...str
 }
 
 // read makes a split of the lines of one reader. longest bounds a line in bytes.
-func read(r io.Reader, shown string, task Task, split string, tmpl Template, longest int) (*Split, error) {
-	lines, err := openJSONL(nil, r, longest)
+func read(r io.Reader, shown string, task Task, split string, tmpl Template, maxRow int) (*Split, error) {
+	lines, err := openJSONL(nil, r, maxRow)
 	if err != nil {
 		return nil, err
 	}

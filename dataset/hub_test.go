@@ -72,7 +72,7 @@ func hubRows(task Task, line fields) []fields {
 			line["label"] = 1
 		}
 	case string:
-		line["label"] = slices.IndexFunc(task.Description().Labels, func(l Label) bool { return l.Data == label })
+		line["label"] = slices.IndexFunc(task.Config().Labels, func(l Label) bool { return l.Data == label })
 	}
 	return []fields{line}
 }
@@ -84,12 +84,12 @@ func TestHubRows(t *testing.T) {
 	for _, name := range Tasks() {
 		task := lookup(t, name)
 		for _, split := range []string{"train", "val", "test"} {
-			published, err := fs.ReadFile(data, task.Dir()+"/"+split+".jsonl")
+			superGLUE, err := fs.ReadFile(data, task.Dir()+"/"+split+".jsonl")
 			if err != nil {
 				t.Fatal(err)
 			}
 			var lines, questions []string
-			for line := range strings.Lines(string(published)) {
+			for line := range strings.Lines(string(superGLUE)) {
 				var row fields
 				if err := json.Unmarshal([]byte(line), &row); err != nil {
 					t.Fatal(err)

@@ -183,19 +183,19 @@ func TestEmptySplit(t *testing.T) {
 }
 
 func TestLongLines(t *testing.T) {
-	const longest = 300 << 10 // more than the reader's buffer
-	good := strings.Replace(lineOf["boolq"], "Hill", strings.Repeat("h", longest-len(lineOf["boolq"])+len("Hill")), 1)
-	if len(good) != longest {
-		t.Fatalf("test line has %d bytes, want %d", len(good), longest)
+	const maxRow = 300 << 10 // more than the reader's buffer
+	good := strings.Replace(lineOf["boolq"], "Hill", strings.Repeat("h", maxRow-len(lineOf["boolq"])+len("Hill")), 1)
+	if len(good) != maxRow {
+		t.Fatalf("test line has %d bytes, want %d", len(good), maxRow)
 	}
 	task := lookup(t, "boolq")
 	for _, end := range []string{"", "\n", "\r\n"} {
-		s, err := read(strings.NewReader(good+end), "f", task, "val", DPT, longest)
-		if err != nil || len(s.Eval[0].Source) < longest/2 {
-			t.Errorf("line of %d bytes that ends with %q gives %v, want an example", longest, end, err)
+		s, err := read(strings.NewReader(good+end), "f", task, "val", DPT, maxRow)
+		if err != nil || len(s.Eval[0].Source) < maxRow/2 {
+			t.Errorf("line of %d bytes that ends with %q gives %v, want an example", maxRow, end, err)
 		}
 	}
-	_, err := read(strings.NewReader(lineOf["boolq"]+"\n"+good+"h"), "f", task, "val", DPT, longest)
+	_, err := read(strings.NewReader(lineOf["boolq"]+"\n"+good+"h"), "f", task, "val", DPT, maxRow)
 	if err == nil || !strings.Contains(err.Error(), "f:2: line is longer than 307200 bytes") {
 		t.Errorf("error is %v, want one about the length of line 2", err)
 	}

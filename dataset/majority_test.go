@@ -29,12 +29,12 @@ func TestMajority(t *testing.T) {
 				continue
 			}
 			count := map[int]int{}
-			most := 0
+			limit := 0
 			for _, e := range s.Eval {
 				count[e.Label]++
-				most = max(most, count[e.Label])
+				limit = max(limit, count[e.Label])
 			}
-			want := 100 * float64(most) / float64(len(s.Eval))
+			want := 100 * float64(limit) / float64(len(s.Eval))
 			if name == "multirc" { // F1 of always true: all of them are found
 				want = 100 * 2 * float64(count[1]) / float64(count[1]+len(s.Eval))
 			}

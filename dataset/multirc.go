@@ -23,7 +23,7 @@ func parseMultiRC(b *builder, o object) {
 		}
 		group := b.id(fmt.Sprintf("%d/%d", passageIdx, questionIdx))
 		for _, a := range q.objects("answers") {
-			b.judgeAnswer(a, group, a.integer("idx"), question, a.text("text"), paragraph)
+			b.addMultiRCAnswer(a, group, a.integer("idx"), question, a.text("text"), paragraph)
 			if !o.ok() {
 				return
 			}
@@ -34,8 +34,8 @@ func parseMultiRC(b *builder, o object) {
 // parseMultiRCAnswer parses a row in the Hugging Face layout, which has one answer per row.
 func parseMultiRCAnswer(b *builder, o object) {
 	question, answer, paragraph := o.text("question"), o.text("answer"), o.text("paragraph")
-	if b.asking {
-		b.judgeAnswer(o, "", 0, question, answer, paragraph)
+	if b.inference {
+		b.addMultiRCAnswer(o, "", 0, question, answer, paragraph)
 		return
 	}
 	idx := o.object("idx")
@@ -51,20 +51,20 @@ func parseMultiRCAnswer(b *builder, o object) {
 	if b.groups[key] == "" {
 		b.groups[key] = b.id(base)
 	}
-	b.judgeAnswer(o, b.groups[key], answerIdx, question, answer, paragraph)
+	b.addMultiRCAnswer(o, b.groups[key], answerIdx, question, answer, paragraph)
 }
 
 // addMultiRCAnswer adds the example for one answer, whose label is in o.
-func (b *builder) judgeAnswer(o object, group string, idx int, question, answer, paragraph string) {
+func (b *builder) addMultiRCAnswer(o object, group string, idx int, question, answer, paragraph string) {
 	class := -1
-	if !b.asking {
-		class = o.class("label", b.spec.Description.Labels)
+	if !b.inference {
+		class = o.class("label", b.spec.TaskConfig.Labels)
 	}
 	b.checkLabel(o, "label", class >= 0, wantBit)
 	if !o.ok() {
 		return
 	}
-	b.classified(Example{
+	b.addClassExample(Example{
 		ID: b.id(fmt.Sprintf("%s/%d", group, idx)),
 		Source: b.source(map[string]string{
 			"question":  removeMarkup(question),

@@ -197,7 +197,7 @@ func (o object) plain(field string) string {
 
 // fieldNames lists the object's fields for an error.
 func (o object) fieldNames() string {
-	const most = 10
+	const limit = 10
 	names := slices.Sorted(maps.Keys(o.fields))
 	for i, name := range names {
 		names[i] = clip(name)
@@ -205,8 +205,8 @@ func (o object) fieldNames() string {
 	switch {
 	case len(names) == 0:
 		return "no fields"
-	case len(names) > most:
-		return strings.Join(names[:most], ", ") + " and others"
+	case len(names) > limit:
+		return strings.Join(names[:limit], ", ") + " and others"
 	}
 	return strings.Join(names, ", ")
 }
@@ -334,9 +334,9 @@ func describe(raw json.RawMessage) string {
 
 // clip quotes s for an error message, truncating it if it is long.
 func clip(s string) string {
-	const most = 40
-	if utf8.RuneCountInString(s) <= most {
+	const limit = 40
+	if utf8.RuneCountInString(s) <= limit {
 		return strconv.Quote(s)
 	}
-	return strconv.Quote(string([]rune(s)[:most])) + "..."
+	return strconv.Quote(string([]rune(s)[:limit])) + "..."
 }

@@ -14,17 +14,17 @@ const (
 // parseRow adds the example for a row of a task without special rules.
 func parseRow(b *builder, o object) {
 	s := b.spec
-	source := s.wordings[b.template].source.fill(func(field string) string { return b.text(o, field) })
+	source := s.templates[b.template].source.fill(func(field string) string { return b.text(o, field) })
 	id := b.rowID(o)
-	if b.asking {
+	if b.inference {
 		b.eval = append(b.eval, Example{Source: source, Label: -1})
 		return
 	}
-	if len(s.Description.Labels) > 0 {
-		class := o.class(s.Answer, s.Description.Labels)
-		b.checkLabel(o, s.Answer, class >= 0, wantLabel(s.Description.Labels))
+	if len(s.TaskConfig.Labels) > 0 {
+		class := o.class(s.Answer, s.TaskConfig.Labels)
+		b.checkLabel(o, s.Answer, class >= 0, wantLabel(s.TaskConfig.Labels))
 		if o.ok() {
-			b.classified(Example{ID: b.id(id), Source: source}, class)
+			b.addClassExample(Example{ID: b.id(id), Source: source}, class)
 		}
 		return
 	}
@@ -44,11 +44,11 @@ func parseRow(b *builder, o object) {
 // rowID returns the value of the task's ID field, or the row number if there is none.
 func (b *builder) rowID(o object) string {
 	switch {
-	case b.asking:
+	case b.inference:
 		return ""
 	case b.spec.ID == "":
 		return strconv.Itoa(b.rows - 1)
-	case b.spec.published:
+	case b.spec.superGLUE:
 		return strconv.Itoa(o.integer(b.spec.ID))
 	}
 	return o.plain(b.spec.ID)
@@ -56,7 +56,7 @@ func (b *builder) rowID(o object) string {
 
 // text returns a field as text. SuperGLUE tasks require a JSON string.
 func (b *builder) text(o object, field string) string {
-	if b.spec.published {
+	if b.spec.superGLUE {
 		return o.text(field)
 	}
 	return o.plain(field)

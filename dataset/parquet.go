@@ -18,14 +18,14 @@ import (
 
 // parquetRows reads a Parquet file with any schema.
 type parquetRows struct {
-	r       *parquet.GenericReader[any]
-	row     int // row is the one-based number of the last row returned.
-	longest int
+	r      *parquet.GenericReader[any]
+	row    int // row is the one-based number of the last row returned.
+	maxRow int
 }
 
-func openParquet(f fs.File, r io.Reader, longest int) (rows rowReader, err error) {
+func openParquet(f fs.File, r io.Reader, maxRow int) (rows rowReader, err error) {
 	defer recoverParquet(&err)
-	at, size, err := inMemory(f, r)
+	at, size, err := randomAccess(f, r)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +37,7 @@ func openParquet(f fs.File, r io.Reader, longest int) (rows rowReader, err error
 	if err := checkRowGroups(file); err != nil {
 		return nil, err
 	}
-	return &parquetRows{r: parquet.NewGenericReader[any](file), longest: longest}, nil
+	return &parquetRows{r: parquet.NewGenericReader[any](file), maxRow: maxRow}, nil
 }
 
 // checkRowGroups rejects a file if an uncompressed row group exceeds the available memory.
@@ -83,8 +83,8 @@ func (p *parquetRows) next() (o object, err error) {
 			o.fail("field %q %w", name, err)
 			return o, nil
 		}
-		if size += len(raw); size > p.longest {
-			return o, fmt.Errorf("the row is longer than %d bytes", p.longest)
+		if size += len(raw); size > p.maxRow {
+			return o, fmt.Errorf("the row is longer than %d bytes", p.maxRow)
 		}
 		o.fields[name] = raw
 	}

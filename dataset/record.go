@@ -42,7 +42,7 @@ func parseReCoRDQuery(b *builder, o object) {
 	query, passage, entities := o.text("query"), o.text("passage"), o.strings("entities")
 	var answers []string
 	id := ""
-	if !b.asking {
+	if !b.inference {
 		if o.has("answers") {
 			answers = o.strings("answers")
 		}

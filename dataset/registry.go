@@ -15,17 +15,17 @@ var paperOrder = []string{"wsc", "wic", "boolq", "cb", "copa", "multirc", "recor
 const Pairs = "pairs"
 
 //go:embed tasks/*.toml
-var descriptions embed.FS
+var configs embed.FS
 
 // registry holds the embedded tasks by name: SuperGLUE's and Pairs.
 var registry = func() map[string]*spec {
 	all := map[string]*spec{}
 	for _, name := range append(slices.Clone(paperOrder), Pairs) {
-		data, err := descriptions.ReadFile(path.Join("tasks", name+".toml"))
+		data, err := configs.ReadFile(path.Join("tasks", name+".toml"))
 		if err != nil {
 			panic(fmt.Sprintf("dataset: %v", err))
 		}
-		d, err := ParseDescription(data)
+		d, err := ParseTaskConfig(data)
 		if err != nil {
 			panic(fmt.Sprintf("dataset: tasks/%s.toml: %v", name, err))
 		}
@@ -33,7 +33,7 @@ var registry = func() map[string]*spec {
 		if err != nil {
 			panic(fmt.Sprintf("dataset: tasks/%s.toml: %v", name, err))
 		}
-		s.published = name != Pairs
+		s.superGLUE = name != Pairs
 		all[name] = s
 	}
 	return all
@@ -57,7 +57,7 @@ func Lookup(name string) (Task, error) {
 }
 
 // NewTask validates a config and returns its task. The config of a built-in task returns that task.
-func NewTask(d Description) (Task, error) {
+func NewTask(d TaskConfig) (Task, error) {
 	d, err := d.complete()
 	if err != nil {
 		return Task{}, err

@@ -98,7 +98,7 @@ func readSplit(fsys fs.FS, task Task, split string, tmpl Template, s *store) (r 
 }
 
 // readFile adds the rows of one file. maxRow is the size limit of a row in bytes.
-func (r *splitReader) readFile(fsys fs.FS, name string, longest int) error {
+func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 	shown := displayPath(fsys, name)
 	file, err := fsys.Open(name)
 	if err != nil {
@@ -106,7 +106,7 @@ func (r *splitReader) readFile(fsys fs.FS, name string, longest int) error {
 		return redact.Contents(shown, err)
 	}
 	defer file.Close()
-	rows, err := openRows(file, name, longest)
+	rows, err := openRows(file, name, maxRow)
 	if err != nil {
 		return redact.Contents(shown, fmt.Errorf("%s: %w", shown, err))
 	}
@@ -155,7 +155,7 @@ func (r *splitReader) take() error {
 		r.train, r.eval, r.digested = r.train[:0], r.eval[:0], 0
 		r.size = r.store.size
 	}
-	if r.size > r.most {
+	if r.size > r.limit {
 		return fmt.Errorf("the examples read so far need %.1f GB, which exceeds the available memory",
 			float64(r.size)/1e9)
 	}

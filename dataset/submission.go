@@ -18,7 +18,7 @@ func (s *Split) Answer(example int, prediction string) (class int, label string)
 	if class < 0 {
 		return class, ""
 	}
-	if labels := s.Task.spec.Description.Labels; len(labels) > 0 {
+	if labels := s.Task.spec.TaskConfig.Labels; len(labels) > 0 {
 		return class, labels[class].Data
 	}
 	return class, []string{"False", "True"}[class] // WSC has classes but no labels.
@@ -28,7 +28,7 @@ func (s *Split) Answer(example int, prediction string) (class int, label string)
 // leaderboard. The leaderboard accepts only valid labels, so an invalid prediction is replaced with
 // the first label and counted in invalid.
 func (s *Split) Submission(predictions []string) (file []byte, invalid int, err error) {
-	if s.Task.spec == nil || !s.Task.spec.published {
+	if s.Task.spec == nil || !s.Task.spec.superGLUE {
 		return nil, 0, fmt.Errorf("task %s is not a SuperGLUE task (%s)",
 			s.Task.Name(), strings.Join(Tasks(), ", "))
 	}
@@ -58,7 +58,7 @@ func (s *Split) Submission(predictions []string) (file []byte, invalid int, err 
 }
 
 func (s *Split) firstLabel() string {
-	if labels := s.Task.spec.Description.Labels; len(labels) > 0 {
+	if labels := s.Task.spec.TaskConfig.Labels; len(labels) > 0 {
 		return labels[0].Data
 	}
 	return "False"
@@ -67,7 +67,7 @@ func (s *Split) firstLabel() string {
 // SubmissionFile returns the file name that the SuperGLUE leaderboard expects, such as
 // "BoolQ.jsonl", or "" for other tasks.
 func (t Task) SubmissionFile() string {
-	if t.spec == nil || !t.spec.published {
+	if t.spec == nil || !t.spec.superGLUE {
 		return ""
 	}
 	return t.Title() + ".jsonl"

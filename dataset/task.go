@@ -15,15 +15,15 @@ type Task struct {
 
 // spec is a compiled TaskConfig. It is immutable.
 type spec struct {
-	Description
-	published bool // SuperGLUE tasks check field types strictly.
+	TaskConfig
+	superGLUE bool // SuperGLUE tasks check field types strictly.
 	rules     rule
 	metrics   []metric
-	wordings  map[Template]*wording
+	templates map[Template]*compiledTemplate
 }
 
 // compiledTemplate is a parsed TemplateConfig.
-type wording struct {
+type compiledTemplate struct {
 	source  pattern
 	targets []string
 }
@@ -72,18 +72,18 @@ func (t Task) Title() string {
 	if t.spec == nil {
 		return ""
 	}
-	if t.spec.Description.Title != "" {
-		return t.spec.Description.Title
+	if t.spec.TaskConfig.Title != "" {
+		return t.spec.TaskConfig.Title
 	}
 	return t.spec.Name
 }
 
 // Config returns the task's config. The caller must not modify it.
-func (t Task) Description() Description {
+func (t Task) Config() TaskConfig {
 	if t.spec == nil {
-		return Description{}
+		return TaskConfig{}
 	}
-	return t.spec.Description
+	return t.spec.TaskConfig
 }
 
 // Embedded reports whether the task is built in.
@@ -105,7 +105,7 @@ func (t Task) Templates() []Template {
 	if t.spec == nil {
 		return nil
 	}
-	return append([]Template{DPT}, slices.Sorted(maps.Keys(t.spec.Description.Templates))...)
+	return append([]Template{DPT}, slices.Sorted(maps.Keys(t.spec.TaskConfig.Templates))...)
 }
 
 // template validates a template name. An empty name selects the default.
@@ -113,7 +113,7 @@ func (t Task) template(name Template) (Template, error) {
 	if name == "" {
 		name = DPT
 	}
-	if _, ok := t.spec.wordings[name]; !ok {
+	if _, ok := t.spec.templates[name]; !ok {
 		var names []string
 		for _, n := range t.Templates() {
 			names = append(names, string(n))
@@ -138,7 +138,7 @@ func (t Task) LabelNames() []string {
 		return nil
 	}
 	var names []string
-	for _, l := range t.spec.Description.Labels {
+	for _, l := range t.spec.TaskConfig.Labels {
 		names = append(names, l.Name)
 	}
 	return names
@@ -149,16 +149,16 @@ func (t Task) Metrics() []string {
 	if t.spec == nil {
 		return nil
 	}
-	return slices.Clone(t.spec.Description.Metrics)
+	return slices.Clone(t.spec.TaskConfig.Metrics)
 }
 
 // classifies reports whether predictions map to classes. This includes WSC, where the model
 // generates a noun.
-func (s *spec) classifies() bool { return len(s.Description.Labels) > 0 || s.rules.classOf != nil }
+func (s *spec) classifies() bool { return len(s.TaskConfig.Labels) > 0 || s.rules.classOf != nil }
 
 // labels is Labels without the copy.
 func (s *spec) labels(tmpl Template) []string {
-	if w := s.wordings[tmpl]; w != nil && len(w.targets) > 0 {
+	if w := s.templates[tmpl]; w != nil && len(w.targets) > 0 {
 		return w.targets
 	}
 	return nil

@@ -100,10 +100,10 @@ const perBlock = 64
 
 // encoder and decoder are shared because EncodeAll and DecodeAll are safe for concurrent use.
 var (
-	packer = sync.OnceValue(func() *zstd.Encoder {
+	encoder = sync.OnceValue(func() *zstd.Encoder {
 		return must(zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1)))
 	})
-	unpacker = sync.OnceValue(func() *zstd.Decoder {
+	decoder = sync.OnceValue(func() *zstd.Decoder {
 		return must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1)))
 	})
 )
@@ -140,7 +140,7 @@ func (s *store) seal() {
 	if len(s.open) == 0 {
 		return
 	}
-	block := bytes.Clone(packer().EncodeAll(s.open, nil)) // Cloning releases the spare capacity.
+	block := bytes.Clone(encoder().EncodeAll(s.open, nil)) // Cloning releases the spare capacity.
 	s.blocks, s.open = append(s.blocks, block), s.open[:0]
 	s.size += int64(len(block))
 }
@@ -149,7 +149,7 @@ func (s *store) seal() {
 func (s *store) at(i int) Example {
 	block := s.last.Load()
 	if block == nil || block.number != i/perBlock {
-		data, err := unpacker().DecodeAll(s.blocks[i/perBlock], nil)
+		data, err := decoder().DecodeAll(s.blocks[i/perBlock], nil)
 		if err != nil {
 			panic(fmt.Sprintf("dataset: corrupt in-memory block: %v", err))
 		}

@@ -18,12 +18,12 @@ func parseWSC(b *builder, o object) {
 		target = o.object("target")
 	}
 	var span1 span
-	if !b.asking {
+	if !b.inference {
 		span1 = wscSpan(target, "span1", text)
 	}
 	span2 := wscSpan(target, "span2", text)
 	class := -1
-	if !b.asking {
+	if !b.inference {
 		class = o.binary("label")
 	}
 	b.checkLabel(o, "label", class >= 0, wantBool)
@@ -67,19 +67,19 @@ func wscSpan(target object, name, text string) span {
 	if !target.ok() || strings.Contains(text, s.text) {
 		return s
 	}
-	mended := s.text
+	fixed := s.text
 	if fields := strings.FieldsFunc(text, pythonSpace); s.word < len(fields) {
-		first, size := utf8.DecodeRuneInString(mended)
+		first, size := utf8.DecodeRuneInString(fixed)
 		if here, _ := utf8.DecodeRuneInString(fields[s.word]); unicode.IsLower(here) {
 			first = unicode.ToLower(first)
 		} else {
 			first = unicode.ToUpper(first)
 		}
-		mended = string(first) + mended[size:]
+		fixed = string(first) + fixed[size:]
 	}
-	mended = strings.ReplaceAll(strings.TrimRight(mended, "."), "\n", " ")
-	if strings.Contains(text, mended) && mended != "" {
-		s.text = mended
+	fixed = strings.ReplaceAll(strings.TrimRight(fixed, "."), "\n", " ")
+	if strings.Contains(text, fixed) && fixed != "" {
+		s.text = fixed
 	}
 	return s
 }

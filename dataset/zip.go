@@ -43,7 +43,7 @@ func openZip(fsys fs.FS, name string) (archive fs.FS, done func(), err error) {
 	if err != nil {
 		return nil, nil, redact.Contents(shown, renamePath(err, shown))
 	}
-	at, size, err := inMemory(f, f)
+	at, size, err := randomAccess(f, f)
 	if err == nil {
 		var z *zip.Reader
 		if z, err = zip.NewReader(at, size); err == nil {

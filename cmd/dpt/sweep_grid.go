@@ -136,7 +136,7 @@ func (f *sweepFlags) describeTasks(g *sweep.Grid, s *job.Settings) error {
 	for _, task := range tasks {
 		g.Tasks = append(g.Tasks, task.Name())
 	}
-	s.Descriptions = t.Descriptions
+	s.TaskConfigs = t.TaskConfigs
 	if s.Data == "" && t.Dir != "" {
 		if s.Data, err = filepath.Abs(t.Dir); err != nil {
 			return fmt.Errorf("%s: %w", t.Dir, err)
@@ -152,7 +152,7 @@ func checkSplits(g sweep.Grid) error {
 	if err != nil {
 		return err
 	}
-	tasks, err := job.ParseTasks(strings.Join(g.Tasks, ","), s.Descriptions...)
+	tasks, err := job.ParseTasks(strings.Join(g.Tasks, ","), s.TaskConfigs...)
 	if err != nil {
 		return err
 	}

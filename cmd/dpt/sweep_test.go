@@ -75,7 +75,7 @@ func TestSweepChecksSplits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(g.Tasks) != 1 || g.Tasks[0] != "own" || len(g.Settings.Descriptions) != 1 || g.Settings.Data != dir {
+	if len(g.Tasks) != 1 || g.Tasks[0] != "own" || len(g.Settings.TaskConfigs) != 1 || g.Settings.Data != dir {
 		t.Errorf("tasks %v, settings %+v", g.Tasks, g.Settings)
 	}
 	if err := checkSplits(g); err == nil || !strings.Contains(err.Error(), "task own has no val split in "+dir) {

@@ -21,7 +21,7 @@ type Cache struct {
 	Logger *slog.Logger
 	// CrashLog is the path of a file that records the jobs being loaded, so that a restarted
 	// process can detect a job that crashed it. An empty path disables the detection.
-	Notes string
+	CrashLog string
 	// FindModel resolves a job's model name to a directory. If it is nil, the name is used as a
 	// path. ctx is canceled when no caller is waiting for the job.
 	FindModel func(ctx context.Context, model string) (dir string, err error)

@@ -86,7 +86,7 @@ func TestJobThatEndsItsProcessIsRefused(t *testing.T) {
 	notes := filepath.Join(t.TempDir(), "loading.json")
 	r := request(t, func(*job.Settings) {})
 	start := func(id string) (*job.Cache, error) {
-		c := &job.Cache{Logger: slog.New(slog.DiscardHandler), Notes: notes}
+		c := &job.Cache{Logger: slog.New(slog.DiscardHandler), CrashLog: notes}
 		_, err := c.Load(t.Context(), id, "name", r)
 		return c, err
 	}

@@ -39,10 +39,10 @@ type training struct {
 
 // ParseTasks resolves a comma-separated list such as "rte,cb". Each name refers to one of configs
 // or to a built-in task.
-func ParseTasks(list string, descriptions ...dataset.Description) ([]dataset.Task, error) {
+func ParseTasks(list string, configs ...dataset.TaskConfig) ([]dataset.Task, error) {
 	var out []dataset.Task
 	for _, name := range strings.Split(list, ",") {
-		task, err := lookupTask(strings.TrimSpace(name), descriptions)
+		task, err := lookupTask(strings.TrimSpace(name), configs)
 		if err != nil {
 			return nil, err
 		}
@@ -54,8 +54,8 @@ func ParseTasks(list string, descriptions ...dataset.Description) ([]dataset.Tas
 	return out, nil
 }
 
-func lookupTask(name string, descriptions []dataset.Description) (dataset.Task, error) {
-	for _, d := range descriptions {
+func lookupTask(name string, configs []dataset.TaskConfig) (dataset.Task, error) {
+	for _, d := range configs {
 		if d.Name == name {
 			task, err := dataset.NewTask(d)
 			if err != nil {
@@ -73,7 +73,7 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 	if err != nil {
 		return nil, err
 	}
-	tasks, err := ParseTasks(s.Task, s.Descriptions...)
+	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
 		return nil, err
 	}

@@ -26,11 +26,11 @@ func loadEval(
 	}
 	name := s.EvalSplit
 	if name == "" {
-		there, err := dataset.HasSplit(fsys, task, "val")
+		exists, err := dataset.HasSplit(fsys, task, "val")
 		if err != nil {
 			return nil, redact.Contents(fmt.Sprintf("split val of %s in %s", task.Name(), s.Data), err)
 		}
-		if !there {
+		if !exists {
 			logger.Warn("no validation split; evaluation is disabled and the final prompt is saved",
 				"task", task.Name())
 			return nil, nil

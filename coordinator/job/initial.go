@@ -34,7 +34,7 @@ const (
 )
 
 // validateInit validates the method and the prompt initialization.
-func (s Settings) validateStart() error {
+func (s Settings) validateInit() error {
 	method, err := LookupMethod(s.Method)
 	if err != nil {
 		return &SettingError{Flag: "method", Found: s.Method, Want: "one of " + strings.Join(MethodNames(), ", ")}
@@ -133,7 +133,7 @@ func (j *Job) parameters(s Settings, m *checkpoint.Model) ([]float32, error) {
 	if err := checkStateMemory(int64(conf.Size())); err != nil {
 		return nil, err
 	}
-	return j.firstParams(s, conf, m)
+	return j.initialPrompt(s, conf, m)
 }
 
 // checkMemory is sysmem.Check; a test replaces it.
@@ -148,7 +148,7 @@ func checkStateMemory(parameters int64) error {
 	return nil
 }
 
-func (j *Job) firstParams(s Settings, conf prompt.Config, m *checkpoint.Model) (params []float32, err error) {
+func (j *Job) initialPrompt(s Settings, conf prompt.Config, m *checkpoint.Model) (params []float32, err error) {
 	start := prompt.Start{Seed: s.Seed, Std: s.InitStd}
 	switch from := s.initFrom(); from {
 	case prompt.StartGaussian:
@@ -164,11 +164,11 @@ func (j *Job) firstParams(s Settings, conf prompt.Config, m *checkpoint.Model) (
 		}
 		return params, nil
 	default:
-		tokens, err := j.startTokens(s, from)
+		tokens, err := j.initTokens(s, from)
 		if err != nil {
 			return nil, err
 		}
-		if start.Rows, err = rowsOf(m, j.vocabulary, conf, tokens); err != nil {
+		if start.Rows, err = meanEmbeddings(m, j.vocabulary, conf, tokens); err != nil {
 			return nil, redact.Contents("model "+tiny.NameOf(s.Model), err)
 		}
 	}
@@ -176,7 +176,7 @@ func (j *Job) firstParams(s Settings, conf prompt.Config, m *checkpoint.Model) (
 }
 
 // initTokens returns the tokens whose mean embedding initializes each prompt row.
-func (j *Job) startTokens(s Settings, from string) ([][]int32, error) {
+func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
 	rows := make([][]int32, 0, s.PromptLength)
 	switch from {
 	case prompt.StartText:
@@ -227,7 +227,7 @@ func (j *Job) labels() ([]string, error) {
 }
 
 // meanEmbeddings returns the mean embedding of each token list, with shape [conf.Length, conf.Dim].
-func rowsOf(m *checkpoint.Model, vocabulary int, conf prompt.Config, tokens [][]int32) ([]float32, error) {
+func meanEmbeddings(m *checkpoint.Model, vocabulary int, conf prompt.Config, tokens [][]int32) ([]float32, error) {
 	var table []float32
 	var err error
 	for _, name := range []string{"shared.weight", "encoder.embed_tokens.weight", "decoder.embed_tokens.weight"} {

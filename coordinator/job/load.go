@@ -50,7 +50,7 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 	}
 
 	job.Spec = resolveSpec(s, train, job.planner.sampler.StepsPerEpoch())
-	job.Spec.Descriptions = describe(job.Tasks)
+	job.Spec.TaskConfigs = describe(job.Tasks)
 	job.Spec.Model, job.Spec.ModelDigest = job.ModelPath, job.ModelDigest.String()
 	job.Spec.TokenizerDigest = ids.Digest(job.Tokenizer.Digest()).String()
 	job.Spec.Dim = config.DModel

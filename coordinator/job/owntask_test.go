@@ -16,7 +16,7 @@ import (
 // also after its settings were in a queue, and another one if the description changes.
 func TestOwnTask(t *testing.T) {
 	load := func(labels string, files ...string) (*job.Job, error) {
-		d, err := dataset.ParseDescription([]byte(
+		d, err := dataset.ParseTaskConfig([]byte(
 			"name = \"own\"\nsource = \"{text}\"\nanswer = \"is\"\nlabels = [" + labels + "]\n"))
 		if err != nil {
 			t.Fatal(err)
@@ -28,7 +28,7 @@ func TestOwnTask(t *testing.T) {
 			}
 		}
 		return jobtest.TryLoad(func(s *job.Settings) {
-			s.Task, s.Data, s.Descriptions, s.BatchSize, s.MicroBatch = "own", dir, []dataset.Description{d}, 2, 1
+			s.Task, s.Data, s.TaskConfigs, s.BatchSize, s.MicroBatch = "own", dir, []dataset.TaskConfig{d}, 2, 1
 			request, err := s.Request()
 			if err != nil {
 				t.Fatal(err)
@@ -47,7 +47,7 @@ func TestOwnTask(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a, b := string(csv.Spec.Canonical()), string(lines.Spec.Canonical()); a != b || csv.Spec.Descriptions == "" ||
+	if a, b := string(csv.Spec.Canonical()), string(lines.Spec.Canonical()); a != b || csv.Spec.TaskConfigs == "" ||
 		csv.Spec.EvalExamples != 1 {
 		t.Errorf("the specs of equal rows are\n%s\n%s", a, b)
 	}
@@ -59,8 +59,8 @@ func TestOwnTask(t *testing.T) {
 		t.Errorf("read back, the spec differs: %s (%v)", diff, err)
 	}
 	other, err := load(`"a", {data = "b", name = "c"}`, "train.csv", "text,is\nx,a\ny,b\n", "val.csv", "text,is\nz,a\n")
-	if err != nil || other.Spec.Descriptions == csv.Spec.Descriptions {
-		t.Errorf("another description has the digest %s, error %v", other.Spec.Descriptions, err)
+	if err != nil || other.Spec.TaskConfigs == csv.Spec.TaskConfigs {
+		t.Errorf("another description has the digest %s, error %v", other.Spec.TaskConfigs, err)
 	}
 
 	// What is there and cannot be read does not count as missing.

@@ -21,7 +21,7 @@ type Settings struct {
 	Shots     int    // Shots is the number of training examples sampled per task. Zero uses all.
 
 	// TaskConfigs holds custom tasks by value, so that replicas do not need the config files.
-	Descriptions []dataset.Description `json:",omitempty"`
+	TaskConfigs []dataset.TaskConfig `json:",omitempty"`
 
 	Mixture      string // Mixture is one of Mixtures. It defaults to proportional.
 	MixtureLimit int    // MixtureLimit caps task sizes in a proportional mixture. It defaults to 2^18.
@@ -155,7 +155,7 @@ func (s Settings) Validate() error {
 			return &SettingError{Flag: r.flag, Found: fmt.Sprint(r.found), Want: r.want}
 		}
 	}
-	return s.validateStart()
+	return s.validateInit()
 }
 
 func isFinite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }

@@ -8,39 +8,39 @@ import (
 )
 
 const (
-	// handshake is how many bytes are read from a stranger before its first call: a TLS handshake,
-	// or the greeting of a protocol without calls. introduction is the same for each call, and so
-	// bounds its first message. What a stranger sends beyond waits in the kernel's buffers.
+	// handshakeBytes is the read allowance of a pending connection before its first RPC, enough for
+	// a TLS or raft handshake. callBytes is the allowance of each RPC, which limits its first
+	// message. Further data stays in the kernel's buffers.
 	handshake    = 16 << 10
 	introduction = 8 << 10
-	// readCost is what a read takes from the allowance beside the bytes: gRPC reads frame by frame,
-	// and a small one takes more memory than it has bytes.
+	// readCost is charged for each read in addition to its bytes, because a small gRPC frame uses
+	// more memory than its size.
 	readCost = 128
-	// strangerBuffer is the size of a stranger's read buffer.
+	// pendingBuffer is the read buffer size of a pending connection.
 	strangerBuffer = 2 << 10
 )
 
-// Conn is a connection through a Listener. One goroutine reads at a time.
+// Conn is a connection accepted by a Listener. Reads must not be concurrent.
 type Conn struct {
 	net.Conn
 	listener *Listener
-	from     string      // originOf its remote address
-	timer    *time.Timer // calls overstay
+	from     string      // from is the origin of the remote address.
+	timer    *time.Timer // timer enforces the handshake timeout.
 
-	introduced chan struct{} // closed when it is no stranger's any more
-	closed     chan struct{} // closed by Close
+	introduced chan struct{} // admitted is closed by Admit.
+	closed     chan struct{} // closed is closed by Close.
 
-	isClosed bool // under the listener's mu
-	called   bool // it has made a gRPC call; under the listener's mu
+	isClosed bool // isClosed is guarded by listener.mu.
+	called   bool // called is set by the first RPC, under listener.mu.
 
-	// The reader's.
-	call      context.Context // a stranger's latest gRPC call; nil before the first
-	allowance int             // bytes that are still read from a stranger
-	buffer    []byte          // what has been read lies between next and end
+	// The remaining fields belong to the reading goroutine.
+	call      context.Context // call is the latest RPC made while pending, or nil.
+	allowance int             // allowance is the number of bytes left to read while pending.
+	buffer    []byte          // buffer[next:end] is unread.
 	next, end int
 }
 
-// addr is a remote address that leads back to its connection, through TLS and gRPC.
+// addr is a remote address that carries its connection through the TLS and gRPC layers.
 type addr struct {
 	net.Addr
 	conn *Conn
@@ -49,8 +49,8 @@ type addr struct {
 // RemoteAddr implements net.Conn.
 func (c *Conn) RemoteAddr() net.Addr { return &addr{c.Conn.RemoteAddr(), c} }
 
-// Introduce notes that the connection of a remote address is no stranger's. Addresses of other
-// connections than a Listener's are left alone.
+// Admit lifts the limits on the connection with the given remote address after a successful
+// handshake. It ignores connections that a Listener did not accept.
 func Introduce(remote net.Addr) {
 	a, ok := remote.(*addr)
 	if !ok {
@@ -76,7 +76,7 @@ func (c *Conn) Close() error {
 	return c.Conn.Close()
 }
 
-// CloseWrite ends the stream to the peer, where the connection can.
+// CloseWrite half-closes the connection if the underlying one supports it.
 func (c *Conn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
@@ -84,19 +84,20 @@ func (c *Conn) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-// overstay closes the connection of a stranger whose time is up.
+// expire closes a connection that is still pending after the handshake timeout.
 func (c *Conn) overstay() {
 	c.listener.mu.Lock()
 	was := c.listener.forget(c)
 	c.listener.mu.Unlock()
 	if was {
-		c.listener.options.Logger.Debug("connection closed: nobody has introduced himself on it",
+		c.listener.options.Logger.Debug("connection closed after handshake timeout",
 			"from", c.Conn.RemoteAddr().String(), "waited", c.listener.options.Patience)
 		_ = c.Close()
 	}
 }
 
-// Read implements net.Conn. Beyond a stranger's allowance it waits for the introduction.
+// Read implements net.Conn. A pending connection that has used its allowance blocks until it is
+// admitted.
 func (c *Conn) Read(p []byte) (int, error) {
 	introduced := c.isIntroduced()
 	if !introduced && c.allowance <= 0 {
@@ -134,7 +135,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// isIntroduced reports whether somebody has introduced himself.
+// isAdmitted reports whether the handshake has completed.
 func (c *Conn) isIntroduced() bool {
 	select {
 	case <-c.introduced:

@@ -15,7 +15,7 @@ import (
 // maxHeaders bounds a call's headers, in bytes.
 const maxHeaders = 8 << 10
 
-// buffers are those of received frames. gRPC's own take four times a frame's size at worst.
+// buffers holds received frames. gRPC's default pool can use four times a frame's size.
 var buffers = func() mem.BufferPool {
 	pool, err := mem.NewBinaryTieredBufferPool(8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 20)
 	if err != nil {
@@ -24,26 +24,26 @@ var buffers = func() mem.BufferPool {
 	return pool
 }()
 
-// ServerOptions are for a gRPC server on a Listener. They bound what strangers and headers cost.
+// ServerOptions returns the options that a gRPC server on a Listener needs to limit pending
+// connections and header sizes.
 func ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.InTapHandle(admitCall),
-		grpc.ReadBufferSize(0), // Conn has the buffer
+		grpc.ReadBufferSize(0), // Conn buffers reads.
 		experimental.BufferPool(buffers),
 	}
 }
 
-// IntroduceCaller is Introduce for the connection of a call, by the call's context.
+// AdmitCaller calls Admit for the connection of the RPC with the given context.
 func IntroduceCaller(ctx context.Context) {
 	if p, ok := peer.FromContext(ctx); ok {
 		Introduce(p.Addr)
 	}
 }
 
-// admitCall lets a stranger make one call at a time, and gives it a new allowance for each: the
-// call before costs nothing any more, nor does the TLS handshake. gRPC calls it on the goroutine
-// that reads from the connection.
+// admitCall allows a pending connection one RPC at a time and renews its allowance for each. gRPC
+// calls it on the connection's reading goroutine.
 func admitCall(ctx context.Context, _ *tap.Info) (context.Context, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -53,7 +53,7 @@ func admitCall(ctx context.Context, _ *tap.Info) (context.Context, error) {
 	if !ok || a.conn.isIntroduced() {
 		return ctx, nil
 	}
-	// gRPC ends a call's context before the caller learns of its end.
+	// gRPC cancels an RPC's context before the client sees it finish.
 	if c := a.conn; c.call == nil || c.call.Err() != nil {
 		c.call, c.allowance = ctx, introduction
 		c.listener.mu.Lock()
@@ -62,5 +62,5 @@ func admitCall(ctx context.Context, _ *tap.Info) (context.Context, error) {
 		return ctx, nil
 	}
 	return ctx, status.Error(codes.Unavailable,
-		"a call is under way on this connection, and nobody has introduced himself on it yet; want one at a time")
+		"concurrent calls are not allowed before the handshake completes; send one at a time")
 }

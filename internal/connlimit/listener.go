@@ -1,6 +1,6 @@
-// Package connlimit guards ports that anybody can reach. A stranger is a connection on which nobody
-// has introduced himself yet. A Listener bounds how many there are and what each costs, and leaves
-// those who have introduced themselves alone.
+// Package connlimit protects a port against unauthenticated connections. A connection is pending
+// until its application-level handshake completes. A [Listener] limits the number, lifetime and
+// memory of pending connections; admitted connections are unrestricted.
 package connlimit
 
 import (
@@ -12,32 +12,31 @@ import (
 	"time"
 )
 
-// Options are a Listener's; all are needed.
+// Options configure a Listener. All fields are required.
 type Options struct {
-	// Places bounds the number of strangers.
+	// MaxPending is the maximum number of pending connections.
 	Places int
-	// Patience is how long a connection may stay a stranger's.
+	// HandshakeTimeout is how long a connection may remain pending.
 	Patience time.Duration
-	// ReadBuffer is the size in bytes of the buffer for what comes after the introduction.
+	// ReadBuffer is the read buffer size of an admitted connection, in bytes.
 	ReadBuffer int
 	Logger     *slog.Logger
 }
 
-// Listener accepts every connection as a stranger's, until Introduce or IntroduceCaller is called
-// for it. When places run out a stranger goes, and not the newcomer: a random one of those from the
-// address that has most of them. So no address can take the places of others, and whoever
-// introduces himself at once finds one among any number of silent connections.
+// Listener treats each connection as pending until Admit or AdmitCaller is called for it. At the
+// limit, it evicts a random pending connection from the origin that has the most, so that idle
+// connections cannot lock out a client that completes its handshake promptly.
 type Listener struct {
 	net.Listener
 	options Options
 
-	mu        sync.Mutex // guards the fields below, and those of Conn that say so
+	mu        sync.Mutex // mu guards the fields below.
 	strangers map[*Conn]struct{}
 	closed    bool
 	displaced LogLimiter
 }
 
-// Listen guards l.
+// Listen wraps l with the given limits.
 func Listen(l net.Listener, o Options) *Listener {
 	return &Listener{Listener: l, options: o, strangers: map[*Conn]struct{}{}}
 }
@@ -73,17 +72,17 @@ func (l *Listener) Accept() (net.Conn, error) {
 	c.timer = time.AfterFunc(l.options.Patience, c.overstay)
 	l.mu.Unlock()
 	if gone != nil {
-		_ = gone.Close() // whoever reads from it learns of it
+		_ = gone.Close() // Its reader receives the error.
 	}
 	if logged > 0 {
-		l.options.Logger.Warn("connections closed to make room: nobody had introduced himself on them",
+		l.options.Logger.Warn("pending connection limit reached; closed connections with no handshake",
 			"address", l.Addr().String(), "limit", l.options.Places, "closed", logged, "last_from", gone.from)
 	}
 	return c, nil
 }
 
-// Close implements net.Listener. It also closes the connections of strangers that have made no
-// call: gRPC would wait for their handshakes.
+// Close implements net.Listener. It also closes pending connections that have made no RPC, because
+// gRPC would otherwise wait for their handshakes.
 func (l *Listener) Close() error {
 	l.mu.Lock()
 	l.closed = true
@@ -100,7 +99,7 @@ func (l *Listener) Close() error {
 	return l.Listener.Close()
 }
 
-// stranger picks the one that goes. The caller holds mu.
+// victim selects the connection to evict. l.mu must be held.
 func (l *Listener) stranger() *Conn {
 	from, most := map[string]int{}, 0
 	for c := range l.strangers {
@@ -116,7 +115,7 @@ func (l *Listener) stranger() *Conn {
 	return candidates[rand.IntN(len(candidates))]
 }
 
-// forget takes a connection from the strangers and reports whether it was one. The caller holds mu.
+// forget removes c from the pending set and reports whether it was there. l.mu must be held.
 func (l *Listener) forget(c *Conn) (was bool) {
 	if _, was = l.strangers[c]; was {
 		delete(l.strangers, c)
@@ -125,8 +124,7 @@ func (l *Listener) forget(c *Conn) (was bool) {
 	return was
 }
 
-// originOf names who shares places: a host, of IPv6 the network of 64 bits, which is what one is
-// usually given.
+// originOf returns the key by which connections are grouped: the host, or the /64 prefix for IPv6.
 func originOf(a net.Addr) string {
 	at, err := netip.ParseAddrPort(a.String())
 	if err != nil {

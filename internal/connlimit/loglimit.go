@@ -2,18 +2,18 @@ package connlimit
 
 import "time"
 
-// logInterval is the shortest time between two log lines about refusals of one kind.
+// logInterval is the minimum time between two log lines.
 const logInterval = 10 * time.Second
 
-// LogLimiter counts the refusals of one kind. The zero value is ready to use. The owner's lock guards
-// it.
+// LogLimiter rate-limits logging of an event that remote clients can trigger. The zero value is
+// ready to use. It is not safe for concurrent use.
 type LogLimiter struct {
-	count  int       // refusals since the last log line
-	logged time.Time // when that was; zero before the first
+	count  int // count is the number of events since the last log line.
+	logged time.Time
 }
 
-// Add counts a refusal. If it is time for the next log line, Add returns the number of refusals
-// since the last one, this one included, and the caller logs it; else it returns 0.
+// Add counts an event. If a log line is due, it returns the number of events since the previous
+// one; otherwise it returns 0.
 func (c *LogLimiter) Add() int {
 	c.count++
 	now := time.Now()

@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// lookupTimeout bounds the resolution of a name. A resolver gives a name server that is down
-	// five seconds before it asks the next.
+	// lookupTimeout limits name resolution. It exceeds the five seconds after which a resolver
+	// tries its next name server.
 	lookupTimeout = 8 * time.Second
-	// addressTimeout bounds the connection to one address. It leaves time for a lost packet, which
-	// TCP sends again after a second.
+	// addressTimeout limits a connection attempt to one address. It allows for one TCP
+	// retransmission.
 	addressTimeout = 3 * time.Second
 )
 
@@ -24,23 +24,22 @@ type Func func(ctx context.Context, addr string) (net.Conn, error)
 // Lookup returns the IP addresses of a host name, best first.
 type Lookup func(ctx context.Context, host string) ([]string, error)
 
-// Dialer connects over TCP. The zero value uses the system's resolver. Any goroutine may call its
-// methods.
+// Dialer makes TCP connections. The zero value uses the system resolver. It is safe for concurrent
+// use.
 type Dialer struct {
-	// Lookup resolves names; nil is the system's resolver.
+	// Lookup overrides the system resolver.
 	Lookup Lookup
 }
 
-// Target is one of the addresses that a HOST:PORT stands for.
+// Target is one resolved address of a HOST:PORT.
 type Target struct {
-	// Name is the HOST:PORT, for whose host TLS verifies the peer.
+	// Name is the HOST:PORT. TLS verifies the peer against its host.
 	Name string
-	// Addr is the address to connect to, as IP:PORT. It is Name where that has an IP, and "" where
-	// the name is not resolved.
+	// Addr is the IP:PORT to connect to, or empty if Name is unresolved.
 	Addr string
 }
 
-// String is the name, with the address where that is another.
+// String returns the name, followed by the address if it differs.
 func (t Target) String() string {
 	if t.Addr == t.Name || t.Addr == "" {
 		return t.Name
@@ -48,15 +47,14 @@ func (t Target) String() string {
 	return t.Name + " (" + t.Addr + ")"
 }
 
-// Targets resolves the host of addr, HOST:PORT, and returns a target for each of its addresses. The
-// error is a *ResolveError where the host has none, and an error of net's where addr is no
-// HOST:PORT.
+// Targets resolves addr (HOST:PORT) and returns one target per IP address. It returns a
+// *ResolveError if the lookup fails.
 func (d Dialer) Targets(ctx context.Context, addr string) ([]Target, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := netip.ParseAddr(host); err == nil || host == "" { // no host is this machine
+	if _, err := netip.ParseAddr(host); err == nil || host == "" { // An empty host means localhost.
 		return []Target{{Name: addr, Addr: addr}}, nil
 	}
 	lookup := d.Lookup
@@ -67,7 +65,7 @@ func (d Dialer) Targets(ctx context.Context, addr string) ([]Target, error) {
 	defer cancel()
 	ips, err := lookup(bounded, host)
 	if err == nil && len(ips) == 0 {
-		err = errors.New("it has no address")
+		err = errors.New("no addresses found")
 	}
 	if err != nil {
 		return nil, &ResolveError{Host: host, Err: err}
@@ -82,9 +80,8 @@ func (d Dialer) Targets(ctx context.Context, addr string) ([]Target, error) {
 	return targets, nil
 }
 
-// Dial connects to addr, HOST:PORT: to the first of the host's addresses that answers. If the time
-// of ctx does not suffice for addressTimeout at each address, they share it. The error is a
-// *ResolveError or a *ConnectError where the host is a name.
+// Dial connects to the first reachable address of addr (HOST:PORT), dividing any deadline of ctx
+// among the addresses. For a host name, the error is a *ResolveError or a *ConnectError.
 func (d Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	targets, err := d.Targets(ctx, addr)
 	if err != nil {
@@ -101,7 +98,7 @@ func (d Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 			return conn, nil
 		}
 		if t.Addr == t.Name {
-			return nil, err // it names the address
+			return nil, err // The error already includes the address.
 		}
 		failed.Attempts = append(failed.Attempts, Attempt{Addr: t.Addr, Err: err})
 		if ctx.Err() != nil {
@@ -111,8 +108,8 @@ func (d Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, failed
 }
 
-// DialTarget returns a Func that connects to the address of t whatever address it is given, so that
-// gRPC knows the peer by its name.
+// DialTarget returns a Func that always connects to t.Addr, so that gRPC can use t.Name as the
+// authority.
 func (d Dialer) DialTarget(t Target) Func {
 	return func(ctx context.Context, _ string) (net.Conn, error) {
 		conn, err := connect(ctx, t.Addr, addressTimeout)
@@ -123,8 +120,8 @@ func (d Dialer) DialTarget(t Target) Func {
 	}
 }
 
-// LocalIP returns the IP address of this machine from which it reaches addr, HOST:PORT. It sends
-// nothing there. The error is a *ResolveError or a *ConnectError where the host is a name.
+// LocalIP returns the local IP address used to reach addr (HOST:PORT), without sending packets.
+// Errors are as for Dial.
 func (d Dialer) LocalIP(ctx context.Context, addr string) (string, error) {
 	targets, err := d.Targets(ctx, addr)
 	if err != nil {
@@ -132,7 +129,7 @@ func (d Dialer) LocalIP(ctx context.Context, addr string) (string, error) {
 	}
 	failed := &ConnectError{Name: addr}
 	for _, t := range targets {
-		conn, err := new(net.Dialer).DialContext(ctx, "udp", t.Addr) // chooses a route, no more
+		conn, err := new(net.Dialer).DialContext(ctx, "udp", t.Addr) // This only selects a route.
 		if err != nil {
 			failed.Attempts = append(failed.Attempts, Attempt{Addr: t.Addr, Err: err})
 			continue

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// ResolveError tells why a host name has no address now. It may have one later: names of a cluster
-// are often made after its first processes have started.
+// ResolveError reports a failed host lookup. It is often transient, because a cluster's DNS records
+// may be created after its processes start.
 type ResolveError struct {
 	Host string
 	Err  error
@@ -19,7 +19,7 @@ type ResolveError struct {
 func (e *ResolveError) Error() string {
 	reason := e.Err.Error()
 	if dns, ok := errors.AsType[*net.DNSError](e.Err); ok {
-		// Its own text begins with the name, which stands there already.
+		// Avoid repeating the host name.
 		if reason = dns.Err; dns.Server != "" {
 			reason += " (name server " + dns.Server + ")"
 		}
@@ -29,15 +29,15 @@ func (e *ResolveError) Error() string {
 
 func (e *ResolveError) Unwrap() error { return e.Err }
 
-// ConnectError tells why none of a name's addresses was reached.
+// ConnectError reports that no address of a HOST:PORT was reachable.
 type ConnectError struct {
-	Name     string // HOST:PORT
+	Name     string
 	Attempts []Attempt
 }
 
 // Attempt is the failure to connect to one address.
 type Attempt struct {
-	Addr string // IP:PORT
+	Addr string
 	Err  error
 }
 
@@ -57,19 +57,18 @@ func (e *ConnectError) Unwrap() []error {
 	return errs
 }
 
-// withoutAddr returns the text of a dialer's error without the address that it names.
+// withoutAddr formats a dial error without its address.
 func withoutAddr(err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		if op.Timeout() {
-			return "no answer"
+			return "timed out"
 		}
 		return op.Err.Error()
 	}
 	return err.Error()
 }
 
-// Reason returns what a person wants to read of an error of gRPC's: the message without its code,
-// and of a failed connection only why it failed.
+// Reason returns the message of a gRPC error without the status code and transport prefixes.
 func Reason(err error) string {
 	s, ok := status.FromError(err)
 	if !ok {
@@ -94,5 +93,5 @@ func Reason(err error) string {
 	return desc
 }
 
-// grpcConnection is what gRPC puts before the quoted error of a connection.
+// grpcConnection is the prefix of gRPC's connection errors.
 const grpcConnection = "connection error: desc = "

@@ -15,15 +15,14 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
-// Cache is a directory of directories that came over a network and can come again, such as models.
-// Several processes share it. One that has an entry open keeps it; of the others, those go first
-// that were opened least recently.
+// Cache is an LRU cache of downloaded directories, such as models, shared between processes. An
+// open entry is never evicted.
 //
-// An entry NAME is the directory NAME, whole; NAME.incomplete is one that is being filled, and
-// NAME.lock is locked by who fills or uses it.
+// The directory NAME is a complete entry, NAME.incomplete is being filled, and NAME.lock is locked
+// by the processes that fill or use it.
 type Cache struct {
-	Dir    string // created with the first entry
-	Max    int64  // bytes of all entries together
+	Dir    string // Dir is created on first use.
+	Max    int64  // Max is the capacity in bytes.
 	Logger *slog.Logger
 }
 
@@ -31,15 +30,14 @@ const lockSuffix = ".lock"
 
 // Entry is an open entry of a cache.
 type Entry struct {
-	Dir  string // where its files are
+	Dir  string // Dir holds the entry's files.
 	name string
 	lock *os.File
 }
 
-// Open returns the entry of a name, which must be that of a file. If there is none, it calls fill
-// with a directory to fill, in which an earlier attempt may have left files; fill calls makeRoom
-// with the size of all that it brings, before it does. An entry that another process fills is
-// waited for.
+// Open returns the named entry; name must be a valid file name. On a miss it calls fill with a
+// directory that may hold files from an earlier attempt. fill must call makeRoom with the entry's
+// total size before writing. If another process is filling the entry, Open waits for it.
 func (c *Cache) Open(ctx context.Context, name string,
 	fill func(dir string, makeRoom func(size int64) error) error) (*Entry, error) {
 	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
@@ -47,21 +45,21 @@ func (c *Cache) Open(ctx context.Context, name string,
 	}
 	path := filepath.Join(c.Dir, name)
 	for {
-		// Whole: a shared lock keeps it.
+		// A shared lock prevents eviction.
 		lock, err := c.lock(ctx, name, true)
 		if err != nil {
 			return nil, err
 		}
 		if _, err := os.Stat(path); err == nil {
 			now := time.Now()
-			_ = os.Chtimes(lock.Name(), now, now) // a cache that cannot be written can be read
+			_ = os.Chtimes(lock.Name(), now, now) // A read-only cache is still usable.
 			return &Entry{Dir: path, name: name, lock: lock}, nil
 		}
 		if err := lock.Close(); err != nil {
 			return nil, err
 		}
 
-		// Fill it, unless somebody has done so meanwhile; then open it as above.
+		// Fill the entry unless another process has done so, and then retry.
 		if lock, err = c.lock(ctx, name, false); err != nil {
 			return nil, err
 		}
@@ -76,7 +74,7 @@ func (c *Cache) Open(ctx context.Context, name string,
 
 func (c *Cache) lock(ctx context.Context, name string, shared bool) (*os.File, error) {
 	lock, err := Lock(ctx, filepath.Join(c.Dir, name+lockSuffix), shared, func() {
-		c.Logger.Info("another process fetches the same: waiting for it", "into", filepath.Join(c.Dir, name))
+		c.Logger.Info("waiting for another process to finish the download", "into", filepath.Join(c.Dir, name))
 	})
 	if err != nil {
 		return nil, fmt.Errorf("cache: %w", err)
@@ -84,7 +82,7 @@ func (c *Cache) lock(ctx context.Context, name string, shared bool) (*os.File, e
 	return lock, nil
 }
 
-// fill makes an entry. The caller has its lock.
+// fill creates an entry. The caller must hold its exclusive lock.
 func (c *Cache) fill(name string, fill func(string, func(int64) error) error) error {
 	path := filepath.Join(c.Dir, name)
 	if err := os.MkdirAll(path+incomplete, 0o755); err != nil {
@@ -99,18 +97,17 @@ func (c *Cache) fill(name string, fill func(string, func(int64) error) error) er
 	return nil
 }
 
-// stored is an entry among others.
+// stored describes an entry's size in bytes and its last use.
 type stored struct {
 	name string
-	size int64     // in bytes
-	used time.Time // when it was last opened
+	size int64
+	used time.Time
 }
 
-// makeRoom removes entries that nobody has open, the one first that was opened least recently,
-// until another one of a size fits.
+// makeRoom evicts unused entries, least recently used first, until size bytes fit.
 func (c *Cache) makeRoom(name string, size int64) error {
 	if size > c.Max {
-		return fmt.Errorf("cache %s: %s are to come, want at most the %s that it may hold",
+		return fmt.Errorf("cache %s: the download of %s exceeds the capacity of %s",
 			c.Dir, format.Bytes(size), format.Bytes(c.Max))
 	}
 	list, err := c.list()
@@ -135,13 +132,13 @@ func (c *Cache) makeRoom(name string, size int64) error {
 			return fmt.Errorf("cache: %w", err)
 		}
 		if removed {
-			c.Logger.Info("removed from the cache to make room", "dir", filepath.Join(c.Dir, e.name), "bytes", e.size,
+			c.Logger.Info("evicted from the cache", "dir", filepath.Join(c.Dir, e.name), "bytes", e.size,
 				"last_used", e.used.Format(time.DateTime))
 			total -= e.size
 		}
 	}
 	if total > c.Max {
-		return fmt.Errorf("cache %s: %s are in use, want room for %s more within the %s that it may hold",
+		return fmt.Errorf("cache %s: %s are in use, so another %s would exceed the capacity of %s",
 			c.Dir, format.Bytes(total-size), format.Bytes(size), format.Bytes(c.Max))
 	}
 	return nil
@@ -160,7 +157,7 @@ func (c *Cache) list() (list []stored, err error) {
 		}
 		info, err := e.Info()
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // somebody makes room, too
+			continue // Another process evicted it.
 		} else if err != nil {
 			return nil, err
 		}
@@ -178,7 +175,7 @@ func (c *Cache) list() (list []stored, err error) {
 	return list, nil
 }
 
-// sizeOf returns how many bytes the files below a directory have; 0 if there is none.
+// sizeOf returns the total size of the files below dir, or 0 if dir does not exist.
 func sizeOf(dir string) (size int64, err error) {
 	err = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err == nil && e.Type().IsRegular() {
@@ -195,7 +192,7 @@ func sizeOf(dir string) (size int64, err error) {
 	return size, err
 }
 
-// removeUnused removes an entry unless somebody has it open.
+// removeUnused removes an entry unless a process has it open.
 func (c *Cache) removeUnused(name string) (removed bool, err error) {
 	path := filepath.Join(c.Dir, name)
 	f, err := os.OpenFile(path+lockSuffix, os.O_RDWR, 0)
@@ -210,19 +207,19 @@ func (c *Cache) removeUnused(name string) (removed bool, err error) {
 	return true, errors.Join(removeEntry(path), f.Close())
 }
 
-// removeEntry removes the entry at a path, its lock last.
+// removeEntry removes an entry's directories and then its lock file.
 func removeEntry(path string) error {
 	return errors.Join(os.RemoveAll(path), os.RemoveAll(path+incomplete), os.Remove(path+lockSuffix))
 }
 
-// Close gives the entry up: it may be removed from now on.
+// Close releases the entry, which allows its eviction.
 func (e *Entry) Close() error { return e.lock.Close() }
 
-// Discard removes an entry whose files are damaged, so that the next Open fills it again, and
-// closes it. Others that have it open keep the files that they have open.
+// Discard removes and closes a corrupt entry, so that the next Open fills it again. Files that
+// other processes have open remain readable.
 func (e *Entry) Discard() error {
 	var err error
-	if isAt(e.lock, e.lock.Name()) { // else somebody else has found the same
+	if isAt(e.lock, e.lock.Name()) { // Otherwise another process has discarded it.
 		err = removeEntry(e.Dir)
 	}
 	return errors.Join(err, e.Close())

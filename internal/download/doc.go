@@ -1,11 +1,9 @@
-// Package download brings files over a network, whole or not at all.
+// Package download implements resumable, verified and atomic downloads.
 //
-// [Fetch] is the receiving end. Who gives the bytes is a [Source]: a stream of the coordinator, an
-// HTTP server. A file gets its name once it has the size and the digest that were announced. What
-// has come of it before lies beside it, as NAME.incomplete, and the next attempt goes on from
-// there, also that of another process. Processes that want the same file at the same time fetch it
-// once: the others wait.
+// [Fetch] reads from a [Source], such as an HTTP server or a coordinator stream, into
+// NAME.incomplete, and renames the file once its size and digest match. An interrupted download
+// resumes, even in another process. Concurrent downloads of one file are deduplicated with a file
+// lock.
 //
-// [Cache] keeps what was fetched, in a directory that several processes share, and removes what
-// was used least recently where it grows beyond its bound.
+// [Cache] stores downloads in a size-limited directory shared between processes.
 package download

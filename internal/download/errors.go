@@ -10,20 +10,19 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
-// ContentError means that a source has given other bytes than were announced. Nothing remains of
-// them.
+// ContentError reports that the downloaded data has the wrong size or digest. The data is
+// discarded.
 type ContentError struct{ Text string }
 
 func (e *ContentError) Error() string { return e.Text }
 
-// FinalError is a Source's error that another attempt would not change, such as a file that is not
-// there.
+// PermanentError wraps a Source error that must not be retried, such as a missing file.
 type FinalError struct{ Err error }
 
 func (e *FinalError) Error() string { return e.Err.Error() }
 func (e *FinalError) Unwrap() error { return e.Err }
 
-// LaterError is a Source's error with the time after which it wants to be asked again.
+// RetryAfterError wraps a Source error with the minimum delay before a retry.
 type LaterError struct {
 	Err   error
 	After time.Duration
@@ -32,11 +31,11 @@ type LaterError struct {
 func (e *LaterError) Error() string { return e.Err.Error() }
 func (e *LaterError) Unwrap() error { return e.Err }
 
-// SpaceError means that the disk has no room for a file. Nothing remains of what has come.
+// SpaceError reports insufficient disk space. The partial download is discarded.
 type SpaceError struct {
 	Dir  string
-	Need int64 // bytes that are still to come
-	Free int64 // bytes that the disk has left; -1: not known
+	Need int64 // Need is the number of bytes left to download.
+	Free int64 // Free is the available space in bytes, or -1 if unknown.
 }
 
 func (e *SpaceError) Error() string {
@@ -47,10 +46,10 @@ func (e *SpaceError) Error() string {
 	return fmt.Sprintf("%s: %s, want %s more", e.Dir, free, format.Bytes(e.Need))
 }
 
-// Unwrap makes it the system's error, too.
+// Unwrap returns syscall.ENOSPC.
 func (e *SpaceError) Unwrap() error { return syscall.ENOSPC }
 
-// checkSpace refuses to begin what the disk of a file has no room for.
+// checkSpace checks that the file system of path has need bytes available.
 func checkSpace(path string, need int64) error {
 	dir := filepath.Dir(path)
 	if free := freeSpace(dir); free >= 0 && need > free {
@@ -59,7 +58,7 @@ func checkSpace(path string, need int64) error {
 	return nil
 }
 
-// spaceError makes a *SpaceError of a write's error if the disk is full.
+// spaceError converts a disk-full error into a *SpaceError.
 func spaceError(err error, path string, need int64) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return &SpaceError{Dir: filepath.Dir(path), Need: need, Free: -1}

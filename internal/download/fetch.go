@@ -1,6 +1,7 @@
 package download
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,48 +11,45 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
-	"syscall"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
+
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// Source opens the content of a file from an offset on. Fetch calls it again after a stream that
-// breaks off, with the offset that it has come to. Reads end when ctx does. An error is temporary
-// unless it is a *FinalError.
+// Source opens a file's contents at an offset. Fetch calls it again to resume an interrupted
+// stream. Reads must stop when ctx is done. Errors other than *PermanentError are retried.
 type Source func(ctx context.Context, offset int64) (io.ReadCloser, error)
 
-// Options of Fetch. The zero value has sensible ones.
+// Options configure Fetch. The zero value selects the defaults.
 type Options struct {
-	// Progress is called as bytes come, with how many are there; a transfer that goes on begins
-	// with those of before.
-	Progress func(there int64)
-	// Logger learns what the transfer waits for; nil logs nothing.
+	// Progress, if set, receives the number of bytes downloaded so far, including resumed ones.
+	Progress func(written int64)
+	// Logger, if set, receives messages about waits and retries.
 	Logger *slog.Logger
-	// Attempts in a row that bring nothing end the transfer; 0 is 6.
+	// Attempts limits the consecutive attempts without progress. The default is 6.
 	Attempts int
-	// Pause is the wait after the first such attempt, and doubles with each; 0 is a second.
+	// Pause is the initial delay of the exponential backoff. The default is one second.
 	Pause time.Duration
-	// Silence is how long a source may bring nothing before it is asked again; 0 is 30 seconds.
+	// Silence is the read timeout after which an attempt fails. The default is 30 seconds.
 	Silence time.Duration
-	// Volatile leaves it to the system when the file reaches the disk: after a power cut it may
-	// have other bytes. It is for files that are checked before each use.
+	// Volatile skips fsync. Use it only for files that are verified before each use.
 	Volatile bool
 }
 
-// incomplete is the suffix of a file that has not come whole. Hugging Face's cache has the same.
+// incomplete is the suffix of a partial download, as in the Hugging Face cache.
 const incomplete = ".incomplete"
 
-// maxPause bounds the wait between two attempts.
+// maxPause caps the backoff.
 const maxPause = 30 * time.Second
 
-// Fetch brings a file to path, whose directory must exist. It returns at once if the file is there
-// with the right bytes, and replaces it if it has others.
+// Fetch downloads a file to path, whose directory must exist. An existing file is kept if it
+// matches and replaced otherwise.
 //
-// The error is a *SpaceError if the disk has no room, a *ContentError if the source gives other
-// bytes, the source's *FinalError, the last of several errors that followed one another, or the
-// cause of ctx. After the last two, the next Fetch goes on where this one has stopped.
+// It returns a *SpaceError, a *ContentError, the source's *PermanentError, the last transient
+// error, or the cause of ctx. In the last two cases, the next Fetch resumes the download.
 func Fetch(ctx context.Context, path string, file File, from Source, o Options) error {
 	if err := fetch(ctx, path, file, from, o); err != nil {
 		return fmt.Errorf("fetch %s: %w", path, err)
@@ -63,48 +61,48 @@ func fetch(ctx context.Context, path string, file File, from Source, o Options) 
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if there, err := file.Is(path); there || err != nil {
+	if complete, err := file.Is(path); complete || err != nil {
 		return err
 	}
 	f, err := Lock(ctx, path+incomplete, false, func() {
-		o.Logger.Info("another process fetches this file: waiting for it", "file", path)
+		o.Logger.Info("waiting for another process to finish the download", "file", path)
 	})
 	if err != nil {
 		return err
 	}
 	t := &transfer{Options: o, path: path, want: file, from: from, file: f}
 	err = t.run(ctx)
-	if err != nil && t.there == 0 {
+	if err != nil && t.written == 0 {
 		err = errors.Join(err, t.drop())
 	}
 	return errors.Join(err, f.Close())
 }
 
-// transfer is one call of Fetch that has locked its file.
+// transfer is the state of a Fetch that holds the file lock.
 type transfer struct {
 	Options
-	path string // that the file gets once it is whole
+	path string // path is the final destination.
 	want File
 	from Source
 
-	file  *os.File  // at path + incomplete
-	hash  hash.Hash // over the bytes there
-	there int64     // bytes of the file that have come and are written
+	file    *os.File  // file is the partial download.
+	hash    hash.Hash // hash covers the bytes written.
+	written int64
 }
 
 func (t *transfer) run(ctx context.Context) error {
-	// Whoever had the lock before may have finished.
-	if there, err := t.want.Is(t.path); err != nil {
+	// The previous lock holder may have completed the download.
+	if complete, err := t.want.Is(t.path); err != nil {
 		return err
-	} else if there {
+	} else if complete {
 		return t.drop()
 	}
 	if err := t.resume(); err != nil {
 		return err
 	}
-	resumed := t.there > 0
+	resumed := t.written > 0
 	for {
-		if err := checkSpace(t.path, t.want.Size-t.there); err != nil {
+		if err := checkSpace(t.path, t.want.Size-t.written); err != nil {
 			return errors.Join(err, t.drop())
 		}
 		if err := t.receive(ctx); err != nil {
@@ -117,8 +115,8 @@ func (t *transfer) run(ctx context.Context) error {
 		if !resumed {
 			return errors.Join(err, t.drop())
 		}
-		// What an earlier transfer has left may be at fault: begin again.
-		t.Logger.Warn("what was there of a file is damaged: fetching all of it", "file", t.path)
+		// The resumed prefix may be corrupt, so retry once from the start.
+		t.Logger.Warn("partial download is corrupt; restarting", "file", t.path)
 		resumed = false
 		if err := t.restart(); err != nil {
 			return err
@@ -127,7 +125,7 @@ func (t *transfer) run(ctx context.Context) error {
 	return t.publish()
 }
 
-// resume takes over what an earlier transfer has left.
+// resume hashes an existing partial download and continues after it.
 func (t *transfer) resume() error {
 	t.hash = t.want.hash()
 	n, err := t.file.Seek(0, io.SeekEnd)
@@ -142,13 +140,13 @@ func (t *transfer) resume() error {
 	if n > t.want.Size {
 		return t.restart()
 	}
-	t.there = n
+	t.written = n
 	return nil
 }
 
 // restart empties the file.
 func (t *transfer) restart() error {
-	t.hash, t.there = t.want.hash(), 0
+	t.hash, t.written = t.want.hash(), 0
 	if err := t.file.Truncate(0); err != nil {
 		return err
 	}
@@ -156,19 +154,17 @@ func (t *transfer) restart() error {
 	return err
 }
 
-// receive asks the source until the file has its size.
+// receive reads from the source, with retries, until the file is complete.
 func (t *transfer) receive(ctx context.Context) error {
 	t.report()
-	attempts, pause := t.Attempts, t.Pause
-	if attempts == 0 {
-		attempts = 6
+	attempts, failures := cmp.Or(t.Attempts, 6), 0
+	delays := backoff.ExponentialBackOff{
+		InitialInterval: cmp.Or(t.Pause, time.Second),
+		Multiplier:      2,
+		MaxInterval:     maxPause,
 	}
-	if pause == 0 {
-		pause = time.Second
-	}
-	wait, failures := pause, 0
-	for t.there < t.want.Size {
-		before := t.there
+	for t.written < t.want.Size {
+		before := t.written
 		err := t.attempt(ctx)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -185,41 +181,38 @@ func (t *transfer) receive(ctx context.Context) error {
 			continue
 		}
 
-		// Wait, longer each time that nothing has come.
-		if t.there > before {
-			wait, failures = pause, 0
+		// Progress resets the backoff.
+		if t.written > before {
+			delays.Reset()
+			failures = 0
 		}
 		if failures++; failures >= attempts {
-			return fmt.Errorf("%w (after %d attempts, with %s of %s there)",
-				err, failures, format.Bytes(t.there), format.Bytes(t.want.Size))
+			return fmt.Errorf("%w (after %d attempts, with %s of %s downloaded)",
+				err, failures, format.Bytes(t.written), format.Bytes(t.want.Size))
 		}
-		now := wait
+		delay := delays.NextBackOff()
 		if later, ok := errors.AsType[*LaterError](err); ok {
-			now = max(now, later.After)
+			delay = max(delay, later.After)
 		}
-		t.Logger.Warn("a transfer broke off, and goes on", "file", t.path, "after", now.Round(time.Millisecond),
-			"there", format.Bytes(t.there), "of", format.Bytes(t.want.Size), "reason", err)
+		t.Logger.Warn("download interrupted; resuming", "file", t.path, "after", delay.Round(time.Millisecond),
+			"downloaded", format.Bytes(t.written), "of", format.Bytes(t.want.Size), "reason", err)
 		select {
-		case <-time.After(now):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		wait = min(2*wait, maxPause)
 	}
 	return nil
 }
 
-// attempt asks the source once. It returns nil when the file has its size.
+// attempt opens the source once. It returns nil if the file is complete.
 func (t *transfer) attempt(ctx context.Context) error {
-	silence := t.Silence
-	if silence == 0 {
-		silence = 30 * time.Second
-	}
+	silence := cmp.Or(t.Silence, 30*time.Second)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watch := time.AfterFunc(silence, func() { cancel(fmt.Errorf("nothing came for %v", silence)) })
+	watch := time.AfterFunc(silence, func() { cancel(fmt.Errorf("no data received for %v", silence)) })
 	defer watch.Stop()
-	r, err := t.from(ctx, t.there)
+	r, err := t.from(ctx, t.written)
 	if err == nil {
 		err = errors.Join(t.copy(watchedReader{r, watch, silence}), r.Close())
 	}
@@ -229,15 +222,15 @@ func (t *transfer) attempt(ctx context.Context) error {
 	return err
 }
 
-// watchedReader lets a timer run during reads alone: to write may take long, too.
+// watchedReader runs a timer only during reads, so that slow writes do not cause a timeout.
 type watchedReader struct {
 	io.Reader
-	timer *time.Timer
-	most  time.Duration // of a read
+	timer   *time.Timer
+	timeout time.Duration
 }
 
 func (w watchedReader) Read(p []byte) (int, error) {
-	w.timer.Reset(w.most)
+	w.timer.Reset(w.timeout)
 	defer w.timer.Stop()
 	return w.Reader.Read(p)
 }
@@ -247,8 +240,8 @@ func (t *transfer) copy(r io.Reader) error {
 	buf := make([]byte, 1<<20)
 	for {
 		n, err := r.Read(buf)
-		if total := t.there + int64(n); total > t.want.Size {
-			return &ContentError{Text: fmt.Sprintf("%d bytes and more, want %d", total, t.want.Size)}
+		if total := t.written + int64(n); total > t.want.Size {
+			return &ContentError{Text: fmt.Sprintf("received at least %d bytes, want %d", total, t.want.Size)}
 		}
 		if n > 0 {
 			if err := t.write(buf[:n]); err != nil {
@@ -256,9 +249,9 @@ func (t *transfer) copy(r io.Reader) error {
 			}
 		}
 		switch {
-		case err == io.EOF && t.there < t.want.Size:
+		case err == io.EOF && t.written < t.want.Size:
 			return fmt.Errorf("the transfer ends after %d bytes, want %d: %w",
-				t.there, t.want.Size, io.ErrUnexpectedEOF)
+				t.written, t.want.Size, io.ErrUnexpectedEOF)
 		case err == io.EOF:
 			return nil
 		case err != nil:
@@ -270,9 +263,9 @@ func (t *transfer) copy(r io.Reader) error {
 func (t *transfer) write(p []byte) error {
 	n, err := t.file.Write(p)
 	t.hash.Write(p[:n])
-	t.there += int64(n)
+	t.written += int64(n)
 	if err != nil {
-		return &FinalError{spaceError(err, t.path, t.want.Size-t.there)}
+		return &FinalError{spaceError(err, t.path, t.want.Size-t.written)}
 	}
 	t.report()
 	return nil
@@ -280,20 +273,20 @@ func (t *transfer) write(p []byte) error {
 
 func (t *transfer) report() {
 	if t.Progress != nil {
-		t.Progress(t.there)
+		t.Progress(t.written)
 	}
 }
 
-// drop removes what has come.
+// drop removes the partial download.
 func (t *transfer) drop() error {
-	t.there = 0
+	t.written = 0
 	if err := os.Remove(t.file.Name()); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
-// publish gives the file its name.
+// publish renames the completed file to its destination.
 func (t *transfer) publish() error {
 	if !t.Volatile {
 		if err := t.file.Sync(); err != nil {
@@ -306,20 +299,5 @@ func (t *transfer) publish() error {
 	if t.Volatile {
 		return nil
 	}
-	return syncDir(filepath.Dir(t.path))
-}
-
-// syncDir makes a rename in dir durable, as far as the system can.
-func syncDir(dir string) error {
-	if runtime.GOOS == "windows" {
-		return nil
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	if err := d.Sync(); err != nil && !errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, syscall.EINVAL) {
-		return errors.Join(err, d.Close())
-	}
-	return d.Close()
+	return fsutil.SyncDir(filepath.Dir(t.path))
 }

@@ -13,15 +13,14 @@ import (
 	"os"
 )
 
-// File says which bytes a file must have.
+// File describes the expected size in bytes and the digest of a download.
 type File struct {
-	Size int64 // in bytes
-	// Sum is the SHA-256 of the bytes, or the name by which git knows them as a blob: 20 bytes, of
-	// a SHA-1 over a header and the bytes. Empty leaves it to who reads the file to check it.
+	Size int64
+	// Sum is a SHA-256 digest or a 20-byte Git blob ID. If it is empty, only the size is verified.
 	Sum []byte
 }
 
-// check refuses a File that names nothing.
+// check validates the size and the digest length.
 func (f File) check() error {
 	switch len(f.Sum) {
 	case 0, sha1.Size, sha256.Size:
@@ -33,20 +32,20 @@ func (f File) check() error {
 		f.Size, len(f.Sum))
 }
 
-// hash begins the digest of the file's kind.
+// hash returns a new hash of the kind that Sum uses.
 func (f File) hash() hash.Hash {
 	switch len(f.Sum) {
 	case sha256.Size:
 		return sha256.New()
 	case sha1.Size:
 		h := sha1.New()
-		fmt.Fprintf(h, "blob %d\x00", f.Size) // a hash's Write never fails
+		fmt.Fprintf(h, "blob %d\x00", f.Size)
 		return h
 	}
 	return unchecked{}
 }
 
-// unchecked is the hash of a File without one.
+// unchecked is a no-op hash for a File without a digest.
 type unchecked struct{}
 
 func (unchecked) Write(p []byte) (int, error) { return len(p), nil }
@@ -64,7 +63,7 @@ func (f File) mismatch(sum []byte) error {
 		f.Size, hex.EncodeToString(sum), hex.EncodeToString(f.Sum))}
 }
 
-// Is reports whether the file at path has these bytes. It is false where there is none.
+// Is reports whether the file at path exists and matches f.
 func (f File) Is(path string) (bool, error) {
 	if err := f.check(); err != nil {
 		return false, err

@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// lockPoll is the time between two attempts to lock a file that another process has.
+// lockPoll is the interval between attempts to acquire a lock.
 const lockPoll = 50 * time.Millisecond
 
-// errLocked means that another process has a file.
-var errLocked = errors.New("another process has it")
+// errLocked indicates that another process holds the lock.
+var errLocked = errors.New("locked by another process")
 
-// Lock opens the file at path, creates it if there is none, and locks it until it is closed; a
-// shared lock goes with others of its kind. While another process has it, Lock waits: it calls
-// waiting once, if that is set, and gives up when ctx ends. A file system that has no locks does
-// without. The locks are flock's, as those of Python's filelock.
+// Lock opens or creates the file at path and holds a shared or exclusive lock until it is closed.
+// If the lock is busy, Lock calls waiting once, if set, and blocks until ctx is done. It uses
+// flock(2), like Python's filelock, and proceeds without a lock on file systems that do not support
+// it.
 func Lock(ctx context.Context, path string, shared bool, waiting func()) (*os.File, error) {
 	for {
 		f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o666)
@@ -40,7 +40,7 @@ func Lock(ctx context.Context, path string, shared bool, waiting func()) (*os.Fi
 		if err == nil && isAt(f, path) {
 			return f, nil
 		}
-		// Whoever had it has removed or renamed it: lock the one that is there now.
+		// The previous holder removed or renamed the file, so lock the new one.
 		if err := errors.Join(err, f.Close()); err != nil {
 			return nil, err
 		}

@@ -6,8 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// freeSpace is how many bytes the disk of a directory has left for this user; -1 if that is not
-// known.
+// freeSpace returns the bytes available in dir, or -1 if unknown.
 func freeSpace(dir string) int64 {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil || s.Blocks == 0 {

@@ -2,5 +2,5 @@
 
 package download
 
-// freeSpace is not known here.
+// freeSpace is not implemented on this platform.
 func freeSpace(string) int64 { return -1 }

@@ -1,6 +1,5 @@
-// Package guard keeps what users name from stopping or ending a process that serves others: it
-// opens regular files only, since a named pipe or a device may block for ever, and knows how much
-// memory is free.
+// Package fsutil provides atomic writes and safe reads of user-supplied paths. Reads accept only
+// regular files that fit in memory, because a named pipe or device could block or exhaust a server.
 package fsutil
 
 import (
@@ -14,7 +13,7 @@ import (
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
-// Open opens a regular file for reading. It does not wait for the other end of a named pipe.
+// Open opens a regular file for reading. It never blocks on a named pipe.
 func Open(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
@@ -31,7 +30,7 @@ func Open(path string) (*os.File, error) {
 	return f, nil
 }
 
-// ReadFile reads a regular file that fits into the free memory.
+// ReadFile reads a regular file that fits in the available memory.
 func ReadFile(path string) ([]byte, error) {
 	f, err := Open(path)
 	if err != nil {
@@ -44,8 +43,7 @@ func ReadFile(path string) ([]byte, error) {
 	return io.ReadAll(f)
 }
 
-// DirFS is os.DirFS without files that are not regular, or are larger than the free memory: its
-// users read them whole.
+// DirFS is like os.DirFS, but rejects special files and files larger than the available memory.
 func DirFS(dir string) fs.FS { return dirFS{os.DirFS(dir), dir} }
 
 type dirFS struct {
@@ -74,14 +72,14 @@ func (d dirFS) Open(name string) (fs.File, error) {
 	return f, nil
 }
 
-// Stat implements fs.StatFS, which opens nothing.
+// Stat implements fs.StatFS without opening the file.
 func (d dirFS) Stat(name string) (fs.FileInfo, error) { return fs.Stat(d.FS, name) }
 
 func checkRegular(path string, info fs.FileInfo) error {
 	if info.Mode().IsRegular() {
 		return nil
 	}
-	kind := "no regular file"
+	kind := "a special file"
 	switch mode := info.Mode(); {
 	case mode.IsDir():
 		kind = "a directory"

@@ -1,3 +1,4 @@
+// Package redact keeps file contents out of the error messages that remote clients receive.
 package redact
 
 import (
@@ -7,18 +8,18 @@ import (
 	"syscall"
 )
 
-// ContentsError is an error about what a file holds. Its text may quote the file, and so is for
-// those who may read it: others get what Withhold leaves.
+// ContentsError is an error whose message may quote a file. Use Message before sending it to a
+// remote client.
 type ContentsError struct {
-	At  string // what was read: a file, or a line of it
+	At  string // At is the file name, optionally with a line number.
 	Err error
 }
 
 func (e *ContentsError) Error() string { return e.Err.Error() }
 func (e *ContentsError) Unwrap() error { return e.Err }
 
-// Contents marks an error as one about what a file holds; nil stays nil. An error that is marked
-// already knows better what was read.
+// Contents wraps a non-nil error in a ContentsError. If err already contains one, its more precise
+// location is kept.
 func Contents(at string, err error) error {
 	if err == nil {
 		return nil
@@ -29,14 +30,14 @@ func Contents(at string, err error) error {
 	return &ContentsError{at, err}
 }
 
-// Message is the text of an error without what a ContentsError may quote. That a file cannot be
-// opened, and why, stays.
+// Message returns the message of err with any ContentsError replaced by its location. Operating
+// system errors and SafeErrors are preserved.
 func Message(err error) string {
 	c, ok := errors.AsType[*ContentsError](err)
 	if !ok {
 		return err.Error()
 	}
-	public := c.At + " cannot be used, and the log of the process that has read it says why"
+	public := c.At + " is invalid; see the log of the process that read it for details"
 	if r, ok := errors.AsType[SafeError](c.Err); ok {
 		public = c.At + ": " + string(r)
 	} else if errno, ok := errors.AsType[syscall.Errno](c.Err); ok {
@@ -51,7 +52,7 @@ func Message(err error) string {
 	return before + public + after
 }
 
-// SafeError is why this package does not read a file. It quotes nothing.
+// SafeError is an error that quotes no file contents and needs no redaction.
 type SafeError string
 
 func (r SafeError) Error() string { return string(r) }

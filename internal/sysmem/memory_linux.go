@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limits are the bytes that each bound on this process's memory leaves.
+// limits returns the bytes remaining under each memory limit.
 func limits() (list []int64) {
 	if data, err := os.ReadFile("/proc/meminfo"); err == nil {
 		if kib, ok := fieldOf(string(data), "MemAvailable:"); ok {
@@ -17,7 +17,7 @@ func limits() (list []int64) {
 		}
 	}
 
-	// The control group of cgroup v2: its page cache counts as free, as in MemAvailable.
+	// For cgroup v2, the inactive page cache counts as free, as it does in MemAvailable.
 	if data, err := os.ReadFile("/proc/self/cgroup"); err == nil {
 		_, group, _ := strings.Cut(string(data), "0::")
 		group, _, _ = strings.Cut(group, "\n")
@@ -36,7 +36,7 @@ func limits() (list []int64) {
 		}
 	}
 
-	// The address space (ulimit -v). Go maps more of it than it uses.
+	// The address space limit (ulimit -v) applies to mapped memory, even if it is unused.
 	var r unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_AS, &r) == nil && r.Cur < 1<<62 {
 		if data, err := os.ReadFile("/proc/self/statm"); err == nil {
@@ -49,13 +49,13 @@ func limits() (list []int64) {
 	return list
 }
 
-// Resident is how many bytes of this process are resident; 0 where that is not known.
+// Resident returns the resident set size in bytes, or 0 if unknown.
 func Resident() int64 {
 	data, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
 		return 0
 	}
-	f := strings.Fields(string(data)) // of proc(5): size, resident, ...
+	f := strings.Fields(string(data)) // See proc(5).
 	if len(f) < 2 {
 		return 0
 	}
@@ -63,7 +63,7 @@ func Resident() int64 {
 	return pages * int64(os.Getpagesize())
 }
 
-// fieldOf is the number after a name in lines of names and numbers.
+// fieldOf returns the integer that follows name at the start of a line.
 func fieldOf(text, name string) (int64, bool) {
 	for line := range strings.Lines(text) {
 		if f := strings.Fields(line); len(f) > 1 && f[0] == name {
@@ -74,7 +74,7 @@ func fieldOf(text, name string) (int64, bool) {
 	return 0, false
 }
 
-// numberIn is the number in a file; a limit of "max" is none.
+// numberIn reads an integer from a file. It reports false for "max".
 func numberIn(file string) (int64, bool) {
 	data, err := os.ReadFile(file)
 	if err != nil {

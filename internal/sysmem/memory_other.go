@@ -2,8 +2,8 @@
 
 package sysmem
 
-// limits are not known here.
+// limits is not implemented on this platform.
 func limits() []int64 { return nil }
 
-// Resident is not known here.
+// Resident is not implemented on this platform and returns 0.
 func Resident() int64 { return 0 }

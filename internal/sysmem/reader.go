@@ -7,8 +7,8 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// LimitReader bounds what comes out of a compressed file by the memory that is free now, so that a
-// small file that unpacks to a huge one ends with an error.
+// LimitReader returns a reader that fails after Limit bytes, which protects against decompression
+// bombs.
 func LimitReader(r io.Reader) io.Reader { return &limitedReader{r: r, limit: Limit()} }
 
 type limitedReader struct {
@@ -20,7 +20,7 @@ type limitedReader struct {
 func (u *limitedReader) Read(p []byte) (int, error) {
 	n, err := u.r.Read(p)
 	if u.n += int64(n); u.n > u.limit {
-		return 0, redact.SafeError(fmt.Sprintf("it holds more than %.1f GB when unpacked, want at most the memory that is free",
+		return 0, redact.SafeError(fmt.Sprintf("the decompressed size exceeds the %.1f GB of available memory",
 			float64(u.limit)/1e9))
 	}
 	return n, err

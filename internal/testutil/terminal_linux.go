@@ -11,14 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Terminal is a pseudo-terminal, and the screen of who looks at it.
+// Terminal is a pseudo-terminal with a minimal screen emulator.
 type Terminal struct {
-	*os.File // for the program
+	*os.File // The program under test writes to File.
 
 	t       testing.TB
 	master  *os.File
 	columns int
-	pending []byte // the beginning of a character or a sequence
+	pending []byte // pending holds output that has not been rendered.
 
 	rows        [][]rune
 	row, column int
@@ -49,7 +49,7 @@ func NewTerminal(t testing.TB, columns int) *Terminal {
 	return s
 }
 
-// Wrap changes the number of columns, and wraps the lines that are there, as tmux does.
+// Wrap resizes the terminal and reflows its lines, as tmux does.
 func (s *Terminal) Wrap(columns int) {
 	s.t.Helper()
 	s.Read()
@@ -78,10 +78,10 @@ func (s *Terminal) resize(columns int) {
 // sequence is a control sequence or a character.
 var sequence = regexp.MustCompile("^(?:\x1b\\[[0-9;?]*[A-Za-z]|[^\x1b])")
 
-// Read takes in what the program has written, which is at most a few kilobytes.
+// Read renders the program's pending output, which must not exceed a few kilobytes.
 func (s *Terminal) Read() {
 	s.t.Helper()
-	// What the program has written is here already: an own mark after it ends the reading.
+	// A sentinel marks the end of the pending output.
 	const mark = "\x1b[99z"
 	if _, err := s.WriteString(mark); err != nil {
 		s.t.Fatal(err)
@@ -96,7 +96,7 @@ func (s *Terminal) Read() {
 	for rest := string(s.pending); rest != ""; {
 		next := sequence.FindString(rest)
 		if next == "" {
-			s.t.Fatalf("found %q, want a control sequence that a line needs", rest)
+			s.t.Fatalf("unsupported control sequence at %q", rest)
 		}
 		s.show(next)
 		rest = rest[len(next):]
@@ -104,7 +104,7 @@ func (s *Terminal) Read() {
 	s.pending = nil
 }
 
-// show does what a terminal does with a character or a control sequence.
+// show renders one character or control sequence.
 func (s *Terminal) show(next string) {
 	switch next {
 	case "\r":
@@ -120,7 +120,7 @@ func (s *Terminal) show(next string) {
 		s.rows = s.rows[:s.row+1]
 	default:
 		if strings.HasPrefix(next, "\x1b") {
-			return // colors, and the mark
+			return // Colors and the sentinel are ignored.
 		}
 		if s.column == s.columns {
 			s.column = 0
@@ -142,7 +142,7 @@ func (s *Terminal) down() {
 	}
 }
 
-// Lines are the lines on the screen that have any text.
+// Lines returns the non-empty lines on the screen.
 func (s *Terminal) Lines() (lines []string) {
 	s.t.Helper()
 	s.Read()

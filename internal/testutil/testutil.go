@@ -1,4 +1,4 @@
-// Package testutil has helpers that the tests of the programs share. Their errors end the test.
+// Package testutil provides shared test helpers. They fail the test on error.
 package testutil
 
 import (
@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// ReadFile returns the contents of the file whose path the parts make up.
+// ReadFile returns the contents of the file at the joined path.
 func ReadFile(t testing.TB, parts ...string) []byte {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(parts...))
@@ -22,7 +22,7 @@ func ReadFile(t testing.TB, parts ...string) []byte {
 	return data
 }
 
-// WriteFile writes the file at once: whoever reads it meanwhile gets the old contents or the new.
+// WriteFile replaces a file atomically.
 func WriteFile(t testing.TB, path string, data []byte) {
 	t.Helper()
 	if err := os.WriteFile(path+".new", data, 0o600); err != nil {
@@ -33,7 +33,7 @@ func WriteFile(t testing.TB, path string, data []byte) {
 	}
 }
 
-// RemoveFile removes the file whose path the parts make up.
+// RemoveFile removes the file at the joined path.
 func RemoveFile(t testing.TB, parts ...string) {
 	t.Helper()
 	if err := os.Remove(filepath.Join(parts...)); err != nil {
@@ -41,7 +41,7 @@ func RemoveFile(t testing.TB, parts ...string) {
 	}
 }
 
-// Listen returns a listener on a free port of loopback, which is closed when the test ends.
+// Listen returns a listener on a free loopback port. It is closed when the test ends.
 func Listen(t testing.TB) net.Listener {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -52,7 +52,7 @@ func Listen(t testing.TB) net.Listener {
 	return l
 }
 
-// Output collects what is written to it. Any goroutine may write and read it.
+// Output is a buffer that is safe for concurrent use.
 type Output struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
@@ -65,14 +65,14 @@ func (o *Output) Write(p []byte) (int, error) {
 	return o.buf.Write(p)
 }
 
-// String is everything that has been written so far.
+// String returns the buffer's contents.
 func (o *Output) String() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.buf.String()
 }
 
-// Reset forgets everything that has been written so far.
+// Reset empties the buffer.
 func (o *Output) Reset() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -177,7 +177,7 @@ func nextCommands(s job.Settings, sum Summary) []string {
 		name := strings.ReplaceAll(s.Task, ",", "+")
 		list = append(list, slices.Concat([]string{dpt, "serve"}, model, []string{"--prompt", name + "=" + sum.Prompt}))
 	}
-	if len(s.Descriptions) == 0 { // another task that the data may have
+	if len(s.TaskConfigs) == 0 { // another task that the data may have
 		list = append(list, slices.Concat([]string{dpt, "train", "--task", otherTask(s.Task)}, model, data,
 			startFlags(s, sum)))
 	}
@@ -190,7 +190,7 @@ func nextCommands(s job.Settings, sum Summary) []string {
 
 // fieldFlags ask dpt predict about a row of the first task; nil if it has a field that is no flag.
 func fieldFlags(s job.Settings) (flags []string) {
-	tasks, err := job.ParseTasks(s.Task, s.Descriptions...)
+	tasks, err := job.ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
 		return nil
 	}

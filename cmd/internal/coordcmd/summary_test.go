@@ -53,7 +53,7 @@ func TestSummary(t *testing.T) {
 // What comes next are commands that run as they are, but for the texts of a question.
 func TestNextCommands(t *testing.T) {
 	own := job.DefaultSettings()
-	own.Task, own.Data, own.Descriptions = "reviews", "data", []dataset.Description{{
+	own.Task, own.Data, own.TaskConfigs = "reviews", "data", []dataset.TaskConfig{{
 		Name:   "reviews",
 		Source: "{text} {stars}",
 		Answer: "mood",

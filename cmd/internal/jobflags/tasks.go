@@ -11,8 +11,8 @@ import (
 
 // Tasks are those of a --task flag.
 type Tasks struct {
-	Names        string                // with commas between them
-	Descriptions []dataset.Description // of those that are not embedded
+	Names       string               // with commas between them
+	TaskConfigs []dataset.TaskConfig // of those that are not embedded
 	// Dir is the first description's directory if all tasks have one, else "": the data lie there
 	// unless --data says where.
 	Dir string
@@ -26,7 +26,7 @@ func ReadTasks(list string) (t Tasks, err error) {
 	for _, name := range strings.Split(list, ",") {
 		name = strings.TrimSpace(name)
 		if strings.EqualFold(filepath.Ext(name), ".toml") {
-			d, err := dataset.ReadDescription(name)
+			d, err := dataset.ReadTaskConfig(name)
 			if err != nil {
 				return t, err
 			}
@@ -34,7 +34,7 @@ func ReadTasks(list string) (t Tasks, err error) {
 				t.Dir = filepath.Dir(name)
 			}
 			files++
-			t.Descriptions = append(t.Descriptions, d)
+			t.TaskConfigs = append(t.TaskConfigs, d)
 			name = d.Name
 		}
 		names = append(names, name)
@@ -48,7 +48,7 @@ func ReadTasks(list string) (t Tasks, err error) {
 }
 
 // List returns the tasks, in their order.
-func (t Tasks) List() ([]dataset.Task, error) { return job.ParseTasks(t.Names, t.Descriptions...) }
+func (t Tasks) List() ([]dataset.Task, error) { return job.ParseTasks(t.Names, t.TaskConfigs...) }
 
 // readTasks puts the descriptions of --task into the settings, and checks that they have
 // --template.
@@ -69,7 +69,7 @@ func (f *Flags) readTasks() error {
 			return f.cmd.Usagef("--template %s: %s", f.settings.Template, err)
 		}
 	}
-	f.settings.Task, f.settings.Descriptions = t.Names, t.Descriptions
+	f.settings.Task, f.settings.TaskConfigs = t.Names, t.TaskConfigs
 	if t.Dir != "" && f.settings.Data == "" {
 		f.settings.Data = t.Dir
 	}

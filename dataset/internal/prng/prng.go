@@ -1,15 +1,12 @@
-// Package prng draws the random numbers that decide which examples are seen and when. The committed
-// result of a training job depends on them, so their bits are part of the format of a job and must
-// never change, whatever Go version or platform runs it:
+// Package prng generates the random numbers that determine the data order. Training results depend
+// on them, so the output must be identical on every platform and Go version:
 //
-//   - The generator is ChaCha8 as math/rand/v2 implements it, which follows the fixed C2SP
-//     chacha8rand specification.
-//   - Its 32-byte key is the SHA-256 of the domain's length (8 bytes, little endian), the domain,
-//     and each word (8 bytes, little endian). Distinct domains give unrelated streams.
-//   - A number below n is the high half of the 128-bit product of a 64-bit output and n, with the
-//     outputs rejected that would favour some numbers (Lemire's method). It is written out here
-//     since the standard library does not promise its own.
-//   - A permutation is Fisher-Yates from the last place down.
+//   - The generator is ChaCha8, as fixed by the C2SP chacha8rand specification.
+//   - The key is the SHA-256 of the domain's length, the domain and each word, with integers
+//     encoded as 8 little-endian bytes.
+//   - Bounded integers use Lemire's method, implemented here because the standard library does not
+//     guarantee its algorithm.
+//   - Permutations use the descending Fisher-Yates shuffle.
 package prng
 
 import (
@@ -19,13 +16,12 @@ import (
 	"math/rand/v2"
 )
 
-// Source is one stream of random numbers. It is for one goroutine.
+// Source is a stream of random numbers. It is not safe for concurrent use.
 type Source struct {
 	chacha *rand.ChaCha8
 }
 
-// New returns the stream of a domain and its words. The words are numbers such as a seed and an
-// epoch.
+// New returns the stream keyed by a domain and by words such as a seed and an epoch.
 func New(domain string, words ...uint64) *Source {
 	key := make([]byte, 0, 8+len(domain)+8*len(words))
 	key = binary.LittleEndian.AppendUint64(key, uint64(len(domain)))
@@ -39,7 +35,7 @@ func New(domain string, words ...uint64) *Source {
 // IntN returns a uniform random number in [0, n). It panics unless n > 0.
 func (s *Source) IntN(n int) int {
 	if n <= 0 {
-		panic("prng: IntN of a number that is not positive")
+		panic("prng: IntN argument must be positive")
 	}
 	bound := uint64(n)
 	hi, lo := bits.Mul64(s.chacha.Uint64(), bound)

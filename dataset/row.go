@@ -50,7 +50,7 @@ func (t Task) Fields(tmpl Template) ([]string, error) {
 	if t.spec.rules.fields != nil {
 		return slices.Clone(t.spec.rules.fields), nil
 	}
-	return t.spec.wordings[tmpl].source.fields(), nil
+	return t.spec.templates[tmpl].source.fields(), nil
 }
 
 // Source renders the encoder input for a row exactly as in training. The row needs only the fields
@@ -65,7 +65,7 @@ func (t Task) Source(tmpl Template, row Row) (string, error) {
 		return "", err
 	}
 	b := newBuilder(t.spec, tmpl, splitTest)
-	b.asking = true
+	b.inference = true
 	o := row.object()
 	b.parse(o)
 	if !o.ok() {

@@ -11,13 +11,13 @@ import (
 
 // TaskConfigs is the canonical JSON array of a job's custom task configs, without file locations.
 // It is empty if all tasks are built in.
-type Descriptions string
+type TaskConfigs string
 
-func describe(tasks []dataset.Task) Descriptions {
-	var list []dataset.Description
+func describe(tasks []dataset.Task) TaskConfigs {
+	var list []dataset.TaskConfig
 	for _, t := range tasks {
 		if !t.Embedded() {
-			d := t.Description()
+			d := t.Config()
 			d.Files = nil
 			list = append(list, d)
 		}
@@ -29,11 +29,11 @@ func describe(tasks []dataset.Task) Descriptions {
 	if err != nil {
 		panic(fmt.Sprintf("job: marshal task configs: %v", err))
 	}
-	return Descriptions(data)
+	return TaskConfigs(data)
 }
 
 // String returns a digest of the configs for use in messages.
-func (d Descriptions) String() string {
+func (d TaskConfigs) String() string {
 	if d == "" {
 		return "none"
 	}
@@ -41,7 +41,7 @@ func (d Descriptions) String() string {
 }
 
 // MarshalJSON implements json.Marshaler.
-func (d Descriptions) MarshalJSON() ([]byte, error) {
+func (d TaskConfigs) MarshalJSON() ([]byte, error) {
 	if d == "" {
 		return []byte("null"), nil
 	}
@@ -49,8 +49,8 @@ func (d Descriptions) MarshalJSON() ([]byte, error) {
 }
 
 // UnmarshalJSON implements json.Unmarshaler. It normalizes white space.
-func (d *Descriptions) UnmarshalJSON(data []byte) error {
-	var list []dataset.Description
+func (d *TaskConfigs) UnmarshalJSON(data []byte) error {
+	var list []dataset.TaskConfig
 	if err := json.Unmarshal(data, &list); err != nil {
 		return err
 	}
@@ -62,15 +62,15 @@ func (d *Descriptions) UnmarshalJSON(data []byte) error {
 	if err := json.Compact(&compact, data); err != nil {
 		return err
 	}
-	*d = Descriptions(compact.String())
+	*d = TaskConfigs(compact.String())
 	return nil
 }
 
 // Tasks returns the job's tasks.
 func (s Spec) Tasks() ([]dataset.Task, error) {
-	var list []dataset.Description
-	if s.Descriptions != "" {
-		if err := json.Unmarshal([]byte(s.Descriptions), &list); err != nil {
+	var list []dataset.TaskConfig
+	if s.TaskConfigs != "" {
+		if err := json.Unmarshal([]byte(s.TaskConfigs), &list); err != nil {
 			return nil, fmt.Errorf("parse the job's task configs: %w", err)
 		}
 	}

@@ -19,10 +19,10 @@ const maxStarts = 2
 // noteStart records a load attempt. It returns an error if maxStarts earlier attempts crashed the
 // process. c.mu must be held.
 func (c *Cache) noteStart(id string) error {
-	if c.Notes == "" {
+	if c.CrashLog == "" {
 		return nil
 	}
-	starts, err := c.readNotes()
+	starts, err := c.readCrashLog()
 	if err != nil {
 		return err
 	}
@@ -31,20 +31,20 @@ func (c *Cache) noteStart(id string) error {
 			"the job fits in memory", n)
 	}
 	starts[id]++
-	return c.writeNotes(starts)
+	return c.writeCrashLog(starts)
 }
 
 // Survived records that loading the job completed, successfully or not, without a crash.
 func (c *Cache) Survived(id string) {
-	if c.Notes == "" {
+	if c.CrashLog == "" {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	starts, err := c.readNotes()
-	if _, there := starts[id]; err == nil && there {
+	starts, err := c.readCrashLog()
+	if _, exists := starts[id]; err == nil && exists {
 		delete(starts, id)
-		err = c.writeNotes(starts)
+		err = c.writeCrashLog(starts)
 	}
 	if err != nil {
 		c.Logger.Warn("failed to update the crash log", "reason", err)
@@ -52,9 +52,9 @@ func (c *Cache) Survived(id string) {
 }
 
 // readCrashLog returns the number of incomplete load attempts by job ID.
-func (c *Cache) readNotes() (map[string]int, error) {
+func (c *Cache) readCrashLog() (map[string]int, error) {
 	starts := map[string]int{}
-	data, err := os.ReadFile(c.Notes)
+	data, err := os.ReadFile(c.CrashLog)
 	if errors.Is(err, fs.ErrNotExist) {
 		return starts, nil
 	}
@@ -67,10 +67,10 @@ func (c *Cache) readNotes() (map[string]int, error) {
 	return starts, nil
 }
 
-func (c *Cache) writeNotes(starts map[string]int) error {
+func (c *Cache) writeCrashLog(starts map[string]int) error {
 	data, err := json.Marshal(starts)
 	if err != nil {
 		return fmt.Errorf("encode crash log: %w", err)
 	}
-	return fsutil.WriteFileAtomic(c.Notes, data)
+	return fsutil.WriteFileAtomic(c.CrashLog, data)
 }

@@ -23,7 +23,7 @@ labels = [
 // newTask makes a task of a description in TOML.
 func newTask(t testing.TB, text string) Task {
 	t.Helper()
-	d, err := ParseDescription([]byte(text))
+	d, err := ParseTaskConfig([]byte(text))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +136,7 @@ func TestDescriptionRefuses(t *testing.T) {
 		if text == sentiment {
 			t.Errorf("change %q changes nothing", change)
 		}
-		d, err := ParseDescription([]byte(text))
+		d, err := ParseTaskConfig([]byte(text))
 		if err == nil {
 			_, err = NewTask(d)
 		}
@@ -152,7 +152,7 @@ func TestPromptDescribesItsTasks(t *testing.T) {
 	mine := newTask(t, sentiment)
 	tasks, tmpl, err := DescribedTasks(DescribeTasks([]Task{lookup(t, "wsc"), mine}, DPT))
 	if err != nil || tmpl != DPT || len(tasks) != 2 || tasks[0] != lookup(t, "wsc") ||
-		tasks[1].Description().Digest() != mine.Description().Digest() {
+		tasks[1].Config().Digest() != mine.TaskConfig().Digest() {
 		t.Errorf("tasks are %v, template %q, error %v", tasks, tmpl, err)
 	}
 	tasks, tmpl, err = DescribedTasks(map[string]string{"task": "cb,rte", "template": "t5"})
@@ -178,7 +178,7 @@ func TestReadDescription(t *testing.T) {
 	if err := os.WriteFile(path, []byte(sentiment+"x = 1"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ReadDescription(path); err == nil || !strings.Contains(err.Error(), path+": unknown key") {
+	if _, err := ReadTaskConfig(path); err == nil || !strings.Contains(err.Error(), path+": unknown key") {
 		t.Errorf("error is %v, want one that names the file", err)
 	}
 }
@@ -186,19 +186,19 @@ func TestReadDescription(t *testing.T) {
 // FuzzParseDescription: a description that is accepted makes a task that travels in a prompt.
 func FuzzParseDescription(f *testing.F) {
 	f.Add([]byte(sentiment))
-	entries, err := descriptions.ReadDir("tasks")
+	entries, err := configs.ReadDir("tasks")
 	if err != nil {
 		f.Fatal(err)
 	}
 	for _, e := range entries {
-		data, err := descriptions.ReadFile("tasks/" + e.Name())
+		data, err := configs.ReadFile("tasks/" + e.Name())
 		if err != nil {
 			f.Fatal(err)
 		}
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		d, err := ParseDescription(data)
+		d, err := ParseTaskConfig(data)
 		if err != nil {
 			if strings.ContainsAny(err.Error(), "\r\n") {
 				t.Errorf("error is not one line: %q", err)
@@ -210,7 +210,7 @@ func FuzzParseDescription(f *testing.F) {
 			return // another task's name
 		}
 		back, _, err := DescribedTasks(DescribeTasks([]Task{task}, DPT))
-		if err != nil || back[0].Description().Digest() != task.Description().Digest() {
+		if err != nil || back[0].Config().Digest() != task.TaskConfig().Digest() {
 			t.Errorf("%s comes back as %v, %v", data, back, err)
 		}
 	})

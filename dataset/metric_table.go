@@ -29,7 +29,7 @@ const (
 
 // metricTable holds the supported metrics. f1 and em have one variant for classification and one
 // for free text.
-var measures = map[string][]metric{
+var metricTable = map[string][]metric{
 	"accuracy": {{heading: "Acc.", needs: classes, compute: func(s *Split, p []string) float64 {
 		return s.accuracy(s.classesOf(p))
 	}}},
@@ -42,7 +42,7 @@ var measures = map[string][]metric{
 	},
 	"f1a": {{heading: "F1", needs: twoClasses, compute: answerF1}},
 	"em": {
-		{heading: "EM", needs: classes, compute: groupsRight},
+		{heading: "EM", needs: classes, compute: groupExactMatch},
 		{heading: "EM", needs: freeText, compute: squadExact},
 	},
 	"rouge1": {{heading: "R-1", needs: freeText, compute: rouge(rougeN(1))}},
@@ -52,15 +52,15 @@ var measures = map[string][]metric{
 }
 
 // MetricNames lists the metrics that a task config may use.
-func MetricNames() []string { return slices.Sorted(maps.Keys(measures)) }
+func MetricNames() []string { return slices.Sorted(maps.Keys(metricTable)) }
 
 // lookupMetric returns the variant of the named metric that applies to the task.
 func lookupMetric(name string, s *spec) (metric, error) {
-	variants, ok := measures[name]
+	variants, ok := metricTable[name]
 	if !ok {
 		return metric{}, fmt.Errorf("unknown metric %s, want one of %s", clip(name), strings.Join(MetricNames(), ", "))
 	}
-	labels := len(s.Description.Labels)
+	labels := len(s.TaskConfig.Labels)
 	for _, m := range variants {
 		fits := m.needs == anything ||
 			m.needs == classes && s.classifies() ||
@@ -82,7 +82,7 @@ func lookupMetric(name string, s *spec) (metric, error) {
 func macroF1(s *Split, predictions []string) float64 {
 	classes := s.classesOf(predictions)
 	var sum float64
-	n := len(s.Task.spec.Description.Labels)
+	n := len(s.Task.spec.TaskConfig.Labels)
 	for c := range n {
 		sum += s.f1(classes, c)
 	}
@@ -103,7 +103,7 @@ func answerF1(s *Split, predictions []string) float64 {
 
 // groupExactMatch returns the percentage of groups, such as MultiRC questions, whose examples are
 // all correct. An ungrouped example forms its own group.
-func groupsRight(s *Split, predictions []string) float64 {
+func groupExactMatch(s *Split, predictions []string) float64 {
 	wrong := map[string]bool{}
 	for i, c := range s.classesOf(predictions) {
 		e := s.Eval[i]

@@ -3,11 +3,11 @@ package job
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -31,16 +31,16 @@ func (s Settings) CheckFiles() error {
 	if err != nil {
 		return err
 	}
-	tasks, err := ParseTasks(s.Task, s.Descriptions...)
+	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
 		return err
 	}
 	for _, task := range tasks {
-		there, err := dataset.HasSplit(data, task, "train")
+		exists, err := dataset.HasSplit(data, task, "train")
 		if err != nil {
 			return errors.New(redact.Message(err))
 		}
-		if !there {
+		if !exists {
 			return fmt.Errorf("data directory %s has no training split of task %s, want it in a directory %s",
 				s.Data, task.Name(), task.Dir())
 		}
@@ -54,22 +54,14 @@ func wantFile(what, path, file string) error {
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s %s: %w", what, path, plainCause(err))
+		return fmt.Errorf("%s %s: %w", what, path, fsutil.StripPath(err))
 	case file == "":
 		return nil
 	case !info.IsDir():
 		return fmt.Errorf("%s %s is a file, want a directory with %s", what, path, file)
 	}
 	if _, err := os.Stat(filepath.Join(path, file)); err != nil {
-		return fmt.Errorf("%s %s: %s: %w", what, path, file, plainCause(err))
+		return fmt.Errorf("%s %s: %s: %w", what, path, file, fsutil.StripPath(err))
 	}
 	return nil
-}
-
-// plainCause is a file system's error without its operation and path.
-func plainCause(err error) error {
-	if e, ok := err.(*fs.PathError); ok {
-		return e.Err
-	}
-	return err
 }

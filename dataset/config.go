@@ -19,7 +19,7 @@ import (
 // TaskConfig defines a task: how a row becomes a source and a target, and how predictions are
 // scored. It is stored as TOML in files and as JSON in adapter metadata, with the same keys. The
 // configs of the SuperGLUE tasks are in the tasks directory.
-type Description struct {
+type TaskConfig struct {
 	// Name identifies the task. It may contain letters, digits, "-" and "_".
 	Name string `toml:"name" json:"name"`
 	// Title is the display name and the name of the task's data directory. It defaults to Name.
@@ -44,7 +44,7 @@ type Description struct {
 	Files map[string]string `toml:"files" json:"files,omitempty"`
 	// Templates holds alternative formats by name. The top-level Source and Labels form the
 	// template "dpt".
-	Templates map[Template]Wording `toml:"templates" json:"templates,omitempty"`
+	Templates map[Template]TemplateConfig `toml:"templates" json:"templates,omitempty"`
 }
 
 // Label is a class. In TOML, a plain string sets all three fields.
@@ -55,7 +55,7 @@ type Label struct {
 }
 
 // TemplateConfig is an alternative text format for a task.
-type Wording struct {
+type TemplateConfig struct {
 	Source string `toml:"source" json:"source"`
 	// Targets overrides the targets of the task's labels, in the same order.
 	Targets []string `toml:"targets" json:"targets,omitempty"`
@@ -92,26 +92,26 @@ func (l *Label) UnmarshalTOML(value any) error {
 }
 
 // maxTaskConfig is the size limit of a task config in bytes.
-const maxDescription = 1 << 20
+const maxTaskConfig = 1 << 20
 
 // ReadTaskConfig reads and validates a TOML task config.
-func ReadDescription(path string) (Description, error) {
+func ReadTaskConfig(path string) (TaskConfig, error) {
 	data, err := fsutil.ReadFile(path)
 	if err != nil {
-		return Description{}, fmt.Errorf("read task config: %w", err)
+		return TaskConfig{}, fmt.Errorf("read task config: %w", err)
 	}
-	d, err := ParseDescription(data)
+	d, err := ParseTaskConfig(data)
 	if err != nil {
-		return Description{}, redact.Contents(path, fmt.Errorf("%s: %w", path, err))
+		return TaskConfig{}, redact.Contents(path, fmt.Errorf("%s: %w", path, err))
 	}
 	return d, nil
 }
 
 // ParseTaskConfig parses and validates a TOML task config and applies its defaults.
-func ParseDescription(data []byte) (Description, error) {
-	var d Description
-	if len(data) > maxDescription {
-		return d, fmt.Errorf("task config has %d bytes, want at most %d", len(data), maxDescription)
+func ParseTaskConfig(data []byte) (TaskConfig, error) {
+	var d TaskConfig
+	if len(data) > maxTaskConfig {
+		return d, fmt.Errorf("task config has %d bytes, want at most %d", len(data), maxTaskConfig)
 	}
 	meta, err := toml.Decode(string(data), &d)
 	if err != nil {
@@ -131,7 +131,7 @@ func ParseDescription(data []byte) (Description, error) {
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
 
 // complete applies the defaults and validates the config.
-func (d Description) complete() (Description, error) {
+func (d TaskConfig) complete() (TaskConfig, error) {
 	if d.Name == "" || strings.Trim(d.Name, nameCharacters) != "" || len(d.Name) > 64 {
 		return d, fmt.Errorf("name is %s, want 1 to 64 letters, digits, - and _", clip(d.Name))
 	}
@@ -172,13 +172,13 @@ func (d Description) complete() (Description, error) {
 const nameCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 
 // Digest returns the SHA-256 of the config, excluding file locations.
-func (d Description) Digest() [32]byte {
+func (d TaskConfig) Digest() [32]byte {
 	d.Files = nil
 	return sha256.Sum256(d.encode())
 }
 
 // encode returns the canonical JSON encoding.
-func (d Description) encode() []byte {
+func (d TaskConfig) encode() []byte {
 	data, err := json.Marshal(d)
 	if err != nil {
 		panic(fmt.Sprintf("dataset: marshal task config: %v", err))
@@ -187,8 +187,8 @@ func (d Description) encode() []byte {
 }
 
 // compile builds a spec from a config whose defaults have been applied.
-func compile(d Description) (*spec, error) {
-	s := &spec{Description: d, wordings: map[Template]*wording{}}
+func compile(d TaskConfig) (*spec, error) {
+	s := &spec{TaskConfig: d, templates: map[Template]*compiledTemplate{}}
 	if d.Rules != "" {
 		r, ok := rules[d.Rules]
 		if !ok {
@@ -204,7 +204,7 @@ func compile(d Description) (*spec, error) {
 			return nil, fmt.Errorf("duplicate label %s", clip(l.Data))
 		}
 	}
-	wordings := map[Template]Wording{DPT: {d.Source, targets}}
+	templates := map[Template]TemplateConfig{DPT: {d.Source, targets}}
 	for name, w := range d.Templates {
 		if name == DPT || name == "" || strings.Trim(string(name), nameCharacters) != "" {
 			return nil, fmt.Errorf("template %s, want a name of letters, digits, - and _ other than %q",
@@ -213,9 +213,9 @@ func compile(d Description) (*spec, error) {
 		if w.Targets == nil {
 			w.Targets = targets
 		}
-		wordings[name] = w
+		templates[name] = w
 	}
-	for name, w := range wordings {
+	for name, w := range templates {
 		source, err := parsePattern(w.Source)
 		if err != nil {
 			return nil, fmt.Errorf("source of template %s: %w", name, err)
@@ -223,7 +223,7 @@ func compile(d Description) (*spec, error) {
 		if err := checkTargets(w.Targets, len(d.Labels)); err != nil {
 			return nil, fmt.Errorf("template %s: %w", name, err)
 		}
-		s.wordings[name] = &wording{source, w.Targets}
+		s.templates[name] = &compiledTemplate{source, w.Targets}
 	}
 	for _, name := range d.Metrics {
 		m, err := lookupMetric(name, s)
@@ -289,11 +289,11 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 		tmpl = DPT
 	}
 	if list := metadata[TasksKey]; list != "" {
-		var descriptions []Description
-		if err := json.Unmarshal([]byte(list), &descriptions); err != nil {
+		var configs []TaskConfig
+		if err := json.Unmarshal([]byte(list), &configs); err != nil {
 			return nil, "", fmt.Errorf("parse the prompt's task configs: %w", err)
 		}
-		for _, d := range descriptions {
+		for _, d := range configs {
 			t, err := NewTask(d)
 			if err != nil {
 				return nil, "", fmt.Errorf("the prompt's config for task %s: %w", clip(d.Name), err)

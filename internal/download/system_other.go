@@ -1,8 +1,0 @@
-//go:build !unix
-
-package download
-
-import "os"
-
-// lock does nothing here.
-func lock(*os.File, bool) error { return nil }
