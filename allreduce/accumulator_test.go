@@ -105,14 +105,14 @@ func TestAddRoundsOnceToTheUnit(t *testing.T) {
 
 func TestSumsAreExactInAnyOrder(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
-	const numbers, contributions = 33, 64
+	const elements, contributions = 33, 64
 	var all [contributions][]float32
-	want := make([]*big.Int, numbers)
+	want := make([]*big.Int, elements)
 	for i := range want {
 		want[i] = new(big.Int)
 	}
 	for c := range all {
-		for i := range numbers {
+		for i := range elements {
 			v := randomFloat32(rng)
 			all[c] = append(all[c], v)
 			want[i].Add(want[i], bigUnits(float64(v)))
@@ -122,10 +122,10 @@ func TestSumsAreExactInAnyOrder(t *testing.T) {
 		// A random split over a few accumulators, merged in a random order.
 		parts := make([]*Accumulator, 1+rng.IntN(5))
 		for i := range parts {
-			parts[i] = NewAccumulator(numbers)
+			parts[i] = NewAccumulator(elements)
 		}
 		for _, c := range rng.Perm(contributions) {
-			cut := rng.IntN(numbers + 1)
+			cut := rng.IntN(elements + 1)
 			p := parts[rng.IntN(len(parts))]
 			if err := errors.Join(
 				p.Add(cut, all[c][cut:], Limit(contributions)),
@@ -134,7 +134,7 @@ func TestSumsAreExactInAnyOrder(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		sum := NewAccumulator(numbers)
+		sum := NewAccumulator(elements)
 		for _, i := range rng.Perm(len(parts)) {
 			if err := sum.mergeFrom(parts[i]); err != nil {
 				t.Fatal(err)

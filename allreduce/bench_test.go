@@ -93,7 +93,7 @@ func TestMain(m *testing.M) {
 }
 
 // benchMember is a process of its own: it prints its address, reads the members, and takes
-// part in one step after another until a neighbour leaves.
+// part in one step after another until a peer leaves.
 func benchMember() error {
 	var rank Rank
 	if _, err := fmt.Sscan(os.Getenv(benchRank), &rank); err != nil {

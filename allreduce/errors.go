@@ -16,11 +16,11 @@ var ErrLeft = errors.New("the peer left the ring")
 type Action string
 
 const (
-	// Joining is connecting to a neighbour, or waiting for its stream.
+	// Joining is connecting to a peer, or waiting for its stream.
 	Joining Action = "join"
-	// Sending is sending a chunk to a neighbour, or keeping the stream to it.
+	// Sending is sending a chunk to a peer, or keeping the stream to it.
 	Sending Action = "send to"
-	// Receiving is waiting for a chunk from a neighbour.
+	// Receiving is waiting for a chunk from a peer.
 	Receiving Action = "receive from"
 )
 

@@ -216,7 +216,7 @@ func TestContextEndsTheWait(t *testing.T) {
 	// Rank 1 was idle and still learns of it.
 	<-rings[1].life.Done()
 	if peer = peerErrorOf(t, rings[1].AllReduce(ctx, 9, NewAccumulator(5))); !peer.Aborted {
-		t.Errorf("rank 1: got %v, want that a neighbour aborted", peer)
+		t.Errorf("rank 1: got %v, want that a peer aborted", peer)
 	}
 
 	expired, cancelNow := context.WithDeadline(ctx, time.Unix(0, 0))
@@ -433,7 +433,7 @@ func TestWrongUseEndsTheRing(t *testing.T) {
 			}
 			return err
 		}, "step 1 is still in progress"},
-		{"a neighbour has left", func(rings []*Ring, i int) error {
+		{"a peer has left", func(rings []*Ring, i int) error {
 			if i == 1 {
 				return rings[1].Close()
 			}
@@ -448,7 +448,7 @@ func TestWrongUseEndsTheRing(t *testing.T) {
 			}
 			return err
 		}, "it has left the ring"},
-		{"a neighbour leaves mid-step", func(rings []*Ring, i int) error {
+		{"a peer leaves mid-step", func(rings []*Ring, i int) error {
 			if i == 1 {
 				eventually(t, "rank 0 waits", func() bool { return rings[0].awaiting(0) })
 				return rings[1].Close()
@@ -473,7 +473,7 @@ func TestWrongUseEndsTheRing(t *testing.T) {
 			}
 		})
 	}
-	// One member alone has no neighbour to fail, but the same rules hold.
+	// One member alone has no peer to fail, but the same rules hold.
 	ring, err := c.nodes[0].Join(ctx, testJob, 100, 0, c.members[:1])
 	if err != nil {
 		t.Fatal(err)

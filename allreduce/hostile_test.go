@@ -180,7 +180,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			return sealed(h, []byte("\xffwhy")[1:])
 		}, "it aborted because of why"},
 		{"out of range", func(g Generation) []byte {
-			return sealed(good(g), numbers(slices.Repeat([]word{{hi: 1<<63 - 1}}, awaited.count)...))
+			return sealed(good(g), elements(slices.Repeat([]word{{hi: 1<<63 - 1}}, awaited.count)...))
 		}, "leaves the range"},
 	}
 	for i, tt := range tests {
@@ -238,7 +238,7 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 			count:      1,
 		}
 		change(&h)
-		return sealed(h, numbers(slices.Repeat([]word{{hi: uint64(value) << 32}}, h.count)...))
+		return sealed(h, elements(slices.Repeat([]word{{hi: uint64(value) << 32}}, h.count)...))
 	}
 	gather := func(h *header) { h.kind, h.chunk = kindGather, 0 }
 	older := func(h *header) { h.generation-- }
@@ -271,7 +271,7 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 	}
 }
 
-// TestMessageTooMany has a neighbour send its part of a step twice, while others' are awaited.
+// TestMessageTooMany has a peer send its part of a step twice, while others' are awaited.
 func TestMessageTooMany(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
@@ -378,9 +378,9 @@ func TestPendingStreamsAreBounded(t *testing.T) {
 	eventually(t, "streams that were canceled are forgotten", func() bool { return pending() == 0 })
 }
 
-// TestNeighbourThatReadsNothing has the next member hang: flow control blocks the ring in
+// TestPeerThatReadsNothing has the next member hang: flow control blocks the ring in
 // the middle of a step.
-func TestNeighbourThatReadsNothing(t *testing.T) {
+func TestPeerThatReadsNothing(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	const length = 400_000 // chunks of 3.2 MB, more than the windows hold

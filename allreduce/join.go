@@ -16,7 +16,7 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// The delay between attempts to reach a neighbour doubles from retryFirst up to retryMax.
+// The delay between attempts to reach a peer doubles from retryFirst up to retryMax.
 const (
 	retryFirst = 5 * time.Millisecond
 	retryMax   = 250 * time.Millisecond
@@ -59,7 +59,7 @@ func (n *Node) join(
 		joinOver:     make(chan struct{}),
 		done:         make(chan struct{}, 1),
 	}
-	r.inLinks, r.outLinks = neighbours(r.ringPlan, r.doublingPlan)
+	r.inLinks, r.outLinks = peerLinks(r.ringPlan, r.doublingPlan)
 	r.life, r.end = context.WithCancelCause(context.Background())
 	if err := n.register(r); err != nil {
 		r.end(err)
@@ -70,7 +70,7 @@ func (n *Node) join(
 	if len(members) == 1 {
 		return r, nil
 	}
-	if err := r.connectNeighbours(ctx); err != nil {
+	if err := r.connectPeers(ctx); err != nil {
 		r.fail(err)
 		return nil, r.firstError(err)
 	}
@@ -100,7 +100,7 @@ func checkMembers(job string, rank Rank, members []Member) error {
 }
 
 // connectPeers opens all outgoing streams concurrently and waits for the incoming ones.
-func (r *Ring) connectNeighbours(ctx context.Context) error {
+func (r *Ring) connectPeers(ctx context.Context) error {
 	// The first failure cancels the other attempts and is returned.
 	connecting, stop := context.WithCancelCause(ctx)
 	defer stop(nil)

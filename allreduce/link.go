@@ -40,7 +40,7 @@ type outLink struct {
 }
 
 // peerLinks returns an unconnected link for every rank that the schedules use.
-func neighbours(plans ...schedule) (ins []*inLink, outs []*outLink) {
+func peerLinks(plans ...schedule) (ins []*inLink, outs []*outLink) {
 	var from, to []Rank
 	for _, plan := range plans {
 		for _, h := range plan.hops {
@@ -128,7 +128,7 @@ func (r *Ring) claimLink(h hello) (*inLink, error) {
 	return i, nil
 }
 
-// serve keeps a claimed stream from a neighbour open while the ring uses it, and returns the status
+// serve keeps a claimed stream from a peer open while the ring uses it, and returns the status
 // to end it with.
 func (r *Ring) serve(i *inLink, stream grpc.ServerStream) error {
 	if err := stream.SendHeader(metadata.Pairs(acceptKey, "1")); err != nil {

@@ -27,8 +27,8 @@ var sampleHeader = header{
 	count:      2,
 }
 
-// numbers is the wire form of words.
-func numbers(words ...word) []byte { return (&Accumulator{words}).appendSpan(nil, 0, len(words)) }
+// elements is the wire form of words.
+func elements(words ...word) []byte { return (&Accumulator{words}).appendSpan(nil, 0, len(words)) }
 
 // zeros is the wire form of n numbers in full length, all of them zero.
 func zeros(n int) []byte {
@@ -41,7 +41,7 @@ func zeros(n int) []byte {
 }
 
 func TestMessageRoundTrip(t *testing.T) {
-	payload := numbers(word{lo: 1}, word{hi: 1 << 60})
+	payload := elements(word{lo: 1}, word{hi: 1 << 60})
 	m, err := decodeMessage(sealed(sampleHeader, payload))
 	if err != nil || m.header != sampleHeader || !bytes.Equal(m.payload, payload) {
 		t.Errorf("got %+v, %v", m, err)
@@ -147,7 +147,7 @@ func FuzzDecodeMessage(f *testing.F) {
 	f.Add(sealed(sampleHeader, zeros(2)))
 	f.Add(sealed(header{kind: kindAbort, count: 3}, []byte("why")))
 	f.Add(sealed(header{kind: kindReduce}, nil))
-	twoBlocks := append(numbers(make([]word, blockSize)...), numbers(
+	twoBlocks := append(elements(make([]word, blockSize)...), elements(
 		word{lo: 3 << 20}, word{hi: 1 << 62}, word{}, word{}, word{}, word{}, word{}, word{hi: 1 << 63})...)
 	f.Add(sealed(header{kind: kindReduce, count: blockSize + 8}, twoBlocks))
 	f.Fuzz(func(t *testing.T, data []byte) {

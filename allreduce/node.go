@@ -125,10 +125,10 @@ func NewNode(config Config) (*Node, error) {
 	n.server = grpc.NewServer(serverOptions(config)...)
 	n.server.RegisterService(&serviceDesc, n)
 	guarded := connlimit.Listen(config.Listener, connlimit.Options{
-		Places:     maxStrangers,
-		Patience:   config.pendingTimeout + connectionTimeout,
-		ReadBuffer: ioBuffer,
-		Logger:     n.log,
+		MaxPending:       maxPendingConns,
+		HandshakeTimeout: config.pendingTimeout + connectionTimeout,
+		ReadBuffer:       ioBuffer,
+		Logger:           n.log,
 	})
 	go func() {
 		defer close(n.served)
@@ -178,7 +178,7 @@ func (n *Node) Close() error {
 	}
 	n.handlers.Wait()
 	if n.server != nil {
-		// A graceful stop lets the streams' last statuses reach the neighbours.
+		// A graceful stop lets the streams' last statuses reach the peers.
 		linger := time.AfterFunc(n.config.linger, n.server.Stop)
 		n.server.GracefulStop()
 		linger.Stop()
@@ -219,7 +219,7 @@ func (n *Node) pass(stream grpc.ServerStream) error {
 			"job", h.job, "generation", h.generation, "from", h.from, "reason", err)
 		return err
 	}
-	connlimit.IntroduceCaller(stream.Context())
+	connlimit.AdmitCaller(stream.Context())
 	return r.serve(i, stream)
 }
 
@@ -232,7 +232,7 @@ func (n *Node) admit(ctx context.Context, h hello) (*Ring, error) {
 		return m.admit(h)
 	}
 	if len(n.pending) >= n.config.maxPending {
-		n.displacePending()
+		n.evictPending()
 	}
 	w := &pendingStream{hello: h, admission: make(chan admission, 1)}
 	n.pending[w] = struct{}{}
@@ -260,7 +260,7 @@ func (n *Node) admit(ctx context.Context, h hello) (*Ring, error) {
 
 // evictPending rejects a random pending stream, so that a flood of streams cannot lock out a real
 // peer. n.mu must be held.
-func (n *Node) displacePending() {
+func (n *Node) evictPending() {
 	waiting := slices.Collect(maps.Keys(n.pending))
 	w := waiting[rand.IntN(len(waiting))]
 	delete(n.pending, w)

@@ -214,7 +214,7 @@ func (r *Ring) receive(i *inLink) {
 	for {
 		err := i.stream.RecvMsg(&in)
 		if err == io.EOF {
-			r.neighbourLeft(i)
+			r.peerLeft(i)
 			return
 		}
 		if err != nil {
@@ -236,7 +236,7 @@ func (r *Ring) receive(i *inLink) {
 
 // peerLeft records a graceful departure. It fails the current step if that step still needs a
 // message from the peer.
-func (r *Ring) neighbourLeft(i *inLink) {
+func (r *Ring) peerLeft(i *inLink) {
 	peer := r.peerError(i.rank, Receiving, ErrLeft)
 	r.mu.Lock()
 	i.left = peer

@@ -54,7 +54,7 @@ const (
 	// connectionTimeout bounds the handshakes of a new connection.
 	connectionTimeout = 10 * time.Second
 	// maxPendingConns limits the connections that have not completed a ring handshake.
-	maxStrangers = 256
+	maxPendingConns = 256
 )
 
 func serverOptions(c Config) []grpc.ServerOption {

@@ -26,7 +26,7 @@ const (
 	slack = wordSize
 )
 
-var errCut = errors.New("the last block is truncated")
+var errTruncated = errors.New("the last block is truncated")
 
 // maxPacked returns the maximum encoded size of n elements.
 func maxPacked(n int) int { return wordSize*n + blockHeader*((n+blockSize-1)/blockSize) }
@@ -36,7 +36,7 @@ func checkPacked(data []byte, n int) error {
 	total := len(data)
 	for n > 0 {
 		if len(data) < blockHeader {
-			return errCut
+			return errTruncated
 		}
 		shift, width := int(data[0]), int(data[1])
 		if width > wordSize || shift > 127 || shift+8*width > 128+7 {
@@ -45,7 +45,7 @@ func checkPacked(data []byte, n int) error {
 		}
 		size := blockHeader + width*min(n, blockSize)
 		if len(data) < size {
-			return errCut
+			return errTruncated
 		}
 		data = data[size:]
 		n -= min(n, blockSize)
@@ -135,13 +135,13 @@ type block struct {
 // data.
 func (b *block) next(data []byte, n int) []byte {
 	b.shift, b.width = int(data[0]), int(data[1])
-	numbers := data[blockHeader:]
-	rest := numbers[b.width*n:]
+	elements := data[blockHeader:]
+	rest := elements[b.width*n:]
 	if len(rest) < slack {
-		copy(b.padded[:], numbers)
-		numbers = b.padded[:]
+		copy(b.padded[:], elements)
+		elements = b.padded[:]
 	}
-	b.in = unsafe.Pointer(unsafe.SliceData(numbers))
+	b.in = unsafe.Pointer(unsafe.SliceData(elements))
 	return rest
 }
 

@@ -65,7 +65,7 @@ func TestPackedLength(t *testing.T) {
 			[]word{fromFloat32(0x1.fffffep-3), fromFloat32(-0x1.fffffep-3)}, 2 + 2*4},
 		{"everything", []word{{lo: 1}, {hi: 1 << 62}}, 2 + 2*16},
 	} {
-		if got := len(numbers(tt.words...)); got != tt.want {
+		if got := len(elements(tt.words...)); got != tt.want {
 			t.Errorf("%s: %d bytes, want %d", tt.name, got, tt.want)
 		}
 	}
@@ -78,7 +78,7 @@ func TestAddSpanNamesTheOverflow(t *testing.T) {
 	}
 	b := NewAccumulator(100)
 	b.words[67].hi, b.words[68].hi = 1<<62, 1<<62 // 67·2^56 + 2^62 is 2^63 or more
-	err := b.addSpan(0, 100, numbers(a.words...))
+	err := b.addSpan(0, 100, elements(a.words...))
 	if overflow, ok := err.(*OverflowError); !ok || overflow.Index != 67 {
 		t.Errorf("got %v, want an overflow at 67", err)
 	}

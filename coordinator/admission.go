@@ -24,17 +24,17 @@ const (
 // admission guards the workers' port against strangers. nodes is the number of workers in a job.
 func admission(l net.Listener, nodes int, logger *slog.Logger) *connlimit.Listener {
 	return connlimit.Listen(l, connlimit.Options{
-		Places:     max(maxStrangers, 2*nodes),
-		Patience:   strangerTimeout,
-		ReadBuffer: 32 << 10,
-		Logger:     logger,
+		MaxPending:       max(maxStrangers, 2*nodes),
+		HandshakeTimeout: strangerTimeout,
+		ReadBuffer:       32 << 10,
+		Logger:           logger,
 	})
 }
 
 // introduceUnary and introduceStream introduce the caller once its request is there. Who sends a
 // stream of messages introduces himself by the first: a worker by its hello, not by its call.
 func introduceUnary(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-	connlimit.IntroduceCaller(ctx)
+	connlimit.AdmitCaller(ctx)
 	return handle(ctx, request)
 }
 
@@ -53,7 +53,7 @@ type requestStream struct{ grpc.ServerStream }
 func (s requestStream) RecvMsg(m any) error {
 	err := s.ServerStream.RecvMsg(m)
 	if err == nil {
-		connlimit.IntroduceCaller(s.Context())
+		connlimit.AdmitCaller(s.Context())
 	}
 	return err
 }

@@ -91,7 +91,7 @@ func open(cfg *Config) (*process, error) {
 	if cfg.Queue {
 		p.cache = &job.Cache{
 			Logger:    cfg.Logger,
-			Notes:     filepath.Join(cfg.StateDir, "loading.json"),
+			CrashLog:  filepath.Join(cfg.StateDir, "loading.json"),
 			FindModel: cfg.FindModel,
 			FindData:  cfg.FindData,
 		}
@@ -120,7 +120,7 @@ func open(cfg *Config) (*process, error) {
 		Queue:      cfg.Queue,
 		LoadedJob:  p.loadedJob,
 		Dial:       cfg.dialReplica,
-		Introduced: connlimit.IntroduceCaller,
+		Introduced: connlimit.AdmitCaller,
 		Silence:    cfg.HeartbeatTimeout,
 		Logger:     cfg.Logger,
 	})

@@ -171,7 +171,7 @@ func (s *server) serve(stream coordpb.Coordinator_SessionServer) error {
 	if err != nil {
 		return err
 	}
-	connlimit.IntroduceCaller(ctx)
+	connlimit.AdmitCaller(ctx)
 	ses := &session{
 		id:      hello.WorkerId,
 		addr:    hello.RingAddr,

@@ -219,7 +219,7 @@ func (r *weightsReader) Read(b []byte) (int, error) {
 		if err == io.EOF {
 			return 0, err
 		} else if status.Code(err) == codes.NotFound { // the job is over, or another coordinator leads
-			return 0, &download.FinalError{Err: fmt.Errorf("%w: %w", errNoModel, plainError(err))}
+			return 0, &download.PermanentError{Err: fmt.Errorf("%w: %w", errNoModel, plainError(err))}
 		} else if err != nil {
 			return 0, fmt.Errorf("%w: %w", errNoModel, plainError(err))
 		}

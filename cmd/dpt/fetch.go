@@ -164,7 +164,7 @@ func jobFile(a *asker, job, path string) download.Source {
 					return none, err
 				})
 			if _, final := errors.AsType[*cli.FinalError](err); final {
-				err = &download.FinalError{Err: err}
+				err = &download.PermanentError{Err: err}
 			}
 			w.CloseWithError(err) // nil is io.EOF
 		}()

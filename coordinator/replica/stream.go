@@ -54,10 +54,10 @@ func (a raftAddr) String() string { return string(a) }
 func newRaftStream(n *Node, rep *Replication) *raftStream {
 	s := &raftStream{
 		Listener: connlimit.Listen(rep.Listener, connlimit.Options{
-			Places:     maxUngreeted,
-			Patience:   2 * greetingTimeout,
-			ReadBuffer: 4 << 10, // raft has a buffer of its own
-			Logger:     n.logger,
+			MaxPending:       maxUngreeted,
+			HandshakeTimeout: 2 * greetingTimeout,
+			ReadBuffer:       4 << 10, // raft has a buffer of its own
+			Logger:           n.logger,
 		}),
 		id:     raftAddr(n.id),
 		dial:   rep.Dial,
@@ -197,7 +197,7 @@ func (c *raftConn) Read(p []byte) (int, error) {
 			return 0, err
 		}
 		c.awaitsGreeting = false
-		connlimit.Introduce(c.RemoteAddr())
+		connlimit.Admit(c.RemoteAddr())
 	}
 	n, err := c.Conn.Read(p)
 	c.mu.Lock()

@@ -11,13 +11,13 @@ const (
 	// handshakeBytes is the read allowance of a pending connection before its first RPC, enough for
 	// a TLS or raft handshake. callBytes is the allowance of each RPC, which limits its first
 	// message. Further data stays in the kernel's buffers.
-	handshake    = 16 << 10
-	introduction = 8 << 10
+	handshakeBytes = 16 << 10
+	callBytes      = 8 << 10
 	// readCost is charged for each read in addition to its bytes, because a small gRPC frame uses
 	// more memory than its size.
 	readCost = 128
 	// pendingBuffer is the read buffer size of a pending connection.
-	strangerBuffer = 2 << 10
+	pendingBuffer = 2 << 10
 )
 
 // Conn is a connection accepted by a Listener. Reads must not be concurrent.
@@ -27,8 +27,8 @@ type Conn struct {
 	from     string      // from is the origin of the remote address.
 	timer    *time.Timer // timer enforces the handshake timeout.
 
-	introduced chan struct{} // admitted is closed by Admit.
-	closed     chan struct{} // closed is closed by Close.
+	admitted chan struct{} // admitted is closed by Admit.
+	closed   chan struct{} // closed is closed by Close.
 
 	isClosed bool // isClosed is guarded by listener.mu.
 	called   bool // called is set by the first RPC, under listener.mu.
@@ -51,7 +51,7 @@ func (c *Conn) RemoteAddr() net.Addr { return &addr{c.Conn.RemoteAddr(), c} }
 
 // Admit lifts the limits on the connection with the given remote address after a successful
 // handshake. It ignores connections that a Listener did not accept.
-func Introduce(remote net.Addr) {
+func Admit(remote net.Addr) {
 	a, ok := remote.(*addr)
 	if !ok {
 		return
@@ -60,7 +60,7 @@ func Introduce(remote net.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.forget(a.conn) {
-		close(a.conn.introduced)
+		close(a.conn.admitted)
 	}
 }
 
@@ -85,13 +85,13 @@ func (c *Conn) CloseWrite() error {
 }
 
 // expire closes a connection that is still pending after the handshake timeout.
-func (c *Conn) overstay() {
+func (c *Conn) expire() {
 	c.listener.mu.Lock()
 	was := c.listener.forget(c)
 	c.listener.mu.Unlock()
 	if was {
 		c.listener.options.Logger.Debug("connection closed after handshake timeout",
-			"from", c.Conn.RemoteAddr().String(), "waited", c.listener.options.Patience)
+			"from", c.Conn.RemoteAddr().String(), "waited", c.listener.options.HandshakeTimeout)
 		_ = c.Close()
 	}
 }
@@ -99,21 +99,21 @@ func (c *Conn) overstay() {
 // Read implements net.Conn. A pending connection that has used its allowance blocks until it is
 // admitted.
 func (c *Conn) Read(p []byte) (int, error) {
-	introduced := c.isIntroduced()
-	if !introduced && c.allowance <= 0 {
+	admitted := c.isAdmitted()
+	if !admitted && c.allowance <= 0 {
 		select {
-		case <-c.introduced:
+		case <-c.admitted:
 		case <-c.closed:
 			return 0, net.ErrClosed
 		}
-		introduced = true
+		admitted = true
 	}
 	if c.next == c.end && len(p) > 0 {
-		size := strangerBuffer
-		if introduced {
+		size := pendingBuffer
+		if admitted {
 			size = c.listener.options.ReadBuffer
 		}
-		if introduced && len(p) >= size {
+		if admitted && len(p) >= size {
 			return c.Conn.Read(p)
 		}
 		if len(c.buffer) < size {
@@ -125,7 +125,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
-	if !introduced {
+	if !admitted {
 		p = p[:min(len(p), c.allowance)]
 		c.allowance -= readCost
 	}
@@ -136,9 +136,9 @@ func (c *Conn) Read(p []byte) (int, error) {
 }
 
 // isAdmitted reports whether the handshake has completed.
-func (c *Conn) isIntroduced() bool {
+func (c *Conn) isAdmitted() bool {
 	select {
-	case <-c.introduced:
+	case <-c.admitted:
 		return true
 	default:
 		return false

@@ -36,9 +36,9 @@ func ServerOptions() []grpc.ServerOption {
 }
 
 // AdmitCaller calls Admit for the connection of the RPC with the given context.
-func IntroduceCaller(ctx context.Context) {
+func AdmitCaller(ctx context.Context) {
 	if p, ok := peer.FromContext(ctx); ok {
-		Introduce(p.Addr)
+		Admit(p.Addr)
 	}
 }
 
@@ -50,12 +50,12 @@ func admitCall(ctx context.Context, _ *tap.Info) (context.Context, error) {
 		return ctx, nil
 	}
 	a, ok := p.Addr.(*addr)
-	if !ok || a.conn.isIntroduced() {
+	if !ok || a.conn.isAdmitted() {
 		return ctx, nil
 	}
 	// gRPC cancels an RPC's context before the client sees it finish.
 	if c := a.conn; c.call == nil || c.call.Err() != nil {
-		c.call, c.allowance = ctx, introduction
+		c.call, c.allowance = ctx, callBytes
 		c.listener.mu.Lock()
 		c.called = true
 		c.listener.mu.Unlock()

@@ -15,9 +15,9 @@ import (
 // Options configure a Listener. All fields are required.
 type Options struct {
 	// MaxPending is the maximum number of pending connections.
-	Places int
+	MaxPending int
 	// HandshakeTimeout is how long a connection may remain pending.
-	Patience time.Duration
+	HandshakeTimeout time.Duration
 	// ReadBuffer is the read buffer size of an admitted connection, in bytes.
 	ReadBuffer int
 	Logger     *slog.Logger
@@ -31,14 +31,14 @@ type Listener struct {
 	options Options
 
 	mu        sync.Mutex // mu guards the fields below.
-	strangers map[*Conn]struct{}
+	pending   map[*Conn]struct{}
 	closed    bool
-	displaced LogLimiter
+	evictions LogLimiter
 }
 
 // Listen wraps l with the given limits.
 func Listen(l net.Listener, o Options) *Listener {
-	return &Listener{Listener: l, options: o, strangers: map[*Conn]struct{}{}}
+	return &Listener{Listener: l, options: o, pending: map[*Conn]struct{}{}}
 }
 
 // Accept implements net.Listener. The connection is a *Conn.
@@ -48,14 +48,14 @@ func (l *Listener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	c := &Conn{
-		Conn:       raw,
-		listener:   l,
-		from:       originOf(raw.RemoteAddr()),
-		introduced: make(chan struct{}),
-		closed:     make(chan struct{}),
-		allowance:  handshake,
+		Conn:      raw,
+		listener:  l,
+		from:      originOf(raw.RemoteAddr()),
+		admitted:  make(chan struct{}),
+		closed:    make(chan struct{}),
+		allowance: handshakeBytes,
 	}
-	var gone *Conn
+	var evicted *Conn
 	logged := 0
 	l.mu.Lock()
 	if l.closed {
@@ -63,20 +63,20 @@ func (l *Listener) Accept() (net.Conn, error) {
 		_ = raw.Close()
 		return nil, net.ErrClosed
 	}
-	if len(l.strangers) >= l.options.Places {
-		gone = l.stranger()
-		l.forget(gone)
-		logged = l.displaced.Add()
+	if len(l.pending) >= l.options.MaxPending {
+		evicted = l.victim()
+		l.forget(evicted)
+		logged = l.evictions.Add()
 	}
-	l.strangers[c] = struct{}{}
-	c.timer = time.AfterFunc(l.options.Patience, c.overstay)
+	l.pending[c] = struct{}{}
+	c.timer = time.AfterFunc(l.options.HandshakeTimeout, c.expire)
 	l.mu.Unlock()
-	if gone != nil {
-		_ = gone.Close() // Its reader receives the error.
+	if evicted != nil {
+		_ = evicted.Close() // Its reader receives the error.
 	}
 	if logged > 0 {
 		l.options.Logger.Warn("pending connection limit reached; closed connections with no handshake",
-			"address", l.Addr().String(), "limit", l.options.Places, "closed", logged, "last_from", gone.from)
+			"address", l.Addr().String(), "limit", l.options.MaxPending, "closed", logged, "last_from", evicted.from)
 	}
 	return c, nil
 }
@@ -87,7 +87,7 @@ func (l *Listener) Close() error {
 	l.mu.Lock()
 	l.closed = true
 	var silent []*Conn
-	for c := range l.strangers {
+	for c := range l.pending {
 		if !c.called {
 			silent = append(silent, c)
 		}
@@ -100,14 +100,14 @@ func (l *Listener) Close() error {
 }
 
 // victim selects the connection to evict. l.mu must be held.
-func (l *Listener) stranger() *Conn {
+func (l *Listener) victim() *Conn {
 	from, most := map[string]int{}, 0
-	for c := range l.strangers {
+	for c := range l.pending {
 		from[c.from]++
 		most = max(most, from[c.from])
 	}
 	var candidates []*Conn
-	for c := range l.strangers {
+	for c := range l.pending {
 		if from[c.from] == most {
 			candidates = append(candidates, c)
 		}
@@ -117,8 +117,8 @@ func (l *Listener) stranger() *Conn {
 
 // forget removes c from the pending set and reports whether it was there. l.mu must be held.
 func (l *Listener) forget(c *Conn) (was bool) {
-	if _, was = l.strangers[c]; was {
-		delete(l.strangers, c)
+	if _, was = l.pending[c]; was {
+		delete(l.pending, c)
 		c.timer.Stop()
 	}
 	return was

@@ -49,10 +49,10 @@ func isOpen(client net.Conn) bool {
 
 func listen(places int) *Listener {
 	return Listen(make(port), Options{
-		Places:     places,
-		Patience:   time.Minute,
-		ReadBuffer: 4096,
-		Logger:     slog.New(slog.DiscardHandler),
+		MaxPending:       places,
+		HandshakeTimeout: time.Minute,
+		ReadBuffer:       4096,
+		Logger:           slog.New(slog.DiscardHandler),
 	})
 }
 
@@ -61,8 +61,8 @@ func listen(places int) *Listener {
 func TestWhoGoesWherePlacesRunOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := listen(4)
-		friend, introduced := visit(t, l, "[2001:db8::1]:1")
-		Introduce(introduced.RemoteAddr())
+		friend, admitted := visit(t, l, "[2001:db8::1]:1")
+		Admit(admitted.RemoteAddr())
 		alone, _ := visit(t, l, "192.0.2.1:1")
 		var crowd []net.Conn // of one network
 		for _, addr := range []string{"[2001:db8::1]:2", "[2001:db8::2]:1", "[2001:db8::3%eth0]:1"} {
@@ -105,7 +105,7 @@ func TestWhoGoesWherePlacesRunOut(t *testing.T) {
 func TestAllowance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := visit(t, listen(1), "192.0.2.1:1")
-		const size = 3 * handshake
+		const size = 3 * handshakeBytes
 		go func() {
 			for i := range size {
 				if _, err := client.Write([]byte{byte(i % 251)}); err != nil {
@@ -128,10 +128,10 @@ func TestAllowance(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		if len(got) == 0 || len(got) > handshake {
-			t.Errorf("%d bytes of a stranger are read, want 1 to %d", len(got), handshake)
+		if len(got) == 0 || len(got) > handshakeBytes {
+			t.Errorf("%d bytes of a stranger are read, want 1 to %d", len(got), handshakeBytes)
 		}
-		Introduce(server.RemoteAddr())
+		Admit(server.RemoteAddr())
 		if err := <-done; err != io.EOF || len(got) != size {
 			t.Errorf("read %d bytes and %v, want %d and the end", len(got), err, size)
 		}

@@ -17,19 +17,19 @@ type ContentError struct{ Text string }
 func (e *ContentError) Error() string { return e.Text }
 
 // PermanentError wraps a Source error that must not be retried, such as a missing file.
-type FinalError struct{ Err error }
+type PermanentError struct{ Err error }
 
-func (e *FinalError) Error() string { return e.Err.Error() }
-func (e *FinalError) Unwrap() error { return e.Err }
+func (e *PermanentError) Error() string { return e.Err.Error() }
+func (e *PermanentError) Unwrap() error { return e.Err }
 
 // RetryAfterError wraps a Source error with the minimum delay before a retry.
-type LaterError struct {
+type RetryAfterError struct {
 	Err   error
 	After time.Duration
 }
 
-func (e *LaterError) Error() string { return e.Err.Error() }
-func (e *LaterError) Unwrap() error { return e.Err }
+func (e *RetryAfterError) Error() string { return e.Err.Error() }
+func (e *RetryAfterError) Unwrap() error { return e.Err }
 
 // SpaceError reports insufficient disk space. The partial download is discarded.
 type SpaceError struct {

@@ -174,7 +174,7 @@ func (t *transfer) receive(ctx context.Context) error {
 		if errors.As(err, &content) || errors.As(err, &full) {
 			return errors.Join(err, t.drop())
 		}
-		if _, final := errors.AsType[*FinalError](err); final {
+		if _, final := errors.AsType[*PermanentError](err); final {
 			return err
 		}
 		if err == nil {
@@ -191,7 +191,7 @@ func (t *transfer) receive(ctx context.Context) error {
 				err, failures, format.Bytes(t.written), format.Bytes(t.want.Size))
 		}
 		delay := delays.NextBackOff()
-		if later, ok := errors.AsType[*LaterError](err); ok {
+		if later, ok := errors.AsType[*RetryAfterError](err); ok {
 			delay = max(delay, later.After)
 		}
 		t.Logger.Warn("download interrupted; resuming", "file", t.path, "after", delay.Round(time.Millisecond),
@@ -265,7 +265,7 @@ func (t *transfer) write(p []byte) error {
 	t.hash.Write(p[:n])
 	t.written += int64(n)
 	if err != nil {
-		return &FinalError{spaceError(err, t.path, t.want.Size-t.written)}
+		return &PermanentError{spaceError(err, t.path, t.want.Size-t.written)}
 	}
 	t.report()
 	return nil

@@ -149,7 +149,7 @@ func TestRefused(t *testing.T) {
 	}{
 		"other bytes": {(&giver{data: other}).open, fileOf(data), "1000 bytes with digest "},
 		"more":        {(&giver{data: append(other, 1)}).open, fileOf(data), "1001 bytes and more, want 1000"},
-		"gone": {func(context.Context, int64) (io.ReadCloser, error) { return nil, &FinalError{gone} },
+		"gone": {func(context.Context, int64) (io.ReadCloser, error) { return nil, &PermanentError{gone} },
 			fileOf(data), "it is gone"},
 		"half a digest": {(&giver{data: data}).open, File{Size: 9, Sum: make([]byte, 16)}, "digest of 16, want"},
 		"no room":       {(&giver{data: data}).open, File{1 << 60, make([]byte, 32)}, "1152921504.6 GB more"},

@@ -140,7 +140,7 @@ func (c *Client) retry(ctx context.Context, f func(context.Context) error) error
 		once, cancel := context.WithTimeout(ctx, answerTimeout)
 		err := f(once)
 		cancel()
-		if _, final := errors.AsType[*download.FinalError](err); err == nil || final {
+		if _, final := errors.AsType[*download.PermanentError](err); err == nil || final {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -150,7 +150,7 @@ func (c *Client) retry(ctx context.Context, f func(context.Context) error) error
 			return fmt.Errorf("%w (after %d attempts)", err, failures)
 		}
 		now := wait
-		if later, ok := errors.AsType[*download.LaterError](err); ok {
+		if later, ok := errors.AsType[*download.RetryAfterError](err); ok {
 			now = max(now, later.After)
 		}
 		c.Logger.Warn("the hub does not answer as it should: asking again", "after", now, "reason", err)
@@ -175,7 +175,7 @@ func (c *Client) send(
 ) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, at, bytes.NewReader(body))
 	if err != nil {
-		return nil, &download.FinalError{Err: err}
+		return nil, &download.PermanentError{Err: err}
 	}
 	for k, v := range header {
 		req.Header[k] = v
@@ -224,7 +224,7 @@ func (c *Client) refusal(resp *http.Response, r Repo) error {
 		if err != nil || after < 0 {
 			return errors.New(text)
 		}
-		return &download.LaterError{Err: errors.New(text), After: min(time.Duration(after)*time.Second, maxWait)}
+		return &download.RetryAfterError{Err: errors.New(text), After: min(time.Duration(after)*time.Second, maxWait)}
 	case code == http.StatusUnauthorized && c.Token == "":
 		text += ": there is none of this name, or it is private: check the name, or set HF_TOKEN"
 	case code == http.StatusUnauthorized:
@@ -234,7 +234,7 @@ func (c *Client) refusal(resp *http.Response, r Repo) error {
 	case code == http.StatusNotFound:
 		text += ": want the name of a repository there, a revision that it has and a file that is in it"
 	}
-	return &download.FinalError{Err: &RefusedError{resp.StatusCode, text}}
+	return &download.PermanentError{Err: &RefusedError{resp.StatusCode, text}}
 }
 
 // remote is a file as the hub describes it.
@@ -259,7 +259,7 @@ func (c *Client) describe(ctx context.Context, r Repo, at string) (f remote, err
 		f.etag = strings.Trim(strings.TrimPrefix(etag, "W/"), `"`)
 		size := cmp.Or(h.Get("X-Linked-Size"), h.Get("Content-Length"))
 		if f.Size, err = strconv.ParseInt(size, 10, 64); err != nil || f.Size < 0 {
-			return &download.FinalError{Err: fmt.Errorf("%s: found size %.50q, want a number of bytes", at, size)}
+			return &download.PermanentError{Err: fmt.Errorf("%s: found size %.50q, want a number of bytes", at, size)}
 		}
 		return nil
 	})

@@ -239,7 +239,7 @@ func (c *Client) upload(ctx context.Context, r Repo, f *pushed, to *lfsAction) e
 		}
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, to.Href, read)
 		if err != nil {
-			return &download.FinalError{Err: err}
+			return &download.PermanentError{Err: err}
 		}
 		req.ContentLength = int64(len(f.data))
 		for k, v := range to.Header {
