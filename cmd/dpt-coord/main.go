@@ -5,15 +5,11 @@ import (
 	"os"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/coordcmd"
-	"github.com/dptune/dpt/cmd/internal/localworkers"
+	"github.com/dptune/dpt/cmd/internal/traincmd"
 	"github.com/dptune/dpt/cmd/internal/workercmd"
 )
 
 func main() {
-	if len(os.Args) > 1 && os.Args[1] == localworkers.Command {
-		os.Args = append(os.Args[:1], os.Args[2:]...)
-		cli.Main("dpt-worker", workercmd.RunLocal)
-	}
-	cli.Main("dpt-coord", coordcmd.Run)
+	workercmd.MainIfSubprocess()
+	cli.Main(traincmd.Coordinator(), os.Args[1:])
 }

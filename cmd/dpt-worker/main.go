@@ -2,8 +2,10 @@
 package main
 
 import (
+	"os"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/workercmd"
 )
 
-func main() { cli.Main("dpt-worker", workercmd.Run("dpt-worker")) }
+func main() { cli.Main(workercmd.New(), os.Args[1:]) }

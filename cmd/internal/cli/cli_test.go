@@ -133,7 +133,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--prompt p -x", "unknown flag -x in -x"},
 		{"--prompt p ---nodes", "bad flag ---nodes, want --name or --name=value"},
 		{"--prompt p --nodes", "--nodes has no value, want N (workers to wait for, N)"},
-		{"--prompt p stray", "stray argument stray, want flags only"},
+		{"--prompt p stray", "unexpected argument stray, want flags only"},
 		{"--prompt p --nodes 0", "--nodes 0: want at least 1"},
 		{"--prompt p --nodes two", "--nodes two: want a whole number"},
 		{"--prompt p --nodes 99999999999999999999", "--nodes 99999999999999999999: want a whole number"},

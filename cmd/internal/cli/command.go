@@ -1,34 +1,51 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"io"
+	"regexp"
+	"slices"
 	"strings"
 
+	"github.com/agnivade/levenshtein"
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
-// Command is one program or one subcommand: its flags, its help and its version.
+// Command is a cobra command with grouped, validated flags that can also be set from the
+// environment or a TOML file.
 type Command struct {
-	Name     string    // as the user types it: "dpt-coord", "dpt score"
-	Synopsis string    // what follows the name in the usage line: "--model DIR < sources.jsonl"
-	About    string    // one paragraph
-	Notes    string    // further paragraphs, shown after the flags; may be empty
-	Examples []Example // shown last
-	Engines  []string  // compute engines of this build, for --version
-	MaxArgs  int       // positional arguments allowed; the rest are stray
-	// CommandLineOnly is for a program that another one starts: what the environment says is meant
-	// for that one.
+	Name     string // Name is the full command path, such as "dpt score".
+	Synopsis string // Synopsis follows Name in the usage line.
+	Short    string // Short is the summary in the parent's help.
+	About    string // About is the paragraph before the flags.
+	Notes    string // Notes holds optional paragraphs after the flags.
+	Examples []Example
+	Engines  []string // Engines is printed by --version. Only the root's value is used.
+	MaxArgs  int      // MaxArgs is the maximum number of positional arguments.
+	// CommandLineOnly ignores the environment and rejects --config. Set it when the arguments do
+	// not come from the user who started this process.
 	CommandLineOnly bool
+	// DynamicFlags, if set, adds flags that depend on the unparsed arguments. Its error is reported
+	// only to explain an unknown flag.
+	DynamicFlags func(args []string) error
+	// Run executes the command after its flags are validated. It must return soon after ctx is done.
+	Run func(ctx context.Context, std IO) error
 
-	set     *pflag.FlagSet
-	groups  []*Group
-	aliases map[string]string // names of flags in other programs of the field, to ours
-	foreign map[string]string // such names without a flag of ours, to what to do instead
-	help    bool
-	version bool
-	config  string // a file with values of flags; "" for none
+	cobra      *cobra.Command
+	parent     *Command
+	children   []*Command
+	rawArgs    []string
+	dynamicErr error
+	exclusive  [][2]string
+	set        *pflag.FlagSet
+	groups     []*Group
+	aliases    map[string]string // names of flags in other programs of the field, to ours
+	foreign    map[string]string // such names without a flag of ours, to what to do instead
+	help       bool
+	version    bool
+	config     string // a file with values of flags; "" for none
 }
 
 // Example is a command line that works, with its purpose.
@@ -42,7 +59,19 @@ func NewCommand(name, synopsis, about string) *Command {
 	c := &Command{
 		Name: name, Synopsis: synopsis, About: about, aliases: map[string]string{}, foreign: map[string]string{},
 	}
-	c.set = pflag.NewFlagSet(name, pflag.ContinueOnError)
+	c.cobra = &cobra.Command{
+		Use:               name[strings.LastIndexByte(name, ' ')+1:] + " " + synopsis,
+		Args:              cobra.ArbitraryArgs,
+		RunE:              c.execute,
+		ValidArgsFunction: c.completeArgs,
+		SilenceErrors:     true,
+		SilenceUsage:      true,
+		DisableAutoGenTag: true,
+		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
+	}
+	c.cobra.SetFlagErrorFunc(c.flagError)
+	c.cobra.SetHelpFunc(func(cc *cobra.Command, _ []string) { cc.Print(c.Help(Width(cc.OutOrStdout()))) })
+	c.set = c.cobra.Flags()
 	c.set.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		name = strings.ReplaceAll(name, "_", "-")
 		if ours, ok := c.aliases[name]; ok {
@@ -50,8 +79,6 @@ func NewCommand(name, synopsis, about string) *Command {
 		}
 		return pflag.NormalizedName(name)
 	})
-	c.set.SetOutput(io.Discard)
-	c.set.Usage = func() {}
 	c.set.BoolVarP(&c.help, "help", "h", false, "print this help and exit")
 	c.set.BoolVar(&c.version, "version", false, "print version, commit, Go version and engines, and exit")
 	c.set.StringVar(&c.config, "config", "", "read flags from a TOML `FILE`: batch-size = 8. The environment "+
@@ -76,32 +103,63 @@ func (c *Command) Group(title string) *Group {
 // "want --batch-size, ...".
 func (c *Command) Foreign(name, advice string) { c.foreign[name] = advice }
 
-// Parse reads the arguments (without the program's name) into the bound variables; a flag that is
-// not among them from the environment, and else from the file that --config names.
-//
-// The error is a *[UsageError] for a mistake of the user, or a request for help or version. The
-// caller returns either unchanged and [Run] handles it.
+// Exclusive makes it a usage error to set both flags.
+func (c *Command) Exclusive(a, b string) { c.exclusive = append(c.exclusive, [2]string{a, b}) }
+
+// Parse sets and validates the flags without running the command.
 func (c *Command) Parse(args []string) error {
-	err := c.set.Parse(args)
-	// Help wins over a mistake elsewhere: the user may be looking for the right flag.
-	if c.help || errors.Is(err, pflag.ErrHelp) {
-		return &infoRequest{text: c.Help, command: c}
-	}
-	if c.version && err == nil {
-		return &infoRequest{text: func(int) string { return VersionText(c.programName(), c.Engines) }}
-	}
-	if err != nil {
+	if err := c.cobra.ParseFlags(args); err != nil {
 		return c.usageError(c.explain(err))
 	}
+	if c.help || c.version {
+		return c.Usagef("--help and --version are not supported here")
+	}
+	return c.validate()
+}
+
+func (c *Command) execute(cc *cobra.Command, _ []string) error {
+	if c.version {
+		return c.printVersion()
+	}
+	if err := c.validate(); err != nil {
+		return err
+	}
+	return c.Run(cc.Context(), IO{In: cc.InOrStdin(), Out: cc.OutOrStdout(), Err: cc.ErrOrStderr()})
+}
+
+func (c *Command) flagError(_ *cobra.Command, err error) error {
+	if c.help { // The user may be looking for the right flag.
+		return pflag.ErrHelp
+	}
+	if _, unknown := errors.AsType[*pflag.NotExistError](err); unknown && c.dynamicErr != nil {
+		return fmt.Errorf("%s: %w", c.explain(err), c.dynamicErr)
+	}
+	return c.usageError(c.explain(err))
+}
+
+func (c *Command) completeArgs(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+	if c.MaxArgs > 0 {
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+	return nil, cobra.ShellCompDirectiveNoFileComp
+}
+
+// validate applies the environment and the config file, then checks arguments and required flags.
+func (c *Command) validate() error {
 	if err := c.readSources(); err != nil {
 		return err
 	}
 	if c.set.NArg() > c.MaxArgs {
 		stray := c.set.Arg(c.MaxArgs)
 		if c.MaxArgs == 0 {
-			return c.Usagef("stray argument %s, want flags only", quoteIfNeeded(stray))
+			return c.Usagef("unexpected argument %s, want flags only", quoteIfNeeded(stray))
 		}
-		return c.Usagef("stray argument %s, want at most %d", quoteIfNeeded(stray), c.MaxArgs)
+		return c.Usagef("unexpected argument %s, want at most %d", quoteIfNeeded(stray), c.MaxArgs)
+	}
+	for _, pair := range c.exclusive {
+		if c.Changed(pair[0]) && c.Changed(pair[1]) {
+			return c.Usagef("--%s and --%s are mutually exclusive", pair[0], pair[1])
+		}
 	}
 	for _, g := range c.groups {
 		for _, f := range g.flags {
@@ -123,6 +181,27 @@ func (c *Command) Changed(name string) bool { return c.set.Changed(name) }
 // Args are the positional arguments; at most MaxArgs after a Parse without error.
 func (c *Command) Args() []string { return c.set.Args() }
 
+// Arg returns positional argument i, or "" if there is none.
+func (c *Command) Arg(i int) string { return c.set.Arg(i) }
+
+// CommandLine returns the invocation of the running command, quoted for a POSIX shell.
+func (c *Command) CommandLine() string {
+	return ShellJoin(append(strings.Fields(c.Name), c.rawArgs...))
+}
+
+var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// ShellJoin joins words so that a POSIX shell splits the result into the same words.
+func ShellJoin(words []string) string {
+	quoted := slices.Clone(words)
+	for i, word := range words {
+		if !shellSafe.MatchString(word) {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
+}
+
 // Usagef makes the error for a mistake that shows only when flags are seen together. The text is
 // one sentence that names the flag, what was found and what is wanted.
 func (c *Command) Usagef(format string, args ...any) error {
@@ -131,12 +210,6 @@ func (c *Command) Usagef(format string, args ...any) error {
 
 func (c *Command) usageError(message string) error {
 	return &UsageError{Command: c.Name, Message: message}
-}
-
-// programName is the executable's name: the first word of the command's.
-func (c *Command) programName() string {
-	name, _, _ := strings.Cut(c.Name, " ")
-	return name
 }
 
 // explain turns pflag's error into one of ours: the flag, what was found, what is wanted.
@@ -185,32 +258,11 @@ func (c *Command) nearest(name string) string {
 func Nearest(typed string, names []string) string {
 	best, at := "", 3
 	for _, name := range names {
-		if d := editDistance(typed, name); d < at && 2*d < len(name) {
+		if d := levenshtein.ComputeDistance(typed, name); d < at && 2*d < len(name) {
 			best, at = name, d
 		}
 	}
 	return best
-}
-
-// editDistance is the Levenshtein distance in bytes.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := diagonal
-			if a[i] != b[j] {
-				cost++
-			}
-			diagonal = row[j+1]
-			row[j+1] = min(cost, row[j]+1, row[j+1]+1)
-		}
-	}
-	return row[len(b)]
 }
 
 // quoteIfNeeded quotes a value that could be misread in a sentence.

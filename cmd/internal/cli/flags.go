@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
@@ -151,7 +152,18 @@ func (g *Group) Names() []string {
 func (g *Group) add(name string) *Flag {
 	f := &Flag{cmd: g.cmd, flag: g.cmd.set.Lookup(name)}
 	g.flags = append(g.flags, f)
+	_ = g.cmd.cobra.RegisterFlagCompletionFunc(name, f.complete) // This cannot fail for a new flag.
 	return f
+}
+
+func (f *Flag) complete(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+	switch metavar, _ := pflag.UnquoteUsage(f.flag); {
+	case strings.HasPrefix(metavar, "DIR"):
+		return nil, cobra.ShellCompDirectiveFilterDirs
+	case strings.HasPrefix(metavar, "FILE"), metavar == "PATH":
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+	return f.values, cobra.ShellCompDirectiveNoFileComp
 }
 
 // bind adds a flag whose value is parsed and checked before it is stored, so that a variable never

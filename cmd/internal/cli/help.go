@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"strconv"
@@ -22,7 +23,40 @@ func (c *Command) Help(width int) string {
 	writeWrapped(&b, c.Name+" "+c.Synopsis, len(usage), width)
 	b.WriteString("\n")
 	writeWrapped(&b, c.About, 0, width)
+	if len(c.children) > 0 {
+		c.writeCommands(&b, width)
+	} else {
+		c.writeFlags(&b, width)
+	}
+	for paragraph := range strings.SplitSeq(strings.TrimSpace(c.Notes), "\n\n") {
+		if paragraph != "" {
+			b.WriteString("\n")
+			writeWrapped(&b, paragraph, 0, width)
+		}
+	}
+	if len(c.Examples) == 1 {
+		b.WriteString("\nExample:\n")
+	} else if len(c.Examples) > 1 {
+		b.WriteString("\nExamples:\n")
+	}
+	return b.String() + formatExamples(c.Examples, width)
+}
 
+func (c *Command) writeCommands(b *strings.Builder, width int) {
+	for _, group := range c.cobra.Groups() {
+		b.WriteString("\n" + group.Title + ":\n")
+		for _, child := range c.children {
+			if cc := child.cobra; cc.GroupID == group.ID {
+				fmt.Fprintf(b, "  %-*s ", cc.NamePadding(), cc.Name())
+				writeWrapped(b, cc.Short, cc.NamePadding()+3, width)
+			}
+		}
+	}
+	b.WriteString("\n")
+	writeWrapped(b, fmt.Sprintf(`Run "%s help COMMAND" for details, or "%[1]s version" for the build.`, c.Name), 0, width)
+}
+
+func (c *Command) writeFlags(b *strings.Builder, width int) {
 	groups := c.allGroups()
 	column := 0
 	for _, g := range groups {
@@ -43,17 +77,9 @@ func (c *Command) Help(width int) string {
 			} else {
 				b.WriteString("\n" + strings.Repeat(" ", column))
 			}
-			writeWrapped(&b, f.text(), column, width)
+			writeWrapped(b, f.text(), column, width)
 		}
 	}
-	for paragraph := range strings.SplitSeq(strings.TrimSpace(c.Notes), "\n\n") {
-		if paragraph != "" {
-			b.WriteString("\n")
-			writeWrapped(&b, paragraph, 0, width)
-		}
-	}
-	writeExamples(&b, c.Examples, width)
-	return b.String()
 }
 
 // allGroups are the command's groups and that of the flags which every command has.
@@ -63,12 +89,8 @@ func (c *Command) allGroups() []*Group {
 	}})
 }
 
-func writeExamples(b *strings.Builder, examples []Example, width int) {
-	if len(examples) == 1 {
-		b.WriteString("\nExample:\n")
-	} else if len(examples) > 1 {
-		b.WriteString("\nExamples:\n")
-	}
+func formatExamples(examples []Example, width int) string {
+	b := new(strings.Builder)
 	for i, e := range examples {
 		if i > 0 {
 			b.WriteString("\n")
@@ -81,6 +103,7 @@ func writeExamples(b *strings.Builder, examples []Example, width int) {
 			b.WriteString("    " + line + "\n")
 		}
 	}
+	return b.String()
 }
 
 // maxHead is the widest flag that stands on one line with its text; a wider one gets its own.
@@ -115,13 +138,6 @@ func (f *Flag) text() string {
 		return usage + " (default: none)"
 	}
 	return usage + " (default " + f.flag.DefValue + ")"
-}
-
-// Wrap breaks a paragraph into lines of at most width columns, each with its newline.
-func Wrap(text string, width int) string {
-	var b strings.Builder
-	writeWrapped(&b, text, 0, width)
-	return b.String()
 }
 
 // writeWrapped writes the text's words and a final newline. The first line starts where the caller

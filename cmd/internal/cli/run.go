@@ -26,10 +26,6 @@ type IO struct {
 	Out, Err io.Writer
 }
 
-// RunFunc is a program. args are the arguments without its name. It returns the errors of
-// [Command.Parse] unchanged, and it stops soon after ctx ends.
-type RunFunc func(ctx context.Context, args []string, std IO) error
-
 // UsageError is a mistake of the user on the command line. Message is one sentence that names the
 // flag, what was found and what is wanted.
 type UsageError struct {
@@ -48,6 +44,9 @@ type FinalError struct{ Err error }
 func (e *FinalError) Error() string { return e.Err.Error() }
 func (e *FinalError) Unwrap() error { return e.Err }
 
+// Permanent returns true. [Run] recognizes any error that has this method.
+func (e *FinalError) Permanent() bool { return true }
+
 // Final marks an error as one that another attempt would not change; nil stays nil.
 func Final(err error) error {
 	if err == nil {
@@ -56,15 +55,6 @@ func Final(err error) error {
 	return &FinalError{err}
 }
 
-// infoRequest stops a run that was asked for help or version. Its text goes to standard output.
-type infoRequest struct {
-	text    func(width int) string
-	command *Command // whose help it is, or nil
-	tree    *Tree    // whose help it is, or nil
-}
-
-func (e *infoRequest) Error() string { return "help or version asked for" }
-
 // Interrupted is the cause of a context that a signal cancelled; context.Cause(ctx) returns it.
 type Interrupted struct{ Signal os.Signal }
 
@@ -72,9 +62,10 @@ func (e *Interrupted) Error() string { return fmt.Sprintf("stopped by signal: %v
 
 // Main runs the program on the process's arguments and streams and exits with its code. The first
 // SIGINT or SIGTERM cancels the context with cause *[Interrupted]; the second ends the process.
-func Main(name string, run RunFunc) {
-	ctx, stop := WithSignals(context.Background(), name, os.Stderr)
-	code := Run(ctx, name, run, os.Args[1:], IO{In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
+func Main(root *Command, args []string) {
+	target, _ := root.find(args)
+	ctx, stop := WithSignals(context.Background(), target.Name, os.Stderr)
+	code := Run(ctx, root, args, IO{In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
 	stop()
 	os.Exit(code)
 }
@@ -112,21 +103,21 @@ func WithSignals(parent context.Context, name string, w io.Writer) (ctx context.
 
 // Run is Main without the process: it runs the program and returns its exit code. Where that is not
 // 0, it writes one line to std.Err.
-func Run(ctx context.Context, name string, run RunFunc, args []string, std IO) int {
-	if len(args) > 0 && isCompletion(args[0]) {
-		run = completer(name, run)
+func Run(ctx context.Context, root *Command, args []string, std IO) int {
+	target, rest := root.find(args)
+	target.rawArgs = rest
+	if target.DynamicFlags != nil {
+		target.dynamicErr = target.DynamicFlags(rest)
 	}
-	err := run(ctx, args, std)
-	var info *infoRequest
+	cc := root.Cobra()
+	cc.SetArgs(append([]string{}, args...)) // Cobra replaces a nil slice with os.Args.
+	cc.SetIn(std.In)
+	cc.SetOut(std.Out)
+	cc.SetErr(std.Err)
+	err := cc.ExecuteContext(ctx)
 	var usage *UsageError
 	switch {
 	case err == nil:
-		return ExitDone
-	case errors.As(err, &info):
-		if _, err := io.WriteString(std.Out, info.text(Width(std.Out))); err != nil {
-			fmt.Fprintf(std.Err, "%s: %s\n", name, oneLine(err.Error()))
-			return ExitFailed
-		}
 		return ExitDone
 	case errors.As(err, &usage):
 		fmt.Fprintf(std.Err, "%s: %s\n", usage.Command, oneLine(err.Error()))
@@ -136,8 +127,9 @@ func Run(ctx context.Context, name string, run RunFunc, args []string, std IO) i
 	if cause := context.Cause(ctx); cause != nil && err == context.Canceled {
 		err = cause
 	}
-	fmt.Fprintf(std.Err, "%s: %s\n", name, oneLine(err.Error()))
-	if _, final := errors.AsType[*FinalError](err); final {
+	fmt.Fprintf(std.Err, "%s: %s\n", target.Name, oneLine(err.Error()))
+	var failure interface{ Permanent() bool }
+	if errors.As(err, &failure) && failure.Permanent() {
 		return ExitFinal
 	}
 	return ExitFailed

@@ -11,6 +11,8 @@ import (
 
 	"github.com/BurntSushi/toml"
 	"github.com/spf13/pflag"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // Where the values of flags come from, besides the command line: the environment, and a file. A
@@ -27,6 +29,9 @@ func variableOf(flag string) string {
 // readSources sets the flags that the command line has not set.
 func (c *Command) readSources() error {
 	if c.CommandLineOnly {
+		if c.Changed("config") {
+			return c.Usagef("--config is not supported here; pass the flags directly")
+		}
 		return nil
 	}
 	var err error
@@ -49,7 +54,7 @@ func (c *Command) readSources() error {
 // readFile sets the flags that are not set yet from a TOML file. A table there is for the command
 // of its name, and goes before the rest.
 func (c *Command) readFile(path string) error {
-	data, err := os.ReadFile(path)
+	data, err := fsutil.ReadFile(path)
 	if err != nil {
 		return c.Usagef("--config: %v", err)
 	}

@@ -56,7 +56,7 @@ func TestTree(t *testing.T) {
 		{"coord", ExitUsage, "prog coord: no command given, want add or help"},
 		{"coord ad", ExitUsage, "prog coord: unknown command ad, did you mean add?"},
 		{"trains", ExitUsage, "prog: unknown command trains, did you mean train?"},
-		{"help train more", ExitUsage, "prog: stray argument more"},
+		{"help train more", ExitUsage, "prog: unexpected argument more"},
 		{"--method pt train", ExitUsage, "prog: found flag --method before a command"},
 	} {
 		var out, errs bytes.Buffer

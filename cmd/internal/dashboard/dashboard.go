@@ -232,6 +232,7 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request) {
 func requestOf(ctx context.Context, flags []string) ([]byte, error) {
 	settings := job.DefaultSettings()
 	cmd := cli.NewCommand("job", "", "")
+	cmd.CommandLineOnly = true
 	check := jobflags.Bind(cmd, &settings)
 	if err := cmd.Parse(flags); err != nil {
 		return nil, err

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -132,4 +134,15 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 	}
 	r.Revision = commit
 	return r.String(), nil
+}
+
+// CheckPrompt checks for a file, or the directory of a PEFT adapter.
+func CheckPrompt(path string) error {
+	if info, err := os.Stat(path); err != nil || !info.IsDir() {
+		return cli.ExistingFile(path)
+	}
+	if !checkpoint.IsAdapter(path) {
+		return errors.New("found a directory, want a file or the directory of a PEFT adapter")
+	}
+	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/device"
 	"github.com/dptune/dpt/cmd/internal/httpport"
+	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/tlsconf"
 	"github.com/dptune/dpt/coordinator/roles"
 	"github.com/dptune/dpt/internal/download"
@@ -24,25 +25,34 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// Run is dpt-worker under the given name, which help and errors show. A worker that leaves because
-// of a signal has done what it was told.
-func Run(name string) cli.RunFunc {
-	return func(ctx context.Context, args []string, std cli.IO) error {
-		err := run(ctx, name, false, args, std)
+// New returns the dpt-worker command.
+func New() *cli.Command {
+	cmd := newCommand()
+	run := cmd.Run
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		err := run(ctx, std)
+		// Leaving the job on a signal is a successful shutdown.
 		if _, stopped := errors.AsType[*cli.Interrupted](err); stopped {
 			_, err = fmt.Fprintf(std.Err, "%s: %v\n", name, err)
 		}
 		return err
 	}
+	return cmd
 }
 
-// RunLocal is dpt-worker as another program starts it on its machine. Its signals come from there,
-// so that a worker that somebody else stops has failed, and is started again.
-func RunLocal(ctx context.Context, args []string, std cli.IO) error {
-	return run(ctx, "dpt-worker", true, args, std)
+// MainIfSubprocess runs a worker and exits if package localworkers started this process. Such a
+// worker exits with an error on a signal, so that its parent restarts it.
+func MainIfSubprocess() {
+	if len(os.Args) > 1 && os.Args[1] == localworkers.Command {
+		cmd := newCommand()
+		cmd.CommandLineOnly = true
+		cli.Main(cmd, os.Args[2:])
+	}
 }
 
-func run(ctx context.Context, name string, local bool, args []string, std cli.IO) error {
+const name = "dpt-worker"
+
+func newCommand() *cli.Command {
 	var (
 		coord     = []string{"127.0.0.1:7070"}
 		listen    string
@@ -61,7 +71,8 @@ func run(ctx context.Context, name string, local bool, args []string, std cli.IO
 			"and computes gradients until the job is finished. It needs nothing but the coordinator's address: the "+
 			"backbone comes from there, and stays in a cache. A worker holds no data and no state: you may stop and "+
 			"start it at any time. It keeps trying while it cannot reach the coordinator or resolve a name.")
-	cmd.Engines, cmd.CommandLineOnly = model.Engines(), local
+	cmd.Short = "Run a training worker"
+	cmd.Engines = model.Engines()
 	g := cmd.Group("Cluster")
 	g.Strings(&coord, "coord", "`ADDRESS,...` of the coordinator's replicas, or one name that stands for all of them",
 		cli.HostPort)
@@ -86,95 +97,95 @@ func run(ctx context.Context, name string, local bool, args []string, std cli.IO
 		{Text: "A worker on another machine:", Command: name + " --coord trainer:7070 " +
 			"--tls-cert w1.pem --tls-key w1-key.pem --tls-ca ca.pem"},
 	}
-	if err := cmd.Parse(args); err != nil {
-		return err
-	}
-	options, err := engine.Options(cmd)
-	if err != nil {
-		return err
-	}
-	if id == "" {
-		if id, err = newID(); err != nil {
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		options, err := engine.Options(cmd)
+		if err != nil {
 			return err
 		}
-	}
-	coordLocal := true
-	for _, addr := range coord {
-		coordLocal = coordLocal && cli.Loopback(addr)
-	}
-	if listen == "" {
-		listen = "127.0.0.1:0"
-		if !coordLocal {
-			listen = ":0"
+		if id == "" {
+			if id, err = newID(); err != nil {
+				return err
+			}
 		}
-	}
-	var reached []tlsconf.Address
-	for _, addr := range coord {
-		reached = append(reached, tlsconf.Address{Flag: "coord", Addr: addr})
-	}
-	if err := security.Check(cmd, append(reached, tlsconf.Address{Flag: "listen", Addr: listen})...); err != nil {
-		return err
-	}
-	if err := monitor.Check(cmd, &security); err != nil {
-		return err
-	}
-	logger := log.Logger(std.Err)
-	secure, err := security.Open(logger)
-	if err != nil {
-		return err
-	}
-	port, err := monitor.Open("dpt-worker", secure, &security, logger)
-	if err != nil {
-		return err
-	}
-	defer port.Close()
-	var observer worker.Observer
-	if port != nil {
-		w := metrics.NewWorker()
-		port.Register(w)
-		port.AddCheck("worker", w.Ready)
-		observer = w
-	}
-	listener, err := net.Listen("tcp", listen)
-	if err != nil {
-		return fmt.Errorf("--listen %s: %w", listen, err)
-	}
-	own := ownAddress{logger: logger}
-	if advertise == "" {
-		if advertise, err = own.findAddr(ctx, listener.Addr(), coord); err != nil {
+		coordLocal := true
+		for _, addr := range coord {
+			coordLocal = coordLocal && cli.Loopback(addr)
+		}
+		if listen == "" {
+			listen = "127.0.0.1:0"
+			if !coordLocal {
+				listen = ":0"
+			}
+		}
+		var reached []tlsconf.Address
+		for _, addr := range coord {
+			reached = append(reached, tlsconf.Address{Flag: "coord", Addr: addr})
+		}
+		if err := security.Check(cmd, append(reached, tlsconf.Address{Flag: "listen", Addr: listen})...); err != nil {
+			return err
+		}
+		if err := monitor.Check(cmd, &security); err != nil {
+			return err
+		}
+		logger := log.Logger(std.Err)
+		secure, err := security.Open(logger)
+		if err != nil {
+			return err
+		}
+		port, err := monitor.Open("dpt-worker", secure, &security, logger)
+		if err != nil {
+			return err
+		}
+		defer port.Close()
+		var observer worker.Observer
+		if port != nil {
+			w := metrics.NewWorker()
+			port.Register(w)
+			port.AddCheck("worker", w.Ready)
+			observer = w
+		}
+		listener, err := net.Listen("tcp", listen)
+		if err != nil {
+			return fmt.Errorf("--listen %s: %w", listen, err)
+		}
+		own := ownAddress{logger: logger}
+		if advertise == "" {
+			if advertise, err = own.findAddr(ctx, listener.Addr(), coord); err != nil {
+				listener.Close()
+				return err
+			}
+		}
+		if host, _, err := net.SplitHostPort(advertise); err == nil {
+			if err := secure.Toward(tlsconf.Worker).CheckHost(host); err != nil {
+				listener.Close()
+				return fmt.Errorf("%w; --advertise gives another address", err)
+			}
+		}
+		if err := own.awaitName(ctx, advertise); err != nil {
 			listener.Close()
 			return err
 		}
-	}
-	if host, _, err := net.SplitHostPort(advertise); err == nil {
-		if err := secure.Toward(tlsconf.Worker).CheckHost(host); err != nil {
-			listener.Close()
-			return fmt.Errorf("%w; --advertise gives another address", err)
+		err = worker.Run(ctx, worker.Config{
+			Coordinators: coord, ID: id, Listener: listener, Advertise: advertise, Model: modelDir,
+			Cache:   &download.Cache{Dir: cacheDir, Max: int64(cacheGB * 1e9), Logger: logger},
+			Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
+			Credentials: worker.Credentials{
+				Coordinator: secure.Toward(tlsconf.Coordinator).ClientCredentials("the coordinator", false),
+				RingServer:  secure.Only(roles.Worker).ServerCredentials("the ring"),
+				RingClient:  secure.Toward(tlsconf.Worker).ClientCredentials("the ring neighbour", true),
+			},
+		})
+		var stopped *cli.Interrupted
+		if errors.As(err, &stopped) {
+			return fmt.Errorf("left the job (%w); start it again to rejoin: %s --coord %s",
+				err, name, strings.Join(coord, ","))
 		}
-	}
-	if err := own.awaitName(ctx, advertise); err != nil {
-		listener.Close()
+		if _, final := errors.AsType[*worker.FinalError](err); final {
+			return cli.Final(err)
+		}
 		return err
 	}
-	err = worker.Run(ctx, worker.Config{
-		Coordinators: coord, ID: id, Listener: listener, Advertise: advertise, Model: modelDir,
-		Cache:   &download.Cache{Dir: cacheDir, Max: int64(cacheGB * 1e9), Logger: logger},
-		Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
-		Credentials: worker.Credentials{
-			Coordinator: secure.Toward(tlsconf.Coordinator).ClientCredentials("the coordinator", false),
-			RingServer:  secure.Only(roles.Worker).ServerCredentials("the ring"),
-			RingClient:  secure.Toward(tlsconf.Worker).ClientCredentials("the ring neighbour", true),
-		},
-	})
-	var stopped *cli.Interrupted
-	if errors.As(err, &stopped) {
-		return fmt.Errorf("left the job (%w); start it again to rejoin: %s --coord %s",
-			err, name, strings.Join(coord, ","))
-	}
-	if _, final := errors.AsType[*worker.FinalError](err); final {
-		return cli.Final(err)
-	}
-	return err
+	return cmd
 }
 
 // defaultCache is the user's cache directory, or one among the temporary files where a user has no

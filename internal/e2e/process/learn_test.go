@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/dptune/dpt/cmd/internal/coordcmd"
+	"github.com/dptune/dpt/cmd/internal/traincmd"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testutil"
@@ -35,7 +35,7 @@ func TestPromptLearns(t *testing.T) {
 		"--prompt-length", "20", "--steps", "40", "--batch-size", "4", "--micro-batch", "2", "--max-target-length", "8",
 		"--eval-every", "40", "--seed", "1", "--log-format", "json")
 	job.mustEnd(0)
-	var sum coordcmd.Summary
+	var sum traincmd.Summary
 	if err := json.Unmarshal([]byte(job.stdout.String()), &sum); err != nil {
 		t.Fatalf("the summary: %v: %s", err, job.stdout.String())
 	}

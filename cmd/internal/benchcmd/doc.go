@@ -1,0 +1,2 @@
+// Package benchcmd implements the "dpt bench" commands.
+package benchcmd

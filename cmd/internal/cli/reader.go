@@ -1,0 +1,47 @@
+package cli
+
+import (
+	"context"
+	"io"
+)
+
+// ContextReader returns a reader whose Read returns as soon as ctx is done, even if src is blocked.
+func ContextReader(ctx context.Context, src io.Reader) io.Reader {
+	return &interruptible{ctx: ctx, src: src}
+}
+
+// interruptible lets a Read that waits for a terminal or a pipe end with its context. The goroutine
+// that waits in the operating system's read cannot be ended. It lives at most as long as the
+// process, and after Read has given up on it, it never touches the caller's memory.
+type interruptible struct {
+	ctx     context.Context
+	src     io.Reader
+	buf     []byte
+	results chan readResult
+}
+
+type readResult struct {
+	n   int
+	err error
+}
+
+func (r *interruptible) Read(p []byte) (int, error) {
+	if r.ctx.Err() != nil {
+		return 0, context.Cause(r.ctx)
+	}
+	if r.results == nil {
+		r.buf, r.results = make([]byte, 256<<10), make(chan readResult, 1)
+	}
+	buf := r.buf[:min(len(p), len(r.buf))]
+	go func() {
+		n, err := r.src.Read(buf)
+		r.results <- readResult{n, err}
+	}()
+	select {
+	case got := <-r.results:
+		copy(p, buf[:got.n])
+		return got.n, got.err
+	case <-r.ctx.Done():
+		return 0, context.Cause(r.ctx)
+	}
+}

@@ -1,0 +1,127 @@
+// Package cmdtest runs dpt commands in process for tests.
+package cmdtest
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/prompt"
+)
+
+// Root returns a new dpt command. [Main] sets it, which avoids an import cycle with rootcmd.
+var Root func() *cli.Command
+
+// Main runs the tests with an unreachable proxy configured, to verify that connections bypass it.
+func Main(m *testing.M, root func() *cli.Command) {
+	Root = root
+	os.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
+	os.Unsetenv("NO_PROXY")
+	os.Exit(testmodel.Main(m, &ModelDir))
+}
+
+// ModelDir is the directory of the model that commands run.
+var ModelDir string
+
+// Run runs the program and returns its exit code and what it wrote. A command that runs a model has
+// the small random one unless args name another.
+func Run(t *testing.T, stdin io.Reader, args ...string) (code int, stdout, stderr string) {
+	t.Helper()
+	runsModel := len(args) > 0 && slices.Contains([]string{"score", "eval", "predict"}, args[0])
+	if runsModel && !slices.Contains(args, "--model") {
+		args = slices.Insert(slices.Clone(args), 1, "--model", ModelDir)
+	}
+	return RunExact(t, stdin, args...)
+}
+
+// RunExact runs the program as main does.
+func RunExact(t *testing.T, stdin io.Reader, args ...string) (code int, stdout, stderr string) {
+	t.Helper()
+	var out, errs bytes.Buffer
+	if stdin == nil {
+		stdin = strings.NewReader("")
+	}
+	code = cli.Run(t.Context(), Root(), args, cli.IO{In: stdin, Out: &out, Err: &errs})
+	return code, out.String(), errs.String()
+}
+
+// MustRun runs a command that must succeed and returns its output.
+func MustRun(t *testing.T, stdin io.Reader, args ...string) string {
+	t.Helper()
+	code, out, errs := Run(t, stdin, args...)
+	if code != 0 {
+		t.Fatalf("dpt %s: exit %d: %s", strings.Join(args, " "), code, errs)
+	}
+	return out
+}
+
+// WriteFile writes a file of the test and returns its path.
+func WriteFile(t *testing.T, dir, name, text string) string {
+	t.Helper()
+	path := filepath.Join(dir, name)
+	testutil.WriteFile(t, path, []byte(text))
+	return path
+}
+
+// NewPrompt is a small prompt with factors for the model, drawn from a seed.
+func NewPrompt(t *testing.T) checkpoint.Prompt {
+	t.Helper()
+	return NewPromptWithDim(t, testmodel.DModel)
+}
+
+func NewPromptWithDim(t *testing.T, dim int) checkpoint.Prompt {
+	t.Helper()
+	cfg := prompt.Config{Method: "dpt", Dim: dim, Length: 5, Bottleneck: 3}
+	params, err := cfg.Init(prompt.Start{Seed: 1, Std: 0.7})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return PromptFromParams(t, cfg, params)
+}
+
+func PromptFromParams(t *testing.T, cfg prompt.Config, params []float32) checkpoint.Prompt {
+	t.Helper()
+	p, err := cfg.File(params, map[string]string{"task": "copa", "template": "t5"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+func WritePrompt(t *testing.T, dir, name string, p checkpoint.Prompt) string {
+	t.Helper()
+	path := filepath.Join(dir, name)
+	if err := checkpoint.WritePrompt(path, p); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// JSONLines decodes every line of an output.
+func JSONLines[T any](t *testing.T, out string) []T {
+	t.Helper()
+	var values []T
+	for line := range strings.Lines(out) {
+		var v T
+		if err := json.Unmarshal([]byte(line), &v); err != nil {
+			t.Fatalf("line %q: %v", line, err)
+		}
+		values = append(values, v)
+	}
+	return values
+}
+
+// Near reports whether two numbers agree to a relative tolerance.
+func Near(a, b, tolerance float64) bool {
+	return math.Abs(a-b) <= tolerance*max(math.Abs(a), math.Abs(b))
+}

@@ -1,0 +1,59 @@
+package datacmd
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+func batchesCommand() *cli.Command {
+	first, count := int64(1), int64(1)
+	s := job.DefaultSettings()
+	log := cli.DefaultLog()
+	cmd := cli.NewCommand("dpt data batches", "--task TASK [--data DIR] [--count N] [flags of a job]",
+		"Writes a JSON line for each example of a job's steps: step, micro-batch, id, and the token ids of source and "+
+			"target. They are those that dpt-coord deals out with the same flags.")
+	cmd.Short = "Print the token IDs of a job's batches"
+	cmd.Examples = []cli.Example{{
+		Command: "dpt data batches --task cb --data ./superglue --tokenizer ./t5-base --count 3",
+	}}
+	g := cmd.Group("Steps")
+	g.Int64(&first, "first", "the first step, `N`", cli.AtLeast(int64(1)))
+	g.Int64(&count, "count", "`N` steps", cli.AtLeast(int64(1)))
+	flags := jobflags.Bind(cmd, &s)
+	log.Bind(cmd.Group("Logging"))
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if err := flags.Check(); err != nil {
+			return err
+		}
+		plan, err := job.Plans(s, log.Logger(std.Err))
+		if err != nil {
+			return err
+		}
+		enc := json.NewEncoder(std.Out)
+		for step := first; step < first+count && ctx.Err() == nil; step++ {
+			for _, micro := range plan(ids.Step(step)).Micro {
+				for _, e := range micro.Examples {
+					if err := enc.Encode(batchLine{step, micro.Index, e.Id, e.Source, e.Target}); err != nil {
+						return err
+					}
+				}
+			}
+		}
+		return context.Cause(ctx)
+	}
+	return cmd
+}
+
+// batchLine is an example of a step.
+type batchLine struct {
+	Step   int64   `json:"step"`
+	Micro  int32   `json:"micro"`
+	ID     string  `json:"id"`
+	Source []int32 `json:"source"`
+	Target []int32 `json:"target"`
+}

@@ -1,0 +1,126 @@
+package datacmd
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/dataset"
+)
+
+const reviewsTask = `
+name = "reviews"
+source = "review: {text}"
+answer = "rating"
+labels = ["bad", "good"]
+`
+
+// reviewsFiles writes a task with its data, and returns the path of the description.
+func reviewsFiles(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	cmdtest.WriteFile(t, dir, "train.csv", "text,rating\na long text,good\nfine,good\nbroken,bad\nfine,bad\n")
+	cmdtest.WriteFile(t, dir, "validation.csv", "text,rating\nfine,good\nnew,bad\n")
+	return cmdtest.WriteFile(t, dir, "reviews.toml", reviewsTask)
+}
+
+func TestDataPreview(t *testing.T) {
+	out := cmdtest.MustRun(t, nil, "data", "preview", "--task", reviewsFiles(t), "--tokenizer", "byte", "--examples", "1",
+		"--max-source-length", "14")
+	const want = `example 0
+  source  review: a long text
+  tokens  117 "r", 104 "e", 121 "v", 108 "i", 104 "e", 122 "w", 61 ":", 35 " ", 100 "a", 35 " ", 111 "l", 114 "o", ` +
+		`and 8 more
+  cut     6 of 20 tokens: g text
+  target  good
+  tokens  106 "g", 114 "o", 114 "o", 103 "d", 1 ""
+
+reviews train: 4 examples
+  source tokens  median 13, 95% up to 15, longest 20; 50.0% are cut to 14
+  target tokens  median 4, 95% up to 5, longest 5
+  labels         bad 2 (50.0%), good 2 (50.0%)
+  repeated       1 source is earlier in the split
+
+reviews val: 2 examples
+  source tokens  median 12, 95% up to 12, longest 13
+  target tokens  median 4, 95% up to 4, longest 5
+  labels         bad 1 (50.0%), good 1 (50.0%)
+  known          1 source is in the training split too
+
+reviews test: there is none
+`
+	if out != want {
+		t.Errorf("preview is\n%swant\n%s", out, want)
+	}
+}
+
+// TestDataConvert: converted texts are read again as they were written, in every format.
+func TestDataConvert(t *testing.T) {
+	data, err := dataset.OpenDir("")
+	if err != nil {
+		t.Fatal(err)
+	}
+	pairs, err := dataset.Lookup(dataset.Pairs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ task, format string }{{"record", "jsonl"}, {"record", "parquet"}, {"cb", "csv"}} {
+		dir := t.TempDir()
+		out := cmdtest.MustRun(t, nil, "data", "convert", "--task", c.task, "--out", dir, "--format", c.format)
+		if strings.Count(out, "\n") != 3 || !strings.Contains(out, filepath.Join(dir, "val."+c.format)+"\t") {
+			t.Errorf("%+v: output %s, want a line for each of three files", c, out)
+		}
+		task, err := dataset.Lookup(c.task)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, split := range []string{"train", "val"} {
+			want, err := dataset.Load(data, task, split, dataset.DPT)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got, err := dataset.Load(os.DirFS(dir), pairs, split, dataset.DPT)
+			if err != nil {
+				t.Fatal(err)
+			}
+			examples := want.Eval
+			if split == "train" {
+				examples = want.Train
+			}
+			if len(got.Eval) != len(examples) {
+				t.Fatalf("%+v: %d examples of %s, want %d", c, len(got.Eval), split, len(examples))
+			}
+			for i, e := range got.Eval {
+				if e.Source != examples[i].Source || e.Target != examples[i].Target ||
+					split == "val" && c.task == "record" && len(e.Answers) != len(examples[i].Answers) {
+					t.Errorf("%+v: example is %+v, want %+v", c, e, examples[i])
+				}
+			}
+		}
+	}
+	dir := t.TempDir()
+	cmdtest.WriteFile(t, dir, "val.jsonl", `{"source": "a", "target": ["b", "c"]}`)
+	code, _, errs := cmdtest.Run(t, nil, "data", "convert", "--task", "pairs", "--data", dir, "--out", dir, "--format", "csv")
+	if code != 1 || !strings.Contains(errs, "want --format jsonl or parquet") {
+		t.Errorf("several answers in CSV: exit %d, %s", code, errs)
+	}
+}
+
+// TestDataBatches: the batches are a job's, whose examples all come up once in an epoch.
+func TestDataBatches(t *testing.T) {
+	out := cmdtest.MustRun(t, nil, "data", "batches", "--task", reviewsFiles(t), "--batch-size", "3",
+		"--max-source-length", "9", "--count", "2")
+	seen := map[string]bool{}
+	lines := cmdtest.JSONLines[batchLine](t, out)
+	for _, l := range lines {
+		seen[l.ID] = true
+		if len(l.Source) > 9 || l.Source[len(l.Source)-1] != 1 || l.Target[len(l.Target)-1] != 1 {
+			t.Errorf("example %+v, want ids that end in </s>", l)
+		}
+	}
+	if len(lines) != 4 || len(seen) != 4 || lines[3].Step != 2 || lines[2].Micro != 1 {
+		t.Errorf("batches are %+v, want the 4 examples in two steps", lines)
+	}
+}

@@ -1,0 +1,2 @@
+// Package datacmd implements the "dpt data" commands.
+package datacmd

@@ -1,0 +1,79 @@
+// Package flags defines the groups of flags that several commands share.
+package flags
+
+import (
+	"fmt"
+	"log/slog"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/tlsconf"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/outputs"
+)
+
+// Coordinator holds the flags of a command that connects to a coordinator.
+type Coordinator struct {
+	Addrs    []string
+	Dir      string // Dir is a local output directory that is used instead of Addrs.
+	Security tlsconf.Flags
+}
+
+// BindAddrs adds only --coord.
+func (f *Coordinator) BindAddrs(g *cli.Group) {
+	f.Addrs = []string{"127.0.0.1:7070"}
+	g.Strings(&f.Addrs, "coord", "connect to any of the coordinator replicas at `ADDRESS,...`", cli.HostPort)
+}
+
+// Bind adds --coord and the TLS flags, and returns the group that contains --coord.
+func (f *Coordinator) Bind(cmd *cli.Command) *cli.Group {
+	g := cmd.Group("Coordinator")
+	f.BindAddrs(g)
+	f.Security.Bind(cmd.Group("Security"))
+	return g
+}
+
+// BindWithDir is like Bind, but also adds --out.
+func (f *Coordinator) BindWithDir(cmd *cli.Command) *cli.Group {
+	g := f.Bind(cmd)
+	g.String(&f.Dir, "out", "use the local run or sweep in `DIR` instead of --coord", cli.ExistingDir).
+		DefaultText("--coord")
+	cmd.Exclusive("coord", "out")
+	return g
+}
+
+// Check validates the flags. With --out, it sets Addrs to the coordinator that writes there.
+func (f *Coordinator) Check(cmd *cli.Command) (err error) {
+	if f.Dir != "" {
+		if f.Addrs, err = outputs.Announced(f.Dir); err != nil {
+			return err
+		}
+		if f.Addrs == nil {
+			return fmt.Errorf("--out %s: no coordinator is running; list its jobs with dpt status --out %[1]s", f.Dir)
+		}
+	}
+	addrs := make([]tlsconf.Address, len(f.Addrs))
+	for i, addr := range f.Addrs {
+		addrs[i] = tlsconf.Address{Flag: "coord", Addr: addr}
+	}
+	return f.Security.Check(cmd, addrs...)
+}
+
+// Client returns a client for cfg with the addresses and credentials of the flags, which must
+// already be checked.
+func (f *Coordinator) Client(cfg client.Config) (*client.Client, error) {
+	secure, err := f.Security.Open(slog.New(slog.DiscardHandler))
+	if err != nil {
+		return nil, err
+	}
+	cfg.Addrs = f.Addrs
+	cfg.Credentials = secure.Toward(tlsconf.Coordinator).ClientCredentials("the coordinator", false)
+	return client.New(cfg)
+}
+
+// Connect checks the flags and returns a client with the default configuration.
+func (f *Coordinator) Connect(cmd *cli.Command) (*client.Client, error) {
+	if err := f.Check(cmd); err != nil {
+		return nil, err
+	}
+	return f.Client(client.Config{})
+}

@@ -1,0 +1,301 @@
+package infercmd
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/checkpoint"
+)
+
+// evalFlags are the flags of dpt eval.
+type evalFlags struct {
+	backboneFlags
+	task        string
+	data        string
+	split       string
+	template    string
+	maxSource   int
+	maxTarget   int
+	limit       int
+	predictions string
+	submission  string
+}
+
+// Eval returns the "dpt eval" command.
+func Eval() *cli.Command {
+	f := evalFlags{split: "val", maxSource: 256, maxTarget: 128}
+	cmd := cli.NewCommand("dpt eval", "--model DIR --prompt FILE --task TASK --data DIR [--split SPLIT]",
+		"Decodes a split greedily and prints a JSON object for each task: the task's metrics in percent, as SuperGLUE "+
+			"and the T5 code define them, and the mean token loss of the targets. A split without labels has no "+
+			"metrics: want its answers by --predictions or --submission.")
+	cmd.Short = "Evaluate a prompt on a dataset split"
+	cmd.Examples = []cli.Example{
+		{Command: "dpt eval --model ./t5-large --prompt runs/record/prompt.safetensors --task record " +
+			"--data ./superglue --split val"},
+		{Text: "Files for SuperGLUE's leaderboard:",
+			Command: "dpt eval --model ./t5-large --prompt runs/cb/prompt.safetensors --task cb --data ./superglue " +
+				"--split test --submission ./submission"},
+	}
+	f.bind(cmd)
+	g := cmd.Group("Data")
+	g.String(&f.task, "task", "one of "+strings.Join(dataset.Tasks(), ", ")+", or FILE.toml that describes another, or several "+
+		"with commas: `TASK`", jobflags.CheckTasks).DefaultText("the prompt's own record")
+	g.String(&f.data, "data", "`DIR` with train, val and test files, or such a directory for each task, as SuperGLUE "+
+		"is published", cli.Existing).DefaultText("the embedded data set; the directory of FILE.toml")
+	g.Choice(&f.split, "split", "`SPLIT` to evaluate, one of train, val, validation and test",
+		"train", "val", "validation", "test")
+	g.String(&f.template, "template", "how examples become text, `NAME`: dpt, t5, or one of the task's description").
+		DefaultText("the prompt's own record, else dpt")
+	g.Int(&f.limit, "limit", "evaluate the first `N` examples only; 0 is all", cli.AtLeast(0))
+	g = cmd.Group("Lengths")
+	g.Int(&f.maxSource, "max-source-length", "cut sources to `N` tokens, </s> included; 0 does not cut", cli.AtLeast(0))
+	g.Int(&f.maxTarget, "max-target-length", "stop answers after `N` tokens", cli.AtLeast(1))
+	g = cmd.Group("Output")
+	g.String(&f.predictions, "predictions",
+		"write a JSON line per example to `FILE`: id, prediction, the label that it names, and target or answers",
+		cli.NewFile)
+	g.String(&f.submission, "submission", "write files for SuperGLUE's leaderboard, such as CB.jsonl, to `DIR`",
+		cli.NotEmpty)
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if err := f.check(cmd); err != nil {
+			return err
+		}
+		if f.task == "" && f.prompt == "" {
+			return cmd.Usagef("--task is missing, want --task TASK, one of %s", strings.Join(dataset.Tasks(), ", "))
+		}
+		tasks, err := f.readTasks(cmd)
+		if err != nil {
+			return err
+		}
+		for _, task := range tasks {
+			if _, err := task.Fields(dataset.Template(f.template)); err != nil {
+				return cmd.Usagef("--template %s: %s", f.template, err)
+			}
+		}
+		splits, err := f.load(tasks)
+		if err != nil {
+			return err
+		}
+		b, err := f.open(ctx, std.Err)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = b.Close() }()
+		var answers []prediction
+		for _, split := range splits {
+			texts, loss, err := f.decode(ctx, b, split.Eval)
+			if err != nil {
+				return err
+			}
+			if err := f.report(split, texts, loss, std); err != nil {
+				return err
+			}
+			answers = append(answers, predictionsOf(split, texts, len(splits) > 1)...)
+		}
+		if f.predictions != "" {
+			return writePredictions(f.predictions, answers)
+		}
+		return nil
+	}
+	return cmd
+}
+
+// report prints a split's metrics and writes its submission, as far as it has them.
+func (f *evalFlags) report(split *dataset.Split, texts []string, loss float64, std cli.IO) error {
+	if f.submission != "" {
+		if err := f.writeSubmission(split, texts, std); err != nil {
+			return err
+		}
+	}
+	if !split.Labeled {
+		return nil
+	}
+	metrics, err := split.Score(texts)
+	if err != nil {
+		return err
+	}
+	line, err := reportLine(metrics, loss, split)
+	if err != nil {
+		return err
+	}
+	_, err = std.Out.Write(line)
+	return err
+}
+
+// writeSubmission writes a split's file for SuperGLUE's leaderboard.
+func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cli.IO) error {
+	data, invalid, err := split.Submission(texts)
+	if err != nil {
+		return fmt.Errorf("--submission: %w", err)
+	}
+	if invalid > 0 {
+		if _, err := fmt.Fprintf(std.Err, "%s: %d of %d answers are no label, and the first label stands for them\n",
+			split.Task.SubmissionFile(), invalid, len(texts)); err != nil {
+			return err
+		}
+	}
+	if err := os.MkdirAll(f.submission, 0o777); err != nil {
+		return fmt.Errorf("--submission: %w", err)
+	}
+	return fsutil.WriteFileAtomic(filepath.Join(f.submission, split.Task.SubmissionFile()), data)
+}
+
+// readTasks returns the tasks of --task, else those that the prompt's file describes. The template
+// is the prompt's too where no flag gives it.
+func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error) {
+	if f.prompt != "" {
+		p, err := checkpoint.ReadPrompt(f.prompt)
+		if err != nil {
+			return nil, err
+		}
+		var template dataset.Template
+		if tasks, template, err = dataset.DescribedTasks(p.Metadata); err != nil {
+			return nil, fmt.Errorf("%s: %w", f.prompt, err)
+		}
+		if f.template == "" {
+			f.template = string(template)
+		}
+	}
+	if f.task != "" {
+		list, err := jobflags.ReadTasks(f.task)
+		if err != nil {
+			return nil, err
+		}
+		if f.data == "" {
+			f.data = list.Dir
+		}
+		return list.List()
+	}
+	if len(tasks) == 0 {
+		return nil, cmd.Usagef("--task is missing and %s does not say which task it is for, want --task TASK", f.prompt)
+	}
+	return tasks, nil
+}
+
+// load reads each task's split and cuts it to --limit.
+func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err error) {
+	fsys, err := dataset.OpenDir(f.data)
+	if err != nil {
+		return nil, err
+	}
+	for _, task := range tasks {
+		split, err := dataset.Load(fsys, task, f.split, dataset.Template(f.template))
+		if err != nil {
+			return nil, err
+		}
+		if !split.Labeled && f.predictions == "" && f.submission == "" {
+			return nil, fmt.Errorf("split %s of %s has no labels to compare with, want a labeled split, or "+
+				"--submission DIR (for SuperGLUE's leaderboard) or --predictions FILE for the answers alone",
+				split.Name, task.Name())
+		}
+		if f.submission != "" && task.SubmissionFile() == "" {
+			return nil, fmt.Errorf("--submission: task %s is none of SuperGLUE's, want --predictions FILE", task.Name())
+		}
+		if f.limit > 0 && f.limit < len(split.Eval) {
+			first := *split
+			first.Eval = split.Eval[:f.limit]
+			split = &first
+		}
+		splits = append(splits, split)
+	}
+	return splits, nil
+}
+
+// decode decodes every example and scores its target. loss is the mean over all target tokens.
+func (f *evalFlags) decode(
+	ctx context.Context, b *backbone, examples []dataset.Example,
+) (texts []string, loss float64, err error) {
+	texts = make([]string, 0, len(examples))
+	tokens := 0
+	for len(texts) < len(examples) {
+		if ctx.Err() != nil {
+			return nil, 0, context.Cause(ctx)
+		}
+		var pairs []model.Pair
+		for _, e := range examples[len(texts):min(len(texts)+passPairs, len(examples))] {
+			pairs = append(pairs, model.Pair{
+				Source: models.Encode(b.tok, e.Source, f.maxSource),
+				Target: models.Encode(b.tok, e.Target, f.maxTarget),
+			})
+		}
+		outputs, result, err := b.Evaluate(b.prompt.Embeddings, pairs, f.maxTarget)
+		if err != nil {
+			first, last := examples[len(texts)], examples[len(texts)+len(pairs)-1]
+			return nil, 0, fmt.Errorf("examples %s to %s: %w", first.ID, last.ID, err)
+		}
+		for _, ids := range outputs {
+			texts = append(texts, b.tok.Decode(ids))
+		}
+		loss += result.Loss
+		tokens += result.Tokens
+	}
+	return texts, loss / float64(max(tokens, 1)), nil
+}
+
+// reportLine is one JSON object: the metrics in their order, then what they were measured on.
+func reportLine(metrics dataset.Metrics, loss float64, split *dataset.Split) ([]byte, error) {
+	values, err := json.Marshal(metrics)
+	if err != nil {
+		return nil, err
+	}
+	about, err := json.Marshal(struct {
+		Loss     float64 `json:"loss"`
+		Task     string  `json:"task"`
+		Split    string  `json:"split"`
+		Template string  `json:"template"`
+		Examples int     `json:"examples"`
+	}{loss, split.Task.Name(), split.Name, string(split.Template), len(split.Eval)})
+	if err != nil { // JSON has no NaN
+		return nil, fmt.Errorf("loss %v, want a finite number", loss)
+	}
+	// Both are objects: {"a":1} and {"loss":2} become {"a":1,"loss":2}.
+	return bytes.Join([][]byte{bytes.TrimSuffix(values, []byte("}")), append(about[1:], '\n')}, []byte(",")), nil
+}
+
+// prediction is a line of --predictions.
+type prediction struct {
+	Task       string   `json:"task,omitempty"` // only where there are several
+	ID         string   `json:"id"`
+	Prediction string   `json:"prediction"`
+	Label      string   `json:"label,omitempty"` // that the prediction names, as the data have it
+	Target     string   `json:"target,omitempty"`
+	Answers    []string `json:"answers,omitempty"`
+}
+
+func predictionsOf(split *dataset.Split, texts []string, several bool) []prediction {
+	out := make([]prediction, len(split.Eval))
+	for i, e := range split.Eval {
+		_, label := split.Answer(i, texts[i])
+		out[i] = prediction{ID: e.ID, Prediction: texts[i], Label: label, Target: e.Target}
+		if len(e.Answers) > 0 {
+			out[i].Target, out[i].Answers = "", e.Answers
+		}
+		if several {
+			out[i].Task = split.Task.Name()
+		}
+	}
+	return out
+}
+
+func writePredictions(path string, predictions []prediction) error {
+	var b bytes.Buffer
+	enc := json.NewEncoder(&b)
+	enc.SetEscapeHTML(false)
+	for _, p := range predictions {
+		if err := enc.Encode(p); err != nil {
+			return err
+		}
+	}
+	return fsutil.WriteFileAtomic(path, b.Bytes())
+}

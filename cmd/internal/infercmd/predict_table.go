@@ -1,0 +1,106 @@
+package infercmd
+
+import (
+	"context"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/dptune/dpt/cmd/internal/answer"
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/dataset"
+)
+
+// answerTable answers the rows of a CSV or TSV file, whose first line names the fields. It writes
+// the rows with the answers in further columns.
+func (p *predictor) answerTable(ctx context.Context, r io.Reader, format string) error {
+	in, out := csv.NewReader(cli.ContextReader(ctx, r)), csv.NewWriter(p.out)
+	if format == "tsv" {
+		in.Comma, out.Comma = '\t', '\t'
+		in.LazyQuotes = true
+	}
+	header, err := in.Read()
+	if errors.Is(err, io.EOF) {
+		return errors.New("standard input is empty, want a first line with the names of the fields")
+	} else if err != nil {
+		return fmt.Errorf("standard input: %w", err)
+	}
+	columns := []string{"output"}
+	if p.form.Labels != nil {
+		columns = []string{"label", "probability"}
+	}
+	if p.sources {
+		columns = append(columns, "source")
+	}
+	if err := out.Write(append(header[:len(header):len(header)], columns...)); err != nil {
+		return err
+	}
+
+	// A pass of rows at a time.
+	for {
+		var rows [][]string
+		var questions []*answer.Question
+		for len(rows) < passPairs {
+			row, err := in.Read()
+			if errors.Is(err, io.EOF) {
+				break
+			} else if err != nil {
+				return errors.Join(p.answerRecords(out, rows, questions), fmt.Errorf("standard input: %w", err))
+			}
+			q, err := p.tableQuestion(header, row)
+			if err != nil {
+				line, _ := in.FieldPos(0)
+				err = fmt.Errorf("standard input: line %d: %w", line, err)
+				return errors.Join(p.answerRecords(out, rows, questions), err)
+			}
+			rows, questions = append(rows, row), append(questions, q)
+		}
+		if len(rows) == 0 {
+			return nil
+		}
+		if err := p.answerRecords(out, rows, questions); err != nil {
+			return err
+		}
+	}
+}
+
+// tableQuestion is the question of a row: of the task's fields, or without a task of the column
+// source.
+func (p *predictor) tableQuestion(header, row []string) (*answer.Question, error) {
+	fields := map[string]string{}
+	for i, name := range header {
+		fields[name] = row[i]
+	}
+	if p.form.Task == (dataset.Task{}) {
+		source, ok := fields["source"]
+		if !ok {
+			return nil, errors.New(`found no column "source", want it, or --task for the columns of a task`)
+		}
+		return p.asker.Text(source), nil
+	}
+	return p.asker.Row(p.form, dataset.TextRow(fields))
+}
+
+// answerRecords writes rows with their answers.
+func (p *predictor) answerRecords(out *csv.Writer, rows [][]string, questions []*answer.Question) error {
+	answers, err := p.ask(questions)
+	if err != nil {
+		return err
+	}
+	for i, a := range answers {
+		row := append(rows[i], a.Text)
+		if a.Probabilities != nil {
+			row = append(rows[i], a.Label, strconv.FormatFloat(a.Probability(), 'g', -1, 64))
+		}
+		if p.sources {
+			row = append(row, questions[i].Source)
+		}
+		if err := out.Write(row); err != nil {
+			return err
+		}
+	}
+	out.Flush()
+	return out.Error()
+}

@@ -1,0 +1,113 @@
+package infercmd
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/checkpoint"
+)
+
+// newTaskPrompt is newPrompt for a task.
+func newTaskPrompt(t *testing.T, name string) checkpoint.Prompt {
+	t.Helper()
+	task, err := dataset.Lookup(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := cmdtest.NewPrompt(t)
+	p.Metadata = dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
+	return p
+}
+
+// TestServeAnswersAsPredict: the outputs of a server have the bytes of dpt predict's lines.
+func TestServeAnswersAsPredict(t *testing.T) {
+	dir := t.TempDir()
+	cb := cmdtest.WritePrompt(t, dir, "cb.safetensors", newTaskPrompt(t, "cb"))
+	cmdtest.WritePrompt(t, dir, "copa.safetensors", cmdtest.NewPrompt(t))
+
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	var log testutil.Output
+	ended := make(chan int, 1)
+	args := []string{"serve", "--model", cmdtest.ModelDir, "--prompt", "named=" + cb, "--prompt-dir", dir,
+		"--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--max-target-length", "5"}
+	go func() {
+		ended <- cli.Run(ctx, cmdtest.Root(), args,
+			cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: &log})
+	}()
+	if !log.Await("serving prompts") {
+		t.Fatalf("it does not serve: %s", log.String())
+	}
+	url := regexp.MustCompile(`msg="serving prompts" address=(\S+)`).FindStringSubmatch(log.String())[1]
+	port := regexp.MustCompile(`msg="serving health.*" address=(\S+)`).FindStringSubmatch(log.String())[1]
+
+	row := `{"premise":"Gus <knows> that Jane sang.","hypothesis":"Jane sang."}`
+	for _, test := range []struct{ path, prompt, input, search, flags string }{
+		{"v1/classify", "named", row, "", ""},
+		{"v1/classify", "cb", row, "", ""},
+		{"v1/generate", "cb", `"Jane sang."`, "", ""},
+		{"v1/generate", "copa", `{"source":"Jane sang."}`, "", ""},
+		{"v1/generate", "copa", `"Jane sang."`, `"num_beams":3,"length_penalty":0.5,"early_stopping":true,`,
+			"--num-beams=3 --length-penalty=0.5 --early-stopping=true"},
+		{"v1/generate", "copa", `"Jane sang."`, `"do_sample":true,"top_k":9,"top_p":0.9,"temperature":2,"seed":7,`,
+			"--do-sample --top-k=9 --top-p=0.9 --temperature=2 --seed=7"},
+	} {
+		body := fmt.Sprintf(`{%s"prompt":%q,"inputs":[%s]}`, test.search, test.prompt, test.input)
+		res, err := http.Post(url+test.path, "application/json", strings.NewReader(body))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var answer struct{ Outputs []json.RawMessage }
+		err = json.NewDecoder(res.Body).Decode(&answer)
+		_ = res.Body.Close()
+		if err != nil || len(answer.Outputs) != 1 {
+			t.Fatalf("%s: %s (%v)", test.path, res.Status, err)
+		}
+		file := filepath.Join(dir, strings.Replace(test.prompt, "named", "cb", 1)+".safetensors")
+		want := cmdtest.MustRun(t, strings.NewReader(test.input), append([]string{"predict", "--prompt", file,
+			"--max-target-length", "5"}, strings.Fields(test.flags)...)...)
+		if !bytes.Equal(append(answer.Outputs[0], '\n'), []byte(want)) {
+			t.Errorf("%s %s: served %s, predicted %s", test.path, test.prompt, answer.Outputs[0], want)
+		}
+	}
+
+	res, err := http.Get(port + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	metrics, err := io.ReadAll(res.Body)
+	_ = res.Body.Close()
+	if err != nil || !strings.Contains(string(metrics), "dpt_serve_prompts 3\n") {
+		t.Errorf("metrics (%v) lack the 3 prompts:\n%.2000s", err, metrics)
+	}
+	stop()
+	if code := <-ended; code != 0 {
+		t.Errorf("asked to stop, it ends with exit code %d: %s", code, log.String())
+	}
+}
+
+func TestServeWantsPrompts(t *testing.T) {
+	for _, test := range []struct{ args, want string }{
+		{"serve", "no prompt is named"},
+		{"serve --prompt x", "found no name, want NAME=PATH"},
+		{"serve --prompt a/b=x", `found the name "a/b"`},
+		{"serve --prompt-dir . --listen 0.0.0.0:0", "reaches beyond this machine without TLS"},
+	} {
+		if code, _, errs := cmdtest.RunExact(t, nil, strings.Fields(test.args)...); code != cli.ExitUsage ||
+			!strings.Contains(errs, test.want) {
+			t.Errorf("dpt %s: exit %d, %s, want %q", test.args, code, errs, test.want)
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package infercmd
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"strconv"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/dataset/tokenizer"
+)
+
+// Tokenize returns the "dpt tokenize" command.
+func Tokenize() *cli.Command {
+	var spec string
+	var eos bool
+	cmd := cli.NewCommand("dpt tokenize", "--tokenizer FILE|DIR|byte [--eos] < strings.jsonl",
+		"Reads a JSON string per line and writes a JSON array of its token ids per line, as SentencePiece and the "+
+			"fast T5 tokenizer of Transformers give them. Input may be endless; answers do not wait for its end.")
+	cmd.Short = "Convert text to token IDs"
+	cmd.Examples = []cli.Example{{Command: `echo '"Is this it? <extra_id_0>"' | dpt tokenize --tokenizer ` +
+		`./t5-large/spiece.model --eos`}}
+	g := cmd.Group("Tokenizer")
+	models.BindTokenizer(g, &spec).Required()
+	g.Bool(&eos, "eos", "end each line with the id of </s>")
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		tok, err := models.OpenTokenizer(spec, "")
+		if err != nil {
+			return err
+		}
+		return tokenize(newLineReader(ctx, "standard input", std.In), tok, eos, std.Out)
+	}
+	return cmd
+}
+
+func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (err error) {
+	out := bufio.NewWriterSize(w, readSize)
+	// What was answered before a bad line is the caller's.
+	defer func() { err = errors.Join(err, out.Flush()) }()
+	var text string
+	var row []byte
+	for {
+		if in.wouldBlock() {
+			if err := out.Flush(); err != nil {
+				return nil // bufio keeps the error; the deferred Flush returns it
+			}
+		}
+		line, err := in.next()
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if err := in.unmarshal(line, &text, "a JSON string"); err != nil {
+			return err
+		}
+		if bytes.Equal(bytes.TrimSpace(line), []byte("null")) { // which leaves text as it was
+			return in.errorf("found null, want a JSON string")
+		}
+		row = append(row[:0], '[')
+		for _, id := range tok.Encode(text) {
+			row = append(strconv.AppendInt(row, int64(id), 10), ',')
+		}
+		if eos {
+			row = append(strconv.AppendInt(row, int64(tok.EOSID()), 10), ',')
+		}
+		if len(row) > 1 {
+			row = row[:len(row)-1]
+		}
+		if _, err := out.Write(append(row, ']', '\n')); err != nil {
+			return nil // as above
+		}
+	}
+}

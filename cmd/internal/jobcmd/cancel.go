@@ -1,0 +1,62 @@
+package jobcmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+// Cancel returns the "dpt cancel" command.
+func Cancel() *cli.Command {
+	cmd := cli.NewCommand("dpt cancel", "[--coord ADDRESS | --out DIR] JOB",
+		"Cancel a queued or running job by name or ID. Its output files are kept, and the next job starts.")
+	cmd.Short = "Cancel a queued or running job"
+	cmd.Examples = []cli.Example{{Command: "dpt cancel --coord trainer:7070 --insecure rte-1"}}
+	return updateCommand(cmd, func(ctx context.Context, c *client.Client, name string) (string, error) {
+		j, err := coordpb.NewJobsClient(c).Cancel(ctx, &coordpb.CancelJob{Job: name})
+		return j.GetName() + " is " + j.GetStatus(), err
+	})
+}
+
+// Next returns the "dpt next" command.
+func Next() *cli.Command {
+	cmd := cli.NewCommand("dpt next", "[--coord ADDRESS | --out DIR] JOB",
+		"Move a queued job to the front of the queue by name or ID. The running job is not interrupted.")
+	cmd.Short = "Move a job to the front of the queue"
+	cmd.Examples = []cli.Example{{Command: "dpt next --coord trainer:7070 --insecure rte-1"}}
+	return updateCommand(cmd, func(ctx context.Context, c *client.Client, name string) (string, error) {
+		j, err := coordpb.NewJobsClient(c).Prioritize(ctx, &coordpb.PrioritizeJob{Job: name})
+		return j.GetName() + " is next", err
+	})
+}
+
+// updateCommand makes cmd call update with the job in its argument and print the result.
+func updateCommand(
+	cmd *cli.Command, update func(ctx context.Context, c *client.Client, name string) (string, error),
+) *cli.Command {
+	var f flags.Coordinator
+	cmd.MaxArgs = 1
+	f.BindWithDir(cmd)
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if len(cmd.Args()) == 0 {
+			return missingJob(cmd)
+		}
+		c, err := f.Connect(cmd)
+		if err != nil {
+			return err
+		}
+		result, err := update(ctx, c, cmd.Arg(0))
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprintln(std.Out, result)
+		return err
+	}
+	return cmd
+}
+
+func missingJob(cmd *cli.Command) error { return cmd.Usagef("no job given; pass a job name or ID") }

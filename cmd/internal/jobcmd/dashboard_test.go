@@ -1,0 +1,129 @@
+package jobcmd
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+)
+
+// openDashboard runs dpt dashboard until the test ends, and returns the address that it prints.
+func openDashboard(t *testing.T, args ...string) string {
+	t.Helper()
+	ctx, stop := context.WithCancel(t.Context())
+	out, in := io.Pipe()
+	ended := make(chan error, 1)
+	go func() {
+		ended <- cli.Run(ctx, Dashboard(), args, cli.IO{Out: in, Err: io.Discard})
+		in.Close()
+	}()
+	t.Cleanup(func() {
+		stop()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+	line, err := bufio.NewReader(out).ReadString('\n')
+	if err != nil {
+		t.Fatalf("no address: %v", err)
+	}
+	return strings.TrimSpace(line)
+}
+
+func getPage(t *testing.T, c *http.Client, url string) (int, string) {
+	t.Helper()
+	r, err := c.Get(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	text, err := io.ReadAll(r.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r.StatusCode, string(text)
+}
+
+// TestDashboard: the page is for who has the printed address, and finds the replica that answers.
+// A browser can have several open.
+func TestDashboard(t *testing.T) {
+	addr, _ := startReplica(t, "a", false)
+	printed := openDashboard(t, "--coord", "127.0.0.1:1,"+addr)
+	address, _, _ := strings.Cut(printed, "?")
+	jar, err := cookiejar.New(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	get := func(c *http.Client, url string) (int, string) { return getPage(t, c, url) }
+	for _, url := range []string{address, address + "?key=other", address + "events"} {
+		if code, _ := get(http.DefaultClient, url); code != http.StatusForbidden {
+			t.Errorf("%s without the key: %d, want %d", url, code, http.StatusForbidden)
+		}
+	}
+	user := &http.Client{Jar: jar}
+	const found = `<th scope="row">a</th>` // the replica
+	code, text := get(user, printed)
+	for !strings.Contains(text, found) && code == http.StatusServiceUnavailable {
+		code, text = get(user, address) // the first of --coord does not answer
+	}
+	if code != http.StatusOK || !strings.Contains(text, found) {
+		t.Errorf("the page is %d %s, want one with replica a", code, text)
+	}
+	other := openDashboard(t, "--coord", addr)
+	for _, url := range []string{other, address, printed} {
+		if code, _ := get(user, url); code == http.StatusForbidden {
+			t.Errorf("%s is forbidden once another dashboard is open", url)
+		}
+	}
+}
+
+// TestDashboardOfFiles shows runs that are over, one beside the other.
+func TestDashboardOfFiles(t *testing.T) {
+	runs := filepath.Dir(writeRun(t, "one", 0.3, "abcd"))
+	if err := os.Rename(writeRun(t, "two", 0.1, "ab"), filepath.Join(runs, "two")); err != nil {
+		t.Fatal(err)
+	}
+	printed := openDashboard(t, "--out", runs)
+	address, _, _ := strings.Cut(printed, "?")
+	jar, err := cookiejar.New(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	user := &http.Client{Jar: jar}
+	getPage(t, user, printed)
+	for path, want := range map[string]string{
+		"?job=one":           `<h1>one <span class="pill finished">`,
+		"?job=one&with=two":  "beside two",
+		"?job=two":           `href="/?job=two&amp;with=one">compare`,
+		"?job=three":         "found no run",
+		"steps?job=one":      `"step":[1,2,3,4]`,
+		"steps?job=two":      `"step":[1,2]`,
+		"steps?job=..%2Fone": "found no run",
+	} {
+		_, text := getPage(t, user, address+path)
+		if !strings.Contains(text, want) || strings.Contains(text, "/jobs/submit") {
+			t.Errorf("%s has no %s, or a queue:\n%s", path, want, text)
+		}
+	}
+
+	// The page's script gets the steps and evaluations once, and the connection stays.
+	r, err := user.Get(address + "events?job=one")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	events, line := bufio.NewReader(r.Body), ""
+	for err == nil && !strings.Contains(line, `"steps"`) {
+		line, err = events.ReadString('\n')
+	}
+	if err != nil || !strings.Contains(line, `"step":[1,2,3,4]`) {
+		t.Errorf("an event %q, %v, want one with 4 steps", line, err)
+	}
+}

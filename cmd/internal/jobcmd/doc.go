@@ -1,0 +1,2 @@
+// Package jobcmd implements the commands that submit, inspect and manage jobs.
+package jobcmd

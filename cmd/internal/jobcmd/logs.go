@@ -1,0 +1,159 @@
+package jobcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/format"
+)
+
+// Logs returns the "dpt logs" command.
+func Logs() *cli.Command {
+	var f coordFlags
+	var follow bool
+	tail := 20
+	cmd := cli.NewCommand("dpt logs", "[--coord ADDRESS | --out DIR] [JOB]",
+		"Prints a job's last steps, its evaluations, and what has happened to its workers since the present leader "+
+			"leads; the job by its name or id. With --out it is the one that runs there or ran last, unless another "+
+			"is named.")
+	cmd.Short = "Print a job's steps, evaluations and events"
+	cmd.MaxArgs = 1
+	cmd.Examples = []cli.Example{{Command: "dpt logs --coord trainer:7070 --insecure -f rte-1"}}
+	g := cmd.Group("Coordinator")
+	f.bindWithOut(g)
+	g.ShortBool(&follow, "follow", "f", "go on until the job is over, through changes of the leader")
+	g.Int(&tail, "tail", "begin with the last `N` steps; 0 is all of them, at most 10,000 evenly spread",
+		cli.AtLeast(0))
+	f.security.Bind(cmd.Group("Security"))
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if f.dir != "" {
+			if coord, err := outputs.Announced(f.dir); err != nil {
+				return err
+			} else if coord == nil {
+				return f.printStopped(ctx, cmd, tail, newLogPrinter(std.Out))
+			}
+		}
+		if err := f.check(cmd); err != nil {
+			return err
+		}
+		name, err := f.wantedJob(ctx, cmd)
+		if err != nil {
+			return err
+		}
+		list, err := listJobs(ctx, &f, false, name)
+		if err != nil {
+			return err
+		}
+		j := list.Jobs[0]
+		p := newLogPrinter(std.Out)
+		w := &progress.Watcher{Request: coordpb.WatchJob{Job: j.Id, Points: 10_000}, See: p.print}
+		if tail > 0 {
+			w.Request.AfterStep = max(0, j.Step-int64(tail))
+		}
+		a, err := f.asker()
+		if err != nil {
+			return err
+		}
+		if follow {
+			_, err = watchJob(ctx, a, w, cli.DefaultLog().Logger(std.Err))
+			return errors.Join(err, p.err)
+		}
+		_, err = askCoordinator(ctx, &f, func(ctx context.Context, c grpc.ClientConnInterface) (none struct{}, err error) {
+			u, err := progress.Look(ctx, coordpb.NewJobsClient(c), &w.Request)
+			if err == nil {
+				p.print(u)
+			}
+			return none, err
+		})
+		return errors.Join(err, p.err)
+	}
+	return cmd
+}
+
+// printStopped prints what the files in --out say of a job, where nothing runs now.
+func (f *coordFlags) printStopped(ctx context.Context, cmd *cli.Command, tail int, p *logPrinter) error {
+	s, err := f.lookAtDir(ctx, cmd, cmd.Args())
+	if err != nil {
+		return err
+	}
+	name := s.latest().Name
+	dir := runDir(f.dir, name)
+	if dir == "" {
+		return fmt.Errorf("--out %s: nothing runs there now, and job %s has left no files; dpt status --out %s says "+
+			"what is there", f.dir, name, f.dir)
+	}
+	j, err := readStopped(dir, name)
+	if err != nil {
+		return err
+	}
+	u := &coordpb.JobUpdate{Job: j, Evaluations: j.Evaluations}
+	after := int64(0)
+	if tail > 0 {
+		after = max(0, j.Step-int64(tail))
+	}
+	lines, err := outputs.Steps(dir, after, j.Step, 10_000)
+	if err != nil {
+		return err
+	}
+	for _, l := range lines {
+		u.Steps = append(u.Steps, l.Proto())
+	}
+	p.print(u)
+	return p.err
+}
+
+// logPrinter prints updates of a job as lines.
+type logPrinter struct {
+	w   io.Writer
+	err error // of the first line that could not be written
+
+	status, waiting string // that were printed last
+}
+
+func newLogPrinter(w io.Writer) *logPrinter { return &logPrinter{w: cli.Printable(w)} }
+
+func (p *logPrinter) line(format string, args ...any) {
+	if p.err == nil {
+		_, p.err = fmt.Fprintf(p.w, format+"\n", args...)
+	}
+}
+
+// print prints an update, in the order of the steps: an evaluation comes after its step, and so
+// does what happened when that was the last one.
+func (p *logPrinter) print(u *coordpb.JobUpdate) {
+	evaluations, events := u.Evaluations, u.Events
+	until := func(step int64) {
+		for ; len(events) > 0 && events[0].Step < step; events = events[1:] {
+			p.line("%s %s", time.Unix(0, events[0].Time).Format(time.TimeOnly), progress.Event(events[0]))
+		}
+		for ; len(evaluations) > 0 && evaluations[0].Step < step; evaluations = evaluations[1:] {
+			e := evaluations[0]
+			p.line("evaluation after step %d: %s, loss %.4f (%s of %s, %s)", e.Step, progress.Score(e), e.Loss,
+				progress.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds))
+		}
+	}
+	for _, s := range u.Steps {
+		until(s.Step)
+		p.line("step %d, epoch %d: loss %.4f, learning rate %.4g, gradient norm %.4g, %.0f tokens/s, %s",
+			s.Step, s.Epoch, s.Loss, s.LearningRate, s.GradNorm, s.TokensPerSecond, progress.Count(s.Workers, "worker"))
+	}
+	until(1 << 62)
+	if waiting := u.Cluster.GetWaiting(); u.Cluster != nil && waiting != p.waiting {
+		if p.waiting = waiting; waiting != "" {
+			p.line("%s", waiting)
+		}
+	}
+	if u.Job != nil && u.Job.Status != p.status {
+		p.status = u.Job.Status
+		p.line("%s", describeEnd(u.Job))
+	}
+}

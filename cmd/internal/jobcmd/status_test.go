@@ -1,0 +1,136 @@
+package jobcmd
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+// TestStatusOfFiles: dpt status --out tells of runs and sweeps by their files, when nothing runs.
+func TestStatusOfFiles(t *testing.T) {
+	runs := filepath.Dir(writeRun(t, "one", 0.3, "abcd"))
+	killed := writeRun(t, "two", 0.1, "ab")
+	file := strings.Replace(string(testutil.ReadFile(t, killed, "job.json")), `"finished"`, `"running"`, 1)
+	testutil.WriteFile(t, filepath.Join(killed, "job.json"), []byte(file))
+	testutil.WriteFile(t, filepath.Join(killed, "eval.jsonl"),
+		[]byte(`{"step":0,"score":5,"metrics":{"accuracy":5}}
+{"step":2,"score":70,"metrics":{"accuracy":70}}
+`))
+	if err := os.Rename(killed, filepath.Join(runs, "two")); err != nil {
+		t.Fatal(err)
+	}
+
+	grid, err := sweep.Preset("custom", []string{""})
+	if err != nil {
+		t.Fatal(err)
+	}
+	grid.Tasks, grid.Settings = []string{"cb"}, job.DefaultSettings()
+	table := filepath.Join(t.TempDir(), "table")
+	if err := sweep.WriteGrid(table, grid); err != nil {
+		t.Fatal(err)
+	}
+	results, err := sweep.Open(table)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = results.Add(sweep.Result{
+		Run: grid.Runs()[1], Steps: 9, Budget: 9, BestStep: 6, Metrics: dataset.Metrics{{Name: "f1", Value: 81.25}},
+		Evaluations: []sweep.Evaluation{{Step: 6, Score: 81.25}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	results.Close()
+
+	for _, test := range []struct {
+		args string
+		want []string // regular expressions for the lines
+		not  string   // that is no part of any
+	}{
+		{filepath.Join(runs, "one"), []string{`one +finished +4/8 +2\.0s +0\.3000`}, "nothing runs"},
+		{filepath.Join(runs, "two"), []string{
+			`two +stopped +2/8 +1\.0s +0\.1000 .* accuracy 70\.0 at step 2`, "^nothing runs there now",
+		}, "running"},
+		{runs, []string{`^one +finished`, `^two +stopped`}, ""},
+		{runs + " two", []string{`^two +stopped`}, "one "},
+		{table, []string{
+			"^1 .*seed1 +queued", `^2 .*seed2 +finished +9/9 .* f1 81\.2 at step 6`, "^1 of 3 runs finished",
+		}, ""},
+		{table + " 2", []string{"^2 "}, "seed1"},
+	} {
+		out := cmdtest.MustRun(t, nil, append([]string{"status", "--out"}, strings.Fields(test.args)...)...)
+		for _, want := range test.want {
+			if !regexp.MustCompile("(?m)" + want).MatchString(out) {
+				t.Errorf("%s: found no %s in\n%s", test.args, want, out)
+			}
+		}
+		if test.not != "" && strings.Contains(out, test.not) {
+			t.Errorf("%s: found %q in\n%s", test.args, test.not, out)
+		}
+	}
+	var line struct {
+		Run    int
+		Status string
+	}
+	if err := json.Unmarshal([]byte(cmdtest.MustRun(t, nil, "status", "--json", "--out", table, "2")), &line); err != nil {
+		t.Fatal(err)
+	}
+	if line.Run != 2 || line.Status != "finished" {
+		t.Errorf("as JSON it is %+v", line)
+	}
+	if out := cmdtest.MustRun(t, nil, "describe", "--out", table, "2"); !strings.Contains(out, "f1 81.2") {
+		t.Errorf("describe says\n%s", out)
+	}
+	if out := cmdtest.MustRun(t, nil, "logs", "--out", runs, "two"); !strings.Contains(out, "step 2, epoch") ||
+		!strings.Contains(out, "evaluation after step 2: accuracy 70.0") || !strings.Contains(out, "two is stopped") {
+		t.Errorf("logs of a run that was killed:\n%s", out)
+	}
+	for args, want := range map[string]string{
+		"status --out " + table + " 4":             `found no job "4" there`,
+		"status --out " + t.TempDir():              "found no run and no sweep",
+		"status --out " + table + " --coord h:1":   "--coord and --out, want one of them",
+		"top --out " + table:                       "nothing runs there now",
+		"logs --out " + table:                      "nothing runs there now",
+		"status --out " + filepath.Join(runs, "x"): "nothing there",
+	} {
+		if code, _, errs := cmdtest.Run(t, nil, strings.Fields(args)...); code == 0 || !strings.Contains(errs, want) {
+			t.Errorf("dpt %s: exit %d, %s, want %s", args, code, errs, want)
+		}
+	}
+}
+
+// TestStatusOfLocalRun: while a coordinator runs, dpt status --out asks it.
+func TestStatusOfLocalRun(t *testing.T) {
+	work, _ := startReplica(t, "a", false)
+	for !strings.Contains(coordAsk(t, "status", "--coord", work), "waiting for 1 worker") {
+		time.Sleep(20 * time.Millisecond) // it reads the job's model
+	}
+	dir := filepath.Join(t.TempDir(), "cb")
+	withdraw, err := outputs.Announce(dir, []string{work})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer withdraw()
+	for _, command := range []string{"status", "describe"} {
+		out := coordAsk(t, command, "--out", dir)
+		for _, want := range []string{dir, "running", "start one with dpt-worker --coord " + work} {
+			if !strings.Contains(out, want) {
+				t.Errorf("dpt %s: found no %q in\n%s", command, want, out)
+			}
+		}
+	}
+	if out := coordAsk(t, "logs", "--out", dir); !strings.Contains(out, "is running") {
+		t.Errorf("dpt logs says\n%s", out)
+	}
+}

@@ -1,0 +1,145 @@
+package rootcmd
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testmodel"
+)
+
+func TestWrongUsage(t *testing.T) {
+	dir := t.TempDir()
+	file := cmdtest.WriteFile(t, dir, "pairs.jsonl", `{"source":"a","target":"b"}`+"\n")
+	for _, test := range []struct {
+		args string
+		want string // in the one line on standard error
+	}{
+		{"", "dpt: no command given, want train"},
+		{"bogus", "dpt: unknown command bogus, want train"},
+		{"trian", "dpt: unknown command trian, did you mean train?"},
+		{"--model x", "dpt: unknown flag --model"},
+		{"help no", "dpt: unknown command no"},
+		{"help score eval", "dpt: unexpected argument eval"},
+		{"tokenize", "dpt tokenize: --tokenizer is missing"},
+		{"tokenize --tokenizer " + dir + "/no", "nothing there, want a file or directory or the word byte"},
+		{"tokenize --tokenizer byte more", "unexpected argument more"},
+		{"tokenize --tokenizer byte --eos=2", "--eos 2: want true or false"},
+		{"score", "dpt score: --data is missing"},
+		{"score --data " + dir, "found a directory, want a file"},
+		{"score --data " + file + " --grad g", "--grad g without --prompt"},
+		{"score --data " + file + " --grad " + dir + "/no/g", "want a directory to write in"},
+		{"score --data " + file + " --prompt " + file + " --grad g --logits g", "--grad and --logits are both g"},
+		{"score --data " + file + " --threads -1", "--threads -1: want at least 0"},
+		{"score --data " + file + " --max-source-length x", "--max-source-length x: want a whole number"},
+		{"score --data " + file + " --gpu 0 --cpu", "--gpu 0 and --cpu"},
+		{"score --data " + file + " --model " + file, "found a file, want a directory"},
+		{"eval", "dpt eval: --task is missing"},
+		{"eval --task squad", "--task squad: want one of boolq, cb,"},
+		{"eval --task rte --split dev", "--split dev: want train, val, validation or test"},
+		{"eval --task rte --template x", "--template x: task rte has no template \"x\", want one of dpt, t5"},
+		{"eval --task rte --limit -1", "--limit -1: want at least 0"},
+		{"eval --task rte --max-target-length 0", "--max-target-length 0: want at least 1"},
+		{"predict --max-target-length 0", "--max-target-length 0: want at least 1"},
+		{"predict --prompt " + dir, "found a directory, want a file"},
+		{"predict --promt x", "unknown flag --promt, did you mean --prompt?"},
+		{"export --out x", "dpt export: no prompt is named"},
+		{"certs a", "dpt certs: --out is missing"},
+		{"certs --out x", "dpt certs: no host given"},
+		{"certs --out x a b,c:7", `host "c:7" in b,c:7: found a port, want a DNS name or an IP address`},
+		{"certs --out x a --days 0", "--days 0: want 1 to 36500"},
+		{"export --prompt " + file, "dpt export: --out is missing"},
+		{"export --prompt " + file + " --out x --format onnx", "--format onnx: want peft"},
+	} {
+		code, out, errs := cmdtest.Run(t, nil, strings.Fields(test.args)...)
+		if code != cli.ExitUsage || out != "" || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, test.want) ||
+			!strings.Contains(errs, "--help)") {
+			t.Errorf("dpt %s: exit %d, stdout %q, stderr %q; want exit 2 and one line with %q",
+				test.args, code, out, errs, test.want)
+		}
+	}
+}
+
+func TestFailures(t *testing.T) {
+	dir := t.TempDir()
+	const dim = testmodel.DModel
+	misfit := fmt.Sprintf("vectors of %d numbers, want %d, the d_model of model", dim/2, dim)
+	good := `{"source":"a","target":"b"}` + "\n"
+	other := cmdtest.WritePrompt(t, dir, "other.safetensors", cmdtest.NewPromptWithDim(t, dim/2))
+	fits := cmdtest.WritePrompt(t, dir, "fits.safetensors", cmdtest.NewPrompt(t))
+	noTask := cmdtest.NewPrompt(t)
+	noTask.Metadata = nil
+	pairs := cmdtest.WriteFile(t, dir, "pairs.jsonl", good)
+	for _, test := range []struct {
+		name  string
+		stdin string
+		args  []string
+		want  string
+	}{
+		{"pairs: not JSON", good + "oops\n", []string{"score", "--data", "-"},
+			"standard input: line 2: invalid character 'o'"},
+		{"pairs: no target", good + good + `{"source":"a"}`, []string{"score", "--data", "-"},
+			`standard input: line 3: no "target"`},
+		{"pairs: wrong kind", `{"source":3,"target":"b"}`, []string{"score", "--data", "-"},
+			"line 1: field source: found number"},
+		{"pairs: empty line", good + "\n" + good, []string{"score", "--data", "-"}, "line 2: found an empty line"},
+		{"pairs: none", "", []string{"score", "--data", "-"}, "standard input: no lines"},
+		{"prompt: other model", "", []string{"score", "--data", pairs, "--prompt", other}, misfit},
+		{"prompt: other model", "", []string{"predict", "--prompt", other}, misfit},
+		{"prompt: not one", "", []string{"predict", "--prompt", pairs}, pairs},
+		{"prompt: not one, and a field", "", []string{"predict", "--prompt", pairs, "--premise", "a"}, pairs},
+		{"source: number", "\"a\"\n5\n", []string{"predict"},
+			"standard input: line 2: found 5, want a text"},
+		{"source: null", "null", []string{"predict"}, "line 1: found null, want a text"},
+		{"tokenize: null", " null", []string{"tokenize", "--tokenizer", "byte"}, "line 1: found null"},
+		{"tokenize: object", "\"a\"\n\"b\"\n{}", []string{"tokenize", "--tokenizer", "byte"},
+			"line 3: found object, want a JSON string"},
+		{"tokenize: cut off", `"a`, []string{"tokenize", "--tokenizer", "byte"},
+			"line 1: unexpected end of JSON input"},
+		{"eval: no data", "", []string{"eval", "--task", "rte", "--data", dir}, "RTE"},
+		{"export: not a prompt", "", []string{"export", "--prompt", pairs, "--out", filepath.Join(dir, "x")}, pairs},
+		{"export: not empty", "", []string{"export", "--prompt", fits, "--out", dir},
+			"want an empty or new directory, or --force"},
+		{"no such GPU", "", []string{"predict", "--gpu", "99"}, "gpu"},
+	} {
+		code, _, errs := cmdtest.Run(t, strings.NewReader(test.stdin), test.args...)
+		if code != cli.ExitFailed || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, test.want) ||
+			!strings.HasPrefix(errs, "dpt "+test.args[0]+": ") {
+			t.Errorf("%s: exit %d, stderr %q; want exit 1 and one line with %q", test.name, code, errs, test.want)
+		}
+	}
+	code, _, errs := cmdtest.Run(t, nil, "eval", "--prompt", cmdtest.WritePrompt(t, dir, "notask.safetensors", noTask))
+	if code != cli.ExitUsage || !strings.Contains(errs, "does not say which task") {
+		t.Errorf("eval with a prompt of no task: exit %d, stderr %q", code, errs)
+	}
+}
+
+func TestHelp(t *testing.T) {
+	overview := cmdtest.MustRun(t, nil, "--help")
+	for _, s := range New().Cobra().Commands() {
+		if !strings.Contains(overview, s.Short) {
+			t.Errorf("dpt --help lacks %s", s.Name())
+		}
+		help := cmdtest.MustRun(t, nil, s.Name(), "--help")
+		if again := cmdtest.MustRun(t, nil, "help", s.Name()); again != help {
+			t.Errorf("dpt help %s differs from dpt %s --help", s.Name(), s.Name())
+		}
+		if !strings.HasPrefix(help, "Usage: dpt "+s.Name()) ||
+			!strings.Contains(help, "\nExample:\n") && !strings.Contains(help, "\nExamples:\n") {
+			t.Errorf("help of %s lacks usage or example:\n%s", s.Name(), help)
+		}
+		for line := range strings.Lines(help) {
+			if !strings.HasPrefix(line, "    ") && len(line) > 101 {
+				t.Errorf("help of %s: line wider than 100 columns: %s", s.Name(), line)
+			}
+		}
+	}
+	for _, args := range [][]string{{"version"}, {"--version"}, {"score", "--version"}} {
+		if out := cmdtest.MustRun(t, nil, args...); !strings.HasPrefix(out, "dpt ") || !strings.Contains(out, "engines: ") {
+			t.Errorf("dpt %v: %q", args, out)
+		}
+	}
+}

@@ -1,0 +1,83 @@
+package traincmd
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+func TestListenForReplicas(t *testing.T) {
+	var log testutil.Output
+	logger := slog.New(slog.NewTextHandler(&log, nil))
+	l, err := listenForReplicas(t.Context(), "127.0.0.1:0", logger)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if _, err := listenForReplicas(t.Context(), l.Addr().String(), logger); err == nil || log.String() != "" {
+		t.Errorf("a port in use: %v, log %s; want an error at once", err, &log)
+	}
+
+	// No name server has this name, and none is asked for it.
+	ctx, stop := context.WithCancelCause(t.Context())
+	why := errors.New("stopped")
+	time.AfterFunc(50*time.Millisecond, func() { stop(why) })
+	if _, err := listenForReplicas(ctx, "a..b:0", logger); err != why {
+		t.Errorf("a name that does not resolve: %v, want that it waits until it is stopped", err)
+	}
+	if !strings.Contains(log.String(), "lookup a..b: no such host") {
+		t.Errorf("the log says nothing of the name: %s", &log)
+	}
+}
+
+func TestPeersByDNS(t *testing.T) {
+	pod := func() (string, error) { return "coord-1.coord.jobs.svc.cluster.local", nil }
+	for _, test := range []struct {
+		args       string
+		id, listen string
+		peers      string
+		refused    string
+	}{
+		{"--peers-dns coord", "coord-1", ":7071",
+			"coord-0=coord-0.coord:7071,coord-1=coord-1.coord:7071,coord-2=coord-2.coord:7071", ""},
+		{"--peers-dns a.b --replicas 1 --id x-y-0 --raft-listen 0.0.0.0:9", "x-y-0", "0.0.0.0:9",
+			"x-y-0=x-y-0.a.b:9", ""},
+		{"--peers-dns coord --id coord", "", "", "", "--id coord: want STEM-N"},
+		{"--peers-dns coord --id -1", "", "", "", "--id -1: want STEM-N"},
+		{"--peers-dns coord:7071", "", "", "", "want a DNS name such as dpt-coord, without a port"},
+		{"--peers-dns 10.0.0.1", "", "", "", "want a DNS name"},
+		{"--peers-dns coord --peers a=b:1", "", "", "", "--peers and --peers-dns, want one of them"},
+		{"--replicas 3", "", "", "", "--replicas without --peers-dns"},
+	} {
+		var (
+			s   job.Settings
+			cfg coordinator.Config
+			o   = options{replicas: defaultReplicas}
+			log = cli.DefaultLog()
+		)
+		cmd, _ := newCommand(&s, &cfg, &o, &log)
+		err := cmd.Parse(strings.Fields(test.args))
+		if err == nil {
+			err = o.findPeers(cmd, pod)
+		}
+		if test.refused != "" {
+			if err == nil || !strings.Contains(err.Error(), test.refused) {
+				t.Errorf("%s: %v, want an error with %q", test.args, err, test.refused)
+			}
+			continue
+		}
+		if got := strings.Join(o.peers, ","); err != nil || o.id != test.id || o.raftListen != test.listen ||
+			got != test.peers {
+			t.Errorf("%s: id %s, listening on %s, peers %s, %v; want %s, %s, %s",
+				test.args, o.id, o.raftListen, got, err, test.id, test.listen, test.peers)
+		}
+	}
+}

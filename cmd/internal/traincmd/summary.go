@@ -1,0 +1,229 @@
+package traincmd
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/model/prompt"
+)
+
+// Summary is the result of a job, as --log-format json prints it at the end.
+type Summary struct {
+	Steps           int64           `json:"steps"`
+	StoppedEarly    string          `json:"stopped_early,omitempty"`
+	TrainLossBefore float64         `json:"train_loss_first_epoch"`
+	TrainLossAfter  float64         `json:"train_loss_last_epoch"`
+	EvalSplit       string          `json:"eval_split,omitempty"`
+	EvalBefore      json.RawMessage `json:"eval_before,omitempty"`
+	EvalAfter       json.RawMessage `json:"eval_after,omitempty"`
+	EvalMajority    dataset.Metrics `json:"eval_majority,omitempty"`
+	PromptStep      int64           `json:"prompt_step"`
+	Prompt          string          `json:"prompt,omitempty"`
+	Adapter         string          `json:"adapter,omitempty"`
+	Model           string          `json:"model,omitempty"` // in place of both, after full fine-tuning
+	StateDigest     string          `json:"state_digest"`
+	Seconds         float64         `json:"seconds"` // that this program ran
+}
+
+// summarize prints how the job ended: losses and metrics before and after, and where the prompt is.
+//
+// took is how long this program ran.
+func summarize(w io.Writer, s job.Settings, res *coordinator.Result, took time.Duration, asJSON bool) error {
+	first, last := res.Epochs[0], res.Epochs[len(res.Epochs)-1]
+	sum := Summary{
+		Steps:           int64(res.Steps),
+		StoppedEarly:    res.StoppedEarly,
+		TrainLossBefore: first.Mean(),
+		TrainLossAfter:  last.Mean(),
+		PromptStep:      int64(res.PromptStep),
+		Prompt:          filepath.Join(res.Out, "prompt.safetensors"),
+		Adapter:         filepath.Join(res.Out, "adapter"),
+		StateDigest:     res.StateDigest.String(),
+		Seconds:         took.Seconds(),
+	}
+	what := "prompt"
+	if s.Method == job.FineTuning {
+		what, sum.Prompt, sum.Adapter, sum.Model = "model", "", "", filepath.Join(res.Out, "model")
+	}
+	var before, after *fsm.Evaluation
+	if n := len(res.Evaluations); n > 0 {
+		before = &res.Evaluations[0]
+		for i := range res.Evaluations {
+			if res.Evaluations[i].Step == res.PromptStep {
+				after = &res.Evaluations[i]
+			}
+		}
+		sum.EvalSplit, sum.EvalMajority = before.Split, res.Majority
+		sum.EvalBefore, sum.EvalAfter = before.Metrics, after.Metrics
+	}
+	if asJSON {
+		return json.NewEncoder(w).Encode(sum)
+	}
+	var b strings.Builder
+	if res.AlreadyDone {
+		b.WriteString("This job was finished before; its outputs are written again. Another --out starts another " +
+			"job.\n")
+	}
+	if res.StoppedEarly != "" {
+		fmt.Fprintf(&b, "The job %s.\n", res.StoppedEarly)
+	}
+	fmt.Fprintf(&b, "Done: step %d, epoch %d. On the examples each epoch trained on, before each update:\n",
+		res.Steps, len(res.Epochs))
+	fmt.Fprintf(&b, "  training loss    %.4f in the first epoch, %.4f in the last\n", first.Mean(), last.Mean())
+	if before != nil {
+		fmt.Fprintf(&b, "On the %d examples of %s, before training and with the best %s (step %d):\n",
+			before.Examples, before.Split, what, res.PromptStep)
+		fmt.Fprintf(&b, "  loss             %.4f -> %.4f\n", before.Loss, after.Loss)
+		var from, to dataset.Metrics
+		if err := errors.Join(json.Unmarshal(before.Metrics, &from), json.Unmarshal(after.Metrics, &to)); err != nil {
+			return fmt.Errorf("read the committed metrics: %w", err)
+		}
+		for _, m := range from {
+			now, _ := to.Get(m.Name)
+			fmt.Fprintf(&b, "  %-16s %.2f -> %.2f", m.Name, m.Value, now)
+			if v, ok := res.Majority.Get(m.Name); ok {
+				fmt.Fprintf(&b, "  (%.2f for a constant answer)", v)
+			}
+			b.WriteByte('\n')
+		}
+	}
+	fmt.Fprintf(&b, "Time:    %s\n", describeTime(res, took))
+	if sum.Model != "" {
+		fmt.Fprintf(&b, "Model:   %s (for Transformers)\n", sum.Model)
+	} else {
+		fmt.Fprintf(&b, "Prompt:  %s\nAdapter: %s (for Hugging Face PEFT)\n", sum.Prompt, sum.Adapter)
+	}
+	fmt.Fprintf(&b, "Details: %s\n", filepath.Join(res.Out, "{job.json,metrics.jsonl,eval.jsonl}"))
+	b.WriteString("Next:\n")
+	for _, command := range nextCommands(s, sum) {
+		b.WriteString("  " + command + "\n")
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// describeTime says how long the job took, and with what.
+func describeTime(res *coordinator.Result, took time.Duration) string {
+	var evaluations float64
+	for _, e := range res.Evaluations {
+		evaluations += e.Seconds
+	}
+	steps := res.Seconds - evaluations
+	text := fmt.Sprintf("%s in %s", format.Duration(steps), progress.Count(int64(res.Steps), "step"))
+
+	// The mean speed, by the metrics: all lines, or as many as say enough.
+	lines, err := outputs.Steps(res.Out, 0, int64(res.Steps), 10_000)
+	var tokens, seconds float64
+	for _, l := range lines {
+		tokens, seconds = tokens+l.TokensPerSec*l.Seconds, seconds+l.Seconds
+	}
+	if err == nil && seconds > 0 {
+		text += fmt.Sprintf(" (%.0f tokens/s)", tokens/seconds)
+	}
+	if len(res.Evaluations) > 0 {
+		text += fmt.Sprintf(", %s in %s", format.Duration(evaluations),
+			progress.Count(len(res.Evaluations), "evaluation"))
+	}
+	rest := took.Seconds() - res.Seconds
+	if rest < 0 { // a part was done before this program started
+		return text + ", earlier runs included"
+	}
+	return fmt.Sprintf("%s: %s, %s loading and waiting",
+		format.Duration(took.Seconds()), text, format.Duration(rest))
+}
+
+// nextCommands are dpt commands that evaluate what was trained, use it, and train on from it. They
+// assume that dpt is beside this program.
+func nextCommands(s job.Settings, sum Summary) []string {
+	dpt := filepath.Join(filepath.Dir(os.Args[0]), "dpt")
+	var model, trained, data []string
+	if m := cmp.Or(sum.Model, s.Model); m != "" {
+		model = []string{"--model", m}
+	}
+	if sum.Prompt != "" {
+		trained = []string{"--prompt", sum.Prompt}
+	}
+	if s.Data != "" {
+		data = []string{"--data", s.Data}
+	}
+
+	eval := slices.Concat([]string{dpt, "eval"}, model, data, trained)
+	if sum.Prompt == "" {
+		eval = append(eval, "--task", s.Task)
+	}
+	eval = append(eval, "--split", cmp.Or(sum.EvalSplit, "train"))
+	list := [][]string{eval}
+	if fields := fieldFlags(s); sum.Prompt != "" && fields != nil {
+		list = append(list, slices.Concat([]string{dpt, "predict"}, model, trained, fields))
+	} else {
+		list = append(list, slices.Concat([]string{"echo", `'"a source"'`, "|", dpt, "predict"}, model, trained))
+	}
+	if sum.Prompt != "" {
+		name := strings.ReplaceAll(s.Task, ",", "+")
+		list = append(list, slices.Concat([]string{dpt, "serve"}, model, []string{"--prompt", name + "=" + sum.Prompt}))
+	}
+	if len(s.TaskConfigs) == 0 { // another task that the data may have
+		list = append(list, slices.Concat([]string{dpt, "train", "--task", otherTask(s.Task)}, model, data,
+			startFlags(s, sum)))
+	}
+	commands := make([]string, len(list))
+	for i, words := range list {
+		commands[i] = strings.Join(words, " ")
+	}
+	return commands
+}
+
+// fieldFlags ask dpt predict about a row of the first task; nil if it has a field that is no flag.
+func fieldFlags(s job.Settings) (flags []string) {
+	tasks, err := job.ParseTasks(s.Task, s.TaskConfigs...)
+	if err != nil {
+		return nil
+	}
+	fields, err := tasks[0].Fields(dataset.Template(s.Template))
+	if err != nil {
+		return nil
+	}
+	for _, name := range fields {
+		if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" {
+			return nil
+		}
+		flags = append(flags, "--"+name, `"..."`)
+	}
+	return flags
+}
+
+// startFlags start another prompt from the trained one, where its method can.
+func startFlags(s job.Settings, sum Summary) []string {
+	method, err := job.LookupMethod(s.Method)
+	if err != nil || method.Prompt == nil || !slices.Contains(method.Prompt.Starts, prompt.StartFile) {
+		return nil
+	}
+	flags := []string{"--init", sum.Prompt, "--method", s.Method, "--prompt-length", fmt.Sprint(s.PromptLength)}
+	if s.Bottleneck > 0 {
+		flags = append(flags, "--bottleneck", fmt.Sprint(s.Bottleneck))
+	}
+	return flags
+}
+
+// otherTask is one to go on with after a task.
+func otherTask(task string) string {
+	if task == "cb" {
+		return "rte"
+	}
+	return "cb"
+}

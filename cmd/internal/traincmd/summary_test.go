@@ -1,0 +1,88 @@
+package traincmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+)
+
+// The summary puts the best prompt's metrics beside those before training and those of always the
+// same answer, where there is such an answer.
+func TestSummary(t *testing.T) {
+	res := &coordinator.Result{
+		Steps: 40, PromptStep: 20, Out: "out", Epochs: []fsm.EpochStat{{}},
+		Evaluations: []fsm.Evaluation{
+			{Step: 0, Split: "val", Examples: 8, Loss: 2, Metrics: json.RawMessage(`{"accuracy":25}`)},
+			{Step: 20, Split: "val", Examples: 8, Loss: 1, Metrics: json.RawMessage(`{"accuracy":87.5}`)},
+			{Step: 40, Split: "val", Examples: 8, Loss: 1.5, Metrics: json.RawMessage(`{"accuracy":75}`)},
+		},
+		Majority: dataset.Metrics{{Name: "accuracy", Value: 50}},
+	}
+	var text, js bytes.Buffer
+	if err := summarize(&text, job.DefaultSettings(), res, 90*time.Second, false); err != nil {
+		t.Fatal(err)
+	}
+	if want := "25.00 -> 87.50  (50.00 for a constant answer)\n"; !strings.Contains(text.String(), want) {
+		t.Errorf("the summary is\n%swant %q in it", text.String(), want)
+	}
+	if err := summarize(&js, job.DefaultSettings(), res, 90*time.Second, true); err != nil {
+		t.Fatal(err)
+	}
+	want := `"eval_before":{"accuracy":25},"eval_after":{"accuracy":87.5},"eval_majority":{"accuracy":50}`
+	if !strings.Contains(js.String(), want) {
+		t.Errorf("as JSON it is %s, want %s in it", js.String(), want)
+	}
+	res.Majority = nil
+	text.Reset()
+	if err := summarize(&text, job.DefaultSettings(), res, 90*time.Second, false); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(text.String(), "25.00 -> 87.50\n") {
+		t.Errorf("without such an answer the summary is\n%s", text.String())
+	}
+}
+
+// What comes next are commands that run as they are, but for the texts of a question.
+func TestNextCommands(t *testing.T) {
+	own := job.DefaultSettings()
+	own.Task, own.Data, own.TaskConfigs = "reviews", "data", []dataset.TaskConfig{{
+		Name:   "reviews",
+		Source: "{text} {stars}",
+		Answer: "mood",
+	}}
+	other := job.DefaultSettings()
+	other.Task = "cb"
+	for _, test := range []struct {
+		settings job.Settings
+		want     []string
+	}{
+		{own, []string{
+			"dpt eval --data data --prompt p --split val",
+			`dpt predict --prompt p --text "..." --stars "..."`,
+			"dpt serve --prompt reviews=p",
+		}},
+		{other, []string{
+			"dpt eval --prompt p --split val",
+			`dpt predict --prompt p --premise "..." --hypothesis "..."`,
+			"dpt serve --prompt cb=p",
+			"dpt train --task rte --init p --method dpt --prompt-length 100",
+		}},
+	} {
+		got := nextCommands(test.settings, Summary{Prompt: "p", EvalSplit: "val"})
+		for i := range got {
+			got[i] = got[i][strings.Index(got[i], "dpt "):] // without the directory of this program
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("task %s: found\n%s\nwant\n%s", test.settings.Task, strings.Join(got, "\n"),
+				strings.Join(test.want, "\n"))
+		}
+	}
+}

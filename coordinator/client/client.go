@@ -1,0 +1,207 @@
+// Package client submits, watches and downloads the jobs of a running coordinator.
+//
+// A [Client] sends every request to the current raft leader. It follows redirects, relays through a
+// follower if the leader's address is unreachable, and retries during elections.
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/dial"
+)
+
+const (
+	defaultTimeout      = 15 * time.Second // A membership change can take as long as an election.
+	defaultRetryTimeout = 3 * time.Second
+	maxRedirects        = 5
+	maxResponseBytes    = 64 << 20 // This fits thousands of jobs with their evaluations.
+	keepaliveInterval   = 10 * time.Second
+
+	// An outage is first logged after firstWarning, so that ordinary elections are not reported.
+	firstWarning    = 5 * time.Second
+	warningInterval = 30 * time.Second
+)
+
+// RetryForever is the [Config.RetryTimeout] that retries until the context is canceled.
+const RetryForever time.Duration = math.MaxInt64
+
+// Config configures a [Client]. Only Addrs is required.
+type Config struct {
+	// Addrs lists one or more replicas as HOST:PORT. A host may resolve to several replicas.
+	Addrs []string
+	// Credentials secure the connections; see package auth. If nil, connections are plaintext.
+	Credentials credentials.TransportCredentials
+	// Timeout limits one unary request to one replica. The default is 15 seconds.
+	Timeout time.Duration
+	// RetryTimeout is how long to retry while no leader is available. The default is 3 seconds.
+	RetryTimeout time.Duration
+	// Lookup resolves host names. If nil, the system resolver is used.
+	Lookup func(ctx context.Context, host string) ([]string, error)
+	// Logger receives warnings about outages. If nil, nothing is logged.
+	Logger *slog.Logger
+}
+
+// Client is a leader-following coordinator client. It is safe for concurrent use. Each request uses
+// its own connection, so a Client does not need to be closed.
+//
+// Client implements [grpc.ClientConnInterface] for unary and server-streaming RPCs. Use a generated
+// stub, such as coordpb.NewReplicasClient(c), for RPCs that have no method here.
+type Client struct {
+	cfg       Config
+	dialer    dial.Dialer
+	lastRoute atomic.Pointer[route] // The last route that reached the leader is tried first.
+}
+
+// New returns a client for the replicas in cfg. It does not connect.
+func New(cfg Config) (*Client, error) {
+	if len(cfg.Addrs) == 0 {
+		return nil, errors.New("no coordinator address; set Config.Addrs")
+	}
+	for _, addr := range cfg.Addrs {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			return nil, fmt.Errorf("coordinator %w", err)
+		}
+	}
+	if cfg.Timeout < 0 || cfg.RetryTimeout < 0 {
+		return nil, errors.New("timeouts must not be negative")
+	}
+	cfg.Addrs = slices.Clone(cfg.Addrs)
+	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
+	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, defaultRetryTimeout)
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	if cfg.Credentials == nil {
+		cfg.Credentials = insecure.NewCredentials()
+	}
+	return &Client{cfg: cfg, dialer: dial.Dialer{Lookup: cfg.Lookup}}, nil
+}
+
+// route is one way to reach the leader.
+type route struct {
+	name    string // name is the HOST:PORT that the certificate must be valid for.
+	label   string // label identifies the replica in errors.
+	connect dial.Func
+	relay   bool // relay makes a follower forward the request to the leader.
+}
+
+func (c *Client) routeTo(t dial.Target) route {
+	return route{name: t.Name, label: t.String(), connect: c.dialer.DialTarget(t)}
+}
+
+// request performs RPCs on a connection to one replica. It is responsible for closing conn.
+type request func(ctx context.Context, conn *grpc.ClientConn) error
+
+// unary adapts call to a request that is limited by the configured timeout.
+func (c *Client) unary(call func(context.Context, grpc.ClientConnInterface) error) request {
+	return func(ctx context.Context, conn *grpc.ClientConn) error {
+		defer conn.Close()
+		ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+		defer cancel()
+		return call(ctx, conn)
+	}
+}
+
+// do sends req to the leader and retries with exponential backoff while none is available.
+func (c *Client) do(ctx context.Context, req request) error {
+	policy := backoff.NewExponentialBackOff()
+	policy.InitialInterval, policy.MaxInterval = 50*time.Millisecond, 500*time.Millisecond
+	nextWarning := time.Now().Add(firstWarning)
+	warn := func(err error, _ time.Duration) {
+		if time.Now().After(nextWarning) {
+			c.cfg.Logger.Warn("coordinator is unavailable; retrying", "reason", err)
+			nextWarning = time.Now().Add(warningInterval)
+		}
+	}
+	_, err := backoff.Retry(ctx, func() (struct{}, error) {
+		err := c.tryReplicas(ctx, req)
+		if err != nil && !IsUnavailable(err) {
+			err = backoff.Permanent(err)
+		}
+		return struct{}{}, err
+	}, backoff.WithBackOff(policy), backoff.WithMaxElapsedTime(c.cfg.RetryTimeout), backoff.WithNotify(warn))
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// tryReplicas tries each replica in turn until one leads to the leader.
+func (c *Client) tryReplicas(ctx context.Context, req request) (err error) {
+	if r := c.lastRoute.Load(); r != nil {
+		if err := c.send(ctx, *r, req); !IsUnavailable(err) {
+			return err
+		}
+		c.lastRoute.CompareAndSwap(r, nil)
+	}
+	for _, addr := range c.cfg.Addrs {
+		targets, resolveErr := c.dialer.Targets(ctx, addr)
+		if resolveErr != nil {
+			err = &Error{Addr: addr, Err: resolveErr}
+		}
+		for _, t := range targets {
+			if err = c.followRedirects(ctx, t, req); !IsUnavailable(err) {
+				return err
+			}
+		}
+	}
+	return err
+}
+
+// followRedirects sends req to first, and then to the leader that each replica names.
+func (c *Client) followRedirects(ctx context.Context, first dial.Target, req request) (err error) {
+	r, redirected := c.routeTo(first), false
+	for range maxRedirects {
+		if err = c.send(ctx, r, req); !IsUnavailable(err) {
+			return err
+		}
+		leader := coordpb.RedirectOf(err)
+		if leader == "" || leader == r.name || !redirected && leader == first.Addr {
+			break
+		}
+		r, redirected = route{name: leader, label: leader, connect: c.dialer.Dial}, true
+	}
+	if !redirected {
+		return err
+	}
+	// The leader's address may be routable only inside the cluster, so try relaying.
+	r = c.routeTo(first)
+	r.relay = true
+	if relayErr := c.send(ctx, r, req); relayErr == nil || coordpb.RedirectOf(relayErr) == "" {
+		return relayErr
+	}
+	return err // Followers do not relay this RPC.
+}
+
+// send opens a connection along r and passes it to req.
+func (c *Client) send(ctx context.Context, r route, req request) error {
+	if r.relay {
+		ctx = coordpb.Relayed(ctx)
+	}
+	conn, err := dial.Client(r.name, lingering(r.connect), grpc.WithTransportCredentials(c.cfg.Credentials),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
+		// Without keepalives, a stream from a host that lost power would block forever.
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveInterval, Timeout: keepaliveInterval}))
+	if err == nil {
+		err = req(ctx, conn)
+	}
+	if err != nil {
+		return &Error{Addr: r.label, Err: err}
+	}
+	c.lastRoute.Store(&r)
+	return nil
+}

@@ -1,0 +1,44 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/internal/dial"
+)
+
+// Error is a failed request to a replica. [status.Code] returns its gRPC code.
+type Error struct {
+	Addr string // Addr identifies the replica.
+	Err  error
+}
+
+func (e *Error) Error() string { return fmt.Sprintf("coordinator %s: %s", e.Addr, dial.Reason(e.Err)) }
+func (e *Error) Unwrap() error { return e.Err }
+
+// GRPCStatus returns the request's status. A DNS failure has the code Unavailable.
+func (e *Error) GRPCStatus() *status.Status {
+	if _, ok := errors.AsType[*dial.ResolveError](e.Err); ok {
+		return status.New(codes.Unavailable, e.Err.Error())
+	}
+	return status.Convert(e.Err)
+}
+
+// Permanent reports whether the coordinator rejected the request, so that a retry cannot succeed.
+func (e *Error) Permanent() bool {
+	switch status.Code(e) {
+	case codes.InvalidArgument, codes.NotFound, codes.AlreadyExists, codes.FailedPrecondition, codes.PermissionDenied,
+		codes.Unauthenticated, codes.Unimplemented:
+		return true
+	}
+	return false
+}
+
+// IsUnavailable reports whether err means that the coordinator is unreachable or has no leader.
+func IsUnavailable(err error) bool {
+	code := status.Code(err)
+	return code == codes.Unavailable || code == codes.DeadlineExceeded
+}
