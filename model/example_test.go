@@ -12,7 +12,7 @@ import (
 // The embedded model answers a text of its small world, and a step against the gradient makes a
 // soft prompt better.
 func Example() {
-	backbone, err := model.Open("", model.Options{Threads: 1}) // "" is the embedded model
+	backbone, err := model.OpenFS(tiny.FS(), tiny.Name, model.Options{Threads: 1})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -58,12 +58,12 @@ func Example() {
 
 // A worker is admitted to a job only if it computes the bits of the others.
 func ExampleBackbone_Numerics() {
-	backbone, err := model.Open("", model.Options{Engine: "portable", Threads: 3})
+	backbone, err := model.OpenFS(tiny.FS(), tiny.Name, model.Options{Engine: "portable", Threads: 3})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer backbone.Close()
-	other, err := model.Open("", model.Options{Engine: "portable", Threads: 1})
+	other, err := model.OpenFS(tiny.FS(), tiny.Name, model.Options{Engine: "portable", Threads: 1})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -6,6 +6,7 @@ package model
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"runtime/debug"
 	"sync"
@@ -14,7 +15,6 @@ import (
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/t5"
-	"github.com/dptune/dpt/model/tiny"
 )
 
 // Pair is one example: token ids of the source and of the target, both ending with </s>.
@@ -122,23 +122,45 @@ type Loading struct {
 	Whole   time.Duration
 }
 
-// Open loads the model in dir, as Transformers' save_pretrained writes it; "" is the embedded tiny
-// model.
+// Open loads a model directory written by Transformers' save_pretrained. To load a model by its
+// Hugging Face Hub name, use package pipeline or hub.Locate.
 func Open(dir string, opt Options) (*Backbone, error) {
+	if dir == "" {
+		return nil, errors.New("open model: no directory specified")
+	}
 	began := time.Now()
-	ckpt, err := tiny.OpenModel(dir)
+	ckpt, err := checkpoint.OpenModel(dir)
 	if err != nil {
 		return nil, err
 	}
 	mapped := time.Since(began)
-	b, err := load(ckpt, opt)
+	b, err := Load(ckpt, opt)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open model %s: %w", ckpt.Name(), err), ckpt.Close())
+		return nil, errors.Join(err, ckpt.Close())
 	}
-	if err := ckpt.Close(); err != nil { // the engine has its own copy by now
-		return nil, errors.Join(fmt.Errorf("open model %s: %w", ckpt.Name(), err), b.Close())
+	if err := ckpt.Close(); err != nil {
+		return nil, errors.Join(fmt.Errorf("open model %s: %w", dir, err), b.Close())
 	}
 	b.loading.Mapping, b.loading.Whole = mapped, time.Since(began)
+	return b, nil
+}
+
+// OpenFS is like [Open], but reads the model from the root of fsys. The name appears in messages.
+func OpenFS(fsys fs.FS, name string, opt Options) (*Backbone, error) {
+	ckpt, err := checkpoint.OpenModelFS(fsys, name)
+	if err != nil {
+		return nil, err
+	}
+	defer ckpt.Close()
+	return Load(ckpt, opt)
+}
+
+// Load copies the weights of an open checkpoint into a new engine. The caller may then close ckpt.
+func Load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
+	b, err := load(ckpt, opt)
+	if err != nil {
+		return nil, fmt.Errorf("open model %s: %w", ckpt.Name(), err)
+	}
 	return b, nil
 }
 
@@ -176,7 +198,7 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	if failed != nil {
 		return nil, errors.Join(failed, b.Close())
 	}
-	b.digest, b.loading = digest, Loading{Digest: digesting, Packing: packing}
+	b.digest, b.loading = digest, Loading{Digest: digesting, Packing: packing, Whole: time.Since(began)}
 	return b, nil
 }
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/t5"
-	"github.com/dptune/dpt/model/tiny"
 )
 
 // TestWeights: with the model's own weights the losses are the frozen model's, with other weights
@@ -16,7 +16,7 @@ func TestWeights(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	ckpt, err := tiny.OpenModel(tinyModel)
+	ckpt, err := checkpoint.OpenModel(tinyModel)
 	if err != nil {
 		t.Fatal(err)
 	}

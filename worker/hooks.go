@@ -5,7 +5,7 @@ import (
 	"net"
 
 	"github.com/dptune/dpt/internal/dial"
-	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/internal/modelref"
 )
 
 // Test hooks: where a simulation of a whole cluster crashes a worker, what it replaces, and the
@@ -71,7 +71,7 @@ func (w *worker) open(dir string) (Backbone, error) {
 	if w.Open != nil {
 		return w.Open(dir, w.Options)
 	}
-	b, err := model.Open(dir, w.Options)
+	b, err := modelref.Open(dir, w.Options)
 	if err != nil {
 		return nil, err // not b: a nil *model.Backbone is no nil Backbone
 	}

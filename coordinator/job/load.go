@@ -27,7 +27,7 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 		s.PromptLength = 0
 	}
 
-	m, err := tiny.OpenModel(s.Model)
+	m, err := openCheckpoint(s.Model)
 	if err != nil {
 		return nil, redact.Contents("model "+s.Model, err)
 	}
@@ -171,4 +171,12 @@ func (j *Job) specifyEvaluation(s Settings) error {
 	}
 	j.Spec.EvalEvery, j.Spec.EvalFirst = -1, false
 	return nil
+}
+
+// openCheckpoint opens the model in dir, or the embedded model if dir is empty.
+func openCheckpoint(dir string) (*checkpoint.Model, error) {
+	if dir == "" {
+		return tiny.Open()
+	}
+	return checkpoint.OpenModel(dir)
 }

@@ -43,14 +43,6 @@ var opened = sync.OnceValues(func() (*checkpoint.Model, error) { return checkpoi
 // NameOf is what messages, logs and reports call the model in a directory; "" is the embedded one.
 func NameOf(dir string) string { return cmp.Or(dir, Name) }
 
-// OpenModel opens the model directory dir, or the embedded model if dir is "".
-func OpenModel(dir string) (*checkpoint.Model, error) {
-	if dir == "" {
-		return Open()
-	}
-	return checkpoint.OpenModel(dir)
-}
-
 // Open opens the embedded model. A process reads its weights and computes its digest once.
 func Open() (*checkpoint.Model, error) {
 	m, err := opened()

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/lab/unfused"
@@ -138,9 +139,9 @@ func (f *benchFlags) open(std cli.IO) (*bench, error) {
 	var err error
 	switch {
 	case f.model != "":
-		b.Backbone, err = model.Open(f.model, f.options)
+		b.Backbone, err = modelref.Open(f.model, f.options)
 	case f.shape == embeddedShape:
-		b.Backbone, err = model.Open("", f.options)
+		b.Backbone, err = modelref.Open("", f.options)
 	default:
 		b.Backbone, err = model.OpenRandom(f.shape, 1, f.options)
 	}

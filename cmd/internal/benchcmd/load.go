@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 )
 
@@ -80,7 +81,7 @@ func measureLoads(ctx context.Context, dir string, loads int, options model.Opti
 			usage.ResetPeak()
 		}
 		before := usage.CPUTime()
-		b, err := model.Open(dir, options)
+		b, err := modelref.Open(dir, options)
 		if err != nil {
 			return nil, err
 		}

@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -17,18 +18,17 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/cmd/internal/answer"
-	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/serving"
+	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -47,10 +47,15 @@ type oracle struct {
 	prompts atomic.Pointer[coordpb.PromptsClient] // nil before Dashboard.WatchPrompts
 
 	mu       sync.Mutex // held while a question is answered
-	dir      string     // of the model that is open
-	backbone *model.Backbone
-	tok      tokenizer.Tokenizer
+	key      pipelineKey
+	pipeline *pipeline.Pipeline
 	idle     *time.Timer // closes the model
+}
+
+// pipelineKey holds the job settings that require a new pipeline when they change.
+type pipelineKey struct {
+	dir                  string
+	maxSource, maxTarget int
 }
 
 // WatchPrompts gives the dashboard the service that has the jobs' prompts. Without it nobody can
@@ -95,37 +100,29 @@ func (o *oracle) answer(ctx context.Context, job string, row map[string]string) 
 	if err != nil {
 		return "", err
 	}
-	prompt, err := serving.NewPrompt(file)
-	if err != nil {
-		return "", err
-	}
-	form, err := answer.FormOf(file.Metadata, "")
-	if err != nil {
-		return "", err
-	}
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if err := o.open(ctx, spec.Model); err != nil {
+	if err := o.open(ctx, spec.Model, spec.MaxSourceLength, spec.MaxTargetLength); err != nil {
 		return "", status.Errorf(codes.FailedPrecondition, "the model %s cannot be opened here: %v; "+
 			"dpt predict asks the prompt where the model is", tiny.NameOf(spec.Model), redact.Message(err))
 	}
-	asker := answer.Asker{Tokenizer: o.tok, MaxSource: spec.MaxSourceLength, MaxTarget: spec.MaxTargetLength}
-	q, err := asker.Row(form, dataset.TextRow(row))
+	if err := o.pipeline.SetPrompt(job, file); err != nil {
+		return "", err
+	}
+	input, err := o.pipeline.Row(row)
 	if err != nil {
 		return "", status.Error(codes.InvalidArgument, err.Error())
 	}
-	batcher := serving.New(o.backbone, serving.Limits{}, nil)
-	defer batcher.Close()
-	replies, err := batcher.Ask(ctx, q.Query(prompt))
+	predictions, err := o.pipeline.Predict(ctx, input)
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("%s (the prompt after step %d)", answerText(q.Answer(replies[0])), found.Step), nil
+	return fmt.Sprintf("%s (the prompt after step %d)", answerText(predictions[0]), found.Step), nil
 }
 
 // answerText is an answer for people: a text, or the label and the probabilities of all.
-func answerText(a answer.Answer) string {
+func answerText(a pipeline.Prediction) string {
 	if a.Probabilities == nil {
 		return a.Text
 	}
@@ -137,30 +134,32 @@ func answerText(a answer.Answer) string {
 }
 
 // open opens the model of a job, unless it is open. The caller holds mu.
-func (o *oracle) open(ctx context.Context, name string) error {
+func (o *oracle) open(ctx context.Context, name string, maxSource, maxTarget int) error {
 	logger := slog.New(slog.DiscardHandler)
-	dir, err := models.Find(ctx, name, logger, io.Discard)
+	dir, err := hub.Locate(ctx, name, logger)
 	if err != nil {
 		return err
 	}
-	if o.backbone != nil && o.dir == dir {
+	key := pipelineKey{dir, maxSource, maxTarget}
+	if o.pipeline != nil && o.key == key {
 		o.idle.Reset(modelKept)
 		return nil
 	}
 	o.close()
-	if dir == "" {
-		o.tok, err = tokenizer.OpenFS(tiny.FS(), tiny.Name)
-	} else if err = sysmem.Check(sizeOf(dir)); err == nil {
-		o.tok, err = tokenizer.Open(dir)
+	if err := sysmem.Check(sizeOf(dir)); err != nil {
+		return err
 	}
+	o.pipeline, err = modelref.OpenPipeline(ctx, pipeline.Config{
+		Model:           dir,
+		MaxSourceLength: cmp.Or(maxSource, pipeline.NoTruncation),
+		MaxTargetLength: maxTarget,
+		Options:         model.Options{Threads: 1}, // Workers may share this machine.
+		Logger:          logger,
+	})
 	if err != nil {
 		return err
 	}
-	// The workers may compute on this machine, too.
-	if o.backbone, err = model.Open(dir, model.Options{Threads: 1}); err != nil {
-		return err
-	}
-	o.dir = dir
+	o.key = key
 	o.idle = time.AfterFunc(modelKept, func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
@@ -171,10 +170,10 @@ func (o *oracle) open(ctx context.Context, name string) error {
 
 // close closes the model. The caller holds mu.
 func (o *oracle) close() {
-	if o.backbone != nil {
+	if o.pipeline != nil {
 		o.idle.Stop()
-		_ = o.backbone.Close() // it has answered
-		o.backbone = nil
+		_ = o.pipeline.Close() // it has answered
+		o.pipeline = nil
 	}
 }
 
@@ -200,7 +199,7 @@ func fieldsOf(settings []byte) []string {
 	if err != nil || len(tasks) == 0 {
 		return nil // a newer coordinator's
 	}
-	form, err := answer.NewForm(tasks[0], dataset.Template(spec.Template))
+	form, err := pipeline.NewSchema(tasks[0], dataset.Template(spec.Template))
 	if err != nil {
 		return nil
 	}

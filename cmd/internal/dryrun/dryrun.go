@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -51,7 +52,7 @@ func Run(
 		return nil, err
 	}
 	usage.ResetPeak()
-	b, err := model.Open(s.Model, options)
+	b, err := modelref.Open(s.Model, options)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/device"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 )
@@ -65,7 +66,7 @@ func (f *backboneFlags) open(ctx context.Context, stderr io.Writer) (_ *backbone
 	if b.tok, err = models.OpenTokenizer(f.tokenizer, f.model); err != nil {
 		return nil, err
 	}
-	if b.Backbone, err = model.Open(f.model, f.options); err != nil {
+	if b.Backbone, err = modelref.Open(f.model, f.options); err != nil {
 		return nil, err
 	}
 	if err := b.checkSizes(f.prompt); err != nil {

@@ -3,11 +3,11 @@ package infercmd
 import (
 	"context"
 
-	"github.com/dptune/dpt/cmd/internal/promptserver"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/model/serving/httpapi"
 )
 
 // followed is the prompt that dpt serve has from a coordinator.
@@ -18,7 +18,7 @@ type followed struct {
 }
 
 // followJob serves the best prompt of the coordinator's current job, unless it is the last one.
-func (f *serveFlags) followJob(ctx context.Context, library *promptserver.Library, last followed) (followed, error) {
+func (f *serveFlags) followJob(ctx context.Context, library *httpapi.Library, last followed) (followed, error) {
 	c, err := f.Client(client.Config{})
 	if err != nil {
 		return last, err

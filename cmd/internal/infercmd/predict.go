@@ -13,13 +13,13 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/dptune/dpt/cmd/internal/answer"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/pipeline"
 )
 
 // predictFlags are the flags of dpt predict.
@@ -68,7 +68,7 @@ func Predict() *cli.Command {
 	g.Int(&f.maxSource, "max-source-length", "cut sources to `N` tokens, </s> included; 0 does not cut", cli.AtLeast(0))
 	g.Int(&f.maxTarget, "max-target-length", "stop after `N` tokens", cli.AtLeast(1))
 	f.search.bind(cmd)
-	var form *answer.Form
+	var form *pipeline.Schema
 	var unreadable error
 	cmd.DynamicFlags = func(args []string) error {
 		if form, unreadable = f.bindFields(cmd, args); unreadable != nil && flagValue(args, "prompt") != "" {
@@ -94,7 +94,7 @@ func Predict() *cli.Command {
 		defer func() { _ = b.Close() }()
 		p := &predictor{
 			backbone: b,
-			asker:    answer.Asker{Tokenizer: b.tok, MaxSource: f.maxSource, MaxTarget: f.maxTarget, Search: search},
+			asker:    pipeline.Preprocessor{Tokenizer: b.tok, MaxSource: f.maxSource, MaxTarget: f.maxTarget, Search: search},
 			form:     form,
 			sources:  f.showSource,
 			out:      std.Out,
@@ -116,7 +116,7 @@ func Predict() *cli.Command {
 // bindFields adds a flag for each field of the task that --task or the prompt names. It looks for
 // these in args before they are parsed. An error about them counts only if the flags are
 // well-formed.
-func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*answer.Form, error) {
+func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Schema, error) {
 	form, err := formOf(flagValue(args, "prompt"), flagValue(args, "task"), flagValue(args, "template"))
 	if err != nil {
 		return nil, err
@@ -148,7 +148,7 @@ func flagValue(args []string, name string) (value string) {
 }
 
 // formOf is how a prompt is asked for a task in a template; what is "" is the prompt's own.
-func formOf(prompt, task, template string) (*answer.Form, error) {
+func formOf(prompt, task, template string) (*pipeline.Schema, error) {
 	var metadata map[string]string
 	if prompt != "" && models.CheckPrompt(prompt) == nil {
 		p, err := checkpoint.ReadPrompt(prompt)
@@ -158,7 +158,7 @@ func formOf(prompt, task, template string) (*answer.Form, error) {
 		metadata = p.Metadata
 	}
 	if task == "" && template == "" {
-		return answer.FormOf(metadata, "")
+		return pipeline.SchemaFromMetadata(metadata, "")
 	}
 	tasks, own, err := dataset.DescribedTasks(metadata)
 	if err != nil {
@@ -179,7 +179,7 @@ func formOf(prompt, task, template string) (*answer.Form, error) {
 	if template != "" {
 		own = dataset.Template(template)
 	}
-	return answer.NewForm(tasks[0], own)
+	return pipeline.NewSchema(tasks[0], own)
 }
 
 // givenFields are the fields that flags give; nil if there are none.
@@ -199,14 +199,14 @@ func (f *predictFlags) givenFields(cmd *cli.Command) map[string]string {
 // predictor answers questions.
 type predictor struct {
 	backbone *backbone
-	asker    answer.Asker
-	form     *answer.Form
+	asker    pipeline.Preprocessor
+	form     *pipeline.Schema
 	sources  bool // show them
 	out      io.Writer
 }
 
 // ask answers questions, in their order.
-func (p *predictor) ask(questions []*answer.Question) ([]answer.Answer, error) {
+func (p *predictor) ask(questions []*pipeline.Input) ([]pipeline.Prediction, error) {
 	queries := make([]model.Query, len(questions))
 	for i, q := range questions {
 		one := q.Query(nil)
@@ -216,15 +216,15 @@ func (p *predictor) ask(questions []*answer.Question) ([]answer.Answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	answers := make([]answer.Answer, len(replies))
+	answers := make([]pipeline.Prediction, len(replies))
 	for i, r := range replies {
-		answers[i] = questions[i].Answer(r)
+		answers[i] = questions[i].Prediction(r)
 	}
 	return answers, nil
 }
 
 // write writes answers as JSON, a line each.
-func (p *predictor) write(questions []*answer.Question, answers []answer.Answer) error {
+func (p *predictor) write(questions []*pipeline.Input, answers []pipeline.Prediction) error {
 	var out bytes.Buffer
 	enc := json.NewEncoder(&out)
 	enc.SetEscapeHTML(false)
@@ -232,8 +232,8 @@ func (p *predictor) write(questions []*answer.Question, answers []answer.Answer)
 		var line any = a
 		if p.sources {
 			line = struct {
-				Source string        `json:"source"`
-				Answer answer.Answer `json:"answer"`
+				Source string              `json:"source"`
+				Answer pipeline.Prediction `json:"answer"`
 			}{questions[i].Source, a}
 		}
 		if err := enc.Encode(line); err != nil {
@@ -250,17 +250,17 @@ func (p *predictor) answerRow(row map[string]string) error {
 	if err != nil {
 		return err
 	}
-	answers, err := p.ask([]*answer.Question{q})
+	answers, err := p.ask([]*pipeline.Input{q})
 	if err != nil {
 		return err
 	}
-	return p.write([]*answer.Question{q}, answers)
+	return p.write([]*pipeline.Input{q}, answers)
 }
 
 // answerLines answers in batches: as many lines as have arrived, up to a bound. So a file goes
 // through at full speed, and a program that writes line by line gets each answer at once.
 func (p *predictor) answerLines(ctx context.Context, in *lineReader) error {
-	var questions []*answer.Question
+	var questions []*pipeline.Input
 	tokens := 0
 	flush := func() error {
 		if ctx.Err() != nil {

@@ -7,9 +7,9 @@ import (
 	"io"
 	"strings"
 
-	"github.com/dptune/dpt/cmd/internal/answer"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/pipeline"
 )
 
 // converse asks a person on a terminal for the fields of the task, or for a text, and answers,
@@ -65,7 +65,7 @@ func (p *predictor) say(row map[string]string) (string, error) {
 			return "", err
 		}
 	}
-	answers, err := p.ask([]*answer.Question{q})
+	answers, err := p.ask([]*pipeline.Input{q})
 	if err != nil {
 		return "", err
 	}

@@ -1,9 +1,9 @@
 package infercmd
 
 import (
-	"github.com/dptune/dpt/cmd/internal/answer"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/pipeline"
 )
 
 // searchFlags are the flags for how outputs are chosen.
@@ -29,8 +29,8 @@ func (f *searchFlags) bind(cmd *cli.Command) {
 
 // search returns what the flags ask for; nil is greedy.
 func (f *searchFlags) search(cmd *cli.Command) (*model.Search, error) {
-	stop := answer.EarlyStopping(f.earlyStopping)
-	s, err := answer.Search{
+	stop := pipeline.EarlyStopping(f.earlyStopping)
+	s, err := pipeline.GenerationConfig{
 		NumBeams:      given(cmd, "num-beams", &f.Beams),
 		LengthPenalty: given(cmd, "length-penalty", &f.LengthPenalty),
 		EarlyStopping: given(cmd, "early-stopping", &stop),
@@ -39,7 +39,7 @@ func (f *searchFlags) search(cmd *cli.Command) (*model.Search, error) {
 		TopK:          given(cmd, "top-k", &f.TopK),
 		TopP:          given(cmd, "top-p", &f.TopP),
 		Seed:          given(cmd, "seed", &f.Seed),
-	}.Model()
+	}.Search()
 	if err != nil {
 		return nil, cmd.Usagef("%s", err)
 	}

@@ -8,9 +8,9 @@ import (
 	"io"
 	"strconv"
 
-	"github.com/dptune/dpt/cmd/internal/answer"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/pipeline"
 )
 
 // answerTable answers the rows of a CSV or TSV file, whose first line names the fields. It writes
@@ -41,7 +41,7 @@ func (p *predictor) answerTable(ctx context.Context, r io.Reader, format string)
 	// A pass of rows at a time.
 	for {
 		var rows [][]string
-		var questions []*answer.Question
+		var questions []*pipeline.Input
 		for len(rows) < passPairs {
 			row, err := in.Read()
 			if errors.Is(err, io.EOF) {
@@ -68,7 +68,7 @@ func (p *predictor) answerTable(ctx context.Context, r io.Reader, format string)
 
 // tableQuestion is the question of a row: of the task's fields, or without a task of the column
 // source.
-func (p *predictor) tableQuestion(header, row []string) (*answer.Question, error) {
+func (p *predictor) tableQuestion(header, row []string) (*pipeline.Input, error) {
 	fields := map[string]string{}
 	for i, name := range header {
 		fields[name] = row[i]
@@ -84,7 +84,7 @@ func (p *predictor) tableQuestion(header, row []string) (*answer.Question, error
 }
 
 // answerRecords writes rows with their answers.
-func (p *predictor) answerRecords(out *csv.Writer, rows [][]string, questions []*answer.Question) error {
+func (p *predictor) answerRecords(out *csv.Writer, rows [][]string, questions []*pipeline.Input) error {
 	answers, err := p.ask(questions)
 	if err != nil {
 		return err

@@ -3,10 +3,10 @@ package infercmd
 import (
 	"fmt"
 
+	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/t5"
-	"github.com/dptune/dpt/model/tiny"
 )
 
 // weightGradient sums the gradient with respect to all weights of a model.
@@ -18,7 +18,7 @@ type weightGradient struct {
 
 // openWeights reads the weights in dir; "" is the embedded model.
 func openWeights(dir string) (*weightGradient, error) {
-	m, err := tiny.OpenModel(dir)
+	m, err := modelref.OpenCheckpoint(dir)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,8 @@ package infercmd
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,14 +15,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/answer"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/httpport"
 	"github.com/dptune/dpt/cmd/internal/models"
-	"github.com/dptune/dpt/cmd/internal/promptserver"
 	"github.com/dptune/dpt/cmd/internal/tlsconf"
+	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
+	"github.com/dptune/dpt/model/serving/httpapi"
 )
 
 // serveFlags are the flags of dpt serve.
@@ -103,7 +106,7 @@ func checkNamedPrompt(v string) error {
 	if !ok {
 		return errors.New("found no name, want NAME=PATH")
 	}
-	if err := promptserver.CheckName(name); err != nil {
+	if err := httpapi.CheckName(name); err != nil {
 		return err
 	}
 	return models.CheckPrompt(path)
@@ -161,9 +164,9 @@ func Serve() *cli.Command {
 		if err != nil {
 			return err
 		}
-		var tokens *promptserver.Tokens
+		var tokens *httpapi.Tokens
 		if f.tokens != "" {
-			if tokens, err = promptserver.ReadTokens(f.tokens); err != nil {
+			if tokens, err = httpapi.ReadTokens(f.tokens); err != nil {
 				return err
 			}
 		}
@@ -197,26 +200,35 @@ func Serve() *cli.Command {
 		// What reading a thousand prompts leaves behind is several times their size. Collecting it
 		// early costs little beside a pass.
 		defer debug.SetGCPercent(debug.SetGCPercent(serveGCPercent))
-		library := promptserver.NewLibrary(b.Backbone, logger)
-		files := promptserver.NewFiles(library, named, f.promptDir, logger)
+		library := httpapi.NewLibrary(b.Backbone, logger)
+		files := httpapi.NewFiles(library, named, f.promptDir, logger)
 		if err := files.Load(); err != nil {
 			return err
 		}
 		debug.FreeOSMemory()
-		metrics := promptserver.NewMetrics()
+		metrics := httpapi.NewMetrics()
 		batcher := serving.New(b.Backbone, f.limits, metrics.Observe)
 		defer batcher.Close()
 		port.Register(metrics.Collectors(library, batcher)...)
-		server := promptserver.Serve(listener, promptserver.Options{
+		var tlsConfig *tls.Config
+		if secure.Enabled() {
+			tlsConfig = secure.Server("http/1.1")
+			if tokens != nil {
+				tlsConfig = secure.OpenServer("http/1.1")
+			}
+		}
+		server := httpapi.Serve(listener, httpapi.Options{
 			Library: library,
 			Batcher: batcher,
-			Asker:   answer.Asker{Tokenizer: b.tok, MaxSource: f.maxSource, MaxTarget: f.maxTarget},
+			Asker:   pipeline.Preprocessor{Tokenizer: b.tok, MaxSource: f.maxSource, MaxTarget: f.maxTarget},
 			MaxBody: int64(f.maxBody),
 			Timeout: f.timeout,
-			Secure:  secure,
+			TLS:     tlsConfig,
 			Tokens:  tokens,
 			Metrics: metrics,
 			Logger:  logger,
+
+			AuthorizeCertificate: func(c *x509.Certificate) error { return secure.Policy().Check(c, roles.User) },
 		})
 		state.Store(nil)
 		logger.Info("serving prompts", "address", server.URL(), "prompts", library.Len(), "engine", b.EngineName())
@@ -246,7 +258,7 @@ const followInterval = 2 * time.Second
 
 // followJobs serves the best prompt so far of the coordinator's current job until ctx ends. A
 // prompt stays when the job ends, and when the coordinator does not answer.
-func (f *serveFlags) followJobs(ctx context.Context, library *promptserver.Library, logger *slog.Logger) {
+func (f *serveFlags) followJobs(ctx context.Context, library *httpapi.Library, logger *slog.Logger) {
 	var last followed
 	failed := ""
 	for {

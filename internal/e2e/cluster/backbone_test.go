@@ -19,6 +19,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -34,7 +35,7 @@ func elsewhere(coordinatorsModel, dir string) func(*worker.Config) {
 			if path == coordinatorsModel {
 				return nil, fs.ErrNotExist
 			}
-			return model.Open(path, options)
+			return modelref.Open(path, options)
 		}
 	}
 }

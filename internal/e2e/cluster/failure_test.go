@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
 )
@@ -18,7 +19,7 @@ import (
 func withBackbone(wrap func(worker.Backbone) worker.Backbone) func(*worker.Config) {
 	return func(cfg *worker.Config) {
 		cfg.Open = func(dir string, options model.Options) (worker.Backbone, error) {
-			b, err := model.Open(dir, options)
+			b, err := modelref.Open(dir, options)
 			if err != nil {
 				return nil, err
 			}

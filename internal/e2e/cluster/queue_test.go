@@ -20,6 +20,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
 )
@@ -291,7 +292,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 			if path == absent.Model {
 				return nil, fmt.Errorf("open model %s: %w", path, os.ErrNotExist)
 			}
-			return model.Open(path, options)
+			return modelref.Open(path, options)
 		}
 	})
 	request, err := settings().Request()

@@ -1,4 +1,4 @@
-package promptserver
+package httpapi
 
 import (
 	"context"

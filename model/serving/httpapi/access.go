@@ -1,4 +1,4 @@
-package promptserver
+package httpapi
 
 import (
 	"crypto/sha256"
@@ -8,8 +8,6 @@ import (
 	"os"
 	"strings"
 	"sync"
-
-	"github.com/dptune/dpt/coordinator/roles"
 )
 
 // Tokens are the secrets of which a client names one. They follow changes of their file. The
@@ -76,8 +74,8 @@ func (t *Tokens) has(token string) bool {
 // may: with TLS the handshake has verified a certificate, without it the port is for this machine,
 // unless --insecure says otherwise.
 func (s *Server) authorize(r *http.Request) error {
-	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
-		if err := s.Secure.Policy().Check(r.TLS.PeerCertificates[0], roles.User); err != nil {
+	if s.AuthorizeCertificate != nil && r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
+		if err := s.AuthorizeCertificate(r.TLS.PeerCertificates[0]); err != nil {
 			return &statusError{http.StatusForbidden, err.Error()}
 		}
 		return nil

@@ -1,4 +1,4 @@
-package answer
+package pipeline
 
 import (
 	"encoding/json"
@@ -8,9 +8,9 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// Search is how outputs are chosen, by the names of Transformers' generate. What is nil has its
+// GenerationConfig is how outputs are chosen, by the names of Transformers' generate. What is nil has its
 // default there.
-type Search struct {
+type GenerationConfig struct {
 	NumBeams      *int           `json:"num_beams"`
 	LengthPenalty *float64       `json:"length_penalty"`
 	EarlyStopping *EarlyStopping `json:"early_stopping"`
@@ -34,8 +34,8 @@ func (e *EarlyStopping) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, (*string)(e))
 }
 
-// Model returns the search; nil is greedy. A setting that would change nothing is an error.
-func (s Search) Model() (*model.Search, error) {
+// Search returns the search; nil is greedy. A setting that would change nothing is an error.
+func (s GenerationConfig) Search() (*model.Search, error) {
 	search := model.DefaultSearch()
 	set(&search.Beams, s.NumBeams)
 	set(&search.LengthPenalty, s.LengthPenalty)

@@ -1,4 +1,4 @@
-package promptserver
+package httpapi
 
 import (
 	"bytes"
@@ -15,14 +15,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/answer"
-	"github.com/dptune/dpt/cmd/internal/tlsconf"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/serving"
 )
@@ -77,10 +76,9 @@ func serve(t *testing.T, change func(*Options)) *fixture {
 	logger := slog.New(slog.DiscardHandler)
 	o := Options{
 		Library: NewLibrary(b, logger),
-		Asker:   answer.Asker{Tokenizer: tok, MaxSource: 64, MaxTarget: 4},
+		Asker:   pipeline.Preprocessor{Tokenizer: tok, MaxSource: 64, MaxTarget: 4},
 		MaxBody: 4096,
 		Timeout: time.Minute,
-		Secure:  tlsconf.Plain(logger),
 		Metrics: NewMetrics(),
 		Logger:  logger,
 	}

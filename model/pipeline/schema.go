@@ -1,4 +1,4 @@
-package answer
+package pipeline
 
 import (
 	"fmt"
@@ -8,8 +8,8 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// Form is how a prompt is asked. The zero Form takes texts only.
-type Form struct {
+// Schema is how a prompt is asked. The zero Form takes texts only.
+type Schema struct {
 	Task     dataset.Task // the zero Task: texts only
 	Template dataset.Template
 	Fields   []string // that a row needs, in the order of the text
@@ -17,29 +17,29 @@ type Form struct {
 	targets  []string // what the model writes for each
 }
 
-// NewForm returns the form of one of some tasks in a template.
-func NewForm(task dataset.Task, template dataset.Template) (*Form, error) {
-	f := &Form{Task: task, Template: template, Labels: task.LabelNames(), targets: task.Labels(template)}
-	if len(f.targets) != len(f.Labels) || len(f.targets) == 0 {
-		f.Labels, f.targets = nil, nil
+// NewSchema returns the form of one of some tasks in a template.
+func NewSchema(task dataset.Task, template dataset.Template) (*Schema, error) {
+	schema := &Schema{Task: task, Template: template, Labels: task.LabelNames(), targets: task.Labels(template)}
+	if len(schema.targets) != len(schema.Labels) || len(schema.targets) == 0 {
+		schema.Labels, schema.targets = nil, nil
 	}
 	var err error
-	f.Fields, err = task.Fields(template)
-	return f, err
+	schema.Fields, err = task.Fields(template)
+	return schema, err
 }
 
-// FormOf returns the form of a prompt by its metadata. name chooses one of several tasks; without
+// SchemaFromMetadata returns the form of a prompt by its metadata. name chooses one of several tasks; without
 // it, it is the first. A prompt that names no task takes texts only.
-func FormOf(metadata map[string]string, name string) (*Form, error) {
+func SchemaFromMetadata(metadata map[string]string, name string) (*Schema, error) {
 	tasks, template, err := dataset.DescribedTasks(metadata)
 	if err != nil {
 		return nil, err
 	}
 	if len(tasks) == 0 && name == "" {
-		return &Form{}, nil
+		return &Schema{}, nil
 	}
 	if name == "" {
-		return NewForm(tasks[0], template)
+		return NewSchema(tasks[0], template)
 	}
 	i := slices.IndexFunc(tasks, func(t dataset.Task) bool { return t.Name() == name })
 	if i < 0 {
@@ -52,14 +52,14 @@ func FormOf(metadata map[string]string, name string) (*Form, error) {
 		}
 		return nil, fmt.Errorf("found task %q, want one of the prompt's: %s", name, strings.Join(names, ", "))
 	}
-	return NewForm(tasks[i], template)
+	return NewSchema(tasks[i], template)
 }
 
 // fieldList says what a row needs, for errors.
-func (f *Form) fieldList() string {
-	if len(f.Fields) == 0 {
+func (schema *Schema) fieldList() string {
+	if len(schema.Fields) == 0 {
 		return `a text, or an object with the string "source"`
 	}
 	return fmt.Sprintf(`a text, an object with the string "source", or one with the fields of task %s: %s`,
-		f.Task.Name(), strings.Join(f.Fields, ", "))
+		schema.Task.Name(), strings.Join(schema.Fields, ", "))
 }

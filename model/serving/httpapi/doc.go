@@ -1,4 +1,4 @@
-// Package promptserver is the HTTP interface of dpt serve: many soft prompts by name on one model,
+// Package httpapi is the HTTP interface of dpt serve: many soft prompts by name on one model,
 // with answers in JSON.
 //
 //	GET  /                  a page to try the prompts
@@ -15,4 +15,4 @@
 //	server      the port: who may ask, limits, a graceful stop
 //	api, openai the requests
 //	metrics     what Prometheus sees of it
-package promptserver
+package httpapi

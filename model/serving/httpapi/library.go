@@ -1,7 +1,6 @@
-package promptserver
+package httpapi
 
 import (
-	"encoding/hex"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -10,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/answer"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 )
 
@@ -23,15 +22,15 @@ type Prompt struct {
 	Metadata map[string]string
 	From     string // a file, or a coordinator's job
 	Loaded   time.Time
-	forms    map[string]*answer.Form // by the task's name, and the first under ""
+	forms    map[string]*pipeline.Schema // by the task's name, and the first under ""
 }
 
 // Form is how the prompt is asked for a task; "" is its first.
-func (p *Prompt) Form(task string) (*answer.Form, error) {
+func (p *Prompt) Form(task string) (*pipeline.Schema, error) {
 	if f, ok := p.forms[task]; ok {
 		return f, nil
 	}
-	return answer.FormOf(p.Metadata, task) // its error names the tasks
+	return pipeline.SchemaFromMetadata(p.Metadata, task) // its error names the tasks
 }
 
 // Library holds prompts by name. Its methods may be called from any goroutine.
@@ -84,30 +83,20 @@ func (l *Library) Set(name, from string, file checkpoint.Prompt) error {
 	if err := CheckName(name); err != nil {
 		return err
 	}
-	if file.Dim != l.backbone.Dim() {
-		return fmt.Errorf("prompt %s: vectors of %d numbers, want %d, the d_model of model %s",
-			from, file.Dim, l.backbone.Dim(), l.backbone.Name())
+	first, err := pipeline.CheckPrompt(l.backbone, from, file, l.logger)
+	if err != nil {
+		return err
 	}
 	small, err := serving.NewPrompt(file)
 	if err != nil {
 		return fmt.Errorf("prompt %s: %w", from, err)
 	}
 	p := &Prompt{Prompt: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
-	first, err := answer.FormOf(file.Metadata, "")
-	if err != nil {
-		return fmt.Errorf("prompt %s: %w", from, err)
-	}
-	p.forms = map[string]*answer.Form{"": first}
+	p.forms = map[string]*pipeline.Schema{"": first}
 	if task := first.Task.Name(); task != "" {
 		p.forms[task] = first
 	}
 
-	digest := l.backbone.Digest()
-	trained, here := file.Metadata["model_digest"], hex.EncodeToString(digest[:])
-	if trained != "" && trained != here {
-		l.logger.Warn("the prompt was trained on another model", "prompt", name, "from", from,
-			"trained_on", trained, "model", here)
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.prompts[name] = p

@@ -1,4 +1,4 @@
-package promptserver
+package httpapi
 
 import (
 	"bytes"
@@ -8,28 +8,28 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/dptune/dpt/cmd/internal/answer"
+	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 )
 
 // request is the body of /v1/generate, /v1/classify and /v1/score.
 type request struct {
-	Prompt        string            `json:"prompt"`         // its name; not needed where there is one only
-	Task          string            `json:"task"`           // of a prompt for several; "" is its first
-	Inputs        []json.RawMessage `json:"inputs"`         // texts, or rows of the task's fields
-	MaxNewTokens  int               `json:"max_new_tokens"` // of an output; 0 is the server's limit
-	Targets       []string          `json:"targets"`        // for /v1/score
-	ShowSource    bool              `json:"show_source"`    // adds what the encoder reads
-	answer.Search                   // for /v1/generate
+	Prompt                    string            `json:"prompt"`         // its name; not needed where there is one only
+	Task                      string            `json:"task"`           // of a prompt for several; "" is its first
+	Inputs                    []json.RawMessage `json:"inputs"`         // texts, or rows of the task's fields
+	MaxNewTokens              int               `json:"max_new_tokens"` // of an output; 0 is the server's limit
+	Targets                   []string          `json:"targets"`        // for /v1/score
+	ShowSource                bool              `json:"show_source"`    // adds what the encoder reads
+	pipeline.GenerationConfig                   // for /v1/generate
 }
 
 // response answers it.
 type response struct {
-	Prompt  string          `json:"prompt"`
-	Step    string          `json:"step,omitempty"` // after which the prompt was taken from its training
-	Outputs []answer.Answer `json:"outputs,omitempty"`
-	Scores  [][]score       `json:"scores,omitempty"` // per input and target
-	Sources []string        `json:"sources,omitempty"`
+	Prompt  string                `json:"prompt"`
+	Step    string                `json:"step,omitempty"` // after which the prompt was taken from its training
+	Outputs []pipeline.Prediction `json:"outputs,omitempty"`
+	Scores  [][]score             `json:"scores,omitempty"` // per input and target
+	Sources []string              `json:"sources,omitempty"`
 }
 
 // score tells how probable a target is.
@@ -94,7 +94,7 @@ func (s *Server) find(name string) (*Prompt, error) {
 
 // questions reads a request and its inputs.
 func (s *Server) questions(r *http.Request) (
-	req request, p *Prompt, form *answer.Form, list []*answer.Question, err error,
+	req request, p *Prompt, form *pipeline.Schema, list []*pipeline.Input, err error,
 ) {
 	if err = readJSON(r, &req, true); err != nil {
 		return req, nil, nil, nil, err
@@ -115,7 +115,7 @@ func (s *Server) questions(r *http.Request) (
 	if req.MaxNewTokens > 0 {
 		asker.MaxTarget = req.MaxNewTokens
 	}
-	if asker.Search, err = req.Search.Model(); err != nil {
+	if asker.Search, err = req.GenerationConfig.Search(); err != nil {
 		return req, nil, nil, nil, badRequest("%v", err)
 	}
 	for i, input := range req.Inputs {
@@ -130,7 +130,7 @@ func (s *Server) questions(r *http.Request) (
 
 // respond asks the questions and answers the request.
 func (s *Server) respond(
-	w http.ResponseWriter, r *http.Request, req request, p *Prompt, list []*answer.Question,
+	w http.ResponseWriter, r *http.Request, req request, p *Prompt, list []*pipeline.Input,
 ) error {
 	queries := make([]serving.Query, len(list))
 	for i, q := range list {
@@ -142,7 +142,7 @@ func (s *Server) respond(
 	}
 	res := response{Prompt: p.Name, Step: p.Metadata["step"]}
 	for i, q := range list {
-		res.Outputs = append(res.Outputs, q.Answer(replies[i]))
+		res.Outputs = append(res.Outputs, q.Prediction(replies[i]))
 		if req.ShowSource {
 			res.Sources = append(res.Sources, q.Source)
 		}

@@ -1,8 +1,9 @@
-package promptserver
+package httpapi
 
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,8 +14,7 @@ import (
 
 	"golang.org/x/net/netutil"
 
-	"github.com/dptune/dpt/cmd/internal/answer"
-	"github.com/dptune/dpt/cmd/internal/tlsconf"
+	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 )
 
@@ -32,13 +32,16 @@ const (
 type Options struct {
 	Library *Library
 	Batcher *serving.Batcher
-	Asker   answer.Asker
+	Asker   pipeline.Preprocessor
 	// MaxBody bounds a request in bytes.
 	MaxBody int64
 	// Timeout bounds the time from a request to its answer.
 	Timeout time.Duration
-	// Secure has the certificate of the port; the zero value of Tokens needs none.
-	Secure *tlsconf.Conf
+	// TLS enables HTTPS.
+	TLS *tls.Config
+	// AuthorizeCertificate decides whether a client certificate grants access. If it is nil, client
+	// certificates are ignored.
+	AuthorizeCertificate func(*x509.Certificate) error
 	// Tokens are those of which a client needs one; nil: everybody who reaches the port may ask.
 	Tokens  *Tokens
 	Metrics *Metrics
@@ -67,12 +70,8 @@ func Serve(l net.Listener, o Options) *Server {
 		ErrorLog:          slog.NewLogLogger(o.Logger.Handler(), slog.LevelDebug),
 	}
 	l = netutil.LimitListener(l, maxConnections)
-	if o.Secure.Enabled() {
-		conf := o.Secure.Server("http/1.1")
-		if o.Tokens != nil {
-			conf = o.Secure.OpenServer("http/1.1")
-		}
-		l = tls.NewListener(l, conf)
+	if o.TLS != nil {
+		l = tls.NewListener(l, o.TLS)
 	}
 	s.served.Go(func() {
 		if err := s.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
@@ -83,11 +82,16 @@ func Serve(l net.Listener, o Options) *Server {
 }
 
 // Addr is the HOST:PORT at which a client on this machine reaches the server.
-func (s *Server) Addr() string { return tlsconf.LocalAddr(s.listener.Addr()) }
+func (s *Server) Addr() string {
+	if tcp, ok := s.listener.Addr().(*net.TCPAddr); ok && tcp.IP.IsUnspecified() {
+		return fmt.Sprintf("127.0.0.1:%d", tcp.Port)
+	}
+	return s.listener.Addr().String()
+}
 
 // URL is the address of the page.
 func (s *Server) URL() string {
-	if s.Secure.Enabled() {
+	if s.TLS != nil {
 		return "https://" + s.Addr() + "/"
 	}
 	return "http://" + s.Addr() + "/"

@@ -1,4 +1,4 @@
-package promptserver
+package httpapi
 
 import (
 	"bytes"
@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/answer"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 )
 
@@ -103,8 +103,8 @@ func (c *completion) search() (*model.Search, error) {
 		return nil, nil
 	}
 	sample, all := true, 0
-	s := answer.Search{DoSample: &sample, Temperature: c.Temperature, TopK: &all, TopP: c.TopP, Seed: c.Seed}
-	search, err := s.Model()
+	s := pipeline.GenerationConfig{DoSample: &sample, Temperature: c.Temperature, TopK: &all, TopP: c.TopP, Seed: c.Seed}
+	search, err := s.Search()
 	if err != nil {
 		return nil, badRequest("%v", err)
 	}

@@ -1,0 +1,252 @@
+package pipeline
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"slices"
+
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// Length limits for [Config], in tokens including </s>.
+const (
+	DefaultMaxSourceLength = 256
+	DefaultMaxTargetLength = 128
+	NoTruncation           = -1 // valid for MaxSourceLength only
+)
+
+// batchSize is the number of inputs per call to the backbone. Results do not depend on it.
+const batchSize = 32
+
+// Config configures a [Pipeline]. Only Model is required.
+type Config struct {
+	// Model is a Transformers model directory, or a Hugging Face Hub name such as
+	// "google-t5/t5-small[@REVISION]". Hub models are downloaded unless they are cached.
+	Model string
+	// ModelFS, if set, supplies the model's files. Model is then only a name for messages.
+	ModelFS fs.FS
+	// Prompt is the path of a prompt file or a PEFT adapter. If empty, no soft prompt is used.
+	Prompt string
+	// Tokenizer overrides the model's tokenizer.
+	Tokenizer tokenizer.Tokenizer
+	// Schema overrides the task and template that are stored in the prompt's metadata.
+	Schema *Schema
+
+	// MaxSourceLength is the length to which sources are truncated. Zero selects the default.
+	MaxSourceLength int
+	// MaxTargetLength limits the length of generated text. Zero selects the default.
+	MaxTargetLength int
+	// Generation selects beam search or sampling for Predict. The zero value is greedy decoding.
+	Generation GenerationConfig
+
+	// Options selects the device, engine and memory limit.
+	Options model.Options
+	// Logger receives warnings. If nil, [slog.Default] is used.
+	Logger *slog.Logger
+}
+
+// Pipeline combines a model, its tokenizer and an optional soft prompt. It is not safe for
+// concurrent use; package serving batches concurrent requests.
+type Pipeline struct {
+	backbone *model.Backbone
+	pre      Preprocessor
+	prompt   checkpoint.Prompt
+	schema   *Schema
+	logger   *slog.Logger
+}
+
+// Open loads the model, tokenizer and prompt, and checks that they are compatible. Canceling ctx
+// aborts a download. The caller must close the pipeline.
+func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
+	switch {
+	case cfg.Model == "":
+		return nil, errors.New("no model specified; set Config.Model to a directory or a Hugging Face Hub name")
+	case cfg.MaxSourceLength < NoTruncation:
+		return nil, fmt.Errorf("MaxSourceLength is %d, want at least 0, or NoTruncation", cfg.MaxSourceLength)
+	case cfg.MaxTargetLength < 0:
+		return nil, fmt.Errorf("MaxTargetLength is %d, want at least 0", cfg.MaxTargetLength)
+	}
+	search, err := cfg.Generation.Search()
+	if err != nil {
+		return nil, err
+	}
+	var prompt checkpoint.Prompt
+	if cfg.Prompt != "" {
+		if prompt, err = checkpoint.ReadPrompt(cfg.Prompt); err != nil {
+			return nil, err
+		}
+	}
+	p := &Pipeline{
+		schema: &Schema{},
+		logger: cmp.Or(cfg.Logger, slog.Default()),
+		pre: Preprocessor{
+			MaxSource: max(0, cmp.Or(cfg.MaxSourceLength, DefaultMaxSourceLength)),
+			MaxTarget: cmp.Or(cfg.MaxTargetLength, DefaultMaxTargetLength),
+			Search:    search,
+		},
+	}
+	if cfg.ModelFS == nil {
+		if cfg.Model, err = hub.Locate(ctx, cfg.Model, p.logger); err != nil {
+			return nil, err
+		}
+	}
+	if p.pre.Tokenizer, err = cfg.openTokenizer(); err != nil {
+		return nil, err
+	}
+	if p.backbone, err = cfg.openBackbone(); err != nil {
+		return nil, err
+	}
+	if got, limit := p.pre.Tokenizer.VocabSize(), p.backbone.VocabSize(); got > limit {
+		err = fmt.Errorf("tokenizer: %d ids, want at most %d, the vocab_size of model %s", got, limit, cfg.Model)
+	} else if cfg.Prompt != "" {
+		err = p.SetPrompt(cfg.Prompt, prompt)
+	}
+	if err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	p.schema = cmp.Or(cfg.Schema, p.schema)
+	return p, nil
+}
+
+func (cfg Config) openTokenizer() (tokenizer.Tokenizer, error) {
+	switch {
+	case cfg.Tokenizer != nil:
+		return cfg.Tokenizer, nil
+	case cfg.ModelFS != nil:
+		return tokenizer.OpenFS(cfg.ModelFS, cfg.Model)
+	}
+	return tokenizer.Open(cfg.Model)
+}
+
+func (cfg Config) openBackbone() (*model.Backbone, error) {
+	if cfg.ModelFS != nil {
+		return model.OpenFS(cfg.ModelFS, cfg.Model, cfg.Options)
+	}
+	return model.Open(cfg.Model, cfg.Options)
+}
+
+// SetPrompt replaces the soft prompt, and the schema with the one in its metadata, without
+// reloading the model. The name identifies the prompt in messages.
+func (p *Pipeline) SetPrompt(name string, prompt checkpoint.Prompt) error {
+	schema, err := CheckPrompt(p.backbone, name, prompt, p.logger)
+	if err != nil {
+		return err
+	}
+	p.prompt, p.schema = prompt, schema
+	return nil
+}
+
+// CheckPrompt verifies that a prompt is valid for a model and returns the schema of its first task.
+// A prompt that was trained on different weights can still run, so that only logs a warning.
+func CheckPrompt(b *model.Backbone, name string, prompt checkpoint.Prompt, logger *slog.Logger) (*Schema, error) {
+	if prompt.Dim != b.Dim() {
+		return nil, fmt.Errorf("prompt %s: embedding size is %d, want %d, the d_model of model %s",
+			name, prompt.Dim, b.Dim(), b.Name())
+	}
+	schema, err := SchemaFromMetadata(prompt.Metadata, "")
+	if err = cmp.Or(err, prompt.Validate()); err != nil {
+		return nil, fmt.Errorf("prompt %s: %w", name, err)
+	}
+	digest := b.Digest()
+	trained, loaded := prompt.Metadata["model_digest"], hex.EncodeToString(digest[:])
+	if trained != "" && trained != loaded {
+		logger.Warn("the prompt was trained on another model", "prompt", name, "trained_on", trained, "model", loaded)
+	}
+	return schema, nil
+}
+
+// Backbone returns the underlying model, which is valid until Close.
+func (p *Pipeline) Backbone() *model.Backbone { return p.backbone }
+
+// Preprocessor returns the pipeline's tokenizer, length limits and decoding strategy.
+func (p *Pipeline) Preprocessor() Preprocessor { return p.pre }
+
+// Prompt returns the soft prompt, or the zero value if there is none. Callers must not modify it.
+func (p *Pipeline) Prompt() checkpoint.Prompt { return p.prompt }
+
+// Schema returns the input fields and labels of the pipeline's task.
+func (p *Pipeline) Schema() *Schema { return p.schema }
+
+// Close releases the model.
+func (p *Pipeline) Close() error { return p.backbone.Close() }
+
+// Text returns an input that passes text to the encoder without applying a template.
+func (p *Pipeline) Text(text string) *Input { return p.pre.Text(text) }
+
+// Row returns an input that formats the fields with the task's template, as in training. It fails
+// if the pipeline has no task or a field is missing.
+func (p *Pipeline) Row(fields map[string]string) (*Input, error) {
+	return p.pre.Row(p.schema, dataset.TextRow(fields))
+}
+
+// Predict returns one prediction per input, in order. A prediction does not depend on the other
+// inputs. Cancellation takes effect between batches.
+func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction, error) {
+	predictions := make([]Prediction, 0, len(inputs))
+	for batch := range slices.Chunk(inputs, batchSize) {
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		queries := make([]model.Query, len(batch))
+		for i, in := range batch {
+			q := in.Query(nil)
+			queries[i] = model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
+		}
+		replies, err := p.backbone.Answer([][]float32{p.prompt.Embeddings}, queries)
+		if err != nil {
+			return nil, err
+		}
+		for i, reply := range replies {
+			predictions = append(predictions, batch[i].Prediction(reply))
+		}
+	}
+	return predictions, nil
+}
+
+// Evaluation is the result of [Pipeline.Evaluate].
+type Evaluation struct {
+	Outputs []string        // generated text for each example
+	Loss    float64         // mean cross-entropy per target token, in nats
+	Metrics dataset.Metrics // in percent; empty if the split is unlabeled
+}
+
+// Evaluate decodes the examples of a split greedily, as validation during training does, and
+// computes the task's metrics. Cancellation takes effect between batches.
+func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evaluation, err error) {
+	tokens := 0
+	for batch := range slices.Chunk(split.Eval, batchSize) {
+		if ctx.Err() != nil {
+			return Evaluation{}, context.Cause(ctx)
+		}
+		pairs := make([]model.Pair, len(batch))
+		for i, example := range batch {
+			pairs[i] = model.Pair{
+				Source: p.pre.Encode(example.Source, p.pre.MaxSource),
+				Target: p.pre.Encode(example.Target, p.pre.MaxTarget),
+			}
+		}
+		outputs, result, err := p.backbone.Evaluate(p.prompt.Embeddings, pairs, p.pre.MaxTarget)
+		if err != nil {
+			return Evaluation{}, fmt.Errorf("examples %s to %s: %w", batch[0].ID, batch[len(batch)-1].ID, err)
+		}
+		for _, ids := range outputs {
+			e.Outputs = append(e.Outputs, p.pre.Tokenizer.Decode(ids))
+		}
+		e.Loss += result.Loss
+		tokens += result.Tokens
+	}
+	e.Loss /= float64(max(tokens, 1))
+	if split.Labeled {
+		e.Metrics, err = split.Score(e.Outputs)
+	}
+	return e, err
+}
