@@ -21,7 +21,6 @@ const (
 type builtin struct {
 	name   string
 	dtypes []string
-	packs  bool // it packs weights, unless Options.DisablePacking
 	gpu    bool // it computes on a GPU
 	open   func(o Options, dtype string) (engine.Engine, error)
 }
@@ -88,7 +87,7 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 			continue
 		}
 		fits = true
-		if slices.Contains(b.dtypes, dtype) && (b.packs || !o.DisablePacking) {
+		if slices.Contains(b.dtypes, dtype) {
 			found = append(found, b)
 		}
 	}
@@ -101,11 +100,6 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 	if !fits {
 		return nil, "", fmt.Errorf("engine %s on device %s: want an engine of that device; leave one of them out",
 			o.Engine, o.Device)
-	}
-	if len(found) == 0 && o.DisablePacking {
-		return nil, "", fmt.Errorf(
-			"without packing: only engine onednn packs weights, and this build has %s%s; the engine asked for is %q",
-			strings.Join(Engines(), ", "), withoutONEDNN, o.Engine)
 	}
 	if len(found) == 0 {
 		var have []string

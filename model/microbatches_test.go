@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/lab/unfused"
 	"github.com/dptune/dpt/model/meter"
 )
 
@@ -20,7 +19,6 @@ func TestMicroBatchesTogether(t *testing.T) {
 	wraps := map[string]func(engine.Engine) engine.Engine{
 		"":        nil,
 		"metered": func(e engine.Engine) engine.Engine { return meter.New(e) },
-		"unfused": func(e engine.Engine) engine.Engine { return unfused.New(e.(engine.Trainer)) },
 	}
 	for _, name := range Engines() {
 		for _, dtype := range DTypes() {
@@ -36,9 +34,6 @@ func TestMicroBatchesTogether(t *testing.T) {
 			}
 		}
 	}
-	t.Run("trained weights", func(t *testing.T) {
-		checkMicroBatches(t, goldenDir, Options{Device: CPU, Engine: "portable", Threads: 2, TrainWeights: true})
-	})
 }
 
 func checkMicroBatches(t *testing.T, dir string, o Options) {

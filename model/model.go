@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"runtime"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -40,12 +41,7 @@ type Options struct {
 	// For measurements: these switch savings off. Results are the same but for rounding.
 	DisableAbsorption bool // of cross-attention of short targets without projecting the encoder's output
 	DisableFirstLayer bool // of parts of the first encoder layer: see t5.Options.NoFirstLayer
-	DisablePacking    bool // of weights in the layout that the engine's products prefer
-	PadTargets        bool // compute as many logits for every target of a pass as for the longest
 
-	// TrainWeights, for measurements, makes LossGrad compute the gradient of all weights too, and
-	// drop it. It excludes absorption, the first layer's savings and MaxMemory.
-	TrainWeights bool
 	// Wrap, if set, takes the engine and returns the one that the model computes on.
 	Wrap func(engine.Engine) engine.Engine
 }
@@ -74,7 +70,6 @@ func (o Options) t5() (t5.Options, error) {
 		MaxElems:     int(max(bytes/4, 1)),
 		NoAbsorption: o.DisableAbsorption,
 		NoFirstLayer: o.DisableFirstLayer,
-		PadTargets:   o.PadTargets,
 		Interrupted:  o.Interrupted,
 	}, nil
 }
@@ -101,7 +96,6 @@ type Backbone struct {
 	eng     engine.Engine
 	device  engine.Accelerator // eng without what Options.Wrap put around it; nil for a CPU
 	t5      *t5.Model
-	trainer *t5.Trainer // with Options.TrainWeights
 
 	// Of the latest LossGrads: its pairs, how many each micro-batch has, and the gradients. The
 	// memory is reused.
@@ -202,8 +196,24 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	return b, nil
 }
 
-// loadGCPercent is the garbage collector's pace while weights are loaded.
-const loadGCPercent = 10
+// collectingWeights runs the garbage collector periodically while weights are read. A tensor that
+// is converted to float32 becomes garbage as soon as the engine has copied it. At the default GC
+// pace the heap would grow to the model's size, and transparent huge pages would keep it resident.
+type collectingWeights struct {
+	t5.Weights
+	total, pending int // bytes read in total and since the last collection
+}
+
+func (w *collectingWeights) Float32(name string, shape ...int) ([]float32, error) {
+	if w.pending > max(16<<20, w.total/32) {
+		runtime.GC()
+		w.pending = 0
+	}
+	data, err := w.Weights.Float32(name, shape...)
+	w.total += 4 * len(data)
+	w.pending += 4 * len(data)
+	return data, err
+}
 
 // newBackbone loads w into a new engine. The caller sets the digest.
 func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbone, error) {
@@ -219,17 +229,9 @@ func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbo
 	if opt.Wrap != nil {
 		eng = opt.Wrap(eng)
 	}
-	// Tensors that are converted on their way to the engine become garbage at once. Collected at
-	// the usual pace, they would leave a heap of the model's size, which the kernel's huge pages
-	// keep resident after it is freed.
 	defer debug.FreeOSMemory()
-	defer debug.SetGCPercent(debug.SetGCPercent(loadGCPercent))
 	b := &Backbone{name: name, why: why, eng: eng, device: device, opt: opt, tied: t5.Tied(w)}
-	if opt.TrainWeights {
-		err = b.openTrainer(cfg, w)
-	} else {
-		b.t5, err = t5.New(eng, cfg, w, options)
-	}
+	b.t5, err = t5.New(eng, cfg, &collectingWeights{Weights: w}, options)
 	if err == nil && device != nil {
 		err = b.boundMemory()
 	}
@@ -238,37 +240,6 @@ func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbo
 		return nil, err
 	}
 	return b, nil
-}
-
-// openTrainer loads w into an engine that also computes gradients of weights.
-func (b *Backbone) openTrainer(cfg t5.Config, w t5.Weights) error {
-	all, err := t5.ReadAll(cfg, w)
-	if err != nil {
-		return err
-	}
-	if b.trainer, err = t5.NewTrainer(b.eng, cfg, b.tied, all); err != nil {
-		return err
-	}
-	b.t5 = b.trainer.Model()
-	return nil
-}
-
-// lossGrads is t5.Model.LossGrads into grads, which trains weights only one micro-batch at a time.
-func (b *Backbone) lossGrads(prompt []float32, pairs []Pair, sizes []int, losses, grads []float64) error {
-	if b.trainer == nil {
-		return b.withinMemory(func() error {
-			clear(grads)
-			return b.t5.LossGrads(prompt, pairs, sizes, losses, grads)
-		})
-	}
-	clear(grads)
-	for _, n := range sizes {
-		if err := b.trainer.PromptLossGrad(prompt, pairs[:n], losses[:n], grads[:len(prompt)]); err != nil {
-			return err
-		}
-		pairs, losses, grads = pairs[n:], losses[n:], grads[len(prompt):]
-	}
-	return nil
 }
 
 // Dim is the size of an embedding and so of a prompt row.
@@ -348,7 +319,11 @@ func (b *Backbone) LossGrads(prompt []float32, microBatches [][]Pair) ([]Result,
 	}
 	sums := b.grads[:n*len(microBatches)]
 	all := newResult(b.pairs)
-	if err := b.lossGrads(prompt, b.pairs, b.sizes, all.Losses, sums); err != nil {
+	err := b.withinMemory(func() error {
+		clear(sums)
+		return b.t5.LossGrads(prompt, b.pairs, b.sizes, all.Losses, sums)
+	})
+	if err != nil {
 		return nil, nil, err
 	}
 

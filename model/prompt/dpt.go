@@ -24,7 +24,7 @@ var decomposed = Method{
 		}
 	},
 	build: func(_ Config, trained gorgonia.Nodes) (*gorgonia.Node, error) {
-		return gorgonia.Mul(trained[0], trained[1])
+		return matmul(trained[0], trained[1])
 	},
 	start: func(c Config, s Start, params [][]float32) error {
 		s.draw("A", params[0])

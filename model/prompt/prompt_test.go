@@ -10,8 +10,6 @@ import (
 	"sync"
 	"testing"
 
-	"gonum.org/v1/gonum/blas"
-
 	"github.com/dptune/dpt/internal/gauss"
 )
 
@@ -307,53 +305,22 @@ func TestInit(t *testing.T) {
 	}
 }
 
-// TestSgemm compares every form of the product that gorgonia may call with the definition.
-func TestSgemm(t *testing.T) {
-	const m, n, k = 3, 4, 5
-	a, b := make([]float32, 64), make([]float32, 64)
-	gauss.New(1, "a").Fill(a, 1)
-	gauss.New(1, "b").Fill(b, 1)
-	for _, tA := range []blas.Transpose{blas.NoTrans, blas.Trans} {
-		for _, tB := range []blas.Transpose{blas.NoTrans, blas.Trans} {
-			for _, beta := range []float32{0, 0.5} {
-				const lda, ldb, ldc = 6, 7, 5
-				c := make([]float32, m*ldc)
-				for i := range c {
-					c[i] = float32(i)
-				}
-				if beta == 0 {
-					c[0] = float32(math.NaN())
-				}
-				old := slices.Clone(c)
-				exactBLAS{}.Sgemm(tA, tB, m, n, k, 2, a, lda, b, ldb, beta, c, ldc)
-				for i := range m {
-					for j := range ldc {
-						if j >= n {
-							if c[i*ldc+j] != old[i*ldc+j] {
-								t.Fatal("wrote beyond the matrix")
-							}
-							continue
-						}
-						var sum float64
-						for l := range k {
-							x, y := a[i*lda+l], b[l*ldb+j]
-							if tA == blas.Trans {
-								x = a[l*lda+i]
-							}
-							if tB == blas.Trans {
-								y = b[j*ldb+l]
-							}
-							sum += float64(x) * float64(y)
-						}
-						want := 2 * sum
-						if beta != 0 {
-							want += float64(beta) * float64(old[i*ldc+j])
-						}
-						if d := math.Abs(float64(c[i*ldc+j]) - want); !(d <= 1e-6*(1+math.Abs(want))) {
-							t.Fatalf("%c%c beta %v: [%d %d] = %v, want %v", tA, tB, beta, i, j, c[i*ldc+j], want)
-						}
-					}
-				}
+// TestMatmul checks that matmulOp equals a sequential float64 dot product bit for bit.
+func TestMatmul(t *testing.T) {
+	for _, op := range []matmulOp{{1, 1, 1}, {3, 4, 5}, {5, 11, 2}} {
+		a, b := make([]float32, op.m*op.k), make([]float32, op.k*op.n)
+		for _, x := range [][]float32{a, b} {
+			for i := range x {
+				x[i] = float32(math.Sin(float64(i + len(x))))
+			}
+		}
+		for i, got := range op.multiply(a, b) {
+			var want float64
+			for l := range op.k {
+				want += float64(a[i/op.n*op.k+l]) * float64(b[l*op.n+i%op.n])
+			}
+			if got != float32(want) {
+				t.Errorf("%v: element %d is %v, want %v", op, i, got, want)
 			}
 		}
 	}

@@ -99,9 +99,7 @@ func (b *builder) apply(op func(x, y *gorgonia.Node) (*gorgonia.Node, error), x,
 	return b.do(op(x, y))
 }
 
-func mulNodes(x, y *gorgonia.Node) (*gorgonia.Node, error) { return gorgonia.Mul(x, y) }
-
-func (b *builder) mul(x, y *gorgonia.Node) *gorgonia.Node { return b.apply(mulNodes, x, y) }
+func (b *builder) mul(x, y *gorgonia.Node) *gorgonia.Node { return b.apply(matmul, x, y) }
 func (b *builder) add(x, y *gorgonia.Node) *gorgonia.Node { return b.apply(gorgonia.Add, x, y) }
 func (b *builder) times(x, y *gorgonia.Node) *gorgonia.Node {
 	return b.apply(gorgonia.HadamardProd, x, y)

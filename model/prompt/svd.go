@@ -40,7 +40,7 @@ var rankProbe = Method{
 		if err != nil {
 			return nil, err
 		}
-		scale, err := gorgonia.Mul(rectified, ones(1, c.Length))
+		scale, err := matmul(rectified, ones(1, c.Length))
 		if err != nil {
 			return nil, err
 		}
@@ -48,7 +48,7 @@ var rankProbe = Method{
 		if err != nil {
 			return nil, err
 		}
-		return gorgonia.Mul(u, scaled)
+		return matmul(u, scaled)
 	},
 	start: func(_ Config, s Start, params [][]float32) error {
 		if s.Rows != nil {

@@ -1,7 +1,6 @@
 package t5
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/dptune/dpt/model/engine"
@@ -27,86 +26,22 @@ type Reply struct {
 // and an output has the bits of Generate.
 func (m *Model) Answer(prompts [][]float32, queries []Query) (_ []Reply, err error) {
 	defer endInterrupted(&err)
-	if err := m.checkQueries(prompts, queries); err != nil {
+	if err := m.cfg.checkQueries(prompts, queries); err != nil {
 		return nil, err
 	}
 	replies := make([]Reply, len(queries))
-	order := m.arrangeQueries(prompts, queries)
+	order := m.plan.arrangeQueries(prompts, queries)
 	size := func(i int) int {
-		return m.queryElems(len(prompts[queries[order[i]].Prompt])/m.cfg.DModel, queries[order[i]])
+		return m.plan.queryElems(len(prompts[queries[order[i]].Prompt])/m.cfg.DModel, queries[order[i]])
 	}
 	for lo, hi := 0, 0; lo < len(order); lo = hi {
-		hi = m.passEnd(lo, len(order), size)
+		hi = m.plan.passEnd(lo, len(order), size)
 		if err := m.answerPass(prompts, queries, order[lo:hi], replies); err != nil {
 			return nil, err
 		}
 	}
 	m.part("")
 	return replies, nil
-}
-
-func (m *Model) checkQueries(prompts [][]float32, queries []Query) error {
-	for i, p := range prompts {
-		if err := m.checkPrompt(p); err != nil {
-			return fmt.Errorf("prompt %d: %w", i, err)
-		}
-	}
-	for i, q := range queries {
-		if q.Prompt < 0 || q.Prompt >= len(prompts) {
-			return fmt.Errorf("query %d: prompt %d, want one of %d", i, q.Prompt, len(prompts))
-		}
-		if q.MaxNew < 0 {
-			return fmt.Errorf("query %d: %d new tokens, want 0 or more", i, q.MaxNew)
-		}
-		if err := m.checkIDs("source", q.Source); err != nil {
-			return fmt.Errorf("query %d: %w", i, err)
-		}
-		if q.Search != nil {
-			if err := q.Search.Check(); err != nil {
-				return fmt.Errorf("query %d: %w", i, err)
-			}
-		}
-		for j, t := range q.Targets {
-			if err := m.checkIDs("target", t); err != nil {
-				return fmt.Errorf("query %d: target %d: %w", i, j, err)
-			}
-		}
-	}
-	return nil
-}
-
-// absorbsQuery reports whether the targets of a query behind c prompt rows have their
-// cross-attention absorbed: all or none, by the longest.
-func (m *Model) absorbsQuery(c int, q Query) bool {
-	longest := 0
-	for _, t := range q.Targets {
-		longest = max(longest, len(t))
-	}
-	return longest > 0 && m.absorbs(c+len(q.Source), longest)
-}
-
-// arrangeQueries returns the order in which queries are computed: first those whose targets'
-// cross-attention is absorbed.
-func (m *Model) arrangeQueries(prompts [][]float32, queries []Query) []int {
-	var absorbed, others []int
-	for i, q := range queries {
-		if m.absorbsQuery(len(prompts[q.Prompt])/m.cfg.DModel, q) {
-			absorbed = append(absorbed, i)
-		} else {
-			others = append(others, i)
-		}
-	}
-	return append(absorbed, others...)
-}
-
-// queryElems is pairElems for a query behind c prompt rows.
-func (m *Model) queryElems(c int, q Query) int {
-	alone := m.pairElems(c, Pair{Source: q.Source}, false)
-	scored := alone
-	for _, t := range q.Targets {
-		scored += m.pairElems(c, Pair{Source: q.Source, Target: t}, false) - alone
-	}
-	return max(scored, q.beams()*m.sourceElems(c, len(q.Source), q.MaxNew))
 }
 
 // answerPass answers the queries that order names.
@@ -191,7 +126,7 @@ func (m *Model) scoreTargets(
 			h.order = append(h.order, len(h.pairs))
 			h.pairs, h.q = append(h.pairs, Pair{Source: q.Source, Target: t}), append(h.q, spans[i])
 		}
-		if m.absorbsQuery(len(prompts[q.Prompt])/m.cfg.DModel, q) {
+		if m.plan.absorbsQuery(len(prompts[q.Prompt])/m.cfg.DModel, q) {
 			absorbed = len(h.pairs)
 		}
 	}
@@ -202,7 +137,7 @@ func (m *Model) scoreTargets(
 	mark := m.batch.Mark()
 	defer m.batch.Release(mark)
 	m.part("decoder forward")
-	target := m.decoderInput(h.pairs, absorbed, enc)
+	target := m.host.decoderInput(h.pairs, absorbed, enc)
 	logits := m.decoderForward(&target, false)
 	m.part("loss")
 	loss, _ := m.crossEntropy(logits, target.targets)

@@ -17,12 +17,12 @@ func (m *Model) encoderForward(in *encoderInput, train bool) engine.Tensor {
 		m.checkInterrupted()
 		layer, saved := &m.encoder[i], &m.savedEncoder[i]
 		ws := m.layerSpace(i, train)
-		if i == 0 && !m.opt.NoFirstLayer {
+		if i == 0 && !m.plan.opt.NoFirstLayer {
 			s, saved.self = m.firstAttentionForward(ws, &layer.self, in, x)
 		} else {
-			s, saved.self = m.selfAttentionForward(ws, &layer.self, s, in.segments, layer.self.bias)
+			s, saved.self = m.ops.selfAttentionForward(ws, &layer.self, s, in.segments)
 		}
-		s, saved.ff = m.feedForwardForward(ws, &layer.ff, s)
+		s, saved.ff = m.ops.feedForwardForward(ws, &layer.ff, s)
 	}
 	out := m.batch.Tensor(engine.Narrow, x.Rows(), m.cfg.DModel)
 	in.final = m.finalNorm(out, s, m.encoderNorm, train, len(m.encoder))
@@ -30,10 +30,11 @@ func (m *Model) encoderForward(in *encoderInput, train bool) engine.Tensor {
 }
 
 // finalNorm normalizes the whole stream into out.
-func (m *Model) finalNorm(out engine.Tensor, s stream, g engine.Gain, train bool, layer int) normSaved {
+func (m *Model) finalNorm(out engine.Tensor, s stream, w rmsNorm, train bool, layer int) normSaved {
 	ws := m.layerSpace(layer, train)
-	saved := normSaved{x: ws.Tensor(engine.Wide, out.Rows(), out.Cols()), r: ws.Tensor(engine.Wide, out.Rows(), 1)}
-	m.eng.AddNormForward(saved.x, out, saved.r, s.x, s.delta, g, m.cfg.LayerNormEpsilon)
+	n := out.Rows()
+	saved := normSaved{x: ws.Tensor(engine.Wide, n, out.Cols()), r: ws.Tensor(engine.Wide, n, 1), y: out}
+	m.eng.AddNormForward(saved.x, out, saved.r, s.x, s.delta, w.weight, m.cfg.LayerNormEpsilon)
 	return saved
 }
 
@@ -45,14 +46,14 @@ func (m *Model) firstAttentionForward(
 	in *encoderInput,
 	x engine.Tensor,
 ) (stream, attentionSaved) {
-	m.tmp.Reset()
-	distinct := m.tmp.Tensor(engine.Wide, in.distinct.Len(), m.cfg.DModel)
+	m.ops.tmp.Reset()
+	distinct := m.ops.tmp.Tensor(engine.Wide, in.distinct.Len(), m.cfg.DModel)
 	m.eng.EmbedForward(distinct, m.embed, in.prompt.x, in.distinct)
-	y, _ := m.norm(m.tmp, stream{x: distinct}, w.norm)
-	qkv := m.linear(m.tmp, engine.Narrow, y, w.qkv)
+	y := m.ops.norm(m.ops.tmp, stream{x: distinct}, w.norm, w.qkv).y
+	qkv := m.ops.linear(m.ops.tmp, engine.Narrow, y, w.qkv)
 	saved := attentionSaved{qkv: ws.Tensor(engine.Narrow, x.Rows(), qkv.Cols())}
 	m.eng.GatherRows(saved.qkv, qkv, in.place)
-	return stream{x, m.selfAttend(ws, w, &saved, in.segments, w.bias)}, saved
+	return stream{x, m.ops.selfAttend(ws, w, &saved, in.segments)}, saved
 }
 
 // encoderBackward adds a pass's share to the sums in in.prompt, at the given rows (see
@@ -65,34 +66,38 @@ func (m *Model) firstAttentionForward(
 func (m *Model) encoderBackward(in *encoderInput, rows engine.Index, dout engine.Tensor) {
 	dx := m.grads.Tensor(engine.Wide, dout.Rows(), dout.Cols())
 	m.eng.Zero(dx)
-	m.eng.NormBackward(dx, dout, in.final.x, in.final.r, m.encoderNorm)
+	m.ops.normBackward(dx, dout, in.final, m.encoderNorm)
 	for i := len(m.encoder) - 1; i >= 0; i-- {
 		m.checkInterrupted()
 		layer, saved := &m.encoder[i], &m.savedEncoder[i]
-		m.feedForwardBackward(&layer.ff, &saved.ff, dx)
-		if i == 0 && !m.opt.NoFirstLayer {
-			m.tmp.Reset()
-			dqkv := m.selfAttentionProjections(&layer.self, &saved.self, dx, in.segments, layer.self.bias)
+		m.ops.feedForwardBackward(&layer.ff, &saved.ff, dx)
+		if i == 0 && !m.plan.opt.NoFirstLayer {
+			dqkv := m.ops.selfAttendBackward(&layer.self, &saved.self, dx, in.segments)
 			m.eng.EmbedBackward(in.prompt.dqkv, dqkv, rows)
 			break
 		}
-		m.selfAttentionBackward(&layer.self, &saved.self, dx, in.segments, layer.self.bias)
+		m.ops.selfAttentionBackward(&layer.self, &saved.self, dx, in.segments)
 	}
-	m.eng.EmbedBackward(in.prompt.dx, dx, rows)
+	if m.embedGrad != nil {
+		m.eng.EmbedBackward(m.embedGrad, dx, in.tableRows)
+	}
+	if in.prompt.dx != nil {
+		m.eng.EmbedBackward(in.prompt.dx, dx, rows)
+	}
 }
 
 // promptGradients returns dP [microBatches·c, d_model] once all passes have added their shares.
 func (m *Model) promptGradients(in *promptInput) engine.Tensor {
-	if m.opt.NoFirstLayer {
+	if m.plan.opt.NoFirstLayer {
 		return in.dx
 	}
-	m.tmp.Reset()
+	m.ops.tmp.Reset()
 	w := &m.encoder[0].self
-	_, saved := m.norm(m.tmp, stream{x: in.x}, w.norm)
-	dy := m.linearBackward(engine.Wide, in.dqkv, w.qkv)
+	saved := m.ops.norm(m.ops.tmp, stream{x: in.x}, w.norm, w.qkv)
+	dy := m.ops.linearBackward(engine.Wide, in.dqkv, nil, w.qkv)
 	for start := 0; start < dy.Rows(); start += in.rows {
-		dx := m.tmp.View(in.dx, start, in.rows, 0, in.dx.Cols())
-		m.eng.NormBackward(dx, m.tmp.View(dy, start, in.rows, 0, dy.Cols()), saved.x, saved.r, w.norm)
+		dx := m.ops.tmp.View(in.dx, start, in.rows, 0, in.dx.Cols())
+		m.ops.normBackward(dx, m.ops.tmp.View(dy, start, in.rows, 0, dy.Cols()), saved, w.norm)
 	}
 	return in.dx
 }

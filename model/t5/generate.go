@@ -15,7 +15,7 @@ func (m *Model) Generate(prompt []float32, sources [][]int32, maxNew int) (_ [][
 	if maxNew < 0 {
 		return nil, fmt.Errorf("%d new tokens, want 0 or more", maxNew)
 	}
-	if err := m.checkSources(prompt, sources); err != nil {
+	if err := m.cfg.checkSources(prompt, sources); err != nil {
 		return nil, err
 	}
 	out := make([][]int32, len(sources))
@@ -23,9 +23,9 @@ func (m *Model) Generate(prompt []float32, sources [][]int32, maxNew int) (_ [][
 		return out, nil
 	}
 	in := m.prompt(prompt, 0)
-	size := func(i int) int { return m.sourceElems(in.rows, len(sources[i]), maxNew) }
+	size := func(i int) int { return m.plan.sourceElems(in.rows, len(sources[i]), maxNew) }
 	for lo, hi := 0, 0; lo < len(sources); lo = hi {
-		hi = m.passEnd(lo, len(sources), size)
+		hi = m.plan.passEnd(lo, len(sources), size)
 		m.begin()
 		enc, spans := m.encode(in, hi-lo, func(i int) []int32 { return sources[lo+i] })
 		err := m.decode(enc, spans, slices.Repeat([]int{maxNew}, len(spans)), func(i int) int { return lo + i }, out)
@@ -47,19 +47,19 @@ func (m *Model) Evaluate(prompt []float32, pairs []Pair, maxNew int, losses []fl
 	if len(losses) != len(pairs) {
 		return nil, fmt.Errorf("room for %d losses, want one for each of %d pairs", len(losses), len(pairs))
 	}
-	if err := m.checkEvaluate(prompt, pairs); err != nil {
+	if err := m.cfg.check(prompt, pairs, true); err != nil {
 		return nil, err
 	}
 	clear(losses)
 	in := m.prompt(prompt, 0)
-	m.arrange(in.rows, pairs)
+	m.host.arrange(in.rows, pairs)
 	out := make([][]int32, len(pairs))
 	size := func(i int) int {
 		p := m.host.pairs[i]
-		return max(m.pairElems(in.rows, p, false), m.sourceElems(in.rows, len(p.Source), maxNew))
+		return max(m.plan.pairElems(in.rows, p, false), m.plan.sourceElems(in.rows, len(p.Source), maxNew))
 	}
 	for lo, hi := 0, 0; lo < len(pairs); lo = hi {
-		hi = m.passEnd(lo, len(pairs), size)
+		hi = m.plan.passEnd(lo, len(pairs), size)
 		if err := m.evaluatePass(in, lo, hi, maxNew, losses, out); err != nil {
 			return nil, err
 		}
@@ -80,7 +80,7 @@ func (m *Model) evaluatePass(in *promptInput, lo, hi, maxNew int, losses []float
 	if scored > 0 {
 		mark := m.batch.Mark()
 		m.part("decoder forward")
-		target := m.decoderInput(pairs[:scored], m.countAbsorbed(pairs[:scored]), enc)
+		target := m.host.decoderInput(pairs[:scored], m.host.countAbsorbed(pairs[:scored]), enc)
 		logits := m.decoderForward(&target, false)
 		m.part("loss")
 		loss, _ := m.crossEntropy(logits, target.targets)
@@ -98,7 +98,7 @@ func (m *Model) evaluatePass(in *promptInput, lo, hi, maxNew int, losses []float
 // encode runs the encoder on n sources and returns its output and each source's rows there.
 func (m *Model) encode(prompt *promptInput, n int, source func(i int) []int32) (engine.Tensor, []engine.Span) {
 	m.part("encoder forward")
-	in := m.encoderInput(prompt, n, source)
+	in := m.host.encoderInput(prompt, n, source)
 	return m.encoderForward(&in, false), append([]engine.Span(nil), m.host.q[:n]...)
 }
 
@@ -112,7 +112,7 @@ func (m *Model) decode(
 	d := m.newDecoding(enc, spans, maxNew)
 	for d.step < maxNew && len(d.active) > 0 {
 		next := make([]int32, len(d.active))
-		err := m.decodeStep(d, func(logits engine.Tensor) error { return m.eng.Argmax(next, logits) })
+		err := d.forward(func(logits engine.Tensor) error { return m.eng.Argmax(next, logits) })
 		if err != nil {
 			return err
 		}
@@ -149,6 +149,7 @@ func (e *NaNError) Error() string {
 // decoding is the state of sequences that grow token by token. Caches live in Model.cache, one of
 // each per decoder layer.
 type decoding struct {
+	model  *Model
 	maxNew int
 	step   int
 	active []int   // examples not finished
@@ -160,7 +161,7 @@ type decoding struct {
 }
 
 func (m *Model) newDecoding(enc engine.Tensor, spans []engine.Span, maxNew int) *decoding {
-	d := &decoding{maxNew: maxNew, enc: enc, spans: spans}
+	d := &decoding{model: m, maxNew: maxNew, enc: enc, spans: spans}
 	for i := range spans {
 		d.active = append(d.active, i)
 		d.last = append(d.last, m.cfg.DecoderStartToken)
@@ -173,8 +174,9 @@ func (m *Model) newDecoding(enc engine.Tensor, spans []engine.Span, maxNew int) 
 
 // project ends absorption: it projects the rows of the active examples to every layer's
 // cross-attention keys and values.
-func (m *Model) project(d *decoding) {
-	m.tmp.Reset()
+func (d *decoding) project() {
+	m := d.model
+	m.ops.tmp.Reset()
 	var rows []int32
 	moved := map[int]int{} // by a span's start, its new one: several examples may share a span
 	for _, ex := range d.active {
@@ -190,20 +192,21 @@ func (m *Model) project(d *decoding) {
 	for ex := range d.spans { // some may become active later
 		d.spans[ex].Start = moved[d.spans[ex].Start]
 	}
-	enc := m.tmp.Tensor(engine.Narrow, len(rows), m.cfg.DModel)
-	m.eng.GatherRows(enc, d.enc, m.tmp.Index(rows))
+	enc := m.ops.tmp.Tensor(engine.Narrow, len(rows), m.cfg.DModel)
+	m.eng.GatherRows(enc, d.enc, m.ops.tmp.Index(rows))
 	for i := range m.decoder {
-		d.cross = append(d.cross, m.linear(m.cache, engine.Narrow, enc, m.decoder[i].cross.kv))
+		d.cross = append(d.cross, m.ops.linear(m.cache, engine.Narrow, enc, m.decoder[i].cross.kv))
 	}
 }
 
-// decodeStep runs the decoder on one new position of every active example. read gets their logits
+// forward runs the decoder on one new position of every active example. read gets their logits
 // [active, vocab], which live until it returns.
-func (m *Model) decodeStep(d *decoding, read func(logits engine.Tensor) error) error {
+func (d *decoding) forward(read func(logits engine.Tensor) error) error {
+	m := d.model
 	mark := m.batch.Mark()
 	defer m.batch.Release(mark)
-	if d.step == m.absorbSteps() {
-		m.project(d)
+	if d.step == m.plan.absorbSteps() {
+		d.project()
 	}
 
 	// One row per active example: it sees its own earlier positions in the cache, and all of its
@@ -227,7 +230,7 @@ func (m *Model) decodeStep(d *decoding, read func(logits engine.Tensor) error) e
 	if d.cross != nil {
 		absorbed, enc = 0, d.cross[0]
 	}
-	cross := m.crossInput(enc, h.q, h.kv, absorbed)
+	cross := m.host.crossInput(enc, h.q, h.kv, absorbed)
 
 	// The decoder's layers.
 	m.checkInterrupted()
@@ -237,36 +240,17 @@ func (m *Model) decodeStep(d *decoding, read func(logits engine.Tensor) error) e
 	for i := range m.decoder {
 		layer := &m.decoder[i]
 		ws := m.layerSpace(i, false)
-		s = m.selfAttentionCached(ws, &layer.self, s, d.self[i], rows, self)
+		s = m.ops.selfAttentionCached(ws, &layer.self, s, d.self[i], rows, self)
 		var kv engine.Tensor
 		if d.cross != nil {
 			kv = d.cross[i]
 		}
-		s, _ = m.crossAttentionForward(ws, &layer.cross, s, &cross, kv)
-		s, _ = m.feedForwardForward(ws, &layer.ff, s)
+		s, _ = m.ops.crossAttentionForward(ws, &layer.cross, s, &cross, kv)
+		s, _ = m.ops.feedForwardForward(ws, &layer.ff, s)
 	}
-	logits, _ := m.logits(s, 0, false)
+	logits, _ := m.logits(s, false)
 	if err := read(logits); err != nil {
 		return fmt.Errorf("next tokens: %w", err)
 	}
 	return nil
-}
-
-// selfAttentionCached is selfAttentionForward for one new row per segment. It first writes the
-// row's key and value to the given row of the cache.
-func (m *Model) selfAttentionCached(
-	ws engine.Workspace,
-	w *selfAttention,
-	s stream,
-	cache engine.Tensor,
-	rows engine.Index,
-	seg engine.Segments,
-) stream {
-	m.tmp.Reset()
-	inner := m.cfg.inner()
-	y, norm := m.norm(ws, s, w.norm)
-	qkv := m.linear(m.tmp, engine.Narrow, y, w.qkv)
-	m.eng.ScatterRows(cache, m.tmp.View(qkv, 0, qkv.Rows(), inner, 2*inner), rows)
-	saved := attentionSaved{q: m.columns(m.tmp, qkv, 0), k: m.columns(m.tmp, cache, 0), v: m.columns(m.tmp, cache, 1)}
-	return stream{norm.x, m.attend(ws, &saved, seg, w.bias, w.o)}
 }

@@ -9,7 +9,7 @@ var ErrInterrupted = errors.New("interrupted")
 // no errors, so it leaves them by a panic, which endInterrupted turns into ErrInterrupted. What
 // they leave behind is memory that the next call resets.
 func (m *Model) checkInterrupted() {
-	if m.opt.Interrupted != nil && m.opt.Interrupted() {
+	if m.plan.opt.Interrupted != nil && m.plan.opt.Interrupted() {
 		panic(ErrInterrupted)
 	}
 }

@@ -33,11 +33,11 @@ func (m *Model) LossGrads(prompt []float32, pairs []Pair, sizes []int, losses, g
 	if total != len(pairs) {
 		return fmt.Errorf("micro-batches of %d pairs together, want one for each of %d", total, len(pairs))
 	}
-	if err := m.checkLoss(prompt, pairs, losses); err != nil {
+	if err := m.cfg.checkLoss(prompt, pairs, losses); err != nil {
 		return err
 	}
 	for len(sizes) > 0 {
-		microBatches, end := min(len(sizes), m.microBatchesAtOnce(len(prompt)/m.cfg.DModel)), 0
+		microBatches, end := min(len(sizes), m.plan.microBatchesAtOnce(len(prompt)/m.cfg.DModel)), 0
 		m.host.microBatch = m.host.microBatch[:0]
 		for i, size := range sizes[:microBatches] {
 			for range size {
@@ -56,18 +56,10 @@ func (m *Model) LossGrads(prompt []float32, pairs []Pair, sizes []int, losses, g
 
 // Score is LossGrad without the gradient.
 func (m *Model) Score(prompt []float32, pairs []Pair, losses []float64) error {
-	if err := m.checkLoss(prompt, pairs, losses); err != nil {
+	if err := m.cfg.checkLoss(prompt, pairs, losses); err != nil {
 		return err
 	}
 	return m.loss(prompt, pairs, losses, nil, 0)
-}
-
-// checkLoss returns an error about the first mistake in the arguments of LossGrads or Score.
-func (m *Model) checkLoss(prompt []float32, pairs []Pair, losses []float64) error {
-	if len(losses) != len(pairs) {
-		return fmt.Errorf("room for %d losses, want one for each of %d pairs", len(losses), len(pairs))
-	}
-	return m.Check(prompt, pairs)
 }
 
 // loss computes losses and, behind a prompt, adds the gradients of a number of micro-batches, whose
@@ -79,9 +71,9 @@ func (m *Model) loss(prompt []float32, pairs []Pair, losses, grad []float64, mic
 	}
 	train := microBatches > 0 && len(prompt) > 0
 	in := m.prompt(prompt, microBatches)
-	m.arrange(in.rows, pairs)
+	m.host.arrange(in.rows, pairs)
 	for lo, hi := 0, 0; lo < len(pairs); lo = hi {
-		hi = m.passEnd(lo, len(pairs), func(i int) int { return m.pairElems(in.rows, m.host.pairs[i], train) })
+		hi = m.plan.passEnd(lo, len(pairs), func(i int) int { return m.plan.pairElems(in.rows, m.host.pairs[i], train) })
 		if err := m.lossPass(in, lo, hi, losses, train); err != nil {
 			return err
 		}
@@ -101,35 +93,6 @@ func (m *Model) loss(prompt []float32, pairs []Pair, losses, grad []float64, mic
 	return nil
 }
 
-// passEnd is the end of a pass that begins with item lo of n. Passes are as few as Options.MaxElems
-// allows and, to take the least memory, of about equal size; each has at least one item.
-func (m *Model) passEnd(lo, n int, size func(i int) int) int {
-	limit := m.opt.MaxElems
-	if limit == 0 {
-		m.largestPass = max(m.largestPass, n-lo)
-		return n
-	}
-	all, passes, pass := 0, 1, 0
-	for i := lo; i < n; i++ {
-		s := size(i)
-		if all += s; pass > 0 && pass+s > limit {
-			passes, pass = passes+1, 0
-		}
-		pass += s
-	}
-	even := min(limit, (all+passes-1)/passes)
-	hi, total := lo+1, size(lo)
-	for ; hi < n; hi++ {
-		s := size(hi)
-		if 2*total+s > 2*even || total+s > limit {
-			break
-		}
-		total += s
-	}
-	m.largestPass = max(m.largestPass, hi-lo)
-	return hi
-}
-
 // lossPass computes the losses, and the share of the gradients, of the arranged pairs lo to hi.
 func (m *Model) lossPass(prompt *promptInput, lo, hi int, losses []float64, train bool) error {
 	m.begin()
@@ -142,7 +105,7 @@ func (m *Model) lossPass(prompt *promptInput, lo, hi int, losses []float64, trai
 		m.part("decoder backward")
 		denc := m.decoderBackward(&target, enc, logits)
 		m.part("encoder backward")
-		m.encoderBackward(&source, m.gradientRows(&source, lo, hi), denc)
+		m.encoderBackward(&source, m.host.gradientRows(&source, lo, hi), denc)
 	}
 	return m.downloadLosses(loss, pairs, m.host.order[lo:hi], losses)
 }
@@ -162,10 +125,10 @@ func (m *Model) forward(
 	train bool,
 ) (source encoderInput, target decoderInput, enc, logits engine.Tensor) {
 	m.part("encoder forward")
-	source = m.encoderInput(prompt, len(pairs), func(i int) []int32 { return pairs[i].Source })
+	source = m.host.encoderInput(prompt, len(pairs), func(i int) []int32 { return pairs[i].Source })
 	enc = m.encoderForward(&source, train)
 	m.part("decoder forward")
-	target = m.decoderInput(pairs, m.countAbsorbed(pairs), enc)
+	target = m.host.decoderInput(pairs, m.host.countAbsorbed(pairs), enc)
 	logits = m.decoderForward(&target, train)
 	return source, target, enc, logits
 }
@@ -196,10 +159,10 @@ func (m *Model) Logits(prompt []float32, pairs []Pair) (_ [][]float32, err error
 		return nil, err
 	}
 	in := m.prompt(prompt, 0)
-	m.arrange(in.rows, pairs)
+	m.host.arrange(in.rows, pairs)
 	out := make([][]float32, len(pairs))
 	for lo, hi := 0, 0; lo < len(pairs); lo = hi {
-		hi = m.passEnd(lo, len(pairs), func(i int) int { return m.pairElems(in.rows, m.host.pairs[i], false) })
+		hi = m.plan.passEnd(lo, len(pairs), func(i int) int { return m.plan.pairElems(in.rows, m.host.pairs[i], false) })
 		m.begin()
 		run := m.host.pairs[lo:hi]
 		_, _, _, logits := m.forward(in, run, false)
@@ -207,7 +170,7 @@ func (m *Model) Logits(prompt []float32, pairs []Pair) (_ [][]float32, err error
 		for i, p := range run {
 			lens[i] = len(p.Target)
 		}
-		parts, err := m.split(logits, lens)
+		parts, err := downloadSplit(m.eng, logits, lens)
 		if err != nil {
 			return nil, err
 		}
@@ -223,23 +186,23 @@ func (m *Model) Logits(prompt []float32, pairs []Pair) (_ [][]float32, err error
 // prompt rows first, in one pass.
 func (m *Model) Encode(prompt []float32, sources [][]int32) (_ [][]float32, err error) {
 	defer endInterrupted(&err)
-	if err := m.checkSources(prompt, sources); err != nil || len(sources) == 0 {
+	if err := m.cfg.checkSources(prompt, sources); err != nil || len(sources) == 0 {
 		return nil, err
 	}
 	m.begin()
-	in := m.encoderInput(m.prompt(prompt, 0), len(sources), func(i int) []int32 { return sources[i] })
+	in := m.host.encoderInput(m.prompt(prompt, 0), len(sources), func(i int) []int32 { return sources[i] })
 	enc := m.encoderForward(&in, false)
 	lens := make([]int, len(sources))
 	for i, s := range sources {
 		lens[i] = len(prompt)/m.cfg.DModel + len(s)
 	}
-	return m.split(enc, lens)
+	return downloadSplit(m.eng, enc, lens)
 }
 
-// split downloads t and cuts it into runs of the given numbers of rows.
-func (m *Model) split(t engine.Tensor, rows []int) ([][]float32, error) {
+// downloadSplit downloads t and cuts it into runs of the given numbers of rows.
+func downloadSplit(eng engine.Engine, t engine.Tensor, rows []int) ([][]float32, error) {
 	all := make([]float64, t.Rows()*t.Cols())
-	if err := m.eng.Download(all, t); err != nil {
+	if err := eng.Download(all, t); err != nil {
 		return nil, err
 	}
 	out := make([][]float32, len(rows))

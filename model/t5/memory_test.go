@@ -59,14 +59,14 @@ func TestMemoryEstimates(t *testing.T) {
 						t.Logf("%s keeps %.2f of what is estimated", what, share)
 					}
 				}
-				check("LossGrad", 0.85, func(p Pair) int { return m.pairElems(c, p, true) }, func() error {
+				check("LossGrad", 0.85, func(p Pair) int { return m.plan.pairElems(c, p, true) }, func() error {
 					return m.LossGrad(prompt, pairs, losses, grad)
 				})
-				check("Score", 0.4, func(p Pair) int { return m.pairElems(c, p, false) }, func() error {
+				check("Score", 0.4, func(p Pair) int { return m.plan.pairElems(c, p, false) }, func() error {
 					return m.Score(prompt, pairs, losses)
 				})
 				check("Evaluate", 0.4, func(p Pair) int {
-					return max(m.pairElems(c, p, false), m.sourceElems(c, len(p.Source), maxNew))
+					return max(m.plan.pairElems(c, p, false), m.plan.sourceElems(c, len(p.Source), maxNew))
 				}, func() error {
 					_, err := m.Evaluate(prompt, pairs, maxNew, losses)
 					return err
@@ -93,7 +93,7 @@ func TestPasses(t *testing.T) {
 		m := &Model{opt: Options{MaxElems: c.limit}}
 		var ends []int
 		for lo := 0; lo < len(c.sizes); {
-			lo = m.passEnd(lo, len(c.sizes), func(i int) int { return c.sizes[i] })
+			lo = m.plan.passEnd(lo, len(c.sizes), func(i int) int { return c.sizes[i] })
 			ends = append(ends, lo)
 		}
 		if !slices.Equal(ends, c.ends) {

@@ -41,29 +41,29 @@ type Pair struct{ Source, Target []int32 }
 type Model struct {
 	cfg Config
 	eng engine.Engine
-	opt Options
+
+	ops  sublayers
+	plan planner
+	host batchBuilder
 
 	embed       engine.Table
+	embedGrad   engine.Tensor // [vocab, d_model] gradient accumulator; nil if the table is frozen
 	encoder     []encoderLayer
-	encoderNorm engine.Gain
+	encoderNorm rmsNorm
 	decoder     []decoderLayer
-	decoderNorm engine.Gain
-	head        engine.Linear
+	decoderNorm rmsNorm
+	head        projection
 
 	// Workspaces, by how long their tensors live.
-	call    engine.Workspace    // a call, of several passes: the prompt and its gradients
-	batch   engine.Workspace    // a pass: inputs, indexes, the encoder's output
-	layers  [2]engine.Workspace // see layerSpace
-	tmp     engine.Workspace    // a sublayer
-	pending engine.Workspace    // until the next sublayer: the stream's delta
-	grads   engine.Workspace    // backward: gradients that travel down the stacks
-	cache   engine.Workspace    // decoding: keys and values
+	call   engine.Workspace    // a call, of several passes: the prompt and its gradients
+	batch  engine.Workspace    // a pass: inputs, indexes, the encoder's output
+	layers [2]engine.Workspace // see layerSpace
+	grads  engine.Workspace    // backward: gradients that travel down the stacks
+	cache  engine.Workspace    // decoding: keys and values
 
 	promptIn     promptInput
-	largestPass  int // items of the largest pass since the last HalveMaxElems
 	savedEncoder []encoderSaved
 	savedDecoder []decoderSaved
-	host         hostBuffers
 }
 
 // Options of New. The zero value is the fastest and has no bound on memory.
@@ -81,9 +81,6 @@ type Options struct {
 	// Interrupted, if set, is asked before each layer whether to give the call up, which then
 	// returns ErrInterrupted.
 	Interrupted func() bool
-	// PadTargets projects every target of a pass with losses to the vocabulary, and back, with as
-	// many rows as the longest has.
-	PadTargets bool
 }
 
 // New loads a T5 into eng.
@@ -97,17 +94,17 @@ func New(eng engine.Engine, cfg Config, w Weights, opt Options) (*Model, error) 
 	m := &Model{
 		cfg:          cfg,
 		eng:          eng,
-		opt:          opt,
+		plan:         planner{cfg: cfg, opt: opt},
+		ops:          sublayers{cfg: cfg, eng: eng, tmp: eng.NewWorkspace(), pending: eng.NewWorkspace()},
 		call:         eng.NewWorkspace(),
 		batch:        eng.NewWorkspace(),
 		layers:       [2]engine.Workspace{eng.NewWorkspace(), eng.NewWorkspace()},
-		tmp:          eng.NewWorkspace(),
-		pending:      eng.NewWorkspace(),
 		cache:        eng.NewWorkspace(),
 		grads:        eng.NewWorkspace(),
 		savedEncoder: make([]encoderSaved, cfg.NumLayers),
 		savedDecoder: make([]decoderSaved, cfg.NumDecoderLayers),
 	}
+	m.host = batchBuilder{cfg: cfg, plan: &m.plan, batch: m.batch}
 	l := &loader{eng: eng, cfg: cfg, opt: opt, w: w}
 	m.embed, m.head = l.embedding()
 	for i := range cfg.NumLayers {

@@ -114,7 +114,7 @@ func (m *Model) search(enc engine.Tensor, spans []engine.Span, queries []Query, 
 			break
 		}
 		logits = slices.Grow(logits[:0], len(d.active)*vocab)[:len(d.active)*vocab]
-		err := m.decodeStep(d, func(t engine.Tensor) error { return m.eng.Download(logits, t) })
+		err := d.forward(func(t engine.Tensor) error { return m.eng.Download(logits, t) })
 		if err != nil {
 			return err
 		}
@@ -125,7 +125,7 @@ func (m *Model) search(enc engine.Tensor, spans []engine.Span, queries []Query, 
 				continue
 			}
 			n := len(s.running) * vocab
-			parents, err := m.extend(s, rest[:n])
+			parents, err := s.extend(m.cfg, rest[:n])
 			if err != nil {
 				return err
 			}
@@ -138,7 +138,7 @@ func (m *Model) search(enc engine.Tensor, spans []engine.Span, queries []Query, 
 				}
 			}
 		}
-		m.moveCaches(d, from, to)
+		d.moveCaches(from, to)
 	}
 	for _, s := range all {
 		replies[s.place].Output = s.finished[0].ids
@@ -148,7 +148,8 @@ func (m *Model) search(enc engine.Tensor, spans []engine.Span, queries []Query, 
 
 // moveCaches copies rows of the decoder's keys and values. Those that are overwritten are read
 // first.
-func (m *Model) moveCaches(d *decoding, from, to []int32) {
+func (d *decoding) moveCaches(from, to []int32) {
+	m := d.model
 	if len(from) == 0 {
 		return
 	}
@@ -156,8 +157,8 @@ func (m *Model) moveCaches(d *decoding, from, to []int32) {
 	defer m.batch.Release(mark)
 	source, place := m.batch.Index(from), m.batch.Index(to)
 	for _, cache := range d.self {
-		m.tmp.Reset()
-		moved := m.tmp.Tensor(engine.Narrow, len(from), cache.Cols())
+		m.ops.tmp.Reset()
+		moved := m.ops.tmp.Tensor(engine.Narrow, len(from), cache.Cols())
 		m.eng.GatherRows(moved, cache, source)
 		m.eng.ScatterRows(cache, moved, place)
 	}
@@ -165,17 +166,17 @@ func (m *Model) moveCaches(d *decoding, from, to []int32) {
 
 // extend adds a token to each running sequence, whose logits are given, and returns which of the
 // sequences before each one continues.
-func (m *Model) extend(s *searching, logits []float64) (parents []int, err error) {
+func (s *searching) extend(cfg Config, logits []float64) (parents []int, err error) {
 	if slices.ContainsFunc(logits, math.IsNaN) {
 		return nil, &NaNError{Source: s.place, Token: len(s.running[0].ids)}
 	}
 	if s.Sample {
-		if s.draw(m, logits); s.done {
+		if s.draw(cfg, logits); s.done {
 			return nil, nil
 		}
 		return []int{0}, nil
 	}
-	vocab := m.cfg.VocabSize
+	vocab := cfg.VocabSize
 	for i := range s.running {
 		row := logits[i*vocab : (i+1)*vocab]
 		logSoftmax(row)
@@ -183,11 +184,11 @@ func (m *Model) extend(s *searching, logits []float64) (parents []int, err error
 			row[j] += s.running[i].score
 		}
 	}
-	return s.extendBeams(m, logits), nil
+	return s.extendBeams(cfg, logits), nil
 }
 
 // draw adds a random token to the only sequence.
-func (s *searching) draw(m *Model, logits []float64) {
+func (s *searching) draw(cfg Config, logits []float64) {
 	one := &s.running[0]
 	ids, probabilities := s.Distribution(logits)
 	// The first token whose probability, with those before it, exceeds a number below 1.
@@ -198,10 +199,10 @@ func (s *searching) draw(m *Model, logits []float64) {
 			break
 		}
 	}
-	if !m.cfg.isEOS(id) {
+	if !cfg.isEOS(id) {
 		one.ids = append(one.ids, id)
 	}
-	if m.cfg.isEOS(id) || len(one.ids) == s.limit {
+	if cfg.isEOS(id) || len(one.ids) == s.limit {
 		s.finished, s.done, s.running = s.running, true, nil
 	}
 }
@@ -243,16 +244,16 @@ func (s *Search) Distribution(logits []float64) (ids []int32, probabilities []fl
 //
 // It keeps twice as many continuations as beams, or more with several end-of-sequence tokens, so
 // that enough remain to go on with. Those that end count only if they are among the first beams.
-func (s *searching) extendBeams(m *Model, scores []float64) (parents []int) {
-	vocab := m.cfg.VocabSize
-	keep := max(2, 1+len(m.cfg.EOSTokenIDs)) * s.Beams
+func (s *searching) extendBeams(cfg Config, scores []float64) (parents []int) {
+	vocab := cfg.VocabSize
+	keep := max(2, 1+len(cfg.EOSTokenIDs)) * s.Beams
 	length := len(s.running[0].ids) + 1
 	before := s.running
 	s.running = nil
 	full := len(s.finished) == s.Beams
 	for rank, at := range best(scores, keep) {
 		parent, id := at/vocab, int32(at%vocab)
-		ends := m.cfg.isEOS(id)
+		ends := cfg.isEOS(id)
 		if !ends && length < s.limit {
 			if len(s.running) < s.Beams {
 				s.running = append(s.running, hypothesis{append(slices.Clone(before[parent].ids), id), scores[at]})

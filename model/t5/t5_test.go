@@ -147,7 +147,7 @@ func TestGenerateFollowsLogits(t *testing.T) {
 	for _, gated := range []bool{false, true} {
 		cfg := oddConfig(gated)
 		m := newModel[float32](t, cfg, randomWeights{lmHead: gated}, Options{})
-		if n := m.absorbSteps(); n != 9 {
+		if n := m.plan.absorbSteps(); n != 9 {
 			t.Fatalf("absorption ends after %d tokens, want 9", n)
 		}
 		prompt := make([]float32, 3*cfg.DModel)

@@ -15,35 +15,9 @@ type Trainer struct {
 	eng  engine.Trainer
 	tied bool
 
-	slots []slot
-	// Sums of gradients, in the shapes of the weights in m.
-	embed, head              engine.Tensor
-	encoder                  []encoderLayerGradient
-	decoder                  []decoderLayerGradient
-	encoderNorm, decoderNorm engine.Tensor
-
-	sums    engine.Workspace // the gradients
-	pass    engine.Workspace // operands of backward
-	tmp     engine.Workspace // during a sublayer
-	pending engine.Workspace // the stream's delta
-
-	host trainerBuffers
-}
-
-// attentionGradient: in self-attention q is the gradient of queries, keys and values, and kv is
-// nil; bias [heads, distances] is the stack's, except in UMT5.
-type attentionGradient struct{ norm, q, kv, o, bias engine.Tensor }
-
-type feedForwardGradient struct{ norm, wi, wo engine.Tensor }
-
-type encoderLayerGradient struct {
-	self attentionGradient
-	ff   feedForwardGradient
-}
-
-type decoderLayerGradient struct {
-	self, cross attentionGradient
-	ff          feedForwardGradient
+	slots  []slot
+	sums   engine.Workspace // holds the gradient accumulators
+	buffer []float32        // host copy of a bias gradient
 }
 
 // slot is one or more neighbouring parameters of the vector that are one tensor in the engine.
@@ -71,89 +45,73 @@ func NewTrainer(eng engine.Engine, cfg Config, tied bool, weights []float32) (*T
 	if err != nil {
 		return nil, err
 	}
-	t := &Trainer{
-		m:       m,
-		eng:     te,
-		tied:    tied,
-		sums:    eng.NewWorkspace(),
-		pass:    eng.NewWorkspace(),
-		tmp:     eng.NewWorkspace(),
-		pending: eng.NewWorkspace(),
-	}
-	t.layOut(v)
+	m.ops.trainer, m.host.trainTable = te, true
+	t := &Trainer{m: m, eng: te, tied: tied, sums: eng.NewWorkspace()}
+	t.unfreeze(v)
 	return t, nil
 }
 
 // Model returns the model, which computes with the weights that were set last.
 func (t *Trainer) Model() *Model { return t.m }
 
-// layOut makes a slot for every weight.
-func (t *Trainer) layOut(v *vector) {
+// unfreeze makes a slot for every weight.
+func (t *Trainer) unfreeze(v *vector) {
 	cfg, m := t.m.cfg, t.m
-	d, inner := cfg.DModel, cfg.inner()
-
-	// Slots by kind of weight and of sublayer. A slot has the name of its first parameter.
-	linear := func(w engine.Linear, rows, cols int, name string) engine.Tensor {
-		return t.slot(v, name, rows, cols, func(values []float32) error { return t.eng.SetLinear(w, values) })
+	// A fused projection is identified by the name of its first parameter.
+	linear := func(p *projection, name string) {
+		set := func(values []float32) error { return t.eng.SetLinear(p.weight, values) }
+		p.grad = t.slot(v, name, p.weight.Out(), p.weight.In(), set)
 	}
-	gain := func(g engine.Gain, name string) engine.Tensor {
-		return t.slot(v, name, 1, d, func(values []float32) error { return t.eng.SetGain(g, values) })
+	norm := func(n *rmsNorm, name string) {
+		n.grad = t.slot(v, name, 1, cfg.DModel, func(values []float32) error { return t.eng.SetGain(n.weight, values) })
 	}
-	var bias engine.Tensor // of the last layer that has one
-	self := func(w *selfAttention, prefix string, bidirectional bool) attentionGradient {
+	var biasGrad engine.Tensor // Layers without their own bias share the most recent one.
+	self := func(w *selfAttention, prefix string, bidirectional bool) {
 		if p, ok := v.params[prefix+"SelfAttention.relative_attention_bias.weight"]; ok {
-			bias = t.biasSlot(p, w.bias, bidirectional)
+			biasGrad = t.biasSlot(p, w.bias, bidirectional)
 		}
-		return attentionGradient{
-			norm: gain(w.norm, prefix+"layer_norm.weight"),
-			q:    linear(w.qkv, 3*inner, d, prefix+"SelfAttention.q.weight"),
-			o:    linear(w.o, d, inner, prefix+"SelfAttention.o.weight"),
-			bias: bias,
-		}
+		w.biasGrad = biasGrad
+		norm(&w.norm, prefix+"layer_norm.weight")
+		linear(&w.qkv, prefix+"SelfAttention.q.weight")
+		linear(&w.o, prefix+"SelfAttention.o.weight")
 	}
-	feedForward := func(w *feedForward, prefix string) feedForwardGradient {
-		wi := prefix + "DenseReluDense.wi.weight"
+	feedForward := func(w *feedForward, prefix string) {
+		wi := "DenseReluDense.wi.weight"
 		if cfg.gated() {
-			wi = prefix + "DenseReluDense.wi_0.weight"
+			wi = "DenseReluDense.wi_0.weight"
 		}
-		return feedForwardGradient{
-			norm: gain(w.norm, prefix+"layer_norm.weight"),
-			wi:   linear(w.wi, w.wi.Out(), d, wi),
-			wo:   linear(w.wo, d, cfg.DFF, prefix+"DenseReluDense.wo.weight"),
-		}
+		norm(&w.norm, prefix+"layer_norm.weight")
+		linear(&w.wi, prefix+wi)
+		linear(&w.wo, prefix+"DenseReluDense.wo.weight")
 	}
 
-	// The embedding table, which may also be the output projection, and the stacks.
-	t.embed = t.slot(v, "shared.weight", cfg.VocabSize, d, func(values []float32) error {
+	m.embedGrad = t.slot(v, "shared.weight", cfg.VocabSize, cfg.DModel, func(values []float32) error {
 		if t.tied {
-			return errors.Join(t.eng.SetTable(m.embed, values), t.eng.SetLinear(m.head, values))
+			return errors.Join(t.eng.SetTable(m.embed, values), t.eng.SetLinear(m.head.weight, values))
 		}
 		return t.eng.SetTable(m.embed, values)
 	})
-	t.head = t.embed
-	if !t.tied {
-		t.head = linear(m.head, cfg.VocabSize, d, "lm_head.weight")
+	if t.tied {
+		m.head.grad = m.embedGrad
+	} else {
+		linear(&m.head, "lm_head.weight")
 	}
 	for i := range m.encoder {
 		w, p := &m.encoder[i], fmt.Sprintf("encoder.block.%d.layer.", i)
-		t.encoder = append(t.encoder, encoderLayerGradient{self(&w.self, p+"0.", true), feedForward(&w.ff, p+"1.")})
+		self(&w.self, p+"0.", true)
+		feedForward(&w.ff, p+"1.")
 	}
 	for i := range m.decoder {
 		w, p := &m.decoder[i], fmt.Sprintf("decoder.block.%d.layer.", i)
-		a := p + "1.EncDecAttention."
-		t.decoder = append(t.decoder, decoderLayerGradient{
-			self: self(&w.self, p+"0.", false),
-			cross: attentionGradient{
-				norm: gain(w.cross.norm, p+"1.layer_norm.weight"),
-				q:    linear(w.cross.q, inner, d, a+"q.weight"),
-				kv:   linear(w.cross.kv, 2*inner, d, a+"k.weight"),
-				o:    linear(w.cross.o, d, inner, a+"o.weight"),
-			},
-			ff: feedForward(&w.ff, p+"2."),
-		})
+		self(&w.self, p+"0.", false)
+		norm(&w.cross.norm, p+"1.layer_norm.weight")
+		linear(&w.cross.q, p+"1.EncDecAttention.q.weight")
+		linear(&w.cross.kv, p+"1.EncDecAttention.k.weight")
+		linear(&w.cross.o, p+"1.EncDecAttention.o.weight")
+		feedForward(&w.ff, p+"2.")
 	}
-	t.encoderNorm = gain(m.encoderNorm, "encoder.final_layer_norm.weight")
-	t.decoderNorm = gain(m.decoderNorm, "decoder.final_layer_norm.weight")
+	norm(&m.encoderNorm, "encoder.final_layer_norm.weight")
+	norm(&m.decoderNorm, "decoder.final_layer_norm.weight")
 }
 
 // slot adds a slot of the parameters, from the named one on, that fill rows × cols.
@@ -203,43 +161,20 @@ func (t *Trainer) Set(weights []float32) error {
 // [len(pairs)], and the gradient of their sum with respect to all weights into grad. Its bits
 // depend only on the weights and on the pairs in their order. All pairs are computed at once.
 func (t *Trainer) LossGrad(pairs []Pair, losses []float64, grad []float32) error {
-	if len(grad) == 0 {
-		return errors.New("gradient has room for no numbers, want one for each weight")
-	}
-	return t.lossGrad(nil, pairs, losses, nil, grad)
-}
-
-// PromptLossGrad is Model.LossGrad, but also computes the gradient with respect to all weights and
-// leaves it in the engine: it measures the cost of a step whose weights are not frozen.
-func (t *Trainer) PromptLossGrad(prompt []float32, pairs []Pair, losses, grad []float64) error {
-	if len(grad) != len(prompt) {
-		return fmt.Errorf("gradient has room for %d numbers, want the prompt's %d", len(grad), len(prompt))
-	}
-	return t.lossGrad(prompt, pairs, losses, grad, nil)
-}
-
-// lossGrad adds the prompt's gradient to promptGrad, and downloads that of the weights unless grad
-// is nil.
-func (t *Trainer) lossGrad(prompt []float32, pairs []Pair, losses, promptGrad []float64, grad []float32) error {
-	if len(losses) != len(pairs) {
-		return fmt.Errorf("room for %d losses, want one for each of %d pairs", len(losses), len(pairs))
-	}
-	if err := t.m.Check(prompt, pairs); err != nil {
+	if err := t.m.cfg.checkLoss(nil, pairs, losses); err != nil {
 		return err
 	}
 	for _, s := range t.slots {
-		if grad != nil && s.offset+s.size > len(grad) {
+		if s.offset+s.size > len(grad) {
 			return fmt.Errorf("gradient has room for %d numbers, want at least %d", len(grad), s.offset+s.size)
 		}
 		t.eng.Zero(s.sum)
 	}
 	if len(pairs) > 0 {
-		if err := t.run(prompt, pairs, losses, promptGrad); err != nil {
+		t.m.host.arrange(0, pairs)
+		if err := t.m.lossPass(t.m.prompt(nil, 0), 0, len(pairs), losses, true); err != nil {
 			return err
 		}
-	}
-	if grad == nil {
-		return nil
 	}
 	for _, s := range t.slots {
 		dst := grad[s.offset : s.offset+s.size]
@@ -249,11 +184,11 @@ func (t *Trainer) lossGrad(prompt []float32, pairs []Pair, losses, promptGrad []
 			}
 			continue
 		}
-		t.host.sum = append(t.host.sum[:0], make([]float32, s.sum.Rows()*s.sum.Cols())...)
-		if err := t.eng.DownloadFloat32(t.host.sum, s.sum); err != nil {
+		t.buffer = append(t.buffer[:0], make([]float32, s.sum.Rows()*s.sum.Cols())...)
+		if err := t.eng.DownloadFloat32(t.buffer, s.sum); err != nil {
 			return fmt.Errorf("gradient: %w", err)
 		}
-		s.fold(dst, t.host.sum)
+		s.fold(dst, t.buffer)
 	}
 	return nil
 }

@@ -15,31 +15,38 @@ type Weights interface {
 	Has(name string) bool
 }
 
+// rmsNorm is the weight [d_model] of an RMSNorm layer.
+type rmsNorm struct {
+	weight engine.Gain
+	grad   engine.Tensor // [1, d_model] gradient accumulator; nil if the weight is frozen
+}
+
 // selfAttention holds query, key and value projections as one weight [3·inner, d_model].
 type selfAttention struct {
-	bias engine.Bias // the stack's, except in UMT5
-	norm engine.Gain
-	qkv  engine.Linear
-	o    engine.Linear
+	bias     engine.Bias   // the stack's, except in UMT5
+	biasGrad engine.Tensor // [heads, distances] gradient accumulator; nil if the bias is frozen
+	norm     rmsNorm
+	qkv      projection
+	o        projection
 }
 
 // crossAttention projects queries from the decoder and keys and values, as one weight [2·inner,
 // d_model], from the encoder's output. k and v are the same weights again, head by head, for
 // absorption; nil if it is switched off.
 type crossAttention struct {
-	norm engine.Gain
-	q    engine.Linear
-	kv   engine.Linear
+	norm rmsNorm
+	q    projection
+	kv   projection
 	k, v engine.Heads
-	o    engine.Linear
+	o    projection
 }
 
 // feedForward's wi is [d_ff, d_model] with ReLU; gated, gate and linear part are stacked to
 // [2·d_ff, d_model].
 type feedForward struct {
-	norm engine.Gain
-	wi   engine.Linear
-	wo   engine.Linear
+	norm rmsNorm
+	wi   projection
+	wo   projection
 }
 
 type encoderLayer struct {
@@ -73,28 +80,28 @@ func (l *loader) tensor(name string, shape ...int) []float32 {
 	return data
 }
 
-func (l *loader) gain(name string) engine.Gain {
+func (l *loader) gain(name string) rmsNorm {
 	w := l.tensor(name, l.cfg.DModel)
 	if l.err != nil {
-		return nil
+		return rmsNorm{}
 	}
 	g, err := l.eng.NewGain(w)
 	l.keep(name, err)
-	return g
+	return rmsNorm{weight: g}
 }
 
 // linear stacks the named weights, each [out, in].
-func (l *loader) linear(out, in int, sparse bool, names ...string) engine.Linear {
+func (l *loader) linear(out, in int, sparse bool, names ...string) projection {
 	spec := engine.LinearSpec{In: in, SparseInput: sparse}
 	for _, name := range names {
 		spec.Weights = append(spec.Weights, l.tensor(name, out, in))
 	}
 	if l.err != nil {
-		return nil
+		return projection{}
 	}
 	lin, err := l.eng.NewLinear(spec)
 	l.keep(names[0], err)
-	return lin
+	return projection{weight: lin}
 }
 
 // heads reads a projection to heads·d columns head by head.
@@ -241,24 +248,24 @@ func tableName(w Weights) string {
 // embedding reads the table that encoder and decoder share, and the output projection: the
 // checkpoint's own if it has one, else the same table. (Transformers does not tie a projection that
 // the checkpoint holds.)
-func (l *loader) embedding() (engine.Table, engine.Linear) {
+func (l *loader) embedding() (engine.Table, projection) {
 	if l.err == nil {
 		l.err = checkTables(l.cfg, l.w)
 	}
 	name := tableName(l.w)
 	w := l.tensor(name, l.cfg.VocabSize, l.cfg.DModel)
 	if l.err != nil {
-		return nil, nil
+		return nil, projection{}
 	}
 	table, err := l.eng.NewTable(l.cfg.VocabSize, l.cfg.DModel, w)
 	l.keep(name, err)
 	if l.err != nil {
-		return nil, nil
+		return nil, projection{}
 	}
 	if l.w.Has("lm_head.weight") {
 		return table, l.linear(l.cfg.VocabSize, l.cfg.DModel, false, "lm_head.weight")
 	}
 	head, err := l.eng.TableLinear(table)
 	l.keep(name, err)
-	return table, head
+	return table, projection{weight: head}
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/lab/unfused"
 	"github.com/dptune/dpt/model/meter"
 	"github.com/dptune/dpt/model/t5"
 )
@@ -107,9 +106,6 @@ func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (e
 	}
 	f.options.DisableAbsorption = slices.Contains(f.without, "absorption")
 	f.options.DisableFirstLayer = slices.Contains(f.without, "first-layer")
-	f.options.DisablePacking = slices.Contains(f.without, "packing")
-	f.options.PadTargets = slices.Contains(f.without, "target-projection")
-	f.options.TrainWeights = slices.Contains(f.without, "frozen")
 	return f.options.Check()
 }
 
@@ -130,9 +126,6 @@ func (f *benchFlags) open(std cli.IO) (*bench, error) {
 	f.line.Draw(0, 0, "loading "+cmp.Or(f.model, f.shape))
 	f.options.Wrap = func(e engine.Engine) engine.Engine {
 		b.meter = meter.New(e)
-		if slices.Contains(f.without, "fused") {
-			return unfused.New(b.meter)
-		}
 		return b.meter
 	}
 	began := time.Now()

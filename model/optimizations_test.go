@@ -4,9 +4,6 @@ import (
 	"math"
 	"slices"
 	"testing"
-
-	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/lab/unfused"
 )
 
 // TestSavings: switching a saving off changes losses and gradients only by rounding.
@@ -32,16 +29,8 @@ func TestSavings(t *testing.T) {
 	}
 	want, wantGrad := run(Options{})
 	cases := map[string]Options{
-		"frozen":            {TrainWeights: true},
-		"absorption":        {DisableAbsorption: true},
-		"first layer":       {DisableFirstLayer: true},
-		"fused":             {Wrap: func(e engine.Engine) engine.Engine { return unfused.New(e.(engine.Trainer)) }},
-		"target projection": {PadTargets: true},
-	}
-	if slices.Contains(Engines(), "onednn") {
-		cases["packing"] = Options{DisablePacking: true}
-	} else if err := (Options{DisablePacking: true}).Check(); err == nil {
-		t.Error("a build without an engine that packs weights goes without packing")
+		"absorption":  {DisableAbsorption: true},
+		"first layer": {DisableFirstLayer: true},
 	}
 	for name, o := range cases {
 		got, grad := run(o)

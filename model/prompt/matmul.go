@@ -1,0 +1,90 @@
+package prompt
+
+import (
+	"errors"
+	"fmt"
+	"hash"
+
+	"github.com/chewxy/hm"
+	"gorgonia.org/gorgonia"
+	"gorgonia.org/tensor"
+)
+
+// matmulOp is a deterministic matrix multiplication, A (m×k) · B (k×n). Methods must use it instead
+// of gorgonia.Mul, whose BLAS sums in an order that depends on memory alignment.
+type matmulOp struct{ m, k, n int }
+
+var _ gorgonia.SDOp = matmulOp{}
+
+func matmul(a, b *gorgonia.Node) (*gorgonia.Node, error) {
+	as, bs := a.Shape(), b.Shape()
+	if len(as) != 2 || len(bs) != 2 || as[1] != bs[0] {
+		return nil, fmt.Errorf("cannot multiply shapes %v and %v", as, bs)
+	}
+	return gorgonia.ApplyOp(matmulOp{as[0], as[1], bs[1]}, a, b)
+}
+
+func (op matmulOp) Arity() int            { return 2 }
+func (op matmulOp) Type() hm.Type         { return hm.NewFnType(matrixType, matrixType, matrixType) }
+func (op matmulOp) DiffWRT(int) []bool    { return []bool{true, true} }
+func (op matmulOp) ReturnsPtr() bool      { return false }
+func (op matmulOp) CallsExtern() bool     { return false }
+func (op matmulOp) OverwritesInput() int  { return -1 }
+func (op matmulOp) WriteHash(h hash.Hash) { fmt.Fprint(h, op.String()) }
+func (op matmulOp) Hashcode() uint32      { return hashcode(op.String()) }
+func (op matmulOp) String() string        { return fmt.Sprintf("Matmul(%d×%d×%d)", op.m, op.k, op.n) }
+
+func (op matmulOp) InferShape(...gorgonia.DimSizer) (tensor.Shape, error) {
+	return tensor.Shape{op.m, op.n}, nil
+}
+
+func (op matmulOp) Do(in ...gorgonia.Value) (gorgonia.Value, error) {
+	a, errA := floats(in[0], op.m*op.k)
+	b, errB := floats(in[1], op.k*op.n)
+	if err := errors.Join(errA, errB); err != nil {
+		return nil, err
+	}
+	return tensor.New(tensor.WithShape(op.m, op.n), tensor.WithBacking(op.multiply(a, b))), nil
+}
+
+// SymDiff returns dA = dC·Bᵀ and dB = Aᵀ·dC.
+func (op matmulOp) SymDiff(in gorgonia.Nodes, _, grad *gorgonia.Node) (gorgonia.Nodes, error) {
+	// Constants belong to no graph until they are added to one.
+	a, b := grad.Graph().AddNode(in[0]), grad.Graph().AddNode(in[1])
+	var g builder
+	da := g.mul(grad, g.do(transpose(b, op.k, op.n)))
+	db := g.mul(g.do(transpose(a, op.m, op.k)), grad)
+	return gorgonia.Nodes{da, db}, g.err
+}
+
+// multiply accumulates in float64, in order of increasing k. The product of two float32 values is
+// exact in float64, so the result is the same with and without fused multiply-add.
+func (op matmulOp) multiply(a, b []float32) []float32 {
+	k, n := op.k, op.n
+	c, sums := make([]float32, op.m*n), make([]float64, n)
+	for i := range op.m {
+		clear(sums)
+		row, l := a[i*k:][:k], 0
+		for ; l+4 <= k; l += 4 { // Unrolling reduces loads and stores of sums.
+			x0, x1, x2, x3 := float64(row[l]), float64(row[l+1]), float64(row[l+2]), float64(row[l+3])
+			y0, y1, y2, y3 := b[l*n:][:n], b[(l+1)*n:][:n], b[(l+2)*n:][:n], b[(l+3)*n:][:n]
+			for j, s := range sums {
+				s += float64(x0 * float64(y0[j]))
+				s += float64(x1 * float64(y1[j]))
+				s += float64(x2 * float64(y2[j]))
+				s += float64(x3 * float64(y3[j]))
+				sums[j] = s
+			}
+		}
+		for ; l < k; l++ {
+			x := float64(row[l])
+			for j, y := range b[l*n:][:n] {
+				sums[j] += float64(x * float64(y))
+			}
+		}
+		for j, s := range sums {
+			c[i*n+j] = float32(s)
+		}
+	}
+	return c
+}
