@@ -6,24 +6,25 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What a replica has applied is committed, so every later leader has the same. raft 1.7 still
-// compares it, in the log alone. Where a snapshot has replaced the entry, raft refuses the append
-// and installs the leader's snapshot, even an older one, again and again. The replica then falls
-// behind entries that it has deleted, and cannot start any more.
+// Applied entries are committed, so they match those of every later leader. raft 1.7 nevertheless
+// compares them using only the log. If a snapshot has replaced an entry, raft rejects the append
+// and repeatedly installs the leader's snapshot, even an older one. That rolls the replica back
+// behind entries it has deleted and prevents it from restarting. This file works around the
+// problem.
 
-// skipApplied takes what is applied out of an append. It also bounds the commit index by the
-// append's last entry (the Raft paper, figure 2): entries beyond it may be another leader's.
+// skipApplied removes applied entries from an append. It also caps the commit index at the append's
+// last entry (Raft paper, figure 2), because later entries may come from another leader.
 func skipApplied(m *raft.AppendEntriesRequest, applied uint64) {
 	count := uint64(len(m.Entries))
 	m.LeaderCommitIndex = min(m.LeaderCommitIndex, m.PrevLogEntry+count)
 	if m.PrevLogEntry <= applied {
 		m.Entries = m.Entries[min(applied-m.PrevLogEntry, count):]
-		m.PrevLogEntry, m.PrevLogTerm = 0, 0 // nothing to compare
+		m.PrevLogEntry, m.PrevLogTerm = 0, 0 // This disables the consistency check.
 	}
 }
 
-// acknowledgeApplied acknowledges a leader's snapshot that holds nothing new to a replica of a
-// term, and reports whether the message is one.
+// acknowledgeApplied acknowledges a snapshot that holds only applied entries, without installing
+// it. It reports whether it handled rpc.
 func acknowledgeApplied(rpc raft.RPC, term, applied uint64) bool {
 	m, ok := rpc.Command.(*raft.InstallSnapshotRequest)
 	if !ok || m.Term < term || m.LastLogIndex > applied {

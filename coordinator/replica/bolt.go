@@ -14,10 +14,10 @@ import (
 	bbolterrors "go.etcd.io/bbolt/errors"
 )
 
-// lockTimeout bounds the wait for another process to let go of the file.
+// lockTimeout is how long to wait for another process to release the file lock.
 const lockTimeout = time.Second
 
-// openBolt checks a bolt file as a whole and opens it, or creates it.
+// openBolt verifies and opens a bbolt file, creating it if necessary.
 func openBolt(path string) (LogStore, error) {
 	options := &bbolt.Options{Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
 	if err := checkBolt(path, options); err != nil {
@@ -30,8 +30,8 @@ func openBolt(path string) (LogStore, error) {
 	return store, nil
 }
 
-// checkBolt checks both headers and all pages of the file, if there is one. bbolt panics or faults
-// on some damage; checkBolt returns an error for it.
+// checkBolt verifies the headers and pages of the file, if it exists. It converts bbolt's panics
+// and memory faults on corrupt files into errors.
 func checkBolt(path string, options *bbolt.Options) (err error) {
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -39,13 +39,12 @@ func checkBolt(path string, options *bbolt.Options) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("raft log %s: %w: %v", path, errDamaged, r)
+			err = fmt.Errorf("raft log %s: %w: %v", path, errCorrupt, r)
 		}
 	}()
 
-	// First what can be read without following a pointer: bbolt looks for free pages as it opens a
-	// file to write to, on a goroutine of its own, whose fault at a page that is cut off would end
-	// the process.
+	// Check the size in read-only mode first. When opening for writing, bbolt scans for free pages
+	// on its own goroutine, where a fault in a truncated file cannot be recovered.
 	readOnly := *options
 	readOnly.ReadOnly = true
 	if err := withBolt(path, &readOnly, checkExtent); err != nil {
@@ -58,15 +57,15 @@ func checkBolt(path string, options *bbolt.Options) (err error) {
 func withBolt(path string, options *bbolt.Options, check func(path string, db *bbolt.DB) error) (err error) {
 	db, err := bbolt.Open(path, 0o600, options)
 	if errors.Is(err, bbolterrors.ErrTimeout) {
-		return fmt.Errorf("raft log %s is locked by another coordinator, want it to ourselves", path)
+		return fmt.Errorf("raft log %s is locked by another coordinator; stop it or use another state directory", path)
 	} else if err != nil {
-		return fmt.Errorf("raft log %s: %w: %w", path, errDamaged, err)
+		return fmt.Errorf("raft log %s: %w: %w", path, errCorrupt, err)
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 	return check(path, db)
 }
 
-// checkExtent checks both headers, and that the file has all pages that they count.
+// checkExtent verifies both headers and checks that the file is not truncated.
 func checkExtent(path string, db *bbolt.DB) error {
 	if err := checkHeaders(path, db.Info().PageSize); err != nil {
 		return err
@@ -78,47 +77,46 @@ func checkExtent(path string, db *bbolt.DB) error {
 		}
 		if info.Size() < tx.Size() {
 			return fmt.Errorf("raft log %s: %w: it has %d bytes, want the %d of its header",
-				path, errDamaged, info.Size(), tx.Size())
+				path, errCorrupt, info.Size(), tx.Size())
 		}
 		return nil
 	})
 }
 
-// checkPages follows all pages.
+// checkPages runs bbolt's consistency check.
 func checkPages(path string, db *bbolt.DB) error {
 	return db.View(func(tx *bbolt.Tx) error {
 		var first error
 		for err := range tx.Check() {
 			if first == nil {
-				first = fmt.Errorf("raft log %s: %w: %w", path, errDamaged, err)
+				first = fmt.Errorf("raft log %s: %w: %w", path, errCorrupt, err)
 			}
 		}
 		return first
 	})
 }
 
-// checkHeaders checks the checksums of both of bolt's headers. Bolt writes them in turn and opens
-// the file by the newest one whose checksum holds. If the newer header is damaged, that is the
-// older one: the last write would be lost, and with it a vote or an entry that this replica has
-// acknowledged. A crash does not explain a damaged header, because each lies within one sector.
+// checkHeaders verifies the checksums of both meta pages. If the newer one is corrupt, bbolt
+// silently falls back to the older one, which would lose an acknowledged vote or entry. A crash
+// cannot corrupt a header because each fits in one sector.
 func checkHeaders(path string, pageSize int) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return fmt.Errorf("raft log: %w", err)
 	}
 	defer f.Close()
-	const pageHeader = 16 // bytes of the page before bolt's header
-	const body = 56       // bytes of bolt's header that its checksum covers
+	const pageHeader = 16 // This is the offset of the header in its page.
+	const body = 56       // The checksum covers this many bytes.
 	for i := range 2 {
 		var raw [body + 8]byte
 		if _, err := f.ReadAt(raw[:], int64(i*pageSize)+pageHeader); err != nil {
-			return fmt.Errorf("raft log %s: %w: header %d: %w", path, errDamaged, i, err)
+			return fmt.Errorf("raft log %s: %w: header %d: %w", path, errCorrupt, i, err)
 		}
 		h := fnv.New64a()
 		h.Write(raw[:body])
 		if got, want := h.Sum64(), binary.NativeEndian.Uint64(raw[body:]); got != want {
 			return fmt.Errorf("raft log %s: %w: header %d has checksum %016x, want %016x",
-				path, errDamaged, i, got, want)
+				path, errCorrupt, i, got, want)
 		}
 	}
 	return nil

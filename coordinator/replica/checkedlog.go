@@ -16,32 +16,30 @@ import (
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// errDamaged is wrapped by every error about data on disk that cannot be trusted.
-var errDamaged = errors.New("damaged")
+// errCorrupt is wrapped by every error about corrupt data on disk.
+var errCorrupt = errors.New("corrupt")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checkedLog is raft's log and its vote, in one bolt file. Bolt has checksums for its headers only;
-// the checked log adds one to every entry, which covers the entry's index and term too, and one to
-// every value, and checks them at each read. It implements raft.LogStore and raft.StableStore.
+// checkedLog implements raft.LogStore and raft.StableStore with a checksum on every entry and
+// value, since bbolt checksums only its headers.
 //
-// A failed read or write ends the replica: the checked log passes the reason to fail and refuses
-// every later write, because after a failed fsync nobody knows what is on disk. raft panics, on a
-// goroutine of its own, if it cannot read its log or save its term. The checked log ends that
-// goroutine before it can panic, so that the process can stop in good order.
+// An I/O error is fatal to the replica, and all later writes are rejected, because the disk's
+// contents are unknown after a failed fsync. raft panics if it cannot read its log or save its
+// term, so checkedLog exits the calling goroutine first to allow a graceful shutdown.
 type checkedLog struct {
-	path    string // of the file, for errors
+	path    string // path is used in error messages.
 	store   LogStore
-	fail    func(error) // ends the replica; any goroutine may call it, any number of times
-	running atomic.Bool // raft's goroutines call; set once raft has started
+	fail    func(error) // fail stops the replica. It is idempotent and safe for concurrent use.
+	running atomic.Bool // running is set once raft's goroutines are the callers.
 
 	mu     sync.Mutex
-	broken error // why writes are refused; nil while they are not. Under mu
+	broken error // broken is the first fatal error. It is guarded by mu.
 }
 
 func (l *checkedLog) close() error { return l.store.Close() }
 
-// setBroken refuses all later writes and ends the replica.
+// setBroken rejects all later writes and stops the replica.
 func (l *checkedLog) setBroken(err error) {
 	l.mu.Lock()
 	if l.broken == nil {
@@ -51,8 +49,8 @@ func (l *checkedLog) setBroken(err error) {
 	l.fail(err)
 }
 
-// halt is setBroken for an error that raft would answer by a panic. It returns err, or ends the
-// goroutine if it is one of raft's.
+// halt calls setBroken for an error on which raft would panic. It exits the goroutine if raft is
+// running, and otherwise returns err.
 func (l *checkedLog) halt(err error) error {
 	l.setBroken(err)
 	if l.running.Load() {
@@ -61,26 +59,26 @@ func (l *checkedLog) halt(err error) error {
 	return err
 }
 
-// err is why writes are refused; nil while they are not.
+// err returns the first fatal error, or nil.
 func (l *checkedLog) err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.broken
 }
 
-// guard runs f, which reads or writes bolt's pages, and returns an error in place of a panic or a
-// fault.
+// guard runs f and converts a panic or memory fault into an error.
 func (l *checkedLog) guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("%w: %v", errDamaged, r)
+			err = fmt.Errorf("%w: %v", errCorrupt, r)
 		}
 	}()
 	return f()
 }
 
-// write runs f, unless the log is broken; a failure breaks it. what names the data in the error.
+// write runs f unless the log is broken, and marks the log broken if f fails. what describes the
+// data for the error message.
 func (l *checkedLog) write(what string, f func() error) error {
 	if err := l.err(); err != nil {
 		return err
@@ -93,7 +91,7 @@ func (l *checkedLog) write(what string, f func() error) error {
 	return nil
 }
 
-// entrySum is the checksum of an entry: of its index, term, type and data.
+// entrySum returns the checksum of an entry's index, term, type and data.
 func entrySum(l *raft.Log) []byte {
 	var head [17]byte
 	binary.LittleEndian.PutUint64(head[0:], l.Index)
@@ -131,11 +129,11 @@ func (l *checkedLog) GetLog(index uint64, entry *raft.Log) error {
 		return l.halt(fmt.Errorf("raft log %s: entry %d: %w", l.path, index, err))
 	case entry.Index != index:
 		return l.halt(fmt.Errorf("raft log %s: entry %d: %w: found entry %d in its place",
-			l.path, index, errDamaged, entry.Index))
+			l.path, index, errCorrupt, entry.Index))
 	}
 	if want := entrySum(entry); string(want) != string(entry.Extensions) && !injected.Enabled(injected.SkipLogChecksum) {
 		return l.halt(fmt.Errorf("raft log %s: entry %d: %w: checksum is %x, want %x",
-			l.path, index, errDamaged, want, entry.Extensions))
+			l.path, index, errCorrupt, want, entry.Extensions))
 	}
 	entry.Extensions = nil
 	return nil
@@ -162,7 +160,7 @@ func (l *checkedLog) DeleteRange(min, max uint64) error {
 	return l.write(what, func() error { return l.store.DeleteRange(min, max) })
 }
 
-// valueSum is the checksum of a value under its key.
+// valueSum returns the checksum of a key and its value.
 func valueSum(key, value []byte) []byte {
 	return binary.LittleEndian.AppendUint32(nil, crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value))
 }
@@ -186,8 +184,8 @@ func (l *checkedLog) Get(key []byte) (value []byte, err error) {
 	}
 	n := len(value) - crc32.Size
 	if n < 0 || string(valueSum(key, value[:n])) != string(value[n:]) {
-		return nil, l.halt(fmt.Errorf("raft log %s: value %s: %w: the checksum of its %d bytes does not hold",
-			l.path, key, errDamaged, len(value)))
+		return nil, l.halt(fmt.Errorf("raft log %s: value %s: %w: checksum mismatch in %d bytes",
+			l.path, key, errCorrupt, len(value)))
 	}
 	return value[:n], nil
 }
@@ -204,7 +202,7 @@ func (l *checkedLog) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(value) != 8 {
-		return 0, l.halt(fmt.Errorf("raft log %s: value %s: %w: %d bytes, want 8", l.path, key, errDamaged, len(value)))
+		return 0, l.halt(fmt.Errorf("raft log %s: value %s: %w: %d bytes, want 8", l.path, key, errCorrupt, len(value)))
 	}
 	return binary.BigEndian.Uint64(value), nil
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// logFile is the name of the log's file in a data directory.
+// logFile is the name of the log's file in a state directory.
 const logFile = "raft.db"
 
 // open opens a replica that is alone.
@@ -26,7 +26,7 @@ func open(dir string) (*replica.Node, error) {
 	return replica.Open(dir, replica.Storage{}, nil, 0, slog.New(slog.DiscardHandler))
 }
 
-// dirWithTenSteps is a data directory with a job of ten steps, in a snapshot or in the log alone.
+// dirWithTenSteps is a state directory with a job of ten steps, in a snapshot or in the log alone.
 func dirWithTenSteps(t *testing.T, snapshot bool) string {
 	t.Helper()
 	dir := t.TempDir()

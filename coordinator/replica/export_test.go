@@ -9,12 +9,12 @@ import (
 
 // What the tests in package replica_test see of the inside.
 
-// ErrDamaged is errDamaged.
-var ErrDamaged = errDamaged
+// ErrDamaged is errCorrupt.
+var ErrDamaged = errCorrupt
 
 const (
 	SnapshotExt = snapshotExt
-	Greeting    = raftGreeting
+	Greeting    = handshakeMagic
 )
 
 // ApplyRaw puts data into the log as it is.
@@ -38,9 +38,9 @@ func (n *Node) GreetAs(c net.Conn, id string, knowsCluster bool) error {
 	h := n.hello(n.id)
 	h.From, h.Addr, h.Incarnation = id, "nowhere:1", ""
 	if !knowsCluster {
-		h.Cluster, h.Founders = "guessed", nil
+		h.Cluster, h.InitialMembers = "guessed", nil
 	}
-	_, err := greet(c, h, time.Now().Add(time.Minute))
+	_, err := handshake(c, h, time.Now().Add(time.Minute))
 	return err
 }
 
@@ -53,4 +53,4 @@ func (n *Node) Configuration() []raft.Server {
 func (n *Node) Campaign() { n.transport.campaign() }
 
 // Tell passes a message to raft as if another replica had sent it, and returns the response.
-func (n *Node) Tell(message any) any { return n.transport.tell(message) }
+func (n *Node) Tell(message any) any { return n.transport.inject(message) }

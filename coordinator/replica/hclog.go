@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// hclogTo sends raft's own log lines to slog: errors as warnings, because raft retries what failed,
-// and the rest at debug level. The coordinator itself logs what matters to a user.
+// hclogTo forwards raft's log to slog. Errors become warnings because raft retries, and everything
+// else is logged at debug level.
 func hclogTo(logger *slog.Logger) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Debug, Output: io.Discard})
 	l.RegisterSink(&slogSink{logger: logger.With("component", "raft")})
@@ -20,7 +20,7 @@ func hclogTo(logger *slog.Logger) hclog.Logger {
 // slogSink is an hclog.SinkAdapter.
 type slogSink struct{ logger *slog.Logger }
 
-// unreachable are the errors that raft reports again and again while a replica is away.
+// unreachable lists the errors that raft repeats while a peer is down.
 var unreachable = []string{
 	"failed to appendEntries to",
 	"failed to heartbeat to",

@@ -14,47 +14,48 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// identityKey is where the log's file keeps the identity, beside raft's vote.
+// identityKey is the stable store key of the identity.
 var identityKey = []byte("dpt-identity")
 
-// identity is whose log a data directory holds, and of which cluster. It is written when the
-// directory is new, and once more when the replica becomes part of a cluster.
+// identity records the replica and cluster that own a state directory. It is written when the
+// directory is created and when the replica joins a cluster.
 type identity struct {
-	Replica string `json:"replica"` // the id of the replica
-	// Incarnation is drawn with the new directory. It tells a replica that has lost its log from
-	// the one that has written it.
+	Replica string `json:"replica"`
+	// Incarnation is a random ID of the directory. It reveals that a replica has lost its disk.
 	Incarnation string `json:"incarnation"`
-	// Cluster is known to the cluster's replicas alone; "" before this one is part of any.
+	// Cluster is a secret shared by the cluster's replicas. It is empty until the replica joins.
 	Cluster string `json:"cluster,omitempty"`
-	// Founders are the replicas that the cluster began with, sorted by id. A replica that was
-	// admitted later has none.
-	Founders []founder `json:"founders,omitempty"`
-	// Since is the last entry before this replica was admitted. The log up to there may tell of the
-	// removal of an earlier replica of the same id.
+	// InitialMembers lists the replicas that bootstrapped the cluster, sorted by ID. It is empty on
+	// replicas admitted later.
+	InitialMembers []initialMember `json:"initial_members,omitempty"`
+	// Since is the last log index before this replica's admission. Earlier entries may record the
+	// removal of a previous replica with the same ID.
 	Since uint64 `json:"since,omitempty"`
 }
 
-// founder is a replica as it was when the cluster was founded.
-type founder struct {
+// initialMember describes a replica at the time of bootstrap.
+type initialMember struct {
 	ID          string `json:"id"`
 	Addr        string `json:"addr"`
 	Incarnation string `json:"incarnation"`
 }
 
-// found makes the replica one of a cluster's founders.
-func (i *identity) found(founders []founder) { i.Cluster, i.Founders = clusterOf(founders), founders }
+// bootstrap makes the replica an initial member of a new cluster.
+func (i *identity) bootstrap(initial []initialMember) {
+	i.Cluster, i.InitialMembers = clusterOf(initial), initial
+}
 
-// clusterOf is the identity of the cluster that the replicas found. Each of them comes to the same.
-func clusterOf(founders []founder) string {
-	data, err := json.Marshal(founders)
+// clusterOf derives the cluster ID from the initial members, so that all compute the same one.
+func clusterOf(initial []initialMember) string {
+	data, err := json.Marshal(initial)
 	if err != nil {
-		panic(fmt.Sprintf("replica: founders do not marshal: %v", err))
+		panic(fmt.Sprintf("replica: marshal initial members: %v", err))
 	}
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:16])
 }
 
-// clusterName is how logs and errors call a cluster: it does not give its identity away.
+// clusterName returns a display name that does not reveal the cluster ID.
 func clusterName(cluster string) string {
 	if cluster == "" {
 		return ""
@@ -63,20 +64,20 @@ func clusterName(cluster string) string {
 	return hex.EncodeToString(sum[:4])
 }
 
-// configuration has the founders as raft's first members, the same for each.
-func configuration(founders []founder) (c raft.Configuration) {
-	for _, f := range founders {
+// configuration returns raft's initial configuration.
+func configuration(initial []initialMember) (c raft.Configuration) {
+	for _, f := range initial {
 		c.Servers = append(c.Servers, raft.Server{ID: raft.ServerID(f.ID), Address: raft.ServerAddress(f.Addr)})
 	}
 	return c
 }
 
-// foundedAs reports whether a replica is among the founders, with the log that it has now.
-func foundedAs(founders []founder, id, incarnation string) bool {
-	return slices.ContainsFunc(founders, func(f founder) bool { return f.ID == id && f.Incarnation == incarnation })
+// isInitialMember reports whether the given incarnation of a replica bootstrapped the cluster.
+func isInitialMember(initial []initialMember, id, incarnation string) bool {
+	return slices.ContainsFunc(initial, func(f initialMember) bool { return f.ID == id && f.Incarnation == incarnation })
 }
 
-// loadIdentity reads the identity from the log's file; nil if it has none.
+// loadIdentity returns the stored identity, or nil if there is none.
 func loadIdentity(log *checkedLog) (*identity, error) {
 	data, err := log.Get(identityKey)
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
@@ -86,12 +87,12 @@ func loadIdentity(log *checkedLog) (*identity, error) {
 	}
 	i := new(identity)
 	if err := json.Unmarshal(data, i); err != nil {
-		return nil, fmt.Errorf("raft log %s: identity: %w: %w", log.path, errDamaged, err)
+		return nil, fmt.Errorf("raft log %s: identity: %w: %w", log.path, errCorrupt, err)
 	}
 	return i, nil
 }
 
-// save writes the identity. It is on disk when save returns nil.
+// save durably stores the identity.
 func (i *identity) save(log *checkedLog) error {
 	data, err := json.Marshal(i)
 	if err != nil {
@@ -100,8 +101,8 @@ func (i *identity) save(log *checkedLog) error {
 	return log.Set(identityKey, data)
 }
 
-// identify returns the identity of this replica's directory. It writes that of a new one, and
-// refuses a log that another replica has written. existing reports whether there is a log.
+// identify loads or creates the identity of the state directory. It rejects a directory that
+// belongs to another replica. existing tells whether the directory has raft state.
 func (n *Node) identify(rep *Replication, existing bool, dir string) (*identity, error) {
 	i, err := loadIdentity(n.log)
 	if err != nil {
@@ -110,36 +111,35 @@ func (n *Node) identify(rep *Replication, existing bool, dir string) (*identity,
 	id := string(n.id)
 	switch {
 	case i == nil || i.Cluster == "" && !existing:
-		// A replica that has never been part of a cluster may be started with another id or
-		// address.
+		// A replica that has never joined a cluster may change its ID or address.
 		if i == nil || i.Replica != id {
 			i = &identity{Replica: id, Incarnation: rand.Text()}
 		}
 		switch {
-		case existing && rep != nil: // an earlier build's
-			i.Cluster = "unnamed"
+		case existing && rep != nil:
+			return nil, fmt.Errorf("%w: the log has no cluster identity", errCorrupt)
 		case rep == nil:
 			i.Cluster = rand.Text()
 		case len(rep.Peers) == 1 && !rep.Join:
-			i.found([]founder{{ID: id, Addr: rep.Peers[0].Addr, Incarnation: i.Incarnation}})
+			i.bootstrap([]initialMember{{ID: id, Addr: rep.Peers[0].Addr, Incarnation: i.Incarnation}})
 		}
 		return i, i.save(n.log)
-	case i.Replica == id || i.Replica == aloneID:
+	case i.Replica == id || i.Replica == standaloneID:
 		return i, nil
 	case rep == nil:
-		return nil, fmt.Errorf("the log is that of replica %s of %s: start it with its --id and --peers, "+
-			"or make it a coordinator of its own with dpt coord recover --data-dir %s", i.Replica, members(i), dir)
+		return nil, fmt.Errorf("the log belongs to replica %s of %s; start it with its ID and peers, or convert %s "+
+			"to a standalone coordinator with dpt coord recover", i.Replica, members(i), dir)
 	}
-	return nil, fmt.Errorf("the log is that of replica %s, this one is %s: want --id %s, or another data directory",
+	return nil, fmt.Errorf("the log belongs to replica %s, not %s; use the ID %s or another state directory",
 		i.Replica, id, i.Replica)
 }
 
 func members(i *identity) string {
-	if len(i.Founders) == 0 {
+	if len(i.InitialMembers) == 0 {
 		return "cluster " + clusterName(i.Cluster)
 	}
 	var ids []string
-	for _, f := range i.Founders {
+	for _, f := range i.InitialMembers {
 		ids = append(ids, f.ID)
 	}
 	return strings.Join(ids, ", ")

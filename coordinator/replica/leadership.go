@@ -12,14 +12,14 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 )
 
-// transferTimeout bounds the hand-over of leadership on a clean stop.
+// transferTimeout limits the leadership transfer during a graceful shutdown.
 const transferTimeout = 3 * time.Second
 
-// ErrDeposed means that this replica does not lead any more. Whether its last proposals are
-// committed is not known here: the next leader finds them in the log or not.
-var ErrDeposed = errors.New("this replica does not lead any more")
+// ErrDeposed indicates that this replica is not the leader. Its outstanding proposals may or may
+// not have been committed.
+var ErrDeposed = errors.New("this replica is no longer the leader")
 
-// deposed reports whether raft's error means that this replica does not lead any more.
+// deposed reports whether a raft error indicates a loss of leadership.
 func deposed(err error) bool {
 	for _, e := range []error{
 		raft.ErrLeadershipLost,
@@ -35,19 +35,18 @@ func deposed(err error) bool {
 	return false
 }
 
-// Leadership receives true whenever this replica gains leadership and false whenever it loses it,
-// in turn.
+// Leadership returns a channel that receives true when this replica gains leadership and false when
+// it loses it.
 func (n *Node) Leadership() <-chan bool { return n.leadership }
 
-// IsLeader reports whether this replica leads, as far as it knows.
+// IsLeader reports whether this replica considers itself the leader. The result may be stale.
 func (n *Node) IsLeader() bool { return n.raft.State() == raft.Leader }
 
 // Term is raft's current term.
 func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }
 
-// Leader returns the id of the replica that leads, as far as this one knows, and the address where
-// it takes workers; "" if unknown. A leader that has missed a few heartbeats is unknown too: it may
-// be gone, and its successor is not elected yet.
+// Leader returns the leader's ID and worker address. Both are empty if the leader is unknown or has
+// missed several heartbeats.
 func (n *Node) Leader() (id, workerAddr string) {
 	_, lead := n.raft.LeaderWithID()
 	if lead != n.id && time.Since(n.raft.LastContact()) > n.fresh {
@@ -57,8 +56,8 @@ func (n *Node) Leader() (id, workerAddr string) {
 	return string(lead), workerAddr
 }
 
-// Barrier waits until everything that an earlier leader may have committed is applied here. It
-// returns ErrDeposed if this replica does not lead.
+// Barrier waits until all entries committed by earlier leaders are applied. It returns ErrDeposed
+// on a follower.
 func (n *Node) Barrier() error {
 	term := n.Term()
 	if err := n.raft.Barrier(0).Error(); deposed(err) {
@@ -70,19 +69,19 @@ func (n *Node) Barrier() error {
 	return nil
 }
 
-// maxConfirmPause is the longest pause between two looks of ConfirmLeadership.
+// maxConfirmPause is the maximum polling interval of ConfirmLeadership.
 const maxConfirmPause = 20 * time.Millisecond
 
-// ConfirmLeadership waits until the state machine is known to hold all that any leader had
-// acknowledged before the call: a Barrier of this term has passed, and a majority has answered a
-// heartbeat that left after the call (Ongaro's thesis, section 6.4). It writes nothing. It returns
-// ErrDeposed if this replica does not lead, and ctx's error when that ends.
+// ConfirmLeadership makes a following read linearizable without writing to the log (Ongaro's
+// thesis, section 6.4). It waits until a Barrier has completed in this term and a majority has
+// acknowledged a heartbeat sent after the call. It returns ErrDeposed on a follower.
 func (n *Node) ConfirmLeadership(ctx context.Context) error {
 	term := n.Term()
 	var sent uint64
 	if !n.Alone() && n.IsLeader() {
 		sent = n.transport.appends.Load()
-		// This sends the heartbeats. Its verdict also counts those that were under way before.
+		// VerifyLeader triggers the heartbeats. Its result is ignored because it also counts
+		// heartbeats sent before the call.
 		n.raft.VerifyLeader()
 	}
 	for pause := time.Millisecond / 4; ; pause = min(2*pause, maxConfirmPause) {
@@ -101,8 +100,8 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 	}
 }
 
-// isFollowedAfter reports whether a majority of the voters has taken this replica for the leader in
-// an append after the one of a number.
+// isFollowedAfter reports whether a majority of voters has acknowledged an append with a sequence
+// number greater than number.
 func (n *Node) isFollowedAfter(number uint64) bool {
 	voters, following := 0, 0
 	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
@@ -116,22 +115,22 @@ func (n *Node) isFollowedAfter(number uint64) bool {
 	return 2*following > voters
 }
 
-// forgetSilentLeader frees a candidate of a leader that has fallen silent. In raft 1.7, a candidate
-// that was told to stand at once stays one when a leader's heartbeat comes, remembers that leader
-// for good, and refuses every other replica its vote.
+// forgetSilentLeader clears a candidate's stale leader. In raft 1.7, a candidate created by
+// TimeoutNow records the sender of a heartbeat as leader but stays a candidate, and then denies all
+// votes indefinitely.
 func (n *Node) forgetSilentLeader() {
 	if addr, _ := n.raft.LeaderWithID(); addr != "" && n.raft.State() == raft.Candidate {
 		n.transport.campaign()
 	}
 }
 
-// HandOver gives leadership to another replica, if this one has it and there is another. It waits
-// at most transferTimeout for that.
+// HandOver transfers leadership to another replica, waiting at most transferTimeout. It does
+// nothing on a follower or a standalone replica.
 func (n *Node) HandOver(logger *slog.Logger) {
 	if n.Alone() || !n.IsLeader() {
 		return
 	}
-	const failed = "leadership was not handed over; the other replicas will elect a leader"
+	const failed = "leadership transfer failed; the other replicas will elect a leader"
 	done := make(chan error, 1)
 	go func() { done <- n.raft.LeadershipTransfer().Error() }()
 	select {

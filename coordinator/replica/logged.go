@@ -16,11 +16,11 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// A log holds the trainer states of the steps since a while before the last snapshot: of a few
-// hundred. The state machine alone has the last one and the best.
+// The log retains the trainer states of the last few hundred steps, whereas the state machine keeps
+// only the latest and the best.
 
-// LoggedStates calls f with the trainer states that entries of the log hold, the newest first,
-// until f returns false. Not all of them need be committed: a digest from the state machine tells.
+// LoggedStates calls f for each trainer state in the log, newest first, until f returns false. Some
+// may be uncommitted, so callers must match digests against the state machine.
 func (n *Node) LoggedStates(f func(d ids.Digest, state []byte) bool) error {
 	return n.log.states(f)
 }
@@ -37,11 +37,12 @@ func (l *checkedLog) states(f func(d ids.Digest, state []byte) bool) error {
 		return fmt.Errorf("raft log %s: %w", l.path, err)
 	}
 	for at := last; at > 0 && at >= first; at-- {
-		// Not by GetLog, which ends a replica that cannot read its log: nothing depends on this.
+		// Bypass checkedLog.GetLog, because a failure of this optional read must not stop the
+		// replica.
 		var entry raft.Log
 		err := l.guard(func() error { return l.store.GetLog(at, &entry) })
 		if errors.Is(err, raft.ErrLogNotFound) {
-			return nil // a snapshot has replaced it meanwhile, and those before it
+			return nil // The remaining entries were compacted.
 		}
 		if err != nil {
 			return fmt.Errorf("raft log %s: entry %d: %w", l.path, at, err)
@@ -62,24 +63,24 @@ func (l *checkedLog) states(f func(d ids.Digest, state []byte) bool) error {
 	return nil
 }
 
-// Stopped is the log of a replica that does not run, opened for reading only.
+// Stopped is a read-only view of the log of a replica that is not running.
 type Stopped struct {
-	// Machine is the state machine after all entries of the log. Of a replica that was not alone,
-	// the last ones may not have been committed.
+	// Machine has all log entries applied. In a replicated cluster, the last ones may be
+	// uncommitted.
 	Machine *fsm.Machine
 	log     *checkedLog
 }
 
-// OpenStopped reads the log in dir, a coordinator's data directory. The caller closes it.
+// OpenStopped reads the log in a state directory. The caller must close the result.
 func OpenStopped(dir string, logger *slog.Logger) (s *Stopped, err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("data directory %s: %w", dir, err)
+			err = fmt.Errorf("state directory %s: %w", dir, err)
 		}
 	}()
 	path := filepath.Join(dir, "raft.db")
 	if _, err := os.Stat(path); err != nil {
-		return nil, fmt.Errorf("found no log, want OUT/state or the --data-dir of a coordinator: %w", err)
+		return nil, fmt.Errorf("found no raft log, want a coordinator's state directory such as OUT/state: %w", err)
 	}
 	options := &bbolt.Options{Timeout: lockTimeout, ReadOnly: true, FreelistType: bbolt.FreelistMapType}
 	if err := withBolt(path, options, checkExtent); err != nil {
@@ -110,7 +111,7 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 	if err != nil {
 		return err
 	}
-	at := uint64(0) // the last entry applied
+	at := uint64(0) // This is the last applied index.
 	if len(list) > 0 {
 		_, data, err := snapshots.read(list[0].ID)
 		if err != nil {
@@ -122,7 +123,7 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 		at = list[0].Index
 	}
 	if last > at && first > at+1 {
-		return fmt.Errorf("%w: the log starts at entry %d, the last good snapshot ends at %d", errDamaged, first, at)
+		return fmt.Errorf("%w: the log starts at entry %d, the last good snapshot ends at %d", errCorrupt, first, at)
 	}
 	for at++; at <= last; at++ {
 		var entry raft.Log

@@ -14,21 +14,21 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// machine adapts the pure state machine to raft.FSM. raft calls Apply, Snapshot and Restore one at
-// a time, from goroutines of its own; they change the fields below mu, everybody else reads them.
+// machine adapts the pure state machine to raft.FSM. raft serializes its calls to Apply, Snapshot
+// and Restore. mu guards the fields below it against concurrent readers.
 type machine struct {
-	self raft.ServerID // this replica's; start sets it
-	fail func(error)   // ends the replica
+	self raft.ServerID
+	fail func(error) // fail stops the replica.
 
 	mu       sync.RWMutex
 	fsm      *fsm.Machine
-	broken   error  // why no further entry is applied; nil while entries are
-	index    uint64 // of the last applied entry
-	replayed uint64 // the last entry that the log held when this process started; set by replayTo
-	restored int    // snapshots restored since then
-	member   bool   // a configuration had this replica in it; never reset
-	removed  bool   // member, and the last committed configuration has it no more
-	since    uint64 // configurations up to this entry are older than this replica; set by admittedAfter
+	broken   error  // broken is the error that stopped entries from being applied.
+	index    uint64 // index is the last applied index.
+	replayed uint64 // replayed is the last index in the log at startup.
+	restored int    // restored counts the snapshots restored since startup.
+	member   bool   // member is set once any configuration includes this replica.
+	removed  bool   // removed is set if the last committed configuration dropped this replica.
+	since    uint64 // Configurations up to index since predate this replica's admission.
 	// watchers are the channels that Changes has returned.
 	watchers []chan struct{}
 }
@@ -43,24 +43,24 @@ func (n *Node) View(f func(m *fsm.Machine)) {
 	f(n.machine.fsm)
 }
 
-// Status is what the log holds of the current job, as of the last applied entry.
+// Status summarizes the current job as of the last applied entry.
 type Status struct {
-	JobID           string       // "" before any job
-	Started         bool         // there is a job
-	Over            bool         // it has ended, in any way
-	Finished        bool         // it has done all its steps, or stopped early
-	Failure         *fsm.Failure // nil unless it has failed for good
-	Step            ids.Step     // the last committed one
+	JobID           string // JobID is empty before the first job.
+	Started         bool
+	Over            bool         // Over is set if the job has ended for any reason.
+	Finished        bool         // Finished is set if the job completed or stopped early.
+	Failure         *fsm.Failure // Failure is set after a permanent failure.
+	Step            ids.Step     // Step is the last committed step.
 	TotalSteps      ids.Step
-	Evaluated       bool           // the state after Step is evaluated
-	Exhausted       bool           // patience has run out: the job stops early
-	Generation      ids.Generation // the last one, of any job
-	Workers         int            // of that generation
-	FirstGeneration ids.Generation // the last one before the job
-	Numerics        string         // what the job's workers compute with; "" before the first generation
-	State           []byte         // the trainer state after Step; nil if Blob names it
-	Blob            ids.Blob       // of size 0 if State holds it
-	Offer           *fsm.Offer     // the blob that the replicas are asked to fetch; nil if there is none
+	Evaluated       bool           // Evaluated is set if the state at Step has been evaluated.
+	Exhausted       bool           // Exhausted is set if early stopping has triggered.
+	Generation      ids.Generation // Generation is the latest generation of any job.
+	Workers         int            // Workers is the size of that generation.
+	FirstGeneration ids.Generation // FirstGeneration is the last generation before this job.
+	Numerics        string         // Numerics is the job's numerics class, once it is known.
+	State           []byte         // State is the trainer state at Step, unless it is a blob.
+	Blob            ids.Blob       // Blob identifies the trainer state if State is nil.
+	Offer           *fsm.Offer     // Offer is the blob that replicas must download, if any.
 }
 
 // Status returns the current Status. The caller must not change State, Failure and Offer.
@@ -89,8 +89,8 @@ func (n *Node) Status() (s Status) {
 	return s
 }
 
-// Changes returns a new channel that receives after every change of the state machine. It holds one
-// value: changes that the caller has not received yet count as one.
+// Changes returns a new channel that is notified after each change of the state machine.
+// Notifications are coalesced.
 func (n *Node) Changes() <-chan struct{} {
 	c := make(chan struct{}, 1)
 	n.machine.mu.Lock()
@@ -99,7 +99,7 @@ func (n *Node) Changes() <-chan struct{} {
 	return c
 }
 
-// Wake sends to the channels of Changes, because something beside the state machine has changed.
+// Wake notifies the channels of Changes about a change outside the state machine.
 func (n *Node) Wake() { n.machine.wake() }
 
 // Replayed reports whether the machine has applied everything that the log held when this process
@@ -110,14 +110,13 @@ func (n *Node) Replayed() bool {
 	return n.machine.index >= n.machine.replayed || n.machine.restored > 0
 }
 
-// Unapplied is how many entries are committed, as far as this replica knows, and not yet applied
-// here.
+// Unapplied returns the number of entries known to be committed but not yet applied.
 func (n *Node) Unapplied() uint64 {
 	applied := n.raft.AppliedIndex()
 	return max(n.raft.CommitIndex(), applied) - applied
 }
 
-// wake sends to the watchers that have no value waiting.
+// wake notifies the watchers without blocking.
 func (m *machine) wake() {
 	m.mu.RLock()
 	watchers := m.watchers
@@ -130,7 +129,7 @@ func (m *machine) wake() {
 	}
 }
 
-// replayTo sets the last entry that an earlier process has left in the log.
+// replayTo records the last log index at startup.
 func (m *machine) replayTo(last uint64) {
 	m.mu.Lock()
 	m.replayed, m.restored = last, 0
@@ -138,8 +137,8 @@ func (m *machine) replayTo(last uint64) {
 	m.wake()
 }
 
-// Apply implements raft.FSM. It returns nil or the fsm.ErrRejected that the entry met. Any other
-// error ends the replica: an entry that the others apply must not be left out here.
+// Apply implements raft.FSM. It returns nil or an fsm.ErrRejected. Any other error stops the
+// replica, because skipping an entry would make it diverge.
 func (m *machine) Apply(l *raft.Log) any {
 	err := m.apply(l)
 	m.wake()
@@ -185,7 +184,7 @@ func (m *machine) admittedAfter(index uint64) {
 	m.since = index
 }
 
-// join takes a configuration that raft starts with, committed or not.
+// join records membership in raft's startup configuration, which may be uncommitted.
 func (m *machine) join(c raft.Configuration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -197,7 +196,7 @@ func contains(c raft.Configuration, id raft.ServerID) bool {
 	return slices.ContainsFunc(c.Servers, func(s raft.Server) bool { return s.ID == id })
 }
 
-// err is why no further entry is applied; nil while entries are.
+// err returns the error that stopped the machine, or nil.
 func (m *machine) err() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -233,7 +232,7 @@ func (m *machine) Restore(from io.ReadCloser) error {
 	return err
 }
 
-// snapshot is the encoded state machine on its way to disk.
+// snapshot is an encoded state machine.
 type snapshot []byte
 
 // Persist implements raft.FSMSnapshot.

@@ -12,28 +12,27 @@ import (
 )
 
 const (
-	// membershipTimeout bounds a change of the replicas.
+	// membershipTimeout limits a membership change.
 	membershipTimeout = 10 * time.Second
-	// reviewInterval is the time between two looks at the members.
+	// reviewInterval is how often the leader reconciles the membership.
 	reviewInterval = 500 * time.Millisecond
-	// maxLag is how many entries a learner may lack when it gets its vote.
+	// maxLag is the maximum lag, in entries, at which a learner is promoted.
 	maxLag = cachedLogs
 )
 
-// Member is a replica of raft's configuration, as this one knows it.
+// Member describes a replica in raft's configuration.
 type Member struct {
 	ID   string
-	Addr string // of its raft port
-	// Voter of false is a learner: it gets the log, and its vote once it has caught up.
+	Addr string // Addr is the raft address.
+	// Voter is false for a learner, which replicates the log and is promoted once it has caught up.
 	Voter bool
-	// Silent is how long it has not answered this replica, which leads; 0 if it does answer.
+	// Silent is the time since the member last responded to the leader, or 0 if it is responsive.
 	Silent time.Duration
-	// Lag is how many entries of the leader's log it lacked when it last answered.
+	// Lag is the number of entries by which the member trails the leader.
 	Lag uint64
 }
 
-// Members are the replicas of raft's configuration. Silent and Lag are valid where this replica
-// leads.
+// Members returns raft's configuration. Silent and Lag are valid only on the leader.
 func (n *Node) Members() ([]Member, error) {
 	f := n.raft.GetConfiguration()
 	if err := f.Error(); err != nil {
@@ -46,7 +45,7 @@ func (n *Node) Members() ([]Member, error) {
 	return list, nil
 }
 
-// member is what this replica knows of one of the configuration.
+// member returns the status of one server.
 func (n *Node) member(s raft.Server) Member {
 	m := Member{ID: string(s.ID), Addr: string(s.Address), Voter: s.Suffrage == raft.Voter}
 	if s.ID == n.id || n.Alone() {
@@ -65,11 +64,11 @@ func (n *Node) member(s raft.Server) Member {
 	return m
 }
 
-// ErrNoMajority refuses a change after which no majority of the voters would answer.
-var ErrNoMajority = errors.New("fewer than a majority of the replicas that are left would answer")
+// ErrNoMajority indicates that a membership change would lose the quorum.
+var ErrNoMajority = errors.New("fewer than a majority of the remaining replicas are reachable")
 
-// checkMajority returns ErrNoMajority, with the silent ones, if too few voters but the given one
-// answer this replica, which leads.
+// checkMajority returns ErrNoMajority unless a majority of the voters other than without is
+// reachable from the leader.
 func (n *Node) checkMajority(ctx context.Context, members []Member, without string) error {
 	voters, silent := 0, []string(nil)
 	for _, m := range members {
@@ -80,26 +79,26 @@ func (n *Node) checkMajority(ctx context.Context, members []Member, without stri
 		if m.Silent == 0 {
 			continue
 		}
-		if _, err := n.ask(ctx, raft.ServerID(m.ID)); err != nil {
+		if _, err := n.probe(ctx, raft.ServerID(m.ID)); err != nil {
 			silent = append(silent, fmt.Sprintf("%s at %s", m.ID, m.Addr))
 		}
 	}
 	if voters-len(silent) > voters/2 {
 		return nil
 	}
-	return fmt.Errorf("%w: %s do not; start them first", ErrNoMajority, strings.Join(silent, ", "))
+	return fmt.Errorf("%w: %s did not respond; start them first", ErrNoMajority, strings.Join(silent, ", "))
 }
 
-// Add adds a replica as a learner; it gets its vote once it has caught up. Add returns ErrDeposed
-// if this replica does not lead.
+// Add adds a replica as a learner, which is promoted once it has caught up. It returns ErrDeposed
+// on a follower.
 func (n *Node) Add(id, addr string) error {
-	n.book.found(raft.ServerID(id), addr)
+	n.book.prefer(raft.ServerID(id), addr)
 	f := n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, membershipTimeout)
 	return membershipError(f)
 }
 
-// Remove removes a replica, unless too few of the others answer. It returns ErrDeposed if this
-// replica does not lead.
+// Remove removes a replica. It returns ErrNoMajority if that would lose the quorum, and ErrDeposed
+// on a follower.
 func (n *Node) Remove(ctx context.Context, id string) error {
 	members, err := n.Members()
 	if err != nil {
@@ -111,7 +110,7 @@ func (n *Node) Remove(ctx context.Context, id string) error {
 	return membershipError(n.raft.RemoveServer(raft.ServerID(id), 0, membershipTimeout))
 }
 
-// membershipError waits for a change of the members, and returns why it failed.
+// membershipError waits for a membership change and returns its error.
 func membershipError(f raft.IndexFuture) error {
 	err := f.Error()
 	if deposed(err) {
@@ -120,11 +119,11 @@ func membershipError(f raft.IndexFuture) error {
 	return err
 }
 
-// manageMembers admits new replicas and gives learners their vote, whenever this replica leads.
+// manageMembers admits new replicas and promotes learners while this replica is the leader.
 func (n *Node) manageMembers(ctx context.Context) {
 	ticker := time.NewTicker(reviewInterval)
 	defer ticker.Stop()
-	var failed string // the last error, which is logged once
+	var failed string // Repeated errors are logged once.
 	for {
 		select {
 		case <-ticker.C:
@@ -135,7 +134,7 @@ func (n *Node) manageMembers(ctx context.Context) {
 			continue
 		}
 		if n.caughtUp.Load() != n.Term() && n.Barrier() != nil {
-			continue // the configuration is not known to be committed
+			continue // The configuration may be uncommitted.
 		}
 		err := n.reviewMembers(ctx)
 		if errors.Is(err, ErrDeposed) || ctx.Err() != nil {
@@ -145,12 +144,12 @@ func (n *Node) manageMembers(ctx context.Context) {
 			failed = ""
 		} else if failed != err.Error() {
 			failed = err.Error()
-			n.logger.Warn("the replicas were not changed; trying again", "reason", err)
+			n.logger.Warn("membership change failed; retrying", "reason", err)
 		}
 	}
 }
 
-// reviewMembers looks at each member, and at each replica of --peers that is none.
+// reviewMembers reconciles the members and the configured peers that are not members.
 func (n *Node) reviewMembers(ctx context.Context) error {
 	members, err := n.Members()
 	if err != nil {
@@ -164,14 +163,14 @@ func (n *Node) reviewMembers(ctx context.Context) error {
 		case m.Silent > 0:
 			_, err = n.admitNew(ctx, m.ID, members)
 		case !m.Voter && m.Lag <= maxLag:
-			n.logger.Info("replica has caught up and gets its vote", "id", m.ID, "address", m.Addr)
+			n.logger.Info("promoting replica to voter", "id", m.ID, "address", m.Addr)
 			err = n.promote(m.ID)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	var strangers []other
+	var nonMembers []probeResult
 	for _, p := range n.peers {
 		if known[p.ID] {
 			continue
@@ -180,15 +179,15 @@ func (n *Node) reviewMembers(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		strangers = append(strangers, other{id: raft.ServerID(p.ID), answer: a})
+		nonMembers = append(nonMembers, probeResult{id: raft.ServerID(p.ID), response: a})
 	}
-	if err := n.checkCluster(strangers, len(members)+len(strangers)); err != nil {
+	if err := n.checkCluster(nonMembers, len(members)+len(nonMembers)); err != nil {
 		n.fail(err)
 	}
 	return nil
 }
 
-// promote gives a learner its vote. Its address in raft's configuration stays, as peerBook says.
+// promote makes a learner a voter without changing its address (see peerBook).
 func (n *Node) promote(id string) error {
 	f := n.raft.GetConfiguration()
 	if err := f.Error(); err != nil {
@@ -202,16 +201,16 @@ func (n *Node) promote(id string) error {
 	return nil
 }
 
-// admitNew admits a replica that answers and has no log; it returns the answer, nil without one. If
-// it was a member before, it has lost its disk and forgotten its votes and what it had
-// acknowledged. So a majority of the others first takes its vote away.
+// admitNew probes a replica and admits it if it has no log. It returns the response, or nil if
+// there was none. A voter without a log has lost its votes and acknowledged entries, so it is first
+// demoted.
 //
-// It is not removed and added again: raft would send to it from two goroutines for a while, and a
-// late snapshot of the older one's would throw the replica back behind entries that it has deleted.
-func (n *Node) admitNew(ctx context.Context, id string, members []Member) (*answer, error) {
-	a, err := n.ask(ctx, raft.ServerID(id))
+// Removing and re-adding it would be unsafe: raft would briefly replicate to it from two
+// goroutines, and a late snapshot from the old one could roll it back.
+func (n *Node) admitNew(ctx context.Context, id string, members []Member) (*helloResponse, error) {
+	a, err := n.probe(ctx, raft.ServerID(id))
 	if a == nil || !a.isNew() {
-		n.logger.Debug("replica does not answer", "id", id, "reason", err)
+		n.logger.Debug("replica not admitted", "id", id, "reason", err)
 		return a, nil
 	}
 	since := n.raft.LastIndex()
@@ -220,7 +219,7 @@ func (n *Node) admitNew(ctx context.Context, id string, members []Member) (*answ
 	case i < 0:
 		err = n.Add(id, a.Addr)
 	case members[i].Voter:
-		n.logger.Warn("replica has lost its log; it learns before it votes again", "id", id, "address", a.Addr)
+		n.logger.Warn("replica has lost its log; demoting it to learner", "id", id, "address", a.Addr)
 		if err = n.checkMajority(ctx, members, id); err == nil {
 			err = membershipError(n.raft.DemoteVoter(raft.ServerID(id), 0, membershipTimeout))
 		}
@@ -231,9 +230,9 @@ func (n *Node) admitNew(ctx context.Context, id string, members []Member) (*answ
 		return a, fmt.Errorf("replica %s has no log and was not admitted: %w", id, err)
 	}
 	n.book.admit(raft.ServerID(id), a.Incarnation, since)
-	n.logger.Info("replica admitted; it gets its vote when it has caught up", "id", id, "address", a.Addr)
-	if _, err := n.ask(ctx, raft.ServerID(id)); err != nil { // the greeting tells it
-		n.logger.Debug("replica not told that it is admitted", "id", id, "reason", err)
+	n.logger.Info("replica admitted as a learner", "id", id, "address", a.Addr)
+	if _, err := n.probe(ctx, raft.ServerID(id)); err != nil { // The handshake carries the admission.
+		n.logger.Debug("failed to notify the admitted replica", "id", id, "reason", err)
 	}
 	return a, nil
 }

@@ -16,43 +16,41 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 )
 
-// Node is this process's replica of the job: a raft node and the state machine that it feeds. Its
-// methods may be called from any goroutine. Open sets all fields.
+// Node is this process's replica: a raft node and its state machine. It is safe for concurrent use.
 type Node struct {
 	id         raft.ServerID
 	raft       *raft.Raft
 	machine    *machine
 	log        *checkedLog
 	logger     *slog.Logger
-	leadership <-chan bool  // raft sends
-	broken     <-chan error // fail sends, once
+	leadership <-chan bool
+	broken     <-chan error // broken receives the first error passed to fail.
 	fail       func(error)
-	caughtUp   atomic.Uint64 // the last term in which Barrier has succeeded
+	caughtUp   atomic.Uint64 // caughtUp is the last term in which Barrier succeeded.
 
-	// What follows is for replicas that are not alone.
-	transport *transport    // nil when alone
-	fresh     time.Duration // the leader is unknown if it was last heard longer ago
-	addr      string        // this replica's among the peers
-	peers     []Peer        // of --peers
+	// The remaining fields are used only with replication.
+	transport *transport    // transport is nil on a standalone replica.
+	fresh     time.Duration // fresh is how long the last contact with the leader stays valid.
+	addr      string        // addr is this replica's raft address.
+	peers     []Peer
 	book      *peerBook
 	stream    *raftStream
-	started   chan struct{} // closed once raft has started
+	started   chan struct{} // started is closed once raft is running.
 	tasks     sync.WaitGroup
 	stopTasks context.CancelFunc
-	waiting   atomic.Pointer[string] // whom this replica waits for; nil while it knows a leader
+	waiting   atomic.Pointer[string] // waiting explains why there is no leader.
 
-	entering   chan struct{} // holds a value while the replica becomes part of a cluster
+	entering   chan struct{} // entering is a semaphore held while joining a cluster.
 	identityMu sync.Mutex
-	self       *identity // guarded by identityMu; it is replaced, never changed
+	self       *identity // self is immutable and is replaced under identityMu.
 }
 
-// Close takes a snapshot and stops the replica. With the snapshot the next start need not replay
-// the log, and knows at once what this process knew to be committed.
+// Close takes a snapshot and stops the replica. The snapshot lets the next start skip log replay.
 func (n *Node) Close() error {
 	var err error
 	if n.log.err() == nil && n.machine.err() == nil && !n.Stopped() {
 		err = n.snapshot()
-		// raft has no error value for a change of the members that is not committed yet.
+		// raft has no sentinel error for a pending membership change.
 		if errors.Is(err, raft.ErrNothingNewToSnapshot) ||
 			err != nil && strings.HasPrefix(err.Error(), "cannot take snapshot now") {
 			err = nil
@@ -61,7 +59,8 @@ func (n *Node) Close() error {
 	return errors.Join(err, n.stop())
 }
 
-// snapshot takes a snapshot. A disk that fails meanwhile may end the goroutine that raft waits for.
+// snapshot takes a snapshot. It also watches for a disk failure, which can exit raft's snapshot
+// goroutine.
 func (n *Node) snapshot() error {
 	taken := make(chan error, 1)
 	go func() { taken <- n.raft.Snapshot().Error() }()
@@ -73,15 +72,14 @@ func (n *Node) snapshot() error {
 	}
 }
 
-// stop stops the replica as it is, without a snapshot.
+// stop stops the replica without taking a snapshot.
 func (n *Node) stop() error {
 	var err error
 	if n.stopTasks != nil {
 		n.stopTasks()
 	}
 	if n.transport != nil {
-		// The transport goes first, with every connection, so that nothing is acknowledged to a
-		// peer that is not on disk here.
+		// Close the transport first so that no entry is acknowledged without being persisted.
 		err = n.transport.Close()
 	}
 	if n.raft != nil {
@@ -94,12 +92,11 @@ func (n *Node) stop() error {
 // Shutdown asks raft to stop, and does not wait for it.
 func (n *Node) Shutdown() { n.raft.Shutdown() }
 
-// Stopped reports whether raft has stopped by Shutdown, or does nothing more because this replica
-// was removed.
+// Stopped reports whether raft was shut down or this replica was removed from the cluster.
 func (n *Node) Stopped() bool { return n.raft.State() == raft.Shutdown || n.removed() }
 
-// removed reports whether the removal of this replica is committed. While a replica that was added
-// again applies its log, the last committed configuration is older than the latest.
+// removed reports whether this replica's removal is committed. It also checks the latest
+// configuration, because a re-added replica replays its earlier removal.
 func (n *Node) removed() bool {
 	n.machine.mu.RLock()
 	removed := n.machine.removed
@@ -110,16 +107,16 @@ func (n *Node) removed() bool {
 // ID is this replica's name.
 func (n *Node) ID() string { return string(n.id) }
 
-// Alone reports whether this is the only replica there can be.
+// Alone reports whether this is a standalone replica without peers.
 func (n *Node) Alone() bool { return n.transport == nil }
 
-// Broken receives the reason why this replica cannot go on, once: its disk or its log has failed.
+// Broken returns a channel that receives the first fatal storage error.
 func (n *Node) Broken() <-chan error { return n.broken }
 
-// Fail ends this replica, because it cannot keep what it must keep. Broken receives err.
+// Fail reports a fatal storage error, which Broken receives.
 func (n *Node) Fail(err error) { n.fail(err) }
 
-// Err is why the machine has stopped applying entries; nil while it has not.
+// Err returns the error that stopped the state machine, or nil.
 func (n *Node) Err() error { return n.machine.err() }
 
 // Propose appends an entry to the log. Entries proposed from one goroutine are committed in that
@@ -127,17 +124,16 @@ func (n *Node) Err() error { return n.machine.err() }
 func (n *Node) Propose(e *fsmpb.Entry) Proposal {
 	data, err := fsm.Encode(e)
 	if err != nil {
-		panic(fmt.Sprintf("replica: a log entry does not marshal: %v", err))
+		panic(fmt.Sprintf("replica: marshal log entry: %v", err))
 	}
 	return Proposal{n.raft.Apply(data, 0)}
 }
 
-// Proposal is an entry on its way to the log.
+// Proposal is an entry that is waiting to be committed.
 type Proposal struct{ future raft.ApplyFuture }
 
-// Wait waits until the entry is in the log of a majority and applied here. It returns nil, the
-// entry's rejection (an fsm.ErrRejected), ErrDeposed if this replica does not lead any more, or why
-// the entry could not be committed.
+// Wait blocks until the entry is committed and applied locally. It returns an fsm.ErrRejected if
+// the state machine rejected the entry, and ErrDeposed if leadership was lost.
 func (p Proposal) Wait() error {
 	if err := p.future.Error(); deposed(err) {
 		return fmt.Errorf("%w: %w", ErrDeposed, err)

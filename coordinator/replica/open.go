@@ -19,50 +19,48 @@ import (
 )
 
 const (
-	// aloneID is the name of a replica that is alone.
-	aloneID = "coordinator"
-	// cachedLogs is how many entries stay in memory for followers that are a little behind.
+	// standaloneID is the ID of a replica without peers.
+	standaloneID = "coordinator"
+	// cachedLogs is the number of recent entries cached for lagging followers.
 	cachedLogs = 32
 	// maxAppendBytes bounds the entries of one append to a follower.
 	maxAppendBytes = 32 << 20
 	// ioTimeout bounds one exchange between replicas.
 	ioTimeout = 5 * time.Second
-	// DefaultElectionTimeout is the shortest time that a follower waits for a silent leader; the
-	// longest is twice that.
+	// DefaultElectionTimeout is the minimum election timeout. The randomized timeout is up to twice
+	// as long.
 	DefaultElectionTimeout = 500 * time.Millisecond
 )
 
 // Peer is a replica of the coordinator.
 type Peer struct {
 	ID   string
-	Addr string // host:port at which the others reach its raft
+	Addr string // Addr is the replica's raft HOST:PORT.
 }
 
-// Replication is how a replica takes part in a replicated coordinator.
+// Replication configures a replica of a replicated coordinator.
 type Replication struct {
-	// ID is this replica's, one of Peers.
+	// ID identifies this replica and must appear in Peers.
 	ID string
-	// Peers are the replicas, the same list on each. Their addresses count before those in the log,
-	// so that all replicas may come back at other ones. The leader adds a replica of Peers that is
-	// none of its cluster's when it starts without a log.
+	// Peers lists all replicas and must be equal on each. These addresses take precedence over
+	// those in the log, so that replicas can move. The leader adds a listed peer that starts
+	// without a log.
 	Peers []Peer
-	// Join makes this replica wait to be added to a running job; it never founds a cluster.
+	// Join disables bootstrap, so the replica waits to be added to an existing cluster.
 	Join bool
-	// Listener takes the other replicas' connections; the coordinator closes it.
+	// Listener accepts connections from peers. The replica closes it.
 	Listener net.Listener
-	// Dial connects to the other replicas; nil is plain TCP.
+	// Dial connects to peers. The default is plain TCP.
 	Dial DialFunc
-	// WorkerAddr is the host:port under which workers reach this replica; "" is where it listens
-	// for them.
+	// WorkerAddr is the HOST:PORT advertised to workers. It defaults to the listen address.
 	WorkerAddr string
-	// ElectionTimeout of 0 is DefaultElectionTimeout.
+	// ElectionTimeout defaults to DefaultElectionTimeout.
 	ElectionTimeout time.Duration
-	// Credentials secure this replica's requests to the leader's port for workers; nil is plain
-	// text.
+	// Credentials secure requests to the leader's gRPC port. If nil, they are unencrypted.
 	Credentials credentials.TransportCredentials
 }
 
-// LeaderCredentials are Credentials, or plain text if there are none. r may be nil.
+// LeaderCredentials returns Credentials, or insecure credentials if r or the field is nil.
 func (r *Replication) LeaderCredentials() credentials.TransportCredentials {
 	if r == nil || r.Credentials == nil {
 		return insecure.NewCredentials()
@@ -77,12 +75,12 @@ func (r *Replication) addr() (string, error) {
 			return p.Addr, nil
 		}
 	}
-	return "", fmt.Errorf("replica %s is none of the %d peers, want it among them", r.ID, len(r.Peers))
+	return "", fmt.Errorf("replica %s is not among the %d peers; add it to the list", r.ID, len(r.Peers))
 }
 
-// Open opens or creates the replica whose log and snapshots are in dir, and starts it: alone if rep
-// is nil, else as one of several. stateSize is the size of the trainer state that most entries
-// carry, in bytes. The caller closes the Node.
+// Open starts the replica whose state is in dir, creating it if necessary. A nil rep selects
+// standalone mode. stateSize is the typical size of an entry in bytes. The caller must close the
+// Node.
 func Open(
 	dir string,
 	storage Storage,
@@ -91,31 +89,31 @@ func Open(
 	logger *slog.Logger,
 ) (opened *Node, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, fmt.Errorf("data directory: %w", err)
+		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	broken := make(chan error, 1)
 	fail := func(err error) {
 		select {
 		case broken <- err:
-		default: // the first error is the one to report
+		default: // Only the first error is reported.
 		}
 	}
 
-	// The log comes first: it refuses a directory that another process has open.
+	// Open the log first, because its lock protects the whole directory.
 	path := filepath.Join(dir, "raft.db")
 	if storage.Log == nil {
 		if storage.Log, err = openBolt(path); err != nil {
-			return nil, fmt.Errorf("data directory %s: %w", dir, err)
+			return nil, fmt.Errorf("state directory %s: %w", dir, err)
 		}
 	}
 	for _, d := range []string{dir, filepath.Join(dir, snapshotsDir)} {
 		if err := fsutil.RemoveTempFiles(d); err != nil {
-			return nil, errors.Join(fmt.Errorf("data directory: %w", err), storage.Log.Close())
+			return nil, errors.Join(fmt.Errorf("state directory: %w", err), storage.Log.Close())
 		}
 	}
 	leadership := make(chan bool, 8)
 	n := &Node{
-		id:         aloneID,
+		id:         standaloneID,
 		machine:    newMachine(fail),
 		log:        &checkedLog{path: path, store: storage.Log, fail: fail},
 		logger:     logger,
@@ -138,9 +136,8 @@ func Open(
 
 	conf := raft.DefaultConfig()
 	conf.Logger, conf.NotifyCh = hclogTo(logger), leadership
-	// A leader that commits its own removal goes on as a follower without a vote, until Close.
-	// raft's shutdown would leave the removal itself, and the proposals that its state machine has
-	// not applied yet, without an answer.
+	// A leader that removes itself remains a non-voting follower until Close. Shutting down would
+	// leave the futures of the removal and of unapplied proposals unresolved.
 	conf.ShutdownOnRemove = false
 	storage.Compact.apply(conf)
 	conf.MaxAppendEntries = max(1, min(64, maxAppendBytes/max(1, stateSize)))
@@ -152,41 +149,38 @@ func Open(
 	}
 	conf.LocalID = n.id
 	if err := n.start(conf, storage.Snapshots, rep, dir); err != nil {
-		if rep != nil && errors.Is(err, errDamaged) {
+		if rep != nil && errors.Is(err, errCorrupt) {
 			err = fmt.Errorf("%w; with a majority of the other replicas running: delete %s and start it again",
 				err, dir)
 		}
-		return nil, fmt.Errorf("data directory %s: %w", dir, err)
+		return nil, fmt.Errorf("state directory %s: %w", dir, err)
 	}
 	return n, nil
 }
 
-// connect makes the transport to the other replicas and sets raft's timeouts for it.
+// connect creates the transport and sets raft's timeouts to match.
 func (n *Node) connect(conf *raft.Config, rep *Replication) raft.Transport {
 	if rep == nil {
-		// One replica talks to nobody, so its transport is in memory and it can elect itself at
-		// once.
-		_, alone := raft.NewInmemTransport(aloneID)
+		// A standalone replica needs no network and can elect itself immediately.
+		_, alone := raft.NewInmemTransport(standaloneID)
 		t := 50 * time.Millisecond
 		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = t, t, t
 		conf.CommitTimeout = 5 * time.Millisecond
 		return alone
 	}
 
-	// The lease may be as long as the heartbeat timeout, because no read relies on it: a leader
-	// that starves for a moment should not step down before another replica would stand for
-	// election.
+	// No read relies on the lease, so it can equal the heartbeat timeout. A briefly starved leader
+	// then does not step down before an election would start.
 	t := rep.ElectionTimeout
 	if t == 0 {
 		t = DefaultElectionTimeout
 	}
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = t, t, t
-	n.fresh = t / 2 // raft's heartbeats are a tenth to a fifth of it apart
+	n.fresh = t / 2 // raft sends heartbeats every t/10 to t/5.
 
-	// One append at a time to each follower. raft's pipelining of them has a deadlock: the sender
-	// waits for the decoder of responses, which waits for a reader that left when a follower
-	// answered "no". Until this replica loses leadership, that follower gets nothing more, and the
-	// replica's shutdown waits for the sender for ever.
+	// Pipelining is disabled because it can deadlock in raft 1.7: after a follower rejects an
+	// append, the response reader exits and the sender blocks forever, which stalls replication and
+	// shutdown.
 	n.book = newPeerBook(rep.Peers)
 	n.stream = newRaftStream(n, rep)
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
@@ -200,7 +194,7 @@ func (n *Node) connect(conf *raft.Config, rep *Replication) raft.Transport {
 	return n.transport
 }
 
-// start starts raft, and what makes this replica part of a cluster.
+// start starts raft and the bootstrap and membership tasks.
 func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Replication, dir string) error {
 	existing, err := raft.HasExistingState(n.log, n.log, snapshots)
 	if err != nil {
@@ -211,7 +205,7 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	}
 	n.machine.admittedAfter(n.self.Since)
 	if existing && n.self.Replica != string(n.id) {
-		// The log of a coordinator that was alone begins a cluster of replicas.
+		// A standalone coordinator's log seeds a replicated cluster.
 		self := raft.Server{ID: n.id, Address: raft.ServerAddress(n.addr)}
 		if err := takeOver(conf, n.log, snapshots, self); err != nil {
 			return err
@@ -220,22 +214,23 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 		if err := n.self.save(n.log); err != nil {
 			return err
 		}
-		n.logger.Info("the log of a coordinator that was alone is now this replica's; the others start without one",
+		n.logger.Info("converted a standalone log to a replica's; start the other replicas with empty "+
+			"state directories",
 			"replica", n.self.Replica)
 	}
 
-	// What raft starts from. A damaged snapshot matters only if raft cannot start without it.
-	var damaged error
+	// A corrupt snapshot is reported only if raft cannot start without it.
+	var corrupt error
 	if dir, ok := snapshots.(*snapshotDir); ok {
-		if _, damaged, err = dir.all(); err != nil {
+		if _, corrupt, err = dir.all(); err != nil {
 			return err
 		}
 	}
-	founders := n.self.Founders
+	initial := n.self.InitialMembers
 	if rep == nil {
-		founders = []founder{{ID: aloneID, Addr: aloneID}}
+		initial = []initialMember{{ID: standaloneID, Addr: standaloneID}}
 	}
-	if err := completeFounding(n.log, founders); err != nil {
+	if err := completeBootstrap(n.log, initial); err != nil {
 		return err
 	}
 	logs, err := raft.NewLogCache(cachedLogs, n.log)
@@ -251,18 +246,17 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	}
 
 	n.machine.self = n.id
-	n.machine.replayTo(math.MaxUint64) // until raft has started
-	transport := n.connect(conf, rep)  // from here on others reach this replica
+	n.machine.replayTo(math.MaxUint64) // Replay is incomplete until raft has started.
+	transport := n.connect(conf, rep)  // Peers can connect from here on.
 	r, err := newRaft(conf, n.machine, logs, n.log, snapshots, transport)
 	if err != nil {
-		// Without the damaged snapshot the log does not reach back far enough, or it would have
-		// started.
-		return fmt.Errorf("start raft: %w", errors.Join(err, damaged))
+		// A corrupt snapshot is the likely cause of a gap in the log.
+		return fmt.Errorf("start raft: %w", errors.Join(err, corrupt))
 	}
 	n.raft = r
-	if r.LastIndex() == 0 && (rep == nil || damaged != nil) {
-		return errors.Join(fmt.Errorf("%w: found neither entries nor a good snapshot, want what term %d has left",
-			errDamaged, r.CurrentTerm()), damaged)
+	if r.LastIndex() == 0 && (rep == nil || corrupt != nil) {
+		return errors.Join(fmt.Errorf("%w: the log is at term %d but has no entries and no valid snapshot",
+			errCorrupt, r.CurrentTerm()), corrupt)
 	}
 	n.machine.join(r.GetConfiguration().Configuration())
 	n.machine.replayTo(last)
@@ -274,14 +268,14 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	ctx, stop := context.WithCancel(context.Background())
 	n.stopTasks = stop
 	if !rep.Join {
-		n.tasks.Go(func() { n.found(ctx) })
+		n.tasks.Go(func() { n.bootstrap(ctx) })
 	}
 	n.tasks.Go(func() { n.manageMembers(ctx) })
 	n.tasks.Go(func() { n.watchLeader(ctx) })
 	return nil
 }
 
-// lastCommand is the index of the last entry of the log that the machine applies; 0 if it has none.
+// lastCommand returns the index of the last command entry, or 0.
 func lastCommand(logs raft.LogStore) (uint64, error) {
 	first, err := logs.FirstIndex()
 	if err != nil {
@@ -294,7 +288,7 @@ func lastCommand(logs raft.LogStore) (uint64, error) {
 	for ; at > 0 && at >= first; at-- {
 		var l raft.Log
 		if err := logs.GetLog(at, &l); errors.Is(err, raft.ErrLogNotFound) {
-			break // a gap, which raft refuses unless a snapshot covers it
+			break // raft rejects a gap unless a snapshot covers it.
 		} else if err != nil {
 			return 0, fmt.Errorf("raft log: %w", err)
 		}
@@ -305,7 +299,7 @@ func lastCommand(logs raft.LogStore) (uint64, error) {
 	return 0, nil
 }
 
-// newRaft is raft.NewRaft with an error for its panics: it panics on an entry that it cannot read.
+// newRaft calls raft.NewRaft and converts its panic on an unreadable entry into an error.
 func newRaft(
 	conf *raft.Config,
 	machine raft.FSM,

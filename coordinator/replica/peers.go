@@ -8,31 +8,30 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// peerBook is what this replica knows of the others. raft's configuration names each replica with
-// the address that it had when it was added, and that address stays: raft 1.7 reads it without a
-// lock while it changes it. So the book, and not raft, knows where a replica is now.
+// peerBook tracks the current addresses and replication progress of peers. The addresses in raft's
+// configuration are never updated, because doing so is a data race in raft 1.7.
 type peerBook struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex
 	peers map[raft.ServerID]*peer
 }
 
 // peer is another replica.
 type peer struct {
-	// addrs are where it may be; the address that has answered last comes first.
+	// addrs lists candidate addresses, starting with the last one that worked.
 	addrs []string
-	// contact is when it last answered an append, lastLog the last entry of its log then.
+	// contact is the time of the last append response, and lastLog the index that it reported.
 	contact time.Time
 	lastLog uint64
-	// followed numbers the newest append that it has answered without knowing of a later term.
+	// followed is the sequence number of the latest append acknowledged without a higher term.
 	followed uint64
-	// admitted is the incarnation under which this replica, as the leader, has added it, and since
-	// the last entry before that.
+	// admitted is the incarnation that this leader admitted, and since the last log index before
+	// that.
 	admitted string
 	since    uint64
 }
 
-// newPeerBook has the replicas of --peers with their addresses, which come before those that the
-// log names.
+// newPeerBook returns a book with the configured addresses, which take precedence over those in the
+// log.
 func newPeerBook(list []Peer) *peerBook {
 	b := &peerBook{peers: map[raft.ServerID]*peer{}}
 	for _, p := range list {
@@ -51,7 +50,7 @@ func (b *peerBook) peer(id raft.ServerID) *peer {
 	return p
 }
 
-// suggest adds an address at which a replica may be.
+// suggest adds a candidate address for a replica.
 func (b *peerBook) suggest(id raft.ServerID, addr string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -60,8 +59,8 @@ func (b *peerBook) suggest(id raft.ServerID, addr string) {
 	}
 }
 
-// found puts the address at which a replica is before the others.
-func (b *peerBook) found(id raft.ServerID, addr string) {
+// prefer moves an address to the front of a replica's candidates.
+func (b *peerBook) prefer(id raft.ServerID, addr string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.peer(id)
@@ -72,7 +71,7 @@ func (b *peerBook) found(id raft.ServerID, addr string) {
 	p.addrs = slices.Insert(p.addrs, 0, addr)
 }
 
-// answered notes that a replica has answered an append.
+// answered records an append response.
 func (b *peerBook) answered(id raft.ServerID, lastLog uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -80,7 +79,7 @@ func (b *peerBook) answered(id raft.ServerID, lastLog uint64) {
 	p.contact, p.lastLog = time.Now(), lastLog
 }
 
-// follows notes that a replica knew of no later term when it got the append of a number.
+// follows records that a replica acknowledged the append with the given sequence number.
 func (b *peerBook) follows(id raft.ServerID, number uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -88,7 +87,7 @@ func (b *peerBook) follows(id raft.ServerID, number uint64) {
 	p.followed = max(p.followed, number)
 }
 
-// admit notes that the leader has added a new replica.
+// admit records the admission of a replica.
 func (b *peerBook) admit(id raft.ServerID, incarnation string, since uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -96,7 +95,7 @@ func (b *peerBook) admit(id raft.ServerID, incarnation string, since uint64) {
 	p.admitted, p.since = incarnation, since
 }
 
-// get returns a copy of what is known of a replica.
+// get returns a copy of a replica's entry.
 func (b *peerBook) get(id raft.ServerID) peer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -105,7 +104,7 @@ func (b *peerBook) get(id raft.ServerID) peer {
 	return p
 }
 
-// addr is where a replica is, as far as this one knows; otherwise is for one that it does not know.
+// addr returns a replica's preferred address, or otherwise if it has none.
 func (b *peerBook) addr(id raft.ServerID, otherwise string) string {
 	if p := b.get(id); len(p.addrs) > 0 {
 		return p.addrs[0]

@@ -78,16 +78,16 @@ func removeLeader(t *testing.T) bool {
 
 	// The state machine applies nothing as long as View runs.
 	var answers []chan error
-	answer := func(wait func() error) {
+	helloResponse := func(wait func() error) {
 		c := make(chan error, 1)
 		answers = append(answers, c)
 		go func() { c <- wait() }()
 	}
 	leader.View(func(*fsm.Machine) {
 		for _, e := range append(replicatest.Start(10), replicatest.Steps(1, 4, 8)...) {
-			answer(leader.Propose(e).Wait)
+			helloResponse(leader.Propose(e).Wait)
 		}
-		answer(func() (err error) {
+		helloResponse(func() (err error) {
 			for err = replica.ErrNoMajority; errors.Is(err, replica.ErrNoMajority); { // as a busy machine may seem
 				err = leader.Remove(t.Context(), leader.ID())
 			}

@@ -24,15 +24,14 @@ import (
 const (
 	snapshotMagic = "dptsnap1"
 	snapshotExt   = ".snapshot"
-	snapshotsDir  = "snapshots" // in the data directory
+	snapshotsDir  = "snapshots" // The path is relative to the state directory.
 	// maxSnapshot bounds a snapshot that another replica sends.
 	maxSnapshot = 512 << 20
 )
 
-// snapshotDir is a raft.SnapshotStore with a file for each snapshot: magic, the length of the
-// metadata, the metadata as JSON, the machine, and the SHA-256 of all that. The digest covers the
-// metadata too: an index that is off by one would leave out an entry in silence. A file is written
-// aside, fsynced and renamed, so that a torn one is never listed.
+// snapshotDir is a raft.SnapshotStore with one atomically written file per snapshot. A file holds
+// the magic, the length of the metadata, the JSON metadata, the state machine, and a SHA-256 of all
+// four. The digest must cover the metadata because a corrupt index would silently skip entries.
 type snapshotDir struct {
 	dir    string
 	logger *slog.Logger
@@ -64,21 +63,20 @@ func (d *snapshotDir) Create(
 	return &snapshotSink{dir: d, meta: meta}, nil
 }
 
-// List implements raft.SnapshotStore: the snapshots that can be read, newest first. It logs damaged
-// ones and leaves them out; raft refuses to start if the log does not reach back far enough without
-// them.
+// List implements raft.SnapshotStore. It logs and skips corrupt snapshots; raft fails to start if
+// it needs one of them.
 func (d *snapshotDir) List() ([]*raft.SnapshotMeta, error) {
 	list, bad, err := d.all()
 	if err != nil {
 		return nil, err
 	}
 	if bad != nil {
-		d.logger.Error("snapshot left aside", "reason", bad)
+		d.logger.Error("skipping corrupt snapshot", "reason", bad)
 	}
 	return list[:min(len(list), keptSnapshots)], nil
 }
 
-// all returns the good snapshots, newest first, and in bad what is wrong with the others.
+// all returns the valid snapshots, newest first, and the errors of the others in bad.
 func (d *snapshotDir) all() (list []*raft.SnapshotMeta, bad, err error) {
 	entries, err := os.ReadDir(d.dir)
 	if err != nil {
@@ -113,7 +111,7 @@ func (d *snapshotDir) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error)
 
 func (d *snapshotDir) path(id string) string { return filepath.Join(d.dir, id+snapshotExt) }
 
-// read reads and checks the snapshot of an id.
+// read reads and verifies a snapshot.
 func (d *snapshotDir) read(id string) (*raft.SnapshotMeta, []byte, error) {
 	data, err := os.ReadFile(d.path(id))
 	if err != nil {
@@ -121,7 +119,7 @@ func (d *snapshotDir) read(id string) (*raft.SnapshotMeta, []byte, error) {
 	}
 	meta, body, err := parseSnapshot(data)
 	if err == nil && meta.ID != id {
-		err = fmt.Errorf("%w: it holds snapshot %s", errDamaged, meta.ID)
+		err = fmt.Errorf("%w: it holds snapshot %s", errCorrupt, meta.ID)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("snapshot %s: %w", d.path(id), err)
@@ -133,18 +131,18 @@ func (d *snapshotDir) read(id string) (*raft.SnapshotMeta, []byte, error) {
 func parseSnapshot(data []byte) (*raft.SnapshotMeta, []byte, error) {
 	head := len(snapshotMagic) + 4
 	if len(data) < head+sha256.Size {
-		return nil, nil, fmt.Errorf("%w: %d bytes, want at least %d", errDamaged, len(data), head+sha256.Size)
+		return nil, nil, fmt.Errorf("%w: %d bytes, want at least %d", errCorrupt, len(data), head+sha256.Size)
 	}
 	content, sum := data[:len(data)-sha256.Size], data[len(data)-sha256.Size:]
 	if got := sha256.Sum256(content); !bytes.Equal(got[:], sum) {
-		return nil, nil, fmt.Errorf("%w: %d bytes have digest %x, want %x", errDamaged, len(content), got[:6], sum[:6])
+		return nil, nil, fmt.Errorf("%w: %d bytes have digest %x, want %x", errCorrupt, len(content), got[:6], sum[:6])
 	}
 	if string(content[:len(snapshotMagic)]) != snapshotMagic {
 		return nil, nil, fmt.Errorf("starts with %q, want %q", content[:len(snapshotMagic)], snapshotMagic)
 	}
 	n := uint64(binary.LittleEndian.Uint32(content[len(snapshotMagic):]))
 	if n > uint64(len(content)-head) {
-		return nil, nil, fmt.Errorf("%w: %d bytes of metadata in a file of %d", errDamaged, n, len(data))
+		return nil, nil, fmt.Errorf("%w: %d bytes of metadata in a file of %d", errCorrupt, n, len(data))
 	}
 	meta := new(raft.SnapshotMeta)
 	if err := json.Unmarshal(content[head:head+int(n)], meta); err != nil {
@@ -153,13 +151,12 @@ func parseSnapshot(data []byte) (*raft.SnapshotMeta, []byte, error) {
 	return meta, content[head+int(n):], nil
 }
 
-// snapshotSink collects a snapshot in memory; Close writes it to disk. One goroutine of raft's uses
-// it.
+// snapshotSink buffers a snapshot in memory until Close. It is not safe for concurrent use.
 type snapshotSink struct {
 	dir  *snapshotDir
 	meta raft.SnapshotMeta
 	body bytes.Buffer
-	done bool // closed or cancelled
+	done bool // done is set by Close and Cancel.
 }
 
 // ID implements raft.SnapshotSink.
@@ -196,7 +193,7 @@ func (s *snapshotSink) Close() error {
 // Cancel implements raft.SnapshotSink.
 func (s *snapshotSink) Cancel() error { s.done = true; return nil }
 
-// reap removes all but the newest of the good snapshots.
+// reap removes all but the newest keptSnapshots valid snapshots.
 func (d *snapshotDir) reap() error {
 	list, _, err := d.all()
 	if err != nil {

@@ -8,30 +8,29 @@ import (
 )
 
 const (
-	// snapshotThreshold is the number of entries after a snapshot at which the next one is taken. A
-	// snapshot replaces the log entries before it: with the whole trainer state in each entry (135
-	// KB for T5-Large), 256 entries bound the log at some 40 MB.
+	// snapshotThreshold is the number of entries between snapshots. With T5-Large's 135 KB state in
+	// each entry, it limits the log to about 40 MB.
 	snapshotThreshold = 256
 	trailingLogs      = 64
 	snapshotInterval  = 5 * time.Second
-	// keptSnapshots is how many snapshots stay on disk: the second serves if the newest is damaged.
+	// keptSnapshots is the number of snapshots retained. The second is a fallback if the newest is
+	// corrupt.
 	keptSnapshots = 2
 )
 
-// Storage is what a replica writes to. The zero value means bolt and files in the data directory.
+// Storage overrides a replica's stores. The zero value uses files in the state directory.
 type Storage struct {
-	Log       LogStore           // the raft log with its votes; the replica closes it
-	Snapshots raft.SnapshotStore // of the state machine
+	Log       LogStore // The replica closes Log.
+	Snapshots raft.SnapshotStore
 	Compact   Compaction
 }
 
-// Compaction is when a snapshot replaces entries of the log. The zero value means 256 entries, 64
-// trailing ones, and 5 seconds.
+// Compaction configures log compaction. The zero value selects a threshold of 256, 64 trailing
+// entries and an interval of 5 seconds.
 type Compaction struct {
-	// Threshold is the number of entries after a snapshot at which the next one is taken.
+	// Threshold is the number of entries between snapshots.
 	Threshold uint64
-	// Trailing is the number of entries that stay in the log beside a snapshot, for followers that
-	// are a little behind.
+	// Trailing is the number of entries retained after a snapshot for lagging followers.
 	Trailing uint64
 	// Interval is the shortest time between two checks of the log's length; the longest is twice
 	// that.
@@ -46,8 +45,7 @@ func (c Compaction) apply(conf *raft.Config) {
 	}
 }
 
-// LogStore is raft's log and stable store in one. What a call has written survives a crash once the
-// call has returned nil.
+// LogStore combines raft's log and stable store. A write must be durable when it returns nil.
 type LogStore interface {
 	raft.LogStore
 	raft.StableStore

@@ -17,35 +17,33 @@ import (
 )
 
 const (
-	// maxUngreeted bounds the connections to the raft port on which no greeting has come yet.
-	maxUngreeted = 64
-	// maxRaftRequest bounds what a peer may send before it waits for an answer: a few appends, or a
-	// snapshot.
+	// maxPendingConns limits the raft connections that have not completed the handshake.
+	maxPendingConns = 64
+	// maxRaftRequest limits the bytes that a peer may send before it reads a response.
 	maxRaftRequest = maxSnapshot + 64<<20
 )
 
 // DialFunc connects to another replica's address.
 type DialFunc = dial.Func
 
-// raftStream is raft's StreamLayer over a listener and a dialer of the caller's, which may be TLS.
-// Its addresses are the replicas' ids. It owns every connection: Close closes them all, so that no
-// goroutine of raft's waits for a peer.
+// raftStream implements raft.StreamLayer over the caller's listener and dialer, using replica IDs
+// as addresses. Close closes every connection so that no raft goroutine stays blocked on a peer.
 type raftStream struct {
 	net.Listener
-	id     raftAddr
-	dial   DialFunc
-	book   *peerBook
-	hello  func(to raft.ServerID) *hello // the greeting to a replica
-	judge  func(*hello) *answer          // the answer to one
-	logger *slog.Logger
+	id          raftAddr
+	dial        DialFunc
+	book        *peerBook
+	hello       func(to raft.ServerID) *hello
+	handleHello func(*hello) *helloResponse
+	logger      *slog.Logger
 
-	mu      sync.Mutex // guards the fields below
+	mu      sync.Mutex // mu guards the fields below.
 	conns   map[*raftConn]struct{}
 	closed  bool
-	refused connlimit.LogLimiter // greetings
+	refused connlimit.LogLimiter
 }
 
-// raftAddr is a replica's id in the place of its address.
+// raftAddr is a replica ID used as a net.Addr.
 type raftAddr string
 
 func (raftAddr) Network() string  { return "tcp" }
@@ -54,18 +52,18 @@ func (a raftAddr) String() string { return string(a) }
 func newRaftStream(n *Node, rep *Replication) *raftStream {
 	s := &raftStream{
 		Listener: connlimit.Listen(rep.Listener, connlimit.Options{
-			MaxPending:       maxUngreeted,
-			HandshakeTimeout: 2 * greetingTimeout,
-			ReadBuffer:       4 << 10, // raft has a buffer of its own
+			MaxPending:       maxPendingConns,
+			HandshakeTimeout: 2 * handshakeTimeout,
+			ReadBuffer:       4 << 10, // raft adds its own buffer.
 			Logger:           n.logger,
 		}),
-		id:     raftAddr(n.id),
-		dial:   rep.Dial,
-		book:   n.book,
-		hello:  n.hello,
-		judge:  n.judge,
-		logger: n.logger,
-		conns:  map[*raftConn]struct{}{},
+		id:          raftAddr(n.id),
+		dial:        rep.Dial,
+		book:        n.book,
+		hello:       n.hello,
+		handleHello: n.handleHello,
+		logger:      n.logger,
+		conns:       map[*raftConn]struct{}{},
 	}
 	if s.dial == nil {
 		s.dial = dial.Dialer{}.Dial
@@ -76,17 +74,17 @@ func newRaftStream(n *Node, rep *Replication) *raftStream {
 // Addr implements net.Listener.
 func (s *raftStream) Addr() net.Addr { return s.id }
 
-// Accept implements net.Listener. It does not wait for the greeting, which the connection's first
-// Read checks, so that a silent stranger holds up nobody.
+// Accept implements net.Listener. The handshake is deferred to the first Read so that an idle
+// client cannot block other connections.
 func (s *raftStream) Accept() (net.Conn, error) {
 	c, err := s.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return s.register(&raftConn{Conn: c, stream: s, awaitsGreeting: true})
+	return s.register(&raftConn{Conn: c, stream: s, awaitsHandshake: true})
 }
 
-// logRefused logs why a greeting was refused, if it is time for a line.
+// logRefused logs a rejected handshake, subject to rate limiting.
 func (s *raftStream) logRefused(from net.Addr, reason error) {
 	s.mu.Lock()
 	refused := s.refused.Add()
@@ -108,22 +106,22 @@ func (s *raftStream) Dial(id raft.ServerAddress, timeout time.Duration) (net.Con
 	return s.register(&raftConn{Conn: c, stream: s})
 }
 
-// connect connects to a replica at the first of its addresses where it answers the greeting. The
-// error names each address with its reason; it wraps a *refusedError if the replica was there and
-// refuses. ctx has a deadline.
-func (s *raftStream) connect(ctx context.Context, id raft.ServerID) (net.Conn, *answer, error) {
+// connect tries a replica's addresses until a handshake succeeds. The error lists each address's
+// failure and wraps a *refusedError if the replica rejected the handshake. ctx must have a
+// deadline.
+func (s *raftStream) connect(ctx context.Context, id raft.ServerID) (net.Conn, *helloResponse, error) {
 	addrs := s.book.get(id).addrs
 	if len(addrs) == 0 {
 		return nil, nil, fmt.Errorf("no address of replica %s is known", id)
 	}
 	var failed error
 	for i, addr := range addrs {
-		// What time is left is for this address and those after it.
+		// Divide the remaining time among the remaining addresses.
 		deadline, _ := ctx.Deadline()
 		deadline = time.Now().Add(time.Until(deadline) / time.Duration(len(addrs)-i))
 		c, a, err := s.connectTo(ctx, id, addr, deadline)
 		if err == nil {
-			s.book.found(id, addr)
+			s.book.prefer(id, addr)
 			return c, a, nil
 		}
 		failed = errors.Join(failed, fmt.Errorf("%s: %w", addr, err))
@@ -134,21 +132,22 @@ func (s *raftStream) connect(ctx context.Context, id raft.ServerID) (net.Conn, *
 // connectTo connects to a replica at one address.
 func (s *raftStream) connectTo(
 	ctx context.Context, id raft.ServerID, addr string, deadline time.Time,
-) (net.Conn, *answer, error) {
+) (net.Conn, *helloResponse, error) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	c, err := s.dial(ctx, addr)
 	if err != nil {
 		return nil, nil, err
 	}
-	a, err := greet(c, s.hello(id), deadline)
+	a, err := handshake(c, s.hello(id), deadline)
 	if err != nil {
 		return nil, nil, errors.Join(err, c.Close())
 	}
 	return c, a, nil
 }
 
-// register makes Close close the connection, or closes it if that is over.
+// register tracks a connection for Close. If the stream is already closed, it closes the
+// connection.
 func (s *raftStream) register(c *raftConn) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -168,7 +167,7 @@ func (s *raftStream) Close() error {
 	s.mu.Unlock()
 	err := s.Listener.Close()
 	for c := range conns {
-		_ = c.Conn.Close() // what it was sending is lost either way
+		_ = c.Conn.Close() // Unsent data is lost in any case.
 	}
 	if errors.Is(err, net.ErrClosed) {
 		return nil
@@ -181,22 +180,22 @@ type raftConn struct {
 	net.Conn
 	stream *raftStream
 
-	awaitsGreeting bool // the next Read has to check the greeting; only Read uses it
+	awaitsHandshake bool // Only Read accesses awaitsHandshake.
 
 	mu   sync.Mutex
-	read int // bytes since the last write; under mu
+	read int // read counts the bytes since the last write. It is guarded by mu.
 }
 
 // Read implements net.Conn.
 func (c *raftConn) Read(p []byte) (int, error) {
-	if c.awaitsGreeting {
-		if err := c.takeGreeting(); errors.Is(err, errAsked) {
+	if c.awaitsHandshake {
+		if err := c.acceptHandshake(); errors.Is(err, errProbe) {
 			return 0, io.EOF
 		} else if err != nil {
 			c.stream.logRefused(c.RemoteAddr(), err)
 			return 0, err
 		}
-		c.awaitsGreeting = false
+		c.awaitsHandshake = false
 		connlimit.Admit(c.RemoteAddr())
 	}
 	n, err := c.Conn.Read(p)
@@ -205,34 +204,35 @@ func (c *raftConn) Read(p []byte) (int, error) {
 	read := c.read
 	c.mu.Unlock()
 	if read > maxRaftRequest {
-		return 0, fmt.Errorf("replica at %s sent %d bytes without waiting for an answer, want at most %d",
+		return 0, fmt.Errorf("replica at %s sent %d bytes without waiting for a response, want at most %d",
 			c.RemoteAddr(), read, maxRaftRequest)
 	}
 	return n, err
 }
 
-// errAsked ends the connection of a replica that wanted the answer only.
-var errAsked = errors.New("the replica only asked")
+// errProbe ends a connection that was opened only for a probe.
+var errProbe = errors.New("connection was a probe")
 
-// takeGreeting reads the peer's greeting and answers it. A stranger gets no answer.
-func (c *raftConn) takeGreeting() error {
-	if err := c.Conn.SetDeadline(time.Now().Add(greetingTimeout)); err != nil {
+// acceptHandshake performs the server side of the handshake. A client that is not a replica gets no
+// response.
+func (c *raftConn) acceptHandshake() error {
+	if err := c.Conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return err
 	}
 	h, err := readHello(c.Conn)
 	if errors.Is(err, errOtherVersion) {
-		_, werr := c.Conn.Write(frame(nil, &answer{Replica: string(c.stream.id), Refusal: err.Error()}))
+		_, werr := c.Conn.Write(frame(nil, &helloResponse{Replica: string(c.stream.id), Refusal: err.Error()}))
 		return errors.Join(err, werr)
 	} else if err != nil {
 		return err
 	}
-	a := c.stream.judge(h)
+	a := c.stream.handleHello(h)
 	_, err = c.Conn.Write(frame(nil, a))
 	switch {
 	case err != nil:
-		return fmt.Errorf("answer replica %s: %w", h.From, err)
+		return fmt.Errorf("respond to replica %s: %w", h.From, err)
 	case h.Cluster == "":
-		return errAsked
+		return errProbe
 	case a.Refusal != "":
 		return fmt.Errorf("replica %s: %w", h.From, &refusedError{*a})
 	}

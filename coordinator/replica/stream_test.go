@@ -31,7 +31,7 @@ func TestStrangerOnTheRaftPort(t *testing.T) {
 	}
 	defer n.Stop()
 	replicatest.AwaitLeadership(t, n)
-	for name, say := range map[string]struct{ sent, answer string }{
+	for name, say := range map[string]struct{ sent, helloResponse string }{
 		"web":     {"GET / HTTP/1.1\r\n\r\n", ""},
 		"newer":   {"dptraft\x09", "the replica speaks protocol 9"},
 		"garbage": {replica.Greeting + strings.Repeat("\xff", 4096), ""},
@@ -47,9 +47,9 @@ func TestStrangerOnTheRaftPort(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := io.ReadAll(c)
-		if errors.Is(err, os.ErrDeadlineExceeded) || (len(got) > 0) != (say.answer != "") ||
-			!strings.Contains(string(got), say.answer) {
-			t.Errorf("%s: answered %q, %v; want %q and the connection closed", name, got, err, say.answer)
+		if errors.Is(err, os.ErrDeadlineExceeded) || (len(got) > 0) != (say.helloResponse != "") ||
+			!strings.Contains(string(got), say.helloResponse) {
+			t.Errorf("%s: answered %q, %v; want %q and the connection closed", name, got, err, say.helloResponse)
 		}
 		c.Close()
 	}

@@ -7,19 +7,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A follower that is far behind gets the leader's snapshot. raft 1.7 keeps the follower's old
-// entries beside it, although they may never have been committed, and a gap follows them. As a
-// leader, the replica would pass them on. The Raft paper (section 7) discards them unless the log
-// has the snapshot's last entry, and so does supersedingSnapshots.
+// When a follower installs a snapshot, raft 1.7 keeps its old and possibly uncommitted entries,
+// followed by a gap, and would replicate them as leader. The Raft paper (section 7) discards them
+// unless the log contains the snapshot's last entry. supersedingSnapshots implements that rule.
 
 // supersedingSnapshots is a store that removes the entries which a snapshot supersedes.
 type supersedingSnapshots struct {
 	raft.SnapshotStore
 	logs raft.LogStore
-	fail func(error) // ends the replica
+	fail func(error) // fail stops the replica.
 }
 
-// newSupersedingSnapshots also completes a removal that a crash has prevented.
+// newSupersedingSnapshots wraps store and completes any removal that a crash interrupted.
 func newSupersedingSnapshots(
 	store raft.SnapshotStore, logs raft.LogStore, fail func(error),
 ) (*supersedingSnapshots, error) {
@@ -31,7 +30,7 @@ func newSupersedingSnapshots(
 	return s, s.supersede(list[0].Index, list[0].Term)
 }
 
-// supersede removes the entries up to a snapshot's last one, unless the log has that very entry.
+// supersede removes the entries up to index, unless the log has that entry with the same term.
 func (s *supersedingSnapshots) supersede(index, term uint64) error {
 	first, err := s.logs.FirstIndex()
 	if err != nil || first == 0 || first > index {
@@ -65,8 +64,8 @@ type supersedingSink struct {
 	index, term uint64
 }
 
-// Close implements raft.SnapshotSink. A failure ends the replica, as that of any write does: raft
-// would only try again, while the replica falls behind or its log grows.
+// Close implements raft.SnapshotSink. A failure stops the replica, because raft would retry
+// indefinitely while the log grows.
 func (s *supersedingSink) Close() error {
 	if err := s.SnapshotSink.Close(); err != nil {
 		s.store.fail(fmt.Errorf("store a snapshot: %w", err))

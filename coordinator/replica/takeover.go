@@ -14,38 +14,37 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// takeOver makes one replica the only member of a log, with all entries that the log holds: what a
-// majority had committed and this log lacks is lost, and what it holds uncommitted is committed.
-// raft does not run meanwhile.
+// takeOver makes self the only member of the cluster and commits every entry in its log. Committed
+// entries that this log lacks are lost. raft must not be running.
 func takeOver(conf *raft.Config, log *checkedLog, snapshots raft.SnapshotStore, self raft.Server) error {
 	_, transport := raft.NewInmemTransport(self.Address)
 	machine := newMachine(func(error) {})
 	only := raft.Configuration{Servers: []raft.Server{self}}
 	if err := raft.RecoverCluster(conf, machine, log, log, snapshots, transport, only); err != nil {
-		return fmt.Errorf("make replica %s the only one of its log: %w", self.ID, err)
+		return fmt.Errorf("make replica %s the only member: %w", self.ID, err)
 	}
 	return machine.err()
 }
 
-// Recovered is what Recover has found in a log.
+// Recovered describes the log that Recover converted.
 type Recovered struct {
-	Replica string   // whose log it was
-	JobID   string   // "" before any job
-	Step    ids.Step // the last step that the log holds
-	Total   ids.Step // of the job
+	Replica string   // Replica is the ID of the log's previous owner.
+	JobID   string   // JobID is empty if no job has started.
+	Step    ids.Step // Step is the last step in the log.
+	Total   ids.Step // Total is the job's total number of steps.
 }
 
-// Recover makes the log in dir, one of several replicas', that of a coordinator which is alone, for
-// when a majority of them is lost for good. The log becomes one of a new cluster, so that a replica
-// that turns up again is refused. No coordinator may use dir.
+// Recover converts a replica's state directory to that of a standalone coordinator after the
+// permanent loss of a majority. It assigns a new cluster ID so that old replicas are rejected. dir
+// must not be in use.
 func Recover(dir string, logger *slog.Logger) (r Recovered, err error) {
 	path := filepath.Join(dir, "raft.db")
 	if _, err := os.Stat(path); err != nil {
-		return r, fmt.Errorf("data directory %s: found no log, want that of a replica: %w", dir, err)
+		return r, fmt.Errorf("state directory %s: found no raft log: %w", dir, err)
 	}
 	store, err := openBolt(path)
 	if err != nil {
-		return r, fmt.Errorf("data directory %s: %w", dir, err)
+		return r, fmt.Errorf("state directory %s: %w", dir, err)
 	}
 	log := &checkedLog{path: path, store: store, fail: func(error) {}}
 	defer func() { err = errors.Join(err, log.close()) }()
@@ -63,11 +62,11 @@ func Recover(dir string, logger *slog.Logger) (r Recovered, err error) {
 	r.Replica = i.Replica
 
 	conf := raft.DefaultConfig()
-	conf.Logger, conf.LocalID = hclogTo(logger), aloneID
-	if err := takeOver(conf, log, snapshots, raft.Server{ID: aloneID, Address: aloneID}); err != nil {
-		return r, fmt.Errorf("data directory %s: %w", dir, err)
+	conf.Logger, conf.LocalID = hclogTo(logger), standaloneID
+	if err := takeOver(conf, log, snapshots, raft.Server{ID: standaloneID, Address: standaloneID}); err != nil {
+		return r, fmt.Errorf("state directory %s: %w", dir, err)
 	}
-	alone := &identity{Replica: aloneID, Incarnation: rand.Text(), Cluster: rand.Text()}
+	alone := &identity{Replica: standaloneID, Incarnation: rand.Text(), Cluster: rand.Text()}
 	if err := alone.save(log); err != nil {
 		return r, err
 	}
@@ -75,7 +74,7 @@ func Recover(dir string, logger *slog.Logger) (r Recovered, err error) {
 	// The snapshot that takeOver has written holds everything.
 	list, err := snapshots.List()
 	if err != nil || len(list) == 0 {
-		return r, errors.Join(err, fmt.Errorf("data directory %s: found no snapshot after the recovery", dir))
+		return r, errors.Join(err, fmt.Errorf("state directory %s: found no snapshot after the recovery", dir))
 	}
 	_, data, err := snapshots.read(list[0].ID)
 	if err != nil {

@@ -9,20 +9,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxTermJump bounds how far ahead of this replica's term another's may be. Replicas ask before
-// they stand for election, so that terms grow with elections and not with time: a jump beyond that
-// is no replica's, and the last possible term would end all elections.
+// maxTermJump limits how far a message's term may exceed the local one. With pre-vote, terms grow
+// only through elections, so a larger jump is invalid. Accepting the maximum term would prevent all
+// further elections.
 const maxTermJump = 1 << 32
 
-// transport is raft's network transport, with these differences: the book says where a replica is,
-// messages of an absurd term are refused, raft does not get again what it has applied, and the
-// replica can send messages to its own raft.
+// transport wraps raft's network transport. It resolves addresses through the peer book, rejects
+// implausible terms, filters out applied entries, and can inject messages into the local raft node.
 type transport struct {
 	*raft.NetworkTransport
 	book    *peerBook
-	node    *Node // its raft is valid once it has started
+	node    *Node // node.raft is valid once node.started is closed.
 	rpcs    chan raft.RPC
-	appends atomic.Uint64 // numbers the appends and heartbeats that this replica sends
+	appends atomic.Uint64 // appends is the sequence number of the last append or heartbeat sent.
 
 	closing   sync.Once
 	closed    chan struct{}
@@ -93,7 +92,7 @@ func (t *transport) SetHeartbeatHandler(handle func(rpc raft.RPC)) {
 	})
 }
 
-// term is this replica's; 0 before raft has started.
+// term returns the current term, or 0 before raft has started.
 func (t *transport) term() uint64 {
 	select {
 	case <-t.node.started:
@@ -103,7 +102,7 @@ func (t *transport) term() uint64 {
 	}
 }
 
-// refuse answers a message of an absurd term, and reports whether it is one.
+// refuse rejects a message with an implausible term and reports whether it did so.
 func (t *transport) refuse(rpc raft.RPC) bool {
 	var term uint64
 	var response any
@@ -125,11 +124,12 @@ func (t *transport) refuse(rpc raft.RPC) bool {
 	return true
 }
 
-// ownHeader starts the messages that a replica sends to its own raft.
+// ownHeader is the header of injected messages.
 var ownHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
 
-// tell sends a message to this replica's raft, and returns the response; nil once it is closed.
-func (t *transport) tell(message any) any {
+// inject delivers a message to the local raft node and returns the response, or nil if the
+// transport is closed.
+func (t *transport) inject(message any) any {
 	responses := make(chan raft.RPCResponse, 1)
 	select {
 	case t.rpcs <- raft.RPC{Command: message, RespChan: responses}:
@@ -143,18 +143,19 @@ func (t *transport) tell(message any) any {
 	}
 }
 
-// campaign makes raft forget its leader and stand for election at once.
-func (t *transport) campaign() { t.tell(&raft.TimeoutNowRequest{RPCHeader: ownHeader}) }
+// campaign starts an election immediately.
+func (t *transport) campaign() { t.inject(&raft.TimeoutNowRequest{RPCHeader: ownHeader}) }
 
-// appendFirst gives the empty log of a running raft its first entry, and reports whether that is on
-// disk. raft's own BootstrapCluster would never answer if the disk failed.
+// appendFirst appends the first entry to the empty log of a running node and reports whether it is
+// durable. raft's BootstrapCluster would hang if the disk failed.
 func (t *transport) appendFirst(entry *raft.Log) bool {
 	request := &raft.AppendEntriesRequest{RPCHeader: ownHeader, Term: entry.Term, Entries: []*raft.Log{entry}}
-	response, ok := t.tell(request).(*raft.AppendEntriesResponse)
+	response, ok := t.inject(request).(*raft.AppendEntriesResponse)
 	return ok && response.Success
 }
 
-// byID is what stands for the replica's address below raft: raftStream dials it by the book.
+// byID records addr as a candidate and returns the ID, which raftStream resolves through the peer
+// book.
 func (t *transport) byID(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
 	t.book.suggest(id, string(addr))
 	return raft.ServerAddress(id)

@@ -14,17 +14,16 @@ import (
 )
 
 const (
-	// silentWait is how long a replica may be without a leader before it says whom it waits for;
-	// waitingInterval is how often it says so.
+	// silentWait is how long a replica may lack a leader before it logs the reason. The message
+	// repeats every waitingInterval.
 	silentWait      = 5 * time.Second
 	waitingInterval = 30 * time.Second
-	// maxElections is how many elections there may be in a waitingInterval before they are worth a
-	// word.
+	// maxElections is the number of elections per waitingInterval above which a warning is logged.
 	maxElections = 5
 )
 
-// watchLeader says whom this replica waits for, and why each cannot be reached, while it knows of
-// no leader. It ends the replica if the others are of another cluster.
+// watchLeader periodically logs why there is no leader. It stops the replica if a majority belongs
+// to another cluster.
 func (n *Node) watchLeader(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -38,8 +37,8 @@ func (n *Node) watchLeader(ctx context.Context) {
 		}
 		if time.Since(counted) > waitingInterval {
 			if elections := n.Term() - term; elections > maxElections {
-				n.logger.Warn("the replicas elect one leader after another; "+
-					"if machines are busy or links slow, a longer --election-timeout helps",
+				n.logger.Warn("frequent leader elections; increase the election timeout if machines are overloaded "+
+					"or links are slow",
 					"elections", elections, "in", waitingInterval)
 			}
 			counted, term = time.Now(), n.Term()
@@ -54,7 +53,7 @@ func (n *Node) watchLeader(ctx context.Context) {
 			continue
 		}
 		next = time.Now().Add(waitingInterval)
-		others := n.askOthers(ctx)
+		others := n.probePeers(ctx)
 		if ctx.Err() != nil {
 			return
 		}
@@ -72,8 +71,8 @@ func (n *Node) watchLeader(ctx context.Context) {
 	}
 }
 
-// Waiting says whom this replica waits for; "" while it knows a leader, or has looked for one for a
-// few seconds only.
+// Waiting explains why there is no leader. It returns "" if a leader is known or was lost only a
+// few seconds ago.
 func (n *Node) Waiting() string {
 	if text := n.waiting.Load(); text != nil {
 		return *text
@@ -81,30 +80,30 @@ func (n *Node) Waiting() string {
 	return ""
 }
 
-// other is another replica's answer.
-type other struct {
-	id     raft.ServerID
-	addr   string
-	answer *answer // nil if it has not answered
-	err    error   // why it refuses, or why there is no answer
+// probeResult is the outcome of probing a peer.
+type probeResult struct {
+	id       raft.ServerID
+	addr     string
+	response *helloResponse // response is nil if the peer was unreachable.
+	err      error
 }
 
-func (o other) String() string {
+func (o probeResult) String() string {
 	switch {
-	case o.answer == nil:
-		return fmt.Sprintf("%s does not answer: %s", o.id, dial.Reason(o.err))
-	case o.err == nil || o.answer.Refusal == "":
-		return fmt.Sprintf("%s at %s answers", o.id, o.addr)
+	case o.response == nil:
+		return fmt.Sprintf("%s is unreachable: %s", o.id, dial.Reason(o.err))
+	case o.err == nil || o.response.Refusal == "":
+		return fmt.Sprintf("%s at %s is reachable", o.id, o.addr)
 	}
-	return fmt.Sprintf("%s at %s: %s", o.id, o.addr, o.answer.Refusal)
+	return fmt.Sprintf("%s at %s: %s", o.id, o.addr, o.response.Refusal)
 }
 
-// askOthers asks all other replicas of raft's configuration and of --peers at the same time.
-func (n *Node) askOthers(ctx context.Context) []other {
-	var list []other
+// probePeers concurrently probes all other members and configured peers.
+func (n *Node) probePeers(ctx context.Context) []probeResult {
+	var list []probeResult
 	add := func(id raft.ServerID) {
-		if id != n.id && !slices.ContainsFunc(list, func(o other) bool { return o.id == id }) {
-			list = append(list, other{id: id})
+		if id != n.id && !slices.ContainsFunc(list, func(o probeResult) bool { return o.id == id }) {
+			list = append(list, probeResult{id: id})
 		}
 	}
 	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
@@ -114,49 +113,49 @@ func (n *Node) askOthers(ctx context.Context) []other {
 	for _, p := range n.peers {
 		add(raft.ServerID(p.ID))
 	}
-	var asked sync.WaitGroup
+	var probes sync.WaitGroup
 	for i := range list {
-		asked.Go(func() {
+		probes.Go(func() {
 			o := &list[i]
-			o.answer, o.err = n.ask(ctx, o.id)
+			o.response, o.err = n.probe(ctx, o.id)
 			o.addr = n.book.addr(o.id, "")
 		})
 	}
-	asked.Wait()
+	probes.Wait()
 	return list
 }
 
-// waitsFor says what this replica waits for.
-func (n *Node) waitsFor(others []other) string {
+// waitsFor describes the condition that this replica is waiting for.
+func (n *Node) waitsFor(others []probeResult) string {
 	members := n.raft.GetConfiguration().Configuration()
 	switch i := n.identity(); {
 	case i.Cluster != "" && len(members.Servers) > 0 && !contains(members, n.id):
-		return "this replica was removed; to add it again, delete its data directory and start it with --join"
+		return "this replica was removed; to add it again, delete its state directory and restart it in join mode"
 	case i.Cluster != "":
-		return "waiting for a majority of the replicas, which elects a leader"
-	case slices.ContainsFunc(others, func(o other) bool { return o.answer != nil && o.answer.ClusterName != "" }):
-		return "this replica has no log; waiting for the others' leader, which will admit it"
+		return "waiting for a majority of the replicas to elect a leader"
+	case slices.ContainsFunc(others, func(o probeResult) bool { return o.response != nil && o.response.ClusterName != "" }):
+		return "this replica has no log; waiting for the leader to admit it"
 	case len(n.peers) == 1:
-		return fmt.Sprintf("waiting to be added: dpt coord add --id %s --addr %s", n.id, n.addr)
+		return fmt.Sprintf("waiting to be added; run dpt coord add with ID %s and address %s", n.id, n.addr)
 	}
-	return "waiting for all of --peers: a new cluster begins when each has answered that it has no log"
+	return "waiting for all peers to respond before bootstrapping a new cluster"
 }
 
-// checkCluster returns an error if a majority of all replicas is of one other cluster.
-func (n *Node) checkCluster(others []other, all int) error {
+// checkCluster returns an error if a majority of the replicas belongs to one other cluster.
+func (n *Node) checkCluster(others []probeResult, all int) error {
 	own := clusterName(n.identity().Cluster)
 	if own == "" {
 		return nil
 	}
 	count := map[string]int{}
 	for _, o := range others {
-		if o.answer == nil || o.answer.ClusterName == "" || o.answer.ClusterName == own {
+		if o.response == nil || o.response.ClusterName == "" || o.response.ClusterName == own {
 			continue
 		}
-		name := o.answer.ClusterName
+		name := o.response.ClusterName
 		if count[name]++; count[name] > all/2 {
-			return fmt.Errorf("the log of replica %s is of cluster %s, those of the others are of cluster %s: "+
-				"start it with another --data-dir, and the others' leader adds it", n.id, own, name)
+			return fmt.Errorf("replica %s belongs to cluster %s, but the others belong to cluster %s; restart it "+
+				"with an empty state directory to join them", n.id, own, name)
 		}
 	}
 	return nil

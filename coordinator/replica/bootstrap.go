@@ -1,0 +1,228 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/dptune/dpt/internal/injected"
+)
+
+const (
+	// probeTimeout limits a probe of another replica.
+	probeTimeout = 3 * time.Second
+	// bootstrapPause is the initial delay between probe rounds. It doubles up to maxBootstrapPause.
+	bootstrapPause    = 50 * time.Millisecond
+	maxBootstrapPause = time.Second
+)
+
+// A replica with an empty state directory cannot tell a new cluster from a lost disk. It therefore
+// bootstraps only if all configured peers respond and none has a log. Otherwise it neither votes
+// nor acknowledges entries until the existing cluster's leader admits it.
+
+// identity returns a copy of this replica's identity.
+func (n *Node) identity() identity {
+	n.identityMu.Lock()
+	defer n.identityMu.Unlock()
+	return *n.self
+}
+
+// Cluster returns the display name of this replica's cluster, or "" if it has not joined one.
+func (n *Node) Cluster() string { return clusterName(n.identity().Cluster) }
+
+// hello returns the handshake request for a peer.
+func (n *Node) hello(to raft.ServerID) *hello {
+	i, p := n.identity(), n.book.get(to)
+	return &hello{
+		From:           i.Replica,
+		Addr:           n.addr,
+		Incarnation:    i.Incarnation,
+		To:             string(to),
+		Cluster:        i.Cluster,
+		InitialMembers: i.InitialMembers,
+		Admitted:       p.admitted,
+		Since:          p.since,
+	}
+}
+
+// handleHello responds to a peer's handshake. If the peer's cluster lists this replica as an
+// initial or admitted member, this replica joins it.
+func (n *Node) handleHello(h *hello) *helloResponse {
+	// Wait for a join in progress. Reporting an empty log now could bootstrap a second cluster.
+	n.entering <- struct{}{}
+	<-n.entering
+	i, a := n.identity(), &helloResponse{Replica: string(n.id)}
+	if h.To != a.Replica {
+		a.Refusal = fmt.Sprintf("this is replica %s, not %s", a.Replica, h.To)
+		return a
+	}
+	if i.Cluster == "" && h.Cluster != "" {
+		var err error
+		switch {
+		case isInitialMember(h.InitialMembers, i.Replica, i.Incarnation):
+			err = n.enter(identity{Cluster: h.Cluster, InitialMembers: h.InitialMembers})
+		case h.Admitted == i.Incarnation || injected.Enabled(injected.IgnoreLostDisk):
+			err = n.enter(identity{Cluster: h.Cluster, Since: h.Since})
+		}
+		if err != nil {
+			a.Refusal = err.Error()
+			return a
+		}
+		i = n.identity()
+	}
+	a.ClusterName = clusterName(i.Cluster)
+	switch {
+	case i.Cluster == "":
+		a.Incarnation, a.Addr = i.Incarnation, n.addr
+		a.Refusal = fmt.Sprintf("replica %s has no log", i.Replica)
+	case h.Cluster == "":
+		a.Refusal = fmt.Sprintf("replica %s is part of cluster %s", i.Replica, a.ClusterName)
+		if isInitialMember(i.InitialMembers, h.From, h.Incarnation) {
+			a.Cluster, a.InitialMembers = i.Cluster, i.InitialMembers
+		}
+	case h.Cluster != i.Cluster:
+		a.Refusal = fmt.Sprintf("replica %s belongs to cluster %s, but replica %s belongs to cluster %s; give one "+
+			"of them a new state directory", i.Replica, a.ClusterName, h.From, clusterName(h.Cluster))
+	default:
+		n.book.prefer(raft.ServerID(h.From), h.Addr)
+	}
+	return a
+}
+
+// enter joins the cluster that i describes, unless this replica already belongs to one.
+func (n *Node) enter(i identity) error {
+	select {
+	case <-n.started:
+	default:
+		return fmt.Errorf("replica %s is starting", n.id)
+	}
+	n.entering <- struct{}{}
+	defer func() { <-n.entering }()
+	old := n.identity()
+	if old.Cluster != "" {
+		return nil
+	}
+	i.Replica, i.Incarnation = old.Replica, old.Incarnation
+	if err := i.save(n.log); err != nil {
+		return err
+	}
+	n.machine.admittedAfter(i.Since)
+
+	// Write the first entry before publishing the identity, which lets peers' messages through.
+	if len(i.InitialMembers) > 0 {
+		if !n.transport.appendFirst(bootstrapEntry(i.InitialMembers)) {
+			return cmp.Or(n.log.err(), raft.ErrRaftShutdown)
+		}
+	}
+	n.identityMu.Lock()
+	n.self = &i
+	n.identityMu.Unlock()
+	n.logger.Info("replica joined the cluster", "replica", i.Replica, "cluster", clusterName(i.Cluster),
+		"bootstrap", len(i.InitialMembers) > 0)
+	if len(i.InitialMembers) > 0 && i.InitialMembers[0].ID == i.Replica {
+		n.transport.campaign() // A new cluster has no leader to wait for.
+	}
+	return nil
+}
+
+// bootstrapEntry returns the first log entry, as raft.BootstrapCluster would create it. It is
+// identical on all initial members.
+func bootstrapEntry(initial []initialMember) *raft.Log {
+	members := raft.EncodeConfiguration(configuration(initial))
+	return &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: members}
+}
+
+// termKey is the stable store key of raft's current term.
+var termKey = []byte("CurrentTerm")
+
+// completeBootstrap writes an initial member's first term and entry before raft starts, unless the
+// log has entries or a later term. Unlike raft.BootstrapCluster, it recovers from a crash between
+// the two writes.
+func completeBootstrap(log *checkedLog, initial []initialMember) error {
+	last, err := log.LastIndex()
+	if err != nil || last > 0 || len(initial) == 0 {
+		return err
+	}
+	term, err := log.GetUint64(termKey)
+	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		return err
+	}
+	entry := bootstrapEntry(initial)
+	if term > entry.Term || term > 0 && injected.Enabled(injected.SkipBootstrapRecovery) {
+		return nil
+	}
+	if err := log.SetUint64(termKey, entry.Term); err != nil {
+		return err
+	}
+	return log.StoreLog(entry)
+}
+
+// probe performs a handshake with a peer and closes the connection. If the peer rejects the
+// handshake, it returns both the response and an error.
+func (n *Node) probe(ctx context.Context, id raft.ServerID) (*helloResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	c, a, err := n.stream.connect(ctx, id)
+	if refused, ok := errors.AsType[*refusedError](err); ok {
+		return &refused.helloResponse, err
+	} else if err != nil {
+		return nil, err
+	}
+	return a, c.Close()
+}
+
+// bootstrap probes the peers until this replica belongs to a cluster. It creates a new cluster once
+// all peers report that they have no log.
+func (n *Node) bootstrap(ctx context.Context) {
+	var unconfirmed []initialMember // This is the result of the last slow round.
+	for pause := bootstrapPause; ; pause = min(2*pause, maxBootstrapPause) {
+		i := n.identity()
+		if i.Cluster != "" {
+			return
+		}
+		initial := []initialMember{{ID: i.Replica, Addr: n.addr, Incarnation: i.Incarnation}}
+		var bootstrapped *helloResponse
+		began := time.Now()
+		for _, p := range n.peers {
+			if p.ID == i.Replica {
+				continue
+			}
+			switch a, _ := n.probe(ctx, raft.ServerID(p.ID)); {
+			case a == nil:
+			case a.isNew():
+				initial = append(initial, initialMember{ID: a.Replica, Addr: a.Addr, Incarnation: a.Incarnation})
+			case a.Cluster != "":
+				bootstrapped = a
+			}
+		}
+		var err error
+		switch {
+		case bootstrapped != nil:
+			err = n.enter(identity{Cluster: bootstrapped.Cluster, InitialMembers: bootstrapped.InitialMembers})
+		case len(initial) == len(n.peers):
+			slices.SortFunc(initial, func(a, b initialMember) int { return cmp.Compare(a.ID, b.ID) })
+			// Repeat a slow round to confirm it. A peer may have lost its disk since it responded,
+			// and the others would then bootstrap a second cluster with it.
+			if time.Since(began) > bootstrapPause && !slices.Equal(initial, unconfirmed) {
+				unconfirmed = initial
+				continue
+			}
+			err = n.enter(identity{Cluster: clusterOf(initial), InitialMembers: initial})
+		}
+		if err != nil && !deposed(err) {
+			n.fail(fmt.Errorf("bootstrap cluster: %w", err))
+			return
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return
+		}
+	}
+}

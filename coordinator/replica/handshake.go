@@ -1,0 +1,128 @@
+package replica
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+const (
+	// handshakeMagic starts every connection between replicas. Its last byte is the worker protocol
+	// version, because a replica must not become leader if it cannot serve the cluster's workers.
+	handshakeMagic = "dptraft" + string(rune(coordpb.ProtocolVersion))
+	// handshakeTimeout limits the whole handshake.
+	handshakeTimeout = 5 * time.Second
+	// maxHandshake is the size limit of a handshake message in bytes.
+	maxHandshake = 16 << 10
+)
+
+// hello is the handshake request, sent after handshakeMagic. From, Addr and Incarnation describe
+// the sender, and To is the ID of the intended receiver.
+type hello struct {
+	From        string `json:"from"`
+	Addr        string `json:"addr"`
+	Incarnation string `json:"incarnation"`
+	To          string `json:"to"`
+	// Cluster is the sender's cluster ID, or empty if it has none and is only probing.
+	Cluster        string          `json:"cluster,omitempty"`
+	InitialMembers []initialMember `json:"initial_members,omitempty"`
+	// Admitted is the receiver's incarnation that the leader has admitted, if any.
+	Admitted string `json:"admitted,omitempty"`
+	Since    uint64 `json:"since,omitempty"` // Since is the last log index before the admission.
+}
+
+// helloResponse is the handshake response. Raft traffic follows unless Refusal is set.
+type helloResponse struct {
+	Replica string `json:"replica"`
+	Refusal string `json:"refusal,omitempty"`
+	// ClusterName is the display name of the responder's cluster, if it has one.
+	ClusterName string `json:"cluster_name,omitempty"`
+	// Addr and Incarnation are set only by a replica that has no cluster.
+	Addr        string `json:"addr,omitempty"`
+	Incarnation string `json:"incarnation,omitempty"`
+	// Cluster and InitialMembers tell an initial member that the cluster has been bootstrapped.
+	Cluster        string          `json:"cluster,omitempty"`
+	InitialMembers []initialMember `json:"initial_members,omitempty"`
+}
+
+// isNew reports whether the replica has no log and is part of no cluster.
+func (a *helloResponse) isNew() bool { return a.Incarnation != "" }
+
+// refusedError reports a rejected handshake.
+type refusedError struct{ helloResponse }
+
+func (e *refusedError) Error() string { return e.Refusal }
+
+// handshake sends h and reads the response before the deadline.
+func handshake(c net.Conn, h *hello, deadline time.Time) (*helloResponse, error) {
+	if err := c.SetDeadline(deadline); err != nil {
+		return nil, err
+	}
+	if _, err := c.Write(frame([]byte(handshakeMagic), h)); err != nil {
+		return nil, fmt.Errorf("send handshake: %w", err)
+	}
+	a := new(helloResponse)
+	if err := readFrame(c, a); err != nil {
+		return nil, fmt.Errorf("read handshake response: %w", err)
+	}
+	if a.Refusal != "" {
+		return a, &refusedError{*a}
+	}
+	return a, c.SetDeadline(time.Time{})
+}
+
+// errOtherVersion rejects a peer with an incompatible protocol version.
+var errOtherVersion = errors.New("incompatible version")
+
+// readHello reads a handshake request and checks its magic and version.
+func readHello(c net.Conn) (*hello, error) {
+	got := make([]byte, len(handshakeMagic))
+	if n, err := io.ReadFull(c, got); err != nil {
+		return nil, fmt.Errorf("handshake of %d bytes, want %d: %w", n, len(handshakeMagic), err)
+	}
+	last := len(handshakeMagic) - 1
+	switch {
+	case string(got[:last]) != handshakeMagic[:last]:
+		return nil, fmt.Errorf("handshake %q is not from a replica", got)
+	case got[last] != handshakeMagic[last]:
+		return nil, fmt.Errorf("%w: the peer uses protocol %d, this replica uses %d",
+			errOtherVersion, got[last], handshakeMagic[last])
+	}
+	h := new(hello)
+	if err := readFrame(c, h); err != nil {
+		return nil, fmt.Errorf("read handshake: %w", err)
+	}
+	return h, nil
+}
+
+// frame appends message to head as JSON with a 16-bit big-endian length prefix.
+func frame(head []byte, message any) []byte {
+	data, err := json.Marshal(message)
+	if err != nil {
+		panic(fmt.Sprintf("replica: marshal handshake: %v", err))
+	}
+	return append(binary.BigEndian.AppendUint16(head, uint16(len(data))), data...)
+}
+
+// readFrame decodes a message written by frame.
+func readFrame(r io.Reader, message any) error {
+	var size [2]byte
+	if _, err := io.ReadFull(r, size[:]); err != nil {
+		return err
+	}
+	n := binary.BigEndian.Uint16(size[:])
+	if n > maxHandshake {
+		return fmt.Errorf("%d bytes, want at most %d", n, maxHandshake)
+	}
+	data := make([]byte, n)
+	if _, err := io.ReadFull(r, data); err != nil {
+		return err
+	}
+	return json.Unmarshal(data, message)
+}
