@@ -1,7 +1,9 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -10,11 +12,13 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dptune/dpt/coordinator/blobs"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
@@ -84,6 +88,58 @@ type Config struct {
 	Mark    func(point string) // called at the points that Marks names
 	// FindData returns the directory of a queued job's data on this replica's machine.
 	FindData func(data string) (dir string)
+}
+
+// Defaults for the timeouts in [Config].
+const (
+	DefaultHeartbeatTimeout = 5 * time.Second
+	DefaultStepTimeout      = 10 * time.Minute
+)
+
+// setDefaults replaces zero values with their defaults and validates the result.
+func (c *Config) setDefaults() error {
+	c.MinNodes = cmp.Or(c.MinNodes, 1)
+	c.Nodes = cmp.Or(c.Nodes, c.MinNodes)
+	c.CommitEvery = max(1, c.CommitEvery)
+	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, DefaultHeartbeatTimeout)
+	c.StepTimeout = cmp.Or(c.StepTimeout, DefaultStepTimeout)
+	c.StateDir = cmp.Or(c.StateDir, filepath.Join(c.Out, "state"))
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	if c.Credentials == nil {
+		c.Credentials = insecure.NewCredentials()
+	}
+	if c.Roles.Roleless == nil {
+		c.Roles = roles.Default
+	}
+	switch {
+	case c.Listener == nil:
+		return errors.New("coordinator: Config.Listener is required")
+	case c.Replication != nil && c.Replication.Listener == nil:
+		return errors.New("coordinator: Config.Replication.Listener is required")
+	case c.Out == "":
+		return errors.New("coordinator: Config.Out is required")
+	case c.MinNodes < 1 || c.Nodes < c.MinNodes:
+		return fmt.Errorf("got a minimum of %d workers, want 1 to the initial count of %d", c.MinNodes, c.Nodes)
+	case c.HeartbeatTimeout < 5*time.Millisecond || c.StepTimeout < time.Millisecond:
+		return fmt.Errorf("got heartbeat timeout %v and step timeout %v, want at least 5ms and 1ms",
+			c.HeartbeatTimeout, c.StepTimeout)
+	case c.CommitWindow < 0:
+		return fmt.Errorf("got a commit window of %d steps, want at least 0", c.CommitWindow)
+	case !(c.Audit >= 0 && c.Audit <= 1):
+		return fmt.Errorf("got an audit fraction of %v, want 0 to 1", c.Audit)
+	}
+	return nil
+}
+
+// HalfPlan is the crash point at which half of the workers have been sent a step's plan.
+const HalfPlan = leader.HalfPlan
+
+// Marks returns the crash points passed to Config.Mark, in the order in which a job reaches them.
+func Marks() []string {
+	return []string{
+		leader.BeforePropose, leader.AfterPropose, leader.AfterCommit, leader.HalfGeneration, leader.HalfPlan,
+		outputs.BeforeOutput, outputs.AfterOutput, outputs.BeforePrompts, outputs.AfterPrompts,
+	}
 }
 
 // Storage is what a replica keeps: the raft log with its votes and the snapshots, and the large

@@ -66,7 +66,7 @@ func (p *process) state() ReplicaState {
 		ID:        n.ID(),
 		Leads:     n.IsLeader(),
 		Unapplied: n.Unapplied(),
-		Ready:     int(p.service.readyWorkers.Load()),
+		Ready:     int(p.status.ReadyWorkers.Load()),
 		Jobs:      map[fsm.Status]int{},
 	}
 	s.Leader, _ = n.Leader()
@@ -85,9 +85,7 @@ func (p *process) state() ReplicaState {
 		generation, members := m.Generation()
 		s.Generation, s.Workers = generation, len(members)
 		s.Step, s.TotalSteps, s.Best = m.Step(), m.TotalSteps(), m.Best()
-		if s.Job = m.Request().Name; s.Job == "" {
-			s.Job = m.JobID()
-		}
+		s.Job = m.Request().Name
 		if recent := m.Recent(); len(recent) > 0 {
 			last := recent[len(recent)-1]
 			s.Last = &last
@@ -100,8 +98,7 @@ func (p *process) state() ReplicaState {
 		for _, e := range m.Ended() {
 			s.Jobs[e.Status]++
 		}
-		// A job that came by no queue stands nowhere else once it is over.
-		if m.Started() && (m.Status() == fsm.Running || m.Request().Name == "") {
+		if m.Status() == fsm.Running {
 			s.Jobs[m.Status()]++
 		}
 	})

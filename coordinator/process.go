@@ -8,18 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/keepalive"
-
 	"github.com/dptune/dpt/coordinator/blobsync"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/internal/server"
+	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/modelfiles"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
-	"github.com/dptune/dpt/coordinator/roles"
 	"github.com/dptune/dpt/internal/connlimit"
 	"github.com/dptune/dpt/internal/dial"
 )
@@ -28,19 +24,21 @@ import (
 type LoadError struct{ Err error }
 
 func (e *LoadError) Error() string { return e.Err.Error() }
+
 func (e *LoadError) Unwrap() error { return e.Err }
 
 // Run takes part in the job until it is finished, ctx is cancelled (a *StoppedError), it has failed
 // for good (a *FailedError), it cannot be loaded (a *LoadError), this replica cannot go on or,
 // where it leads, the job cannot. It closes the listeners.
 func Run(ctx context.Context, cfg Config) (*Result, error) {
-	defer cfg.Listener.Close()
-	if r := cfg.Replication; r != nil {
+	if cfg.Listener != nil {
+		defer cfg.Listener.Close()
+	}
+	if r := cfg.Replication; r != nil && r.Listener != nil {
 		defer r.Listener.Close()
 	}
-	if cfg.MinNodes < 1 || cfg.Nodes < cfg.MinNodes {
-		return nil, fmt.Errorf("%d workers to start and at least %d to go on, want 1 <= min-nodes <= nodes",
-			cfg.Nodes, cfg.MinNodes)
+	if err := cfg.setDefaults(); err != nil {
+		return nil, err
 	}
 	p, err := open(&cfg)
 	if err != nil {
@@ -60,47 +58,49 @@ var (
 	errRemoved = errors.New("this replica was removed from the coordinator; the others go on without it")
 )
 
+const (
+	// After the standalone job ends, a replica polls for up to lingerTimeout until the others have
+	// written their outputs too.
+	lingerTimeout, lingerPoll = 10 * time.Second, 100 * time.Millisecond
+	// reportTimeout bounds a follower's report to the leader that it has finished.
+	reportTimeout = time.Second
+	// brokenGrace bounds the wait for the event loop to stop after a disk failure.
+	brokenGrace = 3 * time.Second
+	// superviseInterval is how often a replica checks whether raft has shut down.
+	superviseInterval = 500 * time.Millisecond
+)
+
 // process is one replica of the coordinator at work.
 type process struct {
-	cfg      *Config
-	job      *job.Job          // nil where jobs come by the queue
-	cache    *job.Cache        // of the queue's jobs; nil where there is one job
-	recorder *outputs.Recorder // of job; nil where jobs come by the queue
-	node     *replica.Node
-	blobs    *blobsync.Sync
-	service  *service
-	leader   leaderLink
+	cfg        *Config
+	jobs       outputs.JobLoader
+	standalone *standaloneJob // Nil in queue mode.
+	node       *replica.Node
+	blobs      *blobsync.Sync
+	server     *server.Server
+	status     statuscache.Cache
+	settled    outputs.Settled
 }
 
 // open loads the job, if it is one, and opens this replica's data directory. It completes cfg.
 func open(cfg *Config) (*process, error) {
-	if cfg.StateDir == "" {
-		cfg.StateDir = filepath.Join(cfg.Out, "state")
-	}
-	if cfg.Credentials == nil {
-		cfg.Credentials = insecure.NewCredentials()
-	}
-	if cfg.Roles.Roleless == nil {
-		cfg.Roles = roles.Default
-	}
-	cfg.CommitEvery = max(1, cfg.CommitEvery)
-
 	p := &process{cfg: cfg}
-	p.leader.process = p
 	stateSize := queuedStateSize
 	if cfg.Queue {
-		p.cache = &job.Cache{
+		p.jobs = &job.Cache{
 			Logger:    cfg.Logger,
 			CrashLog:  filepath.Join(cfg.StateDir, "loading.json"),
 			FindModel: cfg.FindModel,
 			FindData:  cfg.FindData,
 		}
 	} else {
-		var err error
-		if p.job, err = job.Load(cfg.Settings, cfg.Logger); err != nil {
+		j, err := job.Load(cfg.Settings, cfg.Logger)
+		if err != nil {
 			return nil, &LoadError{err}
 		}
-		stateSize = min(p.job.Spec.StateSize(), cfg.Storage.inline())
+		p.standalone = &standaloneJob{job: j, newID: j.ID, recording: make(chan struct{})}
+		p.jobs = p.standalone
+		stateSize = min(j.Spec.StateSize(), cfg.Storage.inline())
 	}
 	// The log comes first: it refuses a directory that another process has open.
 	var err error
@@ -117,20 +117,22 @@ func open(cfg *Config) (*process, error) {
 		Blobs:      store,
 		Dir:        cfg.blobDir(),
 		WorkerAddr: cfg.workerAddr(),
-		Queue:      cfg.Queue,
-		LoadedJob:  p.loadedJob,
+		LoadedJob:  p.jobs.Loaded,
 		Dial:       cfg.dialReplica,
 		Introduced: connlimit.AdmitCaller,
 		Silence:    cfg.HeartbeatTimeout,
 		Logger:     cfg.Logger,
 	})
-	p.service = newService(p.node, p.blobs, cfg)
+	var reserved string
 	if rel, err := filepath.Rel(cfg.Out, cfg.StateDir); err == nil && filepath.IsLocal(rel) {
-		p.service.reserved, _, _ = strings.Cut(filepath.ToSlash(rel), "/")
+		reserved, _, _ = strings.Cut(filepath.ToSlash(rel), "/")
 	}
-	if !cfg.Queue {
-		p.recorder = outputs.NewRecorder(p.outputs(), p.job)
-	}
+	p.server = server.New(server.Options{
+		Node: p.node, Blobs: p.blobs, Status: &p.status, Settled: &p.settled, Logger: cfg.Logger,
+		LoadedJob: p.jobs.Loaded, Dial: cfg.dialReplica, ReservedName: reserved,
+		Queue: cfg.Queue, Out: cfg.Out, Version: cfg.Version, FindData: cfg.FindData,
+		Credentials: cfg.Credentials, Roles: cfg.Roles, HeartbeatTimeout: cfg.HeartbeatTimeout,
+	})
 	if cfg.Observer.Opened != nil {
 		cfg.Observer.Opened(p.state)
 	}
@@ -146,24 +148,16 @@ func (p *process) outputs() outputs.Options {
 		StateDir:     p.cfg.StateDir,
 		Queue:        p.cfg.Queue,
 		LogExamples:  p.cfg.LogExamples,
-		Settled:      &p.service.settled,
+		Settled:      &p.settled,
 		Overwrite:    p.cfg.Overwrite,
 		Version:      p.cfg.Version,
 		Flags:        p.cfg.Flags,
-		OnStart:      p.cfg.Observer.JobStarted,
+		OnStart:      p.onJobStarted,
 		OnStep:       p.cfg.Observer.Step,
 		OnEvaluation: p.cfg.Observer.Evaluation,
 		Mark:         p.cfg.Mark,
 		Logger:       p.cfg.Logger,
 	}
-}
-
-// loadedJob returns the job that this replica has loaded last; nil if it has loaded none.
-func (p *process) loadedJob() *job.Job {
-	if p.cache != nil {
-		return p.cache.Loaded()
-	}
-	return p.job
 }
 
 // task is a goroutine and what it returned.
@@ -181,32 +175,24 @@ func start(f func() error) *task {
 // run serves workers and the other replicas, records what is committed, and leads whenever raft
 // says so.
 func (p *process) run(ctx context.Context) error {
-	srv := p.newServer()
-	var here *inside
 	if p.cfg.Jobs != nil || p.cfg.Replicas != nil || p.cfg.Prompts != nil {
-		var err error
-		if here, err = p.serveInside(); err != nil {
+		conn, err := p.server.Connect()
+		if err != nil {
 			return err
 		}
 		if p.cfg.Jobs != nil {
-			p.cfg.Jobs(coordpb.NewJobsClient(here))
+			p.cfg.Jobs(coordpb.NewJobsClient(conn))
 		}
 		if p.cfg.Replicas != nil {
-			p.cfg.Replicas(coordpb.NewReplicasClient(here))
+			p.cfg.Replicas(coordpb.NewReplicasClient(conn))
 		}
 		if p.cfg.Prompts != nil {
-			p.cfg.Prompts(coordpb.NewPromptsClient(here))
+			p.cfg.Prompts(coordpb.NewPromptsClient(conn))
 		}
 	}
-	serving := start(func() error { return srv.Serve(admission(p.cfg.Listener, p.cfg.Nodes, p.cfg.Logger)) })
+	serving := start(func() error { return p.server.Serve(p.cfg.Listener, p.cfg.Nodes) })
 	recordCtx, stopRecorder := context.WithCancel(context.WithoutCancel(ctx))
-	recording := start(func() error {
-		if p.cfg.Queue {
-			return outputs.RecordQueue(recordCtx, p.outputs(), p.cache)
-		}
-		defer func() { p.service.settled.Add(p.node.Status().JobID) }()
-		return p.recorder.Run(recordCtx)
-	})
+	recording := start(func() error { return outputs.Record(recordCtx, p.outputs(), p.jobs) })
 	syncCtx, stopSync := context.WithCancel(context.WithoutCancel(ctx))
 	syncing := start(func() error { return p.blobs.Run(syncCtx) })
 
@@ -217,47 +203,9 @@ func (p *process) run(ctx context.Context) error {
 	<-recording.done
 	stopSync()
 	<-syncing.done
-	close(p.service.stopping)
-	stopped := start(func() error { srv.GracefulStop(); here.close(); return nil })
-	select {
-	case <-stopped.done:
-	case <-time.After(finishGrace):
-		srv.Stop()
-		here.abort()
-		<-stopped.done
-	}
+	p.server.Stop()
 	<-serving.done
-	p.leader.close()
 	return err
-}
-
-// newServer is the gRPC server of the port for workers and clients.
-func (p *process) newServer() *grpc.Server {
-	srv := grpc.NewServer(append(connlimit.ServerOptions(),
-		grpc.Creds(p.cfg.Credentials),
-		grpc.ConnectionTimeout(connectionTimeout),
-		grpc.MaxRecvMsgSize(coordpb.MaxMessage),
-		grpc.MaxSendMsgSize(coordpb.MaxMessage),
-		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.ChainUnaryInterceptor(authorizeUnary(p.cfg.Roles), introduceUnary, p.leader.relayUnary),
-		grpc.ChainStreamInterceptor(authorizeStream(p.cfg.Roles), introduceStream, p.leader.relayStream),
-		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle: idleTimeout,
-			Time:              p.cfg.HeartbeatTimeout,
-			Timeout:           p.cfg.HeartbeatTimeout,
-		}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
-			MinTime:             time.Second,
-			PermitWithoutStream: true,
-		}),
-	)...)
-	coordpb.RegisterCoordinatorServer(srv, p.service)
-	coordpb.RegisterReplicasServer(srv, p.service)
-	coordpb.RegisterJobsServer(srv, p.service)
-	coordpb.RegisterPromptsServer(srv, p.service)
-	coordpb.RegisterBlobsServer(srv, p.blobs)
-	coordpb.RegisterModelsServer(srv, modelfiles.NewServer(p.loadedJob, p.cfg.Logger))
-	return srv
 }
 
 // supervise is the replica's main loop. It returns nil when the job is finished and this replica
@@ -346,7 +294,7 @@ func (p *process) noReplicaWaits() bool {
 	if !p.node.IsLeader() {
 		return false
 	}
-	others, err := p.service.unfinishedReplicas()
+	others, err := p.server.UnfinishedReplicas()
 	return err == nil && len(others) == 0
 }
 
@@ -380,9 +328,9 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 		}
 		return &Result{Out: p.cfg.Out}, err
 	}
-	res := &Result{Out: p.cfg.Out, AlreadyDone: p.recorder.AlreadyOver()}
-	if len(p.job.EvalSplits) == 1 {
-		majority, merr := p.job.EvalSplits[0].Majority()
+	res := &Result{Out: p.cfg.Out, AlreadyDone: !p.standalone.ran}
+	if len(p.standalone.job.EvalSplits) == 1 {
+		majority, merr := p.standalone.job.EvalSplits[0].Majority()
 		err = errors.Join(err, merr)
 		res.Majority = majority
 	}

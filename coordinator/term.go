@@ -4,6 +4,11 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/leader"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 )
 
 // term is one time of this replica's leading.
@@ -27,55 +32,39 @@ func (p *process) runTerm(ctx context.Context) error {
 	if !n.Alone() {
 		p.cfg.Logger.Info("this replica leads", "replica", n.ID(), "workers_at", p.cfg.workerAddr())
 	}
-	if err := n.Propose(coordinatorJoined(n.ID(), p.cfg.workerAddr())).Wait(); err != nil {
+	if err := n.Propose(entry.CoordinatorJoined(n.ID(), p.cfg.workerAddr())).Wait(); err != nil {
 		return err
 	}
-	if !p.cfg.Queue {
-		if over, err := p.ensureJob(ctx); over || err != nil {
+	cfg := p.cfg
+	if err := outputs.CheckMode(n, cfg.Queue, cfg.StateDir); err != nil {
+		return err
+	}
+	var running *job.Job
+	if p.standalone != nil {
+		if n.Status().Over {
+			return nil
+		}
+		if err := p.standalone.submit(ctx, n, cfg.Storage.inline()); err != nil {
 			return err
 		}
+		running = p.standalone.job
 	}
 	p.blobs.BeginTerm()
-	c := newController(p.cfg, p.job, n, p.blobs)
-	c.cache, c.readyWorkers, c.board = p.cache, &p.service.readyWorkers, &p.service.board
-	closed := make(chan struct{})
-	p.service.lead(&server{
-		events:  c.events,
-		version: p.cfg.Version,
-		beat:    p.cfg.heartbeatInterval(),
-		logger:  p.cfg.Logger,
-		closed:  closed,
-	})
-	err := c.loop(ctx)
-	p.service.lead(nil)
-	p.service.board.clear()
-	c.dismissWorkers(err)
-	close(closed)
+	opts := &leader.Options{
+		Node: n, Blobs: p.blobs, Jobs: p.jobs, Status: &p.status, Logger: cfg.Logger,
+		Queue: cfg.Queue, Out: cfg.Out, Overwrite: cfg.Overwrite, Version: cfg.Version,
+		WorkerAddr: cfg.workerAddr(), InlineLimit: cfg.Storage.inline(),
+		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Audit: cfg.Audit,
+		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow,
+		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout,
+		OnGeneration: cfg.Observer.GenerationStarted, OnCommit: cfg.Observer.Committed, Mark: cfg.Mark,
+	}
+	l := leader.New(opts, running)
+	p.server.SetLeader(l, opts.HeartbeatInterval())
+	err := l.Run(ctx)
+	p.server.SetLeader(nil, 0)
+	l.Close(err)
 	return err
-}
-
-// ensureJob makes sure that the log holds the job that this replica was started with, and reports
-// whether it is over.
-func (p *process) ensureJob(ctx context.Context) (over bool, err error) {
-	s := p.node.Status()
-	if s.Over {
-		return true, nil
-	}
-	if !s.Started {
-		e, err := jobStarted(p.job, p.cfg.Storage.inline())
-		if err != nil {
-			return false, err
-		}
-		if err := p.node.Propose(e).Wait(); err != nil {
-			return false, err
-		}
-	}
-	select {
-	case <-p.recorder.Ready(): // it checks that the log's job is ours
-		return false, nil
-	case <-ctx.Done():
-		return false, context.Cause(ctx)
-	}
 }
 
 // endTerm ends this replica's leading before it stops, and lets another replica lead at once. t may
@@ -90,13 +79,13 @@ func (p *process) endTerm(t *term, stopped bool, err error) {
 		p.node.Shutdown()
 	}
 	t.stop(err)
-	var patience <-chan time.Time
+	var timeout <-chan time.Time
 	if broken {
-		patience = time.After(brokenGrace)
+		timeout = time.After(brokenGrace)
 	}
 	select {
 	case <-t.done:
-	case <-patience:
+	case <-timeout:
 	}
 	if !broken && (stopped || err != nil) {
 		p.node.HandOver(p.cfg.Logger)

@@ -42,8 +42,6 @@ type Options struct {
 	Dir string
 	// WorkerAddr is where workers and other replicas reach this one's services.
 	WorkerAddr string
-	// Queue: jobs come by the queue, and this replica may not have loaded the log's job yet.
-	Queue bool
 	// LoadedJob returns the job that this replica has loaded last; nil if none.
 	LoadedJob func() *job.Job
 	// Dial connects to the services of the replica at a worker-facing address.
@@ -258,7 +256,7 @@ func (s *Sync) get(ctx context.Context, b ids.Blob) error {
 func (s *Sync) isLost(b ids.Blob, loaded *job.Job) (lost bool) {
 	s.opts.Node.View(func(m *fsm.Machine) {
 		needed := m.Blob() == b || m.Best() != nil && m.Best().Blob == b
-		known := !s.opts.Queue || loaded != nil && loaded.ID == m.JobID()
+		known := loaded != nil && loaded.ID == m.JobID()
 		lost = needed && known
 	})
 	return lost

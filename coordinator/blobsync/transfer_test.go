@@ -380,7 +380,6 @@ func TestFetchDiscardsADamagedBlob(t *testing.T) {
 	}
 
 	// While this replica of a queue has not loaded the job, the blob may be its initial state.
-	r.sync.opts.Queue = true
 	r.sync.round(t.Context())
 	r.sync.opts.LoadedJob = func() *job.Job { return &job.Job{ID: "another"} }
 	r.sync.round(t.Context())

@@ -76,7 +76,7 @@ func TestBlobRejections(t *testing.T) {
 	editStep := func(e *fsmpb.Entry, change func(*fsmpb.StepCommitted)) *fsmpb.Entry {
 		return edit(e, (*fsmpb.Entry).GetStepCommitted, change)
 	}
-	running := []*fsmpb.Entry{withBlob(job(3, 2)), generation(1, 0, "a"), withBlob(step(1, 1))}
+	running := []*fsmpb.Entry{queued("job"), withBlob(job(3, 2)), generation(1, 0, "a"), withBlob(step(1, 1))}
 	offered, failed := append(running[:3:3], offer(1, 2)), append(running[:3:3], failure(2, "why"))
 	for _, c := range []struct {
 		name   string
@@ -116,7 +116,7 @@ func TestBlobRejections(t *testing.T) {
 
 func TestRestoreRefusesBlobs(t *testing.T) {
 	m := New()
-	mustApply(t, m, withBlob(job(4, 2)), generation(1, 0, "a"), evaluation(0, 1), withBlob(step(1, 1)), offer(1, 2))
+	mustApply(t, m, queued("job"), withBlob(job(4, 2)), generation(1, 0, "a"), evaluation(0, 1), withBlob(step(1, 1)), offer(1, 2))
 	for _, c := range []struct {
 		want   string // part of the error
 		change func(*fsmpb.Snapshot)

@@ -24,7 +24,7 @@ func blob(t int64) ids.Blob {
 func job(total, perEpoch int64) *fsmpb.Entry {
 	d := ids.Sum(stateAfter(0))
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: &fsmpb.JobStarted{
-		JobId:         "job",
+		JobId:         "id-job",
 		Spec:          []byte(`{}`),
 		TotalSteps:    total,
 		StepsPerEpoch: perEpoch,

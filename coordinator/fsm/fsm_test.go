@@ -15,7 +15,7 @@ import (
 func TestJobFromStartToFinish(t *testing.T) {
 	m := New()
 	mustApply(t, m,
-		job(4, 2),
+		queued("job"), job(4, 2),
 		generation(1, 0, "a", "b"), evaluation(0, 10), step(1, 1), step(1, 2), evaluation(2, 30),
 		generation(2, 2, "b"), step(2, 3), step(2, 4), evaluation(4, 30),
 		finish())
@@ -30,7 +30,7 @@ func TestJobFromStartToFinish(t *testing.T) {
 	})
 	n := New()
 	mustApply(t, n,
-		job(4, 2),
+		queued("job"), job(4, 2),
 		generation(1, 0, "a"), step(1, 1), step(1, 2), evaluation(2, 30), step(1, 3), step(1, 4), lower)
 	if b := n.Best(); b.Step != 4 || b.Loss != 0.5 {
 		t.Errorf("best = %+v, want step 4: of equal scores the lower loss", b)
@@ -54,7 +54,7 @@ func TestRejectionsChangeNothing(t *testing.T) {
 	withNumerics := func(e *fsmpb.Entry, numerics string) *fsmpb.Entry {
 		return edit(e, (*fsmpb.Entry).GetGenerationStarted, func(g *fsmpb.GenerationStarted) { g.Numerics = numerics })
 	}
-	running := []*fsmpb.Entry{job(3, 2), generation(1, 0, "a", "b"), step(1, 1)}
+	running := []*fsmpb.Entry{queued("job"), job(3, 2), generation(1, 0, "a", "b"), step(1, 1)}
 	otherNumerics := append(running[:2:2], withNumerics(generation(2, 0, "a"), "x/f32"))
 	evaluated := append(running[:3:3], evaluation(1, 1))
 	for _, c := range []struct {
@@ -137,7 +137,7 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := New()
-			mustApply(t, m, job(3, 2), generation(1, 0, "a"), step(1, 1))
+			mustApply(t, m, queued("job"), job(3, 2), generation(1, 0, "a"), step(1, 1))
 			before := snapshot(t, m)
 			_, err := m.Apply(c.data)
 			if err == nil || errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), c.want) {
@@ -152,8 +152,8 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 
 func TestStepsTogetherAreStepsOneByOne(t *testing.T) {
 	one, three := New(), New()
-	mustApply(t, one, job(4, 2), generation(1, 0, "a"), step(1, 1), step(1, 2), step(1, 3))
-	mustApply(t, three, job(4, 2), generation(1, 0, "a"), steps(step(1, 3), step(1, 1), step(1, 2)))
+	mustApply(t, one, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1), step(1, 2), step(1, 3))
+	mustApply(t, three, queued("job"), job(4, 2), generation(1, 0, "a"), steps(step(1, 3), step(1, 1), step(1, 2)))
 	if !bytes.Equal(snapshot(t, one), snapshot(t, three)) {
 		t.Error("three steps in one entry leave another machine than three entries")
 	}
@@ -163,7 +163,7 @@ func TestReplicasAreRemembered(t *testing.T) {
 	m := New()
 	mustApply(t, m,
 		coordinatorJoined("b", "h:1"),
-		job(1, 1), generation(1, 0, "a"), step(1, 1), finish(),
+		queued("job"), job(1, 1), generation(1, 0, "a"), step(1, 1), finish(),
 		coordinatorJoined("b", "h:2"), coordinatorJoined("a", "h:3"))
 	if a, b, c := m.WorkerAddr("a"), m.WorkerAddr("b"), m.WorkerAddr("c"); a != "h:3" || b != "h:2" || c != "" {
 		t.Errorf("replicas at %q, %q and %q, want h:3, h:2 and none", a, b, c)
@@ -174,7 +174,7 @@ func TestSnapshotRestoresEverything(t *testing.T) {
 	m := New()
 	mustApply(t, m,
 		coordinatorJoined("r", "h:1"),
-		job(4, 2), generation(1, 0, "a", "b"), step(1, 1), evaluation(1, 5), step(1, 2))
+		queued("job"), job(4, 2), generation(1, 0, "a", "b"), step(1, 1), evaluation(1, 5), step(1, 2))
 	r := restored(t, m)
 	rest := []*fsmpb.Entry{generation(2, 2, "a"), step(2, 3), evaluation(3, 9), step(2, 4), finish()}
 	mustApply(t, m, rest...)
@@ -187,7 +187,7 @@ func TestSnapshotRestoresEverything(t *testing.T) {
 func TestRecentIsBoundedAndRestored(t *testing.T) {
 	m := New()
 	const total = recentSteps + 10
-	mustApply(t, m, job(total, 2), generation(1, 0, "a"))
+	mustApply(t, m, queued("job"), job(total, 2), generation(1, 0, "a"))
 	for s := int64(1); s <= total; s++ {
 		mustApply(t, m, step(1, s))
 	}
@@ -202,7 +202,7 @@ func TestRecentIsBoundedAndRestored(t *testing.T) {
 
 func TestRestoreRefuses(t *testing.T) {
 	m := New()
-	mustApply(t, m, job(4, 2), generation(1, 0, "a"), step(1, 1))
+	mustApply(t, m, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1))
 	good := snapshot(t, m)
 	for _, c := range []struct {
 		name string
@@ -232,8 +232,8 @@ func TestHistoryTellsBatchesApart(t *testing.T) {
 	otherBatch := edit(step(1, 1), (*fsmpb.Entry).GetStepCommitted, func(s *fsmpb.StepCommitted) {
 		s.BatchDigest[0] ^= 1
 	})
-	mustApply(t, a, job(4, 2), generation(1, 0, "a"), step(1, 1))
-	mustApply(t, b, job(4, 2), generation(1, 0, "x", "y"), otherBatch)
+	mustApply(t, a, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1))
+	mustApply(t, b, queued("job"), job(4, 2), generation(1, 0, "x", "y"), otherBatch)
 	if a.History() == b.History() {
 		t.Error("another batch left the same history")
 	}
@@ -242,7 +242,7 @@ func TestHistoryTellsBatchesApart(t *testing.T) {
 func TestFailedJobTakesNothingMore(t *testing.T) {
 	m := New()
 	mustReject(t, m, "failure before any job", failure(1, "why"), "before any job")
-	mustApply(t, m, job(4, 2), generation(1, 0, "a"), step(1, 1))
+	mustApply(t, m, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1))
 	mustReject(t, m, "no reason", failure(2, ""), "reason of 0 bytes")
 	mustReject(t, m, "a long reason", failure(2, strings.Repeat("x", MaxFailureLength+1)), "reason of 4097 bytes")
 	mustReject(t, m, "a step of the past", failure(0, "why"), "failure at step 0, want 1 to 4")
@@ -269,7 +269,7 @@ func TestFailedJobTakesNothingMore(t *testing.T) {
 // nothing.
 func FuzzApply(f *testing.F) {
 	for _, e := range []*fsmpb.Entry{
-		job(3, 2), generation(2, 1, "a"), step(1, 2), evaluation(1, 3), finish(), failure(2, "why"), offer(1, 2),
+		queued("job"), job(3, 2), generation(2, 1, "a"), step(1, 2), evaluation(1, 3), finish(), failure(2, "why"), offer(1, 2),
 		withBlob(step(1, 2)),
 	} {
 		data, err := proto.Marshal(e)
@@ -280,7 +280,7 @@ func FuzzApply(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m := New()
-		mustApply(t, m, job(3, 2), generation(1, 0, "a", "b"), step(1, 1))
+		mustApply(t, m, queued("job"), job(3, 2), generation(1, 0, "a", "b"), step(1, 1))
 		before := snapshot(t, m)
 		for _, entry := range [][]byte{data, seal(data)} { // as it is, and past the checksum
 			if _, err := m.Apply(entry); err != nil && !bytes.Equal(before, snapshot(t, m)) {
@@ -293,7 +293,7 @@ func FuzzApply(f *testing.F) {
 // FuzzRestore: an accepted snapshot encodes to one that is accepted again, with the same content.
 func FuzzRestore(f *testing.F) {
 	m := New()
-	for _, e := range []*fsmpb.Entry{job(3, 2), generation(1, 0, "a"), step(1, 1), evaluation(1, 3)} {
+	for _, e := range []*fsmpb.Entry{queued("job"), job(3, 2), generation(1, 0, "a"), step(1, 1), evaluation(1, 3)} {
 		data, err := Encode(e)
 		if err != nil {
 			f.Fatal(err)

@@ -37,7 +37,7 @@ func TestStale(t *testing.T) {
 
 func TestEarlyStop(t *testing.T) {
 	m := New()
-	mustApply(t, m, impatient(10, 2), generation(1, 0, "w"), evaluation(0, 30), step(1, 1), evaluation(1, 20))
+	mustApply(t, m, queued("job"), impatient(10, 2), generation(1, 0, "w"), evaluation(0, 30), step(1, 1), evaluation(1, 20))
 	mustReject(t, m, "stop with patience left", finishEarly(),
 		"1 evaluations in a row without an improvement with a patience of 2")
 	mustApply(t, m, step(1, 2))
@@ -74,7 +74,7 @@ func TestNoEarlyStop(t *testing.T) {
 	}{{"off", 0}, {"exhausted at the end", 2}} {
 		m := New()
 		mustApply(t, m,
-			impatient(2, c.patience), generation(1, 0, "w"),
+			queued("job"), impatient(2, c.patience), generation(1, 0, "w"),
 			evaluation(0, 30), step(1, 1), evaluation(1, 30), step(1, 2), evaluation(2, 30))
 		mustReject(t, m, c.name+": stop early after the last step", finishEarly(), "stop early at step 2 of 2")
 		mustApply(t, m, finish())

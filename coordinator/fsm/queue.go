@@ -105,8 +105,6 @@ func (m *Machine) enqueueJob(e *fsmpb.JobQueued) error {
 		return reject("job %q of id %q, want names of 1 to %d bytes", e.Name, e.JobId, maxNameLength)
 	case len(e.Request) == 0 || len(e.Request) > maxRequest:
 		return reject("job %q with settings of %d bytes, want 1 to %d", e.Name, len(e.Request), maxRequest)
-	case m.job != nil && m.request.ID == "":
-		return reject("job %q: this log holds one job of its own and takes no others", e.Name)
 	case m.isNameTaken(e.JobId, e.Name):
 		return reject("job %q of id %s: there is one of that name or id, want another", e.Name, e.JobId)
 	case len(m.queue) == maxQueued:
@@ -134,7 +132,7 @@ func (m *Machine) cancelJob(e *fsmpb.JobCancelled) error {
 		return nil
 	}
 	switch {
-	case m.job == nil || m.request.ID == "" || m.request.ID != e.JobId || e.Reason != "":
+	case m.job == nil || m.request.ID != e.JobId || e.Reason != "":
 		return reject("cancel job %s: no job of this id waits or runs", e.JobId)
 	case m.Over():
 		return reject("cancel job %s: it is %s", e.JobId, m.Status())
@@ -158,9 +156,6 @@ func (m *Machine) prioritizeJob(e *fsmpb.JobPrioritized) error {
 // archiveJob adds the job, which has just ended, to the ended jobs of the queue.
 func (m *Machine) archiveJob() {
 	m.offer = nil
-	if m.request.ID == "" {
-		return // it did not come from the queue
-	}
 	e := &Ended{
 		Queued:      m.request,
 		Status:      m.Status(),
@@ -207,8 +202,6 @@ func (m *Machine) dequeueJob(jobID string) error {
 	switch {
 	case m.job != nil && !m.Over():
 		return reject("job %s is already started", m.job.JobId)
-	case len(m.queue) == 0 && m.job == nil && len(m.ended) == 0:
-		return nil // the only job, with which the replicas were started
 	case len(m.queue) == 0:
 		return fmt.Errorf("%w: job %s starts, none waits", ErrNotNext, jobID)
 	case m.queue[0].ID != jobID:

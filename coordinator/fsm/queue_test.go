@@ -141,10 +141,8 @@ func TestQueueBounds(t *testing.T) {
 		t.Fatalf("%d jobs wait, want %d", got, maxQueued)
 	}
 	mustReject(t, m, "one job too many", queued("more"), "4096 jobs wait")
+	mustReject(t, New(), "a job that was never queued", job(1, 1), ErrNotNext.Error())
 
-	alone := New()
-	mustApply(t, alone, job(1, 1))
-	mustReject(t, alone, "a queue behind a job that did not come from one", queued("a"), "one job of its own")
 }
 
 // A user's call may come between the leader's choice of a job and its start, also of the very first

@@ -166,8 +166,8 @@ func (m *Machine) Restore(data []byte) error {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
 		}
 	}
-	// Only after failJob, which archives a job that has a request: the ended jobs below hold it
-	// already.
+	// failJob has archived the job, but the snapshot already lists it among the ended jobs.
+	n.ended = nil
 	n.request = queuedOf(s.Request)
 	for _, q := range s.Queue {
 		n.queue = append(n.queue, queuedOf(q))

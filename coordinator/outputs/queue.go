@@ -11,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/replica"
 )
 
 // loadGrace is how long the files of a job may keep the outputs of another one waiting.
@@ -19,11 +20,40 @@ const loadGrace = 30 * time.Second
 // errPostponed means that a job gives way to another one after loadGrace.
 var errPostponed = errors.New("its files are not read yet, and another job waits")
 
-// RecordQueue records the queue's jobs in their order, until ctx ends or this replica's disk fails.
+// JobLoader loads the model and data of queued jobs. See [job.Cache] for the contract.
+type JobLoader interface {
+	Load(ctx context.Context, id, name string, request []byte) (*job.Job, error)
+	Loaded() *job.Job
+	Survived(id string)
+}
+
+// StandaloneRequest is the queued request of a job whose settings each replica receives at startup.
+const StandaloneRequest = `{"standalone":true}`
+
+// CheckMode returns an error if the log was created for a standalone job and is now opened for a
+// queue, or vice versa.
+func CheckMode(n *replica.Node, queue bool, stateDir string) error {
+	var q fsm.Queued
+	var found bool
+	n.View(func(m *fsm.Machine) {
+		if q, found = m.Request(), m.Started(); !found && len(m.Queue()) > 0 {
+			q, found = m.Queue()[0], true
+		}
+	})
+	switch standalone := string(q.Request) == StandaloneRequest; {
+	case standalone && queue:
+		return fmt.Errorf("state directory %s belongs to a standalone job; use another one for a queue", stateDir)
+	case found && !standalone && !queue:
+		return fmt.Errorf("state directory %s belongs to a job queue; use another one for this job", stateDir)
+	}
+	return nil
+}
+
+// Record records the queue's jobs in their order, until ctx ends or this replica's disk fails.
 // A job that has failed, was cancelled or is forgotten does not end it, nor does one that cannot be
 // recorded here: its files may be on other machines only, or differ. A job whose files are slow to
 // come is recorded after the others.
-func RecordQueue(ctx context.Context, o Options, cache *job.Cache) error {
+func Record(ctx context.Context, o Options, cache JobLoader) error {
 	changes := o.Node.Changes()
 	done, err := openRecorded(filepath.Join(o.StateDir, "recorded.json"))
 	if err != nil {
@@ -44,6 +74,11 @@ func RecordQueue(ctx context.Context, o Options, cache *job.Cache) error {
 			}
 		}
 
+		if !o.Queue {
+			err = recordJob(ctx, o, q, done, cache, changes)
+			o.Settled.Add(q.ID)
+			return err
+		}
 		own := o
 		own.Dir = filepath.Join(o.Dir, q.Name)
 		err = recordJob(ctx, own, q, done, cache, changes)
@@ -81,10 +116,10 @@ func recordJob(
 	o Options,
 	q fsm.Queued,
 	done *recorded,
-	cache *job.Cache,
+	cache JobLoader,
 	changes <-chan struct{},
 ) error {
-	if rel, err := filepath.Rel(o.Dir, o.StateDir); err == nil && filepath.IsLocal(rel) {
+	if rel, err := filepath.Rel(o.Dir, o.StateDir); err == nil && filepath.IsLocal(rel) && o.Queue {
 		return fmt.Errorf("its output directory %s holds this replica's data directory", o.Dir)
 	}
 	j, err := loadWhileWanted(ctx, o, q, done, cache, changes)
@@ -92,7 +127,7 @@ func recordJob(
 		return err
 	}
 	cache.Survived(q.ID)
-	return newRecorder(o, j, changes).Run(ctx)
+	return (&recorder{opts: o, job: j, changes: changes}).run(ctx)
 }
 
 // loadWhileWanted loads a job, unless it is cancelled meanwhile or has to give way to another.
@@ -101,7 +136,7 @@ func loadWhileWanted(
 	o Options,
 	q fsm.Queued,
 	done *recorded,
-	cache *job.Cache,
+	cache JobLoader,
 	changes <-chan struct{},
 ) (*job.Job, error) {
 	ctx, abandon := context.WithCancelCause(ctx)
@@ -152,13 +187,14 @@ func isDiskError(err error) bool {
 // nextToRecord returns the first job that has started and whose outputs this replica lacks; the
 // zero value if there is none. It adds those to done whose outputs an earlier process has written.
 func nextToRecord(o Options, done *recorded) (next fsm.Queued, err error) {
-	var unqueued bool // the log's job came by no queue
-	o.Node.View(func(m *fsm.Machine) { unqueued = m.Started() && m.Request().ID == "" })
-	if unqueued {
-		return next, fmt.Errorf("data directory %s holds one job that came by no queue, "+
-			"want that of a coordinator that serves one; use another --data-dir", o.StateDir)
+	pending := done.lacking(o.Node)
+	if err := CheckMode(o.Node, o.Queue, o.StateDir); err != nil {
+		return next, err
 	}
-	for _, q := range done.lacking(o.Node) {
+	for _, q := range pending {
+		if !o.Queue {
+			return q, nil // A standalone job rewrites its outputs on every start.
+		}
 		// What cannot be read is written again, or refused by name.
 		if there, err := IsRecorded(filepath.Join(o.Dir, q.Name), q.ID); err != nil || !there {
 			return q, nil

@@ -27,7 +27,7 @@ const (
 	AfterPrompts = "coordinator: after the prompts"
 )
 
-// Options are what a Recorder works with.
+// Options are what a recorder works with.
 type Options struct {
 	Node  *replica.Node
 	Blobs *blobsync.Sync
@@ -96,14 +96,13 @@ var errCancelled = errors.New("the job was cancelled")
 var errForgotten = errors.New("this replica was away for so long that the log does not hold the job's state " +
 	"any more; other replicas have its outputs")
 
-// Recorder writes one job's outputs at this replica, in the goroutine that calls Run. Ready and
+// recorder writes one job's outputs at this replica, in the goroutine that calls Run. Ready and
 // AlreadyOver may be called from any goroutine.
-type Recorder struct {
+type recorder struct {
 	opts        Options
 	job         *job.Job
 	changes     <-chan struct{} // of the state machine
-	ready       chan struct{}
-	alreadyOver bool // valid once ready is closed
+	alreadyOver bool            // valid once ready is closed
 
 	// The fields below belong to Run's goroutine.
 	writer      *writer // nil until the job has started
@@ -111,25 +110,11 @@ type Recorder struct {
 	stopping    bool    // Run's context has ended
 }
 
-// NewRecorder makes the recorder of a job.
-func NewRecorder(o Options, j *job.Job) *Recorder { return newRecorder(o, j, o.Node.Changes()) }
-
-func newRecorder(o Options, j *job.Job, changes <-chan struct{}) *Recorder {
-	return &Recorder{opts: o, job: j, changes: changes, ready: make(chan struct{})}
-}
-
-// Ready returns a channel that is closed once the log holds this replica's job and Progress has
-// been told of the start.
-func (r *Recorder) Ready() <-chan struct{} { return r.ready }
-
-// AlreadyOver reports whether the job was over when this replica started. It is valid after Ready.
-func (r *Recorder) AlreadyOver() bool { return r.alreadyOver }
-
 // Run records the job until it is over. It returns nil when the job is finished and all its outputs
 // are written, a *FailedError when it has failed for good, ctx's error when ctx ends, and otherwise
 // why this replica cannot record the job. When it stops before the end, the files hold the best
 // prompt so far, and what else is committed.
-func (r *Recorder) Run(ctx context.Context) (err error) {
+func (r *recorder) run(ctx context.Context) (err error) {
 	defer func() {
 		if r.writer != nil {
 			if cerr := r.writer.close(); err == nil {
@@ -151,7 +136,7 @@ func (r *Recorder) Run(ctx context.Context) (err error) {
 }
 
 // stop writes what is committed when ctx has ended, and returns as Run does.
-func (r *Recorder) stop(ctx context.Context) error {
+func (r *recorder) stop(ctx context.Context) error {
 	r.stopping = true
 	done, err := r.catchUp(ctx)
 	if !done && err == nil && r.writer != nil {
@@ -173,7 +158,6 @@ func (r *Recorder) stop(ctx context.Context) error {
 type jobState struct {
 	id           string // in the log
 	status       fsm.Status
-	started      bool
 	finished     bool
 	failure      *fsm.Failure // nil unless the job has failed for good
 	stoppedEarly string       // when and why; "" if it has not
@@ -185,12 +169,11 @@ type jobState struct {
 }
 
 // readState returns the state of the job, and whether the log still holds it.
-func (r *Recorder) readState() (s jobState, found bool) {
+func (r *recorder) readState() (s jobState, found bool) {
 	found = r.view(func(m *fsm.Machine) {
 		s = jobState{
 			id:           m.JobID(),
 			status:       m.Status(),
-			started:      m.Started(),
 			finished:     m.Finished(),
 			failure:      m.Failure(),
 			stoppedEarly: m.StoppedEarly(),
@@ -208,13 +191,10 @@ func (r *Recorder) readState() (s jobState, found bool) {
 
 // catchUp writes what the state machine holds and the outputs lack. done means that the job is
 // finished and recorded.
-func (r *Recorder) catchUp(ctx context.Context) (done bool, err error) {
+func (r *recorder) catchUp(ctx context.Context) (done bool, err error) {
 	s, found := r.readState()
 	if !found {
 		return false, errForgotten
-	}
-	if !s.started {
-		return false, nil
 	}
 
 	// The first time it writes what an earlier process has not written, and reports none of it.
@@ -222,7 +202,6 @@ func (r *Recorder) catchUp(ctx context.Context) (done bool, err error) {
 		if err := r.open(s); err != nil {
 			return false, err
 		}
-		defer close(r.ready)
 		if err := r.recordSteps(s.recent, false); err != nil {
 			return false, err
 		}
@@ -242,7 +221,7 @@ func (r *Recorder) catchUp(ctx context.Context) (done bool, err error) {
 
 // open checks that the log's job is this replica's, and prepares its files. It tells Progress of
 // the start, unless the job is over.
-func (r *Recorder) open(s jobState) (err error) {
+func (r *recorder) open(s jobState) (err error) {
 	if err := r.checkJob(); err != nil {
 		return err
 	}
@@ -267,7 +246,7 @@ func (r *Recorder) open(s jobState) (err error) {
 }
 
 // recordSteps appends the records that metrics.jsonl lacks, and reports them if they are new.
-func (r *Recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
+func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 	for i, rec := range recent {
 		if rec.Step <= r.writer.last {
 			continue
@@ -291,7 +270,7 @@ func (r *Recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 
 // recordEvaluations rewrites eval.jsonl if the log has others, and reports those that are new. The
 // first time it is not known which are, and it reports none.
-func (r *Recorder) recordEvaluations(s jobState) error {
+func (r *recorder) recordEvaluations(s jobState) error {
 	n := len(s.evaluations)
 	if n == r.evaluations {
 		return nil
@@ -309,7 +288,7 @@ func (r *Recorder) recordEvaluations(s jobState) error {
 }
 
 // recordEnd records how a job that is over has ended: with results, or with an error.
-func (r *Recorder) recordEnd(ctx context.Context, s jobState) (done bool, err error) {
+func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err error) {
 	if s.finished {
 		r.opts.mark(BeforePrompts)
 		if err := r.writeResults(ctx); err != nil {
@@ -340,7 +319,7 @@ func (r *Recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 }
 
 // writeJobFile writes job.json.
-func (r *Recorder) writeJobFile() (err error) {
+func (r *recorder) writeJobFile() (err error) {
 	if !r.view(func(m *fsm.Machine) { err = r.writer.writeJobFile(m, r.opts.Version, r.opts.Flags, r.stopping) }) {
 		return errForgotten
 	}
@@ -349,9 +328,9 @@ func (r *Recorder) writeJobFile() (err error) {
 
 // view runs f with the state machine of the recorder's job: the current one, or the archive of a
 // job of the queue that is over. It reports whether the log still holds the job.
-func (r *Recorder) view(f func(m *fsm.Machine)) (found bool) {
+func (r *recorder) view(f func(m *fsm.Machine)) (found bool) {
 	r.opts.Node.View(func(m *fsm.Machine) {
-		if !r.opts.Queue || m.JobID() == r.job.ID {
+		if m.JobID() == r.job.ID {
 			f(m)
 			found = true
 			return
@@ -367,7 +346,7 @@ func (r *Recorder) view(f func(m *fsm.Machine)) (found bool) {
 }
 
 // checkJob refuses a log whose job differs from this replica's, in its settings, data or model.
-func (r *Recorder) checkJob() error {
+func (r *recorder) checkJob() error {
 	var diff string
 	var err error
 	var failure *fsm.Failure

@@ -51,7 +51,7 @@ func resultsOf(m *fsm.Machine) (best, last result) {
 // that is never evaluated has no best: its last prompt is written when the recorder starts and when
 // it stops. A state that is a blob and not here yet is left for the next change. Fine-tuned models
 // are large: they are written at the end only.
-func (r *Recorder) renewPrompt() error {
+func (r *recorder) renewPrompt() error {
 	var best result
 	if !r.view(func(m *fsm.Machine) { best, _ = resultsOf(m) }) {
 		return errForgotten
@@ -72,7 +72,7 @@ func (r *Recorder) renewPrompt() error {
 }
 
 // writeResults writes what was trained. It waits for states that are blobs and not here yet.
-func (r *Recorder) writeResults(ctx context.Context) error {
+func (r *recorder) writeResults(ctx context.Context) error {
 	for {
 		var best, last result
 		if !r.view(func(m *fsm.Machine) { best, last = resultsOf(m) }) {

@@ -47,9 +47,6 @@ func trainedOf(m *fsm.Machine) *Trained {
 		recent:      m.Recent(),
 		evaluations: m.Evaluations(),
 	}
-	if t.Name == "" {
-		t.Name = t.JobID
-	}
 	t.best, t.last = resultsOf(m)
 	return t
 }

@@ -65,6 +65,7 @@ func Start(total int64) []*fsmpb.Entry {
 	}
 	generation := &fsmpb.GenerationStarted{Generation: 1, Members: []*fsmpb.Member{{Id: "w", Addr: "w:1"}}}
 	return []*fsmpb.Entry{
+		{Body: &fsmpb.Entry_JobQueued{JobQueued: &fsmpb.JobQueued{JobId: "job", Name: "job", Request: job.Spec}}},
 		{Body: &fsmpb.Entry_JobStarted{JobStarted: job}},
 		{Body: &fsmpb.Entry_GenerationStarted{GenerationStarted: generation}},
 	}

@@ -1,0 +1,132 @@
+package audit
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/jobtest"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+func TestMain(m *testing.M) { os.Exit(jobtest.Main(m)) }
+
+func TestAuditedIsAPureShare(t *testing.T) {
+	const steps, micros = 400, 8
+	for _, fraction := range []float64{0, 0.05, 0.5, 1} {
+		n, differ := 0, 0
+		for step := ids.Step(1); step <= steps; step++ {
+			for i := range micros {
+				a := Sampled(42, step, i, fraction)
+				if a != Sampled(42, step, i, fraction) {
+					t.Fatal("another answer at the second call")
+				}
+				if a {
+					n++
+				}
+				if a != Sampled(43, step, i, fraction) {
+					differ++
+				}
+			}
+		}
+		mean, spread := fraction*steps*micros, math.Sqrt(fraction*(1-fraction)*steps*micros)
+		if math.Abs(float64(n)-mean) > 4*spread {
+			t.Errorf("share %v: %d of %d micro-batches, want about %v", fraction, n, steps*micros, mean)
+		}
+		if fraction > 0 && fraction < 1 && differ == 0 {
+			t.Errorf("share %v: another seed audits the same micro-batches", fraction)
+		}
+	}
+}
+
+func TestVerdict(t *testing.T) {
+	a, b, c := Claim{Digest: ids.Digest{1}}, Claim{Digest: ids.Digest{2}}, Claim{Digest: ids.Digest{3}}
+	Fails := Claim{Fails: true}
+	for name, k := range map[string]struct {
+		Claims  []Claim
+		winner  Claim
+		decided bool
+	}{
+		"one decides nothing":        {[]Claim{a}, Claim{}, false},
+		"two differ":                 {[]Claim{a, b}, Claim{}, false},
+		"a third decides":            {[]Claim{a, b, b}, b, true},
+		"three differ":               {[]Claim{a, b, c}, Claim{}, false},
+		"a fourth decides":           {[]Claim{a, b, c, a}, a, true},
+		"two against two":            {[]Claim{a, b, b, a}, Claim{}, false},
+		"three against two":          {[]Claim{a, b, b, a, b}, b, true},
+		"it fails for two":           {[]Claim{Fails, Fails}, Fails, true},
+		"it fails for one":           {[]Claim{Fails, a}, Claim{}, false},
+		"it fails for one of three":  {[]Claim{Fails, a, a}, a, true},
+		"it fails for two and works": {[]Claim{Fails, a, Fails}, Fails, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := &Claims{}
+			for i, claim := range k.Claims {
+				w := &tracker.Worker{ID: string(rune('a' + i))}
+				d.Add(w, claim)
+				d.Add(w, claim) // twice counts once
+			}
+			if winner, decided := d.Verdict(); decided != k.decided || winner != k.winner {
+				t.Errorf("%v, %v; want %v, %v", winner, decided, k.winner, k.decided)
+			}
+		})
+	}
+}
+
+// Outputs that no model can give for the examples are refused.
+func TestOutputsAreChecked(t *testing.T) {
+	j := jobtest.Load(t, func(*job.Settings) {})
+	examples := []*coordpb.Example{{Target: []int32{5, 6, 1}}, {}}
+	vocabulary := int32(j.Vocabulary())
+	winner := func() []*coordpb.Output {
+		return []*coordpb.Output{{Tokens: []int32{0, vocabulary - 1}, LossSum: 2, LossTokens: 3}, {}}
+	}
+	if err := CheckOutputs(j, examples, winner()); err != nil {
+		t.Error(err)
+	}
+	if err := CheckOutputs(j, examples, winner()[:1]); err == nil {
+		t.Error("an output too few is taken")
+	}
+	for i, spoil := range []func(o *coordpb.Output){
+		func(o *coordpb.Output) { o.LossSum = math.NaN() },
+		func(o *coordpb.Output) { o.LossSum = math.Inf(-1) },
+		func(o *coordpb.Output) { o.LossSum = math.MaxFloat64 },
+		func(o *coordpb.Output) { o.LossTokens = 2 },
+		func(o *coordpb.Output) { o.Tokens[0] = -5 },
+		func(o *coordpb.Output) { o.Tokens[0] = vocabulary },
+		func(o *coordpb.Output) { o.Tokens = make([]int32, j.Spec.MaxTargetLength+1) },
+	} {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			outputs := winner()
+			spoil(outputs[0])
+			if err := CheckOutputs(j, examples, outputs); err == nil {
+				t.Errorf("%v is taken", outputs[0])
+			}
+		})
+	}
+}
+
+func TestDisputes(t *testing.T) {
+	var open Disputes
+	a, b := &tracker.Worker{ID: "a"}, &tracker.Worker{ID: "b"}
+	both := []*tracker.Worker{a, b}
+	d := open.Open(3, 1, 2)
+	d.Add(a, Claim{Fails: true})
+	if open.Open(3, 1, 2) != d || open.Find(3, 0) != nil {
+		t.Error("disputes are not keyed by step and micro-batch")
+	}
+	if got := open.WithoutFailing(both); !slices.Equal(got, both[1:]) {
+		t.Errorf("WithoutFailing = %v, want only b", got)
+	}
+	if open.Exhausted(3, both) != nil || open.Exhausted(3, both[:1]) != d {
+		t.Error("a dispute must be exhausted exactly when all members have voted")
+	}
+	if open.Close(open.Open(4, 0, 3)); len(open) != 0 {
+		t.Errorf("got %v, want closed and committed disputes removed", open)
+	}
+}

@@ -1,0 +1,78 @@
+package audit
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+// CheckReport refuses what no worker that computes can report, whatever the data: the log would not
+// take it, nor a line of metrics hold it.
+func CheckReport(r *coordpb.Report) error {
+	if _, err := ids.DigestOf(r.StateDigest); err != nil {
+		return fmt.Errorf("a state %w", err)
+	}
+	if r.Tokens < 1 {
+		return fmt.Errorf("%d tokens, want at least 1", r.Tokens)
+	}
+	for _, f := range []struct {
+		name  string
+		value float64
+	}{
+		{"loss sum", r.LossSum},
+		{"learning rate", r.LearningRate},
+		{"gradient norm", r.GradNorm},
+	} {
+		if math.IsNaN(f.value) || math.IsInf(f.value, 0) {
+			return fmt.Errorf("a %s of %v, want a finite number", f.name, f.value)
+		}
+	}
+	return nil
+}
+
+// CheckOutputs refuses outputs that no model can give for the examples: they would spoil the score,
+// or be none.
+func CheckOutputs(j *job.Job, examples []*coordpb.Example, outputs []*coordpb.Output) error {
+	if len(outputs) != len(examples) {
+		return fmt.Errorf("%d outputs, want %d", len(outputs), len(examples))
+	}
+	for i, o := range outputs {
+		target := int64(len(examples[i].Target))
+		limit := float64(max(1, target)) * math.MaxFloat32 // so that no sum of them overflows
+		switch {
+		case len(o.Tokens) > j.Spec.MaxTargetLength:
+			return fmt.Errorf("an output of %d tokens, want at most %d", len(o.Tokens), j.Spec.MaxTargetLength)
+		case o.LossTokens != target:
+			return fmt.Errorf("a loss over %d tokens, want %d", o.LossTokens, target)
+		case !(math.Abs(o.LossSum) <= limit): // nor if it is no number
+			return fmt.Errorf("a loss of %v, want a finite float32 for each token", o.LossSum)
+		}
+		for _, id := range o.Tokens {
+			if id < 0 || int(id) >= j.Vocabulary() {
+				return fmt.Errorf("the token id %d, want 0 to %d", id, j.Vocabulary()-1)
+			}
+		}
+	}
+	return nil
+}
+
+// OutputsDigest identifies outputs ByWorker their bits.
+func OutputsDigest(outputs []*coordpb.Output) ids.Digest {
+	h := sha256.New()
+	var b []byte
+	for _, o := range outputs {
+		b = binary.LittleEndian.AppendUint64(b[:0], uint64(len(o.Tokens)))
+		for _, id := range o.Tokens {
+			b = binary.LittleEndian.AppendUint32(b, uint32(id))
+		}
+		b = binary.LittleEndian.AppendUint64(b, math.Float64bits(o.LossSum))
+		b = binary.LittleEndian.AppendUint64(b, uint64(o.LossTokens))
+		h.Write(b)
+	}
+	return ids.Digest(h.Sum(nil))
+}

@@ -1,0 +1,93 @@
+// Package entry constructs raft log entries.
+package entry
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+// JobStarted is the log entry that starts the job. It holds an initial state of up to inline bytes,
+// and the name of a larger one.
+func JobStarted(id string, j *job.Job, inline int) (*fsmpb.Entry, error) {
+	e := &fsmpb.JobStarted{
+		JobId:         id,
+		Spec:          j.Spec.Canonical(),
+		TotalSteps:    j.Spec.Steps,
+		StepsPerEpoch: j.Spec.StepsPerEpoch,
+		Patience:      int64(j.Spec.Patience),
+	}
+	if j.Spec.NeedsBlobs(inline) {
+		e.StateSize, e.StateDigest = j.InitialBlob.Size, j.InitialBlob.Digest[:]
+	} else {
+		state, err := j.Initial.MarshalBinary()
+		if err != nil {
+			return nil, fmt.Errorf("initial state: %w", err)
+		}
+		d := ids.Sum(state)
+		e.State, e.StateDigest = state, d[:]
+	}
+	return &fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: e}}, nil
+}
+
+func JobQueued(id, name string, request []byte) *fsmpb.Entry {
+	e := &fsmpb.JobQueued{JobId: id, Name: name, Request: request}
+	return &fsmpb.Entry{Body: &fsmpb.Entry_JobQueued{JobQueued: e}}
+}
+
+// JobPrioritized puts a job that waits before the others.
+func JobPrioritized(id string) *fsmpb.Entry {
+	return &fsmpb.Entry{Body: &fsmpb.Entry_JobPrioritized{JobPrioritized: &fsmpb.JobPrioritized{JobId: id}}}
+}
+
+// JobCancelled ends a queued job: by a user's wish, or because it cannot start for a reason.
+func JobCancelled(id, reason string) *fsmpb.Entry {
+	e := &fsmpb.JobCancelled{JobId: id, Reason: TruncateReason(reason)}
+	return &fsmpb.Entry{Body: &fsmpb.Entry_JobCancelled{JobCancelled: e}}
+}
+
+func JobFinished(stoppedEarly bool) *fsmpb.Entry {
+	e := &fsmpb.JobFinished{StoppedEarly: stoppedEarly}
+	return &fsmpb.Entry{Body: &fsmpb.Entry_JobFinished{JobFinished: e}}
+}
+
+func JobFailed(step ids.Step, reason string) *fsmpb.Entry {
+	e := &fsmpb.JobFailed{Step: int64(step), Error: TruncateReason(reason)}
+	return &fsmpb.Entry{Body: &fsmpb.Entry_JobFailed{JobFailed: e}}
+}
+
+func CoordinatorJoined(id, workerAddr string) *fsmpb.Entry {
+	e := &fsmpb.CoordinatorJoined{Id: id, WorkerAddr: workerAddr}
+	return &fsmpb.Entry{Body: &fsmpb.Entry_CoordinatorJoined{CoordinatorJoined: e}}
+}
+
+// StateOffered asks the replicas to take the state of a step, which is a blob.
+func StateOffered(step *fsmpb.StepCommitted) *fsmpb.Entry {
+	e := &fsmpb.StateOffered{
+		Generation: step.Generation,
+		Step:       step.Step,
+		Digest:     step.StateDigest,
+		Size:       step.StateSize,
+	}
+	return &fsmpb.Entry{Body: &fsmpb.Entry_StateOffered{StateOffered: e}}
+}
+
+func StepCommitted(e *fsmpb.StepCommitted) *fsmpb.Entry {
+	return &fsmpb.Entry{Body: &fsmpb.Entry_StepCommitted{StepCommitted: e}}
+}
+
+func EvaluationCommitted(e fsm.Evaluation) *fsmpb.Entry {
+	return &fsmpb.Entry{Body: &fsmpb.Entry_EvaluationCommitted{EvaluationCommitted: e.Proto()}}
+}
+
+// TruncateReason shortens a reason to what the log takes.
+func TruncateReason(reason string) string {
+	if len(reason) > fsm.MaxFailureLength {
+		return strings.ToValidUTF8(reason[:fsm.MaxFailureLength], "")
+	}
+	return reason
+}

@@ -1,0 +1,170 @@
+package leader
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+)
+
+// One of three workers reports something else than the others of what all know alike: it is
+// expelled and Name, and the step is the others'.
+func TestMinorityReportIsExpelled(t *testing.T) {
+	for name, lie := range map[string]func(r *coordpb.Report){
+		"state":         func(r *coordpb.Report) { r.StateDigest = make([]byte, len(ids.Digest{})) },
+		"loss":          func(r *coordpb.Report) { r.LossSum = math.Nextafter(r.LossSum, 2) },
+		"tokens":        func(r *coordpb.Report) { r.Tokens++ },
+		"learning rate": func(r *coordpb.Report) { r.LearningRate = 1e300 },
+		"gradient norm": func(r *coordpb.Report) { r.GradNorm = -1 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, 3)
+			f.leader.cfg.MinNodes = 2
+			faulty := f.sessions[f.leader.run.gen.attachingRank(f.step)] // its values would go into the log
+			for _, w := range f.sessions {
+				r := f.report((<-w.Outbox).GetPlan())
+				if w == faulty {
+					lie(r)
+				}
+				f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: r}})
+			}
+			if len(f.ended) != 1 || !strings.Contains(f.ended[0].Error(), "worker "+faulty.ID+" (") ||
+				!strings.Contains(f.ended[0].Error(), "2 of 3 workers") {
+				t.Errorf("sessions ended with %v, want that of %s to", f.ended, faulty)
+			}
+			if f.leader.committedStep() != 0 || f.leader.inFlight != 0 || f.leader.failed != nil {
+				t.Errorf("step %d is committed, %d proposals, failed: %v",
+					f.leader.committedStep(), f.leader.inFlight, f.leader.failed)
+			}
+		})
+	}
+}
+
+// Claims that an example cannot be computed count only from workers that were pending for it.
+func TestStrangersClaimsDoNotCount(t *testing.T) {
+	const workers = 3
+	f := newFleet(t, workers)
+	claim := func(w *tracker.Worker, step ids.Step, micro int, generation uint64) {
+		f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: &coordpb.Failure{
+			Generation: generation,
+			Step:       int64(step),
+			Error:      "not finite",
+			Fatal:      true,
+			MicroBatch: int32(micro) + 1,
+		}}})
+	}
+	generation := f.leader.run.gen.number
+	for i := workers; i < workers+2; i++ { // welcomed, and never ready
+		f.connect(i, &coordpb.Ready{JobId: "another job", Engine: "e", Numerics: "n"})
+		claim(f.sessions[i], f.step+100, 0, 1<<40)
+		claim(f.sessions[i], f.step, 0, uint64(generation))
+	}
+	// A worker of the generation knows of its own share only.
+	w := f.sessions[0]
+	others := f.leader.run.gen.steps[f.step].assigned[1][0]
+	claim(w, f.step, others, uint64(generation))
+	claim(w, f.step, math.MaxInt32-1, uint64(generation))
+	if f.leader.run.gen == nil || f.leader.run.gen.number != generation || len(f.leader.run.disputes) > 0 || f.leader.failed != nil || f.leader.run.failing {
+		t.Errorf("claims of strangers have ended generation %d, or opened dispute %v", generation, f.leader.run.disputes)
+	}
+	for _, err := range f.ended {
+		if !strings.Contains(err.Error(), "which it was not asked for") {
+			t.Error(err)
+		}
+	}
+	if len(f.ended) != 6 {
+		t.Errorf("%d claims ended their sessions, want 6", len(f.ended))
+	}
+}
+
+// A worker that computes two micro-batches wrongly is expelled, though they are found one after the
+// other: workers keep what they have computed, so neither can wait until the other is settled.
+func TestTwoDisputesAtOnce(t *testing.T) {
+	const workers = 4
+	j := fleetJob(t, workers)
+	f := emptyFleet(t, j, fleetNode(t, j), workers)
+	f.leader.cfg.Audit, f.leader.cfg.MinNodes = 1, 2
+	for i := range workers {
+		f.connect(i, f.ready("n"))
+	}
+	faulty := f.sessions[workers-1]
+	for round := range 8 {
+		f.react() // the generation is in the log
+		for _, w := range f.sessions {
+			p := f.nextPlan(w)
+			pending := slices.Concat(p.Shard, p.Audit)
+			f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: &coordpb.Progress{
+				Generation: p.Generation,
+				Step:       p.Step,
+				Done:       int32(len(pending)),
+			}}})
+			r := f.report(p)
+			for _, mb := range pending {
+				// In the first round it is wrong about one, and then about others too.
+				wrong := w == faulty && (round > 0 || mb == slices.MaxFunc(pending, compareIndexes))
+				digest := ids.Sum(fmt.Append(nil, mb.Index, wrong))
+				claimed := &coordpb.Contribution{MicroBatch: mb.Index, Digest: digest[:]}
+				r.Contributions = append(r.Contributions, claimed)
+			}
+			f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: r}})
+		}
+		if len(f.ended) > 0 {
+			break
+		}
+		f.leader.run.notBefore = time.Time{}
+		f.leader.react(Event{tick: true})
+	}
+	if len(f.ended) != 1 || !strings.Contains(f.ended[0].Error(), "worker "+faulty.ID+" (") {
+		t.Fatalf("sessions ended with %v, want that of %s to", f.ended, faulty)
+	}
+
+	// The others go on with the same step, whatever else the liar has claimed.
+	f.leader.run.notBefore = time.Time{}
+	f.leader.react(Event{tick: true})
+	f.leader.react(Event{proposal: <-f.proposal})
+	for _, w := range f.sessions {
+		if w == faulty {
+			continue
+		}
+		if p := f.nextPlan(w); ids.Step(p.Step) != f.step {
+			t.Errorf("%s gets the plan of step %d, want step %d", w, p.Step, f.step)
+		}
+	}
+}
+
+// nextPlan is the next plan of the present generation that is sent to a worker.
+func (f *fleet) nextPlan(w *tracker.Worker) *coordpb.Plan {
+	for {
+		if p := (<-w.Outbox).GetPlan(); p != nil && p.Generation == uint64(f.leader.run.gen.number) {
+			return p
+		}
+	}
+}
+
+func compareIndexes(a, b *coordpb.MicroBatch) int { return cmp.Compare(a.Index, b.Index) }
+
+// What a worker says goes into logs, and to other workers, in part only.
+func TestWorkersTextIsBounded(t *testing.T) {
+	f := newFleet(t, 2)
+	long := strings.Repeat("A\n", 1<<20)
+	f.send(f.sessions[0], &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Ready{Ready: &coordpb.Ready{
+		JobId:    f.leader.run.jobID,
+		Engine:   long,
+		Numerics: long,
+	}}})
+	if len(f.ended) != 1 || len(f.ended[0].Error()) > 1000 {
+		t.Errorf("a name of 2 MiB ended %d sessions, want one and a short reason", len(f.ended))
+	}
+	m := &coordpb.Failure{Generation: uint64(f.leader.run.gen.number), Step: int64(f.step), Error: long}
+	f.send(f.sessions[1], &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: m}})
+	if len(m.Error) > 5000 {
+		t.Errorf("an error of %d bytes is kept, want a part of it", len(m.Error))
+	}
+}

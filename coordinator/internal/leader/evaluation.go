@@ -1,0 +1,347 @@
+package leader
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/audit"
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/internal/injected"
+	"github.com/dptune/dpt/model/prompt"
+)
+
+const (
+	// evalChunkSize is how many examples a chunk has. A worker decodes all chunks together that it
+	// holds.
+	evalChunkSize = 16
+	// A worker holds as many chunks as it has answered in evalHold, and at least evalAhead, so that
+	// it need not wait for the next.
+	evalHold     = 500 * time.Millisecond
+	evalAhead    = 2
+	maxEvalAhead = 32
+)
+
+// evaluation is the evaluation of one committed state, under way. Chunks are assigned as workers come
+// free; a chunk'w outputs do not depend on who computes it, so an ended generation loses only the
+// chunks that it had not returned.
+type evaluation struct {
+	*term
+	run *jobRun
+
+	step    ids.Step
+	started time.Time
+	chunks  []evalChunk
+	queue   []int             // chunks to deal, once for each answer that is wanted and not asked for
+	outputs []*coordpb.Output // by example; nil until its chunk is decided
+	missing int               // chunks that are not decided
+
+	returned int           // answers
+	took     time.Duration // from dealing to returning, of all answers
+	answered map[*tracker.Worker]int
+}
+
+// evalChunk is a few examples, which one worker computes, or more if they are audited, late or
+// disputed.
+type evalChunk struct {
+	wanted  int           // answers that have to agree
+	holders []chunkHolder // who computes it now
+	claims  audit.Claims  // who has answered what
+	outputs map[audit.Claim][]*coordpb.Output
+	decided bool
+}
+
+type chunkHolder struct {
+	*tracker.Worker
+	since time.Time
+}
+
+// canAssignTo reports whether a worker can be pending for the chunk.
+func (h *evalChunk) canAssignTo(w *tracker.Worker) bool {
+	return !h.claims.Has(w) && h.holder(w) < 0
+}
+
+// holder is the worker'w place among the holders; -1 if it has none.
+func (h *evalChunk) holder(w *tracker.Worker) int {
+	return slices.IndexFunc(h.holders, func(o chunkHolder) bool { return o.Worker == w })
+}
+
+// newEvaluation is the evaluation after a step, of which two workers compute the audited chunks.
+func newEvaluation(jr *jobRun, step ids.Step) *evaluation {
+	examples := len(jr.job.Eval)
+	n := (examples + evalChunkSize - 1) / evalChunkSize
+	e := &evaluation{
+		term:     jr.term,
+		run:      jr,
+		step:     step,
+		started:  time.Now(),
+		chunks:   make([]evalChunk, n),
+		outputs:  make([]*coordpb.Output, examples),
+		missing:  n,
+		answered: map[*tracker.Worker]int{},
+	}
+	for i := range e.chunks {
+		e.chunks[i].wanted = 1
+		if audit.Sampled(jr.job.Spec.Seed, step, -1-i, jr.cfg.Audit) {
+			e.chunks[i].wanted = 2
+		}
+	}
+	e.requeue()
+	return e
+}
+
+// requeue takes back what workers have been pending for and have not returned.
+func (e *evaluation) requeue() {
+	e.queue = nil
+	for i := range e.chunks {
+		h := &e.chunks[i]
+		h.holders = nil
+		for range max(1, h.wanted-len(h.claims.Workers)) {
+			if !h.decided {
+				e.queue = append(e.queue, i)
+			}
+		}
+	}
+}
+
+// bounds are the examples [from, to) of a chunk.
+func (e *evaluation) bounds(chunk int) (from, to int) {
+	return chunk * evalChunkSize, min((chunk+1)*evalChunkSize, len(e.outputs))
+}
+
+// done is of how many examples the outputs are there. The last chunk may have fewer than the
+// others.
+func (e *evaluation) done() int { return len(e.outputs) - min(e.missing*evalChunkSize, len(e.outputs)) }
+
+// evaluate deals chunks of the evaluation due after step to workers that have room.
+func (e *evaluation) evaluate() {
+	held := map[*tracker.Worker]int{}
+	for i := range e.chunks {
+		for _, h := range e.chunks[i].holders {
+			held[h.Worker]++
+		}
+	}
+	for round := range maxEvalAhead {
+		for _, w := range e.run.gen.ranks {
+			if held[w] > round || held[w] >= e.capacity(w) {
+				continue
+			}
+			at := slices.IndexFunc(e.queue, func(chunk int) bool { return e.chunks[chunk].canAssignTo(w) })
+			if at < 0 {
+				continue
+			}
+			held[w]++
+			chunk := e.queue[at]
+			e.queue = slices.Delete(e.queue, at, at+1)
+			e.sendChunk(w, chunk)
+		}
+	}
+	e.reassignLateChunks(held)
+	e.resolveOpenChunks()
+}
+
+// capacity is how many chunks a worker can hold.
+func (e *evaluation) capacity(w *tracker.Worker) int {
+	perHold := float64(e.answered[w]) * float64(evalHold) / float64(time.Since(e.started)+1)
+	return int(min(max(perHold, evalAhead), maxEvalAhead))
+}
+
+// reassignLateChunks gives chunks that take far longer than others did to workers that have nothing to
+// do. The first answers count; they are all the same.
+func (e *evaluation) reassignLateChunks(held map[*tracker.Worker]int) {
+	if e.returned == 0 {
+		return
+	}
+	allowed := stragglerGrace + stragglerFactor*e.took/time.Duration(e.returned)
+	for i := range e.chunks {
+		h := &e.chunks[i]
+		if len(h.holders) == 0 || time.Since(h.holders[len(h.holders)-1].since) < allowed {
+			continue
+		}
+		for _, w := range e.run.gen.ranks {
+			if held[w] == 0 && h.canAssignTo(w) {
+				held[w]++
+				e.logger.Warn("evaluation chunk is late; another worker computes it too",
+					"chunk", i, "late", h.holders[0].ID, "worker", w.ID)
+				e.sendChunk(w, i)
+				break
+			}
+		}
+	}
+}
+
+// sendChunk asks a worker for a chunk.
+func (e *evaluation) sendChunk(w *tracker.Worker, chunk int) {
+	h := &e.chunks[chunk]
+	h.holders = append(h.holders, chunkHolder{w, time.Now()})
+	from, to := e.bounds(chunk)
+	w.Send(evaluateMessage(&coordpb.Evaluate{
+		Generation:   uint64(e.run.gen.number),
+		Step:         int64(e.step),
+		Chunk:        int32(chunk),
+		MaxNewTokens: int32(e.run.job.Spec.MaxTargetLength),
+		Examples:     e.run.job.EvalExamples(from, to),
+	}))
+}
+
+// onEvaluation files a worker'w answer for a chunk.
+func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport) {
+	if ids.Step(r.Step) != e.step {
+		return
+	}
+	chunk := int(r.Chunk)
+	if chunk < 0 || chunk >= len(e.chunks) || e.chunks[chunk].holder(w) < 0 {
+		w.Close(codes.InvalidArgument, "%s returns evaluation chunk %d of step %d, which it does not hold",
+			w, chunk, r.Step)
+		return
+	}
+	h := &e.chunks[chunk]
+	at := h.holder(w)
+	since := h.holders[at].since
+	h.holders = slices.Delete(h.holders, at, at+1)
+	from, to := e.bounds(chunk)
+	if err := audit.CheckOutputs(e.run.job, e.run.job.EvalExamples(from, to), r.Outputs); err != nil {
+		e.run.evict(w, "%s returns evaluation chunk %d of step %d with %v", w, chunk, r.Step, err)
+		return
+	}
+	e.took += time.Since(since)
+	e.returned++
+	e.answered[w]++
+	answer := audit.Claim{Digest: audit.OutputsDigest(r.Outputs)}
+	h.claims.Add(w, answer)
+	if h.decided { // others were faster
+		if winner, sure := h.claims.Verdict(); sure {
+			e.run.evictDissenters(e.describeChunk(chunk), &h.claims, winner)
+		}
+		return
+	}
+	if h.outputs == nil {
+		h.outputs = map[audit.Claim][]*coordpb.Output{}
+	}
+	h.outputs[answer] = r.Outputs
+	e.resolveChunk(chunk)
+}
+
+// proposeEvaluation scores the outputs and proposes the evaluation.
+func (e *evaluation) proposeEvaluation() {
+	texts := make([]string, len(e.outputs))
+	var loss float64
+	var tokens int64
+	for i, o := range e.outputs {
+		texts[i] = e.run.job.Tokenizer.Decode(o.Tokens)
+		loss += o.LossSum
+		tokens += o.LossTokens
+	}
+	if tokens > 0 {
+		loss /= float64(tokens)
+	}
+	split := e.run.job.Spec.EvalSplit
+	metrics, score, err := e.run.job.Score(texts)
+	if err != nil {
+		e.run.failJob(e.step, fmt.Sprintf("evaluate step %d on %s: %v", e.step, split, err))
+		return
+	}
+	data, err := json.Marshal(metrics)
+	if err != nil {
+		e.run.fail("evaluate step %d on %s: %w", e.step, split, err)
+		return
+	}
+	result := fsm.Evaluation{
+		Step:     e.step,
+		Split:    split,
+		Loss:     loss,
+		Metrics:  data,
+		Score:    score,
+		Examples: int64(len(e.outputs)),
+		Seconds:  time.Since(e.started).Seconds(),
+	}
+	if e.run.job.Spec.Prompt().Probed() {
+		if result.Probe, err = e.probe(); err != nil {
+			e.run.fail("evaluate step %d on %s: %w", e.step, split, err)
+			return
+		}
+	}
+	e.propose(&proposal{entry: entry.EvaluationCommitted(result)})
+}
+
+// probe looks at the rank of the committed state, which is the evaluated one: no step is under way
+// past it.
+func (e *evaluation) probe() ([]byte, error) {
+	s := e.node.Status()
+	params, err := e.blobs.Params(s.State, s.Blob, e.run.job.Spec.Parameters)
+	if err != nil {
+		return nil, err
+	}
+	p, err := prompt.ProbeOf(e.run.job.Spec.Prompt(), params)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(p)
+}
+
+// resolveChunk decides a chunk if its answers allow it, and otherwise has another worker pending.
+func (e *evaluation) resolveChunk(chunk int) {
+	h := &e.chunks[chunk]
+	winner, decided := h.claims.Verdict()
+	switch {
+	case decided:
+	case len(h.claims.Workers) >= h.wanted && h.claims.Unanimous(), injected.Enabled(injected.SkipEvaluationAudit):
+		winner = h.claims.ByWorker[h.claims.Workers[0]]
+	case len(h.holders) == 0 && !slices.Contains(e.queue, chunk):
+		e.queue = append(e.queue, chunk)
+		return
+	default:
+		return // more answers come
+	}
+	e.acceptChunk(chunk, winner)
+}
+
+// resolveOpenChunks settles the chunks that lack an answer which no worker is left to give. One
+// answer alone is taken. If there are several, which differ, nobody can say who is winner.
+func (e *evaluation) resolveOpenChunks() {
+	for _, chunk := range slices.Clone(e.queue) {
+		h := &e.chunks[chunk]
+		if len(h.claims.Workers) == 0 || len(h.holders) > 0 || slices.ContainsFunc(e.run.available(), h.canAssignTo) {
+			continue
+		}
+		if !h.claims.Unanimous() {
+			if e.run.awaitTieBreaker(h.claims.Workers, errors.New(e.describeChunk(chunk)), e.resolveOpenChunks) {
+				return
+			}
+			e.run.fail("%s; nobody is left to decide who is right", e.describeChunk(chunk))
+			return
+		}
+		e.queue = slices.DeleteFunc(e.queue, func(o int) bool { return o == chunk })
+		e.acceptChunk(chunk, h.claims.ByWorker[h.claims.Workers[0]])
+		if e.run.gen == nil {
+			return
+		}
+	}
+}
+
+// acceptChunk takes a chunk'w outputs, expels who has claimed others, and proposes the evaluation
+// with the last chunk.
+func (e *evaluation) acceptChunk(chunk int, winner audit.Claim) {
+	h := &e.chunks[chunk]
+	from, to := e.bounds(chunk)
+	copy(e.outputs[from:to], h.outputs[winner])
+	h.decided, h.outputs = true, nil
+	e.queue = slices.DeleteFunc(e.queue, func(o int) bool { return o == chunk })
+	e.missing--
+	e.run.evictDissenters(e.describeChunk(chunk), &h.claims, winner)
+	if e.missing == 0 {
+		e.proposeEvaluation()
+	}
+}
+
+func (e *evaluation) describeChunk(chunk int) string {
+	return fmt.Sprintf("evaluation chunk %d after step %d: %s", chunk, e.step, &e.chunks[chunk].claims)
+}

@@ -1,0 +1,354 @@
+package leader
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dptune/dpt/coordinator/blobs"
+	"github.com/dptune/dpt/coordinator/blobsync"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/jobtest"
+	"github.com/dptune/dpt/coordinator/internal/replicatest"
+	"github.com/dptune/dpt/coordinator/internal/statuscache"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/model/optim"
+)
+
+func TestMain(m *testing.M) { os.Exit(jobtest.Main(m)) }
+
+// t5LargeParams is the number of parameters of T5-Large'w prompt, A and B, and t5LargeState the
+// size of its trainer state in bytes: the parameters and both moments.
+const (
+	t5LargeParams = 11240
+	t5LargeState  = 3 * 4 * t5LargeParams
+)
+
+// fleet is a Leader and workers without a network between them: a test puts the workers'
+// messages into the Leader, and takes the Leader'w messages out of the sessions. The test'w
+// goroutine stands in for the Leader'w.
+type fleet struct {
+	t            testing.TB
+	leader       *Leader
+	sessions     []*tracker.Worker // by rank
+	proposal     chan *proposal
+	stopped      chan struct{} // closed when nothing waits for the log any more
+	once         sync.Once     // of stop
+	manualProbes bool          // The test responds to probes itself.
+	ended        []error       // why sessions were closed
+
+	// commits are the times from a step's proposal until it is applied, filled by the goroutine
+	// that waits for the log. Read them after stop.
+	commits []time.Duration
+
+	// Workers report the state that they have started from, so that they need not compute.
+	state  []byte
+	digest ids.Digest // of state
+	step   ids.Step   // the step that is reported next
+}
+
+// newFleet starts a job on a new replica with the given number of workers.
+func newFleet(t testing.TB, workers int) *fleet {
+	t.Helper()
+	j := fleetJob(t, workers)
+	return startFleet(t, j, fleetNode(t, j), workers)
+}
+
+// fleetJob is a job with a micro-batch of one example for every worker, T5-Large's trainer state,
+// and steps without end.
+func fleetJob(t testing.TB, workers int) *job.Job {
+	t.Helper()
+	rng := rand.New(rand.NewPCG(1, uint64(workers)))
+	lines := make([]string, 10*workers)
+	for i := range lines {
+		premise := strings.Repeat("words ", 1+rng.IntN(24)) // about 100 tokens with the template
+		lines[i] = fmt.Sprintf(`{"premise":%q,"hypothesis":"words","label":"entailment","idx":%d}`, premise, i)
+	}
+	data := jobtest.RTE(t, lines...)
+	j := jobtest.Load(t, func(s *job.Settings) {
+		s.Data, s.Seed = data, 1
+		s.BatchSize, s.MicroBatch = workers, 1
+		s.Steps, s.EvalEvery = 1<<40, -1
+	})
+	j.Initial = optim.NewState(make([]float32, t5LargeParams))
+	return j
+}
+
+// fleetNode is a replica that is alone, leads, and has the job in its log.
+func fleetNode(t testing.TB, j *job.Job) *replica.Node {
+	t.Helper()
+	n := replicatest.OpenLeader(t, t.TempDir())
+	t.Cleanup(func() {
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	commitFleetJob(t, j, n)
+	return n
+}
+
+func commitFleetJob(t testing.TB, j *job.Job, n *replica.Node) {
+	t.Helper()
+	started, err := entry.JobStarted(j.ID, j, job.InlineState)
+	if err != nil {
+		t.Fatal(err)
+	}
+	replicatest.Commit(t, n, entry.JobQueued(j.ID, j.ID, []byte("{}")), started)
+}
+
+// startFleet makes a Leader of the job on a replica that leads, and workers for a generation,
+// which have been sent the plan of the next step.
+func startFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
+	t.Helper()
+	f := emptyFleet(t, j, n, workers)
+	for i := range workers {
+		f.connect(i, f.ready("n"))
+	}
+	f.react() // the generation is in the log
+	for _, w := range f.sessions {
+		if m := <-w.Outbox; m.GetWelcome() == nil {
+			t.Fatalf("first message %T, want a welcome", m.Body)
+		}
+		if m := <-w.Outbox; m.GetStartGeneration() == nil {
+			t.Fatalf("second message %T, want a generation", m.Body)
+		}
+	}
+	return f
+}
+
+// emptyFleet is a Leader that waits for a number of workers.
+func emptyFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
+	t.Helper()
+	f := &fleet{
+		t:        t,
+		leader:   fleetLeader(t, j, n, workers),
+		proposal: make(chan *proposal, 16),
+		stopped:  make(chan struct{}),
+	}
+	go f.waitForLog()
+	t.Cleanup(f.stop)
+	n.View(func(m *fsm.Machine) { f.state, f.step = m.State(), m.Step()+1 })
+	f.digest = ids.Sum(f.state)
+	return f
+}
+
+// ready is what a worker of the given numerics says when it has loaded the job'w model.
+func (f *fleet) ready(numerics string) *coordpb.Ready {
+	return &coordpb.Ready{JobId: f.leader.run.jobID, ModelDigest: f.leader.run.job.ModelDigest[:], Numerics: numerics, Engine: "e"}
+}
+
+func fleetLeader(t testing.TB, j *job.Job, n *replica.Node, workers int) *Leader {
+	t.Helper()
+	cfg := &Options{
+		Node:             n,
+		Status:           new(statuscache.Cache),
+		InlineLimit:      job.InlineState,
+		Nodes:            workers,
+		MinNodes:         workers,
+		CommitEvery:      1,
+		CommitWindow:     1,
+		HeartbeatTimeout: time.Hour,
+		StepTimeout:      time.Hour,
+		Version:          "v",
+		Logger:           slog.New(slog.DiscardHandler),
+	}
+	store, err := blobs.Open(t.TempDir(), cfg.Logger)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg.Blobs = blobsync.New(blobsync.Options{
+		Node:      n,
+		Blobs:     store,
+		LoadedJob: func() *job.Job { return j },
+		Logger:    cfg.Logger,
+	})
+	return New(cfg, j)
+}
+
+// connect opens the session of worker i and makes it ready.
+func (f *fleet) connect(i int, ready *coordpb.Ready) {
+	w := tracker.NewWorker(&coordpb.Hello{
+		WorkerId: fmt.Sprintf("worker-%05d", i),
+		RingAddr: fmt.Sprintf("10.0.%d.%d:7072", i/250, i%250),
+		Host:     fmt.Sprintf("host-%d", i),
+		Version:  "v",
+	}, func(err error) { f.ended = append(f.ended, fmt.Errorf("the session of worker %d: %w", i, err)) })
+	f.sessions = append(f.sessions, w)
+	f.leader.react(Event{Worker: w, Hello: &coordpb.Hello{WorkerId: w.ID}})
+	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Ready{Ready: ready}})
+	if f.manualProbes {
+		return
+	}
+	// Remove the probes from the outboxes and report success.
+	var probers []*tracker.Worker
+	for _, o := range f.sessions {
+		for range len(o.Outbox) {
+			if m := <-o.Outbox; m.GetProbe() != nil {
+				probers = append(probers, o)
+			} else {
+				o.Outbox <- m
+			}
+		}
+	}
+	for _, o := range probers {
+		result := &coordpb.ProbeResult{RingAddr: w.Addr}
+		f.send(o, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_ProbeResult{ProbeResult: result}})
+	}
+}
+
+// waitForLog waits for the Leader'w proposals in their order, as a term does.
+func (f *fleet) waitForLog() {
+	defer close(f.stopped)
+	for a := range f.leader.proposals {
+		began := time.Now()
+		a.err = a.future.Wait()
+		a.future = replica.Proposal{}
+		if a.entry.GetStepCommitted() != nil {
+			f.commits = append(f.commits, time.Since(began))
+		}
+		f.proposal <- a
+	}
+}
+
+// stop ends the Leader. It may be called twice.
+func (f *fleet) stop() {
+	f.once.Do(func() { close(f.leader.proposals); <-f.stopped })
+}
+
+// send puts a message of a worker into the Leader.
+func (f *fleet) send(w *tracker.Worker, m *coordpb.WorkerMessage) {
+	f.leader.react(Event{Worker: w, Message: m})
+}
+
+// sendReport has a worker report that it has done what a plan asks for.
+func (f *fleet) sendReport(w *tracker.Worker, p *coordpb.Plan) {
+	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: f.report(p)}})
+}
+
+// report is a worker'w report after a plan.
+func (f *fleet) report(p *coordpb.Plan) *coordpb.Report {
+	r := &coordpb.Report{
+		Generation:  p.Generation,
+		Step:        p.Step,
+		StateDigest: f.digest[:],
+		LossSum:     1,
+		Tokens:      10,
+		GradientNs:  1e8,
+	}
+	for _, mb := range p.Shard {
+		for _, e := range mb.Examples {
+			r.GradientCost += int64(100 + len(e.Source) + len(e.Target))
+		}
+	}
+	if p.AttachState {
+		r.State = f.state
+	}
+	return r
+}
+
+// react puts what the log applies next into the Leader.
+func (f *fleet) react() {
+	f.t.Helper()
+	f.leader.react(Event{proposal: <-f.proposal})
+	f.check()
+}
+
+// check fails the test if the Leader or a session has ended.
+func (f *fleet) check() {
+	f.t.Helper()
+	if f.leader.failed != nil || f.leader.deposed != nil || len(f.ended) > 0 {
+		f.t.Fatalf("the controller ends: %v, %v, or sessions: %v", f.leader.failed, f.leader.deposed, f.ended)
+	}
+}
+
+// runStep has every worker take its plan and report it done, and waits for the commit. It returns
+// the processor time that encoding the plans takes.
+func (f *fleet) runStep() (encoding time.Duration) {
+	f.t.Helper()
+	var done []int
+	var plans []proto.Message
+	for _, w := range f.sessions {
+		m := <-w.Outbox
+		p := m.GetPlan()
+		if p == nil || ids.Step(p.Step) != f.step {
+			f.t.Fatalf("message %v, want the plan of step %d", m, f.step)
+		}
+		plans = append(plans, m)
+		for _, mb := range p.Shard {
+			done = append(done, int(mb.Index))
+		}
+		w.Touch(time.Now())
+		f.sendReport(w, p)
+	}
+	slices.Sort(done)
+	if n := len(f.leader.run.job.Plan(f.step).Micro); len(slices.Compact(done)) != n {
+		f.t.Fatalf("step %d: %d different micro-batches were dealt, want %d", f.step, len(done), n)
+	}
+	f.react()
+	f.step++
+
+	began := processTime(f.t)
+	for _, m := range plans {
+		if _, err := proto.Marshal(m); err != nil {
+			f.t.Fatal(err)
+		}
+	}
+	return processTime(f.t) - began
+}
+
+// processTime is the processor time that this process has taken.
+func processTime(t testing.TB) time.Duration {
+	t.Helper()
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		t.Fatal(err)
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
+// TestFleetSteps keeps the fleet honest: every worker gets its share, each step is committed, and
+// workers that leave are forgotten.
+func TestFleetSteps(t *testing.T) {
+	const workers, steps = 40, 3
+	f := newFleet(t, workers)
+	for range steps {
+		f.runStep()
+	}
+	if got := f.leader.committedStep(); got != steps {
+		t.Errorf("%d steps are committed, want %d", got, steps)
+	}
+	for i, w := range f.sessions {
+		if rank := f.leader.run.gen.rank(w); rank != i || f.leader.workers.Ready()[i] != w {
+			t.Errorf("worker %d has rank %d and is not at its place among the ready", i, rank)
+		}
+	}
+	gone := f.sessions[17]
+	f.leader.react(Event{Worker: gone, Left: errors.New("it is gone")})
+	if f.leader.run.gen != nil || slices.Contains(f.leader.workers.Ready(), gone) || len(f.leader.workers.Ready()) != workers-1 {
+		t.Errorf("%d workers are ready after one has left, and the generation is %v", len(f.leader.workers.Ready()), f.leader.run.gen)
+	}
+}
+
+func namesOf(list []*tracker.Worker) (names []string) {
+	for _, w := range list {
+		names = append(names, w.ID)
+	}
+	return names
+}
+
+func isSuspended(w *tracker.Worker) bool { return w.State(time.Now()) == tracker.Suspended }

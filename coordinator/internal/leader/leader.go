@@ -1,0 +1,343 @@
+// Package leader drives training on the replica that holds raft leadership.
+//
+// A single goroutine owns all state, which is divided by lifetime:
+//
+//   - [Leader] lasts for a term. It dispatches events and starts queued jobs.
+//   - jobRun lasts for a job. It admits workers, forms generations and resolves disputes.
+//   - generation lasts for one ring of workers. It plans steps, compares reports, proposes commits
+//     and detects stragglers.
+//   - evaluation lasts for one evaluation and survives generation changes.
+//
+// There is one recovery path: any worker failure ends the generation and discards its uncommitted
+// steps, and the next generation resumes from the committed state.
+package leader
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/blobsync"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/statuscache"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/internal/injected"
+)
+
+// term holds the dependencies and state that all jobs of one leadership term share.
+type term struct {
+	cfg         *Options
+	node        *replica.Node
+	blobs       *blobsync.Sync
+	logger      *slog.Logger
+	workers     *tracker.Tracker
+	statusCache *statuscache.Cache
+
+	proposals   chan *proposal
+	inFlight    int       // Proposals that have not been applied yet.
+	publishedAt time.Time // The last refresh of statusCache.
+	rejoinBy    time.Time // The deadline for the previous leader's workers to reconnect.
+	pausedAt    time.Time // When this process last woke from a pause; workers are not blamed for it.
+	failed      error     // A transient failure that stops this replica.
+}
+
+// Leader is the event loop of one leadership term. Post and Done are safe for concurrent use. All
+// other state belongs to the goroutine that calls Run.
+type Leader struct {
+	*term
+	run    *jobRun // Never nil; run.job is nil between jobs.
+	events chan Event
+	closed chan struct{}
+	ctx    context.Context // Canceled when Run returns.
+
+	loading    string // The ID of the job being loaded, if any.
+	cancelLoad context.CancelFunc
+	loads      sync.WaitGroup
+
+	nextWarning time.Time // When to warn about missing workers.
+	ticked      time.Time
+	done        bool  // The standalone job has ended.
+	deposed     error // Leadership was lost, or the log cannot be written.
+}
+
+// Event is an input to the event loop. The zero value only makes the leader re-examine its state.
+type Event struct {
+	Worker  *tracker.Worker
+	Hello   *coordpb.Hello         // The first message of a session.
+	Message *coordpb.WorkerMessage // Any later message.
+	Left    error                  // Why the session ended, if Hello and Message are nil.
+
+	proposal *proposal
+	loaded   *loadedJob
+	tick     bool
+}
+
+// New returns a leader. running is the log's current job if it is already loaded, or nil.
+func New(o *Options, running *job.Job) *Leader {
+	t := &term{
+		cfg: o, node: o.Node, blobs: o.Blobs, logger: o.Logger, statusCache: o.Status,
+		workers:   tracker.New(o.Logger),
+		proposals: make(chan *proposal, o.CommitWindow+8),
+		rejoinBy:  time.Now().Add(rejoinGrace),
+	}
+	return &Leader{
+		term:        t,
+		run:         newRun(t, running),
+		events:      make(chan Event, 256),
+		closed:      make(chan struct{}),
+		ticked:      time.Now(),
+		nextWarning: time.Now().Add(workersWait),
+	}
+}
+
+// ErrClosed is the gRPC error for events that arrive after [Leader.Close].
+var ErrClosed = status.Error(codes.Unavailable, "this replica is no longer the leader")
+
+// Post queues an event. It blocks while the queue is full.
+func (l *Leader) Post(ctx context.Context, e Event) error {
+	select {
+	case l.events <- e:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-l.closed:
+		return ErrClosed
+	}
+}
+
+// Done returns a channel that is closed by [Leader.Close].
+func (l *Leader) Done() <-chan struct{} { return l.closed }
+
+// Run runs the job to its end. It returns nil when the job is finished or has failed for good,
+// ctx'w error when it was stopped, a replica.ErrDeposed when another replica is to go on, and
+// otherwise reason the job cannot go on.
+func (l *Leader) Run(ctx context.Context) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	waiter := make(chan struct{})
+	go func() {
+		defer close(waiter)
+		for a := range l.proposals {
+			a.err = a.future.Wait()
+			if l.cfg.OnCommit != nil && a.err == nil && a.entry.GetStepCommitted() != nil {
+				l.cfg.OnCommit(time.Since(a.proposed))
+			}
+			a.future = replica.Proposal{}
+			select {
+			case l.events <- Event{proposal: a}:
+			case <-ctx.Done():
+			}
+		}
+	}()
+	defer func() { stop(nil); close(l.proposals); <-waiter; l.loads.Wait() }()
+	l.ctx = ctx
+	ticker := time.NewTicker(tickInterval)
+	defer ticker.Stop()
+	l.run.lastStep = time.Now()
+	for {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case e := <-l.events:
+			l.react(e)
+		case <-ticker.C:
+			l.react(Event{tick: true})
+		}
+		if l.failed != nil || l.deposed != nil || l.done {
+			return errors.Join(l.failed, l.deposed)
+		}
+	}
+}
+
+// closeSessions tells every worker how this replica'w leading ended: the job finished, it failed,
+// or the worker may look for the next leader.
+func (l *Leader) Close(err error) {
+	defer close(l.closed)
+	l.statusCache.Clear()
+	status := l.node.Status()
+	for _, w := range l.workers.All() {
+		switch {
+		case err == nil && status.Failure != nil:
+			w.End(JobFailedError(status.Failure))
+		case err == nil:
+			w.Send(FinishMessage(status.Step))
+		case l.failed != nil:
+			w.Close(codes.Aborted, "the job failed: %v", err)
+		default:
+			w.Close(codes.Unavailable, "%s does not lead any more, after step %d", l.node.ID(), status.Step)
+		}
+	}
+}
+
+// react takes in an Event and does whatever it allows.
+func (l *Leader) react(e Event) {
+	l.handle(e)
+	l.cfg.Status.ReadyWorkers.Store(int32(len(l.workers.Ready())))
+	l.advanceQueue()
+	if l.run.job != nil && l.failed == nil && l.deposed == nil && !l.done && !l.run.failing {
+		l.run.advance()
+	}
+}
+
+// handle dispatches an Event.
+func (l *Leader) handle(e Event) {
+	switch {
+	case e.proposal != nil:
+		l.inFlight--
+		l.onApplied(e.proposal)
+	case e.Hello != nil:
+		l.onHello(e.Worker)
+	case e.Worker != nil && !l.workers.Has(e.Worker):
+		// A session that was refused or replaced has nothing more to say.
+	case e.Message != nil:
+		l.onMessage(e.Worker, e.Message)
+	case e.Worker != nil:
+		l.onLeft(e.Worker, e.Left)
+	case e.loaded != nil:
+		l.onLoaded(e.loaded)
+	case e.tick:
+		l.onTick()
+	}
+}
+
+// onMessage dispatches a worker'w message.
+func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
+	switch b := m.Body.(type) {
+	case *coordpb.WorkerMessage_Ready:
+		if err := cmp.Or(CheckName("engine", b.Ready.Engine), CheckName("numerics", b.Ready.Numerics)); err != nil {
+			w.End(err)
+			return
+		}
+		b.Ready.ModelName = entry.TruncateReason(b.Ready.ModelName)
+		l.run.onReady(w, b.Ready)
+	case *coordpb.WorkerMessage_Report:
+		if l.run.isCurrent(b.Report.Generation) || l.run.gen != nil && injected.Enabled(injected.AcceptStaleReport) {
+			l.run.gen.onReport(w, b.Report)
+		}
+	case *coordpb.WorkerMessage_Evaluation:
+		if l.run.isCurrent(b.Evaluation.Generation) && l.run.eval != nil {
+			l.run.eval.onEvaluation(w, b.Evaluation)
+		}
+	case *coordpb.WorkerMessage_Failure:
+		b.Failure.Error = entry.TruncateReason(b.Failure.Error) // it goes into logs, and to the other workers
+		l.run.onFailure(w, b.Failure)
+	case *coordpb.WorkerMessage_Progress:
+		if l.run.isCurrent(b.Progress.Generation) {
+			l.run.gen.onProgress(w, b.Progress)
+		}
+	case *coordpb.WorkerMessage_StallReport:
+		if l.run.isCurrent(b.StallReport.Generation) {
+			l.run.gen.onStallReport(w, b.StallReport)
+		}
+	case *coordpb.WorkerMessage_Suspended:
+		if w.Resume(b.Suspended) {
+			l.logger.Info("worker resumed", "worker", w.ID, "host", w.Host, "quarantine", w.QuarantineLeft())
+			l.run.emit("resumed", w, "")
+		}
+	case *coordpb.WorkerMessage_Incompatible:
+		if b.Incompatible.JobId == l.run.jobID && !w.IsReady() {
+			l.run.reject(w, "%s cannot take part: %s", w, entry.TruncateReason(b.Incompatible.Error))
+		}
+	case *coordpb.WorkerMessage_ProbeResult:
+		l.workers.RecordProbe(w, b.ProbeResult.RingAddr, entry.TruncateReason(b.ProbeResult.Error))
+		l.run.rejoin()
+	case *coordpb.WorkerMessage_Leave:
+		w.Close(codes.OK, "")
+		l.run.drop(w, errors.New("it asked to leave"))
+	default:
+		w.Close(codes.InvalidArgument, "unexpected message %T from %s", m.Body, w)
+	}
+}
+
+// onTick looks for what has not happened.
+func (l *Leader) onTick() {
+	now := time.Now()
+	if now.Sub(l.ticked) > stragglerGrace {
+		l.pausedAt = now // messages of that time may still be waiting
+	}
+	l.ticked = now
+	l.dropSilent()
+	if l.run.gen != nil {
+		l.run.gen.checkStall(now)
+	}
+	if l.run.gen != nil {
+		l.run.gen.checkStragglers(now)
+	}
+	l.workers.Tick(now)
+	l.run.failIfIncompatible(now)
+	l.run.rejoin()
+	l.warnIfWaiting(now)
+	l.publishStatus(now)
+}
+
+// proposal is a proposal and what became of it.
+type proposal struct {
+	entry    *fsmpb.Entry
+	proposed time.Time
+	future   replica.Proposal
+	err      error             // valid once it is applied
+	members  []*tracker.Worker // of a GenerationStarted: the sessions by rank
+	job      *job.Job          // of a JobStarted
+}
+
+// committedStep is the last step that the log holds.
+func (t *term) committedStep() ids.Step { return t.node.Status().Step }
+
+// propose sends an entry to the log; onApplied learns what became of it, in the order of the calls.
+func (t *term) propose(a *proposal) {
+	t.inFlight++
+	t.cfg.mark(BeforePropose)
+	a.proposed = time.Now()
+	a.future = t.node.Propose(a.entry)
+	t.cfg.mark(AfterPropose)
+	t.proposals <- a
+}
+
+// onApplied goes on from an entry that the log now holds, or has rejected.
+func (l *Leader) onApplied(a *proposal) {
+	if errors.Is(a.err, fsm.ErrRejected) {
+		if a.job != nil {
+			l.onStartRejected(a.job, a.err)
+		} else if l.run.isRunning() {
+			l.run.fail("%w", a.err)
+		} // else the job was cancelled before the entry came to the log
+		return
+	}
+	if a.err != nil {
+		// Another replica leads, or this one's disk has failed: the job goes on elsewhere or later,
+		// and the workers with it.
+		l.deposed = a.err
+		return
+	}
+	l.cfg.mark(AfterCommit)
+	if a.job == nil && !l.run.isRunning() {
+		return // the entry's job is over
+	}
+	switch b := a.entry.Body.(type) {
+	case *fsmpb.Entry_JobStarted:
+		l.startRun(a.job)
+	case *fsmpb.Entry_GenerationStarted:
+		l.run.onGeneration(b.GenerationStarted, a.members)
+	case *fsmpb.Entry_StepCommitted:
+		l.run.failedGenerations = 0
+		l.statusCache.MarkCommitted(l.run.jobID, b.StepCommitted.Step)
+		committed := func(t ids.Step) bool { return t <= ids.Step(b.StepCommitted.Step) }
+		maps.DeleteFunc(l.run.holders, func(t ids.Step, _ map[int]holder) bool { return committed(t) })
+		maps.DeleteFunc(l.run.assigned, func(t ids.Step, _ map[*tracker.Worker][]int) bool { return committed(t) })
+	case *fsmpb.Entry_EvaluationCommitted:
+		l.run.eval = nil
+		l.run.lastStep = time.Now()
+	}
+}

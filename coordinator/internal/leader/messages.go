@@ -1,0 +1,115 @@
+package leader
+
+import (
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+// CheckName returns a gRPC error if a string sent by a worker is empty or too long to log.
+func CheckName(field, value string) error {
+	if value == "" || len(value) > coordpb.MaxNameLength {
+		return status.Errorf(codes.InvalidArgument, "worker's %s has %d bytes, want 1 to %d",
+			field, len(value), coordpb.MaxNameLength)
+	}
+	return nil
+}
+
+// JobFailedError ends a worker'w session because the job has failed.
+func JobFailedError(f *fsm.Failure) error {
+	return status.Errorf(codes.Aborted, "the job failed at step %d: %s", f.Step, f.Reason)
+}
+
+// idleMessage tells a worker that there is no job now.
+func idleMessage(cfg *Options) *coordpb.CoordinatorMessage {
+	m := &coordpb.Idle{
+		HeartbeatIntervalMs: cfg.HeartbeatInterval().Milliseconds(),
+		HeartbeatTimeoutMs:  cfg.HeartbeatTimeout.Milliseconds(),
+	}
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Idle{Idle: m}}
+}
+
+// welcomeMessage tells a worker about the job.
+func welcomeMessage(cfg *Options, jobID string, j *job.Job) *coordpb.CoordinatorMessage {
+	m := &coordpb.Welcome{
+		JobId:               jobID,
+		Version:             cfg.Version,
+		ModelName:           j.ModelPath,
+		ModelDigest:         j.ModelDigest[:],
+		Train:               j.Spec.TrainSpec(),
+		HeartbeatIntervalMs: cfg.HeartbeatInterval().Milliseconds(),
+		HeartbeatTimeoutMs:  cfg.HeartbeatTimeout.Milliseconds(),
+		StepTimeoutMs:       cfg.StepTimeout.Milliseconds(),
+		Queued:              cfg.Queue,
+	}
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Welcome{Welcome: m}}
+}
+
+// startGenerationMessages tell each member of a generation about it, in the order of their ranks.
+// They hold the trainer state after step resume, or the digest and size of the blob that it is.
+func startGenerationMessages(number ids.Generation, ranks []*tracker.Worker, resume ids.Step,
+	state []byte, blob ids.Blob) []*coordpb.CoordinatorMessage {
+	members := make([]*coordpb.Member, len(ranks))
+	for r, w := range ranks {
+		members[r] = &coordpb.Member{Id: w.ID, RingAddr: w.Addr}
+	}
+	list := make([]*coordpb.CoordinatorMessage, len(ranks))
+	for r := range ranks {
+		m := &coordpb.StartGeneration{
+			Generation: uint64(number),
+			Rank:       int32(r),
+			Members:    members,
+			ResumeStep: int64(resume),
+			State:      state,
+		}
+		if blob.Size > 0 {
+			m.StateSize, m.StateDigest = blob.Size, blob.Digest[:]
+		}
+		list[r] = &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StartGeneration{StartGeneration: m}}
+	}
+	return list
+}
+
+func planMessage(m *coordpb.Plan) *coordpb.CoordinatorMessage {
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Plan{Plan: m}}
+}
+
+func evaluateMessage(m *coordpb.Evaluate) *coordpb.CoordinatorMessage {
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Evaluate{Evaluate: m}}
+}
+
+// suspendMessage takes a straggler out of its generation until it answers.
+func suspendMessage(number ids.Generation) *coordpb.CoordinatorMessage {
+	m := &coordpb.Suspend{Generation: uint64(number)}
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Suspend{Suspend: m}}
+}
+
+// stallQueryMessage asks a worker whom it waits for in a step.
+func stallQueryMessage(number ids.Generation, t ids.Step) *coordpb.CoordinatorMessage {
+	m := &coordpb.StallQuery{Generation: uint64(number), Step: int64(t)}
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StallQuery{StallQuery: m}}
+}
+
+// FinishMessage tells a worker that the job is finished after a number of steps.
+func FinishMessage(steps ids.Step) *coordpb.CoordinatorMessage {
+	m := &coordpb.Finish{Steps: int64(steps)}
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Finish{Finish: m}}
+}
+
+func generationStarted(number ids.Generation, resume ids.Step, members []*tracker.Worker) *fsmpb.Entry {
+	e := &fsmpb.GenerationStarted{
+		Generation: uint64(number),
+		ResumeStep: int64(resume),
+		Numerics:   members[0].Numerics,
+	}
+	for _, w := range members {
+		e.Members = append(e.Members, &fsmpb.Member{Id: w.ID, Addr: w.Addr})
+	}
+	return &fsmpb.Entry{Body: &fsmpb.Entry_GenerationStarted{GenerationStarted: e}}
+}

@@ -1,0 +1,104 @@
+package leader
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/blobsync"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/statuscache"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/replica"
+)
+
+// Options configures a [Leader]. Fields without a comment are documented in coordinator.Config.
+type Options struct {
+	Node   *replica.Node
+	Blobs  *blobsync.Sync
+	Jobs   outputs.JobLoader
+	Status *statuscache.Cache
+	Logger *slog.Logger
+
+	Queue, Overwrite bool
+	Out, Version     string
+	WorkerAddr       string // The address at which workers reach this replica.
+	InlineLimit      int    // The size in bytes above which trainer states are stored as blobs.
+	Nodes, MinNodes  int
+	CommitEvery      int64
+	CommitWindow     int
+	HeartbeatTimeout time.Duration
+	StepTimeout      time.Duration
+	Audit            float64
+
+	// The callbacks are optional.
+	OnGeneration func(g ids.Generation, workers int, after ids.Step)
+	OnCommit     func(latency time.Duration)
+	Mark         func(point string)
+}
+
+// Timeouts and thresholds. docs/fault-tolerance.md describes how they interact.
+const (
+	// beatsPerTimeout is the number of heartbeats sent per heartbeat timeout.
+	beatsPerTimeout = 5
+	// tickInterval is how often the leader checks its timeouts.
+	tickInterval = 100 * time.Millisecond
+	// publishInterval is how often the status cache is refreshed.
+	publishInterval = 500 * time.Millisecond
+
+	// regroupDelay lets all reports of a failure arrive before a new ring is formed. It doubles
+	// with each generation that commits no step, up to maxRegroupDelay.
+	regroupDelay, maxRegroupDelay = 200 * time.Millisecond, 5 * time.Second
+	// maxFailedGenerations limits the consecutive generations that commit no step.
+	maxFailedGenerations = 20
+	// rejoinGrace is how long a new leader waits for the previous leader's workers.
+	rejoinGrace = 1500 * time.Millisecond
+	// tieBreakTimeout is how long the job waits for another worker when the connected ones disagree
+	// or are incompatible.
+	tieBreakTimeout = 10 * time.Second
+
+	// stragglerGrace is added to every deadline, because forming a new ring costs about as much.
+	stragglerGrace = time.Second
+	// A worker is a straggler after stragglerFactor times its expected time, or unmeasuredFactor
+	// times if its speed is unknown.
+	stragglerFactor, unmeasuredFactor = 3, 10
+	// silentBeats is the number of missed heartbeats after which a blocking worker is suspended.
+	silentBeats = 2.5
+	// reportGrace is how long a report may trail the first report of the same step.
+	reportGrace = 10 * time.Second
+	// maxReduceTimeout caps the exponential growth of the all-reduce timeout.
+	maxReduceTimeout = time.Minute
+	// minBandwidth is the slowest assumed all-reduce rate, in bytes of trainer state per second.
+	minBandwidth = 1 << 20
+)
+
+// HeartbeatInterval is the time between heartbeats in a session, in either direction.
+func (o *Options) HeartbeatInterval() time.Duration { return o.HeartbeatTimeout / beatsPerTimeout }
+
+// The points at which Options.Mark is called: a crash there separates two effects that belong
+// together. Package outputs has some more.
+const (
+	// BeforePropose: no other replica has heard of the entry.
+	BeforePropose = "coordinator: before propose"
+	// AfterPropose: it may or may not be in the log.
+	AfterPropose = "coordinator: after propose"
+	// AfterCommit: it is in the log, and no worker has been told.
+	AfterCommit = "coordinator: after commit"
+	// HalfGeneration: half of the members have been told of the generation.
+	HalfGeneration = "coordinator: half a generation sent"
+	// HalfPlan: half of the ranks have their plan.
+	HalfPlan = "coordinator: half a plan sent"
+)
+
+// mark calls Mark at a point that the process has reached.
+func (o *Options) mark(point string) {
+	if o.Mark != nil {
+		o.Mark(point)
+	}
+}
+
+// markHalf marks the middle of what is sent to n receivers, after receiver i.
+func (o *Options) markHalf(point string, i, n int) {
+	if i == (n-1)/2 {
+		o.mark(point)
+	}
+}

@@ -1,0 +1,96 @@
+package leader
+
+import (
+	"time"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+)
+
+// onProgress notes what a rank has computed: it need not be computed again if the step is done
+// again.
+func (g *generation) onProgress(w *tracker.Worker, p *coordpb.Progress) {
+	rank, t := g.rank(w), ids.Step(p.Step)
+	if reports := g.steps[t]; rank >= 0 && reports != nil {
+		g.recordProgress(t, reports, rank, int(p.Done), int(p.InProgress))
+	}
+}
+
+// holder is a worker that has a micro-batch'w contribution, or computes it now.
+type holder struct {
+	id      string
+	started bool // it computes it
+}
+
+// recordProgress notes that a rank has computed the first done of its micro-batches of a step, and
+// has started with some after them.
+func (g *generation) recordProgress(t ids.Step, reports *stepReports, rank, done, started int) {
+	list := reports.assigned[rank]
+	done = min(max(done, reports.done[rank]), len(list))
+	started = min(max(started, 0), len(list)-done)
+	if g.run.holders[t] == nil {
+		g.run.holders[t] = map[int]holder{}
+	}
+	for i, micro := range list[reports.done[rank] : done+started] {
+		h := holder{g.ranks[rank].ID, reports.done[rank]+i >= done}
+		if other := g.run.holders[t][micro]; h.started && other.id != "" && !other.started {
+			if g.workers.IsReady(other.id) {
+				continue // it audits what another one has
+			}
+		}
+		g.run.holders[t][micro] = h
+	}
+	reports.done[rank] = done
+	if done == len(list) && !reports.computed[rank] {
+		reports.computed[rank] = true
+		reports.waitingSince = time.Now()
+		reports.computedAt[rank] = reports.waitingSince
+	}
+}
+
+// maxCached bounds how much of what a worker says that it holds is read: a message has room for
+// millions, and everybody waits meanwhile.
+const maxCached = 1 << 16
+
+// recordCached notes what a worker has computed for the leader before this one, or computes since then.
+func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribution) {
+	// Workers are ahead of the log by the commit window, and by the steps up to the next commit.
+	status := jr.node.Status()
+	last := status.Step + ids.Step(jr.cfg.CommitWindow) + ids.Step(jr.commitInterval())
+	for _, h := range list[:min(len(list), maxCached)] {
+		t, micro := ids.Step(h.Step), int(h.MicroBatch)
+		if t <= status.Step || t > min(last, status.TotalSteps) || micro < 0 || micro >= len(jr.job.Plan(t).Micro) {
+			continue
+		}
+		other := jr.holders[t][micro]
+		if jr.workers.IsReady(other.id) && (h.InProgress || !other.started) {
+			continue
+		}
+		if jr.holders[t] == nil {
+			jr.holders[t] = map[int]holder{}
+		}
+		jr.holders[t][micro] = holder{w.ID, h.InProgress}
+	}
+}
+
+// cachedContributions are the contributions to step t that ranks have from abandoned attempts, and
+// those that they compute since then: by micro-batch, the rank.
+func (g *generation) cachedContributions(t ids.Step) (held, started map[int]int) {
+	if len(g.run.holders[t]) == 0 {
+		return nil, nil
+	}
+	ranks := make(map[string]int, len(g.ranks))
+	for r, w := range g.ranks {
+		ranks[w.ID] = r
+	}
+	held, started = map[int]int{}, map[int]int{}
+	for micro, h := range g.run.holders[t] {
+		if r, ok := ranks[h.id]; ok && h.started {
+			started[micro] = r
+		} else if ok {
+			held[micro] = r
+		}
+	}
+	return held, started
+}

@@ -1,0 +1,134 @@
+package leader
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+)
+
+// Where all have computed a step and nobody reports it, the members of the ring say whom they wait
+// for, and the one that is waitReason first rests.
+func TestStalledRingNamesWhoSendsNothing(t *testing.T) {
+	f := newFleet(t, 4)
+	for _, w := range f.sessions {
+		f.send(w, progress((<-w.Outbox).GetPlan()))
+	}
+	g := f.leader.run.gen
+	now := time.Now()
+	if f.leader.run.gen.checkStall(now); f.leader.run.gen.steps[1].stall != nil {
+		t.Fatal("they are asked at once whom they wait for")
+	}
+	f.leader.run.gen.checkStall(now.Add(f.leader.run.gen.reduceTimeout() + time.Minute))
+	for i, w := range f.sessions {
+		m := <-w.Outbox
+		for ; m.GetPlan() != nil; m = <-w.Outbox {
+			continue
+		}
+		if m.GetStallQuery().GetStep() != 1 {
+			t.Fatalf("message %v, want the question whom worker %d waits for", m, i)
+		}
+	}
+	// The second one sends nothing: the third waits for it, the first for the third.
+	answer := func(who, peer, hops int) {
+		a := &coordpb.StallReport{Generation: uint64(g.number), Step: 1, Hops: int32(hops), Text: "it has sent nothing"}
+		if peer >= 0 {
+			a.PeerId = f.sessions[peer].ID
+		}
+		f.send(f.sessions[who], &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
+	}
+	answer(0, 2, 2)
+	answer(2, 1, 1)
+	answer(3, 0, 3)
+	if f.leader.run.gen.checkStall(now); f.leader.run.gen == nil {
+		t.Fatal("the generation ends before the last one has answered")
+	}
+	answer(1, -1, 0)
+	if f.leader.run.gen.checkStall(now); f.leader.run.gen != nil || len(f.leader.run.failures) != 1 {
+		t.Fatalf("generation %v goes on, with the complaints %v", f.leader.run.gen, f.leader.run.failures)
+	}
+	if k := f.leader.run.failures[0]; k.Reporter != f.sessions[2] || k.Peer != f.sessions[1] {
+		t.Errorf("%v complains about %v, want the third about the second", k.Reporter, k.Peer)
+	}
+	// Readmit worker 1 so that it is the newer of the two.
+	f.leader.workers.Reject(f.sessions[1], "")
+	f.leader.workers.Admit(f.sessions[1])
+	f.leader.workers.RecordProbe(f.sessions[2], f.sessions[1].Addr, "")
+	f.leader.run.recordFailure(f.sessions[0], g, &coordpb.Failure{PeerId: f.sessions[3].ID, Propagated: true}) // Ignored.
+	f.leader.workers.QuarantineSuspects(f.leader.run.failures, false)
+	for i, w := range f.sessions {
+		if rests := w.State(now) != tracker.Ready; rests != (i == 1) {
+			t.Errorf("worker %d rests: %v", i, rests)
+		}
+	}
+}
+
+// A worker whose report does not come may wait for another one: it is pending before it stands down.
+func TestLateReportIsAskedAbout(t *testing.T) {
+	f := newFleet(t, 3)
+	for i, w := range f.sessions {
+		if p := (<-w.Outbox).GetPlan(); i < 2 {
+			f.sendReport(w, p)
+		} else {
+			f.send(w, progress(p))
+		}
+	}
+	late, now := f.sessions[2], time.Now().Add(time.Minute)
+	f.leader.run.gen.checkStragglers(now)
+	if f.leader.run.gen.checkStall(now); isSuspended(late) || f.leader.run.gen.steps[1].stall == nil {
+		t.Fatal("it stands down, or is not asked")
+	}
+	for _, c := range []struct {
+		answers bool
+		at      time.Time
+		want    bool
+	}{{false, now, false}, {true, now, true}} {
+		if c.answers {
+			a := &coordpb.StallReport{Generation: uint64(f.leader.run.gen.number), Step: 1}
+			f.send(late, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
+		}
+		if f.leader.run.gen.checkStragglers(c.at); isSuspended(late) != c.want {
+			t.Errorf("it has answered: %v; it stands down: %v", c.answers, isSuspended(late))
+		}
+	}
+}
+
+// What a worker says of its speed counts as far as the leader'w clock bears it out.
+func TestClaimsAboutSpeed(t *testing.T) {
+	// Hours, so that the time that the test takes is nothing.
+	const hour = int64(time.Hour)
+	for name, c := range map[string]struct {
+		ago      time.Duration // when the worker was sent the plan
+		cost, ns int64         // what it says
+		want     float64       // rows an hour
+	}{
+		"honest":                    {2 * time.Hour, 100, hour * 3 / 2, 100 / 1.5},
+		"honest, with a few cached": {2 * time.Hour, 50, hour * 3 / 2, 50 / 1.5},
+		"slow":                      {2 * time.Hour, 100, 1 << 62, 50},
+		"slow, with little work":    {2 * time.Hour, 1, 1 << 62, 25},
+		"no time":                   {10 * time.Hour, 100, 0, 10},
+		"less than no time":         {10 * time.Hour, 100, -hour, 10},
+		"much work":                 {10 * time.Hour, 1 << 62, 9 * hour, 100. / 9},
+		"no work":                   {10 * time.Hour, 0, 0, 10},
+		"less than no work":         {10 * time.Hour, -5, hour, 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, 1)
+			sent := time.Now().Add(-c.ago)
+			r := &stepReports{
+				sent:       sent,
+				costs:      []int{50, 50},
+				assigned:   [][]int{{0, 1}},
+				cost:       []int{100},
+				computedAt: []time.Time{sent.Add(c.ago)},
+			}
+			w := f.sessions[0]
+			f.leader.run.gen.measureSpeed(w, r, 0, &coordpb.Report{GradientCost: c.cost, GradientNs: c.ns})
+			if got := w.Speed * 3600; math.Abs(got/c.want-1) > 0.1 {
+				t.Errorf("it counts as %v rows an hour, want %v", got, c.want)
+			}
+		})
+	}
+}

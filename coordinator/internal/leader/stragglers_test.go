@@ -1,0 +1,123 @@
+package leader
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+)
+
+// Of two workers one has done its part and waits for the other. Where no fewer than two are to
+// train, that helps only if a third one is there, or if the other does not compute any more.
+func TestStragglerIsLeftBehindIfEnoughRemain(t *testing.T) {
+	for name, c := range map[string]struct {
+		reported     bool // the first worker has reported the step, so the second has computed it too
+		spareWorkers bool // a third worker is ready
+		want         bool // the second stands down
+	}{
+		"too few remain":          {false, false, false},
+		"a third worker is ready": {false, true, true},
+		"the report is kept back": {true, false, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, 2)
+			if c.spareWorkers {
+				f.connect(2, f.ready("n"))
+			}
+			fast, slow := f.sessions[0], f.sessions[1]
+			p := (<-fast.Outbox).GetPlan()
+			if c.reported {
+				f.sendReport(fast, p)
+				f.send(slow, progress((<-slow.Outbox).GetPlan()))
+			} else {
+				f.send(fast, progress(p))
+			}
+			now := time.Now().Add(time.Minute)
+			f.leader.run.gen.checkStall(now)
+			f.leader.run.gen.checkStragglers(now.Add(2 * tracker.ProbeTimeout))
+			if f.leader.run.gen != nil == c.want || isSuspended(slow) != c.want || isSuspended(fast) {
+				t.Errorf("generation %v, the slow worker stands down: %v, the fast one: %v; want %v and false",
+					f.leader.run.gen, isSuspended(slow), isSuspended(fast), c.want)
+			}
+		})
+	}
+}
+
+// progress says that a worker has computed all that a plan asks for.
+func progress(p *coordpb.Plan) *coordpb.WorkerMessage {
+	return &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: &coordpb.Progress{
+		Generation: p.Generation,
+		Step:       p.Step,
+		Done:       int32(len(p.Shard) + len(p.Audit)),
+	}}}
+}
+
+// What workers have started when another one is lost stays with them, and they get the rest too.
+func TestBegunMicroBatchesStayWhereTheyAre(t *testing.T) {
+	f := newFleet(t, 4)
+	started := map[int32]*tracker.Worker{}
+	for _, w := range f.sessions[1:] {
+		p := (<-w.Outbox).GetPlan()
+		for _, mb := range p.Shard {
+			started[mb.Index] = w
+		}
+		f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: &coordpb.Progress{
+			Generation: p.Generation,
+			Step:       p.Step,
+			InProgress: int32(len(p.Shard)),
+		}}})
+	}
+	f.leader.cfg.MinNodes = 1
+	f.leader.react(Event{Worker: f.sessions[0], Left: errors.New("it is lost")})
+	f.leader.run.notBefore = time.Time{}
+	f.leader.react(Event{tick: true})
+	f.react() // the next generation is in the log
+	assigned := 0
+	for _, w := range f.sessions[1:] {
+		for m := <-w.Outbox; m.GetStartGeneration() == nil; m = <-w.Outbox {
+			continue // plans of the generation before
+		}
+		for _, mb := range (<-w.Outbox).GetPlan().Shard {
+			assigned++
+			if by := started[mb.Index]; by != nil && by != w {
+				t.Errorf("%s gets micro-batch %d, which %s has begun", w, mb.Index, by)
+			}
+		}
+	}
+	if len(started) != 3 || assigned != 4 {
+		t.Errorf("%d micro-batches were begun and %d are dealt again, want 3 and 4", len(started), assigned)
+	}
+}
+
+// A new leader believes workers about the steps that may be under way, and reads no endless list.
+func TestHeldContributions(t *testing.T) {
+	j := fleetJob(t, 4)
+	held := func(step int64, micro int32) *coordpb.CachedContribution {
+		return &coordpb.CachedContribution{Step: step, MicroBatch: micro}
+	}
+	for name, c := range map[string]struct {
+		list []*coordpb.CachedContribution
+		want int // micro-batches that the leader takes for held
+	}{
+		"of steps under way": {[]*coordpb.CachedContribution{held(1, 0), held(1, 3), held(2, 1)}, 3},
+		"of others":          {[]*coordpb.CachedContribution{held(0, 0), held(-1, 0), held(1<<30, 0), held(1, 4), held(1, -1)}, 0},
+		"after too many":     {append(slices.Repeat([]*coordpb.CachedContribution{held(0, 0)}, maxCached), held(1, 0)), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := emptyFleet(t, j, fleetNode(t, j), 4)
+			ready := f.ready("n")
+			ready.Cached = c.list
+			f.connect(0, ready)
+			got := 0
+			for _, step := range f.leader.run.holders {
+				got += len(step)
+			}
+			if got != c.want {
+				t.Errorf("the leader takes %d micro-batches for held, want %d", got, c.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,194 @@
+package leader
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/model/tiny"
+)
+
+func (l *Leader) onHello(w *tracker.Worker) {
+	same, err := l.workers.Conflict(w)
+	if err != nil {
+		w.Close(codes.FailedPrecondition, "%s", err)
+		return
+	}
+	if same != nil {
+		// The same process again: its old stream is dead and we have not noticed yet.
+		l.run.drop(same, errors.New("it connected again"))
+		same.Close(codes.Aborted, "worker %s connected again", same.ID)
+	}
+	l.workers.Add(w)
+	l.welcome(w)
+}
+
+// welcome tells the worker about the job, or that there is none now.
+func (l *Leader) welcome(w *tracker.Worker) {
+	if l.run.job == nil {
+		w.Send(idleMessage(l.cfg))
+		return
+	}
+	w.Send(welcomeMessage(l.cfg, l.run.jobID, l.run.job))
+}
+
+// onReady enlists a worker that holds the job'w model and computes the job'w bits, and refuses
+// another.
+func (jr *jobRun) onReady(w *tracker.Worker, r *coordpb.Ready) {
+	if jr.job == nil || r.JobId != jr.jobID || w.State(time.Now()) == tracker.Incompatible {
+		return // it answers the welcome to a job that is over, or that it does not fit
+	}
+	got, err := ids.DigestOf(r.ModelDigest)
+	if err != nil {
+		w.Close(codes.InvalidArgument, "%s: model %v", w, err)
+		return
+	}
+	if want := jr.job.ModelDigest; got != want {
+		jr.reject(w, "worker %s has model %q with digest %s, the job's model %q has digest %s",
+			w.ID, tiny.NameOf(r.ModelName), got.Short(), tiny.NameOf(jr.job.Spec.Model), want.Short())
+		return
+	}
+	if w.IsReady() || !jr.checkNumerics(w, r.Numerics) {
+		return
+	}
+	w.Engine, _, _ = strings.Cut(r.Engine, " (") // Omit the explanation of why the engine was chosen.
+	w.Numerics = r.Numerics
+	jr.warnOfMixedNumerics(w)
+	jr.workers.Admit(w)
+	jr.recordCached(w, r.Cached)
+	jr.logger.Info("worker joined", "worker", w.ID, "host", w.Host, "engine", w.Engine,
+		"ready", len(jr.workers.Ready()), "want", jr.cfg.Nodes)
+	jr.emit("joined", w, "")
+	jr.rejoin()
+}
+
+// reject sends a worker away that does not fit the job. Where there are other jobs it stays for
+// them.
+func (jr *jobRun) reject(w *tracker.Worker, format string, args ...any) {
+	reason := fmt.Errorf(format, args...)
+	jr.logger.Error("worker refused", "worker", w.ID, "host", w.Host, "version", w.Version, "reason", reason)
+	jr.emit("refused", w, reason.Error())
+	jr.workers.Reject(w, reason.Error())
+	if !jr.cfg.Queue {
+		w.Close(codes.FailedPrecondition, "%s", reason)
+		return
+	}
+	w.Notify("%s; waiting for the next job", reason)
+}
+
+// failIfIncompatible fails a queue'w job that too many of the workers cannot take part in, if others do
+// not come for tieBreakTimeout.
+func (jr *jobRun) failIfIncompatible(now time.Time) {
+	incompatible := jr.workers.Incompatible()
+	all := len(jr.workers.All())
+	need := jr.requiredWorkers()
+	if jr.job == nil || jr.gen != nil || len(incompatible) == 0 || all < need || all-len(incompatible) >= need {
+		jr.incompatibleSince = time.Time{}
+		return
+	}
+	if jr.incompatibleSince.IsZero() {
+		jr.incompatibleSince = now
+	}
+	if now.Sub(jr.incompatibleSince) >= tieBreakTimeout {
+		jr.failJob(0, fmt.Sprintf("%d of %d workers cannot take part, %d are needed: %s",
+			len(incompatible), all, need, incompatible[slices.Min(slices.Collect(maps.Keys(incompatible)))]))
+	}
+}
+
+// onLeft drops a session that is over, whatever the reason.
+func (l *Leader) onLeft(w *tracker.Worker, reason error) {
+	if reason == nil {
+		reason = errors.New("its session ended")
+	}
+	l.workers.RecordExit(w)
+	l.run.drop(w, reason)
+}
+
+// drop forgets the session and ends the generation it was part of.
+func (jr *jobRun) drop(w *tracker.Worker, reason error) {
+	jr.workers.Remove(w)
+	if w.IsReady() {
+		jr.logger.Warn("worker left", "worker", w.ID, "host", w.Host, "reason", reason, "ready", len(jr.workers.Ready()))
+		jr.emit("left", w, reason.Error())
+	} else {
+		jr.logger.Debug("session ended before the worker was ready", "worker", w.ID, "reason", reason)
+	}
+	if jr.gen != nil && jr.gen.rank(w) >= 0 {
+		jr.endGeneration(fmt.Errorf("%s left: %w", w, reason))
+	}
+}
+
+// evict ends a worker'w session for good and with it the generation.
+func (jr *jobRun) evict(w *tracker.Worker, format string, args ...any) {
+	reason := fmt.Errorf(format, args...)
+	jr.logger.Error("worker expelled", "worker", w.ID, "host", w.Host, "reason", reason)
+	jr.emit("evicted", w, reason.Error())
+	w.Close(codes.FailedPrecondition, "%s", reason)
+	jr.workers.RecordExit(w)
+	jr.drop(w, reason)
+}
+
+// dropSilent ends sessions that have not been heard for the heartbeat timeout.
+func (l *Leader) dropSilent() {
+	limit := l.cfg.HeartbeatTimeout
+	for _, w := range l.workers.Silent(time.Now().Add(-limit)) {
+		w.Close(codes.Unavailable, "%s was not heard for %v", w, limit)
+		l.workers.RecordExit(w)
+		l.run.drop(w, fmt.Errorf("not heard for %v", limit))
+	}
+}
+
+// checkNumerics reports whether a worker computes with what the job'w generations do, and refuses it
+// if not. Before the first generation every worker fits.
+func (jr *jobRun) checkNumerics(w *tracker.Worker, numerics string) bool {
+	want := jr.node.Status().Numerics
+	if want == "" || numerics == want {
+		return true
+	}
+	jr.reject(w, "worker %s computes with %q, the job with %q: %s", w.ID, numerics, want, tracker.NumericsRemedy)
+	return false
+}
+
+// rejectOtherNumerics sends the workers away that waited beside those of the first generation and
+// compute with something else.
+func (jr *jobRun) rejectOtherNumerics() {
+	for _, w := range slices.Clone(jr.workers.Ready()) {
+		jr.checkNumerics(w, w.Numerics)
+	}
+}
+
+// warnOfMixedNumerics says that a new worker cannot take part in a generation with one that is ready,
+// to people and to the worker, and reports whether it may wait here. One of an older version, which
+// does not understand a notice, is told by the end of its session, and tries again.
+func (jr *jobRun) warnOfMixedNumerics(w *tracker.Worker) {
+	i := slices.IndexFunc(jr.workers.Ready(), func(o *tracker.Worker) bool { return o.Numerics != w.Numerics })
+	if i < 0 {
+		return
+	}
+	reason := tracker.NumericsMismatch(w, jr.workers.Ready()[i])
+	need := jr.requiredWorkers()
+	jr.logger.Warn("workers do not fit together; the job begins when enough do", "want", need, "reason", reason)
+	w.Notify("%s; the job begins with the first %d that do, and refuses the others",
+		reason, need)
+}
+
+// available returns the workers that are eligible for the next generation.
+func (jr *jobRun) available() []*tracker.Worker {
+	required := jr.requiredWorkers()
+	if jr.tie != nil {
+		required = len(jr.workers.Ready()) // Even a quarantined worker can break a tie.
+	}
+	list := jr.workers.Available(time.Now(), required)
+	if rest := jr.disputes.WithoutFailing(list); len(rest) >= jr.cfg.MinNodes {
+		return rest
+	}
+	return list
+}

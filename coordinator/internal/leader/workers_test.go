@@ -1,0 +1,160 @@
+package leader
+
+import (
+	"bytes"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+)
+
+// A worker takes part once another one reaches its ring address, and rests if nobody does.
+func TestWorkerThatNobodyReachesRests(t *testing.T) {
+	f := newFleet(t, 2)
+	for _, w := range f.sessions {
+		for len(w.Outbox) > 0 { // plans
+			<-w.Outbox
+		}
+	}
+	f.manualProbes = true
+	newcomer := func(i int) *tracker.Worker {
+		f.connect(i, &coordpb.Ready{
+			JobId:       f.leader.run.jobID,
+			ModelDigest: f.leader.run.job.ModelDigest[:],
+			Numerics:    "n",
+			Engine:      "e",
+		})
+		return f.sessions[i]
+	}
+	answer := func(by, about *tracker.Worker, reason string) {
+		f.send(by, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_ProbeResult{
+			ProbeResult: &coordpb.ProbeResult{RingAddr: about.Addr, Error: reason},
+		}})
+	}
+	bad := newcomer(2)
+	for _, w := range f.sessions[:2] {
+		if m := (<-w.Outbox).GetProbe(); m.GetRingAddr() != bad.Addr {
+			t.Fatalf("%s is asked %v, want a probe of %s", w, m, bad.Addr)
+		}
+		if f.leader.run.gen.regroup || bad.State(time.Now()) != tracker.Probing {
+			t.Error("the worker takes part, or rests, before all have answered")
+		}
+		answer(w, bad, "connection refused")
+	}
+	if f.leader.run.gen.regroup || bad.State(time.Now()) != tracker.Unreachable {
+		t.Errorf("nobody reaches the worker, and it takes part: %+v", bad.State(time.Now()))
+	}
+	if m := <-bad.Outbox; m.GetWelcome() == nil {
+		t.Errorf("first message %v, want a welcome", m)
+	}
+	if m := <-bad.Outbox; m.GetNotice() == nil {
+		t.Errorf("the worker is told %v, want a notice", m)
+	}
+
+	good := newcomer(3)
+	answer(f.sessions[0], good, "connection refused")
+	answer(bad, good, "") // it is asked too
+	if !f.leader.run.gen.regroup || !slices.Contains(f.leader.run.available(), good) || slices.Contains(f.leader.run.available(), bad) {
+		t.Errorf("one worker reaches the new one; available are %v", namesOf(f.leader.run.available()))
+	}
+	f.check()
+}
+
+// A worker that keeps back the report of a step cannot have the next one committed in its place.
+func TestReportsComeInOrder(t *testing.T) {
+	f := newFleet(t, 3)
+	f.leader.cfg.MinNodes = 2
+	for _, w := range f.sessions {
+		first := (<-w.Outbox).GetPlan()
+		second := (<-w.Outbox).GetPlan() // the commit window's
+		if w != f.sessions[1] {
+			f.sendReport(w, first)
+		}
+		if ids.Step(second.Step) != f.step+1 {
+			t.Fatalf("plan of step %d, want %d", second.Step, f.step+1)
+		}
+		f.sendReport(w, second)
+	}
+	if len(f.ended) != 1 || f.leader.failed != nil || f.leader.inFlight != 0 {
+		t.Errorf("sessions ended: %v; failed: %v; %d proposals", f.ended, f.leader.failed, f.leader.inFlight)
+	}
+}
+
+// One worker of other numerics keeps nobody out, even if it is there first.
+func TestFirstEnoughWorkersDecideOnNumerics(t *testing.T) {
+	j := fleetJob(t, 2)
+	f := emptyFleet(t, j, fleetNode(t, j), 2)
+	f.connect(0, f.ready("other"))
+	f.connect(1, f.ready("right"))
+	f.check() // nobody is refused yet
+	newer := f.sessions[1]
+	<-newer.Outbox // the welcome
+	text := (<-newer.Outbox).GetNotice().GetText()
+	if !strings.Contains(text, `"right"`) || !strings.Contains(text, `worker-00000 with "other"`) {
+		t.Errorf("the second worker is told %q, want both numerics", text)
+	}
+	if f.leader.run.forming {
+		t.Fatal("a generation is formed of workers with different numerics")
+	}
+
+	f.connect(2, f.ready("right"))
+	f.connect(3, f.ready("late")) // while the generation is on its way to the log
+	f.leader.react(Event{proposal: <-f.proposal})
+	if f.leader.run.gen == nil || !slices.Equal(f.leader.run.gen.ranks, f.sessions[1:3]) {
+		t.Errorf("the generation is %+v, want workers 1 and 2", f.leader.run.gen)
+	}
+	f.connect(4, f.ready("other")) // after it has begun
+	if len(f.ended) != 3 {
+		t.Fatalf("ended sessions: %v, want those of workers 0, 3 and 4", f.ended)
+	}
+	for i, want := range []string{`"other", the job with "right"`, `"late", the job`, `"other", the job`} {
+		if !strings.Contains(f.ended[i].Error(), want) {
+			t.Errorf("a session ended with %v, want %s", f.ended[i], want)
+		}
+	}
+	if got := f.leader.workers.Ready(); !slices.Equal(got, f.sessions[1:3]) {
+		t.Errorf("ready are %v, want workers 1 and 2", namesOf(got))
+	}
+}
+
+// A queue'w job does not wait for ever for workers that will never fit together.
+func TestQueuedJobFailsIfItsWorkersDoNotFitTogether(t *testing.T) {
+	j := fleetJob(t, 2)
+	f := emptyFleet(t, j, fleetNode(t, j), 2)
+	f.leader.cfg.Queue = true
+	f.connect(0, f.ready("one"))
+	f.connect(1, f.ready("another"))
+	now := time.Now()
+	f.leader.run.failIfIncompatible(now)
+	if f.leader.run.failing {
+		t.Fatal("the job fails at once")
+	}
+	f.leader.run.failIfIncompatible(now.Add(tieBreakTimeout))
+	f.react()
+	reason := f.leader.node.Status().Failure
+	if reason == nil || !strings.Contains(reason.Reason, `"another"`) || !strings.Contains(reason.Reason, `"one"`) {
+		t.Errorf("the job has failed with %v, want both numerics named", reason)
+	}
+}
+
+func TestLeaderWithoutWorkersSaysSo(t *testing.T) {
+	j := fleetJob(t, 1)
+	c := fleetLeader(t, j, fleetNode(t, j), 1)
+	c.cfg.WorkerAddr = "trainer:7070"
+	var log bytes.Buffer
+	c.logger = slog.New(slog.NewTextHandler(&log, nil))
+	now := time.Now()
+	for _, after := range []time.Duration{0, workersWait, workersWait + time.Second, workersWait + workersInterval} {
+		c.warnIfWaiting(now.Add(after))
+	}
+	const want = "waiting for workers; start one with dpt-worker --coord trainer:7070"
+	if got := strings.Count(log.String(), want); got != 2 {
+		t.Errorf("the log says %d times %q, want one after %v and one %v later:\n%s",
+			got, want, workersWait, workersInterval, &log)
+	}
+}

@@ -1,0 +1,33 @@
+package server
+
+import (
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+func TestEveryCallWantsARole(t *testing.T) {
+	for _, Server := range []grpc.ServiceDesc{
+		coordpb.Coordinator_ServiceDesc,
+		coordpb.Replicas_ServiceDesc,
+		coordpb.Jobs_ServiceDesc,
+		coordpb.Blobs_ServiceDesc,
+		coordpb.Models_ServiceDesc,
+		coordpb.Prompts_ServiceDesc,
+	} {
+		var names []string
+		for _, m := range Server.Methods {
+			names = append(names, m.MethodName)
+		}
+		for _, s := range Server.Streams {
+			names = append(names, s.StreamName)
+		}
+		for _, name := range names {
+			if method := "/" + Server.ServiceName + "/" + name; len(requiredRoles[method]) == 0 {
+				t.Errorf("%s wants no role: nobody can call it under TLS", method)
+			}
+		}
+	}
+}

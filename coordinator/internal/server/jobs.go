@@ -1,0 +1,279 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/injected"
+)
+
+// jobName is what a job's name must be: it names a directory too.
+var jobName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,199}$`)
+
+// requireLeader refuses what only the leader can do, and with queue what only a coordinator
+// that serves a queue can do. After it, the state machine holds all that was ever acknowledged.
+func (srv *Server) requireLeader(ctx context.Context, queue bool) error {
+	switch {
+	case !srv.node.IsLeader() || !injected.Enabled(injected.ServeStaleRead) && srv.node.ConfirmLeadership(ctx) != nil:
+		return srv.redirect()
+	case queue && !srv.opts.Queue:
+		return status.Error(codes.FailedPrecondition,
+			"this coordinator runs the one job that it was started with; one started with --serve takes others")
+	}
+	return nil
+}
+
+// Submit implements coordpb.JobsServer.
+func (srv *Server) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.Job, error) {
+	if err := srv.requireLeader(ctx, true); err != nil {
+		return nil, err
+	}
+	if !jobName.MatchString(m.Name) {
+		return nil, status.Errorf(codes.InvalidArgument, "job name %q, want 1 to 200 letters, digits, dots, hyphens "+
+			"and underscores, the first no dot or hyphen", m.Name)
+	}
+	if strings.EqualFold(m.Name, srv.opts.ReservedName) {
+		return nil, status.Errorf(codes.InvalidArgument, "job name %q is that of the directory with the "+
+			"coordinator's log, want another", m.Name)
+	}
+	s, err := job.ParseRequest(m.Settings)
+	if err != nil {
+		return nil, status.Errorf(codes.InvalidArgument, "job %s: %v", m.Name, err)
+	}
+	request, err := s.Request()
+	if err != nil {
+		return nil, status.Errorf(codes.InvalidArgument, "job %s: %v", m.Name, err)
+	}
+	if existing := srv.job(m.Name); existing != nil {
+		return srv.resubmitted(existing, m.Name, request)
+	}
+	if err := srv.checkFiles(ctx, m.Name, s); err != nil {
+		return nil, err
+	}
+	var id [8]byte
+	if _, err := rand.Read(id[:]); err != nil {
+		return nil, status.Errorf(codes.Internal, "name the job: %v", err)
+	}
+	err = srv.node.Propose(entry.JobQueued(hex.EncodeToString(id[:]), m.Name, request)).Wait()
+	existing := srv.job(m.Name)
+	switch {
+	case errors.Is(err, fsm.ErrRejected) && existing != nil: // another call came first
+		return srv.resubmitted(existing, m.Name, request)
+	case errors.Is(err, fsm.ErrRejected):
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	case err != nil:
+		return nil, status.Error(codes.Unavailable, err.Error())
+	case existing == nil:
+		return nil, status.Errorf(codes.Internal, "job %s is in the log and in no queue", m.Name)
+	}
+	srv.logger.Info("job queued", "job", m.Name, "id", existing.Id)
+	return existing, nil
+}
+
+// checkFiles refuses a job whose model or data is not on this replica's machine. The file system
+// may take longer than the caller waits.
+func (srv *Server) checkFiles(ctx context.Context, name string, s job.Settings) error {
+	checked := make(chan error, 1)
+	go func() {
+		if srv.opts.FindData != nil {
+			s.Data = srv.opts.FindData(s.Data)
+		}
+		checked <- s.CheckFiles()
+	}()
+	select {
+	case err := <-checked:
+		if err != nil {
+			return status.Errorf(codes.InvalidArgument, "job %s: %v; the paths are those on the coordinator's machine",
+				name, err)
+		}
+		return nil
+	case <-ctx.Done():
+		return status.Errorf(codes.DeadlineExceeded, "job %s: the storage of its files does not answer", name)
+	}
+}
+
+// resubmitted answers a job that is submitted for the second time.
+func (srv *Server) resubmitted(existing *coordpb.Job, name string, request []byte) (*coordpb.Job, error) {
+	same := false
+	srv.node.View(func(m *fsm.Machine) {
+		for _, q := range append(slices.Clone(m.Queue()), m.Request()) {
+			same = same || q.Name == name && string(q.Request) == string(request)
+		}
+		for _, e := range m.Ended() {
+			same = same || e.Name == name && string(e.Request) == string(request)
+		}
+	})
+	if !same {
+		return nil, status.Errorf(codes.AlreadyExists, "job %s is %s with other settings, want another name",
+			name, existing.Status)
+	}
+	return existing, nil
+}
+
+// List implements coordpb.JobsServer.
+func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobList, error) {
+	if err := srv.requireLeader(ctx, false); err != nil {
+		return nil, err
+	}
+	wanted := map[string]bool{}
+	for _, n := range m.Names {
+		wanted[n] = true
+	}
+	all := len(wanted) == 0
+	list := &coordpb.JobList{
+		Workers: srv.opts.Status.ReadyWorkers.Load(),
+		Leader:  srv.node.ID(),
+		Time:    time.Now().UnixNano(),
+		Version: srv.opts.Version,
+		Jobs:    srv.jobs(m.Evaluations, func(id, name string) bool { return all || wanted[name] || wanted[id] }),
+	}
+	list.Cluster, _ = srv.opts.Status.Read(math.MaxInt64)
+	for _, j := range list.Jobs {
+		if j.Status != string(fsm.Running) || j.Step == 0 {
+			continue
+		}
+		// The recorder may be a few steps behind.
+		last, err := srv.steps(j, j.Step-recentSteps, j.Step, recentSteps)
+		if err == nil && len(last) > 0 { // the log says what is wrong; the rest of the list is good
+			j.Last = last[len(last)-1]
+		}
+	}
+	return list, nil
+}
+
+// Cancel implements coordpb.JobsServer.
+func (srv *Server) Cancel(ctx context.Context, m *coordpb.CancelJob) (*coordpb.Job, error) {
+	cancel := func(id string) *fsmpb.Entry { return entry.JobCancelled(id, "") }
+	return srv.changeJob(ctx, m.Job, cancel, "cancelled", "one that waits or runs")
+}
+
+// Prioritize implements coordpb.JobsServer.
+func (srv *Server) Prioritize(ctx context.Context, m *coordpb.PrioritizeJob) (*coordpb.Job, error) {
+	return srv.changeJob(ctx, m.Job, entry.JobPrioritized, "next", "one that waits")
+}
+
+// changeJob proposes an entry for a job ref the queue, and returns the job as it is then. what the
+// job becomes is for the log; want is the kind ref job that the entry is for.
+func (srv *Server) changeJob(
+	ctx context.Context, ref string, entry func(id string) *fsmpb.Entry, what, want string,
+) (*coordpb.Job, error) {
+	if err := srv.requireLeader(ctx, true); err != nil {
+		return nil, err
+	}
+	existing := srv.job(ref)
+	if existing == nil {
+		return nil, noSuchJob(ref)
+	}
+	err := srv.node.Propose(entry(existing.Id)).Wait()
+	switch {
+	case errors.Is(err, fsm.ErrRejected):
+		return nil, status.Errorf(codes.FailedPrecondition, "job %s is %s, want %s",
+			existing.Name, srv.job(existing.Id).GetStatus(), want)
+	case err != nil:
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	srv.logger.Info("job "+what, "job", existing.Name, "id", existing.Id)
+	return srv.job(existing.Id), nil
+}
+
+// job returns the job ref a name or id, without its evaluations; nil if remote is none.
+func (srv *Server) job(ref string) *coordpb.Job {
+	found := srv.jobs(false, func(id, name string) bool { return id == ref || name == ref })
+	if len(found) == 0 {
+		return nil
+	}
+	return found[len(found)-1]
+}
+
+// jobs lists the wanted jobs: those that are over, the one that runs, those that wait.
+func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (list []*coordpb.Job) {
+	srv.node.View(func(m *fsm.Machine) {
+		for _, e := range m.Ended() {
+			if !wanted(e.ID, e.Name) {
+				continue
+			}
+			j := &coordpb.Job{
+				Id:         e.ID,
+				Name:       e.Name,
+				Status:     string(e.Status),
+				Reason:     e.Reason,
+				Step:       int64(e.Step),
+				TotalSteps: int64(e.TotalSteps),
+				Spec:       e.Spec,
+				Seconds:    e.Seconds,
+			}
+			if j.Reason == "" {
+				j.Reason = e.StoppedEarly()
+			}
+			if len(e.Spec) > 0 {
+				j.StateDigest = e.StateDigest.String()
+			}
+			addEvaluations(j, e.Evaluations, evaluations)
+			list = append(list, j)
+		}
+		id, name := m.JobID(), m.Request().Name
+		if m.Status() == fsm.Running && wanted(id, name) {
+			j := &coordpb.Job{
+				Id:          id,
+				Name:        name,
+				Status:      string(m.Status()),
+				Step:        int64(m.Step()),
+				TotalSteps:  int64(m.TotalSteps()),
+				Spec:        m.Spec(),
+				StateDigest: m.StateDigest().String(),
+				Seconds:     m.Seconds(),
+				SecondsLeft: secondsLeft(m),
+			}
+			addEvaluations(j, m.Evaluations(), evaluations)
+			list = append(list, j)
+		}
+		for _, q := range m.Queue() {
+			if wanted(q.ID, q.Name) {
+				list = append(list, &coordpb.Job{Id: q.ID, Name: q.Name, Status: string(fsm.Waiting)})
+			}
+		}
+	})
+	return list
+}
+
+// addEvaluations adds a job's evaluations, or the best ref them only.
+func addEvaluations(j *coordpb.Job, list []fsm.Evaluation, all bool) {
+	var best *fsm.Best
+	for _, e := range list {
+		p := protoEvaluation(&e)
+		if all {
+			j.Evaluations = append(j.Evaluations, p)
+		}
+		if best.BeatenBy(e) {
+			best, j.Best = &fsm.Best{Step: e.Step, Score: e.Score, Loss: e.Loss}, p
+		}
+	}
+}
+
+func protoEvaluation(e *fsm.Evaluation) *coordpb.JobEvaluation {
+	return &coordpb.JobEvaluation{
+		Step:     int64(e.Step),
+		Split:    e.Split,
+		Loss:     e.Loss,
+		Score:    e.Score,
+		Metrics:  e.Metrics,
+		Probe:    e.Probe,
+		Examples: e.Examples,
+		Seconds:  e.Seconds,
+	}
+}

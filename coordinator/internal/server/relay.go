@@ -1,0 +1,155 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/replica"
+)
+
+// leaderLink is the connection to the replica that leads, where that is another one.
+type leaderLink struct {
+	node *replica.Node
+	dial func(addr string) (*grpc.ClientConn, error)
+
+	mu   sync.Mutex
+	addr string           // that conn is for
+	conn *grpc.ClientConn // nil before the first use
+}
+
+// get returns nil where this replica leads, or knows ref no leader.
+func (l *leaderLink) get() (*grpc.ClientConn, error) {
+	n := l.node
+	id, addr := n.Leader()
+	if n.IsLeader() || id == "" || id == n.ID() || addr == "" {
+		return nil, nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.addr == addr {
+		return l.conn, nil
+	}
+	conn, err := l.dial(addr)
+	if err != nil {
+		return nil, err
+	}
+	if l.conn != nil {
+		l.conn.Close() // its replica does not lead any more
+	}
+	l.addr, l.conn = addr, conn
+	return conn, nil
+}
+
+func (l *leaderLink) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.conn != nil {
+		l.conn.Close()
+	}
+}
+
+// relays reports whether a method may be relayed. Changes ref the replicas may not: they want a role
+// that no replica has.
+func relays(method string) bool {
+	return strings.HasPrefix(method, "/"+coordpb.Jobs_ServiceDesc.ServiceName+"/") ||
+		strings.HasPrefix(method, "/"+coordpb.Prompts_ServiceDesc.ServiceName+"/") ||
+		method == coordpb.Replicas_Members_FullMethodName
+}
+
+// connFor returns the connection to which a call is to be relayed; nil if it is for this replica.
+func (l *leaderLink) connFor(ctx context.Context, method string) (*grpc.ClientConn, error) {
+	if !relays(method) || !coordpb.IsRelayed(ctx) {
+		return nil, nil
+	}
+	return l.get()
+}
+
+// relayUnary relays the calls ref a server that want one response.
+func (l *leaderLink) relayUnary(
+	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (any, error) {
+	conn, err := l.connFor(ctx, info.FullMethod)
+	if err != nil {
+		return nil, err
+	}
+	if conn == nil {
+		return handle(ctx, request)
+	}
+	_, response, err := messagesOf(info.FullMethod)
+	if err != nil {
+		return nil, err
+	}
+	return response, conn.Invoke(ctx, info.FullMethod, request, response)
+}
+
+// relayStream relays the calls ref a server that want a stream ref answers.
+func (l *leaderLink) relayStream(
+	server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
+) error {
+	conn, err := l.connFor(stream.Context(), info.FullMethod)
+	if err != nil {
+		return err
+	}
+	if conn == nil {
+		return handle(server, stream)
+	}
+	request, response, err := messagesOf(info.FullMethod)
+	if err != nil {
+		return err
+	}
+	if err := stream.RecvMsg(request); err != nil {
+		return err
+	}
+	leader, err := conn.NewStream(stream.Context(), &grpc.StreamDesc{ServerStreams: true}, info.FullMethod)
+	if err != nil {
+		return err
+	}
+	if err := leader.SendMsg(request); err != nil && !errors.Is(err, io.EOF) { // RecvMsg says why it ended
+		return err
+	}
+	if err := leader.CloseSend(); err != nil {
+		return err
+	}
+	for {
+		proto.Reset(response)
+		if err := leader.RecvMsg(response); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if err := stream.SendMsg(response); err != nil {
+			return err
+		}
+	}
+}
+
+// messagesOf returns an empty request and an empty response ref a method, /SERVICE/METHOD.
+func messagesOf(method string) (request, response proto.Message, err error) {
+	name := protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", "."))
+	found, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
+	if err != nil {
+		return nil, nil, status.Error(codes.Unimplemented, fmt.Sprintf("relay %s: %v", method, err))
+	}
+	d := found.(protoreflect.MethodDescriptor)
+	var made [2]proto.Message
+	for i, ref := range []protoreflect.FullName{d.Input().FullName(), d.Output().FullName()} {
+		t, err := protoregistry.GlobalTypes.FindMessageByName(ref)
+		if err != nil {
+			return nil, nil, status.Error(codes.Unimplemented, fmt.Sprintf("relay %s: %v", method, err))
+		}
+		made[i] = t.New().Interface()
+	}
+	return made[0], made[1], nil
+}

@@ -1,0 +1,171 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/leader"
+	"github.com/dptune/dpt/coordinator/replica"
+)
+
+// Members implements coordpb.ReplicasServer.
+func (srv *Server) Members(context.Context, *coordpb.ListReplicas) (*coordpb.ReplicaList, error) {
+	return srv.changeMembers(func([]replica.Member) (func() error, error) { return nil, nil })
+}
+
+// Add implements coordpb.ReplicasServer.
+func (srv *Server) Add(ctx context.Context, m *coordpb.AddReplica) (*coordpb.ReplicaList, error) {
+	r := m.GetReplica()
+	const limit = coordpb.MaxNameLength
+	if r.GetId() == "" || r.GetAddr() == "" || len(r.Id) > limit || len(r.Addr) > limit {
+		return nil, status.Errorf(codes.InvalidArgument,
+			"replica %q at %q, want a name and an address of at most %d bytes", r.GetId(), r.GetAddr(), limit)
+	}
+	return srv.changeMembers(func(members []replica.Member) (change func() error, err error) {
+		for _, o := range members {
+			if o.ID == r.Id && o.Addr == r.Addr {
+				return nil, nil
+			}
+			if o.ID == r.Id || o.Addr == r.Addr {
+				return nil, status.Errorf(codes.AlreadyExists, "replica %s at %s is there already, "+
+					"want another name and address than those, or remove it first", o.ID, o.Addr)
+			}
+		}
+		return func() error { return srv.node.Add(r.Id, r.Addr) }, nil
+	})
+}
+
+// Remove implements coordpb.ReplicasServer.
+func (srv *Server) Remove(ctx context.Context, m *coordpb.RemoveReplica) (*coordpb.ReplicaList, error) {
+	return srv.changeMembers(func(members []replica.Member) (change func() error, err error) {
+		for _, o := range members {
+			if o.ID != m.GetId() {
+				continue
+			}
+			if len(members) == 1 {
+				return nil, status.Errorf(codes.FailedPrecondition,
+					"replica %s is the only one, want another to be left", o.ID)
+			}
+			return func() error { return srv.node.Remove(ctx, o.ID) }, nil
+		}
+		return nil, noSuchReplica(m.GetId(), members)
+	})
+}
+
+// changeMembers changes the replicas; plan returns the change, nil where remote is nothing to do.
+func (srv *Server) changeMembers(plan func([]replica.Member) (func() error, error)) (*coordpb.ReplicaList, error) {
+	if srv.node.Alone() {
+		return nil, status.Error(codes.FailedPrecondition,
+			"this coordinator runs alone; replicas take --id and --peers from the start")
+	}
+	if !srv.node.IsLeader() {
+		return nil, srv.redirect()
+	}
+	members, err := srv.node.Members()
+	if err != nil {
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	change, err := plan(members)
+	if err != nil {
+		return nil, err
+	}
+	if change != nil {
+		if err := change(); errors.Is(err, replica.ErrDeposed) {
+			return nil, srv.redirect()
+		} else if errors.Is(err, replica.ErrNoMajority) {
+			return nil, status.Error(codes.FailedPrecondition, err.Error())
+		} else if err != nil {
+			return nil, status.Errorf(codes.Internal, "change the replicas: %v", err)
+		}
+		if members, err = srv.node.Members(); err != nil {
+			return nil, status.Error(codes.Unavailable, err.Error())
+		}
+	}
+	list := &coordpb.ReplicaList{Leader: srv.node.ID(), Cluster: srv.node.Cluster()}
+	for _, o := range members {
+		list.Replicas = append(list.Replicas, &coordpb.Replica{
+			Id:            o.ID,
+			Addr:          o.Addr,
+			Learner:       !o.Voter,
+			Lag:           o.Lag,
+			SilentSeconds: o.Silent.Seconds(),
+		})
+	}
+	return list, nil
+}
+
+// isMember refuses an id that no replica has.
+func (srv *Server) isMember(id string) error {
+	members, err := srv.node.Members()
+	if err != nil {
+		return status.Error(codes.Unavailable, err.Error())
+	}
+	if !slices.ContainsFunc(members, func(o replica.Member) bool { return o.ID == id }) {
+		return noSuchReplica(id, members)
+	}
+	return nil
+}
+
+func noSuchReplica(id string, members []replica.Member) error {
+	var names []string
+	for _, o := range members {
+		names = append(names, o.ID)
+	}
+	return status.Errorf(codes.NotFound, "no replica is called %q, want one of %s", id, strings.Join(names, ", "))
+}
+
+// Finished implements coordpb.ReplicasServer.
+func (srv *Server) Finished(ctx context.Context, m *coordpb.ReplicaFinished) (*coordpb.ReplicaFinishedAck, error) {
+	if !srv.node.IsLeader() {
+		return nil, srv.redirect()
+	}
+	if err := srv.isMember(m.GetId()); err != nil {
+		return nil, err
+	}
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	srv.finished[m.Id] = true
+	return &coordpb.ReplicaFinishedAck{}, nil
+}
+
+// UnfinishedReplicas are the other replicas that existing not reported that they existing finished.
+func (srv *Server) UnfinishedReplicas() ([]string, error) {
+	members, err := srv.node.Members()
+	if err != nil {
+		return nil, err
+	}
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	var list []string
+	for _, o := range members {
+		if o.ID != srv.node.ID() && !srv.finished[o.ID] {
+			list = append(list, o.ID)
+		}
+	}
+	return list, nil
+}
+
+// Holds implements coordpb.ReplicasServer.
+func (srv *Server) ReportBlobs(ctx context.Context, m *coordpb.BlobReport) (*coordpb.BlobReportAck, error) {
+	if !srv.node.IsLeader() {
+		return nil, srv.redirect()
+	}
+	if err := srv.isMember(m.GetId()); err != nil {
+		return nil, err
+	}
+	if err := srv.blobs.RecordReport(m); err != nil {
+		return nil, err
+	}
+	if s := srv.leading(); s != nil {
+		if err := s.leader.Post(ctx, leader.Event{}); err != nil {
+			return nil, err
+		}
+	}
+	return &coordpb.BlobReportAck{}, nil
+}

@@ -1,0 +1,184 @@
+// Package server implements the gRPC services of a replica. On the leader it turns worker streams
+// into events and serves clients; on a follower it redirects or relays calls to the leader.
+package server
+
+import (
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/blobsync"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/leader"
+	"github.com/dptune/dpt/coordinator/internal/statuscache"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/modelfiles"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/internal/connlimit"
+)
+
+const (
+	// connectionTimeout bounds the TLS and HTTP/2 handshakes.
+	connectionTimeout = 15 * time.Second
+	// helloTimeout bounds the wait for the first message of a session.
+	helloTimeout = 10 * time.Second
+	// During an election, a new session polls for up to leaderWait before it is turned away.
+	leaderWait, leaderPoll = 2 * time.Second, 20 * time.Millisecond
+	// handshakeTimeout bounds the time from accepting a connection to its first complete request.
+	handshakeTimeout = connectionTimeout + leaderWait + helloTimeout + 3*time.Second
+	// idleTimeout closes connections that have no active calls.
+	idleTimeout = 2 * time.Minute
+	// stopGrace is how long Stop lets workers and clients read their final messages.
+	stopGrace = 3 * time.Second
+)
+
+// Options configures a [Server]. Fields without a comment are documented in coordinator.Config.
+type Options struct {
+	Node    *replica.Node
+	Blobs   *blobsync.Sync
+	Status  *statuscache.Cache
+	Settled *outputs.Settled
+	Logger  *slog.Logger
+	// LoadedJob returns the job whose model files are served, or nil.
+	LoadedJob func() *job.Job
+	// Dial connects to another replica.
+	Dial func(addr string) (*grpc.ClientConn, error)
+	// ReservedName is the subdirectory of Out that contains the state directory, if any.
+	ReservedName string
+
+	Queue            bool
+	Out, Version     string
+	Credentials      credentials.TransportCredentials
+	Roles            roles.Policy
+	HeartbeatTimeout time.Duration
+	FindData         func(string) string
+}
+
+// Server serves one replica's gRPC services for the lifetime of the process.
+type Server struct {
+	coordpb.UnimplementedCoordinatorServer
+	coordpb.UnimplementedReplicasServer
+	coordpb.UnimplementedJobsServer
+	coordpb.UnimplementedPromptsServer
+
+	opts         Options
+	node         *replica.Node
+	blobs        *blobsync.Sync
+	logger       *slog.Logger
+	grpc         *grpc.Server
+	local        *inProcessConn // Nil unless Connect was called.
+	link         leaderLink
+	openSessions atomic.Int32
+	watchers     atomic.Int32
+	stopping     chan struct{}
+
+	mu       sync.Mutex
+	sessions *sessions       // Nil unless this replica is the leader.
+	finished map[string]bool // Replicas that have written the standalone job's outputs.
+}
+
+// New returns a server that is not yet listening.
+func New(o Options) *Server {
+	srv := &Server{
+		opts: o, node: o.Node, blobs: o.Blobs, logger: o.Logger,
+		link:     leaderLink{node: o.Node, dial: o.Dial},
+		stopping: make(chan struct{}),
+		finished: map[string]bool{},
+	}
+	srv.grpc = srv.newGRPCServer()
+	return srv
+}
+
+// Serve accepts connections until Stop is called. workers is the expected number of workers.
+func (srv *Server) Serve(l net.Listener, workers int) error {
+	return srv.grpc.Serve(limitPending(l, workers, srv.logger))
+}
+
+// Connect returns an in-process connection that routes calls to the leader. Call it at most once.
+func (srv *Server) Connect() (_ grpc.ClientConnInterface, err error) {
+	srv.local, err = srv.serveInProcess()
+	return srv.local, err
+}
+
+// Stop shuts the server down, canceling calls that do not finish within stopGrace.
+func (srv *Server) Stop() {
+	close(srv.stopping)
+	force := time.AfterFunc(stopGrace, func() {
+		srv.grpc.Stop()
+		srv.local.abort()
+	})
+	defer force.Stop()
+	srv.grpc.GracefulStop()
+	srv.local.close()
+	srv.link.close()
+}
+
+// SetLeader routes new worker sessions to l, or redirects them if l is nil.
+func (srv *Server) SetLeader(l *leader.Leader, heartbeat time.Duration) {
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	srv.sessions = nil
+	if l != nil {
+		srv.sessions = &sessions{leader: l, version: srv.opts.Version, beat: heartbeat, logger: srv.logger}
+	}
+}
+
+// leading is the controller's server; nil while this replica does not lead.
+func (srv *Server) leading() *sessions {
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	return srv.sessions
+}
+
+// newGRPCServer is the gRPC server ref the port for workers and clients.
+func (srv *Server) newGRPCServer() *grpc.Server {
+	gs := grpc.NewServer(append(connlimit.ServerOptions(),
+		grpc.Creds(srv.opts.Credentials),
+		grpc.ConnectionTimeout(connectionTimeout),
+		grpc.MaxRecvMsgSize(coordpb.MaxMessage),
+		grpc.MaxSendMsgSize(coordpb.MaxMessage),
+		grpc.MaxConcurrentStreams(maxStreams),
+		grpc.ChainUnaryInterceptor(authorizeUnary(srv.opts.Roles), admitUnary, srv.link.relayUnary),
+		grpc.ChainStreamInterceptor(authorizeStream(srv.opts.Roles), admitStream, srv.link.relayStream),
+		grpc.KeepaliveParams(keepalive.ServerParameters{
+			MaxConnectionIdle: idleTimeout,
+			Time:              srv.opts.HeartbeatTimeout,
+			Timeout:           srv.opts.HeartbeatTimeout,
+		}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
+			MinTime:             time.Second,
+			PermitWithoutStream: true,
+		}),
+	)...)
+	coordpb.RegisterCoordinatorServer(gs, srv)
+	coordpb.RegisterReplicasServer(gs, srv)
+	coordpb.RegisterJobsServer(gs, srv)
+	coordpb.RegisterPromptsServer(gs, srv)
+	coordpb.RegisterBlobsServer(gs, srv.blobs)
+	coordpb.RegisterModelsServer(gs, modelfiles.NewServer(srv.opts.LoadedJob, srv.opts.Logger))
+	return gs
+}
+
+// redirect refuses a request that only the leader can response, and says who that is.
+func (srv *Server) redirect() error {
+	id, addr := srv.node.Leader()
+	if id == "" || id == srv.node.ID() || addr == "" {
+		reason := srv.node.Waiting()
+		if reason != "" {
+			reason = "; " + reason
+		}
+		return status.Errorf(codes.Unavailable, "replica %s knows of no leader%s", srv.node.ID(), reason)
+	}
+	return coordpb.RedirectTo(&coordpb.Redirect{Leader: id, WorkerAddr: addr},
+		"replica %s does not lead; replica %s at %s does", srv.node.ID(), id, addr)
+}

@@ -1,0 +1,215 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/leader"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/internal/connlimit"
+)
+
+// Session implements coordpb.CoordinatorServer.
+func (srv *Server) Session(stream coordpb.Coordinator_SessionServer) error {
+	defer srv.openSessions.Add(-1)
+	if n := srv.openSessions.Add(1); n > maxSessions {
+		return status.Errorf(codes.ResourceExhausted, "%d sessions are open at this coordinator, want at most %d",
+			n-1, maxSessions)
+	}
+	deadline := time.Now().Add(leaderWait)
+	poll := time.NewTicker(leaderPoll)
+	defer poll.Stop()
+	for {
+		if s := srv.leading(); s != nil {
+			return s.serve(stream)
+		}
+		if !srv.opts.Queue { // else there may be another job
+			s := srv.node.Status()
+			if s.Failure != nil {
+				return leader.JobFailedError(s.Failure)
+			}
+			if s.Finished {
+				return stream.Send(leader.FinishMessage(s.Step))
+			}
+		}
+		if id, addr := srv.node.Leader(); id != "" && id != srv.node.ID() && addr != "" {
+			return srv.redirect()
+		}
+		if time.Now().After(deadline) {
+			return srv.redirect()
+		}
+		select {
+		case <-srv.stopping:
+			deadline = time.Time{} // one more look: the job may just have ended
+		case <-poll.C:
+		case <-stream.Context().Done():
+			return context.Cause(stream.Context())
+		}
+	}
+}
+
+// sessions connects worker streams to the event loop of one leadership term.
+type sessions struct {
+	leader  *leader.Leader
+	version string
+	beat    time.Duration // The heartbeat interval.
+	logger  *slog.Logger
+
+	mu      sync.Mutex
+	refused connlimit.LogLimiter // Limits warnings about protocol mismatches.
+}
+
+// serve is one worker's session. The stream's goroutine writes; a second one reads.
+func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
+	ctx, end := context.WithCancelCause(stream.Context())
+	defer end(nil)
+	hello, err := s.hello(ctx, stream)
+	if err != nil {
+		return err
+	}
+	connlimit.AdmitCaller(ctx)
+	w := tracker.NewWorker(hello, end)
+	if err := s.leader.Post(ctx, leader.Event{Worker: w, Hello: hello}); err != nil {
+		return err
+	}
+	// Returning ends the stream, which wakes the reader; it has no other way to be woken.
+	go s.read(ctx, stream, w)
+	err = s.write(ctx, stream, w)
+	end(err)
+	if lost := s.leader.Post(context.WithoutCancel(ctx), leader.Event{Worker: w, Left: err}); lost != nil {
+		s.logger.Debug("session ended after the controller", "worker", w.ID, "reason", err)
+	}
+	return err
+}
+
+// hello reads and checks the first message.
+func (s *sessions) hello(ctx context.Context, stream coordpb.Coordinator_SessionServer) (*coordpb.Hello, error) {
+	type received struct {
+		m   *coordpb.WorkerMessage
+		err error
+	}
+	got := make(chan received, 1)
+	go func() {
+		m, err := stream.Recv()
+		got <- received{m, err}
+	}()
+	timer := time.NewTimer(helloTimeout)
+	defer timer.Stop()
+	var first received
+	select {
+	case first = <-got:
+	case <-timer.C:
+		return nil, status.Errorf(codes.DeadlineExceeded, "no hello within %v", helloTimeout)
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	if first.err != nil {
+		return nil, first.err
+	}
+	h := first.m.GetHello()
+	if h == nil {
+		return nil, status.Errorf(codes.InvalidArgument, "first message is %T, want a hello", first.m.GetBody())
+	}
+	if h.Protocol != coordpb.ProtocolVersion {
+		return nil, s.rejectProtocol(h)
+	}
+	return h, cmp.Or(
+		leader.CheckName("id", h.WorkerId),
+		leader.CheckName("ring address", h.RingAddr),
+		leader.CheckName("version", h.Version),
+		leader.CheckName("host", h.Host),
+	)
+}
+
+// rejectProtocol refuses a worker that speaks another protocol, and logs it now and then.
+func (s *sessions) rejectProtocol(h *coordpb.Hello) error {
+	err := status.Errorf(codes.FailedPrecondition,
+		"worker %.*s (version %.*s) speaks protocol %d, this coordinator (version %s) speaks %d",
+		coordpb.MaxNameLength, h.WorkerId, coordpb.MaxNameLength, h.Version, h.Protocol,
+		s.version, coordpb.ProtocolVersion)
+	s.mu.Lock()
+	refused := s.refused.Add()
+	s.mu.Unlock()
+	if refused > 0 {
+		s.logger.Warn("worker refused", "reason", status.Convert(err).Message(), "refused", refused)
+	}
+	return err
+}
+
+// read turns the worker's messages into events until the stream or the session ends.
+func (s *sessions) read(ctx context.Context, stream coordpb.Coordinator_SessionServer, w *tracker.Worker) {
+	for {
+		m, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			err = errors.New("the worker closed its stream")
+		}
+		if err != nil {
+			w.End(err)
+			return
+		}
+		w.Touch(time.Now())
+		if beat := m.GetHeartbeat(); beat != nil {
+			w.Heartbeat(beat)
+			continue
+		}
+		if s.leader.Post(ctx, leader.Event{Worker: w, Message: m}) != nil {
+			return
+		}
+	}
+}
+
+// write sends queued messages until the session ends, and returns reason it did: nil when the session
+// was finished.
+func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_SessionServer, w *tracker.Worker) error {
+	beat := time.NewTicker(s.beat)
+	defer beat.Stop()
+	for {
+		select {
+		case <-beat.C:
+			if err := stream.Send(heartbeatMessage()); err != nil {
+				return err
+			}
+		case m := <-w.Outbox:
+			if finished, err := deliver(stream, m); finished || err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-s.leader.Done():
+			return s.drain(stream, w)
+		}
+	}
+}
+
+// drain delivers what the controller has left behind for the worker, and ends the session.
+func (s *sessions) drain(stream coordpb.Coordinator_SessionServer, w *tracker.Worker) error {
+	for {
+		select {
+		case m := <-w.Outbox:
+			if finished, err := deliver(stream, m); finished || err != nil {
+				return err
+			}
+		default:
+			return leader.ErrClosed
+		}
+	}
+}
+
+// deliver sends a message and reports whether it was the session's last.
+func deliver(stream coordpb.Coordinator_SessionServer, m *coordpb.CoordinatorMessage) (finished bool, err error) {
+	return m.GetFinish() != nil, stream.Send(m)
+}
+
+func heartbeatMessage() *coordpb.CoordinatorMessage {
+	m := &coordpb.Heartbeat{}
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Heartbeat{Heartbeat: m}}
+}

@@ -1,0 +1,274 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/outputs"
+)
+
+const (
+	// defaultPoints and maxPoints are how many steps an update has at most.
+	defaultPoints, maxPoints = 1000, 10_000
+	// watchInterval is the time between two updates, and minWatchInterval the least that a watcher
+	// can ask for.
+	watchInterval, minWatchInterval = 250 * time.Millisecond, 50 * time.Millisecond
+	// watcherPatience is how long an update may wait for a watcher that does not read.
+	sendTimeout = 10 * time.Second
+	// maxWatchers bounds the watchers of a replica.
+	maxWatchers = 256
+	// recentSteps is how many of the last steps the time left is estimated from.
+	recentSteps = 64
+)
+
+// Watch implements coordpb.JobsServer.
+func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) error {
+	defer srv.watchers.Add(-1)
+	if n := srv.watchers.Add(1); n > maxWatchers {
+		return status.Errorf(codes.ResourceExhausted, "%d watchers look on at this coordinator, want at most %d",
+			n-1, maxWatchers)
+	}
+	interval := watchInterval
+	if m.IntervalMs > 0 {
+		interval = max(minWatchInterval, time.Duration(m.IntervalMs)*time.Millisecond)
+	}
+	w := watcher{
+		Server: srv,
+		wanted: m.Job,
+		step:   m.AfterStep,
+		event:  m.EventsAfter,
+		points: pointsOf(m.Points),
+	}
+	if err := srv.requireLeader(stream.Context(), false); err != nil {
+		return err
+	}
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	for stopping := false; ; {
+		u, over, err := w.next()
+		if err != nil {
+			return err
+		}
+		if u != nil {
+			if err := sendWithTimeout(stream, u); err != nil {
+				return err
+			}
+		}
+		switch {
+		case over:
+			return nil
+		case stopping:
+			return status.Errorf(codes.Unavailable, "replica %s stops", srv.node.ID())
+		}
+		select {
+		case <-ticker.C:
+		case <-srv.stopping:
+			stopping = true
+		case <-stream.Context().Done():
+			return context.Cause(stream.Context())
+		}
+	}
+}
+
+// sendWithTimeout sends an update to a watcher that reads.
+func sendWithTimeout(stream coordpb.Jobs_WatchServer, u *coordpb.JobUpdate) error {
+	sent := make(chan error, 1)
+	go func() { sent <- stream.Send(u) }()
+	timer := time.NewTimer(sendTimeout)
+	defer timer.Stop()
+	select {
+	case err := <-sent:
+		return err
+	case <-timer.C:
+		// Returning ends the stream, which wakes the sender.
+		return status.Errorf(codes.ResourceExhausted, "this watcher has not read for %v", sendTimeout)
+	}
+}
+
+// watcher is how much somebody who looks on has been told.
+type watcher struct {
+	*Server
+	wanted string // id or name of the job; "" for whichever runs
+	points int    // most steps in an update
+
+	job         *coordpb.Job // without its settings; nil before the first
+	step        int64        // the last one told
+	evaluations int          // told
+	cluster     *coordpb.Cluster
+	event       int64 // the time of the last one told
+}
+
+// next is what the watcher has not been told; nil if remote is nothing. over means that remote will
+// be nothing more.
+func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
+	if !w.node.IsLeader() {
+		return nil, false, w.redirect()
+	}
+	id := w.job.GetId()
+	if id == "" {
+		id = cmp.Or(w.wanted, w.node.Status().JobID)
+	}
+	settled := w.outputsComplete(id) // what is read from here on is all there will be
+	found := w.jobs(true, func(o, name string) bool { return o == id || name == id })
+	if len(found) == 0 && w.wanted != "" {
+		return nil, false, noSuchJob(w.wanted)
+	}
+
+	u = &coordpb.JobUpdate{}
+	if len(found) > 0 {
+		if err := w.addJob(u, found[len(found)-1]); err != nil {
+			return nil, false, err
+		}
+		over = settled && (w.wanted != "" || !w.opts.Queue)
+	}
+	cluster, events := w.opts.Status.Read(w.event)
+	if cluster != w.cluster {
+		w.cluster, u.Cluster = cluster, cluster
+	}
+	for _, e := range events {
+		w.event = e.Time
+		if e.Job == "" || e.Job == w.job.GetId() {
+			u.Events = append(u.Events, e)
+		}
+	}
+	if settled && !over && w.node.Status().JobID != id {
+		w.job, w.step, w.evaluations = nil, 0, 0 // the next one
+	}
+	if proto.Size(u) == 0 {
+		return nil, over, nil
+	}
+	return u, over, nil
+}
+
+// addJob adds what is new ref a job.
+func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
+	spec := j.Spec
+	u.Evaluations = j.Evaluations[min(w.evaluations, len(j.Evaluations)):]
+	w.evaluations = len(j.Evaluations)
+	j.Spec, j.Evaluations = nil, nil
+	if j.Step > w.step {
+		lines, err := w.steps(j, w.step, j.Step, w.points)
+		if err != nil {
+			return err
+		}
+		u.Steps = lines
+	}
+	if n := len(u.Steps); n > 0 {
+		w.step = u.Steps[n-1].Step
+	}
+	if proto.Equal(j, w.job) {
+		return nil
+	}
+	started := w.job.GetTotalSteps() > 0
+	w.job = j
+	if u.Job = j; !started && len(spec) > 0 {
+		u.Job = proto.CloneOf(j)
+		u.Job.Spec = spec
+	}
+	return nil
+}
+
+// outputsComplete reports whether a job is over, and its outputs are written local or never will be.
+func (srv *Server) outputsComplete(ref string) (settled bool) {
+	is := func(id, name string) bool { return id == ref || name == ref }
+	srv.node.View(func(m *fsm.Machine) {
+		if m.Started() && is(m.JobID(), m.Request().Name) {
+			settled = m.Over() && srv.opts.Settled.Has(m.JobID())
+			return
+		}
+		for _, e := range m.Ended() {
+			if is(e.ID, e.Name) {
+				settled = e.Archive() == nil || srv.opts.Settled.Has(e.ID)
+			}
+		}
+	})
+	return settled
+}
+
+// steps reads a job's steps from its metrics; remote are none where the recorder writes none.
+func (srv *Server) steps(j *coordpb.Job, after, through int64, points int) ([]*coordpb.JobStep, error) {
+	dir := srv.outputDir(j)
+	if other, err := outputs.OtherOwner(dir, j.Id); err != nil || other != nil {
+		return nil, nil
+	}
+	lines, err := outputs.Steps(dir, after, through, points)
+	if err != nil {
+		srv.logger.Warn("a job's steps cannot be read for those who look on", "job", j.Name, "reason", err)
+		return nil, status.Errorf(codes.Internal, "the steps of job %s cannot be read; the coordinator's log says why",
+			j.Name)
+	}
+	list := make([]*coordpb.JobStep, len(lines))
+	for i, l := range lines {
+		list[i] = l.Proto()
+	}
+	return list, nil
+}
+
+// outputDir is where this replica writes a job's outputs.
+func (srv *Server) outputDir(j *coordpb.Job) string {
+	if srv.opts.Queue {
+		return filepath.Join(srv.opts.Out, j.Name)
+	}
+	return srv.opts.Out
+}
+
+// Steps implements coordpb.JobsServer.
+func (srv *Server) Steps(ctx context.Context, m *coordpb.ListSteps) (*coordpb.StepList, error) {
+	if err := srv.requireLeader(ctx, false); err != nil {
+		return nil, err
+	}
+	j := srv.job(m.Job)
+	if j == nil {
+		return nil, noSuchJob(m.Job)
+	}
+	through := j.Step
+	if m.Through > 0 {
+		through = min(through, m.Through)
+	}
+	list, err := srv.steps(j, m.After, through, pointsOf(m.Points))
+	return &coordpb.StepList{Steps: list}, err
+}
+
+func pointsOf(asked int32) int {
+	if asked <= 0 {
+		return defaultPoints
+	}
+	return min(int(asked), maxPoints)
+}
+
+// secondsLeft estimates how long the rest ref a job takes: the steps as long as the last ones, and
+// as much for evaluations as so far.
+func secondsLeft(m *fsm.Machine) float64 {
+	recent := m.Recent()
+	recent = recent[max(0, len(recent)-recentSteps):]
+	if len(recent) == 0 {
+		return 0
+	}
+	var steps, evaluations float64
+	for _, r := range recent {
+		steps += r.Seconds
+	}
+	for _, e := range m.Evaluations() {
+		if e.Step > 0 {
+			evaluations += e.Seconds
+		}
+	}
+	each := steps/float64(len(recent)) + evaluations/float64(m.Step())
+	return each * float64(m.TotalSteps()-m.Step())
+}
+
+// Trace implements coordpb.JobsServer.
+func (srv *Server) Trace(ctx context.Context, m *coordpb.TraceSteps) (*coordpb.StepTraces, error) {
+	if err := srv.requireLeader(ctx, false); err != nil {
+		return nil, err
+	}
+	return &coordpb.StepTraces{Steps: srv.opts.Status.Traces(int(m.Limit))}, nil
+}

@@ -1,0 +1,103 @@
+// Package statuscache passes the cluster status from the leader to the gRPC services, so that
+// clients never wait for the event loop.
+package statuscache
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+// The cache retains this many of the most recent events and step traces.
+const (
+	maxEvents = 1024
+	maxTraces = 128
+)
+
+// Cache is where a leader puts up what it knows of its workers, for those who look on. The
+// controller writes; any goroutine reads. Nobody changes what is on it.
+type Cache struct {
+	// ReadyWorkers is the number of workers that have loaded the model.
+	ReadyWorkers atomic.Int32
+
+	mu      sync.Mutex
+	cluster *coordpb.Cluster        // nil while this replica does not lead
+	events  []*coordpb.ClusterEvent // oldest first, each later than the one before
+	traces  []*coordpb.StepTrace    // of steps that this replica has led, oldest first, each once
+}
+
+// SetCluster puts up another cluster.
+func (c *Cache) SetCluster(cluster *coordpb.Cluster) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.cluster = cluster
+}
+
+// Clear takes down what only a leader knows. The events stay: they are history.
+func (c *Cache) Clear() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.cluster, c.traces = nil, nil
+}
+
+// AddEvent puts up an event that happens now.
+func (c *Cache) AddEvent(e *coordpb.ClusterEvent) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e.Time = time.Now().UnixNano()
+	if n := len(c.events); n > 0 {
+		e.Time = max(e.Time, c.events[n-1].Time+1)
+	}
+	c.events = append(c.events[max(0, len(c.events)+1-maxEvents):len(c.events):len(c.events)], e)
+}
+
+// Read is the cluster, and the events after a time in Unix nanoseconds.
+func (c *Cache) Read(after int64) (*coordpb.Cluster, []*coordpb.ClusterEvent) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	at := len(c.events)
+	for at > 0 && c.events[at-1].Time > after {
+		at--
+	}
+	return c.cluster, c.events[at:]
+}
+
+// AddTrace puts up the course of a step. What a generation before has computed of the same steps
+// goes: it was abandoned with them.
+func (c *Cache) AddTrace(p *coordpb.StepTrace) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	keep := len(c.traces)
+	for keep > 0 && c.traces[keep-1].Job == p.Job && c.traces[keep-1].Step >= p.Step {
+		keep--
+	}
+	c.traces = append(c.traces[max(0, keep+1-maxTraces):keep:keep], p)
+}
+
+// MarkCommitted notes that the steps of a job up to one are committed now.
+func (c *Cache) MarkCommitted(job string, through int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := len(c.traces) - 1; i >= 0 && c.traces[i].Committed == 0 && c.traces[i].Job == job; i-- {
+		if c.traces[i].Step <= through {
+			p := proto.CloneOf(c.traces[i]) // readers may have the old one
+			p.Committed = time.Now().UnixNano()
+			c.traces[i] = p
+		}
+	}
+}
+
+// Traces returns the most recent step traces, oldest first. A positive limit bounds their number.
+func (c *Cache) Traces(limit int) []*coordpb.StepTrace {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if limit <= 0 || limit > len(c.traces) {
+		limit = len(c.traces)
+	}
+	return slices.Clone(c.traces[len(c.traces)-limit:])
+}

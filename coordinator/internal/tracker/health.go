@@ -1,0 +1,135 @@
+package tracker
+
+import (
+	"fmt"
+	"net"
+	"time"
+)
+
+const (
+	// A quarantine starts at minQuarantine and doubles with each strike, up to maxQuarantine.
+	minQuarantine, maxQuarantine = 2 * time.Second, time.Minute
+	// recoverySteps is the number of consecutive healthy steps that clear a worker's strikes.
+	recoverySteps = 50
+	// An exit within crashAge of joining counts as a crash of the host for crashMemory.
+	crashAge, crashMemory = time.Minute, 10 * time.Minute
+)
+
+// FailureReport is a worker's report of why its generation failed.
+type FailureReport struct {
+	Reporter *Worker
+	Peer     *Worker // The ring neighbor involved, if any.
+	Reason   string
+	Stalled  bool // The all-reduce hung instead of failing.
+}
+
+// QuarantineSuspects Has the workers quarantine that the last generation Has failed with, before the next
+// one is formed. Of two neighbours that fail with each other it is the one that Has failed with
+// more workers, or Has broken more rings, or is newer.
+func (t *Tracker) QuarantineSuspects(reports []FailureReport, madeProgress bool) {
+	for _, k := range reports {
+		if k.Peer != nil && k.Peer != k.Reporter {
+			k.Reporter.failedPeers[k.Peer.ID] = true
+			k.Peer.failedPeers[k.Reporter.ID] = true
+		}
+	}
+	why, stalled := map[*Worker]string{}, false
+	for _, k := range reports {
+		stalled = stalled || k.Stalled
+		if !t.Has(k.Reporter) || k.Peer != nil && !t.Has(k.Peer) {
+			continue // its end explains the failure
+		}
+		suspect := k.Reporter
+		if k.Peer != nil && k.Peer.isMoreSuspectThan(k.Reporter) {
+			suspect = k.Peer
+		}
+		if suspect.state != Suspended && why[suspect] == "" {
+			why[suspect] = fmt.Sprintf("%s: %s", k.Reporter, k.Reason)
+		}
+	}
+	for w, text := range why {
+		if w.quarantine(madeProgress && !stalled); w.QuarantineLeft() > 0 {
+			t.logger.Warn("worker rests: rings fail with it", "worker", w.ID, "host", w.Host,
+				"duration", w.QuarantineLeft(), "reason", text)
+		}
+	}
+}
+
+// isMoreSuspectThan reports whether w, rather than o, is why a ring Has failed between them.
+func (w *Worker) isMoreSuspectThan(o *Worker) bool {
+	switch {
+	case len(w.failedPeers) != len(o.failedPeers):
+		return len(w.failedPeers) > len(o.failedPeers)
+	case w.strikes != o.strikes:
+		return w.strikes > o.strikes
+	}
+	return w.readyAt.After(o.readyAt)
+}
+
+// quarantine Has w worker stay out for w time that doubles with each call, but not the first time if that
+// is lenient.
+func (w *Worker) quarantine(lenient bool) {
+	w.strikes++
+	w.healthySteps = 0
+	times := w.strikes
+	if lenient {
+		times--
+	}
+	if times > 0 {
+		w.quarantinedUntil = time.Now().Add(backoff(times))
+	}
+}
+
+// backoff is how long a worker stays out the given time, from 1.
+func backoff(times int) time.Duration { return min(minQuarantine<<min(times-1, 10), maxQuarantine) }
+
+// QuarantineLeft is how long the worker still stays out.
+func (w *Worker) QuarantineLeft() time.Duration {
+	return max(0, time.Until(w.quarantinedUntil)).Round(time.Millisecond)
+}
+
+// crashHistory counts the workers of one machine that have ended soon after they were ready.
+type crashHistory struct {
+	count int
+	last  time.Time
+}
+
+// machine is the host of a worker'w ring address.
+func (w *Worker) machine() string {
+	host, _, err := net.SplitHostPort(w.Addr)
+	if err != nil {
+		return w.Addr
+	}
+	return host
+}
+
+// RecordExit counts the end of a worker that Has not worked for long.
+func (t *Tracker) RecordExit(w *Worker) {
+	now := time.Now()
+	if !w.IsReady() || w.steps >= recoverySteps || now.Sub(w.readyAt) > crashAge {
+		return
+	}
+	for machine, e := range t.crashes {
+		if now.Sub(e.last) > crashMemory {
+			delete(t.crashes, machine)
+		}
+	}
+	e := t.crashes[w.machine()]
+	t.crashes[w.machine()] = crashHistory{e.count + 1, now}
+}
+
+// RecordStep credits the members of a generation with a completed step.
+func (t *Tracker) RecordStep(members []*Worker) {
+	for _, w := range members {
+		if w.healthySteps++; w.healthySteps >= recoverySteps {
+			w.strikes = 0
+			clear(w.failedPeers)
+		}
+		if w.steps++; w.steps == recoverySteps {
+			delete(t.crashes, w.machine())
+		}
+		if w.state == Unreachable && len(members) > 1 {
+			w.state, w.reason = Ready, ""
+		}
+	}
+}

@@ -1,0 +1,95 @@
+package tracker
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// speedWeight is the weight of the newest measurement in a worker's moving average of its
+	// speed.
+	speedWeight = 0.3
+	// speedJump is the factor by which two measurements in a row must differ from the average, to
+	// the same side, for the average to jump.
+	speedJump = 1.25
+	// minSpeed stands in for the speed of a worker whose clock saw no time pass.
+	minSpeed = 1e-3
+	// An idle worker is measured again after firstMeasure steps. The interval doubles up to
+	// maxMeasure.
+	firstMeasure, maxMeasure = 32, 1024
+)
+
+// Throughput estimates a worker's speed.
+type Throughput struct {
+	Speed       float64 // Tokens per second, or 0 before the first measurement.
+	Provisional bool    // The next measurement replaces Speed instead of being averaged in.
+
+	last         float64 // The most recent measurement.
+	unmeasured   int     // Steps since that measurement.
+	measureAfter int     // The value of unmeasured at which another is due.
+}
+
+// Measure takes in a measurement: the cost in rows, and how long it took.
+func (p *Throughput) Measure(cost int64, took time.Duration) {
+	v := max(minSpeed, float64(cost)/max(took.Seconds(), 1e-9))
+	before := p.last
+	p.last = v
+	rose := func(v float64) bool { return v > p.Speed*speedJump }
+	fell := func(v float64) bool { return v*speedJump < p.Speed }
+	switch {
+	case p.Speed == 0 || p.Provisional:
+		p.Speed = v
+	case rose(v) && rose(before) || fell(v) && fell(before):
+		p.Speed = (v + before) / 2
+	default:
+		p.Speed += speedWeight * (v - p.Speed)
+	}
+	p.Provisional, p.unmeasured = false, 0
+}
+
+// Cap provisionally lowers the estimate to at most speed.
+func (p *Throughput) Cap(speed float64) {
+	if speed = max(minSpeed, speed); p.Speed == 0 || speed < p.Speed {
+		p.Speed, p.Provisional = speed, true
+	}
+}
+
+// ScheduleMeasurement records whether the worker computed anything in a step, and whether that
+// included a shard as opposed to audits only.
+func (p *Throughput) ScheduleMeasurement(computed, hadShard bool) {
+	switch {
+	case !computed:
+		p.unmeasured++
+	case hadShard:
+		p.measureAfter = firstMeasure
+	default:
+		p.measureAfter = min(max(2*p.measureAfter, firstMeasure), maxMeasure)
+	}
+}
+
+// MeasurementDue reports whether the worker should be given work to refresh the estimate.
+func (p *Throughput) MeasurementDue() bool { return p.unmeasured >= max(p.measureAfter, 1) }
+
+// RecordLag records how long after the fastest worker this one finished computing a step.
+func (w *Worker) RecordLag(lag time.Duration) {
+	w.lag += time.Duration(speedWeight * float64(lag-w.lag))
+}
+
+// Workload is the work assigned to one worker in one step.
+type Workload struct {
+	Sent  time.Time
+	Costs []int // Tokens in each micro-batch.
+}
+
+// Clamp limits a self-reported cost and duration to what is possible: between one and all of the
+// micro-batches, computed since the plan was sent.
+func (l Workload) Clamp(cost, ns int64) (int64, time.Duration) {
+	if cost <= 0 || len(l.Costs) == 0 {
+		return 0, 0
+	}
+	var total int64
+	for _, c := range l.Costs {
+		total += int64(c)
+	}
+	return min(max(cost, int64(slices.Min(l.Costs))), total), min(max(time.Duration(ns), 0), time.Since(l.Sent))
+}

@@ -1,0 +1,188 @@
+// Package tracker maintains the state, speed and health of the workers connected to a leader, and
+// decides which of them are eligible for the next generation. See [State] for the transitions.
+package tracker
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Tracker holds the connected workers. It is not safe for concurrent use.
+type Tracker struct {
+	logger  *slog.Logger
+	workers map[string]*Worker      // Keyed by ID.
+	ready   []*Worker               // The admitted workers, sorted by ID.
+	crashes map[string]crashHistory // Keyed by host.
+}
+
+// New returns an empty tracker.
+func New(logger *slog.Logger) *Tracker {
+	return &Tracker{logger: logger, workers: map[string]*Worker{}, crashes: map[string]crashHistory{}}
+}
+
+// All returns the connected workers by ID. The caller must not modify the map.
+func (t *Tracker) All() map[string]*Worker { return t.workers }
+
+// Ready returns the admitted workers, sorted by ID. The caller must not modify the slice.
+func (t *Tracker) Ready() []*Worker { return t.ready }
+
+// IsReady reports whether the worker with the given ID is connected and admitted.
+func (t *Tracker) IsReady(id string) bool { return t.workers[id] != nil && t.workers[id].IsReady() }
+
+// Has reports whether a Worker is the one that its worker Has now.
+func (t *Tracker) Has(w *Worker) bool { return t.workers[w.ID] == w }
+
+// Conflict returns the older Worker of the same process, whose stream is dead, or why the new
+// Worker cannot be admitted: every worker needs an id and a ring address of its own.
+func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
+	if o := t.workers[w.ID]; o != nil {
+		if o.Host == w.Host && o.Addr == w.Addr {
+			return o, nil
+		}
+		return nil, fmt.Errorf("the worker id %s of %s is taken by %s; every worker needs an id of its own", w.ID, w, o)
+	}
+	for _, o := range t.workers {
+		if o.Addr == w.Addr { // at most one has it
+			return nil, fmt.Errorf("the ring address %s of worker %s is taken by %s; "+
+				"every worker needs an address of its own", w.Addr, w.ID, o)
+		}
+	}
+	return nil, nil
+}
+
+// Add takes in a Worker that conflicts with none.
+func (t *Tracker) Add(w *Worker) { t.workers[w.ID] = w }
+
+// Remove takes a Worker out, unless its worker Has another one Reporter now.
+func (t *Tracker) Remove(w *Worker) {
+	if !t.Has(w) {
+		return
+	}
+	delete(t.workers, w.ID)
+	t.removeReady(w)
+}
+
+// Admit adds a worker that has loaded the model to the job, and probes its ring address.
+func (t *Tracker) Admit(w *Worker) {
+	w.readyAt = time.Now()
+	i, _ := t.search(w.ID)
+	t.ready = slices.Insert(t.ready, i, w)
+	if n := t.crashes[w.machine()].count; n >= 2 {
+		w.quarantinedUntil = time.Now().Add(backoff(n - 1))
+		t.logger.Warn("worker quarantined after repeated crashes on its host",
+			"worker", w.ID, "host", w.Host, "crashes", n, "duration", w.QuarantineLeft())
+	}
+	t.startProbe(w)
+}
+
+// Reject marks a worker as incompatible with the current job.
+func (t *Tracker) Reject(w *Worker, reason string) {
+	t.removeReady(w)
+	w.state, w.reason, w.probe = Incompatible, reason, nil
+}
+
+// Reset returns all workers to [Loading] when a job ends, and discards their speed estimates.
+func (t *Tracker) Reset() {
+	t.ready = nil
+	for _, w := range t.workers {
+		w.state, w.reason, w.probe = Loading, "", nil
+		w.Numerics, w.Throughput = "", Throughput{}
+	}
+}
+
+// removeReady takes a Worker from those that are ready, if it is there.
+func (t *Tracker) removeReady(w *Worker) {
+	if i, found := t.search(w.ID); found && t.ready[i] == w {
+		t.ready = slices.Delete(t.ready, i, i+1)
+	}
+}
+
+// search is where a worker'w id is, or would be, among those that are ready.
+func (t *Tracker) search(id string) (at int, found bool) {
+	return slices.BinarySearchFunc(t.ready, id, func(o *Worker, id string) int { return strings.Compare(o.ID, id) })
+}
+
+// Available are the workers that can take part in a generation together now: of those that
+// compute with the same, the largest. required is as for available.
+func (t *Tracker) Available(now time.Time, required int) (largest []*Worker) {
+	for _, group := range byNumerics(t.ready) {
+		if list := available(group, now, required); len(list) > len(largest) {
+			largest = list
+		}
+	}
+	return largest
+}
+
+func available(group []*Worker, now time.Time, required int) []*Worker {
+	inState := func(states ...State) []*Worker {
+		return slices.DeleteFunc(slices.Clone(group), func(w *Worker) bool {
+			return !slices.Contains(states, w.State(now))
+		})
+	}
+	if list := inState(Ready); len(list) >= required {
+		return list
+	}
+	return inState(Ready, Quarantined, Unreachable)
+}
+
+// Silent are the workers that have not been heard since a time, Reporter id.
+func (t *Tracker) Silent(since time.Time) (list []*Worker) {
+	for _, w := range t.workers {
+		if w.LastHeard().Before(since) {
+			list = append(list, w)
+		}
+	}
+	slices.SortFunc(list, func(a, b *Worker) int { return strings.Compare(a.ID, b.ID) })
+	return list
+}
+
+// NumericsRemedy explains how to resolve a numerics mismatch.
+const NumericsRemedy = "all workers of a job must produce bitwise identical results; " +
+	"use the same engine, dtype and CPU instruction set"
+
+// reasons are the workers that cannot take part in the job, Reporter id, and why. Before the first
+// generation these are also the ready ones that compute with something else than largest.
+func (t *Tracker) Incompatible() map[string]string {
+	reasons := map[string]string{}
+	for id, w := range t.workers {
+		if w.state == Incompatible {
+			reasons[id] = w.reason
+		}
+	}
+	groups := byNumerics(t.ready)
+	largest := slices.MaxFunc(groups, func(a, b []*Worker) int { return len(a) - len(b) })
+	for _, group := range groups {
+		for _, w := range group {
+			if w.Numerics != largest[0].Numerics {
+				reasons[w.ID] = NumericsMismatch(w, largest[0])
+			}
+		}
+	}
+	return reasons
+}
+
+func NumericsMismatch(w, o *Worker) string {
+	return fmt.Sprintf("worker %s computes with %q, worker %s with %q: %s",
+		w.ID, w.Numerics, o.ID, o.Numerics, NumericsRemedy)
+}
+
+// byNumerics parts workers Reporter what they compute with. Each part keeps their order.
+func byNumerics(list []*Worker) [][]*Worker {
+	if !slices.ContainsFunc(list, func(w *Worker) bool { return w.Numerics != list[0].Numerics }) {
+		return [][]*Worker{list} // always, once a generation has run
+	}
+	list = slices.Clone(list)
+	slices.SortStableFunc(list, func(a, b *Worker) int { return strings.Compare(a.Numerics, b.Numerics) })
+	var groups [][]*Worker
+	for len(list) > 0 {
+		n := slices.IndexFunc(list, func(w *Worker) bool { return w.Numerics != list[0].Numerics })
+		if n < 0 {
+			n = len(list)
+		}
+		groups, list = append(groups, list[:n]), list[n:]
+	}
+	return groups
+}

@@ -1,0 +1,115 @@
+package tracker
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+// outboxSize bounds the messages that wait for one worker. The leader sends at largest a few per step
+// and never waits for a worker, so a full outbox means that the worker Has stopped reading.
+const outboxSize = 64
+
+// Worker is the leader's record of one worker session. The goroutines that serve the stream may use
+// the first group of fields, Touch and Heartbeat. Everything else belongs to the event loop.
+type Worker struct {
+	ID, Host, Version string
+	Addr              string // Addr is the worker's ring address.
+	Outbox            chan *coordpb.CoordinatorMessage
+	End               context.CancelCauseFunc // End terminates the stream.
+
+	lastHeard atomic.Int64 // Unix time in nanoseconds.
+	memory    atomic.Int64 // Resident set size in bytes.
+	clockSkew atomic.Int64 // Nanoseconds that the worker's clock is ahead.
+
+	Engine, Numerics string
+	Throughput
+
+	state     State    // Quarantined is never stored; it is derived from quarantinedUntil.
+	reason    string   // Why the worker is incompatible or unreachable.
+	probe     *probe   // Non-nil in state Probing.
+	abandoned Workload // Valid in state Suspended.
+	readyAt   time.Time
+	steps     int
+	lag       time.Duration // Moving average of the delay behind the fastest worker.
+
+	quarantinedUntil time.Time
+	strikes          int             // Recent suspensions and failures.
+	healthySteps     int             // Steps completed since the last strike.
+	failedPeers      map[string]bool // IDs of the neighbors with which an all-reduce has failed.
+}
+
+// NewWorker returns a worker in state [Loading].
+func NewWorker(h *coordpb.Hello, end context.CancelCauseFunc) *Worker {
+	w := &Worker{
+		ID: h.WorkerId, Host: h.Host, Version: h.Version, Addr: h.RingAddr,
+		Outbox:      make(chan *coordpb.CoordinatorMessage, outboxSize),
+		End:         end,
+		failedPeers: map[string]bool{},
+	}
+	w.Touch(time.Now())
+	return w
+}
+
+// Touch records the arrival of a message.
+func (w *Worker) Touch(now time.Time) { w.lastHeard.Store(now.UnixNano()) }
+
+// Heartbeat records the statistics in a heartbeat.
+func (w *Worker) Heartbeat(m *coordpb.Heartbeat) {
+	w.memory.Store(m.Memory)
+	if m.Time != 0 {
+		w.clockSkew.Store(m.Time - time.Now().UnixNano())
+	}
+}
+
+func (w *Worker) String() string {
+	return fmt.Sprintf("worker %s (%s, ring %s)", w.ID, w.Host, w.Addr)
+}
+
+// LastHeard is when the worker was last heard.
+func (w *Worker) LastHeard() time.Time { return time.Unix(0, w.lastHeard.Load()) }
+
+// Close ends the Worker; the worker is told the code and the reason.
+func (w *Worker) Close(code codes.Code, format string, args ...any) {
+	w.End(status.Errorf(code, format, args...))
+}
+
+// Send queues a message. It never waits.
+func (w *Worker) Send(m *coordpb.CoordinatorMessage) {
+	select {
+	case w.Outbox <- m:
+	default:
+		w.Close(codes.Unavailable, "%d messages wait for %s, which does not read them", len(w.Outbox), w)
+	}
+}
+
+// Notify sends a message for the worker's log.
+func (w *Worker) Notify(format string, args ...any) {
+	m := &coordpb.Notice{Text: fmt.Sprintf(format, args...)}
+	w.Send(&coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Notice{Notice: m}})
+}
+
+// Describe returns the worker's status for clients, without a rank.
+func (w *Worker) Describe(now time.Time) *coordpb.Worker {
+	state := w.State(now)
+	if state == Probing {
+		state = Ready // Probes are too brief to be worth showing.
+	}
+	return &coordpb.Worker{
+		Id: w.ID, Host: w.Host, Addr: w.Addr, Version: w.Version, Engine: w.Engine,
+		Rank:         -1,
+		State:        state.String(),
+		Reason:       w.reason,
+		Speed:        w.Speed,
+		Steps:        int64(w.steps),
+		Memory:       w.memory.Load(),
+		LagSeconds:   w.lag.Seconds(),
+		ClockSeconds: time.Duration(w.clockSkew.Load()).Seconds(),
+	}
+}

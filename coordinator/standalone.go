@@ -1,0 +1,77 @@
+package coordinator
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/replica"
+)
+
+// standaloneJob is the job in Config.Settings, which runs as a queue of one. Every replica loads it
+// from its own settings at startup. It implements [outputs.JobLoader].
+type standaloneJob struct {
+	job       *job.Job
+	newID     string // The ID to use if this replica is the one that queues the job.
+	once      sync.Once
+	loaded    atomic.Pointer[job.Job] // Set once job has the ID under which it was queued.
+	recording chan struct{}           // Closed once the recorder has verified the job and opened its files.
+	ran       bool                    // The job had not ended when the recorder opened it.
+}
+
+func (s *standaloneJob) Load(_ context.Context, id, _ string, _ []byte) (*job.Job, error) {
+	s.once.Do(func() {
+		s.job.ID = id
+		s.loaded.Store(s.job)
+	})
+	return s.job, nil
+}
+
+func (s *standaloneJob) Loaded() *job.Job { return s.loaded.Load() }
+
+func (s *standaloneJob) Survived(string) {}
+
+// submit queues and starts the job, unless an earlier leader has done so. It then waits for the
+// recorder, so that mismatched settings or an unusable output directory stop this replica instead
+// of permanently failing the job.
+func (s *standaloneJob) submit(ctx context.Context, n *replica.Node, inline int) error {
+	if !n.Status().Started {
+		var queue []fsm.Queued
+		n.View(func(m *fsm.Machine) { queue = m.Queue() })
+		id := s.newID
+		if len(queue) > 0 {
+			id = queue[0].ID
+		} else if err := n.Propose(entry.JobQueued(id, id, []byte(outputs.StandaloneRequest))).Wait(); err != nil {
+			return err
+		}
+		start, err := entry.JobStarted(id, s.job, inline)
+		if err != nil {
+			return err
+		}
+		if err := n.Propose(start).Wait(); err != nil {
+			return err
+		}
+	}
+	select {
+	case <-s.recording:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// onJobStarted is called by the recorder once for each running job that it opens.
+func (p *process) onJobStarted(spec job.Spec, step ids.Step) {
+	if f := p.cfg.Observer.JobStarted; f != nil {
+		f(spec, step)
+	}
+	if s := p.standalone; s != nil {
+		s.ran = true
+		close(s.recording)
+	}
+}
