@@ -58,7 +58,7 @@ var interesting = []float64{
 // *OverflowError a is unchanged.
 func (a *Accumulator) mergeFrom(b *Accumulator) error {
 	if len(a.words) != len(b.words) {
-		return fmt.Errorf("merge accumulators: %d numbers into %d", len(b.words), len(a.words))
+		return fmt.Errorf("merge accumulators: %d elements into %d", len(b.words), len(a.words))
 	}
 	for i, x := range b.words {
 		if _, o := a.words[i].plus(x); o>>63 != 0 {

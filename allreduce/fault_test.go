@@ -365,7 +365,7 @@ func TestMembersThatDisagree(t *testing.T) {
 		return err
 	})
 	for i, err := range errs {
-		if err == nil || !strings.Contains(err.Error(), "other members") {
+		if err == nil || !strings.Contains(err.Error(), "different member lists") {
 			t.Errorf("rank %d: got %v, want that the members differ", i, err)
 		}
 	}
@@ -407,7 +407,7 @@ func TestWrongUseEndsTheRing(t *testing.T) {
 		}, "step 5 was begun before"},
 		{"too many hops", func(rings []*Ring, i int) error {
 			return rings[i].AllReduce(ctx, 1, NewAccumulator(2*10*maxHops+1))
-		}, "1310701 numbers in messages of at most 214 bytes take 65536 hops, want at most 65535"},
+		}, "1310701 elements in messages of at most 214 bytes take 65536 hops, want at most 65535"},
 		{"lengths differ", func(rings []*Ring, i int) error {
 			return rings[i].AllReduce(ctx, 1, NewAccumulator(4+i))
 		}, "a vector of"},
@@ -418,7 +418,7 @@ func TestWrongUseEndsTheRing(t *testing.T) {
 			acc := NewAccumulator(4)
 			acc.words[3] = word{hi: 1 << 62}
 			return rings[i].AllReduce(ctx, 1, acc)
-		}, "number 3: the sum leaves the range"},
+		}, "element 3: the sum overflows the range"},
 		{"two at once", func(rings []*Ring, i int) error {
 			if i == 1 {
 				<-rings[1].life.Done()
@@ -447,14 +447,14 @@ func TestWrongUseEndsTheRing(t *testing.T) {
 				t.Errorf("got %v, want ErrLeft", err)
 			}
 			return err
-		}, "it has left the ring"},
+		}, "the peer left the ring"},
 		{"a peer leaves mid-step", func(rings []*Ring, i int) error {
 			if i == 1 {
 				eventually(t, "rank 0 waits", func() bool { return rings[0].awaiting(0) })
 				return rings[1].Close()
 			}
 			return rings[0].AllReduce(ctx, 1, NewAccumulator(1))
-		}, "it has left the ring"},
+		}, "the peer left the ring"},
 		{"closed here", func(rings []*Ring, i int) error {
 			rings[i].Close()
 			err := rings[i].AllReduce(ctx, 1, NewAccumulator(1))

@@ -168,20 +168,20 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 		{"another phase", changed(func(h *header) { h.kind = kindGather }), "gather hop 0"},
 		{"another hop", changed(func(h *header) { h.hop = 1 }), "reduce hop 1"},
 		{"another chunk", changed(func(h *header) { h.chunk ^= 1 }),
-			fmt.Sprintf("chunk %d of %d numbers, want reduce hop 0, chunk %d of %d",
+			fmt.Sprintf("chunk %d of %d elements, want reduce hop 0, chunk %d of %d",
 				awaited.chunk^1, awaited.count, awaited.chunk, awaited.count)},
 		{"short", changed(func(h *header) { h.count = 2 }),
-			fmt.Sprintf("chunk %d of 2 numbers", awaited.chunk)},
+			fmt.Sprintf("chunk %d of 2 elements", awaited.chunk)},
 		{"empty chunk", changed(func(h *header) { h.count = 0 }),
-			fmt.Sprintf("chunk %d of 0 numbers", awaited.chunk)},
-		{"another length", changed(func(h *header) { h.length = 5 }), "vector of 5 numbers, want 6"},
+			fmt.Sprintf("chunk %d of 0 elements", awaited.chunk)},
+		{"another length", changed(func(h *header) { h.length = 5 }), "vector of 5 elements, want 6"},
 		{"abort", func(g Generation) []byte {
 			h := header{kind: kindAbort, job: jobTag(testJob), generation: g, from: 1, count: 3}
 			return sealed(h, []byte("\xffwhy")[1:])
 		}, "it aborted because of why"},
 		{"out of range", func(g Generation) []byte {
 			return sealed(good(g), elements(slices.Repeat([]word{{hi: 1<<63 - 1}}, awaited.count)...))
-		}, "leaves the range"},
+		}, "overflows the range"},
 	}
 	for i, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -328,9 +328,9 @@ func TestStreamsThatAreRefused(t *testing.T) {
 		{"another job", with(func(h *hello) { h.job = "x" }), codes.Unavailable, "was not joined here within"},
 		{"second stream", with(func(h *hello) {}), codes.AlreadyExists, "already has a stream"},
 		{"another rank", with(func(h *hello) { h.from = 0 }),
-			codes.FailedPrecondition, "stream from rank 0, rank 0 wants none from it"},
-		{"another size", with(func(h *hello) { h.size = 3 }), codes.FailedPrecondition, "2 members here, 3 there"},
-		{"other members", with(func(h *hello) { h.members[0]++ }), codes.FailedPrecondition, "other members"},
+			codes.FailedPrecondition, "unexpected stream from rank 0 to rank 0"},
+		{"another size", with(func(h *hello) { h.size = 3 }), codes.FailedPrecondition, "2 members at the receiver and 3 at the sender"},
+		{"different member lists", with(func(h *hello) { h.members[0]++ }), codes.FailedPrecondition, "different member lists"},
 	}
 	for _, tt := range tests {
 		err := endOf(open(ctx, t, p.conn, tt.md...))

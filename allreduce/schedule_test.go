@@ -142,12 +142,12 @@ func TestSpanCoversTheVector(t *testing.T) {
 			for chunk := range size {
 				lo, hi := span(length, size, chunk)
 				if lo != at || hi-lo != length/size && hi-lo != length/size+1 {
-					t.Errorf("%d numbers in %d chunks: chunk %d is [%d,%d)", length, size, chunk, lo, hi)
+					t.Errorf("%d elements in %d chunks: chunk %d is [%d,%d)", length, size, chunk, lo, hi)
 				}
 				at = hi
 			}
 			if at != length {
-				t.Errorf("%d numbers in %d chunks: they end at %d", length, size, at)
+				t.Errorf("%d elements in %d chunks: they end at %d", length, size, at)
 			}
 		}
 	}

@@ -23,7 +23,7 @@ func TestPackedNumbersAreExact(t *testing.T) {
 			}
 			data := a.appendSpan([]byte("x"), 0, a.length())[1:]
 			if err := checkPacked(data, a.length()); err != nil || len(data) > maxPacked(a.length()) {
-				t.Fatalf("bits %d to %d, %d numbers: %d bytes, want at most %d; %v",
+				t.Fatalf("bits %d to %d, %d elements: %d bytes, want at most %d; %v",
 					bottom, top, a.length(), len(data), maxPacked(a.length()), err)
 			}
 			b := NewAccumulator(a.length())

@@ -111,24 +111,24 @@ func TestDescriptionRefuses(t *testing.T) {
 	after := func(line string) [2]string { return [2]string{`answer = "stars"`, "answer = \"stars\"\n" + line} }
 	for change, want := range map[[2]string]string{
 		{`"sentiment"`, `"my task"`}:                                 `name is "my task", want 1 to 64 letters`,
-		{`"sentiment"`, `"rte"`}:                                     `which is another task's`,
+		{`"sentiment"`, `"rte"`}:                                     `reserved for a built-in task`,
 		{`answer = "stars"`, ``}:                                     "answer is missing",
 		{`answer =`, `anser =`}:                                      `unknown key "anser"`,
 		{`{text}`, `text`}:                                           "", // another field is left
-		{`{text} shop: {shop.name}`, `text`}:                         "no field in it",
+		{`{text} shop: {shop.name}`, `text`}:                         "no placeholder",
 		{`{text}`, `{text`}:                                          "{ without",
 		{`{text}`, `text}`}:                                          "} without {",
 		{`{text}`, `{}`}:                                             "{ without",
-		{`"fair"`, `"bad"`}:                                          `target "bad" stands for two labels`,
-		{`"fair"`, `" fair"`}:                                        "without white space",
-		{`data = "2"`, `data = "1"`}:                                 `label "1" is there twice`,
+		{`"fair"`, `"bad"`}:                                          `target "bad" is used by two labels`,
+		{`"fair"`, `" fair"`}:                                        "leading or trailing white space",
+		{`data = "2"`, `data = "1"`}:                                 `duplicate label "1"`,
 		{`data = "2"`, `data = 2`}:                                   "want a string in quotes",
 		{`data = "2"`, `date = "2"`}:                                 `unknown key "date"`,
 		after("metrics = [\"f1\"]"):                                  "metric f1 does not fit 3 labels",
 		after("metrics = [\"acc\"]"):                                 `unknown metric "acc", want one of accuracy`,
 		after("rules = \"x\""):                                       `rules is "x"`,
 		after("files = {trian = \"a.csv\"}"):                         `unknown split "trian"`,
-		after("templates.t5 = {source = \"x\"}"):                     "no field in it",
+		after("templates.t5 = {source = \"x\"}"):                     "no placeholder",
 		after("templates.a = {source = \"{a}\", targets = [\"x\"]}"): "1 targets, want 3",
 		{`name = "sentiment"`, `name = sentiment`}:                   "line 2",
 	} {
@@ -152,7 +152,7 @@ func TestPromptDescribesItsTasks(t *testing.T) {
 	mine := newTask(t, sentiment)
 	tasks, tmpl, err := DescribedTasks(DescribeTasks([]Task{lookup(t, "wsc"), mine}, DPT))
 	if err != nil || tmpl != DPT || len(tasks) != 2 || tasks[0] != lookup(t, "wsc") ||
-		tasks[1].Config().Digest() != mine.TaskConfig().Digest() {
+		tasks[1].Config().Digest() != mine.Config().Digest() {
 		t.Errorf("tasks are %v, template %q, error %v", tasks, tmpl, err)
 	}
 	tasks, tmpl, err = DescribedTasks(map[string]string{"task": "cb,rte", "template": "t5"})
@@ -210,7 +210,7 @@ func FuzzParseDescription(f *testing.F) {
 			return // another task's name
 		}
 		back, _, err := DescribedTasks(DescribeTasks([]Task{task}, DPT))
-		if err != nil || back[0].Config().Digest() != task.TaskConfig().Digest() {
+		if err != nil || back[0].Config().Digest() != task.Config().Digest() {
 			t.Errorf("%s comes back as %v, %v", data, back, err)
 		}
 	})

@@ -187,15 +187,15 @@ func TestUnreadableFiles(t *testing.T) {
 		},
 		"no zip file": {
 			map[string]string{"reviews.zip": "x"},
-			"reviews.zip: not a zip file",
+			"reviews.zip: invalid zip file",
 		},
 		"a name of two lines": {
 			map[string]string{"reviews.zip": string(zipped(t, map[string]string{"val\n.csv": ""}))},
-			`reviews.zip: not a zip file that can be read: a file in it has the name "val\n.csv"`,
+			`reviews.zip: invalid zip file: file name "val\n.csv"`,
 		},
 		"no gzip": {
 			map[string]string{"val.csv.gz": "x"},
-			"val.csv.gz: unpacking failed",
+			"val.csv.gz: decompress",
 		},
 		"cut gzip": {
 			map[string]string{"val.csv.gz": string(gzipped(t, []byte(reviewsCSV))[:60])},
@@ -207,23 +207,23 @@ func TestUnreadableFiles(t *testing.T) {
 		},
 		"no Parquet": {
 			map[string]string{"val.parquet": "PAR1"},
-			"val.parquet: not a Parquet file",
+			"val.parquet: invalid Parquet file",
 		},
 		"cut Parquet": {
 			map[string]string{"val.parquet": string(columns[:len(columns)/2])},
-			"val.parquet: not a Parquet file",
+			"val.parquet: invalid Parquet file",
 		},
 		"a short row": {
 			map[string]string{"val.csv": "text,price,new,stars\na,b,c,good\na,b,c\n"},
-			"val.csv:3: the line has another number",
+			"val.csv:3: the line and the header have different numbers",
 		},
 		"an open quote": {
 			map[string]string{"val.csv": "text,price,new,stars\n\"a,b,c,good\n"},
-			"val.csv:2: the line's quotes",
+			"val.csv:2: invalid quoting",
 		},
 		"two equal names": {
 			map[string]string{"val.csv": "text,text\na,b\n"},
-			`val.csv: two columns have the name "text"`,
+			`val.csv: duplicate column name "text"`,
 		},
 		"not UTF-8": {
 			map[string]string{"val.csv": "text,price,new,stars\n\xff,b,c,good\n"},
@@ -248,7 +248,7 @@ func TestUnreadableFiles(t *testing.T) {
 		},
 		"no label in val": {
 			map[string]string{"val.csv": "text,price,new,stars\na,b,c,-1\n"},
-			`which stands for no label`,
+			`which means unlabeled`,
 		},
 		"a row of Parquet": {
 			map[string]string{"rte/val.parquet": string(columns)},

@@ -100,7 +100,7 @@ func TestJobThatEndsItsProcessIsRefused(t *testing.T) {
 			c.Survived("good")
 		}
 	}
-	if _, err := start("poison"); err == nil || !strings.Contains(err.Error(), "ended 2 times while it loaded") {
+	if _, err := start("poison"); err == nil || !strings.Contains(err.Error(), "crashed 2 times while loading") {
 		t.Errorf("the third start: %v", err)
 	}
 	if _, err := start("good"); err != nil {

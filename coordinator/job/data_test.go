@@ -103,7 +103,7 @@ func lookup(t *testing.T, name string) dataset.Task {
 
 func TestMixtureRefuses(t *testing.T) {
 	for want, change := range map[string]func(s *job.Settings){
-		`task rte is there twice in "rte,cb,RTE"`:   func(s *job.Settings) { s.Task = "rte,cb,RTE" },
+		`duplicate task rte in "rte,cb,RTE"`:        func(s *job.Settings) { s.Task = "rte,cb,RTE" },
 		`unknown task "squad"`:                      func(s *job.Settings) { s.Task = "rte,squad" },
 		"--mixture: half, want one of proportional": func(s *job.Settings) { s.Task, s.Mixture = "rte,cb", "half" },
 		"--mixture: equal, want several tasks":      func(s *job.Settings) { s.Mixture = "equal" },

@@ -204,7 +204,7 @@ func TestStartRefuses(t *testing.T) {
 		},
 		{
 			func(s *job.Settings) { s.Method, s.Bottleneck = "pt", 4 },
-			"--bottleneck: 4, want none with --method pt",
+			"--bottleneck: 4, want none with method pt",
 		},
 		{
 			func(s *job.Settings) { s.InitFrom = "x" },
@@ -212,11 +212,11 @@ func TestStartRefuses(t *testing.T) {
 		},
 		{
 			func(s *job.Settings) { s.InitFrom, s.InitText = "uniform", "a" },
-			"--init-from: uniform, want nothing beside",
+			"--init-from: uniform, want none when init or init-text is set",
 		},
 		{
 			func(s *job.Settings) { s.Init, s.InitText = "f", "a" },
-			"--init-text: a, want nothing beside --init",
+			"--init-text: a, want none when init is set",
 		},
 		{
 			func(s *job.Settings) { s.Method, s.InitText = "svd", "a" },
@@ -228,7 +228,7 @@ func TestStartRefuses(t *testing.T) {
 		},
 		{
 			func(s *job.Settings) { s.Method, s.InitFrom, s.Task = "pt", "labels", "record" },
-			"task record answers with spans",
+			"task record has no labels",
 		},
 		{
 			func(s *job.Settings) { s.Init = file },

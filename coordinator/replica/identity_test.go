@@ -22,8 +22,8 @@ func TestLostDisk(t *testing.T) {
 	s.wipe("b")
 	s.start("b:1", "c:1", "a:1")
 	s.start("c:1", "a:1", "b:1")
-	s.mustWait("b", "has no log", "a does not answer")
-	s.mustWait("c", "waiting for a majority", "replica b has no log", "a does not answer")
+	s.mustWait("b", "has no log", "a is unreachable")
+	s.mustWait("c", "waiting for a majority", "replica b has no log", "a is unreachable")
 	s.start("a:1", "b:1", "c:1")
 	s.mustHave(10)
 	s.stop("a") // and b has its vote again
@@ -42,7 +42,7 @@ func TestLostMajority(t *testing.T) {
 	s.wipe("a", "b")
 	s.start("a:1", "b:1", "c:1")
 	s.start("b:1", "c:1", "a:1")
-	s.mustWait("a", "waiting for all of --peers", "c does not answer")
+	s.mustWait("a", "waiting for all peers", "c is unreachable")
 	s.start("c:1", "a:1", "b:1")
 	s.mustWait("c", "replica a has no log", "replica b has no log")
 	s.stop("c")
@@ -92,8 +92,8 @@ func TestOneBecomesThree(t *testing.T) {
 		t.Errorf("replica a started alone: %v, want an error that names dpt coord recover", err)
 	}
 	s.dirs["d"] = s.dirs["a"]
-	if _, err := s.tryStart("d:1", "b:1", "c:1"); err == nil || !strings.Contains(err.Error(), "want --id a") {
-		t.Errorf("replica a started as d: %v, want an error that names --id a", err)
+	if _, err := s.tryStart("d:1", "b:1", "c:1"); err == nil || !strings.Contains(err.Error(), "want use the ID a") {
+		t.Errorf("replica a started as d: %v, want an error that names use the ID a", err)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestLogOfAnotherCluster(t *testing.T) {
 	c := s.start("c:1", "a:1", "b:1")
 	select {
 	case err := <-c.Broken():
-		for _, want := range []string{foreign, s.open["a"].Cluster(), "--data-dir"} {
+		for _, want := range []string{foreign, s.open["a"].Cluster(), "empty state directory"} {
 			if !strings.Contains(err.Error(), want) {
 				t.Errorf("it ends with %v, want %q in it", err, want)
 			}

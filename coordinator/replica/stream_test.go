@@ -33,7 +33,7 @@ func TestStrangerOnTheRaftPort(t *testing.T) {
 	replicatest.AwaitLeadership(t, n)
 	for name, say := range map[string]struct{ sent, helloResponse string }{
 		"web":     {"GET / HTTP/1.1\r\n\r\n", ""},
-		"newer":   {"dptraft\x09", "the replica speaks protocol 9"},
+		"newer":   {"dptraft\x09", "the peer uses protocol 9"},
 		"garbage": {replica.Greeting + strings.Repeat("\xff", 4096), ""},
 	} {
 		c, err := net.Dial("tcp", addr)
@@ -82,7 +82,7 @@ func TestAbsurdTerm(t *testing.T) {
 	for _, c := range []struct {
 		knowsCluster bool
 		want         string
-	}{{false, "of cluster"}, {true, "want one near this replica's"}} {
+	}{{false, "belongs to cluster"}, {true, "want one near this replica's"}} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)

@@ -15,13 +15,12 @@ import (
 const (
 	// GridFile is the name of a sweep's grid in its directory.
 	GridFile = "sweep.json"
-	// RunsDir is the name of the directory with the outputs of the runs, unless a coordinator
-	// elsewhere has them.
+	// RunsDir is the subdirectory that holds the outputs of local runs.
 	RunsDir = "runs"
 )
 
-// WriteGrid writes g into dir. It returns an error, and leaves the directory as it is, if that
-// holds another grid: results of two grids must not mix.
+// WriteGrid writes g to dir. It returns an error without modifying dir if a different grid is
+// already there.
 func WriteGrid(dir string, g Grid) error {
 	if err := g.Validate(); err != nil {
 		return err
@@ -33,8 +32,7 @@ func WriteGrid(dir string, g Grid) error {
 	data = append(data, '\n')
 	path := filepath.Join(dir, GridFile)
 	if have, err := os.ReadFile(path); err == nil && !bytes.Equal(have, data) {
-		return fmt.Errorf("%s: holds another sweep than the one asked for, want the same flags as before"+
-			" or another directory", path)
+		return fmt.Errorf("%s: holds a different sweep; use the same settings as before or another directory", path)
 	} else if err == nil {
 		return nil
 	} else if !errors.Is(err, fs.ErrNotExist) {

@@ -1,10 +1,8 @@
-// Package sweep is part of the lab, not of the trainer: it describes the paper's experiments as
-// grids of runs, submits the runs to a coordinator's queue, and keeps their results. Package report
-// renders them.
+// Package sweep defines experiments as grids of runs, submits them to a coordinator's queue and
+// stores their results. Package report renders them.
 //
-// A sweep lives in a directory with two files: sweep.json, the Grid, and results.jsonl, a Result a
-// line. Which runs are due is a pure function of the two, so that a sweep can be stopped anywhere
-// and goes on where it was.
+// A sweep directory holds the [Grid] in sweep.json and one [Result] per line in results.jsonl. The
+// pending runs are a pure function of those files, so an interrupted sweep can always be resumed.
 package sweep
 
 import (
@@ -21,21 +19,21 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// Run is one training run of a grid. Its fields are what distinguishes it from the grid's other
-// runs.
+// Run holds the settings that distinguish one run of a grid. Zero fields select the defaults of
+// job.Settings or Grid.Settings.
 type Run struct {
-	Model        string  `json:"model"`                   // as the user named it; "" is the embedded model
-	Task         string  `json:"task"`                    // canonical name
-	Method       string  `json:"method"`                  // dpt, pt, respt, svd or ft
-	PromptLength int     `json:"prompt_length,omitempty"` // virtual tokens; 0: none, as for ft
-	Bottleneck   int     `json:"bottleneck,omitempty"`    // 0: the method's default, or none
-	Shots        int     `json:"shots,omitempty"`         // training examples; 0: all
+	Model        string  `json:"model"`
+	Task         string  `json:"task"`
+	Method       string  `json:"method"`
+	PromptLength int     `json:"prompt_length,omitempty"`
+	Bottleneck   int     `json:"bottleneck,omitempty"`
+	Shots        int     `json:"shots,omitempty"`
 	Seed         uint64  `json:"seed"`
-	LR           float64 `json:"lr,omitempty"`   // learning rate; 0: that of Grid.Settings
-	Rung         int     `json:"rung,omitempty"` // of Halving, with a part of the budget; 0: the whole budget
+	LR           float64 `json:"lr,omitempty"`
+	Rung         int     `json:"rung,omitempty"` // Rung is the halving round, or 0 for the full budget.
 }
 
-// Key names the run within a sweep, in characters that a file's name may have.
+// Key returns a unique name for the run that is safe to use as a file name.
 func (r Run) Key() string {
 	parts := []string{ModelKey(r.Model), r.Task, r.Method}
 	if r.PromptLength > 0 {
@@ -57,20 +55,19 @@ func (r Run) Key() string {
 	return strings.Join(parts, "-")
 }
 
-// JobName is what the name of a run's job tells.
+// JobName is the parsed name of a run's job.
 type JobName struct {
-	Key    string // the name without the number of the attempt
-	Table  string // the sweep's prefix, if it has one, and the model
+	Key    string // Key is the name without the attempt number.
+	Table  string // Table is the sweep's prefix and the model.
 	Task   string
-	Method string // with the sizes and the rest of what is not the seed
+	Method string // Method includes all hyperparameters except the seed.
 	Seed   string
 }
 
 var jobName = regexp.MustCompile(`^((.*)-([^-]+)-((?:` + strings.Join(job.MethodNames(), "|") + `)(?:-[cbk][0-9]+)*` +
 	`(?:-lr[0-9.]+)?)-seed([0-9]+)(-rung[0-9]+)?)(?:\.[0-9]+)?$`)
 
-// ParseJobName reads the name of a job that Runner has submitted, Run.Key in the middle. It reports
-// whether it is one.
+// ParseJobName parses the name of a job submitted by Runner and reports whether it is valid.
 func ParseJobName(name string) (n JobName, is bool) {
 	m := jobName.FindStringSubmatch(name)
 	if m == nil {
@@ -80,8 +77,7 @@ func ParseJobName(name string) (n JobName, is bool) {
 	return JobName{Key: m[1], Table: m[2], Task: m[3], Method: method, Seed: m[5]}, true
 }
 
-// ModelKey names a model by the last element of its path, in characters that a file's name may
-// have.
+// ModelKey returns the last element of a model's path, sanitized for use in a file name.
 func ModelKey(model string) string {
 	name := strings.TrimRight(model, "/")
 	if i := strings.LastIndexByte(name, '/'); i >= 0 {
@@ -99,29 +95,28 @@ func ModelKey(model string) string {
 	}, name)
 }
 
-// Prompt is a method with the sizes that an experiment gives it.
+// Prompt is a method with its hyperparameters. Zero fields select the defaults.
 type Prompt struct {
 	Method     string  `json:"method"`
-	Length     int     `json:"length,omitempty"`     // virtual tokens; 0: none, as for ft
-	Bottleneck int     `json:"bottleneck,omitempty"` // 0: the method's default, or none
-	LR         float64 `json:"lr,omitempty"`         // learning rate; 0: that of Grid.Settings
+	Length     int     `json:"length,omitempty"`
+	Bottleneck int     `json:"bottleneck,omitempty"`
+	LR         float64 `json:"lr,omitempty"`
 }
 
-// Grid is every combination of its lists, with the settings that all runs share.
+// Grid is the Cartesian product of its lists, with settings shared by all runs.
 type Grid struct {
-	Preset  string   `json:"preset"` // one of Presets
+	Preset  string   `json:"preset"` // Preset is one of Presets.
 	Models  []string `json:"models"`
 	Tasks   []string `json:"tasks"`
 	Prompts []Prompt `json:"prompts"`
-	Shots   []int    `json:"shots"` // training examples; 0: all
+	Shots   []int    `json:"shots"` // Zero shots selects the full training set.
 	Seeds   []uint64 `json:"seeds"`
 
-	Halving  *Halving     `json:"halving,omitempty"` // nil: every run has the whole budget
-	Settings job.Settings `json:"settings"`          // of all runs; the fields of a Run are zero
+	Halving  *Halving     `json:"halving,omitempty"` // If Halving is nil, every run has the full budget.
+	Settings job.Settings `json:"settings"`          // Each Run overrides its own fields of Settings.
 }
 
-// Runs lists the grid's runs with the whole budget. Seeds are innermost, so that a row of a table
-// fills up before the next one begins.
+// Runs lists the full-budget runs. Seeds vary fastest, so table cells complete one at a time.
 func (g Grid) Runs() []Run {
 	var runs []Run
 	for _, m := range g.Models {
@@ -138,14 +133,14 @@ func (g Grid) Runs() []Run {
 	return runs
 }
 
-// run is the run in which p is trained on what r names.
+// run returns r with p's hyperparameters.
 func (p Prompt) run(r Run) Run {
 	r.Method, r.PromptLength, r.Bottleneck, r.LR = p.Method, p.Length, p.Bottleneck, p.LR
 	return r
 }
 
-// Validate checks that the grid has runs, that no two have the same key, and that its halving is
-// possible.
+// Validate checks that the grid is not empty, that its keys are unique and that its halving is
+// feasible.
 func (g Grid) Validate() error {
 	runs := g.Runs()
 	if len(runs) == 0 {
@@ -169,12 +164,12 @@ const (
 	paperBottleneck = 10
 )
 
-// The paper's prompts. Residual prompt tuning has the default bottleneck of its own paper, 400.
+// These are the paper's configurations. Residual prompt tuning uses its default bottleneck of 400.
 var (
 	ft         = Prompt{Method: job.FineTuning}
 	pt         = Prompt{Method: prompt.PT, Length: paperLength}
 	respt      = Prompt{Method: prompt.ResPT, Length: paperLength}
-	shortRespt = Prompt{Method: prompt.ResPT, Length: 10} // of Table 4
+	shortRespt = Prompt{Method: prompt.ResPT, Length: 10} // See Table 4.
 	dpt        = Prompt{Method: prompt.DPT, Length: paperLength, Bottleneck: paperBottleneck}
 	probe      = Prompt{Method: prompt.SVD, Length: paperLength}
 )
@@ -194,12 +189,10 @@ func promptsByName() map[string]Prompt {
 	return named
 }
 
-// Presets are the names of the experiments in the paper's order, and custom, for what the user
-// lists.
+// Presets lists the paper's experiments, followed by "custom" for a user-defined grid.
 var Presets = []string{"table1", "fewshot", "bottleneck", "length", "short", "overparam", "rank", "custom"}
 
-// Preset is the grid of one of the paper's experiments for the given models: the paper's tasks,
-// methods and sizes, with three seeds.
+// Preset returns the grid of one of the paper's experiments for the given models, with three seeds.
 func Preset(name string, models []string) (Grid, error) {
 	g := Grid{
 		Preset: name, Models: models, Tasks: dataset.PaperOrder(), Shots: []int{0}, Seeds: []uint64{1, 2, 3},
@@ -213,31 +206,31 @@ func Preset(name string, models []string) (Grid, error) {
 			Prompt{Method: prompt.DPT, Length: length, Bottleneck: bottleneck})
 	}
 	switch name {
-	case "table1": // Tables 1, 3 and 4
+	case "table1": // See Tables 1, 3 and 4.
 		g.Prompts = []Prompt{ft, pt, shortRespt, respt, dpt}
-	case "fewshot": // section 5.2, figure 4
+	case "fewshot": // See section 5.2 and Figure 4.
 		g.Shots, g.Prompts = []int{8, 16, 32}, []Prompt{pt, respt, dpt}
-	case "bottleneck": // section 6.1, figures 5 and 10
+	case "bottleneck": // See section 6.1 and Figures 5 and 10.
 		g.Tasks, g.Prompts = fourTasks, []Prompt{pt, respt}
 		for _, b := range []int{4, 6, 8, 10, 12, 14} {
 			g.Prompts = append(g.Prompts, Prompt{Method: prompt.DPT, Length: paperLength, Bottleneck: b})
 		}
-	case "length": // section 6.2, figures 6 and 11
+	case "length": // See section 6.2 and Figures 6 and 11.
 		g.Tasks = fourTasks
 		for _, c := range []int{20, 100, 200} {
 			everyMethod(c, paperBottleneck)
 		}
-	case "short": // section 6.3, figure 7
+	case "short": // See section 6.3 and Figure 7.
 		g.Tasks = []string{"cb", "wic"}
 		for _, c := range []int{6, 10} {
 			everyMethod(c, 2)
 		}
-	case "overparam": // section 6.4, figure 8
+	case "overparam": // See section 6.4 and Figure 8.
 		g.Tasks = []string{"rte"}
 		for _, b := range []int{10, 1000, 10000} {
 			g.Prompts = append(g.Prompts, Prompt{Method: prompt.DPT, Length: paperLength, Bottleneck: b})
 		}
-	case "rank": // section 2 and A.2, figures 3 and 9
+	case "rank": // See sections 2 and A.2 and Figures 3 and 9.
 		g.Tasks, g.Prompts, g.Seeds = []string{"cb", "rte", "wic"}, []Prompt{probe}, []uint64{1}
 	case "custom":
 		g.Prompts = []Prompt{dpt}
@@ -247,8 +240,8 @@ func Preset(name string, models []string) (Grid, error) {
 	return g, nil
 }
 
-// ShortenPrompts makes prompts of 20 tokens or more a fifth as long. The paper's lengths are too
-// long for the embedded model, whose texts are a few dozen words.
+// ShortenPrompts divides prompt lengths of 20 or more by five, to suit the embedded model's short
+// inputs.
 func (g *Grid) ShortenPrompts() {
 	for i := range g.Prompts {
 		if p := &g.Prompts[i]; p.Length >= 20 {
@@ -285,8 +278,7 @@ func (g *Grid) RestrictMethods(methods []string) error {
 // Methods are the names that RestrictMethods takes, sorted.
 func Methods() []string { return slices.Sorted(maps.Keys(promptsByName())) }
 
-// VaryLengths gives every method that has a prompt each of these lengths. Table 1's short residual
-// prompt, respt-10, keeps its ten tokens.
+// VaryLengths sweeps the prompt length of every prompt method except respt-10.
 func (g *Grid) VaryLengths(lengths []int) {
 	g.varyPrompts(lengths, func(p *Prompt, c int) bool {
 		if p.Length == 0 || g.Preset == "table1" && *p == shortRespt {
@@ -297,19 +289,18 @@ func (g *Grid) VaryLengths(lengths []int) {
 	})
 }
 
-// VaryBottlenecks gives dpt each of these bottlenecks.
+// VaryBottlenecks sweeps the bottleneck of DPT.
 func (g *Grid) VaryBottlenecks(bottlenecks []int) {
 	g.varyPrompts(bottlenecks, func(p *Prompt, b int) bool { p.Bottleneck = b; return p.Method == prompt.DPT })
 }
 
-// Rate is a learning rate of a method, or of all methods that have no rate of their own.
+// Rate is a learning rate to sweep.
 type Rate struct {
-	Method string // "": all methods without a rate of their own
+	Method string // An empty Method applies to all methods without their own rates.
 	LR     float64
 }
 
-// VaryLearningRates gives every method each of its rates. A method without any keeps that of
-// g.Settings.
+// VaryLearningRates sweeps the learning rate. A method without any rate uses that of g.Settings.
 func (g *Grid) VaryLearningRates(rates []Rate) {
 	byMethod := map[string][]float64{}
 	for _, r := range rates {
@@ -332,8 +323,8 @@ func (g *Grid) VaryLearningRates(rates []Rate) {
 	g.Prompts = all
 }
 
-// varyPrompts replaces each prompt by a copy for each value, which set gives it. If set returns
-// false, the prompt has no such value and stays as it is. Equal prompts are kept once.
+// varyPrompts replaces each prompt with one copy per value and removes duplicates. set applies a
+// value and returns false if it does not apply to the prompt.
 func (g *Grid) varyPrompts(values []int, set func(*Prompt, int) bool) {
 	var all []Prompt
 	for _, p := range g.Prompts {

@@ -9,20 +9,18 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// Halving is successive halving (Jamieson and Talwalkar, "Non-stochastic Best Arm Identification
-// and Hyperparameter Optimization", AISTATS 2016). The candidates are the prompts of one method,
-// which differ in sizes or learning rate, on one model, task and size of the training set. All of
-// them train first with a part of the budget; the best 1/Eta of them, by the mean score over seeds,
-// go on with Eta times as much, until the last rung has the whole budget.
+// Halving configures successive halving (Jamieson and Talwalkar, AISTATS 2016). The candidates are
+// the configurations of one method for one model, task and training set size. In each rung, the
+// best 1/Eta by mean score advance with Eta times the budget, and the last rung has the full
+// budget.
 //
-// Every rung trains from the start, so that the schedule of its learning rate has its own length.
-// Which runs are due is a pure function of the results.
+// Every rung trains from scratch, with a learning rate schedule that matches its budget.
 type Halving struct {
-	Eta   int `json:"eta"`   // one of Eta candidates goes on
-	Rungs int `json:"rungs"` // with the last one, which has the whole budget
+	Eta   int `json:"eta"`   // Eta is the reduction factor.
+	Rungs int `json:"rungs"` // Rungs includes the final rung.
 }
 
-// share is the part of the budget that a rung has: one share-th of it; at most 2^31.
+// share returns the divisor of a rung's budget, capped at 2^31.
 func (h *Halving) share(rung int) int64 {
 	if h == nil || rung == 0 {
 		return 1
@@ -49,7 +47,7 @@ func (g Grid) validateHalving() error {
 			h.Eta, h.Rungs, n, budget, unit)
 	}
 	most := 0
-	for _, c := range g.Contests() {
+	for _, c := range g.Brackets() {
 		most = max(most, len(c.prompts))
 	}
 	if most < 2 {
@@ -58,7 +56,7 @@ func (g Grid) validateHalving() error {
 	return nil
 }
 
-// budget is how long a run with the whole budget trains.
+// budget returns the full budget in steps or epochs.
 func (g Grid) budget() (n int64, unit string) {
 	if g.Settings.Steps > 0 {
 		return g.Settings.Steps, "steps"
@@ -66,31 +64,31 @@ func (g Grid) budget() (n int64, unit string) {
 	return int64(g.Settings.Epochs), "epochs"
 }
 
-// Budget is how long the rung's runs train, for people.
+// Budget formats the budget of a rung.
 func (g Grid) Budget(rung int) string {
 	n, unit := g.budget()
 	return fmt.Sprintf("%d %s", n/g.Halving.share(rung), unit)
 }
 
-// Contest is the candidates of one method on one model, task and size of the training set.
-type Contest struct {
+// Bracket holds the candidates that compete in successive halving.
+type Bracket struct {
 	Model, Task, Method string
 	Shots               int
-	prompts             []Prompt // of all candidates, in the grid's order
+	prompts             []Prompt
 }
 
-// Contests lists what is decided by halving, in the grid's order.
-func (g Grid) Contests() (list []Contest) {
+// Brackets returns the brackets in grid order.
+func (g Grid) Brackets() (list []Bracket) {
 	for _, m := range g.Models {
 		for _, k := range g.Shots {
 			for _, t := range g.Tasks {
-				byMethod := map[string]int{} // index into list
+				byMethod := map[string]int{} // The values index list.
 				for _, p := range g.Prompts {
 					i, ok := byMethod[p.Method]
 					if !ok {
 						i = len(list)
 						byMethod[p.Method] = i
-						list = append(list, Contest{Model: m, Task: t, Method: p.Method, Shots: k})
+						list = append(list, Bracket{Model: m, Task: t, Method: p.Method, Shots: k})
 					}
 					list[i].prompts = append(list[i].prompts, p)
 				}
@@ -100,22 +98,21 @@ func (g Grid) Contests() (list []Contest) {
 	return list
 }
 
-// candidateRuns are a candidate's runs in a rung, one a seed.
-func (g Grid) candidateRuns(c Contest, candidate Prompt, rung int) (runs []Run) {
+// candidateRuns returns a candidate's runs in a rung, one per seed.
+func (g Grid) candidateRuns(c Bracket, candidate Prompt, rung int) (runs []Run) {
 	for _, s := range g.Seeds {
 		runs = append(runs, candidate.run(Run{Model: c.Model, Task: c.Task, Shots: c.Shots, Seed: s, Rung: rung}))
 	}
 	return runs
 }
 
-// Due lists the runs that the results so far, by key, call for: those that have a result and those
-// that can run now.
+// Due returns the completed and the runnable runs, given the results by key.
 func (g Grid) Due(results map[string]Result) (runs []Run) {
 	if g.Halving == nil {
 		return g.Runs()
 	}
-	for _, c := range g.Contests() {
-		for _, r := range g.Course(c, results) {
+	for _, c := range g.Brackets() {
+		for _, r := range g.RungsOf(c, results) {
 			for _, s := range r.Standings {
 				runs = append(runs, s.Runs...)
 			}
@@ -124,24 +121,23 @@ func (g Grid) Due(results map[string]Result) (runs []Run) {
 	return runs
 }
 
-// Rung is one round of a contest.
+// Rung is one round of a bracket.
 type Rung struct {
-	Number    int // from 1; 0: the last one, with the whole budget
+	Number    int // Number counts from 1, except that the final rung is 0.
 	Standings []Standing
 }
 
 // Standing is the result of a candidate in a rung.
 type Standing struct {
 	Prompt Prompt
-	Runs   []Run   // one a seed
-	Done   bool    // all runs have a result; otherwise Score and Loss mean nothing
-	Score  float64 // mean over seeds of the best evaluations' scores
-	Loss   float64 // mean over seeds of the best evaluations' losses
+	Runs   []Run
+	Done   bool    // Score and Loss are valid only if Done is set.
+	Score  float64 // Score is the mean best score over seeds.
+	Loss   float64 // Loss is the mean loss of the best evaluations.
 }
 
-// Course lists the contest's rungs as far as the results, by key, decide them. The last one listed
-// is under way unless all its standings are done.
-func (g Grid) Course(c Contest, results map[string]Result) (rungs []Rung) {
+// RungsOf returns the rungs of a bracket that the results determine. The last may be in progress.
+func (g Grid) RungsOf(c Bracket, results map[string]Result) (rungs []Rung) {
 	candidates := c.prompts
 	for number := 1; ; number++ {
 		last := number >= g.Halving.Rungs || len(candidates) == 1
@@ -164,7 +160,7 @@ func (g Grid) Course(c Contest, results map[string]Result) (rungs []Rung) {
 	}
 }
 
-// standing sums up the results of a candidate's runs.
+// standing aggregates the results of a candidate's runs.
 func standing(runs []Run, results map[string]Result) Standing {
 	s := Standing{Runs: runs, Done: true}
 	for _, r := range runs {
@@ -189,8 +185,7 @@ func (r Result) bestLoss() float64 {
 	return math.Inf(1)
 }
 
-// best are the rung's n best prompts, in the grid's order. A higher score is better, then a lower
-// loss, then the earlier place in the grid.
+// best returns the top n candidates in grid order, ranked by score, then loss, then grid order.
 func (r Rung) best(n int) []Prompt {
 	order := make([]int, len(r.Standings))
 	for i := range order {
@@ -214,7 +209,7 @@ func (g Grid) Total() (runs int) {
 	if g.Halving == nil {
 		return len(g.Runs())
 	}
-	for _, c := range g.Contests() {
+	for _, c := range g.Brackets() {
 		n := len(c.prompts)
 		for rung := 1; rung < g.Halving.Rungs && n > 1; rung++ {
 			runs += n * len(g.Seeds)
@@ -225,7 +220,7 @@ func (g Grid) Total() (runs int) {
 	return runs
 }
 
-// settings are those of a job that is the run: what all runs share, with the run's own fields.
+// settings returns the job settings for a run.
 func (g Grid) settings(run Run) job.Settings {
 	s := g.Settings
 	s.Model, s.Task, s.Method, s.Shots, s.Seed = run.Model, run.Task, run.Method, run.Shots, run.Seed
@@ -237,7 +232,7 @@ func (g Grid) settings(run Run) job.Settings {
 	case run.LR > 0:
 		s.LR = run.LR
 	case s.Method == job.FineTuning && s.LR == job.DefaultSettings().LR:
-		s.LR = job.FineTuningLR // nobody has chosen one, and that of a prompt is too high
+		s.LR = job.FineTuningLR // The default rate for prompts is too high.
 	}
 	if n := g.Halving.share(run.Rung); s.Steps > 0 {
 		s.Steps /= n

@@ -11,24 +11,22 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 )
 
-// Overview is how far a sweep has come.
+// Overview summarizes the progress of a sweep.
 type Overview struct {
-	// Runs are all runs known by now, each as a job with the name Run.Key. Run n of the sweep is
-	// Runs[n-1]: they are in the grid's order or, as halving finds its runs on the way, in that of
-	// the results.
+	// Runs lists the known runs as jobs named by Run.Key, in grid order or, with halving, in order
+	// of completion.
 	Runs []*coordpb.Job
-	// Total is the number of runs of the whole sweep, those included that halving has yet to find.
+	// Total includes the runs that halving has not selected yet.
 	Total int
-	// SecondsLeft is an estimate for the runs without a result; 0 before the first result.
+	// SecondsLeft estimates the remaining time. It is 0 until the first run finishes.
 	SecondsLeft float64
 }
 
-// attempt is the end of the name of a run's second job, third, and so on.
+// attempt matches the suffix of a resubmitted job.
 var attempt = regexp.MustCompile(`\.[0-9]+$`)
 
-// NewOverview puts together what the results tell of a sweep, and the jobs of its runs that have
-// none yet. jobs are in the order of their queue, and may contain those of others; prefix is what
-// the names of the sweep's jobs may begin with.
+// NewOverview combines a sweep's results with its unfinished jobs. jobs is in queue order and may
+// include unrelated jobs. prefix is the optional prefix of the sweep's job names.
 func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *Overview {
 	byKey := map[string]Result{}
 	var runs []Run
@@ -43,13 +41,13 @@ func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *
 			runs = append(runs, r)
 		}
 	}
-	latest := map[string]*coordpb.Job{} // attempt at each run, by key
+	latest := map[string]*coordpb.Job{} // This holds the latest attempt of each run.
 	for _, j := range jobs {
 		latest[attempt.ReplaceAllString(strings.TrimPrefix(j.Name, prefix), "")] = j
 	}
 
 	o := &Overview{Total: g.Total()}
-	var seconds float64 // of all results
+	var seconds float64
 	var running *coordpb.Job
 	for _, r := range runs {
 		key := r.Key()
@@ -77,7 +75,7 @@ func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *
 	return o
 }
 
-// Count is the number of runs of a status.
+// Count returns the number of runs with the given status.
 func (o *Overview) Count(s fsm.Status) (n int) {
 	for _, j := range o.Runs {
 		if j.Status == string(s) {
@@ -87,7 +85,7 @@ func (o *Overview) Count(s fsm.Status) (n int) {
 	return n
 }
 
-// job is the run as a job that has finished.
+// job represents the result as a finished job.
 func (r Result) job() *coordpb.Job {
 	j := &coordpb.Job{
 		Id:          r.JobID,
@@ -98,7 +96,7 @@ func (r Result) job() *coordpb.Job {
 		StateDigest: r.StateDigest,
 		Seconds:     r.Seconds,
 	}
-	// Both were read from JSON.
+	// Both values were decoded from JSON, so encoding cannot fail.
 	j.Spec, _ = json.Marshal(r.Settings)
 	metrics, _ := json.Marshal(r.Metrics)
 	for _, e := range r.Evaluations {

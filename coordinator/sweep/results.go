@@ -17,38 +17,37 @@ import (
 // Result is a finished run: a line of results.jsonl.
 type Result struct {
 	Run
-	Key         string          `json:"key"` // Run.Key()
+	Key         string          `json:"key"`
 	Parameters  int64           `json:"trainable_parameters"`
-	Metrics     dataset.Metrics `json:"metrics"`      // of the best evaluation, in percent
-	Score       float64         `json:"score"`        // mean of Metrics
-	BestStep    int64           `json:"best_step"`    // of the best evaluation
-	Steps       int64           `json:"steps"`        // trained
-	Budget      int64           `json:"budget_steps"` // asked for; more than Steps if the run stopped early
-	Seconds     float64         `json:"seconds"`      // wall time of the steps and evaluations
+	Metrics     dataset.Metrics `json:"metrics"` // Metrics are those of the best evaluation.
+	Score       float64         `json:"score"`
+	BestStep    int64           `json:"best_step"`
+	Steps       int64           `json:"steps"`
+	Budget      int64           `json:"budget_steps"` // Budget exceeds Steps after early stopping.
+	Seconds     float64         `json:"seconds"`      // Seconds is the wall time of steps and evaluations.
 	JobID       string          `json:"job_id"`
-	StateDigest string          `json:"state_digest"`       // of the final trainer state
-	Evaluations []Evaluation    `json:"evaluations"`        // in order
-	Settings    *job.Spec       `json:"settings,omitempty"` // as the coordinator resolved them
+	StateDigest string          `json:"state_digest"` // StateDigest identifies the final trainer state.
+	Evaluations []Evaluation    `json:"evaluations"`
+	Settings    *job.Spec       `json:"settings,omitempty"`
 }
 
 // Evaluation is one evaluation of a run.
 type Evaluation struct {
 	Step  int64   `json:"step"`
 	Score float64 `json:"score"`
-	Loss  float64 `json:"loss"`            // mean token loss
-	Probe *Probe  `json:"probe,omitempty"` // method svd only
+	Loss  float64 `json:"loss"`            // Loss is the mean over tokens.
+	Probe *Probe  `json:"probe,omitempty"` // Probe is set only for the svd method.
 }
 
-// Probe is what the rank probe (method svd) counts: the entries of the diagonal Σ above and below
-// zero, and the rank of the prompt.
+// Probe holds the output of the rank probe: the numbers of positive and negative diagonal entries
+// of Σ, and the rank of the prompt.
 type Probe struct {
 	Positive int `json:"positive"`
 	Negative int `json:"negative"`
 	Rank     int `json:"rank"`
 }
 
-// Headline is the metric that the paper's Table 1 gives for the task: the first one; NaN if there
-// is none.
+// Headline returns the task's first metric, as in the paper's Table 1, or NaN if there is none.
 func (r Result) Headline() float64 {
 	if len(r.Metrics) == 0 {
 		return math.NaN()
@@ -59,16 +58,15 @@ func (r Result) Headline() float64 {
 // File is the name of a sweep's results in its directory.
 const File = "results.jsonl"
 
-// Results is a sweep's results file, open for more lines. One goroutine uses it.
+// Results is a results file opened for appending. It is not safe for concurrent use.
 type Results struct {
 	path  string
 	file  *os.File
-	size  int64             // of the file's whole lines, in bytes
-	byKey map[string]Result // by Run.Key
+	size  int64 // size is the length of the complete lines in bytes.
+	byKey map[string]Result
 }
 
-// Open opens the results in dir and creates both if they do not exist. It cuts off a torn last
-// line, which a process leaves that is killed while it writes.
+// Open opens or creates the results in dir. It truncates an incomplete last line left by a crash.
 func Open(dir string) (*Results, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("sweep directory: %w", err)
@@ -137,8 +135,8 @@ func Read(dir string) ([]Result, error) {
 	return list, err
 }
 
-// read reads the whole lines of a results file and returns their size in bytes. A whole line that
-// is no result is an error; what follows the last newline is not.
+// read parses the complete lines of a results file and returns their size in bytes. An incomplete
+// last line is ignored.
 func read(path string) (list []Result, size int64, err error) {
 	data, err := os.ReadFile(path)
 	if err != nil {

@@ -15,64 +15,62 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// Jobs is a coordinator's queue. Both calls wait while no coordinator can be reached.
+// Jobs is a coordinator's queue. Its methods block while the coordinator is unreachable.
 type Jobs interface {
 	// Submit queues a job. It does nothing if the queue has a job of that name and those settings.
 	Submit(ctx context.Context, name string, s job.Settings) error
-	// List gives those of the named jobs that the queue has, with their evaluations: the ended
-	// ones, oldest first, then the one that runs, then those that wait.
+	// List returns the named jobs that exist, with their evaluations, in queue order.
 	List(ctx context.Context, names []string) ([]*coordpb.Job, error)
 }
 
 // Runner runs a grid through a coordinator's queue.
 type Runner struct {
-	Jobs     Jobs
-	Grid     Grid
-	Prefix   string // of the jobs' names: sweeps that share a coordinator need different ones
-	Results  *Results
-	Logger   *slog.Logger
-	Poll     time.Duration         // between two calls of Jobs.List
-	Finished func(done, total int) // called when runs have ended; may be nil
-	See      func(Progress)        // called after each call of Jobs.List; may be nil
+	Jobs       Jobs
+	Grid       Grid
+	Prefix     string // Prefix distinguishes the jobs of sweeps that share a coordinator.
+	Results    *Results
+	Logger     *slog.Logger
+	Poll       time.Duration         // Poll is the interval between calls to Jobs.List.
+	Finished   func(done, total int) // Finished, if set, is called when runs end.
+	OnProgress func(Progress)        // OnProgress, if set, is called after each poll.
 }
 
-// Progress is how far a call of Runner.Run is.
+// Progress describes the state of Runner.Run.
 type Progress struct {
-	Done, Total int          // runs
-	Run         string       // key of the one that runs now; "" if none does
-	Job         *coordpb.Job // of that run
+	Done, Total int
+	Run         string // Run is the key of the active run, if any.
+	Job         *coordpb.Job
 	Left        time.Duration
 }
 
 const (
 	// maxOutstanding bounds the runs that wait in the queue at a time.
 	maxOutstanding = 256
-	// maxAttempts bounds how often a run is submitted. One that failed or was cancelled is
-	// submitted again, once by each call of Run.
+	// maxAttempts limits the submissions of a run. Each call to Run resubmits a failed or cancelled
+	// run once.
 	maxAttempts = 100
 )
 
 // tally is the progress of a call of Run.
 type tally struct {
 	started      time.Time
-	before       int    // results before the call
-	done         int    // results now
-	total        int    // runs of the sweep
-	failed       int    // runs that have ended without a result
-	firstFailure string // the first of them and its reason
+	before       int // before counts the results that existed at the start.
+	done         int
+	total        int
+	failed       int
+	firstFailure string
 }
 
-// Run runs what the results lack, in the grid's order, and adds a result for each. It leaves out a
-// run that fails or is cancelled and goes on with the others; it then returns an error at the end,
-// and the next call tries the run again.
+// Run executes the runs that have no result, in grid order. If a run fails or is cancelled, it
+// continues with the others and returns an error at the end. The next call retries that run.
 func (r *Runner) Run(ctx context.Context) error {
 	n := r.Results.Len()
 	t := &tally{started: time.Now(), before: n, done: n, total: r.Grid.Total()}
 	r.Logger.Info("sweep", "preset", r.Grid.Preset, "runs", t.total, "done", t.done)
-	outstanding := map[string]Run{} // by the name of its job
-	submitted := map[string]bool{}  // by key: outstanding, or ended without a result
+	outstanding := map[string]Run{} // The key is the job name.
+	submitted := map[string]bool{}  // The key is Run.Key.
 	for {
-		// Results may have called for more runs.
+		// New results may unlock the next rung.
 		var todo []Run
 		for _, run := range r.Grid.Due(r.Results.byKey) {
 			if !r.Results.Has(run) && !submitted[run.Key()] {
@@ -106,14 +104,14 @@ func (r *Runner) Run(ctx context.Context) error {
 			delete(outstanding, j.Name)
 			ended++
 		}
-		if r.See != nil {
-			r.See(t.progress(jobs, outstanding))
+		if r.OnProgress != nil {
+			r.OnProgress(t.progress(jobs, outstanding))
 		}
 		if ended > 0 && r.Finished != nil {
 			r.Finished(t.done, t.total)
 		}
 		if ended > 0 || len(outstanding) == 0 {
-			continue // there may be more to submit
+			continue // More runs may be ready.
 		}
 		select {
 		case <-time.After(r.Poll):
@@ -154,13 +152,13 @@ func (r *Runner) endRun(t *tally, run Run, j *coordpb.Job) error {
 	return nil
 }
 
-// remaining estimates the time until the end from that of the runs that have finished.
+// remaining extrapolates the remaining time from the finished runs.
 func (t *tally) remaining() time.Duration {
 	perRun := float64(time.Since(t.started)) / float64(max(1, t.done-t.before))
 	return time.Duration(perRun * float64(t.total-t.done)).Round(time.Second)
 }
 
-// progress is how far the sweep is when the queue has these jobs.
+// progress computes the Progress for the given queue contents.
 func (t *tally) progress(jobs []*coordpb.Job, outstanding map[string]Run) Progress {
 	p := Progress{Done: t.done, Total: t.total}
 	for _, j := range jobs {
@@ -170,15 +168,15 @@ func (t *tally) progress(jobs []*coordpb.Job, outstanding map[string]Run) Progre
 	}
 	if t.done > t.before {
 		p.Left = t.remaining()
-	} else if p.Job.GetSecondsLeft() > 0 { // no run has ended yet: all others may take as long as this one
+	} else if p.Job.GetSecondsLeft() > 0 { // Extrapolate from the first run.
 		left := p.Job.SecondsLeft + float64(t.total-t.done-1)*(p.Job.Seconds+p.Job.SecondsLeft)
 		p.Left = time.Duration(left * float64(time.Second))
 	}
 	return p
 }
 
-// submit queues a run and returns the name of its job: that of a job which waits, runs or has
-// finished, or the next one that no failed or cancelled job has.
+// submit queues a run and returns its job name. It reuses a queued, running or finished job, and
+// otherwise takes the next attempt number.
 func (r *Runner) submit(ctx context.Context, run Run) (string, error) {
 	names := make([]string, maxAttempts)
 	for i := range names {

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// byteLevel is ByT5's tokenizer, as Transformers' ByT5Tokenizer.
+// byteLevel implements Transformers' ByT5Tokenizer.
 type byteLevel struct {
 	size     int
 	cleanUp  bool
@@ -18,21 +18,19 @@ type byteLevel struct {
 }
 
 const (
-	byteOffset = 3 // pad, eos and unk come before the bytes
+	byteOffset = 3 // The pad, EOS and unknown tokens precede the bytes.
 	firstExtra = byteOffset + 256
 )
 
-// NewByteLevel gives ByT5's tokenizer: pad 0, eos 1, unk 2, byte b is b+3, and
-// <extra_id_i> is 259+i for i below extraIDs (125 in ByT5, whose vocabulary is
-// then 384). Unlike T5's, the sentinels count upward. <pad>, </s> and <unk>
-// written in the text swallow the white space around them, sentinels do not.
+// NewByteLevel returns ByT5's tokenizer. The IDs are 0 for pad, 1 for EOS, 2 for unknown, b+3 for
+// byte b, and 259+i for <extra_id_i> with i < extraIDs (125 in ByT5). In text, <pad>, </s> and
+// <unk> strip the surrounding white space, but sentinels do not.
 //
-// A Go string that is not valid UTF-8 is encoded byte by byte all the same;
-// Decode drops what is not valid UTF-8.
+// Encode accepts invalid UTF-8, and Decode drops it.
 func NewByteLevel(extraIDs int) Tokenizer {
 	t, err := newByteLevel(byteLevelTokens(extraIDs), false)
 	if err != nil {
-		panic(err) // the names above are distinct
+		panic(err) // The names above are distinct.
 	}
 	return t
 }
@@ -48,8 +46,8 @@ func byteLevelTokens(extraIDs int) []addedToken {
 	return tokens
 }
 
-// newByteLevel builds a tokenizer with these special tokens, whose ids must be
-// 0, 1, 2 and then 259 onward without a gap.
+// newByteLevel builds a tokenizer from special tokens whose IDs must be 0, 1, 2 and then
+// consecutive from 259.
 func newByteLevel(tokens []addedToken, cleanUp bool) (*byteLevel, error) {
 	slices.SortFunc(tokens, func(a, b addedToken) int { return cmp.Compare(a.ID, b.ID) })
 	for i, a := range tokens {

@@ -49,7 +49,7 @@ func parseCharsmap(data []byte) (*charsmap, error) {
 	return m, m.check()
 }
 
-// check makes sure that no search can leave the array or the replacements.
+// check verifies that no lookup can index out of bounds.
 func (m *charsmap) check() error {
 	n := uint32(len(m.units))
 	for i, u := range m.units {
@@ -74,8 +74,8 @@ func (m *charsmap) check() error {
 	return nil
 }
 
-// longest gives the replacement for the longest rule that s starts with, and how
-// many bytes of s that rule covers; 0 if none does.
+// longest returns the replacement and the length in bytes of the longest rule that is a prefix of
+// s. The length is 0 if none matches.
 func (m *charsmap) longest(s string) (replacement string, n int) {
 	node := offset(m.units[0])
 	value := uint32(0)
@@ -97,9 +97,9 @@ func (m *charsmap) longest(s string) (replacement string, n int) {
 	return rest[:strings.IndexByte(rest, 0)], n
 }
 
-// stands reports whether byte c, followed by any ASCII byte or the end of the
-// text, is left as it is.
-func (m *charsmap) stands(c byte) bool {
+// unchanged reports whether no rule rewrites byte c when it is followed by ASCII or the end of the
+// text.
+func (m *charsmap) unchanged(c byte) bool {
 	if _, n := m.longest(string([]byte{c})); n != 0 {
 		return false
 	}
@@ -119,5 +119,5 @@ func (m *charsmap) stands(c byte) bool {
 func isLeaf(u uint32) bool      { return u>>31 == 1 }
 func leafValue(u uint32) uint32 { return u &^ (1 << 31) }
 func hasLeaf(u uint32) bool     { return u>>8&1 == 1 }
-func label(u uint32) uint32     { return u & (1<<31 | 0xff) } // no byte, for a leaf
+func label(u uint32) uint32     { return u & (1<<31 | 0xff) } // A leaf's label matches no byte.
 func offset(u uint32) uint32    { return u >> 10 << (u >> 9 & 1 << 3) }

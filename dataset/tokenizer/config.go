@@ -14,20 +14,20 @@ import (
 
 const byT5Class = "ByT5Tokenizer"
 
-// config is what matters of a tokenizer_config.json. The zero config is that of a
-// directory without one.
+// config holds the relevant fields of tokenizer_config.json. The zero value represents a missing
+// file.
 type config struct {
-	Class         string                `json:"tokenizer_class"`
-	ExtraIDs      *int                  `json:"extra_ids"`
-	CleanUp       bool                  `json:"clean_up_tokenization_spaces"`
-	Added         map[string]addedToken `json:"added_tokens_decoder"` // by id in decimal
-	ExtraSpecial  json.RawMessage       `json:"extra_special_tokens"`
-	Additional    json.RawMessage       `json:"additional_special_tokens"`
-	tokens        []addedToken          // Added in order of id
-	names         []tokenName           // of special tokens that the lists of two files ask for
-	elsewhere     []addedToken          // in order of id, that elsewhereFile has
-	elsewhereFile string
-	around        *spacesAround // as tokenizer.json says, if there is one
+	Class        string                `json:"tokenizer_class"`
+	ExtraIDs     *int                  `json:"extra_ids"`
+	CleanUp      bool                  `json:"clean_up_tokenization_spaces"`
+	Added        map[string]addedToken `json:"added_tokens_decoder"` // The keys are decimal IDs.
+	ExtraSpecial json.RawMessage       `json:"extra_special_tokens"`
+	Additional   json.RawMessage       `json:"additional_special_tokens"`
+	tokens       []addedToken          // tokens is Added, sorted by ID.
+	names        []tokenName           // names lists the special tokens declared without an ID.
+	external     []addedToken          // external holds the tokens of externalFile, sorted by ID.
+	externalFile string
+	around       *spacesAround // around comes from tokenizer.json, if present.
 }
 
 func parseConfig(data []byte) (*config, error) {
@@ -44,8 +44,7 @@ func parseConfig(data []byte) (*config, error) {
 		t.ID = int32(id)
 		c.tokens = append(c.tokens, t)
 	}
-	// Two keys may spell one id, such as "1" and "01": the order of such tokens is that of their
-	// keys.
+	// Distinct keys such as "1" and "01" may have the same ID. They keep their key order.
 	slices.SortStableFunc(c.tokens, func(a, b addedToken) int { return cmp.Compare(a.ID, b.ID) })
 	if c.ExtraIDs != nil && (*c.ExtraIDs < 0 || *c.ExtraIDs > maxExtraIDs) {
 		return nil, fmt.Errorf("%s has extra_ids %d, want 0 to %d", configFile, *c.ExtraIDs, maxExtraIDs)
@@ -54,9 +53,9 @@ func parseConfig(data []byte) (*config, error) {
 	return c, nil
 }
 
-// readAdded reads the added tokens of the files beside tokenizer_config.json: of tokenizer.json or,
-// where neither has any, of added_tokens.json, in which they have no flags: those are special that
-// a list names.
+// readAdded reads the added tokens from tokenizer.json or, if neither it nor tokenizer_config.json
+// has any, from added_tokens.json. That file has no flags, so its tokens are special only if a list
+// names them.
 func (c *config) readAdded(fsys fs.FS) error {
 	data, err := readFile(fsys, jsonFile)
 	if err == nil {
@@ -68,7 +67,7 @@ func (c *config) readAdded(fsys fs.FS) error {
 		if err := json.Unmarshal(data, &file); err != nil {
 			return fmt.Errorf("%s: %w", jsonFile, err)
 		}
-		c.elsewhere, c.elsewhereFile = file.AddedTokens, jsonFile
+		c.external, c.externalFile = file.AddedTokens, jsonFile
 		n := normSpec{around: spacesAround{kept: true}}
 		if file.Normalizer != nil && file.PreTokenizer != nil &&
 			errors.Join(n.addNormalizer(*file.Normalizer), n.addPreTokenizer(*file.PreTokenizer)) == nil {
@@ -82,32 +81,32 @@ func (c *config) readAdded(fsys fs.FS) error {
 				return fmt.Errorf("%s: %w", addedFile, err)
 			}
 			for text, id := range ids {
-				c.elsewhere = append(c.elsewhere, addedToken{ID: id, Content: text, Special: c.isNamed(text)})
+				c.external = append(c.external, addedToken{ID: id, Content: text, Special: c.isNamed(text)})
 			}
-			c.elsewhereFile = addedFile
+			c.externalFile = addedFile
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	slices.SortFunc(c.elsewhere, func(a, b addedToken) int {
+	slices.SortFunc(c.external, func(a, b addedToken) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), strings.Compare(a.Content, b.Content))
 	})
 	return nil
 }
 
-// tokenName is the text of a special token that a file asks for without an id.
+// tokenName is a special token that a file declares without an ID.
 type tokenName struct{ text, file string }
 
-// addNames keeps the names in a file's lists of tokens. Each element is a string or an object with
-// the content; a map has them as its values.
+// addNames records the tokens in a file's lists or maps. Each element is a string or an object with
+// a content field.
 func (c *config) addNames(file string, lists ...json.RawMessage) {
 	for _, list := range lists {
 		var tokens []json.RawMessage
 		if json.Unmarshal(list, &tokens) != nil {
 			var named map[string]json.RawMessage
 			if json.Unmarshal(list, &named) != nil {
-				continue // nothing
+				continue
 			}
 			for _, key := range slices.Sorted(maps.Keys(named)) {
 				tokens = append(tokens, named[key])
@@ -129,13 +128,13 @@ func (c *config) addNames(file string, lists ...json.RawMessage) {
 	}
 }
 
-// isNamed reports whether a file asks for the special token.
+// isNamed reports whether a file declares the special token.
 func (c *config) isNamed(text string) bool {
 	return slices.ContainsFunc(c.names, func(n tokenName) bool { return n.text == text })
 }
 
-// readSpecialMap reads the lists of special_tokens_map.json, which count, as in Transformers, only
-// where tokenizer_config.json has no added_tokens_decoder.
+// readSpecialMap reads special_tokens_map.json. As in Transformers, it applies only if
+// tokenizer_config.json has no added_tokens_decoder.
 func (c *config) readSpecialMap(fsys fs.FS) error {
 	if len(c.tokens) > 0 {
 		return nil
@@ -158,8 +157,8 @@ func (c *config) readSpecialMap(fsys fs.FS) error {
 	return nil
 }
 
-// checkNames refuses special tokens that are asked for by name and are none of the tokenizer's:
-// Transformers would add them with new ids.
+// checkNames rejects declared special tokens that have no ID. Transformers would assign new IDs to
+// them.
 func (c *config) checkNames(tokens []addedToken) error {
 	for _, n := range c.names {
 		if !slices.ContainsFunc(tokens, func(t addedToken) bool { return t.Content == n.text }) {
@@ -170,8 +169,8 @@ func (c *config) checkNames(tokens []addedToken) error {
 	return nil
 }
 
-// extraIDs is the number of sentinels. Transformers writes extra_ids 0 for a
-// ByT5Tokenizer with 125 of them, so the lists of tokens come first.
+// extraIDs returns the number of sentinels. The token lists take precedence because Transformers
+// saves extra_ids as 0 for ByT5.
 func (c *config) extraIDs(otherwise int) int {
 	sentinels := 0
 	for _, n := range c.names {
@@ -188,8 +187,8 @@ func (c *config) extraIDs(otherwise int) int {
 	return otherwise
 }
 
-// addTokens completes a SentencePiece model, which knows no special tokens, by
-// those of T5: the ones the config lists, else its three and the sentinels.
+// addTokens adds the config's special tokens to a SentencePiece model, or T5's defaults if the
+// config lists none.
 func (c *config) addTokens(s *spec) error {
 	if len(c.tokens) > 0 {
 		for _, t := range c.tokens {
@@ -216,10 +215,10 @@ func (c *config) byteLevel() (Tokenizer, error) {
 	if len(tokens) == 0 {
 		tokens = byteLevelTokens(c.extraIDs(byT5ExtraIDs))
 	}
-	for _, t := range c.elsewhere {
+	for _, t := range c.external {
 		if !slices.ContainsFunc(tokens, t.same) {
 			return nil, fmt.Errorf("%s: added token %q has id %d, which the byte level does not have: "+
-				"want it in added_tokens_decoder of %s", c.elsewhereFile, t.Content, t.ID, configFile)
+				"want it in added_tokens_decoder of %s", c.externalFile, t.Content, t.ID, configFile)
 		}
 	}
 	for i := range min(len(tokens), byteOffset) {

@@ -6,8 +6,7 @@ import (
 	"fmt"
 )
 
-// tokenizerJSON is what a T5 tokenizer.json of Hugging Face's tokenizers holds.
-// Truncation, padding and the post-processor do not bear on Encode.
+// tokenizerJSON is the subset of tokenizer.json that affects Encode and Decode.
 type tokenizerJSON struct {
 	AddedTokens  []addedToken `json:"added_tokens"`
 	Normalizer   *step        `json:"normalizer"`
@@ -21,22 +20,21 @@ type tokenizerJSON struct {
 	} `json:"model"`
 }
 
-// step is a normalizer, pre-tokenizer or decoder: the union of the kinds that
-// occur in T5's.
+// step is the union of the normalizers, pre-tokenizers and decoders that T5 uses.
 type step struct {
 	Type          string `json:"type"`
 	Normalizers   []step `json:"normalizers"`
 	PreTokenizers []step `json:"pretokenizers"`
 
-	Charsmap []byte `json:"precompiled_charsmap"` // Precompiled; base64
+	Charsmap []byte `json:"precompiled_charsmap"` // This is used by Precompiled.
 
-	Pattern struct { // Replace
+	Pattern struct { // This is used by Replace.
 		Regex  string
 		String string
 	} `json:"pattern"`
 	Content string `json:"content"`
 
-	Replacement    string `json:"replacement"` // Metaspace
+	Replacement    string `json:"replacement"` // This is used by Metaspace.
 	AddPrefixSpace *bool  `json:"add_prefix_space"`
 	PrependScheme  string `json:"prepend_scheme"`
 }
@@ -62,9 +60,8 @@ func (e *vocabEntry) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// parseJSON reads a tokenizer.json and gives the SentencePiece model that it was
-// made from. What the file cannot say, it takes to be as in T5: surplus spaces
-// are dropped, and special tokens are control pieces.
+// parseJSON converts a tokenizer.json to the equivalent SentencePiece model. Options that the file
+// cannot express take T5's values: extra spaces are removed, and special tokens are control pieces.
 func parseJSON(data []byte) (*spec, error) {
 	var file tokenizerJSON
 	if err := json.Unmarshal(data, &file); err != nil {
@@ -128,7 +125,7 @@ func (n *normSpec) addNormalizer(s step) error {
 			return errors.New("it has two Precompiled steps, want one")
 		}
 		n.charsmap = s.Charsmap
-	case "Strip": // dropping surplus spaces does this
+	case "Strip": // Removing extra spaces covers this.
 		n.around.stripRight = true
 	case "Replace":
 		if s.Pattern.Regex != " {2,}" || s.Content != space && s.Content != " " {
@@ -150,7 +147,7 @@ func (n *normSpec) addPreTokenizer(s step) error {
 				return err
 			}
 		}
-	case "WhitespaceSplit": // no piece of T5's spans two words
+	case "WhitespaceSplit": // No T5 piece spans two words.
 		n.around.kept = false
 	case "Metaspace":
 		if s.Replacement != space {

@@ -8,18 +8,18 @@ import (
 	"unicode/utf8"
 )
 
-// space is how a space is written among the pieces: U+2581.
+// space is the meta symbol (U+2581) that represents a space in pieces.
 const space = "▁"
 
 // normalizer rewrites text as SentencePiece's Normalizer does before pieces are
 // looked up.
 type normalizer struct {
 	normSpec
-	rules *charsmap // nil: no rewrites
-	user  *trie     // user-defined symbols, which pass unchanged; nil: none
-	// stands marks the ASCII bytes that no rule and no symbol touches as long as
-	// another ASCII byte or the end follows. Most of most text is such bytes.
-	stands [128]bool
+	rules *charsmap // rules may be nil.
+	user  *trie     // user holds the user-defined symbols, which are not normalized. It may be nil.
+	// unchanged enables a fast path for the ASCII bytes that no rule or symbol affects when they
+	// are followed by ASCII or the end of the text.
+	unchanged [128]bool
 }
 
 // newNormalizer checks spec and prepares the tables. user holds the user-defined
@@ -33,10 +33,10 @@ func newNormalizer(spec normSpec, user *trie) (*normalizer, error) {
 		}
 		n.rules = rules
 	}
-	for c := range byte(len(n.stands)) {
-		n.stands[c] = n.rules == nil || n.rules.stands(c)
+	for c := range byte(len(n.unchanged)) {
+		n.unchanged[c] = n.rules == nil || n.rules.unchanged(c)
 		if user != nil && user.units[user.units[0].base^uint32(c)].check == 0 {
-			n.stands[c] = false
+			n.unchanged[c] = false
 		}
 	}
 	return n, nil
@@ -64,10 +64,10 @@ func (n *normalizer) appendNormalized(dst []byte, text string) []byte {
 	if n.dummyPrefix && !n.spaceIsSuffix {
 		dst = append(dst, ws...)
 	}
-	// skip says that spaces are to be dropped here, because one came before.
+	// skip is set after a space, to collapse runs.
 	skip := n.trimSpaces
 	for i := 0; i < len(text); {
-		if c := text[i]; c < utf8.RuneSelf && n.stands[c] && (i+1 == len(text) || text[i+1] < utf8.RuneSelf) {
+		if c := text[i]; c < utf8.RuneSelf && n.unchanged[c] && (i+1 == len(text) || text[i+1] < utf8.RuneSelf) {
 			i++
 			switch {
 			case c != ' ':
@@ -97,7 +97,7 @@ func (n *normalizer) appendNormalized(dst []byte, text string) []byte {
 		skip = n.trimSpaces && out[len(out)-1] == ' '
 	}
 	if n.trimSpaces {
-		// A "▁" that the text itself ends with goes too, as in SentencePiece.
+		// As in SentencePiece, a literal trailing "▁" is also removed.
 		for bytes.HasSuffix(dst, []byte(ws)) {
 			dst = dst[:len(dst)-len(ws)]
 		}
@@ -108,7 +108,8 @@ func (n *normalizer) appendNormalized(dst []byte, text string) []byte {
 	return dst
 }
 
-// rewrite returns text's normal form as normalized tokens are found in it, with its spaces.
+// rewrite applies the normalization rules but preserves spaces. Normalized added tokens are matched
+// against the result.
 func (n *normalizer) rewrite(text string) string {
 	out := make([]byte, 0, len(text))
 	for i := 0; i < len(text); {
@@ -128,7 +129,7 @@ func (n *normalizer) rewrite(text string) string {
 
 var spaceRuns = regexp.MustCompile(" {2,}")
 
-// appendAround is appendNormalized for a part of what rewrite returned, beside normalized tokens.
+// appendAround is like appendNormalized for a segment of rewrite's output between added tokens.
 func (n *normalizer) appendAround(dst []byte, text string) []byte {
 	if !n.around.kept {
 		return n.appendNormalized(dst, text)
@@ -140,8 +141,8 @@ func (n *normalizer) appendAround(dst []byte, text string) []byte {
 	return append(dst, text...)
 }
 
-// prefix gives the normal form of the shortest beginning of s that stands for
-// itself, and that beginning's length, at least 1. s must not be empty.
+// prefix normalizes the first rule match or character of the non-empty string s. It returns the
+// result and the number of bytes consumed.
 func (n *normalizer) prefix(s string) (out string, width int) {
 	if n.user != nil {
 		if _, width := n.user.longest(s); width > 0 {

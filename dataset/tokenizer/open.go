@@ -21,23 +21,18 @@ const (
 	specialMapFile = "special_tokens_map.json"
 )
 
-// Files names the files of a model directory that Open reads, those that are there.
+// Files returns the names of all files that Open may read.
 func Files() []string { return []string{configFile, jsonFile, modelFile, specialMapFile, addedFile} }
 
 // maxFileBytes bounds what is read into memory. The largest published unigram
 // vocabularies take about 20 MB.
 const maxFileBytes = 256 << 20
 
-// Open reads the tokenizer of a model directory as Transformers writes it. It
-// takes the first of: spiece.model; tokenizer.json; the byte level, where
-// tokenizer_config.json names ByT5Tokenizer. tokenizer_config.json, if there is
-// one, also gives the number of sentinels.
+// Open reads the tokenizer of a Transformers model directory. It uses spiece.model if present, then
+// tokenizer.json, and then the byte-level tokenizer if tokenizer_config.json names ByT5Tokenizer.
 //
-// Added tokens count wherever they are kept: in tokenizer_config.json, in
-// tokenizer.json, also beside a spiece.model, and, where neither has any, in
-// added_tokens.json. Files that give one id to two tokens are refused, and special
-// tokens that tokenizer_config.json or special_tokens_map.json name and none of
-// the files gives an id.
+// Added tokens are merged from tokenizer_config.json and tokenizer.json, with added_tokens.json as
+// a fallback. It is an error if two tokens share an ID or a declared special token has none.
 func Open(dir string) (Tokenizer, error) {
 	return OpenFS(fsutil.DirFS(dir), dir)
 }
@@ -54,7 +49,7 @@ func OpenPath(path string) (Tokenizer, error) {
 	return OpenFile(path)
 }
 
-// OpenFS is Open on a file system, which errors call name.
+// OpenFS is like Open for a file system. name is used in error messages.
 func OpenFS(fsys fs.FS, name string) (Tokenizer, error) {
 	t, err := openFS(fsys)
 	if err != nil {
@@ -107,8 +102,8 @@ func openFS(fsys fs.FS) (Tokenizer, error) {
 		modelFile, jsonFile, configFile, cfg.Class, byT5Class)
 }
 
-// OpenFile reads a single spiece.model or tokenizer.json, told apart by their
-// content. A spiece.model gets T5's 100 sentinels.
+// OpenFile reads a spiece.model or tokenizer.json, detecting the format from its contents. A
+// spiece.model gets T5's 100 sentinels.
 func OpenFile(path string) (Tokenizer, error) {
 	dir, file := filepath.Split(path)
 	if dir == "" {
@@ -137,8 +132,8 @@ func openModel(data []byte, cfg *config) (Tokenizer, error) {
 	if err := cfg.addTokens(s); err != nil {
 		return nil, fmt.Errorf("%s: %w", modelFile, err)
 	}
-	if err := s.addMissing(cfg.elsewhere); err != nil {
-		return nil, fmt.Errorf("%s: %w", cfg.elsewhereFile, err)
+	if err := s.addMissing(cfg.external); err != nil {
+		return nil, fmt.Errorf("%s: %w", cfg.externalFile, err)
 	}
 	if cfg.around != nil {
 		s.norm.around = *cfg.around
@@ -187,7 +182,7 @@ func readFile(fsys fs.FS, name string) ([]byte, error) {
 		return nil, fmt.Errorf("%s is a Git LFS pointer, not the file itself: fetch it with git lfs pull", name)
 	}
 	if len(data) > maxFileBytes {
-		return nil, fmt.Errorf("%s is larger than %d MiB, which no tokenizer is", name, maxFileBytes>>20)
+		return nil, fmt.Errorf("%s is larger than %d MiB, the limit for a tokenizer", name, maxFileBytes>>20)
 	}
 	return data, nil
 }

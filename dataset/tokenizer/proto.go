@@ -89,7 +89,7 @@ func parsePiece(f field) (piece, error) {
 			if err != nil {
 				return err
 			}
-			// An enum value that is not known counts as not set.
+			// An unknown enum value is treated as unset.
 			if k >= uint64(normal) && k <= uint64(byteKind) {
 				p.kind = kind(k)
 			}
@@ -104,7 +104,7 @@ type field struct {
 	num    protowire.Number
 	typ    protowire.Type
 	scalar uint64
-	data   []byte // of a BytesType; shares memory with the message
+	data   []byte // data aliases the message for a BytesType field.
 }
 
 func (f field) wrongType(want string) error {

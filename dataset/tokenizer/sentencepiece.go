@@ -13,28 +13,27 @@ type sentencePiece struct {
 	norm     *normalizer
 	model    *unigram
 	specials *specials
-	// Added tokens that are found in the text's normal form, and what is left to normalize around
-	// them; nil if there are none.
+	// These fields handle added tokens that match after normalization. They are nil if there are
+	// none.
 	normalSpecials *specials
 	spaces         *normalizer
 
-	surfaces []string // by id: what Decode writes, "▁" still in it
+	surfaces []string // surfaces holds the decoded text of each ID, including "▁".
 	kinds    []kind
-	silent   []bool // by id: Decode leaves it out
+	silent   []bool // silent marks the IDs that Decode skips.
 	cleanUp  bool
 	pad, eos int32
 	digest   [32]byte
-	scratch  sync.Pool // *scratch
+	scratch  sync.Pool
 }
 
-// scratch is what one Encode works in.
+// scratch holds the buffers of one Encode call.
 type scratch struct {
 	norm []byte
 	lattice
 }
 
-// maxKeptScratch is the largest text, in bytes of its normal form, whose scratch
-// memory is kept for the next call.
+// maxKeptScratch is the largest normalized text, in bytes, whose buffers are pooled.
 const maxKeptScratch = 1 << 20
 
 // newSentencePiece checks s and builds its tables.
@@ -69,7 +68,7 @@ func newSentencePiece(s *spec) (*sentencePiece, error) {
 	if t.norm, err = newNormalizer(s.norm, user); err != nil {
 		return nil, err
 	}
-	if err := t.cutTokens(s, user); err != nil {
+	if err := t.indexAddedTokens(s, user); err != nil {
 		return nil, err
 	}
 	t.surfaces = make([]string, len(s.pieces))
@@ -89,11 +88,10 @@ func newSentencePiece(s *spec) (*sentencePiece, error) {
 	return t, nil
 }
 
-// cutTokens prepares the search for added tokens, of which the normalized ones are found in the
-// text's normal form.
-func (t *sentencePiece) cutTokens(s *spec, user *trie) error {
+// indexAddedTokens builds the matchers for added tokens before and after normalization.
+func (t *sentencePiece) indexAddedTokens(s *spec, user *trie) error {
 	var raw, normal []addedToken
-	first := make(map[string]string) // the first token of each normal form
+	first := make(map[string]string) // The first token with a given normal form wins.
 	for _, a := range s.added {
 		if !a.normalized() {
 			raw = append(raw, a)
@@ -122,8 +120,7 @@ func (t *sentencePiece) cutTokens(s *spec, user *trie) error {
 
 func (t *sentencePiece) Encode(text string) []int32 {
 	sc := t.scratch.Get().(*scratch)
-	// A guess of three bytes a token is rarely too small, so that the result
-	// seldom grows.
+	// Three bytes per token rarely underestimates the length.
 	ids := make([]int32, 0, len(text)/3+4)
 	for at := 0; at < len(text); {
 		before, token, after := t.specials.next(text, at)
@@ -139,7 +136,7 @@ func (t *sentencePiece) Encode(text string) []int32 {
 	return ids
 }
 
-// appendIDs appends the ids of text, in which only normalized tokens are looked for.
+// appendIDs encodes text that has no unnormalized added tokens.
 func (t *sentencePiece) appendIDs(ids []int32, text string, sc *scratch) []int32 {
 	if t.normalSpecials == nil {
 		sc.norm = t.norm.appendNormalized(sc.norm[:0], text)
@@ -160,7 +157,7 @@ func (t *sentencePiece) appendIDs(ids []int32, text string, sc *scratch) []int32
 
 func (t *sentencePiece) Decode(ids []int32) string {
 	var out strings.Builder
-	var raw []byte // of the byte pieces since the last other piece
+	var raw []byte // raw accumulates consecutive byte pieces.
 	first := true
 	for _, id := range ids {
 		if id < 0 || int(id) >= len(t.surfaces) || t.silent[id] {
@@ -168,7 +165,7 @@ func (t *sentencePiece) Decode(ids []int32) string {
 		}
 		s := t.surfaces[id]
 		if t.kinds[id] == byteKind {
-			b, _ := byteOf(s) // checked when the model was built
+			b, _ := byteOf(s) // The piece was validated on load.
 			raw = append(raw, b)
 			first = false
 			continue
@@ -189,7 +186,7 @@ func (t *sentencePiece) Decode(ids []int32) string {
 	return out.String()
 }
 
-// flushBytes writes the text that raw spells, a bad byte as U+FFFD.
+// flushBytes writes raw as text, replacing invalid bytes with U+FFFD.
 func flushBytes(out *strings.Builder, raw *[]byte) {
 	for b := *raw; len(b) > 0; {
 		r, n := utf8.DecodeRune(b)
@@ -199,8 +196,7 @@ func flushBytes(out *strings.Builder, raw *[]byte) {
 	*raw = (*raw)[:0]
 }
 
-// cleanUp undoes the spaces of tokenized English, as Transformers'
-// clean_up_tokenization does, in its order.
+// cleanUp implements Transformers' clean_up_tokenization.
 func cleanUp(s string) string {
 	for _, r := range [...][2]string{
 		{" .", "."}, {" ?", "?"}, {" !", "!"}, {" ,", ","}, {" ' ", "'"},

@@ -9,32 +9,31 @@ import (
 	"strings"
 )
 
-// spec is a unigram tokenizer as a file declares it, whichever format the file
-// has. Nothing in it has been checked for consistency.
+// spec is an unvalidated unigram tokenizer, independent of its file format.
 type spec struct {
 	norm         normSpec
-	pieces       []piece // by id
-	byteFallback bool    // unknown characters become their bytes' pieces
+	pieces       []piece // pieces is indexed by ID.
+	byteFallback bool    // byteFallback encodes unknown characters as bytes.
 	unk          int32
 	added        []addedToken
-	cleanUp      bool // Decode tidies spaces, as clean_up_tokenization_spaces asks
+	cleanUp      bool // cleanUp is clean_up_tokenization_spaces.
 }
 
 type normSpec struct {
 	charsmap      []byte
-	dummyPrefix   bool // "▁" before the text
-	trimSpaces    bool // no space at either end, one between words
-	escapeSpaces  bool // "▁" for a space
-	spaceIsSuffix bool // the dummy goes after the text instead
+	dummyPrefix   bool // dummyPrefix prepends "▁" to the text.
+	trimSpaces    bool // trimSpaces trims and collapses spaces.
+	escapeSpaces  bool // escapeSpaces replaces spaces with "▁".
+	spaceIsSuffix bool // spaceIsSuffix appends the dummy prefix instead.
 	around        spacesAround
 }
 
-// spacesAround says what becomes of spaces beside normalized tokens, which are cut out in the
-// middle of a tokenizer.json's steps. Elsewhere normSpec's other fields say the same.
+// spacesAround describes the handling of spaces next to normalized added tokens, which
+// tokenizer.json extracts between its normalizer and pre-tokenizer.
 type spacesAround struct {
-	kept       bool   // they are pieces of their own: no WhitespaceSplit drops them
-	stripRight bool   // but for those at the text's end
-	runs       string // what replaces two and more; "" leaves them
+	kept       bool   // kept is set if no WhitespaceSplit step drops them.
+	stripRight bool   // stripRight removes trailing spaces.
+	runs       string // runs, if not empty, replaces runs of spaces.
 }
 
 type piece struct {
@@ -43,31 +42,31 @@ type piece struct {
 	kind  kind
 }
 
-// kind says how a piece takes part, with SentencePiece's own numbers.
+// kind is SentencePiece's piece type.
 type kind uint8
 
 const (
 	normal      kind = 1
 	unknown     kind = 2
-	control     kind = 3 // never made from text
-	userDefined kind = 4 // always made from its text, before anything else
+	control     kind = 3 // A control piece never matches text.
+	userDefined kind = 4 // A user-defined piece always matches first.
 	unused      kind = 5
-	byteKind    kind = 6 // "<0x41>", for byteFallback
+	byteKind    kind = 6 // A byte piece looks like "<0x41>".
 )
 
-// addedToken is a token that is cut out of the text: before it is normalized or, if the token is
-// normalized too, after.
+// addedToken is a token that is extracted before segmentation, either before or after
+// normalization.
 type addedToken struct {
 	ID         int32  `json:"id"`
 	Content    string `json:"content"`
-	LStrip     bool   `json:"lstrip"` // swallows the white space before it
-	RStrip     bool   `json:"rstrip"` // and behind it
+	LStrip     bool   `json:"lstrip"` // LStrip consumes preceding white space.
+	RStrip     bool   `json:"rstrip"` // RStrip consumes following white space.
 	SingleWord bool   `json:"single_word"`
-	Special    bool   `json:"special"` // Decode leaves it out
+	Special    bool   `json:"special"` // Decode skips special tokens.
 	Normalized *bool  `json:"normalized"`
 }
 
-// normalized is true for ordinary tokens where no file says otherwise, as in Transformers.
+// normalized defaults to true for non-special tokens, as in Transformers.
 func (t addedToken) normalized() bool {
 	if t.Normalized != nil {
 		return *t.Normalized
@@ -80,11 +79,11 @@ const (
 	eosPiece = "</s>"
 	unkPiece = "<unk>"
 
-	// defaultExtraIDs is how many <extra_id_N> T5 has where no file says so.
+	// defaultExtraIDs is T5's default number of sentinels.
 	defaultExtraIDs = 100
-	// maxExtraIDs bounds what a file may ask for; it costs memory.
+	// maxExtraIDs limits the memory that a config can request.
 	maxExtraIDs = 1 << 20
-	// maxPieceLen is SentencePiece's own bound in bytes. It bounds the search.
+	// maxPieceLen is SentencePiece's limit on the length of a piece, in bytes.
 	maxPieceLen = 8000
 )
 
@@ -102,14 +101,14 @@ func (s *spec) addExtraIDs(n int) {
 // same reports whether o is the same token, whatever its flags are.
 func (t addedToken) same(o addedToken) bool { return t.ID == o.ID && t.Content == o.Content }
 
-// addMissing enters those of the tokens, which are in order of id, that were not added before.
-// Tokens that were keep their flags.
+// addMissing adds the tokens, sorted by ID, that are not present yet. Existing tokens keep their
+// flags.
 func (s *spec) addMissing(tokens []addedToken) error {
 	for _, t := range tokens {
 		if slices.ContainsFunc(s.added, t.same) {
 			continue
 		}
-		// A piece's text may be added once more only with the piece's id, and an id only once.
+		// The mapping between texts and IDs must be one-to-one.
 		for _, o := range s.added {
 			if o.ID == t.ID || o.Content == t.Content {
 				return fmt.Errorf("added token %q has id %d, but %q has id %d in another file",
@@ -123,8 +122,7 @@ func (s *spec) addMissing(tokens []addedToken) error {
 	return nil
 }
 
-// addToken enters a token that a file declares with its id: a piece there is
-// already, or the next one.
+// addToken adds a token whose ID is either an existing piece's or the next free one.
 func (s *spec) addToken(t addedToken) error {
 	switch {
 	case t.Content == "":
@@ -137,13 +135,13 @@ func (s *spec) addToken(t addedToken) error {
 	case s.pieces[t.ID].text != t.Content:
 		return fmt.Errorf("added token %q has id %d, which is the piece %q", t.Content, t.ID, s.pieces[t.ID].text)
 	case t.Special && (s.pieces[t.ID].kind == normal || s.pieces[t.ID].kind == unused):
-		s.pieces[t.ID].kind = control // the cut finds it; the search must not
+		s.pieces[t.ID].kind = control // Exclude it from segmentation.
 	}
 	s.added = append(s.added, t)
 	return nil
 }
 
-// check finds what SentencePiece refuses as well.
+// check applies SentencePiece's validation rules.
 func (s *spec) check() error {
 	if int64(len(s.pieces)) > math.MaxInt32 {
 		return fmt.Errorf("vocabulary of %d pieces, want at most %d", len(s.pieces), math.MaxInt32)
@@ -170,7 +168,7 @@ func (s *spec) check() error {
 	return nil
 }
 
-// reserved gives the id of the control or unknown piece with this text.
+// reserved returns the ID of a control or unknown piece.
 func (s *spec) reserved(text string) (int32, error) {
 	for i, p := range s.pieces {
 		if p.text == text && (p.kind == control || p.kind == unknown) {
@@ -180,7 +178,7 @@ func (s *spec) reserved(text string) (int32, error) {
 	return 0, fmt.Errorf("no control piece %q among %d pieces, which T5 needs", text, len(s.pieces))
 }
 
-// byteID gives the ids of the 256 byte pieces.
+// byteIDs returns the IDs of the 256 byte pieces.
 func (s *spec) byteIDs() (ids [256]int32, err error) {
 	for i := range ids {
 		ids[i] = -1

@@ -7,13 +7,12 @@ import (
 	"unicode/utf8"
 )
 
-// specials cuts special tokens out of text. Like Transformers' two tokenizers it
-// takes, from left to right, the longest token at the first place where one begins.
+// specials finds added tokens in text by leftmost-longest match, as Transformers does.
 type specials struct {
 	tokens []addedToken
-	find   *trie // ids are indices into tokens; nil: no tokens
+	find   *trie // find maps to indices in tokens. It is nil if there are none.
 	starts string
-	space  func(rune) bool // what LStrip and RStrip swallow
+	space  func(rune) bool // space defines white space for LStrip and RStrip.
 }
 
 func newSpecials(tokens []addedToken, space func(rune) bool) (*specials, error) {
@@ -39,10 +38,9 @@ func newSpecials(tokens []addedToken, space func(rune) bool) (*specials, error) 
 	return s, nil
 }
 
-// next finds the first token in text[from:]. It returns the text before it, from
-// from on, the token, and where to go on behind it; token is nil if there is none,
-// and before is then all the rest. White space that the token swallows belongs to
-// neither.
+// next finds the first token in text[from:]. It returns the preceding text, the token and the
+// offset after it, excluding stripped white space. If there is no token, before is the remaining
+// text.
 func (s *specials) next(text string, from int) (before string, token *addedToken, after int) {
 	for at := from; at < len(text) && s.find != nil; {
 		skip := s.indexStart(text[at:])
@@ -73,9 +71,9 @@ func (s *specials) next(text string, from int) (before string, token *addedToken
 	return text[from:], nil, len(text)
 }
 
-// indexStart is the first place in text where a token can begin, -1 if none.
+// indexStart returns the first offset at which a token could start, or -1.
 func (s *specials) indexStart(text string) int {
-	if len(s.starts) == 1 { // T5's all begin with "<"
+	if len(s.starts) == 1 { // All of T5's tokens start with "<".
 		return strings.IndexByte(text, s.starts[0])
 	}
 	for i := range len(text) {

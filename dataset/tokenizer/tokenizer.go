@@ -1,18 +1,15 @@
 package tokenizer
 
-// Tokenizer is one vocabulary with its text normalizer. All methods may be
-// called from several goroutines at once.
+// Tokenizer converts between text and token IDs. It is safe for concurrent use.
 type Tokenizer interface {
-	// Encode gives the ids of text, without a closing </s>. The result is never
-	// nil. Special tokens written in the text become their ids.
+	// Encode returns the non-nil token IDs of text, without a final </s>. Special tokens in the
+	// text map to their IDs.
 	Encode(text string) []int32
 
-	// Decode gives the text of ids as Transformers does with
-	// skip_special_tokens=True. Ids outside the vocabulary are skipped too.
+	// Decode converts IDs to text, skipping special tokens and out-of-range IDs.
 	Decode(ids []int32) string
 
-	// VocabSize bounds the ids: Encode's lie in [0, VocabSize()). A model's
-	// embedding may have more rows, for padding to a round number.
+	// VocabSize returns the number of token IDs. A model's embedding table may be padded beyond it.
 	VocabSize() int
 
 	PadID() int32
@@ -31,12 +28,10 @@ type eosKeeper interface {
 	keepsEOS() bool
 }
 
-// EncodeTruncated encodes text as a model input: at most max ids, of which </s>
-// is always the last, as Transformers does with truncation=True. Without room
-// even for </s> (max < 1) it gives no ids.
+// EncodeTruncated returns at most max IDs ending in </s>, like Transformers with truncation=True.
+// It returns no IDs if max < 1.
 //
-// T5 appends </s> to a text that ends with a written </s>; ByT5 does not. Each
-// is what its tokenizer does in Transformers.
+// As in Transformers, T5 appends </s> even if the text already ends with it, but ByT5 does not.
 func EncodeTruncated(t Tokenizer, text string, max int) []int32 {
 	if max < 1 {
 		return []int32{}

@@ -8,28 +8,27 @@ import (
 	"strings"
 )
 
-// trie finds the keys that are prefixes of a text. It is a double array: the
-// child of unit p under byte c is unit p.base^c, and is p's if its check names
-// p. A unit carries its key's id and score, so that a step of the search reads
-// one 16-byte unit and nothing else.
+// trie is a double-array trie for prefix search. The child of unit p for byte c is unit p.base^c,
+// provided that its check field is p. Each unit includes its ID and score, so a search step reads
+// only 16 bytes.
 type trie struct {
-	units  []unit // a multiple of 256, unit 0 is the root
-	maxLen int    // bytes of the longest key
+	units  []unit // The length is a multiple of 256, and unit 0 is the root.
+	maxLen int    // maxLen is the length of the longest key in bytes.
 }
 
 type unit struct {
 	base  uint32
-	check uint32  // index of the parent; noParent if the slot is free
-	id    int32   // -1 where no key ends
-	score float32 // of the key that ends here
+	check uint32 // check is the parent's index, or noParent for a free slot.
+	id    int32  // id is -1 if no key ends here.
+	score float32
 }
 
 const (
 	noParent = ^uint32(0)
-	rootMark = ^uint32(1) // the root's check: taken, and no unit's child
+	rootMark = ^uint32(1) // This marks the root as occupied without giving it a parent.
 	block    = 256
-	// window is how many of the newest blocks a build looks for free slots in.
-	// Older ones are nearly full; searching them all would make it quadratic.
+	// window is the number of recent blocks searched for free slots. Searching all blocks would be
+	// quadratic.
 	window = 16
 )
 
@@ -61,8 +60,8 @@ func newTrie(keys []trieKey) (*trie, error) {
 	return t, nil
 }
 
-// longest gives the id of the longest key that s starts with, and its length in
-// bytes; the length is 0 if there is none.
+// longest returns the ID and length of the longest key that is a prefix of s. The length is 0 if
+// there is none.
 func (t *trie) longest(s string) (id int32, n int) {
 	cur, base := uint32(0), t.units[0].base
 	for i := 0; i < len(s); i++ {
@@ -87,9 +86,9 @@ type builder struct {
 	head, tail int32
 }
 
-// insert gives unit at the keys that share its path of depth bytes.
+// insert builds the subtree at unit at for keys that share a prefix of depth bytes.
 func (b *builder) insert(keys []trieKey, at uint32, depth int) {
-	if len(keys[0].text) == depth { // sorted: the key that ends here is first
+	if len(keys[0].text) == depth { // A key that ends here sorts first.
 		b.units[at].id, b.units[at].score = keys[0].id, keys[0].score
 		keys = keys[1:]
 	}
@@ -137,8 +136,7 @@ next:
 	return base
 }
 
-// grow adds a block of free slots and gives up on those of the block that leaves
-// the window.
+// grow adds a block and abandons the free slots of the block that leaves the window.
 func (b *builder) grow() {
 	start := len(b.units)
 	for i := start; i < start+block; i++ {

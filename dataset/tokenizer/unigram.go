@@ -11,22 +11,22 @@ type unigram struct {
 	pieces   *trie
 	unk      int32
 	unkScore float32
-	bytes    *[256]int32 // ids of the byte pieces; nil: an unknown character is unk
+	bytes    *[256]int32 // bytes holds the IDs of the byte pieces, or nil without byte fallback.
 }
 
 const (
 	// unkPenalty is how far below the worst piece an unknown character scores.
 	unkPenalty = 10
-	// rebaseAt is where SentencePiece (from 0.2.2 on) subtracts the score so far
-	// from all open paths, lest float32 swallow the differences between them.
+	// rebaseAt is the score magnitude at which SentencePiece 0.2.2 and later renormalize open paths
+	// to preserve float32 precision.
 	rebaseAt = 100_000
 )
 
-// best is the last step of the best path that ends at some byte.
+// best is the Viterbi backpointer for a byte offset.
 type best struct {
 	score float32
 	id    int32
-	n     int32 // bytes of the last piece; 0: no path ends here yet
+	n     int32 // n is the length of the last piece, or 0 if no path ends here.
 }
 
 // lattice is the scratch memory of one search.
@@ -44,7 +44,7 @@ func newUnigram(s *spec) (*unigram, error) {
 		case normal:
 			u.unkScore = min(u.unkScore, p.score)
 		case userDefined:
-			// Above every real score, and the more so the longer.
+			// User-defined pieces outscore all others, and longer ones score higher.
 			k.score = float32(0.1 * float64(len(p.text)-1))
 		default:
 			continue
@@ -70,13 +70,12 @@ func newUnigram(s *spec) (*unigram, error) {
 	return u, nil
 }
 
-// charLen is the length of a UTF-8 character by the high half of its first byte.
+// charLen maps the high nibble of a leading UTF-8 byte to the character's length.
 var charLen = [16]uint8{1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 2, 2, 3, 4}
 
-// appendIDs appends the ids of the best segmentation of text, which is normalized.
-// Among equals the path found first wins, as in SentencePiece's EncodeOptimized;
-// the sums are float32 in the same order as there, so that near ties agree too.
-// A run of unknown characters is one unk.
+// appendIDs appends the Viterbi segmentation of normalized text. Tie-breaking and float32 summation
+// order match SentencePiece's EncodeOptimized. A run of unknown characters becomes one unknown
+// token.
 func (u *unigram) appendIDs(dst []int32, text []byte, l *lattice) []int32 {
 	u.search(text, l)
 	back := l.back[:0]
@@ -119,7 +118,7 @@ func (u *unigram) search(text []byte, l *lattice) {
 		}
 		sofar := ends[start].score
 		width := min(int(charLen[text[start]>>4]), size-start)
-		whole := false // some piece is exactly this character
+		whole := false // This is set if a piece matches exactly this character.
 		cur, base := uint32(0), root
 		for i, c := range text[start:] {
 			next := base ^ uint32(c)
@@ -148,7 +147,7 @@ func (u *unigram) search(text []byte, l *lattice) {
 	}
 }
 
-// rebase subtracts the score at start from every path that ends there or behind.
+// rebase subtracts the score at start from every path that ends at or after start.
 func (u *unigram) rebase(ends []best, start int) {
 	by := ends[start].score
 	last := min(len(ends)-1, start+max(u.pieces.maxLen, 4))

@@ -103,7 +103,7 @@ func TestErrorsNameTheNameAndEachAddress(t *testing.T) {
 	}
 	d.Lookup = func(context.Context, string) ([]string, error) { return nil, nil }
 	_, err = d.Targets(t.Context(), "peer.test:1")
-	if err == nil || err.Error() != "cannot resolve peer.test: it has no address" {
+	if err == nil || err.Error() != "cannot resolve peer.test: no addresses found" {
 		t.Errorf("no address: %v", err)
 	}
 }

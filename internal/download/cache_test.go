@@ -79,12 +79,12 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 	open("d", 60).Close() // a is in use
 	expect("a", "d")
 	_, err := c.Open(t.Context(), "e", filler(61))
-	if err == nil || !strings.Contains(err.Error(), "40 bytes are in use, want room for 61 bytes more within the 100") {
+	if err == nil || !strings.Contains(err.Error(), "40 bytes are in use, so another 61 bytes would exceed the capacity of 100") {
 		t.Errorf("no room beside what is in use: %v", err)
 	}
 	a.Close()
 	_, err = c.Open(t.Context(), "e", filler(101))
-	if err == nil || !strings.Contains(err.Error(), "101 bytes are to come, want at most the 100 bytes") {
+	if err == nil || !strings.Contains(err.Error(), "the download of 101 bytes exceeds the capacity of 100 bytes") {
 		t.Errorf("larger than the cache: %v", err)
 	}
 }

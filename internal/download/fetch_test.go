@@ -148,7 +148,7 @@ func TestRefused(t *testing.T) {
 		want string
 	}{
 		"other bytes": {(&giver{data: other}).open, fileOf(data), "1000 bytes with digest "},
-		"more":        {(&giver{data: append(other, 1)}).open, fileOf(data), "1001 bytes and more, want 1000"},
+		"more":        {(&giver{data: append(other, 1)}).open, fileOf(data), "at least 1001 bytes, want 1000"},
 		"gone": {func(context.Context, int64) (io.ReadCloser, error) { return nil, &PermanentError{gone} },
 			fileOf(data), "it is gone"},
 		"half a digest": {(&giver{data: data}).open, File{Size: 9, Sum: make([]byte, 16)}, "digest of 16, want"},

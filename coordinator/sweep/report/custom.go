@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// variable is what the runs of a grid of one's own may differ in.
+// variable is a hyperparameter that a custom grid can sweep.
 type variable struct {
-	name string // of its axis
+	name string
 	log  bool
 	axis func(rows []row) (x func(row) float64, ticks []tick)
 }
@@ -40,9 +40,8 @@ func swept(rows []row) (list []variable) {
 	return list
 }
 
-// customFigure shows a grid of one's own, a panel for each task: over one variable a line for each
-// method, over several a line for each run between parallel axes, and without any a bar for each
-// method.
+// customFigure plots a custom grid with one panel per task: bars if nothing is swept, lines for one
+// variable, and parallel coordinates for several.
 func (g *grid) customFigure(model string) *figure {
 	rows := g.rowsOf(model)
 	over := swept(rows)
@@ -88,8 +87,7 @@ func (g *grid) customFigure(model string) *figure {
 	return f
 }
 
-// parallelPanel has an axis for each variable and one for the score, side by side, and a line
-// through them for each row with a score (Inselberg, "The plane with parallel coordinates", 1985).
+// parallelPanel returns a parallel coordinates plot of the variables and the score.
 func (g *grid) parallelPanel(rows []row, task string, over []variable) panel {
 	p := panel{title: taskHeading(task)}
 	scored := slices.DeleteFunc(slices.Clone(rows), func(k row) bool { return len(g.cells[k][task]) == 0 })
@@ -116,7 +114,7 @@ func (g *grid) parallelPanel(rows []row, task string, over []variable) panel {
 	}
 	for i, v := range over {
 		x, ticks := v.axis(scored)
-		// Values at equal distances: they are settings, often of several magnitudes.
+		// Space the values evenly, because they often span orders of magnitude.
 		for j := range ticks {
 			ticks[j].value = float64(j)
 		}

@@ -22,30 +22,30 @@ type section struct {
 	Text    string
 	Table   *table
 	Figures []drawn
-	Long    bool // for the page alone
+	Long    bool // Long sections appear only in HTML.
 }
 
-// drawn is a figure with its picture.
+// drawn is a rendered figure.
 type drawn struct {
 	figure
 	picture
 }
 
-// table is a table of texts. Columns are numbers, but for the first ones.
+// table has leading text columns followed by numeric columns.
 type table struct {
 	Head   []string
-	Texts  int // the first columns, which are no numbers
-	Scores int // the first column of scores, of which the page marks the best; 0 for none
+	Texts  int // Texts is the number of text columns.
+	Scores int // Scores is the first column whose best value is highlighted, or 0.
 	Groups []group
 }
 
-// group is some rows of a table under a name; "" is none.
+// group is a set of rows with an optional heading.
 type group struct {
 	Name string
 	Rows [][]string
 }
 
-// Numeric reports whether a column is one of numbers.
+// Numeric reports whether a column is numeric.
 func (t *table) Numeric(column int) bool { return column >= t.Texts }
 
 // Best reports whether a cell of a group is the best score in its column.
@@ -125,7 +125,7 @@ var pageText string
 
 var page = template.Must(template.New("report").Parse(pageText))
 
-// html is the document as a page that needs no other file.
+// html renders the document as a self-contained page.
 func (d *document) html() ([]byte, error) {
 	var b bytes.Buffer
 	if err := page.Execute(&b, d); err != nil {
@@ -134,18 +134,18 @@ func (d *document) html() ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// Caption is the figure's, for the page.
+// Caption returns the figure's caption.
 func (d drawn) Caption() string { return d.caption }
 
-// pageColors are the colours of a page, be it light or dark, for those of paper, ink and grid.
+// pageColors maps the background, text and grid colors to CSS system colors.
 var pageColors = strings.NewReplacer("#FFFFFF", "Canvas", "#000000", "CanvasText",
 	"#E1E1E1", "color-mix(in srgb, CanvasText 12%, Canvas)")
 
-// ForPage is the SVG file of a figure as an element for pages, light or dark as they are.
+// ForPage converts an SVG file to an inline element that follows the page's color scheme.
 func ForPage(svg []byte) string {
 	_, element, _ := strings.Cut(string(svg), "<svg ")
 	return `<svg style="color-scheme: light dark; fill: CanvasText" ` + pageColors.Replace(element)
 }
 
-// SVG is the picture as an element of a page.
-func (d drawn) SVG() template.HTML { return template.HTML(ForPage(d.svg)) } // its texts are escaped
+// SVG returns the figure as an inline element.
+func (d drawn) SVG() template.HTML { return template.HTML(ForPage(d.svg)) } // The text is already escaped.

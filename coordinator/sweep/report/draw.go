@@ -19,8 +19,7 @@ import (
 	"gonum.org/v1/plot/vg/vgsvg"
 )
 
-// palette is the one of Okabe and Ito, whose colours people with colour blindness can tell apart.
-// Lines of methods have the colours at the places of methodOrder.
+// palette is the colorblind-safe Okabe-Ito palette, indexed like methodOrder.
 var palette = []color.RGBA{
 	{0, 0, 0, 255},
 	{230, 159, 0, 255},
@@ -34,7 +33,7 @@ var palette = []color.RGBA{
 const (
 	panelWidth   = 9 * vg.Centimeter
 	panelHeight  = 7 * vg.Centimeter
-	legendHeight = 0.6 * vg.Centimeter // of a line
+	legendHeight = 0.6 * vg.Centimeter // This is the height of one legend row.
 	margin       = vg.Centimeter / 4
 	dotsPerInch  = 150
 )
@@ -46,7 +45,7 @@ type picture struct{ svg, png []byte }
 
 // draw draws the figure as SVG and as PNG.
 func (f figure) draw() (p picture, err error) {
-	// Lines may differ in length; plot.Align wants a rectangle, with nil where there is no panel.
+	// plot.Align needs a rectangular grid, so pad short rows with nil.
 	width := 0
 	for _, line := range f.panels {
 		width = max(width, len(line))
@@ -114,7 +113,7 @@ func (f figure) draw() (p picture, err error) {
 	return p, err
 }
 
-// legend says what the lines and bars of a figure are: each once, however many panels have it.
+// legend lists the distinct series of all panels.
 type legend []legendEntry
 
 type legendEntry struct {
@@ -131,7 +130,7 @@ func (l *legend) add(name string, thumbs ...plot.Thumbnailer) {
 	*l = append(*l, legendEntry{name, thumbs})
 }
 
-// one is the entry as a legend of its own.
+// one returns a legend with only this entry.
 func (e legendEntry) one() plot.Legend {
 	l := plot.NewLegend()
 	l.Left, l.Top = true, true
@@ -140,13 +139,13 @@ func (e legendEntry) one() plot.Legend {
 	return l
 }
 
-// width is what an entry takes, with the space after it.
+// width returns the entry's width, including padding.
 func (e legendEntry) width() vg.Length {
 	l := e.one()
 	return l.ThumbnailWidth + l.TextStyle.Width("  "+e.name) + vg.Centimeter/2
 }
 
-// lines breaks the legend into lines of at most a width. A single entry says nothing.
+// lines wraps the legend to the given width. A legend with one entry is omitted.
 func (l legend) lines(width vg.Length) (lines []legend) {
 	if len(l) < 2 {
 		return nil
@@ -172,7 +171,7 @@ func (l legend) draw(c draw.Canvas) {
 	}
 }
 
-// plot is the panel as a plot. What its lines are goes to the legend.
+// plot converts the panel to a plot and adds its series to key.
 func (p panel) plot(key *legend) (*plot.Plot, error) {
 	l := plot.New()
 	l.Title.Text, l.X.Label.Text, l.Y.Label.Text = p.title, p.x, p.y
@@ -211,7 +210,7 @@ func marks(ticks []tick) (list plot.ConstantTicks) {
 	return list
 }
 
-// scoreTicks are marks on an axis of scores, from low to 100.
+// scoreTicks returns axis ticks from low to 100.
 func scoreTicks(low float64) (list []tick) {
 	step := 20.0
 	if low >= 40 {
@@ -226,7 +225,7 @@ func scoreTicks(low float64) (list []tick) {
 	return list
 }
 
-// scaleAxes ends an axis of scores at 100, and gives the others some room.
+// scaleAxes caps score axes at 100 and pads the others.
 func (p panel) scaleAxes(l *plot.Plot) {
 	low, high := math.Inf(1), math.Inf(-1)
 	for _, s := range p.series {
@@ -235,7 +234,7 @@ func (p panel) scaleAxes(l *plot.Plot) {
 		}
 	}
 	switch {
-	case p.percent && p.names != nil: // bars begin at 0
+	case p.percent && p.names != nil: // Bars start at 0.
 		l.Y.Min, l.Y.Max, l.Y.Tick.Marker = 0, 100, marks(scoreTicks(0))
 	case p.percent:
 		low = min(90, max(0, 10*math.Floor((low-1)/10)))
@@ -253,8 +252,7 @@ func (p panel) scaleAxes(l *plot.Plot) {
 	}
 }
 
-// addLine adds the series as a line with its points and, if seeds differ, bars from the least to
-// the greatest value.
+// addLine plots the series with min-max error bars over seeds.
 func (s series) addLine(l *plot.Plot, key *legend) error {
 	xy := make(plotter.XYs, len(s.points))
 	bars := errorPoints{XYs: xy, YErrors: make(plotter.YErrors, len(s.points))}
@@ -328,7 +326,7 @@ func (p panel) addBars(l *plot.Plot, key *legend) error {
 	return nil
 }
 
-// addParallel adds parallel axes, each with its marks, and the lines between them.
+// addParallel draws a parallel coordinates plot.
 func (p panel) addParallel(l *plot.Plot, key *legend) error {
 	var names []string
 	labels := plotter.XYLabels{}
@@ -376,7 +374,7 @@ func (p panel) addParallel(l *plot.Plot, key *legend) error {
 	return nil
 }
 
-// onWhite draws labels that lines may cross, each on a white ground.
+// onWhite draws labels on a white background so that lines do not obscure them.
 type onWhite struct{ *plotter.Labels }
 
 // Plot implements plot.Plotter.
@@ -390,11 +388,12 @@ func (l onWhite) Plot(c draw.Canvas, p *plot.Plot) {
 	l.Labels.Plot(c, p)
 }
 
-// text is a text in an SVG file of vgsvg.
+// text matches a text element in vgsvg's output.
 var text = regexp.MustCompile(
 	`<text ([^>]*)font-family:Liberation Sans;([^>]*)font-size:([0-9.]+)px([^>]*)>([^<]*)</text>`)
 
-// fitText makes texts as wide as they were measured, whatever font a browser has.
+// fitText fixes the width of text elements so that the layout does not depend on the browser's
+// fonts.
 func fitText(svg []byte) ([]byte, error) {
 	var failed error
 	svg = text.ReplaceAllFunc(svg, func(found []byte) []byte {

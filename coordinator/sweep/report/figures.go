@@ -8,31 +8,32 @@ import (
 	"strconv"
 
 	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/prompt"
 )
 
 // figure is a grid of panels, as the paper's figures are.
 type figure struct {
-	name    string // of its files, without the suffix
+	name    string // name is the file name without an extension.
 	caption string
-	panels  [][]panel // by line
+	panels  [][]panel // panels is indexed by row and column.
 }
 
 // panel is one plot.
 type panel struct {
-	title, x, y string // of the panel and of its axes
+	title, x, y string
 	series      []series
-	percent     bool     // the y axis is for scores: it ends at 100
-	ticks       []tick   // of the x axis; nil: chosen from its range
-	log         bool     // the x axis is logarithmic
-	names       []string // of categories 0, 1, ... on the x axis, over which the series are bars; nil: lines
-	axes        []axis   // parallel ones at 0, 1, ..., with values from 0 to 1; nil: the usual two
+	percent     bool     // percent caps the y axis at 100.
+	ticks       []tick   // ticks overrides the x axis ticks.
+	log         bool     // log makes the x axis logarithmic.
+	names       []string // names, if set, are the categories of a bar chart.
+	axes        []axis   // axes, if set, select parallel coordinates.
 }
 
-// axis is one of several that are parallel.
+// axis is one axis of a parallel coordinates plot, scaled to [0, 1].
 type axis struct {
 	name  string
-	ticks []tick // from 0 to 1
+	ticks []tick
 }
 
 // tick is a mark on the x axis.
@@ -43,11 +44,11 @@ type tick struct {
 
 // series is one line, or one colour of bars.
 type series struct {
-	name   string // in the legend
-	color  int    // index into the palette
+	name   string
+	color  int // color indexes palette.
 	points []point
-	dashed bool // a line for a value that does not depend on x
-	thin   bool // a line among many
+	dashed bool // dashed marks a constant baseline.
+	thin   bool // thin de-emphasizes the line.
 }
 
 // point has a mean and a range over seeds; low and high equal y if there is one seed.
@@ -56,7 +57,7 @@ type point struct{ x, y, low, high float64 }
 // single is a point without a range.
 func single(x, y float64) point { return point{x: x, y: y, low: y, high: y} }
 
-// figures are those of the paper's experiment, for each model of the results.
+// figures returns the preset's figures for each model.
 func (g *grid) figures(preset string) []figure {
 	var list []figure
 	for _, model := range g.models() {
@@ -82,8 +83,8 @@ func (g *grid) figures(preset string) []figure {
 		if f != nil {
 			f.name = fmt.Sprintf("%s-%s", f.name, sweep.ModelKey(model))
 			if f.hasRanges() {
-				f.caption += fmt.Sprintf(" Lines go through the means over %s; the bars reach from the least score to "+
-					"the greatest.", plural(g.seeds(), "seed"))
+				f.caption += fmt.Sprintf(" Lines show the mean over %s; bars show the minimum and maximum.",
+					format.Count(g.seeds(), "seed"))
 			}
 			list = append(list, *f)
 		}
@@ -145,10 +146,10 @@ func (g *grid) cellOf(task string) func(row) (point, bool) {
 	}
 }
 
-// ticksOf are marks at the values that a property of the rows has.
+// ticksOf returns a tick for each distinct value of a property.
 func ticksOf(rows []row, property func(row) float64) (list []tick) {
 	for _, v := range distinct(rows, property) {
-		label := "none" // of a method that has no such size
+		label := "none" // The property does not apply to this method.
 		if v > 0 {
 			label = strconv.FormatFloat(v, 'f', -1, 64)
 		}
@@ -157,8 +158,7 @@ func ticksOf(rows []row, property func(row) float64) (list []tick) {
 	return list
 }
 
-// shotsAxis places rows by the size of their training set, on a logarithmic axis. All examples, 0,
-// come behind the greatest size.
+// shotsAxis maps training set sizes to a logarithmic axis, with the full set last.
 func shotsAxis(rows []row) (x func(row) float64, ticks []tick) {
 	most := 1.0
 	for _, k := range rows {
@@ -187,7 +187,7 @@ func (g *grid) taskPanels(of func(task string) panel) (list []panel) {
 	return list
 }
 
-// inLines puts width panels into each line.
+// inLines arranges panels in rows of the given width.
 func inLines(width int, panels []panel) [][]panel { return slices.Collect(slices.Chunk(panels, width)) }
 
 // fewShotFigure is figure 4: scores over the size of the training set, first the average over the
@@ -222,8 +222,8 @@ func (g *grid) fewShotFigure(model string) *figure {
 	}
 }
 
-// bottleneckFigure is figures 5 and 10: scores of DPT over its bottleneck, those of the other
-// methods as levels.
+// bottleneckFigure reproduces Figures 5 and 10: DPT's score by bottleneck, with the other methods
+// as baselines.
 func (g *grid) bottleneckFigure(model string) *figure {
 	rows := g.rowsOf(model)
 	swept := slices.DeleteFunc(slices.Clone(rows), func(k row) bool { return k.method != prompt.DPT })
@@ -331,8 +331,8 @@ func (g *grid) overparametrizedFigure(model string) *figure {
 	}
 }
 
-// rankFigure is figures 3 and 9: in the first line the positive and negative entries of Σ over the
-// steps, in the second the rank of the prompt; nil without results of the rank probe.
+// rankFigure reproduces Figures 3 and 9: the signs of Σ and the rank of the prompt during training.
+// It returns nil without rank probe results.
 func (g *grid) rankFigure(model string) *figure {
 	var entries, ranks []panel
 	for _, t := range g.tasks {
@@ -353,7 +353,7 @@ func (g *grid) rankFigure(model string) *figure {
 				rank.points = append(rank.points, single(step, float64(e.Probe.Rank)))
 			}
 			if len(rank.points) == 0 {
-				continue // a method that is not probed
+				continue // This method has no probe.
 			}
 			entries = append(entries, panel{
 				title:  taskTitle(t),
@@ -362,7 +362,7 @@ func (g *grid) rankFigure(model string) *figure {
 				series: []series{positive, negative},
 			})
 			ranks = append(ranks, panel{x: "step", y: "rank of P", series: []series{rank}})
-			break // one seed, as the paper
+			break // The paper shows one seed.
 		}
 	}
 	if len(entries) == 0 {

@@ -6,12 +6,12 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// Write renders the sweep in dir from its results: report.html, one page with the tables, the
-// figures and the settings; the same as report.md, with an SVG and a PNG for each figure; and
-// tables.csv. It replaces the files of an earlier rendering and returns the path of the page.
+// Write renders the sweep in dir as report.html, as report.md with SVG and PNG figures, and as
+// tables.csv, replacing earlier versions. It returns the path of report.html.
 func Write(dir string) (string, error) {
 	g, err := sweep.ReadGrid(dir)
 	if err != nil {
@@ -57,8 +57,8 @@ func Write(dir string) (string, error) {
 func (d *document) addScores(dir, preset string, all *grid) error {
 	d.Sections = append(d.Sections, section{
 		Title: "Scores",
-		Text: fmt.Sprintf("In percent, by each task's first metric, on the evaluation split; mean of the best "+
-			"evaluation of each run over %s, as the paper's Table 1.", plural(all.seeds(), "seed")),
+		Text: fmt.Sprintf("Each task's first metric on the evaluation split, in percent. As in the paper's Table 1, "+
+			"cells show the mean best evaluation over %s.", format.Count(all.seeds(), "seed")),
 		Table: all.means(),
 	})
 	if all.seeds() > 1 {
@@ -91,12 +91,4 @@ func (d *document) addScores(dir, preset string, all *grid) error {
 		d.Sections = append(d.Sections, figures)
 	}
 	return nil
-}
-
-// plural counts things: "one seed", "3 seeds".
-func plural(n int, what string) string {
-	if n == 1 {
-		return "one " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // shownSettings are the settings that a report lists, in its order.
@@ -21,7 +22,7 @@ var shownSettings = []struct {
 	{"training data", func(r sweep.Result, s *job.Spec) string {
 		text := fmt.Sprintf("%s: %d examples", r.Task, s.TrainExamples)
 		if r.Shots > 0 {
-			return fmt.Sprintf("%d examples of each task, drawn by the seed", s.TrainExamples)
+			return fmt.Sprintf("%d sampled examples per task", s.TrainExamples)
 		}
 		return text + ", SHA-256 " + shortDigest(s.TrainDigest)
 	}},
@@ -60,12 +61,12 @@ var shownSettings = []struct {
 	}},
 }
 
-// maxValues bounds the values that a report lists of one setting.
+// maxValues limits the number of values listed per setting.
 const maxValues = 16
 
-// settingsTable lists what the runs were trained with, as their jobs resolved it, each value once.
+// settingsTable lists the distinct resolved values of each setting.
 func settingsTable(results []sweep.Result) *table {
-	t := &table{Head: []string{"setting", "of all runs"}, Texts: 2, Groups: []group{{}}}
+	t := &table{Head: []string{"setting", "values"}, Texts: 2, Groups: []group{{}}}
 	for _, line := range shownSettings {
 		var values []string
 		for _, r := range results {
@@ -87,7 +88,7 @@ func settingsTable(results []sweep.Result) *table {
 	return t
 }
 
-// inRung adds the rung of a halving to a value; nothing if the run has the whole budget.
+// inRung appends the halving rung to value, except for full-budget runs.
 func inRung(r sweep.Result, value string) string {
 	if r.Rung == 0 {
 		return value
@@ -98,7 +99,7 @@ func inRung(r sweep.Result, value string) string {
 // shortDigest is the first 12 digits of a digest.
 func shortDigest(digest string) string { return digest[:min(12, len(digest))] }
 
-// halvingSection lists the candidates of each contest by rung, with their budgets and scores.
+// halvingSection lists the budgets and scores of each bracket's candidates by rung.
 func halvingSection(g sweep.Grid, results []sweep.Result) section {
 	t := &table{
 		Head: []string{"task", "candidate", "rung", "budget", "score"}, Texts: 2, Groups: []group{{}},
@@ -107,8 +108,8 @@ func halvingSection(g sweep.Grid, results []sweep.Result) section {
 	for _, r := range results {
 		byKey[r.Key] = r
 	}
-	for _, c := range g.Contests() {
-		for _, r := range g.Course(c, byKey) {
+	for _, c := range g.Brackets() {
+		for _, r := range g.RungsOf(c, byKey) {
 			rung := fmt.Sprint(r.Number)
 			if r.Number == 0 {
 				rung = "last"
@@ -125,15 +126,15 @@ func halvingSection(g sweep.Grid, results []sweep.Result) section {
 	}
 	return section{
 		Title: "Successive halving",
-		Text: fmt.Sprintf("The best 1/%d of a method's candidates go on from rung to rung (Jamieson and Talwalkar "+
-			"2016), by the mean score over %s. The tables below hold runs with the whole budget only.",
-			g.Halving.Eta, plural(len(g.Seeds), "seed")),
+		Text: fmt.Sprintf("The best 1/%d of a method's candidates advance to the next rung (Jamieson and Talwalkar "+
+			"2016), by the mean score over %s. The tables below include only full-budget runs.",
+			g.Halving.Eta, format.Count(len(g.Seeds), "seed")),
 		Table: t,
 	}
 }
 
-// candidateName names a candidate by its method, its sizes and its contest.
-func candidateName(c sweep.Contest, p sweep.Prompt) string {
+// candidateName returns a candidate's display name.
+func candidateName(c sweep.Bracket, p sweep.Prompt) string {
 	text := methodName(c.Method)
 	if p.Length > 0 {
 		text += fmt.Sprintf(", c = %d", p.Length)

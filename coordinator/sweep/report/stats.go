@@ -1,6 +1,5 @@
-// Package report is part of the lab, not of the trainer: it renders the results of a sweep as
-// Markdown and CSV tables in the layout of the paper's Tables 1 and 3, and as SVG and PNG figures
-// in the layout of its figures 1 and 3 to 11.
+// Package report renders a sweep's results as tables in the layout of the paper's Tables 1 and 3,
+// and as figures in the layout of its Figures 1 and 3 to 11.
 package report
 
 import (
@@ -14,18 +13,17 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// row is what a line of a table or of a figure stands for: a method with its sizes on one model,
-// with one size of the training set. Its fields are those of sweep.Run.
+// row identifies a table row or a series: a sweep.Run without its task and seed.
 type row struct {
 	model      string
 	shots      int
 	method     string
 	length     int
 	bottleneck int
-	lr         float64 // 0: that of all runs
+	lr         float64
 }
 
-// samples are the scores of one cell, one a seed, in the order of the results.
+// samples holds the scores of one cell, one per seed.
 type samples []float64
 
 // mean is the average; NaN without samples.
@@ -72,12 +70,12 @@ func (s samples) max() float64 {
 	return v
 }
 
-// grid is the results by row and task. Only newGrid writes it.
+// grid indexes results by row and task. It is immutable.
 type grid struct {
-	rows       []row                      // by model, shots, method and sizes
-	tasks      []string                   // in the paper's order
-	cells      map[row]map[string]samples // by row and task
-	parameters map[row]int64              // trainable ones
+	rows       []row    // rows is sorted by model, shots, method and sizes.
+	tasks      []string // tasks is in the paper's order.
+	cells      map[row]map[string]samples
+	parameters map[row]int64 // parameters counts trainable parameters.
 	results    []sweep.Result
 }
 
@@ -91,7 +89,7 @@ var methodOrder = func() (names []string) {
 
 func newGrid(results []sweep.Result) *grid {
 	g := &grid{cells: map[row]map[string]samples{}, parameters: map[row]int64{}, results: results}
-	models := map[string]int{} // the order in which the results name them
+	models := map[string]int{} // Models are ordered by first appearance.
 	for _, r := range results {
 		k := rowOf(r)
 		if _, ok := models[r.Model]; !ok {
@@ -135,7 +133,7 @@ func rowOf(r sweep.Result) row {
 	}
 }
 
-// placeIn is the place of a name in an order; an unknown name is last.
+// placeIn returns the index of name in order. Unknown names sort last.
 func placeIn(order []string, name string) int {
 	if i := slices.Index(order, name); i >= 0 {
 		return i
@@ -185,8 +183,7 @@ func methodName(name string) string {
 	return m.Title
 }
 
-// label names a row by its method and by those sizes in which the grid's rows of that method
-// differ.
+// label returns a row's method and the hyperparameters that distinguish it.
 func (g *grid) label(k row) string {
 	same := slices.DeleteFunc(slices.Clone(g.rows), func(r row) bool { return r.method != k.method })
 	name := methodName(k.method)
@@ -208,7 +205,7 @@ func (g *grid) label(k row) string {
 	return name
 }
 
-// modelName is what a report calls a model.
+// modelName returns a model's display name.
 func modelName(model string) string {
 	if model == "" {
 		return "embedded tiny T5"

@@ -12,8 +12,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// taskHeading is the heading of a task's column in the paper's tables; for a name that is no task,
-// the name itself.
+// taskHeading returns a task's column heading, or its name if it is not built in.
 func taskHeading(task string) string {
 	if t, err := dataset.Lookup(task); err == nil {
 		return t.Heading()
@@ -21,7 +20,7 @@ func taskHeading(task string) string {
 	return task
 }
 
-// taskTitle is the task's name as the paper prints it; for a name that is no task, the name itself.
+// taskTitle returns a task's title, or its name if it is not built in.
 func taskTitle(task string) string {
 	if t, err := dataset.Lookup(task); err == nil {
 		return t.Title()
@@ -61,8 +60,8 @@ func (g *grid) seeds() int {
 	return most
 }
 
-// table renders the rows, grouped by model, with a column for each task. Unless ends is nil, it has
-// the two headings of a column before the tasks and one after them, and outer gives their cells.
+// table renders one column per task, grouped by model. If ends is set, it holds the headings of an
+// extra first and last column, whose cells outer returns.
 func (g *grid) table(ends []string, outer func(row) []string, cell func(samples) string) *table {
 	t := &table{Head: []string{"Model"}, Texts: 1}
 	if ends != nil {
@@ -74,7 +73,7 @@ func (g *grid) table(ends []string, outer func(row) []string, cell func(samples)
 	if ends != nil {
 		t.Head = append(t.Head, ends[1])
 	}
-	model := "\x00" // no model's name
+	model := "\x00" // This matches no model.
 	for _, k := range g.rows {
 		if k.model != model {
 			model = k.model
@@ -114,8 +113,7 @@ func percent(v float64) string {
 	return strconv.FormatFloat(v, 'f', 2, 64)
 }
 
-// csv is a line for each cell, and one for each row's average over several tasks, for other
-// programs.
+// csv encodes every cell and every row's average as CSV.
 func (g *grid) csv() ([]byte, error) {
 	var b bytes.Buffer
 	w := csv.NewWriter(&b)
@@ -177,7 +175,7 @@ func (g *grid) metric(task string) string {
 	return ""
 }
 
-// exact is a number for other programs; empty for NaN.
+// exact formats v without rounding, or returns "" for NaN.
 func exact(v float64) string {
 	if math.IsNaN(v) {
 		return ""

@@ -21,7 +21,7 @@ func TestErrorsWithholdWhatFilesHold(t *testing.T) {
 		"string": `"hunter2"`,
 		"object": `{"hunter2": "hunter2", "model_type": "hunter2", "d_model": "hunter2", "premise": "hunter2"}`,
 	}
-	const unusable = " cannot be used, and the log of the process that has read it says why"
+	const unusable = " is invalid; see the log of the process that read it for details"
 	for name, secret := range secrets {
 		for _, file := range []string{"data/RTE/train.jsonl", "model/config.json", "prompt", "tokenizer"} {
 			if err := os.MkdirAll(filepath.Dir(at(file)), 0o700); err != nil {
@@ -37,12 +37,12 @@ func TestErrorsWithholdWhatFilesHold(t *testing.T) {
 		}{
 			{func(s *job.Settings) { s.Data = at("data") }, at("data/RTE/train.jsonl") + ":1" + unusable},
 			{func(s *job.Settings) { s.Model = at("model") }, "model " + at("model") + unusable},
-			{func(s *job.Settings) { s.Init = at("prompt") }, "--init " + at("prompt") + unusable},
+			{func(s *job.Settings) { s.Init = at("prompt") }, "initial prompt " + at("prompt") + unusable},
 			{func(s *job.Settings) { s.Tokenizer = at("tokenizer") }, "tokenizer " + at("tokenizer") + unusable},
 			{func(s *job.Settings) { s.Init = at("nowhere") },
-				"--init " + at("nowhere") + ": no such file or directory"},
+				"initial prompt " + at("nowhere") + ": no such file or directory"},
 			{func(s *job.Settings) { s.Init = os.DevNull },
-				"--init " + os.DevNull + ": it is a device, want a regular file"},
+				"initial prompt " + os.DevNull + ": it is a device, want a regular file"},
 		} {
 			s := jobtest.Settings()
 			tt.change(&s)
