@@ -159,7 +159,7 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 	}
 	w := progress.Watcher{
 		Request: coordpb.WatchJob{Job: wanted, IntervalMs: int32(updateInterval.Milliseconds())},
-		See: func(u *coordpb.JobUpdate) {
+		OnProgress: func(u *coordpb.JobUpdate) {
 			if proto.Size(u) > 0 {
 				send(update{news: u})
 			}

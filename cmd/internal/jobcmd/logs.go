@@ -55,7 +55,7 @@ func Logs() *cli.Command {
 		}
 		j := list.Jobs[0]
 		p := newLogPrinter(std.Out)
-		w := &progress.Watcher{Request: coordpb.WatchJob{Job: j.Id, Points: 10_000}, See: p.print}
+		w := &progress.Watcher{Request: coordpb.WatchJob{Job: j.Id, Points: 10_000}, OnProgress: p.print}
 		if tail > 0 {
 			w.Request.AfterStep = max(0, j.Step-int64(tail))
 		}

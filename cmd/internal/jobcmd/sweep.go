@@ -150,7 +150,7 @@ func Sweep() *cli.Command {
 		defer withdraw()
 		runner := &sweep.Runner{
 			Jobs: queue, Grid: grid, Results: results, Logger: logger, Poll: sweepPoll,
-			See: func(p sweep.Progress) { drawSweep(line, p) },
+			OnProgress: func(p sweep.Progress) { drawSweep(line, p) },
 			Finished: func(done, total int) {
 				if _, err := report.Write(f.out); err != nil && done > 0 {
 					logger.Warn("report not rendered", "reason", err)

@@ -57,7 +57,7 @@ func waitForJob(ctx context.Context, f *coordFlags, name, fetch string, log cli.
 		return err
 	}
 	display, logger := newDisplay(std.Err, log)
-	j, err := watchJob(ctx, a, &progress.Watcher{Request: coordpb.WatchJob{Job: name}, See: display.Show}, logger)
+	j, err := watchJob(ctx, a, &progress.Watcher{Request: coordpb.WatchJob{Job: name}, OnProgress: display.Show}, logger)
 	display.Stop()
 	if err != nil {
 		return fmt.Errorf("%w; the job goes on without this command", err)
@@ -92,7 +92,7 @@ func newDisplay(w io.Writer, log cli.Log) (progress.Display, *slog.Logger) {
 func watchJob(ctx context.Context, a *asker, w *progress.Watcher, logger *slog.Logger) (*coordpb.Job, error) {
 	patient := a.withoutLimit().patient(logger)
 	see := w.See
-	w.See = func(u *coordpb.JobUpdate) {
+	w.OnProgress = func(u *coordpb.JobUpdate) {
 		if u.Job != nil || u.Cluster != nil {
 			patient.heard()
 		}

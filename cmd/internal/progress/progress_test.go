@@ -154,7 +154,7 @@ func TestWatcherGoesOnWithTheNextLeader(t *testing.T) {
 	second.Evaluations = append(second.Evaluations, &coordpb.JobEvaluation{Step: 123_457})
 	jobs := &brokenStreams{streams: [][]*coordpb.JobUpdate{{first}, {second}}}
 	var steps, evaluations []int64
-	w := &Watcher{See: func(u *coordpb.JobUpdate) {
+	w := &Watcher{OnProgress: func(u *coordpb.JobUpdate) {
 		for _, s := range u.Steps {
 			steps = append(steps, s.Step)
 		}
@@ -202,7 +202,7 @@ func TestWatcherEndsWithItsContext(t *testing.T) {
 	for range 100 { // what wakes first is a matter of chance
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
-		go func() { ended <- (&Watcher{See: func(*coordpb.JobUpdate) {}}).Watch(ctx, silentJobs{}) }()
+		go func() { ended <- (&Watcher{OnProgress: func(*coordpb.JobUpdate) {}}).Watch(ctx, silentJobs{}) }()
 		cancel()
 		if err := <-ended; err == nil {
 			t.Fatal("no error, want that the job is not over")

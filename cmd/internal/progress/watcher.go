@@ -129,7 +129,7 @@ func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobsClient) {
 // Follow shows the job of a coordinator in this process, as Watcher.Follow watches it.
 func Follow(ctx context.Context, jobs coordpb.JobsClient, d Display) {
 	defer d.Stop()
-	w := &Watcher{Request: coordpb.WatchJob{IntervalMs: 100}, See: d.Show}
+	w := &Watcher{Request: coordpb.WatchJob{IntervalMs: 100}, OnProgress: d.Show}
 	w.Follow(ctx, jobs)
 }
 

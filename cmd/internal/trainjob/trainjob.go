@@ -49,8 +49,8 @@ func Enabled() bool { return os.Getenv(serverVariable) != "" }
 func Report(ctx context.Context, jobs coordpb.JobsClient, logger *slog.Logger) {
 	r := reporter{logger: logger}
 	w := progress.Watcher{
-		Request: coordpb.WatchJob{IntervalMs: int32(interval.Milliseconds()), Points: 1},
-		See:     func(u *coordpb.JobUpdate) { r.see(ctx, u) },
+		Request:    coordpb.WatchJob{IntervalMs: int32(interval.Milliseconds()), Points: 1},
+		OnProgress: func(u *coordpb.JobUpdate) { r.see(ctx, u) },
 	}
 	w.Follow(ctx, jobs)
 	// The last report is what kubectl shows from now on.
