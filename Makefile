@@ -17,7 +17,7 @@ PROTOC_GEN_GO_GRPC := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
 
 # Packages whose goroutines talk to each other: their tests run under the race detector, and only
 # there. All others run without it.
-RACE_PACKAGES := ./worker/... ./coordinator/... ./allreduce/... ./cmd/internal/tlsconf
+RACE_PACKAGES := ./worker/... ./coordinator/... ./allreduce/... ./coordinator/auth
 # Of these, what one goroutine computes in each test runs without.
 NO_RACE_PACKAGES := ./coordinator/job ./coordinator/sweep/report
 # And what is worth both: the simulation plays 1,000 seeds without the race detector, 50 with it.
@@ -249,7 +249,7 @@ chaos: ## Kill and stop real clusters' processes for CHAOS (5m; CHAOS_FLAGS), co
 .PHONY: browser-test
 browser-test: build ## Watch jobs on the dashboard with Chromium, installed where it may be (SCREENS, COST).
 	@.ci/chromium
-	cd cmd/internal/dashboard/browser && $(GO) test -count=1 -timeout 1h -bin '$(CURDIR)/bin' \
+	cd internal/dashboard/browser && $(GO) test -count=1 -timeout 1h -bin '$(CURDIR)/bin' \
 	  $(if $(SCREENS),-run TestScreens -screens '$(abspath $(SCREENS))') $(if $(COST),-v -run TestCost -cost $(COST)) .
 
 .PHONY: parity

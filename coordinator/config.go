@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/blobs"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
@@ -22,7 +23,6 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
-	"github.com/dptune/dpt/coordinator/roles"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/dial"
 )
@@ -44,8 +44,8 @@ type Config struct {
 	Listener net.Listener
 	// Credentials secure the workers' connections; nil is plain text.
 	Credentials credentials.TransportCredentials
-	// Roles say what a certificate may do that names no role; zero is roles.Default.
-	Roles roles.Policy
+	// Roles say what a certificate may do that names no role; zero is auth.DefaultPolicy.
+	Roles auth.Policy
 
 	// Out is the output directory.
 	Out string
@@ -109,7 +109,7 @@ func (c *Config) setDefaults() error {
 		c.Credentials = insecure.NewCredentials()
 	}
 	if c.Roles.Roleless == nil {
-		c.Roles = roles.Default
+		c.Roles = auth.DefaultPolicy
 	}
 	switch {
 	case c.Listener == nil:

@@ -79,6 +79,17 @@ func DefaultSettings() Settings {
 	}
 }
 
+// DefaultSettingsFor returns the defaults for a method and a batch size. Full fine-tuning uses
+// FineTuningLR, and the micro-batch never exceeds the batch.
+func DefaultSettingsFor(method string, batchSize int) Settings {
+	s := DefaultSettings()
+	s.Method, s.BatchSize, s.MicroBatch = method, batchSize, min(s.MicroBatch, batchSize)
+	if method == FineTuning {
+		s.LR = FineTuningLR
+	}
+	return s
+}
+
 // SettingError reports an invalid setting.
 type SettingError struct {
 	Flag  string // Flag is the name of the setting in kebab case.

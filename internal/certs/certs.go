@@ -17,11 +17,10 @@ import (
 	"fmt"
 	"math/big"
 	"net"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/dptune/dpt/coordinator/roles"
 )
 
 // PEM block types.
@@ -66,10 +65,13 @@ func NewCA(name string, v Validity) (*KeyPair, error) {
 	}, nil, v)
 }
 
+// RoleScheme is the scheme of the subject alternative name URIs that carry roles, as in dpt:worker.
+const RoleScheme = "dpt"
+
 // Issue makes a leaf that ca signs, for a machine with the given hosts: DNS names or IP addresses
 // that CheckHost accepts. The first one names the certificate. may are its roles; with none it may
 // do what the programs allow to certificates without a role. The leaf is not valid longer than ca.
-func Issue(ca *KeyPair, hosts []string, may []roles.Role, v Validity) (*KeyPair, error) {
+func Issue(ca *KeyPair, hosts []string, roles []string, v Validity) (*KeyPair, error) {
 	if len(hosts) == 0 {
 		return nil, fmt.Errorf("issue a certificate: no host, want one or more")
 	}
@@ -79,8 +81,8 @@ func Issue(ca *KeyPair, hosts []string, may []roles.Role, v Validity) (*KeyPair,
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
-	for _, r := range may {
-		leaf.URIs = append(leaf.URIs, r.URI())
+	for _, r := range roles {
+		leaf.URIs = append(leaf.URIs, &url.URL{Scheme: RoleScheme, Opaque: r})
 	}
 	for _, h := range slices.Concat(hosts, loopback) {
 		if err := CheckHost(h); err != nil {

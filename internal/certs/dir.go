@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-
-	"github.com/dptune/dpt/coordinator/roles"
 )
 
 // Names of the authority's files in a directory.
@@ -29,7 +27,7 @@ const (
 type Request struct {
 	Dir     string
 	Leaves  [][]string // the hosts of each machine; the first one names its files
-	Roles   []roles.Role
+	Roles   []string
 	CAFor   time.Duration
 	LeafFor time.Duration
 	Force   bool // overwrite leaves; the authority is always kept
@@ -115,7 +113,7 @@ func Make(r Request) ([]File, error) {
 		cert, key := LeafFiles(hosts[0])
 		what := "certificate for " + strings.Join(hosts, ", ")
 		if len(r.Roles) > 0 {
-			what += " as " + roles.Join(r.Roles)
+			what += " as " + strings.Join(r.Roles, ", ")
 		}
 		add(cert, key, leaf, what)
 		if r.Secrets {

@@ -10,7 +10,9 @@ import (
 )
 
 // Count returns n followed by the singular or plural form of noun, such as "2 batches".
-func Count(n int, noun string) string { return english.Plural(n, noun, "") }
+func Count[N ~int | ~int32 | ~int64](n N, noun string) string {
+	return english.Plural(int(n), noun, "")
+}
 
 // Bytes returns a size in decimal units, such as "242.0 MB". Sizes below 1 MB are exact.
 func Bytes(n int64) string {

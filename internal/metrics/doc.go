@@ -1,5 +1,5 @@
 // Package metrics turns what coordinators and workers tell their observers into metrics for
-// Prometheus. It and package httpport are the only ones that know of Prometheus.
+// Prometheus. It and package httpserver are the only ones that know of Prometheus.
 //
 // docs/metrics.md lists all metrics. Durations are in seconds. A gauge of a job has the very number
 // that metrics.jsonl or eval.jsonl has, and is absent while there is none.

@@ -56,7 +56,7 @@ func TestConventions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"dpt_build_info"} // package httpport's
+	want := []string{"dpt_build_info"} // package httpserver's
 	for _, f := range families {
 		want = append(want, f.GetName())
 	}

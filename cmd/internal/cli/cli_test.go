@@ -163,8 +163,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--prompt p --data " + file + "/no", "--data " + file + "/no: not a directory, want a file"},
 	} {
 		var out, errs bytes.Buffer
-		run := func(_ context.Context, args []string, _ IO) error { return newSettings().command().Parse(args) }
-		code := Run(t.Context(), "prog", run, strings.Fields(test.args), IO{Out: &out, Err: &errs})
+		code := Run(t.Context(), newSettings().command(), strings.Fields(test.args), IO{Out: &out, Err: &errs})
 		want := "prog sub: " + test.want + " (see prog sub --help)\n"
 		if code != ExitUsage || errs.String() != want || out.Len() > 0 {
 			t.Errorf("%s: exit %d, stderr %q, stdout %q; want exit 2, stderr %q",
@@ -284,14 +283,21 @@ unknown = 2
 func TestRunExitCodes(t *testing.T) {
 	interrupted, cancel := context.WithCancelCause(t.Context())
 	cancel(&Interrupted{Signal: syscall.SIGINT})
-	fail := func(err error) RunFunc { return func(context.Context, []string, IO) error { return err } }
-	parse := func(args ...string) RunFunc {
-		return func(context.Context, []string, IO) error { return newSettings().command().Parse(args) }
+	fail := func(err error) *Command {
+		c := NewCommand("prog", "", "")
+		c.Run = func(context.Context, IO) error { return err }
+		return c
+	}
+	args := map[*Command][]string{}
+	parse := func(a ...string) *Command {
+		c := newSettings().command()
+		args[c] = a
+		return c
 	}
 	for _, test := range []struct {
 		name     string
 		ctx      context.Context
-		run      RunFunc
+		run      *Command
 		code     int
 		out, err string
 	}{
@@ -309,10 +315,9 @@ func TestRunExitCodes(t *testing.T) {
 		{"short help", t.Context(), parse("-h"), 0, "Usage: prog sub", ""},
 		{"help beats a later mistake", t.Context(), parse("--help", "--bogus"), 0, "Usage: prog sub", ""},
 		{"version", t.Context(), parse("--version"), 0, "prog ", ""},
-		{"other text", t.Context(), fail(&infoRequest{text: func(int) string { return "text" }}), 0, "text", ""},
 	} {
 		var out, errs bytes.Buffer
-		code := Run(test.ctx, "prog", test.run, nil, IO{Out: &out, Err: &errs})
+		code := Run(test.ctx, test.run, args[test.run], IO{Out: &out, Err: &errs})
 		if code != test.code || !strings.HasPrefix(out.String(), test.out) || (test.out == "" && out.Len() > 0) ||
 			errs.String() != test.err {
 			t.Errorf("%s: exit %d, stdout %q, stderr %q; want %d, %q, %q",
@@ -416,5 +421,33 @@ func TestWidth(t *testing.T) {
 		if got := Width(&bytes.Buffer{}); got != want {
 			t.Errorf("COLUMNS=%q: width %d, want %d", columns, got, want)
 		}
+	}
+}
+
+func TestCommandLineSurvivesTheShell(t *testing.T) {
+	args := []string{"--prompt", "a b", "it's", "", "$HOME", "#*", "~"}
+	c := newSettings().command()
+	c.MaxArgs = len(args)
+	c.Run = func(context.Context, IO) error { return nil }
+	Run(t.Context(), c, args, IO{})
+	out, err := exec.Command("sh", "-c", "printf '%s|' "+c.CommandLine()).Output()
+	if want := "prog|sub|" + strings.Join(args, "|") + "|"; err != nil || string(out) != want {
+		t.Errorf("got %q, %v; want %q", out, err, want)
+	}
+}
+
+func TestAliasInEnvironment(t *testing.T) {
+	t.Setenv("DPT_DATA_DIR", "old")
+	var dir string
+	c := NewCommand("prog", "", "")
+	c.Group("Flags").String(&dir, "state-dir", "").Alias("data-dir")
+	if err := c.Parse(nil); err != nil || dir != "old" {
+		t.Errorf("got %q, %v; want the value of DPT_DATA_DIR", dir, err)
+	}
+}
+
+func TestConfigMustBeARegularFile(t *testing.T) {
+	if err := NewCommand("prog", "", "").Parse([]string{"--config", os.DevNull}); err == nil {
+		t.Error("a device was accepted as the config file")
 	}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"io"
 	"log/slog"
 	"os"
@@ -87,4 +88,21 @@ func typedAttr(_ []string, a slog.Attr) slog.Attr {
 		a.Value = slog.Float64Value(a.Value.Duration().Round(time.Microsecond).Seconds())
 	}
 	return a
+}
+
+// WarningsOnly returns a logger that drops records below the warning level.
+func WarningsOnly(l *slog.Logger) *slog.Logger { return slog.New(warningsOnly{l.Handler()}) }
+
+type warningsOnly struct{ slog.Handler }
+
+func (w warningsOnly) Enabled(ctx context.Context, l slog.Level) bool {
+	return l >= slog.LevelWarn && w.Handler.Enabled(ctx, l)
+}
+
+func (w warningsOnly) WithAttrs(as []slog.Attr) slog.Handler {
+	return warningsOnly{w.Handler.WithAttrs(as)}
+}
+
+func (w warningsOnly) WithGroup(name string) slog.Handler {
+	return warningsOnly{w.Handler.WithGroup(name)}
 }

@@ -34,19 +34,20 @@ func (c *Command) readSources() error {
 		}
 		return nil
 	}
-	var err error
-	c.set.VisitAll(func(f *pflag.Flag) {
-		// An empty variable is as good as none: who writes manifests cannot always leave one out.
-		value := os.Getenv(variableOf(f.Name))
-		if err != nil || f.Changed || value == "" || f.Name == "help" || f.Name == "version" {
-			return
+	var names []string
+	c.set.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+	for _, name := range append(names, slices.Sorted(maps.Keys(c.aliases))...) {
+		// An empty variable counts as unset, because a manifest cannot always omit one.
+		value := os.Getenv(variableOf(name))
+		if c.Changed(name) || value == "" || name == "help" || name == "version" {
+			continue
 		}
-		if failed := c.set.Set(f.Name, value); failed != nil {
-			err = c.Usagef("%s: %s", variableOf(f.Name), c.explain(failed))
+		if err := c.set.Set(name, value); err != nil {
+			return c.Usagef("%s: %s", variableOf(name), c.explain(err))
 		}
-	})
-	if err != nil || c.config == "" {
-		return err
+	}
+	if c.config == "" {
+		return nil
 	}
 	return c.readFile(c.config)
 }

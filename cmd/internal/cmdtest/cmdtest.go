@@ -4,6 +4,7 @@ package cmdtest
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 	"math"
 	"os"
@@ -124,4 +125,15 @@ func JSONLines[T any](t *testing.T, out string) []T {
 // Near reports whether two numbers agree to a relative tolerance.
 func Near(a, b, tolerance float64) bool {
 	return math.Abs(a-b) <= tolerance*max(math.Abs(a), math.Abs(b))
+}
+
+// Await reruns a command until it succeeds with output that contains want, and returns the output.
+func Await(t *testing.T, want string, args ...string) (stdout string) {
+	t.Helper()
+	testutil.Eventually(t, fmt.Sprintf("%q from dpt %v", want, args), func() bool {
+		var code int
+		code, stdout, _ = RunExact(t, nil, args...)
+		return code == cli.ExitDone && strings.Contains(stdout, want)
+	})
+	return stdout
 }

@@ -2,11 +2,12 @@
 package flags
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/tlsconf"
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/outputs"
 )
@@ -15,7 +16,7 @@ import (
 type Coordinator struct {
 	Addrs    []string
 	Dir      string // Dir is a local output directory that is used instead of Addrs.
-	Security tlsconf.Flags
+	Security TLS
 }
 
 // BindAddrs adds only --coord.
@@ -51,9 +52,9 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 			return fmt.Errorf("--out %s: no coordinator is running; list its jobs with dpt status --out %[1]s", f.Dir)
 		}
 	}
-	addrs := make([]tlsconf.Address, len(f.Addrs))
+	addrs := make([]Address, len(f.Addrs))
 	for i, addr := range f.Addrs {
-		addrs[i] = tlsconf.Address{Flag: "coord", Addr: addr}
+		addrs[i] = Address{Flag: "coord", Addr: addr}
 	}
 	return f.Security.Check(cmd, addrs...)
 }
@@ -61,12 +62,12 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 // Client returns a client for cfg with the addresses and credentials of the flags, which must
 // already be checked.
 func (f *Coordinator) Client(cfg client.Config) (*client.Client, error) {
-	secure, err := f.Security.Open(slog.New(slog.DiscardHandler))
+	secure, err := f.Security.Open(cli.WarningsOnly(cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))))
 	if err != nil {
 		return nil, err
 	}
 	cfg.Addrs = f.Addrs
-	cfg.Credentials = secure.Toward(tlsconf.Coordinator).ClientCredentials("the coordinator", false)
+	cfg.Credentials = secure.Toward(auth.Replica).ClientCredentials("the coordinator", false)
 	return client.New(cfg)
 }
 

@@ -17,10 +17,8 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
-	"github.com/dptune/dpt/cmd/internal/httpport"
 	"github.com/dptune/dpt/cmd/internal/models"
-	"github.com/dptune/dpt/cmd/internal/tlsconf"
-	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 	"github.com/dptune/dpt/model/serving/httpapi"
@@ -43,7 +41,7 @@ type serveFlags struct {
 	maxSource int
 	maxTarget int
 
-	http httpport.Flags
+	http flags.HTTP
 	log  cli.Log
 }
 
@@ -120,9 +118,9 @@ func (f *serveFlags) check(cmd *cli.Command) error {
 	if err := f.backboneFlags.check(cmd); err != nil {
 		return err
 	}
-	addresses := []tlsconf.Address{{Flag: "listen", Addr: f.listen}}
+	addresses := []flags.Address{{Flag: "listen", Addr: f.listen}}
 	for _, a := range f.follow {
-		addresses = append(addresses, tlsconf.Address{Flag: "follow", Addr: a})
+		addresses = append(addresses, flags.Address{Flag: "follow", Addr: a})
 	}
 	if err := f.Security.Check(cmd, addresses...); err != nil {
 		return err
@@ -228,7 +226,7 @@ func Serve() *cli.Command {
 			Metrics: metrics,
 			Logger:  logger,
 
-			AuthorizeCertificate: func(c *x509.Certificate) error { return secure.Policy().Check(c, roles.User) },
+			AuthorizeCertificate: func(c *x509.Certificate) error { return secure.Policy().Check(c, auth.User) },
 		})
 		state.Store(nil)
 		logger.Info("serving prompts", "address", server.URL(), "prompts", library.Len(), "engine", b.EngineName())

@@ -17,7 +17,7 @@ func Cancel() *cli.Command {
 	cmd.Short = "Cancel a queued or running job"
 	cmd.Examples = []cli.Example{{Command: "dpt cancel --coord trainer:7070 --insecure rte-1"}}
 	return updateCommand(cmd, func(ctx context.Context, c *client.Client, name string) (string, error) {
-		j, err := coordpb.NewJobsClient(c).Cancel(ctx, &coordpb.CancelJob{Job: name})
+		j, err := c.Cancel(ctx, name)
 		return j.GetName() + " is " + j.GetStatus(), err
 	})
 }
@@ -58,5 +58,3 @@ func updateCommand(
 	}
 	return cmd
 }
-
-func missingJob(cmd *cli.Command) error { return cmd.Usagef("no job given; pass a job name or ID") }

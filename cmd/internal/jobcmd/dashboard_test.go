@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/internal/testcoord"
 )
 
 // openDashboard runs dpt dashboard until the test ends, and returns the address that it prints.
@@ -19,15 +20,15 @@ func openDashboard(t *testing.T, args ...string) string {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	out, in := io.Pipe()
-	ended := make(chan error, 1)
+	ended := make(chan int, 1)
 	go func() {
 		ended <- cli.Run(ctx, Dashboard(), args, cli.IO{Out: in, Err: io.Discard})
 		in.Close()
 	}()
 	t.Cleanup(func() {
 		stop()
-		if err := <-ended; err != nil {
-			t.Error(err)
+		if code := <-ended; code != cli.ExitDone {
+			t.Errorf("exit code %d", code)
 		}
 	})
 	line, err := bufio.NewReader(out).ReadString('\n')
@@ -54,7 +55,7 @@ func getPage(t *testing.T, c *http.Client, url string) (int, string) {
 // TestDashboard: the page is for who has the printed address, and finds the replica that answers.
 // A browser can have several open.
 func TestDashboard(t *testing.T) {
-	addr, _ := startReplica(t, "a", false)
+	addr, _ := testcoord.Start(t, "a", false)
 	printed := openDashboard(t, "--coord", "127.0.0.1:1,"+addr)
 	address, _, _ := strings.Cut(printed, "?")
 	jar, err := cookiejar.New(nil)

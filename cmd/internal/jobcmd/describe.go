@@ -12,15 +12,18 @@ import (
 	"text/tabwriter"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/jobview"
 )
 
 // Describe returns the "dpt describe" command.
 func Describe() *cli.Command {
-	var f coordFlags
+	var f flags.Coordinator
 	cmd := cli.NewCommand("dpt describe", "[--coord ADDRESS | --out DIR] [JOB]",
 		"Says all about a job, by its name or id: where it is, its evaluations and settings, and the workers of one "+
 			"that runs. With --out it is the one that runs there or ran last, unless another is named.")
@@ -30,51 +33,29 @@ func Describe() *cli.Command {
 		{Command: "dpt describe --coord trainer:7070 --insecure rte-1"},
 		{Text: "The third run of a sweep:", Command: "dpt describe --out runs/table1 3"},
 	}
-	f.bindWithOut(cmd.Group("Coordinator"))
-	f.security.Bind(cmd.Group("Security"))
+	f.BindWithDir(cmd)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if f.dir != "" {
-			if err := f.checkOut(cmd); err != nil {
-				return err
-			}
-			s, err := f.lookAtDir(ctx, cmd, cmd.Args())
-			if err != nil {
-				return err
-			}
-			if len(s.jobs) == 0 {
-				return fmt.Errorf("--out %s: no job has begun there yet", f.dir)
-			}
-			return writeJob(std.Out, s.latest(), s)
+		if f.Dir == "" && len(cmd.Args()) == 0 {
+			return missingJob(cmd)
 		}
-		if len(cmd.Args()) == 0 {
-			return cmd.Usagef("no job given, want the name or id of one")
-		}
-		if err := f.check(cmd); err != nil {
-			return err
-		}
-		list, err := listJobs(ctx, &f, true, cmd.Args()...)
+		read, err := newStatusSource(cmd, &f, client.Config{}, true)
 		if err != nil {
 			return err
 		}
-		s := standingOf(list)
-		return writeJob(std.Out, s.latest(), s)
+		s, err := read(ctx)
+		if err != nil {
+			return err
+		}
+		if len(s.Jobs) == 0 {
+			return fmt.Errorf("--out %s: no job has started yet", f.Dir)
+		}
+		return writeJob(std.Out, s.Latest(), s)
 	}
 	return cmd
 }
 
-// latest is the last job that has begun, or the last one if none has.
-func (s *standing) latest() *coordpb.Job {
-	latest := s.jobs[len(s.jobs)-1]
-	for _, j := range s.jobs {
-		if j.Status != string(fsm.Waiting) {
-			latest = j
-		}
-	}
-	return latest
-}
-
 // writeJob prints a job in paragraphs.
-func writeJob(w io.Writer, j *coordpb.Job, s *standing) error {
+func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	w = cli.Printable(w)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	row := func(name, format string, args ...any) { fmt.Fprintf(t, name+"\t"+format+"\n", args...) }
@@ -96,17 +77,17 @@ func writeJob(w io.Writer, j *coordpb.Job, s *standing) error {
 	}
 	if last := j.Last; last != nil {
 		row("Loss", "%.4f", last.Loss)
-		row("Speed", "%.0f tokens/s with %s", last.TokensPerSecond, progress.Count(last.Workers, "worker"))
+		row("Speed", "%.0f tokens/s with %s", last.TokensPerSecond, format.Count(last.Workers, "worker"))
 	}
 	if j.Best != nil {
-		row("Best", "%s at step %d", progress.Score(j.Best), j.Best.Step)
+		row("Best", "%s at step %d", jobview.Score(j.Best), j.Best.Step)
 	}
 	if runs {
-		row("Cluster", "%s", describeCluster(s.cluster))
+		row("Cluster", "%s", jobview.Cluster(s.Cluster))
 	}
 
 	// What it consists of.
-	if workers := s.cluster.GetWorkers(); runs && len(workers) > 0 {
+	if workers := s.Cluster.GetWorkers(); runs && len(workers) > 0 {
 		fmt.Fprintln(t)
 		if err := errors.Join(t.Flush(), writeWorkers(w, workers)); err != nil {
 			return err
@@ -115,7 +96,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *standing) error {
 	if len(j.Evaluations) > 0 {
 		fmt.Fprintf(t, "\nEVALUATION\tSPLIT\tLOSS\tMETRICS\n")
 		for _, e := range j.Evaluations {
-			fmt.Fprintf(t, "step %d\t%s\t%.4f\t%s\n", e.Step, e.Split, e.Loss, progress.Score(e))
+			fmt.Fprintf(t, "step %d\t%s\t%.4f\t%s\n", e.Step, e.Split, e.Loss, jobview.Score(e))
 		}
 	}
 	if len(j.Spec) > 0 {
@@ -127,6 +108,28 @@ func writeJob(w io.Writer, j *coordpb.Job, s *standing) error {
 		for _, name := range slices.Sorted(maps.Keys(settings)) {
 			fmt.Fprintf(t, "%s\t%s\n", name, settings[name])
 		}
+	}
+	return t.Flush()
+}
+
+// writeWorkers prints a table of workers: how fast they are, and how much later than the first one
+// they have computed their part of a step.
+func writeWorkers(w io.Writer, workers []*coordpb.Worker) error {
+	t := tabwriter.NewWriter(cli.Printable(w), 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "WORKER\tHOST\tSTATE\tROWS/S\tLAG\tMEMORY\tSTEPS\tENGINE")
+	for _, o := range workers {
+		var speed, lag, memory string
+		if o.Speed > 0 {
+			speed, lag = fmt.Sprintf("%.1f", o.Speed), format.Duration(o.LagSeconds)
+		}
+		if o.Memory > 0 {
+			memory = format.Bytes(o.Memory)
+		}
+		state := o.State
+		if o.Reason != "" {
+			state += ": " + strings.Join(strings.Fields(o.Reason), " ")
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", o.Id, o.Host, state, speed, lag, memory, o.Steps, o.Engine)
 	}
 	return t.Flush()
 }

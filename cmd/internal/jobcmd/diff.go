@@ -10,8 +10,8 @@ import (
 	"text/tabwriter"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/format"
 )
 
 // comparedRun is a run's output directory.
@@ -31,9 +31,9 @@ func Diff() *cli.Command {
 	cmd.Examples = []cli.Example{{Command: "dpt diff runs/lr-0.1 runs/lr-0.3"}}
 	cmd.Run = func(_ context.Context, std cli.IO) error {
 		if len(cmd.Args()) != 2 {
-			return cmd.Usagef("found %s, want the output directories of two", progress.Count(len(cmd.Args()), "run"))
+			return cmd.Usagef("found %s, want the output directories of two", format.Count(len(cmd.Args()), "run"))
 		}
-		a, err := readRun(cmd.Args()[0])
+		a, err := readRun(cmd.Arg(0))
 		if err != nil {
 			return err
 		}

@@ -7,18 +7,19 @@ import (
 	"io"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/jobview"
 )
 
 // Logs returns the "dpt logs" command.
 func Logs() *cli.Command {
-	var f coordFlags
+	var f flags.Coordinator
 	var follow bool
 	tail := 20
 	cmd := cli.NewCommand("dpt logs", "[--coord ADDRESS | --out DIR] [JOB]",
@@ -28,70 +29,62 @@ func Logs() *cli.Command {
 	cmd.Short = "Print a job's steps, evaluations and events"
 	cmd.MaxArgs = 1
 	cmd.Examples = []cli.Example{{Command: "dpt logs --coord trainer:7070 --insecure -f rte-1"}}
-	g := cmd.Group("Coordinator")
-	f.bindWithOut(g)
+	g := f.BindWithDir(cmd)
 	g.ShortBool(&follow, "follow", "f", "go on until the job is over, through changes of the leader")
 	g.Int(&tail, "tail", "begin with the last `N` steps; 0 is all of them, at most 10,000 evenly spread",
 		cli.AtLeast(0))
-	f.security.Bind(cmd.Group("Security"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if f.dir != "" {
-			if coord, err := outputs.Announced(f.dir); err != nil {
-				return err
-			} else if coord == nil {
-				return f.printStopped(ctx, cmd, tail, newLogPrinter(std.Out))
-			}
-		}
-		if err := f.check(cmd); err != nil {
-			return err
-		}
-		name, err := f.wantedJob(ctx, cmd)
-		if err != nil {
-			return err
-		}
-		list, err := listJobs(ctx, &f, false, name)
-		if err != nil {
-			return err
-		}
-		j := list.Jobs[0]
 		p := newLogPrinter(std.Out)
-		w := &progress.Watcher{Request: coordpb.WatchJob{Job: j.Id, Points: 10_000}, OnProgress: p.print}
-		if tail > 0 {
-			w.Request.AfterStep = max(0, j.Step-int64(tail))
+		if offline, err := isOffline(&f); err != nil {
+			return err
+		} else if offline {
+			return printStopped(ctx, cmd, &f, tail, p)
 		}
-		a, err := f.asker()
+		c, err := f.Connect(cmd)
 		if err != nil {
 			return err
+		}
+		name, err := selectJob(ctx, cmd, &f, c)
+		if err != nil {
+			return err
+		}
+		list, err := c.List(ctx, false, name)
+		if err != nil {
+			return err
+		}
+		req := &coordpb.WatchJob{Job: list.Jobs[0].Id, Points: 10_000}
+		if tail > 0 {
+			req.AfterStep = max(0, list.Jobs[0].Step-int64(tail))
 		}
 		if follow {
-			_, err = watchJob(ctx, a, w, cli.DefaultLog().Logger(std.Err))
+			if c, err = f.Client(retryForever(cli.DefaultLog().Logger(std.Err))); err == nil {
+				_, err = c.Watch(ctx, req, p.print)
+			}
 			return errors.Join(err, p.err)
 		}
-		_, err = askCoordinator(ctx, &f, func(ctx context.Context, c grpc.ClientConnInterface) (none struct{}, err error) {
-			u, err := progress.Look(ctx, coordpb.NewJobsClient(c), &w.Request)
-			if err == nil {
-				p.print(u)
-			}
-			return none, err
-		})
-		return errors.Join(err, p.err)
+		u, err := client.CurrentState(ctx, coordpb.NewJobsClient(c), req)
+		if err != nil {
+			return err
+		}
+		p.print(u)
+		return p.err
 	}
 	return cmd
 }
 
 // printStopped prints what the files in --out say of a job, where nothing runs now.
-func (f *coordFlags) printStopped(ctx context.Context, cmd *cli.Command, tail int, p *logPrinter) error {
-	s, err := f.lookAtDir(ctx, cmd, cmd.Args())
+func printStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, tail int, p *logPrinter) error {
+	s, err := readDir(ctx, cmd, f)
 	if err != nil {
 		return err
 	}
-	name := s.latest().Name
-	dir := runDir(f.dir, name)
+	name := s.Latest().Name
+	dir := dirReader(cmd, f).JobDir(name)
 	if dir == "" {
 		return fmt.Errorf("--out %s: nothing runs there now, and job %s has left no files; dpt status --out %s says "+
-			"what is there", f.dir, name, f.dir)
+			"what is there", f.Dir, name, f.Dir)
 	}
-	j, err := readStopped(dir, name)
+	j, err := rundir.ReadJob(dir, name)
 	if err != nil {
 		return err
 	}
@@ -133,18 +126,18 @@ func (p *logPrinter) print(u *coordpb.JobUpdate) {
 	evaluations, events := u.Evaluations, u.Events
 	until := func(step int64) {
 		for ; len(events) > 0 && events[0].Step < step; events = events[1:] {
-			p.line("%s %s", time.Unix(0, events[0].Time).Format(time.TimeOnly), progress.Event(events[0]))
+			p.line("%s %s", time.Unix(0, events[0].Time).Format(time.TimeOnly), jobview.Event(events[0]))
 		}
 		for ; len(evaluations) > 0 && evaluations[0].Step < step; evaluations = evaluations[1:] {
 			e := evaluations[0]
-			p.line("evaluation after step %d: %s, loss %.4f (%s of %s, %s)", e.Step, progress.Score(e), e.Loss,
-				progress.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds))
+			p.line("evaluation after step %d: %s, loss %.4f (%s of %s, %s)", e.Step, jobview.Score(e), e.Loss,
+				format.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds))
 		}
 	}
 	for _, s := range u.Steps {
 		until(s.Step)
 		p.line("step %d, epoch %d: loss %.4f, learning rate %.4g, gradient norm %.4g, %.0f tokens/s, %s",
-			s.Step, s.Epoch, s.Loss, s.LearningRate, s.GradNorm, s.TokensPerSecond, progress.Count(s.Workers, "worker"))
+			s.Step, s.Epoch, s.Loss, s.LearningRate, s.GradNorm, s.TokensPerSecond, format.Count(s.Workers, "worker"))
 	}
 	until(1 << 62)
 	if waiting := u.Cluster.GetWaiting(); u.Cluster != nil && waiting != p.waiting {

@@ -11,13 +11,13 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/progress"
-	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/jobview"
 )
 
 // watchPause is the time between two looks at the jobs with --watch.
@@ -25,7 +25,7 @@ const watchPause = time.Second
 
 // Status returns the "dpt status" command.
 func Status() *cli.Command {
-	var f coordFlags
+	var f flags.Coordinator
 	var asJSON, watch bool
 	cmd := cli.NewCommand("dpt status", "[--coord ADDRESS | --out DIR] [JOB ...]",
 		"Lists a coordinator's jobs: those that are over, the one that runs, and those that wait; with names or ids, "+
@@ -39,39 +39,17 @@ func Status() *cli.Command {
 		{Text: "How far is a run on this machine?", Command: "dpt status --out runs/cb"},
 		{Text: "What did the third run of a sweep score?", Command: "dpt status --out runs/table1 3"},
 	}
-	g := cmd.Group("Coordinator")
-	f.bindWithOut(g)
+	g := f.BindWithDir(cmd)
 	g.Bool(&asJSON, "json", "a line of JSON for each job, with its evaluations")
 	g.Bool(&watch, "watch", "show it again every second, until Ctrl-C")
-	f.security.Bind(cmd.Group("Security"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		look := func(ctx context.Context) (*standing, error) {
-			list, err := listJobs(ctx, &f, asJSON, cmd.Args()...)
-			if err != nil {
-				return nil, err
-			}
-			return standingOf(list), nil
+		var cfg client.Config
+		if watch {
+			cfg = retryForever(cli.DefaultLog().Logger(std.Err))
 		}
-		if f.dir != "" {
-			if err := f.checkOut(cmd); err != nil {
-				return err
-			}
-			look = func(ctx context.Context) (*standing, error) { return f.lookAtDir(ctx, cmd, cmd.Args()) }
-		} else if err := f.check(cmd); err != nil {
+		look, err := newStatusSource(cmd, &f, cfg, asJSON)
+		if err != nil {
 			return err
-		} else if watch {
-			a, err := f.asker()
-			if err != nil {
-				return err
-			}
-			patient, question := a.patient(cli.DefaultLog().Logger(std.Err)), questionOfJobs(asJSON, cmd.Args())
-			look = func(ctx context.Context) (*standing, error) {
-				list, err := askUntilAvailable(ctx, patient, question)
-				if err != nil {
-					return nil, err
-				}
-				return standingOf(list), nil
-			}
 		}
 		write := writeJobs
 		if asJSON {
@@ -89,23 +67,9 @@ func Status() *cli.Command {
 	return cmd
 }
 
-// standing is what dpt status shows: how jobs stand.
-type standing struct {
-	jobs    []*coordpb.Job
-	runs    []int            // the number of each job in its sweep, from 1; nil without a sweep
-	cluster *coordpb.Cluster // of the job that runs; nil if there is none
-	remark  string           // the line below the table; "" for none
-}
-
-func standingOf(list *coordpb.JobList) *standing {
-	return &standing{jobs: list.Jobs, cluster: list.Cluster, remark: describeCluster(list.Cluster)}
-}
-
 // watchJobs writes the jobs again and again, on a terminal in the same place, until ctx ends.
-func watchJobs(
-	ctx context.Context, look func(context.Context) (*standing, error), write func(io.Writer, *standing) error,
-	std cli.IO,
-) error {
+func watchJobs(ctx context.Context, look statusSource, write func(io.Writer, *rundir.Status) error, std cli.IO) error {
+	const cursorHome, clearLine, clearRest = "\x1b[H", "\x1b[K", "\x1b[J"
 	onTerminal := cli.IsTerminal(std.Out)
 	for {
 		s, err := look(ctx)
@@ -133,43 +97,19 @@ func watchJobs(
 	}
 }
 
-// listJobs asks for jobs by their names or ids, or for all. It is an error if one is not there.
-func listJobs(ctx context.Context, f *coordFlags, evaluations bool, names ...string) (*coordpb.JobList, error) {
-	return askCoordinator(ctx, f, questionOfJobs(evaluations, names))
-}
-
-func questionOfJobs(evaluations bool, names []string) question[*coordpb.JobList] {
-	return func(ctx context.Context, c grpc.ClientConnInterface) (*coordpb.JobList, error) {
-		list, err := coordpb.NewJobsClient(c).List(ctx, &coordpb.ListJobs{Evaluations: evaluations, Names: names})
-		if err != nil {
-			return nil, err
-		}
-		found := map[string]bool{}
-		for _, j := range list.Jobs {
-			found[j.Id], found[j.Name] = true, true
-		}
-		for _, name := range names {
-			if !found[name] {
-				return nil, cli.Final(fmt.Errorf("no job has the name or id %q; dpt status lists all", name))
-			}
-		}
-		return list, nil
-	}
-}
-
 // writeJobs prints the jobs as a table, and below it what the one that runs waits for.
-func writeJobs(w io.Writer, s *standing) error {
+func writeJobs(w io.Writer, s *rundir.Status) error {
 	w = cli.Printable(w)
-	if len(s.jobs) == 0 {
-		_, err := fmt.Fprintf(w, "no job yet; %s\n", s.remark)
+	if len(s.Jobs) == 0 {
+		_, err := fmt.Fprintf(w, "no job yet; %s\n", s.Summary)
 		return err
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	if s.runs != nil {
+	if s.RunNumbers != nil {
 		fmt.Fprint(t, "RUN\t")
 	}
 	fmt.Fprintln(t, "JOB\tSTATUS\tSTEP\tTIME\tLEFT\tLOSS\tSPEED\tBEST")
-	for i, j := range s.jobs {
+	for i, j := range s.Jobs {
 		var steps, took, left, loss, speed string
 		if j.TotalSteps > 0 {
 			steps = fmt.Sprintf("%d/%d", j.Step, j.TotalSteps)
@@ -184,37 +124,22 @@ func writeJobs(w io.Writer, s *standing) error {
 		}
 		var remarks []string
 		if j.Best != nil {
-			remarks = append(remarks, fmt.Sprintf("%s at step %d", progress.Score(j.Best), j.Best.Step))
+			remarks = append(remarks, fmt.Sprintf("%s at step %d", jobview.Score(j.Best), j.Best.Step))
 		}
 		if j.Reason != "" {
 			remarks = append(remarks, strings.Join(strings.Fields(j.Reason), " "))
 		}
-		if s.runs != nil {
-			fmt.Fprintf(t, "%d\t", s.runs[i])
+		if s.RunNumbers != nil {
+			fmt.Fprintf(t, "%d\t", s.RunNumbers[i])
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.Name, j.Status, steps, took, left, loss, speed,
 			strings.Join(remarks, "; "))
 	}
-	if err := t.Flush(); err != nil || s.remark == "" {
+	if err := t.Flush(); err != nil || s.Summary == "" {
 		return err
 	}
-	_, err := fmt.Fprintln(w, s.remark)
+	_, err := fmt.Fprintln(w, s.Summary)
 	return err
-}
-
-// describeCluster says in a line how many workers there are, and what is awaited.
-func describeCluster(c *coordpb.Cluster) string {
-	text := progress.Count(c.GetReady(), "worker") + " ready"
-	if n := len(c.GetWorkers()); n > 0 && c.GetReady() == 0 { // between two jobs, or while a model loads
-		text = progress.Count(n, "worker") + " connected"
-	}
-	if e := c.GetEvaluation(); e != nil {
-		text += fmt.Sprintf("; evaluating step %d: %d of %d examples", e.Step, e.Done, e.Examples)
-	}
-	if waiting := c.GetWaiting(); waiting != "" {
-		text += "; " + waiting
-	}
-	return text
 }
 
 // jobLine is a job as dpt status --json prints it.
@@ -246,9 +171,9 @@ type jobEvaluation struct {
 	Metrics json.RawMessage `json:"metrics"`
 }
 
-func writeJobLines(w io.Writer, s *standing) error {
+func writeJobLines(w io.Writer, s *rundir.Status) error {
 	enc := json.NewEncoder(w)
-	for i, j := range s.jobs {
+	for i, j := range s.Jobs {
 		line := jobLine{
 			Job:          j.Name,
 			ID:           j.Id,
@@ -264,11 +189,11 @@ func writeJobLines(w io.Writer, s *standing) error {
 			SecondsLeft:  j.SecondsLeft,
 			Workers:      j.Last.GetWorkers(),
 		}
-		if s.runs != nil {
-			line.Run = s.runs[i]
+		if s.RunNumbers != nil {
+			line.Run = s.RunNumbers[i]
 		}
 		if j.Status == string(fsm.Running) {
-			line.Waiting = s.cluster.GetWaiting()
+			line.Waiting = s.Cluster.GetWaiting()
 		}
 		for _, e := range j.Evaluations {
 			line.Evaluations = append(line.Evaluations, jobEvaluation{

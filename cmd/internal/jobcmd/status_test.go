@@ -7,13 +7,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testcoord"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -112,10 +112,8 @@ func TestStatusOfFiles(t *testing.T) {
 
 // TestStatusOfLocalRun: while a coordinator runs, dpt status --out asks it.
 func TestStatusOfLocalRun(t *testing.T) {
-	work, _ := startReplica(t, "a", false)
-	for !strings.Contains(coordAsk(t, "status", "--coord", work), "waiting for 1 worker") {
-		time.Sleep(20 * time.Millisecond) // it reads the job's model
-	}
+	work, _ := testcoord.Start(t, "a", false)
+	cmdtest.Await(t, "waiting for 1 worker", "status", "--coord", work)
 	dir := filepath.Join(t.TempDir(), "cb")
 	withdraw, err := outputs.Announce(dir, []string{work})
 	if err != nil {
@@ -123,14 +121,14 @@ func TestStatusOfLocalRun(t *testing.T) {
 	}
 	defer withdraw()
 	for _, command := range []string{"status", "describe"} {
-		out := coordAsk(t, command, "--out", dir)
+		out := cmdtest.Await(t, "", command, "--out", dir)
 		for _, want := range []string{dir, "running", "start one with dpt-worker --coord " + work} {
 			if !strings.Contains(out, want) {
 				t.Errorf("dpt %s: found no %q in\n%s", command, want, out)
 			}
 		}
 	}
-	if out := coordAsk(t, "logs", "--out", dir); !strings.Contains(out, "is running") {
+	if out := cmdtest.Await(t, "", "logs", "--out", dir); !strings.Contains(out, "is running") {
 		t.Errorf("dpt logs says\n%s", out)
 	}
 }

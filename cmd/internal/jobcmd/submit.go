@@ -4,17 +4,15 @@ import (
 	"context"
 	"fmt"
 
-	"google.golang.org/grpc"
-
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
-	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 )
 
 // Submit returns the "dpt submit" command.
 func Submit() *cli.Command {
-	var f coordFlags
+	var f flags.Coordinator
 	var name, fetch string
 	var wait bool
 	log := cli.DefaultLog()
@@ -30,30 +28,25 @@ func Submit() *cli.Command {
 		{Text: "Wait for its end, and get the prompt:",
 			Command: "dpt submit --wait --fetch out --coord trainer:7070 --insecure --name cb-1 --task cb"},
 	}
-	g := cmd.Group("Coordinator")
-	f.bind(g)
+	g := f.Bind(cmd)
 	g.String(&name, "name", "`NAME` of the job, and of its directory in the coordinator's --out", cli.NotEmpty).
 		Required()
 	g.Bool(&wait, "wait", "wait until the job is over, as dpt wait does")
 	bindFetch(g, &fetch)
-	f.security.Bind(cmd.Group("Security"))
 	log.Bind(cmd.Group("Logging"))
 	jobFlags := jobflags.Bind(cmd, &s)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := jobFlags.Check(); err != nil {
 			return err
 		}
-		if err := f.check(cmd); err != nil {
+		c, err := f.Connect(cmd)
+		if err != nil {
 			return err
 		}
 		if err := jobflags.Absolute(ctx, &s, cli.DefaultLog().Logger(std.Err)); err != nil {
 			return err
 		}
-		request, err := s.Request()
-		if err != nil {
-			return err
-		}
-		j, err := askCoordinator(ctx, &f, submission(name, request))
+		j, err := c.Submit(ctx, name, s)
 		if err != nil {
 			return err
 		}
@@ -63,17 +56,4 @@ func Submit() *cli.Command {
 		return waitForJob(ctx, &f, j.Id, fetch, log, std)
 	}
 	return cmd
-}
-
-// submission asks a coordinator to queue a job. request holds its settings.
-func submission(name string, request []byte) question[*coordpb.Job] {
-	return func(ctx context.Context, c grpc.ClientConnInterface) (*coordpb.Job, error) {
-		jobs := coordpb.NewJobsClient(c)
-		if len(request) > coordpb.MaxFirstSettings {
-			if _, err := jobs.List(ctx, &coordpb.ListJobs{Names: []string{name}}); err != nil {
-				return nil, err
-			}
-		}
-		return jobs.Submit(ctx, &coordpb.SubmitJob{Name: name, Settings: request})
-	}
 }

@@ -1,7 +1,6 @@
 package jobcmd
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"math"
@@ -10,54 +9,12 @@ import (
 	"text/tabwriter"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/jobview"
 )
-
-// key is a key that dpt top knows.
-type key string
-
-const (
-	keyUp, keyDown    key = "\x1b[A", "\x1b[B"
-	keyEnter, keyBack key = "\r", "\x1b"
-	keyCancel         key = "c"
-	keyYes            key = "y"
-	keyQuit, keyCtrlC key = "q", "\x03"
-)
-
-// otherKeys are other names of keys: in the terminal's application mode, and vi's.
-var otherKeys = map[key]key{
-	"\x1bOA": keyUp, "\x1bOB": keyDown, "k": keyUp, "j": keyDown, "\n": keyEnter, "\x7f": keyBack,
-}
-
-// readKeys passes on the keys that are pressed, until the context or the input ends.
-func readKeys(ctx context.Context, in io.Reader, keys chan<- key) {
-	r := cli.ContextReader(ctx, in)
-	for buf := make([]byte, 64); ; {
-		n, err := r.Read(buf)
-		for rest := string(buf[:n]); rest != ""; {
-			size := 1
-			if strings.HasPrefix(rest, "\x1b") {
-				size = min(3, len(rest)) // all that are known here; Escape alone comes by itself
-			}
-			k := key(rest[:size])
-			rest = rest[size:]
-			if other, ok := otherKeys[k]; ok {
-				k = other
-			}
-			select {
-			case keys <- k:
-			case <-ctx.Done():
-				return
-			}
-		}
-		if err != nil {
-			return
-		}
-	}
-}
 
 // wish is what a key asks of the program, beyond the screen.
 type wish struct {
@@ -93,13 +50,13 @@ func (s *topScreen) show(v view) {
 }
 
 // press takes in a key.
-func (s *topScreen) press(k key) wish {
+func (s *topScreen) press(k string) wish {
 	s.message = ""
-	if k == keyCtrlC {
+	if k == "ctrl+c" {
 		return wish{kind: wishQuit}
 	}
 	if job := s.asks; job != nil {
-		if s.asks = nil; k == keyYes {
+		if s.asks = nil; k == "y" {
 			s.message = "cancelling " + job.Name
 			return wish{wishCancel, job}
 		}
@@ -108,10 +65,10 @@ func (s *topScreen) press(k key) wish {
 	jobs := s.inOrder()
 	at := s.place(jobs)
 	switch k {
-	case keyQuit:
+	case "q":
 		return wish{kind: wishQuit}
-	case keyUp, keyDown:
-		if k == keyUp {
+	case "up", "k", "down", "j":
+		if k == "up" || k == "k" {
 			at--
 		} else {
 			at++
@@ -119,15 +76,15 @@ func (s *topScreen) press(k key) wish {
 		if at >= 0 && at < len(jobs) {
 			s.chosen = jobs[at].Id
 		}
-	case keyEnter:
+	case "enter":
 		if at < len(jobs) {
 			s.chosen, s.openedID = jobs[at].Id, jobs[at].Id
 			return wish{kind: wishLook}
 		}
-	case keyBack:
+	case "esc", "backspace":
 		s.openedID = ""
 		return wish{kind: wishLook}
-	case keyCancel:
+	case "c":
 		if at >= len(jobs) {
 			break
 		}
@@ -142,7 +99,7 @@ func (s *topScreen) press(k key) wish {
 
 // inOrder are the jobs as the screen lists them.
 func (s *topScreen) inOrder() []*coordpb.Job {
-	queue, over := progress.InOrder(s.list.GetJobs())
+	queue, over := jobview.InOrder(s.list.GetJobs())
 	return append(queue, over...)
 }
 
@@ -166,10 +123,10 @@ func (s *topScreen) lines(width, height int) []string {
 	}
 	s.writeCourse(&b, shown, width)
 	if s.opened != nil {
-		all := standing{cluster: s.list.Cluster}
+		all := rundir.Status{Cluster: s.list.Cluster}
 		_ = writeJob(&b, s.opened, &all) // to memory
 	} else {
-		fmt.Fprintf(&b, "%s\n\n", describeCluster(s.list.Cluster))
+		fmt.Fprintf(&b, "%s\n\n", jobview.Cluster(s.list.Cluster))
 		if workers := s.list.Cluster.GetWorkers(); len(workers) > 0 {
 			_ = writeWorkers(&b, workers) // to memory
 			b.WriteString("\n")
@@ -210,7 +167,7 @@ func (s *topScreen) writeCourse(b *strings.Builder, j *coordpb.Job, width int) {
 		fmt.Fprintf(b, ", %.0f tokens/s", j.Last.TokensPerSecond)
 	}
 	if j.Best != nil {
-		fmt.Fprintf(b, ", best %s at step %d", progress.Score(j.Best), j.Best.Step)
+		fmt.Fprintf(b, ", best %s at step %d", jobview.Score(j.Best), j.Best.Step)
 	}
 	if n := len(s.steps); n > 0 {
 		text := fmt.Sprintf("\nloss %.4f  ", s.steps[n-1].Loss)
@@ -234,7 +191,7 @@ func (s *topScreen) writeQueue(b *strings.Builder, rows int) {
 		}
 		best := strings.Join(strings.Fields(j.Reason), " ")
 		if j.Best != nil {
-			best = progress.Score(j.Best)
+			best = jobview.Score(j.Best)
 		}
 		steps := ""
 		if j.TotalSteps > 0 {

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/rundir"
 )
 
 func TestTopFitsTheScreen(t *testing.T) {
@@ -74,16 +75,12 @@ func TestHostileNamesDoNotSteerTheTerminal(t *testing.T) {
 	cluster := &coordpb.Cluster{Workers: []*coordpb.Worker{{
 		Id: evil, Host: evil, State: "incompatible", Reason: evil, Engine: evil,
 	}}}
-	s := &standing{jobs: []*coordpb.Job{j}, cluster: cluster, remark: evil}
+	s := &rundir.Status{Jobs: []*coordpb.Job{j}, Cluster: cluster, Summary: evil}
 	event := &coordpb.ClusterEvent{Kind: "joined", Worker: evil, Host: evil, Reason: evil}
-	screen := topScreen{view: view{list: &coordpb.JobList{Jobs: s.jobs, Cluster: cluster}}}
+	screen := topScreen{view: view{list: &coordpb.JobList{Jobs: s.Jobs, Cluster: cluster}}}
 	for name, write := range map[string]func(w io.Writer) error{
 		"status":   func(w io.Writer) error { return writeJobs(w, s) },
 		"describe": func(w io.Writer) error { return writeJob(w, j, s) },
-		"doctor": func(w io.Writer) error {
-			_, err := writeFindings(w, []finding{examineWorker(cluster.Workers[0], evil)})
-			return err
-		},
 		"logs": func(w io.Writer) error {
 			p := newLogPrinter(w)
 			p.print(&coordpb.JobUpdate{Job: j, Cluster: cluster, Events: []*coordpb.ClusterEvent{event}})
@@ -110,11 +107,8 @@ func TestTopKeys(t *testing.T) {
 		{Id: "1", Name: "old", Status: "finished"}, {Id: "2", Name: "now", Status: "running"},
 		{Id: "3", Name: "next", Status: "queued"},
 	}}})
-	keys := make(chan key, 100)
-	readKeys(t.Context(), strings.NewReader("\x1b[Bcn"+"cy"+"\x1b[B\x1b[Bc"+"\x1bOA\r"+"\x7f"+"kkc"+"\x03"), keys)
-	close(keys)
 	var did []string
-	for k := range keys {
+	for k := range strings.FieldsSeq("down c n c y down down c up enter backspace k k c ctrl+c") {
 		w := s.press(k)
 		footer, _, _ := strings.Cut(s.footer(), "?")
 		did = append(did, fmt.Sprintf("%d %s %s", w.kind, w.job.GetName(), footer))

@@ -6,18 +6,18 @@ import (
 	"io"
 	"log/slog"
 
-	"google.golang.org/grpc"
-
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/jobview"
 )
 
 // Wait returns the "dpt wait" command.
 func Wait() *cli.Command {
-	var f coordFlags
+	var f flags.Coordinator
 	var fetch string
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt wait", "[--coord ADDRESS | --out DIR] [JOB]",
@@ -28,15 +28,15 @@ func Wait() *cli.Command {
 	cmd.Notes = "Exit codes: 0 the job is finished; 1 the waiting was stopped: try again; 3 the job has failed, was " +
 		"cancelled or is not there."
 	cmd.Examples = []cli.Example{{Command: "dpt wait --coord trainer:7070 --insecure --fetch out rte-1"}}
-	f.bindWithOut(cmd.Group("Coordinator"))
+	f.BindWithDir(cmd)
 	bindFetch(cmd.Group("Coordinator"), &fetch)
-	f.security.Bind(cmd.Group("Security"))
 	log.Bind(cmd.Group("Logging"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := f.check(cmd); err != nil {
+		c, err := f.Connect(cmd)
+		if err != nil {
 			return err
 		}
-		name, err := f.wantedJob(ctx, cmd)
+		name, err := selectJob(ctx, cmd, &f, c)
 		if err != nil {
 			return err
 		}
@@ -51,13 +51,13 @@ func bindFetch(g *cli.Group, dir *string) {
 
 // waitForJob shows a job until it is over, and then fetches its files if fetch names a directory.
 // The error is a *cli.FinalError if the job has not finished.
-func waitForJob(ctx context.Context, f *coordFlags, name, fetch string, log cli.Log, std cli.IO) error {
-	a, err := f.asker()
+func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, log cli.Log, std cli.IO) error {
+	display, logger := newDisplay(std.Err, log)
+	c, err := f.Client(retryForever(logger))
 	if err != nil {
 		return err
 	}
-	display, logger := newDisplay(std.Err, log)
-	j, err := watchJob(ctx, a, &progress.Watcher{Request: coordpb.WatchJob{Job: name}, OnProgress: display.Show}, logger)
+	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: name}, display.Show)
 	display.Stop()
 	if err != nil {
 		return fmt.Errorf("%w; the job goes on without this command", err)
@@ -88,30 +88,12 @@ func newDisplay(w io.Writer, log cli.Log) (progress.Display, *slog.Logger) {
 	return &progress.Lines{Logger: logger, Awaited: true}, logger
 }
 
-// watchJob follows a job to its end, from leader to leader, and returns how it ended.
-func watchJob(ctx context.Context, a *asker, w *progress.Watcher, logger *slog.Logger) (*coordpb.Job, error) {
-	patient := a.withoutLimit().patient(logger)
-	see := w.See
-	w.OnProgress = func(u *coordpb.JobUpdate) {
-		if u.Job != nil || u.Cluster != nil {
-			patient.heard()
-		}
-		see(u)
-	}
-	return askUntilAvailable(ctx, patient, func(ctx context.Context, c grpc.ClientConnInterface) (*coordpb.Job, error) {
-		if err := w.Watch(ctx, coordpb.NewJobsClient(c)); err != nil {
-			return nil, err
-		}
-		return w.Job(), nil
-	})
-}
-
 // describeEnd says in a line how a job has ended.
 func describeEnd(j *coordpb.Job) string {
 	text := fmt.Sprintf("%s is %s: step %d of %d in %s", j.Name, j.Status, j.Step, j.TotalSteps,
 		format.Duration(j.Seconds))
 	if j.Best != nil {
-		text += fmt.Sprintf("; best %s at step %d", progress.Score(j.Best), j.Best.Step)
+		text += fmt.Sprintf("; best %s at step %d", jobview.Score(j.Best), j.Best.Step)
 	}
 	if j.Reason != "" {
 		text += "; " + j.Reason

@@ -124,11 +124,12 @@ func (f *Flags) Check() error {
 	if err := f.readTasks(); err != nil {
 		return err
 	}
+	defaults := job.DefaultSettingsFor(f.settings.Method, f.settings.BatchSize)
 	if !f.cmd.Changed("micro-batch") {
-		f.settings.MicroBatch = min(f.settings.MicroBatch, f.settings.BatchSize)
+		f.settings.MicroBatch = defaults.MicroBatch
 	}
-	if f.settings.Method == job.FineTuning && !f.cmd.Changed("lr") {
-		f.settings.LR = job.FineTuningLR
+	if !f.cmd.Changed("lr") {
+		f.settings.LR = defaults.LR
 	}
 	var bad *job.SettingError
 	if err := f.settings.Validate(); errors.As(err, &bad) {
@@ -168,4 +169,21 @@ func Absolute(ctx context.Context, s *job.Settings, logger *slog.Logger) (err er
 		*path = abs
 	}
 	return nil
+}
+
+// ParseRemote parses job flags that arrive over the network. It rejects --config and ignores the
+// environment, which belongs to the serving process.
+func ParseRemote(ctx context.Context, args []string) (job.Settings, error) {
+	s := job.DefaultSettings()
+	cmd := cli.NewCommand("dpt submit", "", "")
+	cmd.CommandLineOnly = true
+	f := Bind(cmd, &s)
+	if err := cmd.Parse(args); err != nil {
+		return s, err
+	}
+	if err := f.Check(); err != nil {
+		return s, err
+	}
+	err := Absolute(ctx, &s, slog.New(slog.DiscardHandler))
+	return s, err
 }

@@ -10,13 +10,13 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
-	"sync"
-	"sync/atomic"
+	"slices"
 	"syscall"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/tlsconf"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator/local"
 	"github.com/dptune/dpt/model"
 )
 
@@ -35,51 +35,31 @@ const (
 // Command is the first argument that makes a program run workercmd, as one of its own workers.
 const Command = "worker"
 
-// Workers are the processes that Start started.
-type Workers struct {
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	muted  atomic.Bool // set by Stop: what workers log about being stopped is noise
-}
-
-// Start starts n workers for the coordinator at coord and keeps them running: it restarts one that
-// dies, and calls abort when one cannot be kept running. Workers on CPUs share those of the
-// machine. They run until Stop, even after ctx ends.
-func Start(
-	ctx context.Context, abort context.CancelCauseFunc, n int, devices *Devices, coord string,
-	security *tlsconf.Flags, log cli.Log, stderr io.Writer,
-) *Workers {
+// Runner returns a function that runs one of n workers in a subprocess and restarts it if it dies.
+func Runner(n int, devices *Devices, security *flags.TLS, log cli.Log, stderr io.Writer) local.WorkerFunc {
 	if n := model.GPUs(); n > 0 && devices.gpus == 0 {
-		log.Logger(stderr).Info("the workers compute on the CPU; --gpus gives each a GPU", "gpus", n)
+		log.Logger(stderr).Info("workers are using the CPU; set --gpus to give each a GPU", "gpus", n)
 	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	l := &Workers{cancel: cancel}
-	args := []string{Command, "--coord", coord, "--quiet", "--log-format", log.For(stderr).Format}
-	args = append(args, security.Args()...)
-	for i := range n {
-		args := append(args[:len(args):len(args)], "--id", fmt.Sprintf("local-%d", i))
-		args = append(args, devices.args(i, n)...)
-		l.wg.Go(func() {
-			// The kernel kills a child when the thread that started it ends, so keep that thread.
-			runtime.LockOSThread()
-			defer runtime.UnlockOSThread()
-			if err := l.supervise(ctx, args, stderr); err != nil {
-				abort(fmt.Errorf("local worker %d: %w", i, err))
-			}
-		})
+	return func(ctx context.Context, i int, addr string) error {
+		// The kernel kills a child when the thread that started it exits, so keep that thread.
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		args := []string{
+			Command, "--coord", addr, "--quiet", "--log-format", log.For(stderr).Format, "--id", fmt.Sprint("local-", i),
+		}
+		return supervise(ctx, slices.Concat(args, security.Args(), devices.args(i, n)), stderr)
 	}
-	return l
 }
 
 // supervise runs one worker, again if it fails, until it ends well or ctx ends.
-func (l *Workers) supervise(ctx context.Context, args []string, stderr io.Writer) error {
+func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
 	}
 	for short := 0; ; {
 		began := time.Now()
-		output := &lastLine{w: stderr, muted: &l.muted}
+		output := &lastLine{w: stderr, ctx: ctx}
 		cmd := exec.CommandContext(ctx, self, args...)
 		cmd.Stderr = output
 		cmd.SysProcAttr = childAttr()
@@ -103,25 +83,18 @@ func (l *Workers) supervise(ctx context.Context, args []string, stderr io.Writer
 	}
 }
 
-// Stop tells the workers to leave the job, and waits for them.
-func (l *Workers) Stop() {
-	l.muted.Store(true)
-	l.cancel()
-	l.wg.Wait()
-}
-
 // lastLine passes on a worker's standard error and remembers its last line.
 type lastLine struct {
-	w     io.Writer
-	muted *atomic.Bool
-	last  []byte
+	w    io.Writer
+	ctx  context.Context // Output is discarded after ctx is done, to hide shutdown messages.
+	last []byte
 }
 
 func (l *lastLine) Write(p []byte) (int, error) {
 	if trimmed := bytes.TrimRight(p, "\n"); len(trimmed) > 0 {
 		l.last = append(l.last[:0], trimmed[bytes.LastIndexByte(trimmed, '\n')+1:]...)
 	}
-	if l.muted.Load() {
+	if l.ctx.Err() != nil {
 		return len(p), nil
 	}
 	return l.w.Write(p)

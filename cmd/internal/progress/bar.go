@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/jobview"
 )
 
 // patience is how long something may be awaited before a display says how to end that.
@@ -54,7 +56,7 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 		loss = fmt.Sprintf("loss %.4f", b.step.Loss)
 	}
 	if b.eval != nil {
-		score = Score(b.eval)
+		score = jobview.Score(b.eval)
 	}
 	switch e := c.GetEvaluation(); {
 	case j.Status != "running":
@@ -71,7 +73,7 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 	}
 	parts = []string{at, b.left(), loss, score}
 	if b.step != nil {
-		parts = append(parts, fmt.Sprintf("%.0f tokens/s", b.step.TokensPerSecond), Count(b.step.Workers, "worker"))
+		parts = append(parts, fmt.Sprintf("%.0f tokens/s", b.step.TokensPerSecond), format.Count(b.step.Workers, "worker"))
 	}
 	return done, total, parts
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/jobview"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -33,7 +34,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 			"batch", l.spec.BatchSize, "step", l.job.Step, "steps", l.job.TotalSteps)
 	}
 	for _, e := range u.Evaluations {
-		l.Logger.Info("evaluation", "step", e.Step, "split", e.Split, "loss", round(e.Loss, 4), "metrics", Score(e),
+		l.Logger.Info("evaluation", "step", e.Step, "split", e.Split, "loss", round(e.Loss, 4), "metrics", jobview.Score(e),
 			"best", l.job.GetBest().GetStep() == e.Step)
 	}
 	if n := len(u.Steps); n > 0 && (now.Sub(l.logged) >= lineInterval || u.Steps[n-1].Step == l.job.GetTotalSteps()) {

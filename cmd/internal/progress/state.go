@@ -2,13 +2,10 @@ package progress
 
 import (
 	"encoding/json"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 )
 
@@ -67,26 +64,4 @@ func (s *state) left() string {
 		return ""
 	}
 	return format.Duration(s.job.SecondsLeft) + " left"
-}
-
-// Count is a number of things: "1 worker", "2 workers".
-func Count[N int | int32 | int64](n N, thing string) string {
-	if n == 1 {
-		return "1 " + thing
-	}
-	return fmt.Sprintf("%d %ss", n, thing)
-}
-
-// Score is an evaluation's metrics for people: "accuracy 87.5, f1 80.1". Without any it is the
-// score.
-func Score(e *coordpb.JobEvaluation) string {
-	var metrics dataset.Metrics
-	if err := json.Unmarshal(e.Metrics, &metrics); err != nil || len(metrics) == 0 {
-		return fmt.Sprintf("score %.1f", e.Score)
-	}
-	parts := make([]string, len(metrics))
-	for i, m := range metrics {
-		parts[i] = fmt.Sprintf("%s %.1f", m.Name, m.Value)
-	}
-	return strings.Join(parts, ", ")
 }

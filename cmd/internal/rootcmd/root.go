@@ -4,10 +4,12 @@ package rootcmd
 import (
 	"github.com/dptune/dpt/cmd/internal/benchcmd"
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/clustercmd"
 	"github.com/dptune/dpt/cmd/internal/datacmd"
 	"github.com/dptune/dpt/cmd/internal/infercmd"
 	"github.com/dptune/dpt/cmd/internal/jobcmd"
 	"github.com/dptune/dpt/cmd/internal/modelcmd"
+	"github.com/dptune/dpt/cmd/internal/sweepcmd"
 	"github.com/dptune/dpt/cmd/internal/traincmd"
 	"github.com/dptune/dpt/cmd/internal/workercmd"
 	"github.com/dptune/dpt/model"
@@ -23,13 +25,13 @@ func New() *cli.Command {
 		{Command: "dpt eval --prompt runs/cb/prompt.safetensors"},
 	}
 	cmd.Engines = model.Engines()
-	cmd.Add("Training", traincmd.Train(), jobcmd.Sweep(), jobcmd.Report())
+	cmd.Add("Training", traincmd.Train(), sweepcmd.Sweep(), sweepcmd.Report())
 	cmd.Add("Inference", infercmd.Eval(), infercmd.Predict(), infercmd.Score(), infercmd.Serve())
 	cmd.Add("Models and data", modelcmd.New(), modelcmd.Export(), modelcmd.Push(), datacmd.New(), infercmd.Tokenize())
 	cmd.Add("Job queue", jobcmd.Submit(), jobcmd.Wait(), jobcmd.Fetch(), jobcmd.Next(), jobcmd.Cancel())
 	cmd.Add("Monitoring", jobcmd.Status(), jobcmd.Describe(), jobcmd.Logs(), jobcmd.Top(), jobcmd.Dashboard())
-	cmd.Add("Cluster management", jobcmd.Coord(), jobcmd.Certs())
-	cmd.Add("Troubleshooting", jobcmd.Doctor(), jobcmd.Diff(), jobcmd.Trace(), benchcmd.New())
+	cmd.Add("Cluster management", clustercmd.Coord(), clustercmd.Certs())
+	cmd.Add("Troubleshooting", clustercmd.Doctor(), jobcmd.Diff(), jobcmd.Trace(), benchcmd.New())
 	cmd.Add("Shell integration", completionCommand(), manCommand())
 	return cmd
 }

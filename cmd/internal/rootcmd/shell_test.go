@@ -15,7 +15,7 @@ func TestManAndCompletion(t *testing.T) {
 	cmdtest.MustRun(t, nil, "man", "--out", dir)
 	for name, want := range map[string]string{
 		"dpt.1":            "dpt-coord(1)",
-		"dpt-train.1":      "virtual tokens",
+		"dpt-train.1":      "</s>",
 		"dpt-coord.1":      "workers to wait for",
 		"dpt-coord-list.1": "replicas",
 		"dpt-worker.1":     "coordinator",
@@ -30,6 +30,11 @@ func TestManAndCompletion(t *testing.T) {
 		one := cmdtest.MustRun(t, nil, "completion", "bash", "--program", p.Name)
 		if !strings.Contains(script, one) || !strings.Contains(one, "__start_"+p.Name+" "+p.Name) {
 			t.Errorf("completion bash: found nothing for %s", p.Name)
+		}
+	}
+	for _, shell := range []string{"zsh", "fish"} {
+		if !strings.Contains(cmdtest.MustRun(t, nil, "completion", shell), "__complete") {
+			t.Errorf("the %s script does not call dpt", shell)
 		}
 	}
 	if out := cmdtest.MustRun(t, nil, "__complete", "train", "--meth"); !strings.HasPrefix(out, "--method\t") {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/tlsconf"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/certs"
@@ -104,7 +104,7 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 		if id == o.id {
 			own = addr
 		}
-		if err := o.security.Check(cmd, tlsconf.Address{Flag: "peers", Addr: addr}); err != nil {
+		if err := o.security.Check(cmd, flags.Address{Flag: "peers", Addr: addr}); err != nil {
 			return err
 		}
 		r.Peers = append(r.Peers, replica.Peer{ID: id, Addr: addr})
@@ -119,7 +119,7 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 	if o.raftListen == "" {
 		o.raftListen = own
 	}
-	if err := o.security.Check(cmd, tlsconf.Address{Flag: "raft-listen", Addr: o.raftListen}); err != nil {
+	if err := o.security.Check(cmd, flags.Address{Flag: "raft-listen", Addr: o.raftListen}); err != nil {
 		return err
 	}
 	cfg.Replication = r

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
@@ -124,7 +124,7 @@ func describeTime(res *coordinator.Result, took time.Duration) string {
 		evaluations += e.Seconds
 	}
 	steps := res.Seconds - evaluations
-	text := fmt.Sprintf("%s in %s", format.Duration(steps), progress.Count(int64(res.Steps), "step"))
+	text := fmt.Sprintf("%s in %s", format.Duration(steps), format.Count(int64(res.Steps), "step"))
 
 	// The mean speed, by the metrics: all lines, or as many as say enough.
 	lines, err := outputs.Steps(res.Out, 0, int64(res.Steps), 10_000)
@@ -137,7 +137,7 @@ func describeTime(res *coordinator.Result, took time.Duration) string {
 	}
 	if len(res.Evaluations) > 0 {
 		text += fmt.Sprintf(", %s in %s", format.Duration(evaluations),
-			progress.Count(len(res.Evaluations), "evaluation"))
+			format.Count(len(res.Evaluations), "evaluation"))
 	}
 	rest := took.Seconds() - res.Seconds
 	if rest < 0 { // a part was done before this program started
@@ -171,7 +171,7 @@ func nextCommands(s job.Settings, sum Summary) []string {
 	if fields := fieldFlags(s); sum.Prompt != "" && fields != nil {
 		list = append(list, slices.Concat([]string{dpt, "predict"}, model, trained, fields))
 	} else {
-		list = append(list, slices.Concat([]string{"echo", `'"a source"'`, "|", dpt, "predict"}, model, trained))
+		list = append(list, slices.Concat([]string{dpt, "predict"}, model, trained))
 	}
 	if sum.Prompt != "" {
 		name := strings.ReplaceAll(s.Task, ",", "+")
@@ -183,7 +183,7 @@ func nextCommands(s job.Settings, sum Summary) []string {
 	}
 	commands := make([]string, len(list))
 	for i, words := range list {
-		commands[i] = strings.Join(words, " ")
+		commands[i] = cli.ShellJoin(words)
 	}
 	return commands
 }
@@ -202,7 +202,7 @@ func fieldFlags(s job.Settings) (flags []string) {
 		if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" {
 			return nil
 		}
-		flags = append(flags, "--"+name, `"..."`)
+		flags = append(flags, "--"+name, "TEXT")
 	}
 	return flags
 }

@@ -23,7 +23,8 @@ func newTrainCommand(
 
 	o.local = true
 	g := cmd.Group("Workers")
-	g.Int(&cfg.Nodes, "nodes", "workers, which share the CPUs; the result does not depend on it", cli.Between(1, 1<<12))
+	g.Int(&cfg.Nodes, "nodes", "workers, which share the CPUs; the result does not depend on it", cli.Between(1, 1<<12)).
+		Alias("workers")
 	o.devices.Bind(g)
 	o.http.BindDashboard(cmd.Group("Monitoring"))
 	bindOutput(cmd, cfg, o, log)

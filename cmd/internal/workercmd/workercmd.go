@@ -15,10 +15,9 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/device"
-	"github.com/dptune/dpt/cmd/internal/httpport"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
-	"github.com/dptune/dpt/cmd/internal/tlsconf"
-	"github.com/dptune/dpt/coordinator/roles"
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/metrics"
 	"github.com/dptune/dpt/model"
@@ -61,8 +60,8 @@ func newCommand() *cli.Command {
 		modelDir  string
 		cacheDir  = defaultCache()
 		cacheGB   = 50.0
-		security  tlsconf.Flags
-		monitor   httpport.Flags
+		security  flags.TLS
+		monitor   flags.HTTP
 		engine    device.Flags
 		log       = cli.DefaultLog()
 	)
@@ -117,11 +116,11 @@ func newCommand() *cli.Command {
 				listen = ":0"
 			}
 		}
-		var reached []tlsconf.Address
+		var reached []flags.Address
 		for _, addr := range coord {
-			reached = append(reached, tlsconf.Address{Flag: "coord", Addr: addr})
+			reached = append(reached, flags.Address{Flag: "coord", Addr: addr})
 		}
-		if err := security.Check(cmd, append(reached, tlsconf.Address{Flag: "listen", Addr: listen})...); err != nil {
+		if err := security.Check(cmd, append(reached, flags.Address{Flag: "listen", Addr: listen})...); err != nil {
 			return err
 		}
 		if err := monitor.Check(cmd, &security); err != nil {
@@ -156,7 +155,7 @@ func newCommand() *cli.Command {
 			}
 		}
 		if host, _, err := net.SplitHostPort(advertise); err == nil {
-			if err := secure.Toward(tlsconf.Worker).CheckHost(host); err != nil {
+			if err := secure.Toward(auth.Worker).CheckHost(host); err != nil {
 				listener.Close()
 				return fmt.Errorf("%w; --advertise gives another address", err)
 			}
@@ -170,9 +169,9 @@ func newCommand() *cli.Command {
 			Cache:   &download.Cache{Dir: cacheDir, Max: int64(cacheGB * 1e9), Logger: logger},
 			Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
 			Credentials: worker.Credentials{
-				Coordinator: secure.Toward(tlsconf.Coordinator).ClientCredentials("the coordinator", false),
-				RingServer:  secure.Only(roles.Worker).ServerCredentials("the ring"),
-				RingClient:  secure.Toward(tlsconf.Worker).ClientCredentials("the ring neighbour", true),
+				Coordinator: secure.Toward(auth.Replica).ClientCredentials("the coordinator", false),
+				RingServer:  secure.Only(auth.Worker).ServerCredentials("the ring"),
+				RingClient:  secure.Toward(auth.Worker).ClientCredentials("the ring neighbour", true),
 			},
 		})
 		var stopped *cli.Interrupted

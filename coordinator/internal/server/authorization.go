@@ -9,37 +9,37 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/roles"
 )
 
 // requiredRoles are the roles ref which a call wants one, by its method.
-var requiredRoles = map[string][]roles.Role{
-	coordpb.Coordinator_Session_FullMethodName:  {roles.Worker},
-	coordpb.Blobs_Store_FullMethodName:          {roles.Worker},
-	coordpb.Blobs_Fetch_FullMethodName:          {roles.Worker, roles.Replica},
-	coordpb.Models_Describe_FullMethodName:      {roles.Worker},
-	coordpb.Models_Fetch_FullMethodName:         {roles.Worker},
-	coordpb.Replicas_Finished_FullMethodName:    {roles.Replica},
-	coordpb.Replicas_ReportBlobs_FullMethodName: {roles.Replica},
-	coordpb.Jobs_Submit_FullMethodName:          {roles.User},
-	coordpb.Jobs_List_FullMethodName:            {roles.User, roles.Replica},
-	coordpb.Jobs_Watch_FullMethodName:           {roles.User, roles.Replica},
-	coordpb.Jobs_Steps_FullMethodName:           {roles.User, roles.Replica},
-	coordpb.Jobs_Trace_FullMethodName:           {roles.User, roles.Replica},
-	coordpb.Jobs_Files_FullMethodName:           {roles.User, roles.Replica},
-	coordpb.Jobs_ReadFile_FullMethodName:        {roles.User, roles.Replica},
-	coordpb.Jobs_Cancel_FullMethodName:          {roles.User},
-	coordpb.Jobs_Prioritize_FullMethodName:      {roles.User},
-	coordpb.Prompts_Get_FullMethodName:          {roles.User},
-	coordpb.Replicas_Members_FullMethodName:     {roles.User, roles.Replica},
-	coordpb.Replicas_Add_FullMethodName:         {roles.Admin},
-	coordpb.Replicas_Remove_FullMethodName:      {roles.Admin},
+var requiredRoles = map[string][]auth.Role{
+	coordpb.Coordinator_Session_FullMethodName:  {auth.Worker},
+	coordpb.Blobs_Store_FullMethodName:          {auth.Worker},
+	coordpb.Blobs_Fetch_FullMethodName:          {auth.Worker, auth.Replica},
+	coordpb.Models_Describe_FullMethodName:      {auth.Worker},
+	coordpb.Models_Fetch_FullMethodName:         {auth.Worker},
+	coordpb.Replicas_Finished_FullMethodName:    {auth.Replica},
+	coordpb.Replicas_ReportBlobs_FullMethodName: {auth.Replica},
+	coordpb.Jobs_Submit_FullMethodName:          {auth.User},
+	coordpb.Jobs_List_FullMethodName:            {auth.User, auth.Replica},
+	coordpb.Jobs_Watch_FullMethodName:           {auth.User, auth.Replica},
+	coordpb.Jobs_Steps_FullMethodName:           {auth.User, auth.Replica},
+	coordpb.Jobs_Trace_FullMethodName:           {auth.User, auth.Replica},
+	coordpb.Jobs_Files_FullMethodName:           {auth.User, auth.Replica},
+	coordpb.Jobs_ReadFile_FullMethodName:        {auth.User, auth.Replica},
+	coordpb.Jobs_Cancel_FullMethodName:          {auth.User},
+	coordpb.Jobs_Prioritize_FullMethodName:      {auth.User},
+	coordpb.Prompts_Get_FullMethodName:          {auth.User},
+	coordpb.Replicas_Members_FullMethodName:     {auth.User, auth.Replica},
+	coordpb.Replicas_Add_FullMethodName:         {auth.Admin},
+	coordpb.Replicas_Remove_FullMethodName:      {auth.Admin},
 }
 
 // authorize refuses a call whose certificate has no role for it. Without TLS everybody may do
 // everything: the connection is on this machine, or --insecure.
-func authorize(ctx context.Context, policy roles.Policy, method string) error {
+func authorize(ctx context.Context, policy auth.Policy, method string) error {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
 		return nil
@@ -55,7 +55,7 @@ func authorize(ctx context.Context, policy roles.Policy, method string) error {
 }
 
 // authorizeUnary and authorizeStream are authorize for a server.
-func authorizeUnary(policy roles.Policy) grpc.UnaryServerInterceptor {
+func authorizeUnary(policy auth.Policy) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 		if err := authorize(ctx, policy, info.FullMethod); err != nil {
 			return nil, err
@@ -64,7 +64,7 @@ func authorizeUnary(policy roles.Policy) grpc.UnaryServerInterceptor {
 	}
 }
 
-func authorizeStream(policy roles.Policy) grpc.StreamServerInterceptor {
+func authorizeStream(policy auth.Policy) grpc.StreamServerInterceptor {
 	return func(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 		if err := authorize(stream.Context(), policy, info.FullMethod); err != nil {
 			return err

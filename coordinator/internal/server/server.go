@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/blobsync"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/leader"
@@ -23,7 +24,6 @@ import (
 	"github.com/dptune/dpt/coordinator/modelfiles"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
-	"github.com/dptune/dpt/coordinator/roles"
 	"github.com/dptune/dpt/internal/connlimit"
 )
 
@@ -59,7 +59,7 @@ type Options struct {
 	Queue            bool
 	Out, Version     string
 	Credentials      credentials.TransportCredentials
-	Roles            roles.Policy
+	Roles            auth.Policy
 	HeartbeatTimeout time.Duration
 	FindData         func(string) string
 }

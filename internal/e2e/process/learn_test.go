@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/dptune/dpt/cmd/internal/traincmd"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testutil"
@@ -35,7 +34,12 @@ func TestPromptLearns(t *testing.T) {
 		"--prompt-length", "20", "--steps", "40", "--batch-size", "4", "--micro-batch", "2", "--max-target-length", "8",
 		"--eval-every", "40", "--seed", "1", "--log-format", "json")
 	job.mustEnd(0)
-	var sum traincmd.Summary
+	var sum struct {
+		Steps        int64           `json:"steps"`
+		EvalBefore   json.RawMessage `json:"eval_before"`
+		EvalAfter    json.RawMessage `json:"eval_after"`
+		EvalMajority dataset.Metrics `json:"eval_majority"`
+	}
 	if err := json.Unmarshal([]byte(job.stdout.String()), &sum); err != nil {
 		t.Fatalf("the summary: %v: %s", err, job.stdout.String())
 	}

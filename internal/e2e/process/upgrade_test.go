@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -108,7 +107,7 @@ func TestRollingUpgrade(t *testing.T) {
 	stop(absent)
 	addr := absent.args[1]
 	stranger := &victim{name: "stranger", program: other,
-		args: append([]string{localworkers.Command}, "--coord", addr, "--id", "stranger")}
+		args: []string{"worker", "--coord", addr, "--id", "stranger"}}
 	c.start(stranger)
 	<-stranger.gone
 	want := fmt.Sprintf("worker stranger (version %s ", foreign)
@@ -147,7 +146,7 @@ func TestRollingUpgrade(t *testing.T) {
 			stop(v)
 			v.program = next
 			if v == c.workers[i] {
-				v.args = append([]string{localworkers.Command}, v.args...)
+				v.args = append([]string{"worker"}, v.args...)
 			}
 			c.start(v)
 		}

@@ -1,0 +1,44 @@
+package clustercmd
+
+import (
+	"bytes"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testcoord"
+)
+
+func TestCoordAddAndRemove(t *testing.T) {
+	workA, raftA := testcoord.Start(t, "a", false)
+	workB, raftB := testcoord.Start(t, "b", true)
+	alone := "a\t" + raftA + "\tleader\n"
+	learns, votes := alone+"b\t"+raftB+"\tlearner", alone+"b\t"+raftB+"\tvoter\n"
+	got := cmdtest.Await(t, "", "coord", "add", "--coord", workA, "--id", "b", "--addr", raftB)
+	if !strings.HasPrefix(got, learns) {
+		t.Errorf("after the addition:\n%s, want\n%s", got, learns)
+	}
+	cmdtest.Await(t, votes, "coord", "list", "--coord", workA)
+	// The new replica redirects to the leader.
+	if got := cmdtest.Await(t, "", "coord", "remove", "--coord", workB, "--id", "b"); got != alone {
+		t.Errorf("after the removal:\n%s, want\n%s", got, alone)
+	}
+	for _, c := range []struct{ args, says string }{
+		{"coord remove --id x --coord " + workA, `no replica is called "x", want one of a`},
+		{"coord remove --id a --coord " + workA, "replica a is the only one"},
+		{"coord", "want list, add, remove, recover or help"},
+		{"coord move", "dpt coord: unknown command move, did you mean remove?"},
+		{"coord recover --data-dir nowhere", "data directory nowhere: found no log"},
+		{"coord add --id d --addr nowhere", "--addr nowhere: want HOST:PORT"},
+		{"coord add --id d --addr h:1 --coord 10.0.0.1:1", "a loopback address or --insecure"},
+	} {
+		var errs bytes.Buffer
+		std := cli.IO{Out: io.Discard, Err: &errs}
+		code := cli.Run(t.Context(), cmdtest.Root(), strings.Fields(c.args), std)
+		if code == cli.ExitDone || !strings.Contains(errs.String(), c.says) {
+			t.Errorf("%s: exit %d, says %q; want %q in it", c.args, code, errs.String(), c.says)
+		}
+	}
+}

@@ -1,0 +1,2 @@
+// Package sweepcmd implements the sweep and report commands.
+package sweepcmd

@@ -1,0 +1,68 @@
+package sweepcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"sync"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/localworkers"
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/local"
+	"github.com/dptune/dpt/coordinator/sweep"
+)
+
+// startLocalQueue runs a coordinator with local workers until stop is called, and points f at it.
+// If the coordinator fails, it calls abort.
+func (f *sweepFlags) startLocalQueue(
+	ctx context.Context, abort context.CancelCauseFunc, logger *slog.Logger, stderr io.Writer,
+) (stop func(), err error) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, fmt.Errorf("listen for workers: %w", err)
+	}
+	f.Coordinator = flags.Coordinator{Addrs: []string{listener.Addr().String()}}
+	if !logger.Enabled(ctx, slog.LevelDebug) { // The coordinator is too verbose for many short jobs.
+		logger = cli.WarningsOnly(logger)
+	}
+	cfg := local.Config{
+		Config: coordinator.Config{
+			Queue: true, Nodes: f.nodes, Listener: listener, CommitWindow: 1,
+			Out: filepath.Join(f.out, sweep.RunsDir), StateDir: filepath.Join(f.out, "state"),
+			Version: cli.Version(), Logger: logger.With("from", "coordinator"),
+		},
+		RunWorker: localworkers.Runner(f.nodes, &f.devices, &f.Security, f.log, stderr),
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var running sync.WaitGroup
+	running.Go(func() {
+		if _, err := local.Train(ctx, cfg); err != nil {
+			abort(err)
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}, nil
+}
+
+// queue adapts a coordinator client to sweep.Jobs.
+type queue struct{ client *client.Client }
+
+func (q queue) Submit(ctx context.Context, name string, s job.Settings) error {
+	_, err := q.client.Submit(ctx, name, s)
+	return err
+}
+
+func (q queue) List(ctx context.Context, names []string) ([]*coordpb.Job, error) {
+	list, err := coordpb.NewJobsClient(q.client).List(ctx, &coordpb.ListJobs{Evaluations: true, Names: names})
+	return list.GetJobs(), err
+}

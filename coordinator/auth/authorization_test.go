@@ -1,0 +1,102 @@
+package auth_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+// TestRoles calls what a worker, a replica, a user and an admin call, with the certificate of each
+// and with one that names no role.
+func TestRoles(t *testing.T) {
+	var log auth.LogBuffer
+	ca, c := auth.NewCA(t, "ca"), auth.NewClock()
+	holder := func(may ...Role) *auth.Transport {
+		name := "holder" + strings.ReplaceAll(auth.JoinRoles(may), ", ", "-")
+		var roles []string
+		for _, r := range may {
+			roles = append(roles, string(r))
+		}
+		leaf, err := certs.Issue(ca, []string{name}, roles, certs.ValidFor(auth.Start, time.Hour))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return auth.MustOpen(t, auth.WriteFiles(t, leaf, ca), c, &log)
+	}
+	server := holder(auth.Replica)
+	r := coordinate(t, server, 1, log.Logger())
+	raft := testutil.Listen(t)
+	auth.Echo(t, server.Only(auth.Replica).Listen(raft, "replicas", "dpt-test"))
+
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	calls := map[string]func(*auth.Transport, *grpc.ClientConn) error{
+		"add a replica": func(_ *auth.Transport, conn *grpc.ClientConn) error {
+			_, err := coordpb.NewReplicasClient(conn).Add(ctx, &coordpb.AddReplica{})
+			return err
+		},
+		"list the jobs": func(_ *auth.Transport, conn *grpc.ClientConn) error {
+			_, err := coordpb.NewJobsClient(conn).List(ctx, &coordpb.ListJobs{})
+			return err
+		},
+		"work": func(_ *auth.Transport, conn *grpc.ClientConn) error {
+			s, err := coordpb.NewCoordinatorClient(conn).Session(ctx)
+			if err == nil {
+				err = s.CloseSend()
+			}
+			if err == nil {
+				_, err = s.Recv()
+			}
+			return err
+		},
+		"speak raft": func(conf *auth.Transport, _ *grpc.ClientConn) error {
+			conn, err := conf.Dial(ctx, raft.Addr().String(), "dpt-test")
+			if err != nil {
+				return status.Error(codes.PermissionDenied, err.Error())
+			}
+			defer conn.Close()
+			if _, err = io.WriteString(conn, "x"); err == nil {
+				_, err = io.ReadFull(conn, make([]byte, 1))
+			}
+			return err
+		},
+	}
+	for _, test := range []struct {
+		may  []auth.Role
+		does string
+	}{
+		{[]auth.Role{auth.Worker}, "work"},
+		{[]auth.Role{auth.Replica}, "speak raft, list the jobs"},
+		{[]auth.Role{auth.User}, "list the jobs"},
+		{[]auth.Role{auth.Admin}, "add a replica, list the jobs"},
+		{nil, "list the jobs, work"},
+	} {
+		conf := holder(test.may...)
+		creds := conf.ClientCredentials("the coordinator", false)
+		conn, err := dial.Client(r.addr, nil, grpc.WithTransportCredentials(creds))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for what, call := range calls {
+			err := call(conf, conn)
+			if allowed := status.Code(err) != codes.PermissionDenied; allowed != strings.Contains(test.does, what) {
+				t.Errorf("a certificate of the roles %q wants to %s: %v; want that it may only %s",
+					auth.JoinRoles(test.may), what, fmt.Sprint(err), test.does)
+			}
+		}
+		conn.Close()
+	}
+}

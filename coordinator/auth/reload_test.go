@@ -1,0 +1,241 @@
+package auth
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+// mustMeet connects the two and wants the server to show a certificate of this name, and the client
+// of that.
+func mustMeet(t *testing.T, server, client *Transport, serverName, clientName string) {
+	t.Helper()
+	m, _ := meet(t, server, client)
+	if m.client != nil {
+		t.Fatalf("client: %v (server: %v)", m.client, m.server)
+	}
+	if got := nameOf(m.clientSaw); got != serverName {
+		t.Errorf("the server shows %s, want %s", got, serverName)
+	}
+	if got := nameOf(m.srvrSaw); got != clientName {
+		t.Errorf("the client shows %s, want %s", got, clientName)
+	}
+}
+
+func TestReplacedCertificatesAreTakenUp(t *testing.T) {
+	ca := newCA(t, "ca")
+	c := newClock()
+	var log LogBuffer
+	sf, cf := files(t, newLeaf(t, ca, "server-1", start), ca), files(t, newLeaf(t, ca, "client-1", start), ca)
+	server, client := open(t, sf, c, &log), open(t, cf, c, &log)
+	kept := client.Client("127.0.0.1", "test") // a configuration that is kept follows, too
+	mustMeet(t, server, client, "server-1", "client-1")
+	if strings.Contains(log.String(), "read again") {
+		t.Errorf("files that did not change were read again: %s", &log)
+	}
+
+	sf.Replace(t, newLeaf(t, ca, "server-2", start), ca)
+	mustMeet(t, server, client, "server-2", "client-1")
+	cf.Replace(t, newLeaf(t, ca, "client-2", start), ca)
+	mustMeet(t, server, client, "server-2", "client-2")
+	if cert, err := kept.GetClientCertificate(nil); err != nil || nameOf(cert.Leaf) != "client-2" {
+		t.Errorf("a kept configuration shows %v, %v, want client-2", nameOf(cert.Leaf), err)
+	}
+	if n := strings.Count(log.String(), `msg="TLS files read again"`); n != 2 {
+		t.Errorf("%d lines of files read again, want 2: %s", n, &log)
+	}
+
+	// Written in place, without a new inode.
+	next := newLeaf(t, ca, "server-3", start)
+	for path, data := range map[string][]byte{sf.Cert: next.CertPEM, sf.Key: next.KeyPEM} {
+		if err := os.WriteFile(path, data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Chtimes(path, start, start); err != nil { // sets it apart whatever the file system's resolution
+			t.Fatal(err)
+		}
+	}
+	mustMeet(t, server, client, "server-3", "client-2")
+}
+
+// secretVolume is a directory as the kubelet makes it of a Secret: the files are links through
+// ..data, which is a link to the folder of the Secret's present version.
+type secretVolume struct {
+	dir     string
+	version int
+}
+
+func (v *secretVolume) files() Files {
+	return Files{
+		Cert: filepath.Join(v.dir, certs.SecretCert),
+		Key:  filepath.Join(v.dir, certs.SecretKey),
+		CA:   filepath.Join(v.dir, certs.SecretCA),
+	}
+}
+
+// Replace replaces the Secret: all files change at once, when ..data is renamed.
+func (v *secretVolume) Replace(t *testing.T, leaf, ca *certs.KeyPair) {
+	t.Helper()
+	must := func(err error) {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	data, next := filepath.Join(v.dir, "..data"), filepath.Join(v.dir, "..data_tmp")
+	before, _ := os.Readlink(data)
+	v.version++
+	folder := fmt.Sprintf("..version_%d", v.version)
+	must(os.Mkdir(filepath.Join(v.dir, folder), 0o755))
+	for name, text := range map[string][]byte{
+		certs.SecretCert: leaf.CertPEM, certs.SecretKey: leaf.KeyPEM, certs.SecretCA: ca.CertPEM,
+	} {
+		testutil.WriteFile(t, filepath.Join(v.dir, folder, name), text)
+		if before == "" {
+			must(os.Symlink(filepath.Join("..data", name), filepath.Join(v.dir, name)))
+		}
+	}
+	must(os.Symlink(folder, next))
+	must(os.Rename(next, data))
+	if before != "" {
+		must(os.RemoveAll(filepath.Join(v.dir, before)))
+	}
+}
+
+func TestRenewedSecretIsTakenUp(t *testing.T) {
+	before, after := newCA(t, "before"), newCA(t, "after")
+	var log LogBuffer
+	volume := &secretVolume{dir: t.TempDir()}
+	volume.Replace(t, newLeaf(t, before, "a-1", start), before)
+	conf := open(t, volume.files(), newClock(), &log)
+	mustMeet(t, conf, conf, "a-1", "a-1")
+	volume.Replace(t, newLeaf(t, before, "a-2", start), before)
+	mustMeet(t, conf, conf, "a-2", "a-2")
+	volume.Replace(t, newLeaf(t, after, "a-3", start), after)
+	mustMeet(t, conf, conf, "a-3", "a-3")
+	if got := log.String(); strings.Contains(got, "level=ERROR") || strings.Count(got, "TLS files read again") != 2 {
+		t.Errorf("want that each of two versions is read once, without an error: %s", got)
+	}
+}
+
+func TestCertificateThatEndedIsReplacedWithoutARestart(t *testing.T) {
+	ca := newCA(t, "ca")
+	c := newClock()
+	var log LogBuffer
+	sf, cf := files(t, newLeaf(t, ca, "server", start.Add(-time.Hour)), ca),
+		files(t, newLeaf(t, ca, "client", start), ca)
+	server, client := open(t, sf, c, &log), open(t, cf, c, &log)
+	mustMeet(t, server, client, "server", "client")
+	c.advance(23*time.Hour + 30*time.Minute)
+	if m, _ := meet(t, server, client); m.client == nil || !strings.Contains(m.client.Error(), "has expired") {
+		t.Fatalf("expired server: %v", m.client)
+	}
+	sf.Replace(t, newLeaf(t, ca, "server-2", start), ca)
+	mustMeet(t, server, client, "server-2", "client")
+}
+
+func TestBrokenFilesLeaveTheOldCertificate(t *testing.T) {
+	ca, other := newCA(t, "ca"), newCA(t, "other")
+	clock := newClock()
+	var log LogBuffer
+	good := newLeaf(t, ca, "a", start)
+	f := files(t, good, ca)
+	conf := open(t, f, clock, &log)
+	for _, c := range []struct {
+		want    string
+		breakIt func()
+	}{
+		{"nothing of PEM", func() { testutil.WriteFile(t, f.Cert, []byte("half a fi")) }},
+		{"is not the key of", func() { testutil.WriteFile(t, f.Cert, newLeaf(t, ca, "b", start).CertPEM) }},
+		{"no such file", func() { testutil.RemoveFile(t, f.Key) }},
+		{"is not signed by", func() { f.Replace(t, newLeaf(t, other, "c", start), ca) }},
+		{"is not valid before", func() { f.Replace(t, newLeaf(t, ca, "early", start.Add(time.Hour)), ca) }},
+	} {
+		f.Replace(t, good, ca) // so that nothing is wrong but what this case breaks
+		mustMeet(t, conf, conf, "a", "a")
+		log.Reset()
+		c.breakIt()
+		for range 3 {
+			mustMeet(t, conf, conf, "a", "a")
+		}
+		got := log.String()
+		if strings.Count(got, "level=ERROR") != 1 || !strings.Contains(got, c.want) ||
+			!strings.Contains(got, "the certificate from before stays in use") {
+			t.Errorf("want one error with %q, got: %s", c.want, got)
+		}
+	}
+	log.Reset()
+	f.Replace(t, newLeaf(t, ca, "d", start), ca)
+	mustMeet(t, conf, conf, "d", "d")
+
+	// A certificate that was put there before its time is taken up when that comes.
+	f.Replace(t, newLeaf(t, ca, "early", start.Add(time.Hour)), ca)
+	mustMeet(t, conf, conf, "d", "d")
+	clock.advance(time.Hour)
+	mustMeet(t, conf, conf, "early", "early")
+}
+
+func TestAuthorityIsReplacedWithoutARestart(t *testing.T) {
+	before, after := newCA(t, "before"), newCA(t, "after")
+	c := newClock()
+	var log LogBuffer
+	af, bf := files(t, newLeaf(t, before, "a-1", start), before), files(t, newLeaf(t, before, "b-1", start), before)
+	a, b := open(t, af, c, &log), open(t, bf, c, &log)
+	both := func(aName, bName string) {
+		t.Helper()
+		mustMeet(t, a, b, aName, bName)
+		mustMeet(t, b, a, bName, aName)
+	}
+	both("a-1", "b-1")
+	// First everyone trusts both, then each changes its certificate, then nobody trusts the old
+	// one.
+	trust := append(append([]byte{}, before.CertPEM...), after.CertPEM...)
+	testutil.WriteFile(t, af.CA, trust)
+	both("a-1", "b-1")
+	testutil.WriteFile(t, bf.CA, trust)
+	both("a-1", "b-1")
+	af.Replace(t, newLeaf(t, after, "a-2", start), before, after)
+	both("a-2", "b-1")
+	bf.Replace(t, newLeaf(t, after, "b-2", start), after, before)
+	both("a-2", "b-2")
+	testutil.WriteFile(t, af.CA, after.CertPEM)
+	testutil.WriteFile(t, bf.CA, after.CertPEM)
+	both("a-2", "b-2")
+
+	stale := open(t, files(t, newLeaf(t, before, "stale", start), before, after), c, &log)
+	if _, refused := meet(t, a, stale); refused == nil || !strings.Contains(refused.Error(), "does not know the CA") {
+		t.Errorf("a certificate of the CA that went: %v", refused)
+	}
+	if strings.Contains(log.String(), "level=ERROR") {
+		t.Errorf("the change was not smooth: %s", &log)
+	}
+}
+
+// TestFilesChangeUnderHandshakes is for the race detector, and for the rule that a certificate goes
+// with its own key.
+func TestFilesChangeUnderHandshakes(t *testing.T) {
+	ca := newCA(t, "ca")
+	var log LogBuffer
+	f := files(t, newLeaf(t, ca, "a", start), ca)
+	conf := open(t, f, newClock(), &log)
+	var wg sync.WaitGroup
+	for range 4 {
+		wg.Go(func() {
+			for range 10 {
+				if m, _ := meet(t, conf, conf); m.client != nil {
+					t.Errorf("while files change: %v", m.client)
+				}
+			}
+		})
+	}
+	for range 20 {
+		f.Replace(t, newLeaf(t, ca, "a", start), ca)
+	}
+	wg.Wait()
+}

@@ -1,0 +1,40 @@
+package auth
+
+import (
+	"crypto/x509"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestPolicyCheck(t *testing.T) {
+	for _, test := range []struct {
+		uris   string
+		policy Policy
+		want   []Role
+	}{
+		{"dpt:worker", DefaultPolicy, []Role{Worker}},
+		{"dpt:user", DefaultPolicy, []Role{User}},
+		{"dpt:admin", DefaultPolicy, []Role{User, Admin}},
+		{"dpt:replica dpt:worker", DefaultPolicy, []Role{Replica, Worker}},
+		{"", DefaultPolicy, []Role{Worker, User}},
+		{"spiffe:admin", DefaultPolicy, []Role{Worker, User}},
+		{"dpt:unknown", DefaultPolicy, nil},
+		{"", Policy{}, nil},
+		{"dpt:worker", Policy{Roleless: []Role{Admin}}, []Role{Worker}},
+	} {
+		cert := &x509.Certificate{}
+		for uri := range strings.FieldsSeq(test.uris) {
+			scheme, role, _ := strings.Cut(uri, ":")
+			cert.URIs = append(cert.URIs, &url.URL{Scheme: scheme, Opaque: role})
+		}
+		got := slices.DeleteFunc(slices.Clone(AllRoles), func(r Role) bool { return test.policy.Check(cert, r) != nil })
+		if !slices.Equal(got, test.want) {
+			t.Errorf("URIs %q with policy %v: got roles %v, want %v", test.uris, test.policy, got, test.want)
+		}
+		if test.policy.Check(cert) == nil {
+			t.Errorf("URIs %q: authorized for an RPC that allows no role", test.uris)
+		}
+	}
+}

@@ -1,0 +1,96 @@
+package client
+
+import (
+	"context"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/testcoord"
+)
+
+// --coord is a name, of whose addresses only the last one answers; a proxy of the environment is
+// not asked.
+func TestResolvesNames(t *testing.T) {
+	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
+	addr, raft := testcoord.Start(t, "a", false)
+	_, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	lookup := func(_ context.Context, host string) ([]string, error) {
+		if host != "trainer.test" {
+			return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+		}
+		return []string{"::1", "127.0.0.1"}, nil
+	}
+	ask := func(host string, retry time.Duration) (*coordpb.ReplicaList, error) {
+		c := newClient(t, Config{Addrs: []string{host + ":" + port}, Lookup: lookup, RetryTimeout: retry})
+		replica := &coordpb.Replica{Id: "a", Addr: raft}
+		return coordpb.NewReplicasClient(c).Add(t.Context(), &coordpb.AddReplica{Replica: replica})
+	}
+	if list, err := ask("trainer.test", RetryForever); err != nil || len(list.Replicas) != 1 {
+		t.Errorf("replicas %v, %v; want one", list, err)
+	}
+	_, err = ask("other.test", time.Nanosecond)
+	want := "coordinator other.test:" + port + ": cannot resolve other.test: no such host"
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("unknown name: %v, want %q", err, want)
+	}
+}
+
+// The leader's address is good among the replicas only, as in a cluster, and the user reaches one
+// that does not lead.
+func TestRelaysThroughFollower(t *testing.T) {
+	const inside = "127.0.0.1:1" // where nobody listens
+	leader, _ := testcoord.Start(t, "a", false, func(c *coordinator.Config) { c.Replication.WorkerAddr = inside })
+	other, raft := testcoord.Start(t, "b", true, func(c *coordinator.Config) {
+		c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			if addr == inside {
+				addr = leader
+			}
+			return dial.Dialer{}.Dial(ctx, addr)
+		}
+	})
+	c := newClient(t, Config{Addrs: []string{leader}, RetryTimeout: RetryForever})
+	add := &coordpb.AddReplica{Replica: &coordpb.Replica{Id: "b", Addr: raft}}
+	if _, err := coordpb.NewReplicasClient(c).Add(t.Context(), add); err != nil {
+		t.Fatal(err)
+	}
+	c = newClient(t, Config{Addrs: []string{other}, RetryTimeout: RetryForever})
+	list, err := c.List(t.Context(), false)
+	if err != nil || list.Leader != "a" || len(list.Jobs) != 1 {
+		t.Fatalf("list: %v, %v; want the leader's with one job", list, err)
+	}
+	watched, err := CurrentState(t.Context(), coordpb.NewJobsClient(c), &coordpb.WatchJob{Job: list.Jobs[0].Id})
+	if err != nil || watched.GetJob().GetId() != list.Jobs[0].Id {
+		t.Errorf("watch: %v, %v; want an update of job %s", watched, err, list.Jobs[0].Id)
+	}
+	// What a replica may not do for a user goes to the leader itself.
+	c.cfg.RetryTimeout = time.Nanosecond
+	_, err = coordpb.NewReplicasClient(c).Remove(t.Context(), &coordpb.RemoveReplica{Id: "b"})
+	if err == nil || !strings.Contains(err.Error(), inside) {
+		t.Errorf("remove: %v, want that %s is not reached", err, inside)
+	}
+}
+
+func TestNewRejectsInvalidConfig(t *testing.T) {
+	for _, cfg := range []Config{{}, {Addrs: []string{"no-port"}}, {Addrs: []string{"h:1"}, Timeout: -1}} {
+		if _, err := New(cfg); err == nil {
+			t.Errorf("New(%+v) succeeded", cfg)
+		}
+	}
+}
+
+func newClient(t *testing.T, cfg Config) *Client {
+	t.Helper()
+	c, err := New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}

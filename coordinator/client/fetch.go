@@ -1,0 +1,118 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/download"
+)
+
+// FetchProgress describes a download in progress.
+type FetchProgress struct {
+	Path              string // Path is the current file, relative to the job's directory.
+	File, Files       int    // File counts from 1.
+	Bytes, TotalBytes int64
+}
+
+// Fetch downloads the output files of a completed job to dir and verifies their SHA-256 digests. It
+// skips files that are already present and resumes partial ones. onProgress may be nil.
+func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(FetchProgress)) (FetchProgress, error) {
+	files, err := c.listFiles(ctx, name)
+	if err != nil {
+		return FetchProgress{}, err
+	}
+	p := FetchProgress{Files: len(files)}
+	for _, file := range files {
+		p.TotalBytes += file.Size
+	}
+	for i, file := range files {
+		p.Path, p.File = file.Path, i+1
+		path := filepath.Join(dir, filepath.FromSlash(file.Path))
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			return p, err
+		}
+		before := p.Bytes
+		options := download.Options{Logger: c.cfg.Logger, Progress: func(n int64) {
+			if p.Bytes = before + n; onProgress != nil {
+				onProgress(p)
+			}
+		}}
+		want := download.File{Size: file.Size, Sum: file.Sha256}
+		if err := download.Fetch(ctx, path, want, c.fileSource(name, file.Path), options); err != nil {
+			return p, err
+		}
+		p.Bytes = before + file.Size
+	}
+	return p, nil
+}
+
+func (c *Client) listFiles(ctx context.Context, name string) (files []*coordpb.JobFile, err error) {
+	err = c.do(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+		defer conn.Close()
+		stream, err := coordpb.NewJobsClient(conn).Files(ctx, &coordpb.ListFiles{Job: name})
+		if err != nil {
+			return err
+		}
+		for files = nil; ; {
+			file, err := stream.Recv()
+			switch {
+			case errors.Is(err, io.EOF):
+				return nil
+			case err != nil:
+				return err
+			case !fs.ValidPath(file.Path) || !filepath.IsLocal(filepath.FromSlash(file.Path)):
+				return status.Errorf(codes.InvalidArgument, "file %q is outside the job's directory", file.Path)
+			}
+			files = append(files, file)
+		}
+	})
+	return files, err
+}
+
+func (c *Client) fileSource(name, path string) download.Source {
+	return func(ctx context.Context, offset int64) (io.ReadCloser, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		stream, err := coordpb.NewJobsClient(c).ReadFile(ctx, &coordpb.ReadJobFile{Job: name, Path: path, Offset: offset})
+		if err != nil {
+			cancel()
+			return nil, err
+		}
+		return &chunkReader{stream: stream, cancel: cancel}, nil
+	}
+}
+
+// chunkReader adapts a stream of file chunks to an io.ReadCloser.
+type chunkReader struct {
+	stream grpc.ServerStreamingClient[coordpb.FileChunk]
+	cancel context.CancelFunc
+	unread []byte
+}
+
+func (r *chunkReader) Read(p []byte) (int, error) {
+	for len(r.unread) == 0 {
+		chunk, err := r.stream.Recv()
+		if failure, ok := errors.AsType[*Error](err); ok && failure.Permanent() {
+			return 0, &download.PermanentError{Err: err}
+		} else if err != nil {
+			return 0, err
+		}
+		r.unread = chunk.Data
+	}
+	n := copy(p, r.unread)
+	r.unread = r.unread[n:]
+	return n, nil
+}
+
+func (r *chunkReader) Close() error {
+	r.cancel()
+	return nil
+}

@@ -1,0 +1,121 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+// Submit appends a job to the queue. It is idempotent: resubmitting the same name and settings
+// returns the existing job. Paths in s refer to the coordinator's file system.
+func (c *Client) Submit(ctx context.Context, name string, s job.Settings) (j *coordpb.Job, err error) {
+	settings, err := s.Request()
+	if err != nil {
+		return nil, err
+	}
+	err = c.do(ctx, c.unary(func(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
+		jobs := coordpb.NewJobsClient(conn)
+		// The coordinator limits the size of a connection's first request.
+		if len(settings) > coordpb.MaxFirstSettings {
+			if _, err := jobs.List(ctx, &coordpb.ListJobs{Names: []string{name}}); err != nil {
+				return err
+			}
+		}
+		j, err = jobs.Submit(ctx, &coordpb.SubmitJob{Name: name, Settings: settings})
+		return err
+	}))
+	return j, err
+}
+
+// NotFoundError reports that no job has the requested name or ID.
+type NotFoundError struct{ Job string }
+
+func (e *NotFoundError) Error() string { return fmt.Sprintf("no job has the name or id %q", e.Job) }
+
+// Permanent returns true, like [Error.Permanent] for a rejected request.
+func (e *NotFoundError) Permanent() bool { return true }
+
+// List returns the jobs with the given names or IDs, or all jobs if there are no names. If details
+// is set, it includes their settings and evaluations. An unknown name is a *[NotFoundError].
+func (c *Client) List(ctx context.Context, details bool, names ...string) (*coordpb.JobList, error) {
+	list, err := coordpb.NewJobsClient(c).List(ctx, &coordpb.ListJobs{Evaluations: details, Names: names})
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		if !slices.ContainsFunc(list.Jobs, func(j *coordpb.Job) bool { return j.Id == name || j.Name == name }) {
+			return nil, &NotFoundError{Job: name}
+		}
+	}
+	return list, nil
+}
+
+// Cancel cancels a queued or running job by name or ID.
+func (c *Client) Cancel(ctx context.Context, name string) (*coordpb.Job, error) {
+	return coordpb.NewJobsClient(c).Cancel(ctx, &coordpb.CancelJob{Job: name})
+}
+
+// Watch follows a job across leader changes and returns its final state, whether it finished, failed
+// or was canceled. If onUpdate is not nil, it is called as described for [Watcher.OnUpdate].
+// [Config.RetryTimeout] applies to each outage separately.
+func (c *Client) Watch(
+	ctx context.Context, req *coordpb.WatchJob, onUpdate func(*coordpb.JobUpdate),
+) (*coordpb.Job, error) {
+	connected := false
+	w := &Watcher{OnUpdate: func(u *coordpb.JobUpdate) {
+		connected = connected || proto.Size(u) > 0
+		if onUpdate != nil {
+			onUpdate(u)
+		}
+	}}
+	proto.Merge(&w.Request, req)
+	for {
+		connected = false
+		switch err := w.Watch(ctx, coordpb.NewJobsClient(c)); {
+		case err == nil:
+			return w.Job(), nil
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case !connected || !IsUnavailable(err):
+			return nil, err
+		}
+	}
+}
+
+// Probe is the response of a single replica.
+type Probe struct {
+	Addr string
+	Peer peer.Peer // Peer.Addr is nil if no connection was established.
+	Err  error     // Err is nil if the replica is the leader.
+}
+
+// Probe sends one request to each replica that addr resolves to, without redirects or retries.
+func (c *Client) Probe(ctx context.Context, addr string) ([]Probe, error) {
+	lookupCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	defer cancel()
+	targets, err := c.dialer.Targets(lookupCtx, addr)
+	probes := make([]Probe, len(targets))
+	for i, t := range targets {
+		p := &probes[i]
+		list := c.unary(func(ctx context.Context, conn grpc.ClientConnInterface) error {
+			none := &coordpb.ListJobs{Names: []string{"-"}} // No job can have this name.
+			_, err := coordpb.NewJobsClient(conn).List(ctx, none, grpc.Peer(&p.Peer))
+			return err
+		})
+		p.Addr, p.Err = t.String(), errors.Unwrap(c.send(ctx, c.routeTo(t), list))
+		if creds, ok := c.cfg.Credentials.(*auth.ClientCredentials); ok && p.Err != nil {
+			p.Err = cmp.Or(creds.Refusal(t.Name), p.Err)
+		}
+	}
+	return probes, err
+}

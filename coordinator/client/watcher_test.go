@@ -1,0 +1,117 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+func running() *coordpb.JobUpdate {
+	return &coordpb.JobUpdate{
+		Job:         &coordpb.Job{Id: "1", Name: "cb-1"},
+		Steps:       []*coordpb.JobStep{{Step: 123_456}},
+		Evaluations: []*coordpb.JobEvaluation{{Step: 120_000}},
+	}
+}
+
+// brokenStreams is a jobs service whose streams give updates and then an error, one after another.
+type brokenStreams struct {
+	coordpb.JobsClient
+	streams [][]*coordpb.JobUpdate
+	asked   []int64 // WatchJob.AfterStep of each
+}
+
+type brokenStream struct {
+	grpc.ClientStream
+	rest []*coordpb.JobUpdate
+	end  error
+}
+
+func (s *brokenStream) Recv() (*coordpb.JobUpdate, error) {
+	if len(s.rest) == 0 {
+		return nil, s.end
+	}
+	u := s.rest[0]
+	s.rest = s.rest[1:]
+	return u, nil
+}
+
+func (c *brokenStreams) Watch(
+	_ context.Context, m *coordpb.WatchJob, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[coordpb.JobUpdate], error) {
+	c.asked = append(c.asked, m.AfterStep)
+	s := &brokenStream{rest: c.streams[0], end: errors.New("the leader is gone")}
+	if c.streams = c.streams[1:]; len(c.streams) == 0 {
+		s.end = io.EOF
+	}
+	return s, nil
+}
+
+// Steps and evaluations come once, however many leaders tell of them.
+func TestWatcherGoesOnWithTheNextLeader(t *testing.T) {
+	first, second := running(), running()
+	second.Steps = []*coordpb.JobStep{{Step: 123_457}}
+	second.Evaluations = append(second.Evaluations, &coordpb.JobEvaluation{Step: 123_457})
+	jobs := &brokenStreams{streams: [][]*coordpb.JobUpdate{{first}, {second}}}
+	var steps, evaluations []int64
+	w := &Watcher{OnUpdate: func(u *coordpb.JobUpdate) {
+		for _, s := range u.Steps {
+			steps = append(steps, s.Step)
+		}
+		for _, e := range u.Evaluations {
+			evaluations = append(evaluations, e.Step)
+		}
+	}}
+	if err := w.Watch(t.Context(), jobs); err == nil {
+		t.Error("no error from a stream that breaks off")
+	}
+	if err := w.Watch(t.Context(), jobs); err != nil {
+		t.Error(err)
+	}
+	if !slices.Equal(steps, []int64{123_456, 123_457}) || !slices.Equal(evaluations, []int64{120_000, 123_457}) {
+		t.Errorf("saw steps %v and evaluations %v, want each once", steps, evaluations)
+	}
+	if !slices.Equal(jobs.asked, []int64{0, 123_456}) {
+		t.Errorf("asked for the steps after %v, want after those that were seen", jobs.asked)
+	}
+	if w.Job().GetName() != "cb-1" {
+		t.Errorf("the job is %v", w.Job())
+	}
+}
+
+// silentJobs is a jobs service whose streams tell nothing until they end with their context.
+type silentJobs struct{ coordpb.JobsClient }
+
+type silentStream struct {
+	grpc.ClientStream
+	ctx context.Context
+}
+
+func (s silentStream) Recv() (*coordpb.JobUpdate, error) {
+	<-s.ctx.Done()
+	return nil, s.ctx.Err()
+}
+
+func (silentJobs) Watch(
+	ctx context.Context, _ *coordpb.WatchJob, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[coordpb.JobUpdate], error) {
+	return silentStream{ctx: ctx}, nil
+}
+
+func TestWatcherEndsWithItsContext(t *testing.T) {
+	for range 100 { // what wakes first is a matter of chance
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error)
+		go func() { ended <- (&Watcher{OnUpdate: func(*coordpb.JobUpdate) {}}).Watch(ctx, silentJobs{}) }()
+		cancel()
+		if err := <-ended; err == nil {
+			t.Fatal("no error, want that the job is not over")
+		}
+	}
+}

@@ -1,0 +1,124 @@
+// Package local trains on one machine by running a coordinator together with its workers.
+package local
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"runtime"
+	"sync"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/worker"
+)
+
+// WorkerFunc runs worker i against the coordinator at addr until the job ends or ctx is canceled.
+type WorkerFunc func(ctx context.Context, i int, addr string) error
+
+// Config configures [Train].
+type Config struct {
+	// Config configures the coordinator. Out is required, and so is Settings unless Queue is set.
+	// Settings.Model may name a model on the Hugging Face Hub. Nodes is the number of workers and
+	// defaults to 1. Listener defaults to a free loopback port.
+	coordinator.Config
+	// Engine configures the in-process workers. By default they share the CPU cores equally.
+	Engine model.Options
+	// RunWorker replaces the in-process workers, for example with subprocesses. It is required if
+	// Credentials is set.
+	RunWorker WorkerFunc
+	// OnUpdate, if set, receives the job's progress as described for [client.Watcher].
+	OnUpdate func(*coordpb.JobUpdate)
+}
+
+// Train runs a job to completion and writes its outputs to cfg.Out. If ctx is canceled, it returns a
+// *[coordinator.StoppedError], and calling it again resumes from the last committed step. The result
+// does not depend on the number of workers.
+//
+// If cfg.Queue is set, Train instead runs submitted jobs until ctx is canceled.
+func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
+	if err := cfg.prepare(ctx); err != nil {
+		if cfg.Listener != nil {
+			cfg.Listener.Close()
+		}
+		return nil, err
+	}
+	runCtx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+
+	// Workers outlive ctx, so that the coordinator does not treat a shutdown as a worker failure.
+	var running sync.WaitGroup
+	defer running.Wait()
+	workerCtx, stopWorkers := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopWorkers()
+	addr := dial.LocalAddr(cfg.Listener.Addr())
+	for i := range cfg.Nodes {
+		running.Go(func() {
+			if err := cfg.RunWorker(workerCtx, i, addr); err != nil {
+				abort(fmt.Errorf("local worker %d: %w", i, err))
+			}
+		})
+	}
+	if next := cfg.Jobs; cfg.OnUpdate != nil {
+		cfg.Jobs = func(jobs coordpb.JobsClient) {
+			w := &client.Watcher{OnUpdate: cfg.OnUpdate}
+			running.Go(func() { w.Follow(context.WithoutCancel(ctx), jobs) })
+			if next != nil {
+				next(jobs)
+			}
+		}
+	}
+
+	result, err := coordinator.Run(runCtx, cfg.Config)
+	_, stopped := errors.AsType[*coordinator.StoppedError](err)
+	if (stopped || cfg.Queue && err == nil) && ctx.Err() == nil && runCtx.Err() != nil {
+		return nil, context.Cause(runCtx)
+	}
+	return result, err
+}
+
+// prepare validates cfg, downloads the model if necessary, and fills in defaults.
+func (cfg *Config) prepare(ctx context.Context) (err error) {
+	switch {
+	case cfg.Out == "":
+		return errors.New("no output directory; set Config.Out")
+	case cfg.Credentials != nil && cfg.RunWorker == nil:
+		return errors.New("in-process workers do not use TLS; set Config.RunWorker or remove Config.Credentials")
+	}
+	cfg.Nodes = cmp.Or(cfg.Nodes, 1)
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	if !cfg.Queue {
+		if err := cfg.Settings.Validate(); err != nil {
+			return fmt.Errorf("invalid settings: %w", err)
+		}
+		if cfg.Settings.Model, err = hub.Locate(ctx, cfg.Settings.Model, cfg.Logger); err != nil {
+			return err
+		}
+	}
+	if cfg.RunWorker == nil {
+		cfg.Engine.Threads = cmp.Or(cfg.Engine.Threads, max(1, runtime.GOMAXPROCS(0)/cfg.Nodes))
+		cfg.RunWorker = cfg.runInProcess
+	}
+	if cfg.Listener == nil {
+		cfg.Listener, err = net.Listen("tcp", "127.0.0.1:0")
+	}
+	return err
+}
+
+func (cfg *Config) runInProcess(ctx context.Context, i int, addr string) error {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	return worker.Run(ctx, worker.Config{
+		Coordinators: []string{addr}, ID: fmt.Sprint("local-", i), Listener: listener,
+		Options: cfg.Engine, Version: cfg.Version, Logger: cfg.Logger,
+	})
+}

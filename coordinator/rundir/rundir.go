@@ -1,0 +1,250 @@
+// Package rundir reads the status of the jobs in an output directory, which may hold one run, several
+// runs or a sweep. It queries the coordinator if one is writing there, and reads the files otherwise.
+package rundir
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/jobview"
+)
+
+// ErrNoRuns reports that a directory contains neither a run nor a sweep.
+var ErrNoRuns = errors.New("no run or sweep found")
+
+// Reader reads an output directory.
+type Reader struct {
+	Dir string
+	// Connect returns a client for a coordinator that is writing to Dir. If nil, plaintext is used.
+	Connect func(addrs []string) (*client.Client, error)
+}
+
+// Status is a snapshot of a set of jobs.
+type Status struct {
+	Jobs       []*coordpb.Job
+	RunNumbers []int            // RunNumbers holds each job's 1-based number in a sweep, or is nil.
+	Cluster    *coordpb.Cluster // Cluster is nil unless a coordinator is running.
+	Summary    string           // Summary is an optional line of text about all the jobs.
+}
+
+// FromList converts a coordinator's job list to a Status.
+func FromList(list *coordpb.JobList) *Status {
+	return &Status{Jobs: list.Jobs, Cluster: list.Cluster, Summary: jobview.Cluster(list.Cluster)}
+}
+
+// Latest returns the last job that has started, or else the last queued job, or else nil.
+func (s *Status) Latest() *coordpb.Job {
+	var latest *coordpb.Job
+	for _, j := range s.Jobs {
+		if latest == nil || j.Status != string(fsm.Waiting) || latest.Status == string(fsm.Waiting) {
+			latest = j
+		}
+	}
+	return latest
+}
+
+// Read returns the jobs with the given names, IDs or sweep run numbers, or all jobs if there are no
+// names. An unknown name is a *[client.NotFoundError].
+func (r Reader) Read(ctx context.Context, names ...string) (*Status, error) {
+	s, err := r.readSweep(ctx)
+	if err == nil && s == nil {
+		s, err = r.readRuns(ctx, r.Dir, filepath.Clean(r.Dir))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if s == nil {
+		return nil, fmt.Errorf("%s: %w", r.Dir, ErrNoRuns)
+	}
+	return s, s.filter(names)
+}
+
+// filter leaves out the jobs that the names do not name; none names all of them.
+func (s *Status) filter(names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	var kept Status
+	for _, name := range names {
+		found := false
+		for i, j := range s.Jobs {
+			numbered := s.RunNumbers != nil && strconv.Itoa(s.RunNumbers[i]) == name
+			if j.Name != name && j.Id != name && !numbered {
+				continue
+			}
+			found = true
+			if kept.Jobs = append(kept.Jobs, j); s.RunNumbers != nil {
+				kept.RunNumbers = append(kept.RunNumbers, s.RunNumbers[i])
+			}
+		}
+		if !found {
+			return &client.NotFoundError{Job: name}
+		}
+	}
+	s.Jobs, s.RunNumbers = kept.Jobs, kept.RunNumbers
+	return nil
+}
+
+// queryCoordinator asks the coordinator that writes to a directory for its jobs; nil if there is none.
+func (r Reader) queryCoordinator(ctx context.Context, dir string) (*coordpb.JobList, error) {
+	coord, err := outputs.Announced(dir)
+	if coord == nil || err != nil {
+		return nil, err
+	}
+	var c *client.Client
+	if r.Connect != nil {
+		c, err = r.Connect(coord)
+	} else {
+		c, err = client.New(client.Config{Addrs: coord})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c.List(ctx, true)
+}
+
+// readRuns looks at the jobs in a directory and, if there are none, at those one level below; nil
+// if there are none either. A job that came by no queue goes by the name that is given.
+func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error) {
+	list, err := r.queryCoordinator(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	if list != nil {
+		for _, j := range list.Jobs {
+			if j.Name == j.Id {
+				j.Name = name
+			}
+		}
+		return FromList(list), nil
+	}
+	j, err := ReadJob(dir, name)
+	if err != nil {
+		return nil, err
+	}
+	if j != nil {
+		s := &Status{Jobs: []*coordpb.Job{j}}
+		if j.Status == outputs.Stopped {
+			s.Summary = "nothing runs there now; the command that started the job goes on from there"
+		}
+		return s, nil
+	}
+	if dir != r.Dir {
+		return nil, nil
+	}
+
+	// A directory of runs, or that of a queue.
+	all := &Status{}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range entries {
+		if !e.IsDir() {
+			continue
+		}
+		s, err := r.readRuns(ctx, filepath.Join(dir, e.Name()), e.Name())
+		if err != nil {
+			return nil, err
+		}
+		if s != nil {
+			all.Jobs = append(all.Jobs, s.Jobs...)
+		}
+	}
+	if len(all.Jobs) == 0 {
+		return nil, nil
+	}
+	return all, nil
+}
+
+// ReadJob reads the job in a directory that no coordinator writes to; nil if there is none.
+func ReadJob(dir, name string) (*coordpb.Job, error) {
+	j, err := outputs.ReadJob(dir)
+	if j == nil || err != nil {
+		return nil, err
+	}
+	if j.Name = name; j.Status == string(fsm.Running) { // when it was killed
+		j.Status = outputs.Stopped
+	}
+	return j, nil
+}
+
+// readSweep looks at the runs of a sweep; nil if the directory has none.
+func (r Reader) readSweep(ctx context.Context) (*Status, error) {
+	if _, err := os.Stat(filepath.Join(r.Dir, sweep.GridFile)); errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	grid, err := sweep.ReadGrid(r.Dir)
+	if err != nil {
+		return nil, err
+	}
+	list, err := r.queryCoordinator(ctx, r.Dir)
+	if err != nil {
+		return nil, err
+	}
+	results, err := sweep.Read(r.Dir) // after the jobs, so that none is in neither
+	if err != nil {
+		return nil, err
+	}
+	var jobs []*coordpb.Job
+	if list != nil {
+		jobs = list.Jobs
+	} else if jobs, err = stoppedRuns(filepath.Join(r.Dir, sweep.RunsDir), results); err != nil {
+		return nil, err
+	}
+	o := sweep.NewOverview(grid, results, jobs, filepath.Base(r.Dir)+".")
+
+	s := &Status{Jobs: o.Runs, Cluster: list.GetCluster()}
+	for i := range o.Runs {
+		s.RunNumbers = append(s.RunNumbers, i+1)
+	}
+	s.Summary = fmt.Sprintf("%d of %s finished", o.Count(fsm.Finished), format.Count(o.Total, "run"))
+	if n := o.Count(fsm.Failed) + o.Count(fsm.Cancelled); n > 0 {
+		s.Summary += fmt.Sprintf(", %d without a result", n)
+	}
+	switch {
+	case list != nil && o.SecondsLeft > 0:
+		s.Summary += fmt.Sprintf(", about %s left; %s", format.Duration(o.SecondsLeft), jobview.Cluster(list.Cluster))
+	case list != nil:
+		s.Summary += "; " + jobview.Cluster(list.Cluster)
+	case o.Count(fsm.Finished) < o.Total:
+		s.Summary += "; nothing runs now, and the same dpt sweep command goes on from there"
+	}
+	return s, nil
+}
+
+// stoppedRuns reads the jobs of a sweep's runs that have no result, in a directory that no
+// coordinator writes to.
+func stoppedRuns(dir string, results []sweep.Result) (jobs []*coordpb.Job, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil // they are on a coordinator elsewhere
+	} else if err != nil {
+		return nil, err
+	}
+	for _, e := range entries {
+		if slices.ContainsFunc(results, func(r sweep.Result) bool { return r.Key == e.Name() }) {
+			continue
+		}
+		j, err := ReadJob(filepath.Join(dir, e.Name()), e.Name())
+		if err != nil {
+			return nil, err
+		}
+		if j != nil {
+			jobs = append(jobs, j)
+		}
+	}
+	return jobs, nil
+}

@@ -1,0 +1,178 @@
+package rundir
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/sweep"
+)
+
+// JobsClient returns a read-only jobs service backed by the directory. It supports List, Steps and
+// Watch; other RPCs fail with the code Unimplemented.
+func (r Reader) JobsClient() coordpb.JobsClient {
+	return &fileJobs{JobsClient: coordpb.NewJobsClient(unsupported{}), Reader: r}
+}
+
+type fileJobs struct {
+	coordpb.JobsClient
+	Reader
+}
+
+// unsupported is a connection on which every RPC fails.
+type unsupported struct{}
+
+var errReadOnly = status.Error(codes.Unimplemented, "this operation requires a running coordinator")
+
+func (unsupported) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {
+	return errReadOnly
+}
+
+func (unsupported) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return nil, errReadOnly
+}
+
+// JobDir returns the directory that holds the named job's files, or "" if there is none.
+func (r Reader) JobDir(name string) string {
+	for _, at := range []string{r.Dir, filepath.Join(r.Dir, name), filepath.Join(r.Dir, sweep.RunsDir, name)} {
+		if _, err := os.Stat(filepath.Join(at, "job.json")); err == nil {
+			return at
+		}
+	}
+	return ""
+}
+
+// List implements coordpb.JobsClient. Runs with the same settings have the same id, so here their
+// ids are their names.
+func (f *fileJobs) List(ctx context.Context, m *coordpb.ListJobs, _ ...grpc.CallOption) (*coordpb.JobList, error) {
+	s, err := f.Read(ctx)
+	if err != nil {
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	list := &coordpb.JobList{Time: time.Now().UnixNano()}
+	for _, j := range s.Jobs {
+		if len(m.Names) > 0 && !slices.Contains(m.Names, j.Name) && !slices.Contains(m.Names, j.Id) {
+			continue
+		}
+		j.Id = j.Name
+		if !m.Evaluations {
+			j.Evaluations, j.Spec = nil, nil
+		}
+		list.Jobs = append(list.Jobs, j)
+	}
+	return list, nil
+}
+
+// find returns a job with its evaluations by its name or id; without one the last that has begun.
+func (f *fileJobs) find(ctx context.Context, name string) (*coordpb.Job, error) {
+	wanted := &coordpb.ListJobs{Evaluations: true}
+	if name != "" {
+		wanted.Names = []string{name}
+	}
+	list, err := f.List(ctx, wanted)
+	if err != nil {
+		return nil, err
+	}
+	if len(list.Jobs) == 0 {
+		return nil, status.Errorf(codes.NotFound, "found no run %q in %s", name, f.Dir)
+	}
+	return (&Status{Jobs: list.Jobs}).Latest(), nil
+}
+
+// Steps implements coordpb.JobsClient.
+func (f *fileJobs) Steps(ctx context.Context, m *coordpb.ListSteps, _ ...grpc.CallOption) (*coordpb.StepList, error) {
+	j, err := f.find(ctx, m.Job)
+	if err != nil {
+		return nil, err
+	}
+	through, points := m.Through, int(m.Points)
+	if through == 0 {
+		through = j.Step
+	}
+	if points == 0 {
+		points = 1000
+	}
+	return f.steps(j, m.After, through, points)
+}
+
+func (f *fileJobs) steps(j *coordpb.Job, after, through int64, points int) (*coordpb.StepList, error) {
+	list := &coordpb.StepList{}
+	dir := f.JobDir(j.Name)
+	if dir == "" {
+		return list, nil // they are on a coordinator elsewhere
+	}
+	lines, err := outputs.Steps(dir, after, through, points)
+	if err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
+	}
+	for _, l := range lines {
+		list.Steps = append(list.Steps, l.Proto())
+	}
+	return list, nil
+}
+
+// Watch implements coordpb.JobsClient. The stream does not end: the run may go on.
+func (f *fileJobs) Watch(
+	ctx context.Context, m *coordpb.WatchJob, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[coordpb.JobUpdate], error) {
+	return &fileStream{ctx: ctx, files: f, wanted: m.Job, step: m.AfterStep}, nil
+}
+
+// fileStream tells what is new of a run. One goroutine uses it.
+type fileStream struct {
+	grpc.ClientStream // nil: Recv is all that a watcher calls
+	ctx               context.Context
+	files             *fileJobs
+	wanted            string
+
+	job         *coordpb.Job // as it was told last, without evaluations; nil before the first
+	step        int64        // the last one told
+	evaluations int          // told
+}
+
+// fileInterval is the time between two looks at files that do not change often.
+const fileInterval = 2 * time.Second
+
+// Recv implements grpc.ServerStreamingClient.
+func (s *fileStream) Recv() (*coordpb.JobUpdate, error) {
+	for {
+		u, err := s.next()
+		if err != nil || proto.Size(u) > 0 {
+			return u, err
+		}
+		select {
+		case <-time.After(fileInterval):
+		case <-s.ctx.Done():
+			return nil, status.FromContextError(s.ctx.Err()).Err()
+		}
+	}
+}
+
+func (s *fileStream) next() (*coordpb.JobUpdate, error) {
+	j, err := s.files.find(s.ctx, s.wanted)
+	if err != nil {
+		return nil, err
+	}
+	if s.job != nil && j.Id != s.job.Id { // a later one has begun
+		s.job, s.step, s.evaluations = nil, 0, 0
+	}
+	list, err := s.files.steps(j, s.step, j.Step, 1000)
+	if err != nil {
+		return nil, err
+	}
+	u := &coordpb.JobUpdate{Steps: list.Steps, Evaluations: j.Evaluations[min(s.evaluations, len(j.Evaluations)):]}
+	s.step, s.evaluations, j.Evaluations = j.Step, len(j.Evaluations), nil
+	if !proto.Equal(j, s.job) {
+		s.job, u.Job = j, j
+	}
+	return u, nil
+}

@@ -1,0 +1,261 @@
+package dashboard
+
+import (
+	"bytes"
+	"context"
+	"embed"
+	"fmt"
+	"html/template"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+//go:embed static
+var static embed.FS
+
+//go:embed page.html
+var pageText string
+
+var page = template.Must(template.New("page").Funcs(functions).Parse(pageText))
+
+// policy lets the page load what this port has, and nothing else; it runs no script and no style
+// that stands in the HTML. Only the page's script may parse HTML, by the policy "parts".
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; " +
+	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'; " +
+	"require-trusted-types-for 'script'; trusted-types parts"
+
+// maxPoints is how many steps a chart has at most; a browser's screen is no wider.
+const maxPoints = 4000
+
+// patience bounds the wait for the jobs service, and for a browser that does not read.
+const patience = 10 * time.Second
+
+// Dashboard serves the page. Its methods may be called from any goroutine.
+type Dashboard struct {
+	// ParseJob converts the flags in the submit form to settings. If nil, submissions are rejected.
+	ParseJob func(ctx context.Context, args []string) (job.Settings, error)
+
+	jobs     atomic.Pointer[coordpb.JobsClient]     // nil before Watch
+	replicas atomic.Pointer[coordpb.ReplicasClient] // nil before WatchReplicas
+	list     jobList
+	sweeps   sweeps
+	oracle   oracle
+}
+
+// Watch gives the dashboard the jobs service to show. Until then the page says that the program
+// starts.
+func (d *Dashboard) Watch(jobs coordpb.JobsClient) { d.jobs.Store(&jobs) }
+
+// WatchReplicas gives the dashboard the coordinator's replicas to show.
+func (d *Dashboard) WatchReplicas(replicas coordpb.ReplicasClient) { d.replicas.Store(&replicas) }
+
+// WatchSweep makes the page show the sweep in a directory of this machine, with its figures, in
+// place of what the names of the coordinator's jobs tell of sweeps. Call it before Register.
+func (d *Dashboard) WatchSweep(dir string) { d.sweeps.dir = dir }
+
+// client is the jobs service.
+func (d *Dashboard) client() (coordpb.JobsClient, error) {
+	if jobs := d.jobs.Load(); jobs != nil {
+		return *jobs, nil
+	}
+	return nil, status.Error(codes.Unavailable, "the coordinator reads its job and opens its log")
+}
+
+// Register adds the dashboard's pages, each with its pattern of http.ServeMux. handle is to let
+// nobody in who may not use the jobs service, and no other website.
+func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
+	files, err := fs.Sub(static, "static")
+	if err != nil {
+		panic(err) // it is embedded
+	}
+	serve := http.StripPrefix("/static/", http.FileServerFS(files))
+	handle("GET /static/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Control", "no-cache")
+		serve.ServeHTTP(w, r)
+	}))
+	handle("GET /{$}", http.HandlerFunc(d.servePage))
+	handle("GET /events", http.HandlerFunc(d.serveEvents))
+	handle("GET /steps", http.HandlerFunc(d.serveSteps))
+	handle("GET /figures/{name}", http.HandlerFunc(d.sweeps.serveFigure))
+	handle("POST /ask", http.HandlerFunc(d.oracle.serveAnswer))
+	handle("POST /jobs/cancel", d.change(func(ctx context.Context, jobs coordpb.JobsClient, job string) error {
+		_, err := jobs.Cancel(ctx, &coordpb.CancelJob{Job: job})
+		return err
+	}))
+	handle("POST /jobs/next", d.change(func(ctx context.Context, jobs coordpb.JobsClient, job string) error {
+		_, err := jobs.Prioritize(ctx, &coordpb.PrioritizeJob{Job: job})
+		return err
+	}))
+	handle("POST /jobs/submit", http.HandlerFunc(d.submit))
+}
+
+// servePage answers with the whole page as things are.
+func (d *Dashboard) servePage(w http.ResponseWriter, r *http.Request) {
+	v := d.newView(r)
+	ctx, cancel := context.WithTimeout(r.Context(), patience)
+	defer cancel()
+	code := http.StatusOK
+	if err := d.look(ctx, v); err != nil {
+		v.Trouble = status.Convert(err).Message()
+		code = httpStatus(err)
+	}
+	var text bytes.Buffer
+	if err := page.ExecuteTemplate(&text, "page", v); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.Header().Set("Content-Security-Policy", policy)
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(code)
+	_, _ = w.Write(text.Bytes()) // the browser may be gone
+}
+
+// look fills a view once.
+func (d *Dashboard) look(ctx context.Context, v *view) error {
+	jobs, err := d.client()
+	if err != nil {
+		return err
+	}
+	if v.list, err = d.list.get(ctx, jobs); err != nil {
+		return err
+	}
+	d.addReplicas(ctx, v)
+	if v.With != "" {
+		if err := v.addOther(ctx, jobs); err != nil {
+			return err
+		}
+	}
+	u, err := client.CurrentState(ctx, jobs, &coordpb.WatchJob{Job: v.Wanted})
+	if err == nil {
+		v.add(u)
+	}
+	return err
+}
+
+// addReplicas looks up the replicas. A coordinator that is alone has none.
+func (d *Dashboard) addReplicas(ctx context.Context, v *view) {
+	replicas := d.replicas.Load()
+	if replicas == nil {
+		return
+	}
+	if list, err := (*replicas).Members(ctx, &coordpb.ListReplicas{}); err == nil {
+		v.Replicas = list
+	}
+}
+
+// serveSteps answers with a part of a job's steps: after, through and points are as in
+// coordpb.ListSteps.
+func (d *Dashboard) serveSteps(w http.ResponseWriter, r *http.Request) {
+	m := &coordpb.ListSteps{Job: r.FormValue("job")}
+	var points int64
+	for name, dst := range map[string]*int64{"after": &m.After, "through": &m.Through, "points": &points} {
+		text := r.FormValue(name)
+		if text == "" {
+			continue
+		}
+		v, err := strconv.ParseInt(text, 10, 64)
+		if err != nil || v < 0 {
+			http.Error(w, fmt.Sprintf("%s is %q, want a number of steps", name, text), http.StatusBadRequest)
+			return
+		}
+		*dst = v
+	}
+	m.Points = int32(min(points, maxPoints))
+	ctx, cancel := context.WithTimeout(r.Context(), patience)
+	defer cancel()
+	jobs, err := d.client()
+	var list *coordpb.StepList
+	if err == nil {
+		list, err = jobs.Steps(ctx, m)
+	}
+	if err != nil {
+		fail(w, err)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write(encode(columnsOf(list.Steps)))
+}
+
+// change does something with a job of the queue, and goes back to the page.
+func (d *Dashboard) change(do func(ctx context.Context, jobs coordpb.JobsClient, job string) error) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), patience)
+		defer cancel()
+		jobs, err := d.client()
+		if err == nil {
+			err = do(ctx, jobs, r.PostFormValue("job"))
+		}
+		if err != nil {
+			fail(w, err)
+			return
+		}
+		d.list.changed()
+		http.Redirect(w, r, "/", http.StatusSeeOther)
+	})
+}
+
+// submit puts a job into the queue, and goes to its page.
+func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), patience)
+	defer cancel()
+	if d.ParseJob == nil {
+		http.Error(w, "job submission is disabled", http.StatusForbidden)
+		return
+	}
+	var request []byte
+	settings, err := d.ParseJob(ctx, strings.Fields(r.PostFormValue("flags")))
+	if err == nil {
+		request, err = settings.Request()
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	name := r.PostFormValue("name")
+	jobs, err := d.client()
+	if err == nil {
+		_, err = jobs.Submit(ctx, &coordpb.SubmitJob{Name: name, Settings: request})
+	}
+	if err != nil {
+		fail(w, err)
+		return
+	}
+	d.list.changed()
+	http.Redirect(w, r, "/?"+url.Values{"job": {name}}.Encode(), http.StatusSeeOther)
+}
+
+// fail answers with the jobs service's error.
+func fail(w http.ResponseWriter, err error) {
+	http.Error(w, status.Convert(err).Message(), httpStatus(err))
+}
+
+// httpStatus is what HTTP calls an error of the jobs service.
+func httpStatus(err error) int {
+	switch status.Code(err) {
+	case codes.NotFound:
+		return http.StatusNotFound
+	case codes.InvalidArgument:
+		return http.StatusBadRequest
+	case codes.AlreadyExists, codes.FailedPrecondition:
+		return http.StatusConflict
+	case codes.Unimplemented:
+		return http.StatusNotImplemented
+	case codes.PermissionDenied, codes.Unauthenticated:
+		return http.StatusForbidden
+	case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted:
+		return http.StatusServiceUnavailable
+	}
+	return http.StatusInternalServerError
+}

@@ -1,0 +1,361 @@
+package dashboard
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"reflect"
+	"strings"
+	"sync"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+// service is a jobs service that answers by a script. What it does for real is the business of
+// TestDashboard of dpt-coord.
+type service struct {
+	coordpb.JobsClient
+	list    *coordpb.JobList
+	streams []stream // of the next calls of Watch; then it is unavailable
+
+	mu        sync.Mutex
+	watched   []*coordpb.WatchJob
+	steps     *coordpb.ListSteps
+	cancelled string
+	next      string
+	submitted *coordpb.SubmitJob
+}
+
+// stream is what a leader tells until it is lost.
+type stream struct {
+	grpc.ClientStream
+	updates []*coordpb.JobUpdate
+	err     error // after them; nil waits for the watcher's end
+	ctx     context.Context
+}
+
+func (s *stream) Recv() (*coordpb.JobUpdate, error) {
+	if len(s.updates) > 0 {
+		u := s.updates[0]
+		s.updates = s.updates[1:]
+		return u, nil
+	}
+	if s.err != nil {
+		return nil, s.err
+	}
+	<-s.ctx.Done()
+	return nil, s.ctx.Err()
+}
+
+func (s *service) Watch(
+	ctx context.Context, m *coordpb.WatchJob, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[coordpb.JobUpdate], error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.watched = append(s.watched, &coordpb.WatchJob{Job: m.Job, AfterStep: m.AfterStep, EventsAfter: m.EventsAfter})
+	if len(s.streams) == 0 {
+		return nil, status.Error(codes.Unavailable, "no leader")
+	}
+	next := s.streams[0]
+	next.ctx = ctx
+	s.streams = s.streams[1:]
+	return &next, nil
+}
+
+func (s *service) List(context.Context, *coordpb.ListJobs, ...grpc.CallOption) (*coordpb.JobList, error) {
+	return s.list, nil
+}
+
+func (s *service) Steps(_ context.Context, m *coordpb.ListSteps, _ ...grpc.CallOption) (*coordpb.StepList, error) {
+	s.steps = m
+	return &coordpb.StepList{Steps: stepsOf(3, 4)}, nil
+}
+
+func (s *service) Cancel(_ context.Context, m *coordpb.CancelJob, _ ...grpc.CallOption) (*coordpb.Job, error) {
+	if m.Job == "over" {
+		return nil, status.Error(codes.FailedPrecondition, "job over is finished, want one that waits or runs")
+	}
+	s.cancelled = m.Job
+	return &coordpb.Job{}, nil
+}
+
+func (s *service) Prioritize(_ context.Context, m *coordpb.PrioritizeJob, _ ...grpc.CallOption) (*coordpb.Job, error) {
+	s.next = m.Job
+	return &coordpb.Job{}, nil
+}
+
+func (s *service) Submit(_ context.Context, m *coordpb.SubmitJob, _ ...grpc.CallOption) (*coordpb.Job, error) {
+	s.submitted = m
+	return &coordpb.Job{}, nil
+}
+
+func stepsOf(numbers ...int64) (list []*coordpb.JobStep) {
+	for _, n := range numbers {
+		list = append(list, &coordpb.JobStep{Step: n, Epoch: 1, Loss: 1 / float64(n)})
+	}
+	return list
+}
+
+// serve serves a dashboard of s, and returns its address.
+func serve(t *testing.T, s *service) string {
+	t.Helper()
+	d := Dashboard{ParseJob: func(_ context.Context, args []string) (job.Settings, error) {
+		settings := job.DefaultSettings()
+		_, err := fmt.Sscanf(strings.Join(args, " "), "--task %s --steps %d", &settings.Task, &settings.Steps)
+		if err != nil {
+			return settings, fmt.Errorf("invalid flags %v", args)
+		}
+		return settings, nil
+	}}
+	if s != nil {
+		d.Watch(s)
+	}
+	return serveDashboard(t, &d)
+}
+
+func serveDashboard(t *testing.T, d *Dashboard) string {
+	t.Helper()
+	mux := http.NewServeMux()
+	d.Register(mux.Handle)
+	server := httptest.NewServer(mux)
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+func get(t *testing.T, url string) (*http.Response, string) {
+	t.Helper()
+	r, err := http.Get(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	text, err := io.ReadAll(r.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r, string(text)
+}
+
+const hostile = `"><img src=x onerror=alert(1)><script>alert(2)</script>`
+
+// TestHostileText: whatever others name, it is text on the page, in the first answer and in those
+// that follow.
+func TestHostileText(t *testing.T) {
+	job := &coordpb.Job{
+		Id: "1", Name: hostile, Status: "running", Step: 1, TotalSteps: 2, Reason: hostile, StateDigest: hostile,
+		Spec: []byte(`{"task":` + string(encode(hostile)) + `,"</table>":"</td>"}`),
+		Best: &coordpb.JobEvaluation{},
+	}
+	worker := &coordpb.Worker{
+		Id: hostile, Host: hostile, Engine: hostile, State: hostile, Reason: hostile, Version: hostile,
+	}
+	s := &service{
+		list: &coordpb.JobList{Jobs: []*coordpb.Job{job}, Leader: hostile},
+		streams: []stream{{updates: []*coordpb.JobUpdate{{
+			Job:     job,
+			Steps:   stepsOf(1),
+			Cluster: &coordpb.Cluster{Waiting: hostile, Workers: []*coordpb.Worker{worker}},
+			Events: []*coordpb.ClusterEvent{
+				{Time: 1, Kind: "joined", Worker: hostile, Host: hostile, Reason: hostile},
+				{Time: 2, Kind: hostile, Worker: hostile},
+			},
+			Evaluations: []*coordpb.JobEvaluation{{Split: hostile, Metrics: job.Spec}},
+		}}}},
+	}
+	s.streams = append(s.streams, s.streams[0])
+	addr := serve(t, s)
+	r, text := get(t, addr+"/?with="+url.QueryEscape(hostile))
+	for _, want := range []string{"default-src 'none'", "script-src 'self'", "frame-ancestors 'none'"} {
+		if got := r.Header.Get("Content-Security-Policy"); !strings.Contains(got, want) {
+			t.Errorf("the page's policy is %q, want %s in it", got, want)
+		}
+	}
+	var m message
+	for m = range messages(t, addr+"/events?job="+url.QueryEscape(hostile)) {
+		break
+	}
+	for _, html := range m.Parts {
+		text += html
+	}
+	if n := strings.Count(text, "&lt;img src=x"); n < 20 {
+		t.Errorf("found the hostile text %d times, want it in all places", n)
+	}
+	for _, bad := range []string{"<img src=x", "<script>", "<table></td>", `"">`} {
+		if i := strings.Index(text, bad); i >= 0 {
+			t.Errorf("found %s on the page: %s", bad, text[max(0, i-100):i+100])
+		}
+	}
+}
+
+// messages are the events that a browser gets from an address.
+func messages(t *testing.T, url string) func(func(message) bool) {
+	return func(yield func(message) bool) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		answer, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer answer.Body.Close()
+		lines := bufio.NewReader(answer.Body)
+		for {
+			line, err := lines.ReadBytes('\n')
+			if err != nil {
+				t.Errorf("the events end: %v", err)
+				return
+			}
+			data, is := bytes.CutPrefix(line, []byte("data: "))
+			if !is {
+				continue
+			}
+			var m message
+			if err := json.Unmarshal(data, &m); err != nil {
+				t.Fatal(err)
+			}
+			if !yield(m) {
+				return
+			}
+		}
+	}
+}
+
+// TestEventsFollowTheLeader: the page goes on where a lost leader has stopped, says so meanwhile,
+// and clears the charts when another job starts.
+func TestEventsFollowTheLeader(t *testing.T) {
+	lost := status.Error(codes.Unavailable, "replica a stops")
+	first := []*coordpb.JobEvaluation{{Step: 0, Split: "val"}}
+	s := &service{
+		list: &coordpb.JobList{},
+		streams: []stream{
+			{updates: []*coordpb.JobUpdate{
+				{Job: &coordpb.Job{Id: "1"}, Steps: stepsOf(1, 2), Evaluations: first},
+				{Steps: stepsOf(3), Events: []*coordpb.ClusterEvent{{Time: 7, Kind: "started"}}},
+			}, err: lost},
+			{updates: []*coordpb.JobUpdate{
+				{Job: &coordpb.Job{Id: "1"}, Steps: stepsOf(4), Evaluations: first},
+			}, err: lost},
+			{updates: []*coordpb.JobUpdate{{Job: &coordpb.Job{Id: "2"}, Steps: stepsOf(5)}}}, // without 1 to 4
+			{updates: []*coordpb.JobUpdate{{Job: &coordpb.Job{Id: "2"}, Steps: stepsOf(1, 2, 3, 4, 5)}}},
+		},
+	}
+	var steps []int64
+	var troubles []string
+	for m := range messages(t, serve(t, s)+"/events") {
+		if m.First && len(steps) > 0 {
+			t.Error("the charts begin anew on the same connection")
+		}
+		if _, head, is := strings.Cut(m.Parts["head"], `role="alert">`); is {
+			text, _, _ := strings.Cut(head, "<")
+			troubles = append(troubles, text)
+		}
+		if m.Evaluations != nil && len(m.Evaluations) != 1 {
+			t.Errorf("%d evaluations, want the one", len(m.Evaluations))
+		}
+		if m.Steps != nil {
+			steps = append(steps, m.Steps.Step...)
+		}
+		if m.Job == "2" {
+			break
+		}
+	}
+	if want := []int64{1, 2, 3, 4, 1, 2, 3, 4, 5}; !reflect.DeepEqual(steps, want) {
+		t.Errorf("steps %v, want %v", steps, want)
+	}
+	if want := []string{"replica a stops", "replica a stops"}; !reflect.DeepEqual(troubles, want) {
+		t.Errorf("the page says %q, want %q", troubles, want)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, want := range []struct{ step, event int64 }{{0, 0}, {3, 7}, {4, 7}, {0, 7}} {
+		if got := s.watched[i]; got.AfterStep != want.step || got.EventsAfter != want.event {
+			t.Errorf("call %d asks for %v, want what is after %+v", i, got, want)
+		}
+	}
+}
+
+// TestAnswers are those of the smaller pages, and of a service that refuses.
+func TestAnswers(t *testing.T) {
+	s := &service{list: &coordpb.JobList{}}
+	addr := serve(t, s)
+	for _, c := range []struct {
+		path string
+		code int
+		says string
+	}{
+		{"/steps?job=a&after=2&through=3000000000&points=9", 200, `{"step":[3,4],"loss":[0.3333333333333333,0.25]`},
+		{"/steps?after=x", 400, `after is "x", want a number of steps`},
+		{"/", 503, "no leader"},
+		{"/static/dashboard.js", 200, "EventSource"},
+		{"/static/uplot.js", 200, "uPlot"},
+		{"/static/uplot.LICENSE", 200, "MIT"},
+		{"/other", 404, ""},
+	} {
+		if r, text := get(t, addr+c.path); r.StatusCode != c.code || !strings.Contains(text, c.says) {
+			t.Errorf("%s: %s %.200q, want %d and %q", c.path, r.Status, text, c.code, c.says)
+		}
+	}
+	if m := s.steps; m.Job != "a" || m.After != 2 || m.Through != 3_000_000_000 || m.Points != 9 {
+		t.Errorf("asked for %v", m)
+	}
+	if r, text := get(t, serve(t, nil)); r.StatusCode != 503 || !strings.Contains(text, "opens its log") {
+		t.Errorf("before the coordinator has started: %s", r.Status)
+	}
+}
+
+// TestForms are those that submit and cancel jobs.
+func TestForms(t *testing.T) {
+	s := &service{list: &coordpb.JobList{}}
+	addr := serve(t, s)
+	c := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	for _, f := range []struct {
+		path string
+		form url.Values
+		code int
+		says string
+	}{
+		{"/jobs/cancel", url.Values{"job": {"7"}}, 303, ""},
+		{"/jobs/next", url.Values{"job": {"8"}}, 303, ""},
+		{"/jobs/cancel", url.Values{"job": {"over"}}, 409, "job over is finished"},
+		{"/jobs/submit", url.Values{"name": {"cb-1"}, "flags": {"--task cb  --steps 9"}}, 303, ""},
+		{"/jobs/submit", url.Values{"name": {"cb-2"}, "flags": {"--steps many"}}, 400, `--steps`},
+		{"/jobs/submit", url.Values{"name": {"cb-2"}, "flags": {"more"}}, 400, `more`},
+	} {
+		r, err := c.PostForm(addr+f.path, f.form)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, err := io.ReadAll(r.Body)
+		r.Body.Close()
+		if err != nil || r.StatusCode != f.code || !strings.Contains(string(text), f.says) {
+			t.Errorf("%s %v: %s %q, want %d and %q", f.path, f.form, r.Status, text, f.code, f.says)
+		}
+	}
+	if s.cancelled != "7" || s.next != "8" {
+		t.Errorf("cancelled %q and prioritized %q, want 7 and 8", s.cancelled, s.next)
+	}
+	if settings, err := job.ParseRequest(s.submitted.Settings); err != nil || s.submitted.Name != "cb-1" ||
+		settings.Task != "cb" || settings.Steps != 9 || settings.LR != job.DefaultSettings().LR {
+		t.Errorf("submitted %v, %v", s.submitted, err)
+	}
+	for _, path := range []string{"/jobs/cancel?job=8", "/jobs/next?job=9", "/jobs/submit?name=x"} {
+		if r, _ := get(t, addr+path); r.StatusCode != 405 || s.cancelled != "7" || s.submitted.Name != "cb-1" {
+			t.Errorf("a link to %s changes something: %s", path, r.Status)
+		}
+	}
+}

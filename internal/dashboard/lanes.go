@@ -1,0 +1,193 @@
+package dashboard
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/jobview"
+)
+
+// maxLanes bounds the lanes shown: connected workers first, then those that were there last.
+const maxLanes = 40
+
+// lanes are the workers over time. All places are percent of the width.
+type lanes struct {
+	Workers     []*lane
+	Hidden      int // lanes that are left out
+	Generations []bar
+	Ticks       []tick
+}
+
+// lane is what happened to one worker.
+type lane struct {
+	ID, Host string
+	Worker   *coordpb.Worker // as it is now; nil of one that is gone
+	Bars     []bar           // while it was connected
+	Marks    []mark
+
+	seen int64 // when it was heard of last
+}
+
+// bar is a span of time.
+type bar struct {
+	At, Width float64
+	Kind      string // connected or late; of generations their number's parity
+	Text      string
+	Title     string // says it all
+}
+
+// mark is an event.
+type mark struct {
+	At    float64
+	Kind  string // of coordpb.ClusterEvent
+	Title string
+}
+
+// tick is a label of the axis.
+type tick struct {
+	At   float64
+	Text string
+}
+
+// Lanes draws the workers over time, up to now or the end of the job.
+func (v *view) Lanes() lanes {
+	if len(v.Events) == 0 {
+		return lanes{}
+	}
+	from, to := v.Events[0].Time, v.Events[len(v.Events)-1].Time
+	if v.Running() || v.Job == nil {
+		to = max(to, v.now.UnixNano())
+	}
+	to = max(to, from+int64(time.Second))
+	place := func(t int64) float64 {
+		return float64(min(max(t, from), to)-from) / float64(to-from) * 100
+	}
+	span := func(a, b int64) (at, width float64) { return place(a), max(place(b)-place(a), .2) }
+
+	var l lanes
+	byID := map[string]*lane{}
+	began := map[string]int64{} // of the bar that is open, by worker
+	late := map[string]int64{}
+	of := func(id, host string) *lane {
+		w := byID[id]
+		if w == nil {
+			w = &lane{ID: id, Host: host}
+			byID[id] = w
+			l.Workers = append(l.Workers, w)
+		}
+		return w
+	}
+	closeBar := func(w *lane, open map[string]int64, kind string, t int64) {
+		since, is := open[w.ID]
+		if !is {
+			return
+		}
+		delete(open, w.ID)
+		at, width := span(since, t)
+		w.Bars = append(w.Bars, bar{At: at, Width: width, Kind: kind, Title: fmt.Sprintf("%s: %s for %s",
+			w.ID, kind, duration(time.Duration(t-since)))})
+	}
+
+	var generation *coordpb.ClusterEvent // that runs
+	endGeneration := func(t int64) {
+		if generation == nil {
+			return
+		}
+		at, width := span(generation.Time, t)
+		g := bar{At: at, Width: width, Kind: "even", Title: fmt.Sprintf("generation %d: %s, from step %d, %s",
+			generation.Generation, format.Count(generation.Workers, "worker"), generation.Step+1,
+			duration(time.Duration(t-generation.Time)))}
+		if generation.Generation%2 == 1 {
+			g.Kind = "odd"
+		}
+		if width > 4 {
+			g.Text = fmt.Sprint(generation.Generation)
+		}
+		l.Generations = append(l.Generations, g)
+		generation = nil
+	}
+	for _, e := range v.Events {
+		switch e.Kind {
+		case "started":
+			endGeneration(e.Time)
+			generation = e
+			continue
+		case "ended":
+			endGeneration(e.Time)
+			continue
+		}
+		if e.Worker == "" {
+			continue
+		}
+		w := of(e.Worker, e.Host)
+		w.seen = e.Time
+		switch e.Kind {
+		case "joined":
+			began[w.ID] = e.Time
+		case "suspended":
+			late[w.ID] = e.Time
+		case "resumed":
+			closeBar(w, late, "suspended", e.Time)
+		case "left", "refused", "evicted":
+			if _, known := began[w.ID]; !known {
+				began[w.ID] = from // it was there before the first event
+			}
+			closeBar(w, began, "connected", e.Time)
+			closeBar(w, late, "suspended", e.Time)
+		}
+		w.Marks = append(w.Marks, mark{place(e.Time), e.Kind, jobview.Event(e)})
+	}
+	endGeneration(to)
+	for _, now := range v.Cluster.GetWorkers() {
+		w := of(now.Id, now.Host)
+		w.Worker, w.seen = now, to
+		if _, known := began[w.ID]; !known {
+			began[w.ID] = from
+		}
+	}
+	for _, w := range l.Workers {
+		closeBar(w, began, "connected", to)
+		closeBar(w, late, "suspended", to)
+	}
+
+	slices.SortStableFunc(l.Workers, func(a, b *lane) int {
+		switch {
+		case a.Worker != nil && b.Worker != nil:
+			return cmp.Compare(uint32(a.Worker.Rank), uint32(b.Worker.Rank)) // -1 comes last
+		case a.Worker != nil:
+			return -1
+		case b.Worker != nil:
+			return 1
+		}
+		return cmp.Compare(b.seen, a.seen)
+	})
+	l.Hidden = max(0, len(l.Workers)-maxLanes)
+	l.Workers = l.Workers[:len(l.Workers)-l.Hidden]
+	l.Ticks = ticks(time.Duration(to - from))
+	return l
+}
+
+// ticks label an axis that ends now.
+func ticks(whole time.Duration) (list []tick) {
+	steps := []time.Duration{
+		time.Second, 2 * time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second, time.Minute,
+		2 * time.Minute, 5 * time.Minute, 10 * time.Minute, 30 * time.Minute, time.Hour, 2 * time.Hour,
+		6 * time.Hour, 12 * time.Hour, 24 * time.Hour, 48 * time.Hour, 168 * time.Hour,
+	}
+	each := steps[len(steps)-1]
+	for _, s := range slices.Backward(steps) {
+		if whole/s < 6 {
+			each = s
+		}
+	}
+	for back := each; back < whole*95/100; back += each {
+		text := strings.Replace(duration(back), ".0", "", 1)
+		list = append(list, tick{100 - float64(back)/float64(whole)*100, "−" + text})
+	}
+	return list
+}

@@ -1,0 +1,233 @@
+package httpserver
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/pprof"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"golang.org/x/net/netutil"
+
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/dial"
+)
+
+const (
+	// maxConnections bounds the open connections, so that they leave files for the protocol.
+	maxConnections = 1024
+	// headerTimeout bounds the wait for a request's header, and for the first byte of a connection.
+	headerTimeout = 10 * time.Second
+	idleTimeout   = 2 * time.Minute
+	// closeGrace is how long Close lets answers end that are under way.
+	closeGrace = time.Second
+	// maxScrapes bounds the scrapes at a time: each gathers all metrics.
+	maxScrapes = 4
+)
+
+// Server is an HTTP port that serves. Its methods may be called from any goroutine, and do nothing on
+// nil.
+type Server struct {
+	listener net.Listener
+	access   access
+	logger   *slog.Logger
+	mux      *http.ServeMux
+	registry *prometheus.Registry
+	server   *http.Server
+	ends     context.CancelFunc // of the requests' contexts
+	serving  sync.WaitGroup
+
+	mu     sync.Mutex
+	checks []check
+}
+
+// check is one of the conditions of readiness.
+type check struct {
+	name string
+	run  func() error
+}
+
+// Config configures a server. The zero value serves plaintext to loopback clients only.
+type Config struct {
+	Program, Version string // Program and Version label the dpt_build_info metric.
+	Host             string // Host is an additional name to accept in the Host header.
+	TLS              *auth.Transport
+	PlainProbes      bool // PlainProbes serves probes and metrics to remote clients without TLS.
+	Insecure         bool // Insecure serves everything to remote clients if TLS is disabled.
+	Pprof            bool // Pprof enables /debug/pprof.
+	Logger           *slog.Logger
+}
+
+// Start serves HTTP on l until Close, which also closes l.
+func Start(l net.Listener, cfg Config) *Server {
+	logger := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	a := access{
+		secure: cmp.Or(cfg.TLS, auth.Plain(logger)), plain: cfg.PlainProbes, insecure: cfg.Insecure, host: cfg.Host,
+	}
+	ctx, ends := context.WithCancel(context.Background())
+	p := &Server{
+		listener: l,
+		access:   a,
+		logger:   logger,
+		mux:      http.NewServeMux(),
+		registry: prometheus.NewRegistry(),
+		ends:     ends,
+	}
+	p.server = &http.Server{
+		Handler:           withHeaders(p.mux),
+		ReadHeaderTimeout: headerTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    64 << 10,
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ErrorLog:          slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
+	}
+	p.mux.Handle("GET /healthz", a.forProbes(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintln(w, "ok")
+	})))
+	p.mux.Handle("GET /readyz", a.forProbes(http.HandlerFunc(p.serveReadiness)))
+	p.mux.Handle("GET /metrics", a.forProbes(promhttp.HandlerFor(p.registry, promhttp.HandlerOpts{
+		ErrorLog:            slog.NewLogLogger(logger.Handler(), slog.LevelWarn),
+		ErrorHandling:       promhttp.ContinueOnError,
+		MaxRequestsInFlight: maxScrapes,
+	})))
+	if cfg.Pprof {
+		p.handleProfiles()
+	}
+	p.registerProcess(cfg.Program, cfg.Version)
+	p.start()
+	return p
+}
+
+// start serves plain HTTP, and with TLS HTTPS on the same port.
+func (p *Server) start() {
+	l := netutil.LimitListener(p.listener, maxConnections)
+	serve := func(l net.Listener) {
+		p.serving.Go(func() {
+			if err := p.server.Serve(l); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+				p.logger.Error("the HTTP port has stopped serving", "address", p.Addr(), "reason", err)
+			}
+		})
+	}
+	if !p.access.secure.Enabled() {
+		serve(l)
+		return
+	}
+	plain, secure := split(l, &p.serving)
+	serve(plain)
+	serve(tls.NewListener(secure, p.access.secure.Server("http/1.1")))
+}
+
+// Addr is the HOST:PORT at which a browser on this machine reaches the port; "" of nil.
+func (p *Server) Addr() string {
+	if p == nil {
+		return ""
+	}
+	return dial.LocalAddr(p.listener.Addr())
+}
+
+// URL is the address at which a browser on this machine reaches the port's pages; "" of nil.
+func (p *Server) URL() string {
+	switch {
+	case p == nil:
+		return ""
+	case p.access.secure.Enabled():
+		return "https://" + p.Addr() + "/"
+	}
+	return "http://" + p.Addr() + "/"
+}
+
+// AddCheck adds a condition of readiness. run returns nil if it holds, else what is awaited. It is
+// called with each request for /readyz, must not block, and may be called from any goroutine.
+func (p *Server) AddCheck(name string, run func() error) {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.checks = append(p.checks, check{name, run})
+}
+
+// Register adds collectors to /metrics. Two with the same metric are a bug, and panic.
+func (p *Server) Register(list ...prometheus.Collector) {
+	if p != nil {
+		p.registry.MustRegister(list...)
+	}
+}
+
+// Handle adds a page for users. pattern is one of http.ServeMux. The request's context ends when
+// the port closes; a handler that streams must end then.
+func (p *Server) Handle(pattern string, h http.Handler) {
+	if p != nil {
+		p.mux.Handle(pattern, p.access.forUsers(h))
+	}
+}
+
+// Close ends the port, and waits for its goroutines.
+func (p *Server) Close() error {
+	if p == nil {
+		return nil
+	}
+	p.ends()
+	ctx, cancel := context.WithTimeout(context.Background(), closeGrace)
+	defer cancel()
+	err := p.server.Shutdown(ctx)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = p.server.Close()
+	}
+	p.serving.Wait()
+	return err
+}
+
+// serveReadiness answers with a line per check.
+func (p *Server) serveReadiness(w http.ResponseWriter, _ *http.Request) {
+	p.mu.Lock()
+	checks := p.checks
+	p.mu.Unlock()
+	var text strings.Builder
+	ready := len(checks) > 0
+	if !ready {
+		text.WriteString("the program is starting\n")
+	}
+	for _, c := range checks {
+		if err := c.run(); err != nil {
+			ready = false
+			fmt.Fprintf(&text, "%s: %v\n", c.name, err)
+			continue
+		}
+		fmt.Fprintf(&text, "%s: ok\n", c.name)
+	}
+	if !ready {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	_, _ = w.Write([]byte(text.String())) // the client may be gone
+}
+
+// registerProcess adds what is known of every process.
+func (p *Server) registerProcess(program, version string) {
+	info := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name:        "dpt_build_info",
+		Help:        "1; the labels say which program and version this is.",
+		ConstLabels: prometheus.Labels{"program": program, "version": version},
+	})
+	info.Set(1)
+	p.Register(info, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+}
+
+// handleProfiles adds /debug/pprof.
+func (p *Server) handleProfiles() {
+	p.Handle("/debug/pprof/", http.HandlerFunc(pprof.Index))
+	p.Handle("/debug/pprof/cmdline", http.HandlerFunc(pprof.Cmdline))
+	p.Handle("/debug/pprof/profile", http.HandlerFunc(pprof.Profile))
+	p.Handle("/debug/pprof/symbol", http.HandlerFunc(pprof.Symbol))
+	p.Handle("/debug/pprof/trace", http.HandlerFunc(pprof.Trace))
+}

@@ -1,0 +1,244 @@
+package httpserver
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+// open starts a server with one user page.
+func open(t *testing.T, addr string, cfg Config) *Server {
+	t.Helper()
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg.Program = "test"
+	p := Start(l, cfg)
+	t.Cleanup(func() {
+		if err := p.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	p.Handle("/page", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, "page")
+	}))
+	return p
+}
+
+// ask sends a request and returns the status and the text of the answer.
+func ask(t *testing.T, c *http.Client, method, url string, change func(*http.Request)) (int, string) {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), method, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if change != nil {
+		change(r)
+	}
+	answer, err := c.Do(r)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return answer.StatusCode, string(text)
+}
+
+func TestReadiness(t *testing.T) {
+	p := open(t, "127.0.0.1:0", Config{})
+	c := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	expect := func(path string, status int, text string) {
+		t.Helper()
+		if got, body := ask(t, c, "GET", "http://"+p.Addr()+path, nil); got != status || !strings.Contains(body, text) {
+			t.Errorf("%s: %d %q, want %d and %q", path, got, body, status, text)
+		}
+	}
+	expect("/healthz", 200, "ok")
+	expect("/readyz", 503, "starting")
+	loaded, joined := errors.New("loading"), error(nil)
+	p.AddCheck("model", func() error { return loaded })
+	p.AddCheck("worker", func() error { return joined })
+	expect("/readyz", 503, "model: loading\nworker: ok\n")
+	loaded = nil
+	expect("/readyz", 200, "model: ok\nworker: ok\n")
+	expect("/metrics", 200, `dpt_build_info{program="test"`)
+	expect("/debug/pprof/cmdline", 404, "")
+	expect("/", 404, "")
+}
+
+// TestOtherWebsites: a page that the user's browser has open elsewhere can neither change anything
+// nor read under a name of its own.
+func TestOtherWebsites(t *testing.T) {
+	p := open(t, "127.0.0.1:0", Config{Pprof: true})
+	c := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	for name, ca := range map[string]struct {
+		method string
+		change func(*http.Request)
+		status int
+	}{
+		"own page":       {"POST", func(r *http.Request) { r.Header.Set("Sec-Fetch-Site", "same-origin") }, 200},
+		"no browser":     {"POST", nil, 200},
+		"another site":   {"POST", func(r *http.Request) { r.Header.Set("Sec-Fetch-Site", "cross-site") }, 403},
+		"another port":   {"POST", func(r *http.Request) { r.Header.Set("Sec-Fetch-Site", "same-site") }, 403},
+		"old browser":    {"POST", func(r *http.Request) { r.Header.Set("Origin", "http://evil.example") }, 403},
+		"localhost":      {"GET", func(r *http.Request) { r.Host = "localhost:9090" }, 200},
+		"short name":     {"GET", func(r *http.Request) { r.Host = "trainer" }, 200},
+		"DNS rebinding":  {"GET", func(r *http.Request) { r.Host = "evil.example:9090" }, 421},
+		"with a dot":     {"GET", func(r *http.Request) { r.Host = "evil.example." }, 421},
+		"like localhost": {"GET", func(r *http.Request) { r.Host = "localhost.evil.example" }, 421},
+	} {
+		if got, text := ask(t, c, ca.method, "http://"+p.Addr()+"/page", ca.change); got != ca.status {
+			t.Errorf("%s: %d %q, want %d", name, got, text, ca.status)
+		}
+	}
+	r, err := c.Get("http://" + p.Addr() + "/debug/pprof/cmdline")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Body.Close()
+	for header, want := range map[string]string{
+		"Content-Security-Policy": "frame-ancestors 'none'",
+		"X-Frame-Options":         "DENY",
+		"X-Content-Type-Options":  "nosniff",
+	} {
+		if got := r.Header.Get(header); !strings.Contains(got, want) {
+			t.Errorf("%s: %q, want %q", header, got, want)
+		}
+	}
+}
+
+// TestAccess: who reads what, from this machine and from elsewhere. Elsewhere is an address of this
+// machine that is not loopback.
+func TestAccess(t *testing.T) {
+	elsewhere := outerAddress(t)
+	ca, err := certs.NewCA("ca", certs.ValidFor(time.Now(), time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	testutil.WriteFile(t, filepath.Join(dir, "ca.pem"), ca.CertPEM)
+	issue := func(name string, may ...string) tls.Certificate {
+		leaf, err := certs.Issue(ca, []string{name, elsewhere}, may, certs.ValidFor(time.Now(), time.Hour))
+		if err != nil {
+			t.Fatal(err)
+		}
+		testutil.WriteFile(t, filepath.Join(dir, name+".pem"), leaf.CertPEM)
+		testutil.WriteFile(t, filepath.Join(dir, name+"-key.pem"), leaf.KeyPEM)
+		pair, err := tls.X509KeyPair(leaf.CertPEM, leaf.KeyPEM)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return pair
+	}
+	issue("127.0.0.1", "replica")
+	user, worker := issue("user", "user"), issue("worker", "worker")
+	secure, err := auth.Open(auth.Config{Files: auth.Files{
+		Cert: filepath.Join(dir, "127.0.0.1.pem"),
+		Key:  filepath.Join(dir, "127.0.0.1-key.pem"),
+		CA:   filepath.Join(dir, "ca.pem"),
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	withTLS := Config{TLS: secure}
+	client := func(list ...tls.Certificate) *http.Client {
+		return &http.Client{Transport: &http.Transport{
+			DisableKeepAlives: true,
+			// The server's certificate is the business of package auth's tests.
+			TLSClientConfig: &tls.Config{InsecureSkipVerify: true, Certificates: list},
+		}}
+	}
+	for _, c := range []struct {
+		name                   string
+		cfg                    Config
+		scheme, host           string
+		client                 *http.Client
+		health, metrics, pages int // statuses; 0: no connection
+	}{
+		{"loopback", Config{}, "http", "127.0.0.1", client(), 200, 200, 200},
+		{"plain, elsewhere", Config{PlainProbes: true}, "http", elsewhere, client(), 200, 200, 403},
+		{"plain, here", Config{PlainProbes: true}, "http", "127.0.0.1", client(), 200, 200, 200},
+		{"insecure", Config{Insecure: true}, "http", elsewhere, client(), 200, 200, 200},
+		{"TLS, plain text", withTLS, "http", elsewhere, client(), 403, 403, 403},
+		{"TLS, plain text, here", withTLS, "http", "127.0.0.1", client(), 200, 200, 403},
+		{"TLS, plain probes", Config{TLS: secure, PlainProbes: true}, "http", elsewhere, client(), 200, 200, 403},
+		{"TLS, user", withTLS, "https", elsewhere, client(user), 200, 200, 200},
+		{"TLS, worker", withTLS, "https", elsewhere, client(worker), 200, 200, 403},
+		{"TLS, nobody", withTLS, "https", elsewhere, client(), 0, 0, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			p := open(t, "0.0.0.0:0", c.cfg)
+			_, port, err := net.SplitHostPort(p.Addr())
+			if err != nil {
+				t.Fatal(err)
+			}
+			for path, want := range map[string]int{"/healthz": c.health, "/metrics": c.metrics, "/page": c.pages} {
+				url := c.scheme + "://" + net.JoinHostPort(c.host, port) + path
+				if got, text := ask(t, c.client, "GET", url, nil); got != want {
+					t.Errorf("%s: %d %q, want %d", path, got, text, want)
+				}
+			}
+		})
+	}
+}
+
+// outerAddress is an address of this machine that is not loopback.
+func outerAddress(t *testing.T) string {
+	t.Helper()
+	list, err := net.InterfaceAddrs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, a := range list {
+		if n, ok := a.(*net.IPNet); ok && n.IP.To4() != nil && !n.IP.IsLoopback() {
+			return n.IP.String()
+		}
+	}
+	t.Skip("found no address but loopback: nobody can come from elsewhere")
+	return ""
+}
+
+// TestClose: a page that streams ends with the port, and so does a connection that says nothing.
+func TestClose(t *testing.T) {
+	p := open(t, "127.0.0.1:0", Config{})
+	ended := make(chan error, 1)
+	p.Handle("/stream", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_ = http.NewResponseController(w).Flush() // the client sees it, or not
+		<-r.Context().Done()
+		ended <- r.Context().Err()
+	}))
+	answer, err := http.Get("http://" + p.Addr() + "/stream")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	silent, err := net.Dial("tcp", p.Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	if err := p.Close(); err != nil {
+		t.Error(err)
+	}
+	if err := <-ended; !errors.Is(err, context.Canceled) {
+		t.Errorf("the stream ended with %v", err)
+	}
+	if err := (*Server)(nil).Close(); err != nil {
+		t.Error(err)
+	}
+}

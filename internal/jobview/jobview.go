@@ -1,0 +1,84 @@
+// Package jobview formats job status for the terminal and the dashboard.
+package jobview
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/format"
+)
+
+// Event says what has happened to a worker or a generation.
+func Event(e *coordpb.ClusterEvent) string {
+	worker := "worker " + e.Worker
+	if e.Host != "" && !strings.HasPrefix(e.Worker, e.Host) {
+		worker += " on " + e.Host
+	}
+	text := worker + " " + e.Kind
+	switch e.Kind {
+	case "started":
+		text = fmt.Sprintf("generation %d started with %s", e.Generation, format.Count(e.Workers, "worker"))
+	case "ended":
+		text = fmt.Sprintf("generation %d ended", e.Generation)
+	case "refused", "evicted":
+		text = worker + " was " + e.Kind
+	case "disputed":
+		text = worker + " and another one have computed different results"
+	case "suspended":
+		text = worker + " is a straggler and stands down"
+	case "resumed":
+		text = worker + " is back"
+	}
+	if e.Reason != "" {
+		text += ": " + e.Reason
+	}
+	return text
+}
+
+// Score is an evaluation's metrics for people: "accuracy 87.5, f1 80.1". Without any it is the
+// score.
+func Score(e *coordpb.JobEvaluation) string {
+	var metrics dataset.Metrics
+	if err := json.Unmarshal(e.Metrics, &metrics); err != nil || len(metrics) == 0 {
+		return fmt.Sprintf("score %.1f", e.Score)
+	}
+	parts := make([]string, len(metrics))
+	for i, m := range metrics {
+		parts[i] = fmt.Sprintf("%s %.1f", m.Name, m.Value)
+	}
+	return strings.Join(parts, ", ")
+}
+
+// InOrder sorts a coordinator's jobs for people: the one that runs and those that wait, the next
+// one first, and those that are over, the latest first.
+func InOrder(jobs []*coordpb.Job) (queue, over []*coordpb.Job) {
+	for _, j := range jobs {
+		if j.Status == string(fsm.Running) || j.Status == string(fsm.Waiting) {
+			queue = append(queue, j)
+		} else {
+			over = append(over, j)
+		}
+	}
+	slices.Reverse(over)
+	return queue, over
+}
+
+// Cluster says in a line how many workers there are, and what is awaited.
+func Cluster(c *coordpb.Cluster) string {
+	text := format.Count(c.GetReady(), "worker") + " ready"
+	if n := len(c.GetWorkers()); n > 0 && c.GetReady() == 0 { // between two jobs, or while a model loads
+		text = format.Count(n, "worker") + " connected"
+	}
+	if e := c.GetEvaluation(); e != nil {
+		text += fmt.Sprintf("; evaluating step %d: %d of %d examples", e.Step, e.Done, e.Examples)
+	}
+	if waiting := c.GetWaiting(); waiting != "" {
+		text += "; " + waiting
+	}
+	return text
+}

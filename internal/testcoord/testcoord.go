@@ -1,0 +1,40 @@
+// Package testcoord starts coordinator replicas for tests of their clients.
+package testcoord
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+// Start runs a replica without workers and returns its addresses for workers and for
+// replicas.
+func Start(t *testing.T, id string, join bool, options ...func(*coordinator.Config)) (work, raft string) {
+	t.Helper()
+	workers, replicas := testutil.Listen(t), testutil.Listen(t)
+	raft = replicas.Addr().String()
+	s := job.DefaultSettings()
+	s.PromptLength, s.Bottleneck = 4, 2
+	cfg := coordinator.Config{
+		Settings: s, Nodes: 1, MinNodes: 1, Listener: workers, Out: t.TempDir(),
+		HeartbeatTimeout: 5 * time.Second, StepTimeout: time.Minute,
+		Version: "test", Logger: slog.New(slog.DiscardHandler),
+		Replication: &replica.Replication{
+			ID: id, Peers: []replica.Peer{{ID: id, Addr: raft}}, Join: join, Listener: replicas,
+		},
+	}
+	for _, option := range options {
+		option(&cfg)
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+	go func() { defer close(ended); _, _ = coordinator.Run(ctx, cfg) }() // it ends by being stopped or removed
+	t.Cleanup(func() { stop(); <-ended })
+	return workers.Addr().String(), raft
+}
