@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestMalformedLines(t *testing.T) {
@@ -307,10 +309,7 @@ func TestDigest(t *testing.T) {
 
 // The real files are those of FewGLUE. They are not part of the repository.
 func TestFewGLUE(t *testing.T) {
-	const dir = "../../shared/data/fewglue"
-	if _, err := os.Stat(dir); err != nil {
-		t.Skipf("the FewGLUE files are not there: %v", err)
-	}
+	dir := testutil.DataPath(t, "fewglue")
 	fsys, err := OpenDir(dir)
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-# Runs what `make test` runs: lint, all tests, and the race detector where goroutines talk.
+# Run all test suites.
 name: ci
 
 on:
@@ -22,4 +22,5 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod
+      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run

@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // logFile is the name of the log's file in a state directory.
@@ -61,7 +62,7 @@ func TestNodeGoesOnFromDisk(t *testing.T) {
 // TestFlippedBitInTheLog: a bit that flips anywhere in the log's file is found at the start, or
 // does not matter.
 func TestFlippedBitInTheLog(t *testing.T) {
-	if testing.Short() {
+	if !testutil.IsExtended() {
 		t.Skip("slow: skipped with -short")
 	}
 	good, err := os.ReadFile(filepath.Join(dirWithTenSteps(t, false), logFile))

@@ -251,7 +251,7 @@ func TestGridFile(t *testing.T) {
 		t.Errorf("read %+v (%v), want %+v", back, err, g)
 	}
 	g.Seeds = g.Seeds[:1]
-	if err := WriteGrid(dir, g); err == nil || !strings.Contains(err.Error(), "holds another sweep") {
+	if err := WriteGrid(dir, g); err == nil || !strings.Contains(err.Error(), "holds a different sweep") {
 		t.Errorf("another grid in the same directory: error %v, want it refused", err)
 	}
 }

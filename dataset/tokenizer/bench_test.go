@@ -6,11 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // realTexts gives every string of the real data in the order of the files.
 func realTexts(b *testing.B) (texts []string) {
-	files, err := filepath.Glob(filepath.Join(sharedData(b, "fewglue"), "*", "*.jsonl"))
+	files, err := filepath.Glob(filepath.Join(testutil.DataPath(b, "fewglue"), "*", "*.jsonl"))
 	if err != nil || len(files) == 0 {
 		b.Fatalf("found %d files: %v", len(files), err)
 	}
@@ -39,7 +41,7 @@ func benchmarkEncode(b *testing.B, tok Tokenizer, texts []string) {
 
 func BenchmarkEncode(b *testing.B) {
 	b.Run("t5", func(b *testing.B) {
-		tok := openFile(b, sharedData(b, "t5-tokenizer", "spiece.model"))
+		tok := openFile(b, testutil.DataPath(b, "t5-tokenizer", "spiece.model"))
 		benchmarkEncode(b, tok, realTexts(b))
 	})
 	b.Run("byt5", func(b *testing.B) {
@@ -48,7 +50,7 @@ func BenchmarkEncode(b *testing.B) {
 	for _, n := range []int{1_000, 10_000, 100_000, 1_000_000} {
 		// The rate must not fall with the length.
 		b.Run(fmt.Sprintf("one letter %d", n), func(b *testing.B) {
-			tok := openFile(b, sharedData(b, "t5-tokenizer", "spiece.model"))
+			tok := openFile(b, testutil.DataPath(b, "t5-tokenizer", "spiece.model"))
 			benchmarkEncode(b, tok, []string{strings.Repeat("a", n)})
 		})
 	}
@@ -56,7 +58,7 @@ func BenchmarkEncode(b *testing.B) {
 
 func BenchmarkOpen(b *testing.B) {
 	for _, name := range []string{"spiece.model", "tokenizer.json"} {
-		data, err := os.ReadFile(sharedData(b, "t5-tokenizer", name))
+		data, err := os.ReadFile(testutil.DataPath(b, "t5-tokenizer", name))
 		if err != nil {
 			b.Fatal(err)
 		}

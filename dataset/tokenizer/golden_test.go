@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // golden is one expectation of testdata/*.json; make_goldens.py writes them with
@@ -136,19 +138,8 @@ func TestFormatsAgree(t *testing.T) {
 	}
 }
 
-// sharedData is a folder beside the repository with T5's own tokenizer and real
-// texts. Neither may be copied here.
-func sharedData(t testing.TB, path ...string) string {
-	t.Helper()
-	p := filepath.Join(append([]string{"..", "..", "..", "shared", "data"}, path...)...)
-	if _, err := os.Stat(p); err != nil {
-		t.Skipf("real data is missing: %v", err)
-	}
-	return p
-}
-
 func TestT5(t *testing.T) {
-	dir := sharedData(t, "t5-tokenizer")
+	dir := testutil.DataPath(t, "t5-tokenizer")
 	model, err := os.ReadFile(filepath.Join(dir, "spiece.model"))
 	if err != nil {
 		t.Fatal(err)
@@ -179,8 +170,8 @@ func TestT5(t *testing.T) {
 // TestT5RealText compares every line and every string of the real data with
 // SentencePiece's ids, of which only digests are kept.
 func TestT5RealText(t *testing.T) {
-	root := sharedData(t, "fewglue")
-	tok := openFile(t, sharedData(t, "t5-tokenizer", "spiece.model"))
+	root := testutil.DataPath(t, "fewglue")
+	tok := openFile(t, testutil.DataPath(t, "t5-tokenizer", "spiece.model"))
 	var want map[string]string
 	readGoldens(t, "t5-real.json", &want)
 	delete(want, "model")

@@ -1,4 +1,4 @@
-# dpt-coord stands for every replica, and dpt-coord-0.dpt-coord for the first one.
+# dpt-coord resolves to all replicas, and dpt-coord-0.dpt-coord to the first.
 apiVersion: v1
 kind: Service
 metadata:
@@ -32,7 +32,7 @@ metadata:
 spec:
   serviceName: dpt-coord
   replicas: 1
-  # No replica is ready before a majority runs.
+  # No replica becomes ready until a majority is running.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -62,10 +62,10 @@ spec:
           image: dpt:onednn
           command: [dpt-coord]
           env:
-            # Must be the first: the component tls-secret puts TLS in its place.
+            # Keep this entry first: the tls-secret component replaces it by index.
             - name: DPT_INSECURE
               value: "true"
-            # Models that jobs name as on the Hugging Face hub.
+            # This is the cache for models downloaded from the Hugging Face Hub.
             - name: HF_HOME
               value: /var/lib/dpt/hub
           args:

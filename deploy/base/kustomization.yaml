@@ -1,4 +1,4 @@
-# A coordinator that serves a queue of jobs, and workers. Apply an overlay, not this.
+# This base defines a coordinator with a job queue and its workers. Apply it through an overlay.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

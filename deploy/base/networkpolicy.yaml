@@ -1,5 +1,5 @@
-# Who may open connections, where the cluster's network enforces it. Health and metrics are open to
-# the whole cluster.
+# These policies restrict ingress if the network plugin enforces them. Probes and metrics are open
+# to the whole cluster.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,4 @@
-# Workers hold nothing: scale them at any time, also while a job runs.
+# Workers are stateless and can be scaled while a job runs.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,7 +8,7 @@ metadata:
     app.kubernetes.io/instance: queue
     app.kubernetes.io/component: worker
 spec:
-  # Workers give their addresses to the coordinator, so that no service is needed.
+  # Workers advertise their addresses to the coordinator, so they need no Service.
   serviceName: ""
   replicas: 2
   podManagementPolicy: Parallel
@@ -56,7 +56,7 @@ spec:
             - --http-plain
             - --log-format=json
           env:
-            # Must be the first: the component tls-secret puts TLS in its place.
+            # Keep this entry first: the tls-secret component replaces it by index.
             - name: DPT_INSECURE
               value: "true"
             - name: POD

@@ -1,5 +1,5 @@
-# T5-Large on ReCoRD: the queue of overlays/single, whose coordinator first brings the data to its
-# volume, and the job. See README.md for what it takes.
+# Train T5-Large on ReCoRD. An init container downloads the data to the coordinator's volume. See
+# README.md for the resource requirements.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

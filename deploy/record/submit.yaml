@@ -6,11 +6,11 @@ metadata:
     app.kubernetes.io/name: dpt
     app.kubernetes.io/component: client
 spec:
-  # The coordinator is there when the data is: until then this tries again, ever later.
+  # Retry with backoff until the coordinator has downloaded the data and started.
   backoffLimit: 30
   podFailurePolicy:
     rules:
-      # Wrong usage and what is refused for good stay so.
+      # Do not retry usage errors or permanent failures.
       - action: FailJob
         onExitCodes:
           operator: In
@@ -36,7 +36,7 @@ spec:
           image: dpt:onednn
           command: [dpt, submit]
           env:
-            # Must be the first: the component tls-secret puts TLS in its place.
+            # Keep this entry first: the tls-secret component replaces it by index.
             - name: DPT_INSECURE
               value: "true"
           args:

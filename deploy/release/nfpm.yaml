@@ -1,4 +1,4 @@
-# The Debian package, made by nfpm from the directory of an archive. release.sh sets the variables.
+# nfpm builds the Debian package from this file. release.sh sets the variables.
 name: dpt
 arch: ${ARCH}
 platform: linux

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes a release in dist/: for amd64 and arm64 a static archive and a Debian package, a list of
-# what is in them (SBOM), and checksums. `make release` calls it.
+# Build archives and Debian packages for amd64 and arm64, an SBOM and checksums in dist/. Run it
+# with "make release".
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -19,7 +19,7 @@ export VERSION DEB_VERSION SOURCE_DATE_EPOCH
 rm -rf dist
 mkdir -p dist
 
-# Manual pages and completions are the same for all machines: this one's program writes them.
+# Manual pages and completions are architecture-independent, so the host binary generates them.
 shared=dist/shared
 go build -o dist/dpt ./cmd/dpt
 dist/dpt man --out "$shared/man1"
@@ -32,7 +32,7 @@ done
 rm dist/dpt
 cp LICENSE README.md CHANGELOG.md "$shared"
 
-# The program holds other modules: their licenses go with it.
+# Include the licenses of all linked modules.
 go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}' ./cmd/dpt | sort -u |
   while read -r module dir; do
     found=0

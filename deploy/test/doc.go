@@ -1,3 +1,3 @@
-// Package test holds the manifests of deploy/ to what Kubernetes, and the programs in their
-// containers, take. It is a module of its own, so that the programs need nothing of Kubernetes.
+// Package test validates the manifests against the Kubernetes API types and the programs' flags. It
+// is a separate module so that the programs do not depend on Kubernetes.
 package test

@@ -187,7 +187,7 @@ func servicesOf(objects []metav1.Object) (services []*corev1.Service) {
 		}
 		set := o.GetName()
 		if _, ok := o.(*trainerv1alpha1.TrainingRuntime); ok {
-			set = "$(RUN)" // the TrainJob's, which the pods know
+			set = "$(RUN)" // Pods receive the TrainJob's name in this variable.
 		}
 		for _, job := range jobsOf(o) {
 			s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: set + "-" + job.Name + "-0-0." + set}}
@@ -200,7 +200,7 @@ func servicesOf(objects []metav1.Object) (services []*corev1.Service) {
 	return services
 }
 
-// checkSelector checks that what a service, policy or budget selects is there, with its ports.
+// checkSelector checks that a selector matches a pod that exposes the required ports.
 func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 	selector := &metav1.LabelSelector{}
 	var ports []intstr.IntOrString
@@ -208,7 +208,7 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 	case *corev1.Service:
 		selector.MatchLabels = o.Spec.Selector
 		for _, p := range o.Spec.Ports {
-			ports = append(ports, intstr.FromInt32(p.Port)) // no service maps a port to another one
+			ports = append(ports, intstr.FromInt32(p.Port)) // No Service remaps ports.
 		}
 	case *policyv1.PodDisruptionBudget:
 		selector = o.Spec.Selector

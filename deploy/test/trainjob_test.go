@@ -17,7 +17,7 @@ import (
 	"sigs.k8s.io/json"
 )
 
-// Kubeflow's Trainer hears of a job's progress in its own words, to the end.
+// The coordinator reports progress to Kubeflow Trainer until the job ends.
 func TestTrainJobProgress(t *testing.T) {
 	dir, err := programs()
 	if err != nil {
@@ -25,7 +25,7 @@ func TestTrainJobProgress(t *testing.T) {
 	}
 	var mu sync.Mutex
 	var last *trainerv1alpha1.TrainerStatus
-	failed := false // the Trainer, at the end of the job; it gets that report once more
+	failed := false // The final report fails once and must be retried.
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		var request trainerv1alpha1.UpdateTrainJobStatusRequest

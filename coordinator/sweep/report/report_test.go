@@ -159,7 +159,7 @@ func TestCustomFigures(t *testing.T) {
 		}
 		writeResults(t, dir, g, nil)
 		text := render(t, dir)
-		ranges := strings.Contains(text, "the bars reach from")
+		ranges := strings.Contains(text, "bars show the minimum")
 		if !strings.Contains(text, c.caption) || ranges != (c.name != "several") {
 			t.Errorf("%s: found no caption %q in\n%s", c.name, c.caption, text)
 		}

@@ -29,7 +29,7 @@ spec:
   ca:
     secretName: dpt-ca
 ---
-# The URIs say what the holder may do: see SECURITY.md.
+# The URIs encode the certificate's roles. See SECURITY.md.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:

@@ -1,4 +1,4 @@
-# The Secrets of the component tls-secret, made and renewed by cert-manager with a CA of their own.
+# cert-manager issues and renews the Secrets of the tls-secret component from a private CA.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

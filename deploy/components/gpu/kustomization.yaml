@@ -1,4 +1,4 @@
-# Workers that compute on one NVIDIA GPU each, in bfloat16. The nodes need NVIDIA's device plugin.
+# Each worker uses one NVIDIA GPU in bfloat16. The nodes need the NVIDIA device plugin.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -1,5 +1,4 @@
-# Jobs that wait for their turn in Kueue: jobs/oneshot with the LocalQueue dpt. Workers start with
-# fewer pods where the quota has no room for all.
+# Kueue admits jobs/oneshot through the LocalQueue dpt, with fewer workers if the quota is short.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -1,5 +1,5 @@
-# A volume with models and data, which the coordinator has at /models. Workers get the model from the
-# coordinator. With several replicas, the claim needs a storage class with ReadWriteMany.
+# Mount a volume with models and data at /models on the coordinator. Workers download the model from
+# the coordinator. Several replicas require a ReadWriteMany storage class.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

@@ -7,7 +7,7 @@ spec:
     - name: dpt
       rules:
         - alert: DptNoLeader
-          # Without any replica there is no metric either.
+          # The metric is absent if all replicas are down.
           expr: max by (namespace) (dpt_replica_leader) == 0 or absent(dpt_replica_leader)
           for: 1m
           labels:
@@ -34,7 +34,7 @@ spec:
             summary: A job waits, and no worker is there.
             description: Look at the workers' pods, and at their logs for why they are refused.
         - alert: DptJobStands
-          # An evaluation commits no steps: give it more time where yours take longer.
+          # No steps are committed during evaluation. Increase the duration if yours take longer.
           expr: >-
             max by (namespace) (changes(dpt_job_step[10m])) == 0
             and on (namespace) max by (namespace) (dpt_jobs{status="running"}) > 0

@@ -1,5 +1,5 @@
-# Metrics of all pods for the Prometheus operator, alerts, and a dashboard for Grafana's sidecar.
-# Where your Prometheus or Grafana selects by other labels, patch them.
+# Add a PodMonitor, alert rules and a Grafana dashboard. Patch the labels if your Prometheus or
+# Grafana uses other selectors.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

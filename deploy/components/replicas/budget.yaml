@@ -4,7 +4,7 @@ metadata:
   name: dpt-coord
 spec:
   maxUnavailable: 1
-  # A replica that is broken must not keep its node from being drained.
+  # An unhealthy replica must not block a node drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

@@ -1,5 +1,4 @@
-# Three replicas of the coordinator, of which any may die: on different nodes and zones where there
-# are some, and never two of them drained at a time.
+# Run three coordinator replicas, spread across nodes and zones, with a disruption budget of one.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

@@ -1,5 +1,4 @@
-# Workers also on nodes that the cloud may take away at short notice: a lost worker costs the step
-# in flight. The coordinator stays on others.
+# Allow workers, but not the coordinator, on spot nodes. A preemption repeats only the current step.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

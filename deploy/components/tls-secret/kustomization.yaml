@@ -1,9 +1,9 @@
-# Mutual TLS between all pods, with the Secrets dpt-coord-tls, dpt-worker-tls and dpt-client-tls.
-# They hold tls.crt, tls.key and ca.crt; dpt certs --secrets makes these files, and so does the
-# component cert-manager. A renewed Secret is taken up without a restart. The flags come from the
-# environment, so that kubectl exec POD -- dpt uses TLS too.
+# Enable mutual TLS with the Secrets dpt-coord-tls, dpt-worker-tls and dpt-client-tls, each holding
+# tls.crt, tls.key and ca.crt. Create them with "dpt certs --secrets" or the cert-manager component.
+# Renewed certificates are reloaded without a restart. The settings are environment variables so
+# that "kubectl exec POD -- dpt" also uses TLS.
 #
-# Certificates are for what a pod does, not for its address: dpt-coord and dpt-worker.
+# Certificates are issued for the role names dpt-coord and dpt-worker, not for pod addresses.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -12,7 +12,7 @@ spec:
         spec:
           completions: 1
           parallelism: 1
-          # A coordinator that starts again goes on at the committed step.
+          # A restarted coordinator resumes from the last committed step.
           backoffLimit: 20
           podFailurePolicy:
             rules:

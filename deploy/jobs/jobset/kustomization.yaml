@@ -1,4 +1,4 @@
-# jobs/oneshot as one object, for clusters with JobSet.
+# This is jobs/oneshot as a JobSet.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

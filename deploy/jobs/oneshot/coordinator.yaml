@@ -34,7 +34,7 @@ spec:
   completionMode: Indexed
   completions: 1
   parallelism: 1
-  # A coordinator that starts again goes on at the committed step.
+  # A restarted coordinator resumes from the last committed step.
   backoffLimit: 20
   podFailurePolicy:
     rules:
@@ -68,7 +68,7 @@ spec:
           image: dpt:onednn
           command: [dpt-coord]
           env:
-            # Must be the first: the component tls-secret puts TLS in its place.
+            # Keep this entry first: the tls-secret component replaces it by index.
             - name: DPT_INSECURE
               value: "true"
           args:

@@ -1,5 +1,5 @@
-# One training run without a queue: a Job for its coordinator and one for its workers, which end with
-# it. The volume dpt-run keeps the log and the results.
+# Run one training job as two Kubernetes Jobs, for the coordinator and the workers. The volume
+# dpt-run holds the raft log and the outputs.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

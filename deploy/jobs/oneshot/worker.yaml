@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: dpt-run
     app.kubernetes.io/component: worker
 spec:
-  # Without completions the Job is done when the workers end, which they do with the run.
+  # Without a completion count, the Job finishes when the workers exit at the end of training.
   parallelism: 2
   backoffLimit: 20
   podFailurePolicy:
@@ -43,7 +43,7 @@ spec:
           image: dpt:onednn
           command: [dpt-worker]
           env:
-            # Must be the first: the component tls-secret puts TLS in its place.
+            # Keep this entry first: the tls-secret component replaces it by index.
             - name: DPT_INSECURE
               value: "true"
           args:

@@ -1,5 +1,5 @@
-# Opens the volume of a run without a queue to kubectl cp. For jobs/jobset the claim is dpt-set, for
-# jobs/trainjob dpt-train.
+# Mount the volume of jobs/oneshot for kubectl cp. Change the claim to dpt-set for jobs/jobset, or
+# to dpt-train for jobs/trainjob.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

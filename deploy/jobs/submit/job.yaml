@@ -9,7 +9,7 @@ spec:
   backoffLimit: 5
   podFailurePolicy:
     rules:
-      # Wrong usage and what is refused for good stay so.
+      # Do not retry usage errors or permanent failures.
       - action: FailJob
         onExitCodes:
           operator: In
@@ -35,7 +35,7 @@ spec:
           image: dpt:onednn
           command: [dpt, submit]
           env:
-            # Must be the first: the component tls-secret puts TLS in its place.
+            # Keep this entry first: the tls-secret component replaces it by index.
             - name: DPT_INSECURE
               value: "true"
           args:

@@ -1,4 +1,4 @@
-# Puts one job into the queue of overlays/single. For a queue with TLS add the component tls-secret.
+# Submit one job to the queue of overlays/single. Add the tls-secret component if it uses TLS.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

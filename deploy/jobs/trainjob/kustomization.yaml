@@ -1,5 +1,5 @@
-# A run as a TrainJob of Kubeflow's Trainer 2.2 or newer. Apply the folder runtime first: the Trainer
-# refuses a TrainJob whose runtime it does not know yet.
+# Run a TrainJob on Kubeflow Trainer 2.2 or later. Apply the runtime directory first, because the
+# Trainer rejects a TrainJob with an unknown runtime.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

@@ -1,5 +1,5 @@
-# With the Trainer's feature gate TrainJobStatus, its status has the progress, the time left, the loss
-# and the scores.
+# With the TrainJobStatus feature gate, the status reports progress, remaining time, loss and
+# metrics.
 apiVersion: trainer.kubeflow.org/v1alpha1
 kind: TrainJob
 metadata:

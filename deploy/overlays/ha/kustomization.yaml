@@ -1,5 +1,5 @@
-# Three replicas of the coordinator, mutual TLS, and workers on GPUs. Make the Secrets first, or add
-# ../../components/cert-manager.
+# Deploy three coordinator replicas with mutual TLS and GPU workers. Create the Secrets first, or
+# add ../../components/cert-manager.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

@@ -1,5 +1,5 @@
-# One coordinator with a volume, and two workers on CPUs. Connections are in plain text, between
-# pods of this namespace alone where the cluster's network enforces policies.
+# Deploy one coordinator and two CPU workers. Traffic is unencrypted, and network policies restrict
+# it to this namespace.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

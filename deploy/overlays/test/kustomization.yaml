@@ -1,4 +1,4 @@
-# What the project's own test applies to a small cluster: three replicas with TLS, two workers.
+# The cluster test deploys three replicas with TLS and two workers.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

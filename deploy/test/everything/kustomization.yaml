@@ -1,4 +1,4 @@
-# All components at once, for the test of the manifests.
+# The manifest test uses this to combine all components.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

@@ -101,7 +101,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 		t.Errorf("the finished sweep again: %v, %d results: %s", err, countLines(results), again.stderr.String())
 	}
 	other := start(t, "dpt", append(args(out), "--seeds", "3")...)
-	if err := <-other.done; err == nil || !strings.Contains(other.stderr.String(), "holds another sweep") {
+	if err := <-other.done; err == nil || !strings.Contains(other.stderr.String(), "holds a different sweep") {
 		t.Errorf("another sweep in the same directory: %v: %s", err, other.stderr.String())
 	}
 }

@@ -1,4 +1,4 @@
-# What all runs as a TrainJob share: how many workers there are, and the volume with the results.
+# The runtime sets the number of workers and the output volume for all TrainJobs.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

@@ -4,14 +4,14 @@ metadata:
   name: dpt
 spec:
   mlPolicy:
-    numNodes: 1 # coordinators; a run has one
+    numNodes: 1 # This counts coordinators.
   template:
     spec:
       successPolicy:
         operator: All
         targetReplicatedJobs: [node]
       replicatedJobs:
-        # Trainer calls this job node, and gives it the arguments of the TrainJob.
+        # The Trainer passes the TrainJob's arguments to the job named "node".
         - name: node
           template:
             metadata:
@@ -20,7 +20,7 @@ spec:
             spec:
               completions: 1
               parallelism: 1
-              # A coordinator that starts again goes on at the committed step.
+              # A restarted coordinator resumes from the last committed step.
               backoffLimit: 20
               podFailurePolicy:
                 rules:

@@ -1,4 +1,4 @@
-// Dns is CoreDNS with the plugins that a test cluster needs.
+// Dns is a minimal CoreDNS build for the test cluster.
 package main
 
 import (

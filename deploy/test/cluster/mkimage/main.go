@@ -1,4 +1,4 @@
-// Mkimage makes a container's image of one layer from a directory, as containerd imports it:
+// Mkimage builds a single-layer container image from a directory, for import into containerd:
 //
 //	mkimage OUT.tar NAME:TAG DIR [COMMAND ...]
 package main

@@ -1,4 +1,4 @@
-// Pause holds a pod's namespaces, and collects the processes that are left in them.
+// Pause holds a pod's namespaces and reaps orphaned processes.
 package main
 
 import (
