@@ -62,9 +62,7 @@ func TestNodeGoesOnFromDisk(t *testing.T) {
 // TestFlippedBitInTheLog: a bit that flips anywhere in the log's file is found at the start, or
 // does not matter.
 func TestFlippedBitInTheLog(t *testing.T) {
-	if !testutil.IsExtended() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	good, err := os.ReadFile(filepath.Join(dirWithTenSteps(t, false), logFile))
 	if err != nil {
 		t.Fatal(err)
