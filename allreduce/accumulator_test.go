@@ -119,7 +119,7 @@ func TestSumsAreExactInAnyOrder(t *testing.T) {
 		}
 	}
 	for range 10 {
-		// A random split over a few accumulators, merged in a random order.
+		// Split the values randomly across accumulators and merge them in random order.
 		parts := make([]*Accumulator, 1+rng.IntN(5))
 		for i := range parts {
 			parts[i] = NewAccumulator(elements)
@@ -170,7 +170,7 @@ func TestLimitKeepsSumsInRange(t *testing.T) {
 			t.Errorf("Limit(%d): %v rounds up to the limit", c, v)
 		}
 	}
-	// As many of the largest as announced, positive and negative.
+	// Add the declared number of maximal contributions, with both signs.
 	for _, c := range []int{1, 2, 3, 5, 8} {
 		largest := math.Nextafter32(float32(Limit(c)), 0)
 		a := NewAccumulator(2)
@@ -192,7 +192,7 @@ func TestRefusedContributionChangesNothing(t *testing.T) {
 		offset int
 		values []float32
 		limit  float64
-		index  int // of the RangeError, or -1 for another error
+		index  int // This is the index of the RangeError, or -1 for another error.
 	}{
 		{"NaN", 1, []float32{1, nan, 2}, 8, 2},
 		{"infinite", 0, []float32{1, 2, inf}, 8, 2},
@@ -231,7 +231,7 @@ func TestRefusedContributionChangesNothing(t *testing.T) {
 }
 
 func TestOverflowChangesNothing(t *testing.T) {
-	const almost = 1<<31 - 256 // a float32
+	const almost = 1<<31 - 256
 	a, before := NewAccumulator(4), NewAccumulator(4)
 	for _, x := range []*Accumulator{a, before} {
 		if err := x.Add(0, []float32{5, almost, -almost, almost}, 1<<31); err != nil {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Where one member joins a ring and sums nothing, or does not join, the others know who it is: it
-// is awaited with the fewest hops before.
+// A member that stalls before or after joining is identified as the awaited peer with the fewest
+// hops.
 func TestAwaitedMember(t *testing.T) {
 	forEachSchedule(t, func(t *testing.T, config func(*Config)) {
 		quickly := func(c *Config) {
@@ -52,7 +52,7 @@ func awaitedMember(t *testing.T, c *cluster, silent int, joins bool) {
 				continue
 			}
 			if peer == nil {
-				return false // it is not there yet
+				return false
 			}
 			if least < 0 || hops < least {
 				who, least = nil, hops

@@ -23,8 +23,8 @@ const (
 	benchLength = 11240 + 2
 )
 
-// benchGradient is what a member adds up in a step: the gradients of a few micro-batches, of the
-// order of 1e-3 and with all bits of a float32, the loss and the token count.
+// benchGradient returns one member's contribution: full-precision gradients around 1e-3, the loss
+// and the token count.
 func benchGradient(seed uint64) *Accumulator {
 	rng := rand.New(rand.NewPCG(seed, 41))
 	acc := NewAccumulator(benchLength)
@@ -46,7 +46,7 @@ func benchGradient(seed uint64) *Accumulator {
 	return acc
 }
 
-// copyFrom makes acc hold the numbers of from again, so that sums do not grow over the steps.
+// copyFrom resets acc so that sums do not grow across iterations.
 func (a *Accumulator) copyFrom(from *Accumulator) { copy(a.words, from.words) }
 
 func reportTimes(b *testing.B, times []time.Duration) {
@@ -92,8 +92,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// benchMember is a process of its own: it prints its address, reads the members, and takes
-// part in one step after another until a peer leaves.
+// benchMember runs in a child process. It prints its address, reads the member list and reduces
+// until a peer leaves.
 func benchMember() error {
 	var rank Rank
 	if _, err := fmt.Sscan(os.Getenv(benchRank), &rank); err != nil {
@@ -123,7 +123,7 @@ func benchMember() error {
 	for step := Step(0); ; step++ {
 		acc.copyFrom(input)
 		if err := ring.AllReduce(ctx, step, acc); err != nil {
-			fmt.Println(int64(cpuTime() - began)) // the measuring process has left
+			fmt.Println(int64(cpuTime() - began)) // The parent process has finished.
 			return nil
 		}
 	}

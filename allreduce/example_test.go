@@ -34,7 +34,7 @@ func Example() {
 		members = append(members, allreduce.Member{ID: fmt.Sprint("worker-", rank), Addr: node.Addr()})
 	}
 
-	// Then all members, which are processes on machines of their own, do the same at the same time.
+	// In production, each member runs the following in its own process.
 	sums := make([]*allreduce.Accumulator, len(gradients))
 	var wg sync.WaitGroup
 	for rank, gradient := range gradients {
@@ -57,12 +57,12 @@ func Example() {
 	wg.Wait()
 
 	for rank, sum := range sums {
-		fmt.Printf("rank %d: %.6g %.6g, the same bits as rank 0: %v\n",
+		fmt.Printf("rank %d: %.6g %.6g, identical to rank 0: %v\n",
 			rank, sum.Float64(0), sum.Float64(1), sum.Equal(sums[0]))
 	}
 	// Output:
-	// rank 0: 2e-08 2e-08, the same bits as rank 0: true
-	// rank 1: 2e-08 2e-08, the same bits as rank 0: true
-	// rank 2: 2e-08 2e-08, the same bits as rank 0: true
-	// rank 3: 2e-08 2e-08, the same bits as rank 0: true
+	// rank 0: 2e-08 2e-08, identical to rank 0: true
+	// rank 1: 2e-08 2e-08, identical to rank 0: true
+	// rank 2: 2e-08 2e-08, identical to rank 0: true
+	// rank 3: 2e-08 2e-08, identical to rank 0: true
 }

@@ -15,14 +15,14 @@ import (
 	"google.golang.org/grpc"
 )
 
-// connTracker tracks a node's connections, so that a test can cut them as a killed process would.
+// connTracker lets a test sever a node's connections, as a crash would.
 type connTracker struct {
 	dead  atomic.Bool
 	mu    sync.Mutex
 	conns []net.Conn
 }
 
-// trackedConn is a connection that sends nothing any more once its tracker has cut it.
+// trackedConn drops all writes after its tracker severs it.
 type trackedConn struct {
 	net.Conn
 	tracker *connTracker
@@ -55,7 +55,7 @@ func (w *connTracker) add(conn net.Conn, err error) (net.Conn, error) {
 	return trackedConn{conn, w}, nil
 }
 
-// install has a node's connections tracked.
+// install makes the tracker observe a node's connections.
 func (w *connTracker) install(c *Config) {
 	c.Listener = trackedListener{c.Listener, w}
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
@@ -70,7 +70,7 @@ func (w *connTracker) cut() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, conn := range w.conns {
-		_ = conn.(*net.TCPConn).SetLinger(0) // a reset
+		_ = conn.(*net.TCPConn).SetLinger(0)
 		conn.Close()
 	}
 }
@@ -78,9 +78,9 @@ func (w *connTracker) cut() {
 // eventually waits until a condition holds.
 func eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !condition(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); !condition(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("not in %v: %s", patience, what)
+			t.Fatalf("not in %v: %s", testTimeout, what)
 		}
 	}
 }
@@ -92,8 +92,7 @@ func (r *Ring) awaiting(i int) bool {
 	return r.op.awaiting && r.op.next == i
 }
 
-// TestMemberDiesMidStep kills one of four at various hops, and goes on with the
-// survivors and a fresh member.
+// TestMemberDiesMidStep kills one of four members at various hops and continues with a replacement.
 func TestMemberDiesMidStep(t *testing.T) {
 	// In the ring the member before the dead one gets furthest: it lacks only the last chunk.
 	t.Run("ring", func(t *testing.T) { memberDiesMidStep(t, ringOnly, 2) })
@@ -116,8 +115,8 @@ func memberDiesMidStep(t *testing.T, config func(*Config), furthest int) {
 		})
 		c.members[dead].Addr = c.nodes[dead].Addr()
 		rings := c.join(ctx, Generation(2*round))
-		// The dead member takes no part in the step, so that all others stop in it. Each round has
-		// one more complete step before that.
+		// The victim skips the step, which blocks the others. Each round completes one more step
+		// first.
 		for step := range round {
 			accs, sums := randomAccumulators(rng, size, 10)
 			c.each(func(i int) error { return rings[i].AllReduce(ctx, Step(step), accs[i]) })
@@ -158,7 +157,7 @@ func memberDiesMidStep(t *testing.T, config func(*Config), furthest int) {
 		if named == 0 {
 			t.Errorf("no member saw rank %d itself fail: %v", dead, errs)
 		}
-		// The survivors go on as three.
+		// The three survivors form a new ring.
 		survivors := &cluster{
 			t:       t,
 			nodes:   slices.Delete(slices.Clone(c.nodes), dead, dead+1),
@@ -254,7 +253,7 @@ func TestLaterGenerationEndsTheRing(t *testing.T) {
 	}
 }
 
-// TestStreamWaitsForItsGeneration has one member told of a generation before the other.
+// TestStreamWaitsForItsGeneration lets one member join before the other.
 func TestStreamWaitsForItsGeneration(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
@@ -300,7 +299,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 		_, err := first.Join(short, testJob, 1, 0, members)
 		failed <- err
 	}()
-	time.Sleep(10 * time.Millisecond) // for an attempt or two; the outcome does not depend on it
+	time.Sleep(10 * time.Millisecond) // This allows a retry or two. The outcome does not depend on it.
 	cancel()
 	err = <-failed
 	peer := peerErrorOf(t, err)
@@ -328,7 +327,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 	}
 }
 
-// A member whose address nobody reaches ends the join, however long its context lasts.
+// An unreachable member fails the join even without a context deadline.
 func TestAddressThatIsNotReached(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
@@ -397,7 +396,7 @@ func TestWrongUseEndsTheRing(t *testing.T) {
 	tests := []struct {
 		name string
 		act  func(rings []*Ring, i int) error
-		want string // in the error of one member
+		want string
 	}{
 		{"a step again", func(rings []*Ring, i int) error {
 			if err := rings[i].AllReduce(ctx, 5, NewAccumulator(1)); err != nil {
@@ -511,7 +510,7 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 	if _, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members); !errors.Is(err, ErrClosed) {
 		t.Errorf("got %v, want ErrClosed", err)
 	}
-	// The others are told.
+	// The failure propagates to the other members.
 	peer := peerErrorOf(t, rings[1].AllReduce(ctx, 1, NewAccumulator(4)))
 	if !peer.Aborted || !strings.Contains(peer.Err.Error(), "rank 0 (w0): node: closed") {
 		t.Errorf("got %v, want an abort because rank 0 was closed", peer)

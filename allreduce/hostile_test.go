@@ -26,7 +26,7 @@ import (
 // whatever stream comes and keeps it open until it ends.
 type fakePeer struct {
 	t       testing.TB
-	deaf    atomic.Bool // it reads nothing
+	deaf    atomic.Bool
 	members []Member
 	conn    *grpc.ClientConn
 }
@@ -89,7 +89,7 @@ func (p *fakePeer) hello(generation Generation) hello {
 	return hello{generation: generation, from: 1, size: 2, members: membershipDigest(p.members), job: testJob}
 }
 
-// meet has the victim join a generation with the fake peer, and returns that one's stream to it.
+// meet joins the victim and the fake peer in a ring and returns the fake peer's stream.
 func (p *fakePeer) meet(ctx context.Context, victim *Node, generation Generation) (*Ring, grpc.ClientStream) {
 	p.t.Helper()
 	stream := open(ctx, p.t, p.conn, helloKey, string(p.hello(generation).append(nil)))
@@ -119,13 +119,13 @@ func TestHostileMessagesEndTheirStreamOnly(t *testing.T) {
 	})
 }
 
-// hostileMessagesEndTheirStreamOnly sends messages that are wrong where the given chunk is awaited.
+// hostileMessagesEndTheirStreamOnly sends invalid messages in place of the expected chunk.
 func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), awaited header) {
 	noLeaks(t)
 	ctx := testContext(t)
 	victim := newTestNode(t, func(c *Config) { config(c); c.MaxMessageBytes = 4096 })
 	p := newFakePeer(t, victim)
-	const length = 6 // in the ring chunks have 3 numbers, with doubling 6
+	const length = 6 // A chunk has 3 elements in the ring and 6 with doubling.
 	good := func(generation Generation) header {
 		return header{
 			kind:       kindReduce,
@@ -205,7 +205,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			if err := endOf(stream); status.Code(err) == codes.OK || !strings.Contains(err.Error(), reason) {
 				t.Errorf("the fake peer's stream ends with %v, want the same reason", err)
 			}
-			// The node goes on.
+			// The node remains usable.
 			ring, stream = p.meet(ctx, victim, generation+1)
 			sendBytes(t, stream, sealed(good(generation+1), zeros(awaited.count)))
 			if awaited.count < length {
@@ -248,7 +248,7 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 	sendBytes(t, stream, message(func(h *header) {}, 10))
 	sendBytes(t, stream, message(older, 99))
 	sendBytes(t, stream, message(gather, 20))
-	// A step ahead, before the victim begins it; stale ones of the step just done come late.
+	// Send one step early, followed by stale messages from the previous step.
 	sendBytes(t, stream, message(gather, 99))
 	sendBytes(t, stream, message(func(h *header) { h.step = 9 }, 30))
 	sendBytes(t, stream, message(before, 99))
@@ -292,7 +292,7 @@ func TestMessageTooMany(t *testing.T) {
 			return rings[1].send(rings[1].outTo(0), &again)
 		}
 		go func() {
-			_ = rings[1].AllReduce(ctx, 3, NewAccumulator(1)) // fails when rank 0 does
+			_ = rings[1].AllReduce(ctx, 3, NewAccumulator(1)) // This fails together with rank 0.
 		}()
 		return rings[0].AllReduce(ctx, 3, NewAccumulator(1))
 	})
@@ -383,7 +383,7 @@ func TestPendingStreamsAreBounded(t *testing.T) {
 func TestPeerThatReadsNothing(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
-	const length = 400_000 // chunks of 3.2 MB, more than the windows hold
+	const length = 400_000 // The 3.2 MB chunks exceed the flow control windows.
 	victim := newTestNode(t, nil)
 	p := newFakePeer(t, victim)
 	p.deaf.Store(true)
@@ -403,7 +403,7 @@ func TestPeerThatReadsNothing(t *testing.T) {
 	done := make(chan error)
 	acc, rng := NewAccumulator(length), rand.New(rand.NewPCG(25, 26))
 	for i := range acc.words {
-		acc.words[i] = word{lo: rng.Uint64(), hi: rng.Uint64() >> 2} // the wire form cannot be shorter
+		acc.words[i] = word{lo: rng.Uint64(), hi: rng.Uint64() >> 2} // These values are incompressible.
 	}
 	go func() { done <- ring.AllReduce(waitCtx, 1, acc) }()
 	eventually(t, "the second chunk is being sent", func() bool {

@@ -27,10 +27,10 @@ var sampleHeader = header{
 	count:      2,
 }
 
-// elements is the wire form of words.
+// elements returns the encoding of words.
 func elements(words ...word) []byte { return (&Accumulator{words}).appendSpan(nil, 0, len(words)) }
 
-// zeros is the wire form of n numbers in full length, all of them zero.
+// zeros returns the full-width encoding of n zeros.
 func zeros(n int) []byte {
 	var b []byte
 	for ; n > 0; n -= blockSize {
@@ -64,7 +64,7 @@ func TestGarbledMessages(t *testing.T) {
 	tests := []struct {
 		name string
 		data []byte
-		want string // part of the error
+		want string
 	}{
 		{"empty", nil, "0 bytes, want at least 52"},
 		{"header cut", good[:headerSize-1], "51 bytes"},
@@ -151,7 +151,7 @@ func FuzzDecodeMessage(f *testing.F) {
 		word{lo: 3 << 20}, word{hi: 1 << 62}, word{}, word{}, word{}, word{}, word{}, word{hi: 1 << 63})...)
 	f.Add(sealed(header{kind: kindReduce, count: blockSize + 8}, twoBlocks))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		// The checksum would stop nearly every mutation: mend it for a second try.
+		// The checksum rejects most mutations, so recompute it and decode again.
 		mended := bytes.Clone(data)
 		if len(mended) >= headerSize {
 			seal(mended)
@@ -174,7 +174,7 @@ func FuzzDecodeMessage(f *testing.F) {
 				if !again.Equal(acc) {
 					t.Fatal("numbers differ after another trip")
 				}
-				_ = acc.addSpan(0, m.count, m.payload) // may overflow
+				_ = acc.addSpan(0, m.count, m.payload) // Overflow is allowed.
 			}
 		}
 	})

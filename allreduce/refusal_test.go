@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A peer that cannot be reached is tried again; one that refuses for good is not.
+// An unreachable peer is retried, but a permanent rejection is not.
 func TestJoinEndsAtARefusal(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

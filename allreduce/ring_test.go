@@ -16,12 +16,11 @@ import (
 	"google.golang.org/grpc"
 )
 
-// patience bounds the wait for what must happen; no test passes because it runs out. On two busy
-// cores under the race detector a test may take a minute.
-const patience = 5 * time.Minute
+// testTimeout only turns a hang into a failure. It allows for the race detector on a busy machine.
+const testTimeout = 5 * time.Minute
 
 func testContext(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -32,7 +31,7 @@ func newTestNode(t testing.TB, change func(*Config)) *Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := Config{Listener: lis, Logger: slog.New(slog.DiscardHandler), reachTimeout: patience}
+	config := Config{Listener: lis, Logger: slog.New(slog.DiscardHandler), reachTimeout: testTimeout}
 	if change != nil {
 		change(&config)
 	}
@@ -62,10 +61,10 @@ func newCluster(t testing.TB, n int, change func(*Config)) *cluster {
 	return c
 }
 
-// ringOnly has every vector go round the ring.
+// ringOnly forces the ring algorithm.
 func ringOnly(c *Config) { c.smallVector = -1 }
 
-// ringInRounds has every vector go round the ring, ten numbers to a message.
+// ringInRounds forces the ring algorithm with ten elements per message.
 func ringInRounds(c *Config) { c.smallVector, c.MaxMessageBytes = -1, headerSize+maxPacked(10) }
 
 // forEachSchedule runs a test once with each schedule: the ring, the ring in rounds, and doubling.
@@ -153,7 +152,7 @@ func peerErrorOf(t testing.TB, err error) *PeerError {
 func noLeaks(t testing.TB) {
 	before := runtime.NumGoroutine()
 	t.Cleanup(func() {
-		deadline := time.Now().Add(patience)
+		deadline := time.Now().Add(testTimeout)
 		for runtime.NumGoroutine() > before {
 			if time.Now().After(deadline) {
 				buf := make([]byte, 1<<20)
@@ -260,8 +259,7 @@ func membersRunAtTheirOwnPace(t *testing.T, config func(*Config)) {
 	}
 }
 
-// TestNodesCloseAfterTheLastStep plays the end of a job: each process exits as soon as it has its
-// result.
+// TestNodesCloseAfterTheLastStep closes each node as soon as it has its result.
 func TestNodesCloseAfterTheLastStep(t *testing.T) { forEachSchedule(t, nodesCloseAfterTheLastStep) }
 
 func nodesCloseAfterTheLastStep(t *testing.T, config func(*Config)) {
@@ -282,8 +280,7 @@ func nodesCloseAfterTheLastStep(t *testing.T, config func(*Config)) {
 	}
 }
 
-// TestChunksLargerThanEveryWindow has all members send more at once than flow
-// control lets pass unread.
+// TestChunksLargerThanEveryWindow checks that sends blocked by flow control do not deadlock.
 func TestChunksLargerThanEveryWindow(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)

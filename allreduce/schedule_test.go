@@ -49,8 +49,7 @@ func TestSchedules(t *testing.T) {
 	}
 }
 
-// TestSchedulesReduce plays the schedules on sets of ranks instead of numbers, as members at their
-// own pace do.
+// TestSchedulesReduce executes the schedules asynchronously on sets of ranks instead of values.
 func TestSchedulesReduce(t *testing.T) {
 	rounds := func(n int) func(Rank, int) schedule {
 		return func(rank Rank, size int) schedule { return ringSchedule(rank, size, n) }

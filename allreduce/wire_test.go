@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestPackedNumbersAreExact packs numbers that span every range of bits, at every place in a block.
+// TestPackedNumbersAreExact encodes every bit range at every position in a block.
 func TestPackedNumbersAreExact(t *testing.T) {
 	rng := rand.New(rand.NewPCG(31, 32))
 	for top := range 129 {

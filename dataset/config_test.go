@@ -20,7 +20,7 @@ labels = [
 ]
 `
 
-// newTask makes a task of a description in TOML.
+// newTask parses a TOML task config.
 func newTask(t testing.TB, text string) Task {
 	t.Helper()
 	d, err := ParseTaskConfig([]byte(text))
@@ -34,7 +34,7 @@ func newTask(t testing.TB, text string) Task {
 	return task
 }
 
-func TestDescribedTask(t *testing.T) {
+func TestCustomLabelTask(t *testing.T) {
 	task := newTask(t, sentiment)
 	if task.Title() != "sentiment" || task.Heading() != "sentiment Acc." || task.Embedded() ||
 		!slices.Equal(task.Metrics(), []string{"accuracy", "f1_macro"}) ||
@@ -67,7 +67,7 @@ func TestDescribedTask(t *testing.T) {
 	}
 }
 
-func TestDescribedText(t *testing.T) {
+func TestCustomTextTask(t *testing.T) {
 	task := newTask(t, `
 name = "qa"
 id = "key"
@@ -107,14 +107,14 @@ func TestPairs(t *testing.T) {
 	}
 }
 
-func TestDescriptionRefuses(t *testing.T) {
+func TestInvalidTaskConfig(t *testing.T) {
 	after := func(line string) [2]string { return [2]string{`answer = "stars"`, "answer = \"stars\"\n" + line} }
 	for change, want := range map[[2]string]string{
 		{`"sentiment"`, `"my task"`}:                                 `name is "my task", want 1 to 64 letters`,
 		{`"sentiment"`, `"rte"`}:                                     `reserved for a built-in task`,
 		{`answer = "stars"`, ``}:                                     "answer is missing",
 		{`answer =`, `anser =`}:                                      `unknown key "anser"`,
-		{`{text}`, `text`}:                                           "", // another field is left
+		{`{text}`, `text`}:                                           "",
 		{`{text} shop: {shop.name}`, `text`}:                         "no placeholder",
 		{`{text}`, `{text`}:                                          "{ without",
 		{`{text}`, `text}`}:                                          "} without {",
@@ -147,7 +147,7 @@ func TestDescriptionRefuses(t *testing.T) {
 	}
 }
 
-// A prompt's metadata says how it is asked, and so does that of prompts of before descriptions.
+// A prompt's metadata identifies its tasks, by config or by name.
 func TestPromptDescribesItsTasks(t *testing.T) {
 	mine := newTask(t, sentiment)
 	tasks, tmpl, err := DescribedTasks(DescribeTasks([]Task{lookup(t, "wsc"), mine}, DPT))
@@ -173,7 +173,7 @@ func TestPromptDescribesItsTasks(t *testing.T) {
 	}
 }
 
-func TestReadDescription(t *testing.T) {
+func TestReadTaskConfig(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s.toml")
 	if err := os.WriteFile(path, []byte(sentiment+"x = 1"), 0o600); err != nil {
 		t.Fatal(err)
@@ -183,8 +183,8 @@ func TestReadDescription(t *testing.T) {
 	}
 }
 
-// FuzzParseDescription: a description that is accepted makes a task that travels in a prompt.
-func FuzzParseDescription(f *testing.F) {
+// FuzzParseTaskConfig checks that an accepted config survives a round trip through prompt metadata.
+func FuzzParseTaskConfig(f *testing.F) {
 	f.Add([]byte(sentiment))
 	entries, err := configs.ReadDir("tasks")
 	if err != nil {
@@ -207,7 +207,7 @@ func FuzzParseDescription(f *testing.F) {
 		}
 		task, err := NewTask(d)
 		if err != nil {
-			return // another task's name
+			return
 		}
 		back, _, err := DescribedTasks(DescribeTasks([]Task{task}, DPT))
 		if err != nil || back[0].Config().Digest() != task.Config().Digest() {

@@ -154,7 +154,7 @@ func TestFormats(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if name == "CSV with a mark" { // whose text has another line end
+		if name == "CSV with a mark" { // Its text uses a different line ending.
 			got.Train[0].Source = strings.ReplaceAll(got.Train[0].Source, "\r\n", "\n")
 			if fmt.Sprint(got.Train) != fmt.Sprint(want.Train) {
 				t.Errorf("%s: examples are %+v, want %+v", name, got.Train, want.Train)
@@ -165,7 +165,7 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// What is there and cannot be read is an error that names it.
+// An unreadable file is reported by name.
 func TestUnreadableFiles(t *testing.T) {
 	task := newTask(t, reviews)
 	columns := parquetBytes(t)
@@ -292,7 +292,7 @@ func TestZipAsDataDirectory(t *testing.T) {
 	}
 }
 
-// TestUnclosedQuote: a quotation mark that is not closed does not make a row of a whole file.
+// An unclosed quote must not buffer the whole file.
 func TestUnclosedQuote(t *testing.T) {
 	rows, err := openCSV(strings.NewReader("a\n\""+strings.Repeat("x\n", 1<<20)), ',', 1000)
 	if err != nil {
@@ -303,7 +303,7 @@ func TestUnclosedQuote(t *testing.T) {
 	}
 }
 
-// fuzzFile fuzzes the reader of a format: it ends, and its errors are one line.
+// fuzzFile checks that a reader terminates and returns single-line errors.
 func fuzzFile(f *testing.F, name string, seeds ...[]byte) {
 	task := newTask(f, reviews)
 	for _, s := range seeds {

@@ -8,8 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// fuzzTask fuzzes the reader of one task. For any bytes, the reader gives a one-line error or a
-// split that keeps its promises.
+// fuzzTask checks that any input yields a single-line error or a valid split.
 func fuzzTask(f *testing.F, name string) {
 	task := lookup(f, name)
 	good := lineOf[name]
@@ -45,7 +44,7 @@ func fuzzTask(f *testing.F, name string) {
 	})
 }
 
-// checkInvariants checks what every split promises.
+// checkInvariants validates a split.
 func checkInvariants(s *Split) error {
 	for _, list := range [][]Example{s.Train, s.Eval} {
 		ids := map[string]bool{}

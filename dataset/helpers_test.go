@@ -50,7 +50,7 @@ func mustLoadLines(t testing.TB, task, split string, tmpl Template, lines ...str
 	return s
 }
 
-// read makes a split of the lines of one reader. longest bounds a line in bytes.
+// read builds a split from JSON Lines with the given line limit in bytes.
 func read(r io.Reader, shown string, task Task, split string, tmpl Template, maxRow int) (*Split, error) {
 	lines, err := openJSONL(nil, r, maxRow)
 	if err != nil {
@@ -63,7 +63,7 @@ func read(r io.Reader, shown string, task Task, split string, tmpl Template, max
 	return sr.finish(shown)
 }
 
-// hasSplit reports whether a split is there and could be read.
+// hasSplit reports whether a usable split exists.
 func hasSplit(fsys fs.FS, task Task, split string) bool {
 	ok, err := HasSplit(fsys, task, split)
 	return ok && err == nil

@@ -16,8 +16,7 @@ import (
 // fields is a JSON object.
 type fields = map[string]any
 
-// hubRows turns a published line into the rows that Hugging Face's super_glue has of it: flat, with
-// the numbers of labels.
+// hubRows converts a SuperGLUE row to the flat Hugging Face layout.
 func hubRows(task Task, line fields) []fields {
 	switch task.Name() {
 	case "multirc":
@@ -141,7 +140,7 @@ func TestHubRows(t *testing.T) {
 	}
 }
 
-// A row of texts, as flags give it, may write numbers as texts, and needs only what Fields lists.
+// A TextRow needs only the required fields and may hold numbers as strings.
 func TestSourceOfTexts(t *testing.T) {
 	for _, c := range []struct {
 		task   string

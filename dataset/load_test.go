@@ -16,8 +16,8 @@ import (
 func TestMalformedLines(t *testing.T) {
 	for _, c := range []struct {
 		task        string
-		edit        [2]string // replaces the first in the task's good line by the second
-		want, found string    // parts of the error
+		edit        [2]string // The first string is replaced with the second in a valid row.
+		want, found string
 	}{
 		{"boolq", [2]string{`{"question"`, `["question"`}, "want a JSON object", `line starts with`},
 		{"boolq", [2]string{`true}`, `true`}, "unexpected end", "not a JSON object"},
@@ -226,7 +226,7 @@ func TestDirectories(t *testing.T) {
 			t.Errorf("directory %s: HasSplit does not tell train from validation", dir)
 		}
 	}
-	// A file of the task's name is no directory.
+	// A regular file named after the task is not its directory.
 	if hasSplit(fstest.MapFS{"boolq": data, "BoolQ.zip": data}, task, "train") {
 		t.Error("a file counts as a directory")
 	}
@@ -314,7 +314,7 @@ func TestFewGLUE(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string][2]int{ // training and evaluation examples
+	for name, want := range map[string][2]int{
 		"boolq": {32, 32}, "cb": {32, 32}, "copa": {32, 32}, "multirc": {154, 154},
 		"record": {44, 32}, "rte": {32, 32}, "wic": {32, 32}, "wsc": {32, 32},
 	} {

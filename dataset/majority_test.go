@@ -35,7 +35,7 @@ func TestMajority(t *testing.T) {
 				limit = max(limit, count[e.Label])
 			}
 			want := 100 * float64(limit) / float64(len(s.Eval))
-			if name == "multirc" { // F1 of always true: all of them are found
+			if name == "multirc" { // Always predicting true has perfect recall.
 				want = 100 * 2 * float64(count[1]) / float64(count[1]+len(s.Eval))
 			}
 			if v := got[0].Value; v < want-1e-9 || v > want+1e-9 {

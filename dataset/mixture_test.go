@@ -29,7 +29,7 @@ func TestMixtureShares(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		shares Shares
-		want   []int // of an epoch
+		want   []int
 	}{
 		{"proportional", Proportional(100), []int{6, 40, 3}},
 		{"limited", Proportional(10), []int{6, 10, 3}},
@@ -54,7 +54,7 @@ func TestMixtureShares(t *testing.T) {
 				t.Errorf("%s: task %d is seen %d times in %d epochs, want %d an epoch",
 					c.name, i, total, epochs, c.want[i])
 			}
-			// All of a task come before any comes again.
+			// No example repeats before all of its task's examples have been used.
 			if slices.Max(part)-slices.Min(part) > 1 {
 				t.Errorf("%s: examples of task %d are seen %v times, want no two counts more than one apart",
 					c.name, i, part)
@@ -101,7 +101,7 @@ func TestMixtureIsPure(t *testing.T) {
 
 func TestMixtureRefuses(t *testing.T) {
 	for _, c := range []struct {
-		want   string // in the error
+		want   string
 		sizes  []int
 		shares Shares
 		batch  int

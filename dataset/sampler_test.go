@@ -66,7 +66,7 @@ func TestSamplerIsPure(t *testing.T) {
 	}
 }
 
-// What a seed means must never change: a running job's steps would.
+// The data order for a seed must never change, because resumed jobs depend on it.
 func TestSamplerBitsNeverChange(t *testing.T) {
 	s, _ := NewSampler(10, 4, 2, 42)
 	for step, want := range map[int64][][]int{

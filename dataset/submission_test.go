@@ -11,7 +11,7 @@ import (
 func TestSubmission(t *testing.T) {
 	for _, c := range []struct {
 		task        string
-		lines       int // of the file: copies of the task's row
+		lines       int
 		predictions []string
 		want        string
 		invalid     int

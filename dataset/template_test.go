@@ -35,7 +35,7 @@ func TestTemplates(t *testing.T) {
 	for _, c := range []struct {
 		task     string
 		template Template
-		want     [][3]string // ID, Source, Target of Train
+		want     [][3]string
 	}{
 		{"boolq", DPT, [][3]string{{"7", "question: is it  far passage: Hill -- It is far.", "1"}}},
 		{"boolq", T5, [][3]string{{"7", "boolq passage: Hill -- It is far. question: is it  far", "True"}}},

@@ -20,7 +20,7 @@ func TestTextGoldens(t *testing.T) {
 	var g struct {
 		Words    []string
 		Scores   map[string]float64
-		Bleu     []float64 // of each prediction alone
+		Bleu     []float64
 		Examples [][2]json.RawMessage
 		Classes  struct {
 			Labels, Predictions string
@@ -63,7 +63,7 @@ func TestTextGoldens(t *testing.T) {
 		}
 	}
 
-	// Classes, and the same with the last two labels taken for one.
+	// Score the classes, and then again with the last two labels merged.
 	var classes, two []Example
 	for _, l := range g.Classes.Labels {
 		classes, two = append(classes, Example{Label: int(l - '0')}), append(two, Example{Label: min(int(l-'0'), 1)})

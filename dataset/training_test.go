@@ -47,8 +47,8 @@ func TestTraining(t *testing.T) {
 	}
 }
 
-// recordFS makes a training split of ReCoRD's shape as it is read: 65,709 passages of about 1,300
-// characters, with 100,730 queries of 1.4 answers.
+// recordFS generates a split of ReCoRD's size: 65,709 passages of about 1,300 characters and
+// 100,730 queries.
 type recordFS struct{ fstest.MapFS }
 
 const recordPassages = 65709
@@ -61,7 +61,7 @@ func (f recordFS) Open(name string) (fs.File, error) {
 	}
 	r, w := io.Pipe()
 	go func() {
-		// Words of a vocabulary of 4,096, short ones more often, as in a language.
+		// Sample from 4,096 words, favoring short ones.
 		seed := uint32(1)
 		number := func() int { seed = seed*1664525 + 1013904223; return int(seed >> 20) }
 		word := func() int { return number() * number() >> 12 }

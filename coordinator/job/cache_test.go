@@ -74,14 +74,14 @@ func TestCacheErrorNamesTheJob(t *testing.T) {
 			t.Errorf("after %q the job before it is gone", want)
 		}
 	}
-	// What failed may be repaired: it is tried again.
+	// A failed load is retried.
 	if _, err := c.Load(t.Context(), "b", "mended", request(t, func(*job.Settings) {})); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestJobThatEndsItsProcessIsRefused: a job that was being loaded when two processes in a row ended
-// is not loaded by the third, unlike one that was loaded in between.
+// A job is rejected after two consecutive crashes during its loading. A successful load resets the
+// count.
 func TestJobThatEndsItsProcessIsRefused(t *testing.T) {
 	notes := filepath.Join(t.TempDir(), "loading.json")
 	r := request(t, func(*job.Settings) {})
@@ -90,7 +90,7 @@ func TestJobThatEndsItsProcessIsRefused(t *testing.T) {
 		_, err := c.Load(t.Context(), id, "name", r)
 		return c, err
 	}
-	for i := range 2 { // nobody calls Survived
+	for i := range 2 { // Omitting Survived simulates a crash.
 		if _, err := start("poison"); err != nil {
 			t.Fatalf("start %d: %v", i+1, err)
 		}
@@ -108,7 +108,7 @@ func TestJobThatEndsItsProcessIsRefused(t *testing.T) {
 	}
 }
 
-// TestLoadingCanBeAbandoned: who gives up a job whose files block does not wait for them.
+// Canceling a load returns even if a file read is blocked.
 func TestLoadingCanBeAbandoned(t *testing.T) {
 	c := &job.Cache{Logger: slog.New(slog.DiscardHandler)}
 	ctx, cancel := context.WithCancelCause(t.Context())

@@ -12,9 +12,9 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// TestOwnTask: a task that the settings describe is the same job whatever the format of its files,
-// also after its settings were in a queue, and another one if the description changes.
-func TestOwnTask(t *testing.T) {
+// A custom task's spec is independent of the file format, survives the queue's encoding, and
+// changes with its config.
+func TestCustomTask(t *testing.T) {
 	load := func(labels string, files ...string) (*job.Job, error) {
 		d, err := dataset.ParseTaskConfig([]byte(
 			"name = \"own\"\nsource = \"{text}\"\nanswer = \"is\"\nlabels = [" + labels + "]\n"))
@@ -63,7 +63,7 @@ func TestOwnTask(t *testing.T) {
 		t.Errorf("another description has the digest %s, error %v", other.Spec.TaskConfigs, err)
 	}
 
-	// What is there and cannot be read does not count as missing.
+	// An unreadable split is not treated as missing.
 	_, err = load(`"a", "b"`, "train.csv", "text,is\nx,a\n", "val.xlsx", "")
 	if err == nil || !strings.Contains(err.Error(), "val.xlsx") {
 		t.Errorf("error is %v, want one that names val.xlsx", err)

@@ -49,7 +49,7 @@ func TestMixtureIsEvaluatedOnAllTasks(t *testing.T) {
 		t.Errorf("evaluates from %s, and rte from %s", j.Eval[0].ID, firstRTE)
 	}
 
-	// The same answer to every example of cb, and the right ones to rte.
+	// Predict a constant for CB and the correct labels for RTE.
 	texts := make([]string, len(j.Eval))
 	for i, e := range j.Eval {
 		if texts[i] = "0"; i >= len(cb.Eval) {
@@ -114,9 +114,8 @@ func TestMixtureRefuses(t *testing.T) {
 	}
 }
 
-// TestDefaultsCutNothing: the embedded data, byte by byte as the embedded model reads it, is within
-// the default lengths.
-func TestDefaultsCutNothing(t *testing.T) {
+// The default lengths do not truncate the embedded data.
+func TestDefaultsDoNotTruncate(t *testing.T) {
 	for _, template := range []dataset.Template{dataset.DPT, dataset.T5} {
 		s := job.DefaultSettings()
 		s.Task, s.Template = strings.Join(dataset.Tasks(), ","), string(template)

@@ -6,7 +6,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// What the tests in package job_test see of the inside.
+// This file exports internals to package job_test.
 
 // TrainExamples are the examples that the job's plans choose from.
 func (j *Job) TrainExamples() (all []dataset.Example) {
@@ -16,7 +16,7 @@ func (j *Job) TrainExamples() (all []dataset.Example) {
 	return all
 }
 
-// Labels are those that a prompt may start from.
+// Labels returns the labels used for initialization.
 func (j *Job) Labels() ([]string, error) { return j.labels() }
 
 // SetFreeMemory makes loading refuse files that need more than the given number of bytes, until the

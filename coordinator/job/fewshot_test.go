@@ -11,7 +11,7 @@ import (
 // examples, in the same batches; another seed draws others.
 func TestFewShotDrawsAreTheSameForAllMethods(t *testing.T) {
 	for _, task := range []string{"cb", "record"} {
-		seen := map[string]string{} // the draw that has a train digest
+		seen := map[string]string{}
 		for _, draw := range []struct {
 			shots int
 			seed  uint64

@@ -53,7 +53,8 @@ func TestFineTuningCommitsRarely(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// 5.1 million weights are 61.8 MB of state: 8 steps pay for it as a blob, 30 steps in the log.
+	// 5.1 million parameters make a 61.8 MB state, committed every 8 steps as a blob or every 30
+	// inline.
 	for _, c := range []struct {
 		every  int64
 		inline int

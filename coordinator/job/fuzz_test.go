@@ -8,8 +8,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// FuzzParseRequest: whatever a client submits gives an error, or settings that are in range and
-// survive their own encoding.
+// FuzzParseRequest checks that accepted settings are valid and survive a round trip.
 func FuzzParseRequest(f *testing.F) {
 	s := job.DefaultSettings()
 	good, err := s.Request()

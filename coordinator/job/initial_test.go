@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// dim is the width of the model: of a row of the prompt.
+// dim is the model's d_model.
 const dim = testmodel.DModel
 
 // embeddingOf returns the rows of the model's table of embeddings.
@@ -31,7 +31,7 @@ func embeddingOf(t *testing.T) (row func(id int) []float32) {
 	return func(id int) []float32 { return data[id*dim : (id+1)*dim] }
 }
 
-// load loads a job with a prompt of 7 rows, before the change.
+// load loads a job with a prompt length of 7 and the given changes.
 func load(t *testing.T, change func(s *job.Settings)) *job.Job {
 	t.Helper()
 	return jobtest.Load(t, func(s *job.Settings) {
@@ -148,8 +148,7 @@ func TestStartFromLabels(t *testing.T) {
 	}
 }
 
-// TestStartFromFile: a method continues its own file with the same bits, and that of another method
-// by its embeddings.
+// A method restores its own file bitwise and initializes from another method's embeddings.
 func TestStartFromFile(t *testing.T) {
 	dir := t.TempDir()
 	files := map[string]string{}
@@ -196,7 +195,7 @@ func TestStartRefuses(t *testing.T) {
 	}
 	for _, c := range []struct {
 		change func(s *job.Settings)
-		want   string // in the error
+		want   string
 	}{
 		{
 			func(s *job.Settings) { s.Method = "lora" },

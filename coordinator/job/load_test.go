@@ -45,7 +45,7 @@ func TestLoadRefuses(t *testing.T) {
 	half := func(b []byte) []byte { return b[:len(b)/2] }
 	for name, c := range map[string]struct {
 		change func(s *job.Settings)
-		wants  []string // in the error
+		wants  []string
 	}{
 		"mis-shaped model": {
 			func(s *job.Settings) { s.Model = tinyDir(t, "config.json", replaced(`"d_ff": 192`, `"d_ff": 200`)) },

@@ -55,7 +55,7 @@ func TestPlanIsPureAndCoversEachEpochOnce(t *testing.T) {
 					t.Errorf("micro-batch of %d examples, cost %d, want %d", len(mb.Examples), p.Costs[m], cost)
 				}
 			}
-			// Asked out of order, from another planner, the plan is the same.
+			// Plans do not depend on the planner instance or the order of requests.
 			b.plan(1)
 			if q := b.plan(step); q.Digest != p.Digest || !reflect.DeepEqual(q.IDs(), p.IDs()) {
 				t.Errorf("step %d: two planners of one seed differ", step)

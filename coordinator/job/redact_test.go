@@ -11,9 +11,8 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// Whoever submits a job with another's file in it learns where it was read and whether it is there,
-// and nothing of what it holds.
-func TestErrorsWithholdWhatFilesHold(t *testing.T) {
+// Errors sent to a client include a file's location but none of its contents.
+func TestErrorsAreRedacted(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, filepath.FromSlash(name)) }
 	secrets := map[string]string{

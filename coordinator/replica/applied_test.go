@@ -12,8 +12,8 @@ func TestSkipApplied(t *testing.T) {
 	const applied, committed = 4, 6
 	for _, c := range []struct {
 		name             string
-		previous, last   uint64 // of the append
-		compared, commit uint64 // that raft is given
+		previous, last   uint64
+		compared, commit uint64
 		entries          []uint64
 	}{
 		{"all is applied", 1, 3, 0, 3, nil},

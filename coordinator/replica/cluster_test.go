@@ -16,12 +16,12 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// replicaSet is replicas of one coordinator, each with a directory that outlives it. Their
-// addresses are names such as a:1, which stand for the listener that was opened last.
+// replicaSet manages replicas with persistent directories. A symbolic address such as a:1 maps to
+// the most recently opened listener.
 type replicaSet struct {
 	t    *testing.T
-	dirs map[string]string        // by id
-	open map[string]*replica.Node // those that run
+	dirs map[string]string
+	open map[string]*replica.Node
 
 	mu        sync.Mutex
 	listeners map[string]string // real addresses by name; guarded by mu
@@ -37,7 +37,7 @@ func newReplicaSet(t *testing.T) *replicaSet {
 	return s
 }
 
-// dial connects to the listener that has a name now.
+// dial connects to the current listener of a symbolic address.
 func (s *replicaSet) dial(ctx context.Context, addr string) (net.Conn, error) {
 	s.mu.Lock()
 	at := s.listeners[addr]
@@ -131,7 +131,7 @@ func (s *replicaSet) leader() (leader *replica.Node) {
 	return leader
 }
 
-// commit commits the steps up to one, whoever leads.
+// commit commits up to the given step through the current leader.
 func (s *replicaSet) commit(to int64) {
 	s.t.Helper()
 	eventually(s.t, fmt.Sprintf("step %d is committed", to), func() bool {
@@ -149,9 +149,8 @@ func (s *replicaSet) commit(to int64) {
 	})
 }
 
-// mustHave waits until all running replicas have their votes and a step, and checks that it is the
-// last one. Each knows of all votes then: raft refuses the candidate that a voter takes for a
-// learner, and so would need the leader that a test stops next.
+// mustHave waits until every running replica is at the given step and knows that all are voters.
+// Otherwise an election could fail after the test stops the leader.
 func (s *replicaSet) mustHave(step int64) {
 	s.t.Helper()
 	eventually(s.t, fmt.Sprintf("all %d replicas vote", len(s.open)), func() bool {
@@ -177,7 +176,7 @@ func (s *replicaSet) mustHave(step int64) {
 	}
 }
 
-// mustWait waits until a replica says whom it waits for, and checks the words in that.
+// mustWait waits for a replica's Waiting message and checks its contents.
 func (s *replicaSet) mustWait(id string, words ...string) {
 	s.t.Helper()
 	eventually(s.t, id+" says whom it waits for", func() bool { return s.open[id].Waiting() != "" })

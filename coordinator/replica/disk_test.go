@@ -22,7 +22,7 @@ import (
 // logFile is the name of the log's file in a state directory.
 const logFile = "raft.db"
 
-// open opens a replica that is alone.
+// open opens a standalone replica.
 func open(dir string) (*replica.Node, error) {
 	return replica.Open(dir, replica.Storage{}, nil, 0, slog.New(slog.DiscardHandler))
 }
@@ -44,7 +44,7 @@ func dirWithTenSteps(t *testing.T, snapshot bool) string {
 	return dir
 }
 
-func TestNodeGoesOnFromDisk(t *testing.T) {
+func TestNodeResumesFromDisk(t *testing.T) {
 	for _, snapshot := range []bool{false, true} {
 		dir := dirWithTenSteps(t, snapshot)
 		n := replicatest.OpenLeader(t, dir)
@@ -59,8 +59,7 @@ func TestNodeGoesOnFromDisk(t *testing.T) {
 	}
 }
 
-// TestFlippedBitInTheLog: a bit that flips anywhere in the log's file is found at the start, or
-// does not matter.
+// A bit flip anywhere in the log is either detected at startup or harmless.
 func TestFlippedBitInTheLog(t *testing.T) {
 	testutil.Extended(t)
 	good, err := os.ReadFile(filepath.Join(dirWithTenSteps(t, false), logFile))
@@ -116,7 +115,7 @@ func TestFlippedBitInAnEntryNamesIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = open(dir)
-	if !errors.Is(err, replica.ErrDamaged) {
+	if !errors.Is(err, replica.ErrCorrupt) {
 		t.Fatalf("error %v, want one about damage", err)
 	}
 	for _, want := range []string{path, "entry 1"} {
@@ -143,8 +142,8 @@ func TestTruncatedLog(t *testing.T) {
 	}
 }
 
-// A log that is cut anywhere is refused by name, unless only free pages are gone.
-func TestLogCutAnywhere(t *testing.T) {
+// A truncated log is rejected unless only free pages were lost.
+func TestTruncatedLog(t *testing.T) {
 	t.Parallel()
 	whole, err := os.ReadFile(filepath.Join(dirWithTenSteps(t, false), logFile))
 	if err != nil {
@@ -181,7 +180,7 @@ func TestLogCutAnywhere(t *testing.T) {
 	t.Logf("%d of %d cuts refused", refused, cuts)
 }
 
-func TestDamagedSnapshot(t *testing.T) {
+func TestCorruptSnapshot(t *testing.T) {
 	for name, damage := range map[string]func([]byte) []byte{
 		"flipped":   func(b []byte) []byte { b[len(b)/2] ^= 1; return b },
 		"truncated": func(b []byte) []byte { return b[:len(b)/2] },
@@ -209,7 +208,7 @@ func TestDamagedSnapshot(t *testing.T) {
 				}
 			}
 			newest := files[len(files)-1]
-			if _, err := open(dir); !errors.Is(err, replica.ErrDamaged) || !strings.Contains(err.Error(), newest) {
+			if _, err := open(dir); !errors.Is(err, replica.ErrCorrupt) || !strings.Contains(err.Error(), newest) {
 				t.Errorf("error %v, want one about damage that names %s", err, newest)
 			}
 		})
@@ -243,13 +242,12 @@ func TestUnreadableCommittedEntryStopsTheReplica(t *testing.T) {
 	})
 }
 
-// TestFailedWriteStopsTheReplica: a write that fails is final, because after a failed fsync nobody
-// knows what is on disk.
+// A failed write is fatal because the disk's contents are unknown after a failed fsync.
 func TestFailedWriteStopsTheReplica(t *testing.T) {
 	n := replicatest.OpenLeader(t, t.TempDir())
 	defer n.Stop()
 	replicatest.Commit(t, n, replicatest.Start(10)...)
-	if err := n.CloseStore(); err != nil { // the disk goes
+	if err := n.CloseStore(); err != nil { // Simulate a disk failure.
 		t.Fatal(err)
 	}
 	if err := n.Propose(replicatest.Steps(1, 1, 4)[0]).Wait(); err == nil {

@@ -7,10 +7,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What the tests in package replica_test see of the inside.
+// This file exports internals to package replica_test.
 
-// ErrDamaged is errCorrupt.
-var ErrDamaged = errCorrupt
+// ErrCorrupt is errCorrupt.
+var ErrCorrupt = errCorrupt
 
 const (
 	SnapshotExt = snapshotExt
@@ -32,9 +32,8 @@ func (n *Node) StoreLog(l *raft.Log) error { return n.log.StoreLog(l) }
 // LogPath is the path of the log's file.
 func (n *Node) LogPath() string { return n.log.path }
 
-// GreetAs greets this replica on a connection as another one of its cluster would. Without the
-// cluster's identity it is one that only asks.
-func (n *Node) GreetAs(c net.Conn, id string, knowsCluster bool) error {
+// HandshakeAs performs a peer's handshake. Without the cluster ID, it is only a probe.
+func (n *Node) HandshakeAs(c net.Conn, id string, knowsCluster bool) error {
 	h := n.hello(n.id)
 	h.From, h.Addr, h.Incarnation = id, "nowhere:1", ""
 	if !knowsCluster {
@@ -44,13 +43,13 @@ func (n *Node) GreetAs(c net.Conn, id string, knowsCluster bool) error {
 	return err
 }
 
-// Configuration is the latest one that this replica has.
+// Configuration returns the latest raft configuration.
 func (n *Node) Configuration() []raft.Server {
 	return n.raft.GetConfiguration().Configuration().Servers
 }
 
-// Campaign has raft stand for election at once, as a leader that hands over does.
+// Campaign starts an election immediately.
 func (n *Node) Campaign() { n.transport.campaign() }
 
-// Tell passes a message to raft as if another replica had sent it, and returns the response.
-func (n *Node) Tell(message any) any { return n.transport.inject(message) }
+// Inject delivers a message to raft and returns the response.
+func (n *Node) Inject(message any) any { return n.transport.inject(message) }

@@ -10,8 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// FuzzParseSnapshot: whatever a snapshot's file holds gives an error, or metadata and a machine
-// that lie within the file.
+// FuzzParseSnapshot checks that parsing fails or returns slices of the input.
 func FuzzParseSnapshot(f *testing.F) {
 	dir, err := openSnapshots(f.TempDir(), slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -45,7 +44,7 @@ func FuzzParseSnapshot(f *testing.F) {
 	f.Add(append(binary.LittleEndian.AppendUint32(bytes.Clone(head), 13), `{"Index":1e9}`...))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		for _, file := range [][]byte{data, seal(data)} { // as it is, and with a digest that holds
+		for _, file := range [][]byte{data, seal(data)} { // Try the input as is and with a valid digest.
 			meta, body, err := parseSnapshot(file)
 			if err != nil {
 				continue

@@ -9,15 +9,15 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// A replica that has lost its disk neither founds a cluster nor helps one to go on without steps
-// that it had acknowledged. It is added again once a majority of the others is there.
+// A replica that lost its disk must neither bootstrap nor form a quorum that lacks acknowledged
+// steps. It is readmitted once a majority of the others is running.
 func TestLostDisk(t *testing.T) {
 	t.Parallel()
 	s := newReplicaSet(t)
 	s.startThree("1")
 	s.commit(3)
 	s.stop("c")
-	s.commit(10) // which a and b have, and c has not
+	s.commit(10) // Only a and b have these steps.
 	s.stop("a", "b")
 	s.wipe("b")
 	s.start("b:1", "c:1", "a:1")
@@ -26,12 +26,12 @@ func TestLostDisk(t *testing.T) {
 	s.mustWait("c", "waiting for a majority", "replica b has no log", "a is unreachable")
 	s.start("a:1", "b:1", "c:1")
 	s.mustHave(10)
-	s.stop("a") // and b has its vote again
+	s.stop("a") // Replica b is a voter again.
 	s.commit(12)
 }
 
-// Replicas that have lost a majority of their disks do not begin again. The one that is left goes
-// on after Recover, and adds the others.
+// After losing a majority of disks, the cluster does not bootstrap again. The survivor resumes
+// after Recover and admits the others.
 func TestLostMajority(t *testing.T) {
 	t.Parallel()
 	s := newReplicaSet(t)
@@ -55,8 +55,7 @@ func TestLostMajority(t *testing.T) {
 	s.commit(11)
 }
 
-// All replicas come back at other addresses, and go on. One of them then moves alone, and the
-// others learn of it.
+// The cluster resumes after all replicas change address, and after a single one does.
 func TestOtherAddresses(t *testing.T) {
 	t.Parallel()
 	s := newReplicaSet(t)
@@ -78,7 +77,7 @@ func TestOtherAddresses(t *testing.T) {
 	s.commit(6)
 }
 
-// The log of a coordinator that was alone is the beginning of three replicas.
+// A standalone coordinator's log can seed three replicas.
 func TestOneBecomesThree(t *testing.T) {
 	t.Parallel()
 	s := newReplicaSet(t)
@@ -97,7 +96,7 @@ func TestOneBecomesThree(t *testing.T) {
 	}
 }
 
-// A replica whose log is another cluster's is refused, and ends with the names of both.
+// A replica from another cluster is rejected and exits with an error that names both clusters.
 func TestLogOfAnotherCluster(t *testing.T) {
 	t.Parallel()
 	s, other := newReplicaSet(t), newReplicaSet(t)

@@ -11,7 +11,7 @@ import (
 
 var header = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("c"), Addr: []byte("c")}
 
-// A leader whose followers are gone does not vouch for its state, although its lease still runs.
+// An isolated leader cannot confirm its leadership, even while its lease is valid.
 func TestConfirmLeadership(t *testing.T) {
 	t.Parallel()
 	s := newReplicaSet(t)
@@ -31,8 +31,8 @@ func TestConfirmLeadership(t *testing.T) {
 	}
 }
 
-// A replica that is behind stands for election at once, and hears one heartbeat of a leader that
-// then dies. It has to vote for the other survivor.
+// A lagging candidate that received one heartbeat from a failed leader must still vote for the
+// other survivor.
 func TestCandidateForgetsDeadLeader(t *testing.T) {
 	t.Parallel()
 	s := newReplicaSet(t)
@@ -44,9 +44,9 @@ func TestCandidateForgetsDeadLeader(t *testing.T) {
 	term := s.leader().Term()
 	s.stop("b", "c")
 	a := s.start("a:1", "b:1", "c:1")
-	a.Tell(&raft.AppendEntriesRequest{RPCHeader: header, Term: term + 10})
+	a.Inject(&raft.AppendEntriesRequest{RPCHeader: header, Term: term + 10})
 	a.Campaign()
-	a.Tell(&raft.AppendEntriesRequest{RPCHeader: header, Term: term + 11})
+	a.Inject(&raft.AppendEntriesRequest{RPCHeader: header, Term: term + 11})
 	s.start("b:1", "c:1", "a:1")
 	s.commit(6)
 }

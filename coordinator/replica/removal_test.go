@@ -53,8 +53,8 @@ func eventually(t *testing.T, what string, condition func() bool) {
 	}
 }
 
-// TestRemovedLeaderAnswers removes the leader while its state machine is behind: the proposals on
-// their way and the removal itself are answered all the same, and the others elect a leader.
+// A leader removed while its state machine lags must still resolve its pending proposals and the
+// removal.
 func TestRemovedLeaderAnswers(t *testing.T) {
 	t.Parallel()
 	for !removeLeader(t) {

@@ -17,8 +17,8 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// TestStrangerOnTheRaftPort: whoever is no replica is sent away, and the replica goes on.
-func TestStrangerOnTheRaftPort(t *testing.T) {
+// A client that is not a replica is rejected without affecting the replica.
+func TestInvalidHandshake(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -68,11 +68,11 @@ func (h hostileLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 	if err != nil {
 		return nil, err
 	}
-	return c, h.to.GreetAs(c, "b", h.knowsCluster)
+	return c, h.to.HandshakeAs(c, "b", h.knowsCluster)
 }
 
-// TestAbsurdTerm: only who knows the cluster's identity can speak raft, and even that one cannot
-// end all elections with the last possible term.
+// Raft traffic requires the cluster ID, and even a peer cannot block elections by sending the
+// maximum term.
 func TestAbsurdTerm(t *testing.T) {
 	t.Parallel()
 	s := newReplicaSet(t)

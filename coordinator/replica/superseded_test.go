@@ -40,14 +40,14 @@ func TestSnapshotSupersedesEntries(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		terms []uint64
-		first uint64 // entry that is left; 0 for none
+		first uint64 // This is the first remaining entry, or 0.
 	}{
 		{"the log has the snapshot's last entry", []uint64{1, 2, 3, 3, 3}, 1},
 		{"the log ends before", []uint64{1, 2}, 0},
 		{"the log has another leader's entries", []uint64{1, 2, 2, 2, 2}, 5},
 		{"the log has a gap", []uint64{1, 2, 0, 0, 3}, 5},
 	} {
-		for _, crashed := range []bool{false, true} { // between the snapshot and the removal
+		for _, crashed := range []bool{false, true} { // The crash occurs between the snapshot and the removal.
 			logs, store := logOf(t, c.terms...), raft.NewInmemSnapshotStore()
 			s, err := newSupersedingSnapshots(store, logs, nil)
 			if err != nil {
@@ -65,7 +65,7 @@ func TestSnapshotSupersedesEntries(t *testing.T) {
 	}
 }
 
-// A gap that an earlier build has left in the log does not keep a replica from starting.
+// A gap that a snapshot covers does not prevent startup.
 func TestLastCommandStopsAtGap(t *testing.T) {
 	if last, err := lastCommand(logOf(t, 1, 2, 0, 0, 3)); last != 0 || err != nil {
 		t.Errorf("found entry %d, %v; want none", last, err)

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// FuzzParse parses arbitrary results files: it returns an error, or results that their own encoding
-// gives again, and cuts off no more than a torn last line.
+// FuzzParse checks that parsed results survive a round trip and that only an incomplete last line
+// is dropped.
 func FuzzParse(f *testing.F) {
 	var good []byte
 	for seed := range uint64(2) {

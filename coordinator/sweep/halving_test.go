@@ -89,7 +89,7 @@ func TestHalving(t *testing.T) {
 		t.Errorf("runs with the whole budget: %q, want %q", full, want)
 	}
 
-	// Stopped anywhere, a few times, the same sweep ends with the same results.
+	// Interrupting a sweep at any point does not change its results.
 	for _, calls := range []int{43, 50, 55} {
 		dir := t.TempDir()
 		q := &fakeQueue{score: contestScore}
@@ -107,7 +107,7 @@ func TestHalving(t *testing.T) {
 		}
 	}
 
-	// A results file that was cut back goes on too.
+	// A sweep also resumes from a truncated results file.
 	data, err := os.ReadFile(filepath.Join(calm, File))
 	if err != nil {
 		t.Fatal(err)
@@ -124,8 +124,7 @@ func TestHalving(t *testing.T) {
 	}
 }
 
-// TestHalvingWithoutAResult: a run that fails holds up its own contest and no other; the next call
-// goes on.
+// A failed run blocks only its own bracket, and the next call retries it.
 func TestHalvingWithoutAResult(t *testing.T) {
 	t.Parallel()
 	g := contestGrid()
@@ -160,7 +159,7 @@ func TestBest(t *testing.T) {
 
 func TestHalvingRefuses(t *testing.T) {
 	for _, c := range []struct {
-		want   string // part of the error
+		want   string
 		change func(*Grid)
 	}{
 		{"want 2 to 64", func(g *Grid) { g.Halving.Eta = 1 }},

@@ -17,7 +17,7 @@ func TestOverview(t *testing.T) {
 	g.Tasks, g.Seeds = []string{"cb"}, []uint64{1, 2, 3, 4, 5}
 	key := func(n int) string { return g.Runs()[n-1].Key() }
 	results := []Result{}
-	for _, n := range []int{2, 1} { // the order in which they ended
+	for _, n := range []int{2, 1} {
 		results = append(results, Result{
 			Run: g.Runs()[n-1], Key: key(n), Score: float64(10 * n), BestStep: 4, Steps: 5, Budget: 5, Seconds: 100,
 			Metrics:     dataset.Metrics{{Name: "accuracy", Value: float64(10 * n)}},
@@ -40,7 +40,7 @@ func TestOverview(t *testing.T) {
 			key(1) + " finished 10", key(2) + " finished 20", key(3) + " running 0", key(4) + " failed 0",
 			key(5) + " queued 0",
 		}
-		if halving != nil { // in the order of the results
+		if halving != nil {
 			want[0], want[1] = want[1], want[0]
 		}
 		if !slices.Equal(found, want) {

@@ -15,9 +15,9 @@ import (
 // fakeQueue is a coordinator's queue that ends the first waiting job whenever its jobs are listed.
 type fakeQueue struct {
 	jobs     []*coordpb.Job
-	settings map[string]job.Settings    // by job name
+	settings map[string]job.Settings
 	fails    string                     // name of the job that fails; "": none does
-	score    func(job.Settings) float64 // of a job's evaluations; nil: 60
+	score    func(job.Settings) float64 // The default score is 60.
 }
 
 func (q *fakeQueue) Submit(_ context.Context, name string, s job.Settings) error {
@@ -72,11 +72,10 @@ func (q *fakeQueue) end(j *coordpb.Job) error {
 	return nil
 }
 
-// stoppedQueue is a queue whose coordinator goes on while this client is stopped after some calls
-// of List.
+// stoppedQueue cancels the client after a number of List calls while the coordinator keeps running.
 type stoppedQueue struct {
 	*fakeQueue
-	calls int // left
+	calls int
 }
 
 var errStopped = errors.New("stopped")

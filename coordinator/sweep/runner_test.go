@@ -27,7 +27,7 @@ func TestRunner(t *testing.T) {
 	if err := runSweep(t, q, g, "x.", dir); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("error %v, want one with %q", err, want)
 	}
-	r := mustRead(t, dir, 35)[0] // of all runs but the failed one
+	r := mustRead(t, dir, 35)[0]
 	if r.Score != 60 || r.BestStep != 5 || r.Steps != 10 || r.Headline() != 60 || r.Evaluations[0].Probe.Rank != 3 ||
 		r.Parameters != int64(r.PromptLength) {
 		t.Errorf("result %+v", r)

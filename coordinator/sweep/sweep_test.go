@@ -158,8 +158,8 @@ func resultWith(seed uint64) Result {
 	}
 }
 
-// TestResultsAfterAKill cuts a results file at every seventh byte: the whole lines survive, and the
-// runs cut off can be added again.
+// TestResultsAfterAKill truncates a results file at every seventh byte. Complete lines must
+// survive.
 func TestResultsAfterAKill(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -241,7 +241,7 @@ func TestGridFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the second time a sweep goes on
+	for range 2 { // The second write resumes the sweep.
 		if err := WriteGrid(dir, g); err != nil {
 			t.Fatal(err)
 		}

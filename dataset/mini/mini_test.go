@@ -41,8 +41,7 @@ func TestFS(t *testing.T) {
 	}
 }
 
-// The same seed gives the same bytes always, on every platform: jobs record the digests of their
-// data.
+// The data is frozen because jobs record its digest.
 func TestBytesNeverChange(t *testing.T) {
 	h := sha256.New()
 	all := files(t)
@@ -113,7 +112,7 @@ func checkBalance(t *testing.T, s *dataset.Split) {
 	}
 }
 
-// A validation example that is a training example would measure memory.
+// Validation examples must not leak into the training split.
 func TestSplitsShareNoSource(t *testing.T) {
 	for _, name := range dataset.Tasks() {
 		task, err := dataset.Lookup(name)
@@ -136,7 +135,7 @@ func TestSplitsShareNoSource(t *testing.T) {
 	}
 }
 
-// The offsets in the files must point at what they are about.
+// Each offset must point at its word or entity.
 func TestOffsets(t *testing.T) {
 	all := files(t)
 	for _, split := range []string{"train", "val", "test"} {

@@ -48,7 +48,7 @@ func BenchmarkEncode(b *testing.B) {
 		benchmarkEncode(b, NewByteLevel(125), realTexts(b))
 	})
 	for _, n := range []int{1_000, 10_000, 100_000, 1_000_000} {
-		// The rate must not fall with the length.
+		// Throughput must not decrease with length.
 		b.Run(fmt.Sprintf("one letter %d", n), func(b *testing.B) {
 			tok := openFile(b, testutil.DataPath(b, "t5-tokenizer", "spiece.model"))
 			benchmarkEncode(b, tok, []string{strings.Repeat("a", n)})

@@ -45,7 +45,7 @@ func FuzzParseJSON(f *testing.F) {
 		if err == nil {
 			checkInvariants(t, tok, probes...)
 		}
-		if cfg.ExtraIDs == nil || *cfg.ExtraIDs < 1000 { // more is slow, nothing else
+		if cfg.ExtraIDs == nil || *cfg.ExtraIDs < 1000 { // Longer inputs only slow the fuzzer down.
 			if tok, err := cfg.byteLevel(); err == nil {
 				checkInvariants(t, tok, probes...)
 			}

@@ -20,11 +20,11 @@ import (
 // the reference tokenizers.
 type golden struct {
 	Text   *string `json:"text"`
-	Base64 []byte  `json:"base64"` // instead of Text, where that is not valid UTF-8
+	Base64 []byte  `json:"base64"` // This replaces Text for invalid UTF-8.
 	Repeat int     `json:"repeat"`
 	Max    int     `json:"max"`
 	IDs    []int32 `json:"ids"`
-	SHA256 string  `json:"sha256"` // of the ids, where they are many
+	SHA256 string  `json:"sha256"` // Long ID lists are stored as a digest.
 }
 
 func (g golden) input() string {
@@ -229,9 +229,8 @@ func collectStrings(v any, into *[]string) {
 	}
 }
 
-// TestNormalizedTokens: added tokens that are normalized are found in the text's normal form, the
-// others in the text itself; with the steps of Transformers 5 and with those of T5's published
-// tokenizer.json, also if that lies beside a spiece.model.
+// Normalized added tokens match after normalization and the others before it, for both
+// tokenizer.json layouts, with or without a spiece.model.
 func TestNormalizedTokens(t *testing.T) {
 	var want struct {
 		Added             []json.RawMessage `json:"added_tokens"`

@@ -171,8 +171,7 @@ func TestOpenErrors(t *testing.T) {
 	}
 }
 
-// TestCharsmapBounds damages each word of a real charsmap's trie: whatever still
-// opens must not search outside its tables.
+// TestCharsmapBounds corrupts each word of a real trie and checks that lookups stay in bounds.
 func TestCharsmapBounds(t *testing.T) {
 	s, err := parseModel(read(t, "testdata/small.model"))
 	if err != nil {
@@ -250,7 +249,7 @@ func TestOpenDirectory(t *testing.T) {
 	}
 }
 
-// TestAddedTokens: tokens of one's own, in a tokenizer.json and in a config.
+// TestAddedTokens covers custom tokens in tokenizer.json and in the config.
 func TestAddedTokens(t *testing.T) {
 	var cfg struct {
 		Added map[string]any `json:"added_tokens_decoder"`
@@ -294,8 +293,7 @@ func TestAddedTokens(t *testing.T) {
 	}
 }
 
-// TestAddedTokensElsewhere: tokens that were added to a T5 tokenizer count whichever of the files
-// of the directory has them, with their flags.
+// Added tokens and their flags are honored in whichever file declares them.
 func TestAddedTokensElsewhere(t *testing.T) {
 	const config = `{"tokenizer_class": "T5Tokenizer", "extra_ids": 0}`
 	const unigram = `"pre_tokenizer": {"type": "Metaspace", "replacement": "▁"},
@@ -303,7 +301,7 @@ func TestAddedTokensElsewhere(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		files fstest.MapFS
-		want  []int32 // of "a{ a"
+		want  []int32
 		err   string
 	}{
 		{"none", fstest.MapFS{"spiece.model": file(modelOf()), "tokenizer_config.json": file(config)},

@@ -15,8 +15,7 @@ func scored(text string, score float32, k kind) []byte {
 	return protowire.AppendFixed32(protowire.AppendTag(m, 2, protowire.Fixed32Type), math.Float32bits(score))
 }
 
-// TestSearch holds SentencePiece's choices on vocabularies made for one question
-// each. The wanted ids are SentencePiece 0.2.3's. Ids count from 3.
+// TestSearch compares segmentations of small vocabularies with SentencePiece 0.2.3. IDs start at 3.
 func TestSearch(t *testing.T) {
 	bare := message(3, uint64(0), 4, uint64(0)) // no dummy prefix, spaces kept
 	for _, c := range []struct {

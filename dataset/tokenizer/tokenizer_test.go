@@ -44,8 +44,8 @@ func TestAllocations(t *testing.T) {
 	}
 }
 
-// TestResultIsOwn: what a caller does to the ids changes no later result.
-func TestResultIsOwn(t *testing.T) {
+// Modifying returned IDs must not affect later results.
+func TestResultIsNotShared(t *testing.T) {
 	for _, tok := range []Tokenizer{openFile(t, "testdata/small.model"), NewByteLevel(125)} {
 		ids := tok.Encode("the hard sep")
 		want := slices.Clone(ids)

@@ -40,7 +40,7 @@ func visit(t *testing.T, l *Listener, addr string) (client, server net.Conn) {
 	return client, server
 }
 
-// isOpen reports whether the server has not closed the connection. Nobody writes to it.
+// isOpen reports whether the server has kept the idle connection open.
 func isOpen(client net.Conn) bool {
 	_ = client.SetReadDeadline(time.Now().Add(time.Millisecond))
 	_, err := client.Read(make([]byte, 1))
@@ -56,15 +56,15 @@ func listen(places int) *Listener {
 	})
 }
 
-// Where places run out, one of the address with the most strangers goes: never the newcomer, nor
-// one from elsewhere or one that is introduced. Who stays too long goes too.
-func TestWhoGoesWherePlacesRunOut(t *testing.T) {
+// At the limit, the listener evicts an older pending connection of the busiest origin. Pending
+// connections also time out.
+func TestEviction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := listen(4)
 		friend, admitted := visit(t, l, "[2001:db8::1]:1")
 		Admit(admitted.RemoteAddr())
 		alone, _ := visit(t, l, "192.0.2.1:1")
-		var crowd []net.Conn // of one network
+		var crowd []net.Conn // These addresses share a prefix.
 		for _, addr := range []string{"[2001:db8::1]:2", "[2001:db8::2]:1", "[2001:db8::3%eth0]:1"} {
 			c, _ := visit(t, l, addr)
 			crowd = append(crowd, c)
@@ -101,7 +101,7 @@ func TestWhoGoesWherePlacesRunOut(t *testing.T) {
 	})
 }
 
-// A stranger's bytes are read up to its allowance and the rest once it is introduced; none is lost.
+// A pending connection is read up to its allowance, and the rest follows after admission.
 func TestAllowance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := visit(t, listen(1), "192.0.2.1:1")

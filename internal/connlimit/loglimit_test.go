@@ -12,7 +12,7 @@ func TestCounterLogsEachIntervalOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c LogLimiter
 		for i, step := range []struct {
-			after time.Duration // since the refusal before
+			after time.Duration
 			want  int
 		}{
 			{0, 1},

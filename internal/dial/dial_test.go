@@ -20,8 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestMain sets proxies that nobody serves for the whole process: the library reads the variables
-// once.
+// TestMain sets unreachable proxies before any test runs, because the variables are read only once.
 func TestMain(m *testing.M) {
 	for _, name := range []string{"HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"} {
 		os.Setenv(name, "http://127.0.0.1:9")
@@ -131,7 +130,7 @@ func TestTargets(t *testing.T) {
 	}
 }
 
-// TestClient is a call by a name, past the proxies that TestMain sets.
+// TestClient dials by name and must bypass the proxies that TestMain sets.
 func TestClient(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

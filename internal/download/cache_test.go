@@ -58,7 +58,7 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 			t.Errorf("the cache has %v, want %v", got, names)
 		}
 	}
-	// The order of use, whatever the clock's resolution.
+	// Set the times explicitly so that the order does not depend on the clock's resolution.
 	used := func(name string, ago time.Duration) {
 		t.Helper()
 		then := time.Now().Add(-ago)
@@ -74,7 +74,7 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 	open("c", 40).Close() // b was used before a
 	expect("a", "c")
 
-	a = open("a", 1000) // is there: not filled again
+	a = open("a", 1000) // This is a cache hit.
 	used("a", 2*time.Hour)
 	open("d", 60).Close() // a is in use
 	expect("a", "d")
@@ -89,7 +89,7 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 	}
 }
 
-// What an attempt leaves is there for the next one, and a damaged entry is filled again.
+// Partial files are kept for the next attempt, and a corrupt entry is refilled.
 func TestCacheFills(t *testing.T) {
 	c := newCache(t, 100)
 	broken := errors.New("broken off")
@@ -119,7 +119,7 @@ func TestCacheFills(t *testing.T) {
 		if fills != want+1 {
 			t.Errorf("filled %d times, want %d", fills, want+1)
 		}
-		// Both find it damaged; the second must not remove what the next Open has filled.
+		// Both discard the entry. The second must not remove the refilled one.
 		if err := one.Discard(); err != nil {
 			t.Fatal(err)
 		}

@@ -20,7 +20,7 @@ import (
 	"time"
 )
 
-// fast is for tests: no attempt waits.
+// fast disables the backoff.
 var fast = Options{Pause: time.Nanosecond, Silence: time.Hour}
 
 func content(n int) []byte {
@@ -37,15 +37,15 @@ func fileOf(data []byte) File {
 	return File{Size: int64(len(data)), Sum: sum[:]}
 }
 
-// giver is a source of data that counts its calls, and breaks off each stream after some bytes.
-type giver struct {
+// flakySource counts its calls and interrupts each stream after a number of bytes.
+type flakySource struct {
 	data   []byte
-	most   int // bytes of a stream; 0: all
+	most   int // Zero disables the interruption.
 	calls  atomic.Int32
-	offset atomic.Int64 // of the last call
+	offset atomic.Int64
 }
 
-func (g *giver) open(_ context.Context, offset int64) (io.ReadCloser, error) {
+func (g *flakySource) open(_ context.Context, offset int64) (io.ReadCloser, error) {
 	g.calls.Add(1)
 	g.offset.Store(offset)
 	rest := bytes.NewReader(g.data[offset:])
@@ -72,7 +72,7 @@ func TestFetch(t *testing.T) {
 		data := content(size)
 		git := sha1.Sum(append(fmt.Appendf(nil, "blob %d\x00", size), data...))
 		for _, file := range []File{fileOf(data), {Size: int64(size), Sum: git[:]}, {Size: int64(size)}} {
-			g := &giver{data: data, most: 2 << 20}
+			g := &flakySource{data: data, most: 2 << 20}
 			path := filepath.Join(t.TempDir(), "file")
 			var there int64
 			o := fast
@@ -90,7 +90,7 @@ func TestFetch(t *testing.T) {
 				t.Errorf("the last progress is %d, want %d", there, file.Size)
 			}
 
-			// What is there is not fetched again, and what has other bytes is replaced.
+			// A matching file is kept, and a different one is replaced.
 			before := g.calls.Load()
 			if err := Fetch(t.Context(), path, file, g.open, fast); err != nil || g.calls.Load() != before {
 				t.Errorf("a file that is there: %v after %d calls, want none", err, g.calls.Load()-before)
@@ -106,13 +106,13 @@ func TestFetch(t *testing.T) {
 	}
 }
 
-// Another Fetch goes on where one has stopped, unless what is there is damaged.
+// Fetch resumes a partial download unless it is corrupt.
 func TestResume(t *testing.T) {
 	data := content(100_000)
 	path := filepath.Join(t.TempDir(), "file")
 	once := fast
 	once.Attempts = 1
-	g := &giver{data: data, most: 60_000}
+	g := &flakySource{data: data, most: 60_000}
 	err := Fetch(t.Context(), path, fileOf(data), g.open, once)
 	if err == nil || !strings.Contains(err.Error(), "connection reset (after 1 attempts, with 60000 bytes of 100000") {
 		t.Fatalf("a stream that breaks off: %v", err)
@@ -130,7 +130,7 @@ func TestResume(t *testing.T) {
 		if err := errors.Join(os.Remove(path), os.WriteFile(path+incomplete, left, 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		if err := Fetch(t.Context(), path, fileOf(data), (&giver{data: data}).open, once); err != nil {
+		if err := Fetch(t.Context(), path, fileOf(data), (&flakySource{data: data}).open, once); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		want(t, path, data)
@@ -147,15 +147,15 @@ func TestRefused(t *testing.T) {
 		file File
 		want string
 	}{
-		"other bytes": {(&giver{data: other}).open, fileOf(data), "1000 bytes with digest "},
-		"more":        {(&giver{data: append(other, 1)}).open, fileOf(data), "at least 1001 bytes, want 1000"},
+		"other bytes": {(&flakySource{data: other}).open, fileOf(data), "1000 bytes with digest "},
+		"more":        {(&flakySource{data: append(other, 1)}).open, fileOf(data), "at least 1001 bytes, want 1000"},
 		"gone": {func(context.Context, int64) (io.ReadCloser, error) { return nil, &PermanentError{gone} },
 			fileOf(data), "it is gone"},
-		"half a digest": {(&giver{data: data}).open, File{Size: 9, Sum: make([]byte, 16)}, "digest of 16, want"},
-		"no room":       {(&giver{data: data}).open, File{1 << 60, make([]byte, 32)}, "1152921504.6 GB more"},
+		"half a digest": {(&flakySource{data: data}).open, File{Size: 9, Sum: make([]byte, 16)}, "digest of 16, want"},
+		"no room":       {(&flakySource{data: data}).open, File{1 << 60, make([]byte, 32)}, "1152921504.6 GB more"},
 	} {
 		if name == "no room" && freeSpace(t.TempDir()) < 0 {
-			continue // nobody knows here
+			continue // The free space is unknown on this platform.
 		}
 		dir := t.TempDir()
 		err := Fetch(t.Context(), filepath.Join(dir, "file"), c.file, c.from, fast)
@@ -171,10 +171,10 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// A source that says nothing is asked again; the end of ctx ends the wait.
+// A stalled source is retried until ctx is canceled.
 func TestSilence(t *testing.T) {
 	data := content(1000)
-	g := &giver{data: data}
+	g := &flakySource{data: data}
 	o := Options{Pause: time.Nanosecond, Silence: 10 * time.Millisecond}
 	from := func(ctx context.Context, offset int64) (io.ReadCloser, error) {
 		if g.calls.Load() == 0 {
@@ -202,11 +202,11 @@ func TestSilence(t *testing.T) {
 	}
 }
 
-// Of several that want a file at the same time, one fetches it.
+// Concurrent downloads of one file are deduplicated.
 func TestOneFetchesForAll(t *testing.T) {
 	data := content(3 << 20)
 	path := filepath.Join(t.TempDir(), "file")
-	g := &giver{data: data}
+	g := &flakySource{data: data}
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {

@@ -14,8 +14,8 @@ import (
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
-// A named pipe that nobody writes to, a device and a directory are refused at once; a link to a
-// regular file is one.
+// Named pipes, devices and directories are rejected without blocking. Symlinks to regular files are
+// followed.
 func TestOnlyRegularFilesAreOpened(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }

@@ -89,7 +89,7 @@ func open(t *testing.T, path string) *os.File {
 }
 
 func TestWriteEveryPreset(t *testing.T) {
-	figures := map[string]string{ // by preset
+	figures := map[string]string{
 		"table1":     "figure1-average-t5_base",
 		"fewshot":    "figure4-fewshot-t5_base",
 		"bottleneck": "figure5-bottleneck-t5_base",
@@ -104,7 +104,7 @@ func TestWriteEveryPreset(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			if keep := os.Getenv("REPORT_DIR"); keep != "" {
-				dir = filepath.Join(keep, name) // to look at the pictures
+				dir = filepath.Join(keep, name) // This keeps the figures for inspection.
 			}
 			writeResults(t, dir, preset(t, name), nil)
 			text := render(t, dir)
@@ -126,14 +126,13 @@ func TestWriteEveryPreset(t *testing.T) {
 	}
 }
 
-// TestCustomFigures: a grid of one's own has a line for each method over what is varied, or one for
-// each setting between parallel axes.
+// A custom grid is plotted as lines over one variable, or as parallel coordinates over several.
 func TestCustomFigures(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
 		vary    func(*sweep.Grid)
-		want    []string // texts in the picture
+		want    []string
 		caption string
 	}{
 		{"shots", func(g *sweep.Grid) { g.Shots = []int{8, 32, 0} },

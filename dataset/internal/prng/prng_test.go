@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// The bits of a stream are part of a job's format: a change here changes what every committed job
-// trained on.
+// The stream is part of the job format. Changing it would change the data order of existing jobs.
 func TestBitsNeverChange(t *testing.T) {
 	s := New("test", 1, 2)
 	got := []uint64{s.chacha.Uint64(), s.chacha.Uint64(), s.chacha.Uint64()}
