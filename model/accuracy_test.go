@@ -4,6 +4,7 @@ import (
 	"math"
 	"testing"
 
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/t5"
@@ -14,9 +15,7 @@ import (
 // over the vocabulary, it would be 4.5e-6. Engine onednn sums longer in one accumulator than
 // portable, and comes close to 1e-6; how close depends on the width of the CPU's vectors.
 func TestGradientAccuracy(t *testing.T) {
-	if testing.Short() {
-		t.Skip("makes up 60 million weights")
-	}
+	testutil.Extended(t)
 	cfg, err := t5.Shape("t5-small")
 	if err != nil {
 		t.Fatal(err)

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Device is the hardware to compute on. The zero Device is Auto.
+// Device selects the hardware to compute on. The zero value is Auto.
 type Device struct {
 	kind deviceKind
 	gpu  int
@@ -20,16 +20,16 @@ const (
 )
 
 var (
-	// Auto is the best engine of this build that finds its hardware.
+	// Auto selects the fastest compiled-in engine whose hardware is available.
 	Auto = Device{kind: deviceAuto}
-	// CPU is the best CPU engine of this build.
+	// CPU selects the fastest compiled-in CPU engine.
 	CPU = Device{kind: deviceCPU}
 )
 
-// GPU is the n-th NVIDIA GPU, from 0.
+// GPU selects the NVIDIA GPU with the zero-based index n.
 func GPU(n int) Device { return Device{kind: deviceGPU, gpu: n} }
 
-// String is "auto", "cpu" or "gpu N".
+// String returns "auto", "cpu" or "gpu N".
 func (d Device) String() string {
 	switch d.kind {
 	case deviceAuto:
@@ -41,8 +41,8 @@ func (d Device) String() string {
 	}
 }
 
-// ErrNoCUDA is why a build without CUDA cannot open a GPU.
-var ErrNoCUDA = errors.New("this build has no CUDA engine (make gpu builds one that has)")
+// ErrNoCUDA is returned when a GPU is requested from a build without the CUDA engine.
+var ErrNoCUDA = errors.New("this build has no CUDA engine (build it with make gpu)")
 
-// has reports whether d can be the device of engine b.
+// has reports whether engine b can run on d.
 func (d Device) has(b builtin) bool { return d.kind == deviceAuto || b.gpu == (d.kind == deviceGPU) }

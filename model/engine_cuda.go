@@ -7,7 +7,6 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda"
 )
 
-// gpuEngines are the engines of this build that compute on GPUs.
 func gpuEngines() []builtin {
 	return []builtin{{name: "cuda", dtypes: []string{f32, bf16}, gpu: true,
 		open: func(o Options, dtype string) (engine.Engine, error) {
@@ -19,10 +18,10 @@ func gpuEngines() []builtin {
 		}}}
 }
 
-// checkGPU returns an error if there is no n-th GPU.
+// checkGPU returns an error if GPU n does not exist.
 func checkGPU(n int) error { return cuda.Check(n) }
 
-// GPUs returns how many GPUs this build finds.
+// GPUs returns the number of visible GPUs.
 func GPUs() int {
 	n, err := cuda.Count()
 	if err != nil {

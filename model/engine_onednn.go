@@ -7,7 +7,7 @@ import (
 	"github.com/dptune/dpt/model/engine/onednn"
 )
 
-// withoutONEDNN is the part of messages that tells what a build lacks.
+// withoutONEDNN is appended to messages in builds without oneDNN.
 const withoutONEDNN = ""
 
 func onednnEngines() []builtin {

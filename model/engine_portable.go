@@ -2,7 +2,7 @@
 
 package model
 
-// withoutONEDNN is the part of messages that tells what a build lacks.
+// withoutONEDNN is appended to messages in builds without oneDNN.
 const withoutONEDNN = "; built without onednn (-tags onednn)"
 
 func onednnEngines() []builtin { return nil }

@@ -11,21 +11,21 @@ import (
 
 const auto = "auto"
 
-// The types that products are computed in.
+// Data types of matmul operands.
 const (
 	f32  = "f32"
 	bf16 = "bf16"
 )
 
-// builtin is an engine of this build.
+// builtin describes a compiled-in engine.
 type builtin struct {
 	name   string
 	dtypes []string
-	gpu    bool // it computes on a GPU
+	gpu    bool
 	open   func(o Options, dtype string) (engine.Engine, error)
 }
 
-// builtins are the engines of this build, best first.
+// builtins returns the compiled-in engines, fastest first.
 func builtins() []builtin {
 	return slices.Concat(gpuEngines(), onednnEngines(), []builtin{{name: "portable", dtypes: []string{f32},
 		open: func(o Options, _ string) (engine.Engine, error) {
@@ -33,7 +33,7 @@ func builtins() []builtin {
 		}}})
 }
 
-// Engines returns the names of the compute engines in this build, best first.
+// Engines returns the names of the compiled-in engines, fastest first.
 func Engines() []string {
 	var names []string
 	for _, b := range builtins() {
@@ -42,11 +42,11 @@ func Engines() []string {
 	return names
 }
 
-// DTypes returns the values of Options.DType beside auto; an engine may lack some.
+// DTypes returns the valid values of Options.DType other than "auto". Not every engine supports all
+// of them.
 func DTypes() []string { return []string{f32, bf16} }
 
-// Check returns an error if this build or this machine lacks what the options ask for, before
-// anything is loaded.
+// Check verifies that this build and machine support the options, without loading a model.
 func (o Options) Check() error {
 	if _, _, err := o.candidates(); err != nil {
 		return err
@@ -57,9 +57,9 @@ func (o Options) Check() error {
 	return nil
 }
 
-// candidates returns the engines that fit the options, best first, and the dtype to open them with.
-// auto does not choose bfloat16: all workers of a job must compute the same bits, which may not
-// depend on the strengths of the first machine, and rounding to 8 bits is the user's decision.
+// candidates returns the matching engines, fastest first, and the dtype to use. "auto" never
+// selects bfloat16: a job's results must not depend on the hardware of its first worker, and
+// reduced precision must be the user's choice.
 func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 	dtype = o.DType
 	if dtype == "" || dtype == auto {
@@ -75,7 +75,6 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 		return nil, "", fmt.Errorf("%s: %w", o.Device, ErrNoCUDA)
 	}
 
-	// The engines of that name that have the device and the dtype, and pack as asked.
 	var found []builtin
 	named, fits := o.Engine == "" || o.Engine == auto, false
 	for _, b := range builtins() {
@@ -92,13 +91,12 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 		}
 	}
 
-	// If there is none: what the build has.
 	if !named {
 		return nil, "", fmt.Errorf("engine %q: this build has %s%s",
 			o.Engine, strings.Join(Engines(), ", "), withoutONEDNN)
 	}
 	if !fits {
-		return nil, "", fmt.Errorf("engine %s on device %s: want an engine of that device; leave one of them out",
+		return nil, "", fmt.Errorf("engine %s on device %s is not supported; specify only one of them",
 			o.Engine, o.Device)
 	}
 	if len(found) == 0 {
@@ -116,20 +114,20 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 	return found, dtype, nil
 }
 
-// newEngine opens the first candidate that works here. why is the reason for the choice, in
-// parentheses, or "" if the options name the engine.
+// newEngine opens the first candidate that works on this machine. If the engine was selected
+// automatically, why is a parenthesized explanation.
 func newEngine(o Options) (_ engine.Engine, why string, _ error) {
 	found, dtype, err := o.candidates()
 	if err != nil {
 		return nil, "", err
 	}
-	reason := "the fastest of this build" + withoutONEDNN
+	reason := "fastest available" + withoutONEDNN
 	var failed error
 	for _, b := range found {
 		e, err := b.open(o, dtype)
 		if err != nil {
 			failed = fmt.Errorf("engine %s: %w", b.name, err)
-			reason = fmt.Sprintf("since %v", failed)
+			reason = fmt.Sprintf("fallback after %v", failed)
 			continue
 		}
 		if o.Engine == "" || o.Engine == auto {

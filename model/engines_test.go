@@ -23,7 +23,7 @@ func TestEngines(t *testing.T) {
 	}
 	b := open(t, goldenDir, 1)
 	if want := Engines()[0]; !strings.HasPrefix(b.EngineName(), want) ||
-		!strings.Contains(b.EngineName(), "(auto: the fastest of this build") {
+		!strings.Contains(b.EngineName(), "(auto: fastest available") {
 		t.Errorf("auto opened %q, want %s and why", b.EngineName(), want)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// boundMemory waits until the weights are on the device and, unless the options say how much memory
-// calls may take, lets them take most of what is free then.
+// boundMemory waits for the weights to reach the device. Unless Options.MaxMemory is set, it then
+// derives the memory limit from the device's free memory.
 func (b *Backbone) boundMemory() error {
 	if err := b.device.Synchronize(); err != nil {
 		return fmt.Errorf("load weights: %w", err)
@@ -24,8 +24,8 @@ func (b *Backbone) boundMemory() error {
 	return nil
 }
 
-// withinMemory runs f, which computes a call. As long as the device has too little memory for it, f
-// runs again in smaller passes. Results do not depend on that.
+// withinMemory calls f, and retries with smaller passes while the device runs out of memory. The
+// pass size does not affect results.
 func (b *Backbone) withinMemory(f func() error) error {
 	for {
 		err := f()
@@ -35,8 +35,7 @@ func (b *Backbone) withinMemory(f func() error) error {
 	}
 }
 
-// DeviceMemory returns how many bytes of a GPU's memory are in use, by this process and others; 0
-// for a CPU.
+// DeviceMemory returns the GPU memory used by all processes, in bytes, or 0 on a CPU.
 func (b *Backbone) DeviceMemory() int64 {
 	if b.device == nil {
 		return 0

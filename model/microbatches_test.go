@@ -95,7 +95,7 @@ func TestLossGradsNamesTheMicroBatch(t *testing.T) {
 	}
 	prompt[3] = float32(math.Inf(1))
 	if _, _, err := b.LossGrads(prompt, [][]Pair{{good}}); err == nil ||
-		!strings.HasPrefix(err.Error(), "prompt number 3 is +Inf") {
+		!strings.HasPrefix(err.Error(), "prompt element 3 is +Inf") {
 		t.Errorf("LossGrads of an infinite prompt: %v", err)
 	}
 	if res, grads, err := b.LossGrads(nil, nil); err != nil || len(res) != 0 || len(grads) != 0 {

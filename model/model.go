@@ -1,6 +1,7 @@
-// Package model computes a training step of a soft prompt against a frozen backbone: from token ids
-// and a prompt to losses, the prompt's gradient, or generated ids. It chooses the engine, bounds
-// memory, and turns what is not a number into an error that names the example.
+// Package model runs a frozen T5 backbone with a soft prompt. Given token IDs, it computes losses,
+// prompt gradients and generated tokens. It selects the engine, limits memory use, and reports
+// non-finite values as errors that identify the example. For text input and output, use package
+// pipeline.
 package model
 
 import (
@@ -21,46 +22,44 @@ import (
 // Pair is one example: token ids of the source and of the target, both ending with </s>.
 type Pair = t5.Pair
 
-// Options of Open. The zero value is the best device with all CPUs.
+// Options configures a Backbone. The zero value selects the fastest device and all CPUs.
 type Options struct {
 	Device  Device
-	Engine  string // one of Engines; "" or "auto" is the best of the build that works here
-	DType   string // one of DTypes, the type of operands of products; "" or "auto" is f32
+	Engine  string // one of Engines; "" or "auto" selects the fastest available
+	DType   string // matmul operand type, one of DTypes; "" or "auto" selects f32
 	Threads int    // CPU threads; 0 means one per CPU. Results do not depend on it.
 
-	// MaxMemory is about the most bytes that a call keeps in memory beside the weights; 0 means
-	// DefaultMaxMemory on a CPU, and most of what a GPU has free once the weights are loaded. A
-	// call that needs more runs in several passes, each of at least one example. Results do not
-	// depend on it.
+	// MaxMemory is the approximate limit on activation memory, in bytes. Zero selects
+	// DefaultMaxMemory on a CPU and most of the free memory on a GPU. Larger batches are split into
+	// passes of at least one example, which does not affect results.
 	MaxMemory int64
 
-	// Interrupted, if set, is asked before each layer whether to give up the call in progress,
-	// which then returns ErrInterrupted. Calls that take weights are not asked.
+	// Interrupted, if set, is polled before each layer. If it returns true, the current call fails
+	// with ErrInterrupted. WeightsLossGrad and WeightsEvaluate do not poll it.
 	Interrupted func() bool
 
-	// For measurements: these switch savings off. Results are the same but for rounding.
-	DisableAbsorption bool // of cross-attention of short targets without projecting the encoder's output
-	DisableFirstLayer bool // of parts of the first encoder layer: see t5.Options.NoFirstLayer
+	// These options disable optimizations, which changes only the rounding of results.
+	DisableAbsorption bool // see t5.Options.NoAbsorption
+	DisableFirstLayer bool // see t5.Options.NoFirstLayer
 
-	// Wrap, if set, takes the engine and returns the one that the model computes on.
+	// Wrap, if set, decorates the engine, for example to profile it.
 	Wrap func(engine.Engine) engine.Engine
 }
 
-// ErrInterrupted is in the chain of errors of a call that Options.Interrupted has ended.
+// ErrInterrupted is returned, possibly wrapped, when Options.Interrupted aborts a call.
 var ErrInterrupted = t5.ErrInterrupted
 
 // DefaultMaxMemory is 1 GiB.
 const DefaultMaxMemory = 1 << 30
 
-// freeShare is the part of a GPU's free memory that calls may take by default. Estimates of what a
-// call needs are rough, and arenas grow in steps.
+// freeShare is the default fraction of free GPU memory used for activations. It leaves headroom
+// because memory estimates are approximate and arenas grow in steps.
 const freeShare = 0.7
 
-// t5 returns the options of t5.New. These count numbers, of 4 bytes each unless an engine stores
-// some in fewer.
+// t5 converts the options for t5.New, which counts memory in 4-byte elements.
 func (o Options) t5() (t5.Options, error) {
 	if o.MaxMemory < 0 {
-		return t5.Options{}, fmt.Errorf("at most %d bytes of memory, want 0 (the default) or more", o.MaxMemory)
+		return t5.Options{}, fmt.Errorf("memory limit is %d bytes, want 0 (the default) or more", o.MaxMemory)
 	}
 	bytes := o.MaxMemory
 	if bytes == 0 {
@@ -74,8 +73,8 @@ func (o Options) t5() (t5.Options, error) {
 	}, nil
 }
 
-// Result of a batch of pairs. Losses are sums over target tokens; a mean token loss as Transformers
-// defines it is Loss / Tokens.
+// Result holds the losses of a batch, summed over target tokens. Loss / Tokens is the mean token
+// loss that Transformers reports.
 type Result struct {
 	Loss   float64   // sum over all pairs
 	Tokens int       // target tokens of all pairs
@@ -83,35 +82,34 @@ type Result struct {
 	Counts []int     // target tokens per pair
 }
 
-// Backbone is a frozen encoder-decoder on an engine. One goroutine at a time may use it: its memory
-// is reused from call to call.
+// Backbone is a frozen encoder-decoder model loaded into an engine. It reuses memory across calls
+// and is not safe for concurrent use.
 //
-// Prompts are c×Dim row-major, one row per virtual token in front of the source; nil or empty
-// means none. A call's results depend only on its arguments and on the engine's build.
+// A prompt is a row-major c×Dim matrix with one row per virtual token, and is prepended to the
+// source. It may be empty. Results depend only on the arguments and on [Backbone.Numerics].
 type Backbone struct {
 	name    string
 	digest  [32]byte
 	loading Loading
-	why     string // reason for the choice of the engine, in parentheses, or ""
+	why     string // see newEngine
 	eng     engine.Engine
-	device  engine.Accelerator // eng without what Options.Wrap put around it; nil for a CPU
+	device  engine.Accelerator // the unwrapped engine; nil on a CPU
 	t5      *t5.Model
 
-	// Of the latest LossGrads: its pairs, how many each micro-batch has, and the gradients. The
-	// memory is reused.
+	// LossGrads reuses these buffers.
 	pairs []Pair
 	sizes []int
 	grads []float64
 
 	opt  Options
 	tied bool          // the output projection is the embedding table
-	full *fullTraining // nil before the first call that takes weights
+	full *fullTraining // created on first use
 }
 
-// Loading is the time that the parts of Open took. Digest and packing run at the same time.
+// Loading holds the duration of each phase of Open. Hashing and packing run concurrently.
 type Loading struct {
 	Mapping time.Duration // opening the files and reading their headers
-	Digest  time.Duration // of all weights
+	Digest  time.Duration // hashing the weights
 	Packing time.Duration // opening the engine and packing weights for it
 	Whole   time.Duration
 }
@@ -122,18 +120,24 @@ func Open(dir string, opt Options) (*Backbone, error) {
 	if dir == "" {
 		return nil, errors.New("open model: no directory specified")
 	}
+	return Load(func() (*checkpoint.Model, error) { return checkpoint.OpenModel(dir) }, opt)
+}
+
+// Load loads the checkpoint that openCheckpoint returns, and closes it once the engine has copied
+// the weights.
+func Load(openCheckpoint func() (*checkpoint.Model, error), opt Options) (*Backbone, error) {
 	began := time.Now()
-	ckpt, err := checkpoint.OpenModel(dir)
+	ckpt, err := openCheckpoint()
 	if err != nil {
 		return nil, err
 	}
 	mapped := time.Since(began)
-	b, err := Load(ckpt, opt)
+	b, err := load(ckpt, opt)
 	if err != nil {
-		return nil, errors.Join(err, ckpt.Close())
+		return nil, errors.Join(fmt.Errorf("open model %s: %w", ckpt.Name(), err), ckpt.Close())
 	}
 	if err := ckpt.Close(); err != nil {
-		return nil, errors.Join(fmt.Errorf("open model %s: %w", dir, err), b.Close())
+		return nil, errors.Join(fmt.Errorf("open model %s: %w", ckpt.Name(), err), b.Close())
 	}
 	b.loading.Mapping, b.loading.Whole = mapped, time.Since(began)
 	return b, nil
@@ -141,25 +145,10 @@ func Open(dir string, opt Options) (*Backbone, error) {
 
 // OpenFS is like [Open], but reads the model from the root of fsys. The name appears in messages.
 func OpenFS(fsys fs.FS, name string, opt Options) (*Backbone, error) {
-	ckpt, err := checkpoint.OpenModelFS(fsys, name)
-	if err != nil {
-		return nil, err
-	}
-	defer ckpt.Close()
-	return Load(ckpt, opt)
+	return Load(func() (*checkpoint.Model, error) { return checkpoint.OpenModelFS(fsys, name) }, opt)
 }
 
-// Load copies the weights of an open checkpoint into a new engine. The caller may then close ckpt.
-func Load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
-	b, err := load(ckpt, opt)
-	if err != nil {
-		return nil, fmt.Errorf("open model %s: %w", ckpt.Name(), err)
-	}
-	return b, nil
-}
-
-// load packs weights and computes their digest at the same time, since each at times leaves cores
-// idle.
+// load packs and hashes the weights concurrently, because neither keeps all cores busy.
 func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	cfg, err := t5.ParseConfig(ckpt.Config())
 	if err != nil {
@@ -192,7 +181,7 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	if failed != nil {
 		return nil, errors.Join(failed, b.Close())
 	}
-	b.digest, b.loading = digest, Loading{Digest: digesting, Packing: packing, Whole: time.Since(began)}
+	b.digest, b.loading = digest, Loading{Digest: digesting, Packing: packing}
 	return b, nil
 }
 
@@ -242,39 +231,37 @@ func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbo
 	return b, nil
 }
 
-// Dim is the size of an embedding and so of a prompt row.
+// Dim returns the embedding size, d_model.
 func (b *Backbone) Dim() int { return b.t5.Config().DModel }
 
-// VocabSize bounds token ids: they are in [0, VocabSize).
+// VocabSize returns the vocabulary size. Token IDs are in [0, VocabSize).
 func (b *Backbone) VocabSize() int { return b.t5.Config().VocabSize }
 
-// Name is the directory that the model came from, or tiny.Name, the embedded model's.
+// Name returns the model's directory, or the name passed to OpenFS.
 func (b *Backbone) Name() string { return b.name }
 
-// StepFLOPs counts what LossGrad of pairs behind a prompt of c rows multiplies and adds by the
-// standard algorithm: see t5.Config.StepFLOPs.
+// StepFLOPs returns the nominal FLOP count of LossGrad with a prompt of length c. See
+// [t5.Config.StepFLOPs].
 func (b *Backbone) StepFLOPs(c int, pairs []Pair) float64 { return b.t5.Config().StepFLOPs(c, pairs) }
 
-// EngineName is the name of the engine and, if the options do not name it, the reason for its
-// choice.
+// EngineName returns the engine's name and, if it was selected automatically, the reason.
 func (b *Backbone) EngineName() string { return b.eng.Name() + b.why }
 
-// Numerics identifies what decides the bits of results: backbones of equal Digest and Numerics, in
-// programs built alike, give the same bits for the same calls.
+// Numerics identifies the numerics class. In identical builds, backbones with equal Digest and
+// Numerics produce bitwise identical results.
 func (b *Backbone) Numerics() string { return b.eng.Numerics() }
 
-// Digest identifies architecture and weights, however they are spread over files.
+// Digest identifies the architecture and weights, regardless of sharding.
 func (b *Backbone) Digest() [32]byte { return b.digest }
 
-// Loading returns the time that the parts of Open took.
+// Loading returns the duration of each phase of Open.
 func (b *Backbone) Loading() Loading { return b.loading }
 
-// Close frees the engine. The Backbone is not used afterwards.
+// Close releases the engine. The Backbone must not be used afterwards.
 func (b *Backbone) Close() error { return errors.Join(b.full.close(), b.eng.Close()) }
 
-// LossGrad returns the losses of pairs and the gradient of their sum with respect to prompt, of its
-// shape. An invalid pair, or one whose loss or gradient is not finite, is an error that names its
-// index.
+// LossGrad returns the losses of pairs and the gradient of their sum with respect to prompt. If a
+// pair is invalid or has a non-finite loss or gradient, the error includes its index.
 func (b *Backbone) LossGrad(prompt []float32, pairs []Pair) (Result, []float32, error) {
 	results, grads, err := b.LossGrads(prompt, [][]Pair{pairs})
 	if err != nil {
@@ -287,18 +274,18 @@ func (b *Backbone) LossGrad(prompt []float32, pairs []Pair) (Result, []float32, 
 	return results[0], grads[0], nil
 }
 
-// MicroBatchError is the failure of one of the micro-batches of LossGrads.
+// MicroBatchError identifies the micro-batch that made LossGrads fail.
 type MicroBatchError struct {
-	Index int // of the micro-batch in the call
+	Index int
 	Err   error
 }
 
 func (e *MicroBatchError) Error() string { return fmt.Sprintf("micro-batch %d: %v", e.Index, e.Err) }
 func (e *MicroBatchError) Unwrap() error { return e.Err }
 
-// LossGrads is LossGrad for several micro-batches behind one prompt: it returns a result and a
-// gradient for each, of the same bits as LossGrad of it alone. Together, small micro-batches take
-// less time. An invalid or failing pair is a *MicroBatchError, and there are no results.
+// LossGrads returns a result and a gradient for each micro-batch. It is bitwise identical to
+// calling LossGrad on each, but faster for small micro-batches. If any pair fails, it returns a
+// [*MicroBatchError] and no results.
 func (b *Backbone) LossGrads(prompt []float32, microBatches [][]Pair) ([]Result, [][]float32, error) {
 	if err := checkFinite(prompt); err != nil {
 		return nil, nil, err
@@ -327,7 +314,7 @@ func (b *Backbone) LossGrads(prompt []float32, microBatches [][]Pair) ([]Result,
 		return nil, nil, err
 	}
 
-	// Cut the results into those of the micro-batches, and check them.
+	// Split the results by micro-batch and check that they are finite.
 	results, grads := make([]Result, len(microBatches)), make([][]float32, len(microBatches))
 	first := 0
 	for i, pairs := range microBatches {
@@ -343,7 +330,7 @@ func (b *Backbone) LossGrads(prompt []float32, microBatches [][]Pair) ([]Result,
 	return results, grads, nil
 }
 
-// toFloat32 rounds src into dst and reports whether all numbers are finite there.
+// toFloat32 rounds src into dst and reports whether all results are finite.
 func toFloat32(dst []float32, src []float64) bool {
 	for i, v := range src {
 		dst[i] = float32(v)
@@ -383,8 +370,8 @@ func (b *Backbone) Logits(prompt []float32, pairs []Pair) ([][]float32, error) {
 	return logits, err
 }
 
-// Generate decodes greedily, for each source at most maxNew ids, the end-of-sequence id left out. A
-// source's result does not depend on its neighbours in the call.
+// Generate greedily decodes at most maxNew tokens per source, omitting the end-of-sequence token.
+// Each output is independent of the other sources.
 func (b *Backbone) Generate(prompt []float32, sources [][]int32, maxNew int) ([][]int32, error) {
 	if err := checkFinite(prompt); err != nil {
 		return nil, err
@@ -397,9 +384,8 @@ func (b *Backbone) Generate(prompt []float32, sources [][]int32, maxNew int) ([]
 	return ids, err
 }
 
-// Evaluate is Generate for the sources of pairs and Score for their targets with one pass through
-// the encoder. A pair with an empty target has no loss: its count is 0. The bits are those of
-// Generate and Score.
+// Evaluate is bitwise identical to Generate followed by Score, but runs the encoder once. A pair
+// with an empty target has zero loss and zero tokens.
 func (b *Backbone) Evaluate(prompt []float32, pairs []Pair, maxNew int) ([][]int32, Result, error) {
 	if err := checkFinite(prompt); err != nil {
 		return nil, Result{}, err
@@ -419,25 +405,24 @@ func (b *Backbone) Evaluate(prompt []float32, pairs []Pair, maxNew int) ([][]int
 	return out, res, nil
 }
 
-// Query is a source behind one of several prompts, and what is wanted of it; Reply answers it.
+// Query and Reply are the input and output of [Backbone.Infer].
 type (
 	Query = t5.Query
 	Reply = t5.Reply
 )
 
-// Search says how an output is chosen, by the names and with the results of Transformers.
+// Search configures beam search or sampling with the semantics of Transformers.
 type Search = t5.Search
 
-// DefaultSearch is the Search that Transformers has by default.
+// DefaultSearch returns the defaults of Transformers.
 func DefaultSearch() Search { return t5.DefaultSearch() }
 
-// Answer answers queries behind different prompts together: see t5.Model.Answer. A reply does not
-// depend on the other queries, and its output has the bits of Generate. The prompts are finite, as
-// CheckPrompt checks.
-func (b *Backbone) Answer(prompts [][]float32, queries []Query) ([]Reply, error) {
+// Infer runs a batch of queries that may use different prompts; see [t5.Model.Infer]. The caller
+// must ensure that the prompts are finite.
+func (b *Backbone) Infer(prompts [][]float32, queries []Query) ([]Reply, error) {
 	var replies []Reply
 	err := b.withinMemory(func() (err error) {
-		replies, err = b.t5.Answer(prompts, queries)
+		replies, err = b.t5.Infer(prompts, queries)
 		return err
 	})
 	if err != nil {
@@ -449,14 +434,6 @@ func (b *Backbone) Answer(prompts [][]float32, queries []Query) ([]Reply, error)
 		}
 	}
 	return replies, nil
-}
-
-// CheckPrompt returns an error unless the prompt has whole rows of finite numbers.
-func (b *Backbone) CheckPrompt(prompt []float32) error {
-	if err := checkFinite(prompt); err != nil {
-		return err
-	}
-	return b.t5.Check(prompt, nil)
 }
 
 // begin checks a call's arguments and returns its empty result.
@@ -496,8 +473,8 @@ func (r *Result) sum() {
 	}
 }
 
-// nonFinitePair computes pair by pair and returns an error that names the first one whose loss or
-// gradient is not finite.
+// nonFinitePair recomputes the pairs individually and returns an error that identifies the first
+// one with a non-finite loss or gradient.
 func (b *Backbone) nonFinitePair(prompt []float32, pairs []Pair) error {
 	loss := make([]float64, 1)
 	for i := range pairs {
@@ -514,13 +491,13 @@ func (b *Backbone) nonFinitePair(prompt []float32, pairs []Pair) error {
 			}
 		}
 	}
-	return fmt.Errorf("gradient of %d pairs is not finite in float32, though each pair's is", len(pairs))
+	return fmt.Errorf("the summed gradient of %d pairs is not finite in float32", len(pairs))
 }
 
 func checkFinite(prompt []float32) error {
 	for i, v := range prompt {
 		if !isFinite(float64(v)) {
-			return fmt.Errorf("prompt number %d is %v, want a finite number", i, v)
+			return fmt.Errorf("prompt element %d is %v, want a finite number", i, v)
 		}
 	}
 	return nil

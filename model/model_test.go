@@ -259,8 +259,8 @@ func TestBadInput(t *testing.T) {
 		{"id too large", nil, []Pair{good, good, {Source: []int32{3, 384}, Target: []int32{1}}},
 			"pair 2: source token 1 is id 384, want one in [0, 384)"},
 		{"negative id", nil, []Pair{{Source: []int32{3}, Target: []int32{-1}}}, "pair 0: target token 0 is id -1"},
-		{"ragged prompt", make([]float32, 33), []Pair{good}, "prompt has 33 numbers, want a multiple of d_model 32"},
-		{"prompt not finite", bad, []Pair{good}, "prompt number 40 is NaN"},
+		{"ragged prompt", make([]float32, 33), []Pair{good}, "prompt has 33 elements, want a multiple of d_model 32"},
+		{"prompt not finite", bad, []Pair{good}, "prompt element 40 is NaN"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, _, err := b.LossGrad(c.prompt, c.pairs)

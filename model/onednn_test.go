@@ -6,14 +6,14 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestBF16AtT5Base: at T5-Base's shape a bfloat16 step's loss is within 1% of the float32 step's,
 // and its gradient points the same way.
 func TestBF16AtT5Base(t *testing.T) {
-	if testing.Short() {
-		t.Skip("T5-Base takes gigabytes and half a minute")
-	}
+	testutil.Extended(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	ids := func(n int) []int32 {
 		x := make([]int32, n)

@@ -11,8 +11,8 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// OpenRandom is Open for a published T5's shape (see t5.Shapes) with random weights of the size
-// that T5 initializes with, which depend on the seed alone: for measurements without files.
+// OpenRandom creates a model with one of [t5.Shapes] and seeded random weights at T5's
+// initialization scale. It is intended for benchmarks.
 func OpenRandom(shape string, seed uint64, opt Options) (*Backbone, error) {
 	cfg, err := t5.Shape(shape)
 	if err != nil {
@@ -27,7 +27,7 @@ func OpenRandom(shape string, seed uint64, opt Options) (*Backbone, error) {
 	return b, nil
 }
 
-// randomWeights draws tensors when they are asked for.
+// randomWeights generates tensors on demand.
 type randomWeights struct {
 	cfg  t5.Config
 	seed uint64
@@ -37,7 +37,7 @@ func (w randomWeights) Has(name string) bool {
 	return name == "shared.weight" || name == "lm_head.weight" && !w.cfg.ScaleOutput
 }
 
-// Float32 returns uniform numbers with T5PreTrainedModel._init_weights' standard deviation.
+// Float32 returns uniform samples with the standard deviation of T5PreTrainedModel._init_weights.
 func (w randomWeights) Float32(name string, shape ...int) ([]float32, error) {
 	n := 1
 	for _, s := range shape {
@@ -46,7 +46,7 @@ func (w randomWeights) Float32(name string, shape ...int) ([]float32, error) {
 	data := make([]float32, n)
 	deviation, mean := 1/math.Sqrt(float64(shape[len(shape)-1])), 0.0
 	switch {
-	case len(shape) == 1: // a norm's gain
+	case len(shape) == 1: // norm weight
 		deviation, mean = 0, 1
 	case name == "shared.weight":
 		deviation = 1

@@ -4,14 +4,14 @@ import (
 	"math"
 	"strings"
 	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestOpenRandom: T5-Small's shape computes, and an untrained model's loss is roughly that of a
 // guess.
 func TestOpenRandom(t *testing.T) {
-	if testing.Short() {
-		t.Skip("makes up 60 million weights")
-	}
+	testutil.Extended(t)
 	b, err := OpenRandom("t5-small", 1, Options{Device: CPU, Threads: 2})
 	if err != nil {
 		t.Fatal(err)

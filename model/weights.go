@@ -10,25 +10,24 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// fullTraining is the state of full fine-tuning beside the frozen model: an engine whose weights
-// change, and their current values.
+// fullTraining holds a second, trainable copy of the model for full fine-tuning.
 type fullTraining struct {
 	eng     engine.Engine
 	trainer *t5.Trainer
 	weights []float32
 }
 
-// Weights is the number of the model's weights. Full fine-tuning trains them as one vector in the
-// order of t5.Config.Parameters.
+// Weights returns the model's parameter count. Full fine-tuning treats the parameters as one
+// vector, ordered as in [t5.Config.Parameters].
 func (b *Backbone) Weights() int {
 	params := b.t5.Config().Parameters(b.tied)
 	last := params[len(params)-1]
 	return last.Offset + last.Size()
 }
 
-// WeightsLossGrad is LossGrad with weights in place of the model's own, without a prompt, and with
-// the gradient with respect to them. All pairs are computed at once: Options.MaxMemory does not
-// bound it. The gradient is written to into, if that has one number per weight, else to new memory.
+// WeightsLossGrad computes losses using the given weights and no prompt, and returns the gradient
+// with respect to the weights. It runs in a single pass and ignores Options.MaxMemory. It reuses
+// into for the gradient if its length matches.
 func (b *Backbone) WeightsLossGrad(weights []float32, pairs []Pair, into []float32) (Result, []float32, error) {
 	f, err := b.train(weights)
 	if err != nil {
@@ -52,7 +51,7 @@ func (b *Backbone) WeightsLossGrad(weights []float32, pairs []Pair, into []float
 	return res, grad, nil
 }
 
-// WeightsEvaluate is Evaluate with weights in place of the model's own, without a prompt.
+// WeightsEvaluate is like Evaluate, but uses the given weights and no prompt.
 func (b *Backbone) WeightsEvaluate(weights []float32, pairs []Pair, maxNew int) ([][]int32, Result, error) {
 	f, err := b.train(weights)
 	if err != nil {
@@ -69,7 +68,7 @@ func (b *Backbone) WeightsEvaluate(weights []float32, pairs []Pair, maxNew int) 
 	return out, res, nil
 }
 
-// train returns an engine that holds weights. The first call opens it.
+// train loads weights into the trainable model, creating it on first use.
 func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 	if n := b.Weights(); len(weights) != n {
 		return nil, fmt.Errorf("%d weights, want the model's %d", len(weights), n)

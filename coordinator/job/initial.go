@@ -20,10 +20,10 @@ import (
 
 // InitFroms are the values of Settings.InitFrom.
 var InitFroms = []string{
-	prompt.StartGaussian,   // Sample from a normal distribution with standard deviation InitStd.
-	prompt.StartUniform,    // Sample uniformly from ±0.5, as the DPT reference implementation does.
-	prompt.StartVocabulary, // Embed tokens sampled from the 5,000 most frequent (Lester et al. 2021).
-	prompt.StartLabels,     // Embed the task's labels, followed by sampled tokens.
+	prompt.InitGaussian,   // Sample from a normal distribution with standard deviation InitStd.
+	prompt.InitUniform,    // Sample uniformly from ±0.5, as the DPT reference implementation does.
+	prompt.InitVocabulary, // Embed tokens sampled from the 5,000 most frequent (Lester et al. 2021).
+	prompt.InitLabels,     // Embed the task's labels, followed by sampled tokens.
 }
 
 const (
@@ -59,12 +59,12 @@ func (s Settings) validateInit() error {
 	if s.Init != "" && s.InitText != "" {
 		return &SettingError{Flag: "init-text", Found: s.InitText, Want: "none when init is set"}
 	}
-	if from := s.initFrom(); !slices.Contains(method.Prompt.Starts, from) {
+	if from := s.initFrom(); !slices.Contains(method.Prompt.Inits, from) {
 		flag := "init-from"
 		switch from {
-		case prompt.StartFile:
+		case prompt.InitFile:
 			flag, from = "init", s.Init
-		case prompt.StartText:
+		case prompt.InitText:
 			flag, from = "init-text", s.InitText
 		}
 		return &SettingError{
@@ -79,7 +79,7 @@ func (s Settings) validateInit() error {
 // initFroms returns the values of Settings.InitFrom that a prompt method supports.
 func (m Method) initFroms() []string {
 	return slices.DeleteFunc(slices.Clone(InitFroms), func(from string) bool {
-		return !slices.Contains(m.Prompt.Starts, from)
+		return !slices.Contains(m.Prompt.Inits, from)
 	})
 }
 
@@ -92,13 +92,13 @@ func (s Settings) initFrom() string {
 	case method.Prompt == nil:
 		return "model"
 	case s.Init != "":
-		return prompt.StartFile
+		return prompt.InitFile
 	case s.InitText != "":
-		return prompt.StartText
+		return prompt.InitText
 	case s.InitFrom != "":
 		return s.InitFrom
 	}
-	return method.Prompt.DefaultStart
+	return method.Prompt.DefaultInit
 }
 
 // initialize creates the initial trainer state and the job ID.
@@ -149,17 +149,17 @@ func checkStateMemory(parameters int64) error {
 }
 
 func (j *Job) initialPrompt(s Settings, conf prompt.Config, m *checkpoint.Model) (params []float32, err error) {
-	start := prompt.Start{Seed: s.Seed, Std: s.InitStd}
+	start := prompt.Initializer{Seed: s.Seed, Std: s.InitStd}
 	switch from := s.initFrom(); from {
-	case prompt.StartGaussian:
-	case prompt.StartUniform:
+	case prompt.InitGaussian:
+	case prompt.InitUniform:
 		start.Std, start.Uniform = 0, uniformRange
-	case prompt.StartFile:
+	case prompt.InitFile:
 		p, err := checkpoint.ReadPrompt(s.Init)
 		if err != nil {
 			return nil, redact.Contents("initial prompt "+s.Init, err)
 		}
-		if params, err = conf.Continue(p, start); err != nil {
+		if params, err = conf.InitFromFile(p, start); err != nil {
 			return nil, redact.Contents("initial prompt "+s.Init, fmt.Errorf("initial prompt %s: %w", s.Init, err))
 		}
 		return params, nil
@@ -179,7 +179,7 @@ func (j *Job) initialPrompt(s Settings, conf prompt.Config, m *checkpoint.Model)
 func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
 	rows := make([][]int32, 0, s.PromptLength)
 	switch from {
-	case prompt.StartText:
+	case prompt.InitText:
 		tokens := j.Tokenizer.Encode(s.InitText)
 		if len(tokens) == 0 {
 			return nil, fmt.Errorf("initialization text %q has no tokens, want at least one", s.InitText)
@@ -188,7 +188,7 @@ func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
 			rows = append(rows, tokens[i%len(tokens):][:1])
 		}
 		return rows, nil
-	case prompt.StartLabels:
+	case prompt.InitLabels:
 		labels, err := j.labels()
 		if err != nil {
 			return nil, err

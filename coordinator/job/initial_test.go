@@ -182,7 +182,7 @@ func TestStartFromFile(t *testing.T) {
 func TestStartRefuses(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "p")
 	cfg := prompt.Config{Method: "dpt", Dim: dim, Length: 100, Bottleneck: 3}
-	initial, err := cfg.Init(prompt.Start{Seed: 1, Std: 1})
+	initial, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,11 +235,11 @@ func TestStartRefuses(t *testing.T) {
 		},
 		{
 			func(s *job.Settings) { s.Method, s.Init = "svd", file },
-			"method svd starts from random matrices",
+			"method svd supports only random initialization",
 		},
 		{
 			func(s *job.Settings) { s.Method, s.Bottleneck = "svd", 90 },
-			"bottleneck is 90, want at most 64: a diagonal of 64 by 100",
+			"bottleneck is 90, want at most 64, the diagonal length of a 64 by 100",
 		},
 	} {
 		if _, err := jobtest.TryLoad(c.change); err == nil || !strings.Contains(err.Error(), c.want) {

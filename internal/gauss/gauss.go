@@ -1,10 +1,8 @@
-// Package gauss draws normally distributed numbers that are the same to the
-// last bit on every platform and with every Go version.
+// Package gauss generates normal samples that are bitwise identical on every platform and Go
+// version.
 //
-// The random bits are ChaCha8's, whose stream math/rand/v2 guarantees. Marsaglia's
-// polar method in float64 makes normal numbers of them, with a logarithm of this
-// package: the one in package math is assembly on some architectures, and on
-// others the compiler fuses its products and sums.
+// It applies Marsaglia's polar method to ChaCha8, whose output math/rand/v2 guarantees. It has its
+// own logarithm because math.Log uses assembly or fused multiply-add on some architectures.
 package gauss
 
 import (
@@ -14,7 +12,7 @@ import (
 	"math/rand/v2"
 )
 
-// Source is a stream of independent normal numbers.
+// Source is a stream of independent normal samples.
 type Source struct {
 	rng   *rand.ChaCha8
 	spare float64
@@ -28,14 +26,14 @@ func New(seed uint64, name string) *Source {
 	return &Source{rng: rand.NewChaCha8(sha256.Sum256(append(key, name...)))}
 }
 
-// Fill sets each number of out to a draw from N(0, std²).
+// Fill fills out with samples from N(0, std²).
 func (s *Source) Fill(out []float32, std float64) {
 	for i := range out {
 		out[i] = float32(float64(std * s.next()))
 	}
 }
 
-// next returns a draw from N(0, 1).
+// next returns a sample from N(0, 1).
 func (s *Source) next() float64 {
 	if s.have {
 		s.have = false
@@ -74,8 +72,7 @@ func ln(x float64) float64 {
 	return float64(float64(e)*math.Ln2) + float64(float64(2*s)*(1+sum))
 }
 
-// FillUniform sets each number of out to a draw from the uniform distribution
-// over [-half, half).
+// FillUniform fills out with uniform samples from [-half, half).
 func (s *Source) FillUniform(out []float32, half float64) {
 	for i := range out {
 		out[i] = float32(float64(half * s.uniform()))

@@ -14,15 +14,7 @@ import (
 
 // Open loads the model in dir, or the embedded model if dir is empty.
 func Open(dir string, opt model.Options) (*model.Backbone, error) {
-	if dir != "" {
-		return model.Open(dir, opt)
-	}
-	ckpt, err := tiny.Open()
-	if err != nil {
-		return nil, err
-	}
-	defer ckpt.Close()
-	return model.Load(ckpt, opt)
+	return model.Load(func() (*checkpoint.Model, error) { return OpenCheckpoint(dir) }, opt)
 }
 
 // OpenCheckpoint opens the checkpoint in dir, or the embedded checkpoint if dir is empty.

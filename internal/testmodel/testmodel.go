@@ -1,12 +1,10 @@
-// Package testmodel is part of the lab, not of the trainer: it makes the T5 for tests that need
-// any model rather than the embedded one. It is so small that a cluster's step takes milliseconds,
-// and it stays the same when the embedded model changes.
+// Package testmodel generates a random T5 for tests, small enough that a training step takes
+// milliseconds.
 //
-// The model is a T5 v1.0 of two encoder and two decoder layers, d_model 64, with ByT5's byte-level
-// vocabulary of 384, in the files that Transformers' save_pretrained writes. Its weights are
-// random, drawn from a seed as Transformers initializes a T5 (the scheme of Mesh TensorFlow) with
-// an initializer_factor of 1.5: at 1 the final norm leaves the logits so narrow that no prompt can
-// bring the loss below about 2. Making it takes some milliseconds.
+// It is a T5 v1.0 with two encoder and two decoder layers, d_model 64 and ByT5's vocabulary, stored
+// in the Transformers format. The seeded weights follow Transformers' initialization with an
+// initializer_factor of 1.5; at 1.0, the logits are too flat for any prompt to reduce the loss
+// below about 2.
 package testmodel
 
 import (
@@ -21,7 +19,7 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// The model's shape, as far as tests need it.
+// Model dimensions.
 const (
 	DModel    = 64
 	VocabSize = 384
@@ -61,8 +59,8 @@ const byteLevel = `{
 }
 `
 
-// made returns the weights, which it draws once in a process.
-var made = sync.OnceValue(func() []checkpoint.Tensor { return tensors(config()) })
+// cachedTensors generates the weights once per process.
+var cachedTensors = sync.OnceValue(func() []checkpoint.Tensor { return tensors(config()) })
 
 // write writes the model's directory: config.json, model.safetensors and tokenizer_config.json.
 func write(dir string) error {
@@ -70,7 +68,7 @@ func write(dir string) error {
 	if err != nil {
 		return fmt.Errorf("encode config: %w", err)
 	}
-	return checkpoint.WriteModel(dir, encoded, made(), map[string][]byte{"tokenizer_config.json": []byte(byteLevel)})
+	return checkpoint.WriteModel(dir, encoded, cachedTensors(), map[string][]byte{"tokenizer_config.json": []byte(byteLevel)})
 }
 
 // Dir writes the model into a temporary directory of the test and returns its path.
@@ -83,20 +81,20 @@ func Dir(tb testing.TB) string {
 	return dir
 }
 
-// Main runs the tests of a TestMain with the model in a directory that they share. It sets dir to
-// the directory's path before they run, and removes the directory afterwards.
+// Main is a TestMain helper that writes the model to a temporary directory, sets *dir, runs the
+// tests and cleans up.
 func Main(m *testing.M, dir *string) (code int) {
-	made, err := os.MkdirTemp("", "tiny-random-t5-")
+	cachedTensors, err := os.MkdirTemp("", "tiny-random-t5-")
 	if err == nil {
-		err = write(made)
+		err = write(cachedTensors)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "write the model for tests:", err)
 		return 1
 	}
-	*dir = made
+	*dir = cachedTensors
 	code = m.Run()
-	if err := os.RemoveAll(made); err != nil {
+	if err := os.RemoveAll(cachedTensors); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = max(code, 1)
 	}
@@ -144,15 +142,14 @@ func tensors(c t5.Config) []checkpoint.Tensor {
 // builder collects tensors, scaled by factor.
 type builder struct{ tensors []checkpoint.Tensor }
 
-// normal adds a rows×cols matrix of draws from N(0, (factor·std)²), each tensor from a stream of
-// its own.
+// normal adds a rows×cols matrix sampled from N(0, (factor·std)²) using a per-tensor stream.
 func (b *builder) normal(name string, std float64, rows, cols int) {
 	v := make([]float32, rows*cols)
 	gauss.New(seed, "tiny/"+name).Fill(v, float64(factor*std))
 	b.tensors = append(b.tensors, checkpoint.F32(name, []int{rows, cols}, v))
 }
 
-// ones adds a norm's weight: factor everywhere.
+// ones adds a norm weight filled with factor.
 func (b *builder) ones(name string, n int) {
 	v := make([]float32, n)
 	for i := range v {

@@ -13,9 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// architecture lists the fields of config.json on which a T5's outputs depend,
-// with the defaults of Transformers' T5Config. A nil default means that an
-// absent field is a value of its own.
+// architecture lists the config.json fields that affect a T5's outputs, with the defaults of
+// T5Config. With a nil default, an absent field is hashed as a distinct value.
 var architecture = []struct {
 	field  string
 	absent any
@@ -39,12 +38,9 @@ var architecture = []struct {
 	{"vocab_size", 32128.0},
 }
 
-// Digest identifies the model: the SHA-256 of the fields of config.json on
-// which its outputs depend and, in the order of their names, each tensor's
-// name, dtype, shape and the SHA-256 of its bytes. It does not depend on how
-// the tensors are spread over files, nor on config.json's layout or on fields
-// that only describe training. The first call reads all weights; later ones
-// return the same result at once.
+// Digest returns a SHA-256 over the architecture fields of config.json and each tensor's name,
+// dtype, shape and contents, in name order. It is independent of sharding, JSON formatting and
+// training-only fields. The first call reads all weights; the result is cached.
 func (m *Model) Digest() ([32]byte, error) { return m.digest() }
 
 func (m *Model) computeDigest() ([32]byte, error) {
@@ -89,8 +85,7 @@ func digestTensor(t Tensor) [32]byte {
 	return [32]byte(h.Sum(nil))
 }
 
-// writeField writes b with its length before it, so that no two sequences of
-// fields give the same bytes.
+// writeField writes b with a length prefix, which makes the encoding unambiguous.
 func writeField(h io.Writer, b []byte) {
 	var n [8]byte
 	binary.LittleEndian.PutUint64(n[:], uint64(len(b)))

@@ -33,7 +33,7 @@ var dtypes = map[DType]struct {
 	"C64": {64, 18}, Float64: {64, 19}, "I64": {64, 20}, "U64": {64, 21},
 }
 
-// littleEndian reports whether this machine stores numbers as safetensors does.
+// littleEndian reports whether the host byte order matches safetensors.
 var littleEndian = binary.NativeEndian.Uint16([]byte{1, 0}) == 1
 
 // Tensor is a named, dense, row-major array of little-endian elements.
@@ -47,8 +47,8 @@ type Tensor struct {
 	Data  []byte
 }
 
-// F32 returns a tensor over data, which it does not copy on little-endian
-// machines: the caller leaves data alone as long as the tensor is in use.
+// F32 returns a tensor that may alias data. The caller must not modify data while the tensor is in
+// use.
 func F32(name string, shape []int, data []float32) Tensor {
 	t := Tensor{Name: name, DType: Float32, Shape: shape}
 	if littleEndian && len(data) > 0 {
@@ -62,10 +62,9 @@ func F32(name string, shape []int, data []float32) Tensor {
 	return t
 }
 
-// Float32 returns the elements in row-major order. F16, BF16 and F64 are
-// converted into new memory, F64 by rounding to the nearest float32. F32 is
-// handed out without a copy where alignment and byte order allow it, so the
-// result is read-only and lives as long as t.Data.
+// Float32 returns the elements in row-major order. F16, BF16 and F64 are converted into a new
+// slice. F32 data is not copied if alignment and byte order allow, so the result is read-only and
+// valid only as long as t.Data.
 func (t Tensor) Float32() ([]float32, error) {
 	if err := t.check(); err != nil {
 		return nil, err

@@ -7,14 +7,13 @@ import (
 	"slices"
 )
 
-// Settings names the files without weights that OpenModel reads, config.json first. Only that one
-// must be there.
-func Settings() []string { return []string{configFile, generationFile} }
+// ConfigFiles returns the names of the configuration files that OpenModel reads. Only the first,
+// config.json, is required.
+func ConfigFiles() []string { return []string{configFile, generationFile} }
 
-// WeightsAmong names the file that holds a model's weights, or the index of the shards that do,
-// among the files that has reports. As in Transformers, one file wins over an index, and
-// safetensors over pickles.
-func WeightsAmong(has func(name string) bool) (file, index string, err error) {
+// FindWeights returns the name of the weights file or of the shard index, given a test for file
+// existence. Like Transformers, it prefers safetensors to pickles and a single file to an index.
+func FindWeights(has func(name string) bool) (file, index string, err error) {
 	for _, form := range weightForms {
 		if has(form.file) {
 			return form.file, "", nil
@@ -28,16 +27,16 @@ func WeightsAmong(has func(name string) bool) (file, index string, err error) {
 
 var weightForms = []struct{ file, index string }{{weightsFile, indexFile}, {torchFile, torchIndexFile}}
 
-// ModelFiles names the files that make a model of the directory fsys, as OpenModel reads it: those
-// with weights, and the others. A tokenizer's are not among them.
+// ModelFiles lists the weight files and the other files that OpenModel reads from fsys. It excludes
+// tokenizer files.
 func ModelFiles(fsys fs.FS) (weights, others []string, err error) {
 	has := func(name string) bool { return exists(fsys, name) }
-	for _, name := range Settings() {
+	for _, name := range ConfigFiles() {
 		if has(name) {
 			others = append(others, name)
 		}
 	}
-	file, index, err := WeightsAmong(has)
+	file, index, err := FindWeights(has)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -32,13 +32,12 @@ const (
 // model of 10,000 tensors is about 1 MB.
 const maxJSON = 64 << 20
 
-// Model is an open model directory: its configuration and its weights, from one
-// file or several shards. Its methods may be called from several goroutines at
-// once, except Close, which invalidates all data handed out.
+// Model is an open model directory with a configuration and possibly sharded weights. It is safe
+// for concurrent use, except for Close, which invalidates all returned data.
 type Model struct {
 	name   string
 	config []byte
-	// generation is generation_config.json; nil if there is none
+	// generation holds generation_config.json, or nil.
 	generation []byte
 	shards     map[string]*File // by file name
 	tensors    map[string]*File // by tensor name
@@ -47,8 +46,8 @@ type Model struct {
 
 // source gives access to a model's files, by their names in the model directory.
 type source struct {
-	read func(file string) ([]byte, error) // a small file
-	open func(file string) (*File, error)  // a file of tensors
+	read func(file string) ([]byte, error) // reads a JSON file
+	open func(file string) (*File, error)  // opens a weights file
 	has  func(file string) bool
 }
 
@@ -74,8 +73,7 @@ func OpenModel(dir string) (*Model, error) {
 	})
 }
 
-// OpenModelFS opens a model from the root of fsys, reading the weights into
-// memory. name stands for it in errors and in Name.
+// OpenModelFS reads a model from the root of fsys into memory. The name appears in messages.
 func OpenModelFS(fsys fs.FS, name string) (*Model, error) {
 	return openModel(name, source{
 		read: func(file string) ([]byte, error) { return readSmall(fsys, file) },
@@ -90,8 +88,8 @@ func OpenModelFS(fsys fs.FS, name string) (*Model, error) {
 	})
 }
 
-// Reopen returns the model open once more, with another name. The two share the weights in memory
-// and the digest; m must stay open for as long as the other one is used, and is not closed with it.
+// Reopen returns a new handle that shares the weights and digest of m. Closing the handle does not
+// close m, which must outlive it.
 func (m *Model) Reopen(name string) *Model {
 	return &Model{
 		name:       name,
@@ -130,10 +128,10 @@ func (m *Model) load(src source) error {
 		}
 	}
 
-	file, index, err := WeightsAmong(src.has)
+	file, index, err := FindWeights(src.has)
 	switch {
 	case err != nil:
-		// Tell about weights of other frameworks and formats.
+		// Give a specific error for TensorFlow and Flax checkpoints.
 		for _, other := range []string{"tf_model.h5", "flax_model.msgpack"} {
 			if src.has(other) {
 				return fmt.Errorf("found %s, want %s or %s: save the model again with safe_serialization=True",
@@ -254,9 +252,8 @@ func (m *Model) Names() []string { return slices.Sorted(maps.Keys(m.tensors)) }
 // Has reports whether the model has a tensor of that name.
 func (m *Model) Has(name string) bool { return m.tensors[name] != nil }
 
-// Float32 returns the tensor of that name in row-major order; see
-// Tensor.Float32 for conversions and ownership. The tensor's shape must be
-// shape: a checkpoint that disagrees with its config.json is refused here.
+// Float32 returns the named tensor in row-major order, or an error if its shape differs. See
+// [Tensor.Float32] for conversion and ownership.
 func (m *Model) Float32(name string, shape ...int) ([]float32, error) {
 	t, err := m.tensor(name, shape)
 	if err != nil {
@@ -269,7 +266,7 @@ func (m *Model) Float32(name string, shape ...int) ([]float32, error) {
 	return v, nil
 }
 
-// Check returns the error of Float32, whose elements it neither reads nor converts.
+// Check validates a tensor like Float32, without reading its data.
 func (m *Model) Check(name string, shape ...int) error {
 	t, err := m.tensor(name, shape)
 	if err != nil {
@@ -311,8 +308,7 @@ func exists(fsys fs.FS, file string) bool {
 	return err == nil && !st.IsDir()
 }
 
-// readSmall reads a JSON file, with a limit that keeps a wrong file from
-// filling the memory.
+// readSmall reads a file of at most maxJSON bytes.
 func readSmall(fsys fs.FS, file string) ([]byte, error) {
 	st, err := fs.Stat(fsys, file)
 	if err != nil {

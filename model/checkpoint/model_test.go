@@ -214,7 +214,7 @@ func TestOpenModelRefuses(t *testing.T) {
 			"found none of model.safetensors, model.safetensors.index.json, pytorch_model.bin and " +
 				"pytorch_model.bin.index.json"},
 		{"pickle", map[string][]byte{"config.json": []byte(tinyConfig), "pytorch_model.bin": {1}},
-			"pytorch_model.bin: is not what torch.save writes, want its zip archive"},
+			"pytorch_model.bin: not a torch.save archive"},
 		{"other framework", map[string][]byte{"config.json": []byte(tinyConfig), "tf_model.h5": {1}},
 			"found tf_model.h5, want model.safetensors or model.safetensors.index.json"},
 		{"weights not fetched", with(whole(t), "model.safetensors", lfsPointer),

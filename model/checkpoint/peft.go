@@ -17,7 +17,7 @@ import (
 const (
 	adapterConfig  = "adapter_config.json"
 	adapterWeights = "adapter_model.safetensors"
-	adapterTorch   = "adapter_model.bin" // as PEFT before 0.7 saved it
+	adapterTorch   = "adapter_model.bin" // used by PEFT before 0.7
 )
 
 // adapter is the adapter_config.json of Hugging Face PEFT's prompt tuning.
@@ -40,13 +40,11 @@ type adapter struct {
 	Tokenizer                *string `json:"tokenizer_name_or_path"`
 }
 
-// ExportPEFT writes p into dir, which it creates, as a prompt-tuning adapter
-// that PEFT's PeftModel.from_pretrained loads onto a T5ForConditionalGeneration:
-// adapter_config.json and adapter_model.safetensors. baseModel names the model
-// that the prompt belongs to, NAME@COMMIT if it is one of a hub, "" if it has no name; config is
-// that model's config.json, from which the adapter takes the numbers of layers and heads. A model
-// card, README.md, says what the prompt is: about, and what its metadata hold. The weights are
-// written before the configuration, without which PEFT finds no adapter.
+// ExportPEFT writes p to dir as a prompt-tuning adapter for PeftModel.from_pretrained, creating dir
+// if needed. baseModel is the base model's name (NAME@COMMIT for a hub model) and may be empty.
+// config is its config.json, which supplies the layer and head counts. The model card lists about
+// and the prompt's metadata. adapter_config.json is written after the weights, so PEFT never sees
+// an incomplete adapter.
 func ExportPEFT(dir string, p Prompt, baseModel string, config []byte, about ...Fact) error {
 	if err := p.Validate(); err != nil {
 		return fmt.Errorf("export adapter %s: %w", dir, err)
@@ -103,8 +101,8 @@ func ExportPEFT(dir string, p Prompt, baseModel string, config []byte, about ...
 	return fsutil.WriteFileAtomic(filepath.Join(dir, adapterConfig), buf.Bytes())
 }
 
-// readAdapterConfig reads the adapter_config.json in dir; nil if there is none. It refuses adapters
-// of other methods than prompt tuning, whatever their tensors are.
+// readAdapterConfig reads adapter_config.json from dir, or returns nil if it is missing. It rejects
+// methods other than prompt tuning.
 func readAdapterConfig(dir string) (*adapter, error) {
 	data, err := fsutil.ReadFile(filepath.Join(dir, adapterConfig))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -117,7 +115,7 @@ func readAdapterConfig(dir string) (*adapter, error) {
 		return nil, fmt.Errorf("%s: %w", adapterConfig, fsutil.StripPath(err))
 	}
 	var a adapter
-	// Fields of other methods may have other types: the method is told first.
+	// Check the method first, because other methods may use different field types.
 	var method struct {
 		PEFTType string `json:"peft_type"`
 	}
@@ -125,7 +123,7 @@ func readAdapterConfig(dir string) (*adapter, error) {
 		return nil, fmt.Errorf("%s: %w", adapterConfig, err)
 	}
 	if method.PEFTType != "PROMPT_TUNING" {
-		return nil, fmt.Errorf("%s: peft_type %q, want %q: adapters of other methods are no soft prompt",
+		return nil, fmt.Errorf("%s: peft_type %q, want %q; other adapter types are not supported",
 			adapterConfig, method.PEFTType, "PROMPT_TUNING")
 	}
 	if err := json.Unmarshal(data, &a); err != nil {
@@ -134,16 +132,14 @@ func readAdapterConfig(dir string) (*adapter, error) {
 	return &a, nil
 }
 
-// encoderRows cuts a prompt read from PEFT's prompt_embeddings to the rows that
-// PEFT puts before the encoder's input. By default PEFT also stores as many rows
-// for the decoder, which it never uses; only adapter_config.json has their
-// number. Without it, an odd number of rows, or ones that ExportPEFT wrote, are
-// the encoder's alone.
+// encoderRows drops the unused decoder rows that PEFT stores in prompt_embeddings by default. Only
+// adapter_config.json records whether they are present. Without it, the prompt is accepted only if
+// ExportPEFT wrote it or its row count is odd.
 func (p *Prompt) encoderRows(a *adapter) error {
 	if a == nil {
 		if p.Length%2 == 0 && p.Metadata["model_digest"] == "" {
-			return fmt.Errorf("%s is missing beside it, want it there: only it says whether the %d rows of %s "+
-				"are the encoder's alone or half of them the decoder's", adapterConfig, p.Length, tensorPEFT)
+			return fmt.Errorf("%s is missing; add it to specify whether the %d rows of %s include decoder rows",
+				adapterConfig, p.Length, tensorPEFT)
 		}
 		return nil
 	}

@@ -8,8 +8,8 @@ import (
 	"math"
 )
 
-// The functions and types that a state dictionary of tensors consists of, and all that a pickle may
-// ask for. Nothing is ever looked up or called by name: the machine knows what these would do.
+// These are the only globals that a pickle may reference. The unpickler emulates them and never
+// executes code.
 const (
 	rebuildTensor    = "torch._utils._rebuild_tensor_v2"
 	rebuildParameter = "torch._utils._rebuild_parameter"
@@ -17,7 +17,7 @@ const (
 	torchSize        = "torch.Size"
 )
 
-// storageTypes are torch's storages by the type of their elements.
+// storageTypes maps PyTorch storage classes to element types.
 var storageTypes = map[string]DType{
 	"torch.FloatStorage":    Float32,
 	"torch.HalfStorage":     Float16,
@@ -31,7 +31,7 @@ var storageTypes = map[string]DType{
 	"torch.BoolStorage":     "BOOL",
 }
 
-// What a pickle's opcodes make, beside nil, bool, int64, float64 and string.
+// These types represent pickle values other than nil, bool, int64, float64 and string.
 type (
 	pickleGlobal  string // module.name
 	pickleTuple   []any
@@ -46,19 +46,19 @@ type (
 		storage         pickleStorage
 		offset          uint64 // in elements
 		shape, strides  []int  // strides in elements
-		elements, reach uint64 // how many, and how many of the storage from its start they span
+		elements, reach uint64 // element count, and the extent used in the storage
 	}
 	pickleMark struct{}
 )
 
-// unpickler is a pickle machine for state dictionaries of tensors. Its memory is at most
-// proportional to the pickle's length.
+// unpickler is a restricted pickle interpreter for state dicts. Its memory use is linear in the
+// input size.
 type unpickler struct {
 	data     []byte
 	at       int
 	stack    []any
 	memo     map[uint64]any
-	storages map[string]pickleStorage // all that it met, by key
+	storages map[string]pickleStorage // storages seen so far, by key
 }
 
 var errPickleEnds = errors.New("pickle ends in the middle of an instruction")
@@ -69,7 +69,7 @@ func unpickle(data []byte) (any, error) {
 	return u.next()
 }
 
-// next runs the pickle that begins here and returns its result.
+// next decodes the pickle at the current position.
 func (u *unpickler) next() (any, error) {
 	u.stack, u.memo = nil, make(map[uint64]any)
 	for {
@@ -146,7 +146,7 @@ func (u *unpickler) step(op byte) error {
 		}
 		return err
 	case 'q', 'r', 0x94: // BINPUT, LONG_BINPUT, MEMOIZE
-		return u.remember(op)
+		return u.memoize(op)
 	case 'h', 'j': // BINGET, LONG_BINGET
 		i, err := u.uint(map[byte]int{'h': 1, 'j': 4}[op])
 		if err != nil {
@@ -166,7 +166,7 @@ func (u *unpickler) step(op byte) error {
 	case 'R': // REDUCE
 		return u.reduce()
 	case 'b': // BUILD
-		// torch keeps versions of modules in the dictionary's attributes, which say nothing here.
+		// PyTorch stores module versions as attributes of the state dict. They are not needed.
 		if _, err := u.pop(); err != nil {
 			return err
 		}
@@ -178,7 +178,7 @@ func (u *unpickler) step(op byte) error {
 			return fmt.Errorf("sets the state of %s, want a dictionary's", describe(top))
 		}
 	default:
-		return fmt.Errorf("instruction %#02x, want one of those that tensors need", op)
+		return fmt.Errorf("unsupported instruction %#02x", op)
 	}
 	return nil
 }
@@ -205,7 +205,7 @@ func (u *unpickler) uint(width int) (uint64, error) {
 
 func (u *unpickler) push(v any) { u.stack = append(u.stack, v) }
 
-// pop removes the top of the stack, which is no mark.
+// pop removes the top of the stack, which must not be a mark.
 func (u *unpickler) pop() (any, error) {
 	list, err := u.popN(1)
 	if err != nil {
@@ -267,8 +267,8 @@ func (u *unpickler) integer(op byte) error {
 	return nil
 }
 
-// remember keeps the top of the stack in the memo.
-func (u *unpickler) remember(op byte) error {
+// memoize stores the top of the stack in the memo.
+func (u *unpickler) memoize(op byte) error {
 	i := uint64(len(u.memo))
 	if width := map[byte]int{'q': 1, 'r': 4}[op]; width > 0 {
 		var err error
@@ -320,7 +320,7 @@ func (u *unpickler) fill(op byte) error {
 	return nil
 }
 
-// global pushes the name of a function or type, if it is one that tensors need.
+// global pushes a function or type name if it is on the allowlist.
 func (u *unpickler) global(op byte) error {
 	var name string
 	if op == 'c' {
@@ -349,15 +349,16 @@ func (u *unpickler) global(op byte) error {
 	case rebuildTensor, rebuildParameter, orderedDict, torchSize:
 	default:
 		if _, ok := storageTypes[name]; !ok {
-			return fmt.Errorf("the pickle asks for %.100q; only tensors and dictionaries of them are read", name)
+			return fmt.Errorf("the pickle references %.100q; only tensors and dictionaries of tensors are supported",
+				name)
 		}
 	}
 	u.push(pickleGlobal(name))
 	return nil
 }
 
-// storage turns torch's name of a storage, ('storage', type, key, location, numel), into one.
-// Before PyTorch 1.6 the name may end in a view of another storage, which is None since 0.4.
+// storage resolves a persistent ID of the form ('storage', type, key, location, numel). Before
+// PyTorch 1.6 the tuple also had a view field, which has been None since 0.4.
 func (u *unpickler) storage() error {
 	v, err := u.pop()
 	if err != nil {
@@ -368,7 +369,7 @@ func (u *unpickler) storage() error {
 		id = id[:5]
 	}
 	if !ok || len(id) != 5 || id[0] != "storage" {
-		return fmt.Errorf("persistent id is %s, want torch's of a storage", describe(v))
+		return fmt.Errorf("persistent id is %s, want a PyTorch storage", describe(v))
 	}
 	class, ok1 := id[1].(pickleGlobal)
 	key, ok2 := id[2].(string)
@@ -386,7 +387,7 @@ func (u *unpickler) storage() error {
 	return nil
 }
 
-// reduce does what the functions that global lets through would do.
+// reduce emulates a call to an allowlisted function.
 func (u *unpickler) reduce() error {
 	pair, err := u.popN(2)
 	if err != nil {
@@ -420,15 +421,14 @@ func (u *unpickler) reduce() error {
 	return nil
 }
 
-// newPickleTensor makes a tensor of (storage, offset, shape, strides, …) and checks that it lies
-// in its storage.
+// newPickleTensor builds a tensor from (storage, offset, shape, strides, …) and checks its bounds.
 func newPickleTensor(args pickleTuple) (*pickleTensor, error) {
 	s, ok1 := args[0].(pickleStorage)
 	offset, ok2 := args[1].(int64)
 	shape, ok3 := intTuple(args[2])
 	strides, ok4 := intTuple(args[3])
 	if !ok1 || !ok2 || !ok3 || !ok4 || offset < 0 || len(shape) != len(strides) {
-		return nil, errors.New("a tensor is made of other things than storage, offset, shape and strides")
+		return nil, errors.New("invalid tensor arguments, want storage, offset, shape and strides")
 	}
 	t := &pickleTensor{storage: s, offset: uint64(offset), shape: shape, strides: strides, elements: 1}
 	last := t.offset
@@ -442,7 +442,7 @@ func newPickleTensor(args pickleTuple) (*pickleTensor, error) {
 			last += uint64(n-1) * uint64(strides[i])
 		}
 		if last > s.numel {
-			last = s.numel // too far already; more could overflow
+			last = s.numel // Clamp to avoid overflow; the tensor is already out of bounds.
 		}
 	}
 	if t.elements == 0 {
@@ -450,7 +450,7 @@ func newPickleTensor(args pickleTuple) (*pickleTensor, error) {
 	}
 	t.reach = last + 1
 	if t.reach > s.numel {
-		return nil, fmt.Errorf("tensor of shape %v and strides %v from element %d on leaves its storage of %d",
+		return nil, fmt.Errorf("tensor of shape %v and strides %v at offset %d exceeds its storage of %d",
 			shape, strides, offset, s.numel)
 	}
 	if t.elements > t.reach-t.offset {
@@ -460,7 +460,7 @@ func newPickleTensor(args pickleTuple) (*pickleTensor, error) {
 	return t, nil
 }
 
-// rowMajor reports whether the elements follow one another as they do in a row-major array.
+// rowMajor reports whether the tensor is contiguous in row-major order.
 func (t *pickleTensor) rowMajor() bool {
 	next := 1
 	for i := len(t.shape) - 1; i >= 0; i-- {
@@ -472,7 +472,7 @@ func (t *pickleTensor) rowMajor() bool {
 	return true
 }
 
-// intTuple returns the numbers, 0 or more, of a tuple of them.
+// intTuple converts a tuple of non-negative integers.
 func intTuple(v any) ([]int, bool) {
 	list, ok := v.(pickleTuple)
 	if !ok || len(list) > 16 {

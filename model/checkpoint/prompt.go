@@ -20,8 +20,8 @@ const (
 	tensorPEFT   = "prompt_embeddings"
 )
 
-// Prompt is a soft prompt of Length (c) vectors of Dim (e) numbers and, unless
-// those numbers themselves were trained, the trained tensors that they are made of.
+// Prompt is a soft prompt of Length (c) embeddings of size Dim (e), with the trained tensors from
+// which they were computed, if any.
 type Prompt struct {
 	Length     int
 	Dim        int
@@ -30,15 +30,15 @@ type Prompt struct {
 	Metadata   map[string]string // free-form, as in a safetensors file
 }
 
-// Factor is a trained tensor that the embeddings are made of, such as A and B
-// of Decomposed Prompt Tuning; package prompt says how.
+// Factor is a trained tensor from which package prompt computes the embeddings, such as A or B in
+// DPT.
 type Factor struct {
 	Name  string
 	Shape []int
 	Data  []float32 // row-major
 }
 
-// Factor returns the factor of a name.
+// Factor returns the named factor.
 func (p Prompt) Factor(name string) (Factor, bool) {
 	for _, f := range p.Factors {
 		if f.Name == name {
@@ -48,7 +48,7 @@ func (p Prompt) Factor(name string) (Factor, bool) {
 	return Factor{}, false
 }
 
-// Validate checks that the sizes agree and that every number is finite.
+// Validate checks that the sizes are consistent and all values are finite.
 func (p Prompt) Validate() error {
 	if p.Length <= 0 || p.Dim <= 0 {
 		return fmt.Errorf("prompt of length %d and dimension %d, want both positive", p.Length, p.Dim)
@@ -59,17 +59,18 @@ func (p Prompt) Validate() error {
 			want *= d
 		}
 		if len(t.Data) != want {
-			return fmt.Errorf("tensor %s: %d numbers, want %d", t.Name, len(t.Data), want)
+			return fmt.Errorf("tensor %s: %d elements, want %d", t.Name, len(t.Data), want)
 		}
 		for i, v := range t.Data {
 			if math.IsNaN(float64(v)) || math.IsInf(float64(v), 0) {
-				return fmt.Errorf("tensor %s: number %d is %v, want a finite one", t.Name, i, v)
+				return fmt.Errorf("tensor %s: element %d is %v, want a finite value", t.Name, i, v)
 			}
 		}
 	}
 	for i, t := range p.Factors {
 		if t.Name == tensorPrompt || t.Name == tensorPEFT || i > 0 && t.Name <= p.Factors[i-1].Name {
-			return fmt.Errorf("tensor %s: want factors sorted by name, each once, and none of the embeddings' name",
+			return fmt.Errorf("tensor %s: factors must be sorted by name, unique, and named differently from "+
+				"the embeddings",
 				t.Name)
 		}
 	}
@@ -89,10 +90,9 @@ func WritePrompt(path string, p Prompt) error {
 	return Write(path, tensors, p.Metadata)
 }
 
-// ReadPrompt reads a prompt that WritePrompt wrote. It also accepts a file with
-// "prompt" alone, with "A" and "B" alone, whose product it takes, and an
-// adapter_model.safetensors or adapter_model.bin of PEFT's prompt tuning, or its
-// directory; all in F32, F16, BF16 or F64.
+// ReadPrompt reads a file written by WritePrompt. It also accepts a file with only "prompt", a file
+// with only "A" and "B", and a PEFT prompt-tuning adapter given as its directory or weights file.
+// Tensors may be F32, F16, BF16 or F64.
 func ReadPrompt(path string) (Prompt, error) {
 	var config *adapter
 	if dir, ok := adapterDir(path); ok {
@@ -123,8 +123,8 @@ func ReadPrompt(path string) (Prompt, error) {
 	return p, nil
 }
 
-// adapterDir returns the directory of a PEFT adapter if path is a directory, or a file of the name
-// that PEFT gives an adapter's weights.
+// adapterDir returns the adapter directory if path is a directory or has the name of a PEFT weights
+// file.
 func adapterDir(path string) (string, bool) {
 	if st, err := os.Stat(path); err == nil && st.IsDir() {
 		return path, true
@@ -133,7 +133,7 @@ func adapterDir(path string) (string, bool) {
 	return filepath.Dir(path), base == adapterWeights || base == adapterTorch
 }
 
-// IsAdapter reports whether the directory dir has a file of a PEFT adapter.
+// IsAdapter reports whether dir contains PEFT adapter files.
 func IsAdapter(dir string) bool {
 	for _, name := range []string{adapterConfig, adapterWeights, adapterTorch} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
@@ -143,7 +143,7 @@ func IsAdapter(dir string) bool {
 	return false
 }
 
-// adapterFile returns the path of the weights of the adapter in dir. As in PEFT, safetensors win.
+// adapterFile returns the path of the adapter's weights. Like PEFT, it prefers safetensors.
 func adapterFile(dir string) (string, error) {
 	for _, name := range []string{adapterWeights, adapterTorch} {
 		path := filepath.Join(dir, name)
@@ -162,7 +162,7 @@ func readPrompt(f *File) (Prompt, error) {
 		rows = tensorPEFT
 	}
 
-	// Which forms the file has: rows, A and B, or both.
+	// A file may hold the embeddings, the factors A and B, or both.
 	factors := f.Has(tensorA) && f.Has(tensorB)
 	if !f.Has(rows) && !factors {
 		return p, fmt.Errorf("found the tensors %q, want %q, %q or both %q and %q",
@@ -185,7 +185,7 @@ func readPrompt(f *File) (Prompt, error) {
 		return p, nil
 	}
 
-	// Every tensor beside the rows is a factor, whatever the method.
+	// Every other tensor is a factor.
 	for _, name := range f.names {
 		if name == tensorPrompt {
 			continue
@@ -201,15 +201,14 @@ func readPrompt(f *File) (Prompt, error) {
 		return p, nil
 	}
 
-	// A and B have a product, which is the prompt if the file holds none and has its shape if it
-	// does.
+	// A·B must match the shape of the embeddings, and supplies them if they are absent.
 	a, _ := p.Factor(tensorA)
 	b, _ := p.Factor(tensorB)
 	if err := errors.Join(a.wantMatrix(), b.wantMatrix()); err != nil {
 		return p, err
 	}
 	if a.Shape[1] != b.Shape[0] {
-		return p, fmt.Errorf("tensors A %v and B %v have no product: want [e b] and [b c]", a.Shape, b.Shape)
+		return p, fmt.Errorf("tensors A %v and B %v cannot be multiplied, want [e b] and [b c]", a.Shape, b.Shape)
 	}
 	if p.Embeddings == nil {
 		p.Length, p.Dim = b.Shape[1], a.Shape[0]
@@ -239,8 +238,8 @@ func (t Factor) wantMatrix() error {
 	return nil
 }
 
-// product returns (A·B)^T, c×e, for A e×b and B b×c, summed in float64 in the
-// order of the bottleneck: each product of float32s is exact there.
+// product returns (A·B)ᵀ, c×e, for A e×b and B b×c. It accumulates sequentially in float64 for
+// reproducibility.
 func product(a, b []float32, e, k, c int) []float32 {
 	out := make([]float32, c*e)
 	for i := range c {

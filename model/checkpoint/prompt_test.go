@@ -55,7 +55,7 @@ func TestReadPromptForms(t *testing.T) {
 		{"nothing", []Tensor{F32("lora_A", []int{1, 1}, rows[:1])}, 0,
 			`found the tensors ["lora_A"], want "prompt", "prompt_embeddings" or both "A" and "B"`},
 		{"half", []Tensor{a, F32("prompt", []int{3, 2}, rows)}, 0, `want both "A" and "B" or neither`},
-		{"no product", []Tensor{a, F32("B", []int{2, 1}, rows[:2])}, 0, "tensors A [2 1] and B [2 1] have no product"},
+		{"no product", []Tensor{a, F32("B", []int{2, 1}, rows[:2])}, 0, "tensors A [2 1] and B [2 1] cannot be multiplied"},
 		{"other prompt", []Tensor{a, b, F32("prompt", []int{2, 3}, rows)}, 0,
 			"tensors A [2 1] and B [1 3] do not make a prompt of shape [2 3]"},
 		{"vector", []Tensor{F32("prompt", []int{6}, rows)}, 0, "tensor prompt: shape [6], want a matrix"},
@@ -63,7 +63,7 @@ func TestReadPromptForms(t *testing.T) {
 		{"integers", []Tensor{{Name: "prompt", DType: "I64", Shape: []int{1, 1}, Data: make([]byte, 8)}}, 0,
 			"tensor prompt: dtype I64, want F32"},
 		{"not finite", []Tensor{F32("prompt", []int{1, 2}, []float32{1, float32(math.Inf(1))})}, 0,
-			"tensor prompt: number 1 is +Inf, want a finite one"},
+			"tensor prompt: element 1 is +Inf, want a finite value"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if err := Write(path, c.tensors, nil); err != nil {
@@ -100,7 +100,7 @@ func TestWritePromptRefuses(t *testing.T) {
 	for want, change := range map[string]func(*Prompt){
 		"tensor prompt: 6 numbers, want 8": func(p *Prompt) { p.Length = 4 },
 		"tensor A: 2 numbers, want 4":      func(p *Prompt) { p.Factors[0].Shape = []int{2, 2} },
-		"tensor A: want factors sorted":    func(p *Prompt) { slices.Reverse(p.Factors) },
+		"tensor A: factors must be sorted":    func(p *Prompt) { slices.Reverse(p.Factors) },
 		"tensor prompt: want factors":      func(p *Prompt) { p.Factors[1].Name = "prompt" },
 		"want both positive":               func(p *Prompt) { p.Dim = 0 },
 		"number 0 is NaN":                  func(p *Prompt) { p.Factors[1].Data[0] = float32(math.NaN()) },

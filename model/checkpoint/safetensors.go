@@ -16,24 +16,23 @@ import (
 // maxHeader is the reference implementation's limit on a header, in bytes.
 const maxHeader = 100_000_000
 
-// File is an open safetensors file, or one that torch.save wrote. Its methods may
-// be called from several goroutines at once, except Close, which invalidates all
-// data handed out.
+// File is an open safetensors or torch.save file. It is safe for concurrent use, except for Close,
+// which invalidates all returned data.
 type File struct {
 	name     string
-	data     []byte // the tensor area, after the header; of torch.save's, the whole file
+	data     []byte // the data after the header; the whole file for torch.save
 	tensors  map[string]entry
 	names    []string
 	metadata map[string]string
-	alias    map[string]bool // further names of a torch.save file's tensors
+	alias    map[string]bool // duplicate names of shared tensors in a torch.save file
 	unmap    func() error
 }
 
 type entry struct {
 	dtype      DType
 	shape      []int
-	begin, end uint64 // in File.data
-	strides    []int  // in elements, of a torch.save file's tensor that is not row-major; else nil
+	begin, end uint64 // offsets into File.data
+	strides    []int  // in elements; nil for row-major tensors
 }
 
 // Open maps the safetensors file at path, or a state dictionary that torch.save
@@ -52,8 +51,7 @@ func Open(path string) (*File, error) {
 	return f, nil
 }
 
-// Parse reads a safetensors file from data, which it keeps. name is used in
-// errors.
+// Parse parses a safetensors file and retains data. The name appears in errors.
 func Parse(name string, data []byte) (*File, error) {
 	f := &File{name: name}
 	if err := f.parse(data); err != nil {
@@ -199,7 +197,7 @@ func decodeEntry(dec *json.Decoder) (entry, error) {
 				return fmt.Errorf("data_offsets: %w", err)
 			}
 			if len(o) != 2 {
-				return fmt.Errorf("data_offsets has %d numbers, want 2", len(o))
+				return fmt.Errorf("data_offsets has %d elements, want 2", len(o))
 			}
 			e.begin, e.end, offsets = o[0], o[1], true
 		default:
@@ -331,7 +329,7 @@ func decodeUints(dec *json.Decoder) ([]uint64, error) {
 	return out, err
 }
 
-// noEOF names the end of a header that stops in the middle of a value.
+// noEOF replaces io.EOF with a descriptive error.
 func noEOF(err error) error {
 	if err == io.EOF {
 		return errors.New("JSON ends in the middle of a value")

@@ -80,7 +80,7 @@ func TestParseRefuses(t *testing.T) {
 			"found 18446744073709551615, want a whole number"},
 		{"half a byte", raw(`{"a":{"dtype":"F4","shape":[1],"data_offsets":[0,1]}}`, 1), "not a whole number of bytes"},
 		{"three offsets", raw(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4,4]}}`, 4),
-			"data_offsets has 3 numbers, want 2"},
+			"data_offsets has 3 elements, want 2"},
 		{"unknown dtype", raw(`{"a":{"dtype":"F31","shape":[1],"data_offsets":[0,4]}}`, 4),
 			`tensor a: unknown dtype "F31"`},
 		{"missing shape", raw(`{"a":{"dtype":"F32","data_offsets":[0,4]}}`, 4),

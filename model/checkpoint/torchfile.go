@@ -11,23 +11,22 @@ import (
 	"strings"
 )
 
-// zipMagic begins what torch.save has written since PyTorch 1.6, a zip archive; before, it wrote
-// several pickles in a row, of which legacyMagic is the first.
+// torch.save writes a zip archive since PyTorch 1.6. Older files are a sequence of pickles that
+// starts with legacyMagic.
 var (
 	zipMagic    = []byte("PK\x03\x04")
 	legacyMagic = []byte("\x80\x02\x8a\x0al\xfc\x9cF\xf9 j\xa8P\x19.")
 	lfsMagic    = []byte("version https://git-lfs.github.com/spec/")
 )
 
-// maxPickle limits a state dictionary's pickle, which holds names and shapes; its tensors lie
-// beside it.
+// maxPickle limits the size of a state dict's pickle, which holds only names and shapes.
 const maxPickle = 64 << 20
 
-// parseWeights reads a file of tensors: torch.save's if it begins as one, else safetensors.
+// parseWeights detects whether data is a torch.save or safetensors file and parses it.
 func parseWeights(name string, data []byte) (*File, error) {
 	if !bytes.HasPrefix(data, zipMagic) && !bytes.HasPrefix(data, legacyMagic) {
 		if strings.HasSuffix(name, ".bin") && checkLFS(data) == nil {
-			return nil, fmt.Errorf("read %s: is not what torch.save writes, want its zip archive", name)
+			return nil, fmt.Errorf("read %s: not a torch.save archive", name)
 		}
 		return Parse(name, data)
 	}
@@ -46,12 +45,11 @@ func checkLFS(data []byte) error {
 	return nil
 }
 
-// parseTorch reads a state dictionary that torch.save wrote: an archive of data.pkl, which names
-// the tensors, and their storages in data/KEY, uncompressed. The pickle makes nothing but tensors.
+// parseTorch reads a torch.save archive, in which data.pkl describes the tensors and data/KEY holds
+// each uncompressed storage.
 //
-// Of several names of one tensor, as a tied output projection and its table, it keeps the first in
-// the order of the alphabet, and shared.weight before all others: the same that Transformers keeps
-// in model.safetensors.
+// If a tensor has several names, as tied weights do, it keeps shared.weight or else the
+// alphabetically first, matching what Transformers writes to model.safetensors.
 func (f *File) parseTorch() error {
 	if bytes.HasPrefix(f.data, legacyMagic) {
 		return f.parseLegacy()
@@ -92,8 +90,8 @@ func (f *File) parseTorch() error {
 	})
 }
 
-// place makes the tensors of a pickle's result, a state dictionary. begin tells where in the file a
-// storage begins, which lies in it whole.
+// place indexes the tensors of an unpickled state dict. begin returns the validated file offset of
+// a storage.
 func (f *File) place(result any, begin func(pickleStorage) (uint64, error)) error {
 	dict, ok := result.(*pickleDict)
 	if !ok {
@@ -123,7 +121,7 @@ func (f *File) place(result any, begin func(pickleStorage) (uint64, error)) erro
 	return nil
 }
 
-// locate returns where storage s begins, whose file in an archive of fileSize bytes is z.
+// locate returns the offset of storage s, which is entry z of an archive of fileSize bytes.
 func locate(z *zip.File, s pickleStorage, fileSize int64) (uint64, error) {
 	if z == nil {
 		return 0, fmt.Errorf("its storage data/%.40s is missing", s.key)
@@ -147,7 +145,7 @@ func locate(z *zip.File, s pickleStorage, fileSize int64) (uint64, error) {
 	return uint64(start), nil
 }
 
-// entry is the tensor's place, given that of its storage.
+// entry returns the tensor's location, given the offset of its storage.
 func (t *pickleTensor) entry(begin uint64) entry {
 	e := entry{dtype: t.storage.dtype, shape: t.shape}
 	if t.elements == 0 {
@@ -161,7 +159,7 @@ func (t *pickleTensor) entry(begin uint64) entry {
 	return e
 }
 
-// dropAliases removes all but one of the names of the same elements in the same order.
+// dropAliases keeps one name for each set of identical tensor views.
 func (f *File) dropAliases() {
 	first := make(map[string]string)
 	f.alias = make(map[string]bool)
@@ -222,7 +220,7 @@ func readZip(z *zip.File, limit int64) ([]byte, error) {
 		return nil, fmt.Errorf("%.100s: %w", z.Name, err)
 	}
 	if int64(len(data)) > limit {
-		return nil, fmt.Errorf("%.100s is over %d bytes, which no state dictionary's is", z.Name, limit)
+		return nil, fmt.Errorf("%.100s exceeds the limit of %d bytes", z.Name, limit)
 	}
 	return data, nil
 }

@@ -90,7 +90,7 @@ func TestTorchModel(t *testing.T) {
 
 func TestTorchFileRefuses(t *testing.T) {
 	for name, want := range map[string]string{
-		"evil.bin":   `the pickle asks for "posix.system"; only tensors and dictionaries of them are read`,
+		"evil.bin":   `the pickle references "posix.system"; only tensors and dictionaries of tensors are supported`,
 		"nested.bin": `"state_dict" is a dictionary, want a tensor`,
 	} {
 		_, err := Open(filepath.Join(torchDir, name))
@@ -115,13 +115,13 @@ func TestTorchFileRefuses(t *testing.T) {
 		{"good", good, eight, zip.Store, ""},
 		{"compressed", good, eight, zip.Deflate, "is compressed, want it stored"},
 		{"short storage", good, "1234", zip.Store, "is 4 bytes, want 2 elements of 4: the file is truncated"},
-		{"beyond", tensor("K\x02", "K\x01", "K\x02", "K\x01"), eight, zip.Store, "leaves its storage of 2"},
-		{"far stride", tensor("K\x02", "K\x00", "K\x02", "J\xff\xff\xff\x7f"), eight, zip.Store, "leaves its storage"},
+		{"beyond", tensor("K\x02", "K\x01", "K\x02", "K\x01"), eight, zip.Store, "exceeds its storage of 2"},
+		{"far stride", tensor("K\x02", "K\x00", "K\x02", "J\xff\xff\xff\x7f"), eight, zip.Store, "exceeds its storage"},
 		{"repeated", tensor("K\x02", "K\x00", "J\xff\xff\xff\x7f", "K\x00"), eight, zip.Store, "repeats elements"},
-		{"negative", tensor("K\x02", "K\x00", "J\xff\xff\xff\xff", "K\x01"), eight, zip.Store, "other things than"},
+		{"negative", tensor("K\x02", "K\x00", "J\xff\xff\xff\xff", "K\x01"), eight, zip.Store, "invalid tensor arguments"},
 		{"reduce a string", "\x80\x02X\x01\x00\x00\x00a)R.", eight, zip.Store, `calls "a" with a tuple of 0`},
-		{"stack global", "\x80\x04\x8c\x02os\x8c\x06system\x93.", eight, zip.Store, `the pickle asks for "os.system"`},
-		{"instance", "\x80\x02(ios\nsystem\n.", eight, zip.Store, "instruction 0x69, want one of those"},
+		{"stack global", "\x80\x04\x8c\x02os\x8c\x06system\x93.", eight, zip.Store, `the pickle references "os.system"`},
+		{"instance", "\x80\x02(ios\nsystem\n.", eight, zip.Store, "unsupported instruction 0x69"},
 		{"new object", "\x80\x02ccollections\nOrderedDict\n)\x81.", eight, zip.Store, "instruction 0x81"},
 		{"state of a tensor", good[:len(good)-2] + "}b.", eight, zip.Store, "sets the state of a tensor"},
 		{"no end", "\x80\x02}", eight, zip.Store, "pickle ends in the middle"},
@@ -150,7 +150,7 @@ func TestLegacyFile(t *testing.T) {
 	}
 	for _, c := range []struct{ from, to, want string }{
 		{"\x80\x02M\xe9\x03.", "\x80\x02M\xea\x03.", "has the protocol version 1002, want 1001"},
-		{"little_endianq\x02\x88", "little_endianq\x02\x89", "was written on a big-endian machine"},
+		{"little_endianq\x02\x88", "little_endianq\x02\x89", "big-endian files are not supported"},
 		{"\x14\x00\x00\x00\x00\x00\x00\x00", "\x15\x00\x00\x00\x00\x00\x00\x00",
 			"has 21 elements, want 20"},
 	} {

@@ -6,12 +6,12 @@ import (
 	"fmt"
 )
 
-// legacyVersion is the only one that torch.save ever wrote before PyTorch 1.6.
+// legacyVersion is the format version used before PyTorch 1.6.
 const legacyVersion = int64(1001)
 
-// parseLegacy reads what torch.save wrote before PyTorch 1.6: five pickles, which are a magic
-// number, the version, the machine's byte order and sizes, the state dictionary, and the keys of
-// its storages; then these storages in the same order, each behind its number of elements.
+// parseLegacy reads the format used before PyTorch 1.6. It has five pickles (magic number, version,
+// system information, state dict and storage keys), followed by the storages, each prefixed with
+// its element count.
 func (f *File) parseLegacy() error {
 	u := &unpickler{data: f.data, at: len(legacyMagic), storages: make(map[string]pickleStorage)}
 	var parts [4]any
@@ -28,7 +28,7 @@ func (f *File) parseLegacy() error {
 	if d, ok := machine.(*pickleDict); ok {
 		for i, key := range d.keys {
 			if key == "little_endian" && d.values[i] != true {
-				return errors.New("was written on a big-endian machine, want a little-endian one's")
+				return errors.New("big-endian files are not supported")
 			}
 		}
 	}
@@ -42,7 +42,7 @@ func (f *File) parseLegacy() error {
 		key, _ := item.(string)
 		s, ok := u.storages[key]
 		if !ok {
-			return fmt.Errorf("has a storage %s that no tensor lies in", describe(item))
+			return fmt.Errorf("storage %s is not used by any tensor", describe(item))
 		}
 		count, err := u.take(8)
 		if err == nil && binary.LittleEndian.Uint64(count) != s.numel {

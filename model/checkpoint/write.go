@@ -14,11 +14,9 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// Write writes tensors as a safetensors file, atomically (see
-// fsutil.WriteFileAtomic). The bytes depend on the tensors and metadata alone, not on
-// their order: tensors come as in the reference implementation, the most
-// strictly aligned dtype first and then by name, metadata by key, and the
-// tensor area starts at a multiple of 8 bytes.
+// Write atomically writes a safetensors file. The output is canonical: as in the reference
+// implementation, tensors are sorted by alignment and then by name, metadata is sorted by key, and
+// the data starts at a multiple of 8 bytes.
 func Write(path string, tensors []Tensor, metadata map[string]string) error {
 	header, sorted, err := encodeHeader(tensors, metadata)
 	if err != nil {
@@ -69,7 +67,6 @@ func encodeHeader(tensors []Tensor, metadata map[string]string) ([]byte, []Tenso
 		buf.WriteByte('}')
 	}
 
-	// One entry per tensor, with its place in the tensor area.
 	seen := make(map[string]bool, len(sorted))
 	at := 0
 	for i, t := range sorted {

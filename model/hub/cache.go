@@ -10,10 +10,11 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// Fetch brings files of a commit into the cache, those that it lacks, and returns the directory of
-// the commit's files.
+// Fetch downloads the given files of a commit unless they are cached, and returns the snapshot
+// directory.
 func (c *Client) Fetch(ctx context.Context, r Repo, commit string, files []string) (dir string, err error) {
 	dir = c.snapshot(r, commit)
 	for _, name := range files {
@@ -31,7 +32,7 @@ func (c *Client) Fetch(ctx context.Context, r Repo, commit string, files []strin
 	return dir, nil
 }
 
-// fetchFile brings one file, whose link goes to path.
+// fetchFile downloads one blob and links it at path.
 func (c *Client) fetchFile(ctx context.Context, r Repo, commit, name, path string) error {
 	at := c.fileURL(r, commit, name)
 	f, err := c.describe(ctx, r, at)
@@ -41,22 +42,22 @@ func (c *Client) fetchFile(ctx context.Context, r Repo, commit, name, path strin
 	blobs, locks := filepath.Join(c.Cache, r.folder(), "blobs"), filepath.Join(c.Cache, ".locks", r.folder())
 	for _, dir := range []string{blobs, locks, filepath.Dir(path)} {
 		if err := os.MkdirAll(dir, 0o777); err != nil {
-			return fmt.Errorf("the hub's cache: %w", err)
+			return fmt.Errorf("hub cache: %w", err)
 		}
 	}
 	lock, err := download.Lock(ctx, filepath.Join(locks, f.etag+".lock"), false, func() {
-		c.Logger.Info("another process fetches this file: waiting for it", "file", name)
+		c.Logger.Info("waiting for another process to finish the download", "file", name)
 	})
 	if err != nil {
-		return fmt.Errorf("the hub's cache: %w", err)
+		return fmt.Errorf("hub cache: %w", err)
 	}
 	blob := filepath.Join(blobs, f.etag)
 	err = download.Fetch(ctx, blob, f.File, c.source(r, at), download.Options{
 		Logger: c.Logger,
 		Pause:  c.Pause,
-		Progress: func(there int64) {
+		Progress: func(written int64) {
 			if c.Progress != nil {
-				c.Progress(name, there, f.Size)
+				c.Progress(name, written, f.Size)
 			}
 		},
 	})
@@ -66,13 +67,13 @@ func (c *Client) fetchFile(ctx context.Context, r Repo, commit, name, path strin
 	return errors.Join(err, lock.Close())
 }
 
-// link makes path name the file blob. Where the system has no links, the file moves there.
+// link creates a symlink to blob at path, or moves the blob if symlinks are unsupported.
 func link(blob, path string) error {
 	to, err := filepath.Rel(filepath.Dir(path), blob)
 	if err != nil {
 		return err
 	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) { // a link whose file is gone
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) { // Remove a dangling link.
 		return err
 	}
 	if err := os.Symlink(to, path); err != nil {
@@ -81,7 +82,6 @@ func link(blob, path string) error {
 	return nil
 }
 
-// snapshot is the directory of a commit's files.
 func (c *Client) snapshot(r Repo, commit string) string {
 	return filepath.Join(c.Cache, r.folder(), "snapshots", commit)
 }
@@ -90,8 +90,7 @@ func (c *Client) ref(r Repo) string {
 	return filepath.Join(c.Cache, r.folder(), "refs", filepath.FromSlash(r.revision()))
 }
 
-// Commit returns the commit that a revision was when it was last fetched. It reports whether the
-// cache knows one.
+// Commit returns the cached commit hash of a revision, if there is one.
 func (c *Client) Commit(r Repo) (commit string, ok bool) {
 	if isCommit(r.Revision) {
 		return r.Revision, true
@@ -101,35 +100,23 @@ func (c *Client) Commit(r Repo) (commit string, ok bool) {
 	return commit, err == nil && isCommit(commit)
 }
 
-// remember notes the commit that a revision is.
-func (c *Client) remember(r Repo, commit string) error {
+// saveRef caches the commit hash of a revision.
+func (c *Client) saveRef(r Repo, commit string) error {
 	if isCommit(r.Revision) {
 		return nil
 	}
 	ref := c.ref(r)
 	if err := os.MkdirAll(filepath.Dir(ref), 0o777); err != nil {
-		return fmt.Errorf("the hub's cache: %w", err)
+		return fmt.Errorf("hub cache: %w", err)
 	}
-	f, err := os.CreateTemp(filepath.Dir(ref), ".new-*")
-	if err != nil {
-		return fmt.Errorf("the hub's cache: %w", err)
-	}
-	_, err = f.WriteString(commit)
-	err = errors.Join(err, f.Chmod(0o644), f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), ref)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("the hub's cache: %w", err), os.Remove(f.Name()))
-	}
-	return nil
+	return fsutil.WriteFileAtomic(ref, []byte(commit))
 }
 
-// Snapshot is a commit of a repository of which files are in the cache.
+// Snapshot is a cached commit of a repository.
 type Snapshot struct {
-	Repo Repo // with the commit as its revision
+	Repo Repo // Revision is the commit hash.
 	Dir  string
-	Size int64 // of the files that are here, in bytes
+	Size int64 // total size of the cached files, in bytes
 }
 
 // List returns the snapshots in the cache, sorted by name.
@@ -148,14 +135,14 @@ func (c *Client) List(kind Kind) (list []Snapshot, err error) {
 			if err != nil {
 				return err
 			}
-			info, err := os.Stat(path) // of the file that a link names
+			info, err := os.Stat(path) // Stat follows symlinks.
 			if err == nil && info.Mode().IsRegular() {
 				s.Size += info.Size()
 			}
 			return nil
 		})
 		if err != nil {
-			return nil, fmt.Errorf("the hub's cache: %w", err)
+			return nil, fmt.Errorf("hub cache: %w", err)
 		}
 		list = append(list, s)
 	}

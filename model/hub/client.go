@@ -18,35 +18,38 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
+
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/download"
 )
 
-// Client asks a hub and keeps what it gives.
+// Client is a caching Hugging Face Hub client. Create one with [FromEnvironment].
 type Client struct {
 	Endpoint string // URL of the hub
-	Token    string // of the user; "" is none
-	Offline  bool   // asks nobody: what the cache lacks is an error
+	Token    string // optional access token
+	Offline  bool   // use only the cache
 	Cache    string // directory of the cache
 	HTTP     *http.Client
 	Logger   *slog.Logger
-	// Progress is called as the bytes of a file come, with how many are there.
-	Progress func(file string, there, size int64)
-	// Pause is download.Options.Pause, for tests; 0 is a second.
+	// Progress, if set, receives the number of bytes transferred so far.
+	Progress func(file string, written, size int64)
+	// Pause is the initial retry delay. The default is one second.
 	Pause time.Duration
 }
 
-// FromEnvironment returns a client with the settings that huggingface_hub takes from the
-// environment: HF_ENDPOINT, HF_TOKEN (or the file that a login has left), HF_HUB_OFFLINE,
-// HF_HUB_CACHE, HF_HOME. Proxies are those of HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
+// FromEnvironment returns a client configured like huggingface_hub, from HF_ENDPOINT, HF_TOKEN (or
+// the saved login token), HF_HUB_OFFLINE, HF_HUB_CACHE, HF_HOME and the proxy variables. A nil
+// logger selects [slog.Default].
 func FromEnvironment(logger *slog.Logger) (*Client, error) {
+	logger = cmp.Or(logger, slog.Default())
 	home := os.Getenv("HF_HOME")
 	if home == "" {
 		cache := os.Getenv("XDG_CACHE_HOME")
 		if cache == "" {
 			user, err := os.UserHomeDir()
 			if err != nil {
-				return nil, fmt.Errorf("no directory for models of a hub: %w: set HF_HOME", err)
+				return nil, fmt.Errorf("locate the hub cache: %w; set HF_HOME", err)
 			}
 			cache = filepath.Join(user, ".cache")
 		}
@@ -57,7 +60,7 @@ func FromEnvironment(logger *slog.Logger) (*Client, error) {
 		file := cmp.Or(os.Getenv("HF_TOKEN_PATH"), filepath.Join(home, "token"))
 		data, err := os.ReadFile(file)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			logger.Warn("the hub's token cannot be read: asking without one", "reason", err)
+			logger.Warn("cannot read the hub token; continuing without authentication", "reason", err)
 		}
 		token = string(data)
 	}
@@ -79,29 +82,28 @@ func isTrue(s string) bool {
 	return false
 }
 
-// RefusedError is a hub's refusal: another try would not change it.
+// RefusedError is a permanent error response from the hub.
 type RefusedError struct {
-	Status int // HTTP's
+	Status int // HTTP status code
 	Text   string
 }
 
 func (e *RefusedError) Error() string { return e.Text }
 
-// errOffline is why an offline client does not have something.
-var errOffline = errors.New("HF_HUB_OFFLINE is set, so that no hub is asked")
+var errOffline = errors.New("HF_HUB_OFFLINE is set; unset it to allow network access")
 
 const (
-	// maxList bounds a repository's list of files, in bytes.
+	// maxList is the maximum size of a file listing, in bytes.
 	maxList = 64 << 20
-	// attempts in a row that fail end a request.
+	// attempts is the maximum number of tries per request.
 	attempts = 5
-	// maxWait bounds how long a hub that is asked too often may let wait.
+	// maxWait caps the retry delay, including Retry-After.
 	maxWait = 5 * time.Minute
-	// answerTimeout bounds the wait for an answer without a file.
-	answerTimeout = time.Minute
+	// requestTimeout applies to requests other than file downloads.
+	requestTimeout = time.Minute
 )
 
-// Files asks the hub for the commit that a revision is, and for the names of its files.
+// Files resolves a revision on the hub and lists its files.
 func (c *Client) Files(ctx context.Context, r Repo) (commit string, files []string, err error) {
 	var list struct {
 		SHA      string `json:"sha"`
@@ -111,7 +113,7 @@ func (c *Client) Files(ctx context.Context, r Repo) (commit string, files []stri
 	}
 	at := c.Endpoint + "/api/" + string(r.Kind) + "/" + r.Name + "/revision/" + url.PathEscape(r.revision())
 	err = c.retry(ctx, func(ctx context.Context) error {
-		resp, err := c.ask(ctx, http.MethodGet, at, r, nil)
+		resp, err := c.send(ctx, http.MethodGet, at, r, nil, nil)
 		if err != nil {
 			return err
 		}
@@ -122,7 +124,8 @@ func (c *Client) Files(ctx context.Context, r Repo) (commit string, files []stri
 		return "", nil, err
 	}
 	if !isCommit(list.SHA) {
-		return "", nil, fmt.Errorf("%s: found commit %.50q, want 40 hexadecimal digits: is this a hub?", at, list.SHA)
+		return "", nil, fmt.Errorf("%s: found commit %.50q, want 40 hexadecimal digits; check HF_ENDPOINT",
+			at, list.SHA)
 	}
 	for _, s := range list.Siblings {
 		if !filepath.IsLocal(s.Name) {
@@ -133,11 +136,14 @@ func (c *Client) Files(ctx context.Context, r Repo) (commit string, files []stri
 	return list.SHA, files, nil
 }
 
-// retry calls f until it succeeds, is refused, or has failed too often.
+// retry calls f with exponential backoff until it succeeds, fails permanently or runs out of
+// attempts.
 func (c *Client) retry(ctx context.Context, f func(context.Context) error) error {
-	wait := cmp.Or(c.Pause, time.Second)
+	delays := backoff.ExponentialBackOff{
+		InitialInterval: cmp.Or(c.Pause, time.Second), Multiplier: 2, MaxInterval: maxWait,
+	}
 	for failures := 1; ; failures++ {
-		once, cancel := context.WithTimeout(ctx, answerTimeout)
+		once, cancel := context.WithTimeout(ctx, requestTimeout)
 		err := f(once)
 		cancel()
 		if _, final := errors.AsType[*download.PermanentError](err); err == nil || final {
@@ -149,27 +155,20 @@ func (c *Client) retry(ctx context.Context, f func(context.Context) error) error
 		if failures == attempts {
 			return fmt.Errorf("%w (after %d attempts)", err, failures)
 		}
-		now := wait
+		delay := delays.NextBackOff()
 		if later, ok := errors.AsType[*download.RetryAfterError](err); ok {
-			now = max(now, later.After)
+			delay = max(delay, later.After)
 		}
-		c.Logger.Warn("the hub does not answer as it should: asking again", "after", now, "reason", err)
+		c.Logger.Warn("hub request failed; retrying", "after", delay, "reason", err)
 		select {
-		case <-time.After(now):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		wait *= 2
 	}
 }
 
-// ask sends a request, and returns the answer if that is a good one. Its errors are those of a
-// download.Source.
-func (c *Client) ask(ctx context.Context, method, at string, r Repo, header http.Header) (*http.Response, error) {
-	return c.send(ctx, method, at, r, header, nil)
-}
-
-// send is ask with a body.
+// send performs a request. It converts error statuses to errors as [download.Source] requires.
 func (c *Client) send(
 	ctx context.Context, method, at string, r Repo, header http.Header, body []byte,
 ) (*http.Response, error) {
@@ -182,7 +181,7 @@ func (c *Client) send(
 	}
 	req.Header.Set("User-Agent", "dpt")
 	if c.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+c.Token) // net/http does not pass it on to other hosts
+		req.Header.Set("Authorization", "Bearer "+c.Token) // net/http drops it on cross-host redirects.
 	}
 	client := *c.HTTP
 	if method == http.MethodHead {
@@ -198,11 +197,11 @@ func (c *Client) send(
 	if err := resp.Body.Close(); err != nil {
 		return nil, err
 	}
-	return nil, c.refusal(resp, r)
+	return nil, c.statusError(resp, r)
 }
 
-// withinHub follows a renamed repository, which the hub says by a relative address, and stops where
-// it points to a store: the headers that tell a file's digest are the hub's.
+// withinHub follows relative redirects, which indicate a renamed repository. It does not follow
+// redirects to LFS storage, because only the hub's response has the digest headers.
 func withinHub(next *http.Request, before []*http.Request) error {
 	to, err := url.Parse(next.Response.Header.Get("Location"))
 	if err != nil || to.Host != "" || len(before) > 5 {
@@ -211,10 +210,10 @@ func withinHub(next *http.Request, before []*http.Request) error {
 	return nil
 }
 
-// refusal is the error of an answer that is none.
-func (c *Client) refusal(resp *http.Response, r Repo) error {
+// statusError converts an error response to a transient or permanent error.
+func (c *Client) statusError(resp *http.Response, r Repo) error {
 	kind := strings.TrimSuffix(string(r.Kind), "s")
-	text := fmt.Sprintf("hub %s answers %s for %s %s", c.Endpoint, resp.Status, kind, r)
+	text := fmt.Sprintf("hub %s returned %s for %s %s", c.Endpoint, resp.Status, kind, r)
 	if why := resp.Header.Get("X-Error-Message"); why != "" {
 		text += fmt.Sprintf(" (%.200s)", why)
 	}
@@ -226,28 +225,28 @@ func (c *Client) refusal(resp *http.Response, r Repo) error {
 		}
 		return &download.RetryAfterError{Err: errors.New(text), After: min(time.Duration(after)*time.Second, maxWait)}
 	case code == http.StatusUnauthorized && c.Token == "":
-		text += ": there is none of this name, or it is private: check the name, or set HF_TOKEN"
+		text += ": the repository does not exist or is private; check the name, or set HF_TOKEN"
 	case code == http.StatusUnauthorized:
-		text += ": there is none of this name, or the token may not read it: check the name and HF_TOKEN"
+		text += ": the repository does not exist or the token lacks access; check the name and HF_TOKEN"
 	case code == http.StatusForbidden:
-		text += ": its page on the hub may ask you to accept its terms, and HF_TOKEN must be yours"
+		text += ": the repository may be gated; accept its terms on the hub and check HF_TOKEN"
 	case code == http.StatusNotFound:
-		text += ": want the name of a repository there, a revision that it has and a file that is in it"
+		text += ": check the repository name, revision and file"
 	}
 	return &download.PermanentError{Err: &RefusedError{resp.StatusCode, text}}
 }
 
-// remote is a file as the hub describes it.
+// remote holds the hub's metadata for a file.
 type remote struct {
-	etag string // names its bytes in the cache
+	etag string // blob name in the cache
 	download.File
 }
 
-// describe asks for a file's size and digest.
+// describe fetches a file's size and digest.
 func (c *Client) describe(ctx context.Context, r Repo, at string) (f remote, err error) {
 	err = c.retry(ctx, func(ctx context.Context) error {
-		// Compressed, it would have another size.
-		resp, err := c.ask(ctx, http.MethodHead, at, r, http.Header{"Accept-Encoding": {"identity"}})
+		// Disable compression to get the true size.
+		resp, err := c.send(ctx, http.MethodHead, at, r, http.Header{"Accept-Encoding": {"identity"}}, nil)
 		if err != nil {
 			return err
 		}
@@ -266,29 +265,29 @@ func (c *Client) describe(ctx context.Context, r Repo, at string) (f remote, err
 	if err != nil {
 		return f, err
 	}
-	// The SHA-256 of a large file, the name that git has for a small one.
+	// The ETag is a SHA-256 for LFS files and a Git blob hash otherwise.
 	if sum, err := hex.DecodeString(f.etag); err == nil && (len(sum) == 32 || len(sum) == 20) {
 		f.Sum = sum
 		return f, nil
 	}
-	return f, fmt.Errorf("%s: found ETag %.100q, want a SHA-256 or a name of git's, to check the file by", at, f.etag)
+	return f, fmt.Errorf("%s: found ETag %.100q, want a SHA-256 or a Git blob hash", at, f.etag)
 }
 
-// source is the content of a file.
+// source returns a resumable download source for a URL.
 func (c *Client) source(r Repo, at string) download.Source {
 	return func(ctx context.Context, offset int64) (io.ReadCloser, error) {
 		header := http.Header{"Accept-Encoding": {"identity"}}
 		if offset > 0 {
 			header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 		}
-		resp, err := c.ask(ctx, http.MethodGet, at, r, header)
-		if err != nil || offset == 0 || resp.StatusCode == http.StatusPartialContent {
-			if err != nil {
-				return nil, err
-			}
+		resp, err := c.send(ctx, http.MethodGet, at, r, header, nil)
+		if err != nil {
+			return nil, err
+		}
+		if offset == 0 || resp.StatusCode == http.StatusPartialContent {
 			return resp.Body, nil
 		}
-		// A server that knows no ranges begins at the start.
+		// The server ignored the Range header, so skip to the offset.
 		if _, err := io.CopyN(io.Discard, resp.Body, offset); err != nil {
 			return nil, errors.Join(err, resp.Body.Close())
 		}
@@ -296,7 +295,6 @@ func (c *Client) source(r Repo, at string) download.Source {
 	}
 }
 
-// fileURL is where a file of a commit is.
 func (c *Client) fileURL(r Repo, commit, name string) string {
 	at := c.Endpoint + "/"
 	if r.Kind != Models {

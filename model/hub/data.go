@@ -15,15 +15,14 @@ import (
 	"github.com/dptune/dpt/internal/download"
 )
 
-// converted is the branch in which the hub keeps data sets of other formats as Parquet.
+// converted is the branch that holds the hub's automatic Parquet conversions.
 const converted = "refs/convert/parquet"
 
-// Data brings the Parquet files of a data set into a directory, as package dataset reads them:
-// SUBSET/SPLIT-00000-of-00002.parquet, or without SUBSET if the data set has only one. Files that
-// are there with the right bytes do not come again. subsets names the wanted ones; none is all.
+// Data downloads a dataset's Parquet files to dir as SUBSET/SPLIT-00000-of-00002.parquet, omitting
+// SUBSET if there is only one. Valid existing files are kept. An empty subsets selects all.
 //
-// Where the hub does not answer, it is enough that an earlier call has brought all of them: what
-// begins with this call, such as a pod, must start again while the hub is down.
+// If the hub is unreachable, a complete earlier download is used, so that a pod can restart during
+// an outage.
 func (c *Client) Data(ctx context.Context, r Repo, dir string, subsets []string) error {
 	names, err := c.fetchData(ctx, r, dir, subsets)
 	if err == nil {
@@ -33,23 +32,22 @@ func (c *Client) Data(ctx context.Context, r Repo, dir string, subsets []string)
 	if refused || ctx.Err() != nil || !isBrought(dir, r, subsets) {
 		return err
 	}
-	c.Logger.Warn("the data set is here from an earlier time; what has changed since cannot be fetched",
+	c.Logger.Warn("cannot check the dataset for updates; using the existing download",
 		"data", r.String(), "dir", dir, "reason", err)
 	return nil
 }
 
-// broughtFile is the file in a directory of data that lists what Data has brought there, by
-// broughtKey: the files' names and sizes.
-const broughtFile = ".hub.json"
+// manifestFile records the file names and sizes of completed downloads, keyed by manifestKey.
+const manifestFile = ".hub.json"
 
-func broughtKey(r Repo, subsets []string) string {
+func manifestKey(r Repo, subsets []string) string {
 	return strings.Join(append([]string{r.String()}, subsets...), " ")
 }
 
 func readBrought(dir string) (list map[string]map[string]int64) {
-	text, err := os.ReadFile(filepath.Join(dir, broughtFile))
+	text, err := os.ReadFile(filepath.Join(dir, manifestFile))
 	if err != nil || json.Unmarshal(text, &list) != nil || list == nil {
-		return map[string]map[string]int64{} // the files come, or are checked, once more
+		return map[string]map[string]int64{} // The files will be verified or downloaded again.
 	}
 	return list
 }
@@ -63,16 +61,16 @@ func noteBrought(dir string, r Repo, subsets, names []string) error {
 		}
 		sizes[name] = info.Size()
 	}
-	list[broughtKey(r, subsets)] = sizes
+	list[manifestKey(r, subsets)] = sizes
 	text, err := json.MarshalIndent(list, "", "  ")
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, broughtFile), text, 0o666)
+	return os.WriteFile(filepath.Join(dir, manifestFile), text, 0o666)
 }
 
 func isBrought(dir string, r Repo, subsets []string) bool {
-	sizes := readBrought(dir)[broughtKey(r, subsets)]
+	sizes := readBrought(dir)[manifestKey(r, subsets)]
 	for name, size := range sizes {
 		if info, err := os.Stat(filepath.Join(dir, name)); err != nil || info.Size() != size {
 			return false
@@ -81,7 +79,7 @@ func isBrought(dir string, r Repo, subsets []string) bool {
 	return len(sizes) > 0
 }
 
-// fetchData is Data, and returns the names of the files below dir.
+// fetchData downloads the files and returns their paths relative to dir.
 func (c *Client) fetchData(ctx context.Context, r Repo, dir string, subsets []string) (names []string, err error) {
 	if c.Offline {
 		return nil, fmt.Errorf("data set %s: %w", r, errOffline)
@@ -94,13 +92,12 @@ func (c *Client) fetchData(ctx context.Context, r Repo, dir string, subsets []st
 	if len(parts) == 0 && r.Revision == "" {
 		r.Revision = converted
 		if commit, files, err = c.Files(ctx, r); err != nil {
-			return nil, fmt.Errorf("data set %s has no Parquet files of its own: %w", r.Name, err)
+			return nil, fmt.Errorf("data set %s has no Parquet files: %w", r.Name, err)
 		}
 		parts = partsOf(files)
 	}
 	if len(parts) == 0 {
-		return nil, fmt.Errorf("data set %s: found no Parquet files of splits, want some such as "+
-			"train-00000-of-00001.parquet", r)
+		return nil, fmt.Errorf("data set %s: found no Parquet files named like train-00000-of-00001.parquet", r)
 	}
 	var all []string
 	for _, p := range parts {
@@ -130,7 +127,7 @@ func (c *Client) fetchData(ctx context.Context, r Repo, dir string, subsets []st
 	return names, nil
 }
 
-// saveFile brings one part of a split.
+// saveFile downloads one shard of a split.
 func (c *Client) saveFile(ctx context.Context, r Repo, commit string, p part, path string) error {
 	at := c.fileURL(r, commit, p.file)
 	f, err := c.describe(ctx, r, at)
@@ -143,32 +140,32 @@ func (c *Client) saveFile(ctx context.Context, r Repo, commit string, p part, pa
 	return download.Fetch(ctx, path, f.File, c.source(r, at), download.Options{
 		Logger: c.Logger,
 		Pause:  c.Pause,
-		Progress: func(there int64) {
+		Progress: func(written int64) {
 			if c.Progress != nil {
-				c.Progress(p.file, there, f.Size)
+				c.Progress(p.file, written, f.Size)
 			}
 		},
 	})
 }
 
-// part is one of the files of a split.
+// part is one shard of a split.
 type part struct {
 	file       string
-	subset     string // "default" where there is no name
+	subset     string // "default" if unnamed
 	split      string
 	number, of int
 }
 
 var (
-	// SUBSET/train-00000-of-00002.parquet; older ones have a digest behind that.
+	// published matches SUBSET/train-00000-of-00002.parquet, with an optional hash suffix.
 	published = regexp.MustCompile(`^(?:(.+)/)?([\w.]+)-\d{5}-of-\d{5}(?:-[0-9a-f]+)?\.parquet$`)
-	// SUBSET/train/0000.parquet in the branch that the hub makes; partial-train is the beginning.
+	// convertedName matches SUBSET/train/0000.parquet. A "partial-" prefix marks a truncated split.
 	convertedName = regexp.MustCompile(`^(.+)/(?:partial-)?([\w.]+)/\d{4}\.parquet$`)
 )
 
-// partsOf finds the parts of splits among the files of a repository.
+// partsOf selects the shards from a repository's file list.
 func partsOf(files []string) (parts []part) {
-	splits := map[string]int{} // parts of each, by directory
+	splits := map[string]int{} // shard count per directory
 	for _, file := range files {
 		p := part{file: file}
 		if m := published.FindStringSubmatch(file); m != nil {

@@ -1,14 +1,12 @@
-// Package hub finds models and data sets by their names on a Hugging Face hub, such as
-// google-t5/t5-small, and brings their files.
+// Package hub downloads models and datasets from the Hugging Face Hub and uploads adapters.
 //
-// Files lie in the cache that Python's huggingface_hub keeps, in its layout, so that what one has
-// fetched the other finds:
+// It shares its cache with Python's huggingface_hub:
 //
-//	models--google-t5--t5-small/refs/main            the commit that main was
-//	models--google-t5--t5-small/snapshots/COMMIT/    the files, as links into blobs
-//	models--google-t5--t5-small/blobs/ETAG           their bytes, named by digest
-//	.locks/models--google-t5--t5-small/ETAG.lock     held by who fetches one
+//	models--google-t5--t5-small/refs/main           commit hash of main
+//	models--google-t5--t5-small/snapshots/COMMIT/   symlinks to blobs
+//	models--google-t5--t5-small/blobs/ETAG          file contents, named by digest
+//	.locks/models--google-t5--t5-small/ETAG.lock    held during a download
 //
-// The protocol is that of huggingface_hub 1.x: a revision's commit and list of files, then for each
-// file a HEAD for its size and digest and a GET, which a store elsewhere may answer.
+// Like huggingface_hub 1.x, it resolves the revision and lists its files, then sends a HEAD request
+// for each file's size and digest and a GET request that may redirect to LFS storage.
 package hub

@@ -127,7 +127,7 @@ func TestFaults(t *testing.T) {
 			return true
 		}
 	}
-	answer := func(code int, header ...string) http.HandlerFunc {
+	response := func(code int, header ...string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			for i := 0; i < len(header); i += 2 {
 				w.Header().Set(header[i], header[i+1])
@@ -145,13 +145,13 @@ func TestFaults(t *testing.T) {
 		token string // that the hub wants
 		want  string // in the error; "" is none
 	}{
-		"busy":      {fault: times(3, answer(http.StatusTooManyRequests, "Retry-After", "0"))},
-		"down":      {fault: times(4, answer(http.StatusBadGateway))},
-		"too busy":  {fault: times(99, answer(http.StatusTooManyRequests)), want: "429 Too Many Requests for model"},
+		"busy":      {fault: times(3, response(http.StatusTooManyRequests, "Retry-After", "0"))},
+		"down":      {fault: times(4, response(http.StatusBadGateway))},
+		"too busy":  {fault: times(99, response(http.StatusTooManyRequests)), want: "429 Too Many Requests for model"},
 		"private":   {token: "secret", want: "401 Unauthorized for model o/n (Repository not found): there is"},
-		"gated":     {fault: times(99, answer(http.StatusForbidden)), want: "accept its terms"},
-		"not there": {fault: times(99, answer(http.StatusNotFound)), want: "404 Not Found"},
-		"no hub":    {fault: times(99, answer(http.StatusOK)), want: "EOF"},
+		"gated":     {fault: times(99, response(http.StatusForbidden)), want: "accept its terms"},
+		"not there": {fault: times(99, response(http.StatusNotFound)), want: "404 Not Found"},
+		"no hub":    {fault: times(99, response(http.StatusOK)), want: "EOF"},
 		"cut connections": {fault: onStore(times(3, func(w http.ResponseWriter, r *http.Request) {
 			data := files["model.safetensors"]
 			var from int

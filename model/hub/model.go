@@ -15,9 +15,8 @@ import (
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
-// Model returns a directory with the files of a model and its tokenizer. It asks the hub for what
-// the cache lacks, and, if newest is set, whether the revision has moved: else the commit stays
-// that of the first time, so that a job that starts again has the same weights.
+// Model returns the snapshot directory of a model and its tokenizer, downloading missing files.
+// Unless newest is set, a cached revision is not updated, so a restarted job gets the same weights.
 func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, err error) {
 	commit, known := c.Commit(r)
 	if known && (!newest || c.Offline) {
@@ -36,13 +35,13 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 		return "", err
 	}
 
-	// Small files first: whatever has the weights is whole.
+	// Download the weights last, so that their presence implies a complete snapshot.
 	has := func(name string) bool { return slices.Contains(files, name) }
-	weights, index, err := checkpoint.WeightsAmong(has)
+	weights, index, err := checkpoint.FindWeights(has)
 	if err != nil {
 		return "", fmt.Errorf("model %s: %w", r, err)
 	}
-	small := slices.DeleteFunc(append(checkpoint.Settings(), tokenizer.Files()...), func(name string) bool {
+	small := slices.DeleteFunc(append(checkpoint.ConfigFiles(), tokenizer.Files()...), func(name string) bool {
 		return !has(name)
 	})
 	if index != "" {
@@ -60,11 +59,10 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 	if _, err := c.Fetch(ctx, r, commit, shards); err != nil {
 		return "", err
 	}
-	return dir, c.remember(r, commit)
+	return dir, c.saveRef(r, commit)
 }
 
-// Resolve returns the commit of which Model brings the files: the one that the cache knows for the
-// revision, else the one that the hub names.
+// Resolve returns the commit hash of a revision, from the cache if possible.
 func (c *Client) Resolve(ctx context.Context, r Repo) (commit string, err error) {
 	if commit, known := c.Commit(r); known {
 		return commit, nil
@@ -76,15 +74,15 @@ func (c *Client) Resolve(ctx context.Context, r Repo) (commit string, err error)
 	return commit, err
 }
 
-// missingFrom returns what a directory lacks of a model, and of its tokenizer if that is wanted:
-// other programs fetch single files.
+// missingFrom returns an error if dir lacks model files or, optionally, a tokenizer. Other programs
+// may have cached only some files.
 func missingFrom(dir string, wantTokenizer bool) error {
 	fsys := fsutil.DirFS(dir)
 	weights, _, err := checkpoint.ModelFiles(fsys)
 	if err != nil {
 		return err
 	}
-	for _, name := range append(weights, checkpoint.Settings()[0]) {
+	for _, name := range append(weights, checkpoint.ConfigFiles()[0]) {
 		if _, err := fs.Stat(fsys, name); err != nil {
 			return err
 		}
@@ -98,11 +96,10 @@ func missingFrom(dir string, wantTokenizer bool) error {
 	return nil
 }
 
-// InCache returns the directory of the files, if dir is a repository's directory in a cache, such
-// as models--google-t5--t5-small: those of main or, without one, of the only commit that is there.
-// Of any other directory it returns dir.
+// InCache resolves a repository's cache directory, such as models--google-t5--t5-small, to the
+// snapshot of main or to its only snapshot. Any other directory is returned unchanged.
 func InCache(dir string) (string, error) {
-	r, ok := ofFolder(filepath.Base(dir))
+	r, ok := parseFolder(filepath.Base(dir))
 	snapshots, err := os.ReadDir(filepath.Join(dir, "snapshots"))
 	if !ok || err != nil {
 		return dir, nil
@@ -116,7 +113,7 @@ func InCache(dir string) (string, error) {
 		names[i] = s.Name()
 	}
 	if len(names) != 1 {
-		return "", fmt.Errorf("%s holds %d revisions and does not say which is main, want one of its directories: %s",
+		return "", fmt.Errorf("%s holds %d revisions and no main ref; specify one of its snapshots: %s",
 			dir, len(names), strings.Join(names, ", "))
 	}
 	return filepath.Join(dir, "snapshots", names[0]), nil

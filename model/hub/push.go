@@ -21,42 +21,42 @@ import (
 )
 
 const (
-	// sampleSize is how many bytes of a file the hub sees to decide how it wants the file.
+	// sampleSize is the length of the file prefix from which the hub chooses an upload mode.
 	sampleSize = 512
-	// maxPush bounds a file that is pushed, in bytes: the hub takes larger ones in parts only.
+	// maxPush is the maximum file size in bytes. Larger files would need a multipart upload.
 	maxPush = 5 << 30
 )
 
-// pushed is a file on its way to a hub.
-type pushed struct {
-	path string // in the repository, with slashes
+// uploadFile is a file to be committed.
+type uploadFile struct {
+	path string // slash-separated path in the repository
 	data []byte
 	sum  string // SHA-256, hexadecimal
-	lfs  bool   // the hub wants it in its store
+	lfs  bool   // whether it must be uploaded through LFS
 }
 
-// Push writes the files of a directory, and of those in it, to a repository as one commit, and
-// returns the commit's URL. It makes the repository if there is none. Other files there stay.
+// Push uploads dir recursively as one commit and returns the commit's URL. It creates the
+// repository if needed and keeps unrelated files.
 //
-// It does what create_commit of huggingface_hub does: ask how each file is wanted, bring the large
-// ones to the store, then commit all at once. So a push that is stopped changes nothing.
+// Like create_commit in huggingface_hub, it uploads LFS objects first and commits last, so an
+// interrupted push changes no files.
 func (c *Client) Push(ctx context.Context, r Repo, dir, message string, private bool) (string, error) {
 	if c.Offline {
 		return "", fmt.Errorf("%s cannot be written: %w", r, errOffline)
 	}
 	if c.Token == "" {
-		return "", &RefusedError{http.StatusUnauthorized, "no token for the hub, want one that may write: set HF_TOKEN"}
+		return "", &RefusedError{http.StatusUnauthorized, "no hub token; set HF_TOKEN to a token with write access"}
 	}
 	files, err := filesOf(dir)
 	if err != nil {
 		return "", err
 	}
-	// A token may write to a repository that is there, but make none.
+	// A token may be allowed to write to an existing repository but not to create one.
 	created := c.create(ctx, r, private)
 	if _, refused := errors.AsType[*RefusedError](created); created != nil && !refused {
 		return "", created
 	}
-	if err := c.askModes(ctx, r, files); err != nil {
+	if err := c.fetchUploadModes(ctx, r, files); err != nil {
 		return "", cmp.Or(created, err)
 	}
 	if err := c.store(ctx, r, files); err != nil {
@@ -65,8 +65,8 @@ func (c *Client) Push(ctx context.Context, r Repo, dir, message string, private 
 	return c.commit(ctx, r, files, message)
 }
 
-// filesOf reads the regular files below a directory but for hidden ones.
-func filesOf(dir string) (files []*pushed, err error) {
+// filesOf collects the regular, non-hidden files under dir.
+func filesOf(dir string) (files []*uploadFile, err error) {
 	err = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -91,7 +91,7 @@ func filesOf(dir string) (files []*pushed, err error) {
 			return err
 		}
 		name, err := filepath.Rel(dir, path)
-		files = append(files, &pushed{
+		files = append(files, &uploadFile{
 			path: filepath.ToSlash(name), data: data, sum: fmt.Sprintf("%x", sha256.Sum256(data)),
 		})
 		return err
@@ -102,46 +102,46 @@ func filesOf(dir string) (files []*pushed, err error) {
 	return files, err
 }
 
-// create makes the repository, unless it is there.
+// create creates the repository if it does not exist.
 func (c *Client) create(ctx context.Context, r Repo, private bool) error {
 	owner, name, ok := strings.Cut(r.Name, "/")
 	if !ok {
 		return fmt.Errorf("%s names no owner, want OWNER/NAME", r)
 	}
-	question := map[string]string{"name": name, "organization": owner, "type": strings.TrimSuffix(string(r.Kind), "s")}
-	if private { // else it is as the owner's repositories are by default
-		question["visibility"] = "private"
+	request := map[string]string{"name": name, "organization": owner, "type": strings.TrimSuffix(string(r.Kind), "s")}
+	if private { // Otherwise the owner's default visibility applies.
+		request["visibility"] = "private"
 	}
-	err := c.post(ctx, r, c.Endpoint+"/api/repos/create", nil, question, nil)
+	err := c.post(ctx, r, c.Endpoint+"/api/repos/create", nil, request, nil)
 	if refused, ok := errors.AsType[*RefusedError](err); ok && refused.Status == http.StatusConflict {
 		return nil
 	}
 	return err
 }
 
-// askModes asks the hub which files it wants in its store.
-func (c *Client) askModes(ctx context.Context, r Repo, files []*pushed) error {
+// fetchUploadModes determines which files must be uploaded through LFS.
+func (c *Client) fetchUploadModes(ctx context.Context, r Repo, files []*uploadFile) error {
 	type file struct {
 		Path   string `json:"path"`
 		Sample []byte `json:"sample"`
 		Size   int    `json:"size"`
 	}
-	var question struct {
+	var request struct {
 		Files []file `json:"files"`
 	}
 	for _, f := range files {
-		question.Files = append(question.Files, file{f.path, f.data[:min(len(f.data), sampleSize)], len(f.data)})
+		request.Files = append(request.Files, file{f.path, f.data[:min(len(f.data), sampleSize)], len(f.data)})
 	}
-	var answer struct {
+	var response struct {
 		Files []struct {
 			Path string `json:"path"`
 			Mode string `json:"uploadMode"`
 		} `json:"files"`
 	}
-	if err := c.post(ctx, r, c.api(r, "preupload"), nil, question, &answer); err != nil {
+	if err := c.post(ctx, r, c.api(r, "preupload"), nil, request, &response); err != nil {
 		return err
 	}
-	for _, a := range answer.Files {
+	for _, a := range response.Files {
 		for _, f := range files {
 			f.lfs = f.lfs || f.path == a.Path && a.Mode == "lfs"
 		}
@@ -149,31 +149,29 @@ func (c *Client) askModes(ctx context.Context, r Repo, files []*pushed) error {
 	return nil
 }
 
-// api is the address of a call about a revision.
+// api returns the URL of a per-revision endpoint.
 func (c *Client) api(r Repo, call string) string {
 	return c.Endpoint + "/api/" + string(r.Kind) + "/" + r.Name + "/" + call + "/" + url.PathEscape(r.revision())
 }
 
-// lfsHeader is that of the store's protocol (Git LFS, docs/api/batch.md).
+// lfsHeader holds the headers required by the Git LFS batch API.
 var lfsHeader = http.Header{
 	"Accept": {"application/vnd.git-lfs+json"}, "Content-Type": {"application/vnd.git-lfs+json"},
 }
 
-// lfsObject is a file as the store knows it.
 type lfsObject struct {
 	OID  string `json:"oid"`
 	Size int    `json:"size"`
 }
 
-// lfsAction is where to send something.
 type lfsAction struct {
 	Href   string            `json:"href"`
 	Header map[string]string `json:"header"`
 }
 
-// store brings the files to the hub's store that it wants there and does not have.
-func (c *Client) store(ctx context.Context, r Repo, files []*pushed) error {
-	byOID := map[string]*pushed{}
+// store uploads the LFS objects that the hub does not have yet.
+func (c *Client) store(ctx context.Context, r Repo, files []*uploadFile) error {
+	byOID := map[string]*uploadFile{}
 	var objects []lfsObject
 	for _, f := range files {
 		if f.lfs {
@@ -188,7 +186,7 @@ func (c *Client) store(ctx context.Context, r Repo, files []*pushed) error {
 	if r.Kind != Models {
 		at += string(r.Kind) + "/"
 	}
-	var answer struct {
+	var response struct {
 		Objects []struct {
 			lfsObject
 			Actions *struct {
@@ -203,20 +201,20 @@ func (c *Client) store(ctx context.Context, r Repo, files []*pushed) error {
 	err := c.post(ctx, r, at+r.Name+".git/info/lfs/objects/batch", lfsHeader, map[string]any{
 		"operation": "upload", "transfers": []string{"basic"}, "objects": objects, "hash_algo": "sha256",
 		"ref": map[string]string{"name": r.revision()},
-	}, &answer)
+	}, &response)
 	if err != nil {
 		return err
 	}
-	for _, o := range answer.Objects {
+	for _, o := range response.Objects {
 		f := byOID[o.OID]
 		switch {
 		case o.Error != nil:
-			return fmt.Errorf("the store of hub %s does not take %s: %.200s", c.Endpoint, o.OID, o.Error.Message)
+			return fmt.Errorf("LFS storage of hub %s rejected %s: %.200s", c.Endpoint, o.OID, o.Error.Message)
 		case f == nil:
-			return fmt.Errorf("the store of hub %s asks for %.100q, want one of the files that it was told",
+			return fmt.Errorf("LFS storage of hub %s requested unknown object %.100q",
 				c.Endpoint, o.OID)
 		case o.Actions == nil || o.Actions.Upload == nil:
-			continue // it has the file
+			continue // The object already exists.
 		}
 		if err := c.upload(ctx, r, f, o.Actions.Upload); err != nil {
 			return err
@@ -230,12 +228,12 @@ func (c *Client) store(ctx context.Context, r Repo, files []*pushed) error {
 	return nil
 }
 
-// upload sends a file to the store, which is another host: the token is not for it.
-func (c *Client) upload(ctx context.Context, r Repo, f *pushed, to *lfsAction) error {
+// upload sends a file to LFS storage. That is a different host, so the hub token is not sent.
+func (c *Client) upload(ctx context.Context, r Repo, f *uploadFile, to *lfsAction) error {
 	return c.retry(ctx, func(ctx context.Context) error {
 		read := io.Reader(bytes.NewReader(f.data))
 		if c.Progress != nil {
-			read = &counted{r: read, see: func(n int64) { c.Progress(f.path, n, int64(len(f.data))) }}
+			read = &progressReader{r: read, see: func(n int64) { c.Progress(f.path, n, int64(len(f.data))) }}
 		}
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, to.Href, read)
 		if err != nil {
@@ -251,28 +249,28 @@ func (c *Client) upload(ctx context.Context, r Repo, f *pushed, to *lfsAction) e
 		}
 		defer resp.Body.Close()
 		if resp.StatusCode >= 400 {
-			return c.refusal(resp, r)
+			return c.statusError(resp, r)
 		}
 		return nil
 	})
 }
 
-// counted tells how much has been read.
-type counted struct {
+// progressReader reports the number of bytes read.
+type progressReader struct {
 	r   io.Reader
 	n   int64
 	see func(int64)
 }
 
-func (c *counted) Read(p []byte) (int, error) {
+func (c *progressReader) Read(p []byte) (int, error) {
 	n, err := c.r.Read(p)
 	c.n += int64(n)
 	c.see(c.n)
 	return n, err
 }
 
-// commit makes the commit: lines of JSON, one a file.
-func (c *Client) commit(ctx context.Context, r Repo, files []*pushed, message string) (string, error) {
+// commit creates the commit from an NDJSON body with one line per file.
+func (c *Client) commit(ctx context.Context, r Repo, files []*uploadFile, message string) (string, error) {
 	type line struct {
 		Key   string `json:"key"`
 		Value any    `json:"value"`
@@ -293,20 +291,20 @@ func (c *Client) commit(ctx context.Context, r Repo, files []*pushed, message st
 			return "", err
 		}
 	}
-	var answer struct {
+	var response struct {
 		URL string `json:"commitUrl"`
 	}
 	header := http.Header{"Content-Type": {"application/x-ndjson"}}
-	err := c.post(ctx, r, c.api(r, "commit"), header, body.Bytes(), &answer)
-	return answer.URL, err
+	err := c.post(ctx, r, c.api(r, "commit"), header, body.Bytes(), &response)
+	return response.URL, err
 }
 
-// post sends JSON, or bytes as they are, and reads the answer into one that is not nil.
-func (c *Client) post(ctx context.Context, r Repo, at string, header http.Header, question, answer any) error {
-	body, ready := question.([]byte)
+// post sends JSON or raw bytes, and decodes the reply into response unless it is nil.
+func (c *Client) post(ctx context.Context, r Repo, at string, header http.Header, request, response any) error {
+	body, ready := request.([]byte)
 	if !ready {
 		var err error
-		if body, err = json.Marshal(question); err != nil {
+		if body, err = json.Marshal(request); err != nil {
 			return err
 		}
 	}
@@ -319,9 +317,9 @@ func (c *Client) post(ctx context.Context, r Repo, at string, header http.Header
 			return err
 		}
 		defer resp.Body.Close()
-		if answer == nil {
+		if response == nil {
 			return nil
 		}
-		return json.NewDecoder(io.LimitReader(resp.Body, maxList)).Decode(answer)
+		return json.NewDecoder(io.LimitReader(resp.Body, maxList)).Decode(response)
 	})
 }

@@ -50,7 +50,7 @@ func TestPush(t *testing.T) {
 	}
 	c.Token = "mine"
 	var told int64
-	c.Progress = func(_ string, there, _ int64) { told = max(told, there) }
+	c.Progress = func(_ string, written, _ int64) { told = max(told, written) }
 	at, err := c.Push(t.Context(), repo, dir, "first", true)
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func TestPush(t *testing.T) {
 	}
 
 	// A token that may make no repository can write to one that is there.
-	h.MakesNone = true
+	h.DenyCreate = true
 	if _, err := c.Push(t.Context(), repo, dir, "third", false); err != nil {
 		t.Error(err)
 	}

@@ -9,29 +9,27 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// Isolated measures the highest speed at which an engine multiplies: it runs products with frozen
-// weights again, each by itself, with its operands in cache. Alternate it with passes of the
-// computation that it is compared with, so that other load on the machine slows both.
+// Isolated measures an engine's peak matmul throughput by rerunning each recorded matmul alone,
+// with warm caches. Interleave it with the workload so that background load affects both equally.
 type Isolated struct {
-	e        engine.Engine
-	device   engine.Accelerator // e, if it is one
-	ws       engine.Workspace
-	products []*product
-	times    [][]time.Duration // per product
+	e       engine.Engine
+	device  engine.Accelerator // nil on a CPU
+	ws      engine.Workspace
+	matmuls []*matmul
+	times   [][]time.Duration // samples per matmul
 }
 
-// Isolate collects the products that have run since the last Reset. Limits weighs each by the
-// number of times that it has run by then.
+// Isolate collects the matmuls recorded since the last Reset. Limits weights them by call count.
 func (m *Engine) Isolate() *Isolated {
 	l := &Isolated{e: m.Engine, device: m.device, ws: m.Engine.NewWorkspace()}
-	l.products = slices.SortedFunc(maps.Values(m.shapes), func(a, b *product) int {
+	l.matmuls = slices.SortedFunc(maps.Values(m.shapes), func(a, b *matmul) int {
 		return cmp.Or(
 			cmp.Compare(a.in, b.in), cmp.Compare(a.out, b.out), cmp.Compare(a.rows, b.rows),
 			cmp.Compare(a.x, b.x), cmp.Compare(a.y, b.y),
 			compareBools(a.backward, b.backward), compareBools(a.accumulate, b.accumulate),
 		)
 	})
-	l.times = make([][]time.Duration, len(l.products))
+	l.times = make([][]time.Duration, len(l.matmuls))
 	return l
 }
 
@@ -46,20 +44,19 @@ func compareBools(a, b bool) int {
 	return 1
 }
 
-// Run runs each product once to warm up and then at least twice, until its share of the budget is
-// spent. Calls add up.
+// Run warms up each matmul, then times it at least twice and until its share of the budget is
+// spent. Samples accumulate across calls.
 func (l *Isolated) Run(budget time.Duration) {
-	for i, p := range l.products {
-		l.run(p, &l.times[i], budget/time.Duration(len(l.products)))
+	for i, p := range l.matmuls {
+		l.run(p, &l.times[i], budget/time.Duration(len(l.matmuls)))
 	}
 }
 
-func (l *Isolated) run(p *product, times *[]time.Duration, budget time.Duration) {
+func (l *Isolated) run(p *matmul, times *[]time.Duration, budget time.Duration) {
 	mark := l.ws.Mark()
 	defer l.ws.Release(mark)
 	x, y := l.ws.Tensor(p.x, p.rows, p.in), l.ws.Tensor(p.y, p.rows, p.out)
-	// The results of a product are the operands of the other direction's; both are filled so that
-	// no number is abnormal.
+	// Fill both operands, because either may be an input and subnormal values are slow.
 	fill(l.e, x)
 	fill(l.e, y)
 	repeat := 1
@@ -77,7 +74,7 @@ func (l *Isolated) run(p *product, times *[]time.Duration, budget time.Duration)
 			}
 		}
 		if l.device != nil && l.device.Synchronize() != nil {
-			return // the computation that this is compared with has its own errors
+			return // The main workload reports device errors.
 		}
 		if n > 0 {
 			*times = append(*times, time.Since(start)/time.Duration(repeat))
@@ -85,16 +82,14 @@ func (l *Isolated) run(p *product, times *[]time.Duration, budget time.Duration)
 	}
 }
 
-// queued is how many times an accelerator runs a product between two waits, so that waiting costs
-// little.
+// queued is the number of launches per device synchronization, which amortizes its cost.
 const queued = 16
 
-// Limits are the FLOPs per second of all products together, by the median and by the fastest of
-// each one's times; 0 if none has run. Compare the median with the median of passes, and the
-// fastest with the fastest pass.
+// Limits returns the overall FLOP/s based on each matmul's median and fastest time, or 0 if nothing
+// ran.
 func (l *Isolated) Limits() (median, fastest float64) {
 	var flops, medians, best float64
-	for i, p := range l.products {
+	for i, p := range l.matmuls {
 		times := slices.Sorted(slices.Values(l.times[i]))
 		if len(times) == 0 {
 			return 0, 0
@@ -110,7 +105,7 @@ func (l *Isolated) Limits() (median, fastest float64) {
 	return flops / medians, flops / best
 }
 
-// fill sets t to numbers around 0, a third of them exactly 0, like activations behind a ReLU.
+// fill sets t to small values, a third of them zero, to resemble ReLU activations.
 func fill(e engine.Engine, t engine.Tensor) {
 	data := make([]float32, t.Rows()*t.Cols())
 	for i := range data {

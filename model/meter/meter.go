@@ -1,6 +1,5 @@
-// Package meter is part of the lab, not of the trainer: it measures an engine from outside. Its
-// engine passes every op on to another one and notes how long it took and how much it multiplied.
-// An accelerator's ops are not done when they return: only with Wait are their times their own.
+// Package meter profiles an engine by wrapping it and recording the time and FLOPs of each op. GPU
+// ops are asynchronous, so their times are accurate only with [Engine.Wait].
 package meter
 
 import (
@@ -9,11 +8,11 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// Kind groups ops that are fast or slow for the same reason.
+// Kind is a category of ops with similar performance characteristics.
 type Kind string
 
 const (
-	Linear    Kind = "linear"    // products with frozen weights
+	Linear    Kind = "linear"    // matmuls with weights
 	Attention Kind = "attention" // scores, softmax and weighted sums, forward and backward
 	Other     Kind = "other"     // norms, activations, losses, copies
 )
@@ -24,27 +23,25 @@ type Entry struct {
 	Kind  Kind
 	Calls int
 	Time  time.Duration
-	// FLOPs are multiplications and additions of matrix products. Zeros that an engine skips count
-	// as if computed.
+	// FLOPs counts matmul operations, including those skipped because of sparsity.
 	FLOPs float64
 }
 
-// Engine is an engine.Engine that measures. It computes the other engine's bits, so its Numerics is
-// the other engine's too.
+// Engine is a profiling wrapper around an engine. It does not change results.
 type Engine struct {
 	engine.Engine
-	device  engine.Accelerator // the engine, if it is one
+	device  engine.Accelerator // nil on a CPU
 	wait    bool
-	failed  error // what Synchronize returned, for the next op that returns errors
+	failed  error // deferred error from Synchronize
 	part    string
 	entries map[key]*Entry
 	order   []key
-	shapes  map[shape]*product
+	shapes  map[shape]*matmul
 	live    int
 	peak    int
 
-	// Properties that engine.Engine's handles do not tell. Engines recycle handles; an entry is
-	// overwritten when its handle is handed out again.
+	// Handles are opaque, so their properties are tracked here. An entry is overwritten when the
+	// engine reuses its handle.
 	work      map[engine.Segments]float64 // Σ queries × keys
 	precision map[engine.Tensor]engine.Precision
 }
@@ -59,7 +56,7 @@ type key struct {
 	kind Kind
 }
 
-// New measures e.
+// New returns an engine that profiles e.
 func New(e engine.Engine) *Engine {
 	device, _ := e.(engine.Accelerator)
 	m := &Engine{
@@ -72,16 +69,16 @@ func New(e engine.Engine) *Engine {
 	return m
 }
 
-// Reset forgets all measurements.
+// Reset clears all measurements.
 func (m *Engine) Reset() {
-	m.entries, m.order, m.shapes = make(map[key]*Entry), nil, make(map[shape]*product)
+	m.entries, m.order, m.shapes = make(map[key]*Entry), nil, make(map[shape]*matmul)
 	m.peak = m.live
 }
 
 // Part implements engine.Observer.
 func (m *Engine) Part(name string) { m.part = name }
 
-// Entries are the measurements since the last Reset, in the order in which the kinds first ran.
+// Entries returns the measurements since the last Reset, in order of first occurrence.
 func (m *Engine) Entries() []Entry {
 	out := make([]Entry, len(m.order))
 	for i, k := range m.order {
@@ -90,7 +87,7 @@ func (m *Engine) Entries() []Entry {
 	return out
 }
 
-// FLOPs of all products since the last Reset.
+// FLOPs returns the total matmul FLOPs since the last Reset.
 func (m *Engine) FLOPs() float64 {
 	var sum float64
 	for _, k := range m.order {
@@ -99,17 +96,17 @@ func (m *Engine) FLOPs() float64 {
 	return sum
 }
 
-// PeakElems is the most numbers that tensors held at once since the last Reset.
+// PeakElems returns the peak number of live tensor elements since the last Reset.
 func (m *Engine) PeakElems() int { return m.peak }
 
-// Wait makes the engine wait for each op before it notes its time, which slows an accelerator. It
-// reports whether the engine is an accelerator: others are always waited for.
+// Wait enables or disables synchronization after every op, which slows an accelerator. It reports
+// whether the engine is an accelerator; other engines are always synchronous.
 func (m *Engine) Wait(on bool) bool {
 	m.wait = on && m.device != nil
 	return m.device != nil
 }
 
-// failure returns an op's error, or that of one before it.
+// failure combines err with any deferred error.
 func (m *Engine) failure(err error) error {
 	if err == nil {
 		err = m.failed
@@ -118,7 +115,7 @@ func (m *Engine) failure(err error) error {
 	return err
 }
 
-func (m *Engine) note(kind Kind, flops float64, began time.Time) {
+func (m *Engine) record(kind Kind, flops float64, began time.Time) {
 	if m.wait {
 		if err := m.device.Synchronize(); m.failed == nil {
 			m.failed = err
@@ -136,15 +133,15 @@ func (m *Engine) note(kind Kind, flops float64, began time.Time) {
 	e.FLOPs += flops
 }
 
-// shape is a product with a frozen weight on a number of rows.
+// shape identifies a matmul by its dimensions and mode.
 type shape struct {
 	rows, in, out        int
 	backward, accumulate bool
 	x, y                 engine.Precision
 }
 
-// product is how often a shape ran, and one of the weights that it ran with.
-type product struct {
+// matmul holds the call count of a shape and a representative weight.
+type matmul struct {
 	shape
 	count  int
 	weight engine.Linear

@@ -6,7 +6,8 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// The ops of engine.Trainer, each timed. They panic if the other engine is no Trainer.
+// This file wraps the ops of engine.Trainer. They panic if the wrapped engine does not implement
+// it.
 
 var _ engine.Trainer = (*Engine)(nil)
 
@@ -15,13 +16,13 @@ func (m *Engine) trainer() engine.Trainer { return m.Engine.(engine.Trainer) }
 func (m *Engine) LinearWeightGradient(dw, dy, x engine.Tensor) {
 	began := time.Now()
 	m.trainer().LinearWeightGradient(dw, dy, x)
-	m.note(Linear, 2*float64(dy.Rows())*float64(dw.Rows())*float64(dw.Cols()), began)
+	m.record(Linear, 2*float64(dy.Rows())*float64(dw.Rows())*float64(dw.Cols()), began)
 }
 
 func (m *Engine) NormGainGradient(dg, dy, x, r engine.Tensor) {
 	began := time.Now()
 	m.trainer().NormGainGradient(dg, dy, x, r)
-	m.note(Other, 0, began)
+	m.record(Other, 0, began)
 }
 
 func (m *Engine) AttentionBiasGradient(
@@ -32,7 +33,7 @@ func (m *Engine) AttentionBiasGradient(
 ) {
 	began := time.Now()
 	m.trainer().AttentionBiasGradient(dbias, dout, out, lse, q, k, v, seg, bias, heads)
-	m.note(Attention, 2*2*m.work[seg]*float64(q.Cols()), began) // scores and their gradients
+	m.record(Attention, 2*2*m.work[seg]*float64(q.Cols()), began) // scores and their gradients
 }
 
 func (m *Engine) SetLinear(w engine.Linear, weights ...[]float32) error {
@@ -50,6 +51,6 @@ func (m *Engine) SetBias(b engine.Bias, values []float32) error {
 func (m *Engine) DownloadFloat32(dst []float32, src engine.Tensor) error {
 	began := time.Now()
 	err := m.trainer().DownloadFloat32(dst, src)
-	m.note(Other, 0, began)
+	m.record(Other, 0, began)
 	return m.failure(err)
 }

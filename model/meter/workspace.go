@@ -2,8 +2,7 @@ package meter
 
 import "github.com/dptune/dpt/model/engine"
 
-// workspace counts the numbers that it hands out. Its tensors are the other engine's; it notes the
-// number of products that segments cause.
+// workspace tracks allocated elements and the attention work of each Segments.
 type workspace struct {
 	engine.Workspace
 	m     *Engine
@@ -29,7 +28,7 @@ func (w *workspace) Tensor(p engine.Precision, rows, cols int) engine.Tensor {
 	return t
 }
 
-// Mask counts as the numbers that would take as much memory.
+// Mask counts a mask as the number of elements that use the same memory.
 func (w *workspace) Mask(rows, cols int) engine.Mask {
 	w.set(w.used + rows*((cols+31)/32))
 	return w.Workspace.Mask(rows, cols)

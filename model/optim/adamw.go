@@ -43,11 +43,9 @@ func (a AdamW) Validate() error {
 	return nil
 }
 
-// Update takes one step on s with the gradient grad, which is as long as
-// s.Params, at the learning rate LR·factor. It fails, without touching s, on
-// settings out of range, on lengths that differ, and on a gradient that is not
-// finite or is so large that its square is not. If the parameters themselves
-// leave float32's range it fails too, and s must not be used any more.
+// Update applies one step to s with the learning rate LR·factor. Invalid settings, a length
+// mismatch, or a non-finite or overflowing gradient cause an error and leave s unchanged. If a
+// parameter overflows, Update fails and s must be discarded.
 func (a AdamW) Update(s *State, grad []float32, factor float64) error {
 	if err := a.Validate(); err != nil {
 		return err
@@ -56,7 +54,7 @@ func (a AdamW) Update(s *State, grad []float32, factor float64) error {
 		return fmt.Errorf("AdamW: %w", err)
 	}
 	if len(grad) != len(s.Params) {
-		return fmt.Errorf("AdamW: gradient of %d numbers, want %d, one for each parameter", len(grad), len(s.Params))
+		return fmt.Errorf("AdamW: gradient has %d elements, want %d", len(grad), len(s.Params))
 	}
 	if !(factor >= 0 && factor < math.Inf(1)) {
 		return fmt.Errorf("AdamW: learning rate factor is %v, want a number in [0, +Inf)", factor)
@@ -72,7 +70,7 @@ func (a AdamW) Update(s *State, grad []float32, factor float64) error {
 	lr := float64(a.LR * factor)
 	correction1 := 1 - power(a.Beta1, s.Step)
 	correction2 := 1 - power(a.Beta2, s.Step)
-	// torch computes these in float64 and rounds them when they meet a tensor.
+	// PyTorch computes these scalars in float64 and rounds them when applying them to a tensor.
 	decay := float32(1 - float64(lr*a.WeightDecay))
 	weight1 := float32(1 - a.Beta1)
 	beta2, weight2 := float32(a.Beta2), float32(1-a.Beta2)
@@ -86,7 +84,7 @@ func (a AdamW) Update(s *State, grad []float32, factor float64) error {
 		v[i] = float32(beta2*v[i]) + float32(float32(weight2*g)*g)
 		denom := float32(float32(math.Sqrt(float64(v[i])))/root2) + eps
 		p := float32(decay*params[i]) + float32(float32(stepSize*m[i])/denom)
-		if p-p != 0 { // infinite or not a number
+		if p-p != 0 { // Inf or NaN
 			return fmt.Errorf(
 				"AdamW: parameter %d became %v at step %d (learning rate %g, epsilon %g): training diverged",
 				i, p, s.Step, lr, a.Eps)
@@ -96,8 +94,8 @@ func (a AdamW) Update(s *State, grad []float32, factor float64) error {
 	return nil
 }
 
-// power returns x^n by repeated squaring: products alone, which round alike
-// everywhere, unlike math.Pow.
+// power computes x^n by repeated squaring, which, unlike math.Pow, is reproducible across
+// platforms.
 func power(x float64, n int64) float64 {
 	p := 1.0
 	for ; n > 0; n >>= 1 {

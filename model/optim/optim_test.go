@@ -165,7 +165,7 @@ func TestUpdateRefuses(t *testing.T) {
 		factor float64
 		want   string
 	}{
-		{"short gradient", good, NewState([]float32{1, 2}), []float32{1}, 1, "gradient of 1 numbers, want 2"},
+		{"short gradient", good, NewState([]float32{1, 2}), []float32{1}, 1, "gradient has 1 elements, want 2"},
 		{"infinite", good, NewState([]float32{1, 2}), []float32{0, inf}, 1, "gradient of parameter 1 is +Inf"},
 		{"NaN", good, NewState([]float32{1}), []float32{inf - inf}, 1, "gradient of parameter 0 is NaN"},
 		{"square overflows", good, NewState([]float32{1}), []float32{2e18}, 1, "magnitude at most 1e+18"},

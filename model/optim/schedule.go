@@ -17,8 +17,8 @@ func (l Linear) Factor(step int64) float64 {
 	return max(0, float64(l.Total-step)/float64(max(1, l.Total-l.Warmup)))
 }
 
-// WarmupSteps reads a warm-up setting as the DPT authors' code does: above 1 it
-// is a number of steps, else a share of total. Fractions of a step are dropped.
+// WarmupSteps interprets w as the DPT authors' code does: as a step count if it exceeds 1, and as a
+// fraction of total otherwise. It rounds down.
 func WarmupSteps(w float64, total int64) int64 {
 	if w > 1 {
 		return int64(w)

@@ -16,7 +16,7 @@ type State struct {
 	M, V   []float32
 }
 
-// NewState returns the state before the first step. It keeps params.
+// NewState returns the initial state. It takes ownership of params.
 func NewState(params []float32) *State {
 	return &State{Params: params, M: make([]float32, len(params)), V: make([]float32, len(params))}
 }
@@ -27,7 +27,7 @@ func (s *State) Clone() *State {
 	return &State{Step: s.Step, Params: c(s.Params), M: c(s.M), V: c(s.V)}
 }
 
-// check verifies that the parts belong together.
+// check verifies that the state is consistent.
 func (s *State) check() error {
 	if s.Step < 0 {
 		return fmt.Errorf("state at step %d, want 0 or more", s.Step)
@@ -61,9 +61,8 @@ func (s *State) MarshalBinary() ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// UnmarshalBinary decodes what MarshalBinary encoded. It fails on any other
-// length, on numbers that are not finite and on negative second moments, which
-// no training produces, and then leaves s as it was.
+// UnmarshalBinary decodes a state. It rejects a wrong length, non-finite values and negative second
+// moments, and leaves s unchanged on error.
 func (s *State) UnmarshalBinary(data []byte) error {
 	d, err := decodeState(data)
 	if err != nil {
@@ -88,7 +87,7 @@ func decodeState(data []byte) (*State, error) {
 	s := NewState(make([]float32, n))
 	s.Step = step
 	for k, part := range s.parts() {
-		if err := decodeNumbers(part, body[k*4*int(n):], k, 0); err != nil {
+		if err := decodeFloats(part, body[k*4*int(n):], k, 0); err != nil {
 			return nil, err
 		}
 	}
@@ -106,11 +105,11 @@ func decodeHeader(data []byte) (step int64, n uint64, err error) {
 	return int64(binary.LittleEndian.Uint64(rest[4:])), binary.LittleEndian.Uint64(rest[12:]), nil
 }
 
-// parts are the numbers in the order of the encoding.
+// parts returns the vectors in encoding order.
 func (s *State) parts() [3][]float32 { return [...][]float32{s.Params, s.M, s.V} }
 
-// decodeNumbers reads the numbers of part k, from the one at first on.
-func decodeNumbers(into []float32, data []byte, k, first int) error {
+// decodeFloats decodes and validates elements of part k, starting at index first.
+func decodeFloats(into []float32, data []byte, k, first int) error {
 	name := [...]string{"parameter", "first moment", "second moment"}[k]
 	for i := range into {
 		v := math.Float32frombits(binary.LittleEndian.Uint32(data[4*i:]))
@@ -125,9 +124,7 @@ func decodeNumbers(into []float32, data []byte, k, first int) error {
 	return nil
 }
 
-// Digest returns the SHA-256 of s's encoding. Workers whose digests agree hold
-// the same state to the last bit. It panics if the parts of s differ in length,
-// which is a mistake of the caller.
+// Digest returns the SHA-256 of the encoding of s. It panics if the vectors differ in length.
 func (s *State) Digest() [32]byte {
 	h := sha256.New()
 	if err := s.Write(h); err != nil {

@@ -13,11 +13,11 @@ import (
 // largest is a buffer that notes the largest piece written to it.
 type largest struct {
 	bytes.Buffer
-	piece int
+	chunk int
 }
 
 func (l *largest) Write(p []byte) (int, error) {
-	l.piece = max(l.piece, len(p))
+	l.chunk = max(l.chunk, len(p))
 	return l.Buffer.Write(p)
 }
 
@@ -34,17 +34,17 @@ func numbered(n int) *State {
 // TestStateInPieces: a state written and read piece by piece is the same as at once, wherever the
 // pieces end.
 func TestStateInPieces(t *testing.T) {
-	const piece = pieceSize / 4
-	for _, n := range []int{0, 1, 2, piece/3 - 3, piece / 3, piece - 7, piece - 1, piece, piece + 1, 3*piece + 5} {
+	const chunk = chunkSize / 4
+	for _, n := range []int{0, 1, 2, chunk/3 - 3, chunk / 3, chunk - 7, chunk - 1, chunk, chunk + 1, 3*chunk + 5} {
 		s := numbered(n)
 		whole, err := s.MarshalBinary()
 		if err != nil {
 			t.Fatal(err)
 		}
 		var out largest
-		if err := s.Write(&out); err != nil || !bytes.Equal(out.Bytes(), whole) || out.piece > pieceSize {
+		if err := s.Write(&out); err != nil || !bytes.Equal(out.Bytes(), whole) || out.chunk > chunkSize {
 			t.Fatalf("%d parameters: %d bytes in pieces of up to %d (%v), want the %d of the whole in at most %d",
-				n, out.Len(), out.piece, err, len(whole), pieceSize)
+				n, out.Len(), out.chunk, err, len(whole), chunkSize)
 		}
 		back := numbered(n)
 		back.Step = 1
@@ -76,12 +76,12 @@ func TestStateInPiecesRefuses(t *testing.T) {
 		return d
 	}
 	for want, bad := range map[string][]byte{
-		"ends within 28 bytes after 0":              nil,
+		"truncated: want 28 bytes, got 0":              nil,
 		`starts with "XPTSTATE"`:                    change(0, 'X'),
 		"version 2, want 1":                         change(8, 2),
 		"state at step -1":                          change(12, 255, 255, 255, 255, 255, 255, 255, 255),
 		"4 parameters, want 3":                      change(20, 4),
-		"ends within 12 bytes after 11":             data[:len(data)-1],
+		"truncated: want 12 bytes, got 11":             data[:len(data)-1],
 		"parameter 1 is +Inf, want a finite number": change(32, 0, 0, 0x80, 0x7f),
 		"first moment 2 is":                         change(48, 0, 0, 0xc0, 0x7f),
 		"second moment 0 is -3, want 0 or more":     change(52, 0, 0, 0x40, 0xc0),
@@ -93,11 +93,11 @@ func TestStateInPiecesRefuses(t *testing.T) {
 			t.Errorf("parameters alone: error %v, want one with %q", err, want)
 		}
 	}
-	full := errors.New("no space left")
-	if err := s.Write(failing{full}); !errors.Is(err, full) {
+	readFull := errors.New("no space left")
+	if err := s.Write(failing{readFull}); !errors.Is(err, readFull) {
 		t.Errorf("error %v, want the writer's", err)
 	}
-	if err := s.Read(iotest.ErrReader(full)); !errors.Is(err, full) {
+	if err := s.Read(iotest.ErrReader(readFull)); !errors.Is(err, readFull) {
 		t.Errorf("error %v, want the reader's", err)
 	}
 }

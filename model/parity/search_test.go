@@ -66,7 +66,7 @@ func TestBeams(t *testing.T) {
 				}
 			}
 			soft := tensors(t, name+"/prompt.safetensors")("prompt", length, b.Dim())
-			replies, err := b.Answer([][]float32{soft}, queries)
+			replies, err := b.Infer([][]float32{soft}, queries)
 			if err != nil {
 				t.Fatal(err)
 			}

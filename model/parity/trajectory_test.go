@@ -2,18 +2,15 @@ package parity_test
 
 import (
 	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
 )
-
-// fewglue is the directory of real SuperGLUE examples, beside the repository, which may be missing.
-var fewglue = filepath.Join("..", "..", "..", "shared", "data", "fewglue")
 
 // trajectory is testdata/trajectory/NAME.json.
 type trajectory struct {
@@ -71,10 +68,7 @@ func TestTrajectoryRTE(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(fewglue); err != nil {
-		t.Skipf("no real examples: %v", err)
-	}
-	split, err := dataset.Load(os.DirFS(fewglue), task, want.Split, want.Template)
+	split, err := dataset.Load(os.DirFS(testutil.DataPath(t, "fewglue")), task, want.Split, want.Template)
 	if err != nil {
 		t.Fatal(err)
 	}

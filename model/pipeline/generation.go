@@ -8,8 +8,7 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// GenerationConfig is how outputs are chosen, by the names of Transformers' generate. What is nil has its
-// default there.
+// GenerationConfig holds decoding settings named as in Transformers. Nil fields take its defaults.
 type GenerationConfig struct {
 	NumBeams      *int           `json:"num_beams"`
 	LengthPenalty *float64       `json:"length_penalty"`
@@ -18,10 +17,10 @@ type GenerationConfig struct {
 	Temperature   *float64       `json:"temperature"`
 	TopK          *int           `json:"top_k"`
 	TopP          *float64       `json:"top_p"`
-	Seed          *uint64        `json:"seed"` // of the draws, which are not PyTorch's; 0 draws anew each time
+	Seed          *uint64        `json:"seed"` // 0 picks a random seed; samples differ from PyTorch's
 }
 
-// EarlyStopping is "false", "true" or "never"; in JSON the first two may be without quotes.
+// EarlyStopping is "false", "true" or "never". In JSON it may also be a boolean.
 type EarlyStopping string
 
 // UnmarshalJSON reads a string, true or false.
@@ -34,7 +33,8 @@ func (e *EarlyStopping) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, (*string)(e))
 }
 
-// Search returns the search; nil is greedy. A setting that would change nothing is an error.
+// Search validates the settings and returns them with defaults applied, or nil for greedy decoding.
+// A setting that would have no effect is an error.
 func (s GenerationConfig) Search() (*model.Search, error) {
 	search := model.DefaultSearch()
 	set(&search.Beams, s.NumBeams)
@@ -49,10 +49,10 @@ func (s GenerationConfig) Search() (*model.Search, error) {
 		return nil, err
 	}
 	if !search.Sample && (s.Temperature != nil || s.TopK != nil || s.TopP != nil || s.Seed != nil) {
-		return nil, errors.New("temperature, top_k, top_p and seed are for do_sample, want it too")
+		return nil, errors.New("temperature, top_k, top_p and seed require do_sample")
 	}
 	if search.Beams == 1 && (s.LengthPenalty != nil || s.EarlyStopping != nil) {
-		return nil, errors.New("length_penalty and early_stopping are for beams, want num_beams of 2 or more too")
+		return nil, errors.New("length_penalty and early_stopping require num_beams of 2 or more")
 	}
 	if !search.Sample && search.Beams == 1 {
 		return nil, nil

@@ -13,24 +13,25 @@ import (
 	"github.com/dptune/dpt/model/serving"
 )
 
-// Preprocessor makes questions of texts. Its methods may be called from any goroutine.
+// Preprocessor converts text and rows to model inputs. It is safe for concurrent use.
 type Preprocessor struct {
 	Tokenizer tokenizer.Tokenizer
-	MaxSource int           // tokens of a source, </s> included; 0 does not cut
-	MaxTarget int           // tokens of an output
-	Search    *model.Search // how an output is chosen; nil: greedily
+	MaxSource int           // maximum source tokens, including </s>; 0 disables truncation
+	MaxTarget int           // maximum generated tokens
+	Search    *model.Search // nil selects greedy decoding
 }
 
-// Input is a source, and what is wanted of it.
+// Input is a tokenized classification or generation request.
 type Input struct {
-	Source  string   // what the encoder reads
-	Labels  []string // of which the answer is one; nil: the model's output
+	Source  string   // encoder input text, before truncation
+	Labels  []string // candidate labels; nil for generation
 	pre     *Preprocessor
 	ids     []int32
 	targets [][]int32
 }
 
-// ParseInput returns the question of an input in JSON.
+// ParseInput parses a JSON string, an object with a "source" string, or an object with the schema's
+// fields.
 func (p *Preprocessor) ParseInput(schema *Schema, input []byte) (*Input, error) {
 	input = bytes.TrimSpace(input)
 	if !bytes.HasPrefix(input, []byte("{")) {
@@ -64,7 +65,8 @@ func (p *Preprocessor) ParseInput(schema *Schema, input []byte) (*Input, error) 
 	return p.Row(schema, row)
 }
 
-// allTexts returns the values of an object if all are strings, as forms send them: numbers too.
+// allTexts returns the object's values if all are strings, as they are when an HTML form is
+// submitted.
 func allTexts(object map[string]json.RawMessage) (map[string]string, bool) {
 	texts := map[string]string{}
 	for name, value := range object {
@@ -77,7 +79,7 @@ func allTexts(object map[string]json.RawMessage) (map[string]string, bool) {
 	return texts, true
 }
 
-// isText reports whether an object holds a text for the encoder, and no row of the task.
+// isText reports whether object holds raw source text rather than task fields.
 func (schema *Schema) isText(object map[string]json.RawMessage) bool {
 	if _, ok := object["source"]; !ok {
 		return false
@@ -90,7 +92,7 @@ func (schema *Schema) isText(object map[string]json.RawMessage) bool {
 	return true
 }
 
-// abbreviate is a value for an error, cut to a length that people read.
+// abbreviate shortens a value for an error message.
 func abbreviate(value []byte) string {
 	const limit = 40
 	if len(value) == 0 {
@@ -102,12 +104,13 @@ func abbreviate(value []byte) string {
 	return string(value)
 }
 
-// Text is the question for the model's output for a text.
+// Text returns a generation input for raw text.
 func (p *Preprocessor) Text(text string) *Input {
 	return &Input{Source: text, pre: p, ids: p.Encode(text, p.MaxSource)}
 }
 
-// Row is the question that the form's task asks of a row.
+// Row formats a row with the schema's template. It returns a classification input if the task has
+// labels, and a generation input otherwise.
 func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 	if schema.Task == (dataset.Task{}) {
 		return nil, errors.New("no task is configured; pass plain text, or use a prompt that records its task")
@@ -123,10 +126,10 @@ func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 	return in, nil
 }
 
-// Generate asks for the model's output, whatever was asked before.
+// Generate switches the input to text generation.
 func (in *Input) Generate() { in.Labels, in.targets = nil, nil }
 
-// Classify asks for one of the form's labels, of which there must be some.
+// Classify switches the input to classification. The schema must have labels.
 func (in *Input) Classify(schema *Schema) {
 	in.Labels, in.targets = schema.Labels, nil
 	for _, t := range schema.targets {
@@ -143,10 +146,10 @@ func (p *Preprocessor) Encode(text string, limit int) []int32 {
 	return append(p.Tokenizer.Encode(text), p.Tokenizer.EOSID())
 }
 
-// Tokens is the number of tokens that the encoder reads of the source, </s> included.
+// Tokens returns the source length after truncation, including </s>.
 func (in *Input) Tokens() int { return len(in.ids) }
 
-// Query is the question behind a prompt, which may be nil.
+// Query returns the input as a request for a [serving.Batcher]. The prompt may be nil.
 func (in *Input) Query(p *serving.Prompt) serving.Query {
 	query := serving.Query{Prompt: p, Source: in.ids, Targets: in.targets}
 	if in.Labels == nil {

@@ -201,7 +201,7 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 			q := in.Query(nil)
 			queries[i] = model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
 		}
-		replies, err := p.backbone.Answer([][]float32{p.prompt.Embeddings}, queries)
+		replies, err := p.backbone.Infer([][]float32{p.prompt.Embeddings}, queries)
 		if err != nil {
 			return nil, err
 		}

@@ -9,26 +9,25 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// Prediction is what a model says to a question.
+// Prediction is either generated text or a label with class probabilities.
 type Prediction struct {
-	Text          string // the model's output, where there are no labels
+	Text          string // empty for classification
 	Label         string
-	Probabilities []Probability // of all labels, in the order of the classes
+	Probabilities []Probability // in class order; nil for generation
 }
 
-// Probability is that of a label.
+// Probability is the predicted probability of a label.
 type Probability struct {
 	Label string
-	Value float64 // of all labels together 1
+	Value float64 // normalized over all labels
 }
 
-// Prediction turns the reply to the question's query into texts.
+// Prediction decodes the model's reply to the input's query.
 func (in *Input) Prediction(r model.Reply) Prediction {
 	if in.Labels == nil {
 		return Prediction{Text: in.pre.Tokenizer.Decode(r.Output)}
 	}
-	// exp(-loss) is the probability of a text. The smallest loss is subtracted from all, so that
-	// one of the exponentials is 1.
+	// Compute softmax(-loss), subtracting the smallest loss for numerical stability.
 	best := 0
 	for i, loss := range r.Losses {
 		if loss < r.Losses[best] {
@@ -48,7 +47,7 @@ func (in *Input) Prediction(r model.Reply) Prediction {
 	return pred
 }
 
-// Probability is that of the answer's label.
+// Probability returns the probability of the predicted label.
 func (pred Prediction) Probability() float64 {
 	for _, p := range pred.Probabilities {
 		if p.Label == pred.Label {
@@ -58,15 +57,15 @@ func (pred Prediction) Probability() float64 {
 	return 0
 }
 
-// MarshalJSON gives the text as a string, or an object with the label and the probabilities by
-// label, in the order of the classes.
+// MarshalJSON encodes generated text as a string, and a classification as an object with the label
+// and the probabilities in class order.
 func (pred Prediction) MarshalJSON() ([]byte, error) {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
 	put := func(v any) error {
 		err := enc.Encode(v)
-		b.Truncate(b.Len() - 1) // the line's end
+		b.Truncate(b.Len() - 1) // Drop the trailing newline.
 		return err
 	}
 	if pred.Probabilities == nil {

@@ -8,16 +8,16 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// Schema is how a prompt is asked. The zero Form takes texts only.
+// Schema describes the input fields and labels of a task. The zero value accepts only raw text.
 type Schema struct {
-	Task     dataset.Task // the zero Task: texts only
+	Task     dataset.Task
 	Template dataset.Template
-	Fields   []string // that a row needs, in the order of the text
-	Labels   []string // what people call the classes; nil if answers are free text
-	targets  []string // what the model writes for each
+	Fields   []string // required fields, in template order
+	Labels   []string // class names; nil for generation tasks
+	targets  []string // target text of each class
 }
 
-// NewSchema returns the form of one of some tasks in a template.
+// NewSchema returns the schema of a task and template.
 func NewSchema(task dataset.Task, template dataset.Template) (*Schema, error) {
 	schema := &Schema{Task: task, Template: template, Labels: task.LabelNames(), targets: task.Labels(template)}
 	if len(schema.targets) != len(schema.Labels) || len(schema.targets) == 0 {
@@ -28,8 +28,8 @@ func NewSchema(task dataset.Task, template dataset.Template) (*Schema, error) {
 	return schema, err
 }
 
-// SchemaFromMetadata returns the form of a prompt by its metadata. name chooses one of several tasks; without
-// it, it is the first. A prompt that names no task takes texts only.
+// SchemaFromMetadata returns the schema of the named task in a prompt's metadata, or of the first
+// task if name is empty. A prompt without tasks has the zero Schema.
 func SchemaFromMetadata(metadata map[string]string, name string) (*Schema, error) {
 	tasks, template, err := dataset.DescribedTasks(metadata)
 	if err != nil {
@@ -48,14 +48,14 @@ func SchemaFromMetadata(metadata map[string]string, name string) (*Schema, error
 			names = append(names, t.Name())
 		}
 		if names == nil {
-			names = []string{"none, for it names no task"}
+			names = []string{"none"}
 		}
 		return nil, fmt.Errorf("found task %q, want one of the prompt's: %s", name, strings.Join(names, ", "))
 	}
 	return NewSchema(tasks[i], template)
 }
 
-// fieldList says what a row needs, for errors.
+// fieldList describes the accepted inputs for error messages.
 func (schema *Schema) fieldList() string {
 	if len(schema.Fields) == 0 {
 		return `a text, or an object with the string "source"`

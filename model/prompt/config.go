@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// maxSize bounds the number of trained numbers, so that a mistyped flag is an
-// error rather than an allocation that fails.
+// maxSize limits the parameter count, so that a mistyped size fails validation instead of
+// allocation.
 const maxSize = 1 << 30
 
 // Config is a method with its sizes: it determines the trained tensors of a prompt.
@@ -34,14 +34,13 @@ func (t Tensor) Size() int {
 	return n
 }
 
-// Validate checks that the method exists and that its sizes are possible.
+// Validate checks the method name and the sizes.
 func (c Config) Validate() error {
 	m, err := Lookup(c.Method)
 	if err != nil {
 		return fmt.Errorf("prompt: %w", err)
 	}
 
-	// Each size by itself.
 	type size struct {
 		name  string
 		value int
@@ -63,18 +62,18 @@ func (c Config) Validate() error {
 		}
 	}
 
-	// All tensors and the prompt together.
+	// Check the total size.
 	total := 0
 	for _, t := range append(m.tensors(c), Tensor{Name: "P", Shape: []int{c.Dim, c.Length}}) {
 		n := 1
 		for _, d := range t.Shape {
 			if n > maxSize/d {
-				return fmt.Errorf("prompt: %+v has more than %d numbers", c, maxSize)
+				return fmt.Errorf("prompt: %+v has more than %d parameters", c, maxSize)
 			}
 			n *= d
 		}
 		if total > maxSize-n {
-			return fmt.Errorf("prompt: %+v has more than %d numbers", c, maxSize)
+			return fmt.Errorf("prompt: %+v has more than %d parameters", c, maxSize)
 		}
 		total += n
 	}
@@ -93,7 +92,7 @@ func (c Config) Tensors() []Tensor {
 	return out
 }
 
-// split cuts flat parameters into those of each tensor.
+// split returns one slice of params per tensor.
 func (c Config) split(params []float32) [][]float32 {
 	var parts [][]float32
 	for _, t := range c.Tensors() {
@@ -102,7 +101,7 @@ func (c Config) split(params []float32) [][]float32 {
 	return parts
 }
 
-// Size returns the number of trained numbers.
+// Size returns the number of trainable parameters.
 func (c Config) Size() int {
 	n := 0
 	for _, t := range c.Tensors() {
@@ -111,9 +110,8 @@ func (c Config) Size() int {
 	return n
 }
 
-// detect finds the configuration whose trained tensors have exactly the given
-// names and shapes, for prompts of length vectors of dim numbers. It returns
-// false if no method has them.
+// detect infers the configuration of a length×dim prompt from its tensors' names and shapes. It
+// returns false if no method matches.
 func detect(dim, length int, shapes map[string][]int) (Config, bool) {
 	for _, m := range registry {
 		c := Config{Method: m.Name, Dim: dim, Length: length}

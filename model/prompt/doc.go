@@ -1,29 +1,23 @@
-// Package prompt holds the methods of a soft prompt: which tensors are trained,
-// and how the c prompt vectors of e numbers that the encoder reads are computed
-// from them.
+// Package prompt implements soft prompt parameterizations. A method defines the trainable tensors
+// and how the prompt P (e×c) is computed from them, where e is the embedding size and c the prompt
+// length.
 //
-// A method is a few lines that build a gorgonia graph from the trained tensors
-// to P (e×c). The frozen T5 and its loss, which follow P, are one operation in
-// that graph: its value is the loss, and its derivative is the gradient with
-// respect to P that the same pass computed. Gorgonia derives the rest, so a new
-// method needs no gradient of its own.
+// Each method builds a gorgonia graph from its tensors to P. The frozen T5 and its loss form one
+// custom op in that graph, so gorgonia derives the method's gradient automatically.
 //
-// The methods are those that Xiao et al. (Findings of EMNLP 2023) compare:
+// The methods are those compared by Xiao et al. (Findings of EMNLP 2023):
 //
-//	dpt    P (e×c) = A (e×b) · B (b×c): Decomposed Prompt Tuning, section 3
-//	pt     P = prompt^T: prompt tuning (Lester et al. 2021)
-//	respt  a shared MLP with a skip connection on every row:
-//	       residual prompt tuning (Razdaibiedina et al. 2023)
-//	svd    P = U·ReLU(Σ)·V with a diagonal Σ: the probe of a prompt's rank, section 2
+//	dpt    P = A (e×b) · B (b×c): Decomposed Prompt Tuning, section 3
+//	pt     P is trained directly: prompt tuning (Lester et al. 2021)
+//	respt  an MLP with a skip connection: residual prompt tuning (Razdaibiedina et al. 2023)
+//	svd    P = U·ReLU(Σ)·V with diagonal Σ: the rank probe, section 2
 //
-// Method also describes each of them to the rest of the program: flags, sweeps
-// and reports ask [Methods] and [Lookup]. To add a method, write a file that
-// defines a Method, and add it to registry.
+// To add a method, define a [Method] in a new file and list it in registry. Commands, sweeps and
+// reports discover it through [Methods] and [Lookup].
 //
-// Results are the same to the last bit for the same input, on every platform
-// and for any number of threads: see exactBLAS.
+// Results are bitwise identical on every platform and for any number of threads.
 package prompt
 
-// Gorgonia depends on an old version of this package, which refuses to start on
-// newer Go; this import pins one that asks the runtime instead.
+// Gorgonia requires an old version of this package that panics on newer Go releases. This import
+// pins a version that queries the runtime instead.
 import _ "go4.org/unsafe/assume-no-moving-gc"

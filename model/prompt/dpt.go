@@ -7,11 +7,11 @@ const DPT = "dpt"
 
 // decomposed is Decomposed Prompt Tuning (Xiao et al. 2023, section 3.1): P = A·B.
 var decomposed = Method{
-	Name:         DPT,
-	Title:        "DPT",
-	Summary:      "P = A·B",
-	DefaultStart: StartGaussian,
-	Starts:       allStarts,
+	Name:        DPT,
+	Title:       "DPT",
+	Summary:     "P = A·B",
+	DefaultInit: InitGaussian,
+	Inits:       allInits,
 	Bottleneck: &Bottleneck{
 		Meaning:     "b of A·B",
 		DefaultText: "10",
@@ -26,9 +26,9 @@ var decomposed = Method{
 	build: func(_ Config, trained gorgonia.Nodes) (*gorgonia.Node, error) {
 		return matmul(trained[0], trained[1])
 	},
-	start: func(c Config, s Start, params [][]float32) error {
-		s.draw("A", params[0])
-		s.draw("B", params[1])
+	initialize: func(c Config, s Initializer, params [][]float32) error {
+		s.sample("A", params[0])
+		s.sample("B", params[1])
 		if s.Rows != nil {
 			factor(s.Rows, c, params[0], params[1])
 		}
@@ -36,12 +36,10 @@ var decomposed = Method{
 	},
 }
 
-// factor sets A (e×b) and B (b×c) to the factors of the product that is nearest
-// to the rows of a prompt (c×e), in the Frobenius norm: the b largest singular
-// triplets, each singular value shared equally between its two vectors. If the
-// rows have a lower rank, A's further columns are zero and B's further rows keep
-// the numbers drawn for them: the product equals the rows, and every number of A
-// has a gradient.
+// factor sets A (e×b) and B (b×c) to the truncated SVD of a prompt (c×e), splitting each singular
+// value evenly between them. If the prompt's rank is below b, the remaining columns of A are zero
+// and the remaining rows of B keep their random values, so A·B is exact and all of A receives a
+// gradient.
 func factor(rows []float32, c Config, a, b []float32) {
 	left, values, right := svdOf(rows, c.Length, c.Dim)
 	full := rankOf(values, c.Length, c.Dim)

@@ -15,7 +15,7 @@ import (
 func Example() {
 	cfg := prompt.Config{Method: prompt.DPT, Dim: 4, Length: 3, Bottleneck: 2}
 	fmt.Println(cfg.Size(), "numbers are trained for a prompt of", cfg.Length*cfg.Dim)
-	params, err := cfg.Init(prompt.Start{Seed: 1, Std: 0.5})
+	params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 0.5})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func ExampleLookup() {
 		log.Fatal(err)
 	}
 	cfg := prompt.Config{Method: m.Name, Dim: 512, Length: 100, Bottleneck: m.Bottleneck.Default(512, 100)}
-	fmt.Println(m.Title, "starts from", m.DefaultStart)
+	fmt.Println(m.Title, "starts from", m.DefaultInit)
 	fmt.Println(m.Bottleneck.Meaning, "is", cfg.Bottleneck)
 	fmt.Println(cfg.Size(), "numbers")
 
@@ -72,7 +72,7 @@ func ExampleLookup() {
 // from it.
 func ExampleConfig_Continue() {
 	cfg := prompt.Config{Method: prompt.DPT, Dim: 4, Length: 3, Bottleneck: 2}
-	params, err := cfg.Init(prompt.Start{Seed: 1, Std: 0.5})
+	params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 0.5})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func ExampleConfig_Continue() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	again, err := cfg.Continue(read, prompt.Start{Seed: 2, Std: 0.5})
+	again, err := cfg.InitFromFile(read, prompt.Initializer{Seed: 2, Std: 0.5})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -8,12 +8,11 @@ import (
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
-// rowsTensor is the name of the embeddings in files, and of the tensor of a
-// method that trains the embeddings themselves.
+// rowsTensor names the embeddings in prompt files, and the tensor of methods that train them
+// directly.
 const rowsTensor = "prompt"
 
-// File returns the prompt that params make under c, for a prompt file: its
-// embeddings and, as factors, the trained tensors.
+// File converts params to a saveable prompt that holds both the embeddings and the trained tensors.
 func (c Config) File(params []float32, metadata map[string]string) (checkpoint.Prompt, error) {
 	rows, err := Embeddings(c, params)
 	if err != nil {
@@ -54,12 +53,11 @@ func FromFile(p checkpoint.Prompt) (c Config, params []float32, ok bool) {
 	return c, params, true
 }
 
-// Continue returns the parameters with which training under c starts from a
-// prompt file: the file's own if it holds a prompt of c's method and sizes, else
-// those that Init makes of its embeddings as Start.Rows.
-func (c Config) Continue(p checkpoint.Prompt, s Start) ([]float32, error) {
+// InitFromFile returns initial parameters from a saved prompt. If its method and sizes match c, its
+// parameters are used unchanged. Otherwise its embeddings are passed to Init.
+func (c Config) InitFromFile(p checkpoint.Prompt, s Initializer) ([]float32, error) {
 	if p.Dim != c.Dim || p.Length != c.Length {
-		return nil, fmt.Errorf("prompt is [%d %d], want [%d %d] (--prompt-length, d_model)",
+		return nil, fmt.Errorf("prompt is [%d %d], want [%d %d] (prompt length, d_model)",
 			p.Length, p.Dim, c.Length, c.Dim)
 	}
 	have, params, ok := FromFile(p)
@@ -67,7 +65,7 @@ func (c Config) Continue(p checkpoint.Prompt, s Start) ([]float32, error) {
 		return params, nil
 	}
 	if ok && have.Method == c.Method {
-		return nil, fmt.Errorf("prompt of method %s has bottleneck %d, want %d (--bottleneck)",
+		return nil, fmt.Errorf("prompt of method %s has bottleneck %d, want %d",
 			c.Method, have.Bottleneck, c.Bottleneck)
 	}
 	s.Rows = p.Embeddings

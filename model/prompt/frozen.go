@@ -16,16 +16,15 @@ import (
 // with respect to prompt in the same layout; it is copied before the next call.
 type Loss func(prompt []float32) (loss float64, grad []float32, err error)
 
-// frozen is the operation P (e×c) → loss. One run of it computes the loss and
-// the gradient with respect to P; frozenGrad hands the latter out.
+// frozen is the op P (e×c) → loss. It also computes dLoss/dP, which frozenGrad returns.
 type frozen struct {
 	dim, length int
 
 	loss   Loss // set during a run
 	value  float64
-	grad   []float32 // c×e, from loss
-	err    error     // of loss: gorgonia would drop the chain of wrapped errors
-	prompt []float32 // c×e, for loss to read
+	grad   []float32 // c×e gradient returned by loss
+	err    error     // saved because gorgonia does not preserve wrapped errors
+	prompt []float32 // c×e input to loss
 }
 
 var (
@@ -43,8 +42,8 @@ func (f *frozen) InferShape(...gorgonia.DimSizer) (tensor.Shape, error) {
 	return tensor.ScalarShape(), nil
 }
 
-// Do calls the loss function on P transposed. Gorgonia runs it on a goroutine of
-// its own, whose panics it must recover itself.
+// Do calls the loss function on Pᵀ. It recovers panics because gorgonia runs it on a separate
+// goroutine.
 func (f *frozen) Do(in ...gorgonia.Value) (out gorgonia.Value, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -63,7 +62,7 @@ func (f *frozen) Do(in ...gorgonia.Value) (out gorgonia.Value, err error) {
 	}
 	if len(grad) != f.dim*f.length {
 		return nil, fmt.Errorf(
-			"prompt: gradient of %d numbers from the loss function, want %d for %d virtual tokens of %d",
+			"prompt: the loss function returned a gradient of %d elements, want %d (%d×%d)",
 			len(grad), f.dim*f.length, f.length, f.dim)
 	}
 	f.value, f.grad = value, grad
@@ -124,15 +123,15 @@ func hashcode(s string) uint32 {
 	return h.Sum32()
 }
 
-// floats returns the n numbers of a value.
+// floats returns the data of v, which must have n elements.
 func floats(v gorgonia.Value, n int) ([]float32, error) {
 	switch d := v.Data().(type) {
 	case []float32:
 		if len(d) == n {
 			return d, nil
 		}
-		return nil, fmt.Errorf("prompt: value of %d numbers, want %d", len(d), n)
-	case float32: // how gorgonia hands out a single number
+		return nil, fmt.Errorf("prompt: value has %d elements, want %d", len(d), n)
+	case float32: // Gorgonia returns single-element tensors as scalars.
 		if n == 1 {
 			return []float32{d}, nil
 		}

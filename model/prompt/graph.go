@@ -7,8 +7,8 @@ import (
 	"gorgonia.org/tensor"
 )
 
-// Graph computes prompts and gradients for one Config, any number of times. One
-// goroutine at a time may use it.
+// Graph computes prompts and gradients for one Config. It is reusable but not safe for concurrent
+// use.
 type Graph struct {
 	cfg    Config
 	embed  *program
@@ -18,7 +18,7 @@ type Graph struct {
 	grads  gorgonia.Nodes
 }
 
-// program is a compiled graph and the memory behind its inputs.
+// program is a compiled graph with its input buffers.
 type program struct {
 	vm     gorgonia.VM
 	inputs [][]float32
@@ -50,7 +50,7 @@ func NewGraph(cfg Config) (g *Graph, err error) {
 	return g, nil
 }
 
-// newEmbedding builds a graph that gives embeddings and no gradients.
+// newEmbedding builds a forward-only graph.
 func newEmbedding(cfg Config) (g *Graph, err error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -64,8 +64,7 @@ func newEmbedding(cfg Config) (g *Graph, err error) {
 	return g, nil
 }
 
-// Embeddings returns the prompt that params make under cfg, c×e row-major: a
-// row per virtual token.
+// Embeddings computes the row-major c×e prompt from params, with one row per virtual token.
 func Embeddings(cfg Config, params []float32) ([]float32, error) {
 	g, err := newEmbedding(cfg)
 	if err != nil {
@@ -74,7 +73,7 @@ func Embeddings(cfg Config, params []float32) ([]float32, error) {
 	return g.Embeddings(params)
 }
 
-// build makes the part of a graph that leads from the trained tensors to P.
+// build creates the subgraph that computes P from the trained tensors.
 func build(cfg Config) (*program, gorgonia.Nodes, *gorgonia.Node, error) {
 	eg := gorgonia.NewGraph()
 	prog := &program{}
@@ -97,7 +96,6 @@ func build(cfg Config) (*program, gorgonia.Nodes, *gorgonia.Node, error) {
 	return prog, trained, p, nil
 }
 
-// compile makes the machine that runs the graph of n.
 func (p *program) compile(n *gorgonia.Node) { p.vm = gorgonia.NewTapeMachine(n.Graph()) }
 
 // run computes the graph on the given flat parameters.
@@ -127,9 +125,8 @@ func (g *Graph) Embeddings(params []float32) (rows []float32, err error) {
 	return rows, nil
 }
 
-// Gradient calls loss once, on the prompt that params make, and returns its
-// value and the gradient with respect to params, in new memory. An error of
-// loss comes back wrapped; a panic in it comes back as an error.
+// Gradient computes the prompt from params, calls loss once, and returns the loss and a newly
+// allocated gradient with respect to params. Errors and panics in loss are returned as errors.
 func (g *Graph) Gradient(params []float32, loss Loss) (value float64, grad []float32, err error) {
 	if err := g.check(params); err != nil {
 		return 0, nil, err

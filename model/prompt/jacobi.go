@@ -10,26 +10,22 @@ import (
 // of a prompt's size.
 const maxSweeps = 60
 
-// svdOf is the singular value decomposition of an m×n matrix, row-major:
-// matrix = Σ_k values[k]·left[k]·right[k]^T with left[k] of m and right[k] of n
-// numbers, for k < m, the values descending. The right vector of a value of 0 is
-// 0.
+// svdOf computes the SVD of a row-major m×n matrix as Σ_k values[k]·left[k]·right[k]ᵀ for k < m,
+// with descending values. The right vector of a zero singular value is zero.
 //
-// It is the one-sided Jacobi method (Hestenes): rotations make the rows
-// orthogonal. Sums have one order and no product is fused with a sum, so that
-// the same matrix gives the same bits everywhere, which a library that chooses
-// its kernels by the machine does not promise.
+// It uses the one-sided Jacobi method (Hestenes) with a fixed summation order and no fused
+// multiply-add. Unlike LAPACK implementations, it is bitwise reproducible across machines.
 func svdOf(matrix []float32, m, n int) (left [][]float64, values []float64, right [][]float64) {
-	rows, turn := make([][]float64, m), make([][]float64, m)
+	rows, rotation := make([][]float64, m), make([][]float64, m)
 	for i := range rows {
-		rows[i], turn[i] = make([]float64, n), make([]float64, m)
+		rows[i], rotation[i] = make([]float64, n), make([]float64, m)
 		for j, v := range matrix[i*n : (i+1)*n] {
 			rows[i][j] = float64(v)
 		}
-		turn[i][i] = 1
+		rotation[i][i] = 1
 	}
 	for range maxSweeps {
-		if !sweep(rows, turn) {
+		if !sweep(rows, rotation) {
 			break
 		}
 	}
@@ -44,14 +40,14 @@ func svdOf(matrix []float32, m, n int) (left [][]float64, values []float64, righ
 				rows[i][j] /= norms[i]
 			}
 		}
-		left, values, right = append(left, turn[i]), append(values, norms[i]), append(right, rows[i])
+		left, values, right = append(left, rotation[i]), append(values, norms[i]), append(right, rows[i])
 	}
 	return left, values, right
 }
 
 // sweep rotates every pair of rows that is not orthogonal, and reports whether
 // there was one.
-func sweep(rows, turn [][]float64) bool {
+func sweep(rows, rotation [][]float64) bool {
 	const tolerance = 1e-15
 	turned := false
 	for p := range rows {
@@ -69,7 +65,7 @@ func sweep(rows, turn [][]float64) bool {
 			c := 1 / sqrt(1+float64(t*t))
 			s := float64(c * t)
 			rotate(rows[p], rows[q], c, s)
-			rotate(turn[p], turn[q], c, s)
+			rotate(rotation[p], rotation[q], c, s)
 		}
 	}
 	return turned

@@ -8,45 +8,42 @@ import (
 	"gorgonia.org/gorgonia"
 )
 
-// Method is a parametrization of a prompt: its trained tensors, their start and the graph that
-// makes P of them, and the description by which the rest of the program offers, starts, probes and
-// reports it. Each method has a file of its own in this package and a place in registry.
+// Method describes a prompt parameterization: its trainable tensors, their initialization, and the
+// graph that computes P.
 type Method struct {
-	Name    string // as flags, files and results name it
-	Title   string // as tables and figures print it
-	Summary string // what is trained, in a few words for a help text
+	Name    string // identifier in settings and files
+	Title   string // display name in tables and figures
+	Summary string // short description for help text
 
-	// DefaultStart is the one of Starts that the method's authors chose.
-	DefaultStart string
-	// Starts are the sources of the first numbers that the method can use, of the Start constants.
-	Starts []string
+	// DefaultInit is the initialization that the method's authors use.
+	DefaultInit string
+	// Inits lists the supported initializations, as Init constants.
+	Inits []string
 
 	// Bottleneck describes the inner dimension; nil if the method has none.
 	Bottleneck *Bottleneck
 
 	// tensors lists the trained tensors; Config.Tensors fills in their offsets.
 	tensors func(c Config) []Tensor
-	// build makes P (e×c). trained has a matrix for each tensor; a tensor of one dimension n is
-	// n×1.
+	// build computes P (e×c) from one matrix per tensor. Vectors have shape n×1.
 	build func(c Config, trained gorgonia.Nodes) (*gorgonia.Node, error)
-	// start fills the parameters, a slice per tensor.
-	start func(c Config, s Start, params [][]float32) error
-	// check returns an error about sizes that the method cannot have; nil if it can have all.
+	// initialize fills the parameters, given one slice per tensor.
+	initialize func(c Config, s Initializer, params [][]float32) error
+	// check, if set, validates method-specific size constraints.
 	check func(c Config) error
-	// probe looks at parameters, a slice per tensor, and the prompt that they make, c×e; nil if
-	// the method is not probed.
+	// probe, if set, analyzes the parameters and the resulting c×e prompt.
 	probe func(c Config, params [][]float32, rows []float32) Probe
 }
 
 // Bottleneck describes a method's inner dimension, Config.Bottleneck.
 type Bottleneck struct {
-	Meaning     string // the part of the method whose size it is, for a help text
-	DefaultText string // Default in words, for a help text
+	Meaning     string // description for help text
+	DefaultText string // description of Default for help text
 
-	// Default is what the method's authors chose for prompts of length vectors of dim numbers.
+	// Default returns the authors' choice for a length×dim prompt.
 	Default func(dim, length int) int
 
-	// FromFile finds the inner dimension as this axis of this tensor.
+	// FromFile reads the bottleneck size from this tensor and axis.
 	tensor string
 	axis   int
 }
@@ -73,7 +70,7 @@ func Names() []string {
 	return names
 }
 
-// Lookup returns the method of a name.
+// Lookup returns the named method.
 func Lookup(name string) (Method, error) {
 	m := find(name)
 	if m == nil {
@@ -82,7 +79,7 @@ func Lookup(name string) (Method, error) {
 	return *m, nil
 }
 
-// find returns the method of a name, nil if there is none.
+// find returns the named method, or nil.
 func find(name string) *Method {
 	for _, m := range registry {
 		if m.Name == name {
@@ -92,8 +89,8 @@ func find(name string) *Method {
 	return nil
 }
 
-// DefaultBottleneck is the inner dimension that a method's authors chose for
-// prompts of length vectors of dim numbers, 0 if the method has none.
+// DefaultBottleneck returns a method's default inner dimension for a length×dim prompt, or 0 if it
+// has none.
 func DefaultBottleneck(method string, dim, length int) int {
 	if m := find(method); m != nil && m.Bottleneck != nil {
 		return m.Bottleneck.Default(dim, length)
@@ -101,5 +98,5 @@ func DefaultBottleneck(method string, dim, length int) int {
 	return 0
 }
 
-// fixed is a default that does not depend on the prompt.
+// fixed returns a constant default.
 func fixed(n int) func(int, int) int { return func(int, int) int { return n } }

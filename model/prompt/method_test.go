@@ -18,12 +18,12 @@ func TestRegistry(t *testing.T) {
 		if got, err := Lookup(m.Name); err != nil || got.Title != m.Title {
 			t.Errorf("method %s: found %q (%v)", m.Name, got.Title, err)
 		}
-		if !slices.Contains(m.Starts, m.DefaultStart) {
-			t.Errorf("method %s: starts from %s, want one of %v", m.Name, m.DefaultStart, m.Starts)
+		if !slices.Contains(m.Inits, m.DefaultInit) {
+			t.Errorf("method %s: starts from %s, want one of %v", m.Name, m.DefaultInit, m.Inits)
 		}
-		for _, start := range m.Starts {
-			if !slices.Contains(allStarts, start) {
-				t.Errorf("method %s: start %q, want one of %v", m.Name, start, allStarts)
+		for _, initialize := range m.Inits {
+			if !slices.Contains(allInits, initialize) {
+				t.Errorf("method %s: start %q, want one of %v", m.Name, initialize, allInits)
 			}
 		}
 		if b := m.Bottleneck; b != nil && (b.Meaning == "" || b.DefaultText == "") {
@@ -47,10 +47,10 @@ func TestRegistry(t *testing.T) {
 func TestStarts(t *testing.T) {
 	for _, m := range Methods() {
 		cfg := Config{Method: m.Name, Dim: 8, Length: 3, Bottleneck: DefaultBottleneck(m.Name, 8, 3)}
-		_, err := cfg.Init(Start{Std: 1, Rows: make([]float32, 24)})
-		for _, start := range []string{StartVocabulary, StartLabels, StartText} {
-			if slices.Contains(m.Starts, start) != (err == nil) {
-				t.Errorf("method %s: starts %v; from rows: %v", m.Name, m.Starts, err)
+		_, err := cfg.Init(Initializer{Std: 1, Rows: make([]float32, 24)})
+		for _, initialize := range []string{InitVocabulary, InitLabels, InitText} {
+			if slices.Contains(m.Inits, initialize) != (err == nil) {
+				t.Errorf("method %s: starts %v; from rows: %v", m.Name, m.Inits, err)
 			}
 		}
 	}

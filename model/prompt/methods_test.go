@@ -243,18 +243,18 @@ func TestMethodsRefuse(t *testing.T) {
 			t.Errorf("error %v, want one with %q", err, want)
 		}
 	}
-	for want, s := range map[string]Start{
+	for want, s := range map[string]Initializer{
 		"want one positive":             {Seed: 1},
-		"uniform in ±0.5, want one":     {Std: 1, Uniform: 0.5},
+		"uniform range is ±0.5, want one":     {Std: 1, Uniform: 0.5},
 		"standard deviation NaN":        {Std: math.NaN()},
-		"3 numbers in the initial rows": {Std: 1, Rows: make([]float32, 3)},
+		"initial embeddings have 3 elements": {Std: 1, Rows: make([]float32, 3)},
 	} {
 		if _, err := (Config{Method: "pt", Dim: 2, Length: 2}).Init(s); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want one with %q", err, want)
 		}
 	}
-	if _, err := (Config{Method: "svd", Dim: 2, Length: 2, Bottleneck: 2}).Init(Start{
+	if _, err := (Config{Method: "svd", Dim: 2, Length: 2, Bottleneck: 2}).Init(Initializer{
 		Std:  1,
 		Rows: make([]float32, 4),
 	}); err == nil {
@@ -283,7 +283,7 @@ func TestDetect(t *testing.T) {
 
 // TestInitUniform pins the uniform start and checks its range.
 func TestInitUniform(t *testing.T) {
-	params, err := dpt(64, 10, 100).Init(Start{Seed: 1, Uniform: 0.5})
+	params, err := dpt(64, 10, 100).Init(Initializer{Seed: 1, Uniform: 0.5})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -303,7 +303,7 @@ func TestInitResidual(t *testing.T) {
 	cfg := Config{Method: "respt", Dim: 16, Length: 2, Bottleneck: 25}
 	rows := make([]float32, 32)
 	gauss.New(1, "rows").Fill(rows, 3)
-	params, err := cfg.Init(Start{Seed: 1, Std: 1, Rows: rows})
+	params, err := cfg.Init(Initializer{Seed: 1, Std: 1, Rows: rows})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -317,9 +317,9 @@ func TestInitResidual(t *testing.T) {
 		"mlp.up.weight":   0.2,
 		"mlp.up.bias":     0.2,
 	} {
-		if least, most := slices.Min(p[name]), slices.Max(p[name]); least < -bound || most > bound ||
-			most-least < bound {
-			t.Errorf("%s is from %v to %v, want ±%v", name, least, most, bound)
+		if least, limit := slices.Min(p[name]), slices.Max(p[name]); least < -bound || limit > bound ||
+			limit-least < bound {
+			t.Errorf("%s is from %v to %v, want ±%v", name, least, limit, bound)
 		}
 	}
 	for i := range 16 {
@@ -360,7 +360,7 @@ func TestInitFactors(t *testing.T) {
 			math.Sqrt(values[4]*values[4] + values[5]*values[5] + values[6]*values[6])},
 		{"more inner dimensions than rows", dpt(e, 9, c), full, 0},
 	} {
-		params, err := tc.cfg.Init(Start{Seed: 1, Std: 1, Rows: tc.rows})
+		params, err := tc.cfg.Init(Initializer{Seed: 1, Std: 1, Rows: tc.rows})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -4,23 +4,22 @@ import "fmt"
 
 // Probe is the result of the rank probe on a state (figures 3 and 9 of the paper).
 type Probe struct {
-	Positive int `json:"positive"` // diagonal entries of Σ above 0
-	Negative int `json:"negative"` // below 0
-	Rank     int `json:"rank"`     // of P
+	Positive int `json:"positive"` // number of positive diagonal entries of Σ
+	Negative int `json:"negative"` // number of negative diagonal entries of Σ
+	Rank     int `json:"rank"`     // numerical rank of P
 }
 
-// Probed reports whether evaluations look at the parameters of c's method with ProbeOf.
+// Probed reports whether the method supports [ProbeOf].
 func (c Config) Probed() bool {
 	m := find(c.Method)
 	return m != nil && m.probe != nil
 }
 
-// ProbeOf looks at the parameters of a method that is probed. P's rank is the number of
-// singular values above the largest times max(e,c) times float32's epsilon, as
-// NumPy and PyTorch count by default.
+// ProbeOf runs the rank probe on params. As in NumPy and PyTorch, the rank counts singular values
+// above σ_max·max(e,c)·ε for float32.
 func ProbeOf(c Config, params []float32) (Probe, error) {
 	if !c.Probed() {
-		return Probe{}, fmt.Errorf("prompt: probe of method %q, want a method that is probed", c.Method)
+		return Probe{}, fmt.Errorf("prompt: method %q does not support the rank probe", c.Method)
 	}
 	rows, err := Embeddings(c, params)
 	if err != nil {

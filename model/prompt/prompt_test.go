@@ -35,7 +35,7 @@ func bumpy(x []float32) (float64, []float32, error) {
 
 // initial is a Gaussian start.
 func initial(cfg Config, seed uint64, std float64) []float32 {
-	params, err := cfg.Init(Start{Seed: seed, Std: std})
+	params, err := cfg.Init(Initializer{Seed: seed, Std: std})
 	if err != nil {
 		panic(err)
 	}
@@ -205,7 +205,7 @@ func TestGradientErrors(t *testing.T) {
 		{"panic", func([]float32) (float64, []float32, error) { panic("ouch") }, "the loss function panicked: ouch"},
 		{"short", func([]float32) (float64, []float32, error) {
 			return 0, make([]float32, 11), nil
-		}, "gradient of 11 numbers from the loss function, want 12 for 4 virtual tokens of 3"},
+		}, "gradient of 11 elements, want 12 (4×3)"},
 	} {
 		_, grad, err := g.Gradient(params, c.loss)
 		if err == nil || !strings.Contains(err.Error(), c.want) || grad != nil {

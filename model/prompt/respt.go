@@ -19,11 +19,11 @@ const ResPT = "respt"
 //
 // with "mlp.down" e→m, "mlp.up" m→e and m the bottleneck. Weights are [out in].
 var residual = Method{
-	Name:         ResPT,
-	Title:        "Residual PT",
-	Summary:      "residual prompt tuning: an MLP on P",
-	DefaultStart: StartVocabulary,
-	Starts:       allStarts,
+	Name:        ResPT,
+	Title:       "Residual PT",
+	Summary:     "residual prompt tuning: an MLP on P",
+	DefaultInit: InitVocabulary,
+	Inits:       allInits,
 	Bottleneck: &Bottleneck{
 		Meaning:     "the width of respt's MLP",
 		DefaultText: "400",
@@ -32,7 +32,7 @@ var residual = Method{
 	},
 	tensors: residualTensors,
 	build:   buildResidual,
-	start: func(c Config, s Start, params [][]float32) error {
+	initialize: func(c Config, s Initializer, params [][]float32) error {
 		s.rows("embeddings", params[0])
 		// PyTorch's initialization of a linear layer and a layer norm.
 		for i, t := range residualTensors(c)[1:5] {
@@ -61,11 +61,11 @@ func residualTensors(c Config) []Tensor {
 	}
 }
 
-// buildResidual works on columns, like P: to add a bias n×1 to all c columns, it
-// adds the bias's product with a row of ones.
+// buildResidual uses one column per token, like P. It broadcasts a bias by multiplying it with a
+// row of ones.
 func buildResidual(c Config, trained gorgonia.Nodes) (p *gorgonia.Node, err error) {
 	b := &builder{}
-	down, downBias, up, upBias, gain, shift := trained[1], trained[2], trained[3], trained[4], trained[5], trained[6]
+	down, downBias, up, upBias, normWeight, normBias := trained[1], trained[2], trained[3], trained[4], trained[5], trained[6]
 	all := ones(1, c.Length)
 	mean := filled(1, c.Dim, 1/float32(c.Dim)) // mean·X is the mean of each column
 	spread := ones(c.Dim, 1)                   // spread·row repeats a row e times
@@ -78,11 +78,11 @@ func buildResidual(c Config, trained gorgonia.Nodes) (p *gorgonia.Node, err erro
 	variance := b.mul(mean, b.times(centered, centered))
 	deviation := b.do(gorgonia.Sqrt(b.add(variance, filled(1, c.Length, normEpsilon))))
 	normed := b.do(gorgonia.HadamardDiv(centered, b.mul(spread, deviation)))
-	y = b.add(b.times(normed, b.mul(gain, all)), b.mul(shift, all))
+	y = b.add(b.times(normed, b.mul(normWeight, all)), b.mul(normBias, all))
 	return b.add(x, y), b.err
 }
 
-// builder keeps the first error of a chain of nodes; after it, it makes no more.
+// builder creates graph nodes and stops at the first error.
 type builder struct{ err error }
 
 func (b *builder) do(n *gorgonia.Node, err error) *gorgonia.Node {

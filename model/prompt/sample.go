@@ -6,16 +6,15 @@ import (
 	"math/rand/v2"
 )
 
-// Sample draws n of the numbers 0 to population-1, without replacement unless n
-// exceeds population. The result depends only on the arguments and is the same
-// on every platform. population must be positive.
+// Sample returns n random integers in [0, population), without replacement unless n exceeds
+// population. It is deterministic across platforms. population must be positive.
 func Sample(population, n int, seed uint64) []int {
 	rng := rand.NewChaCha8(sha256.Sum256(binary.LittleEndian.AppendUint64([]byte("dpt sample 1"), seed)))
 	below := func(n uint64) int {
-		// The largest multiple of n that fits: draws at and above it would favor small numbers.
-		most := -(-n % n) // 2^64 rounded down to a multiple of n; 0 is 2^64 itself
+		// Use rejection sampling to avoid modulo bias.
+		limit := -(-n % n) // 2^64 rounded down to a multiple of n; 0 is 2^64 itself
 		for {
-			if v := rng.Uint64(); most == 0 || v < most {
+			if v := rng.Uint64(); limit == 0 || v < limit {
 				return int(v % n)
 			}
 		}

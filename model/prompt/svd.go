@@ -16,11 +16,11 @@ const SVD = "svd"
 // diagonal [r] and V's first r rows [r c]. The further columns of the paper's U
 // (e×e) are only multiplied with zeros of Σ and have no gradient.
 var rankProbe = Method{
-	Name:         SVD,
-	Title:        "SVD probe",
-	Summary:      "P = U·ReLU(Σ)·V, the paper's rank probe",
-	DefaultStart: StartGaussian,
-	Starts:       []string{StartGaussian, StartUniform, StartFile},
+	Name:        SVD,
+	Title:       "SVD probe",
+	Summary:     "P = U·ReLU(Σ)·V, the paper's rank probe",
+	DefaultInit: InitGaussian,
+	Inits:       []string{InitGaussian, InitUniform, InitFile},
 	Bottleneck: &Bottleneck{
 		Meaning:     "the diagonal entries of svd's Σ",
 		DefaultText: "all",
@@ -50,13 +50,13 @@ var rankProbe = Method{
 		}
 		return matmul(u, scaled)
 	},
-	start: func(_ Config, s Start, params [][]float32) error {
+	initialize: func(_ Config, s Initializer, params [][]float32) error {
 		if s.Rows != nil {
-			return errors.New("method svd starts from random matrices, not from rows of a prompt")
+			return errors.New("method svd supports only random initialization")
 		}
-		s.draw("U", params[0])
-		s.draw("Sigma", params[1])
-		s.draw("V", params[2])
+		s.sample("U", params[0])
+		s.sample("Sigma", params[1])
+		s.sample("V", params[2])
 		for i, v := range params[1] { // the paper: "initialized with positive values along the diagonal"
 			if v < 0 {
 				params[1][i] = -v
@@ -65,9 +65,9 @@ var rankProbe = Method{
 		return nil
 	},
 	check: func(c Config) error {
-		if most := min(c.Dim, c.Length); c.Bottleneck > most {
-			return fmt.Errorf("bottleneck is %d, want at most %d: a diagonal of %d by %d has no more entries",
-				c.Bottleneck, most, c.Dim, c.Length)
+		if limit := min(c.Dim, c.Length); c.Bottleneck > limit {
+			return fmt.Errorf("bottleneck is %d, want at most %d, the diagonal length of a %d by %d matrix",
+				c.Bottleneck, limit, c.Dim, c.Length)
 		}
 		return nil
 	},

@@ -9,9 +9,8 @@ import (
 	"gorgonia.org/tensor"
 )
 
-// transposition is the operation X (rows×cols) → X^T as a matrix of its own.
-// Gorgonia's transposition only changes strides, which code that reads a value's
-// memory would miss.
+// transposition is an op that materializes the transpose of a rows×cols matrix. Gorgonia's
+// transpose changes only strides, which ops that read raw data would ignore.
 type transposition struct{ rows, cols int }
 
 var _ gorgonia.SDOp = transposition{}
@@ -49,10 +48,9 @@ func (t transposition) SymDiff(_ gorgonia.Nodes, _, grad *gorgonia.Node) (gorgon
 	return gorgonia.Nodes{n}, err
 }
 
-// ones is a constant matrix of ones.
 func ones(rows, cols int) *gorgonia.Node { return filled(rows, cols, 1) }
 
-// filled is a constant matrix of one number.
+// filled returns a constant matrix with every element set to v.
 func filled(rows, cols int, v float32) *gorgonia.Node {
 	data := make([]float32, rows*cols)
 	for i := range data {

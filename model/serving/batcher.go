@@ -10,21 +10,21 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// Backend answers queries behind different prompts together. *model.Backbone is one.
+// Backend runs batched inference with multiple prompts. [*model.Backbone] implements it.
 type Backend interface {
-	Answer(prompts [][]float32, queries []model.Query) ([]model.Reply, error)
+	Infer(prompts [][]float32, queries []model.Query) ([]model.Reply, error)
 }
 
-// Query is a source behind a prompt, and what is wanted of it.
+// Query is an inference request: targets to score, text to generate, or both.
 type Query struct {
-	Prompt  *Prompt       // nil: the backbone answers unprompted
+	Prompt  *Prompt       // nil runs the model without a prompt
 	Source  []int32       // ends with </s>
-	Targets [][]int32     // whose losses are wanted; each ends with </s>
-	MaxNew  int           // how many tokens to decode at most
-	Search  *model.Search // how; nil: greedily
+	Targets [][]int32     // sequences to score; each ends with </s>
+	MaxNew  int           // maximum number of tokens to generate
+	Search  *model.Search // nil selects greedy decoding
 }
 
-// tokens is about how many rows the query costs.
+// tokens estimates the cost of the query in tokens.
 func (q Query) tokens() int {
 	n := len(q.Source) + q.MaxNew
 	if q.Search != nil {
@@ -39,47 +39,46 @@ func (q Query) tokens() int {
 	return n
 }
 
-// Limits bound what a Batcher takes. A field of 0 has the default.
+// Limits configures a Batcher. Zero fields take their defaults.
 type Limits struct {
-	Waiting int // queries that wait; 1024 by default
-	Batch   int // queries that are answered together; 64 by default
-	Tokens  int // prompt rows and tokens of those, unless one query alone has more; 32768 by default
+	Waiting int // maximum queue length; default 1024
+	Batch   int // maximum queries per batch; default 64
+	Tokens  int // maximum tokens per batch, including prompts; a single query may exceed it; default 32768
 }
 
-// The errors of Ask, beside those of its context and of the backend.
+// Errors returned by [Batcher.Infer].
 var (
-	ErrBusy   = errors.New("too many queries wait already; try again later")
+	ErrBusy   = errors.New("the request queue is full; try again later")
 	ErrClosed = errors.New("the server is stopping")
 )
 
-// Batch is what an observer hears of a pass.
+// Batch holds the statistics of one executed batch.
 type Batch struct {
 	Queries int
-	Prompts int           // different ones
-	Took    time.Duration // the pass
-	Waited  time.Duration // its first query, before the pass
+	Prompts int           // number of distinct prompts
+	Took    time.Duration // execution time
+	Waited  time.Duration // queueing time of the oldest query
 }
 
-// Batcher answers queries in the order in which they came, as many at a time as the limits allow
-// and wait. Clients often ask again as soon as they have an answer, and together they cost little
-// more than the first of them alone: so after a pass it waits a moment for as many to come as were
-// answered (see patience). Its methods may be called from any goroutine.
+// Batcher groups queries into batches in FIFO order. Clients often send a new query as soon as they
+// get a reply, so after each batch it waits briefly for the same number of queries to arrive. It is
+// safe for concurrent use.
 type Batcher struct {
 	backend Backend
 	limits  Limits
 	observe func(Batch)
-	cache   cache // of run's goroutine, as are the next two
-	expect  int   // queries that are worth a moment
+	cache   cache // This field and the next two belong to the run goroutine.
+	expect  int   // batch size to wait for
 	until   time.Time
 	ended   chan struct{}
 
 	mu      sync.Mutex
-	changed *sync.Cond // waiting or closed
+	changed *sync.Cond // signals changes to waiting or closed
 	waiting []*pending
 	closed  bool
 }
 
-// pending is a query that waits or is being answered.
+// pending is a queued or running query.
 type pending struct {
 	Query
 	ctx   context.Context
@@ -89,8 +88,8 @@ type pending struct {
 	done  chan struct{} // closed once reply or err is set
 }
 
-// New starts a Batcher, which alone uses the backend until Close has returned. observe, unless it
-// is nil, hears of each pass.
+// New starts a Batcher, which has exclusive use of the backend until Close returns. If observe is
+// not nil, it is called after each batch.
 func New(backend Backend, limits Limits, observe func(Batch)) *Batcher {
 	for _, l := range []struct {
 		value   *int
@@ -106,9 +105,10 @@ func New(backend Backend, limits Limits, observe func(Batch)) *Batcher {
 	return b
 }
 
-// Ask answers queries, in their order. It takes all or none: none after Close, or if more than
-// Limits.Waiting would wait. A query whose context has ended is dropped unless its pass has begun.
-func (b *Batcher) Ask(ctx context.Context, queries ...Query) ([]model.Reply, error) {
+// Infer enqueues the queries atomically and returns their replies in order. It returns ErrBusy if
+// they do not fit in the queue, and ErrClosed after Close. Canceling ctx drops queries that have
+// not started.
+func (b *Batcher) Infer(ctx context.Context, queries ...Query) ([]model.Reply, error) {
 	list := make([]*pending, len(queries))
 	for i, q := range queries {
 		list[i] = &pending{Query: q, ctx: ctx, since: time.Now(), done: make(chan struct{})}
@@ -148,15 +148,14 @@ func (b *Batcher) enqueue(list []*pending) error {
 	return nil
 }
 
-// Waiting is the number of queries that wait for a pass.
+// Waiting returns the queue length.
 func (b *Batcher) Waiting() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.waiting)
 }
 
-// Close refuses further queries, waits until those that wait are answered, and returns. The backend
-// is the caller's again.
+// Close rejects new queries and waits for queued ones to finish. It does not close the backend.
 func (b *Batcher) Close() {
 	b.mu.Lock()
 	b.closed = true
@@ -173,23 +172,23 @@ func (b *Batcher) run() {
 			return
 		}
 		began := time.Now()
-		prompts := b.answer(batch)
+		prompts := b.execute(batch)
 		took := time.Since(began)
 		if b.observe != nil {
 			b.observe(Batch{len(batch), prompts, took, began.Sub(batch[0].since)})
 		}
-		b.expect, b.until = b.Waiting()+len(batch), time.Now().Add(patience(took))
+		b.expect, b.until = b.Waiting()+len(batch), time.Now().Add(batchDelay(took))
 		for _, p := range batch {
 			close(p.done)
 		}
 	}
 }
 
-// patience is how long queries wait for others after a pass: a small part of the time it took.
-func patience(took time.Duration) time.Duration { return min(took/32, 100*time.Millisecond) }
+// batchDelay returns how long to wait for more queries, given the previous batch's duration.
+func batchDelay(took time.Duration) time.Duration { return min(took/32, 100*time.Millisecond) }
 
-// awaitOthers waits, with queries waiting, until there are as many as expected or the moment for
-// them is over. It holds b.mu.
+// awaitOthers waits until the expected number of queries is queued or the batch delay expires. The
+// caller must hold b.mu.
 func (b *Batcher) awaitOthers() {
 	moment := time.Until(b.until)
 	if moment <= 0 {
@@ -209,7 +208,7 @@ func (b *Batcher) awaitOthers() {
 	b.until = time.Time{}
 }
 
-// next waits for queries and takes those of the next pass; nil after Close and the last one.
+// next blocks until it can dequeue a batch. It returns nil once the Batcher is closed and drained.
 func (b *Batcher) next() (batch []*pending) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -229,7 +228,7 @@ func (b *Batcher) next() (batch []*pending) {
 			}
 			taken++
 		}
-		clear(b.waiting[:taken]) // so that their memory goes
+		clear(b.waiting[:taken]) // Allow garbage collection.
 		b.waiting = b.waiting[taken:]
 		if len(batch) > 0 || b.closed {
 			return batch
@@ -238,9 +237,9 @@ func (b *Batcher) next() (batch []*pending) {
 	}
 }
 
-// answer answers a batch, and returns how many prompts it has. A query that fails does not take the
-// others with it.
-func (b *Batcher) answer(batch []*pending) (prompts int) {
+// execute runs a batch and returns its number of distinct prompts. A failing query does not fail
+// the others.
+func (b *Batcher) execute(batch []*pending) (prompts int) {
 	var rows [][]float32
 	var queries []model.Query
 	var asked []*pending
@@ -265,7 +264,7 @@ func (b *Batcher) answer(batch []*pending) (prompts int) {
 			Search:  p.Search,
 		})
 	}
-	replies, err := b.backend.Answer(rows, queries)
+	replies, err := b.backend.Infer(rows, queries)
 	for i, p := range asked {
 		if err == nil {
 			p.reply = replies[i]
@@ -275,7 +274,7 @@ func (b *Batcher) answer(batch []*pending) (prompts int) {
 			p.err = err
 			break
 		}
-		alone, err := b.backend.Answer(rows, queries[i:i+1])
+		alone, err := b.backend.Infer(rows, queries[i:i+1])
 		if p.err = err; err == nil {
 			p.reply = alone[0]
 		}

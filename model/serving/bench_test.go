@@ -20,7 +20,7 @@ func benchPrompts(b *testing.B, n, dim int) []*Prompt {
 	c := prompt.Config{Method: "dpt", Dim: dim, Length: 100, Bottleneck: 10}
 	list := make([]*Prompt, n)
 	for i := range list {
-		params, err := c.Init(prompt.Start{Seed: uint64(i), Std: 0.5})
+		params, err := c.Init(prompt.Initializer{Seed: uint64(i), Std: 0.5})
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func BenchmarkMixedPass(b *testing.B) {
 			}}
 		}
 		began := time.Now()
-		if got := batcher.answer(batch); got != different || batch[0].err != nil {
+		if got := batcher.execute(batch); got != different || batch[0].err != nil {
 			b.Fatalf("%d prompts, want %d (%v)", got, different, batch[0].err)
 		}
 		return time.Since(began)

@@ -9,26 +9,26 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// Prompt is a soft prompt in the form that takes the least memory: the trained tensors where these
-// are smaller than the embeddings. It does not change.
+// Prompt is an immutable soft prompt. To save memory, it stores the trained factors if they are
+// smaller than the embeddings.
 type Prompt struct {
 	length, dim int
 	config      prompt.Config
-	params      []float32 // that make the embeddings under config; nil: rows has them
+	params      []float32 // trained parameters; nil if rows holds the embeddings
 	rows        []float32
 }
 
-// NewPrompt returns the prompt of a file.
+// NewPrompt validates and copies a prompt.
 func NewPrompt(file checkpoint.Prompt) (*Prompt, error) {
 	if err := file.Validate(); err != nil {
 		return nil, err
 	}
 	p := &Prompt{length: file.Length, dim: file.Dim}
 	if config, params, ok := prompt.FromFile(file); ok && len(params) < len(file.Embeddings) {
-		// The file's embeddings are what counts. They may come from a machine that rounds
-		// otherwise.
+		// The stored embeddings are authoritative, so use the factors only if they reproduce them
+		// exactly.
 		if rows, err := prompt.Embeddings(config, params); err == nil && slices.Equal(rows, file.Embeddings) {
-			p.config, p.params = config, slices.Clone(params) // without the room that they grew into
+			p.config, p.params = config, slices.Clone(params) // Clone drops excess capacity.
 			return p, nil
 		}
 	}
@@ -36,10 +36,10 @@ func NewPrompt(file checkpoint.Prompt) (*Prompt, error) {
 	return p, nil
 }
 
-// Length is the number of virtual tokens.
+// Length returns the number of virtual tokens.
 func (p *Prompt) Length() int { return p.length }
 
-// Dim is the size of each of their vectors.
+// Dim returns the embedding size.
 func (p *Prompt) Dim() int { return p.dim }
 
 // embeddings returns the prompt's rows, which the caller must not change.
@@ -49,16 +49,16 @@ func (p *Prompt) embeddings() ([]float32, error) {
 	}
 	rows, err := prompt.Embeddings(p.config, p.params)
 	if err != nil {
-		return nil, fmt.Errorf("embeddings of a prompt: %w", err)
+		return nil, fmt.Errorf("compute prompt embeddings: %w", err)
 	}
 	return rows, nil
 }
 
-// cacheBytes bounds the embeddings that a cache keeps.
+// cacheBytes is the capacity of the embedding cache.
 const cacheBytes = 32 << 20
 
-// cache keeps the embeddings of the prompts that were used last, until these are gone: prompts that
-// are swapped while they serve leave nothing behind. It is for one goroutine.
+// cache is an LRU cache of prompt embeddings. Its keys are weak, so replaced prompts can be garbage
+// collected. It is not safe for concurrent use.
 type cache struct {
 	entries map[weak.Pointer[Prompt]]*cached
 	bytes   int
@@ -70,7 +70,7 @@ type cached struct {
 	used int // value of cache.uses at the last use
 }
 
-// get returns the embeddings of a prompt; nil stands for none.
+// get returns the embeddings of p, or nil if p is nil.
 func (c *cache) get(p *Prompt) ([]float32, error) {
 	if p == nil || p.params == nil {
 		if p == nil {
@@ -97,8 +97,8 @@ func (c *cache) get(p *Prompt) ([]float32, error) {
 	return rows, nil
 }
 
-// makeRoom drops the embeddings of prompts that are gone and, while there is no room for so many
-// bytes, of the one that was used longest ago.
+// makeRoom removes the entries of collected prompts, then evicts least recently used entries until
+// bytes more fit.
 func (c *cache) makeRoom(bytes int) {
 	drop := func(key weak.Pointer[Prompt]) {
 		c.bytes -= 4 * len(c.entries[key].rows)

@@ -39,7 +39,7 @@ func files(t *testing.T, n int) []checkpoint.Prompt {
 		if method == "dpt" {
 			c.Bottleneck = 2
 		}
-		params, err := c.Init(prompt.Start{Seed: uint64(i + 1), Std: 0.7})
+		params, err := c.Init(prompt.Initializer{Seed: uint64(i + 1), Std: 0.7})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,7 +85,7 @@ func TestCache(t *testing.T) {
 	var cache cache
 	prompts := make([]*Prompt, cacheBytes/(4*c.Dim*c.Length)+2)
 	for i := range prompts {
-		params, err := c.Init(prompt.Start{Seed: uint64(i), Std: 0.5})
+		params, err := c.Init(prompt.Initializer{Seed: uint64(i), Std: 0.5})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -146,7 +146,7 @@ func TestConcurrentQueries(t *testing.T) {
 			q.Targets = append(q.Targets, ids(2))
 		}
 		questions[i] = question{q, list[at]}
-		replies, err := backbone.Answer([][]float32{list[at].Embeddings},
+		replies, err := backbone.Infer([][]float32{list[at].Embeddings},
 			[]model.Query{{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew}})
 		if err != nil {
 			t.Fatal(err)
@@ -164,7 +164,7 @@ func TestConcurrentQueries(t *testing.T) {
 	var asking sync.WaitGroup
 	for i, q := range questions {
 		asking.Go(func() {
-			got, err := b.Ask(t.Context(), q.Query)
+			got, err := b.Infer(t.Context(), q.Query)
 			if err != nil {
 				t.Errorf("query %d: %v", i, err)
 			} else if !slices.Equal(got[0].Output, want[i].Output) || !slices.Equal(got[0].Losses, want[i].Losses) {
@@ -177,7 +177,7 @@ func TestConcurrentQueries(t *testing.T) {
 	if observed != len(questions) {
 		t.Errorf("%d queries were observed, want %d", observed, len(questions))
 	}
-	if _, err := b.Ask(t.Context(), questions[0].Query); !errors.Is(err, ErrClosed) {
+	if _, err := b.Infer(t.Context(), questions[0].Query); !errors.Is(err, ErrClosed) {
 		t.Errorf("after Close: %v", err)
 	}
 }
@@ -185,7 +185,7 @@ func TestConcurrentQueries(t *testing.T) {
 // slow is a backend whose passes take a second.
 type slow struct{}
 
-func (slow) Answer(_ [][]float32, queries []model.Query) ([]model.Reply, error) {
+func (slow) Infer(_ [][]float32, queries []model.Query) ([]model.Reply, error) {
 	time.Sleep(time.Second)
 	return make([]model.Reply, len(queries)), nil
 }
@@ -201,7 +201,7 @@ func TestClientsThatAskAgain(t *testing.T) {
 			clients.Go(func() {
 				for range 4 {
 					time.Sleep(time.Duration(i+1) * time.Millisecond)
-					if _, err := b.Ask(t.Context(), Query{Source: []int32{1}}); err != nil {
+					if _, err := b.Infer(t.Context(), Query{Source: []int32{1}}); err != nil {
 						t.Error(err)
 					}
 				}
@@ -213,7 +213,7 @@ func TestClientsThatAskAgain(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		began := time.Now()
-		if _, err := b.Ask(t.Context(), Query{Source: []int32{1}}); err != nil || time.Since(began) != time.Second {
+		if _, err := b.Infer(t.Context(), Query{Source: []int32{1}}); err != nil || time.Since(began) != time.Second {
 			t.Errorf("alone it takes %v (%v), want the second of its pass", time.Since(began), err)
 		}
 		b.Close()
@@ -226,10 +226,10 @@ type gate struct {
 	begun, goOn chan struct{}
 }
 
-func (g *gate) Answer(prompts [][]float32, queries []model.Query) ([]model.Reply, error) {
+func (g *gate) Infer(prompts [][]float32, queries []model.Query) ([]model.Reply, error) {
 	g.begun <- struct{}{}
 	<-g.goOn
-	return g.Backend.Answer(prompts, queries)
+	return g.Backend.Infer(prompts, queries)
 }
 
 // TestLimits: more than may wait are refused, those whose client has left are dropped, and a query
@@ -242,7 +242,7 @@ func TestLimits(t *testing.T) {
 	results := make(chan error, 9)
 	ask := func(ctx context.Context, q ...Query) {
 		go func() {
-			_, err := b.Ask(ctx, q...)
+			_, err := b.Infer(ctx, q...)
 			results <- err
 		}()
 	}
@@ -254,7 +254,7 @@ func TestLimits(t *testing.T) {
 	ask(t.Context(), good)
 	<-g.begun // the first pass is under way: whatever comes now waits
 
-	if _, err := b.Ask(t.Context(), good, good, good, good); !errors.Is(err, ErrBusy) {
+	if _, err := b.Infer(t.Context(), good, good, good, good); !errors.Is(err, ErrBusy) {
 		t.Errorf("4 queries where 3 may wait: %v", err)
 	}
 	leaving, leave := context.WithCancel(t.Context())

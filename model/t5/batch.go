@@ -13,32 +13,30 @@ type batchBuilder struct {
 	trainTable bool // whether the embedding table needs a gradient
 
 	complement   []int32
-	pairs        []Pair // the call's pairs in the order in which they are computed,
-	order        []int  // and where each stood in the call
-	microBatch   []int  // of the call's pairs, in the call's order
-	one          [1]int // LossGrad's sizes
+	pairs        []Pair // the pairs in execution order
+	order        []int  // original index of each element of pairs
+	microBatch   []int  // micro-batch of each pair, by original index
+	one          [1]int // backs the sizes argument in LossGrad
 	ids, targets []int32
 	q, kv        []engine.Span
 	perHead      []engine.Span
 	offset       []int
 	distinct     []int32
-	slot         []int32 // per id of the vocabulary, its place in distinct, or -1
+	slot         []int32 // maps a token ID to its index in distinct, or -1
 	losses       []float64
 	grad         []float64
 }
 
-// promptInput is a call's prompt and the sums from which its gradients, one for each micro-batch,
-// are computed.
+// promptInput holds the prompt of a call and its per-micro-batch gradient accumulators.
 type promptInput struct {
-	rows         int           // c, of all prompts
+	rows         int           // total prompt length c
 	x            engine.Tensor // [c, d_model]; nil without a prompt
-	spans        []engine.Span // of a pass with several prompts: each source's rows; nil: all rows
+	spans        []engine.Span // prompt rows of each source; nil if all sources share one prompt
 	microBatches int           // 0 without gradients
-	// dx [microBatches·c, d_model] and dqkv [microBatches·c, 3·inner] sum over each
-	// micro-batch's examples the gradients of the prompt rows on the residual stream and behind the
-	// first layer's projections. Examples are added one after the other, from pass to pass, in an
-	// order that does not depend on other micro-batches. So the bits depend neither on these nor on
-	// where passes begin.
+	// dx [microBatches·c, d_model] and dqkv [microBatches·c, 3·inner] accumulate the prompt rows'
+	// gradients at the residual stream and at the output of the first QKV projection. Examples are
+	// added sequentially in a fixed order, so a sum depends neither on other micro-batches nor on
+	// pass boundaries.
 	dx, dqkv engine.Tensor
 }
 
@@ -50,12 +48,12 @@ func (p *promptInput) of(i int) engine.Span {
 	return p.spans[i]
 }
 
-// encoderInput is a ragged batch of sources, each behind its prompt.
+// encoderInput is a ragged batch of sources, each preceded by its prompt.
 type encoderInput struct {
 	prompt    *promptInput
 	ids       engine.Index // [n]: token ids, and ^i for prompt row i
-	distinct  engine.Index // [u]: the ids that occur, the prompt's first
-	place     engine.Index // [n]: the index in distinct of a row's id
+	distinct  engine.Index // [u]: the unique IDs, prompt rows first
+	place     engine.Index // [n]: each row's index into distinct
 	segments  engine.Segments
 	final     normSaved
 	tableRows engine.Index // see batchBuilder.tableRows
@@ -71,29 +69,29 @@ type decoderInput struct {
 	tableRows engine.Index // see batchBuilder.tableRows
 }
 
-// crossInput is what the decoder's rows attend to. The first absorbed of them see rows of memory by
-// absorption (see crossAttentionForward), the others rows of rest by keys and values. A part
-// without rows is nil.
+// crossInput describes the encoder output for cross-attention. Decoder rows [0, absorbed) attend to
+// memory using weight absorption. The remaining rows attend to keys and values projected from rest.
+// An unused part is nil.
 type crossInput struct {
 	absorbed       int
 	memory, rest   engine.Tensor
-	memorySegments engine.Segments // of absorbed·heads query rows
+	memorySegments engine.Segments // covers absorbed·heads query rows
 	restSegments   engine.Segments
 }
 
-// Check returns an error about the first mistake in a call's arguments: an empty source or target,
-// an id outside the vocabulary, a prompt that is no c×d_model.
+// Check validates a batch. It rejects empty sequences, out-of-range token IDs, and a prompt whose
+// size is not a multiple of d_model.
 func (m *Model) Check(prompt []float32, pairs []Pair) error { return m.cfg.check(prompt, pairs, false) }
 
-// begin forgets the previous pass.
+// begin releases the tensors of the previous pass.
 func (m *Model) begin() {
 	for _, ws := range []engine.Workspace{m.batch, m.layers[0], m.layers[1], m.ops.tmp, m.ops.pending, m.grads, m.cache} {
 		ws.Reset()
 	}
 }
 
-// prompt forgets the previous call and uploads the prompt. There is room for as many gradients as
-// there are micro-batches.
+// prompt starts a call: it uploads the prompt and allocates one gradient accumulator per
+// micro-batch.
 func (m *Model) prompt(prompt []float32, microBatches int) *promptInput {
 	m.call.Reset()
 	d := m.cfg.DModel
@@ -113,8 +111,8 @@ func (m *Model) prompt(prompt []float32, microBatches int) *promptInput {
 	return in
 }
 
-// arrange puts pairs into the order in which they are computed: first those whose cross-attention
-// is absorbed, then the others, last those without a target.
+// arrange orders pairs for execution: absorbed cross-attention first, then standard
+// cross-attention, then pairs without a target.
 func (b *batchBuilder) arrange(c int, pairs []Pair) {
 	b.pairs, b.order = b.pairs[:0], b.order[:0]
 	for group := range 3 {
@@ -133,8 +131,7 @@ func (b *batchBuilder) arrange(c int, pairs []Pair) {
 	}
 }
 
-// encoderInput lays out n sources behind the prompt. source(i) is the i-th. It sets b.q to
-// their spans.
+// encoderInput lays out n sources with their prompts, and sets b.q to their spans.
 func (b *batchBuilder) encoderInput(prompt *promptInput, n int, source func(i int) []int32) encoderInput {
 	in := encoderInput{prompt: prompt}
 	b.ids, b.q = b.ids[:0], b.q[:0]
@@ -155,8 +152,8 @@ func (b *batchBuilder) encoderInput(prompt *promptInput, n int, source func(i in
 	return in
 }
 
-// gradientRows tells for each row of the encoder's input, of the arranged pairs lo to hi, where the
-// row's gradient goes: ^i if it is added to row i of the prompt's gradients.
+// gradientRows maps each encoder row of the arranged pairs [lo, hi) to its gradient accumulator.
+// The value ^i selects row i of the prompt gradients.
 func (b *batchBuilder) gradientRows(in *encoderInput, lo, hi int) engine.Index {
 	if in.prompt.microBatches <= 1 {
 		return in.ids
@@ -209,8 +206,8 @@ func (b *batchBuilder) countAbsorbed(pairs []Pair) (absorbed int) {
 	return absorbed
 }
 
-// decoderInput lays out the targets of pairs, whose sources' rows of enc, the encoder's output, are
-// b.q. The first absorbed of them have their cross-attention absorbed.
+// decoderInput lays out the targets of pairs. b.q must hold the sources' spans in enc. The pairs
+// [0, absorbed) use absorbed cross-attention.
 func (b *batchBuilder) decoderInput(pairs []Pair, absorbed int, enc engine.Tensor) decoderInput {
 	b.ids, b.targets, b.kv = b.ids[:0], b.targets[:0], b.kv[:0]
 	for _, p := range pairs {
@@ -228,12 +225,12 @@ func (b *batchBuilder) decoderInput(pairs []Pair, absorbed int, enc engine.Tenso
 	}
 }
 
-// crossInput lets the decoder rows targets[i] attend to the rows sources[i] of enc, the first
-// absorbed examples by absorption. It changes sources.
+// crossInput makes the decoder rows targets[i] attend to the rows sources[i] of enc. Examples [0,
+// absorbed) use absorption. It modifies sources.
 func (b *batchBuilder) crossInput(enc engine.Tensor, targets, sources []engine.Span, absorbed int) crossInput {
 	var in crossInput
 	d, heads := b.cfg.DModel, b.cfg.NumHeads
-	rows := 0 // of enc, that belong to absorbed examples
+	rows := 0 // number of encoder rows in absorbed examples
 	if absorbed > 0 {
 		b.perHead = b.perHead[:0]
 		for i, t := range targets[:absorbed] {
@@ -253,7 +250,7 @@ func (b *batchBuilder) crossInput(enc engine.Tensor, targets, sources []engine.S
 			end = max(end, sources[i].Start+sources[i].Len)
 			sources[i].Start -= rows
 		}
-		// While decoding, enc is already projected: wider or narrower than d_model.
+		// During decoding enc is already projected, so its width may differ from d_model.
 		in.rest = b.batch.View(enc, rows, end-rows, 0, enc.Cols())
 		in.restSegments = b.batch.Segments(engine.SegmentSpec{Q: b.perHead, KV: sources})
 	}

@@ -6,11 +6,10 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// bucket maps the distance of a key from its query (key position minus query position) to a row of
-// the trained bias table: exact for small distances, logarithmic up to maxDistance, one bucket for
-// all beyond. In the decoder (not bidirectional) positive distances do not occur. It computes in
-// float32 where T5Attention._relative_position_bucket does, because the bounds between buckets
-// depend on it.
+// bucket maps a relative position (key minus query) to a row of the bias table. Buckets are exact
+// for small distances and logarithmic up to maxDistance; larger distances share the last one.
+// Bucket boundaries depend on rounding, so it uses float32 wherever
+// T5Attention._relative_position_bucket does.
 func bucket(distance int, bidirectional bool, buckets, maxDistance int) int {
 	first := 0
 	if bidirectional {
@@ -32,14 +31,13 @@ func bucket(distance int, bidirectional bool, buckets, maxDistance int) int {
 	return first + min(exact+int(l), buckets-1)
 }
 
-// RelativeBucket is the row of a table of relative attention biases for a key's distance from its
-// query (key position minus query position), in the encoder (bidirectional) or the decoder.
+// RelativeBucket returns the bias table row for a relative position (key minus query). The encoder
+// is bidirectional and the decoder is not.
 func (c Config) RelativeBucket(distance int, bidirectional bool) int {
 	return bucket(distance, bidirectional, c.RelativeBuckets, c.RelativeDistance)
 }
 
-// distances is the range of distances for each of which a stack's bias has a value; the values at
-// its ends also hold beyond them.
+// distances returns the range to which relative positions are clamped.
 func (c Config) distances(bidirectional bool) (lo, hi int) {
 	if bidirectional {
 		return -c.RelativeDistance, c.RelativeDistance
@@ -47,8 +45,8 @@ func (c Config) distances(bidirectional bool) (lo, hi int) {
 	return -c.RelativeDistance, 0
 }
 
-// spreadBias spreads the trained table [buckets, heads] over distances: [heads, hi-lo+1].
-func (c Config) spreadBias(table []float32, bidirectional bool) []float32 {
+// expandBias converts a table [buckets, heads] to one value per distance, [heads, hi-lo+1].
+func (c Config) expandBias(table []float32, bidirectional bool) []float32 {
 	lo, hi := c.distances(bidirectional)
 	span := hi - lo + 1
 	values := make([]float32, c.NumHeads*span)
@@ -63,5 +61,5 @@ func (c Config) spreadBias(table []float32, bidirectional bool) []float32 {
 
 func newBias(eng engine.Engine, cfg Config, table []float32, bidirectional bool) (engine.Bias, error) {
 	lo, hi := cfg.distances(bidirectional)
-	return eng.NewBias(cfg.NumHeads, lo, hi, cfg.spreadBias(table, bidirectional))
+	return eng.NewBias(cfg.NumHeads, lo, hi, cfg.expandBias(table, bidirectional))
 }

@@ -2,29 +2,29 @@ package t5
 
 import "github.com/dptune/dpt/model/engine"
 
-// Check verifies that w holds every tensor of the architecture, each in its shape, without packing
-// any: the check of a checkpoint for a process that does not compute. The error is New's.
+// Check verifies the names and shapes of the tensors in w without loading them. It returns the same
+// errors as New.
 func Check(cfg Config, w Weights) error {
 	if c, ok := w.(checker); ok {
-		w = &unread{Weights: w, checker: c}
+		w = &zeroWeights{Weights: w, checker: c}
 	}
 	_, err := New(shapesOnly{}, cfg, w, Options{})
 	return err
 }
 
-// checker is implemented by weights that know Float32's error without reading the elements.
+// checker is implemented by Weights that can validate a tensor without reading it.
 type checker interface {
 	Check(name string, shape ...int) error
 }
 
-// unread are weights whose elements all read as 0.
-type unread struct {
+// zeroWeights validates tensors and returns zeros instead of their contents.
+type zeroWeights struct {
 	Weights
 	checker
-	zeros []float32 // as many as the largest tensor so far has
+	zeros []float32 // sized for the largest tensor so far
 }
 
-func (u *unread) Float32(name string, shape ...int) ([]float32, error) {
+func (u *zeroWeights) Float32(name string, shape ...int) ([]float32, error) {
 	if err := u.Check(name, shape...); err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (u *unread) Float32(name string, shape ...int) ([]float32, error) {
 	return u.zeros[:size], nil
 }
 
-// shapesOnly is an engine for Check: it accepts weights and keeps nothing. Its ops panic.
+// shapesOnly is an engine that discards weights. Its ops panic.
 type shapesOnly struct{ engine.Engine }
 
 func (shapesOnly) NewWorkspace() engine.Workspace                        { return nil }

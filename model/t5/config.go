@@ -20,16 +20,16 @@ type Config struct {
 	RelativeBuckets   int
 	RelativeDistance  int
 	LayerNormEpsilon  float64
-	GatedGELU         bool // v1.1's feed-forward; v1.0's is ReLU
-	GatedSiLU         bool // UL2's feed-forward
-	LayerBiases       bool // every layer has a relative attention bias of its own, as in UMT5
+	GatedGELU         bool // T5 v1.1 activation; v1.0 uses ReLU
+	GatedSiLU         bool // UL2 activation
+	LayerBiases       bool // each layer has its own relative position bias, as in UMT5
 	ScaleOutput       bool // multiply the decoder's output by DModel^-0.5 before the output projection, as v1.0 does
 	PadTokenID        int32
 	EOSTokenIDs       []int32 // generation stops at any of them
 	DecoderStartToken int32
 }
 
-// configJSON is config.json. Pointers tell an absent field from a zero.
+// configJSON mirrors config.json. Pointers distinguish absent fields from zero values.
 type configJSON struct {
 	ModelType        *string         `json:"model_type"`
 	VocabSize        *int            `json:"vocab_size"`
@@ -62,7 +62,7 @@ func ParseConfig(data []byte) (Config, error) {
 		return Config{}, fmt.Errorf("parse config: %w", err)
 	}
 	if q := string(j.Quantization); q != "" && q != "null" {
-		return Config{}, fmt.Errorf("config: quantization_config is %.60s, want the weights as they were before", q)
+		return Config{}, fmt.Errorf("config: quantization_config is %.60s; use an unquantized checkpoint", q)
 	}
 	c := Config{
 		RelativeBuckets:  valueOr(j.Buckets, 32),
@@ -107,9 +107,9 @@ func ParseConfig(data []byte) (Config, error) {
 	if c.EOSTokenIDs, err = parseEOS(j.EOS); err != nil {
 		return Config{}, err
 	}
-	// T5 v1.0 scaled and tied; v1.1 neither, which old files say by tie_word_embeddings alone.
-	// Transformers 5 writes tie_word_embeddings true for both and keeps the difference in
-	// scale_decoder_outputs. mT5 never scales. UMT5 goes by tie_word_embeddings alone.
+	// T5 v1.0 scales the output and ties the embeddings; v1.1 does neither. Older configs express
+	// both through tie_word_embeddings, whereas Transformers 5 writes scale_decoder_outputs. mT5
+	// never scales, and UMT5 uses only tie_word_embeddings.
 	c.ScaleOutput = c.ModelType != "mt5" && valueOr(j.Scale, valueOr(j.Tie, true))
 	return c, c.Validate()
 }
@@ -154,7 +154,7 @@ func parseActivation(j configJSON, defaultFF string) (gatedGELU, gatedSiLU bool,
 // isSiLU reports whether act is one of Transformers' two names for SiLU.
 func isSiLU(act string) bool { return act == "silu" || act == "swish" }
 
-// parseEOS reads one id, a list of ids, or nothing (1).
+// parseEOS accepts an ID or a list of IDs. The default is 1.
 func parseEOS(raw json.RawMessage) ([]int32, error) {
 	if len(raw) == 0 || string(raw) == "null" {
 		return []int32{1}, nil
@@ -173,12 +173,12 @@ func parseEOS(raw json.RawMessage) ([]int32, error) {
 // maxSize bounds every size, so that a product of two never overflows.
 const maxSize = 1 << 24
 
-// Validate returns an error about a field that no T5 can have.
+// Validate reports the first invalid field.
 func (c Config) Validate() error {
 	for _, f := range []struct {
-		name  string
-		value int
-		least int
+		name    string
+		value   int
+		minimum int
 	}{
 		{"vocab_size", c.VocabSize, 2},
 		{"d_model", c.DModel, 1},
@@ -187,24 +187,23 @@ func (c Config) Validate() error {
 		{"num_layers", c.NumLayers, 1},
 		{"num_decoder_layers", c.NumDecoderLayers, 1},
 		{"num_heads", c.NumHeads, 1},
-		// The bidirectional encoder halves the buckets and halves again for the exact ones; one of
-		// each is the least.
+		// The encoder splits buckets by direction and then into exact and logarithmic, so it needs
+		// four.
 		{"relative_attention_num_buckets", c.RelativeBuckets, 4},
 		{"relative_attention_max_distance", c.RelativeDistance, 2},
 	} {
-		if f.value < f.least || f.value > maxSize {
-			return fmt.Errorf("config: %s is %d, want %d to %d", f.name, f.value, f.least, maxSize)
+		if f.value < f.minimum || f.value > maxSize {
+			return fmt.Errorf("config: %s is %d, want %d to %d", f.name, f.value, f.minimum, maxSize)
 		}
 	}
-	// Beyond the exact buckets the rest are spaced logarithmically up to the distance, which must
-	// leave them room.
+	// The maximum distance must exceed the range of the exact buckets.
 	if c.RelativeDistance <= c.RelativeBuckets/2 {
 		return fmt.Errorf(
 			"config: relative_attention_max_distance is %d, want more than half of relative_attention_num_buckets %d",
 			c.RelativeDistance, c.RelativeBuckets)
 	}
 	if c.GatedGELU && c.GatedSiLU {
-		return errors.New("config: the feed-forward is gated by GELU and by SiLU, want one of them")
+		return errors.New("config: GatedGELU and GatedSiLU are mutually exclusive")
 	}
 	if !(c.LayerNormEpsilon > 0) {
 		return fmt.Errorf("config: layer_norm_epsilon is %v, want more than 0", c.LayerNormEpsilon)
@@ -222,13 +221,12 @@ func (c Config) Validate() error {
 	return nil
 }
 
-// gated reports whether the feed-forward multiplies its activation with a linear part.
+// gated reports whether the feed-forward layer uses a gated activation.
 func (c Config) gated() bool { return c.GatedGELU || c.GatedSiLU }
 
-// inner is the width of queries, keys and values: all heads side by side.
+// inner returns the total width of all attention heads.
 func (c Config) inner() int { return c.NumHeads * c.DKV }
 
-// isEOS reports whether id ends a generated text.
 func (c Config) isEOS(id int32) bool {
 	for _, e := range c.EOSTokenIDs {
 		if id == e {

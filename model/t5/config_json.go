@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 )
 
-// written is a config.json as Transformers writes it for a T5, in its order.
-type written struct {
+// savedConfig mirrors the fields and field order of a config.json written by Transformers.
+type savedConfig struct {
 	Architectures     []string `json:"architectures"`
 	DFF               int      `json:"d_ff"`
 	DKV               int      `json:"d_kv"`
@@ -33,11 +33,10 @@ type written struct {
 	VocabSize         int      `json:"vocab_size"`
 }
 
-// JSON is a config.json that ParseConfig reads as c, and that Transformers reads as the same model.
-// tied says that the output projection is the embedding table; dtype is the type of the stored
-// weights, as torch names it.
+// JSON encodes c as a config.json for ParseConfig and Transformers. tied indicates tied input and
+// output embeddings, and dtype is the PyTorch name of the stored weight type.
 func (c Config) JSON(tied bool, dtype string) ([]byte, error) {
-	w := written{
+	w := savedConfig{
 		Architectures:     []string{"T5ForConditionalGeneration"},
 		DFF:               c.DFF,
 		DKV:               c.DKV,

@@ -2,22 +2,21 @@ package t5
 
 import "github.com/dptune/dpt/model/engine"
 
-// crossSaved holds the operands of cross-attention's backward, first for absorbed rows, then for
-// the rest.
+// crossSaved holds the activations for the cross-attention backward pass.
 type crossSaved struct {
 	norm normSaved
 	out  engine.Tensor // [n, inner]: the input of the output projection
 
-	folded   engine.Tensor // [absorbed·heads, d_model]: queries times W_k, a row per head
-	gathered engine.Tensor // [absorbed·heads, d_model]: their weighted sums of the encoder's output
-	logNorm  engine.Tensor // [absorbed·heads, 1]
+	absorbedQ engine.Tensor // [absorbed·heads, d_model]: queries times W_k, a row per head
+	context   engine.Tensor // [absorbed·heads, d_model]: attention-weighted encoder output
+	logNorm   engine.Tensor // [absorbed·heads, 1]
 
 	rest attentionSaved
-	kv   engine.Tensor // k, v side by side
+	kv   engine.Tensor // k and v concatenated along columns
 }
 
-// crossAttentionForward returns the stream with o(attention(q(norm(x)), kv(enc))) pending. kv is
-// the projection of in.rest if the caller has it, else nil.
+// crossAttentionForward computes x + o(attention(q(norm(x)), kv(enc))). kv is the cached projection
+// of in.rest, or nil.
 func (l *sublayers) crossAttentionForward(
 	ws engine.Workspace,
 	w *crossAttention,
@@ -33,12 +32,12 @@ func (l *sublayers) crossAttentionForward(
 	saved.out = out
 	if n := in.absorbed; n > 0 {
 		rows := n * l.cfg.NumHeads
-		saved.folded = ws.Tensor(engine.Narrow, rows, l.cfg.DModel)
-		saved.gathered = ws.Tensor(engine.Narrow, rows, l.cfg.DModel)
+		saved.absorbedQ = ws.Tensor(engine.Narrow, rows, l.cfg.DModel)
+		saved.context = ws.Tensor(engine.Narrow, rows, l.cfg.DModel)
 		saved.logNorm = ws.Tensor(engine.Wide, rows, 1)
-		l.eng.ExpandHeads(saved.folded, l.rows(q, 0, n), w.k)
-		l.eng.SharedAttentionForward(saved.gathered, saved.logNorm, saved.folded, in.memory, in.memorySegments)
-		l.eng.ContractHeads(l.rows(out, 0, n), saved.gathered, w.v)
+		l.eng.ExpandHeads(saved.absorbedQ, l.rows(q, 0, n), w.k)
+		l.eng.SharedAttentionForward(saved.context, saved.logNorm, saved.absorbedQ, in.memory, in.memorySegments)
+		l.eng.ContractHeads(l.rows(out, 0, n), saved.context, w.v)
 	}
 	if n := q.Rows() - in.absorbed; n > 0 {
 		if kv == nil {
@@ -54,9 +53,8 @@ func (l *sublayers) crossAttentionForward(
 	return stream{norm.x, l.output(out, w.o)}, saved
 }
 
-// crossAttentionBackward adds the sublayer's share to denc [ne, d_model], the gradient of the
-// encoder's output. With below set it also turns dx into the gradient before the sublayer, which is
-// not needed if only embeddings lie below.
+// crossAttentionBackward accumulates into denc [ne, d_model], the gradient of the encoder output.
+// If needInputGrad is set, it also backpropagates dx through the sublayer, in place.
 func (l *sublayers) crossAttentionBackward(
 	w *crossAttention,
 	s *crossSaved,
@@ -70,10 +68,10 @@ func (l *sublayers) crossAttentionBackward(
 	memory := 0
 	if n := in.absorbed; n > 0 {
 		memory = in.memory.Rows()
-		dgathered := l.tmp.Tensor(engine.Narrow, s.gathered.Rows(), s.gathered.Cols())
-		dfolded := l.tmp.Tensor(engine.Narrow, s.folded.Rows(), s.folded.Cols())
+		dgathered := l.tmp.Tensor(engine.Narrow, s.context.Rows(), s.context.Cols())
+		dfolded := l.tmp.Tensor(engine.Narrow, s.absorbedQ.Rows(), s.absorbedQ.Cols())
 		l.eng.ExpandHeads(dgathered, l.rows(dout, 0, n), w.v)
-		l.eng.SharedAttentionBackward(dfolded, l.rows(denc, 0, memory), dgathered, s.gathered, s.logNorm, s.folded,
+		l.eng.SharedAttentionBackward(dfolded, l.rows(denc, 0, memory), dgathered, s.context, s.logNorm, s.absorbedQ,
 			in.memory, in.memorySegments)
 		if needInputGrad {
 			l.eng.ContractHeads(l.rows(dq, 0, n), dfolded, w.k)
@@ -94,7 +92,7 @@ func (l *sublayers) crossAttentionBackward(
 	l.normBackward(dx, dy, s.norm, w.norm)
 }
 
-// rows is a view of n of t's rows that lives until the sublayer is done.
+// rows returns a view of n rows of t that is valid until the sublayer ends.
 func (l *sublayers) rows(t engine.Tensor, first, n int) engine.Tensor {
 	return l.tmp.View(t, first, n, 0, t.Cols())
 }

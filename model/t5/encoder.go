@@ -56,13 +56,12 @@ func (m *Model) firstAttentionForward(
 	return stream{x, m.ops.selfAttend(ws, w, &saved, in.segments)}, saved
 }
 
-// encoderBackward adds a pass's share to the sums in in.prompt, at the given rows (see
-// gradientRows), for the gradient dout [n, d_model] of the encoder's output.
+// encoderBackward backpropagates dout [n, d_model] through the encoder and accumulates the prompt
+// gradient at the given rows (see gradientRows).
 //
-// Of the first layer's input only the prompt rows need a gradient. They are the same in every
-// example, and so are their norms and projections. The gradients of these are linear in those of
-// their results, which are therefore summed over a micro-batch's examples; promptGradients
-// continues from the sums.
+// With frozen weights, only the prompt rows of the first layer's input need a gradient. They are
+// identical in every example and the backward pass is linear, so the gradients of their QKV
+// projections are summed per micro-batch, and promptGradients backpropagates each sum once.
 func (m *Model) encoderBackward(in *encoderInput, rows engine.Index, dout engine.Tensor) {
 	dx := m.grads.Tensor(engine.Wide, dout.Rows(), dout.Cols())
 	m.eng.Zero(dx)
@@ -86,7 +85,7 @@ func (m *Model) encoderBackward(in *encoderInput, rows engine.Index, dout engine
 	}
 }
 
-// promptGradients returns dP [microBatches·c, d_model] once all passes have added their shares.
+// promptGradients returns dP [microBatches·c, d_model] after the last pass.
 func (m *Model) promptGradients(in *promptInput) engine.Tensor {
 	if m.plan.opt.NoFirstLayer {
 		return in.dx

@@ -7,9 +7,8 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// Generate decodes greedily: for each source it appends the most likely token until that is an
-// end-of-sequence token, which is not returned, or there are maxNew tokens. A source's result does
-// not depend on the other sources of the call.
+// Generate greedily decodes at most maxNew tokens per source, omitting the end-of-sequence token.
+// Each output is independent of the other sources.
 func (m *Model) Generate(prompt []float32, sources [][]int32, maxNew int) (_ [][]int32, err error) {
 	defer endInterrupted(&err)
 	if maxNew < 0 {
@@ -37,15 +36,15 @@ func (m *Model) Generate(prompt []float32, sources [][]int32, maxNew int) (_ [][
 	return out, nil
 }
 
-// Evaluate is Score and Generate with one pass through the encoder: the losses of pairs, 0 for an
-// empty target, and the greedy outputs for their sources. The bits are those of Score and Generate.
+// Evaluate is bitwise identical to Score followed by Generate, but runs the encoder once. An empty
+// target has zero loss.
 func (m *Model) Evaluate(prompt []float32, pairs []Pair, maxNew int, losses []float64) (_ [][]int32, err error) {
 	defer endInterrupted(&err)
 	if maxNew < 0 {
 		return nil, fmt.Errorf("%d new tokens, want 0 or more", maxNew)
 	}
 	if len(losses) != len(pairs) {
-		return nil, fmt.Errorf("room for %d losses, want one for each of %d pairs", len(losses), len(pairs))
+		return nil, fmt.Errorf("loss buffer has %d elements, want %d", len(losses), len(pairs))
 	}
 	if err := m.cfg.check(prompt, pairs, true); err != nil {
 		return nil, err
@@ -73,7 +72,7 @@ func (m *Model) evaluatePass(in *promptInput, lo, hi, maxNew int, losses []float
 	m.begin()
 	pairs, order := m.host.pairs[lo:hi], m.host.order[lo:hi]
 	enc, spans := m.encode(in, len(pairs), func(i int) []int32 { return pairs[i].Source })
-	scored := len(pairs) // those without a target are last
+	scored := len(pairs) // Pairs without a target come last.
 	for scored > 0 && len(pairs[scored-1].Target) == 0 {
 		scored--
 	}
@@ -102,8 +101,8 @@ func (m *Model) encode(prompt *promptInput, n int, source func(i int) []int32) (
 	return m.encoderForward(&in, false), append([]engine.Span(nil), m.host.q[:n]...)
 }
 
-// decode appends to out[place(i)] the greedy output for the i-th source, of at most limits[i] > 0
-// tokens. The source's rows of the encoder's output are spans[i].
+// decode greedily generates at most limits[i] > 0 tokens for source i, whose rows in enc are
+// spans[i], and appends them to out[place(i)].
 func (m *Model) decode(
 	enc engine.Tensor, spans []engine.Span, limits []int, place func(i int) int, out [][]int32,
 ) error {
@@ -136,28 +135,28 @@ func (m *Model) decode(
 	return nil
 }
 
-// NaNError is the error of a source whose logits were NaN when a token was to be chosen.
+// NaNError reports NaN logits during generation.
 type NaNError struct {
 	Source int // index in Generate's sources or Evaluate's pairs
 	Token  int // index of the token, from 0
 }
 
 func (e *NaNError) Error() string {
-	return fmt.Sprintf("source %d: logits of new token %d are not numbers", e.Source, e.Token)
+	return fmt.Sprintf("source %d: logits of new token %d are NaN", e.Source, e.Token)
 }
 
-// decoding is the state of sequences that grow token by token. Caches live in Model.cache, one of
-// each per decoder layer.
+// decoding is the state of autoregressive decoding. Its per-layer KV caches are allocated in
+// Model.cache.
 type decoding struct {
 	model  *Model
 	maxNew int
 	step   int
-	active []int   // examples not finished
-	last   []int32 // per example, the decoder's next input
+	active []int   // unfinished examples
+	last   []int32 // next decoder input of each example
 	enc    engine.Tensor
-	spans  []engine.Span   // per example, its rows of the encoder's output
-	cross  []engine.Tensor // keys and values of the encoder's output, once absorption has ended
-	self   []engine.Tensor // [examples·maxNew, 2·inner]: keys and values; example i's from row i·maxNew on
+	spans  []engine.Span   // encoder rows of each example
+	cross  []engine.Tensor // cross-attention KV cache; nil while absorption is used
+	self   []engine.Tensor // self-attention KV cache, [examples·maxNew, 2·inner]
 }
 
 func (m *Model) newDecoding(enc engine.Tensor, spans []engine.Span, maxNew int) *decoding {
@@ -172,13 +171,13 @@ func (m *Model) newDecoding(enc engine.Tensor, spans []engine.Span, maxNew int) 
 	return d
 }
 
-// project ends absorption: it projects the rows of the active examples to every layer's
-// cross-attention keys and values.
+// project switches from absorption to a KV cache by projecting the encoder rows of the active
+// examples for every layer.
 func (d *decoding) project() {
 	m := d.model
 	m.ops.tmp.Reset()
 	var rows []int32
-	moved := map[int]int{} // by a span's start, its new one: several examples may share a span
+	moved := map[int]int{} // maps old to new span starts; beams share a span
 	for _, ex := range d.active {
 		s := d.spans[ex]
 		if _, ok := moved[s.Start]; ok {
@@ -189,7 +188,7 @@ func (d *decoding) project() {
 			rows = append(rows, int32(s.Start+i))
 		}
 	}
-	for ex := range d.spans { // some may become active later
+	for ex := range d.spans { // Inactive beams may become active later.
 		d.spans[ex].Start = moved[d.spans[ex].Start]
 	}
 	enc := m.ops.tmp.Tensor(engine.Narrow, len(rows), m.cfg.DModel)
@@ -199,8 +198,8 @@ func (d *decoding) project() {
 	}
 }
 
-// forward runs the decoder on one new position of every active example. read gets their logits
-// [active, vocab], which live until it returns.
+// forward decodes one position of every active example and passes the logits [active, vocab] to
+// read, which must not retain them.
 func (d *decoding) forward(read func(logits engine.Tensor) error) error {
 	m := d.model
 	mark := m.batch.Mark()
@@ -209,8 +208,8 @@ func (d *decoding) forward(read func(logits engine.Tensor) error) error {
 		d.project()
 	}
 
-	// One row per active example: it sees its own earlier positions in the cache, and all of its
-	// encoder output.
+	// Each active example has one query row, which attends to its cached positions and its encoder
+	// output.
 	n := len(d.active)
 	h := &m.host
 	h.ids, h.targets, h.q, h.kv, h.offset = h.ids[:0], h.targets[:0], h.q[:0], h.kv[:0], h.offset[:0]
@@ -232,7 +231,6 @@ func (d *decoding) forward(read func(logits engine.Tensor) error) error {
 	}
 	cross := m.host.crossInput(enc, h.q, h.kv, absorbed)
 
-	// The decoder's layers.
 	m.checkInterrupted()
 	x := m.batch.Tensor(engine.Wide, n, m.cfg.DModel)
 	m.eng.EmbedForward(x, m.embed, nil, ids)

@@ -2,19 +2,18 @@ package t5
 
 import "errors"
 
-// ErrInterrupted is the error of a call that Options.Interrupted has ended.
+// ErrInterrupted is returned when Options.Interrupted aborts a call.
 var ErrInterrupted = errors.New("interrupted")
 
-// checkInterrupted ends the call if it is not to go on. The functions of a pass return tensors and
-// no errors, so it leaves them by a panic, which endInterrupted turns into ErrInterrupted. What
-// they leave behind is memory that the next call resets.
+// checkInterrupted polls Options.Interrupted. Layer functions do not return errors, so it unwinds
+// with a panic that endInterrupted recovers. The next call resets the workspaces.
 func (m *Model) checkInterrupted() {
 	if m.plan.opt.Interrupted != nil && m.plan.opt.Interrupted() {
 		panic(ErrInterrupted)
 	}
 }
 
-// endInterrupted, deferred by a call, sets its error if the call was interrupted.
+// endInterrupted converts the panic of checkInterrupted to an error. It must be deferred.
 func endInterrupted(err *error) {
 	switch e := recover(); e {
 	case nil:

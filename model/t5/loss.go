@@ -6,21 +6,19 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// LossGrad computes each pair's loss, the sum of its target tokens' cross-entropies, into losses
-// [len(pairs)], and adds the gradient of their sum with respect to prompt, c×d_model row-major, to
-// grad of the same size.
+// LossGrad writes each pair's summed token cross-entropy to losses, and adds the gradient of the
+// total with respect to prompt to grad. Both prompt and grad are row-major c×d_model.
 func (m *Model) LossGrad(prompt []float32, pairs []Pair, losses, grad []float64) error {
 	m.host.one[0] = len(pairs)
 	return m.LossGrads(prompt, pairs, m.host.one[:], losses, grad)
 }
 
-// LossGrads is LossGrad for several micro-batches behind one prompt, in as few passes as
-// Options.MaxElems allows. Micro-batch i has the next sizes[i] of the pairs, and its gradient is
-// added to rows i·c to (i+1)·c of grad, [len(sizes)·c, d_model] row-major. The bits are those of
-// LossGrad for each micro-batch alone.
+// LossGrads is bitwise identical to calling LossGrad on each micro-batch, but shares passes between
+// them. Micro-batch i consists of the next sizes[i] pairs. Its gradient is added to rows [i·c,
+// (i+1)·c) of grad, which is row-major [len(sizes)·c, d_model].
 func (m *Model) LossGrads(prompt []float32, pairs []Pair, sizes []int, losses, grad []float64) error {
 	if len(grad) != len(sizes)*len(prompt) {
-		return fmt.Errorf("gradients have room for %d numbers, want the prompt's %d for each of %d micro-batches",
+		return fmt.Errorf("gradient buffer has %d elements, want %d for each of %d micro-batches",
 			len(grad), len(prompt), len(sizes))
 	}
 	total := 0
@@ -31,7 +29,7 @@ func (m *Model) LossGrads(prompt []float32, pairs []Pair, sizes []int, losses, g
 		total += size
 	}
 	if total != len(pairs) {
-		return fmt.Errorf("micro-batches of %d pairs together, want one for each of %d", total, len(pairs))
+		return fmt.Errorf("micro-batch sizes sum to %d, want %d", total, len(pairs))
 	}
 	if err := m.cfg.checkLoss(prompt, pairs, losses); err != nil {
 		return err
@@ -62,8 +60,8 @@ func (m *Model) Score(prompt []float32, pairs []Pair, losses []float64) error {
 	return m.loss(prompt, pairs, losses, nil, 0)
 }
 
-// loss computes losses and, behind a prompt, adds the gradients of a number of micro-batches, whose
-// pairs m.host.microBatch tells; with none it is Score.
+// loss computes the losses of pairs. If microBatches is positive, it also accumulates prompt
+// gradients, grouped by m.host.microBatch.
 func (m *Model) loss(prompt []float32, pairs []Pair, losses, grad []float64, microBatches int) (err error) {
 	defer endInterrupted(&err)
 	if len(pairs) == 0 {
@@ -93,7 +91,8 @@ func (m *Model) loss(prompt []float32, pairs []Pair, losses, grad []float64, mic
 	return nil
 }
 
-// lossPass computes the losses, and the share of the gradients, of the arranged pairs lo to hi.
+// lossPass runs the forward pass, and the backward pass if train is set, for the arranged pairs
+// [lo, hi).
 func (m *Model) lossPass(prompt *promptInput, lo, hi int, losses []float64, train bool) error {
 	m.begin()
 	pairs := m.host.pairs[lo:hi]
@@ -133,7 +132,7 @@ func (m *Model) forward(
 	return source, target, enc, logits
 }
 
-// downloadLosses adds up the token losses of each pair, in losses at the pair's index in order.
+// downloadLosses stores the summed token losses of pairs[i] in losses[order[i]].
 func (m *Model) downloadLosses(loss engine.Tensor, pairs []Pair, order []int, losses []float64) error {
 	m.host.losses = sized(m.host.losses, loss.Rows())
 	if err := m.eng.Download(m.host.losses, loss); err != nil {
@@ -199,7 +198,7 @@ func (m *Model) Encode(prompt []float32, sources [][]int32) (_ [][]float32, err 
 	return downloadSplit(m.eng, enc, lens)
 }
 
-// downloadSplit downloads t and cuts it into runs of the given numbers of rows.
+// downloadSplit downloads t and splits it into chunks with the given row counts.
 func downloadSplit(eng engine.Engine, t engine.Tensor, rows []int) ([][]float32, error) {
 	all := make([]float64, t.Rows()*t.Cols())
 	if err := eng.Download(all, t); err != nil {
@@ -216,7 +215,7 @@ func downloadSplit(eng engine.Engine, t engine.Tensor, rows []int) ([][]float32,
 	return out, nil
 }
 
-// sized returns s with n elements, contents undefined, grown if need be.
+// sized resizes s to n elements without preserving its contents.
 func sized(s []float64, n int) []float64 {
 	if cap(s) < n {
 		s = make([]float64, n)

@@ -12,9 +12,6 @@ import (
 // TestMemoryEstimates: calls take at most the estimated memory, and not much less when it counts,
 // with and without absorption.
 func TestMemoryEstimates(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
 	const c, maxNew = 20, 12
 	for _, gated := range []bool{false, true} {
 		for _, opt := range []Options{{}, {NoAbsorption: true}, {NoFirstLayer: true}} {
@@ -42,7 +39,7 @@ func TestMemoryEstimates(t *testing.T) {
 				}
 				pairs, prompt := benchPairs(3, cfg.VocabSize), make([]float32, c*cfg.DModel)
 				losses, grad := make([]float64, len(pairs)), make([]float64, len(prompt))
-				check := func(what string, least float64, estimate func(p Pair) int, call func() error) {
+				check := func(what string, minimum float64, estimate func(p Pair) int, call func() error) {
 					m.begin()
 					eng.Reset()
 					if err := call(); err != nil {
@@ -53,7 +50,7 @@ func TestMemoryEstimates(t *testing.T) {
 						sum += estimate(p)
 					}
 					peak := eng.PeakElems()
-					if share := float64(peak) / float64(sum); share > 1 || share < least {
+					if share := float64(peak) / float64(sum); share > 1 || share < minimum {
 						t.Errorf("%s keeps %d numbers, estimated are %d", what, peak, sum)
 					} else {
 						t.Logf("%s keeps %.2f of what is estimated", what, share)
@@ -90,7 +87,7 @@ func TestPasses(t *testing.T) {
 		{[]int{9, 1, 1, 9, 1}, 9, []int{1, 3, 4, 5}},
 		{[]int{5, 4, 3, 2, 1}, 10, []int{2, 5}},
 	} {
-		m := &Model{opt: Options{MaxElems: c.limit}}
+		m := &Model{plan: planner{opt: Options{MaxElems: c.limit}}}
 		var ends []int
 		for lo := 0; lo < len(c.sizes); {
 			lo = m.plan.passEnd(lo, len(c.sizes), func(i int) int { return c.sizes[i] })

@@ -1,30 +1,27 @@
-// Package t5 is T5 (Raffel et al., 2020), versions 1.0 and 1.1, frozen, behind a soft prompt:
-// forward, the gradient of the loss with respect to the prompt, and greedy decoding. It computes
-// what Transformers' modeling_t5.py computes, without dropout.
+// Package t5 implements T5 v1.0 and v1.1 (Raffel et al., 2020) with a soft prompt: the forward
+// pass, backpropagation and generation. It matches Transformers' modeling_t5.py without dropout.
 //
-// An example's encoder input is the c prompt rows followed by its embedded source tokens. The
-// examples of a call are one ragged matrix, row after row without padding; only attention needs to
-// know where they begin (see package engine).
+// The encoder input of an example is c prompt rows followed by the embedded source. A batch is one
+// ragged matrix without padding; only attention needs the example boundaries (see package engine).
 //
-// # The computation
+// # Computation
 //
-// Pre-norm residual sublayers. Adding a sublayer's output to the residual stream x is fused into
-// the next sublayer's norm:
+// Sublayers are pre-norm, and each residual addition is fused into the next norm:
 //
-//	encoder layer:  x += o(attention(qkv(norm(x))))      bias by distance, all keys
+//	encoder layer:  x += o(attention(qkv(norm(x))))      relative bias, bidirectional
 //	                x += wo(act(wi(norm(x))))
-//	decoder layer:  x += o(attention(qkv(norm(x))))      bias by distance, keys so far
+//	decoder layer:  x += o(attention(qkv(norm(x))))      relative bias, causal
 //	                x += o(attention(q(norm(x)), kv(encoder output)))
 //	                x += wo(act(wi(norm(x))))
-//	loss:           cross-entropy of head(norm(x)) against the target, at target positions
+//	loss:           cross-entropy of head(norm(x)) against the target
 //
-// For short targets the cross-attention is computed by absorption. As q·k = q·(W_k·enc) =
-// (W_kᵀ·q)·enc, it multiplies the queries with W_k, and their weighted sums of the encoder's
-// output with W_v, instead of that output at all its positions. It is the same in exact arithmetic.
+// For short targets, cross-attention uses weight absorption. Because q·(W_k·enc) = (W_kᵀ·q)·enc,
+// W_k can be applied to the few queries, and W_v to the attention output, instead of to every
+// encoder position. The result is the same in exact arithmetic.
 //
-// Backward runs the same in reverse, from the losses through the decoder's cross-attention to the
-// encoder's output, then through the encoder to the prompt rows. As weights are frozen, it needs no
-// linear layer's input, and it stops where only embeddings are left.
+// With frozen weights, the backward pass needs no inputs of linear layers and computes only the
+// prompt gradient. [Trainer] attaches gradient accumulators to the weights and runs the same code
+// for full fine-tuning.
 package t5
 
 import (
@@ -36,8 +33,8 @@ import (
 // Pair is one example: token ids of the source and of the target, both ending with </s>.
 type Pair struct{ Source, Target []int32 }
 
-// Model is a frozen T5 on an engine. One goroutine at a time may use it; its memory is reused from
-// call to call.
+// Model is a T5 loaded into an engine. It reuses memory across calls and is not safe for concurrent
+// use.
 type Model struct {
 	cfg Config
 	eng engine.Engine
@@ -54,32 +51,31 @@ type Model struct {
 	decoderNorm rmsNorm
 	head        projection
 
-	// Workspaces, by how long their tensors live.
-	call   engine.Workspace    // a call, of several passes: the prompt and its gradients
-	batch  engine.Workspace    // a pass: inputs, indexes, the encoder's output
+	// Each workspace holds tensors with the same lifetime.
+	call   engine.Workspace    // the prompt and its gradients, kept across passes
+	batch  engine.Workspace    // inputs, indexes and encoder output of one pass
 	layers [2]engine.Workspace // see layerSpace
-	grads  engine.Workspace    // backward: gradients that travel down the stacks
-	cache  engine.Workspace    // decoding: keys and values
+	grads  engine.Workspace    // gradients of the residual streams
+	cache  engine.Workspace    // KV caches for decoding
 
 	promptIn     promptInput
 	savedEncoder []encoderSaved
 	savedDecoder []decoderSaved
 }
 
-// Options of New. The zero value is the fastest and has no bound on memory.
+// Options configures a Model. The zero value enables all optimizations and sets no memory limit.
 type Options struct {
-	// MaxElems is about the most numbers that a pass keeps in memory. A call whose batch needs more
-	// is computed in several passes, each of at least one example. The bits of its results do not
-	// depend on that. 0 is no bound.
+	// MaxElems is the approximate limit on activation elements per pass, or 0 for no limit. Larger
+	// batches are split into passes of at least one example, which does not affect results.
 	MaxElems int
-	// NoAbsorption projects the encoder's output to keys and values in every decoder layer, however
-	// short the targets are.
+	// NoAbsorption disables weight absorption, so cross-attention always projects the encoder
+	// output to keys and values.
 	NoAbsorption bool
-	// NoFirstLayer treats the first encoder layer like the others, without the savings of
-	// firstAttentionForward and encoderBackward.
+	// NoFirstLayer disables sharing the first encoder layer's QKV projection between equal input
+	// rows.
 	NoFirstLayer bool
-	// Interrupted, if set, is asked before each layer whether to give the call up, which then
-	// returns ErrInterrupted.
+	// Interrupted, if set, is polled before each layer. If it returns true, the current call fails
+	// with ErrInterrupted.
 	Interrupted func() bool
 }
 
@@ -89,7 +85,7 @@ func New(eng engine.Engine, cfg Config, w Weights, opt Options) (*Model, error) 
 		return nil, err
 	}
 	if opt.MaxElems < 0 {
-		return nil, fmt.Errorf("a bound of %d numbers, want 0 or more", opt.MaxElems)
+		return nil, fmt.Errorf("MaxElems is %d, want 0 or more", opt.MaxElems)
 	}
 	m := &Model{
 		cfg:          cfg,
@@ -112,7 +108,7 @@ func New(eng engine.Engine, cfg Config, w Weights, opt Options) (*Model, error) 
 		m.encoder = append(m.encoder, encoderLayer{self: l.selfAttention(p + "0."), ff: l.feedForward(p + "1.")})
 		m.encoder[i].self.bias = l.bias("encoder", i, m.encoder[0].self.bias)
 	}
-	m.encoderNorm = l.gain("encoder.final_layer_norm.weight")
+	m.encoderNorm = l.norm("encoder.final_layer_norm.weight")
 	for i := range cfg.NumDecoderLayers {
 		p := fmt.Sprintf("decoder.block.%d.layer.", i)
 		m.decoder = append(m.decoder, decoderLayer{
@@ -122,7 +118,7 @@ func New(eng engine.Engine, cfg Config, w Weights, opt Options) (*Model, error) 
 		})
 		m.decoder[i].self.bias = l.bias("decoder", i, m.decoder[0].self.bias)
 	}
-	m.decoderNorm = l.gain("decoder.final_layer_norm.weight")
+	m.decoderNorm = l.norm("decoder.final_layer_norm.weight")
 	if l.err != nil {
 		return nil, l.err
 	}
@@ -132,8 +128,8 @@ func New(eng engine.Engine, cfg Config, w Weights, opt Options) (*Model, error) 
 // Config returns the architecture.
 func (m *Model) Config() Config { return m.cfg }
 
-// layerSpace is the workspace for tensors of layer i that outlive it: when training until the
-// backward pass, else only until the layer after next, which reuses the memory.
+// layerSpace returns the workspace for the activations of layer i. Training keeps them for the
+// backward pass; inference alternates between two workspaces.
 func (m *Model) layerSpace(i int, train bool) engine.Workspace {
 	if train {
 		return m.layers[0]
@@ -143,7 +139,7 @@ func (m *Model) layerSpace(i int, train bool) engine.Workspace {
 	return ws
 }
 
-// part tells an engine that is an Observer which part of a call comes next.
+// part announces the next phase to a profiling engine.
 func (m *Model) part(name string) {
 	if o, ok := m.eng.(engine.Observer); ok {
 		o.Part(name)

@@ -2,10 +2,9 @@ package t5
 
 import "fmt"
 
-// Parameter is one tensor of a checkpoint in the vector of all weights, which holds its elements
-// row-major from Offset on.
+// Parameter locates a row-major tensor in the flat vector of all weights.
 type Parameter struct {
-	Name   string // as Transformers names it
+	Name   string // name in Transformers
 	Shape  []int
 	Offset int
 }
@@ -19,9 +18,8 @@ func (p Parameter) Size() int {
 	return n
 }
 
-// Parameters lists all weights of the architecture in the order of one vector, in which weights
-// that are stacked into one product are neighbours. tied leaves out the output projection, which is
-// the embedding table then.
+// Parameters returns the layout of the flat weight vector. Weights that are fused into one matmul
+// are adjacent. If tied is set, lm_head is omitted.
 func (c Config) Parameters(tied bool) []Parameter {
 	var list []Parameter
 	offset := 0
@@ -73,11 +71,10 @@ func (c Config) Parameters(tied bool) []Parameter {
 	return list
 }
 
-// Tied reports whether a checkpoint has no output projection of its own.
+// Tied reports whether a checkpoint uses its embedding table as the output projection.
 func Tied(w Weights) bool { return !w.Has("lm_head.weight") }
 
-// ReadAll reads all weights of the architecture into one vector in the order of Parameters.
-// Embeddings may have any name that New knows.
+// ReadAll reads all weights into a flat vector, ordered as in [Config.Parameters].
 func ReadAll(cfg Config, w Weights) ([]float32, error) {
 	if err := checkTables(cfg, w); err != nil {
 		return nil, err
@@ -99,7 +96,7 @@ func ReadAll(cfg Config, w Weights) ([]float32, error) {
 	return all, nil
 }
 
-// vector is a vector of all weights as Weights.
+// vector implements Weights for a flat weight vector.
 type vector struct {
 	all    []float32
 	params map[string]Parameter

@@ -10,14 +10,14 @@ type planner struct {
 	largestPass int // number of examples in the largest pass since the last HalveMaxElems
 }
 
-// MaxElems is Options.MaxElems, or what replaced it.
+// MaxElems returns the current value of Options.MaxElems.
 func (m *Model) MaxElems() int { return m.plan.opt.MaxElems }
 
 // SetMaxElems replaces Options.MaxElems.
 func (m *Model) SetMaxElems(n int) { m.plan.opt.MaxElems = n }
 
-// HalveMaxElems halves Options.MaxElems after a call that needed more memory than there is. It
-// returns false if that cannot help: each pass had a single item.
+// HalveMaxElems halves the limit after an out-of-memory error. It returns false if passes cannot
+// get smaller.
 func (m *Model) HalveMaxElems() bool {
 	if m.plan.largestPass <= 1 || m.plan.opt.MaxElems == 0 {
 		return false
@@ -27,12 +27,11 @@ func (m *Model) HalveMaxElems() bool {
 	return true
 }
 
-// pairElems estimates how many numbers a pair behind c prompt rows keeps in memory during LossGrad
-// (train) or Score, so that passes can be bounded.
+// pairElems estimates the activation elements of a pair with a prompt of length c.
 func (pl *planner) pairElems(c int, p Pair, train bool) int {
 	cfg := pl.cfg
 	source, target := c+len(p.Source), len(p.Target)
-	perTarget, perSource := 2*cfg.inner(), 2*cfg.inner() // cross-attention, of one layer
+	perTarget, perSource := 2*cfg.inner(), 2*cfg.inner() // cross-attention in one layer
 	if pl.absorbs(source, max(target, 1)) {
 		perTarget, perSource = perTarget+cfg.NumHeads*(2*cfg.DModel+1), 0
 	}
@@ -40,15 +39,14 @@ func (pl *planner) pairElems(c int, p Pair, train bool) int {
 	decoder := 3*cfg.DModel + 4*cfg.inner() + 2*cfg.NumHeads + 3 + cfg.savedHidden() + perTarget
 	encoderLayers, decoderLayers := cfg.NumLayers, cfg.NumDecoderLayers
 	if !train {
-		encoderLayers, decoderLayers = 2, 2 // at a time
+		encoderLayers, decoderLayers = 2, 2 // Only two layers are live at a time.
 	}
 	return source*(encoderLayers*encoder+decoderLayers*perSource+perSource+pl.scratchElems()) +
 		target*(decoderLayers*decoder+perTarget+pl.scratchElems()+cfg.VocabSize)
 }
 
-// microBatchesAtOnce is how many micro-batches behind c prompt rows have their gradients summed at
-// the same time: the sums take at most a quarter of Options.MaxElems, beside it, unless one alone
-// takes more.
+// microBatchesAtOnce returns how many gradient accumulators for a prompt of length c fit in an
+// additional quarter of Options.MaxElems. It is at least 1.
 func (pl *planner) microBatchesAtOnce(c int) int {
 	if pl.opt.MaxElems == 0 || c == 0 {
 		return math.MaxInt
@@ -68,19 +66,18 @@ func (pl *planner) sourceElems(c, source, maxNew int) int {
 	return rows*(encoder+pl.scratchElems()) + caches + cfg.VocabSize + pl.scratchElems() + 4*cfg.NumHeads*cfg.DModel
 }
 
-// scratchElems is the memory of a row beside the numbers that its layers save: the embeddings, the
-// stack's output and its norm's input, a sublayer's pending output, two gradients, and the current
-// sublayer's operands.
+// scratchElems estimates the elements per row other than saved activations: embeddings, the final
+// norm's input and output, the pending delta, two gradients and sublayer temporaries.
 func (pl *planner) scratchElems() int {
-	act := pl.cfg.DFF // of the feed-forward layer in backward
+	act := pl.cfg.DFF // feed-forward temporaries in the backward pass
 	if pl.cfg.gated() {
 		act *= 3
 	}
 	return 7*pl.cfg.DModel + max(act, 2*pl.cfg.DModel+4*pl.cfg.inner())
 }
 
-// savedHidden is the memory that a row of the feed-forward layer keeps of its activation: with ReLU
-// a bit for each input.
+// savedHidden returns the elements per row saved for the activation's backward pass. ReLU needs
+// only one bit per input.
 func (c Config) savedHidden() int {
 	if c.gated() {
 		return 2 * c.DFF
@@ -88,8 +85,8 @@ func (c Config) savedHidden() int {
 	return (c.DFF + 31) / 32
 }
 
-// passEnd is the end of a pass that begins with item lo of n. Passes are as few as Options.MaxElems
-// allows and, to take the least memory, of about equal size; each has at least one item.
+// passEnd returns the end of the pass that starts at item lo of n. It uses as few passes as the
+// limit allows and balances their sizes. A pass has at least one item.
 func (pl *planner) passEnd(lo, n int, size func(i int) int) int {
 	limit := pl.opt.MaxElems
 	if limit == 0 {
@@ -117,8 +114,8 @@ func (pl *planner) passEnd(lo, n int, size func(i int) int) int {
 	return hi
 }
 
-// absorbsQuery reports whether the targets of a query behind c prompt rows have their
-// cross-attention absorbed: all or none, by the longest.
+// absorbsQuery reports whether a query's targets use absorption. The longest target decides for
+// all.
 func (pl *planner) absorbsQuery(c int, q Query) bool {
 	longest := 0
 	for _, t := range q.Targets {
@@ -127,8 +124,7 @@ func (pl *planner) absorbsQuery(c int, q Query) bool {
 	return longest > 0 && pl.absorbs(c+len(q.Source), longest)
 }
 
-// arrangeQueries returns the order in which queries are computed: first those whose targets'
-// cross-attention is absorbed.
+// arrangeQueries returns the execution order of queries, with absorbed queries first.
 func (pl *planner) arrangeQueries(prompts [][]float32, queries []Query) []int {
 	var absorbed, others []int
 	for i, q := range queries {
@@ -141,7 +137,7 @@ func (pl *planner) arrangeQueries(prompts [][]float32, queries []Query) []int {
 	return append(absorbed, others...)
 }
 
-// queryElems is pairElems for a query behind c prompt rows.
+// queryElems is like pairElems for a query.
 func (pl *planner) queryElems(c int, q Query) int {
 	alone := pl.pairElems(c, Pair{Source: q.Source}, false)
 	scored := alone
@@ -151,24 +147,23 @@ func (pl *planner) queryElems(c int, q Query) int {
 	return max(scored, q.beams()*pl.sourceElems(c, len(q.Source), q.MaxNew))
 }
 
-// absorbs reports whether the loss of an example computes cross-attention by absorption: whether
-// that multiplies less, forward and backward together, for the given numbers of encoder and decoder
-// rows. It depends on the example alone, so that the example's bits do, and it counts both passes
-// even if there is no backward, so that a loss is the same with and without gradient.
+// absorbs reports whether absorption needs fewer FLOPs for the given source and target lengths. The
+// choice depends only on the example and always counts the backward pass, so a loss is bitwise
+// identical in any batch, with or without gradients.
 func (pl *planner) absorbs(source, target int) bool {
 	if pl.opt.NoAbsorption {
 		return false
 	}
 	e, inner, heads := pl.cfg.DModel, pl.cfg.inner(), pl.cfg.NumHeads
-	// Two products in forward, five in backward with the recomputed scores.
+	// Attention has two forward matmuls and five backward, including the recomputed scores.
 	absorbed := 7*target*heads*source*e + 4*target*inner*e
 	direct := 7*target*inner*source + 4*source*inner*e
 	return absorbed < direct
 }
 
-// absorbSteps is the number of tokens decoded by absorption before the encoder's output is
-// projected to keys and values. At that point the extra cost of absorption equals the cost of the
-// projection, so decoding never costs more than twice the better way, wherever the output ends.
+// absorbSteps returns how many tokens to decode with absorption before switching to a KV cache. At
+// that point the accumulated overhead equals the cost of the projection, so decoding costs at most
+// twice the optimum for any output length.
 func (pl *planner) absorbSteps() int {
 	if pl.opt.NoAbsorption {
 		return 0

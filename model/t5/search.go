@@ -10,18 +10,18 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// Search says how an output is chosen, as Transformers' GenerationConfig does; nil is greedily.
-// With Sample there is one beam.
+// Search configures decoding like Transformers' GenerationConfig. A nil Search selects greedy
+// decoding. Sampling requires a single beam.
 type Search struct {
 	Beams         int     // num_beams, at least 1
-	LengthPenalty float64 // length_penalty; an output's score is its log probability / length^this
+	LengthPenalty float64 // length_penalty: score = log probability / length^LengthPenalty
 	EarlyStopping string  // early_stopping: "false", "true" or "never"
 
-	Sample      bool    // do_sample: draw each token
-	Temperature float64 // that divides the logits, over 0
-	TopK        int     // top_k: draw among so many tokens; 0 is all
-	TopP        float64 // top_p: and among the fewest that have this probability together
-	Seed        uint64  // of the draws; a query's do not depend on other queries
+	Sample      bool    // do_sample
+	Temperature float64 // temperature; must be positive
+	TopK        int     // top_k; 0 disables the filter
+	TopP        float64 // top_p, for nucleus sampling
+	Seed        uint64  // seeds a separate generator for each query
 }
 
 // DefaultSearch is Transformers' GenerationConfig().
@@ -32,13 +32,13 @@ func DefaultSearch() Search {
 // MaxBeams bounds Search.Beams.
 const MaxBeams = 64
 
-// Check returns an error that names the first setting that is not possible, by Transformers' name.
+// Check reports the first invalid setting, using its name in Transformers.
 func (s *Search) Check() error {
 	switch {
 	case s.Beams < 1 || s.Beams > MaxBeams:
 		return fmt.Errorf("num_beams is %d, want 1 to %d", s.Beams, MaxBeams)
 	case s.Sample && s.Beams > 1:
-		return fmt.Errorf("do_sample with num_beams %d, want one of them", s.Beams)
+		return fmt.Errorf("do_sample with num_beams %d is not supported; use either sampling or beam search", s.Beams)
 	case !finite(s.LengthPenalty):
 		return fmt.Errorf("length_penalty is %v, want a number", s.LengthPenalty)
 	case !slices.Contains([]string{"false", "true", "never"}, s.EarlyStopping):
@@ -55,7 +55,7 @@ func (s *Search) Check() error {
 
 func finite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }
 
-// beams is the number of a query's sequences in a decoding.
+// beams returns the number of sequences decoded for q.
 func (q Query) beams() int {
 	if q.Search == nil {
 		return 1
@@ -63,34 +63,35 @@ func (q Query) beams() int {
 	return q.Search.Beams
 }
 
-// hypothesis is the start of an output, or a whole one. Its score is the sum of its tokens' log
-// probabilities; once it is whole, that is divided by length^length_penalty.
+// hypothesis is a partial or finished output. Its score is the total log probability, divided by
+// length^length_penalty once it is finished.
 type hypothesis struct {
 	ids   []int32
 	score float64
 }
 
-// searching is the state of one query's search.
-type searching struct {
+// searchState is the beam search or sampling state of one query.
+type searchState struct {
 	*Search
-	place    int // the query
-	limit    int // tokens of an output
-	first    int // its first row in the decoding; the others follow
+	place    int // query index
+	limit    int // maximum output length
+	first    int // decoding row of the first beam
 	running  []hypothesis
-	finished []hypothesis // the best whole ones, best first, as many as there are beams
+	finished []hypothesis // at most Beams finished hypotheses, best first
 	done     bool
 	random   *rand.Rand
 }
 
-// search is decode for queries with a Search. order names them, and spans are their sources' rows.
+// search is like decode for queries with a Search. order holds their indices and spans their rows
+// in enc.
 func (m *Model) search(enc engine.Tensor, spans []engine.Span, queries []Query, order []int, replies []Reply) error {
 	m.part("decoding")
-	var all []*searching
+	var all []*searchState
 	var rows []engine.Span
 	maxNew := 0
 	for i, at := range order {
 		q := queries[at]
-		s := &searching{Search: q.Search, place: at, limit: q.MaxNew, first: len(rows), running: make([]hypothesis, 1)}
+		s := &searchState{Search: q.Search, place: at, limit: q.MaxNew, first: len(rows), running: make([]hypothesis, 1)}
 		if s.Sample {
 			s.random = rand.New(rand.NewPCG(s.Seed, 0))
 		}
@@ -146,8 +147,7 @@ func (m *Model) search(enc engine.Tensor, spans []engine.Span, queries []Query, 
 	return nil
 }
 
-// moveCaches copies rows of the decoder's keys and values. Those that are overwritten are read
-// first.
+// moveCaches reorders rows of the KV cache. Source and destination rows may overlap.
 func (d *decoding) moveCaches(from, to []int32) {
 	m := d.model
 	if len(from) == 0 {
@@ -164,14 +164,13 @@ func (d *decoding) moveCaches(from, to []int32) {
 	}
 }
 
-// extend adds a token to each running sequence, whose logits are given, and returns which of the
-// sequences before each one continues.
-func (s *searching) extend(cfg Config, logits []float64) (parents []int, err error) {
+// extend appends a token to each running sequence and returns the parent of each new sequence.
+func (s *searchState) extend(cfg Config, logits []float64) (parents []int, err error) {
 	if slices.ContainsFunc(logits, math.IsNaN) {
 		return nil, &NaNError{Source: s.place, Token: len(s.running[0].ids)}
 	}
 	if s.Sample {
-		if s.draw(cfg, logits); s.done {
+		if s.sample(cfg, logits); s.done {
 			return nil, nil
 		}
 		return []int{0}, nil
@@ -187,11 +186,11 @@ func (s *searching) extend(cfg Config, logits []float64) (parents []int, err err
 	return s.extendBeams(cfg, logits), nil
 }
 
-// draw adds a random token to the only sequence.
-func (s *searching) draw(cfg Config, logits []float64) {
+// sample appends a randomly sampled token to the single sequence.
+func (s *searchState) sample(cfg Config, logits []float64) {
 	one := &s.running[0]
 	ids, probabilities := s.Distribution(logits)
-	// The first token whose probability, with those before it, exceeds a number below 1.
+	// Sample by inverting the cumulative distribution.
 	left, id := s.random.Float64(), ids[len(ids)-1]
 	for i, p := range probabilities {
 		if left -= p; left < 0 {
@@ -207,8 +206,8 @@ func (s *searching) draw(cfg Config, logits []float64) {
 	}
 }
 
-// Distribution returns the tokens that may be drawn, most probable first, and their probabilities:
-// what Transformers makes of logits by temperature, top_k and top_p, in this order.
+// Distribution returns the candidate tokens, most probable first, and their probabilities. Like
+// Transformers, it applies temperature, top_k and top_p in that order.
 func (s *Search) Distribution(logits []float64) (ids []int32, probabilities []float64) {
 	ids = make([]int32, len(logits))
 	for i := range ids {
@@ -217,7 +216,7 @@ func (s *Search) Distribution(logits []float64) (ids []int32, probabilities []fl
 	slices.SortStableFunc(ids, func(a, b int32) int { return cmp.Compare(logits[b], logits[a]) })
 	if s.TopK > 0 && s.TopK < len(ids) {
 		n := s.TopK
-		for n < len(ids) && logits[ids[n]] == logits[ids[s.TopK-1]] { // equal ones stay
+		for n < len(ids) && logits[ids[n]] == logits[ids[s.TopK-1]] { // Keep ties.
 			n++
 		}
 		ids = ids[:n]
@@ -239,12 +238,12 @@ func (s *Search) Distribution(logits []float64) (ids []int32, probabilities []fl
 	return ids, probabilities
 }
 
-// extendBeams is a step of Transformers' beam search: scores are those of all continuations of the
-// running sequences.
+// extendBeams performs one step of Transformers' beam search, given the scores of all
+// continuations.
 //
-// It keeps twice as many continuations as beams, or more with several end-of-sequence tokens, so
-// that enough remain to go on with. Those that end count only if they are among the first beams.
-func (s *searching) extendBeams(cfg Config, scores []float64) (parents []int) {
+// It considers at least twice as many candidates as beams, so that enough unfinished ones remain. A
+// finished candidate counts only if it ranks within the beam width.
+func (s *searchState) extendBeams(cfg Config, scores []float64) (parents []int) {
 	vocab := cfg.VocabSize
 	keep := max(2, 1+len(cfg.EOSTokenIDs)) * s.Beams
 	length := len(s.running[0].ids) + 1
@@ -277,8 +276,8 @@ func (s *searching) extendBeams(cfg Config, scores []float64) (parents []int) {
 	return parents
 }
 
-// finish puts a whole output in its place among the best.
-func (s *searching) finish(h hypothesis) {
+// finish inserts h into the sorted list of finished hypotheses.
+func (s *searchState) finish(h hypothesis) {
 	at := len(s.finished)
 	for at > 0 && s.finished[at-1].score < h.score {
 		at--
@@ -287,9 +286,9 @@ func (s *searching) finish(h hypothesis) {
 	s.finished = s.finished[:min(len(s.finished), s.Beams)]
 }
 
-// canImprove reports whether the search goes on though there are enough whole outputs: by
-// Transformers' estimate, a running sequence may still become better than the worst of them.
-func (s *searching) canImprove(length int) bool {
+// canImprove reports whether, by Transformers' heuristic, a running sequence could still beat the
+// worst finished hypothesis.
+func (s *searchState) canImprove(length int) bool {
 	if s.EarlyStopping == "true" {
 		return false
 	}
@@ -300,7 +299,7 @@ func (s *searching) canImprove(length int) bool {
 	return possible > s.finished[len(s.finished)-1].score
 }
 
-// best returns the indices of the n highest scores, highest first; of equal ones the first.
+// best returns the indices of the n highest scores in descending order. Ties favor the lower index.
 func best(scores []float64, n int) []int {
 	n = min(n, len(scores))
 	top := make([]int, 0, n+1)

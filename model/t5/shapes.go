@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Shapes returns the names that Shape knows.
+// Shapes returns the names that Shape accepts.
 func Shapes() []string {
 	return []string{
 		"t5-small", "t5-base", "t5-large", "t5-3b",
@@ -42,17 +42,16 @@ func Shape(name string) (Config, error) {
 		return Config{}, fmt.Errorf("shape %s, want one of %s", name, strings.Join(Shapes(), ", "))
 	}
 	if c.GatedGELU && (size == "base" || size == "large") {
-		c.DFF = c.DFF * 2 / 3 // 2048 and, for large, 2816: the next multiple of 256
+		c.DFF = c.DFF * 2 / 3 // Rounding up to a multiple of 256 gives 2048 for base and 2816 for large.
 		c.DFF = (c.DFF + 255) / 256 * 256
 	}
 	c.NumDecoderLayers = c.NumLayers
 	return c, nil
 }
 
-// StepFLOPs counts the multiplications and additions of the matrix products of a loss and its
-// gradient with respect to a prompt of that many rows, by the standard algorithm: frozen weights
-// have no gradients, every layer projects every row, backward keeps the attention's probabilities.
-// There is no padding.
+// StepFLOPs returns the nominal matmul FLOPs of a forward and backward pass with a prompt of the
+// given length. It assumes frozen weights, saved attention probabilities, no padding and no other
+// optimizations.
 func (c Config) StepFLOPs(rows int, pairs []Pair) float64 {
 	d, inner, f := float64(c.DModel), float64(c.inner()), float64(c.DFF)
 	ff := 2 * d * f
@@ -62,8 +61,7 @@ func (c Config) StepFLOPs(rows int, pairs []Pair) float64 {
 	var macs float64
 	for _, p := range pairs {
 		n, t := float64(rows+len(p.Source)), float64(len(p.Target))
-		// A linear layer's product runs once in each direction; attention's two run once forward
-		// and twice backward.
+		// A linear layer has one matmul per direction. Attention has two forward and four backward.
 		encoder := 2*n*(4*d*inner+ff) + 6*n*n*inner
 		decoder := 2*t*(6*d*inner+ff) + 2*n*2*d*inner + 6*t*t*inner + 6*t*n*inner
 		macs += float64(c.NumLayers)*encoder + float64(c.NumDecoderLayers)*decoder + 2*t*d*float64(c.VocabSize)

@@ -7,9 +7,8 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// Trainer computes the gradient of the loss with respect to all weights, for pre-training and full
-// fine-tuning. As weights are not frozen, it uses neither absorption nor the first layer's savings.
-// One goroutine at a time may use it.
+// Trainer computes gradients for all weights, for full fine-tuning. It disables the optimizations
+// that assume frozen weights. It is not safe for concurrent use.
 type Trainer struct {
 	m    *Model
 	eng  engine.Trainer
@@ -20,21 +19,21 @@ type Trainer struct {
 	buffer []float32        // host copy of a bias gradient
 }
 
-// slot is one or more neighbouring parameters of the vector that are one tensor in the engine.
+// slot maps a range of the flat weight vector to one engine tensor and its gradient.
 type slot struct {
 	offset, size int
 	sum          engine.Tensor
 	set          func(values []float32) error
-	// fold turns the numbers of sum into the gradient of the parameters; nil if they are the same.
+	// fold converts the accumulator to the parameter layout. It is nil if the layouts match.
 	fold func(dst, sum []float32)
 }
 
-// NewTrainer makes a T5 of the weights in one vector, laid out as cfg.Parameters(tied) says. eng
-// must be an engine.Trainer.
+// NewTrainer creates a trainable T5 from a flat vector with the layout of cfg.Parameters(tied). eng
+// must implement [engine.Trainer].
 func NewTrainer(eng engine.Engine, cfg Config, tied bool, weights []float32) (*Trainer, error) {
 	te, ok := eng.(engine.Trainer)
 	if !ok {
-		return nil, fmt.Errorf("engine %s computes no gradients of weights, want one that does", eng.Name())
+		return nil, fmt.Errorf("engine %s does not support weight gradients; use another engine", eng.Name())
 	}
 	params := cfg.Parameters(tied)
 	v, err := newVector(params, weights)
@@ -51,10 +50,10 @@ func NewTrainer(eng engine.Engine, cfg Config, tied bool, weights []float32) (*T
 	return t, nil
 }
 
-// Model returns the model, which computes with the weights that were set last.
+// Model returns the underlying model for inference with the current weights.
 func (t *Trainer) Model() *Model { return t.m }
 
-// unfreeze makes a slot for every weight.
+// unfreeze attaches a gradient accumulator to every weight.
 func (t *Trainer) unfreeze(v *vector) {
 	cfg, m := t.m.cfg, t.m
 	// A fused projection is identified by the name of its first parameter.
@@ -114,15 +113,16 @@ func (t *Trainer) unfreeze(v *vector) {
 	norm(&m.decoderNorm, "decoder.final_layer_norm.weight")
 }
 
-// slot adds a slot of the parameters, from the named one on, that fill rows × cols.
+// slot registers rows × cols elements starting at the named parameter and returns their
+// accumulator.
 func (t *Trainer) slot(v *vector, name string, rows, cols int, set func([]float32) error) engine.Tensor {
 	sum := t.sums.Tensor(engine.Wide, rows, cols)
 	t.slots = append(t.slots, slot{offset: v.params[name].Offset, size: rows * cols, sum: sum, set: set})
 	return sum
 }
 
-// biasSlot adds a slot of a relative attention bias p [buckets, heads]; the engine computes its
-// gradient by distance.
+// biasSlot registers a relative position bias p [buckets, heads]. The engine computes its gradient
+// per distance, not per bucket.
 func (t *Trainer) biasSlot(p Parameter, b engine.Bias, bidirectional bool) engine.Tensor {
 	cfg := t.m.cfg
 	lo, hi := cfg.distances(bidirectional)
@@ -130,7 +130,7 @@ func (t *Trainer) biasSlot(p Parameter, b engine.Bias, bidirectional bool) engin
 	sum := t.sums.Tensor(engine.Wide, cfg.NumHeads, span)
 	t.slots = append(t.slots, slot{
 		offset: p.Offset, size: p.Size(), sum: sum,
-		set: func(table []float32) error { return t.eng.SetBias(b, cfg.spreadBias(table, bidirectional)) },
+		set: func(table []float32) error { return t.eng.SetBias(b, cfg.expandBias(table, bidirectional)) },
 		fold: func(dst, sum []float32) {
 			clear(dst)
 			for d := lo; d <= hi; d++ {
@@ -157,16 +157,16 @@ func (t *Trainer) Set(weights []float32) error {
 	return nil
 }
 
-// LossGrad computes each pair's loss, the sum of its target tokens' cross-entropies, into losses
-// [len(pairs)], and the gradient of their sum with respect to all weights into grad. Its bits
-// depend only on the weights and on the pairs in their order. All pairs are computed at once.
+// LossGrad writes each pair's summed token cross-entropy to losses, and the gradient of the total
+// with respect to all weights to grad. It runs in a single pass. The result depends only on the
+// weights and the ordered pairs.
 func (t *Trainer) LossGrad(pairs []Pair, losses []float64, grad []float32) error {
 	if err := t.m.cfg.checkLoss(nil, pairs, losses); err != nil {
 		return err
 	}
 	for _, s := range t.slots {
 		if s.offset+s.size > len(grad) {
-			return fmt.Errorf("gradient has room for %d numbers, want at least %d", len(grad), s.offset+s.size)
+			return fmt.Errorf("gradient buffer has %d elements, want at least %d", len(grad), s.offset+s.size)
 		}
 		t.eng.Zero(s.sum)
 	}

@@ -27,9 +27,6 @@ func newTrainer[F portable.Float](t *testing.T, threads int, cfg Config, w Weigh
 // TestWeightGradientsAgainstFiniteDifferences differentiates with respect to elements of every
 // weight, in float64, at weights and steps that float32 holds exactly.
 func TestWeightGradientsAgainstFiniteDifferences(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
 	for _, c := range []struct{ gated, silu, tied, umt5 bool }{
 		{tied: true}, {gated: true}, {gated: true, tied: true}, {gated: true, silu: true, tied: true},
 		{gated: true, tied: true, umt5: true},

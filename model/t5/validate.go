@@ -20,7 +20,7 @@ func (c Config) check(prompt []float32, pairs []Pair, noTarget bool) error {
 	return nil
 }
 
-// checkSources is Check for Generate.
+// checkSources validates the arguments of Generate.
 func (c Config) checkSources(prompt []float32, sources [][]int32) error {
 	if err := c.checkPrompt(prompt); err != nil {
 		return err
@@ -35,7 +35,7 @@ func (c Config) checkSources(prompt []float32, sources [][]int32) error {
 
 func (c Config) checkPrompt(prompt []float32) error {
 	if len(prompt)%c.DModel != 0 {
-		return fmt.Errorf("prompt has %d numbers, want a multiple of d_model %d", len(prompt), c.DModel)
+		return fmt.Errorf("prompt has %d elements, want a multiple of d_model %d", len(prompt), c.DModel)
 	}
 	return nil
 }
@@ -53,10 +53,10 @@ func (c Config) checkIDs(what string, ids []int32) error {
 	return nil
 }
 
-// checkLoss returns an error about the first mistake in the arguments of LossGrads or Score.
+// checkLoss validates the arguments of LossGrads and Score.
 func (c Config) checkLoss(prompt []float32, pairs []Pair, losses []float64) error {
 	if len(losses) != len(pairs) {
-		return fmt.Errorf("room for %d losses, want one for each of %d pairs", len(losses), len(pairs))
+		return fmt.Errorf("loss buffer has %d elements, want %d", len(losses), len(pairs))
 	}
 	return c.check(prompt, pairs, false)
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// Weights is a checkpoint's tensors by the names that Transformers writes.
+// Weights provides the tensors of a checkpoint under their Transformers names.
 type Weights interface {
 	// Float32 returns a tensor's elements, row-major, or an error if it is missing or has another
 	// shape.
@@ -23,16 +23,15 @@ type rmsNorm struct {
 
 // selfAttention holds query, key and value projections as one weight [3·inner, d_model].
 type selfAttention struct {
-	bias     engine.Bias   // the stack's, except in UMT5
+	bias     engine.Bias   // shared by all layers of a stack, except in UMT5
 	biasGrad engine.Tensor // [heads, distances] gradient accumulator; nil if the bias is frozen
 	norm     rmsNorm
 	qkv      projection
 	o        projection
 }
 
-// crossAttention projects queries from the decoder and keys and values, as one weight [2·inner,
-// d_model], from the encoder's output. k and v are the same weights again, head by head, for
-// absorption; nil if it is switched off.
+// crossAttention holds the query projection and a fused key-value projection [2·inner, d_model]. k
+// and v are per-head copies for absorption, or nil if it is disabled.
 type crossAttention struct {
 	norm rmsNorm
 	q    projection
@@ -41,8 +40,8 @@ type crossAttention struct {
 	o    projection
 }
 
-// feedForward's wi is [d_ff, d_model] with ReLU; gated, gate and linear part are stacked to
-// [2·d_ff, d_model].
+// feedForward holds the MLP weights. wi is [d_ff, d_model] for ReLU and [2·d_ff, d_model] for a
+// gated activation.
 type feedForward struct {
 	norm rmsNorm
 	wi   projection
@@ -80,7 +79,7 @@ func (l *loader) tensor(name string, shape ...int) []float32 {
 	return data
 }
 
-func (l *loader) gain(name string) rmsNorm {
+func (l *loader) norm(name string) rmsNorm {
 	w := l.tensor(name, l.cfg.DModel)
 	if l.err != nil {
 		return rmsNorm{}
@@ -104,7 +103,7 @@ func (l *loader) linear(out, in int, sparse bool, names ...string) projection {
 	return projection{weight: lin}
 }
 
-// heads reads a projection to heads·d columns head by head.
+// heads loads a projection in the per-head layout.
 func (l *loader) heads(name string) engine.Heads {
 	w := l.tensor(name, l.cfg.inner(), l.cfg.DModel)
 	if l.err != nil {
@@ -125,7 +124,7 @@ func (l *loader) selfAttention(prefix string) selfAttention {
 	inner, d := l.cfg.inner(), l.cfg.DModel
 	a := prefix + "SelfAttention."
 	return selfAttention{
-		norm: l.gain(prefix + "layer_norm.weight"),
+		norm: l.norm(prefix + "layer_norm.weight"),
 		qkv:  l.linear(inner, d, false, a+"q.weight", a+"k.weight", a+"v.weight"),
 		o:    l.linear(d, inner, false, a+"o.weight"),
 	}
@@ -135,7 +134,7 @@ func (l *loader) crossAttention(prefix string) crossAttention {
 	inner, d := l.cfg.inner(), l.cfg.DModel
 	a := prefix + "EncDecAttention."
 	w := crossAttention{
-		norm: l.gain(prefix + "layer_norm.weight"),
+		norm: l.norm(prefix + "layer_norm.weight"),
 		q:    l.linear(inner, d, false, a+"q.weight"),
 		kv:   l.linear(inner, d, false, a+"k.weight", a+"v.weight"),
 		o:    l.linear(d, inner, false, a+"o.weight"),
@@ -149,7 +148,7 @@ func (l *loader) crossAttention(prefix string) crossAttention {
 func (l *loader) feedForward(prefix string) feedForward {
 	d, f := l.cfg.DModel, l.cfg.DFF
 	a := prefix + "DenseReluDense."
-	ff := feedForward{norm: l.gain(prefix + "layer_norm.weight")}
+	ff := feedForward{norm: l.norm(prefix + "layer_norm.weight")}
 	if l.cfg.gated() {
 		ff.wi = l.linear(f, d, false, a+"wi_0.weight", a+"wi_1.weight")
 		ff.wo = l.linear(d, f, false, a+"wo.weight")
@@ -160,8 +159,8 @@ func (l *loader) feedForward(prefix string) feedForward {
 	return ff
 }
 
-// bias returns the relative attention bias of a stack's layer: in UMT5 the layer's own, else the
-// one that the first layer holds for all.
+// bias returns a layer's relative position bias. Except in UMT5, all layers of a stack share the
+// first layer's.
 func (l *loader) bias(stack string, layer int, first engine.Bias) engine.Bias {
 	if layer > 0 && !l.cfg.LayerBiases {
 		return first
@@ -176,12 +175,10 @@ func (l *loader) bias(stack string, layer int, first engine.Bias) engine.Bias {
 	return b
 }
 
-// tableAliases are further names of shared.weight: some checkpoints hold the table once for each of
-// its users, or under one of their names alone.
+// tableAliases are the other names under which checkpoints store shared.weight.
 var tableAliases = []string{"encoder.embed_tokens.weight", "decoder.embed_tokens.weight"}
 
-// checkTables refuses a checkpoint whose encoder or decoder has an embedding table of its own,
-// which Transformers would not tie to the other.
+// checkTables rejects a checkpoint whose encoder and decoder embeddings differ.
 func checkTables(cfg Config, w Weights) error {
 	name := tableName(w)
 	for _, alias := range tableAliases {
@@ -197,18 +194,18 @@ func checkTables(cfg Config, w Weights) error {
 			return err
 		}
 		if !slices.Equal(table, other) {
-			return fmt.Errorf("tensors %s and %s differ, want one table for encoder and decoder", name, alias)
+			return fmt.Errorf("tensors %s and %s differ; separate encoder and decoder embeddings are not supported",
+				name, alias)
 		}
 	}
 	return nil
 }
 
-// unusedBias is in published checkpoints of T5 v1.0, though no T5 computes with it. Transformers
-// passes over it too.
+// unusedBias appears in published T5 v1.0 checkpoints but is never used. Transformers also ignores
+// it.
 const unusedBias = "decoder.block.0.layer.1.EncDecAttention.relative_attention_bias.weight"
 
-// CheckNames refuses a checkpoint with tensors that the architecture has no place for: it is
-// another model than its config.json says.
+// CheckNames rejects a checkpoint that has tensors not described by its config.json.
 func CheckNames(cfg Config, names []string) error {
 	known := map[string]bool{unusedBias: true}
 	for _, p := range cfg.Parameters(false) {
@@ -230,11 +227,11 @@ func CheckNames(cfg Config, names []string) error {
 	if len(left) > 1 {
 		more = fmt.Sprintf(" and %d others are", len(left)-1)
 	}
-	return fmt.Errorf("tensor %s%s left over, want only the tensors of the T5 that config.json describes",
+	return fmt.Errorf("tensor %s%s unexpected; check that config.json matches the weights",
 		left[0], more)
 }
 
-// tableName is a checkpoint's name of the table that encoder and decoder share.
+// tableName returns the name under which w stores the embedding table.
 func tableName(w Weights) string {
 	name := "shared.weight"
 	for _, alias := range tableAliases {
@@ -245,9 +242,8 @@ func tableName(w Weights) string {
 	return name
 }
 
-// embedding reads the table that encoder and decoder share, and the output projection: the
-// checkpoint's own if it has one, else the same table. (Transformers does not tie a projection that
-// the checkpoint holds.)
+// embedding loads the embedding table and the output projection. As in Transformers, they are tied
+// unless the checkpoint contains lm_head.
 func (l *loader) embedding() (engine.Table, projection) {
 	if l.err == nil {
 		l.err = checkTables(l.cfg, l.w)

@@ -1,9 +1,7 @@
-// Package tiny holds the embedded model: a T5 small enough to be part of the program, and
-// pre-trained, so that a prompt has skills to build on.
+// Package tiny embeds a small pretrained T5 for the offline demo and fast tests.
 //
-// It is a T5 v1.1 (gated GELU, output projection of its own) of four encoder and two decoder
-// layers, d_model 192, 2.9 million weights in bfloat16, with ByT5's byte-level vocabulary of 384,
-// in the files and the layout that Transformers' save_pretrained writes.
+// It is a T5 v1.1 with four encoder and two decoder layers, d_model 192, 2.9 million bfloat16
+// parameters and ByT5's byte-level vocabulary of 384 tokens, stored in the Transformers format.
 //
 // # Provenance
 //
@@ -34,13 +32,12 @@ func FS() fs.FS {
 	return sub
 }
 
-// Name is what messages, logs and reports call the model, in the place of the directory that
-// another model has.
+// Name identifies the embedded model in messages and reports.
 const Name = "embedded"
 
 var opened = sync.OnceValues(func() (*checkpoint.Model, error) { return checkpoint.OpenModelFS(FS(), Name) })
 
-// NameOf is what messages, logs and reports call the model in a directory; "" is the embedded one.
+// NameOf returns dir, or Name if dir is empty.
 func NameOf(dir string) string { return cmp.Or(dir, Name) }
 
 // Open opens the embedded model. A process reads its weights and computes its digest once.

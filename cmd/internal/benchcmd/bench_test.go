@@ -8,14 +8,15 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/bench"
 )
 
-func benchJSON(t *testing.T, args ...string) benchReport {
+func benchJSON(t *testing.T, args ...string) bench.Report {
 	t.Helper()
 	args = append([]string{"bench"}, args...)
 	out := cmdtest.MustRun(t, nil, append(args, "--model", cmdtest.ModelDir, "--prompt-length", "4", "--cpu", "--threads", "2",
 		"--passes", "2", "--time", "5ms", "--json")...)
-	var r benchReport
+	var r bench.Report
 	if err := json.Unmarshal([]byte(out), &r); err != nil {
 		t.Fatalf("%q: %v", out, err)
 	}
@@ -23,9 +24,6 @@ func benchJSON(t *testing.T, args ...string) benchReport {
 }
 
 func TestBenchStep(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
 	shape := []string{"step", "--batch", "3", "--source-length", "30", "--target-length", "2"}
 	r := benchJSON(t, shape...)
 	if r.Passes != 2 || r.Examples != 3 || r.Tokens != 3*32 || r.PromptTokens != 4 || len(r.Lengths) != 1 ||
@@ -52,7 +50,7 @@ func TestBenchStep(t *testing.T) {
 		t.Errorf("parts %+v are %v of the time, want all of it", r.Parts, share)
 	}
 	all := r.DoneGFLOPs * r.PassSeconds
-	for _, saving := range []string{"absorption", "first-layer", "frozen"} {
+	for _, saving := range []string{"absorption", "first-layer"} {
 		r := benchJSON(t, append(shape, "--without", saving)...)
 		if done := r.DoneGFLOPs * r.PassSeconds; done <= all*1.001 || len(r.Without) != 1 {
 			t.Errorf("without %s %v GFLOPs are done in a pass, with it %v", saving, done, all)
@@ -70,7 +68,7 @@ func TestBenchStep(t *testing.T) {
 		"--passes", "1", "--time", "5ms")
 	for _, want := range []string{
 		"examples/s", "share of the limit", "share of the fastest", "encoder backward",
-		"switched off           nothing",
+		"disabled               none",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the tables lack %q:\n%s", want, text)
@@ -79,9 +77,6 @@ func TestBenchStep(t *testing.T) {
 }
 
 func TestBenchData(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
 	args := []string{"data", "--task", "copa,wic", "--batch", "2", "--batches", "3", "--source-length", "90"}
 	r := benchJSON(t, args...)
 	if len(r.Lengths) != 6 || r.Examples != 12 {
@@ -105,7 +100,7 @@ func TestBenchData(t *testing.T) {
 }
 
 func TestBenchLoad(t *testing.T) {
-	var r loadReport
+	var r bench.LoadReport
 	out := cmdtest.MustRun(t, nil, "bench", "load", "--loads", "2", "--cpu", "--json")
 	if err := json.Unmarshal([]byte(out), &r); err != nil {
 		t.Fatalf("%q: %v", out, err)
@@ -127,12 +122,11 @@ func TestBenchLoad(t *testing.T) {
 
 func TestBenchUsage(t *testing.T) {
 	for args, want := range map[string]string{
-		"":                            "no command given, want step, data, load or help",
-		"fast":                        "unknown command fast, want step, data, load or help",
-		"step --shape t5-xxl":         "--shape t5-xxl: want t5-small",
-		"step --model . --shape tiny": "--model . and --shape tiny, want one of them",
-		"step --without speed": "want ragged, frozen, packing, absorption, first-layer, fused, " +
-			"target-projection or shared-passes",
+		"":                                 "no command given, want step, data, load or help",
+		"fast":                             "unknown command fast, want step, data, load or help",
+		"step --shape t5-xxl":              "--shape t5-xxl: want t5-small",
+		"step --model . --shape tiny":      "--model . and --shape tiny, want one of them",
+		"step --without speed":             "want ragged, absorption, first-layer or shared-passes",
 		"step --micro-batch -1":            "--micro-batch -1: want at least 0",
 		"step --batch 0":                   "--batch 0: want at least 1",
 		"data":                             "--tokenizer is missing",

@@ -59,10 +59,10 @@ func dataCommand() *cli.Command {
 		if err := f.check(ctx, cmd, std); err != nil {
 			return err
 		}
-		if f.model == "" && f.shape != embeddedShape && f.tokenizer == "" {
-			return cmd.Usagef("--tokenizer is missing, want --tokenizer FILE|DIR|byte, since --shape %s has none", f.shape)
+		if f.Model == "" && f.Shape != embeddedShape && f.tokenizer == "" {
+			return cmd.Usagef("--tokenizer is missing, want --tokenizer FILE|DIR|byte, since --shape %s has none", f.Shape)
 		}
-		tok, err := models.OpenTokenizer(f.tokenizer, f.model)
+		tok, err := models.OpenTokenizer(f.tokenizer, f.Model)
 		if err != nil {
 			return err
 		}
@@ -80,7 +80,7 @@ func dataCommand() *cli.Command {
 				tok.VocabSize(), b.VocabSize(), b.Name())
 		}
 		what := fmt.Sprintf("%s of up to %d examples from %s, %d prompt tokens",
-			format.Count(len(batches), "batch"), f.batch, strings.Join(f.tasks, ", "), f.prompt)
+			format.Count(len(batches), "batch"), f.batch, strings.Join(f.tasks, ", "), f.PromptLength)
 		return f.run(ctx, b, what, batches, std.Out)
 	}
 	return cmd

@@ -37,7 +37,7 @@ func stepCommand() *cli.Command {
 		for i := range pairs {
 			pairs[i] = randomPair(r, source, target, b.VocabSize())
 		}
-		what := fmt.Sprintf("%d examples of %d source, %d prompt and %d target tokens", f.batch, source, f.prompt, target)
+		what := fmt.Sprintf("%d examples of %d source, %d prompt and %d target tokens", f.batch, source, f.PromptLength, target)
 		return f.run(ctx, b, what, [][]model.Pair{pairs}, std.Out)
 	}
 	return cmd

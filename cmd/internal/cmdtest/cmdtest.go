@@ -83,7 +83,7 @@ func NewPrompt(t *testing.T) checkpoint.Prompt {
 func NewPromptWithDim(t *testing.T, dim int) checkpoint.Prompt {
 	t.Helper()
 	cfg := prompt.Config{Method: "dpt", Dim: dim, Length: 5, Bottleneck: 3}
-	params, err := cfg.Init(prompt.Start{Seed: 1, Std: 0.7})
+	params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 0.7})
 	if err != nil {
 		t.Fatal(err)
 	}

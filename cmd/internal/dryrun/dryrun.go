@@ -11,12 +11,12 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/modelref"
+	"github.com/dptune/dpt/internal/usage"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/tiny"
 )

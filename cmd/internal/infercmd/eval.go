@@ -11,22 +11,19 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
-	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/pipeline"
 )
 
 // evalFlags are the flags of dpt eval.
 type evalFlags struct {
-	backboneFlags
+	pipelineFlags
 	task        string
 	data        string
 	split       string
 	template    string
-	maxSource   int
-	maxTarget   int
 	limit       int
 	predictions string
 	submission  string
@@ -34,7 +31,7 @@ type evalFlags struct {
 
 // Eval returns the "dpt eval" command.
 func Eval() *cli.Command {
-	f := evalFlags{split: "val", maxSource: 256, maxTarget: 128}
+	f := evalFlags{split: "val"}
 	cmd := cli.NewCommand("dpt eval", "--model DIR --prompt FILE --task TASK --data DIR [--split SPLIT]",
 		"Decodes a split greedily and prints a JSON object for each task: the task's metrics in percent, as SuperGLUE "+
 			"and the T5 code define them, and the mean token loss of the targets. A split without labels has no "+
@@ -58,9 +55,7 @@ func Eval() *cli.Command {
 	g.String(&f.template, "template", "how examples become text, `NAME`: dpt, t5, or one of the task's description").
 		DefaultText("the prompt's own record, else dpt")
 	g.Int(&f.limit, "limit", "evaluate the first `N` examples only; 0 is all", cli.AtLeast(0))
-	g = cmd.Group("Lengths")
-	g.Int(&f.maxSource, "max-source-length", "cut sources to `N` tokens, </s> included; 0 does not cut", cli.AtLeast(0))
-	g.Int(&f.maxTarget, "max-target-length", "stop answers after `N` tokens", cli.AtLeast(1))
+	f.bindLengths(cmd)
 	g = cmd.Group("Output")
 	g.String(&f.predictions, "predictions",
 		"write a JSON line per example to `FILE`: id, prediction, the label that it names, and target or answers",
@@ -87,24 +82,24 @@ func Eval() *cli.Command {
 		if err != nil {
 			return err
 		}
-		b, err := f.open(ctx, std.Err)
+		pipe, err := f.open(ctx, pipeline.Config{}, std.Err)
 		if err != nil {
 			return err
 		}
-		defer func() { _ = b.Close() }()
-		var answers []prediction
+		defer pipe.Close()
+		var predictions []prediction
 		for _, split := range splits {
-			texts, loss, err := f.decode(ctx, b, split.Eval)
+			result, err := pipe.Evaluate(ctx, split)
 			if err != nil {
 				return err
 			}
-			if err := f.report(split, texts, loss, std); err != nil {
+			if err := f.report(split, result, std); err != nil {
 				return err
 			}
-			answers = append(answers, predictionsOf(split, texts, len(splits) > 1)...)
+			predictions = append(predictions, predictionsOf(split, result.Outputs, len(splits) > 1)...)
 		}
 		if f.predictions != "" {
-			return writePredictions(f.predictions, answers)
+			return writePredictions(f.predictions, predictions)
 		}
 		return nil
 	}
@@ -112,20 +107,16 @@ func Eval() *cli.Command {
 }
 
 // report prints a split's metrics and writes its submission, as far as it has them.
-func (f *evalFlags) report(split *dataset.Split, texts []string, loss float64, std cli.IO) error {
+func (f *evalFlags) report(split *dataset.Split, result pipeline.Evaluation, std cli.IO) error {
 	if f.submission != "" {
-		if err := f.writeSubmission(split, texts, std); err != nil {
+		if err := f.writeSubmission(split, result.Outputs, std); err != nil {
 			return err
 		}
 	}
 	if !split.Labeled {
 		return nil
 	}
-	metrics, err := split.Score(texts)
-	if err != nil {
-		return err
-	}
-	line, err := reportLine(metrics, loss, split)
+	line, err := reportLine(result.Metrics, result.Loss, split)
 	if err != nil {
 		return err
 	}
@@ -210,37 +201,6 @@ func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err err
 		splits = append(splits, split)
 	}
 	return splits, nil
-}
-
-// decode decodes every example and scores its target. loss is the mean over all target tokens.
-func (f *evalFlags) decode(
-	ctx context.Context, b *backbone, examples []dataset.Example,
-) (texts []string, loss float64, err error) {
-	texts = make([]string, 0, len(examples))
-	tokens := 0
-	for len(texts) < len(examples) {
-		if ctx.Err() != nil {
-			return nil, 0, context.Cause(ctx)
-		}
-		var pairs []model.Pair
-		for _, e := range examples[len(texts):min(len(texts)+passPairs, len(examples))] {
-			pairs = append(pairs, model.Pair{
-				Source: models.Encode(b.tok, e.Source, f.maxSource),
-				Target: models.Encode(b.tok, e.Target, f.maxTarget),
-			})
-		}
-		outputs, result, err := b.Evaluate(b.prompt.Embeddings, pairs, f.maxTarget)
-		if err != nil {
-			first, last := examples[len(texts)], examples[len(texts)+len(pairs)-1]
-			return nil, 0, fmt.Errorf("examples %s to %s: %w", first.ID, last.ID, err)
-		}
-		for _, ids := range outputs {
-			texts = append(texts, b.tok.Decode(ids))
-		}
-		loss += result.Loss
-		tokens += result.Tokens
-	}
-	return texts, loss / float64(max(tokens, 1)), nil
 }
 
 // reportLine is one JSON object: the metrics in their order, then what they were measured on.

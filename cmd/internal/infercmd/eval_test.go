@@ -101,12 +101,12 @@ labels = [{data = "good", target = "copy"}, "bad"]
 `)
 	cmdtest.WriteFile(t, dir, "val.csv", "text,rating\nfine,good\nbroken,bad\n")
 	cmdtest.WriteFile(t, dir, "test.csv", "text\nfine\n")
-	answers := filepath.Join(dir, "answers.jsonl")
-	out := cmdtest.MustRun(t, nil, "eval", "--task", description, "--max-target-length", "2", "--predictions", answers)
+	predictions := filepath.Join(dir, "answers.jsonl")
+	out := cmdtest.MustRun(t, nil, "eval", "--task", description, "--max-target-length", "2", "--predictions", predictions)
 	if !strings.Contains(out, `"accuracy":`) || !strings.Contains(out, `"task":"reviews","split":"val"`) {
 		t.Errorf("report %s, want the accuracy of reviews", out)
 	}
-	if lines := cmdtest.JSONLines[prediction](t, string(testutil.ReadFile(t, answers))); len(lines) != 2 ||
+	if lines := cmdtest.JSONLines[prediction](t, string(testutil.ReadFile(t, predictions))); len(lines) != 2 ||
 		lines[0].Target != "copy" || lines[1].ID != "1" {
 		t.Errorf("predictions %+v", lines)
 	}

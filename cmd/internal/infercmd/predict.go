@@ -17,27 +17,24 @@ import (
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
 // predictFlags are the flags of dpt predict.
 type predictFlags struct {
-	backboneFlags
+	pipelineFlags
 	task       string
 	template   string
 	format     string
 	showSource bool
-	maxSource  int
-	maxTarget  int
-	search     searchFlags
+	search     generationFlags
 	fields     map[string]*string // of the task, each with a flag of its name
 }
 
 // Predict returns the "dpt predict" command.
 func Predict() *cli.Command {
-	f := predictFlags{format: "jsonl", maxSource: 256, maxTarget: 128, fields: map[string]*string{}}
+	f := predictFlags{format: "jsonl", fields: map[string]*string{}}
 	cmd := cli.NewCommand("dpt predict", "--model DIR --prompt FILE [--FIELD TEXT ...] [< inputs.jsonl]",
 		"Answers what the flags ask, or each line of standard input, in the same order. A line is a JSON string, or "+
 			`an object with the string "source": what the model reads, and the answer is its output as a JSON `+
@@ -64,15 +61,13 @@ func Predict() *cli.Command {
 	g = cmd.Group("Input and output")
 	g.Choice(&f.format, "format", "of standard input and output", "jsonl", "csv", "tsv")
 	g.Bool(&f.showSource, "show-source", "show what the model reads, too")
-	g = cmd.Group("Lengths")
-	g.Int(&f.maxSource, "max-source-length", "cut sources to `N` tokens, </s> included; 0 does not cut", cli.AtLeast(0))
-	g.Int(&f.maxTarget, "max-target-length", "stop after `N` tokens", cli.AtLeast(1))
+	f.bindLengths(cmd)
 	f.search.bind(cmd)
-	var form *pipeline.Schema
-	var unreadable error
+	var schema *pipeline.Schema
+	var schemaErr error
 	cmd.DynamicFlags = func(args []string) error {
-		if form, unreadable = f.bindFields(cmd, args); unreadable != nil && flagValue(args, "prompt") != "" {
-			return fmt.Errorf("read the fields of the prompt's task: %w", unreadable)
+		if schema, schemaErr = f.bindFields(cmd, args); schemaErr != nil && flagValue(args, "prompt") != "" {
+			return fmt.Errorf("read the fields of the prompt's task: %w", schemaErr)
 		}
 		return nil
 	}
@@ -84,31 +79,25 @@ func Predict() *cli.Command {
 		if err != nil {
 			return err
 		}
-		if unreadable != nil {
-			return unreadable
+		if schemaErr != nil {
+			return schemaErr
 		}
-		b, err := f.open(ctx, std.Err)
+		pipe, err := f.open(ctx, pipeline.Config{Schema: schema, Generation: search}, std.Err)
 		if err != nil {
 			return err
 		}
-		defer func() { _ = b.Close() }()
-		p := &predictor{
-			backbone: b,
-			asker:    pipeline.Preprocessor{Tokenizer: b.tok, MaxSource: f.maxSource, MaxTarget: f.maxTarget, Search: search},
-			form:     form,
-			sources:  f.showSource,
-			out:      std.Out,
-		}
+		defer pipe.Close()
+		p := &predictor{Pipeline: pipe, showSource: f.showSource, out: std.Out}
 		if row := f.givenFields(cmd); row != nil {
-			return p.answerRow(row)
+			return p.predictRow(ctx, row)
 		}
 		if f.format != "jsonl" {
-			return p.answerTable(ctx, std.In, f.format)
+			return p.predictTable(ctx, std.In, f.format)
 		}
 		if in, ok := std.In.(*os.File); ok && term.IsTerminal(int(in.Fd())) {
-			return p.converse(ctx, std)
+			return p.interact(ctx, std)
 		}
-		return p.answerLines(ctx, newLineReader(ctx, "standard input", std.In))
+		return p.predictLines(ctx, newLineReader(ctx, "standard input", std.In))
 	}
 	return cmd
 }
@@ -117,19 +106,19 @@ func Predict() *cli.Command {
 // these in args before they are parsed. An error about them counts only if the flags are
 // well-formed.
 func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Schema, error) {
-	form, err := formOf(flagValue(args, "prompt"), flagValue(args, "task"), flagValue(args, "template"))
+	schema, err := loadSchema(flagValue(args, "prompt"), flagValue(args, "task"), flagValue(args, "template"))
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range form.Fields {
+	for _, name := range schema.Fields {
 		if cmd.Has(name) || strings.ContainsAny(name, " =") || strings.HasPrefix(name, "-") {
 			continue // JSON has the field, and the terminal asks for it
 		}
 		value := new(string)
 		f.fields[name] = value
-		cmd.Group("Fields of task "+form.Task.Name()).String(value, name, "`TEXT` of the field").DefaultText("none")
+		cmd.Group("Fields of task "+schema.Task.Name()).String(value, name, "`TEXT` of the field").DefaultText("none")
 	}
-	return form, nil
+	return schema, nil
 }
 
 // flagValue is the last value of a flag in arguments that are not parsed yet; "" if it has none.
@@ -147,8 +136,8 @@ func flagValue(args []string, name string) (value string) {
 	return value
 }
 
-// formOf is how a prompt is asked for a task in a template; what is "" is the prompt's own.
-func formOf(prompt, task, template string) (*pipeline.Schema, error) {
+// loadSchema is how a prompt is asked for a task in a template; what is "" is the prompt's own.
+func loadSchema(prompt, task, template string) (*pipeline.Schema, error) {
 	var metadata map[string]string
 	if prompt != "" && models.CheckPrompt(prompt) == nil {
 		p, err := checkpoint.ReadPrompt(prompt)
@@ -198,43 +187,23 @@ func (f *predictFlags) givenFields(cmd *cli.Command) map[string]string {
 
 // predictor answers questions.
 type predictor struct {
-	backbone *backbone
-	asker    pipeline.Preprocessor
-	form     *pipeline.Schema
-	sources  bool // show them
-	out      io.Writer
-}
-
-// ask answers questions, in their order.
-func (p *predictor) ask(questions []*pipeline.Input) ([]pipeline.Prediction, error) {
-	queries := make([]model.Query, len(questions))
-	for i, q := range questions {
-		one := q.Query(nil)
-		queries[i] = model.Query{Source: one.Source, Targets: one.Targets, MaxNew: one.MaxNew, Search: one.Search}
-	}
-	replies, err := p.backbone.Answer([][]float32{p.backbone.prompt.Embeddings}, queries)
-	if err != nil {
-		return nil, err
-	}
-	answers := make([]pipeline.Prediction, len(replies))
-	for i, r := range replies {
-		answers[i] = questions[i].Prediction(r)
-	}
-	return answers, nil
+	*pipeline.Pipeline
+	showSource bool // show them
+	out        io.Writer
 }
 
 // write writes answers as JSON, a line each.
-func (p *predictor) write(questions []*pipeline.Input, answers []pipeline.Prediction) error {
+func (p *predictor) write(inputs []*pipeline.Input, predictions []pipeline.Prediction) error {
 	var out bytes.Buffer
 	enc := json.NewEncoder(&out)
 	enc.SetEscapeHTML(false)
-	for i, a := range answers {
+	for i, a := range predictions {
 		var line any = a
-		if p.sources {
+		if p.showSource {
 			line = struct {
 				Source string              `json:"source"`
 				Answer pipeline.Prediction `json:"answer"`
-			}{questions[i].Source, a}
+			}{inputs[i].Source, a}
 		}
 		if err := enc.Encode(line); err != nil {
 			return err
@@ -244,37 +213,37 @@ func (p *predictor) write(questions []*pipeline.Input, answers []pipeline.Predic
 	return err
 }
 
-// answerRow answers one row of texts.
-func (p *predictor) answerRow(row map[string]string) error {
-	q, err := p.asker.Row(p.form, dataset.TextRow(row))
+// predictRow answers one row of texts.
+func (p *predictor) predictRow(ctx context.Context, row map[string]string) error {
+	input, err := p.Row(row)
 	if err != nil {
 		return err
 	}
-	answers, err := p.ask([]*pipeline.Input{q})
+	predictions, err := p.Predict(ctx, input)
 	if err != nil {
 		return err
 	}
-	return p.write([]*pipeline.Input{q}, answers)
+	return p.write([]*pipeline.Input{input}, predictions)
 }
 
-// answerLines answers in batches: as many lines as have arrived, up to a bound. So a file goes
+// predictLines answers in batches: as many lines as have arrived, up to a bound. So a file goes
 // through at full speed, and a program that writes line by line gets each answer at once.
-func (p *predictor) answerLines(ctx context.Context, in *lineReader) error {
-	var questions []*pipeline.Input
-	tokens := 0
+func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
+	var inputs []*pipeline.Input
+	tokens, pre := 0, p.Preprocessor()
 	flush := func() error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if len(questions) == 0 {
+		if len(inputs) == 0 {
 			return nil
 		}
-		answers, err := p.ask(questions)
+		predictions, err := p.Predict(ctx, inputs...)
 		if err != nil {
-			return fmt.Errorf("%s: lines %d to %d: %w", in.name, in.number-len(questions)+1, in.number, err)
+			return fmt.Errorf("%s: lines %d to %d: %w", in.name, in.number-len(inputs)+1, in.number, err)
 		}
-		err = p.write(questions, answers)
-		questions, tokens = questions[:0], 0
+		err = p.write(inputs, predictions)
+		inputs, tokens = inputs[:0], 0
 		return err
 	}
 	for {
@@ -284,7 +253,7 @@ func (p *predictor) answerLines(ctx context.Context, in *lineReader) error {
 		} else if err != nil {
 			return err
 		}
-		q, err := p.asker.ParseInput(p.form, line)
+		input, err := pre.ParseInput(p.Schema(), line)
 		if err != nil {
 			err = in.errorf("%w", err)
 			// Answer the good lines before the bad one first. Their own errors must not count the
@@ -292,9 +261,9 @@ func (p *predictor) answerLines(ctx context.Context, in *lineReader) error {
 			in.number--
 			return errors.Join(flush(), err)
 		}
-		questions = append(questions, q)
-		tokens += p.backbone.prompt.Length + q.Tokens() + p.asker.MaxTarget
-		if len(questions) >= passPairs || tokens >= passTokens || in.wouldBlock() {
+		inputs = append(inputs, input)
+		tokens += p.Prompt().Length + input.Tokens() + pre.MaxTarget
+		if len(inputs) >= maxBatchSize || tokens >= maxBatchTokens || in.wouldBlock() {
 			if err := flush(); err != nil {
 				return err
 			}

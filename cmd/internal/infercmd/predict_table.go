@@ -13,9 +13,9 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// answerTable answers the rows of a CSV or TSV file, whose first line names the fields. It writes
+// predictTable answers the rows of a CSV or TSV file, whose first line names the fields. It writes
 // the rows with the answers in further columns.
-func (p *predictor) answerTable(ctx context.Context, r io.Reader, format string) error {
+func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string) error {
 	in, out := csv.NewReader(cli.ContextReader(ctx, r)), csv.NewWriter(p.out)
 	if format == "tsv" {
 		in.Comma, out.Comma = '\t', '\t'
@@ -28,10 +28,10 @@ func (p *predictor) answerTable(ctx context.Context, r io.Reader, format string)
 		return fmt.Errorf("standard input: %w", err)
 	}
 	columns := []string{"output"}
-	if p.form.Labels != nil {
+	if p.Schema().Labels != nil {
 		columns = []string{"label", "probability"}
 	}
-	if p.sources {
+	if p.showSource {
 		columns = append(columns, "source")
 	}
 	if err := out.Write(append(header[:len(header):len(header)], columns...)); err != nil {
@@ -41,26 +41,30 @@ func (p *predictor) answerTable(ctx context.Context, r io.Reader, format string)
 	// A pass of rows at a time.
 	for {
 		var rows [][]string
-		var questions []*pipeline.Input
-		for len(rows) < passPairs {
+		var inputs []*pipeline.Input
+		for len(rows) < maxBatchSize {
 			row, err := in.Read()
 			if errors.Is(err, io.EOF) {
 				break
 			} else if err != nil {
-				return errors.Join(p.answerRecords(out, rows, questions), fmt.Errorf("standard input: %w", err))
+				return errors.Join(p.writeRecords(ctx, out, rows, inputs), fmt.Errorf("standard input: %w", err))
 			}
-			q, err := p.tableQuestion(header, row)
+			fields := map[string]string{}
+			for i, name := range header {
+				fields[name] = row[i]
+			}
+			input, err := p.rowInput(fields)
 			if err != nil {
 				line, _ := in.FieldPos(0)
 				err = fmt.Errorf("standard input: line %d: %w", line, err)
-				return errors.Join(p.answerRecords(out, rows, questions), err)
+				return errors.Join(p.writeRecords(ctx, out, rows, inputs), err)
 			}
-			rows, questions = append(rows, row), append(questions, q)
+			rows, inputs = append(rows, row), append(inputs, input)
 		}
 		if len(rows) == 0 {
 			return nil
 		}
-		if err := p.answerRecords(out, rows, questions); err != nil {
+		if err := p.writeRecords(ctx, out, rows, inputs); err != nil {
 			return err
 		}
 	}
@@ -68,34 +72,30 @@ func (p *predictor) answerTable(ctx context.Context, r io.Reader, format string)
 
 // tableQuestion is the question of a row: of the task's fields, or without a task of the column
 // source.
-func (p *predictor) tableQuestion(header, row []string) (*pipeline.Input, error) {
-	fields := map[string]string{}
-	for i, name := range header {
-		fields[name] = row[i]
-	}
-	if p.form.Task == (dataset.Task{}) {
+func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) {
+	if p.Schema().Task == (dataset.Task{}) {
 		source, ok := fields["source"]
 		if !ok {
 			return nil, errors.New(`found no column "source", want it, or --task for the columns of a task`)
 		}
-		return p.asker.Text(source), nil
+		return p.Text(source), nil
 	}
-	return p.asker.Row(p.form, dataset.TextRow(fields))
+	return p.Row(fields)
 }
 
-// answerRecords writes rows with their answers.
-func (p *predictor) answerRecords(out *csv.Writer, rows [][]string, questions []*pipeline.Input) error {
-	answers, err := p.ask(questions)
+// writeRecords writes rows with their answers.
+func (p *predictor) writeRecords(ctx context.Context, out *csv.Writer, rows [][]string, inputs []*pipeline.Input) error {
+	predictions, err := p.Predict(ctx, inputs...)
 	if err != nil {
 		return err
 	}
-	for i, a := range answers {
+	for i, a := range predictions {
 		row := append(rows[i], a.Text)
 		if a.Probabilities != nil {
 			row = append(rows[i], a.Label, strconv.FormatFloat(a.Probability(), 'g', -1, 64))
 		}
-		if p.sources {
-			row = append(row, questions[i].Source)
+		if p.showSource {
+			row = append(row, inputs[i].Source)
 		}
 		if err := out.Write(row); err != nil {
 			return err

@@ -13,12 +13,12 @@ func TestPredictKeepsOrder(t *testing.T) {
 	dir := t.TempDir()
 	p := cmdtest.WritePrompt(t, dir, "prompt.safetensors", cmdtest.NewPrompt(t))
 	args := []string{"predict", "--prompt", p, "--max-target-length", "6"}
-	n := 2*passPairs + 5
+	n := 2*maxBatchSize + 5
 	var in strings.Builder
-	sources := make([]string, n)
+	showSource := make([]string, n)
 	for i := range n {
-		sources[i] = fmt.Sprintf("%d %s?", i*i, strings.Repeat("abc ", i%9))
-		line, err := json.Marshal(sources[i])
+		showSource[i] = fmt.Sprintf("%d %s?", i*i, strings.Repeat("abc ", i%9))
+		line, err := json.Marshal(showSource[i])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -33,7 +33,7 @@ func TestPredictKeepsOrder(t *testing.T) {
 	}
 	differ := false
 	for i := 0; i < n; i += 7 {
-		line, err := json.Marshal(sources[i])
+		line, err := json.Marshal(showSource[i])
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -2,6 +2,7 @@ package infercmd
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,21 +10,19 @@ import (
 	"io"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/prompt"
+	"github.com/dptune/dpt/model/pipeline"
 )
 
 // scoreFlags are the flags of dpt score.
 type scoreFlags struct {
-	backboneFlags
-	data      string
-	grad      string
-	logits    string
-	weights   string
-	maxSource int
-	maxTarget int
+	pipelineFlags
+	data    string
+	grad    string
+	logits  string
+	weights string
 }
 
 // Score returns the "dpt score" command.
@@ -71,16 +70,16 @@ func Score() *cli.Command {
 		if f.weights != "" && f.weights == f.logits {
 			return cmd.Usagef("--weight-grad and --logits are both %s, want two files", f.weights)
 		}
-		b, err := f.open(ctx, std.Err)
+		pipe, err := f.open(ctx, pipeline.Config{}, std.Err)
 		if err != nil {
 			return err
 		}
-		defer func() { _ = b.Close() }()
+		defer pipe.Close()
 		name, r, done, err := openInput(f.data, std.In)
 		if err != nil {
 			return err
 		}
-		s := scorer{backbone: b, flags: &f, in: newLineReader(ctx, name, r), out: bufio.NewWriter(std.Out)}
+		s := scorer{Pipeline: pipe, flags: &f, in: newLineReader(ctx, name, r), out: bufio.NewWriter(std.Out)}
 		return errors.Join(s.run(ctx), done())
 	}
 	return cmd
@@ -98,21 +97,20 @@ func dataFile(path string) error {
 // not grow with the file. The place of the cuts only changes the last bits of the gradient's
 // float32 sums.
 const (
-	passPairs  = 32
-	passTokens = 4096
+	maxBatchSize   = 32
+	maxBatchTokens = 4096
 )
 
 // scorer scores the pairs of a file, one pass at a time.
 type scorer struct {
-	*backbone
+	*pipeline.Pipeline
 	flags *scoreFlags
 	in    *lineReader
 	out   *bufio.Writer
 
 	loss   float64             // sum over all target tokens so far
 	tokens int                 // target tokens so far
-	grad   []float64           // the gradient of loss, c×e; nil without --grad
-	full   *weightGradient     // nil without --weight-grad
+	grad   *pipeline.Gradient  // nil unless a gradient was requested
 	logits []checkpoint.Tensor // one for each pair so far; nil without --logits
 }
 
@@ -124,11 +122,15 @@ type score struct {
 
 func (s *scorer) run(ctx context.Context) error {
 	if s.flags.grad != "" {
-		s.grad = make([]float64, len(s.prompt.Embeddings))
+		s.grad = s.PromptGradient()
 	}
 	if s.flags.weights != "" {
-		var err error
-		if s.full, err = openWeights(s.flags.model); err != nil {
+		ckpt, err := modelref.OpenCheckpoint(s.flags.model)
+		if err != nil {
+			return err
+		}
+		defer ckpt.Close()
+		if s.grad, err = s.WeightGradient(ckpt); err != nil {
 			return err
 		}
 	}
@@ -162,7 +164,8 @@ func (s *scorer) run(ctx context.Context) error {
 // read returns the pairs of the next pass; none at the end of the file.
 func (s *scorer) read() ([]model.Pair, error) {
 	var pairs []model.Pair
-	for tokens := 0; len(pairs) < passPairs && tokens < passTokens; {
+	pre := s.Preprocessor()
+	for tokens := 0; len(pairs) < maxBatchSize && tokens < maxBatchTokens; {
 		line, err := s.in.next()
 		if err == io.EOF {
 			break
@@ -185,11 +188,11 @@ func (s *scorer) read() ([]model.Pair, error) {
 			return nil, s.in.errorf("no %q, want %s", missing, want)
 		}
 		pair := model.Pair{
-			Source: models.Encode(s.tok, *text.Source, s.flags.maxSource),
-			Target: models.Encode(s.tok, *text.Target, s.flags.maxTarget),
+			Source: pre.Encode(*text.Source, s.flags.maxSource),
+			Target: pre.Encode(*text.Target, s.flags.maxTarget),
 		}
 		pairs = append(pairs, pair)
-		tokens += s.prompt.Length + len(pair.Source) + len(pair.Target)
+		tokens += s.Prompt().Length + len(pair.Source) + len(pair.Target)
 	}
 	return pairs, nil
 }
@@ -198,16 +201,10 @@ func (s *scorer) read() ([]model.Pair, error) {
 func (s *scorer) pass(pairs []model.Pair) error {
 	var result model.Result
 	var err error
-	if s.full != nil {
-		result, err = s.full.add(s.backbone, pairs)
-	} else if s.grad == nil {
-		result, err = s.Score(s.prompt.Embeddings, pairs)
+	if s.grad != nil {
+		result, err = s.grad.Add(pairs)
 	} else {
-		var grad []float32
-		result, grad, err = s.LossGrad(s.prompt.Embeddings, pairs)
-		for i, v := range grad {
-			s.grad[i] += float64(v)
-		}
+		result, err = s.Backbone().Score(s.Prompt().Embeddings, pairs)
 	}
 	if err != nil {
 		return err
@@ -222,7 +219,7 @@ func (s *scorer) pass(pairs []model.Pair) error {
 	if s.flags.logits == "" {
 		return nil
 	}
-	logits, err := s.Logits(s.prompt.Embeddings, pairs)
+	logits, err := s.Backbone().Logits(s.Prompt().Embeddings, pairs)
 	if err != nil {
 		return err
 	}
@@ -250,41 +247,12 @@ func (s *scorer) write() error {
 			return err
 		}
 	}
-	if s.full != nil {
-		return s.full.write(s.flags.weights, s.tokens)
-	}
-	if s.flags.grad == "" {
+	if s.grad == nil {
 		return nil
 	}
-	mean := make([]float32, len(s.grad))
-	for i, v := range s.grad {
-		mean[i] = float32(v / float64(s.tokens))
-	}
-	tensors, err := gradientTensors(s.prompt, mean, s.loss/float64(s.tokens))
+	tensors, err := s.grad.Tensors()
 	if err != nil {
 		return err
 	}
-	return checkpoint.Write(s.flags.grad, tensors, nil)
-}
-
-// gradientTensors are the gradient with respect to the prompt, c by e, and with respect to the
-// tensors that the prompt is made of, if any. The same graph gives them as in training.
-func gradientTensors(p checkpoint.Prompt, grad []float32, loss float64) ([]checkpoint.Tensor, error) {
-	tensors := []checkpoint.Tensor{checkpoint.F32("prompt", []int{p.Length, p.Dim}, grad)}
-	cfg, params, ok := prompt.FromFile(p)
-	if !ok || len(p.Factors) == 0 {
-		return tensors, nil
-	}
-	graph, err := prompt.NewGraph(cfg)
-	if err != nil {
-		return nil, err
-	}
-	_, factors, err := graph.Gradient(params, func([]float32) (float64, []float32, error) { return loss, grad, nil })
-	if err != nil {
-		return nil, err
-	}
-	for _, t := range cfg.Tensors() {
-		tensors = append(tensors, checkpoint.F32("d"+t.Name, t.Shape, factors[t.Offset:t.Offset+t.Size()]))
-	}
-	return tensors, nil
+	return checkpoint.Write(cmp.Or(s.flags.grad, s.flags.weights), tensors, nil)
 }

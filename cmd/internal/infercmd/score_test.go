@@ -25,7 +25,7 @@ func manyPairs(n int) string {
 
 func TestScore(t *testing.T) {
 	dir := t.TempDir()
-	n := passPairs + 3
+	n := maxBatchSize + 3
 	text := manyPairs(n)
 	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", text)
 	p := cmdtest.WritePrompt(t, dir, "prompt.safetensors", cmdtest.NewPrompt(t))
@@ -67,7 +67,7 @@ func TestScoreCutsLengths(t *testing.T) {
 
 func TestScoreLogits(t *testing.T) {
 	dir := t.TempDir()
-	n := passPairs + 2
+	n := maxBatchSize + 2
 	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", manyPairs(n))
 	out := filepath.Join(dir, "logits.safetensors")
 	cmdtest.MustRun(t, nil, "score", "--data", data, "--logits", out)
@@ -93,7 +93,7 @@ func TestScoreLogits(t *testing.T) {
 // The gradients are the printed loss's: they agree with its central difference along a direction.
 func TestScoreGradient(t *testing.T) {
 	dir := t.TempDir()
-	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", manyPairs(passPairs+1))
+	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", manyPairs(maxBatchSize+1))
 	const dim = testmodel.DModel
 	loss := func(p checkpoint.Prompt, more ...string) float64 {
 		path := cmdtest.WritePrompt(t, dir, "p.safetensors", p)
@@ -124,7 +124,7 @@ func TestScoreGradient(t *testing.T) {
 		{Method: "dpt", Dim: dim, Length: 5, Bottleneck: 3}, {Method: "pt", Dim: dim, Length: 5},
 		{Method: "respt", Dim: dim, Length: 5, Bottleneck: 8}, {Method: "svd", Dim: dim, Length: 5, Bottleneck: 5},
 	} {
-		params, err := cfg.Init(prompt.Start{Seed: 1, Std: 0.7})
+		params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 0.7})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"path/filepath"
 	"runtime/debug"
@@ -26,7 +25,7 @@ import (
 
 // serveFlags are the flags of dpt serve.
 type serveFlags struct {
-	backboneFlags
+	pipelineFlags
 	flags.Coordinator // of --follow, and the TLS files of all ports
 	prompts           []string
 	promptDir         string
@@ -38,8 +37,6 @@ type serveFlags struct {
 	stopGrace time.Duration
 	maxBody   int
 	limits    serving.Limits
-	maxSource int
-	maxTarget int
 
 	http flags.HTTP
 	log  cli.Log
@@ -52,8 +49,6 @@ func newServeFlags() *serveFlags {
 		stopGrace: 30 * time.Second,
 		maxBody:   1 << 20,
 		limits:    serving.Limits{Waiting: 1024, Batch: 64},
-		maxSource: 256,
-		maxTarget: 128,
 		log:       cli.DefaultLog(),
 	}
 }
@@ -89,9 +84,7 @@ func (f *serveFlags) command() *cli.Command {
 	g.Int(&f.limits.Waiting, "max-waiting", "most inputs that wait; further ones are told to come again",
 		cli.AtLeast(1))
 	g.Int(&f.limits.Batch, "max-batch", "most inputs that are answered together", cli.AtLeast(1))
-	g = cmd.Group("Lengths")
-	g.Int(&f.maxSource, "max-source-length", "cut sources to `N` tokens, </s> included; 0 does not cut", cli.AtLeast(0))
-	g.Int(&f.maxTarget, "max-target-length", "stop outputs after `N` tokens", cli.AtLeast(1))
+	f.bindLengths(cmd)
 	f.http.Bind(cmd.Group("Health and metrics"))
 	f.Security.Bind(cmd.Group("Security"))
 	f.log.Bind(cmd.Group("Logging"))
@@ -115,7 +108,7 @@ func (f *serveFlags) check(cmd *cli.Command) error {
 	if len(f.prompts) == 0 && f.promptDir == "" && len(f.follow) == 0 {
 		return cmd.Usagef("no prompt is named, want --prompt NAME=PATH, --prompt-dir DIR or --follow ADDRESS")
 	}
-	if err := f.backboneFlags.check(cmd); err != nil {
+	if err := f.pipelineFlags.check(cmd); err != nil {
 		return err
 	}
 	addresses := []flags.Address{{Flag: "listen", Addr: f.listen}}
@@ -190,22 +183,22 @@ func Serve() *cli.Command {
 		}
 		defer listener.Close()
 
-		b, err := f.open(ctx, std.Err)
+		pipe, err := f.open(ctx, pipeline.Config{}, std.Err)
 		if err != nil {
 			return err
 		}
-		defer func() { _ = b.Close() }()
+		defer pipe.Close()
 		// What reading a thousand prompts leaves behind is several times their size. Collecting it
 		// early costs little beside a pass.
 		defer debug.SetGCPercent(debug.SetGCPercent(serveGCPercent))
-		library := httpapi.NewLibrary(b.Backbone, logger)
+		library := httpapi.NewLibrary(pipe.Backbone(), logger)
 		files := httpapi.NewFiles(library, named, f.promptDir, logger)
 		if err := files.Load(); err != nil {
 			return err
 		}
 		debug.FreeOSMemory()
 		metrics := httpapi.NewMetrics()
-		batcher := serving.New(b.Backbone, f.limits, metrics.Observe)
+		batcher := serving.New(pipe.Backbone(), f.limits, metrics.Observe)
 		defer batcher.Close()
 		port.Register(metrics.Collectors(library, batcher)...)
 		var tlsConfig *tls.Config
@@ -215,10 +208,10 @@ func Serve() *cli.Command {
 				tlsConfig = secure.OpenServer("http/1.1")
 			}
 		}
-		server := httpapi.Serve(listener, httpapi.Options{
+		server, err := httpapi.Serve(listener, httpapi.Options{
 			Library: library,
 			Batcher: batcher,
-			Asker:   pipeline.Preprocessor{Tokenizer: b.tok, MaxSource: f.maxSource, MaxTarget: f.maxTarget},
+			Preprocessor:   pipe.Preprocessor(),
 			MaxBody: int64(f.maxBody),
 			Timeout: f.timeout,
 			TLS:     tlsConfig,
@@ -228,8 +221,12 @@ func Serve() *cli.Command {
 
 			AuthorizeCertificate: func(c *x509.Certificate) error { return secure.Policy().Check(c, auth.User) },
 		})
+		if err != nil {
+			return err
+		}
 		state.Store(nil)
-		logger.Info("serving prompts", "address", server.URL(), "prompts", library.Len(), "engine", b.EngineName())
+		logger.Info("serving prompts", "address", server.URL(), "prompts", library.Len(),
+			"engine", pipe.Backbone().EngineName())
 
 		// Prompts change until the server stops.
 		watching, stopWatching := context.WithCancel(ctx)
@@ -249,36 +246,4 @@ func Serve() *cli.Command {
 		return errors.Join(err, server.Stop(f.stopGrace))
 	}
 	return cmd
-}
-
-// followInterval is the time between two questions for a new best prompt.
-const followInterval = 2 * time.Second
-
-// followJobs serves the best prompt so far of the coordinator's current job until ctx ends. A
-// prompt stays when the job ends, and when the coordinator does not answer.
-func (f *serveFlags) followJobs(ctx context.Context, library *httpapi.Library, logger *slog.Logger) {
-	var last followed
-	failed := ""
-	for {
-		next, err := f.followJob(ctx, library, last)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil && err.Error() != failed:
-			logger.Warn("no newer prompt from the coordinator", "coordinators", f.follow, "reason", err)
-		case err == nil && next != last:
-			logger.Info("prompt loaded", "prompt", next.name, "from", f.follow, "step", next.step)
-		}
-		failed = ""
-		if err != nil {
-			failed = err.Error()
-		} else {
-			last = next
-		}
-		select {
-		case <-time.After(followInterval):
-		case <-ctx.Done():
-			return
-		}
-	}
 }

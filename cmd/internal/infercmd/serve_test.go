@@ -69,17 +69,17 @@ func TestServeAnswersAsPredict(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var answer struct{ Outputs []json.RawMessage }
-		err = json.NewDecoder(res.Body).Decode(&answer)
+		var resp struct{ Outputs []json.RawMessage }
+		err = json.NewDecoder(res.Body).Decode(&resp)
 		_ = res.Body.Close()
-		if err != nil || len(answer.Outputs) != 1 {
+		if err != nil || len(resp.Outputs) != 1 {
 			t.Fatalf("%s: %s (%v)", test.path, res.Status, err)
 		}
 		file := filepath.Join(dir, strings.Replace(test.prompt, "named", "cb", 1)+".safetensors")
 		want := cmdtest.MustRun(t, strings.NewReader(test.input), append([]string{"predict", "--prompt", file,
 			"--max-target-length", "5"}, strings.Fields(test.flags)...)...)
-		if !bytes.Equal(append(answer.Outputs[0], '\n'), []byte(want)) {
-			t.Errorf("%s %s: served %s, predicted %s", test.path, test.prompt, answer.Outputs[0], want)
+		if !bytes.Equal(append(resp.Outputs[0], '\n'), []byte(want)) {
+			t.Errorf("%s %s: served %s, predicted %s", test.path, test.prompt, resp.Outputs[0], want)
 		}
 	}
 

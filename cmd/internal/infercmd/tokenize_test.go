@@ -58,12 +58,12 @@ func TestTokenizeStreams(t *testing.T) {
 		code <- cli.Run(ctx, cmdtest.Root(), []string{"tokenize", "--tokenizer", "byte"},
 			cli.IO{In: inReader, Out: out, Err: &errs})
 	}()
-	answers := bufio.NewReader(outReader)
+	predictions := bufio.NewReader(outReader)
 	for range 3 {
 		if _, err := io.WriteString(in, "\"a\"\n"); err != nil {
 			t.Fatal(err)
 		}
-		if line, err := answers.ReadString('\n'); err != nil || line != "[100]\n" {
+		if line, err := predictions.ReadString('\n'); err != nil || line != "[100]\n" {
 			t.Fatalf("answer %q, %v", line, err)
 		}
 	}

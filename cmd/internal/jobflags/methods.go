@@ -42,7 +42,7 @@ func initFromDefault() string {
 	byStart := map[string][]string{}
 	for _, m := range methods() {
 		if m.Prompt != nil {
-			byStart[m.Prompt.DefaultStart] = append(byStart[m.Prompt.DefaultStart], m.Name)
+			byStart[m.Prompt.DefaultInit] = append(byStart[m.Prompt.DefaultInit], m.Name)
 		}
 	}
 	var parts []string

@@ -1,12 +1,12 @@
 package modelcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
@@ -96,11 +96,7 @@ func Export() *cli.Command {
 		if f.model, err = models.Find(ctx, f.model, cli.DefaultLog().Logger(std.Err), std.Err); err != nil {
 			return err
 		}
-		for _, given := range []string{hub.NameOf(f.model), f.baseModel} {
-			if given != "" {
-				name = given
-			}
-		}
+		name = cmp.Or(f.baseModel, hub.NameOf(f.model), name)
 		// Without the model only the prompt's own size is known; PEFT asks the model for the rest.
 		config := fmt.Appendf(nil, `{"d_model": %d}`, p.Dim)
 		if f.model != "" {
@@ -113,7 +109,7 @@ func Export() *cli.Command {
 				return err
 			}
 		}
-		return exportPEFT(f.out, p, name, config, f.force, about)
+		return f.writeDir(func(dir string) error { return checkpoint.ExportPEFT(dir, p, name, config, about...) })
 	}
 	return cmd
 }
@@ -183,45 +179,20 @@ func (f *exportFlags) writePrompt(p checkpoint.Prompt) error {
 	return checkpoint.WritePrompt(f.out, p)
 }
 
-// exportPEFT makes dir as a whole or not at all: it writes a directory beside it and renames that.
-// A directory that holds files already needs force; then the files of the adapter are renamed into
-// it one by one.
-func exportPEFT(
-	dir string, p checkpoint.Prompt, baseModel string, config []byte, force bool, about []checkpoint.Fact,
-) (err error) {
-	entries, err := os.ReadDir(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("export to %s: %w", dir, err)
+// writeDir creates --out atomically. With --force, a non-empty directory is updated in place.
+func (f *exportFlags) writeDir(write func(dir string) error) error {
+	entries, err := os.ReadDir(f.out)
+	switch {
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+	case len(entries) == 0:
+		err = checkpoint.CreateDir(f.out, write)
+	case f.force:
+		err = write(f.out)
+	default:
+		err = fmt.Errorf("it already contains %s; choose an empty or new directory, or pass --force", entries[0].Name())
 	}
-	if len(entries) > 0 {
-		if !force {
-			return fmt.Errorf("export to %s: it holds %s already, want an empty or new directory, or --force",
-				dir, entries[0].Name())
-		}
-		return checkpoint.ExportPEFT(dir, p, baseModel, config, about...)
-	}
-	if dir, err = filepath.Abs(dir); err != nil {
-		return fmt.Errorf("export to %s: %w", dir, err)
-	}
-	if err := os.MkdirAll(filepath.Dir(dir), 0o777); err != nil {
-		return fmt.Errorf("export to %s: %w", dir, err)
-	}
-	aside, err := os.MkdirTemp(filepath.Dir(dir), ".export-*")
 	if err != nil {
-		return fmt.Errorf("export to %s: %w", dir, err)
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(aside)) }()
-	// One level down, so that the directory has ordinary permissions, not those of a temporary one.
-	made := filepath.Join(aside, "adapter")
-	if err := checkpoint.ExportPEFT(made, p, baseModel, config, about...); err != nil {
-		return fmt.Errorf("export to %s: %w", dir, err)
-	}
-	// Remove removes an empty directory only, so files that appeared meanwhile are safe.
-	if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("export to %s: %w", dir, err)
-	}
-	if err := os.Rename(made, dir); err != nil {
-		return fmt.Errorf("export to %s: %w", dir, err)
+		return fmt.Errorf("export to %s: %w", f.out, err)
 	}
 	return nil
 }

@@ -2,12 +2,8 @@ package modelcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
@@ -102,55 +98,10 @@ func exportCommand() *cli.Command {
 		if dir != "" {
 			from = os.DirFS(dir)
 		}
-		if err := copyModel(from, out); err != nil {
+		if err := checkpoint.CopyModel(out, from, tokenizer.Files()...); err != nil {
 			return fmt.Errorf("export model %s to %s: %w", tiny.NameOf(name), out, err)
 		}
 		return nil
 	}
 	return cmd
-}
-
-// copyModel copies a model and its tokenizer into a directory, whole or not at all.
-func copyModel(from fs.FS, to string) (err error) {
-	weights, others, err := checkpoint.ModelFiles(from)
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(filepath.Clean(to)), 0o777); err != nil {
-		return err
-	}
-	aside, err := os.MkdirTemp(filepath.Dir(filepath.Clean(to)), ".export-*")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(aside)) }()
-	made := filepath.Join(aside, "model") // a temporary directory itself has narrow permissions
-	for _, name := range append(append(others, tokenizer.Files()...), weights...) {
-		if err := copyFile(from, name, filepath.Join(made, filepath.FromSlash(name))); err != nil &&
-			!errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	// Only an empty directory can be removed.
-	if err := os.Remove(to); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return os.Rename(made, to)
-}
-
-func copyFile(from fs.FS, name, to string) error {
-	r, err := from.Open(name)
-	if err != nil {
-		return err
-	}
-	defer r.Close()
-	if err := os.MkdirAll(filepath.Dir(to), 0o777); err != nil {
-		return err
-	}
-	w, err := os.Create(to)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(w, r)
-	return errors.Join(err, w.Close())
 }

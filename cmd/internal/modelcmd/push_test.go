@@ -46,7 +46,7 @@ func TestPush(t *testing.T) {
 		"push " + run + " o/n":           "the token needs the right to",
 		"push " + t.TempDir() + " o/n":   "found no adapter and no model",
 		"push " + run:                    "want a directory and the name of a repository",
-		"push " + run + " not/a/name/of": "is no name on a hub",
+		"push " + run + " not/a/name/of": "invalid hub name",
 	} {
 		code, _, errs := cmdtest.Run(t, nil, strings.Fields(args)...)
 		if code == cli.ExitDone || !strings.Contains(errs, want) {

@@ -45,18 +45,10 @@ func Find(ctx context.Context, model string, logger *slog.Logger, w io.Writer) (
 // Get returns the directory of a model on a hub. If newest is set, it asks whether the revision has
 // moved.
 func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w io.Writer) (dir string, err error) {
-	r, err := hub.Parse(hub.Models, name)
-	if err != nil {
-		return "", err
-	}
-	client, err := hub.FromEnvironment(logger)
-	if err != nil {
-		return "", err
-	}
-	bar := &progress.Files{W: w, Logger: logger}
-	defer bar.Stop()
-	client.Progress = bar.Report
-	dir, err = client.Model(ctx, r, newest)
+	err = withClient(hub.Models, name, logger, w, func(client *hub.Client, r hub.Repo) (err error) {
+		dir, err = client.Model(ctx, r, newest)
+		return err
+	})
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
 		if !strings.Contains(name, "@") {
 			err = fmt.Errorf("%w; no directory here has the name either", err)
@@ -71,18 +63,11 @@ func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w i
 func Push(
 	ctx context.Context, name, dir, message string, private bool, logger *slog.Logger, w io.Writer,
 ) (string, error) {
-	r, err := hub.Parse(hub.Models, name)
-	if err != nil {
-		return "", err
-	}
-	client, err := hub.FromEnvironment(logger)
-	if err != nil {
-		return "", err
-	}
-	bar := &progress.Files{W: w, Logger: logger}
-	defer bar.Stop()
-	client.Progress = bar.Report
-	at, err := client.Push(ctx, r, dir, message, private)
+	var at string
+	err := withClient(hub.Models, name, logger, w, func(client *hub.Client, r hub.Repo) (err error) {
+		at, err = client.Push(ctx, r, dir, message, private)
+		return err
+	})
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
 		return "", cli.Final(fmt.Errorf("%w; to write there, the token needs the right to", err))
 	}
@@ -91,18 +76,9 @@ func Push(
 
 // GetData brings the Parquet files of a data set on a hub into a directory; see hub.Client.Data.
 func GetData(ctx context.Context, name, dir string, subsets []string, logger *slog.Logger, w io.Writer) error {
-	r, err := hub.Parse(hub.Datasets, name)
-	if err != nil {
-		return err
-	}
-	client, err := hub.FromEnvironment(logger)
-	if err != nil {
-		return err
-	}
-	bar := &progress.Files{W: w, Logger: logger}
-	defer bar.Stop()
-	client.Progress = bar.Report
-	return client.Data(ctx, r, dir, subsets)
+	return withClient(hub.Datasets, name, logger, w, func(client *hub.Client, r hub.Repo) (err error) {
+		return client.Data(ctx, r, dir, subsets)
+	})
 }
 
 // Pin names a model for a coordinator that may run elsewhere: by the absolute path of a directory,
@@ -145,4 +121,22 @@ func CheckPrompt(path string) error {
 		return errors.New("found a directory, want a file or the directory of a PEFT adapter")
 	}
 	return nil
+}
+
+// withClient parses a repository name and calls f with a hub client that reports progress to w.
+func withClient(
+	kind hub.Kind, name string, logger *slog.Logger, w io.Writer, f func(*hub.Client, hub.Repo) error,
+) error {
+	repo, err := hub.Parse(kind, name)
+	if err != nil {
+		return err
+	}
+	client, err := hub.FromEnvironment(logger)
+	if err != nil {
+		return err
+	}
+	bar := &progress.Files{W: w, Logger: logger}
+	defer bar.Stop()
+	client.Progress = bar.Report
+	return f(client, repo)
 }

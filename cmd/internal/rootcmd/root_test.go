@@ -66,7 +66,7 @@ func TestWrongUsage(t *testing.T) {
 func TestFailures(t *testing.T) {
 	dir := t.TempDir()
 	const dim = testmodel.DModel
-	misfit := fmt.Sprintf("vectors of %d numbers, want %d, the d_model of model", dim/2, dim)
+	misfit := fmt.Sprintf("embedding size is %d, want %d, the d_model of model", dim/2, dim)
 	good := `{"source":"a","target":"b"}` + "\n"
 	other := cmdtest.WritePrompt(t, dir, "other.safetensors", cmdtest.NewPromptWithDim(t, dim/2))
 	fits := cmdtest.WritePrompt(t, dir, "fits.safetensors", cmdtest.NewPrompt(t))

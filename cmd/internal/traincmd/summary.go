@@ -210,7 +210,7 @@ func fieldFlags(s job.Settings) (flags []string) {
 // startFlags start another prompt from the trained one, where its method can.
 func startFlags(s job.Settings, sum Summary) []string {
 	method, err := job.LookupMethod(s.Method)
-	if err != nil || method.Prompt == nil || !slices.Contains(method.Prompt.Starts, prompt.StartFile) {
+	if err != nil || method.Prompt == nil || !slices.Contains(method.Prompt.Inits, prompt.InitFile) {
 		return nil
 	}
 	flags := []string{"--init", sum.Prompt, "--method", s.Method, "--prompt-length", fmt.Sprint(s.PromptLength)}

@@ -25,7 +25,7 @@ func eachOwn(t *testing.T, f func(t *testing.T, opt Options)) {
 		f(t, opt)
 	})
 	if !ran {
-		t.Skip("the kernels have no products for this CPU")
+		t.Skip("the kernels cannot be multiplieds for this CPU")
 	}
 }
 

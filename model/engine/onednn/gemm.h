@@ -36,7 +36,7 @@ void dpt_dnnl_close(dpt_dnnl *d);
 // for `like`, unless that is NULL; else it is row-major with plain, and without packed in the
 // library's choice of layout. x and b are of type src, y of type dst; products are summed in
 // float32.
-dpt_gemm *dpt_gemm_new(dpt_dnnl *d, long m, long k, long n, int src, int dst, bool plain, const dpt_gemm *like);
+dpt_gemm *dpt_gemm_new(dpt_dnnl *d, long m, long k, long n, int src, int dst, const dpt_gemm *like);
 void dpt_gemm_free(dpt_gemm *g);
 // dpt_gemm_info names the library's implementation.
 const char *dpt_gemm_info(const dpt_gemm *g);

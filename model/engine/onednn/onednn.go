@@ -28,9 +28,6 @@ import (
 type Options struct {
 	Threads int  // 0 or less means one per CPU that Go may use; results do not depend on it
 	BF16    bool // bfloat16 mode
-	// Plain keeps weights row by row, in both orientations, instead of packed, and uses the
-	// library's products: to measure what packing brings.
-	Plain bool
 
 	// kernels is the index of the kernels' instruction set among those that the CPU has, best
 	// first; tests try all.
@@ -43,7 +40,6 @@ type Engine struct {
 	lib     *C.dpt_dnnl
 	kernels *C.dpt_kernels
 	bf16    bool
-	plain   bool
 	own     bool // products with frozen weights are the kernels', not the library's
 	widened bool // in bfloat16 mode: the library multiplies float32, since it lacks the other on this CPU
 	pool    *pool.Pool
@@ -97,7 +93,6 @@ func open(opt Options) (*Engine, error) {
 		lib:      lib,
 		kernels:  C.dpt_kernels_get(C.int(opt.kernels)),
 		bf16:     opt.BF16,
-		plain:    opt.Plain,
 		pool:     pool.New(threads),
 		scratch:  make([]scratch, threads),
 		panels:   make([]int, threads),
@@ -105,7 +100,7 @@ func open(opt Options) (*Engine, error) {
 		probes:   fnv.New64a(),
 		memory:   map[unsafe.Pointer]int{},
 	}
-	e.own = !opt.Plain && !opt.library && ownProducts(e.kernels, e.source())
+	e.own = !opt.library && ownProducts(e.kernels, e.source())
 	e.widened = e.bf16 && !e.own && !e.hasBF16()
 	if e.own {
 		e.probeOwn()

@@ -85,7 +85,7 @@ func (e *Engine) product(key productKey) (*product, error) {
 		}
 	}
 	var layout C.dpt_layout
-	if !e.plain && C.dpt_gemm_layout(p.gemms[base], &layout) != 0 {
+	if C.dpt_gemm_layout(p.gemms[base], &layout) != 0 {
 		p.layout = &layout
 	}
 	for _, g := range p.gemms {
@@ -105,8 +105,7 @@ func (p *product) size() int { return int(C.dpt_gemm_packed_size(p.gemms[base]))
 func (e *Engine) newGEMM(key productKey, rows int, like *C.dpt_gemm) (*C.dpt_gemm, error) {
 	var g *C.dpt_gemm
 	err := call(func() bool {
-		g = C.dpt_gemm_new(e.lib, C.long(rows), C.long(key.k), C.long(key.n), C.int(key.src), C.int(key.dst),
-			C.bool(e.plain), like)
+		g = C.dpt_gemm_new(e.lib, C.long(rows), C.long(key.k), C.long(key.n), C.int(key.src), C.int(key.dst), like)
 		return g != nil
 	})
 	if err != nil {

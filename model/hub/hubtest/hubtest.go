@@ -1,4 +1,4 @@
-// Package hubtest is a Hugging Face hub for tests: on this machine, with faults.
+// Package hubtest provides a fake Hugging Face Hub with fault injection.
 package hubtest
 
 import (
@@ -17,35 +17,34 @@ import (
 	"time"
 )
 
-// Commits that main may be.
+// Commit hashes for use in tests.
 const (
 	Commit1 = "1111111111111111111111111111111111111111"
 	Commit2 = "2222222222222222222222222222222222222222"
 )
 
-// Fault answers a request in place of the hub and its store, or reports that it does not.
+// Fault intercepts a request and reports whether it handled it.
 type Fault func(w http.ResponseWriter, r *http.Request) bool
 
-// Hub speaks a hub's protocol. Large files are on a store of another host, as LFS has them, under a
-// path of one part.
+// Hub is a fake hub with a single repository, o/n. Large files are served from a separate LFS host.
 type Hub struct {
 	*httptest.Server
 	store *httptest.Server
 
-	Mu        sync.Mutex
-	Files     map[string][]byte // of the one repository, o/n; under Mu, as all below
-	Commit    string            // that main is
-	Token     string            // wanted; "" is none
-	MakesNone bool              // whoever has the token may make no repository
-	Fault     Fault             // asked first, if it is set
-	requests  []string          // METHOD PATH, and the range if there is one
-	stored    map[string][]byte // that was put into the store, by its SHA-256
+	Mu         sync.Mutex
+	Files      map[string][]byte // Mu guards this field and those below.
+	Commit     string            // commit hash of main
+	Token      string            // required token, if not empty
+	DenyCreate bool              // reject repository creation
+	Fault      Fault             // optional
+	requests   []string          // METHOD PATH, and the range if there is one
+	stored     map[string][]byte // uploaded LFS objects, by SHA-256
 }
 
-// large is the size from which a file is on the store.
+// large is the minimum size of an LFS file.
 const large = 1000
 
-// New starts a hub with a repository of files; it ends with the test.
+// New starts a hub that serves files until the test ends.
 func New(t testing.TB, files map[string][]byte) *Hub {
 	h := &Hub{Files: files, Commit: Commit1}
 	h.Server = httptest.NewServer(http.HandlerFunc(h.serve))
@@ -55,7 +54,7 @@ func New(t testing.TB, files map[string][]byte) *Hub {
 	return h
 }
 
-// begin notes a request, and reports whether a fault has answered it.
+// begin records a request and reports whether Fault handled it.
 func (h *Hub) begin(w http.ResponseWriter, r *http.Request) bool {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
@@ -95,7 +94,7 @@ func (h *Hub) serve(w http.ResponseWriter, r *http.Request) {
 	if len(data) >= large {
 		w.Header().Set("X-Linked-Etag", fmt.Sprintf(`"%x"`, sha256.Sum256(data)))
 		w.Header().Set("X-Linked-Size", fmt.Sprint(len(data)))
-		at := strings.Replace(h.store.URL, "127.0.0.1", "localhost", 1) // another host, for tokens
+		at := strings.Replace(h.store.URL, "127.0.0.1", "localhost", 1) // A different host must not get the token.
 		http.Redirect(w, r, fmt.Sprintf("%s/%x", at, sha256.Sum256(data)), http.StatusFound)
 		return
 	}
@@ -105,7 +104,7 @@ func (h *Hub) serve(w http.ResponseWriter, r *http.Request) {
 
 func (h *Hub) serveStore(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Authorization") != "" {
-		http.Error(w, "a token that is not for the store", http.StatusBadRequest)
+		http.Error(w, "the hub token was sent to LFS storage", http.StatusBadRequest)
 		return
 	}
 	if h.begin(w, r) {
@@ -124,8 +123,7 @@ func (h *Hub) serveStore(w http.ResponseWriter, r *http.Request) {
 	http.NotFound(w, r)
 }
 
-// Stored returns the file that the store has under a path, or nil. The caller holds Mu, as a Fault
-// does.
+// Stored returns the LFS object at path, or nil. The caller must hold Mu, as a Fault does.
 func (h *Hub) Stored(path string) []byte {
 	for _, data := range h.Files {
 		if fmt.Sprintf("/%x", sha256.Sum256(data)) == path {
@@ -135,7 +133,7 @@ func (h *Hub) Stored(path string) []byte {
 	return nil
 }
 
-// Since returns the requests after the first n, and how many there are now.
+// Since returns the requests after the first n, and the total count.
 func (h *Hub) Since(n int) ([]string, int) {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()

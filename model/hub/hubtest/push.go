@@ -10,14 +10,12 @@ import (
 	"strings"
 )
 
-// What follows takes a commit, as a hub does: the modes of files, the store's batch, the commit.
-
-// servePush answers a request of one that writes, or reports that it is none. The caller holds Mu.
+// servePush handles upload endpoints and reports whether r was for one. The caller must hold Mu.
 func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 	if r.Method != http.MethodPost {
 		return false
 	}
-	answer := func(v any) {
+	response := func(v any) {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(v)
 	}
@@ -28,7 +26,7 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 	}
 	switch strings.TrimSuffix(r.URL.Path, "/main") {
 	case "/api/repos/create":
-		if h.MakesNone {
+		if h.DenyCreate {
 			http.Error(w, `{"error":"You may not create a model here"}`, http.StatusForbidden)
 			return true
 		}
@@ -37,7 +35,7 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 			return true
 		}
 		h.Files = map[string][]byte{}
-		answer(map[string]string{"url": h.URL + "/o/n"})
+		response(map[string]string{"url": h.URL + "/o/n"})
 	case "/api/models/o/n/preupload":
 		if h.Files == nil {
 			http.Error(w, `{"error":"Repository not found"}`, http.StatusNotFound)
@@ -56,7 +54,7 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 			}
 			modes = append(modes, map[string]any{"path": f.Path, "uploadMode": mode, "shouldIgnore": false})
 		}
-		answer(map[string]any{"files": modes})
+		response(map[string]any{"files": modes})
 	case "/o/n.git/info/lfs/objects/batch":
 		var q struct {
 			Objects []struct {
@@ -71,8 +69,9 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 		objects := []any{}
 		for _, o := range q.Objects {
 			object := map[string]any{"oid": o.OID, "size": o.Size}
-			if _, there := h.stored[o.OID]; !there {
-				at := strings.Replace(h.store.URL, "127.0.0.1", "localhost", 1) // another host, for tokens
+			if _, written := h.stored[o.OID]; !written {
+				// A different host must not get the token.
+				at := strings.Replace(h.store.URL, "127.0.0.1", "localhost", 1)
 				object["actions"] = map[string]any{
 					"upload": map[string]string{"href": at + "/" + o.OID},
 					"verify": map[string]string{"href": h.URL + "/verify"},
@@ -80,7 +79,7 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 			}
 			objects = append(objects, object)
 		}
-		answer(map[string]any{"transfer": "basic", "objects": objects})
+		response(map[string]any{"transfer": "basic", "objects": objects})
 	case "/verify":
 		var o struct{ OID string }
 		if err := json.Unmarshal(body, &o); err != nil || h.stored[o.OID] == nil {
@@ -91,14 +90,14 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return true
 		}
-		answer(map[string]any{"success": true, "commitOid": h.Commit, "commitUrl": h.URL + "/o/n/commit/" + h.Commit})
+		response(map[string]any{"success": true, "commitOid": h.Commit, "commitUrl": h.URL + "/o/n/commit/" + h.Commit})
 	default:
 		return false
 	}
 	return true
 }
 
-// commit applies the lines of a commit: all of them or none.
+// commit applies a commit atomically.
 func (h *Hub) commit(body []byte) error {
 	files := map[string][]byte{}
 	for dec := json.NewDecoder(bytes.NewReader(body)); dec.More(); {
@@ -133,11 +132,11 @@ func (h *Hub) commit(body []byte) error {
 	return nil
 }
 
-// keep takes a file that is put into the store. The caller holds Mu.
+// keep stores an uploaded LFS object. The caller must hold Mu.
 func (h *Hub) keep(w http.ResponseWriter, r *http.Request) {
 	data, err := io.ReadAll(r.Body)
 	if sum := fmt.Sprintf("%x", sha256.Sum256(data)); err != nil || "/"+sum != r.URL.Path {
-		http.Error(w, "other bytes than named", http.StatusBadRequest)
+		http.Error(w, "content does not match its digest", http.StatusBadRequest)
 		return
 	}
 	if h.stored == nil {

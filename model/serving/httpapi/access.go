@@ -10,13 +10,13 @@ import (
 	"sync"
 )
 
-// Tokens are the secrets of which a client names one. They follow changes of their file. The
-// methods may be called from any goroutine.
+// Tokens is a set of bearer tokens that is reloaded when its file changes. It is safe for
+// concurrent use.
 type Tokens struct {
 	path string
 
 	mu     sync.Mutex
-	info   os.FileInfo // of the file as it was read last
+	info   os.FileInfo // file state at the last load
 	hashes [][sha256.Size]byte
 }
 
@@ -26,7 +26,7 @@ func ReadTokens(path string) (*Tokens, error) {
 	return t, t.refresh()
 }
 
-// refresh reads the file if it has changed. After an error the tokens from before count.
+// refresh reloads the file if it changed. On error, the previous tokens remain valid.
 func (t *Tokens) refresh() error {
 	info, err := os.Stat(t.path)
 	if err != nil {
@@ -46,23 +46,23 @@ func (t *Tokens) refresh() error {
 			continue
 		}
 		if len(line) < 16 {
-			return fmt.Errorf("tokens: %s: line %d has %d characters, want at least 16: anybody can guess a short one",
+			return fmt.Errorf("tokens: %s: line %d has %d characters, want at least 16",
 				t.path, i+1, len(line))
 		}
 		hashes = append(hashes, sha256.Sum256([]byte(line)))
 	}
 	if len(hashes) == 0 {
-		return fmt.Errorf("tokens: %s has none, want one on each line", t.path)
+		return fmt.Errorf("tokens: %s is empty; add one token per line", t.path)
 	}
 	t.info, t.hashes = info, hashes
 	return nil
 }
 
-// has reports whether a token is among them, in a time that does not tell how much of it is right.
+// has reports whether token is valid, using a constant-time comparison.
 func (t *Tokens) has(token string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	_ = t.refresh() // the older ones stay
+	_ = t.refresh() // Keep the previous tokens on error.
 	hash, found := sha256.Sum256([]byte(token)), 0
 	for _, h := range t.hashes {
 		found |= subtle.ConstantTimeCompare(h[:], hash[:])
@@ -70,9 +70,8 @@ func (t *Tokens) has(token string) bool {
 	return found == 1
 }
 
-// authorize returns an error unless the client may ask. Without tokens, whoever reaches the port
-// may: with TLS the handshake has verified a certificate, without it the port is for this machine,
-// unless --insecure says otherwise.
+// authorize checks the client certificate if there is one, and the bearer token otherwise. Without
+// tokens, access control is left to TLS or to the listen address.
 func (s *Server) authorize(r *http.Request) error {
 	if s.AuthorizeCertificate != nil && r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
 		if err := s.AuthorizeCertificate(r.TLS.PeerCertificates[0]); err != nil {
@@ -86,7 +85,7 @@ func (s *Server) authorize(r *http.Request) error {
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	if !ok || !s.Tokens.has(strings.TrimSpace(token)) {
 		return &statusError{http.StatusUnauthorized,
-			"want the header Authorization: Bearer TOKEN with a token of this server"}
+			"missing or invalid token; send the header Authorization: Bearer TOKEN"}
 	}
 	return nil
 }

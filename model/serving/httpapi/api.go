@@ -14,31 +14,30 @@ import (
 
 // request is the body of /v1/generate, /v1/classify and /v1/score.
 type request struct {
-	Prompt                    string            `json:"prompt"`         // its name; not needed where there is one only
-	Task                      string            `json:"task"`           // of a prompt for several; "" is its first
+	// prompt name; optional if only one is served
+	Prompt                    string            `json:"prompt"`
+	Task                      string            `json:"task"`           // defaults to the prompt's first task
 	Inputs                    []json.RawMessage `json:"inputs"`         // texts, or rows of the task's fields
-	MaxNewTokens              int               `json:"max_new_tokens"` // of an output; 0 is the server's limit
+	MaxNewTokens              int               `json:"max_new_tokens"` // 0 selects the server's limit
 	Targets                   []string          `json:"targets"`        // for /v1/score
-	ShowSource                bool              `json:"show_source"`    // adds what the encoder reads
+	ShowSource                bool              `json:"show_source"`    // include the encoder input in the response
 	pipeline.GenerationConfig                   // for /v1/generate
 }
 
-// response answers it.
 type response struct {
 	Prompt  string                `json:"prompt"`
-	Step    string                `json:"step,omitempty"` // after which the prompt was taken from its training
+	Step    string                `json:"step,omitempty"` // training step of the prompt
 	Outputs []pipeline.Prediction `json:"outputs,omitempty"`
 	Scores  [][]score             `json:"scores,omitempty"` // per input and target
 	Sources []string              `json:"sources,omitempty"`
 }
 
-// score tells how probable a target is.
 type score struct {
-	Loss   float64 `json:"loss"`   // minus the logarithm of the target's probability
-	Tokens int     `json:"tokens"` // of the target, </s> included
+	Loss   float64 `json:"loss"`   // negative log-likelihood of the target
+	Tokens int     `json:"tokens"` // target length, including </s>
 }
 
-// readJSON reads a body that is one JSON value with known fields.
+// readJSON decodes a body that holds one JSON value. If strict is set, unknown fields are errors.
 func readJSON(r *http.Request, into any, strict bool) error {
 	d := json.NewDecoder(r.Body)
 	if strict {
@@ -47,7 +46,7 @@ func readJSON(r *http.Request, into any, strict bool) error {
 	err := d.Decode(into)
 	if err == nil {
 		if _, more := d.Token(); more != io.EOF {
-			err = errors.New("found more after the JSON object")
+			err = errors.New("unexpected data after the JSON object")
 		}
 	}
 	var large *http.MaxBytesError
@@ -59,7 +58,7 @@ func readJSON(r *http.Request, into any, strict bool) error {
 	case r.Context().Err() != nil:
 		return r.Context().Err()
 	}
-	return badRequest("the request's body: %s, want a JSON object as the documentation shows",
+	return badRequest("invalid request body: %s, want a JSON object",
 		strings.TrimPrefix(err.Error(), "json: "))
 }
 
@@ -70,31 +69,31 @@ func writeJSON(w http.ResponseWriter, code int, body any) {
 	if err := enc.Encode(body); err != nil {
 		code = http.StatusInternalServerError
 		b.Reset()
-		b.WriteString(`{"error":{"message":"the answer is not finite","type":"server_error","code":500}}` + "\n")
+		b.WriteString(`{"error":{"message":"the response contains a non-finite value","type":"server_error","code":500}}` + "\n")
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	_, _ = w.Write(b.Bytes()) // the client may be gone
+	_, _ = w.Write(b.Bytes()) // The client may have disconnected.
 }
 
-// find returns the prompt of a name; "" is the only one.
+// find returns the named prompt. The name may be empty if only one prompt is served.
 func (s *Server) find(name string) (*Prompt, error) {
 	if name == "" {
 		if all := s.Library.List(); len(all) == 1 {
 			return all[0], nil
 		}
-		return nil, badRequest("no prompt is named, want one of those that GET /v1/models lists")
+		return nil, badRequest("no prompt specified; GET /v1/models lists the prompts")
 	}
 	if p := s.Library.Get(name); p != nil {
 		return p, nil
 	}
 	return nil, &statusError{http.StatusNotFound,
-		"no prompt has the name " + strings.ToValidUTF8(name, "?") + ", want one of those that GET /v1/models lists"}
+		"unknown prompt " + strings.ToValidUTF8(name, "?") + "; GET /v1/models lists the prompts"}
 }
 
-// questions reads a request and its inputs.
-func (s *Server) questions(r *http.Request) (
-	req request, p *Prompt, form *pipeline.Schema, list []*pipeline.Input, err error,
+// parseRequest decodes and validates a request, and tokenizes its inputs.
+func (s *Server) parseRequest(r *http.Request) (
+	req request, p *Prompt, schema *pipeline.Schema, list []*pipeline.Input, err error,
 ) {
 	if err = readJSON(r, &req, true); err != nil {
 		return req, nil, nil, nil, err
@@ -102,33 +101,33 @@ func (s *Server) questions(r *http.Request) (
 	if p, err = s.find(req.Prompt); err != nil {
 		return req, nil, nil, nil, err
 	}
-	if form, err = p.Form(req.Task); err != nil {
+	if schema, err = p.Schema(req.Task); err != nil {
 		return req, nil, nil, nil, badRequest("%v", err)
 	}
 	if len(req.Inputs) == 0 {
 		return req, nil, nil, nil, badRequest(`no inputs, want "inputs": a list of texts or rows`)
 	}
-	asker := s.Asker
-	if req.MaxNewTokens < 0 || req.MaxNewTokens > asker.MaxTarget {
-		return req, nil, nil, nil, badRequest("max_new_tokens is %d, want 1 to %d", req.MaxNewTokens, asker.MaxTarget)
+	pre := s.Preprocessor
+	if req.MaxNewTokens < 0 || req.MaxNewTokens > pre.MaxTarget {
+		return req, nil, nil, nil, badRequest("max_new_tokens is %d, want 1 to %d", req.MaxNewTokens, pre.MaxTarget)
 	}
 	if req.MaxNewTokens > 0 {
-		asker.MaxTarget = req.MaxNewTokens
+		pre.MaxTarget = req.MaxNewTokens
 	}
-	if asker.Search, err = req.GenerationConfig.Search(); err != nil {
+	if pre.Search, err = req.GenerationConfig.Search(); err != nil {
 		return req, nil, nil, nil, badRequest("%v", err)
 	}
 	for i, input := range req.Inputs {
-		q, err := asker.ParseInput(form, input)
+		q, err := pre.ParseInput(schema, input)
 		if err != nil {
 			return req, nil, nil, nil, badRequest("input %d: %v", i, err)
 		}
 		list = append(list, q)
 	}
-	return req, p, form, list, nil
+	return req, p, schema, list, nil
 }
 
-// respond asks the questions and answers the request.
+// respond runs inference and writes the response.
 func (s *Server) respond(
 	w http.ResponseWriter, r *http.Request, req request, p *Prompt, list []*pipeline.Input,
 ) error {
@@ -136,7 +135,7 @@ func (s *Server) respond(
 	for i, q := range list {
 		queries[i] = q.Query(p.Prompt)
 	}
-	replies, err := s.Batcher.Ask(r.Context(), queries...)
+	replies, err := s.Batcher.Infer(r.Context(), queries...)
 	if err != nil {
 		return err
 	}
@@ -152,7 +151,7 @@ func (s *Server) respond(
 }
 
 func (s *Server) generate(w http.ResponseWriter, r *http.Request) error {
-	req, p, _, list, err := s.questions(r)
+	req, p, _, list, err := s.parseRequest(r)
 	if err != nil {
 		return err
 	}
@@ -163,21 +162,21 @@ func (s *Server) generate(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) classify(w http.ResponseWriter, r *http.Request) error {
-	req, p, form, list, err := s.questions(r)
+	req, p, schema, list, err := s.parseRequest(r)
 	if err != nil {
 		return err
 	}
-	if form.Labels == nil {
-		return badRequest("prompt %s has no labels to choose from, want /v1/generate", p.Name)
+	if schema.Labels == nil {
+		return badRequest("prompt %s has no labels; use /v1/generate", p.Name)
 	}
 	for _, q := range list {
-		q.Classify(form)
+		q.Classify(schema)
 	}
 	return s.respond(w, r, req, p, list)
 }
 
 func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
-	req, p, _, list, err := s.questions(r)
+	req, p, _, list, err := s.parseRequest(r)
 	if err != nil {
 		return err
 	}
@@ -186,9 +185,9 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	}
 	targets := make([][]int32, len(req.Targets))
 	for i, t := range req.Targets {
-		targets[i] = append(s.Asker.Tokenizer.Encode(t), s.Asker.Tokenizer.EOSID())
-		if len(targets[i]) > s.Asker.MaxTarget {
-			return badRequest("target %d has %d tokens, want at most %d", i, len(targets[i]), s.Asker.MaxTarget)
+		targets[i] = append(s.Preprocessor.Tokenizer.Encode(t), s.Preprocessor.Tokenizer.EOSID())
+		if len(targets[i]) > s.Preprocessor.MaxTarget {
+			return badRequest("target %d has %d tokens, want at most %d", i, len(targets[i]), s.Preprocessor.MaxTarget)
 		}
 	}
 	queries := make([]serving.Query, len(list))
@@ -197,7 +196,7 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 		queries[i] = q.Query(p.Prompt)
 		queries[i].MaxNew, queries[i].Targets = 0, targets
 	}
-	replies, err := s.Batcher.Ask(r.Context(), queries...)
+	replies, err := s.Batcher.Infer(r.Context(), queries...)
 	if err != nil {
 		return err
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/dptune/dpt/model/serving"
 )
 
-var errTimeout = errors.New("the answer took too long; ask for less at a time, or later")
+var errTimeout = errors.New("the request timed out; send fewer inputs or try again later")
 
-// statusError is an error that is the client's, or has a status of its own.
+// statusError is an error with an HTTP status code.
 type statusError struct {
 	code int
 	text string
@@ -23,7 +23,7 @@ func badRequest(format string, args ...any) error {
 	return &statusError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
-// statusOf is the HTTP status of an error.
+// statusOf maps an error to an HTTP status code.
 func statusOf(err error) int {
 	var own *statusError
 	var large *http.MaxBytesError
@@ -39,12 +39,12 @@ func statusOf(err error) int {
 	case errors.Is(err, errTimeout):
 		return http.StatusGatewayTimeout
 	case errors.Is(err, context.Canceled):
-		return 499 // nobody reads it; the metrics count it as nginx does
+		return 499 // nginx's "client closed request", used only in metrics
 	}
 	return http.StatusInternalServerError
 }
 
-// errorBody is how OpenAI's interface words an error; the other requests do the same.
+// errorBody is the OpenAI error format, which all endpoints use.
 type errorBody struct {
 	Error struct {
 		Message string `json:"message"`
@@ -53,14 +53,14 @@ type errorBody struct {
 	} `json:"error"`
 }
 
-// writeError answers an error, and returns its status.
+// writeError writes an error response and returns its status code.
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) int {
 	code := statusOf(err)
 	var body errorBody
 	body.Error.Message, body.Error.Type, body.Error.Code = err.Error(), "invalid_request_error", code
 	switch {
 	case code == http.StatusRequestEntityTooLarge:
-		body.Error.Message = fmt.Sprintf("the request is larger than %d bytes, want less at a time", s.MaxBody)
+		body.Error.Message = fmt.Sprintf("the request is larger than %d bytes; send fewer inputs", s.MaxBody)
 	case code == http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	case code == http.StatusTooManyRequests || code == http.StatusServiceUnavailable:

@@ -16,11 +16,10 @@ import (
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
-// PollInterval is the time between two looks for files that have changed.
+// PollInterval is how often Watch checks for changed files.
 const PollInterval = time.Second
 
-// Files are the prompts that are read from files, and read again when these change. It is for one
-// goroutine.
+// Files keeps a Library in sync with prompt files. It is not safe for concurrent use.
 type Files struct {
 	library *Library
 	logger  *slog.Logger
@@ -29,20 +28,20 @@ type Files struct {
 	seen    map[string]seenFile // by name
 }
 
-// seenFile is a prompt's file as it was last read.
+// seenFile records the state of a prompt file at its last load.
 type seenFile struct {
 	path string
-	info fs.FileInfo // nil if there was none
+	info fs.FileInfo // nil if the file was missing
 }
 
-// NewFiles serves the prompts of named paths, and those in dir unless that is "": NAME.safetensors,
-// a PEFT adapter NAME/, or a run's output directory NAME/ with its prompt.safetensors.
+// NewFiles returns a loader for the named paths and, if dir is not empty, for the prompts in dir:
+// NAME.safetensors files, PEFT adapter directories and run directories.
 func NewFiles(l *Library, named map[string]string, dir string, logger *slog.Logger) *Files {
 	return &Files{library: l, logger: logger, named: named, dir: dir, seen: map[string]seenFile{}}
 }
 
-// Load reads all prompts for the first time. A prompt that --prompt names must be good; one in the
-// directory that cannot be used is logged and left out.
+// Load performs the initial load. An invalid named prompt is an error; an invalid prompt in the
+// directory is logged and skipped.
 func (f *Files) Load() error {
 	for _, name := range slices.Sorted(maps.Keys(f.named)) {
 		if err := f.read(name, f.named[name]); err != nil {
@@ -52,7 +51,7 @@ func (f *Files) Load() error {
 	return f.Poll()
 }
 
-// Watch polls until ctx ends.
+// Watch calls Poll periodically until ctx is done.
 func (f *Files) Watch(ctx context.Context) {
 	ticker := time.NewTicker(PollInterval)
 	defer ticker.Stop()
@@ -65,7 +64,7 @@ func (f *Files) Watch(ctx context.Context) {
 		}
 		err := f.Poll()
 		if err != nil && err.Error() != failed {
-			f.logger.Error("prompts not looked for", "reason", err)
+			f.logger.Error("prompt directory scan failed", "reason", err)
 		}
 		failed = ""
 		if err != nil {
@@ -74,8 +73,8 @@ func (f *Files) Watch(ctx context.Context) {
 	}
 }
 
-// Poll reads the files that have changed, and forgets the prompts whose files have left the
-// directory. The prompt from before stays where the new file cannot be used.
+// Poll reloads changed files and removes prompts that were deleted from the directory. If a new
+// version is invalid, the previous one is kept.
 func (f *Files) Poll() error {
 	paths := maps.Clone(f.named)
 	if paths == nil {
@@ -84,7 +83,7 @@ func (f *Files) Poll() error {
 	if f.dir != "" {
 		entries, err := os.ReadDir(f.dir)
 		if err != nil {
-			return fmt.Errorf("--prompt-dir: %w", err)
+			return fmt.Errorf("read prompt directory: %w", err)
 		}
 		for _, e := range entries {
 			name := strings.TrimSuffix(e.Name(), ".safetensors")
@@ -101,21 +100,20 @@ func (f *Files) Poll() error {
 		}
 		if err := f.read(name, paths[name]); err != nil {
 			kept := f.library.Get(name) != nil
-			f.logger.Error("prompt not loaded", "prompt", name, "reason", err, "older_one_stays", kept)
+			f.logger.Error("prompt not loaded", "prompt", name, "reason", err, "kept_previous", kept)
 		}
 	}
 	for name := range f.seen {
 		if paths[name] == "" {
 			delete(f.seen, name)
 			f.library.Remove(name)
-			f.logger.Info("prompt is served no more: its file is gone", "prompt", name)
+			f.logger.Info("prompt removed because its file was deleted", "prompt", name)
 		}
 	}
 	return nil
 }
 
-// promptFile is the file that tells of changes of the prompt at a path: the path itself, or a file
-// in the directory of a run or an adapter; "" if there is no prompt.
+// promptFile returns the file to watch for the prompt at path, or "" if path holds no prompt.
 func promptFile(path string) string {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -136,7 +134,7 @@ func promptFile(path string) string {
 	return ""
 }
 
-// changed reports whether a prompt's file is another than the one read last.
+// changed reports whether a prompt's file changed since it was last loaded.
 func (f *Files) changed(name, path string) bool {
 	old, ok := f.seen[name]
 	file := promptFile(path)
@@ -145,20 +143,18 @@ func (f *Files) changed(name, path string) bool {
 	}
 	info, err := os.Stat(file)
 	if errors.Is(err, fs.ErrNotExist) && ok {
-		return false // a file named by --prompt is gone: the prompt stays
+		return false // Keep serving a named prompt whose file was deleted.
 	}
 	return !ok || old.path != file || err != nil || old.info == nil || !sameFile(old.info, info)
 }
 
-// sameFile reports whether a path still leads to the same file with the same contents, as far as
-// the file system tells.
+// sameFile reports whether a file's identity, size and modification time are unchanged.
 func sameFile(old, now fs.FileInfo) bool {
 	return os.SameFile(old, now) && old.Size() == now.Size() && old.ModTime().Equal(now.ModTime())
 }
 
-// read loads a prompt.
 func (f *Files) read(name, path string) error {
-	// The file is looked at before it is read: if it changes in between, it is read again.
+	// Stat before reading, so that a concurrent change triggers another reload.
 	file := promptFile(path)
 	if file == "" {
 		file = path
@@ -176,10 +172,10 @@ func (f *Files) read(name, path string) error {
 	if err != nil {
 		return err
 	}
-	again := f.library.Get(name) != nil
+	reload := f.library.Get(name) != nil
 	if err := f.library.Set(name, from, p); err != nil {
 		return err
 	}
-	f.logger.Info("prompt loaded", "prompt", name, "from", from, "step", p.Metadata["step"], "again", again)
+	f.logger.Info("prompt loaded", "prompt", name, "from", from, "step", p.Metadata["step"], "reload", reload)
 	return nil
 }

@@ -15,27 +15,27 @@ import (
 	"github.com/dptune/dpt/model/serving"
 )
 
-// Prompt is one that is served. It does not change.
+// Prompt is an immutable entry of a Library.
 type Prompt struct {
 	*serving.Prompt
 	Name     string
 	Metadata map[string]string
-	From     string // a file, or a coordinator's job
+	From     string // source file or job
 	Loaded   time.Time
-	forms    map[string]*pipeline.Schema // by the task's name, and the first under ""
+	schemas  map[string]*pipeline.Schema // keyed by task name; "" is the first task
 }
 
-// Form is how the prompt is asked for a task; "" is its first.
-func (p *Prompt) Form(task string) (*pipeline.Schema, error) {
-	if f, ok := p.forms[task]; ok {
+// Schema returns the schema of the named task, or of the first task if the name is empty.
+func (p *Prompt) Schema(task string) (*pipeline.Schema, error) {
+	if f, ok := p.schemas[task]; ok {
 		return f, nil
 	}
-	return pipeline.SchemaFromMetadata(p.Metadata, task) // its error names the tasks
+	return pipeline.SchemaFromMetadata(p.Metadata, task)
 }
 
-// Library holds prompts by name. Its methods may be called from any goroutine.
+// Library holds prompts by name. It is safe for concurrent use.
 type Library struct {
-	backbone *model.Backbone // for its sizes and digest only
+	backbone *model.Backbone // used only to validate prompts
 	logger   *slog.Logger
 
 	mu      sync.RWMutex
@@ -47,38 +47,38 @@ func NewLibrary(b *model.Backbone, logger *slog.Logger) *Library {
 	return &Library{backbone: b, logger: logger, prompts: map[string]*Prompt{}}
 }
 
-// Get returns the prompt of a name; nil if there is none.
+// Get returns the named prompt, or nil.
 func (l *Library) Get(name string) *Prompt {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.prompts[name]
 }
 
-// List returns the prompts in the order of their names.
+// List returns the prompts sorted by name.
 func (l *Library) List() []*Prompt {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return slices.SortedFunc(maps.Values(l.prompts), func(a, b *Prompt) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// Len is the number of prompts.
+// Len returns the number of prompts.
 func (l *Library) Len() int {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return len(l.prompts)
 }
 
-// CheckName returns an error unless a prompt may have the name: it stands in URLs, and in JSON.
+// CheckName verifies that a prompt name is safe to use in URLs and JSON.
 func CheckName(name string) error {
 	bad := func(c rune) bool { return c <= ' ' || c == 0x7f || strings.ContainsRune(`"\/?#%`, c) }
 	if name == "" || len(name) > 128 || strings.ContainsFunc(name, bad) {
-		return fmt.Errorf("found the name %q, want 1 to 128 letters, digits or signs, without spaces and any of "+
+		return fmt.Errorf("invalid prompt name %q; use 1 to 128 printable characters other than spaces and "+
 			`"\/?#%%`, name)
 	}
 	return nil
 }
 
-// Set serves a prompt under a name from now on. A query that is under way keeps the one it has.
+// Set adds or replaces a prompt. Requests in flight keep using the previous version.
 func (l *Library) Set(name, from string, file checkpoint.Prompt) error {
 	if err := CheckName(name); err != nil {
 		return err
@@ -92,9 +92,9 @@ func (l *Library) Set(name, from string, file checkpoint.Prompt) error {
 		return fmt.Errorf("prompt %s: %w", from, err)
 	}
 	p := &Prompt{Prompt: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
-	p.forms = map[string]*pipeline.Schema{"": first}
+	p.schemas = map[string]*pipeline.Schema{"": first}
 	if task := first.Task.Name(); task != "" {
-		p.forms[task] = first
+		p.schemas[task] = first
 	}
 
 	l.mu.Lock()
@@ -103,7 +103,7 @@ func (l *Library) Set(name, from string, file checkpoint.Prompt) error {
 	return nil
 }
 
-// Remove serves a name no more.
+// Remove deletes the named prompt.
 func (l *Library) Remove(name string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/model/serving"
 )
 
-// Metrics are what Prometheus sees of a server.
+// Metrics holds the server's Prometheus metrics.
 type Metrics struct {
 	requests *prometheus.CounterVec
 	duration *prometheus.HistogramVec
@@ -19,9 +19,9 @@ type Metrics struct {
 	waits    prometheus.Histogram
 }
 
-// NewMetrics returns metrics that are all zero.
+// NewMetrics creates unregistered metrics.
 func NewMetrics() *Metrics {
-	seconds := prometheus.ExponentialBuckets(0.001, 2, 17) // to a minute
+	seconds := prometheus.ExponentialBuckets(0.001, 2, 17) // 1 ms to about 1 minute
 	sizes := prometheus.ExponentialBuckets(1, 2, 9)
 	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
@@ -29,19 +29,19 @@ func NewMetrics() *Metrics {
 	return &Metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "dpt_serve_requests_total",
-			Help: "Requests by their kind and HTTP status; 499 is a client that left before its answer.",
+			Help: "Requests by endpoint and HTTP status; 499 means that the client disconnected.",
 		}, []string{"request", "status"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "dpt_serve_request_duration_seconds", Help: "Time from a request to its answer.", Buckets: seconds,
+			Name: "dpt_serve_request_duration_seconds", Help: "Request latency.", Buckets: seconds,
 		}, []string{"request"}),
-		queries: histogram("dpt_serve_pass_queries", "Inputs that a pass of the model answers together.", sizes),
-		prompts: histogram("dpt_serve_pass_prompts", "Different prompts in a pass.", sizes),
-		passes:  histogram("dpt_serve_pass_duration_seconds", "Time that a pass takes.", seconds),
-		waits:   histogram("dpt_serve_wait_seconds", "Time that the first input of a pass has waited.", seconds),
+		queries: histogram("dpt_serve_pass_queries", "Inputs per batch.", sizes),
+		prompts: histogram("dpt_serve_pass_prompts", "Distinct prompts per batch.", sizes),
+		passes:  histogram("dpt_serve_pass_duration_seconds", "Batch execution time.", seconds),
+		waits:   histogram("dpt_serve_wait_seconds", "Queueing time of the oldest input in a batch.", seconds),
 	}
 }
 
-// Observe is told of each pass.
+// Observe records the statistics of a batch.
 func (m *Metrics) Observe(b serving.Batch) {
 	m.queries.Observe(float64(b.Queries))
 	m.prompts.Observe(float64(b.Prompts))
@@ -54,7 +54,7 @@ func (m *Metrics) request(pattern string, status int, took time.Duration) {
 	m.duration.WithLabelValues(pattern).Observe(took.Seconds())
 }
 
-// Collectors are all metrics, with those of a library and a batcher.
+// Collectors returns all metrics, including gauges for l and b.
 func (m *Metrics) Collectors(l *Library, b *serving.Batcher) []prometheus.Collector {
 	gauge := func(name, help string, value func() int) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
@@ -62,7 +62,7 @@ func (m *Metrics) Collectors(l *Library, b *serving.Batcher) []prometheus.Collec
 	}
 	return []prometheus.Collector{
 		m.requests, m.duration, m.queries, m.prompts, m.passes, m.waits,
-		gauge("dpt_serve_prompts", "Prompts that are served.", l.Len),
-		gauge("dpt_serve_waiting", "Inputs that wait for a pass.", b.Waiting),
+		gauge("dpt_serve_prompts", "Number of loaded prompts.", l.Len),
+		gauge("dpt_serve_waiting", "Number of queued inputs.", b.Waiting),
 	}
 }

@@ -12,16 +12,16 @@ import (
 	"github.com/dptune/dpt/model/serving"
 )
 
-// modelEntry describes a prompt as OpenAI's interface lists models, and adds how it is asked.
+// modelEntry describes a prompt as an OpenAI model object, extended with its schema.
 type modelEntry struct {
 	ID      string   `json:"id"`
 	Object  string   `json:"object"`
-	Created int64    `json:"created"` // when it was loaded, in seconds since 1970
+	Created int64    `json:"created"` // load time in Unix seconds
 	OwnedBy string   `json:"owned_by"`
 	Task    string   `json:"task,omitempty"`
-	Fields  []string `json:"fields,omitempty"` // of a row
+	Fields  []string `json:"fields,omitempty"`
 	Labels  []string `json:"labels,omitempty"`
-	Step    string   `json:"step,omitempty"` // after which it was taken from its training
+	Step    string   `json:"step,omitempty"` // training step of the prompt
 	Length  int      `json:"length"`         // virtual tokens
 	From    string   `json:"from"`
 }
@@ -37,7 +37,7 @@ func entryOf(p *Prompt) modelEntry {
 		Length:  p.Length(),
 		From:    p.From,
 	}
-	if f, err := p.Form(""); err == nil {
+	if f, err := p.Schema(""); err == nil {
 		e.Fields, e.Labels = f.Fields, f.Labels
 	}
 	return e
@@ -64,8 +64,8 @@ func (s *Server) showModel(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// completion is the body of /v1/completions. Fields that change nothing here, such as user, are
-// ignored; those that would ask for something else than one output are errors.
+// completion is the body of /v1/completions. Irrelevant fields such as "user" are ignored, and
+// unsupported features are rejected.
 type completion struct {
 	Model       string          `json:"model"`
 	Prompt      json.RawMessage `json:"prompt"` // a text or a list of texts
@@ -85,19 +85,18 @@ type completion struct {
 func (c *completion) check() error {
 	switch {
 	case c.N != nil && *c.N != 1 || c.BestOf != nil && *c.BestOf != 1:
-		return badRequest("n and best_of want 1: each text has one output")
+		return badRequest("n and best_of must be 1")
 	case c.Stream:
-		return badRequest("stream is true, want false: outputs are short and come whole")
+		return badRequest("streaming is not supported; set stream to false")
 	case c.Echo || c.Suffix != nil || c.Logprobs != nil:
 		return badRequest("echo, suffix and logprobs are not supported; /v1/score gives the losses of targets")
 	case len(c.Stop) > 0 && !bytes.Equal(c.Stop, []byte("null")):
-		return badRequest("stop is not supported: an output ends where the model ends it, or after max_tokens")
+		return badRequest("stop is not supported; use max_tokens to limit the output")
 	}
 	return nil
 }
 
-// search is how the outputs are chosen: OpenAI's interface has no top_k, so all tokens may be
-// drawn.
+// search returns the decoding strategy. The OpenAI API has no top_k, so that filter is disabled.
 func (c *completion) search() (*model.Search, error) {
 	if c.Temperature == nil || *c.Temperature == 0 {
 		return nil, nil
@@ -111,19 +110,17 @@ func (c *completion) search() (*model.Search, error) {
 	return search, nil
 }
 
-// texts are the inputs.
 func (c *completion) texts() (list []string, err error) {
 	var one *string
 	if json.Unmarshal(c.Prompt, &one) == nil && one != nil {
 		return []string{*one}, nil
 	}
 	if json.Unmarshal(c.Prompt, &list) != nil || len(list) == 0 {
-		return nil, badRequest("prompt: want a text or a list of texts")
+		return nil, badRequest("prompt must be a string or a list of strings")
 	}
 	return list, nil
 }
 
-// choice is an output.
 type choice struct {
 	Text         string `json:"text"`
 	Index        int    `json:"index"`
@@ -147,15 +144,15 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	asker := s.Asker
+	pre := s.Preprocessor
 	if c.MaxTokens != nil {
 		if *c.MaxTokens < 1 {
 			return badRequest("max_tokens is %d, want 1 or more", *c.MaxTokens)
 		}
-		asker.MaxTarget = min(asker.MaxTarget, *c.MaxTokens)
+		pre.MaxTarget = min(pre.MaxTarget, *c.MaxTokens)
 	}
 
-	if asker.Search, err = c.search(); err != nil {
+	if pre.Search, err = c.search(); err != nil {
 		return err
 	}
 
@@ -166,18 +163,18 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 	}
 	queries := make([]serving.Query, len(texts))
 	for i, text := range texts {
-		q := asker.Text(text)
+		q := pre.Text(text)
 		queries[i] = q.Query(p.Prompt)
 		usage.Prompt += q.Tokens()
 	}
-	replies, err := s.Batcher.Ask(r.Context(), queries...)
+	replies, err := s.Batcher.Infer(r.Context(), queries...)
 	if err != nil {
 		return err
 	}
 	choices := make([]choice, len(replies))
 	for i, reply := range replies {
-		choices[i] = choice{Text: asker.Tokenizer.Decode(reply.Output), Index: i, FinishReason: "stop"}
-		if len(reply.Output) == asker.MaxTarget {
+		choices[i] = choice{Text: pre.Tokenizer.Decode(reply.Output), Index: i, FinishReason: "stop"}
+		if len(reply.Output) == pre.MaxTarget {
 			choices[i].FinishReason = "length"
 		}
 		usage.Completion += len(reply.Output)

@@ -1,5 +1,5 @@
 "use strict";
-// Asks the server for its prompts, shows the fields of the chosen one, and its answer.
+// This script lists the prompts, renders the selected prompt's fields, and shows predictions.
 
 const by = (id) => document.getElementById(id);
 let prompts = [];

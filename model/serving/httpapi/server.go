@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -19,36 +20,34 @@ import (
 )
 
 const (
-	// maxConnections bounds the open connections.
 	maxConnections = 4096
-	// readTimeout bounds the wait for a whole request.
-	readTimeout = 30 * time.Second
-	// writeGrace is how long an answer may take to be sent.
+	readTimeout    = 30 * time.Second
+	// writeGrace is the time allowed for sending a response.
 	writeGrace  = 30 * time.Second
 	idleTimeout = 2 * time.Minute
 )
 
-// Options are what a Server works with.
+// Options configures a Server.
 type Options struct {
 	Library *Library
 	Batcher *serving.Batcher
-	Asker   pipeline.Preprocessor
-	// MaxBody bounds a request in bytes.
+	Preprocessor   pipeline.Preprocessor
+	// MaxBody is the maximum request size in bytes. The default is 1 MiB.
 	MaxBody int64
-	// Timeout bounds the time from a request to its answer.
+	// Timeout limits the processing time of a request. The default is one minute.
 	Timeout time.Duration
 	// TLS enables HTTPS.
 	TLS *tls.Config
 	// AuthorizeCertificate decides whether a client certificate grants access. If it is nil, client
 	// certificates are ignored.
 	AuthorizeCertificate func(*x509.Certificate) error
-	// Tokens are those of which a client needs one; nil: everybody who reaches the port may ask.
+	// Tokens, if set, requires a bearer token from clients without a certificate.
 	Tokens  *Tokens
 	Metrics *Metrics
 	Logger  *slog.Logger
 }
 
-// Server answers over HTTP.
+// Server is a running inference server.
 type Server struct {
 	Options
 	listener net.Listener
@@ -57,8 +56,15 @@ type Server struct {
 	failed   chan error
 }
 
-// Serve starts a server on a listener.
-func Serve(l net.Listener, o Options) *Server {
+// Serve starts serving on l and returns immediately. Library, Batcher and Preprocessor.Tokenizer
+// are required; the other options have defaults.
+func Serve(l net.Listener, o Options) (*Server, error) {
+	if o.Library == nil || o.Batcher == nil || o.Preprocessor.Tokenizer == nil {
+		return nil, errors.New("httpapi: Library, Batcher and Preprocessor.Tokenizer are required")
+	}
+	o.Preprocessor.MaxTarget = cmp.Or(o.Preprocessor.MaxTarget, pipeline.DefaultMaxTargetLength)
+	o.MaxBody, o.Timeout = cmp.Or(o.MaxBody, 1<<20), cmp.Or(o.Timeout, time.Minute)
+	o.Metrics, o.Logger = cmp.Or(o.Metrics, NewMetrics()), cmp.Or(o.Logger, slog.Default())
 	s := &Server{Options: o, listener: l, failed: make(chan error, 1)}
 	s.http = &http.Server{
 		Handler:           s.handler(),
@@ -78,10 +84,10 @@ func Serve(l net.Listener, o Options) *Server {
 			s.failed <- fmt.Errorf("serve on %s: %w", s.Addr(), err)
 		}
 	})
-	return s
+	return s, nil
 }
 
-// Addr is the HOST:PORT at which a client on this machine reaches the server.
+// Addr returns the HOST:PORT for local clients.
 func (s *Server) Addr() string {
 	if tcp, ok := s.listener.Addr().(*net.TCPAddr); ok && tcp.IP.IsUnspecified() {
 		return fmt.Sprintf("127.0.0.1:%d", tcp.Port)
@@ -89,7 +95,7 @@ func (s *Server) Addr() string {
 	return s.listener.Addr().String()
 }
 
-// URL is the address of the page.
+// URL returns the server's base URL.
 func (s *Server) URL() string {
 	if s.TLS != nil {
 		return "https://" + s.Addr() + "/"
@@ -97,24 +103,22 @@ func (s *Server) URL() string {
 	return "http://" + s.Addr() + "/"
 }
 
-// Failed receives the error after which the port takes no more connections.
+// Failed returns a channel that receives an error if the listener fails.
 func (s *Server) Failed() <-chan error { return s.failed }
 
-// Stop takes no more requests, and waits until those that are under way are answered, or grace is
-// over: then it breaks them off.
+// Stop shuts down gracefully, and aborts requests that are still running after grace.
 func (s *Server) Stop(grace time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), grace)
 	defer cancel()
 	err := s.http.Shutdown(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
-		s.Logger.Warn("requests broken off", "after", grace)
+		s.Logger.Warn("shutdown timed out; aborting requests", "after", grace)
 		err = s.http.Close()
 	}
 	s.served.Wait()
 	return err
 }
 
-// handler is the table of requests.
 func (s *Server) handler() http.Handler {
 	mux := http.NewServeMux()
 	for pattern, f := range map[string]func(w http.ResponseWriter, r *http.Request) error{
@@ -134,8 +138,7 @@ func (s *Server) handler() http.Handler {
 	return withHeaders(http.NewCrossOriginProtection().Handler(mux))
 }
 
-// withHeaders adds what every answer has: no browser guesses its type, keeps it, frames it, or runs
-// anything in it but this server's own files.
+// withHeaders adds headers that disable MIME sniffing, caching, framing and third-party scripts.
 func withHeaders(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		header := w.Header()
@@ -148,7 +151,7 @@ func withHeaders(h http.Handler) http.Handler {
 	})
 }
 
-// endpoint checks who asks, bounds the request, and answers an error of f as JSON.
+// endpoint wraps f with authorization, request limits, JSON errors and metrics.
 func (s *Server) endpoint(pattern string, f func(w http.ResponseWriter, r *http.Request) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		began := time.Now()

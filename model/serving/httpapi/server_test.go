@@ -34,7 +34,7 @@ func TestMain(m *testing.M) { os.Exit(testmodel.Main(m, &modelDir)) }
 func newPrompt(t *testing.T, seed uint64, tasks ...string) checkpoint.Prompt {
 	t.Helper()
 	c := prompt.Config{Method: "dpt", Dim: testmodel.DModel, Length: 5, Bottleneck: 3}
-	params, err := c.Init(prompt.Start{Seed: seed, Std: 0.7})
+	params, err := c.Init(prompt.Initializer{Seed: seed, Std: 0.7})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,18 +75,21 @@ func serve(t *testing.T, change func(*Options)) *fixture {
 	}
 	logger := slog.New(slog.DiscardHandler)
 	o := Options{
-		Library: NewLibrary(b, logger),
-		Asker:   pipeline.Preprocessor{Tokenizer: tok, MaxSource: 64, MaxTarget: 4},
-		MaxBody: 4096,
-		Timeout: time.Minute,
-		Metrics: NewMetrics(),
-		Logger:  logger,
+		Library:      NewLibrary(b, logger),
+		Preprocessor: pipeline.Preprocessor{Tokenizer: tok, MaxSource: 64, MaxTarget: 4},
+		MaxBody:      4096,
+		Timeout:      time.Minute,
+		Metrics:      NewMetrics(),
+		Logger:       logger,
 	}
 	o.Batcher = serving.New(b, serving.Limits{}, o.Metrics.Observe)
 	if change != nil {
 		change(&o)
 	}
-	s := Serve(l, o)
+	s, err := Serve(l, o)
+	if err != nil {
+		t.Fatal(err)
+	}
 	t.Cleanup(func() {
 		if err := s.Stop(time.Minute); err != nil {
 			t.Error(err)
@@ -97,8 +100,8 @@ func serve(t *testing.T, change func(*Options)) *fixture {
 	return &fixture{s, t, b}
 }
 
-// ask sends a request and returns its status and the answer.
-func (f *fixture) ask(method, path, body string, header ...string) (int, string) {
+// send sends a request and returns its status and the answer.
+func (f *fixture) send(method, path, body string, header ...string) (int, string) {
 	f.t.Helper()
 	r, err := http.NewRequestWithContext(f.t.Context(), method, f.URL()+path, strings.NewReader(body))
 	if err != nil {
@@ -121,7 +124,7 @@ func (f *fixture) ask(method, path, body string, header ...string) (int, string)
 
 func (f *fixture) mustAsk(path, body string, into any) {
 	f.t.Helper()
-	code, text := f.ask("POST", path, body)
+	code, text := f.send("POST", path, body)
 	if code != http.StatusOK {
 		f.t.Fatalf("%s: %d %s", path, code, text)
 	}
@@ -182,7 +185,7 @@ func TestAnswers(t *testing.T) {
 	}
 
 	// Greedy outputs, in both interfaces.
-	tok := f.Asker.Tokenizer
+	tok := f.Preprocessor.Tokenizer
 	ids, err := f.backbone.Generate(file.Embeddings, [][]int32{append(tok.Encode("abc"), tok.EOSID())}, 3)
 	if err != nil {
 		t.Fatal(err)
@@ -209,11 +212,11 @@ func TestAnswers(t *testing.T) {
 	}
 
 	// What there is.
-	code, text := f.ask("GET", "v1/models", "")
+	code, text := f.send("GET", "v1/models", "")
 	if code != 200 || strings.Count(text, `"id"`) != 3 || !strings.Contains(text, `"fields":["premise","hypothesis"]`) {
 		t.Errorf("models: %d %s", code, text)
 	}
-	if code, text := f.ask("GET", "", ""); code != 200 || !strings.Contains(text, "page.js") {
+	if code, text := f.send("GET", "", ""); code != 200 || !strings.Contains(text, "page.js") {
 		t.Errorf("page: %d %s", code, text)
 	}
 }
@@ -232,10 +235,10 @@ func TestBadRequests(t *testing.T) {
 	}{
 		{"v1/classify", "", 400, "want a JSON object"},
 		{"v1/classify", "\x00\xff{", 400, "want a JSON object"},
-		{"v1/classify", `{} {}`, 400, "found more after the JSON object"},
+		{"v1/classify", `{} {}`, 400, "unexpected data after the JSON object"},
 		{"v1/classify", `{"promt":"cb"}`, 400, `unknown field \"promt\"`},
 		{"v1/classify", `{"inputs":["a"]}`, 400, "no prompt is named"},
-		{"v1/classify", `{"prompt":"no","inputs":["a"]}`, 404, "no prompt has the name no"},
+		{"v1/classify", `{"prompt":"no","inputs":["a"]}`, 404, "unknown prompt no"},
 		{"v1/classify", `{"prompt":"cb"}`, 400, "no inputs"},
 		{"v1/classify", `{"prompt":"cb","inputs":[{"premise":"a"}]}`, 400, "hypothesis"},
 		{"v1/classify", `{"prompt":"cb","inputs":[3]}`, 400, "input 0: found 3, want a text"},
@@ -244,20 +247,20 @@ func TestBadRequests(t *testing.T) {
 		{"v1/generate", `{"prompt":"free","inputs":["a"],"max_new_tokens":5}`, 400, "want 1 to 4"},
 		{"v1/score", `{"prompt":"cb","inputs":["a"]}`, 400, "no targets"},
 		{"v1/completions", `{"model":"cb","prompt":"a","temperature":-1}`, 400, "temperature is -1, want more than 0"},
-		{"v1/generate", `{"prompt":"cb","inputs":["a"],"top_k":3}`, 400, "for do_sample"},
+		{"v1/generate", `{"prompt":"cb","inputs":["a"],"top_k":3}`, 400, "require do_sample"},
 		{"v1/generate", `{"prompt":"cb","inputs":["a"],"early_stopping":true}`, 400, "for beams"},
 		{"v1/generate", `{"prompt":"cb","inputs":["a"],"num_beams":2,"do_sample":true}`, 400, "want one of them"},
 		{"v1/generate", `{"prompt":"cb","inputs":["a"],"num_beams":65}`, 400, "want 1 to 64"},
-		{"v1/completions", `{"model":"cb","prompt":7}`, 400, "want a text or a list of texts"},
+		{"v1/completions", `{"model":"cb","prompt":7}`, 400, "must be a string or a list of strings"},
 		{"v1/generate", `{"prompt":"cb","inputs":["` + strings.Repeat("a", 5000) + `"]}`, 413, "than 4096 bytes"},
 		{"v1/no", `{}`, 404, ""},
 	} {
-		code, text := f.ask("POST", test.path, test.body)
+		code, text := f.send("POST", test.path, test.body)
 		if code != test.code || !strings.Contains(text, test.want) {
 			t.Errorf("%s %.50q: %d %s, want %d and %q", test.path, test.body, code, text, test.code, test.want)
 		}
 	}
-	code, _ := f.ask("POST", "v1/generate", `{"prompt":"cb","inputs":["a"]}`, "Origin", "http://evil.example")
+	code, _ := f.send("POST", "v1/generate", `{"prompt":"cb","inputs":["a"]}`, "Origin", "http://evil.example")
 	if code != http.StatusForbidden {
 		t.Errorf("a request of another website: %d, want 403", code)
 	}
@@ -273,7 +276,7 @@ func TestTokens(t *testing.T) {
 	f := serve(t, func(o *Options) { o.Tokens = tokens })
 	check := func(token string, want int) {
 		t.Helper()
-		if code, text := f.ask("GET", "v1/models", "", "Authorization", token); code != want {
+		if code, text := f.send("GET", "v1/models", "", "Authorization", token); code != want {
 			t.Errorf("with %q: %d %s, want %d", token, code, text, want)
 		}
 	}

@@ -17,6 +17,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/gofrs/flock"
+
 	"golang.org/x/sync/errgroup"
 
 	"github.com/dptune/dpt/model/engine/cuda/kernels"
@@ -215,14 +217,11 @@ func (b *builder) make(name string, content []byte, write func(to string) error)
 	if _, err := os.Stat(file); err == nil {
 		return file, os.Chtimes(dir, time.Time{}, time.Now())
 	}
-	locked, err := os.Create(dir + ".lock")
-	if err != nil {
-		return "", err
+	lock := flock.New(dir + ".lock")
+	if err := lock.Lock(); err != nil {
+		return "", fmt.Errorf("lock %s: %w", lock.Path(), err)
 	}
-	defer locked.Close()
-	if err := lock(locked); err != nil {
-		return "", fmt.Errorf("lock %s: %w", locked.Name(), err)
-	}
+	defer lock.Close()
 	if _, err := os.Stat(file); err == nil { // made while this one waited
 		return file, nil
 	}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // probe is the program of testdata/probe.cc with the card that has the planted kernels too.
@@ -43,14 +45,17 @@ func plantedKernels() string {
 
 func TestMain(m *testing.M) {
 	code := m.Run()
-	if program, err := buildProbe(); err == nil {
-		os.RemoveAll(filepath.Dir(program))
+	if testutil.IsExtended() {
+		if program, err := buildProbe(); err == nil {
+			os.RemoveAll(filepath.Dir(program))
+		}
 	}
 	os.Exit(code)
 }
 
 func newProbe(t *testing.T, check bool) probe {
 	t.Helper()
+	testutil.Extended(t)
 	if !haveCompiler() {
 		t.Skip("found no C++ compiler")
 	}

@@ -4,7 +4,6 @@ package wheel
 
 import (
 	"archive/zip"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -12,6 +11,8 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // Unpack downloads the package that requirement names, such as "nvidia-cuda-runtime-cu12==12.9.79",
@@ -86,14 +87,8 @@ func write(f *zip.File, name string) (err error) {
 		return err
 	}
 	defer r.Close()
-	w, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name))
-	if err != nil {
+	return fsutil.WriteAtomic(name, func(w io.Writer) error {
+		_, err := io.Copy(w, r)
 		return err
-	}
-	defer os.Remove(w.Name())
-	_, err = io.Copy(w, r)
-	if err := errors.Join(err, w.Chmod(0o644), w.Close()); err != nil {
-		return err
-	}
-	return os.Rename(w.Name(), name)
+	})
 }

@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// adapterCard is the name of the model card beside an adapter, as hubs show it.
+// adapterCard is the file name of the model card.
 const adapterCard = "README.md"
 
 // Fact is a line of a model card, such as {"training data", "250 examples"}.
 type Fact struct{ Name, Value string }
 
-// metadataFacts are the lines of a card that a prompt's own metadata give, by their keys.
+// metadataFacts maps prompt metadata keys to model card labels.
 var metadataFacts = []Fact{
 	{"task", "task"},
 	{"template", "template"},
@@ -22,7 +22,7 @@ var metadataFacts = []Fact{
 	{"model_digest", "SHA-256 of the model's weights"},
 }
 
-// card is the model card of an adapter: what the prompt is, and how to load it.
+// card renders a model card that describes the prompt and how to load it.
 func card(p Prompt, baseModel string, about []Fact) []byte {
 	var b strings.Builder
 	b.WriteString("---\nlibrary_name: peft\npipeline_tag: text2text-generation\n")
@@ -35,7 +35,7 @@ func card(p Prompt, baseModel string, about []Fact) []byte {
 	if task := p.Metadata["task"]; task != "" {
 		title += " for " + cell(task)
 	}
-	fmt.Fprintf(&b, "# %s\n\n%d virtual tokens of %d numbers each, for the encoder of a frozen T5.\n\n",
+	fmt.Fprintf(&b, "# %s\n\n%d virtual tokens of dimension %d, for the encoder of a frozen T5.\n\n",
 		title, p.Length, p.Dim)
 	b.WriteString("| | |\n|---|---|\n")
 	for _, f := range metadataFacts {
@@ -69,7 +69,7 @@ With DPT: `+"`dpt predict --model MODEL --prompt ADAPTER`"+`.
 	return []byte(b.String())
 }
 
-// cell is a text in a table of Markdown.
+// cell escapes text for a Markdown table.
 func cell(text string) string {
 	return strings.NewReplacer("|", `\|`, "\n", " ", "\r", " ").Replace(text)
 }

@@ -21,7 +21,7 @@ func TestCheckGeneration(t *testing.T) {
 		`{"eos_token_id": 2}`:         "eos_token_id is [2], want config.json's [1]",
 		`{"eos_token_id": [2, 1]}`:    "eos_token_id is [1 2], want config.json's [1]",
 		`{"eos_token_id": "x"}`:       `eos_token_id is "x"`,
-		`{"no_repeat_ngram_size": 3}`: "no_repeat_ngram_size is 3, which greedy decoding here does not follow",
+		`{"no_repeat_ngram_size": 3}`: "no_repeat_ngram_size is 3, which is not supported",
 		`{"forced_bos_token_id": 0}`:  "forced_bos_token_id is 0",
 		`{"repetition_penalty": 1.2}`: "repetition_penalty is 1.2",
 		`[]`:                          "generation_config.json: json: cannot unmarshal",

@@ -6,9 +6,8 @@ import (
 	"slices"
 )
 
-// neutral are the settings of Transformers' generate that change which tokens greedy decoding
-// chooses, with the values that do not, beside null. How many beams there are, whether tokens are
-// drawn and how long an output may be is not among them: the caller decides that.
+// neutral lists the generation settings that affect greedy decoding, with their no-op values other
+// than null. Beams, sampling and output length are omitted because the caller controls them.
 var neutral = []struct {
 	field  string
 	values []string
@@ -31,10 +30,10 @@ var neutral = []struct {
 	{"watermarking_config", nil},
 }
 
-// CheckGeneration refuses a generation_config.json with which Transformers' greedy decoding would
-// choose other tokens than Generate: one with other ends than config.json, or that changes
-// logits. It does not look at decoder_start_token_id: published models (MADLAD-400) have another
-// one there than in config.json, whose token targets begin with.
+// CheckGeneration rejects a generation_config.json under which Transformers' greedy output would
+// differ from Generate, because it changes the end-of-sequence tokens or processes logits. It
+// ignores decoder_start_token_id, which disagrees with config.json in some published models, such
+// as MADLAD-400.
 func CheckGeneration(c Config, data []byte) error {
 	var settings map[string]json.RawMessage
 	if err := json.Unmarshal(data, &settings); err != nil {
@@ -44,7 +43,7 @@ func CheckGeneration(c Config, data []byte) error {
 		value := string(settings[n.field])
 		if value != "" && value != "null" && !slices.Contains(n.values, value) {
 			return fmt.Errorf(
-				"generation_config.json: %s is %.40s, which greedy decoding here does not follow: remove it",
+				"generation_config.json: %s is %.40s, which is not supported; remove it",
 				n.field, value)
 		}
 	}

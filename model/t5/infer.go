@@ -6,25 +6,24 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// Query is a source behind a prompt of its own, and what is wanted of it.
+// Query is an inference request: targets to score, text to generate, or both.
 type Query struct {
-	Prompt  int       // index among the call's prompts
+	Prompt  int       // index into the prompts passed to Infer
 	Source  []int32   // ends with </s>
-	Targets [][]int32 // whose losses are wanted; each ends with </s>
-	MaxNew  int       // how many tokens to decode at most
-	Search  *Search   // how; nil: greedily
+	Targets [][]int32 // sequences to score; each ends with </s>
+	MaxNew  int       // maximum number of tokens to generate
+	Search  *Search   // nil selects greedy decoding
 }
 
-// Reply answers a Query.
+// Reply is the result of a Query.
 type Reply struct {
-	Losses []float64 // per target, the sum of its tokens' cross-entropies
-	Output []int32   // as of Generate; it ends at MaxNew tokens or before an end-of-sequence token
+	Losses []float64 // summed token cross-entropy of each target
+	Output []int32   // generated tokens, without the end-of-sequence token
 }
 
-// Answer answers queries behind different prompts in as few passes as Options.MaxElems allows. Each
-// source passes through the encoder once. A reply does not depend on the other queries of the call,
-// and an output has the bits of Generate.
-func (m *Model) Answer(prompts [][]float32, queries []Query) (_ []Reply, err error) {
+// Infer runs a batch of queries that may use different prompts, encoding each source once. Each
+// reply is independent of the other queries, and greedy output is identical to that of Generate.
+func (m *Model) Infer(prompts [][]float32, queries []Query) (_ []Reply, err error) {
 	defer endInterrupted(&err)
 	if err := m.cfg.checkQueries(prompts, queries); err != nil {
 		return nil, err
@@ -36,7 +35,7 @@ func (m *Model) Answer(prompts [][]float32, queries []Query) (_ []Reply, err err
 	}
 	for lo, hi := 0, 0; lo < len(order); lo = hi {
 		hi = m.plan.passEnd(lo, len(order), size)
-		if err := m.answerPass(prompts, queries, order[lo:hi], replies); err != nil {
+		if err := m.inferPass(prompts, queries, order[lo:hi], replies); err != nil {
 			return nil, err
 		}
 	}
@@ -44,8 +43,8 @@ func (m *Model) Answer(prompts [][]float32, queries []Query) (_ []Reply, err err
 	return replies, nil
 }
 
-// answerPass answers the queries that order names.
-func (m *Model) answerPass(prompts [][]float32, queries []Query, order []int, replies []Reply) error {
+// inferPass runs the queries whose indices are in order.
+func (m *Model) inferPass(prompts [][]float32, queries []Query, order []int, replies []Reply) error {
 	m.begin()
 	in := m.promptsOf(prompts, queries, order)
 	enc, spans := m.encode(in, len(order), func(i int) []int32 { return queries[order[i]].Source })
@@ -83,10 +82,10 @@ func (m *Model) answerPass(prompts [][]float32, queries []Query, order []int, re
 	return nil
 }
 
-// promptsOf uploads the prompts of the queries that order names, each once.
+// promptsOf uploads the distinct prompts of the selected queries.
 func (m *Model) promptsOf(prompts [][]float32, queries []Query, order []int) *promptInput {
 	d, rows := m.cfg.DModel, 0
-	place := map[int]engine.Span{} // by prompt
+	place := map[int]engine.Span{} // keyed by prompt index
 	spans := make([]engine.Span, len(order))
 	for i, at := range order {
 		p := queries[at].Prompt
@@ -111,12 +110,12 @@ func (m *Model) promptsOf(prompts [][]float32, queries []Query, order []int) *pr
 	return in
 }
 
-// scoreTargets computes the losses of all targets of the queries that order names. spans are their
-// sources' rows of enc.
+// scoreTargets computes the target losses of the selected queries. spans gives the rows of enc for
+// each source.
 func (m *Model) scoreTargets(
 	enc engine.Tensor, spans []engine.Span, prompts [][]float32, queries []Query, order []int, replies []Reply,
 ) error {
-	// A pair for each target. Those of one source share its rows.
+	// Build one pair per target. Targets of the same query share the encoder rows.
 	h := &m.host
 	h.pairs, h.order, h.q = h.pairs[:0], h.order[:0], h.q[:0]
 	absorbed := 0

@@ -33,7 +33,7 @@ func TestRoughClients(t *testing.T) {
 		if err := f.Library.Set("p", "test", p); err != nil {
 			t.Fatal(err)
 		}
-		code, text := f.ask("POST", "v1/classify", body)
+		code, text := f.send("POST", "v1/classify", body)
 		if code != http.StatusOK {
 			t.Fatalf("%d %s", code, text)
 		}
@@ -61,12 +61,12 @@ func TestRoughClients(t *testing.T) {
 			for n := 0; n < 3 || time.Now().Before(end); n++ {
 				switch i % 4 {
 				case 0, 1:
-					if code, text := f.ask("POST", "v1/classify", body); code != http.StatusOK || !wanted[text] {
+					if code, text := f.send("POST", "v1/classify", body); code != http.StatusOK || !wanted[text] {
 						t.Errorf("%d %s, want the answer of one of the prompts", code, text)
 					}
 					proper.Add(1)
 				case 2:
-					vanish(t, f, body, time.Duration(r.IntN(5))*time.Millisecond)
+					disconnect(t, f, body, time.Duration(r.IntN(5))*time.Millisecond)
 				case 3:
 					sendGarbage(t, f, r)
 				}
@@ -79,7 +79,7 @@ func TestRoughClients(t *testing.T) {
 	clients.Wait()
 	stop()
 	swapper.Wait()
-	if code, text := f.ask("POST", "v1/classify", body); code != http.StatusOK || !wanted[text] {
+	if code, text := f.send("POST", "v1/classify", body); code != http.StatusOK || !wanted[text] {
 		t.Errorf("afterwards: %d %s", code, text)
 	}
 }
@@ -104,8 +104,8 @@ func watchMemory(t *testing.T, proper *atomic.Int64, end time.Time) {
 	}
 }
 
-// vanish asks, and leaves before the answer.
-func vanish(t *testing.T, f *fixture, body string, after time.Duration) {
+// disconnect asks, and leaves before the answer.
+func disconnect(t *testing.T, f *fixture, body string, after time.Duration) {
 	ctx, leave := context.WithTimeout(t.Context(), after)
 	defer leave()
 	r, err := http.NewRequestWithContext(ctx, "POST", f.URL()+"v1/classify", strings.NewReader(body))

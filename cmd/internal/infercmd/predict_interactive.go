@@ -8,15 +8,13 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/model/pipeline"
 )
 
-// converse asks a person on a terminal for the fields of the task, or for a text, and answers,
+// interact asks a person on a terminal for the fields of the task, or for a text, and answers,
 // until the input ends.
-func (p *predictor) converse(ctx context.Context, std cli.IO) error {
+func (p *predictor) interact(ctx context.Context, std cli.IO) error {
 	in := newLineReader(ctx, "standard input", std.In)
-	fields := p.form.Fields
+	fields := p.Schema().Fields
 	if len(fields) == 0 {
 		fields = []string{"source"}
 	}
@@ -38,7 +36,7 @@ func (p *predictor) converse(ctx context.Context, std cli.IO) error {
 			}
 			row[name] = string(line)
 		}
-		text, err := p.say(row)
+		text, err := p.formatPrediction(ctx, row)
 		if err != nil {
 			text = "error: " + err.Error() // the next question may be a better one
 		}
@@ -50,26 +48,23 @@ func (p *predictor) converse(ctx context.Context, std cli.IO) error {
 
 // about says what the command asks.
 func (p *predictor) about() string {
-	if task := p.form.Task.Name(); task != "" {
+	if task := p.Schema().Task.Name(); task != "" {
 		return "Task " + task
 	}
 	return "The prompt names no task: the source is what the model reads"
 }
 
-// say answers a row for a person.
-func (p *predictor) say(row map[string]string) (string, error) {
-	q := p.asker.Text(row["source"])
-	if p.form.Task != (dataset.Task{}) {
-		var err error
-		if q, err = p.asker.Row(p.form, dataset.TextRow(row)); err != nil {
-			return "", err
-		}
-	}
-	answers, err := p.ask([]*pipeline.Input{q})
+// formatPrediction answers a row for a person.
+func (p *predictor) formatPrediction(ctx context.Context, row map[string]string) (string, error) {
+	input, err := p.rowInput(row)
 	if err != nil {
 		return "", err
 	}
-	a := answers[0]
+	predictions, err := p.Predict(ctx, input)
+	if err != nil {
+		return "", err
+	}
+	a := predictions[0]
 	text := "-> " + a.Text
 	if a.Probabilities != nil {
 		var all []string
@@ -78,8 +73,8 @@ func (p *predictor) say(row map[string]string) (string, error) {
 		}
 		text = fmt.Sprintf("-> %s  (%s)", a.Label, strings.Join(all, ", "))
 	}
-	if p.sources {
-		text = "source: " + q.Source + "\n" + text
+	if p.showSource {
+		text = "source: " + input.Source + "\n" + text
 	}
 	return text, nil
 }

@@ -52,7 +52,7 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 			opt.MaxElems = 1 + r.IntN(200_000)
 			m = newModel[float32](t, cfg, weights, opt)
 		}
-		replies, err := m.Answer(prompts, queries)
+		replies, err := m.Infer(prompts, queries)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,14 +91,14 @@ func TestAnswerRefusesWhatIsWrong(t *testing.T) {
 		want    string
 	}{
 		{[][]float32{make([]float32, cfg.DModel+1)}, Query{Source: []int32{1}},
-			fmt.Sprintf("prompt 0: prompt has %d numbers, want a multiple of d_model %d", cfg.DModel+1, cfg.DModel)},
+			fmt.Sprintf("prompt 0: prompt has %d elements, want a multiple of d_model %d", cfg.DModel+1, cfg.DModel)},
 		{prompts, Query{Prompt: 1, Source: []int32{1}}, "query 0: prompt 1, want one of 1"},
 		{prompts, Query{}, "query 0: source is empty, want at least one token"},
 		{prompts, Query{Source: []int32{1}, MaxNew: -1}, "query 0: -1 new tokens, want 0 or more"},
 		{prompts, Query{Source: []int32{1}, Targets: [][]int32{{1}, {}}},
 			"query 0: target 1: target is empty, want at least one token"},
 	} {
-		if _, err := m.Answer(test.prompts, []Query{test.query}); err == nil || err.Error() != test.want {
+		if _, err := m.Infer(test.prompts, []Query{test.query}); err == nil || err.Error() != test.want {
 			t.Errorf("error %v, want %s", err, test.want)
 		}
 	}

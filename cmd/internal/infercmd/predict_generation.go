@@ -6,13 +6,13 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// searchFlags are the flags for how outputs are chosen.
-type searchFlags struct {
+// generationFlags are the flags for how outputs are chosen.
+type generationFlags struct {
 	model.Search
 	earlyStopping string
 }
 
-func (f *searchFlags) bind(cmd *cli.Command) {
+func (f *generationFlags) bind(cmd *cli.Command) {
 	f.Search = model.DefaultSearch()
 	f.earlyStopping = f.EarlyStopping
 	g := cmd.Group("Search, as in Transformers' generate, where the answer is a text")
@@ -28,26 +28,26 @@ func (f *searchFlags) bind(cmd *cli.Command) {
 }
 
 // search returns what the flags ask for; nil is greedy.
-func (f *searchFlags) search(cmd *cli.Command) (*model.Search, error) {
+func (f *generationFlags) search(cmd *cli.Command) (pipeline.GenerationConfig, error) {
 	stop := pipeline.EarlyStopping(f.earlyStopping)
-	s, err := pipeline.GenerationConfig{
-		NumBeams:      given(cmd, "num-beams", &f.Beams),
-		LengthPenalty: given(cmd, "length-penalty", &f.LengthPenalty),
-		EarlyStopping: given(cmd, "early-stopping", &stop),
-		DoSample:      given(cmd, "do-sample", &f.Sample),
-		Temperature:   given(cmd, "temperature", &f.Temperature),
-		TopK:          given(cmd, "top-k", &f.TopK),
-		TopP:          given(cmd, "top-p", &f.TopP),
-		Seed:          given(cmd, "seed", &f.Seed),
-	}.Search()
-	if err != nil {
-		return nil, cmd.Usagef("%s", err)
+	cfg := pipeline.GenerationConfig{
+		NumBeams:      ifSet(cmd, "num-beams", &f.Beams),
+		LengthPenalty: ifSet(cmd, "length-penalty", &f.LengthPenalty),
+		EarlyStopping: ifSet(cmd, "early-stopping", &stop),
+		DoSample:      ifSet(cmd, "do-sample", &f.Sample),
+		Temperature:   ifSet(cmd, "temperature", &f.Temperature),
+		TopK:          ifSet(cmd, "top-k", &f.TopK),
+		TopP:          ifSet(cmd, "top-p", &f.TopP),
+		Seed:          ifSet(cmd, "seed", &f.Seed),
 	}
-	return s, nil
+	if _, err := cfg.Search(); err != nil {
+		return cfg, cmd.Usagef("%s", err)
+	}
+	return cfg, nil
 }
 
-// given is the value of a flag that has one; else nil.
-func given[T any](cmd *cli.Command, name string, value *T) *T {
+// ifSet is the value of a flag that has one; else nil.
+func ifSet[T any](cmd *cli.Command, name string, value *T) *T {
 	if cmd.Changed(name) {
 		return value
 	}

@@ -1,9 +1,8 @@
-package benchcmd
+package bench
 
 import (
-	"encoding/json"
+	"cmp"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -12,15 +11,15 @@ import (
 	"github.com/dptune/dpt/model/meter"
 )
 
-// benchReport is the result of a measurement, as --json prints it. Rates are those of the median
+// Report is the result of a measurement, as --json prints it. Rates are those of the median
 // pass. Tokens are source and target tokens: padding counts where sources are padded, prompt rows
 // do not.
-type benchReport struct {
-	Model   string   `json:"model"`
-	Engine  string   `json:"engine"`
-	Bits    string   `json:"numerics"` // what decides the bits of results
-	What    string   `json:"what"`
-	Without []string `json:"without"`
+type Report struct {
+	Model    string   `json:"model"`
+	Engine   string   `json:"engine"`
+	Numerics string   `json:"numerics"` // what decides the bits of results
+	What     string   `json:"what"`
+	Without  []string `json:"without"`
 
 	Passes            int     `json:"passes"`
 	Examples          int     `json:"examples"` // of a pass
@@ -44,12 +43,12 @@ type benchReport struct {
 	PeakBytes   int64   `json:"peak_resident_bytes,omitempty"` // while stepping, weights included
 	DeviceBytes int64   `json:"device_bytes,omitempty"`        // of a GPU's memory in use, by whatever
 
-	Parts   []benchPart `json:"parts"`
-	Lengths [][][2]int  `json:"lengths"` // source and target tokens of every example of every batch
+	Parts   []Part     `json:"parts"`
+	Lengths [][][2]int `json:"lengths"` // source and target tokens of every example of every batch
 }
 
-// benchPart is the time of one kind of op in a part of the step.
-type benchPart struct {
+// Part is the time of one kind of op in a part of the step.
+type Part struct {
 	Part    string  `json:"part"`
 	Kind    string  `json:"kind"`
 	Seconds float64 `json:"seconds"` // of the mean pass
@@ -57,12 +56,12 @@ type benchPart struct {
 	GFLOPs  float64 `json:"gflops"`  // a second
 }
 
-func newReport(b *bench, batches [][]model.Pair, times []time.Duration) *benchReport {
+func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report {
 	slices.Sort(times)
 	median := (times[(len(times)-1)/2] + times[len(times)/2]).Seconds() / 2
 	c := len(b.prompt) / b.Dim()
-	r := &benchReport{
-		Model: b.Name(), Engine: b.EngineName(), Bits: b.Numerics(), Passes: len(times), PromptTokens: c,
+	r := &Report{
+		Model: b.Name(), Engine: b.EngineName(), Numerics: b.Numerics(), Passes: len(times), PromptTokens: c,
 		PassSeconds: median, FastestSeconds: times[0].Seconds(), LoadSeconds: b.loaded.Seconds(),
 	}
 	var standard float64
@@ -83,14 +82,14 @@ func newReport(b *bench, batches [][]model.Pair, times []time.Duration) *benchRe
 }
 
 // setParts sets the parts of passes that took so long from what the meter noted of them.
-func (r *benchReport) setParts(entries []meter.Entry, times []time.Duration) {
+func (r *Report) setParts(entries []meter.Entry, times []time.Duration) {
 	var total time.Duration
 	for _, t := range times {
 		total += t
 	}
 	n, rest := float64(len(times)), total
 	for _, e := range entries {
-		p := benchPart{
+		p := Part{
 			Part: e.Part, Kind: string(e.Kind),
 			Seconds: e.Time.Seconds() / n, Share: e.Time.Seconds() / total.Seconds(),
 		}
@@ -103,14 +102,14 @@ func (r *benchReport) setParts(entries []meter.Entry, times []time.Duration) {
 		r.Parts = append(r.Parts, p)
 		rest -= e.Time
 	}
-	r.Parts = append(r.Parts, benchPart{
+	r.Parts = append(r.Parts, Part{
 		Part: "between ops", Kind: "other",
 		Seconds: rest.Seconds() / n, Share: rest.Seconds() / total.Seconds(),
 	})
 }
 
 // setLimits sets the engine's limits in FLOPs per second, by median and by fastest times.
-func (r *benchReport) setLimits(median, fastest float64) {
+func (r *Report) setLimits(median, fastest float64) {
 	r.LimitGFLOPs, r.FastestGFLOPs = median/1e9, fastest/1e9
 	if median > 0 {
 		r.LimitShare = r.DoneGFLOPs / r.LimitGFLOPs
@@ -119,29 +118,17 @@ func (r *benchReport) setLimits(median, fastest float64) {
 	}
 }
 
-func (r *benchReport) writeJSON(w io.Writer) error {
-	if r.Without == nil {
-		r.Without = []string{}
-	}
-	data, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	_, err = w.Write(append(data, '\n'))
-	return err
-}
-
 // text is the report as two tables.
-func (r *benchReport) text() string {
+func (r *Report) String() string {
 	var b strings.Builder
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(&b, "%-22s %s\n", name, fmt.Sprintf(format, args...))
 	}
 	line("model", "%s", r.Model)
 	line("engine", "%s", r.Engine)
-	line("numerics", "%s", r.Bits)
+	line("numerics", "%s", r.Numerics)
 	line("measured", "%s", r.What)
-	line("switched off", "%s", withoutText(r.Without))
+	line("switched off", "%s", cmp.Or(strings.Join(r.Without, ", "), "none"))
 	line("pass", "%.4g s, median of %d; fastest %.4g s", r.PassSeconds, r.Passes, r.FastestSeconds)
 	line("examples/s", "%.4g", r.ExamplesPerSecond)
 	line("tokens/s", "%.4g, prompt not counted", r.TokensPerSecond)

@@ -1,0 +1,176 @@
+// Package bench measures the speed of training steps and of model loading.
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/modelref"
+	"github.com/dptune/dpt/internal/usage"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/meter"
+)
+
+// Config configures a training step benchmark.
+type Config struct {
+	Model        string // model directory; if Model and Shape are empty, the embedded model is used
+	Shape        string // one of t5.Shapes, initialized with random weights
+	Options      model.Options
+	PromptLength int
+	MicroBatch   int // examples per micro-batch; 0 means the whole batch
+
+	Passes         int // number of passes over the batches; 0 runs for Duration instead
+	Duration       time.Duration
+	SkipPeak       bool // skip measuring the engine's peak matmul throughput
+	SeparatePasses bool // compute each micro-batch in its own call
+
+	// Progress, if set, receives status updates. A total of 0 means that the total is unknown.
+	Progress func(done, total int64, text ...string)
+}
+
+// Runner is a loaded model with an instrumented engine.
+type Runner struct {
+	*model.Backbone
+	cfg    Config
+	meter  *meter.Engine
+	prompt []float32
+	loaded time.Duration
+}
+
+// Open loads the model and creates a random prompt. The caller must close the Runner.
+func Open(cfg Config) (b *Runner, err error) {
+	if cfg.Progress == nil {
+		cfg.Progress = func(int64, int64, ...string) {}
+	}
+	b = &Runner{cfg: cfg}
+	cfg.Options.Wrap = func(e engine.Engine) engine.Engine {
+		b.meter = meter.New(e)
+		return b.meter
+	}
+	began := time.Now()
+	if cfg.Model == "" && cfg.Shape != "" {
+		b.Backbone, err = model.OpenRandom(cfg.Shape, 1, cfg.Options)
+	} else {
+		b.Backbone, err = modelref.Open(cfg.Model, cfg.Options)
+	}
+	if err != nil {
+		return nil, err
+	}
+	b.loaded = time.Since(began)
+	r := rand.New(rand.NewPCG(1, 1))
+	b.prompt = make([]float32, cfg.PromptLength*b.Dim())
+	for i := range b.prompt {
+		b.prompt[i] = float32(r.NormFloat64())
+	}
+	return b, nil
+}
+
+// measure runs passes over batches: first warm-up passes, then those that count. The warm-up takes
+// at least two steps. The first one finds how much memory the engine needs, and the second is the
+// first one in memory of that size.
+func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, error) {
+	if len(batches) == 0 {
+		return nil, errors.New("no batches to measure")
+	}
+	pass := func() (time.Duration, error) {
+		began := time.Now()
+		for i, pairs := range batches {
+			if ctx.Err() != nil {
+				return 0, context.Cause(ctx)
+			}
+			if err := b.step(pairs); err != nil {
+				return 0, fmt.Errorf("batch %d: %w", i, err)
+			}
+		}
+		return time.Since(began), nil
+	}
+	usage.ResetPeak()
+	b.cfg.Progress(0, 0, "warming up")
+	for steps := 0; steps < 2; steps += len(batches) {
+		if _, err := pass(); err != nil {
+			return nil, err
+		}
+	}
+	b.meter.Reset()
+	passes := b.cfg.Passes
+	var times []time.Duration
+	var total time.Duration
+	var peak int64
+	var isolated *meter.Isolated
+	// The limit is measured twice, in the middle of the passes and after them, so that both see the
+	// same machine.
+	limit := min(b.cfg.Duration, 3*time.Second) / 2
+	for {
+		took, err := pass()
+		if err != nil {
+			return nil, err
+		}
+		times = append(times, took)
+		total += took
+		n := len(times)
+		if isolated == nil && (passes > 0 && 2*n >= passes || passes == 0 && n >= 2 && 2*total >= b.cfg.Duration) {
+			peak = usage.PeakResident() // before the memory of isolated products
+			isolated = b.meter.Isolate()
+			if !b.cfg.SkipPeak {
+				b.cfg.Progress(0, 0, "measuring the engine's limit")
+				isolated.Run(limit)
+			}
+		}
+		if passes > 0 {
+			b.cfg.Progress(int64(n), int64(passes), fmt.Sprintf("pass %d of %d", n, passes))
+		} else {
+			b.cfg.Progress(int64(total), int64(b.cfg.Duration), format.Count(n, "pass"),
+				fmt.Sprintf("%s of %s", format.Duration(total.Seconds()), format.Duration(b.cfg.Duration.Seconds())))
+		}
+		if passes > 0 && n >= passes || passes == 0 && n >= 3 && total >= b.cfg.Duration {
+			break
+		}
+	}
+	if !b.cfg.SkipPeak {
+		b.cfg.Progress(0, 0, "measuring the engine's limit again")
+		isolated.Run(limit)
+	}
+	report := newReport(b, batches, times)
+	report.PeakBytes = peak
+	report.setLimits(isolated.Limits())
+	if !b.meter.Wait(true) {
+		report.setParts(b.meter.Entries(), times)
+		return report, nil
+	}
+	// An accelerator's ops show their times in a pass that waits for each.
+	defer b.meter.Wait(false)
+	report.DeviceBytes = b.DeviceMemory()
+	b.meter.Reset()
+	took, err := pass()
+	if err != nil {
+		return nil, err
+	}
+	report.setParts(b.meter.Entries(), []time.Duration{took})
+	return report, nil
+}
+
+// step computes the gradient of every micro-batch of a batch, all in one call unless that is
+// switched off.
+func (b *Runner) step(pairs []model.Pair) error {
+	size := b.cfg.MicroBatch
+	if size == 0 {
+		size = len(pairs)
+	}
+	microBatches := slices.Collect(slices.Chunk(pairs, size))
+	perCall := len(microBatches)
+	if b.cfg.SeparatePasses {
+		perCall = 1
+	}
+	for call := range slices.Chunk(microBatches, perCall) {
+		if _, _, err := b.LossGrads(b.prompt, call); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,87 @@
+package parity_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/pipeline"
+)
+
+// hubGolden is a file written by make_hub_goldens.py.
+type hubGolden struct {
+	Model        string
+	PromptLength int `json:"prompt_length"`
+	MaxNewTokens int `json:"max_new_tokens"`
+	Gradient     []float32
+	Examples     []struct {
+		Source, Target, Output string
+
+		SourceIDs []int32 `json:"source_ids"`
+		TargetIDs []int32 `json:"target_ids"`
+		OutputIDs []int32 `json:"output_ids"`
+		Loss      float64
+	}
+}
+
+// TestPublishedCheckpoints downloads checkpoints from the Hugging Face Hub and compares tokens,
+// losses, the prompt gradient and greedy outputs with Transformers in float64.
+func TestPublishedCheckpoints(t *testing.T) {
+	testutil.Extended(t)
+	for _, name := range []string{"t5-small", "flan-t5-small"} {
+		t.Run(name, func(t *testing.T) {
+			var want hubGolden
+			readJSON(t, "hub/"+name+".json", &want)
+			checkPublished(t, want)
+		})
+	}
+}
+
+func checkPublished(t *testing.T, want hubGolden) {
+	p, err := pipeline.Open(t.Context(), pipeline.Config{
+		Model: want.Model, MaxTargetLength: want.MaxNewTokens, Options: model.Options{Device: device},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	b, pre := p.Backbone(), p.Preprocessor()
+	prompt := checkpoint.Prompt{Length: want.PromptLength, Dim: b.Dim()}
+	for i := range prompt.Length * prompt.Dim {
+		prompt.Embeddings = append(prompt.Embeddings, float32(i*37%101-50)/8)
+	}
+	if err := p.SetPrompt("golden", prompt); err != nil {
+		t.Fatal(err)
+	}
+	var pairs []model.Pair
+	var inputs []*pipeline.Input
+	for _, e := range want.Examples {
+		pair := model.Pair{Source: pre.Encode(e.Source, 0), Target: pre.Encode(e.Target, 0)}
+		if !slices.Equal(pair.Source, e.SourceIDs) || !slices.Equal(pair.Target, e.TargetIDs) {
+			t.Fatalf("%q: got tokens %v, want %v and %v", e.Source, pair, e.SourceIDs, e.TargetIDs)
+		}
+		pairs, inputs = append(pairs, pair), append(inputs, p.Text(e.Source))
+	}
+	result, grad, err := b.LossGrad(prompt.Embeddings, pairs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	within(t, "gradient", relativeNorm(grad, want.Gradient), gradientBound)
+	outputs, _, err := b.Evaluate(prompt.Embeddings, pairs, want.MaxNewTokens)
+	if err != nil {
+		t.Fatal(err)
+	}
+	predictions, err := p.Predict(t.Context(), inputs...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, e := range want.Examples {
+		// Adding 1 makes the tolerance absolute for losses near zero.
+		within(t, "loss", relative(1+result.Losses[i], 1+e.Loss), lossBound)
+		if !slices.Equal(outputs[i], e.OutputIDs) || predictions[i].Text != e.Output {
+			t.Errorf("%q: got %q %v, want %q %v", e.Source, predictions[i].Text, outputs[i], e.Output, e.OutputIDs)
+		}
+	}
+}

@@ -1,0 +1,128 @@
+package pipeline
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/checkpoint"
+)
+
+func open(t *testing.T, cfg Config) *Pipeline {
+	t.Helper()
+	cfg.Model, cfg.Options.Threads = testmodel.Dir(t), 1
+	p, err := Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { p.Close() })
+	return p
+}
+
+func TestOpenErrors(t *testing.T) {
+	t.Setenv("HF_HUB_CACHE", t.TempDir())
+	t.Setenv("HF_HUB_OFFLINE", "1")
+	dir := testmodel.Dir(t)
+	for want, cfg := range map[string]Config{
+		"no model specified": {},
+		"MaxSourceLength":    {Model: dir, MaxSourceLength: -2},
+		"MaxTargetLength":    {Model: dir, MaxTargetLength: -1},
+		"do_sample":          {Model: dir, Generation: GenerationConfig{TopK: new(5)}},
+		"no such file":       {Model: dir, Prompt: filepath.Join(dir, "missing.safetensors")},
+		"vocab_size":         {Model: dir, Tokenizer: tokenizer.NewByteLevel(1000)},
+		"not in the cache":   {Model: "owner/name"},
+	} {
+		if _, err := Open(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got error %v, want %q", err, want)
+		}
+	}
+}
+
+func TestTruncation(t *testing.T) {
+	for limit, want := range map[int]int{0: DefaultMaxSourceLength, 10: 10, NoTruncation: 301} {
+		if got := open(t, Config{MaxSourceLength: limit}).Text(strings.Repeat("a", 300)).Tokens(); got != want {
+			t.Errorf("limit %d: got %d tokens, want %d", limit, got, want)
+		}
+	}
+}
+
+func TestSetPrompt(t *testing.T) {
+	var log bytes.Buffer
+	p := open(t, Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	row := map[string]string{"premise": "a", "hypothesis": "b"}
+	if _, err := p.Row(row); err == nil {
+		t.Error("Row succeeded without a task")
+	}
+	if err := p.SetPrompt("p", checkpoint.Prompt{Length: 1, Dim: 1, Embeddings: []float32{0}}); err == nil {
+		t.Error("a prompt with the wrong embedding size was accepted")
+	}
+	dim := p.Backbone().Dim()
+	err := p.SetPrompt("p", checkpoint.Prompt{
+		Length: 1, Dim: dim, Embeddings: make([]float32, dim),
+		Metadata: map[string]string{dataset.TaskKey: "cb", "model_digest": "00"},
+	})
+	if err != nil || !strings.Contains(log.String(), "another model") {
+		t.Errorf("got error %v and log %q, want a digest warning", err, &log)
+	}
+	if in, err := p.Row(row); err != nil || len(in.Labels) != 3 {
+		t.Errorf("got %v, %v; want an input with the labels of cb", in, err)
+	}
+}
+
+func TestPredictMatchesEvaluate(t *testing.T) {
+	p := open(t, Config{MaxTargetLength: 3})
+	var split dataset.Split
+	var inputs []*Input
+	for i := range batchSize + 1 {
+		split.Eval = append(split.Eval, dataset.Example{Source: fmt.Sprint(i), Target: "x"})
+		inputs = append(inputs, p.Text(fmt.Sprint(i)))
+	}
+	e, err := p.Evaluate(t.Context(), &split)
+	if err != nil || e.Loss <= 0 || len(e.Outputs) != len(inputs) {
+		t.Fatalf("got %+v, %v", e, err)
+	}
+	got, err := p.Predict(t.Context(), inputs...)
+	if err != nil || !slices.EqualFunc(got, e.Outputs, func(p Prediction, s string) bool { return p.Text == s }) {
+		t.Errorf("got %v, %v; want %q", got, err, e.Outputs)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := p.Predict(ctx, inputs...); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want context.Canceled", err)
+	}
+}
+
+func TestProbabilitiesDoNotUnderflow(t *testing.T) {
+	in := Input{Labels: []string{"a", "b"}}
+	got := in.Prediction(model.Reply{Losses: []float64{1000 + math.Log(3), 1000}})
+	if got.Label != "b" || !(math.Abs(got.Probability()-0.75) < 1e-9) {
+		t.Errorf("got %+v, want b with probability 0.75", got)
+	}
+}
+
+func FuzzParseInput(f *testing.F) {
+	for _, seed := range []string{`"a"`, `{"source":"a"}`, `{"premise":"a","hypothesis":"b","idx":1}`, `null`, `{`} {
+		f.Add([]byte(seed))
+	}
+	schema, err := SchemaFromMetadata(map[string]string{dataset.TaskKey: "cb"}, "")
+	if err != nil {
+		f.Fatal(err)
+	}
+	pre := Preprocessor{Tokenizer: tokenizer.NewByteLevel(0), MaxSource: 8}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if in, err := pre.ParseInput(schema, data); err == nil && (in.Tokens() < 1 || in.Tokens() > 8) {
+			t.Errorf("got %d tokens, want 1 to 8", in.Tokens())
+		}
+	})
+}

@@ -1,0 +1,102 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/prompt"
+	"github.com/dptune/dpt/model/t5"
+)
+
+// Gradient accumulates the gradient of the mean token loss over any number of batches.
+type Gradient struct {
+	lossGrad func([]model.Pair) (model.Result, []float32, error)
+	split    func(mean []float32) ([]checkpoint.Tensor, error)
+	sum      []float64
+	tokens   int
+}
+
+// PromptGradient returns an accumulator for the soft prompt. Its tensors are "prompt" [c, e] and,
+// for each trained factor such as A, a tensor "dA" of the same shape.
+func (p *Pipeline) PromptGradient() *Gradient {
+	file := p.prompt
+	return &Gradient{
+		sum: make([]float64, len(file.Embeddings)),
+		lossGrad: func(pairs []model.Pair) (model.Result, []float32, error) {
+			return p.backbone.LossGrad(file.Embeddings, pairs)
+		},
+		split: func(mean []float32) ([]checkpoint.Tensor, error) { return factorGradients(file, mean) },
+	}
+}
+
+// WeightGradient returns an accumulator for all weights of ckpt, which must have the architecture
+// of the pipeline's model. No prompt is used. Its tensors are named after the weights.
+func (p *Pipeline) WeightGradient(ckpt *checkpoint.Model) (*Gradient, error) {
+	cfg, err := t5.ParseConfig(ckpt.Config())
+	if err != nil {
+		return nil, fmt.Errorf("model %s: %w", ckpt.Name(), err)
+	}
+	weights, err := t5.ReadAll(cfg, ckpt)
+	if err != nil {
+		return nil, fmt.Errorf("model %s: %w", ckpt.Name(), err)
+	}
+	params := cfg.Parameters(t5.Tied(ckpt))
+	return &Gradient{
+		sum: make([]float64, len(weights)),
+		lossGrad: func(pairs []model.Pair) (model.Result, []float32, error) {
+			return p.backbone.WeightsLossGrad(weights, pairs, nil)
+		},
+		split: func(mean []float32) (tensors []checkpoint.Tensor, _ error) {
+			for _, param := range params {
+				tensors = append(tensors, checkpoint.F32(param.Name, param.Shape, mean[param.Offset:][:param.Size()]))
+			}
+			return tensors, nil
+		},
+	}, nil
+}
+
+// Add accumulates the gradient of a batch and returns its losses.
+func (g *Gradient) Add(pairs []model.Pair) (model.Result, error) {
+	result, grad, err := g.lossGrad(pairs)
+	for i, v := range grad {
+		g.sum[i] += float64(v)
+	}
+	g.tokens += result.Tokens
+	return result, err
+}
+
+// Tensors returns the gradient of the mean loss over all target tokens added so far.
+func (g *Gradient) Tensors() ([]checkpoint.Tensor, error) {
+	if g.tokens == 0 {
+		return nil, errors.New("no examples were added to the gradient")
+	}
+	mean := make([]float32, len(g.sum))
+	for i, v := range g.sum {
+		mean[i] = float32(v / float64(g.tokens))
+	}
+	return g.split(mean)
+}
+
+// factorGradients backpropagates the gradient of the embeddings to the prompt's factors, using the
+// same graph as training.
+func factorGradients(p checkpoint.Prompt, grad []float32) ([]checkpoint.Tensor, error) {
+	tensors := []checkpoint.Tensor{checkpoint.F32("prompt", []int{p.Length, p.Dim}, grad)}
+	cfg, params, ok := prompt.FromFile(p)
+	if !ok || len(p.Factors) == 0 {
+		return tensors, nil
+	}
+	graph, err := prompt.NewGraph(cfg)
+	if err != nil {
+		return nil, err
+	}
+	_, factors, err := graph.Gradient(params, func([]float32) (float64, []float32, error) { return 0, grad, nil })
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range cfg.Tensors() {
+		tensors = append(tensors, checkpoint.F32("d"+t.Name, t.Shape, factors[t.Offset:t.Offset+t.Size()]))
+	}
+	return tensors, nil
+}
