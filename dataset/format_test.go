@@ -235,7 +235,7 @@ func TestUnreadableFiles(t *testing.T) {
 		},
 		"no such field": {
 			map[string]string{"val.csv": "review,price\na,b\n"},
-			`val.csv:2: field "text" is missing, want a text or a number; ` +
+			`val.csv:2: field "text" is missing, want a string or a number; ` +
 				`the row has "price", "review"`,
 		},
 		"names alone": {

@@ -143,7 +143,7 @@ func TestTruncatedLog(t *testing.T) {
 }
 
 // A truncated log is rejected unless only free pages were lost.
-func TestTruncatedLog(t *testing.T) {
+func TestLogTruncatedAnywhere(t *testing.T) {
 	t.Parallel()
 	whole, err := os.ReadFile(filepath.Join(dirWithTenSteps(t, false), logFile))
 	if err != nil {
