@@ -27,66 +27,68 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// Config is how a coordinator runs a job. Nothing in it changes the job's result.
+// Config configures a coordinator replica. Listener and Out are required, as is Settings unless
+// Queue is set. Only Settings affects the numerical result.
 type Config struct {
 	Settings job.Settings
-	// Serve runs the jobs that come by the queue, one after another until ctx ends, instead of one
-	// of Settings. Out then has a directory for each, of its name.
+	// Queue runs submitted jobs one at a time until the context is canceled, and ignores Settings.
+	// Each job writes to a subdirectory of Out named after it.
 	Queue bool
-	// FindModel returns the directory of the model that a queue's job names, which may have to come
-	// from elsewhere; nil takes the name for the directory.
+	// FindModel resolves a queued job's model to a directory, downloading it if necessary. If it is
+	// nil, the model name is used as the path.
 	FindModel func(ctx context.Context, model string) (dir string, err error)
-	// Nodes is how many workers to wait for before training starts.
+	// Nodes is the number of workers required to start training. It defaults to MinNodes.
 	Nodes int
-	// MinNodes is how many workers to go on with when others are lost.
+	// MinNodes is the number of workers required to continue after a failure. It defaults to 1.
 	MinNodes int
-	// Listener takes the workers' connections; the coordinator closes it.
+	// Listener accepts connections from workers and clients. Run closes it.
 	Listener net.Listener
-	// Credentials secure the workers' connections; nil is plain text.
+	// Credentials secures those connections. If it is nil, they are unencrypted.
 	Credentials credentials.TransportCredentials
-	// Roles say what a certificate may do that names no role; zero is auth.DefaultPolicy.
+	// Roles is the authorization policy for client certificates. The zero value selects the
+	// default.
 	Roles auth.Policy
 
 	// Out is the output directory.
 	Out string
-	// Overwrite lets a job take an output directory that holds another job's outputs.
+	// Overwrite allows a job to replace another job's outputs.
 	Overwrite bool
-	// StateDir holds the raft log, snapshots and large trainer states; "" is Out/state.
+	// StateDir holds the raft log, snapshots and large trainer states. It defaults to Out/state.
 	StateDir string
-	// Replication of nil: this replica is the only one.
+	// Replication configures the raft peers. If it is nil, this is the only replica.
 	Replication *replica.Replication
 
-	// CommitEvery is the number of steps between commits; 0 is 1: every step.
+	// CommitEvery is the number of steps per commit. It defaults to 1.
 	CommitEvery int64
-	// CommitWindow is how many steps may run ahead of the commit.
+	// CommitWindow is the number of steps that workers may run ahead of the commit.
 	CommitWindow int
-	// HeartbeatTimeout is the silence after which a worker is lost.
+	// HeartbeatTimeout is how long a worker may be unresponsive before it is dropped. It defaults
+	// to [DefaultHeartbeatTimeout].
 	HeartbeatTimeout time.Duration
-	// StepTimeout bounds one all-reduce.
+	// StepTimeout bounds one all-reduce. It defaults to [DefaultStepTimeout].
 	StepTimeout time.Duration
 	LogExamples bool
-	// Audit is the share of the micro-batches that two workers compute, 0 to 1.
+	// Audit is the fraction of micro-batches, from 0 to 1, that a second worker recomputes.
 	Audit float64
 
 	Version string
-	// Flags are the program's flags as they were resolved, for job.json.
+	// Flags is recorded in job.json for provenance.
 	Flags    map[string]string
 	Logger   *slog.Logger
-	Observer Observer // nil for none
-	// Jobs is given a client of the jobs service, for what this process shows or does beside the
-	// coordinator; nil is for none. Its calls go to the replica that leads, as a replica's, until
-	// Run returns. Package documentation says how to look on.
+	Observer Observer
+	// Jobs, if not nil, is called at startup with an in-process client of the Jobs service. The
+	// client routes calls to the leader with this replica's credentials, and is valid until Run
+	// returns.
 	Jobs func(coordpb.JobsClient)
-	// Replicas and Prompts are the same for the services of the replicas and of the prompts.
+	// Replicas and Prompts are like Jobs, for the other two services.
 	Replicas func(coordpb.ReplicasClient)
 	Prompts  func(coordpb.PromptsClient)
 
-	// A simulation of a whole cluster puts these in place of the real thing. Zero is the real
-	// thing.
-	Storage Storage            // files in StateDir
-	Dial    replica.DialFunc   // TCP, to the leader's port for workers
-	Mark    func(point string) // called at the points that Marks names
-	// FindData returns the directory of a queued job's data on this replica's machine.
+	// The remaining fields let the cluster simulation replace the environment. Leave them unset.
+	Storage Storage            // Replaces the files in StateDir.
+	Dial    replica.DialFunc   // Replaces TCP connections to other replicas.
+	Mark    func(point string) // Called at each crash point; see [Marks].
+	// FindData maps a queued job's data path to a local directory.
 	FindData func(data string) (dir string)
 }
 
@@ -142,18 +144,17 @@ func Marks() []string {
 	}
 }
 
-// Storage is what a replica keeps: the raft log with its votes and the snapshots, and the large
-// trainer states. The zero value means bolt and files in the data directory.
+// Storage holds the raft log, snapshots and large trainer states. The zero value uses bbolt and
+// plain files in the state directory.
 type Storage struct {
 	replica.Storage
-	// Blobs is the disk of the large trainer states.
+	// Blobs stores the large trainer states.
 	Blobs blobs.Disk
-	// Inline is the size of the largest trainer state that entries and messages carry, in bytes; 0
-	// is job.InlineState.
+	// Inline is the size in bytes above which a trainer state is stored as a blob. It defaults to
+	// [job.InlineState].
 	Inline int
 }
 
-// openBlobs opens the large trainer states: those on Blobs, or in dir.
 func (s Storage) openBlobs(dir string, logger *slog.Logger) (*blobs.Store, error) {
 	if s.Blobs == nil {
 		return blobs.Open(dir, logger)
@@ -161,7 +162,6 @@ func (s Storage) openBlobs(dir string, logger *slog.Logger) (*blobs.Store, error
 	return blobs.OpenOn(s.Blobs, dir, logger)
 }
 
-// inline is Inline, or what stands for 0.
 func (s Storage) inline() int {
 	if s.Inline == 0 {
 		return job.InlineState
@@ -169,15 +169,15 @@ func (s Storage) inline() int {
 	return s.Inline
 }
 
-// queuedStateSize stands in for the size of the trainer state, which a queue's next job decides.
+// queuedStateSize is the trainer state size assumed in queue mode, where it is unknown at startup.
 const queuedStateSize = 1 << 20
 
-// blobsName is the directory of the trainer states that are too large for the log, in StateDir.
+// blobsName is the subdirectory of StateDir that holds large trainer states.
 const blobsName = "blobs"
 
 func (c *Config) blobDir() string { return filepath.Join(c.StateDir, blobsName) }
 
-// workerAddr is where workers and other replicas reach this one's services.
+// workerAddr returns the advertised address of this replica's gRPC services.
 func (c *Config) workerAddr() string {
 	if r := c.Replication; r != nil && r.WorkerAddr != "" {
 		return r.WorkerAddr
@@ -185,32 +185,32 @@ func (c *Config) workerAddr() string {
 	return c.Listener.Addr().String()
 }
 
-// dialReplica connects to the services of the replica at a worker-facing address.
+// dialReplica connects to another replica's gRPC services.
 func (c *Config) dialReplica(addr string) (*grpc.ClientConn, error) {
 	return dial.Client(addr, c.Dial, grpc.WithTransportCredentials(c.Replication.LeaderCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(coordpb.MaxMessage)))
 }
 
-// Result is how a finished job ended.
+// Result summarizes a finished job. In queue mode, only Out is set.
 type Result struct {
 	Steps       ids.Step
 	Epochs      []fsm.EpochStat
 	Evaluations []fsm.Evaluation
-	Seconds     float64 // that the committed steps and evaluations took, of earlier runs too
-	// Majority holds the metrics of the best constant answer on the evaluation split; nil for
-	// several tasks and for ReCoRD.
+	Seconds     float64 // Total time of committed steps and evaluations, across restarts.
+	// Majority holds the majority-class baseline on the evaluation split. It is nil for multi-task
+	// jobs and for ReCoRD.
 	Majority dataset.Metrics
-	// PromptStep is the step of prompt.safetensors.
+	// PromptStep is the step that prompt.safetensors was taken from.
 	PromptStep  ids.Step
 	Out         string
 	StateDigest ids.Digest
-	// AlreadyDone means that the data directory held the finished job.
+	// AlreadyDone reports that the job had finished before Run was called.
 	AlreadyDone bool
-	// StoppedEarly is when and why the job finished before its last step; "" if it did not.
+	// StoppedEarly describes why early stopping ended the job, or is empty.
 	StoppedEarly string
 }
 
-// StoppedError means that the job was stopped before its end and can be continued.
+// StoppedError reports that the job was interrupted and can be resumed.
 type StoppedError struct {
 	Step, Total ids.Step
 	StateDir    string
@@ -218,12 +218,11 @@ type StoppedError struct {
 }
 
 func (e *StoppedError) Error() string {
-	return fmt.Sprintf("stopped after committed step %d of %d; "+
-		"the same command with data directory %s goes on from there", e.Step, e.Total, e.StateDir)
+	return fmt.Sprintf("stopped after committed step %d of %d; run the same command with state directory %s to resume",
+		e.Step, e.Total, e.StateDir)
 }
 
 func (e *StoppedError) Unwrap() error { return e.Cause }
 
-// FailedError means that the job has failed for good, because of its data, and that the log says
-// so.
+// FailedError reports that the job has failed permanently.
 type FailedError = outputs.FailedError

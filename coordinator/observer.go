@@ -27,39 +27,38 @@ type Observer struct {
 	Committed func(latency time.Duration)
 }
 
-// ReplicaState is what a replica knows at one moment.
+// ReplicaState is a snapshot of a replica's status.
 type ReplicaState struct {
 	ID     string
-	Leader string // the id of the replica that leads; "" if unknown
-	Leads  bool   // this one does
-	// Waiting is why this replica is not ready: it knows no leader, or has not yet applied what its
-	// log held when it started. nil if it is ready.
+	Leader string // The leader's ID, or empty if unknown.
+	Leads  bool   // This replica is the leader.
+	// Waiting is nil if the replica is ready. Otherwise it reports that there is no leader or that
+	// the log is still being replayed.
 	Waiting error
-	// Unapplied is how many committed entries of the log this replica has yet to apply.
+	// Unapplied is the number of committed log entries that have not been applied.
 	Unapplied uint64
-	// Replicas are all of them, with the lag of each where this one leads; nil where it is alone.
+	// Replicas lists all replicas, or is nil without replication. Only the leader knows their lag.
 	Replicas []replica.Member
 
-	Generation ids.Generation     // the last one
-	Workers    int                // of that generation
-	Ready      int                // workers that can take part; valid where this replica leads
-	Jobs       map[fsm.Status]int // that the log remembers, by status
+	Generation ids.Generation     // The most recent generation.
+	Workers    int                // The size of that generation.
+	Ready      int                // Workers that have loaded the model; valid on the leader.
+	Jobs       map[fsm.Status]int // The number of jobs in each status.
 
-	// What follows is of the current job, or of the last one that was.
+	// The remaining fields describe the current or most recent job.
 
-	Job        string // its name, or its id if it has none; "" without a job
+	Job        string // The job's name, or empty if there is none.
 	Step       ids.Step
 	TotalSteps ids.Step
-	Last       *fsm.StepRecord // of Step; nil before the first
-	Evaluation *fsm.Evaluation // the last one; nil before the first
-	Best       *fsm.Best       // nil before the first evaluation
+	Last       *fsm.StepRecord // The latest step, or nil.
+	Evaluation *fsm.Evaluation // The latest evaluation, or nil.
+	Best       *fsm.Best       // The best evaluation, or nil.
 }
 
 var errNoLeader = errors.New("waiting for the replicas to elect a leader")
 
-var errReplaying = errors.New("applying the log that this replica had when it started")
+var errReplaying = errors.New("replaying the raft log")
 
-// state returns the replica's state of now.
 func (p *process) state() ReplicaState {
 	n := p.node
 	s := ReplicaState{
@@ -79,7 +78,7 @@ func (p *process) state() ReplicaState {
 		s.Waiting = errReplaying
 	}
 	if !n.Alone() {
-		s.Replicas, _ = n.Members() // fails only when raft has stopped
+		s.Replicas, _ = n.Members() // Fails only when raft has stopped.
 	}
 	n.View(func(m *fsm.Machine) {
 		generation, members := m.Generation()

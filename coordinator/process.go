@@ -20,16 +20,19 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// LoadError means that the model, the data or the settings of Config.Settings cannot be used.
+// LoadError reports that the settings, model or data in Config.Settings are unusable.
 type LoadError struct{ Err error }
 
 func (e *LoadError) Error() string { return e.Err.Error() }
 
 func (e *LoadError) Unwrap() error { return e.Err }
 
-// Run takes part in the job until it is finished, ctx is cancelled (a *StoppedError), it has failed
-// for good (a *FailedError), it cannot be loaded (a *LoadError), this replica cannot go on or,
-// where it leads, the job cannot. It closes the listeners.
+// Run runs a replica until its job finishes or, in queue mode, until ctx is canceled. It closes the
+// listeners.
+//
+// For a standalone job it returns a [*LoadError] if the job cannot be loaded, a [*StoppedError] if
+// ctx is canceled, and a [*FailedError] if the job fails permanently. After any other error,
+// calling Run again resumes from the last committed step.
 func Run(ctx context.Context, cfg Config) (*Result, error) {
 	if cfg.Listener != nil {
 		defer cfg.Listener.Close()
@@ -52,10 +55,10 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 }
 
 var (
-	// errBroken means that this replica cannot be trusted to keep what it is told.
-	errBroken = errors.New("this replica cannot go on")
-	// errRemoved means that raft has taken this replica out.
-	errRemoved = errors.New("this replica was removed from the coordinator; the others go on without it")
+	// errBroken reports that this replica's storage has failed.
+	errBroken = errors.New("this replica cannot continue")
+	// errRemoved reports that this replica is no longer a member of the raft cluster.
+	errRemoved = errors.New("this replica was removed from the coordinator")
 )
 
 const (
@@ -70,7 +73,7 @@ const (
 	superviseInterval = 500 * time.Millisecond
 )
 
-// process is one replica of the coordinator at work.
+// process holds the components of a running replica.
 type process struct {
 	cfg        *Config
 	jobs       outputs.JobLoader
@@ -82,7 +85,7 @@ type process struct {
 	settled    outputs.Settled
 }
 
-// open loads the job, if it is one, and opens this replica's data directory. It completes cfg.
+// open loads the standalone job, if any, and opens the state directory.
 func open(cfg *Config) (*process, error) {
 	p := &process{cfg: cfg}
 	stateSize := queuedStateSize
@@ -102,7 +105,7 @@ func open(cfg *Config) (*process, error) {
 		p.jobs = p.standalone
 		stateSize = min(j.Spec.StateSize(), cfg.Storage.inline())
 	}
-	// The log comes first: it refuses a directory that another process has open.
+	// Open the log first, because it locks the directory against other processes.
 	var err error
 	p.node, err = replica.Open(cfg.StateDir, cfg.Storage.Storage, cfg.Replication, stateSize, cfg.Logger)
 	if err != nil {
@@ -110,7 +113,7 @@ func open(cfg *Config) (*process, error) {
 	}
 	store, err := cfg.Storage.openBlobs(cfg.blobDir(), cfg.Logger)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("data directory %s: %w", cfg.StateDir, err), p.node.Close())
+		return nil, errors.Join(fmt.Errorf("state directory %s: %w", cfg.StateDir, err), p.node.Close())
 	}
 	p.blobs = blobsync.New(blobsync.Options{
 		Node:       p.node,
@@ -139,7 +142,6 @@ func open(cfg *Config) (*process, error) {
 	return p, nil
 }
 
-// outputs are the recorder's options.
 func (p *process) outputs() outputs.Options {
 	return outputs.Options{
 		Node:         p.node,
@@ -160,10 +162,10 @@ func (p *process) outputs() outputs.Options {
 	}
 }
 
-// task is a goroutine and what it returned.
+// task is a goroutine and its result.
 type task struct {
 	done chan struct{}
-	err  error // valid after done
+	err  error // Valid after done.
 }
 
 func start(f func() error) *task {
@@ -172,8 +174,7 @@ func start(f func() error) *task {
 	return t
 }
 
-// run serves workers and the other replicas, records what is committed, and leads whenever raft
-// says so.
+// run starts the server, the recorder and blob replication, and stops them when supervise returns.
 func (p *process) run(ctx context.Context) error {
 	if p.cfg.Jobs != nil || p.cfg.Replicas != nil || p.cfg.Prompts != nil {
 		conn, err := p.server.Connect()
@@ -198,7 +199,8 @@ func (p *process) run(ctx context.Context) error {
 
 	err := p.supervise(ctx, serving, recording)
 
-	// The recorder may still want blobs, and workers the word that the job is over.
+	// The order matters: the recorder may need blobs, and workers must learn that the job has
+	// ended.
 	stopRecorder()
 	<-recording.done
 	stopSync()
@@ -208,15 +210,15 @@ func (p *process) run(ctx context.Context) error {
 	return err
 }
 
-// supervise is the replica's main loop. It returns nil when the job is finished and this replica
-// may go, and a *FailedError when the job has failed and it may go.
+// supervise starts and stops leadership terms until the replica should exit. It returns nil if the
+// job finished and a *FailedError if it failed.
 func (p *process) supervise(ctx context.Context, serving, recording *task) (err error) {
-	var current *term            // nil while this replica does not lead
-	var termOver <-chan struct{} // the term's end, until it is seen
-	recorded := recording.done   // until it is seen
-	var failed *FailedError      // the job has failed for good; valid once recorded is seen
-	var reported bool            // the leader knows that this replica has finished
-	var linger <-chan time.Time  // when this finished replica stops waiting for the others
+	var current *term            // Nil unless this replica is the leader.
+	var termOver <-chan struct{} // Set to nil once the term has ended.
+	recorded := recording.done   // Set to nil once the recorder has returned.
+	var failed *FailedError      // Set if the job failed permanently.
+	var reported bool            // The leader knows that this replica has finished.
+	var linger <-chan time.Time  // The deadline for the other replicas to finish.
 	defer func() { p.endTerm(current, ctx.Err() != nil, err) }()
 	ticker := time.NewTicker(superviseInterval)
 	defer ticker.Stop()
@@ -227,7 +229,7 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 				current.stop(replica.ErrDeposed)
 				select {
 				case <-current.done:
-				case err := <-p.node.Broken(): // raft may never answer the term's last proposal
+				case err := <-p.node.Broken(): // raft may never resolve the term's last proposal.
 					return fmt.Errorf("%w: %w", errBroken, err)
 				}
 				if endsProcess(current.err) {
@@ -263,8 +265,8 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 				reported = p.reportFinished(ctx)
 			}
 		case <-linger:
-			p.cfg.Logger.Warn("the job is over; other replicas have not said that they have its outputs; "+
-				"started again, they get them from this one", "waited", lingerTimeout)
+			p.cfg.Logger.Warn("job ended, but some replicas have not confirmed their outputs; restart them together "+
+				"with this one to catch up", "waited", lingerTimeout)
 			return outcome(failed)
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -275,7 +277,6 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 	}
 }
 
-// outcome is how a job that is over has ended: nil if it has not failed.
 func outcome(failed *FailedError) error {
 	if failed != nil {
 		return failed
@@ -283,10 +284,10 @@ func outcome(failed *FailedError) error {
 	return nil
 }
 
-// endsProcess reports whether a term's end is the end of this process.
+// endsProcess reports whether the error that ended a term must also stop the replica.
 func endsProcess(err error) bool { return err != nil && !errors.Is(err, replica.ErrDeposed) }
 
-// noReplicaWaits reports whether no other replica needs this one, which has finished.
+// noReplicaWaits reports whether this replica can exit without stranding another one.
 func (p *process) noReplicaWaits() bool {
 	if p.node.Alone() {
 		return true
@@ -298,8 +299,7 @@ func (p *process) noReplicaWaits() bool {
 	return err == nil && len(others) == 0
 }
 
-// reportFinished tells the leader that this replica has finished, and reports whether the leader
-// knows.
+// reportFinished tells the leader that this replica has written its outputs, and reports success.
 func (p *process) reportFinished(ctx context.Context) bool {
 	_, addr := p.node.Leader()
 	if addr == "" {
@@ -313,13 +313,12 @@ func (p *process) reportFinished(ctx context.Context) bool {
 		_, err = coordpb.NewReplicasClient(conn).Finished(ctx, &coordpb.ReplicaFinished{Id: p.node.ID()})
 	}
 	if err != nil {
-		p.cfg.Logger.Debug("leader not told that this replica has finished", "leader", addr, "reason", dial.Reason(err))
+		p.cfg.Logger.Debug("failed to report completion to the leader", "leader", addr, "reason", dial.Reason(err))
 		return false
 	}
 	return true
 }
 
-// result is what Run returns after the replica has stopped.
 func (p *process) result(ctx context.Context, err error) (*Result, error) {
 	stopped := ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
 	if p.cfg.Queue {
@@ -358,5 +357,5 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 	case !s.Started:
 		return nil, err
 	}
-	return nil, fmt.Errorf("%w%s", err, outputs.WhatIsKept(res.Steps, s.TotalSteps, p.cfg.StateDir))
+	return nil, fmt.Errorf("%w%s", err, outputs.CommittedSuffix(res.Steps, s.TotalSteps, p.cfg.StateDir))
 }

@@ -24,9 +24,8 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
-// ReadStoppedPrompt answers a question for a job's prompt from the data directory of a coordinator
-// that does not run. Of a replica that was not alone, the last step may be one that no majority
-// had.
+// ReadStoppedPrompt reads a job's prompt from the state directory of a stopped coordinator. With
+// replication, the last step in the directory may not have been committed by a majority.
 func ReadStoppedPrompt(dir string, m *coordpb.GetPrompt, logger *slog.Logger) (p *coordpb.JobPrompt, err error) {
 	s, err := replica.OpenStopped(dir, logger)
 	if err != nil {
@@ -47,20 +46,19 @@ func ReadStoppedPrompt(dir string, m *coordpb.GetPrompt, logger *slog.Logger) (p
 		}
 		params, err := optim.ReadParams(r, n)
 		if err == nil {
-			_, err = io.Copy(io.Discard, r) // to its end, where the digest is checked
+			_, err = io.Copy(io.Discard, r) // The digest is verified at EOF.
 		}
 		return params, errors.Join(err, r.Close())
 	}
 	p, err = server.JobPrompt(outputs.FindTrained(s.Machine, m.Job), m, s.LoggedStates, params)
 	if err != nil {
-		return nil, fmt.Errorf("data directory %s: %s", dir, status.Convert(err).Message())
+		return nil, fmt.Errorf("state directory %s: %s", dir, status.Convert(err).Message())
 	}
 	return p, nil
 }
 
-// TrainedPrompt is the prompt of an answer to coordpb.GetPrompt, as the job's own
-// prompt.safetensors of that step has it, with its settings and what its model card says of its
-// training.
+// TrainedPrompt converts a Prompts.Get response to the contents of prompt.safetensors, the job's
+// settings and the facts for its model card.
 func TrainedPrompt(p *coordpb.JobPrompt) (file checkpoint.Prompt, spec job.Spec, about []checkpoint.Fact, err error) {
 	defer func() {
 		if err != nil {

@@ -11,19 +11,18 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 )
 
-// term is one time of this replica's leading.
+// term is one period in which this replica is the leader.
 type term struct {
 	*task
 	stop context.CancelCauseFunc
 }
 
-// startTerm makes this replica lead from now until the term is stopped.
 func (p *process) startTerm(ctx context.Context) *term {
 	ctx, stop := context.WithCancelCause(ctx)
 	return &term{stop: stop, task: start(func() error { defer stop(nil); return p.runTerm(ctx) })}
 }
 
-// runTerm runs the job as its leader. It returns as controller.loop does.
+// runTerm runs the event loop for one term. See [leader.Leader.Run] for its result.
 func (p *process) runTerm(ctx context.Context) error {
 	n := p.node
 	if err := n.Barrier(); err != nil {
@@ -67,15 +66,15 @@ func (p *process) runTerm(ctx context.Context) error {
 	return err
 }
 
-// endTerm ends this replica's leading before it stops, and lets another replica lead at once. t may
-// be nil.
+// endTerm stops the term, if any, before shutdown and transfers leadership to another replica.
 func (p *process) endTerm(t *term, stopped bool, err error) {
 	if t == nil {
 		return
 	}
 	broken := errors.Is(err, errBroken)
 	if broken {
-		// raft may have lost the goroutine that the controller waits for; stopping it wakes both.
+		// The event loop may be blocked on a proposal that raft will never resolve. Shutdown
+		// unblocks it.
 		p.node.Shutdown()
 	}
 	t.stop(err)

@@ -8,9 +8,9 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// Apply applies one entry as Encode made it and returns it decoded. No error changes the machine.
-// After one that wraps ErrRejected the caller goes on with the next entry; after any other it must
-// not apply further entries.
+// Apply decodes and applies an entry produced by [Encode]. Errors leave the machine unchanged.
+// After an error that wraps [ErrRejected], the caller continues with the next entry; after any
+// other, it must stop.
 func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 	e, err := Decode(data)
 	if err != nil {
@@ -29,7 +29,7 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 	case *fsmpb.Entry_JobStarted:
 		return e, m.startJob(b.JobStarted)
 	}
-	// All others belong to a job that has not ended.
+	// All other entries require a running job.
 	switch {
 	case m.finished:
 		return e, reject("the job is finished")
@@ -64,7 +64,7 @@ func (m *Machine) joinCoordinator(e *fsmpb.CoordinatorJoined) error {
 	case e.Id == "" || e.WorkerAddr == "":
 		return reject("replica %q accepts workers at %q, want a name and an address", e.Id, e.WorkerAddr)
 	case !known && len(m.replicas) == maxCoordinators:
-		return reject("replica %s is one more than the %d that are remembered", e.Id, maxCoordinators)
+		return reject("cannot register replica %s: the limit is %d replicas", e.Id, maxCoordinators)
 	}
 	if m.replicas == nil {
 		m.replicas = map[string]string{}
@@ -73,7 +73,7 @@ func (m *Machine) joinCoordinator(e *fsmpb.CoordinatorJoined) error {
 	return nil
 }
 
-// startJob starts the only job, or the first one of the queue.
+// startJob starts the first job in the queue.
 func (m *Machine) startJob(e *fsmpb.JobStarted) error {
 	switch {
 	case e.JobId == "":
@@ -101,7 +101,7 @@ func (m *Machine) startJob(e *fsmpb.JobStarted) error {
 	return nil
 }
 
-// startGeneration replaces the ring. It ends an offer: the new generation computes the step again.
+// startGeneration replaces the ring and withdraws any offer, because its step will be recomputed.
 func (m *Machine) startGeneration(e *fsmpb.GenerationStarted) error {
 	switch {
 	case m.job == nil:
@@ -139,7 +139,7 @@ func (m *Machine) offerState(e *fsmpb.StateOffered) error {
 	case ids.Step(e.Step) <= m.step || ids.Step(e.Step) > m.TotalSteps():
 		return reject("state after step %d offered, want one of %d to %d", e.Step, m.step+1, m.TotalSteps())
 	case m.offer != nil:
-		return reject("state after step %d offered, that after step %d is in force", e.Step, m.offer.Step)
+		return reject("state after step %d offered while the offer for step %d is pending", e.Step, m.offer.Step)
 	case err != nil:
 		return reject("state after step %d offered: %v", e.Step, err)
 	case e.Size < 1:
@@ -149,8 +149,8 @@ func (m *Machine) offerState(e *fsmpb.StateOffered) error {
 	return nil
 }
 
-// commitStep commits a step and the earlier ones that its entry carries: all of them or none. The
-// entry holds the state after the last step only.
+// commitStep atomically commits a step and the earlier steps batched with it. Only the last step
+// carries a state.
 func (m *Machine) commitStep(e *fsmpb.StepCommitted) error {
 	if m.job == nil {
 		return reject("step %d before any job", e.Step)
@@ -207,8 +207,8 @@ func (m *Machine) commitStep(e *fsmpb.StepCommitted) error {
 	return nil
 }
 
-// addRecord adds a record and drops the oldest one beyond recentSteps. It does not change records
-// that a caller of Recent holds.
+// addRecord appends a record and retains the last recentSteps. Slices returned by Recent remain
+// valid.
 func (m *Machine) addRecord(r StepRecord) {
 	if len(m.recent) == recentSteps {
 		m.recent = m.recent[1:]
@@ -268,8 +268,8 @@ func (m *Machine) failJob(e *fsmpb.JobFailed) error {
 	return nil
 }
 
-// checkState checks a trainer state against its digest. If size is not 0, the state is a blob of
-// that many bytes, which the entry names and does not hold.
+// checkState verifies an inline trainer state against its digest. A nonzero size denotes a blob,
+// which is not verified here.
 func checkState(state, digest []byte, size int64) (ids.Digest, error) {
 	d, err := ids.DigestOf(digest)
 	if err != nil {

@@ -12,18 +12,17 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 )
 
-// Entries and snapshots are sealed: one byte of format, the CRC-32C of the message in little
-// endian, the protobuf message. The checksum travels with the entry from the leader that makes it
-// to every replica that applies it, over the wire and through the disk, so that a flipped bit is
-// found before it becomes state.
+// Entries and snapshots consist of a format byte, a little-endian CRC-32C and a protobuf message.
+// The checksum is end to end: it detects corruption both in transit and on disk before an entry is
+// applied.
 const (
 	sealFormat = 1
-	sealSize   = 1 + crc32.Size // before the message, in bytes
+	sealSize   = 1 + crc32.Size
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Encode encodes an entry for Apply. The same entry gives the same bytes.
+// Encode deterministically encodes an entry for [Machine.Apply].
 func Encode(e *fsmpb.Entry) ([]byte, error) {
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(e)
 	if err != nil {
@@ -32,7 +31,7 @@ func Encode(e *fsmpb.Entry) ([]byte, error) {
 	return seal(data), nil
 }
 
-// Decode decodes an entry that Encode made.
+// Decode decodes an entry produced by [Encode].
 func Decode(data []byte) (*fsmpb.Entry, error) {
 	e := new(fsmpb.Entry)
 	if err := unseal(data, e); err != nil {
@@ -49,17 +48,17 @@ func seal(message []byte) []byte {
 	return append(out, message...)
 }
 
-// unseal checks and decodes what seal made.
+// unseal verifies and decodes the output of seal.
 func unseal(data []byte, into proto.Message) error {
 	if len(data) < sealSize {
-		return fmt.Errorf("want at least %d: it is cut short", sealSize)
+		return fmt.Errorf("truncated, want at least %d bytes", sealSize)
 	}
 	if data[0] != sealFormat {
 		return fmt.Errorf("format %d, this build reads %d", data[0], sealFormat)
 	}
 	want := binary.LittleEndian.Uint32(data[1:])
 	if got := crc32.Checksum(data[sealSize:], castagnoli); got != want {
-		return fmt.Errorf("checksum %08x, want %08x: it was damaged on the wire or on disk", got, want)
+		return fmt.Errorf("checksum %08x, want %08x: corrupted in transit or on disk", got, want)
 	}
 	if err := proto.Unmarshal(data[sealSize:], into); err != nil {
 		return err
@@ -67,8 +66,8 @@ func unseal(data []byte, into proto.Message) error {
 	return checkFields(into.ProtoReflect())
 }
 
-// checkFields refuses a message with fields that this build does not know: a replica that leaves
-// them out holds another state than one that knows them.
+// checkFields rejects unknown fields. Ignoring them would make this replica diverge from newer
+// ones.
 func checkFields(m protoreflect.Message) (err error) {
 	if len(m.GetUnknown()) > 0 {
 		return fmt.Errorf("%s has fields that this build does not know; was it written by a newer version?",

@@ -1,29 +1,25 @@
-// Package fsm is the job as a replicated state machine.
+// Package fsm implements the job queue as a replicated state machine.
 //
-// It is pure: entries in, state out. Time, randomness and I/O come in as log entries, so that every
-// replica that applies the same entries holds the same bytes. An entry that does not follow from
-// the state (a step of an ended generation, a step out of order, a state that does not match its
-// digest) is rejected and changes nothing; the rejection is itself deterministic.
+// The machine is pure. Time, randomness and I/O enter only through log entries, so replicas that
+// apply the same entries hold identical state. An invalid entry, such as a step from an ended
+// generation, is rejected deterministically and changes nothing. The entries are:
 //
-//	JobStarted            the resolved settings and the initial trainer state; it comes once and
-//	                      first, or for the next job of the queue after the last one has ended
-//	GenerationStarted     a new ring of workers, resuming at the committed step
-//	StateOffered          a trainer state too large for an entry; the replicas are to fetch it
-//	                      as a file before its step is committed
-//	StepCommitted         the next step, with the trainer state it led to, or the name of its file
-//	EvaluationCommitted   an evaluation of the committed state
-//	JobFinished           after the last step, or after the evaluation that exhausts the patience
-//	JobFailed             the data cannot be trained on; no further step follows
-//	JobQueued             a job that waits for its turn
-//	JobCancelled          ends a job that waits or runs
-//	JobPrioritized        puts a job that waits before the others
-//	CoordinatorJoined     the address at which a replica accepts workers
+//	JobQueued             appends a job to the queue
+//	JobPrioritized        moves a job to the front of the queue
+//	JobCancelled          ends a queued or running job
+//	JobStarted            starts the first job with its settings and initial state
+//	GenerationStarted     forms a new ring that resumes from the committed step
+//	StateOffered          asks the replicas to download a large trainer state
+//	StepCommitted         commits a step and the resulting trainer state
+//	EvaluationCommitted   records an evaluation of the committed state
+//	JobFinished           ends the job after its last step, or by early stopping
+//	JobFailed             ends the job with a permanent failure
+//	CoordinatorJoined     records the address at which a replica accepts workers
 //
-// Any error other than a rejection (an entry whose checksum does not match, a kind or field that
-// this build does not know) means that this replica cannot follow the log any further. Its owner
-// must stop it: a replica that skips an entry holds another state than the other replicas.
+// Any error other than a rejection, such as a checksum mismatch or an unknown field, is fatal to
+// the replica, because skipping an entry would make it diverge.
 //
-// A Machine is not safe for concurrent use; its owner serializes.
+// A Machine is not safe for concurrent use.
 package fsm
 
 import (
@@ -39,97 +35,91 @@ import (
 // snapshotVersion changes when an older build would misread a snapshot.
 const snapshotVersion = 1
 
-// recentSteps is the number of step records that a machine keeps. A process that is killed right
-// after a commit writes the step's metrics from them when it starts again.
-//
-// A replica that falls further behind than this misses the lines between in its metrics, and
-// nothing else.
+// recentSteps is the number of step records retained. A restarted replica uses them to fill in
+// metrics.jsonl. One that falls further behind has a gap in that file, but loses nothing else.
 const recentSteps = 4096
 
-// MaxFailureLength bounds the reason of a failure, in bytes.
+// MaxFailureLength is the maximum length of a failure reason, in bytes.
 const MaxFailureLength = 4096
 
-// maxCoordinators bounds the number of replicas whose addresses the machine remembers.
+// maxCoordinators limits the number of stored replica addresses.
 const maxCoordinators = 64
 
-// ErrRejected is what every rejection wraps.
+// ErrRejected is wrapped by all errors that reject an entry.
 var ErrRejected = errors.New("entry rejected")
 
-// ErrNotNext is the ErrRejected of a job that starts after a user has cancelled it, or has put
-// another one before it.
-var ErrNotNext = reject("the job is not the next of the queue")
+// ErrNotNext rejects the start of a job that was concurrently canceled or displaced in the queue.
+var ErrNotNext = reject("the job is not first in the queue")
 
 func reject(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrRejected, fmt.Sprintf(format, args...))
 }
 
-// Machine is the replicated state. Only Apply and Restore write its fields; the comment of a field
-// names the entries that do. A job that starts leaves nothing of the job before it but what
-// dequeueJob carries over.
+// Machine is the replicated state. Its fields are grouped by the entries that write them. Starting
+// a job resets all fields except those that dequeueJob carries over.
 type Machine struct {
 	// Written by JobStarted.
-	job     *fsmpb.JobStarted // the settings, without the state; nil before any job
-	request Queued            // the job as it was queued; the zero value without a queue
+	job     *fsmpb.JobStarted // The settings without the state; nil before the first job.
+	request Queued            // The job as it was submitted.
 
 	// Written by GenerationStarted.
 	generation      ids.Generation
-	members         []Member       // by rank
-	numerics        string         // the same for all generations of a job
-	firstGeneration ids.Generation // the last generation before the job; JobStarted writes it
+	members         []Member       // By rank.
+	numerics        string         // Identical for all generations of a job.
+	firstGeneration ids.Generation // The last generation before this job; set by JobStarted.
 
 	// Written by JobStarted and StepCommitted.
 	step        ids.Step
-	state       []byte // after step; nil if the state is a blob
+	state       []byte // Nil if the state is a blob.
 	stateDigest ids.Digest
-	stateSize   int64        // of a blob, in bytes; 0 if the state is in the entry
-	history     ids.Digest   // chain over (step, batch digest, state digest)
-	epochs      []EpochStat  // training loss by epoch
-	recent      []StepRecord // of the last recentSteps steps, oldest first
+	stateSize   int64        // The blob size in bytes, or 0 for an inline state.
+	history     ids.Digest   // A hash chain over (step, batch digest, state digest).
+	epochs      []EpochStat  // Training loss by epoch.
+	recent      []StepRecord // The last recentSteps steps, oldest first.
 
 	// Written by StateOffered; cleared when the step is committed or the generation or job ends.
 	offer *Offer
 
 	// Written by EvaluationCommitted.
 	evaluations []Evaluation
-	best        *Best   // nil before the first evaluation
-	seconds     float64 // of the committed evaluations and, by StepCommitted, steps
+	best        *Best   // Nil before the first evaluation.
+	seconds     float64 // Total evaluation time, plus step time from StepCommitted.
 
-	// How the job ended; at most one of them is set.
-	finished  bool     // by JobFinished
-	failure   *Failure // by JobFailed
-	cancelled bool     // by JobCancelled
+	// Written by JobFinished, JobFailed and JobCancelled. At most one is set.
+	finished  bool
+	failure   *Failure
+	cancelled bool
 
 	// Written by CoordinatorJoined: the address for workers, by replica id.
 	replicas map[string]string
 
 	// Written by JobQueued, JobStarted and the entries that end a job.
 	queue []Queued
-	ended []*Ended // oldest first
+	ended []*Ended // Oldest first.
 }
 
-// New returns the machine before any entry.
+// New returns an empty machine.
 func New() *Machine { return &Machine{} }
 
-// Started reports whether a job has been started.
+// Started reports whether any job has started.
 func (m *Machine) Started() bool { return m.job != nil }
 
-// JobID names the job; "" before any job.
+// JobID returns the ID of the current or most recent job, or "".
 func (m *Machine) JobID() string { return m.job.GetJobId() }
 
-// Spec is the job's resolved settings as canonical JSON.
+// Spec returns the job's resolved settings as canonical JSON.
 func (m *Machine) Spec() []byte { return m.job.GetSpec() }
 
-// TotalSteps is the number of steps of the job.
+// TotalSteps returns the job's planned number of steps.
 func (m *Machine) TotalSteps() ids.Step { return ids.Step(m.job.GetTotalSteps()) }
 
-// Step is the number of committed steps.
+// Step returns the number of committed steps.
 func (m *Machine) Step() ids.Step { return m.step }
 
-// State is the trainer state after Step steps, nil if Blob names it. The caller must not change it.
+// State returns the committed trainer state, or nil if it is a blob. The caller must not modify it.
 func (m *Machine) State() []byte { return m.state }
 
-// Blob names the trainer state after Step steps if it is too large for the log; otherwise its size
-// is 0.
+// Blob identifies the committed trainer state. It is the zero value if the state is inline.
 func (m *Machine) Blob() ids.Blob {
 	if m.stateSize == 0 {
 		return ids.Blob{}
@@ -137,7 +127,7 @@ func (m *Machine) Blob() ids.Blob {
 	return ids.Blob{Digest: m.stateDigest, Size: m.stateSize}
 }
 
-// Offered is the offer in force; nil if there is none.
+// Offered returns the pending offer, or nil.
 func (m *Machine) Offered() *Offer { return m.offer }
 
 // Blobs lists the blobs that a replica must keep: the state, the best state, the offered state, and
@@ -165,44 +155,44 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 	return list
 }
 
-// StateDigest is the SHA-256 of the trainer state after Step steps.
+// StateDigest returns the SHA-256 of the committed trainer state.
 func (m *Machine) StateDigest() ids.Digest { return m.stateDigest }
 
 // History chains every committed step's batch and state digests: two runs with the same history saw
 // the same batches in the same order and held the same state after each.
 func (m *Machine) History() ids.Digest { return m.history }
 
-// Generation is the current ring's number and its members by rank.
+// Generation returns the current generation and its members in rank order.
 func (m *Machine) Generation() (ids.Generation, []Member) { return m.generation, m.members }
 
-// FirstGeneration is the number of the last generation before the job: the job's own are greater.
+// FirstGeneration returns the last generation before the current job.
 func (m *Machine) FirstGeneration() ids.Generation { return m.firstGeneration }
 
-// Numerics names what decides the bits of the workers' gradients; "" before the first generation.
+// Numerics returns the numerics class of the job's workers, or "" before the first generation.
 func (m *Machine) Numerics() string { return m.numerics }
 
-// Best is the best evaluated state, nil before the first evaluation.
+// Best returns the best evaluated state, or nil.
 func (m *Machine) Best() *Best { return m.best }
 
-// Evaluations are all committed evaluations in order.
+// Evaluations returns the committed evaluations in order.
 func (m *Machine) Evaluations() []Evaluation { return m.evaluations }
 
-// Epochs are the training losses by epoch; the last may be partial.
+// Epochs returns the training loss of each epoch. The last one may be partial.
 func (m *Machine) Epochs() []EpochStat { return m.epochs }
 
-// Recent are the records of the last 4096 committed steps, oldest first.
+// Recent returns the records of the last 4096 committed steps, oldest first.
 func (m *Machine) Recent() []StepRecord { return m.recent }
 
-// WorkerAddr is the address at which the replica accepts workers; "" if the log does not hold it.
+// WorkerAddr returns the address at which a replica accepts workers, or "" if it is unknown.
 func (m *Machine) WorkerAddr(replica string) string { return m.replicas[replica] }
 
-// WorkerAddrs are the addresses at which replicas accept workers, sorted.
+// WorkerAddrs returns the sorted addresses at which replicas accept workers.
 func (m *Machine) WorkerAddrs() []string { return slices.Sorted(maps.Values(m.replicas)) }
 
-// Finished reports whether the job has ended after its last step or by its patience.
+// Finished reports whether the job completed its last step or stopped early.
 func (m *Machine) Finished() bool { return m.finished }
 
-// Failure is why the job has failed; nil if it has not.
+// Failure returns the job's permanent failure, or nil.
 func (m *Machine) Failure() *Failure { return m.failure }
 
 // Evaluated reports whether the state after step has been evaluated.

@@ -9,30 +9,30 @@ import (
 )
 
 const (
-	// maxQueued bounds the number of jobs that wait.
+	// maxQueued limits the length of the queue.
 	maxQueued = 4096
 	// maxNameLength bounds a job's name and its id, in bytes.
 	maxNameLength = 256
 	// maxRequest bounds a job's settings, in bytes.
 	maxRequest = 64 << 10
-	// keptArchives is the number of ended jobs, the last ones, whose archives are kept. A replica
-	// that lags behind writes a job's outputs from its archive.
+	// keptArchives is the number of recently ended jobs whose full state is retained, so that a
+	// lagging replica can still write their outputs.
 	keptArchives = 4
-	// keptEnded is the number of ended jobs that are kept at all.
+	// keptEnded is the number of ended jobs whose summary is retained.
 	keptEnded = 4096
 )
 
 // Queued is a job as it was submitted to the queue.
 type Queued struct {
 	ID      string
-	Name    string // chosen by the user
-	Request []byte // the settings that the user asked for, as JSON
+	Name    string // Chosen by the user.
+	Request []byte // The submitted settings, as JSON.
 }
 
 // Status is the state of a job in the queue.
 type Status string
 
-// The statuses of a job. The last three are final.
+// Job statuses. The last three are terminal.
 const (
 	Waiting   Status = "queued"
 	Running   Status = "running"
@@ -41,42 +41,41 @@ const (
 	Cancelled Status = "cancelled"
 )
 
-// Ended is what remains of a job that is over.
+// Ended summarizes a job that has ended.
 type Ended struct {
 	Queued
 	Status      Status
-	Reason      string   // of a failure; "" for other jobs
-	Step        ids.Step // committed steps
+	Reason      string   // The failure reason, if any.
+	Step        ids.Step // The last committed step.
 	TotalSteps  ids.Step
-	Spec        []byte     // resolved settings as canonical JSON; empty if the job never ran
-	StateDigest ids.Digest // of the trainer state after Step
-	Seconds     float64    // that the committed steps and evaluations took
+	Spec        []byte     // The resolved settings as JSON; empty if the job never ran.
+	StateDigest ids.Digest // The digest of the trainer state after Step.
+	Seconds     float64    // The total time of committed steps and evaluations.
 	Evaluations []Evaluation
 
-	archive *Machine // see Archive
+	archive *Machine
 }
 
-// Archive is the machine as it was when the job ended, for reading only. It is nil if the job never
-// ran, and for all jobs but the last few.
+// Archive returns a read-only copy of the machine from when the job ended. It is nil if the job
+// never ran or is not among the most recent.
 func (e *Ended) Archive() *Machine { return e.archive }
 
-// Request is the job as it was queued; the zero value if it did not come from the queue.
+// Request returns the current job as it was submitted.
 func (m *Machine) Request() Queued { return m.request }
 
-// Queue lists the jobs that wait, the next one first.
+// Queue returns the queued jobs in order.
 func (m *Machine) Queue() []Queued { return m.queue }
 
-// Ended lists the jobs of the queue that have ended, oldest first.
+// Ended returns the ended jobs, oldest first.
 func (m *Machine) Ended() []*Ended { return m.ended }
 
-// Seconds is the time that the job's committed steps and evaluations took, as the leaders measured
-// it.
+// Seconds returns the total time of the job's committed steps and evaluations.
 func (m *Machine) Seconds() float64 { return m.seconds }
 
 // Over reports whether the job has ended in any way, so that the next one may start.
 func (m *Machine) Over() bool { return m.finished || m.cancelled || m.failure != nil }
 
-// Status is the job's status; "" before any job.
+// Status returns the current job's status, or "" before the first job.
 func (m *Machine) Status() Status {
 	switch {
 	case m.job == nil:
@@ -91,7 +90,7 @@ func (m *Machine) Status() Status {
 	return Running
 }
 
-// isNameTaken reports whether a job that the machine remembers has the id or the name.
+// isNameTaken reports whether any known job has the ID or the name.
 func (m *Machine) isNameTaken(id, name string) bool {
 	taken := func(q Queued) bool { return q.ID == id || q.Name == name }
 	takenByEnded := func(e *Ended) bool { return taken(e.Queued) }
@@ -106,16 +105,16 @@ func (m *Machine) enqueueJob(e *fsmpb.JobQueued) error {
 	case len(e.Request) == 0 || len(e.Request) > maxRequest:
 		return reject("job %q with settings of %d bytes, want 1 to %d", e.Name, len(e.Request), maxRequest)
 	case m.isNameTaken(e.JobId, e.Name):
-		return reject("job %q of id %s: there is one of that name or id, want another", e.Name, e.JobId)
+		return reject("job %q with id %s: a job with that name or id already exists", e.Name, e.JobId)
 	case len(m.queue) == maxQueued:
-		return reject("job %q: %d jobs wait, which is the most", e.Name, maxQueued)
+		return reject("job %q: the queue is full (%d jobs)", e.Name, maxQueued)
 	}
 	m.queue = append(m.queue[:len(m.queue):len(m.queue)], Queued{ID: e.JobId, Name: e.Name, Request: e.Request})
 	return nil
 }
 
-// cancelJob ends a job that waits, or the one that runs. A job that waits and cannot start has
-// failed: the entry then gives the reason.
+// cancelJob cancels a queued or running job. If the entry has a reason, the queued job fails
+// instead.
 func (m *Machine) cancelJob(e *fsmpb.JobCancelled) error {
 	if len(e.Reason) > MaxFailureLength {
 		return reject("cancel job %s with a reason of %d bytes, want at most %d",
@@ -133,7 +132,7 @@ func (m *Machine) cancelJob(e *fsmpb.JobCancelled) error {
 	}
 	switch {
 	case m.job == nil || m.request.ID != e.JobId || e.Reason != "":
-		return reject("cancel job %s: no job of this id waits or runs", e.JobId)
+		return reject("cancel job %s: no such job is queued or running", e.JobId)
 	case m.Over():
 		return reject("cancel job %s: it is %s", e.JobId, m.Status())
 	}
@@ -142,18 +141,18 @@ func (m *Machine) cancelJob(e *fsmpb.JobCancelled) error {
 	return nil
 }
 
-// prioritizeJob puts a job that waits at the head of the queue.
+// prioritizeJob moves a job to the front of the queue.
 func (m *Machine) prioritizeJob(e *fsmpb.JobPrioritized) error {
 	i := slices.IndexFunc(m.queue, func(q Queued) bool { return q.ID == e.JobId })
 	if i < 0 {
-		return reject("prioritize job %s: no job of this id waits", e.JobId)
+		return reject("prioritize job %s: no such job is queued", e.JobId)
 	}
 	first := m.queue[i]
 	m.queue = slices.Insert(slices.Delete(slices.Clone(m.queue), i, i+1), 0, first)
 	return nil
 }
 
-// archiveJob adds the job, which has just ended, to the ended jobs of the queue.
+// archiveJob adds the current job to the ended jobs.
 func (m *Machine) archiveJob() {
 	m.offer = nil
 	e := &Ended{
@@ -175,9 +174,8 @@ func (m *Machine) archiveJob() {
 	m.addEnded(e)
 }
 
-// addEnded adds an ended job. It drops the oldest one beyond keptEnded, and the archive of the
-// oldest one that has one beyond keptArchives. It does not change a list that a caller of Ended
-// holds.
+// addEnded appends an ended job and enforces keptEnded and keptArchives. Slices returned by Ended
+// remain valid.
 func (m *Machine) addEnded(e *Ended) {
 	m.ended = append(m.ended[max(0, len(m.ended)+1-keptEnded):len(m.ended):len(m.ended)], e)
 	kept := 0
@@ -195,17 +193,16 @@ func (m *Machine) addEnded(e *Ended) {
 	}
 }
 
-// dequeueJob resets the machine for the job that is first in the queue. The numbers of the
-// generations go on, and so do the ring, the replicas and the ended jobs. Without a queue it
-// accepts the only job.
+// dequeueJob resets the per-job state for the first job in the queue. Generation numbers keep
+// increasing across jobs.
 func (m *Machine) dequeueJob(jobID string) error {
 	switch {
 	case m.job != nil && !m.Over():
 		return reject("job %s is already started", m.job.JobId)
 	case len(m.queue) == 0:
-		return fmt.Errorf("%w: job %s starts, none waits", ErrNotNext, jobID)
+		return fmt.Errorf("%w: cannot start job %s, the queue is empty", ErrNotNext, jobID)
 	case m.queue[0].ID != jobID:
-		return fmt.Errorf("%w: job %s starts, job %s is next", ErrNotNext, jobID, m.queue[0].ID)
+		return fmt.Errorf("%w: cannot start job %s, job %s is next", ErrNotNext, jobID, m.queue[0].ID)
 	}
 	*m = Machine{
 		request:         m.queue[0],

@@ -24,7 +24,7 @@ func chainHistory(history ids.Digest, step ids.Step, batch, state ids.Digest) id
 	return ids.Digest(h.Sum(nil))
 }
 
-// Snapshot encodes the whole machine. The same state gives the same bytes.
+// Snapshot deterministically encodes the whole machine.
 func (m *Machine) Snapshot() ([]byte, error) {
 	s := &fsmpb.Snapshot{
 		Version:         snapshotVersion,
@@ -92,8 +92,8 @@ func (m *Machine) Snapshot() ([]byte, error) {
 	return seal(data), nil
 }
 
-// Restore replaces the machine by a snapshot. If the snapshot is damaged, of another version or
-// inconsistent, Restore returns an error and leaves the machine as it was.
+// Restore replaces the machine's state with a snapshot. If the snapshot is corrupt, inconsistent or
+// of another version, it returns an error and changes nothing.
 func (m *Machine) Restore(data []byte) error {
 	s := new(fsmpb.Snapshot)
 	if err := unseal(data, s); err != nil {
@@ -183,7 +183,7 @@ func (m *Machine) Restore(data []byte) error {
 	return nil
 }
 
-// Proto is the evaluation as the body of a log entry.
+// Proto converts the evaluation to the body of a log entry.
 func (e Evaluation) Proto() *fsmpb.EvaluationCommitted {
 	return &fsmpb.EvaluationCommitted{
 		Step:     int64(e.Step),
@@ -225,7 +225,6 @@ func (r StepRecord) proto() *fsmpb.StepCommitted {
 	}
 }
 
-// recordOf is a committed step's record: its entry without the state.
 func recordOf(e *fsmpb.StepCommitted) StepRecord {
 	r := StepRecord{
 		Generation:   ids.Generation(e.Generation),

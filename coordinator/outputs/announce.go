@@ -9,46 +9,48 @@ import (
 	"path/filepath"
 )
 
-// announcementName is the file in a directory of outputs that says where the coordinator listens
-// which writes there. No job of a queue can have this name. The file is locked for as long as that
-// process lives, so that a killed one is known by it.
+// announcementName is the file that holds the addresses of the coordinator writing to a directory.
+// It is not a valid job name. The coordinator keeps it locked, so a stale file can be detected.
 const announcementName = ".coordinator"
 
 type announcement struct {
-	Coord []string `json:"coord"` // addresses for clients
+	Coord []string `json:"coord"`
 }
 
-// Announce leaves word in dir, which it creates if need be, of where the coordinator listens that
-// writes there now, until withdraw.
+// Announce publishes the coordinator's addresses in dir, which it creates if necessary, until
+// withdraw is called.
 func Announce(dir string, coord []string) (withdraw func(), err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
-	// Locked before it has its name: whoever finds it finds the lock, too.
+	// Lock the file before renaming it, so that readers never see it unlocked.
 	f, err := os.CreateTemp(dir, announcementName+"-*")
 	if err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
 	path := filepath.Join(dir, announcementName)
-	err = errors.Join(lock(f), json.NewEncoder(f).Encode(announcement{coord}))
+	held, err := lock(f.Name())
+	err = errors.Join(err, json.NewEncoder(f).Encode(announcement{coord}))
 	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
 		os.Remove(f.Name())
+		held.Close()
 		f.Close()
-		return nil, fmt.Errorf("output directory: say where the coordinator listens: %w", err)
+		return nil, fmt.Errorf("output directory: publish coordinator address: %w", err)
 	}
 	return func() {
 		ours, err := f.Stat()
 		if now, nowErr := os.Stat(path); err == nil && nowErr == nil && os.SameFile(ours, now) {
 			os.Remove(path)
 		}
+		held.Close()
 		f.Close()
 	}, nil
 }
 
-// Announced is where the coordinator listens that writes to dir now; nil if none does.
+// Announced returns the addresses of the running coordinator that writes to dir, or nil.
 func Announced(dir string) ([]string, error) {
 	f, err := os.Open(filepath.Join(dir, announcementName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -57,8 +59,8 @@ func Announced(dir string) ([]string, error) {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
 	defer f.Close()
-	if !isLocked(f) {
-		return nil, nil // left by a process that was killed
+	if !isLocked(f.Name()) {
+		return nil, nil // The file was left by a process that crashed.
 	}
 	var a announcement
 	if err := json.NewDecoder(f).Decode(&a); err != nil {

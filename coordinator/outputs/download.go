@@ -11,8 +11,7 @@ import (
 	"strings"
 )
 
-// Files are the files of a job in an output directory, with slashes in their paths. Others that lie
-// there are not among them.
+// Files returns the slash-separated paths of a job's outputs in dir, ignoring unrelated files.
 func Files(dir string) (list []string, err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -36,7 +35,7 @@ func Files(dir string) (list []string, err error) {
 	return list, nil
 }
 
-// OpenFile opens one of the Files for reading; the error wraps fs.ErrNotExist for any other.
+// OpenFile opens a file listed by [Files]. For any other name, the error wraps [fs.ErrNotExist].
 func OpenFile(dir, name string) (*os.File, error) {
 	first, _, _ := strings.Cut(name, "/")
 	if !fs.ValidPath(name) || !slices.Contains(outputNames, first) || strings.HasPrefix(path.Base(name), ".") {
@@ -47,7 +46,7 @@ func OpenFile(dir, name string) (*os.File, error) {
 		return nil, err
 	}
 	defer root.Close()
-	// Not even a link within the directory: what it leads to may be no output.
+	// Reject all symbolic links, because even one within the directory may point to a private file.
 	info, err := root.Lstat(filepath.FromSlash(name))
 	if err != nil {
 		return nil, err

@@ -9,17 +9,17 @@ import (
 
 // StepLine is a line of metrics.jsonl.
 type StepLine struct {
-	Step         int64    `json:"step"`  // from 1
-	Epoch        int64    `json:"epoch"` // from 1
-	Loss         float64  `json:"loss"`  // mean token loss of the global batch, before the update
+	Step         int64    `json:"step"`  // Starts at 1.
+	Epoch        int64    `json:"epoch"` // Starts at 1.
+	Loss         float64  `json:"loss"`  // Mean token loss of the global batch, before the update.
 	LR           float64  `json:"lr"`
-	GradNorm     float64  `json:"grad_norm"`    // before clipping
-	TokensPerSec float64  `json:"tokens_per_s"` // source and target tokens
+	GradNorm     float64  `json:"grad_norm"`    // Before clipping.
+	TokensPerSec float64  `json:"tokens_per_s"` // Source and target tokens.
 	Seconds      float64  `json:"seconds"`
-	Generation   uint64   `json:"generation"` // of the workers that computed the step
-	Workers      int      `json:"workers"`    // of that generation
+	Generation   uint64   `json:"generation"`
+	Workers      int      `json:"workers"`
 	StateDigest  string   `json:"state_digest"`
-	Examples     []string `json:"examples,omitempty"` // ids, in the order of the batch
+	Examples     []string `json:"examples,omitempty"` // Example IDs in batch order.
 }
 
 // EvalLine is a line of eval.jsonl.
@@ -27,7 +27,7 @@ type EvalLine struct {
 	Step     int64           `json:"step"`
 	Split    string          `json:"split"`
 	Examples int64           `json:"examples"`
-	Loss     float64         `json:"loss"` // mean token loss
+	Loss     float64         `json:"loss"` // Mean token loss.
 	Score    float64         `json:"score"`
 	Metrics  json.RawMessage `json:"metrics"`
 	Seconds  float64         `json:"seconds"`
@@ -37,30 +37,29 @@ type EvalLine struct {
 	Stale int `json:"without_improvement,omitempty"`
 }
 
-// Stopped is the status in job.json of a job whose coordinator has stopped before the job's end.
-// Started again, it goes on.
+// Stopped is the status in job.json of an interrupted job that can be resumed.
 const Stopped = "stopped"
 
-// JobFile is job.json.
+// JobFile is the content of job.json.
 type JobFile struct {
 	JobID         string   `json:"job_id"`
 	Version       string   `json:"version"`
 	Settings      job.Spec `json:"settings"`
-	Status        string   `json:"status"` // running, Stopped, finished, failed or cancelled
+	Status        string   `json:"status"` // One of running, stopped, finished, failed or cancelled.
 	Finished      bool     `json:"finished"`
-	Failure       string   `json:"failure,omitempty"`       // why it has failed for good
-	StoppedEarly  string   `json:"stopped_early,omitempty"` // when and why it finished before its last step
-	Step          int64    `json:"step"`                    // the last committed one
-	StateDigest   string   `json:"state_digest"`            // of the trainer state after Step
+	Failure       string   `json:"failure,omitempty"`       // The reason for a permanent failure.
+	StoppedEarly  string   `json:"stopped_early,omitempty"` // Why early stopping ended the job.
+	Step          int64    `json:"step"`                    // The last committed step.
+	StateDigest   string   `json:"state_digest"`            // The digest of the trainer state after Step.
 	HistoryDigest string   `json:"history_digest"`
-	PromptStep    int64    `json:"prompt_step"`          // of prompt.safetensors
-	BestScore     float64  `json:"best_score,omitempty"` // of the evaluation at PromptStep
-	// Flags are those of the coordinator that wrote the file, from wherever they came.
+	PromptStep    int64    `json:"prompt_step"`          // The step of prompt.safetensors.
+	BestScore     float64  `json:"best_score,omitempty"` // The evaluation score at PromptStep.
+	// Flags holds the resolved flags of the coordinator that wrote the file.
 	Flags map[string]string `json:"flags,omitempty"`
 }
 
-// IsRecorded reports whether dir has all outputs of a job that is over. job.json says so only after
-// the other files are written.
+// IsRecorded reports whether dir contains all outputs of an ended job. It relies on job.json being
+// written last.
 func IsRecorded(dir, jobID string) (bool, error) {
 	f, err := ReadJobFile(dir)
 	return err == nil && f != nil && f.JobID == jobID && f.Status != string(fsm.Running) && f.Status != Stopped, err

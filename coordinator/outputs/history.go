@@ -13,11 +13,10 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// Steps reads the lines of metrics.jsonl in an output directory after one step and through another,
-// oldest first; there are none without the file. Of more than most lines it reads about as many,
-// evenly spread, the first and the last among them. It does not read the whole file, and may be
-// called while the recorder writes.
-func Steps(dir string, after, through int64, most int) ([]StepLine, error) {
+// Steps returns the lines of metrics.jsonl for the steps in (after, through], or nil if the file is
+// missing. Longer ranges are downsampled evenly to about limit lines, including the first and last.
+// Steps uses binary search and may be called while the file is being written.
+func Steps(dir string, after, through int64, limit int) ([]StepLine, error) {
 	f, err := fsutil.Open(filepath.Join(dir, "metrics.jsonl"))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil, nil
@@ -31,31 +30,31 @@ func Steps(dir string, after, through int64, most int) ([]StepLine, error) {
 		return nil, fmt.Errorf("read a job's steps: %w", err)
 	}
 	h := history{f: f, size: info.Size()}
-	list, err := h.read(after, through, max(2, most))
+	list, err := h.read(after, through, max(2, limit))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", f.Name(), err)
 	}
 	return list, nil
 }
 
-// history is a metrics.jsonl: lines whose steps grow, and perhaps the beginning of another.
+// history reads a metrics.jsonl file, whose steps increase and whose last line may be incomplete.
 type history struct {
 	f    io.ReaderAt
-	size int64 // in bytes
+	size int64 // In bytes.
 }
 
-// historyLine is a line, and where it lies in the file.
+// historyLine is a parsed line and its byte range.
 type historyLine struct {
 	StepLine
 	start, end int64
 }
 
-func (h *history) read(after, through int64, most int) ([]StepLine, error) {
+func (h *history) read(after, through int64, limit int) ([]StepLine, error) {
 	first, found, err := h.search(after)
 	if !found || err != nil || first.Step > through {
 		return nil, err
 	}
-	// The line behind the last one that is wanted.
+	// Find the first line past the range.
 	end := h.size
 	next, found, err := h.search(through)
 	if err != nil {
@@ -64,7 +63,7 @@ func (h *history) read(after, through int64, most int) ([]StepLine, error) {
 	if found {
 		end = next.start
 	}
-	count := through - first.Step + 1 // and no more than that
+	count := through - first.Step + 1 // This is an upper bound, because the file may have gaps.
 	if !found {
 		last, err := h.last()
 		if err != nil {
@@ -72,7 +71,7 @@ func (h *history) read(after, through int64, most int) ([]StepLine, error) {
 		}
 		count = last.Step - first.Step + 1
 	}
-	if count <= int64(most) {
+	if count <= int64(limit) {
 		return h.all(first.start, end)
 	}
 
@@ -82,8 +81,8 @@ func (h *history) read(after, through int64, most int) ([]StepLine, error) {
 			list = append(list, l.StepLine)
 		}
 	}
-	for i := int64(1); i < int64(most)-1; i++ {
-		l, found, err := h.lineAfter(first.start + (end-first.start)*i/int64(most-1))
+	for i := int64(1); i < int64(limit)-1; i++ {
+		l, found, err := h.lineAfter(first.start + (end-first.start)*i/int64(limit-1))
 		if err != nil {
 			return nil, err
 		}
@@ -96,13 +95,13 @@ func (h *history) read(after, through int64, most int) ([]StepLine, error) {
 	return list, err
 }
 
-// all reads the lines from one place to another.
+// all reads the lines in a byte range.
 func (h *history) all(start, end int64) (list []StepLine, err error) {
 	r := bufio.NewReader(io.NewSectionReader(h.f, start, end-start))
 	for {
 		line, err := r.ReadBytes('\n')
 		if errors.Is(err, io.EOF) {
-			return list, nil // without a line that is half written
+			return list, nil // An incomplete last line is ignored.
 		}
 		if err != nil {
 			return nil, err
@@ -117,7 +116,7 @@ func (h *history) all(start, end int64) (list []StepLine, err error) {
 
 // search finds the first line after a step.
 func (h *history) search(after int64) (at historyLine, found bool, err error) {
-	low, high := int64(0), h.size // the line starts at low or later; those from high on are after it
+	low, high := int64(0), h.size // The line starts in [low, high).
 	for low < high {
 		middle := low + (high-low)/2
 		l, ok, err := h.lineAfter(middle)
@@ -135,7 +134,7 @@ func (h *history) search(after int64) (at historyLine, found bool, err error) {
 	return at, found, nil
 }
 
-// last is the last whole line; the zero value if there is none.
+// last returns the last complete line, or the zero value.
 func (h *history) last() (at historyLine, err error) {
 	for back := int64(1 << 10); ; back *= 2 {
 		from := max(0, h.size-back)
@@ -155,14 +154,14 @@ func (h *history) last() (at historyLine, err error) {
 	}
 }
 
-// lineAfter reads the first whole line that starts at a place or behind it.
-func (h *history) lineAfter(place int64) (l historyLine, found bool, err error) {
-	l.start = place
-	if place > 0 {
-		l.start-- // a line starts behind a newline
+// lineAfter reads the first complete line that starts at or after an offset.
+func (h *history) lineAfter(offset int64) (l historyLine, found bool, err error) {
+	l.start = offset
+	if offset > 0 {
+		l.start-- // Include the preceding byte, which may be a newline.
 	}
 	r := bufio.NewReaderSize(io.NewSectionReader(h.f, l.start, h.size-l.start), 1<<10)
-	if place > 0 {
+	if offset > 0 {
 		for {
 			skipped, err := r.ReadSlice('\n')
 			l.start += int64(len(skipped))

@@ -52,13 +52,13 @@ func TestStepsReadsPartsOfMetrics(t *testing.T) {
 	}
 	for _, c := range []struct {
 		after, through int64
-		most           int
+		limit          int
 	}{
 		{0, 5000, 5000}, {0, 9000, 5001}, {4990, 5000, 1000}, {4999, 9000, 10}, {5000, 9000, 10}, {0, 1, 10},
 		{96, 97, 10}, {96, 98, 10}, {100, 110, 10}, {2000, 1000, 10}, {49, 50, 2},
 		{0, 5000, 100}, {0, 9000, 2}, {1000, 4000, 64}, {0, 5000, 1},
 	} {
-		list, err := Steps(dir, c.after, c.through, c.most)
+		list, err := Steps(dir, c.after, c.through, c.limit)
 		if err != nil {
 			t.Fatalf("%+v: %v", c, err)
 		}
@@ -70,17 +70,17 @@ func TestStepsReadsPartsOfMetrics(t *testing.T) {
 			}
 		}
 		want := between(c.after, c.through)
-		if len(want) <= c.most {
+		if len(want) <= c.limit {
 			if !slices.Equal(got, want) {
 				t.Errorf("%+v: steps %v, want %v", c, got, want)
 			}
 			continue
 		}
-		if len(got) > max(2, c.most) || len(got) < c.most*3/4 ||
+		if len(got) > max(2, c.limit) || len(got) < c.limit*3/4 ||
 			got[0] != want[0] || got[len(got)-1] != want[len(want)-1] ||
 			!slices.IsSorted(got) || len(slices.Compact(slices.Clone(got))) != len(got) {
 			t.Errorf("%+v: %d steps from %d to %d, want about %d from %d to %d that grow",
-				c, len(got), got[0], got[len(got)-1], c.most, want[0], want[len(want)-1])
+				c, len(got), got[0], got[len(got)-1], c.limit, want[0], want[len(want)-1])
 		}
 	}
 }

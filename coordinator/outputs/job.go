@@ -15,7 +15,7 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// Proto is the step as the jobs service tells it.
+// Proto converts the line to its gRPC representation.
 func (l *StepLine) Proto() *coordpb.JobStep {
 	return &coordpb.JobStep{
 		Step:            l.Step,
@@ -30,8 +30,8 @@ func (l *StepLine) Proto() *coordpb.JobStep {
 	}
 }
 
-// ReadJob is the job whose outputs are in dir, with its evaluations, as the jobs service would tell
-// it; nil if there is none. It has the status that job.json has: running, also after a crash.
+// ReadJob returns the job in dir with its evaluations, or nil if there is none. The status comes
+// from job.json, so it is still "running" after a crash.
 func ReadJob(dir string) (*coordpb.Job, error) {
 	f, err := ReadJobFile(dir)
 	if f == nil || err != nil {
@@ -56,7 +56,7 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 	for _, l := range steps {
 		j.Seconds += l.Seconds
 	}
-	if n := len(steps); n > 0 { // job.json may be older
+	if n := len(steps); n > 0 { // job.json may lag behind the metrics.
 		j.Last = steps[n-1].Proto()
 		j.Step = max(j.Step, j.Last.Step)
 	}
@@ -85,7 +85,7 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 	return j, nil
 }
 
-// readEvaluations reads eval.jsonl in an output directory; there are none without the file.
+// readEvaluations reads eval.jsonl. A missing file is not an error.
 func readEvaluations(dir string) (list []EvalLine, err error) {
 	path := filepath.Join(dir, "eval.jsonl")
 	data, err := os.ReadFile(path)

@@ -9,28 +9,46 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/gofrs/flock"
+
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// An output directory belongs to the job that its job.json names, and to one process at a time,
-// which holds a lock on its metrics.jsonl.
+// An output directory belongs to the job named in its job.json. The process that writes to it holds
+// a lock on metrics.jsonl.
 
 // errInUse means that another process holds the lock.
-var errInUse = errors.New("another process writes its outputs there, want a directory for each")
+var errInUse = errors.New("in use by another process; give each process its own output directory")
 
-// resultNames are the files and directories that a job's end leaves.
+// lock takes an exclusive lock on an existing file, or returns errInUse. It succeeds on file
+// systems that do not support locks.
+func lock(path string) (*flock.Flock, error) {
+	l := flock.New(path, flock.SetFlag(os.O_RDWR))
+	if locked, err := l.TryLock(); err == nil && !locked {
+		return l, errInUse
+	}
+	return l, nil
+}
+
+// isLocked reports whether a file is locked, and assumes so if that cannot be determined.
+func isLocked(path string) bool {
+	l := flock.New(path, flock.SetFlag(os.O_RDONLY))
+	defer l.Close()
+	acquired, _ := l.TryRLock()
+	return !acquired
+}
+
+// resultNames are the outputs that hold trained parameters.
 var resultNames = []string{"prompt.safetensors", "final.safetensors", "adapter", "model", "final"}
 
 // outputNames are all files and directories that a job writes.
 var outputNames = append([]string{"job.json", "metrics.jsonl"}, replacedNames...)
 
-// replacedNames are those that go when another job takes over the directory; the two others are
-// written anew.
+// replacedNames are removed when another job overwrites the directory.
 var replacedNames = append([]string{"eval.jsonl", "tensorboard", "trainer_state.json"}, resultNames...)
 
-// OtherOwner returns the other job whose outputs an output directory holds; nil if it holds none,
-// or this job's.
+// OtherOwner returns the job.json in dir if it belongs to a different job, and nil otherwise.
 func OtherOwner(dir, jobID string) (*JobFile, error) {
 	f, err := ReadJobFile(dir)
 	if err != nil {
@@ -42,7 +60,7 @@ func OtherOwner(dir, jobID string) (*JobFile, error) {
 	return f, nil
 }
 
-// ReadJobFile reads job.json in an output directory; nil if there is none.
+// ReadJobFile reads job.json in dir. It returns nil if the file is missing.
 func ReadJobFile(dir string) (*JobFile, error) {
 	path := filepath.Join(dir, "job.json")
 	data, err := os.ReadFile(path)
@@ -58,16 +76,16 @@ func ReadJobFile(dir string) (*JobFile, error) {
 	return f, nil
 }
 
-// takeOver makes dir the job's. It removes what a killed process has left half written and, where
-// that is asked for, another job's outputs. The caller holds the lock, which is on metrics.
+// takeOver claims dir for a job. It removes stale temporary files and, if overwrite is set, another
+// job's outputs. The caller must hold the lock.
 func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
 	other, err := OtherOwner(dir, jobID)
 	switch {
 	case err != nil && !overwrite:
 		return err
 	case other != nil && !overwrite:
-		return fmt.Errorf("output directory %s holds another job's outputs (%s of %s, %s at step %d): "+
-			"use another --out, or --overwrite to lose them",
+		return fmt.Errorf("output directory %s holds another job's outputs (%s, task %s, %s at step %d); use "+
+			"another directory or enable overwrite",
 			dir, other.JobID, other.Settings.Task, other.Status, other.Step)
 	case err != nil || other != nil:
 		for _, name := range replacedNames {

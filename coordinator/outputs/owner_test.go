@@ -41,8 +41,8 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 		t.Helper()
 		for name, text := range files {
 			data, err := os.ReadFile(filepath.Join(o.Dir, filepath.FromSlash(name)))
-			if there := err == nil && string(data) == text; there != is(name) {
-				t.Errorf("%s: %s is there as it was: %v, want %v", when, name, there, !there)
+			if complete := err == nil && string(data) == text; complete != is(name) {
+				t.Errorf("%s: %s is there as it was: %v, want %v", when, name, complete, !complete)
 			}
 		}
 	}

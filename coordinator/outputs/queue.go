@@ -14,11 +14,11 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// loadGrace is how long the files of a job may keep the outputs of another one waiting.
+// loadGrace is how long a slow load may delay the outputs of other jobs.
 const loadGrace = 30 * time.Second
 
-// errPostponed means that a job gives way to another one after loadGrace.
-var errPostponed = errors.New("its files are not read yet, and another job waits")
+// errPostponed cancels a load that has exceeded loadGrace.
+var errPostponed = errors.New("its files are still loading and another job is waiting")
 
 // JobLoader loads the model and data of queued jobs. See [job.Cache] for the contract.
 type JobLoader interface {
@@ -49,10 +49,11 @@ func CheckMode(n *replica.Node, queue bool, stateDir string) error {
 	return nil
 }
 
-// Record records the queue's jobs in their order, until ctx ends or this replica's disk fails.
-// A job that has failed, was cancelled or is forgotten does not end it, nor does one that cannot be
-// recorded here: its files may be on other machines only, or differ. A job whose files are slow to
-// come is recorded after the others.
+// Record writes the outputs of each started job, in order.
+//
+// For a standalone job, it returns when the job ends: nil if it finished, or a [*FailedError]. In
+// queue mode, it runs until ctx is canceled or the disk fails. Jobs that cannot be recorded on this
+// replica are skipped, and jobs that load slowly are postponed.
 func Record(ctx context.Context, o Options, cache JobLoader) error {
 	changes := o.Node.Changes()
 	done, err := openRecorded(filepath.Join(o.StateDir, "recorded.json"))
@@ -91,15 +92,16 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 		case errors.Is(err, errCancelled):
 			o.Logger.Info("job cancelled", "job", q.Name)
 		case errors.Is(err, errPostponed):
-			o.Logger.Warn("job is recorded later: is the storage of its files there?", "job", q.Name, "reason", err)
+			o.Logger.Warn("job outputs postponed; check the storage that holds its model and data",
+				"job", q.Name, "reason", err)
 			done.postponed[q.ID] = true
 			continue
 		case ctx.Err() != nil || isDiskError(err):
 			return err
 		default:
-			o.Logger.Error("job not recorded here: this replica writes no outputs of it, others may",
+			o.Logger.Error("job not recorded on this replica; other replicas may have its outputs",
 				"job", q.Name, "reason", err)
-			done.skipped[q.ID] = true // a later process tries again
+			done.skipped[q.ID] = true // It is retried after a restart.
 			o.Settled.Add(q.ID)
 			continue
 		}
@@ -110,7 +112,7 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 	}
 }
 
-// recordJob records a job to its end.
+// recordJob loads a job and writes its outputs until it ends.
 func recordJob(
 	ctx context.Context,
 	o Options,
@@ -120,9 +122,9 @@ func recordJob(
 	changes <-chan struct{},
 ) error {
 	if rel, err := filepath.Rel(o.Dir, o.StateDir); err == nil && filepath.IsLocal(rel) && o.Queue {
-		return fmt.Errorf("its output directory %s holds this replica's data directory", o.Dir)
+		return fmt.Errorf("its output directory %s contains the state directory", o.Dir)
 	}
-	j, err := loadWhileWanted(ctx, o, q, done, cache, changes)
+	j, err := loadOrPostpone(ctx, o, q, done, cache, changes)
 	if err != nil {
 		return err
 	}
@@ -130,8 +132,8 @@ func recordJob(
 	return (&recorder{opts: o, job: j, changes: changes}).run(ctx)
 }
 
-// loadWhileWanted loads a job, unless it is cancelled meanwhile or has to give way to another.
-func loadWhileWanted(
+// loadOrPostpone loads a job, unless it is canceled or postponed first.
+func loadOrPostpone(
 	ctx context.Context,
 	o Options,
 	q fsm.Queued,
@@ -151,14 +153,14 @@ func loadWhileWanted(
 		result <- loaded{j, err}
 	}()
 	grace := time.After(loadGrace)
-	givesWay := done.postponed[q.ID]
+	mayPostpone := done.postponed[q.ID]
 	waits := func(other fsm.Queued) bool { return other.ID != q.ID && !done.postponed[other.ID] }
 	for {
 		select {
 		case l := <-result:
 			return l.job, l.err
 		case <-grace:
-			givesWay = true
+			mayPostpone = true
 		case <-changes:
 		}
 		o.Node.View(func(m *fsm.Machine) {
@@ -168,13 +170,13 @@ func loadWhileWanted(
 				}
 			}
 		})
-		if givesWay && slices.ContainsFunc(done.lacking(o.Node), waits) {
+		if mayPostpone && slices.ContainsFunc(done.pending(o.Node), waits) {
 			abandon(errPostponed)
 		}
 	}
 }
 
-// isDiskError reports whether err comes from a disk that takes no more writes.
+// isDiskError reports whether err indicates a full, failed or read-only disk.
 func isDiskError(err error) bool {
 	for _, e := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, syscall.EROFS} {
 		if errors.Is(err, e) {
@@ -184,10 +186,10 @@ func isDiskError(err error) bool {
 	return false
 }
 
-// nextToRecord returns the first job that has started and whose outputs this replica lacks; the
-// zero value if there is none. It adds those to done whose outputs an earlier process has written.
+// nextToRecord returns the first started job whose outputs are incomplete, or the zero value. Jobs
+// that an earlier process completed are added to done.
 func nextToRecord(o Options, done *recorded) (next fsm.Queued, err error) {
-	pending := done.lacking(o.Node)
+	pending := done.pending(o.Node)
 	if err := CheckMode(o.Node, o.Queue, o.StateDir); err != nil {
 		return next, err
 	}
@@ -195,8 +197,8 @@ func nextToRecord(o Options, done *recorded) (next fsm.Queued, err error) {
 		if !o.Queue {
 			return q, nil // A standalone job rewrites its outputs on every start.
 		}
-		// What cannot be read is written again, or refused by name.
-		if there, err := IsRecorded(filepath.Join(o.Dir, q.Name), q.ID); err != nil || !there {
+		// If job.json is unreadable, the recorder rewrites it or reports the error.
+		if complete, err := IsRecorded(filepath.Join(o.Dir, q.Name), q.ID); err != nil || !complete {
 			return q, nil
 		}
 		if err := done.add(q.ID, o.Node); err != nil {

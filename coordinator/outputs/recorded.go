@@ -13,13 +13,13 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// recorded are the ended jobs of the queue whose outputs this replica has written. It remembers
-// them beside the log: users move outputs away and delete the data, and neither is wanted again.
+// recorded tracks the ended jobs whose outputs this replica has written. It is persisted in the
+// state directory, so that users can move outputs and delete data without triggering a rewrite.
 type recorded struct {
 	path      string
-	ids       []string        // of jobs whose archives the log keeps
-	skipped   map[string]bool // ids of jobs that this process cannot record
-	postponed map[string]bool // ids of jobs that have given way to others
+	ids       []string        // Recorded jobs that the log still archives.
+	skipped   map[string]bool // Jobs that this process failed to record.
+	postponed map[string]bool // Jobs whose load exceeded loadGrace.
 }
 
 func openRecorded(path string) (*recorded, error) {
@@ -37,12 +37,11 @@ func openRecorded(path string) (*recorded, error) {
 	return r, nil
 }
 
-// has reports whether there is nothing to record of a job.
+// has reports whether a job was recorded or skipped.
 func (r *recorded) has(id string) bool { return r.skipped[id] || slices.Contains(r.ids, id) }
 
-// lacking returns the jobs that have started and are still to be recorded, in their order, with the
-// postponed ones last.
-func (r *recorded) lacking(n *replica.Node) (list []fsm.Queued) {
+// pending returns the started jobs that remain to be recorded, with postponed ones last.
+func (r *recorded) pending(n *replica.Node) (list []fsm.Queued) {
 	var later []fsm.Queued
 	add := func(q fsm.Queued) {
 		switch {
@@ -66,7 +65,7 @@ func (r *recorded) lacking(n *replica.Node) (list []fsm.Queued) {
 	return append(list, later...)
 }
 
-// add notes that a job is recorded, and forgets those that the log holds no archive of.
+// add marks a job as recorded and prunes the jobs that are no longer archived.
 func (r *recorded) add(id string, n *replica.Node) error {
 	kept := map[string]bool{}
 	n.View(func(m *fsm.Machine) {

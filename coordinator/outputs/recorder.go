@@ -14,36 +14,35 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// The points at which Options.Mark is called: a crash there separates two effects that belong
-// together.
+// The simulation crashes the recorder at these points, which are passed to Options.Mark.
 const (
-	// BeforeOutput: a step is committed, and its line is not in metrics.jsonl.
+	// BeforeOutput is reached before a committed step is appended to metrics.jsonl.
 	BeforeOutput = "coordinator: before a metrics line"
-	// AfterOutput: the line is in metrics.jsonl, and the step is not reported.
+	// AfterOutput is reached after the append and before OnStep is called.
 	AfterOutput = "coordinator: after a metrics line"
-	// BeforePrompts: the job is finished in the log, and no prompt is written.
+	// BeforePrompts is reached when the job has finished and the results are not yet written.
 	BeforePrompts = "coordinator: before the prompts"
-	// AfterPrompts: all prompts are written, and the workers have not heard of the end.
+	// AfterPrompts is reached when the results are written.
 	AfterPrompts = "coordinator: after the prompts"
 )
 
-// Options are what a recorder works with.
+// Options configures [Record].
 type Options struct {
 	Node  *replica.Node
 	Blobs *blobsync.Sync
-	// Dir is the output directory. RecordQueue makes a directory in it for each job, of its name.
+	// Dir is the output directory. In queue mode, each job writes to a subdirectory.
 	Dir string
-	// StateDir is the replica's data directory, for messages.
+	// StateDir is the replica's state directory.
 	StateDir string
-	// Serve means that jobs come by the queue, so that the log may hold others than the recorder's.
+	// Queue is false for a standalone job.
 	Queue bool
 	// LogExamples adds the ids of the batch to every line of metrics.jsonl.
 	LogExamples bool
-	// Settled learns of the jobs that are done with, unless it is nil.
+	// Settled, if not nil, receives the jobs for which nothing more will be written.
 	Settled *Settled
-	// Overwrite lets a job take a directory that holds another job's outputs. These are lost.
+	// Overwrite allows a job to delete another job's outputs.
 	Overwrite bool
-	// Version is the program's, and Flags are its flags, for job.json.
+	// Version and Flags are recorded in job.json.
 	Version string
 	Flags   map[string]string
 	// OnStart, OnStep and OnEvaluation, if not nil, are called as the outputs of a running job are
@@ -51,69 +50,63 @@ type Options struct {
 	OnStart      func(spec job.Spec, step ids.Step)
 	OnStep       func(r fsm.StepRecord, tokensPerSecond float64)
 	OnEvaluation func(e fsm.Evaluation)
-	// Mark is called at the points that the constants name, unless it is nil.
+	// Mark, if not nil, is called at each crash point.
 	Mark   func(point string)
 	Logger *slog.Logger
 }
 
-// mark calls Mark at a point that the recorder has reached.
 func (o *Options) mark(point string) {
 	if o.Mark != nil {
 		o.Mark(point)
 	}
 }
 
-// FailedError means that the job has failed for good, because of its data, as the log records.
+// FailedError reports that a job has failed permanently.
 type FailedError struct {
 	fsm.Failure
-	Committed ids.Step // the last committed step
-	Total     ids.Step // of the whole job
+	Committed ids.Step // The last committed step.
+	Total     ids.Step
 	StateDir  string
 }
 
 func (e *FailedError) Error() string {
-	return fmt.Sprintf("the job failed at step %d of %d: %s; "+
-		"the same data would fail again: correct it and start the job with another --out or --data-dir%s",
-		e.Step, e.Total, e.Reason, WhatIsKept(e.Committed, e.Total, e.StateDir))
+	return fmt.Sprintf("the job failed at step %d of %d: %s; the same data would fail again, so correct it and use "+
+		"a new output or state directory%s",
+		e.Step, e.Total, e.Reason, CommittedSuffix(e.Committed, e.Total, e.StateDir))
 }
 
-// WhatIsKept ends the sentence that a job cannot go on with the steps that its log holds: in
-// parentheses, after a space. It is empty if there are none.
-func WhatIsKept(committed, total ids.Step, dataDir string) string {
+// CommittedSuffix returns a parenthesized suffix for errors that says which steps are committed, or ""
+// if none are.
+func CommittedSuffix(committed, total ids.Step, stateDir string) string {
 	switch committed {
 	case 0:
 		return ""
 	case 1:
-		return fmt.Sprintf(" (step 1 of %d is committed and kept in %s)", total, dataDir)
+		return fmt.Sprintf(" (step 1 of %d is committed and kept in %s)", total, stateDir)
 	}
-	return fmt.Sprintf(" (steps 1 to %d of %d are committed and kept in %s)", committed, total, dataDir)
+	return fmt.Sprintf(" (steps 1 to %d of %d are committed and kept in %s)", committed, total, stateDir)
 }
 
-// errCancelled means that a user has ended the job before its end.
 var errCancelled = errors.New("the job was cancelled")
 
-// errForgotten means that the log has dropped the job before this replica has recorded it.
-var errForgotten = errors.New("this replica was away for so long that the log does not hold the job's state " +
-	"any more; other replicas have its outputs")
+var errCompacted = errors.New("this replica fell too far behind and the log no longer holds the job's state; use " +
+	"the outputs of another replica")
 
-// recorder writes one job's outputs at this replica, in the goroutine that calls Run. Ready and
-// AlreadyOver may be called from any goroutine.
+// recorder writes the outputs of one job.
 type recorder struct {
 	opts        Options
 	job         *job.Job
-	changes     <-chan struct{} // of the state machine
-	alreadyOver bool            // valid once ready is closed
+	changes     <-chan struct{}
+	alreadyOver bool // The job had ended before it was opened.
 
-	// The fields below belong to Run's goroutine.
-	writer      *writer // nil until the job has started
-	evaluations int     // evaluations in eval.jsonl; -1 while that is unknown
-	stopping    bool    // Run's context has ended
+	writer      *writer // Nil until the files are opened.
+	evaluations int     // The number of lines in eval.jsonl, or -1 if unknown.
+	stopping    bool    // The context has been canceled.
 }
 
-// Run records the job until it is over. It returns nil when the job is finished and all its outputs
-// are written, a *FailedError when it has failed for good, ctx's error when ctx ends, and otherwise
-// why this replica cannot record the job. When it stops before the end, the files hold the best
-// prompt so far, and what else is committed.
+// run writes the job's outputs until it ends. It returns nil if the job finished, a *FailedError if
+// it failed, and the cause of ctx if it is canceled. On cancellation, it first writes all committed
+// results, including the best prompt so far.
 func (r *recorder) run(ctx context.Context) (err error) {
 	defer func() {
 		if r.writer != nil {
@@ -135,7 +128,7 @@ func (r *recorder) run(ctx context.Context) (err error) {
 	}
 }
 
-// stop writes what is committed when ctx has ended, and returns as Run does.
+// stop flushes the committed results after ctx is canceled.
 func (r *recorder) stop(ctx context.Context) error {
 	r.stopping = true
 	done, err := r.catchUp(ctx)
@@ -147,25 +140,24 @@ func (r *recorder) stop(ctx context.Context) error {
 	case done, errors.As(err, &failed), errors.Is(err, errCancelled):
 		return err
 	case err != nil:
-		r.opts.Logger.Warn("outputs are not complete; the same command writes them when it goes on",
+		r.opts.Logger.Warn("outputs are incomplete; resume the job to write them",
 			"out", r.opts.Dir, "reason", err)
 		return err
 	}
 	return context.Cause(ctx)
 }
 
-// jobState is what the state machine holds of the job.
 type jobState struct {
-	id           string // in the log
+	id           string
 	status       fsm.Status
 	finished     bool
-	failure      *fsm.Failure // nil unless the job has failed for good
-	stoppedEarly string       // when and why; "" if it has not
-	step         ids.Step     // the last committed one
-	total        ids.Step     // of the whole job
+	failure      *fsm.Failure
+	stoppedEarly string   // Why early stopping ended the job.
+	step         ids.Step // The last committed step.
+	total        ids.Step
 	recent       []fsm.StepRecord
 	evaluations  []fsm.Evaluation
-	best         ids.Step // of the best evaluation
+	best         ids.Step
 }
 
 // readState returns the state of the job, and whether the log still holds it.
@@ -189,15 +181,15 @@ func (r *recorder) readState() (s jobState, found bool) {
 	return s, found
 }
 
-// catchUp writes what the state machine holds and the outputs lack. done means that the job is
-// finished and recorded.
+// catchUp brings the files up to date with the log. done reports that the job is finished and
+// recorded.
 func (r *recorder) catchUp(ctx context.Context) (done bool, err error) {
 	s, found := r.readState()
 	if !found {
-		return false, errForgotten
+		return false, errCompacted
 	}
 
-	// The first time it writes what an earlier process has not written, and reports none of it.
+	// Steps committed before this process started are written but not reported.
 	if r.writer == nil {
 		if err := r.open(s); err != nil {
 			return false, err
@@ -214,13 +206,13 @@ func (r *recorder) catchUp(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	if s.status == fsm.Running {
-		return false, r.renewPrompt()
+		return false, r.refreshPrompt()
 	}
 	return r.recordEnd(ctx, s)
 }
 
-// open checks that the log's job is this replica's, and prepares its files. It tells Progress of
-// the start, unless the job is over.
+// open verifies that the loaded job matches the log, prepares its files and calls OnStart if it is
+// running.
 func (r *recorder) open(s jobState) (err error) {
 	if err := r.checkJob(); err != nil {
 		return err
@@ -236,8 +228,8 @@ func (r *recorder) open(s jobState) (err error) {
 		return err
 	}
 	if s.step > 0 {
-		r.opts.Logger.Info("job goes on from its committed step",
-			"step", s.step, "of", s.total, "data_dir", r.opts.StateDir)
+		r.opts.Logger.Info("resuming job from its committed step",
+			"step", s.step, "of", s.total, "state_dir", r.opts.StateDir)
 	}
 	if r.opts.OnStart != nil {
 		r.opts.OnStart(r.job.Spec, s.step)
@@ -245,14 +237,14 @@ func (r *recorder) open(s jobState) (err error) {
 	return nil
 }
 
-// recordSteps appends the records that metrics.jsonl lacks, and reports them if they are new.
+// recordSteps appends the missing records to metrics.jsonl.
 func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 	for i, rec := range recent {
 		if rec.Step <= r.writer.last {
 			continue
 		}
 		if i == 0 && rec.Step > r.writer.last+1 {
-			r.opts.Logger.Warn("this replica was away for long: metrics.jsonl lacks steps; other replicas have them",
+			r.opts.Logger.Warn("this replica fell too far behind; metrics.jsonl lacks steps that other replicas have",
 				"from", r.writer.last+1, "to", rec.Step-1)
 		}
 		p := r.job.Plan(rec.Step)
@@ -268,8 +260,8 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 	return nil
 }
 
-// recordEvaluations rewrites eval.jsonl if the log has others, and reports those that are new. The
-// first time it is not known which are, and it reports none.
+// recordEvaluations rewrites eval.jsonl if it is out of date. New evaluations are reported, except
+// on the first call.
 func (r *recorder) recordEvaluations(s jobState) error {
 	n := len(s.evaluations)
 	if n == r.evaluations {
@@ -287,17 +279,17 @@ func (r *recorder) recordEvaluations(s jobState) error {
 	return nil
 }
 
-// recordEnd records how a job that is over has ended: with results, or with an error.
+// recordEnd writes the final outputs of a job that has ended.
 func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err error) {
 	if s.finished {
 		r.opts.mark(BeforePrompts)
 		if err := r.writeResults(ctx); err != nil {
 			return false, err
 		}
-	} else if err := r.renewPrompt(); err != nil {
+	} else if err := r.refreshPrompt(); err != nil {
 		return false, err
 	}
-	// Once job.json says that the job is over, a queue never looks at its files again.
+	// Sync first: once job.json marks a queued job as ended, its files are never rewritten.
 	if err := r.writer.sync(); err != nil {
 		return false, err
 	}
@@ -318,16 +310,15 @@ func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 	return false, errCancelled
 }
 
-// writeJobFile writes job.json.
 func (r *recorder) writeJobFile() (err error) {
 	if !r.view(func(m *fsm.Machine) { err = r.writer.writeJobFile(m, r.opts.Version, r.opts.Flags, r.stopping) }) {
-		return errForgotten
+		return errCompacted
 	}
 	return err
 }
 
-// view runs f with the state machine of the recorder's job: the current one, or the archive of a
-// job of the queue that is over. It reports whether the log still holds the job.
+// view calls f with the job's state machine, which is either the current one or an archive. It
+// reports whether the log still holds the job.
 func (r *recorder) view(f func(m *fsm.Machine)) (found bool) {
 	r.opts.Node.View(func(m *fsm.Machine) {
 		if m.JobID() == r.job.ID {
@@ -345,7 +336,7 @@ func (r *recorder) view(f func(m *fsm.Machine)) (found bool) {
 	return found
 }
 
-// checkJob refuses a log whose job differs from this replica's, in its settings, data or model.
+// checkJob returns an error if the loaded settings, data or model differ from those in the log.
 func (r *recorder) checkJob() error {
 	var diff string
 	var err error
@@ -356,20 +347,20 @@ func (r *recorder) checkJob() error {
 	})
 	switch {
 	case err != nil:
-		return fmt.Errorf("data directory %s: %w", r.opts.StateDir, err)
+		return fmt.Errorf("state directory %s: %w", r.opts.StateDir, err)
 	case diff == "":
 		return nil
 	case r.opts.Queue:
 		return fmt.Errorf("job %s in the log differs from the one that this replica has loaded: %s; "+
 			"every replica needs the same data and models", r.job.ID, diff)
 	case r.opts.Node.Alone() && failure != nil:
-		return fmt.Errorf("data directory %s holds a job that failed at step %d (%s), and this is another one: %s; "+
-			"start it with another --out or --data-dir, or delete %s",
+		return fmt.Errorf("state directory %s holds a different job, which failed at step %d (%s): %s; use another "+
+			"output or state directory, or delete %s",
 			r.opts.StateDir, failure.Step, failure.Reason, diff, r.opts.StateDir)
 	case r.opts.Node.Alone():
-		return fmt.Errorf("data directory %s holds another job: %s; "+
-			"use another --out or --data-dir, or the settings it was started with", r.opts.StateDir, diff)
+		return fmt.Errorf("state directory %s holds another job: %s; restore the original settings, or use another "+
+			"output or state directory", r.opts.StateDir, diff)
 	}
-	return fmt.Errorf("the replicas' log in %s holds another job than replica %s is started with: %s; "+
-		"every replica needs the same settings, data and model", r.opts.StateDir, r.opts.Node.ID(), diff)
+	return fmt.Errorf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
+		"needs the same settings, data and model", r.opts.StateDir, r.opts.Node.ID(), diff)
 }

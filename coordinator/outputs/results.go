@@ -20,15 +20,15 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// blobPoll is the time between two looks for a blob of a finished job that is not here yet.
+// blobPoll is the polling interval while waiting for a finished job's blob.
 const blobPoll = 50 * time.Millisecond
 
-// result is a trainer state that results are written from.
+// result is a trainer state to export.
 type result struct {
 	step       ids.Step
-	state      []byte          // nil if blob names it
-	blob       ids.Blob        // of size 0 if state holds it
-	evaluation *fsm.Evaluation // of the state; nil if there is none
+	state      []byte          // Nil if the state is a blob.
+	blob       ids.Blob        // The zero value if the state is inline.
+	evaluation *fsm.Evaluation // Nil if the state was not evaluated.
 }
 
 // resultsOf returns the state with the best evaluation, or the last state if there is none, and the
@@ -47,14 +47,13 @@ func resultsOf(m *fsm.Machine) (best, last result) {
 	return best, last
 }
 
-// renewPrompt writes the best prompt so far, and job.json with it, unless the files hold it. A job
-// that is never evaluated has no best: its last prompt is written when the recorder starts and when
-// it stops. A state that is a blob and not here yet is left for the next change. Fine-tuned models
-// are large: they are written at the end only.
-func (r *recorder) renewPrompt() error {
+// refreshPrompt writes the best prompt so far and job.json, if they are out of date. Without
+// evaluations, it writes the latest prompt when the recorder starts and stops. Missing blobs are
+// retried on the next call. Fine-tuned models are large and are written only at the end.
+func (r *recorder) refreshPrompt() error {
 	var best result
 	if !r.view(func(m *fsm.Machine) { best, _ = resultsOf(m) }) {
-		return errForgotten
+		return errCompacted
 	}
 	due := best.evaluation != nil || r.writer.promptStep < 0 || r.stopping
 	if r.job.Spec.FineTunes() || !due || best.step == r.writer.promptStep || !r.opts.Blobs.Has(best.blob) {
@@ -71,12 +70,12 @@ func (r *recorder) renewPrompt() error {
 	return r.writeJobFile()
 }
 
-// writeResults writes what was trained. It waits for states that are blobs and not here yet.
+// writeResults writes the best and final parameters, waiting for their blobs if necessary.
 func (r *recorder) writeResults(ctx context.Context) error {
 	for {
 		var best, last result
 		if !r.view(func(m *fsm.Machine) { best, last = resultsOf(m) }) {
-			return errForgotten
+			return errCompacted
 		}
 		if !r.opts.Blobs.Has(best.blob) || !r.opts.Blobs.Has(last.blob) {
 			select {
@@ -94,7 +93,7 @@ func (r *recorder) writeResults(ctx context.Context) error {
 	}
 }
 
-// writeResults writes what was trained, from states that are here.
+// writeResults writes the best and final parameters from local states.
 func (w *writer) writeResults(best, last result) error {
 	if w.job.Spec.FineTunes() {
 		if err := w.writeModel("model", best); err != nil {
@@ -135,8 +134,7 @@ func (w *writer) writePrompt(best result) error {
 	return nil
 }
 
-// About is what a model card says of a prompt's training, beside the prompt's own metadata.
-// evaluation is the prompt's; nil if there is none.
+// About returns the training facts for a prompt's model card. evaluation may be nil.
 func About(spec job.Spec, evaluation *fsm.Evaluation) ([]checkpoint.Fact, error) {
 	about := []checkpoint.Fact{
 		{Name: "training data", Value: fmt.Sprintf("%d examples, SHA-256 %s", spec.TrainExamples, spec.TrainDigest)},
@@ -165,8 +163,8 @@ func (w *writer) prompt(r result) (checkpoint.Prompt, error) {
 	return PromptFile(w.job.Spec, r.step, params)
 }
 
-// PromptFile is the content of prompt.safetensors: the prompt that a job's parameters after a step
-// make. It follows from its arguments alone, so that whoever has them gets the same bytes.
+// PromptFile returns the content of prompt.safetensors for the given parameters. It is
+// deterministic, so clients and replicas produce identical files.
 func PromptFile(spec job.Spec, step ids.Step, params []float32) (checkpoint.Prompt, error) {
 	if want := spec.Prompt().Size(); len(params) != want {
 		return checkpoint.Prompt{}, fmt.Errorf("trainer state has %d parameters, want the prompt's %d",
@@ -202,8 +200,8 @@ func (w *writer) writeModel(name string, r result) error {
 	return checkpoint.WriteModel(filepath.Join(w.dir, name), w.job.ModelConfig, tensors, extra)
 }
 
-// tokenizerFiles reads the tokenizer's files of a model directory; "" is the embedded model's. They
-// go with the new weights.
+// tokenizerFiles reads the tokenizer files in a model directory, or those of the embedded model for
+// "".
 func tokenizerFiles(model string) (map[string][]byte, error) {
 	var from fs.FS = tiny.FS()
 	if model != "" {

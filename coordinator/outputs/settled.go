@@ -2,14 +2,14 @@ package outputs
 
 import "sync"
 
-// Settled are the jobs whose outputs this replica has written, or cannot write: nothing more comes
-// of them. The zero value is none. Its methods may be called from any goroutine.
+// Settled is the set of jobs for which this replica will write no more outputs. It is safe for
+// concurrent use, and the zero value is empty.
 type Settled struct {
 	mu  sync.Mutex
 	ids map[string]bool
 }
 
-// Add notes that nothing more comes of some jobs.
+// Add adds jobs to the set.
 func (s *Settled) Add(jobIDs ...string) {
 	if s == nil {
 		return
@@ -24,7 +24,7 @@ func (s *Settled) Add(jobIDs ...string) {
 	}
 }
 
-// Has reports whether nothing more comes of a job.
+// Has reports whether a job is in the set.
 func (s *Settled) Has(jobID string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,21 +13,21 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// trackers are a run's numbers in the formats of other programs of the field: TensorBoard's event
-// file, and the trainer_state.json of Transformers. Both follow from metrics.jsonl and eval.jsonl.
+// trackers exports metrics as a TensorBoard event file and as the trainer_state.json of
+// Transformers. Both are derived from metrics.jsonl and eval.jsonl.
 type trackers struct {
 	dir         string
 	spec        job.Spec
 	events      *tensorboard.File
-	every       int64    // steps that one entry of history stands for
-	history     []logged // of trainer_state.json, steps only
-	loss        float64  // sum since the last entry
-	losses      int      // steps in it
-	last        int64    // step
+	every       int64      // Steps per history entry.
+	history     []logEntry // The training entries of trainer_state.json.
+	loss        float64    // The loss summed since the last entry.
+	losses      int        // The number of steps in that sum.
+	last        int64
 	evaluations []fsm.Evaluation
 }
 
-// historyLength bounds the entries of trainer_state.json, which is written anew at each evaluation.
+// historyLength limits the entries in trainer_state.json, which is rewritten at each evaluation.
 const historyLength = 1000
 
 // The tags that every step and every evaluation have.
@@ -36,8 +36,8 @@ const (
 	evalTag = "eval/score"
 )
 
-// logged is an entry of trainer_state.json's log_history.
-type logged map[string]any
+// logEntry is an entry of trainer_state.json's log_history.
+type logEntry map[string]any
 
 func openTrackers(dir string, spec job.Spec) (*trackers, error) {
 	events, err := tensorboard.Open(filepath.Join(dir, "tensorboard"))
@@ -51,9 +51,9 @@ func openTrackers(dir string, spec job.Spec) (*trackers, error) {
 
 func (t *trackers) close() error { return t.events.Close() }
 
-// forget starts over where the event file holds steps after the last committed one, of another log
-// than this one. It reports whether that was so: then all lines have to come again.
-func (t *trackers) forget(committed int64) (bool, error) {
+// resetIfAhead resets the trackers if the event file has steps beyond the committed one, which must come
+// from another log. If it returns true, the caller must replay all lines.
+func (t *trackers) resetIfAhead(committed int64) (bool, error) {
 	if max(t.events.Last(stepTag), t.events.Last(evalTag)) <= committed {
 		return false, nil
 	}
@@ -61,7 +61,7 @@ func (t *trackers) forget(committed int64) (bool, error) {
 	return true, t.events.Reset()
 }
 
-// epoch is a step's place in the job, in epochs.
+// epoch converts a step to a fractional epoch.
 func (t *trackers) epoch(step int64) float64 {
 	return float64(step) / float64(max(1, t.spec.StepsPerEpoch))
 }
@@ -72,7 +72,7 @@ func (t *trackers) step(l StepLine) error {
 	t.loss += l.Loss
 	t.losses++
 	if l.Step%t.every == 0 || l.Step == t.spec.Steps {
-		t.history = append(t.history, logged{
+		t.history = append(t.history, logEntry{
 			"epoch": t.epoch(l.Step), "step": l.Step, "loss": t.loss / float64(t.losses),
 			"learning_rate": l.LR, "grad_norm": l.GradNorm,
 		})
@@ -120,10 +120,10 @@ func metricsOf(e fsm.Evaluation) (metrics dataset.Metrics, err error) {
 	return metrics, nil
 }
 
-// writeState writes trainer_state.json with the fields of transformers.TrainerState: steps, each
-// entry with the mean loss since the one before, and evaluations, by their steps.
+// writeState writes trainer_state.json in the format of transformers.TrainerState. Each training
+// entry has the mean loss since the previous one.
 func (t *trackers) writeState() error {
-	history := make([]logged, 0, len(t.history)+len(t.evaluations))
+	history := make([]logEntry, 0, len(t.history)+len(t.evaluations))
 	steps := t.history
 	var best *fsm.Evaluation
 	for i, e := range t.evaluations {
@@ -134,7 +134,7 @@ func (t *trackers) writeState() error {
 		if err != nil {
 			return err
 		}
-		entry := logged{
+		entry := logEntry{
 			"epoch": t.epoch(int64(e.Step)), "step": int64(e.Step), "eval_loss": e.Loss, "eval_score": e.Score,
 			"eval_runtime": e.Seconds, "eval_samples_per_second": float64(e.Examples) / max(e.Seconds, 1e-9),
 		}

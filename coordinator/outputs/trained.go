@@ -8,25 +8,25 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// BestStep asks Trained.At for the best evaluated state, or the last if none is evaluated.
+// BestStep selects the best evaluated state in [Trained.At], or the last state without evaluations.
 const BestStep ids.Step = -1
 
-// Trained is what a log holds of a job's trainer states.
+// Trained provides access to a job's trainer states in the log.
 type Trained struct {
 	JobID  string
-	Name   string // that the job was submitted under; its id if it came by no queue
+	Name   string
 	Status fsm.Status
-	Spec   []byte // as JSON
+	Spec   []byte // The resolved settings as JSON.
 
 	best, last  result
-	recent      []fsm.StepRecord // oldest first
+	recent      []fsm.StepRecord
 	evaluations []fsm.Evaluation
 }
 
-// FindTrained returns the job of an id or a name; "" is the one that runs, or ran last. It returns
-// nil if the log holds no states of it.
-func FindTrained(m *fsm.Machine, of string) *Trained {
-	is := func(id, name string) bool { return of == "" || of == id || of == name }
+// FindTrained looks up a job by ID or name, where "" selects the most recent job. It returns nil if
+// the log holds no states for it.
+func FindTrained(m *fsm.Machine, ref string) *Trained {
+	is := func(id, name string) bool { return ref == "" || ref == id || ref == name }
 	if m.Started() && is(m.JobID(), m.Request().Name) {
 		return trainedOf(m)
 	}
@@ -54,13 +54,13 @@ func trainedOf(m *fsm.Machine) *Trained {
 // State is the trainer state after a step.
 type State struct {
 	Step       ids.Step
-	Inline     []byte          // nil if Blob names it
-	Blob       ids.Blob        // of size 0 if Inline holds it
-	Evaluation *fsm.Evaluation // of the state; nil if there is none
+	Inline     []byte          // Nil if the state is a blob.
+	Blob       ids.Blob        // The zero value if the state is inline.
+	Evaluation *fsm.Evaluation // Nil if the state was not evaluated.
 }
 
-// At returns the state after a step, or the best with BestStep. logged gives the states that the
-// log's entries hold, newest first.
+// At returns the state after a step, or the best state for [BestStep]. logged iterates over the
+// states in the log, newest first.
 func (t *Trained) At(step ids.Step, logged func(f func(d ids.Digest, state []byte) bool) error) (*State, error) {
 	found := t.last
 	switch step {
@@ -68,7 +68,7 @@ func (t *Trained) At(step ids.Step, logged func(f func(d ids.Digest, state []byt
 		found = t.best
 	case t.last.step:
 	default:
-		steps := map[ids.Digest]ids.Step{} // committed, by the digests of their states
+		steps := map[ids.Digest]ids.Step{}
 		for _, r := range t.recent {
 			steps[r.StateDigest] = r.Step
 		}

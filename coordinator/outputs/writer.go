@@ -17,23 +17,23 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// writer writes one job's files. The recorder's goroutine uses it.
+// writer writes one job's files. It is not safe for concurrent use.
 type writer struct {
 	dir         string
 	job         *job.Job
-	blobs       *blobsync.Sync // for states that are blobs
+	blobs       *blobsync.Sync
 	logExamples bool
-	metrics     *os.File // metrics.jsonl
-	size        int64    // of metrics.jsonl, up to its last whole line
-	last        ids.Step // the step of that line; 0 if there is none
-	promptStep  ids.Step // of prompt.safetensors; -1 until this process has written it
+	metrics     *os.File
+	size        int64    // The length of metrics.jsonl through its last complete line.
+	last        ids.Step // The step of that line, or 0.
+	promptStep  ids.Step // The step of prompt.safetensors, or -1 until it is written.
+	lock        io.Closer
 	trackers    *trackers
 }
 
-// openWriter takes over the options' directory for the job that the log calls jobID, and cuts
-// metrics.jsonl back to what the log has committed: it removes a torn last line, and the lines of
-// later steps. The caller adds the lines after w.last.
-func openWriter(o *Options, j *job.Job, jobID string, committed ids.Step) (w *writer, err error) {
+// openWriter claims the output directory and truncates metrics.jsonl to the complete lines of
+// committed steps. The caller appends the steps after w.last.
+func openWriter(o *Options, j *job.Job, jobID string, committed ids.Step) (_ *writer, err error) {
 	dir := o.Dir
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
@@ -43,13 +43,15 @@ func openWriter(o *Options, j *job.Job, jobID string, committed ids.Step) (w *wr
 	if err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
-	w = &writer{dir: dir, job: j, blobs: o.Blobs, logExamples: o.LogExamples, metrics: f, promptStep: -1}
+	held, err := lock(path)
+	w := &writer{lock: held, dir: dir, job: j, blobs: o.Blobs, logExamples: o.LogExamples, metrics: f, promptStep: -1}
 	defer func() {
 		if err != nil {
 			f.Close()
+			held.Close()
 		}
 	}()
-	if err := lock(f); err != nil {
+	if err != nil {
 		return nil, fmt.Errorf("output directory %s: %w", dir, err)
 	}
 	if err := takeOver(dir, jobID, o.Overwrite, f); err != nil {
@@ -67,7 +69,7 @@ func openWriter(o *Options, j *job.Job, jobID string, committed ids.Step) (w *wr
 	if err := w.readLines(committed); err != nil {
 		return nil, err
 	}
-	if again, err := w.trackers.forget(int64(w.last)); err != nil {
+	if again, err := w.trackers.resetIfAhead(int64(w.last)); err != nil {
 		return nil, err
 	} else if again {
 		if err := w.readLines(committed); err != nil {
@@ -80,8 +82,7 @@ func openWriter(o *Options, j *job.Job, jobID string, committed ids.Step) (w *wr
 	return w, nil
 }
 
-// readLines finds the lines of metrics.jsonl to keep: whole ones, of steps that grow and are
-// committed.
+// readLines finds the longest valid, committed prefix of metrics.jsonl.
 func (w *writer) readLines(committed ids.Step) error {
 	w.last, w.size = 0, 0
 	if _, err := w.metrics.Seek(0, io.SeekStart); err != nil {
@@ -108,10 +109,12 @@ func (w *writer) readLines(committed ids.Step) error {
 	}
 }
 
-// sync puts the files that grow with each step on disk. All others are synced as they are written.
+// sync flushes the append-only files to disk. All others are synced when they are written.
 func (w *writer) sync() error { return errors.Join(w.metrics.Sync(), w.trackers.events.Sync()) }
 
-func (w *writer) close() error { return errors.Join(w.metrics.Close(), w.trackers.close()) }
+func (w *writer) close() error {
+	return errors.Join(w.metrics.Close(), w.trackers.close(), w.lock.Close())
+}
 
 // writeStep appends a committed step's line to metrics.jsonl.
 func (w *writer) writeStep(r fsm.StepRecord, p *job.StepPlan) error {
@@ -143,8 +146,7 @@ func (w *writer) writeStep(r fsm.StepRecord, p *job.StepPlan) error {
 	return w.trackers.step(l)
 }
 
-// tokensPerSecond is a committed step's speed in source and target tokens, the prompt's not
-// counted.
+// tokensPerSecond returns a step's throughput in source and target tokens, excluding the prompt.
 func tokensPerSecond(r fsm.StepRecord, p *job.StepPlan) float64 {
 	return float64(p.Tokens) / max(r.Seconds, 1e-9)
 }
@@ -178,8 +180,8 @@ func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 	return w.trackers.evaluate(all)
 }
 
-// writeJobFile writes job.json, and trainer_state.json up to the same step. A job that still runs
-// is stopped for whoever reads the file after this process.
+// writeJobFile writes job.json and trainer_state.json. If stopping is set, a running job is
+// recorded as stopped.
 func (w *writer) writeJobFile(m *fsm.Machine, version string, flags map[string]string, stopping bool) error {
 	if err := w.trackers.writeState(); err != nil {
 		return err
@@ -197,7 +199,7 @@ func (w *writer) writeJobFile(m *fsm.Machine, version string, flags map[string]s
 		Flags:         flags,
 	}
 	best, _ := resultsOf(m)
-	if w.promptStep >= 0 && w.promptStep != best.step { // the best is not here yet
+	if w.promptStep >= 0 && w.promptStep != best.step { // The best state has not been downloaded yet.
 		best = result{step: w.promptStep}
 	}
 	f.PromptStep = int64(best.step)

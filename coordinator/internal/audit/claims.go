@@ -13,8 +13,8 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
-// Sampled reports whether a micro-batch of a step is computed twice. A fraction of all are; which
-// ones depends on seed, step and index alone.
+// Sampled reports whether a micro-batch is audited. It selects the given fraction pseudo-randomly,
+// as a pure function of its arguments.
 func Sampled(seed uint64, step ids.Step, micro int, fraction float64) bool {
 	var b [24]byte
 	binary.LittleEndian.PutUint64(b[:], seed)
@@ -24,8 +24,7 @@ func Sampled(seed uint64, step ids.Step, micro int, fraction float64) bool {
 	return float64(binary.LittleEndian.Uint64(h[:])>>11)/(1<<53) < fraction
 }
 
-// Claim is what a worker Claims about something that all workers compute alike: a result with this
-// Digest, or that it cannot be computed.
+// Claim is a worker's result for a unit of work: a digest, or a failure.
 type Claim struct {
 	Digest ids.Digest
 	Fails  bool
@@ -38,14 +37,14 @@ func (c Claim) String() string {
 	return "digest " + c.Digest.Short()
 }
 
-// Claims are what workers Claim about one thing. The zero value holds none.
+// Claims collects the claims about one unit of work. The zero value is empty.
 type Claims struct {
-	Workers  []string          // ids of the workers that claim, in order
-	ByWorker map[string]Claim  // by worker id
-	Names    map[string]string // of the workers, for people
+	Workers  []string // Worker IDs in order of arrival.
+	ByWorker map[string]Claim
+	Names    map[string]string // Worker descriptions for error messages.
 }
 
-// Add notes a worker'w Claim, in place of an earlier one of its.
+// Add records a worker's claim, replacing its previous one.
 func (c *Claims) Add(w *tracker.Worker, what Claim) {
 	if c.ByWorker == nil {
 		c.ByWorker, c.Names = map[string]Claim{}, map[string]string{}
@@ -56,13 +55,13 @@ func (c *Claims) Add(w *tracker.Worker, what Claim) {
 	c.ByWorker[w.ID], c.Names[w.ID] = what, w.String()
 }
 
-// Has reports whether the worker Claims anything.
+// Has reports whether w has made a claim.
 func (c *Claims) Has(w *tracker.Worker) bool {
 	_, ok := c.ByWorker[w.ID]
 	return ok
 }
 
-// Unanimous reports whether nobody contradicts the first Claim. There must be one.
+// Unanimous reports whether all claims are equal.
 func (c *Claims) Unanimous() bool {
 	for _, o := range c.ByWorker {
 		if o != c.ByWorker[c.Workers[0]] {
@@ -72,7 +71,7 @@ func (c *Claims) Unanimous() bool {
 	return true
 }
 
-// Verdict is the Claim that at least two make, and more than make any other.
+// Verdict returns the claim with a strict plurality of at least two votes.
 func (c *Claims) Verdict() (winner Claim, decided bool) {
 	votes := map[Claim]int{}
 	for _, o := range c.ByWorker {

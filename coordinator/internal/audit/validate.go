@@ -11,8 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// CheckReport refuses what no worker that computes can report, whatever the data: the log would not
-// take it, nor a line of metrics hold it.
+// CheckReport rejects step reports that a correct worker could not produce for any input.
 func CheckReport(r *coordpb.Report) error {
 	if _, err := ids.DigestOf(r.StateDigest); err != nil {
 		return fmt.Errorf("a state %w", err)
@@ -35,21 +34,20 @@ func CheckReport(r *coordpb.Report) error {
 	return nil
 }
 
-// CheckOutputs refuses outputs that no model can give for the examples: they would spoil the score,
-// or be none.
+// CheckOutputs rejects evaluation outputs that the model could not produce for the examples.
 func CheckOutputs(j *job.Job, examples []*coordpb.Example, outputs []*coordpb.Output) error {
 	if len(outputs) != len(examples) {
 		return fmt.Errorf("%d outputs, want %d", len(outputs), len(examples))
 	}
 	for i, o := range outputs {
 		target := int64(len(examples[i].Target))
-		limit := float64(max(1, target)) * math.MaxFloat32 // so that no sum of them overflows
+		limit := float64(max(1, target)) * math.MaxFloat32 // The bound keeps the total loss finite.
 		switch {
 		case len(o.Tokens) > j.Spec.MaxTargetLength:
 			return fmt.Errorf("an output of %d tokens, want at most %d", len(o.Tokens), j.Spec.MaxTargetLength)
 		case o.LossTokens != target:
 			return fmt.Errorf("a loss over %d tokens, want %d", o.LossTokens, target)
-		case !(math.Abs(o.LossSum) <= limit): // nor if it is no number
+		case !(math.Abs(o.LossSum) <= limit): // The negation also catches NaN.
 			return fmt.Errorf("a loss of %v, want a finite float32 for each token", o.LossSum)
 		}
 		for _, id := range o.Tokens {
@@ -61,7 +59,7 @@ func CheckOutputs(j *job.Job, examples []*coordpb.Example, outputs []*coordpb.Ou
 	return nil
 }
 
-// OutputsDigest identifies outputs ByWorker their bits.
+// OutputsDigest returns a hash of the exact tokens and losses.
 func OutputsDigest(outputs []*coordpb.Output) ids.Digest {
 	h := sha256.New()
 	var b []byte

@@ -11,8 +11,8 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// JobStarted is the log entry that starts the job. It holds an initial state of up to inline bytes,
-// and the name of a larger one.
+// JobStarted starts a queued job. An initial state larger than inline bytes is referenced as a
+// blob.
 func JobStarted(id string, j *job.Job, inline int) (*fsmpb.Entry, error) {
 	e := &fsmpb.JobStarted{
 		JobId:         id,
@@ -34,38 +34,42 @@ func JobStarted(id string, j *job.Job, inline int) (*fsmpb.Entry, error) {
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: e}}, nil
 }
 
+// JobQueued appends a job to the queue.
 func JobQueued(id, name string, request []byte) *fsmpb.Entry {
 	e := &fsmpb.JobQueued{JobId: id, Name: name, Request: request}
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobQueued{JobQueued: e}}
 }
 
-// JobPrioritized puts a job that waits before the others.
+// JobPrioritized moves a job to the front of the queue.
 func JobPrioritized(id string) *fsmpb.Entry {
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobPrioritized{JobPrioritized: &fsmpb.JobPrioritized{JobId: id}}}
 }
 
-// JobCancelled ends a queued job: by a user's wish, or because it cannot start for a reason.
+// JobCancelled cancels a job. With a reason, it instead fails a queued job that cannot start.
 func JobCancelled(id, reason string) *fsmpb.Entry {
 	e := &fsmpb.JobCancelled{JobId: id, Reason: TruncateReason(reason)}
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobCancelled{JobCancelled: e}}
 }
 
+// JobFinished ends the running job successfully.
 func JobFinished(stoppedEarly bool) *fsmpb.Entry {
 	e := &fsmpb.JobFinished{StoppedEarly: stoppedEarly}
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobFinished{JobFinished: e}}
 }
 
+// JobFailed fails the running job permanently.
 func JobFailed(step ids.Step, reason string) *fsmpb.Entry {
 	e := &fsmpb.JobFailed{Step: int64(step), Error: TruncateReason(reason)}
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobFailed{JobFailed: e}}
 }
 
+// CoordinatorJoined records the address at which a replica accepts workers.
 func CoordinatorJoined(id, workerAddr string) *fsmpb.Entry {
 	e := &fsmpb.CoordinatorJoined{Id: id, WorkerAddr: workerAddr}
 	return &fsmpb.Entry{Body: &fsmpb.Entry_CoordinatorJoined{CoordinatorJoined: e}}
 }
 
-// StateOffered asks the replicas to take the state of a step, which is a blob.
+// StateOffered asks the replicas to download the blob of a step.
 func StateOffered(step *fsmpb.StepCommitted) *fsmpb.Entry {
 	e := &fsmpb.StateOffered{
 		Generation: step.Generation,
@@ -76,15 +80,17 @@ func StateOffered(step *fsmpb.StepCommitted) *fsmpb.Entry {
 	return &fsmpb.Entry{Body: &fsmpb.Entry_StateOffered{StateOffered: e}}
 }
 
+// StepCommitted commits a step.
 func StepCommitted(e *fsmpb.StepCommitted) *fsmpb.Entry {
 	return &fsmpb.Entry{Body: &fsmpb.Entry_StepCommitted{StepCommitted: e}}
 }
 
+// EvaluationCommitted commits an evaluation.
 func EvaluationCommitted(e fsm.Evaluation) *fsmpb.Entry {
 	return &fsmpb.Entry{Body: &fsmpb.Entry_EvaluationCommitted{EvaluationCommitted: e.Proto()}}
 }
 
-// TruncateReason shortens a reason to what the log takes.
+// TruncateReason truncates a failure reason to the length that the log accepts.
 func TruncateReason(reason string) string {
 	if len(reason) > fsm.MaxFailureLength {
 		return strings.ToValidUTF8(reason[:fsm.MaxFailureLength], "")

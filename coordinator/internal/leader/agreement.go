@@ -11,9 +11,8 @@ import (
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// outcomesAgree reports whether all ranks report the same outcome of step t. A minority that
-// differs computes or reports wrongly: it is expelled and Name. Without a majority nobody can say
-// who is winner, and the job stops rather than guess.
+// outcomesAgree reports whether all ranks report the same outcome for step t. A dissenting minority
+// is evicted. Without a majority, the job waits for a tie-breaker and then stops.
 func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 	votes := map[stepOutcome]int{}
 	for rank := range reports.reports {
@@ -24,7 +23,7 @@ func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 	}
 	for winner, n := range votes {
 		if 2*n <= len(reports.reports) {
-			continue // at most one has a majority
+			continue
 		}
 		if winner.fails {
 			first := slices.IndexFunc(reports.applyErrors, func(text string) bool { return text != "" })
@@ -34,21 +33,21 @@ func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 		g.evictMinority(t, reports, winner, n)
 		return false
 	}
-	reason := fmt.Errorf("after step %d the workers report different things and no majority agrees: %s",
+	reason := fmt.Errorf("workers disagree about step %d and no majority agrees: %s",
 		t, reports.describe(g))
-	var who []string
+	var voters []string
 	for _, w := range g.ranks {
-		who = append(who, w.ID)
+		voters = append(voters, w.ID)
 	}
-	if fail := func() { g.run.fail("%w", reason) }; !g.run.awaitTieBreaker(who, reason, fail) {
+	if fail := func() { g.run.fail("%w", reason) }; !g.run.awaitTieBreaker(voters, reason, fail) {
 		fail()
 	}
 	return false
 }
 
-// evictMinority expels the ranks that do not report what n of them do.
+// evictMinority evicts the ranks that disagree with winner, which has n votes.
 func (g *generation) evictMinority(t ids.Step, reports *stepReports, winner stepOutcome, n int) {
-	g.run.tie = nil // it is decided
+	g.run.tie = nil
 	for rank := range slices.Backward(reports.reports) {
 		w, got := g.ranks[rank], reports.outcome(rank)
 		switch {
@@ -65,10 +64,10 @@ func (g *generation) evictMinority(t ids.Step, reports *stepReports, winner step
 	}
 }
 
-// stepOutcome is what all ranks know alike after a step.
+// stepOutcome holds the values that must be identical on all ranks after a step.
 type stepOutcome struct {
-	fails        bool   // the step cannot be applied; nothing else is set
-	state        string // the digest's bytes
+	fails        bool // The update failed; the other fields are unset.
+	state        string
 	lossSum      float64
 	tokens       int64
 	learningRate float64
@@ -80,7 +79,6 @@ func (o stepOutcome) String() string {
 		o.state, o.lossSum, o.tokens, o.learningRate, o.gradNorm)
 }
 
-// outcome is what a rank reports.
 func (r *stepReports) outcome(rank int) stepOutcome {
 	if r.applyErrors[rank] != "" {
 		return stepOutcome{fails: true}
@@ -95,7 +93,6 @@ func (r *stepReports) outcome(rank int) stepOutcome {
 	}
 }
 
-// describe lists what each rank reports, for an error.
 func (r *stepReports) describe(g *generation) string {
 	list := make([]string, len(r.reports))
 	for rank := range r.reports {
@@ -108,7 +105,7 @@ func (r *stepReports) describe(g *generation) string {
 	return strings.Join(list, ", ")
 }
 
-// auditedMicroBatches are the micro-batches of a step of n that a second rank computes.
+// auditedMicroBatches selects which of the n micro-batches of step t a second rank recomputes.
 func (g *generation) auditedMicroBatches(t ids.Step, n int) map[int]bool {
 	if g.cfg.Audit <= 0 || len(g.ranks) < 2 {
 		return nil
@@ -122,17 +119,17 @@ func (g *generation) auditedMicroBatches(t ids.Step, n int) map[int]bool {
 	return list
 }
 
-// contributionsAgree checks that all contributions to a complete step that more than one worker has
-// computed agree, before it is proposed. If not, or if the step settles a audit.Dispute against one of
-// its ranks, the step is abandoned.
+// contributionsAgree compares the digests of the micro-batches that several workers computed. It
+// returns false if the step must be abandoned, because a dispute is unresolved or a rank was
+// evicted.
 func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
 	digests, ok := g.reportedDigests(t, reports)
 	if !ok {
 		return false
 	}
 
-	// Workers keep their contributions, and with them what they claim. So all claims count before
-	// one of them ends the generation: the next reports would bring the same.
+	// Record all claims before any dispute ends the generation. Workers cache their contributions,
+	// so a retry would only repeat the same digests.
 	var open []*audit.Dispute
 	for _, micro := range slices.Sorted(maps.Keys(digests)) {
 		differ := false
@@ -158,14 +155,13 @@ func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
 	return true
 }
 
-// rankDigest is the digest of a contribution that a rank reports.
 type rankDigest struct {
 	rank   int
 	digest ids.Digest
 }
 
-// reportedDigests are the digests of contributions to a step, by micro-batch, in the order of the
-// ranks. A rank that does not report the ones that it was pending for is expelled.
+// reportedDigests groups the reported contribution digests by micro-batch, in rank order. It evicts
+// a rank that did not report exactly the requested digests.
 func (g *generation) reportedDigests(t ids.Step, reports *stepReports) (list map[int][]rankDigest, ok bool) {
 	list = map[int][]rankDigest{}
 	for rank, r := range reports.reports {
@@ -180,8 +176,8 @@ func (g *generation) reportedDigests(t ids.Step, reports *stepReports) (list map
 			d, err := ids.DigestOf(p.Digest)
 			again := slices.ContainsFunc(list[micro], func(o rankDigest) bool { return o.rank == rank })
 			if again || err != nil || !want[micro] {
-				g.run.evict(w, "%s reports a contribution of micro-batch %d to step %d that it was not asked for, "+
-					"or a bad digest of it", w, micro, t)
+				g.run.evict(w, "%s reports an unrequested or malformed digest for micro-batch %d of step %d",
+					w, micro, t)
 				return nil, false
 			}
 			list[micro] = append(list[micro], rankDigest{rank, d})

@@ -15,23 +15,23 @@ import (
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// onMicroBatchFailure takes a worker'w word that a micro-batch cannot be computed. Another worker is pending
-// before the job is given up: a broken machine makes numbers that are none, too.
+// onMicroBatchFailure handles a report that a micro-batch cannot be computed. A second worker must
+// confirm it before the job fails, because faulty hardware also produces NaNs.
 func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 	step, micro := ids.Step(f.Step), int(f.MicroBatch)-1
 	status := jr.node.Status()
 	if jr.job == nil || f.Generation <= uint64(status.FirstGeneration) {
-		return // of a job that is over
+		return // The job has already ended.
 	}
 	if step <= status.Step {
-		return // others have computed it
+		return // Other workers have computed the step.
 	}
 	if injected.Enabled(injected.TrustSingleFailure) {
 		jr.failJob(step, f.Error)
 		return
 	}
-	// What is true of a micro-batch of a step is true in every generation. Only a worker that was
-	// dealt it can know.
+	// The report is valid in any generation, but only from a worker that was assigned the
+	// micro-batch.
 	if !slices.Contains(jr.assigned[step][w], micro) {
 		w.Close(codes.InvalidArgument, "%s claims that micro-batch %d of step %d cannot be computed, "+
 			"which it was not asked for", w, micro, step)
@@ -45,7 +45,7 @@ func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 	jr.resolveDispute(d)
 }
 
-// publishDispute puts a audit.Dispute on the statusCache, once, with each worker that takes part.
+// publishDispute emits one event for each worker involved, the first time that they disagree.
 func (jr *jobRun) publishDispute(d *audit.Dispute) {
 	if d.Published || d.Unanimous() {
 		return
@@ -58,8 +58,8 @@ func (jr *jobRun) publishDispute(d *audit.Dispute) {
 	}
 }
 
-// resolveDispute closes an open audit.Dispute if the claims allow it, and otherwise has the step done
-// again. It reports whether the present generation may go on, and with it the step.
+// resolveDispute closes a dispute if there is a verdict, and otherwise retries the step on another
+// worker. It reports whether the current generation can proceed.
 func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
 	jr.publishDispute(d)
 	winner, decided := d.Verdict()
@@ -67,7 +67,7 @@ func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
 		notAsked := func(w *tracker.Worker) bool { return !d.Has(w) }
 		if slices.ContainsFunc(jr.available(), notAsked) {
 			if jr.gen != nil {
-				jr.endGeneration(fmt.Errorf("%s; another worker computes it", d))
+				jr.endGeneration(fmt.Errorf("%s; retrying on another worker", d))
 				jr.regroupNow()
 			}
 			return false
@@ -76,10 +76,10 @@ func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
 			return false
 		}
 		if jr.disputes.Close(d); len(d.Workers) > 1 || !d.ByWorker[d.Workers[0]].Fails {
-			jr.fail("%s; nobody is left to decide who is right", d)
+			jr.fail("%s; no other worker is available to break the tie", d)
 			return false
 		}
-		winner = d.ByWorker[d.Workers[0]] // there is nobody else to ask
+		winner = d.ByWorker[d.Workers[0]] // No second opinion is available.
 	}
 	jr.disputes.Close(d)
 	if winner.Fails {
@@ -89,18 +89,19 @@ func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
 	return jr.evictDissenters(d.String(), &d.Claims, winner)
 }
 
-// evictDissenters expels the workers that claim otherwise than what is winner, and reports whether none
-// of them was in the present generation, which then goes on.
+// evictDissenters evicts the workers whose claim differs from winner. It reports whether the
+// current generation is unaffected.
 func (jr *jobRun) evictDissenters(what string, list *audit.Claims, winner audit.Claim) (proceed bool) {
 	proceed = true
 	for _, id := range list.Workers {
 		if list.ByWorker[id] == winner {
 			continue
 		}
-		jr.tie = nil // it is decided
+		jr.tie = nil
 		w := jr.workers.All()[id]
 		if w == nil {
-			jr.logger.Error("worker that is gone has computed wrongly", "worker", list.Names[id], "reason", what)
+			jr.logger.Error("disconnected worker had computed an incorrect result",
+				"worker", list.Names[id], "reason", what)
 			continue
 		}
 		proceed = proceed && (jr.gen == nil || jr.gen.rank(w) < 0)
@@ -109,40 +110,39 @@ func (jr *jobRun) evictDissenters(what string, list *audit.Claims, winner audit.
 	return proceed
 }
 
-// tie is a question that the present workers cannot resolve: they contradict each other, or the only
-// one says that the job cannot go on. Training waits for somebody new, who may just be on the way
-// back.
+// tie is a dispute that the connected workers cannot resolve. Training pauses briefly, because
+// another worker may be about to reconnect.
 type tie struct {
-	who     map[string]bool // ids of the workers that cannot settle it
+	voters  map[string]bool // IDs of the workers that have already voted.
 	since   time.Time
-	after   ids.Step // the committed step
-	resolve func()   // what to do without another worker
+	after   ids.Step
+	resolve func() // Called if no other worker arrives.
 }
 
-// awaitTieBreaker ends the generation and has the next one wait for a worker that is not among those
-// of the given ids, for tieBreakTimeout in all. It reports whether there is time left for that.
-func (jr *jobRun) awaitTieBreaker(who []string, reason error, resolve func()) bool {
+// awaitTieBreaker ends the generation and delays the next one until a worker that is not in who is
+// available. It returns false once tieBreakTimeout has expired.
+func (jr *jobRun) awaitTieBreaker(voters []string, reason error, resolve func()) bool {
 	t := jr.tie
 	if t == nil || t.after != jr.committedStep() {
-		t = &tie{who: map[string]bool{}, since: time.Now(), after: jr.committedStep()}
+		t = &tie{voters: map[string]bool{}, since: time.Now(), after: jr.committedStep()}
 	}
 	if time.Since(t.since) >= tieBreakTimeout {
 		jr.tie = nil
 		return false
 	}
 	jr.tie, t.resolve = t, resolve
-	for _, id := range who {
-		t.who[id] = true
+	for _, id := range voters {
+		t.voters[id] = true
 	}
 	if jr.gen != nil {
 		jr.endGeneration(reason)
-		jr.logger.Warn("training waits for another worker, to decide who is right", "for", tieBreakTimeout)
+		jr.logger.Warn("waiting for another worker to break a tie", "for", tieBreakTimeout)
 	}
 	return true
 }
 
-// needsTieBreaker reports whether members, who would form the next generation, are to wait for another
-// worker. It settles the question without one when the time is over.
+// needsTieBreaker reports whether members must wait for an additional worker. After
+// tieBreakTimeout, it resolves the tie without one.
 func (jr *jobRun) needsTieBreaker(members []*tracker.Worker) bool {
 	t := jr.tie
 	if t == nil || t.after != jr.committedStep() {
@@ -150,7 +150,7 @@ func (jr *jobRun) needsTieBreaker(members []*tracker.Worker) bool {
 		return false
 	}
 	for _, w := range members {
-		if !t.who[w.ID] {
+		if !t.voters[w.ID] {
 			return false
 		}
 	}

@@ -20,19 +20,19 @@ import (
 )
 
 const (
-	// evalChunkSize is how many examples a chunk has. A worker decodes all chunks together that it
-	// holds.
+	// evalChunkSize is the number of examples per chunk. A worker batches all of its pending
+	// chunks.
 	evalChunkSize = 16
-	// A worker holds as many chunks as it has answered in evalHold, and at least evalAhead, so that
-	// it need not wait for the next.
+	// A worker is assigned about evalHold worth of chunks, and at least evalAhead, so that it never
+	// idles.
 	evalHold     = 500 * time.Millisecond
 	evalAhead    = 2
 	maxEvalAhead = 32
 )
 
-// evaluation is the evaluation of one committed state, under way. Chunks are assigned as workers come
-// free; a chunk'w outputs do not depend on who computes it, so an ended generation loses only the
-// chunks that it had not returned.
+// evaluation is an evaluation of the committed state in progress. Chunks are assigned as workers
+// become free. Outputs do not depend on the worker, so completed chunks survive a generation
+// change.
 type evaluation struct {
 	*term
 	run *jobRun
@@ -40,21 +40,20 @@ type evaluation struct {
 	step    ids.Step
 	started time.Time
 	chunks  []evalChunk
-	queue   []int             // chunks to deal, once for each answer that is wanted and not asked for
-	outputs []*coordpb.Output // by example; nil until its chunk is decided
-	missing int               // chunks that are not decided
+	queue   []int             // Unassigned chunks, listed once per required result.
+	outputs []*coordpb.Output // Indexed by example; nil until the chunk is accepted.
+	missing int               // The number of chunks not yet accepted.
 
-	returned int           // answers
-	took     time.Duration // from dealing to returning, of all answers
+	returned int
+	took     time.Duration // The total latency of the returned chunks.
 	answered map[*tracker.Worker]int
 }
 
-// evalChunk is a few examples, which one worker computes, or more if they are audited, late or
-// disputed.
+// evalChunk is a group of examples. One worker computes it unless it is audited, late or disputed.
 type evalChunk struct {
-	wanted  int           // answers that have to agree
-	holders []chunkHolder // who computes it now
-	claims  audit.Claims  // who has answered what
+	wanted  int           // The number of results that must agree.
+	holders []chunkHolder // The workers that are computing it.
+	claims  audit.Claims  // The digests returned so far.
 	outputs map[audit.Claim][]*coordpb.Output
 	decided bool
 }
@@ -64,17 +63,16 @@ type chunkHolder struct {
 	since time.Time
 }
 
-// canAssignTo reports whether a worker can be pending for the chunk.
+// canAssignTo reports whether w has neither computed nor been assigned the chunk.
 func (h *evalChunk) canAssignTo(w *tracker.Worker) bool {
 	return !h.claims.Has(w) && h.holder(w) < 0
 }
 
-// holder is the worker'w place among the holders; -1 if it has none.
+// holder returns the index of w in holders, or -1.
 func (h *evalChunk) holder(w *tracker.Worker) int {
 	return slices.IndexFunc(h.holders, func(o chunkHolder) bool { return o.Worker == w })
 }
 
-// newEvaluation is the evaluation after a step, of which two workers compute the audited chunks.
 func newEvaluation(jr *jobRun, step ids.Step) *evaluation {
 	examples := len(jr.job.Eval)
 	n := (examples + evalChunkSize - 1) / evalChunkSize
@@ -98,7 +96,7 @@ func newEvaluation(jr *jobRun, step ids.Step) *evaluation {
 	return e
 }
 
-// requeue takes back what workers have been pending for and have not returned.
+// requeue revokes all outstanding assignments.
 func (e *evaluation) requeue() {
 	e.queue = nil
 	for i := range e.chunks {
@@ -112,16 +110,15 @@ func (e *evaluation) requeue() {
 	}
 }
 
-// bounds are the examples [from, to) of a chunk.
+// bounds returns the half-open range of examples in a chunk.
 func (e *evaluation) bounds(chunk int) (from, to int) {
 	return chunk * evalChunkSize, min((chunk+1)*evalChunkSize, len(e.outputs))
 }
 
-// done is of how many examples the outputs are there. The last chunk may have fewer than the
-// others.
+// done returns the approximate number of completed examples.
 func (e *evaluation) done() int { return len(e.outputs) - min(e.missing*evalChunkSize, len(e.outputs)) }
 
-// evaluate deals chunks of the evaluation due after step to workers that have room.
+// evaluate assigns chunks to the workers that have spare capacity.
 func (e *evaluation) evaluate() {
 	held := map[*tracker.Worker]int{}
 	for i := range e.chunks {
@@ -148,14 +145,13 @@ func (e *evaluation) evaluate() {
 	e.resolveOpenChunks()
 }
 
-// capacity is how many chunks a worker can hold.
+// capacity returns the maximum number of outstanding chunks for w.
 func (e *evaluation) capacity(w *tracker.Worker) int {
 	perHold := float64(e.answered[w]) * float64(evalHold) / float64(time.Since(e.started)+1)
 	return int(min(max(perHold, evalAhead), maxEvalAhead))
 }
 
-// reassignLateChunks gives chunks that take far longer than others did to workers that have nothing to
-// do. The first answers count; they are all the same.
+// reassignLateChunks speculatively gives overdue chunks to idle workers. The first result wins.
 func (e *evaluation) reassignLateChunks(held map[*tracker.Worker]int) {
 	if e.returned == 0 {
 		return
@@ -169,7 +165,7 @@ func (e *evaluation) reassignLateChunks(held map[*tracker.Worker]int) {
 		for _, w := range e.run.gen.ranks {
 			if held[w] == 0 && h.canAssignTo(w) {
 				held[w]++
-				e.logger.Warn("evaluation chunk is late; another worker computes it too",
+				e.logger.Warn("evaluation chunk is late; also assigning it to another worker",
 					"chunk", i, "late", h.holders[0].ID, "worker", w.ID)
 				e.sendChunk(w, i)
 				break
@@ -178,7 +174,6 @@ func (e *evaluation) reassignLateChunks(held map[*tracker.Worker]int) {
 	}
 }
 
-// sendChunk asks a worker for a chunk.
 func (e *evaluation) sendChunk(w *tracker.Worker, chunk int) {
 	h := &e.chunks[chunk]
 	h.holders = append(h.holders, chunkHolder{w, time.Now()})
@@ -192,7 +187,7 @@ func (e *evaluation) sendChunk(w *tracker.Worker, chunk int) {
 	}))
 }
 
-// onEvaluation files a worker'w answer for a chunk.
+// onEvaluation validates and records a worker's result for a chunk.
 func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport) {
 	if ids.Step(r.Step) != e.step {
 		return
@@ -217,7 +212,7 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 	e.answered[w]++
 	answer := audit.Claim{Digest: audit.OutputsDigest(r.Outputs)}
 	h.claims.Add(w, answer)
-	if h.decided { // others were faster
+	if h.decided { // Another worker finished first.
 		if winner, sure := h.claims.Verdict(); sure {
 			e.run.evictDissenters(e.describeChunk(chunk), &h.claims, winner)
 		}
@@ -272,8 +267,7 @@ func (e *evaluation) proposeEvaluation() {
 	e.propose(&proposal{entry: entry.EvaluationCommitted(result)})
 }
 
-// probe looks at the rank of the committed state, which is the evaluated one: no step is under way
-// past it.
+// probe runs the rank probe on the committed state, which does not advance during an evaluation.
 func (e *evaluation) probe() ([]byte, error) {
 	s := e.node.Status()
 	params, err := e.blobs.Params(s.State, s.Blob, e.run.job.Spec.Parameters)
@@ -287,7 +281,7 @@ func (e *evaluation) probe() ([]byte, error) {
 	return json.Marshal(p)
 }
 
-// resolveChunk decides a chunk if its answers allow it, and otherwise has another worker pending.
+// resolveChunk accepts a chunk if enough results agree, and otherwise requests another result.
 func (e *evaluation) resolveChunk(chunk int) {
 	h := &e.chunks[chunk]
 	winner, decided := h.claims.Verdict()
@@ -299,13 +293,13 @@ func (e *evaluation) resolveChunk(chunk int) {
 		e.queue = append(e.queue, chunk)
 		return
 	default:
-		return // more answers come
+		return
 	}
 	e.acceptChunk(chunk, winner)
 }
 
-// resolveOpenChunks settles the chunks that lack an answer which no worker is left to give. One
-// answer alone is taken. If there are several, which differ, nobody can say who is winner.
+// resolveOpenChunks handles chunks that need a result which no remaining worker can provide. A
+// single result is accepted; conflicting results need a tie-breaker.
 func (e *evaluation) resolveOpenChunks() {
 	for _, chunk := range slices.Clone(e.queue) {
 		h := &e.chunks[chunk]
@@ -316,7 +310,7 @@ func (e *evaluation) resolveOpenChunks() {
 			if e.run.awaitTieBreaker(h.claims.Workers, errors.New(e.describeChunk(chunk)), e.resolveOpenChunks) {
 				return
 			}
-			e.run.fail("%s; nobody is left to decide who is right", e.describeChunk(chunk))
+			e.run.fail("%s; no other worker is available to break the tie", e.describeChunk(chunk))
 			return
 		}
 		e.queue = slices.DeleteFunc(e.queue, func(o int) bool { return o == chunk })
@@ -327,8 +321,8 @@ func (e *evaluation) resolveOpenChunks() {
 	}
 }
 
-// acceptChunk takes a chunk'w outputs, expels who has claimed others, and proposes the evaluation
-// with the last chunk.
+// acceptChunk stores a chunk's outputs and evicts dissenters. After the last chunk, it proposes the
+// evaluation.
 func (e *evaluation) acceptChunk(chunk int, winner audit.Claim) {
 	h := &e.chunks[chunk]
 	from, to := e.bounds(chunk)

@@ -8,7 +8,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
-// generation is a fixed ring of workers at work.
+// generation is a ring with fixed membership, and the steps that it has in flight.
 type generation struct {
 	*term
 	run *jobRun
@@ -16,16 +16,16 @@ type generation struct {
 	number       ids.Generation
 	ranks        []*tracker.Worker
 	rankOf       map[*tracker.Worker]int
-	planned      ids.Step // the last step whose plan was sent
+	planned      ids.Step // The last step whose plan was sent.
 	steps        map[ids.Step]*stepReports
-	pending      []*fsmpb.StepCommitted // complete steps that wait for the one that commits them
-	offer        *fsmpb.StepCommitted   // a complete step whose state waits for a majority of the replicas
-	free         []time.Time            // by rank, when it last became free
-	madeProgress bool                   // a step was complete
-	regroup      bool                   // a worker waits to join: finish what is planned, then form the next one
+	pending      []*fsmpb.StepCommitted // Completed steps that the next commit will include.
+	offer        *fsmpb.StepCommitted   // A completed step whose blob is being replicated.
+	free         []time.Time            // When each rank last became idle.
+	madeProgress bool                   // At least one step was completed.
+	regroup      bool                   // A worker is waiting to join after the planned steps.
 }
 
-// rank is the session'w in this generation, -1 if it is not part of it.
+// rank returns the rank of w, or -1 if it is not a member.
 func (g *generation) rank(w *tracker.Worker) int {
 	if rank, ok := g.rankOf[w]; ok {
 		return rank
@@ -33,14 +33,12 @@ func (g *generation) rank(w *tracker.Worker) int {
 	return -1
 }
 
-// isCurrent reports whether a message'w generation is the present one.
 func (jr *jobRun) isCurrent(number uint64) bool {
 	return jr.gen != nil && uint64(jr.gen.number) == number
 }
 
-// formGeneration proposes a new generation of all available workers when there are enough. Nothing
-// may be on its way to the log: a step that was proposed belongs to the old generation and is
-// committed or rejected first.
+// formGeneration proposes a generation of all available workers, if there are enough. It first
+// waits for outstanding proposals, which belong to the previous generation.
 func (jr *jobRun) formGeneration() {
 	now := time.Now()
 	if jr.forming || jr.inFlight > 0 || now.Before(jr.notBefore) {
@@ -62,13 +60,13 @@ func (jr *jobRun) formGeneration() {
 	jr.propose(&proposal{entry: generationStarted(s.Generation+1, s.Step, members), members: members})
 }
 
-// onGeneration starts the ring that the log now holds.
+// onGeneration starts a generation after its log entry is committed.
 func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Worker) {
 	jr.forming = false
 	jr.rejectOtherNumerics()
 	for _, w := range members {
 		if !jr.workers.Has(w) {
-			return // gone meanwhile: form another
+			return // A member has left; advance will form another generation.
 		}
 	}
 	resume := ids.Step(e.ResumeStep)
@@ -99,8 +97,7 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 	jr.emit("started", nil, "")
 }
 
-// endGeneration abandons the steps in flight. Committed steps stay; the next generation resumes
-// after them.
+// endGeneration abandons the uncommitted steps and schedules the next generation with backoff.
 func (jr *jobRun) endGeneration(reason error) {
 	jr.logger.Warn("generation ended", "generation", jr.gen.number, "reason", reason)
 	jr.emit("ended", nil, reason.Error())
@@ -112,19 +109,20 @@ func (jr *jobRun) endGeneration(reason error) {
 		jr.eval.requeue()
 	}
 	if jr.failedGenerations > maxFailedGenerations {
-		jr.fail("%d generations ended in a row without a committed step; the last because %w", jr.failedGenerations, reason)
+		jr.fail("%d consecutive generations ended without a committed step; last error: %w",
+			jr.failedGenerations, reason)
 	}
 }
 
-// regroupNow has the next generation formed without waiting for more reports of a failure, because
-// there was none.
+// regroupNow skips the backoff when the leader itself ended the generation, so that no failure
+// reports are expected.
 func (jr *jobRun) regroupNow() {
 	if jr.failedGenerations <= 3 {
 		jr.notBefore = time.Now()
 	}
 }
 
-// rejoin lets workers in that stood down, are back and have rested.
+// rejoin schedules a new generation if an eligible worker is outside the current one.
 func (jr *jobRun) rejoin() {
 	if jr.gen == nil || jr.gen.regroup {
 		return
@@ -136,7 +134,7 @@ func (jr *jobRun) rejoin() {
 	}
 }
 
-// oldestStep is the first step under way; nil if none is.
+// oldestStep returns the earliest step in flight. reports is nil if there is none.
 func (g *generation) oldestStep() (t ids.Step, reports *stepReports) {
 	for u, r := range g.steps {
 		if reports == nil || u < t {

@@ -121,9 +121,9 @@ func (l *Leader) Post(ctx context.Context, e Event) error {
 // Done returns a channel that is closed by [Leader.Close].
 func (l *Leader) Done() <-chan struct{} { return l.closed }
 
-// Run runs the job to its end. It returns nil when the job is finished or has failed for good,
-// ctx'w error when it was stopped, a replica.ErrDeposed when another replica is to go on, and
-// otherwise reason the job cannot go on.
+// Run processes events. It returns nil when a standalone job finishes or fails permanently, the
+// cause of ctx when it is canceled, an error wrapping [replica.ErrDeposed] when leadership is lost,
+// and otherwise a transient failure. The caller must then call Close.
 func (l *Leader) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	waiter := make(chan struct{})
@@ -161,8 +161,8 @@ func (l *Leader) Run(ctx context.Context) error {
 	}
 }
 
-// closeSessions tells every worker how this replica'w leading ended: the job finished, it failed,
-// or the worker may look for the next leader.
+// Close ends all sessions. err, the result of Run, determines whether workers exit or look for the
+// next leader.
 func (l *Leader) Close(err error) {
 	defer close(l.closed)
 	l.statusCache.Clear()
@@ -176,12 +176,12 @@ func (l *Leader) Close(err error) {
 		case l.failed != nil:
 			w.Close(codes.Aborted, "the job failed: %v", err)
 		default:
-			w.Close(codes.Unavailable, "%s does not lead any more, after step %d", l.node.ID(), status.Step)
+			w.Close(codes.Unavailable, "replica %s lost leadership after step %d", l.node.ID(), status.Step)
 		}
 	}
 }
 
-// react takes in an Event and does whatever it allows.
+// react handles an event and then advances the queue and the job.
 func (l *Leader) react(e Event) {
 	l.handle(e)
 	l.cfg.Status.ReadyWorkers.Store(int32(len(l.workers.Ready())))
@@ -191,7 +191,6 @@ func (l *Leader) react(e Event) {
 	}
 }
 
-// handle dispatches an Event.
 func (l *Leader) handle(e Event) {
 	switch {
 	case e.proposal != nil:
@@ -200,7 +199,7 @@ func (l *Leader) handle(e Event) {
 	case e.Hello != nil:
 		l.onHello(e.Worker)
 	case e.Worker != nil && !l.workers.Has(e.Worker):
-		// A session that was refused or replaced has nothing more to say.
+		// Ignore sessions that were rejected or replaced.
 	case e.Message != nil:
 		l.onMessage(e.Worker, e.Message)
 	case e.Worker != nil:
@@ -212,7 +211,6 @@ func (l *Leader) handle(e Event) {
 	}
 }
 
-// onMessage dispatches a worker'w message.
 func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 	switch b := m.Body.(type) {
 	case *coordpb.WorkerMessage_Ready:
@@ -231,7 +229,7 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 			l.run.eval.onEvaluation(w, b.Evaluation)
 		}
 	case *coordpb.WorkerMessage_Failure:
-		b.Failure.Error = entry.TruncateReason(b.Failure.Error) // it goes into logs, and to the other workers
+		b.Failure.Error = entry.TruncateReason(b.Failure.Error) // The text is logged and forwarded.
 		l.run.onFailure(w, b.Failure)
 	case *coordpb.WorkerMessage_Progress:
 		if l.run.isCurrent(b.Progress.Generation) {
@@ -248,24 +246,24 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 		}
 	case *coordpb.WorkerMessage_Incompatible:
 		if b.Incompatible.JobId == l.run.jobID && !w.IsReady() {
-			l.run.reject(w, "%s cannot take part: %s", w, entry.TruncateReason(b.Incompatible.Error))
+			l.run.reject(w, "%s is incompatible: %s", w, entry.TruncateReason(b.Incompatible.Error))
 		}
 	case *coordpb.WorkerMessage_ProbeResult:
 		l.workers.RecordProbe(w, b.ProbeResult.RingAddr, entry.TruncateReason(b.ProbeResult.Error))
 		l.run.rejoin()
 	case *coordpb.WorkerMessage_Leave:
 		w.Close(codes.OK, "")
-		l.run.drop(w, errors.New("it asked to leave"))
+		l.run.drop(w, errors.New("graceful shutdown"))
 	default:
 		w.Close(codes.InvalidArgument, "unexpected message %T from %s", m.Body, w)
 	}
 }
 
-// onTick looks for what has not happened.
+// onTick checks all timeouts.
 func (l *Leader) onTick() {
 	now := time.Now()
 	if now.Sub(l.ticked) > stragglerGrace {
-		l.pausedAt = now // messages of that time may still be waiting
+		l.pausedAt = now // Messages sent during the pause may still be queued.
 	}
 	l.ticked = now
 	l.dropSilent()
@@ -282,20 +280,19 @@ func (l *Leader) onTick() {
 	l.publishStatus(now)
 }
 
-// proposal is a proposal and what became of it.
+// proposal is a proposed log entry and its outcome.
 type proposal struct {
 	entry    *fsmpb.Entry
 	proposed time.Time
 	future   replica.Proposal
-	err      error             // valid once it is applied
-	members  []*tracker.Worker // of a GenerationStarted: the sessions by rank
-	job      *job.Job          // of a JobStarted
+	err      error             // Valid once it is applied.
+	members  []*tracker.Worker // For GenerationStarted, the workers in rank order.
+	job      *job.Job          // For JobStarted, the loaded job.
 }
 
-// committedStep is the last step that the log holds.
 func (t *term) committedStep() ids.Step { return t.node.Status().Step }
 
-// propose sends an entry to the log; onApplied learns what became of it, in the order of the calls.
+// propose submits an entry to raft. onApplied receives the outcomes in submission order.
 func (t *term) propose(a *proposal) {
 	t.inFlight++
 	t.cfg.mark(BeforePropose)
@@ -305,25 +302,24 @@ func (t *term) propose(a *proposal) {
 	t.proposals <- a
 }
 
-// onApplied goes on from an entry that the log now holds, or has rejected.
+// onApplied handles the outcome of a proposal.
 func (l *Leader) onApplied(a *proposal) {
 	if errors.Is(a.err, fsm.ErrRejected) {
 		if a.job != nil {
 			l.onStartRejected(a.job, a.err)
 		} else if l.run.isRunning() {
 			l.run.fail("%w", a.err)
-		} // else the job was cancelled before the entry came to the log
+		} // Otherwise the job was canceled before the entry was applied.
 		return
 	}
 	if a.err != nil {
-		// Another replica leads, or this one's disk has failed: the job goes on elsewhere or later,
-		// and the workers with it.
+		// Leadership was lost or the disk failed. The job resumes under the next leader.
 		l.deposed = a.err
 		return
 	}
 	l.cfg.mark(AfterCommit)
 	if a.job == nil && !l.run.isRunning() {
-		return // the entry's job is over
+		return // The job has already ended.
 	}
 	switch b := a.entry.Body.(type) {
 	case *fsmpb.Entry_JobStarted:

@@ -21,12 +21,11 @@ func CheckName(field, value string) error {
 	return nil
 }
 
-// JobFailedError ends a worker'w session because the job has failed.
+// JobFailedError returns the gRPC error that tells a worker that the job has failed.
 func JobFailedError(f *fsm.Failure) error {
 	return status.Errorf(codes.Aborted, "the job failed at step %d: %s", f.Step, f.Reason)
 }
 
-// idleMessage tells a worker that there is no job now.
 func idleMessage(cfg *Options) *coordpb.CoordinatorMessage {
 	m := &coordpb.Idle{
 		HeartbeatIntervalMs: cfg.HeartbeatInterval().Milliseconds(),
@@ -35,7 +34,6 @@ func idleMessage(cfg *Options) *coordpb.CoordinatorMessage {
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Idle{Idle: m}}
 }
 
-// welcomeMessage tells a worker about the job.
 func welcomeMessage(cfg *Options, jobID string, j *job.Job) *coordpb.CoordinatorMessage {
 	m := &coordpb.Welcome{
 		JobId:               jobID,
@@ -51,8 +49,8 @@ func welcomeMessage(cfg *Options, jobID string, j *job.Job) *coordpb.Coordinator
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Welcome{Welcome: m}}
 }
 
-// startGenerationMessages tell each member of a generation about it, in the order of their ranks.
-// They hold the trainer state after step resume, or the digest and size of the blob that it is.
+// startGenerationMessages returns one message per rank. Each carries the trainer state after step
+// resume, either inline or as a blob reference.
 func startGenerationMessages(number ids.Generation, ranks []*tracker.Worker, resume ids.Step,
 	state []byte, blob ids.Blob) []*coordpb.CoordinatorMessage {
 	members := make([]*coordpb.Member, len(ranks))
@@ -84,19 +82,17 @@ func evaluateMessage(m *coordpb.Evaluate) *coordpb.CoordinatorMessage {
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Evaluate{Evaluate: m}}
 }
 
-// suspendMessage takes a straggler out of its generation until it answers.
 func suspendMessage(number ids.Generation) *coordpb.CoordinatorMessage {
 	m := &coordpb.Suspend{Generation: uint64(number)}
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Suspend{Suspend: m}}
 }
 
-// stallQueryMessage asks a worker whom it waits for in a step.
 func stallQueryMessage(number ids.Generation, t ids.Step) *coordpb.CoordinatorMessage {
 	m := &coordpb.StallQuery{Generation: uint64(number), Step: int64(t)}
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StallQuery{StallQuery: m}}
 }
 
-// FinishMessage tells a worker that the job is finished after a number of steps.
+// FinishMessage returns the message that tells a worker that the job has finished.
 func FinishMessage(steps ids.Step) *coordpb.CoordinatorMessage {
 	m := &coordpb.Finish{Steps: int64(steps)}
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Finish{Finish: m}}

@@ -71,32 +71,30 @@ const (
 	minBandwidth = 1 << 20
 )
 
-// HeartbeatInterval is the time between heartbeats in a session, in either direction.
+// HeartbeatInterval returns the time between heartbeats in either direction.
 func (o *Options) HeartbeatInterval() time.Duration { return o.HeartbeatTimeout / beatsPerTimeout }
 
-// The points at which Options.Mark is called: a crash there separates two effects that belong
-// together. Package outputs has some more.
+// The simulation crashes the leader at these points, which are passed to Options.Mark.
 const (
-	// BeforePropose: no other replica has heard of the entry.
+	// BeforePropose is reached before any other replica has seen an entry.
 	BeforePropose = "coordinator: before propose"
-	// AfterPropose: it may or may not be in the log.
+	// AfterPropose is reached when the entry may or may not be committed.
 	AfterPropose = "coordinator: after propose"
-	// AfterCommit: it is in the log, and no worker has been told.
+	// AfterCommit is reached before any worker learns of the commit.
 	AfterCommit = "coordinator: after commit"
-	// HalfGeneration: half of the members have been told of the generation.
+	// HalfGeneration is reached when half of the members have been sent StartGeneration.
 	HalfGeneration = "coordinator: half a generation sent"
-	// HalfPlan: half of the ranks have their plan.
+	// HalfPlan is reached when half of the ranks have been sent their plan.
 	HalfPlan = "coordinator: half a plan sent"
 )
 
-// mark calls Mark at a point that the process has reached.
 func (o *Options) mark(point string) {
 	if o.Mark != nil {
 		o.Mark(point)
 	}
 }
 
-// markHalf marks the middle of what is sent to n receivers, after receiver i.
+// markHalf marks point if i is the middle one of n receivers.
 func (o *Options) markHalf(point string, i, n int) {
 	if i == (n-1)/2 {
 		o.mark(point)

@@ -8,8 +8,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
-// onProgress notes what a rank has computed: it need not be computed again if the step is done
-// again.
+// onProgress records which micro-batches a rank has computed, so that a retry can reuse them.
 func (g *generation) onProgress(w *tracker.Worker, p *coordpb.Progress) {
 	rank, t := g.rank(w), ids.Step(p.Step)
 	if reports := g.steps[t]; rank >= 0 && reports != nil {
@@ -17,14 +16,14 @@ func (g *generation) onProgress(w *tracker.Worker, p *coordpb.Progress) {
 	}
 }
 
-// holder is a worker that has a micro-batch'w contribution, or computes it now.
+// holder is a worker that has cached, or is computing, a micro-batch's contribution.
 type holder struct {
 	id      string
-	started bool // it computes it
+	started bool // The computation is still in progress.
 }
 
-// recordProgress notes that a rank has computed the first done of its micro-batches of a step, and
-// has started with some after them.
+// recordProgress records that a rank has finished its first done micro-batches and is computing the
+// next started ones.
 func (g *generation) recordProgress(t ids.Step, reports *stepReports, rank, done, started int) {
 	list := reports.assigned[rank]
 	done = min(max(done, reports.done[rank]), len(list))
@@ -36,7 +35,7 @@ func (g *generation) recordProgress(t ids.Step, reports *stepReports, rank, done
 		h := holder{g.ranks[rank].ID, reports.done[rank]+i >= done}
 		if other := g.run.holders[t][micro]; h.started && other.id != "" && !other.started {
 			if g.workers.IsReady(other.id) {
-				continue // it audits what another one has
+				continue // Another worker already has the result.
 			}
 		}
 		g.run.holders[t][micro] = h
@@ -49,13 +48,13 @@ func (g *generation) recordProgress(t ids.Step, reports *stepReports, rank, done
 	}
 }
 
-// maxCached bounds how much of what a worker says that it holds is read: a message has room for
-// millions, and everybody waits meanwhile.
+// maxCached limits the cache entries read from one message, which could otherwise block the event
+// loop with millions of them.
 const maxCached = 1 << 16
 
-// recordCached notes what a worker has computed for the leader before this one, or computes since then.
+// recordCached records the contributions that a worker cached under the previous leader.
 func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribution) {
-	// Workers are ahead of the log by the commit window, and by the steps up to the next commit.
+	// Workers run ahead of the log by at most the commit window plus the commit interval.
 	status := jr.node.Status()
 	last := status.Step + ids.Step(jr.cfg.CommitWindow) + ids.Step(jr.commitInterval())
 	for _, h := range list[:min(len(list), maxCached)] {
@@ -74,8 +73,8 @@ func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribu
 	}
 }
 
-// cachedContributions are the contributions to step t that ranks have from abandoned attempts, and
-// those that they compute since then: by micro-batch, the rank.
+// cachedContributions maps the micro-batches of step t to the ranks that have cached them, or are
+// still computing them, from an abandoned attempt.
 func (g *generation) cachedContributions(t ids.Step) (held, started map[int]int) {
 	if len(g.run.holders[t]) == 0 {
 		return nil, nil

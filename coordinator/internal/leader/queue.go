@@ -14,23 +14,22 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// loadedJob is one of the queue'w jobs, read from its files.
 type loadedJob struct {
 	queued fsm.Queued
 	job    *job.Job
 	err    error
 }
 
-// errAbandoned ends the loading of a job that is not the next one any more.
-var errAbandoned = errors.New("it is not the job's turn any more")
+// errAbandoned cancels the loading of a job.
+var errAbandoned = errors.New("the job is no longer first in the queue")
 
-// isRunning reports whether the log still runs the job at hand.
+// isRunning reports whether this job is still running according to the log.
 func (jr *jobRun) isRunning() bool {
 	s := jr.node.Status()
 	return jr.job != nil && s.JobID == jr.jobID && !s.Over
 }
 
-// advanceQueue ends the run of a job that is over, and loads the next one.
+// advanceQueue retires a job that has ended and starts loading the next one.
 func (l *Leader) advanceQueue() {
 	if l.failed != nil || l.deposed != nil {
 		return
@@ -46,7 +45,7 @@ func (l *Leader) advanceQueue() {
 	}
 	q, _ := l.nextJob()
 	if l.loading != "" && l.loading != q.ID {
-		l.cancelLoad() // the job was cancelled or overtaken
+		l.cancelLoad() // The job was canceled or another was prioritized.
 	}
 	if l.loading != "" || l.inFlight > 0 || q.ID == "" {
 		return
@@ -64,7 +63,7 @@ func (l *Leader) advanceQueue() {
 	})
 }
 
-// nextJob is the job that the log runs, else the first that waits.
+// nextJob returns the running job, or else the first queued one.
 func (l *Leader) nextJob() (q fsm.Queued, running bool) {
 	l.node.View(func(m *fsm.Machine) {
 		switch {
@@ -77,12 +76,12 @@ func (l *Leader) nextJob() (q fsm.Queued, running bool) {
 	return q, running
 }
 
-// onLoaded starts the job that was loaded, or goes on with it, if it is still its turn. A job that
-// this replica cannot go on with fails, and not the replica: the others wait for their turn.
+// onLoaded starts or resumes a loaded job if it is still next. A load error fails only that job, so
+// that the queue continues.
 func (l *Leader) onLoaded(loaded *loadedJob) {
 	l.loading = ""
 	if l.ctx.Err() != nil {
-		return // this replica stops or is deposed, which may have cut the loading short
+		return // The term is ending, which may have interrupted the load.
 	}
 	q, running := l.nextJob()
 	if running && loaded.err == nil && q.ID == loaded.queued.ID && !injected.Enabled(injected.SkipFileComparison) {
@@ -90,12 +89,12 @@ func (l *Leader) onLoaded(loaded *loadedJob) {
 	}
 	switch {
 	case q.ID != loaded.queued.ID || errors.Is(loaded.err, errAbandoned):
-		l.cfg.Jobs.Survived(loaded.queued.ID) // its turn may come again
+		l.cfg.Jobs.Survived(loaded.queued.ID) // The job may be loaded again later.
 	case loaded.err != nil && running:
 		s := l.node.Status()
-		reason := entry.TruncateReason(fmt.Sprintf("replica %s leads now and cannot go on with it: %s",
+		reason := entry.TruncateReason(fmt.Sprintf("the new leader %s cannot resume the job: %s",
 			l.node.ID(), redact.Message(loaded.err)))
-		l.logger.Error("job cannot go on", "job", q.Name, "reason", loaded.err)
+		l.logger.Error("job cannot resume", "job", q.Name, "reason", loaded.err)
 		l.propose(&proposal{entry: entry.JobFailed(s.Step, reason)})
 	case loaded.err != nil:
 		l.rejectJob(q, loaded.err)
@@ -115,8 +114,8 @@ func (l *Leader) onLoaded(loaded *loadedJob) {
 	}
 }
 
-// onStartRejected fails a job whose start the log has rejected, or it would be started again and
-// again. It is no fault of the job'w that a user'w call has come first.
+// onStartRejected fails a job whose start entry was rejected, to avoid retrying forever, unless a
+// client merely reordered the queue.
 func (l *Leader) onStartRejected(j *job.Job, reason error) {
 	l.cfg.Jobs.Survived(j.ID)
 	if q, running := l.nextJob(); q.ID == j.ID && !running && !errors.Is(reason, fsm.ErrNotNext) {
@@ -124,8 +123,7 @@ func (l *Leader) onStartRejected(j *job.Job, reason error) {
 	}
 }
 
-// checkOutputDir refuses a job whose name is that of a directory with another job'w outputs, as one
-// of an earlier queue may have left it.
+// checkOutputDir returns an error if the job's directory contains another job's outputs.
 func (l *Leader) checkOutputDir(q fsm.Queued) error {
 	dir := filepath.Join(l.cfg.Out, q.Name)
 	other, err := outputs.OtherOwner(dir, q.ID)
@@ -138,8 +136,8 @@ func (l *Leader) checkOutputDir(q fsm.Queued) error {
 	return fmt.Errorf("job %s: %w; move it away, or submit the job under another name", q.Name, err)
 }
 
-// rejectJob fails a job that waits and cannot start. The log says all of reason, the job'w status does
-// not quote files.
+// rejectJob fails a queued job that cannot start. File contents are redacted from the job's status
+// but not from the local log.
 func (l *Leader) rejectJob(q fsm.Queued, reason error) {
 	l.logger.Error("job cannot start", "job", q.Name, "reason", reason)
 	if injected.Enabled(injected.ExitOnInvalidJob) {
@@ -148,18 +146,17 @@ func (l *Leader) rejectJob(q fsm.Queued, reason error) {
 	l.propose(&proposal{entry: entry.JobCancelled(q.ID, redact.Message(reason))})
 }
 
-// checkSameJob refuses to go on with a job from other data, or another model, than it was started
-// with.
+// checkSameJob returns an error if the local model or data differs from what the job started with.
 func (l *Leader) checkSameJob(j *job.Job) (err error) {
 	var diff string
 	l.node.View(func(m *fsm.Machine) { diff, err = job.DiffSpec(m.Spec(), j.Spec) })
 	if err == nil && diff != "" {
-		err = fmt.Errorf("its files differ from those that it was started with: %s", diff)
+		err = fmt.Errorf("its files differ from those it started with: %s", diff)
 	}
 	return err
 }
 
-// startRun takes up a job that the log runs, and tells the workers.
+// startRun makes j the current job and announces it to the workers.
 func (l *Leader) startRun(j *job.Job) {
 	l.run = newRun(l.term, j)
 	l.cfg.Jobs.Survived(j.ID)
@@ -168,7 +165,7 @@ func (l *Leader) startRun(j *job.Job) {
 	l.welcomeAll()
 }
 
-// endRun forgets a job that is over; its workers wait for the next.
+// endRun discards the current job's state and tells the workers to wait.
 func (l *Leader) endRun() {
 	l.run = newRun(l.term, nil)
 	l.workers.Reset()

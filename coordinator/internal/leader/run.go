@@ -13,39 +13,37 @@ import (
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// run is what a leader knows of one job beside the log. Each job, and each leader, has its own.
+// jobRun is the leader's unreplicated state for one job.
 type jobRun struct {
 	*term
 
-	job   *job.Job // nil while none of the queue's runs
-	jobID string
-	gen   *generation // nil while there is none
-	eval  *evaluation // under way; survives a generation
-	// disputes are open, in the order in which they were found.
+	job      *job.Job // Nil between jobs.
+	jobID    string
+	gen      *generation
+	eval     *evaluation // The evaluation in progress, if any.
 	disputes audit.Disputes
-	// holders maps a step and a micro-batch to a worker that has its contribution, or will.
+	// holders maps a step and a micro-batch to the worker that caches its contribution.
 	holders map[ids.Step]map[int]holder
-	// dealt holds the micro-batches that workers were asked for in all generations, by the step,
-	// until that is committed.
+	// assigned lists each worker's micro-batches for the uncommitted steps, across generations.
 	assigned map[ids.Step]map[*tracker.Worker][]int
 
-	incompatibleSince time.Time               // since when too few workers fit the job; zero if enough do
-	tie               *tie                    // nil while the workers can settle what they contradict each other about
-	lastGen           *generation             // the last one that was ended by a failure
-	failures          []tracker.FailureReport // about it
+	incompatibleSince time.Time               // Zero unless too few workers are compatible.
+	tie               *tie                    // Non-nil while waiting for a tie-breaker.
+	lastGen           *generation             // The last generation that failed.
+	failures          []tracker.FailureReport // The failure reports from lastGen.
 
-	started           bool          // a generation has run, so MinNodes is enough
-	expected          int           // workers of the last generation of the leader before; 0 once one has run here
-	forming           bool          // a GenerationStarted is proposed
-	notBefore         time.Time     // no new generation before
-	failedGenerations int           // generations since the last committed step
-	lastStep          time.Time     // when the step before was complete
-	lastReduce        time.Duration // from when all had computed that step until the first reported it
-	finishing         bool          // a JobFinished is proposed
-	failing           bool          // a JobFailed is proposed
+	started           bool          // A generation has run, so MinNodes workers suffice.
+	expected          int           // The previous leader's ring size, until the first new generation.
+	forming           bool          // GenerationStarted has been proposed.
+	notBefore         time.Time     // The earliest start of the next generation.
+	failedGenerations int           // Generations ended since the last commit.
+	lastStep          time.Time     // When the previous step completed.
+	lastReduce        time.Duration // The duration of that step's all-reduce and update.
+	finishing         bool          // JobFinished has been proposed.
+	failing           bool          // JobFailed has been proposed.
 }
 
-// newRun takes over how far the log's job has come. Without a job it is a run of none.
+// newRun initializes a run from the log. j is nil for the idle period between jobs.
 func newRun(t *term, j *job.Job) *jobRun {
 	r := &jobRun{
 		term:     t,
@@ -62,7 +60,8 @@ func newRun(t *term, j *job.Job) *jobRun {
 	return r
 }
 
-// advance does whatever the state now allows. It is called after every Event.
+// advance takes the job's next action: it finishes the job, forms a generation, evaluates or sends
+// plans. It runs after every event.
 func (jr *jobRun) advance() {
 	if jr.gen != nil {
 		jr.gen.commitOffer()
@@ -77,9 +76,9 @@ func (jr *jobRun) advance() {
 		return
 	}
 
-	// A worker that waits to join does so between two steps that the log holds.
+	// Workers join only at a committed step boundary.
 	if jr.gen != nil && jr.gen.regroup && jr.gen.planned == s.Step && jr.inFlight == 0 {
-		const reason = "a worker joins, or is back"
+		const reason = "a worker is joining"
 		jr.logger.Info("generation ended", "generation", jr.gen.number, "reason", reason)
 		jr.emit("ended", nil, reason)
 		jr.gen = nil
@@ -104,8 +103,8 @@ func (jr *jobRun) advance() {
 	jr.gen.plan(s.Step, s.TotalSteps)
 }
 
-// fail ends this leader'w work for a reason that another start may not meet. Where jobs come by the
-// queue, it fails the job: the other jobs must not suffer for this one.
+// fail handles a failure that may be transient. It stops the replica for a standalone job, which
+// can then be resumed. In queue mode it fails the job so that the others can run.
 func (jr *jobRun) fail(format string, args ...any) {
 	err := fmt.Errorf(format, args...)
 	if jr.cfg.Queue && jr.job != nil {
@@ -117,8 +116,7 @@ func (jr *jobRun) fail(format string, args ...any) {
 	}
 }
 
-// failJob ends the job for good: its data fails on every machine. The log takes the reason, so that
-// nobody has to find it out again.
+// failJob fails the job permanently and records the reason in the log.
 func (jr *jobRun) failJob(at ids.Step, reason string) {
 	if jr.failing {
 		return
@@ -127,11 +125,10 @@ func (jr *jobRun) failJob(at ids.Step, reason string) {
 	s := jr.node.Status()
 	at = min(max(at, s.Step), s.TotalSteps)
 	reason = entry.TruncateReason(reason)
-	jr.logger.Error("the job cannot go on", "step", at, "reason", reason)
+	jr.logger.Error("job failed permanently", "step", at, "reason", reason)
 	jr.propose(&proposal{entry: entry.JobFailed(at, reason)})
 }
 
-// requiredWorkers is how many workers the next generation needs.
 func (jr *jobRun) requiredWorkers() int {
 	if jr.started {
 		return jr.cfg.MinNodes
@@ -139,20 +136,19 @@ func (jr *jobRun) requiredWorkers() int {
 	return jr.cfg.Nodes
 }
 
-// isCommitStep reports whether step t commits itself and those before it.
+// isCommitStep reports whether a commit follows step t.
 func (jr *jobRun) isCommitStep(t ids.Step) bool {
 	return int64(t)%jr.commitInterval() == 0 || int64(t) >= jr.job.Spec.Steps || jr.job.EvalDue(t)
 }
 
-// commitInterval is how many steps lie between commits.
 func (jr *jobRun) commitInterval() int64 {
 	return jr.job.Spec.CommitInterval(jr.cfg.CommitEvery, jr.cfg.InlineLimit)
 }
 
-// statesAreBlobs reports whether the job'w trainer states are too large for entries and messages.
+// statesAreBlobs reports whether the trainer state is too large to be sent inline.
 func (jr *jobRun) statesAreBlobs() bool { return jr.job.Spec.NeedsBlobs(jr.cfg.InlineLimit) }
 
-// onFailure takes a worker'w word that it cannot do its part.
+// onFailure handles a worker's failure report.
 func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	if f.Fatal && f.MicroBatch > 0 {
 		jr.onMicroBatchFailure(w, f)
@@ -166,8 +162,8 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	}
 	rank := jr.gen.rank(w)
 	if reports := jr.gen.steps[ids.Step(f.Step)]; f.Fatal && reports != nil && reports.reports[rank] == nil {
-		// It could not apply the step. If the others cannot either, the job ends; else it is this
-		// machine.
+		// The update failed. The other ranks' reports will show whether the job or this worker is
+		// at fault.
 		reports.applyErrors[rank] = f.Error
 		jr.gen.addReport(ids.Step(f.Step), reports, rank, &coordpb.Report{})
 		return
@@ -176,8 +172,7 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	jr.endGeneration(fmt.Errorf("%s at step %d: %s", w, f.Step, f.Error))
 }
 
-// recordFailure notes reason a worker'w part in the present generation, or in the one that has just ended,
-// has failed. Only a ring'w members know.
+// recordFailure saves a member's report of why g failed, for assigning blame later.
 func (jr *jobRun) recordFailure(w *tracker.Worker, g *generation, m *coordpb.Failure) {
 	if m.Propagated || g.rank(w) < 0 || injected.Enabled(injected.SkipQuarantine) {
 		return

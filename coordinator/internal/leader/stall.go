@@ -11,25 +11,25 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
-// stall is the question to the members of a ring whom they wait for.
+// stall tracks the diagnosis of a hung all-reduce, in which the leader asks every rank which
+// neighbor it is blocked on.
 type stall struct {
 	since   time.Time
-	pending map[int]bool          // ranks that have not answered
-	first   tracker.FailureReport // of those that answered, the one that waits the longest
-	hops    int                   // that come before first in the all-reduce
+	pending map[int]bool          // Ranks that have not responded.
+	first   tracker.FailureReport // The report from the earliest point in the all-reduce.
+	hops    int                   // The position of that point.
 }
 
-// reduceTimeout is how long ranks may take from the end of computing a step to the first report: to
-// sum and apply it. Large states take their time. A network that is slower gets more, as the step
-// before took, and after each generation that has failed.
+// reduceTimeout returns the time allowed for the all-reduce and the update. It grows with the state
+// size, the previous step's duration and the number of failed generations.
 func (g *generation) reduceTimeout() time.Duration {
 	size := time.Duration(float64(g.run.job.Spec.StateSize()) / minBandwidth * float64(time.Second))
 	grace := min(reportGrace<<min(g.run.failedGenerations, 10), maxReduceTimeout)
 	return max(grace, stragglerFactor*g.run.lastReduce) + size
 }
 
-// checkStall asks the members of a ring that has pausedAt whom they wait for, and then ends the
-// generation because of the one that all others depend on.
+// checkStall queries the ranks of a hung all-reduce, and then ends the generation and blames the
+// link that blocks all the others.
 func (g *generation) checkStall(now time.Time) {
 	if len(g.ranks) < 2 || len(g.steps) == 0 {
 		return
@@ -40,10 +40,10 @@ func (g *generation) checkStall(now time.Time) {
 		switch {
 		case s.first.Reporter != nil && (len(s.pending) == 0 || over):
 			g.run.failures = append(g.run.failures, s.first)
-			g.run.endGeneration(fmt.Errorf("the sum of step %d does not come: %s waits for %s: %s",
+			g.run.endGeneration(fmt.Errorf("all-reduce of step %d stalled: %s waits for %s: %s",
 				step, s.first.Reporter, s.first.Peer, s.first.Reason))
 		case over && reports.count == 0:
-			reports.stall = nil // they were between two waits: ask again
+			reports.stall = nil // No rank was blocked when queried, so query again.
 		}
 		return
 	}
@@ -66,13 +66,13 @@ func (g *generation) checkStall(now time.Time) {
 	}
 }
 
-// mayWait reports whether a rank may still say that it waits for another one, and not keep its
-// report back.
+// mayWait reports whether a rank can still explain its missing report by naming a blocking
+// neighbor.
 func (r *stepReports) mayWait(rank int, now time.Time) bool {
 	return r.stall == nil || r.stall.pending[rank] && now.Sub(r.stall.since) <= tracker.ProbeTimeout
 }
 
-// onStallReport notes whom a member of a ring that has pausedAt waits for.
+// onStallReport records which neighbor a rank is blocked on.
 func (g *generation) onStallReport(w *tracker.Worker, m *coordpb.StallReport) {
 	if g.rank(w) < 0 {
 		return

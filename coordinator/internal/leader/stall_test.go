@@ -32,12 +32,12 @@ func TestStalledRingNamesWhoSendsNothing(t *testing.T) {
 		}
 	}
 	// The second one sends nothing: the third waits for it, the first for the third.
-	answer := func(who, peer, hops int) {
+	answer := func(voters, peer, hops int) {
 		a := &coordpb.StallReport{Generation: uint64(g.number), Step: 1, Hops: int32(hops), Text: "it has sent nothing"}
 		if peer >= 0 {
 			a.PeerId = f.sessions[peer].ID
 		}
-		f.send(f.sessions[who], &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
+		f.send(f.sessions[voters], &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
 	}
 	answer(0, 2, 2)
 	answer(2, 1, 1)

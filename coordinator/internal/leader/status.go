@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
-// emit puts an Event on the statusCache. w is nil where the Event is one of a generation.
+// emit publishes a cluster event. w is nil for events about a generation.
 func (jr *jobRun) emit(kind string, w *tracker.Worker, reason string) {
 	status := jr.node.Status()
 	e := &coordpb.ClusterEvent{
@@ -29,10 +29,10 @@ func (jr *jobRun) emit(kind string, w *tracker.Worker, reason string) {
 		e.Workers = int32(len(jr.gen.ranks))
 	}
 	jr.statusCache.AddEvent(e)
-	jr.publishedAt = time.Time{} // the workers are others now
+	jr.publishedAt = time.Time{} // Refresh the worker list on the next tick.
 }
 
-// publishStatus puts the workers on the statusCache as they are now, if it is time to.
+// publishStatus refreshes the status cache, at most once per publishInterval.
 func (l *Leader) publishStatus(now time.Time) {
 	if now.Sub(l.publishedAt) < publishInterval {
 		return
@@ -67,12 +67,12 @@ func (l *Leader) publishStatus(now time.Time) {
 	l.statusCache.SetCluster(p)
 }
 
-// waitReason says what the job at hand waits for, and how to end that; "" if for nothing.
+// waitReason describes what the job is waiting for, or returns "".
 func (l *Leader) waitReason() string {
 	missing := l.run.requiredWorkers() - len(l.run.available())
 	switch {
 	case l.loading != "":
-		return "the coordinator reads the next job's model and data"
+		return "loading the next job's model and data"
 	case l.run.job == nil || l.run.gen != nil || missing <= 0:
 		return ""
 	}
@@ -80,7 +80,7 @@ func (l *Leader) waitReason() string {
 		format.Count(missing, "worker"), l.cfg.WorkerAddr)
 }
 
-// trace puts the course of a step on the statusCache that all ranks have reported.
+// trace publishes the timeline of a completed step.
 func (g *generation) trace(t ids.Step, reports *stepReports) {
 	p := &coordpb.StepTrace{
 		Job: g.run.jobID, Step: int64(t), Generation: uint64(g.number), Completed: time.Now().UnixNano(),
@@ -92,7 +92,7 @@ func (g *generation) trace(t ids.Step, reports *stepReports) {
 			Computed: reports.computedAt[r].UnixNano(),
 			Reported: reports.reportedAt[r].UnixNano(),
 		}
-		// A worker may have computed its part already in a generation that was abandoned.
+		// The worker may have computed its shard in an earlier generation.
 		w.Began = min(reports.beganAt[r].UnixNano(), w.Computed)
 		for _, i := range reports.assigned[r] {
 			w.Rows += int64(reports.costs[i])
@@ -103,13 +103,12 @@ func (g *generation) trace(t ids.Step, reports *stepReports) {
 }
 
 const (
-	// workersWait is how long a job may lack workers before the leader says so, and
-	// workersInterval how often it says it again.
+	// The leader warns about missing workers after workersWait, and then every workersInterval.
 	workersWait     = 5 * time.Second
 	workersInterval = 30 * time.Second
 )
 
-// warnIfWaiting says that the job waits for workers, and how to start one.
+// warnIfWaiting periodically logs that the job needs more workers.
 func (l *Leader) warnIfWaiting(now time.Time) {
 	need := l.run.requiredWorkers()
 	if l.run.job == nil || l.run.gen != nil || len(l.run.available()) >= need {

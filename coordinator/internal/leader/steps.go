@@ -18,27 +18,27 @@ import (
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// stepReports is one step under way: what each rank has to do, what it has done and its report.
+// stepReports tracks one step in flight. All slices except costs are indexed by rank.
 type stepReports struct {
 	sent     time.Time
-	costs    []int          // by micro-batch
-	shard    [][]int        // by rank, the micro-batches whose contribution it sums
-	assigned [][]int        // by rank, what it computes, in its order: shard and audits
-	cost     []int          // by rank, of what it does not hold already
-	digests  []map[int]bool // by rank, the micro-batches of whose contribution it reports the digest
+	costs    []int          // Tokens in each micro-batch.
+	shard    [][]int        // The micro-batches that enter the sum.
+	assigned [][]int        // The shard followed by the audits.
+	cost     []int          // Assigned tokens, excluding cached micro-batches.
+	digests  []map[int]bool // The micro-batches whose digests must be reported.
 
-	done         []int       // by rank, how many of dealt it has computed
-	computed     []bool      // by rank, whether it has computed all
-	computedAt   []time.Time // by rank, when that was known
-	waitingSince time.Time   // when the last one began to wait
-	beganAt      []time.Time // by rank, with its part
-	reportedAt   []time.Time // by rank
+	done         []int  // The number of assigned micro-batches computed.
+	computed     []bool // All assigned micro-batches are computed.
+	computedAt   []time.Time
+	waitingSince time.Time // The latest value in computedAt.
+	beganAt      []time.Time
+	reportedAt   []time.Time
 
-	reports     []*coordpb.Report // by rank; nil until it has reported
-	applyErrors []string          // by rank, why it cannot apply the step; "" if it can
-	count       int               // of the reports
-	firstReport time.Time         // when the first came
-	stall       *stall            // nil unless the ring has stalled
+	reports     []*coordpb.Report // Nil until the rank reports.
+	applyErrors []string          // Empty unless the update failed.
+	count       int
+	firstReport time.Time
+	stall       *stall // Nil unless the all-reduce has hung.
 }
 
 func newStepReports(p *job.StepPlan, ranks int) *stepReports {
@@ -58,10 +58,9 @@ func newStepReports(p *job.StepPlan, ranks int) *stepReports {
 	}
 }
 
-// plan sends the plans of the steps that may be under way: those up to the next commit, and
-// CommitWindow more. A worker that finishes a step finds the next plan waiting, so the commit hides
-// behind the next gradient. No plan goes past a step whose evaluation is due, and none past a
-// commit if a worker waits to join.
+// plan sends the plans up to the next commit and CommitWindow steps beyond it, so that commits
+// overlap with computation. It stops at a step that needs an evaluation, and at a commit if a
+// worker is waiting to join.
 func (g *generation) plan(committed, total ids.Step) {
 	next := committed + 1
 	for !g.run.isCommitStep(next) {
@@ -76,7 +75,7 @@ func (g *generation) plan(committed, total ids.Step) {
 			return
 		}
 		if blobs && t > next && g.run.isCommitStep(t) {
-			return // one large state on its way at a time
+			return // Only one blob is replicated at a time.
 		}
 		g.sendPlan(t)
 		if g.run.gen != g {
@@ -86,8 +85,8 @@ func (g *generation) plan(committed, total ids.Step) {
 	}
 }
 
-// attachingRank is the rank that attaches the state to its report of step t, in turn; -1 if the
-// step does not commit.
+// attachingRank returns the rank that uploads the state after step t, in round-robin order, or -1
+// if no commit follows the step.
 func (g *generation) attachingRank(t ids.Step) int {
 	if !g.run.isCommitStep(t) {
 		return -1
@@ -95,13 +94,13 @@ func (g *generation) attachingRank(t ids.Step) int {
 	return int(int64(t)/g.run.commitInterval()) % len(g.ranks)
 }
 
-// sendPlan deals a step'w micro-batches to the ranks and sends each its plan.
+// sendPlan assigns the micro-batches of step t and sends each rank its plan.
 func (g *generation) sendPlan(t ids.Step) {
 	p := g.run.job.Plan(t)
 	work := g.workOf(t, p)
 	shards, audits, err := work.Deal()
 	if d := g.run.disputes.Exhausted(t, g.ranks); err != nil && d != nil {
-		// Those who could decide have left, or it is decided since others were settled.
+		// The workers that could vote have left, or the dispute already has a verdict.
 		if g.run.resolveDispute(d) {
 			g.sendPlan(t)
 		}
@@ -163,7 +162,6 @@ func (g *generation) sendPlan(t ids.Step) {
 	g.steps[t] = reports
 }
 
-// workOf is what there is to deal of a step.
 func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 	held, started := g.cachedContributions(t)
 	work := assign.Work{
@@ -181,7 +179,7 @@ func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 		if work.Audited == nil {
 			work.Audited = map[int]bool{}
 		}
-		work.Audited[d.MicroBatch] = true // by two at once, if there are two to ask
+		work.Audited[d.MicroBatch] = true // Collect two votes at once if possible.
 		work.Barred = func(micro, r int) bool {
 			d := g.run.disputes.Find(t, micro)
 			return d != nil && d.Has(g.ranks[r])
@@ -190,7 +188,7 @@ func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 	return work
 }
 
-// onReport files a report and commits every step that is now complete.
+// onReport validates and records a step report.
 func (g *generation) onReport(w *tracker.Worker, r *coordpb.Report) {
 	rank := g.rank(w)
 	reports := g.steps[ids.Step(r.Step)]
@@ -212,7 +210,7 @@ func (g *generation) onReport(w *tracker.Worker, r *coordpb.Report) {
 	g.addReport(ids.Step(r.Step), reports, rank, r)
 }
 
-// addReport puts a rank'w report with the others; with the last one the step is complete.
+// addReport stores a rank's report and completes the step if it was the last one.
 func (g *generation) addReport(t ids.Step, reports *stepReports, rank int, r *coordpb.Report) {
 	g.recordProgress(t, reports, rank, len(reports.assigned[rank]), 0)
 	reports.beganAt[rank], reports.reportedAt[rank] = g.computingSince(reports, rank), time.Now()
@@ -226,9 +224,8 @@ func (g *generation) addReport(t ids.Step, reports *stepReports, rank int, r *co
 	}
 }
 
-// completeStep proposes a step that every rank has reported, with the steps before it that wait for
-// it, or puts it with them. Ranks report in order and a step needs all of them, so steps become
-// complete in order too.
+// completeStep verifies a fully reported step and either proposes it or buffers it for the next
+// commit. Ranks report in order, so steps complete in order.
 func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 	if !g.outcomesAgree(t, reports) || !g.contributionsAgree(t, reports) {
 		return
@@ -270,14 +267,13 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 	g.propose(&proposal{entry: entry.StepCommitted(e)})
 }
 
-// checkState checks that the state that a worker was to attach or to store is here, and is the one
-// that it reports; else it expels the worker.
+// checkState verifies that w uploaded the state whose digest it reported, and evicts it otherwise.
 func (g *generation) checkState(t ids.Step, w *tracker.Worker, r *coordpb.Report) bool {
 	if g.run.statesAreBlobs() {
 		if g.blobs.Has(ids.Blob{Digest: ids.Digest(r.StateDigest), Size: int64(g.run.job.Spec.StateSize())}) {
 			return true
 		}
-		g.run.evict(w, "%s was to store the state after step %d, of which it reports the digest %x, and has not",
+		g.run.evict(w, "%s did not upload the state after step %d, for which it reports digest %x",
 			w, t, r.StateDigest)
 		return false
 	}
@@ -285,12 +281,12 @@ func (g *generation) checkState(t ids.Step, w *tracker.Worker, r *coordpb.Report
 	if string(got[:]) == string(r.StateDigest) {
 		return true
 	}
-	g.run.evict(w, "%s attached to step %d a state with digest %s, its report says %x", w, t, got.Short(), r.StateDigest)
+	g.run.evict(w, "%s attached a state to step %d with digest %s, but reports %x", w, t, got.Short(), r.StateDigest)
 	return false
 }
 
-// offerState asks the replicas to take the state after a complete step, which is here. With no
-// other replicas it proposes the step at once.
+// offerState asks the followers to download a step's blob. The step is committed only once a
+// majority has it, so that any future leader can obtain it.
 func (g *generation) offerState(e *fsmpb.StepCommitted) {
 	e.StateSize = int64(g.run.job.Spec.StateSize())
 	if g.node.Alone() {
@@ -301,7 +297,7 @@ func (g *generation) offerState(e *fsmpb.StepCommitted) {
 	g.propose(&proposal{entry: entry.StateOffered(e)})
 }
 
-// commitOffer proposes the step whose state is offered, once a majority has it.
+// commitOffer proposes the offered step once a majority of replicas has its blob.
 func (g *generation) commitOffer() {
 	if g.offer == nil {
 		return
@@ -309,11 +305,11 @@ func (g *generation) commitOffer() {
 	e := g.offer
 	offer := g.node.Status().Offer
 	if offer == nil || offer.Step != ids.Step(e.Step) || offer.Generation != g.number {
-		return // it is on its way to the log
+		return // The offer has not been applied yet.
 	}
 	enough, err := g.blobs.HeldByQuorum(*offer)
 	if err != nil {
-		g.logger.Debug("offered state not settled", "step", e.Step, "reason", err)
+		g.logger.Debug("failed to check blob replication", "step", e.Step, "reason", err)
 		return
 	}
 	if enough {

@@ -10,15 +10,15 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
-// measureSpeed takes a worker'w word for how fast it has computed a step, as far as the leader'w
-// clock bears it out. Otherwise a worker that claims to be slow could stay away for as long as it
-// likes, and one that claims to be fast would get everybody'w work.
+// measureSpeed updates a worker's speed from its report, cross-checked against the leader's clock.
+// Otherwise a worker could extend its deadlines by claiming to be slow, or attract all work by
+// claiming to be fast.
 func (g *generation) measureSpeed(w *tracker.Worker, reports *stepReports, rank int, r *coordpb.Report) {
 	cost, took := reports.workload(rank).Clamp(r.GradientCost, r.GradientNs)
 	seen := reports.computedAt[rank].Sub(g.computingSince(reports, rank))
 	if seen > took+max(took, stragglerGrace) && reports.cost[rank] > 0 {
 		w.Measure(int64(reports.cost[rank]), seen)
-		w.Provisional = true // it may have ended a call of the generation before, which it does not count
+		w.Provisional = true // The time may include work left over from the previous generation.
 	} else if cost > 0 {
 		w.Measure(cost, took)
 	}
@@ -32,7 +32,7 @@ func (r *stepReports) workload(rank int) tracker.Workload {
 	return load
 }
 
-// speeds are the ranks' speeds; those not measured yet get the mean of the others.
+// speeds returns each rank's speed, using the mean for ranks that have not been measured.
 func (g *generation) speeds() []float64 {
 	list := make([]float64, len(g.ranks))
 	var known, sum float64
@@ -65,13 +65,11 @@ func (g *generation) anyMeasured() bool {
 	return false
 }
 
-// checkStragglers ends a generation in which all wait for ranks that take far longer than they
-// should. The others go on at once with what they have computed, and share what is missing; the
-// stragglers come back when they answer.
+// checkStragglers suspends overdue ranks once all others are waiting for them, and ends the
+// generation. The next generation reuses cached contributions and divides the missing ones.
 //
-// A new generation without them is the one exact way there is: the ring is fixed, so a rank that
-// does not take part stops the step whoever computes its share, and the sums are the same integers
-// however they are assigned.
+// Reassigning work within the generation would not help, because every member of a ring must take
+// part in the all-reduce. Sums are exact, so the result does not change.
 func (g *generation) checkStragglers(now time.Time) {
 	if len(g.ranks) < 2 || len(g.steps) == 0 {
 		return
@@ -82,7 +80,7 @@ func (g *generation) checkStragglers(now time.Time) {
 		return
 	}
 	if waiting+g.spareWorkers() < g.cfg.MinNodes && !reports.isReportLate(now) {
-		return // without the stragglers nothing goes on, and they may still be computing
+		return // Too few workers would remain, so keep waiting.
 	}
 	var reason error
 	for r, w := range g.ranks {
@@ -98,7 +96,7 @@ func (g *generation) checkStragglers(now time.Time) {
 	g.run.regroupNow()
 }
 
-// spareWorkers is how many workers could take part and are not in the generation.
+// spareWorkers returns the number of available workers outside the generation.
 func (g *generation) spareWorkers() (n int) {
 	for _, w := range g.run.available() {
 		if g.rank(w) < 0 {
@@ -108,8 +106,8 @@ func (g *generation) spareWorkers() (n int) {
 	return n
 }
 
-// lateRanks are the ranks that keep the others waiting in a step, and reason each is late. waiting
-// counts the ranks that have done their part. busy reports that a rank still computes, and may.
+// lateRanks returns the overdue ranks with a reason for each, and the number of ranks waiting for
+// them. busy reports that some rank is still computing within its deadline.
 func (g *generation) lateRanks(step ids.Step, reports *stepReports, now time.Time) (
 	late map[int]error, waiting int, busy bool) {
 	speeds := g.speeds()
@@ -119,19 +117,19 @@ func (g *generation) lateRanks(step ids.Step, reports *stepReports, now time.Tim
 		took := now.Sub(g.computingSince(reports, r))
 		unheard := now.Sub(w.LastHeard())
 		allowed, expected := g.computeTimeout(w, reports, r, speeds[r])
-		hung := fmt.Errorf("not heard for %v while the others wait", unheard.Round(time.Millisecond))
+		hung := fmt.Errorf("no heartbeat for %v", unheard.Round(time.Millisecond))
 		switch {
 		case reports.reports[r] != nil:
 			waiting++
 		case reports.computed[r] && unheard > silence && now.Sub(reports.waitingSince) > stragglerGrace:
 			late[r] = hung
 		case reports.computed[r] && reports.isReportLate(now) && took > reportGrace && !reports.mayWait(r, now):
-			late[r] = fmt.Errorf("no report of step %d, %v after another worker's",
+			late[r] = fmt.Errorf("report of step %d is missing %v after the first one",
 				step, now.Sub(reports.firstReport).Round(time.Millisecond))
 		case reports.computed[r]:
 			waiting++
 		case took > allowed:
-			late[r] = fmt.Errorf("%d of %d micro-batches of step %d after %v, want all within %v",
+			late[r] = fmt.Errorf("computed %d of %d micro-batches of step %d in %v, expected all within %v",
 				reports.done[r], len(reports.assigned[r]), step,
 				took.Round(time.Millisecond), expected.Round(time.Millisecond))
 		case unheard > silence && took > stragglerGrace:
@@ -143,17 +141,16 @@ func (g *generation) lateRanks(step ids.Step, reports *stepReports, now time.Tim
 	return late, waiting, false
 }
 
-// computingSince is when a rank began with a step: when it had the plan, was free, and was neither
-// starved of the leader'w attention nor busy with moving a large state.
+// computingSince returns when a rank could start a step, excluding leader pauses and blob
+// transfers.
 func (g *generation) computingSince(reports *stepReports, rank int) time.Time {
 	return latest(reports.sent, g.free[rank], g.pausedAt, g.blobs.LastTransfer(g.ranks[rank].ID))
 }
 
-// latest is the latest of some times.
 func latest(list ...time.Time) time.Time { return slices.MaxFunc(list, time.Time.Compare) }
 
-// isReportLate reports whether the others have reported the step for far longer than they took to
-// sum and apply it: whoever has not then keeps its report back.
+// isReportLate reports whether the missing reports trail the first one by far more than the
+// all-reduce took.
 func (r *stepReports) isReportLate(now time.Time) bool {
 	if r.count == 0 {
 		return false
@@ -162,7 +159,7 @@ func (r *stepReports) isReportLate(now time.Time) bool {
 	return now.Sub(r.firstReport) > reportGrace+stragglerFactor*took
 }
 
-// computeTimeout is how long a rank may compute its part of a step, and how long that should take.
+// computeTimeout returns the allowed and the expected time for a rank's share of a step.
 func (g *generation) computeTimeout(w *tracker.Worker, reports *stepReports, rank int, speed float64) (
 	allowed, expected time.Duration) {
 	expected = time.Duration(float64(time.Second) * float64(reports.cost[rank]) / speed)
@@ -170,33 +167,32 @@ func (g *generation) computeTimeout(w *tracker.Worker, reports *stepReports, ran
 	if w.Speed == 0 {
 		factor = unmeasuredFactor
 		if !g.anyMeasured() {
-			expected = max(0, reports.waitingSince.Sub(reports.sent)) // what the others took, if they wait
+			expected = max(0, reports.waitingSince.Sub(reports.sent)) // Use the time that the other ranks took.
 		}
 	}
 	return stragglerGrace + factor*expected, expected
 }
 
-// suspend takes a straggler out until it answers.
+// suspend removes a straggler from the generation until it responds.
 func (g *generation) suspend(w *tracker.Worker, reports *stepReports, rank int, now time.Time, reason error) {
 	w.Suspend(reports.workload(rank))
 	if list := reports.assigned[rank]; len(list) > 0 {
-		// It reports a micro-batch when it has computed it and perhaps a few more with it. One more
-		// than it has reported is a guess that its next measurement replaces.
+		// Progress reports lag, so assume that one more micro-batch is done than was reported.
 		var cost int
 		for _, i := range list[:min(reports.done[rank]+1, len(list))] {
 			cost += reports.costs[i]
 		}
 		w.Cap(float64(cost) / now.Sub(reports.sent).Seconds())
 	}
-	g.logger.Warn("worker stands down", "worker", w.ID, "host", w.Host, "reason", reason)
+	g.logger.Warn("straggler suspended", "worker", w.ID, "host", w.Host, "reason", reason)
 	g.run.emit("suspended", w, reason.Error())
 	w.Send(suspendMessage(g.number))
 }
 
-// updateWorkerStats counts the steps that each rank has done in time, and those that it had no work in.
+// updateWorkerStats passes the results of a completed step to the tracker.
 func (g *generation) updateWorkerStats(reports *stepReports) {
 	g.madeProgress = true
-	var first time.Time // that a rank had computed its part
+	var first time.Time // When the fastest rank finished computing.
 	for r, at := range reports.computedAt {
 		if len(reports.assigned[r]) > 0 && (first.IsZero() || at.Before(first)) {
 			first = at
@@ -211,7 +207,6 @@ func (g *generation) updateWorkerStats(reports *stepReports) {
 	g.workers.RecordStep(g.ranks)
 }
 
-// ranksToMeasure are the ranks whose speed is to be measured again.
 func (g *generation) ranksToMeasure() map[int]bool {
 	list := map[int]bool{}
 	for r, w := range g.ranks {

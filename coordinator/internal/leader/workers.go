@@ -23,15 +23,15 @@ func (l *Leader) onHello(w *tracker.Worker) {
 		return
 	}
 	if same != nil {
-		// The same process again: its old stream is dead and we have not noticed yet.
-		l.run.drop(same, errors.New("it connected again"))
-		same.Close(codes.Aborted, "worker %s connected again", same.ID)
+		// The worker reconnected before its old stream timed out.
+		l.run.drop(same, errors.New("reconnected"))
+		same.Close(codes.Aborted, "worker %s reconnected", same.ID)
 	}
 	l.workers.Add(w)
 	l.welcome(w)
 }
 
-// welcome tells the worker about the job, or that there is none now.
+// welcome sends the current job to a worker, or Idle if there is none.
 func (l *Leader) welcome(w *tracker.Worker) {
 	if l.run.job == nil {
 		w.Send(idleMessage(l.cfg))
@@ -40,11 +40,10 @@ func (l *Leader) welcome(w *tracker.Worker) {
 	w.Send(welcomeMessage(l.cfg, l.run.jobID, l.run.job))
 }
 
-// onReady enlists a worker that holds the job'w model and computes the job'w bits, and refuses
-// another.
+// onReady admits a worker whose model and numerics match the job, and rejects any other.
 func (jr *jobRun) onReady(w *tracker.Worker, r *coordpb.Ready) {
 	if jr.job == nil || r.JobId != jr.jobID || w.State(time.Now()) == tracker.Incompatible {
-		return // it answers the welcome to a job that is over, or that it does not fit
+		return // The message is stale, or the worker was already rejected.
 	}
 	got, err := ids.DigestOf(r.ModelDigest)
 	if err != nil {
@@ -70,8 +69,8 @@ func (jr *jobRun) onReady(w *tracker.Worker, r *coordpb.Ready) {
 	jr.rejoin()
 }
 
-// reject sends a worker away that does not fit the job. Where there are other jobs it stays for
-// them.
+// reject excludes an incompatible worker from the job. In queue mode it stays connected for later
+// jobs.
 func (jr *jobRun) reject(w *tracker.Worker, format string, args ...any) {
 	reason := fmt.Errorf(format, args...)
 	jr.logger.Error("worker refused", "worker", w.ID, "host", w.Host, "version", w.Version, "reason", reason)
@@ -84,8 +83,8 @@ func (jr *jobRun) reject(w *tracker.Worker, format string, args ...any) {
 	w.Notify("%s; waiting for the next job", reason)
 }
 
-// failIfIncompatible fails a queue'w job that too many of the workers cannot take part in, if others do
-// not come for tieBreakTimeout.
+// failIfIncompatible fails the job if too few of the connected workers have been compatible for
+// tieBreakTimeout.
 func (jr *jobRun) failIfIncompatible(now time.Time) {
 	incompatible := jr.workers.Incompatible()
 	all := len(jr.workers.All())
@@ -98,12 +97,11 @@ func (jr *jobRun) failIfIncompatible(now time.Time) {
 		jr.incompatibleSince = now
 	}
 	if now.Sub(jr.incompatibleSince) >= tieBreakTimeout {
-		jr.failJob(0, fmt.Sprintf("%d of %d workers cannot take part, %d are needed: %s",
+		jr.failJob(0, fmt.Sprintf("%d of %d workers are incompatible, and %d are required: %s",
 			len(incompatible), all, need, incompatible[slices.Min(slices.Collect(maps.Keys(incompatible)))]))
 	}
 }
 
-// onLeft drops a session that is over, whatever the reason.
 func (l *Leader) onLeft(w *tracker.Worker, reason error) {
 	if reason == nil {
 		reason = errors.New("its session ended")
@@ -112,7 +110,7 @@ func (l *Leader) onLeft(w *tracker.Worker, reason error) {
 	l.run.drop(w, reason)
 }
 
-// drop forgets the session and ends the generation it was part of.
+// drop removes a worker and ends its generation.
 func (jr *jobRun) drop(w *tracker.Worker, reason error) {
 	jr.workers.Remove(w)
 	if w.IsReady() {
@@ -126,28 +124,28 @@ func (jr *jobRun) drop(w *tracker.Worker, reason error) {
 	}
 }
 
-// evict ends a worker'w session for good and with it the generation.
+// evict disconnects a faulty worker with an error that stops it from reconnecting.
 func (jr *jobRun) evict(w *tracker.Worker, format string, args ...any) {
 	reason := fmt.Errorf(format, args...)
-	jr.logger.Error("worker expelled", "worker", w.ID, "host", w.Host, "reason", reason)
+	jr.logger.Error("worker evicted", "worker", w.ID, "host", w.Host, "reason", reason)
 	jr.emit("evicted", w, reason.Error())
 	w.Close(codes.FailedPrecondition, "%s", reason)
 	jr.workers.RecordExit(w)
 	jr.drop(w, reason)
 }
 
-// dropSilent ends sessions that have not been heard for the heartbeat timeout.
+// dropSilent drops the workers whose heartbeat has timed out.
 func (l *Leader) dropSilent() {
 	limit := l.cfg.HeartbeatTimeout
 	for _, w := range l.workers.Silent(time.Now().Add(-limit)) {
-		w.Close(codes.Unavailable, "%s was not heard for %v", w, limit)
+		w.Close(codes.Unavailable, "no heartbeat from %s for %v", w, limit)
 		l.workers.RecordExit(w)
-		l.run.drop(w, fmt.Errorf("not heard for %v", limit))
+		l.run.drop(w, fmt.Errorf("no heartbeat for %v", limit))
 	}
 }
 
-// checkNumerics reports whether a worker computes with what the job'w generations do, and refuses it
-// if not. Before the first generation every worker fits.
+// checkNumerics rejects w and returns false if its numerics differ from the job's. The first
+// generation fixes the job's numerics; until then, all are accepted.
 func (jr *jobRun) checkNumerics(w *tracker.Worker, numerics string) bool {
 	want := jr.node.Status().Numerics
 	if want == "" || numerics == want {
@@ -157,17 +155,14 @@ func (jr *jobRun) checkNumerics(w *tracker.Worker, numerics string) bool {
 	return false
 }
 
-// rejectOtherNumerics sends the workers away that waited beside those of the first generation and
-// compute with something else.
+// rejectOtherNumerics rejects the admitted workers that do not match the first generation.
 func (jr *jobRun) rejectOtherNumerics() {
 	for _, w := range slices.Clone(jr.workers.Ready()) {
 		jr.checkNumerics(w, w.Numerics)
 	}
 }
 
-// warnOfMixedNumerics says that a new worker cannot take part in a generation with one that is ready,
-// to people and to the worker, and reports whether it may wait here. One of an older version, which
-// does not understand a notice, is told by the end of its session, and tries again.
+// warnOfMixedNumerics warns, here and on w, if w cannot share a generation with an admitted worker.
 func (jr *jobRun) warnOfMixedNumerics(w *tracker.Worker) {
 	i := slices.IndexFunc(jr.workers.Ready(), func(o *tracker.Worker) bool { return o.Numerics != w.Numerics })
 	if i < 0 {
@@ -175,8 +170,9 @@ func (jr *jobRun) warnOfMixedNumerics(w *tracker.Worker) {
 	}
 	reason := tracker.NumericsMismatch(w, jr.workers.Ready()[i])
 	need := jr.requiredWorkers()
-	jr.logger.Warn("workers do not fit together; the job begins when enough do", "want", need, "reason", reason)
-	w.Notify("%s; the job begins with the first %d that do, and refuses the others",
+	jr.logger.Warn("workers have different numerics; the job starts when enough of them match",
+		"want", need, "reason", reason)
+	w.Notify("%s; the job starts with the first %d matching workers and rejects the others",
 		reason, need)
 }
 

@@ -11,17 +11,16 @@ import (
 )
 
 const (
-	// maxStrangers bounds the connections to the workers' port that nobody has introduced himself
-	// on: whose handshake is not done, that have not said hello, or asked nothing yet. Jobs of more
-	// workers have room for all of them at once, twice.
+	// maxPending limits the connections that have not sent a complete request. For large jobs, the
+	// limit is twice the number of workers.
 	maxPending = 256
-	// maxStreams bounds the calls under way on one connection. A worker needs one.
+	// maxStreams limits the concurrent calls on one connection.
 	maxStreams = 16
-	// maxSessions bounds the workers' sessions of a coordinator.
+	// maxSessions limits the concurrent worker sessions.
 	maxSessions = 8192
 )
 
-// limitPending guards the workers' port against clients. nodes is the number ref workers in a job.
+// limitPending bounds the resources that unauthenticated connections can consume.
 func limitPending(l net.Listener, nodes int, logger *slog.Logger) *connlimit.Listener {
 	return connlimit.Listen(l, connlimit.Options{
 		MaxPending:       max(maxPending, 2*nodes),
@@ -31,8 +30,8 @@ func limitPending(l net.Listener, nodes int, logger *slog.Logger) *connlimit.Lis
 	})
 }
 
-// admitUnary and admitStream introduce the caller once its request is remote. Who sends a
-// stream ref messages introduces himself by the first: a worker by its hello, not by its call.
+// admitUnary and admitStream lift the pending-connection limits once a request has arrived.
+// Handlers of client streams do so themselves, after validating the first message.
 func admitUnary(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	connlimit.AdmitCaller(ctx)
 	return handle(ctx, request)
@@ -46,7 +45,7 @@ func admitStream(server any, stream grpc.ServerStream, info *grpc.StreamServerIn
 	return handle(server, stream)
 }
 
-// requestStream is a call whose one request introduces the caller.
+// requestStream admits the caller when its single request is received.
 type requestStream struct{ grpc.ServerStream }
 
 // RecvMsg implements grpc.ServerStream.

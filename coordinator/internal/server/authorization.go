@@ -13,32 +13,32 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// requiredRoles are the roles ref which a call wants one, by its method.
+// requiredRoles lists the roles that may call each method.
 var requiredRoles = map[string][]auth.Role{
 	coordpb.Coordinator_Session_FullMethodName:  {auth.Worker},
 	coordpb.Blobs_Store_FullMethodName:          {auth.Worker},
-	coordpb.Blobs_Fetch_FullMethodName:          {auth.Worker, auth.Replica},
+	coordpb.Blobs_Fetch_FullMethodName:          {auth.Worker, roles.Replica},
 	coordpb.Models_Describe_FullMethodName:      {auth.Worker},
 	coordpb.Models_Fetch_FullMethodName:         {auth.Worker},
 	coordpb.Replicas_Finished_FullMethodName:    {auth.Replica},
 	coordpb.Replicas_ReportBlobs_FullMethodName: {auth.Replica},
 	coordpb.Jobs_Submit_FullMethodName:          {auth.User},
-	coordpb.Jobs_List_FullMethodName:            {auth.User, auth.Replica},
-	coordpb.Jobs_Watch_FullMethodName:           {auth.User, auth.Replica},
-	coordpb.Jobs_Steps_FullMethodName:           {auth.User, auth.Replica},
-	coordpb.Jobs_Trace_FullMethodName:           {auth.User, auth.Replica},
-	coordpb.Jobs_Files_FullMethodName:           {auth.User, auth.Replica},
-	coordpb.Jobs_ReadFile_FullMethodName:        {auth.User, auth.Replica},
+	coordpb.Jobs_List_FullMethodName:            {auth.User, roles.Replica},
+	coordpb.Jobs_Watch_FullMethodName:           {auth.User, roles.Replica},
+	coordpb.Jobs_Steps_FullMethodName:           {auth.User, roles.Replica},
+	coordpb.Jobs_Trace_FullMethodName:           {auth.User, roles.Replica},
+	coordpb.Jobs_Files_FullMethodName:           {auth.User, roles.Replica},
+	coordpb.Jobs_ReadFile_FullMethodName:        {auth.User, roles.Replica},
 	coordpb.Jobs_Cancel_FullMethodName:          {auth.User},
 	coordpb.Jobs_Prioritize_FullMethodName:      {auth.User},
 	coordpb.Prompts_Get_FullMethodName:          {auth.User},
-	coordpb.Replicas_Members_FullMethodName:     {auth.User, auth.Replica},
+	coordpb.Replicas_Members_FullMethodName:     {auth.User, roles.Replica},
 	coordpb.Replicas_Add_FullMethodName:         {auth.Admin},
 	coordpb.Replicas_Remove_FullMethodName:      {auth.Admin},
 }
 
-// authorize refuses a call whose certificate has no role for it. Without TLS everybody may do
-// everything: the connection is on this machine, or --insecure.
+// authorize rejects a call unless the client certificate has a required role. Without TLS, which
+// requires loopback or an explicit opt-out, all calls are allowed.
 func authorize(ctx context.Context, policy auth.Policy, method string) error {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -54,7 +54,6 @@ func authorize(ctx context.Context, policy auth.Policy, method string) error {
 	return nil
 }
 
-// authorizeUnary and authorizeStream are authorize for a server.
 func authorizeUnary(policy auth.Policy) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 		if err := authorize(ctx, policy, info.FullMethod); err != nil {

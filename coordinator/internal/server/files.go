@@ -52,7 +52,7 @@ func (srv *Server) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingS
 	}
 	file, err := outputs.OpenFile(dir, m.Path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return status.Errorf(codes.NotFound, "job %s has no file %.200q, want one that Files lists", m.Job, m.Path)
+		return status.Errorf(codes.NotFound, "job %s has no file %.200q", m.Job, m.Path)
 	} else if err != nil {
 		return srv.fileError(m.Job, err)
 	}
@@ -76,7 +76,7 @@ func (srv *Server) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingS
 	}
 }
 
-// cancelableReader reads a file for as long as the caller waits.
+// cancelableReader stops reading when the call is canceled.
 type cancelableReader struct {
 	io.Reader
 	stream grpc.ServerStream
@@ -89,8 +89,7 @@ func (r cancelableReader) Read(p []byte) (int, error) {
 	return r.Reader.Read(p)
 }
 
-// writtenOutputs is the output directory ref a job that is over and whose files this replica has
-// written.
+// writtenOutputs returns the output directory of an ended job, once its files are complete.
 func (srv *Server) writtenOutputs(ctx context.Context, ref string) (dir string, err error) {
 	if err := srv.requireLeader(ctx, false); err != nil {
 		return "", err
@@ -101,7 +100,7 @@ func (srv *Server) writtenOutputs(ctx context.Context, ref string) (dir string, 
 	case j == nil:
 		return "", noSuchJob(ref)
 	case j.Status == string(fsm.Waiting), j.Status == string(fsm.Running):
-		return "", status.Errorf(codes.Aborted, "job %s is %s, want one that is over; dpt wait waits for it",
+		return "", status.Errorf(codes.Aborted, "job %s is %s; wait for it to end",
 			j.Name, j.Status)
 	case !settled:
 		return "", status.Errorf(codes.Unavailable, "replica %s has not written all files of job %s yet",
@@ -113,16 +112,16 @@ func (srv *Server) writtenOutputs(ctx context.Context, ref string) (dir string, 
 		return "", srv.fileError(j.Name, err)
 	}
 	if !written {
-		return "", status.Errorf(codes.NotFound, "replica %s has no files of job %s, which is %s: it wrote none, or "+
-			"they were moved away; other replicas may have theirs", srv.node.ID(), j.Name, j.Status)
+		return "", status.Errorf(codes.NotFound, "replica %s has no files for job %s (%s); they were moved or never "+
+			"written, so try another replica", srv.node.ID(), j.Name, j.Status)
 	}
 	return dir, nil
 }
 
-// fileError says in the log what is wrong with a job's files, and to the caller that something is.
+// fileError logs err and returns an error that does not expose its details to the client.
 func (srv *Server) fileError(job string, err error) error {
-	srv.logger.Warn("a job's files cannot be read for a user", "job", job, "reason", err)
-	return status.Errorf(codes.Unavailable, "the files of job %s cannot be read; the coordinator's log says why", job)
+	srv.logger.Warn("failed to read job files", "job", job, "reason", err)
+	return status.Errorf(codes.Unavailable, "cannot read the files of job %s; see the coordinator's log", job)
 }
 
 func noSuchJob(ref string) error {

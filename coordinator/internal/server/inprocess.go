@@ -13,16 +13,14 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// inProcessConn serves the services for users within this process, for Config.Jobs, Replicas and Prompts:
-// without a socket, TLS and roles. It is a grpc.ClientConnInterface whose calls go to the replica
-// that leads: local, or over the network.
+// inProcessConn is a [grpc.ClientConnInterface] that routes calls to the leader. If this replica is
+// the leader, calls bypass the network, TLS and authorization.
 type inProcessConn struct {
 	link   *leaderLink
 	server *grpc.Server
 	local  *grpc.ClientConn
 }
 
-// inProcessBuffer is the size ref the buffer in memory, in bytes.
 const inProcessBuffer = 64 << 10
 
 func (srv *Server) serveInProcess() (*inProcessConn, error) {
@@ -31,17 +29,17 @@ func (srv *Server) serveInProcess() (*inProcessConn, error) {
 	local, err := dial.Client("inside", connect, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(coordpb.MaxMessage)))
 	if err != nil {
-		return nil, fmt.Errorf("serve the jobs service within the process: %w", err)
+		return nil, fmt.Errorf("create in-process connection: %w", err)
 	}
 	s := &inProcessConn{link: &srv.link, local: local, server: grpc.NewServer()}
 	coordpb.RegisterJobsServer(s.server, srv)
 	coordpb.RegisterReplicasServer(s.server, srv)
 	coordpb.RegisterPromptsServer(s.server, srv)
-	go func() { _ = s.server.Serve(l) }() // until close
+	go func() { _ = s.server.Serve(l) }()
 	return s, nil
 }
 
-// close waits for the calls under way, which p.Server.stopping ends.
+// close waits for active calls to return.
 func (s *inProcessConn) close() {
 	if s == nil {
 		return
@@ -50,19 +48,19 @@ func (s *inProcessConn) close() {
 	s.local.Close()
 }
 
-// abort ends the calls that close waits for.
+// abort cancels active calls.
 func (s *inProcessConn) abort() {
 	if s != nil {
 		s.server.Stop()
 	}
 }
 
-// conn is the connection to the replica that leads, as far as this one knows.
+// conn returns the connection to the current leader.
 func (s *inProcessConn) conn() (*grpc.ClientConn, error) {
 	if remote, err := s.link.get(); remote != nil || err != nil {
 		return remote, err
 	}
-	return s.local, nil // which leads, or says that there is no leader
+	return s.local, nil // The local server is the leader, or reports that there is none.
 }
 
 // Invoke implements grpc.ClientConnInterface.

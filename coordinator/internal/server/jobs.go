@@ -22,18 +22,18 @@ import (
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// jobName is what a job's name must be: it names a directory too.
+// jobName matches valid job names, which are also used as directory names.
 var jobName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,199}$`)
 
-// requireLeader refuses what only the leader can do, and with queue what only a coordinator
-// that serves a queue can do. After it, the state machine holds all that was ever acknowledged.
+// requireLeader confirms leadership with a quorum, so that subsequent reads are linearizable. If
+// queue is set, it also requires queue mode.
 func (srv *Server) requireLeader(ctx context.Context, queue bool) error {
 	switch {
 	case !srv.node.IsLeader() || !injected.Enabled(injected.ServeStaleRead) && srv.node.ConfirmLeadership(ctx) != nil:
 		return srv.redirect()
 	case queue && !srv.opts.Queue:
 		return status.Error(codes.FailedPrecondition,
-			"this coordinator runs the one job that it was started with; one started with --serve takes others")
+			"this coordinator runs a single job; start one in queue mode to submit or manage jobs")
 	}
 	return nil
 }
@@ -45,11 +45,11 @@ func (srv *Server) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.J
 	}
 	if !jobName.MatchString(m.Name) {
 		return nil, status.Errorf(codes.InvalidArgument, "job name %q, want 1 to 200 letters, digits, dots, hyphens "+
-			"and underscores, the first no dot or hyphen", m.Name)
+			"and underscores, not starting with a dot or hyphen", m.Name)
 	}
 	if strings.EqualFold(m.Name, srv.opts.ReservedName) {
-		return nil, status.Errorf(codes.InvalidArgument, "job name %q is that of the directory with the "+
-			"coordinator's log, want another", m.Name)
+		return nil, status.Errorf(codes.InvalidArgument, "job name %q is reserved for the state directory; choose "+
+			"another name", m.Name)
 	}
 	s, err := job.ParseRequest(m.Settings)
 	if err != nil {
@@ -67,26 +67,26 @@ func (srv *Server) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.J
 	}
 	var id [8]byte
 	if _, err := rand.Read(id[:]); err != nil {
-		return nil, status.Errorf(codes.Internal, "name the job: %v", err)
+		return nil, status.Errorf(codes.Internal, "generate job ID: %v", err)
 	}
 	err = srv.node.Propose(entry.JobQueued(hex.EncodeToString(id[:]), m.Name, request)).Wait()
 	existing := srv.job(m.Name)
 	switch {
-	case errors.Is(err, fsm.ErrRejected) && existing != nil: // another call came first
+	case errors.Is(err, fsm.ErrRejected) && existing != nil: // A concurrent call submitted it first.
 		return srv.resubmitted(existing, m.Name, request)
 	case errors.Is(err, fsm.ErrRejected):
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	case err != nil:
 		return nil, status.Error(codes.Unavailable, err.Error())
 	case existing == nil:
-		return nil, status.Errorf(codes.Internal, "job %s is in the log and in no queue", m.Name)
+		return nil, status.Errorf(codes.Internal, "job %s was committed but is missing from the queue", m.Name)
 	}
 	srv.logger.Info("job queued", "job", m.Name, "id", existing.Id)
 	return existing, nil
 }
 
-// checkFiles refuses a job whose model or data is not on this replica's machine. The file system
-// may take longer than the caller waits.
+// checkFiles verifies that the job's model and data exist on this replica. It returns when ctx is
+// canceled, even if the file system hangs.
 func (srv *Server) checkFiles(ctx context.Context, name string, s job.Settings) error {
 	checked := make(chan error, 1)
 	go func() {
@@ -98,16 +98,16 @@ func (srv *Server) checkFiles(ctx context.Context, name string, s job.Settings) 
 	select {
 	case err := <-checked:
 		if err != nil {
-			return status.Errorf(codes.InvalidArgument, "job %s: %v; the paths are those on the coordinator's machine",
+			return status.Errorf(codes.InvalidArgument, "job %s: %v; paths are resolved on the coordinator's machine",
 				name, err)
 		}
 		return nil
 	case <-ctx.Done():
-		return status.Errorf(codes.DeadlineExceeded, "job %s: the storage of its files does not answer", name)
+		return status.Errorf(codes.DeadlineExceeded, "job %s: timed out accessing its files", name)
 	}
 }
 
-// resubmitted answers a job that is submitted for the second time.
+// resubmitted returns the existing job if its settings match, which makes Submit idempotent.
 func (srv *Server) resubmitted(existing *coordpb.Job, name string, request []byte) (*coordpb.Job, error) {
 	same := false
 	srv.node.View(func(m *fsm.Machine) {
@@ -119,7 +119,7 @@ func (srv *Server) resubmitted(existing *coordpb.Job, name string, request []byt
 		}
 	})
 	if !same {
-		return nil, status.Errorf(codes.AlreadyExists, "job %s is %s with other settings, want another name",
+		return nil, status.Errorf(codes.AlreadyExists, "job %s is already %s with other settings; choose another name",
 			name, existing.Status)
 	}
 	return existing, nil
@@ -149,7 +149,7 @@ func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobL
 		}
 		// The recorder may be a few steps behind.
 		last, err := srv.steps(j, j.Step-recentSteps, j.Step, recentSteps)
-		if err == nil && len(last) > 0 { // the log says what is wrong; the rest of the list is good
+		if err == nil && len(last) > 0 { // Errors are logged and do not fail the listing.
 			j.Last = last[len(last)-1]
 		}
 	}
@@ -159,16 +159,16 @@ func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobL
 // Cancel implements coordpb.JobsServer.
 func (srv *Server) Cancel(ctx context.Context, m *coordpb.CancelJob) (*coordpb.Job, error) {
 	cancel := func(id string) *fsmpb.Entry { return entry.JobCancelled(id, "") }
-	return srv.changeJob(ctx, m.Job, cancel, "cancelled", "one that waits or runs")
+	return srv.changeJob(ctx, m.Job, cancel, "cancelled", "a queued or running job")
 }
 
 // Prioritize implements coordpb.JobsServer.
 func (srv *Server) Prioritize(ctx context.Context, m *coordpb.PrioritizeJob) (*coordpb.Job, error) {
-	return srv.changeJob(ctx, m.Job, entry.JobPrioritized, "next", "one that waits")
+	return srv.changeJob(ctx, m.Job, entry.JobPrioritized, "prioritized", "a queued job")
 }
 
-// changeJob proposes an entry for a job ref the queue, and returns the job as it is then. what the
-// job becomes is for the log; want is the kind ref job that the entry is for.
+// changeJob commits an entry for a job and returns the updated job. what describes the change for
+// the log, and want describes the eligible jobs for errors.
 func (srv *Server) changeJob(
 	ctx context.Context, ref string, entry func(id string) *fsmpb.Entry, what, want string,
 ) (*coordpb.Job, error) {
@@ -191,7 +191,7 @@ func (srv *Server) changeJob(
 	return srv.job(existing.Id), nil
 }
 
-// job returns the job ref a name or id, without its evaluations; nil if remote is none.
+// job returns the job with the given name or ID, without evaluations, or nil.
 func (srv *Server) job(ref string) *coordpb.Job {
 	found := srv.jobs(false, func(id, name string) bool { return id == ref || name == ref })
 	if len(found) == 0 {
@@ -200,7 +200,7 @@ func (srv *Server) job(ref string) *coordpb.Job {
 	return found[len(found)-1]
 }
 
-// jobs lists the wanted jobs: those that are over, the one that runs, those that wait.
+// jobs lists the matching jobs in the order ended, running, queued.
 func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (list []*coordpb.Job) {
 	srv.node.View(func(m *fsm.Machine) {
 		for _, e := range m.Ended() {
@@ -251,7 +251,7 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 	return list
 }
 
-// addEvaluations adds a job's evaluations, or the best ref them only.
+// addEvaluations sets the job's best evaluation and, if all is set, the full list.
 func addEvaluations(j *coordpb.Job, list []fsm.Evaluation, all bool) {
 	var best *fsm.Best
 	for _, e := range list {

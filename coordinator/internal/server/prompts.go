@@ -16,8 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 )
 
-// maxPromptParameters bounds the parameters ref an response to coordpb.PromptsServer, so that it fits
-// into a message.
+// maxPromptParameters is the largest prompt that fits in one response.
 const maxPromptParameters = coordpb.MaxMessage/4 - 1<<18
 
 // Get implements coordpb.PromptsServer.
@@ -30,8 +29,8 @@ func (srv *Server) Get(ctx context.Context, m *coordpb.GetPrompt) (*coordpb.JobP
 	return JobPrompt(t, m, srv.node.LoggedStates, srv.blobs.Params)
 }
 
-// JobPrompt answers a question for a job's prompt; t is nil if the log has no states ref the job.
-// logged and params are as ref replica.Node and blobsync.Sync.
+// JobPrompt builds the response to m. t is nil if the job is unknown. logged and params behave like
+// replica.Node.LoggedStates and blobsync.Sync.Params.
 func JobPrompt(
 	t *outputs.Trained,
 	m *coordpb.GetPrompt,
@@ -39,21 +38,21 @@ func JobPrompt(
 	params func(inline []byte, b ids.Blob, n int) ([]float32, error),
 ) (*coordpb.JobPrompt, error) {
 	if t == nil {
-		return nil, status.Errorf(codes.NotFound, "the log holds no states of a job %q, want one that runs, "+
-			"or one of the last few", m.Job)
+		return nil, status.Errorf(codes.NotFound, "the log holds no states of job %q; only running and recently "+
+			"ended jobs are available", m.Job)
 	}
 	var spec job.Spec
 	if err := json.Unmarshal(t.Spec, &spec); err != nil {
 		return nil, status.Errorf(codes.Internal, "settings of job %s: %v", t.Name, err)
 	}
 	if spec.FineTunes() {
-		return nil, status.Errorf(codes.FailedPrecondition, "job %s trains all weights and has no prompt; "+
-			"its output directory gets the model", t.Name)
+		return nil, status.Errorf(codes.FailedPrecondition, "job %s trains all weights and has no prompt; use the "+
+			"model in its output directory", t.Name)
 	}
 	n := spec.Prompt().Size()
 	if n > maxPromptParameters {
-		return nil, status.Errorf(codes.FailedPrecondition, "the prompt of job %s has %d parameters, "+
-			"want at most %d to send it; its output directory has the best one", t.Name, n, maxPromptParameters)
+		return nil, status.Errorf(codes.FailedPrecondition, "the prompt of job %s has %d parameters, over the "+
+			"transfer limit of %d; use the file in its output directory", t.Name, n, maxPromptParameters)
 	}
 	s, err := t.At(ids.Step(m.Step), logged)
 	if err != nil {

@@ -19,17 +19,19 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// leaderLink is the connection to the replica that leads, where that is another one.
+// leaderLink relays calls to the leader for clients that can reach only this replica, for example
+// through a forwarded port. The client is authorized here, and the leader sees this replica's
+// certificate.
 type leaderLink struct {
 	node *replica.Node
 	dial func(addr string) (*grpc.ClientConn, error)
 
 	mu   sync.Mutex
-	addr string           // that conn is for
-	conn *grpc.ClientConn // nil before the first use
+	addr string
+	conn *grpc.ClientConn
 }
 
-// get returns nil where this replica leads, or knows ref no leader.
+// get returns a connection to the leader, or nil if the leader is this replica or unknown.
 func (l *leaderLink) get() (*grpc.ClientConn, error) {
 	n := l.node
 	id, addr := n.Leader()
@@ -46,7 +48,7 @@ func (l *leaderLink) get() (*grpc.ClientConn, error) {
 		return nil, err
 	}
 	if l.conn != nil {
-		l.conn.Close() // its replica does not lead any more
+		l.conn.Close() // The leader has changed.
 	}
 	l.addr, l.conn = addr, conn
 	return conn, nil
@@ -60,15 +62,15 @@ func (l *leaderLink) close() {
 	}
 }
 
-// relays reports whether a method may be relayed. Changes ref the replicas may not: they want a role
-// that no replica has.
+// relays reports whether a method may be relayed. Membership changes may not, because replicas lack
+// the admin role.
 func relays(method string) bool {
 	return strings.HasPrefix(method, "/"+coordpb.Jobs_ServiceDesc.ServiceName+"/") ||
 		strings.HasPrefix(method, "/"+coordpb.Prompts_ServiceDesc.ServiceName+"/") ||
 		method == coordpb.Replicas_Members_FullMethodName
 }
 
-// connFor returns the connection to which a call is to be relayed; nil if it is for this replica.
+// connFor returns the connection to relay a call to, or nil to handle it locally.
 func (l *leaderLink) connFor(ctx context.Context, method string) (*grpc.ClientConn, error) {
 	if !relays(method) || !coordpb.IsRelayed(ctx) {
 		return nil, nil
@@ -76,7 +78,6 @@ func (l *leaderLink) connFor(ctx context.Context, method string) (*grpc.ClientCo
 	return l.get()
 }
 
-// relayUnary relays the calls ref a server that want one response.
 func (l *leaderLink) relayUnary(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
 ) (any, error) {
@@ -94,7 +95,6 @@ func (l *leaderLink) relayUnary(
 	return response, conn.Invoke(ctx, info.FullMethod, request, response)
 }
 
-// relayStream relays the calls ref a server that want a stream ref answers.
 func (l *leaderLink) relayStream(
 	server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
 ) error {
@@ -116,7 +116,7 @@ func (l *leaderLink) relayStream(
 	if err != nil {
 		return err
 	}
-	if err := leader.SendMsg(request); err != nil && !errors.Is(err, io.EOF) { // RecvMsg says why it ended
+	if err := leader.SendMsg(request); err != nil && !errors.Is(err, io.EOF) { // RecvMsg returns the cause.
 		return err
 	}
 	if err := leader.CloseSend(); err != nil {
@@ -135,7 +135,7 @@ func (l *leaderLink) relayStream(
 	}
 }
 
-// messagesOf returns an empty request and an empty response ref a method, /SERVICE/METHOD.
+// messagesOf returns an empty request and response for a full method name.
 func messagesOf(method string) (request, response proto.Message, err error) {
 	name := protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", "."))
 	found, err := protoregistry.GlobalFiles.FindDescriptorByName(name)

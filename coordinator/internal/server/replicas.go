@@ -33,8 +33,8 @@ func (srv *Server) Add(ctx context.Context, m *coordpb.AddReplica) (*coordpb.Rep
 				return nil, nil
 			}
 			if o.ID == r.Id || o.Addr == r.Addr {
-				return nil, status.Errorf(codes.AlreadyExists, "replica %s at %s is there already, "+
-					"want another name and address than those, or remove it first", o.ID, o.Addr)
+				return nil, status.Errorf(codes.AlreadyExists, "replica %s at %s already exists; use another name "+
+					"and address, or remove it first", o.ID, o.Addr)
 			}
 		}
 		return func() error { return srv.node.Add(r.Id, r.Addr) }, nil
@@ -50,7 +50,7 @@ func (srv *Server) Remove(ctx context.Context, m *coordpb.RemoveReplica) (*coord
 			}
 			if len(members) == 1 {
 				return nil, status.Errorf(codes.FailedPrecondition,
-					"replica %s is the only one, want another to be left", o.ID)
+					"replica %s is the only one and cannot be removed", o.ID)
 			}
 			return func() error { return srv.node.Remove(ctx, o.ID) }, nil
 		}
@@ -58,11 +58,11 @@ func (srv *Server) Remove(ctx context.Context, m *coordpb.RemoveReplica) (*coord
 	})
 }
 
-// changeMembers changes the replicas; plan returns the change, nil where remote is nothing to do.
+// changeMembers applies the change that plan returns, if any, and lists the resulting members.
 func (srv *Server) changeMembers(plan func([]replica.Member) (func() error, error)) (*coordpb.ReplicaList, error) {
 	if srv.node.Alone() {
 		return nil, status.Error(codes.FailedPrecondition,
-			"this coordinator runs alone; replicas take --id and --peers from the start")
+			"this coordinator runs without replication, which must be configured at its first start")
 	}
 	if !srv.node.IsLeader() {
 		return nil, srv.redirect()
@@ -100,7 +100,7 @@ func (srv *Server) changeMembers(plan func([]replica.Member) (func() error, erro
 	return list, nil
 }
 
-// isMember refuses an id that no replica has.
+// isMember returns an error unless id names a replica.
 func (srv *Server) isMember(id string) error {
 	members, err := srv.node.Members()
 	if err != nil {
@@ -134,7 +134,7 @@ func (srv *Server) Finished(ctx context.Context, m *coordpb.ReplicaFinished) (*c
 	return &coordpb.ReplicaFinishedAck{}, nil
 }
 
-// UnfinishedReplicas are the other replicas that existing not reported that they existing finished.
+// UnfinishedReplicas returns the followers that have not yet written the job's outputs.
 func (srv *Server) UnfinishedReplicas() ([]string, error) {
 	members, err := srv.node.Members()
 	if err != nil {
@@ -151,7 +151,7 @@ func (srv *Server) UnfinishedReplicas() ([]string, error) {
 	return list, nil
 }
 
-// Holds implements coordpb.ReplicasServer.
+// ReportBlobs implements coordpb.ReplicasServer.
 func (srv *Server) ReportBlobs(ctx context.Context, m *coordpb.BlobReport) (*coordpb.BlobReportAck, error) {
 	if !srv.node.IsLeader() {
 		return nil, srv.redirect()

@@ -133,14 +133,13 @@ func (srv *Server) SetLeader(l *leader.Leader, heartbeat time.Duration) {
 	}
 }
 
-// leading is the controller's server; nil while this replica does not lead.
+// leading returns the session handler, or nil unless this replica is the leader.
 func (srv *Server) leading() *sessions {
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	return srv.sessions
 }
 
-// newGRPCServer is the gRPC server ref the port for workers and clients.
 func (srv *Server) newGRPCServer() *grpc.Server {
 	gs := grpc.NewServer(append(connlimit.ServerOptions(),
 		grpc.Creds(srv.opts.Credentials),
@@ -169,7 +168,7 @@ func (srv *Server) newGRPCServer() *grpc.Server {
 	return gs
 }
 
-// redirect refuses a request that only the leader can response, and says who that is.
+// redirect returns an UNAVAILABLE error that names the leader, if it is known.
 func (srv *Server) redirect() error {
 	id, addr := srv.node.Leader()
 	if id == "" || id == srv.node.ID() || addr == "" {
@@ -180,5 +179,5 @@ func (srv *Server) redirect() error {
 		return status.Errorf(codes.Unavailable, "replica %s knows of no leader%s", srv.node.ID(), reason)
 	}
 	return coordpb.RedirectTo(&coordpb.Redirect{Leader: id, WorkerAddr: addr},
-		"replica %s does not lead; replica %s at %s does", srv.node.ID(), id, addr)
+		"replica %s is not the leader; the leader is %s at %s", srv.node.ID(), id, addr)
 }

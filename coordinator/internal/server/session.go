@@ -32,7 +32,7 @@ func (srv *Server) Session(stream coordpb.Coordinator_SessionServer) error {
 		if s := srv.leading(); s != nil {
 			return s.serve(stream)
 		}
-		if !srv.opts.Queue { // else there may be another job
+		if !srv.opts.Queue { // In queue mode, another job may follow.
 			s := srv.node.Status()
 			if s.Failure != nil {
 				return leader.JobFailedError(s.Failure)
@@ -49,7 +49,7 @@ func (srv *Server) Session(stream coordpb.Coordinator_SessionServer) error {
 		}
 		select {
 		case <-srv.stopping:
-			deadline = time.Time{} // one more look: the job may just have ended
+			deadline = time.Time{} // Check once more, because the job may have just ended.
 		case <-poll.C:
 		case <-stream.Context().Done():
 			return context.Cause(stream.Context())
@@ -68,7 +68,7 @@ type sessions struct {
 	refused connlimit.LogLimiter // Limits warnings about protocol mismatches.
 }
 
-// serve is one worker's session. The stream's goroutine writes; a second one reads.
+// serve runs one worker session. It writes on the calling goroutine and reads on another.
 func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	ctx, end := context.WithCancelCause(stream.Context())
 	defer end(nil)
@@ -81,12 +81,12 @@ func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	if err := s.leader.Post(ctx, leader.Event{Worker: w, Hello: hello}); err != nil {
 		return err
 	}
-	// Returning ends the stream, which wakes the reader; it has no other way to be woken.
+	// The reader exits when this handler returns and gRPC closes the stream.
 	go s.read(ctx, stream, w)
 	err = s.write(ctx, stream, w)
 	end(err)
 	if lost := s.leader.Post(context.WithoutCancel(ctx), leader.Event{Worker: w, Left: err}); lost != nil {
-		s.logger.Debug("session ended after the controller", "worker", w.ID, "reason", err)
+		s.logger.Debug("session ended after the leadership term", "worker", w.ID, "reason", err)
 	}
 	return err
 }
@@ -130,7 +130,7 @@ func (s *sessions) hello(ctx context.Context, stream coordpb.Coordinator_Session
 	)
 }
 
-// rejectProtocol refuses a worker that speaks another protocol, and logs it now and then.
+// rejectProtocol returns the error for a protocol mismatch, and logs it with rate limiting.
 func (s *sessions) rejectProtocol(h *coordpb.Hello) error {
 	err := status.Errorf(codes.FailedPrecondition,
 		"worker %.*s (version %.*s) speaks protocol %d, this coordinator (version %s) speaks %d",
@@ -167,8 +167,7 @@ func (s *sessions) read(ctx context.Context, stream coordpb.Coordinator_SessionS
 	}
 }
 
-// write sends queued messages until the session ends, and returns reason it did: nil when the session
-// was finished.
+// write sends heartbeats and queued messages until the session ends. It returns nil after Finish.
 func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_SessionServer, w *tracker.Worker) error {
 	beat := time.NewTicker(s.beat)
 	defer beat.Stop()
@@ -190,7 +189,7 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 	}
 }
 
-// drain delivers what the controller has left behind for the worker, and ends the session.
+// drain flushes the outbox after the leadership term has ended.
 func (s *sessions) drain(stream coordpb.Coordinator_SessionServer, w *tracker.Worker) error {
 	for {
 		select {

@@ -16,16 +16,15 @@ import (
 )
 
 const (
-	// defaultPoints and maxPoints are how many steps an update has at most.
+	// defaultPoints and maxPoints limit the number of steps in one update.
 	defaultPoints, maxPoints = 1000, 10_000
-	// watchInterval is the time between two updates, and minWatchInterval the least that a watcher
-	// can ask for.
+	// watchInterval and minWatchInterval are the default and minimum time between updates.
 	watchInterval, minWatchInterval = 250 * time.Millisecond, 50 * time.Millisecond
-	// watcherPatience is how long an update may wait for a watcher that does not read.
+	// sendTimeout disconnects watchers that stop reading.
 	sendTimeout = 10 * time.Second
-	// maxWatchers bounds the watchers of a replica.
+	// maxWatchers limits the concurrent Watch calls.
 	maxWatchers = 256
-	// recentSteps is how many of the last steps the time left is estimated from.
+	// recentSteps is the number of steps used to estimate the remaining time.
 	recentSteps = 64
 )
 
@@ -33,7 +32,7 @@ const (
 func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) error {
 	defer srv.watchers.Add(-1)
 	if n := srv.watchers.Add(1); n > maxWatchers {
-		return status.Errorf(codes.ResourceExhausted, "%d watchers look on at this coordinator, want at most %d",
+		return status.Errorf(codes.ResourceExhausted, "this coordinator already has %d watchers; the limit is %d",
 			n-1, maxWatchers)
 	}
 	interval := watchInterval
@@ -66,7 +65,7 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 		case over:
 			return nil
 		case stopping:
-			return status.Errorf(codes.Unavailable, "replica %s stops", srv.node.ID())
+			return status.Errorf(codes.Unavailable, "replica %s is shutting down", srv.node.ID())
 		}
 		select {
 		case <-ticker.C:
@@ -78,7 +77,6 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 	}
 }
 
-// sendWithTimeout sends an update to a watcher that reads.
 func sendWithTimeout(stream coordpb.Jobs_WatchServer, u *coordpb.JobUpdate) error {
 	sent := make(chan error, 1)
 	go func() { sent <- stream.Send(u) }()
@@ -93,21 +91,22 @@ func sendWithTimeout(stream coordpb.Jobs_WatchServer, u *coordpb.JobUpdate) erro
 	}
 }
 
-// watcher is how much somebody who looks on has been told.
+// watcher is a client's position in a Watch stream. Each watcher polls the log, the status cache
+// and metrics.jsonl at its own pace, so nothing is buffered for a slow client.
 type watcher struct {
 	*Server
-	wanted string // id or name of the job; "" for whichever runs
-	points int    // most steps in an update
+	wanted string // The job's ID or name, or empty to follow the running job.
+	points int    // The maximum number of steps per update.
 
-	job         *coordpb.Job // without its settings; nil before the first
-	step        int64        // the last one told
-	evaluations int          // told
+	job         *coordpb.Job // The job as last sent, without its settings.
+	step        int64        // The last step sent.
+	evaluations int
 	cluster     *coordpb.Cluster
-	event       int64 // the time of the last one told
+	event       int64 // The time of the last event sent.
 }
 
-// next is what the watcher has not been told; nil if remote is nothing. over means that remote will
-// be nothing more.
+// next returns the changes since the previous call, or nil. over reports that the stream is
+// complete.
 func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 	if !w.node.IsLeader() {
 		return nil, false, w.redirect()
@@ -116,7 +115,7 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 	if id == "" {
 		id = cmp.Or(w.wanted, w.node.Status().JobID)
 	}
-	settled := w.outputsComplete(id) // what is read from here on is all there will be
+	settled := w.outputsComplete(id) // Check this first, so that the reads below are final.
 	found := w.jobs(true, func(o, name string) bool { return o == id || name == id })
 	if len(found) == 0 && w.wanted != "" {
 		return nil, false, noSuchJob(w.wanted)
@@ -140,7 +139,7 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 		}
 	}
 	if settled && !over && w.node.Status().JobID != id {
-		w.job, w.step, w.evaluations = nil, 0, 0 // the next one
+		w.job, w.step, w.evaluations = nil, 0, 0
 	}
 	if proto.Size(u) == 0 {
 		return nil, over, nil
@@ -148,7 +147,7 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 	return u, over, nil
 }
 
-// addJob adds what is new ref a job.
+// addJob adds the job's new steps, evaluations and status to u.
 func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
 	spec := j.Spec
 	u.Evaluations = j.Evaluations[min(w.evaluations, len(j.Evaluations)):]
@@ -176,7 +175,8 @@ func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
 	return nil
 }
 
-// outputsComplete reports whether a job is over, and its outputs are written local or never will be.
+// outputsComplete reports whether a job has ended and this replica will write no more outputs for
+// it.
 func (srv *Server) outputsComplete(ref string) (settled bool) {
 	is := func(id, name string) bool { return id == ref || name == ref }
 	srv.node.View(func(m *fsm.Machine) {
@@ -193,7 +193,7 @@ func (srv *Server) outputsComplete(ref string) (settled bool) {
 	return settled
 }
 
-// steps reads a job's steps from its metrics; remote are none where the recorder writes none.
+// steps reads a range of steps from the job's metrics.jsonl, if this replica has written one.
 func (srv *Server) steps(j *coordpb.Job, after, through int64, points int) ([]*coordpb.JobStep, error) {
 	dir := srv.outputDir(j)
 	if other, err := outputs.OtherOwner(dir, j.Id); err != nil || other != nil {
@@ -201,8 +201,8 @@ func (srv *Server) steps(j *coordpb.Job, after, through int64, points int) ([]*c
 	}
 	lines, err := outputs.Steps(dir, after, through, points)
 	if err != nil {
-		srv.logger.Warn("a job's steps cannot be read for those who look on", "job", j.Name, "reason", err)
-		return nil, status.Errorf(codes.Internal, "the steps of job %s cannot be read; the coordinator's log says why",
+		srv.logger.Warn("failed to read job metrics", "job", j.Name, "reason", err)
+		return nil, status.Errorf(codes.Internal, "cannot read the steps of job %s; see the coordinator's log",
 			j.Name)
 	}
 	list := make([]*coordpb.JobStep, len(lines))
@@ -212,7 +212,6 @@ func (srv *Server) steps(j *coordpb.Job, after, through int64, points int) ([]*c
 	return list, nil
 }
 
-// outputDir is where this replica writes a job's outputs.
 func (srv *Server) outputDir(j *coordpb.Job) string {
 	if srv.opts.Queue {
 		return filepath.Join(srv.opts.Out, j.Name)
@@ -244,8 +243,8 @@ func pointsOf(asked int32) int {
 	return min(int(asked), maxPoints)
 }
 
-// secondsLeft estimates how long the rest ref a job takes: the steps as long as the last ones, and
-// as much for evaluations as so far.
+// secondsLeft estimates the remaining time from recent step times and the evaluation overhead so
+// far.
 func secondsLeft(m *fsm.Machine) float64 {
 	recent := m.Recent()
 	recent = recent[max(0, len(recent)-recentSteps):]

@@ -19,33 +19,33 @@ const (
 	maxTraces = 128
 )
 
-// Cache is where a leader puts up what it knows of its workers, for those who look on. The
-// controller writes; any goroutine reads. Nobody changes what is on it.
+// Cache holds the latest cluster status, events and step traces. It is safe for concurrent use, and
+// the zero value is empty. Stored messages must not be modified.
 type Cache struct {
 	// ReadyWorkers is the number of workers that have loaded the model.
 	ReadyWorkers atomic.Int32
 
 	mu      sync.Mutex
-	cluster *coordpb.Cluster        // nil while this replica does not lead
-	events  []*coordpb.ClusterEvent // oldest first, each later than the one before
-	traces  []*coordpb.StepTrace    // of steps that this replica has led, oldest first, each once
+	cluster *coordpb.Cluster        // Nil unless this replica is the leader.
+	events  []*coordpb.ClusterEvent // Oldest first, each later than the one before.
+	traces  []*coordpb.StepTrace    // Oldest first, one per step.
 }
 
-// SetCluster puts up another cluster.
+// SetCluster replaces the cluster status.
 func (c *Cache) SetCluster(cluster *coordpb.Cluster) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cluster = cluster
 }
 
-// Clear takes down what only a leader knows. The events stay: they are history.
+// Clear discards the status and traces when leadership is lost. Events are retained.
 func (c *Cache) Clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cluster, c.traces = nil, nil
 }
 
-// AddEvent puts up an event that happens now.
+// AddEvent stores an event with a strictly increasing timestamp.
 func (c *Cache) AddEvent(e *coordpb.ClusterEvent) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,7 +56,7 @@ func (c *Cache) AddEvent(e *coordpb.ClusterEvent) {
 	c.events = append(c.events[max(0, len(c.events)+1-maxEvents):len(c.events):len(c.events)], e)
 }
 
-// Read is the cluster, and the events after a time in Unix nanoseconds.
+// Read returns the cluster status and the events after a Unix time in nanoseconds.
 func (c *Cache) Read(after int64) (*coordpb.Cluster, []*coordpb.ClusterEvent) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,8 +67,7 @@ func (c *Cache) Read(after int64) (*coordpb.Cluster, []*coordpb.ClusterEvent) {
 	return c.cluster, c.events[at:]
 }
 
-// AddTrace puts up the course of a step. What a generation before has computed of the same steps
-// goes: it was abandoned with them.
+// AddTrace stores a step's trace, replacing abandoned attempts at this and later steps.
 func (c *Cache) AddTrace(p *coordpb.StepTrace) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -79,13 +78,13 @@ func (c *Cache) AddTrace(p *coordpb.StepTrace) {
 	c.traces = append(c.traces[max(0, keep+1-maxTraces):keep:keep], p)
 }
 
-// MarkCommitted notes that the steps of a job up to one are committed now.
+// MarkCommitted sets the commit time of a job's traces up to the given step.
 func (c *Cache) MarkCommitted(job string, through int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := len(c.traces) - 1; i >= 0 && c.traces[i].Committed == 0 && c.traces[i].Job == job; i-- {
 		if c.traces[i].Step <= through {
-			p := proto.CloneOf(c.traces[i]) // readers may have the old one
+			p := proto.CloneOf(c.traces[i]) // Readers may hold the old message.
 			p.Committed = time.Now().UnixNano()
 			c.traces[i] = p
 		}

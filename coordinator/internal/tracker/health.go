@@ -23,9 +23,9 @@ type FailureReport struct {
 	Stalled  bool // The all-reduce hung instead of failing.
 }
 
-// QuarantineSuspects Has the workers quarantine that the last generation Has failed with, before the next
-// one is formed. Of two neighbours that fail with each other it is the one that Has failed with
-// more workers, or Has broken more rings, or is newer.
+// QuarantineSuspects quarantines the workers blamed for a generation's failure. Of two neighbors,
+// it blames the one that has failed with more peers, then the one with more strikes, then the newer
+// one. A first strike goes unpunished if the generation made progress and did not stall.
 func (t *Tracker) QuarantineSuspects(reports []FailureReport, madeProgress bool) {
 	for _, k := range reports {
 		if k.Peer != nil && k.Peer != k.Reporter {
@@ -37,7 +37,7 @@ func (t *Tracker) QuarantineSuspects(reports []FailureReport, madeProgress bool)
 	for _, k := range reports {
 		stalled = stalled || k.Stalled
 		if !t.Has(k.Reporter) || k.Peer != nil && !t.Has(k.Peer) {
-			continue // its end explains the failure
+			continue // The disconnect explains the failure.
 		}
 		suspect := k.Reporter
 		if k.Peer != nil && k.Peer.isMoreSuspectThan(k.Reporter) {
@@ -49,13 +49,13 @@ func (t *Tracker) QuarantineSuspects(reports []FailureReport, madeProgress bool)
 	}
 	for w, text := range why {
 		if w.quarantine(madeProgress && !stalled); w.QuarantineLeft() > 0 {
-			t.logger.Warn("worker rests: rings fail with it", "worker", w.ID, "host", w.Host,
+			t.logger.Warn("worker quarantined after all-reduce failures", "worker", w.ID, "host", w.Host,
 				"duration", w.QuarantineLeft(), "reason", text)
 		}
 	}
 }
 
-// isMoreSuspectThan reports whether w, rather than o, is why a ring Has failed between them.
+// isMoreSuspectThan reports whether w is more likely than o to have caused a failure between them.
 func (w *Worker) isMoreSuspectThan(o *Worker) bool {
 	switch {
 	case len(w.failedPeers) != len(o.failedPeers):
@@ -66,8 +66,7 @@ func (w *Worker) isMoreSuspectThan(o *Worker) bool {
 	return w.readyAt.After(o.readyAt)
 }
 
-// quarantine Has w worker stay out for w time that doubles with each call, but not the first time if that
-// is lenient.
+// quarantine adds a strike and starts the backoff. If lenient is set, the first strike is free.
 func (w *Worker) quarantine(lenient bool) {
 	w.strikes++
 	w.healthySteps = 0
@@ -80,21 +79,21 @@ func (w *Worker) quarantine(lenient bool) {
 	}
 }
 
-// backoff is how long a worker stays out the given time, from 1.
+// backoff returns the quarantine duration after the given positive number of strikes.
 func backoff(times int) time.Duration { return min(minQuarantine<<min(times-1, 10), maxQuarantine) }
 
-// QuarantineLeft is how long the worker still stays out.
+// QuarantineLeft returns the remaining quarantine time.
 func (w *Worker) QuarantineLeft() time.Duration {
 	return max(0, time.Until(w.quarantinedUntil)).Round(time.Millisecond)
 }
 
-// crashHistory counts the workers of one machine that have ended soon after they were ready.
+// crashHistory counts the workers on one host that exited shortly after joining.
 type crashHistory struct {
 	count int
 	last  time.Time
 }
 
-// machine is the host of a worker'w ring address.
+// machine returns the host part of the ring address.
 func (w *Worker) machine() string {
 	host, _, err := net.SplitHostPort(w.Addr)
 	if err != nil {
@@ -103,7 +102,7 @@ func (w *Worker) machine() string {
 	return host
 }
 
-// RecordExit counts the end of a worker that Has not worked for long.
+// RecordExit counts an early exit as a crash of the worker's host.
 func (t *Tracker) RecordExit(w *Worker) {
 	now := time.Now()
 	if !w.IsReady() || w.steps >= recoverySteps || now.Sub(w.readyAt) > crashAge {

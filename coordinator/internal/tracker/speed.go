@@ -9,10 +9,10 @@ const (
 	// speedWeight is the weight of the newest measurement in a worker's moving average of its
 	// speed.
 	speedWeight = 0.3
-	// speedJump is the factor by which two measurements in a row must differ from the average, to
-	// the same side, for the average to jump.
+	// If two consecutive measurements differ from the average by a factor of speedJump in the same
+	// direction, they replace it.
 	speedJump = 1.25
-	// minSpeed stands in for the speed of a worker whose clock saw no time pass.
+	// minSpeed keeps speed estimates positive.
 	minSpeed = 1e-3
 	// An idle worker is measured again after firstMeasure steps. The interval doubles up to
 	// maxMeasure.
@@ -29,7 +29,7 @@ type Throughput struct {
 	measureAfter int     // The value of unmeasured at which another is due.
 }
 
-// Measure takes in a measurement: the cost in rows, and how long it took.
+// Measure records that the worker processed cost tokens in the given time.
 func (p *Throughput) Measure(cost int64, took time.Duration) {
 	v := max(minSpeed, float64(cost)/max(took.Seconds(), 1e-9))
 	before := p.last

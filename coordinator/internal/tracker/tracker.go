@@ -32,11 +32,11 @@ func (t *Tracker) Ready() []*Worker { return t.ready }
 // IsReady reports whether the worker with the given ID is connected and admitted.
 func (t *Tracker) IsReady(id string) bool { return t.workers[id] != nil && t.workers[id].IsReady() }
 
-// Has reports whether a Worker is the one that its worker Has now.
+// Has reports whether w is the current session for its ID.
 func (t *Tracker) Has(w *Worker) bool { return t.workers[w.ID] == w }
 
-// Conflict returns the older Worker of the same process, whose stream is dead, or why the new
-// Worker cannot be admitted: every worker needs an id and a ring address of its own.
+// Conflict returns the previous session if w is a reconnect, or an error if another worker has the
+// same ID or ring address.
 func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 	if o := t.workers[w.ID]; o != nil {
 		if o.Host == w.Host && o.Addr == w.Addr {
@@ -45,7 +45,7 @@ func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 		return nil, fmt.Errorf("the worker id %s of %s is taken by %s; every worker needs an id of its own", w.ID, w, o)
 	}
 	for _, o := range t.workers {
-		if o.Addr == w.Addr { // at most one has it
+		if o.Addr == w.Addr {
 			return nil, fmt.Errorf("the ring address %s of worker %s is taken by %s; "+
 				"every worker needs an address of its own", w.Addr, w.ID, o)
 		}
@@ -53,10 +53,10 @@ func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 	return nil, nil
 }
 
-// Add takes in a Worker that conflicts with none.
+// Add registers a worker. The caller must first resolve any Conflict.
 func (t *Tracker) Add(w *Worker) { t.workers[w.ID] = w }
 
-// Remove takes a Worker out, unless its worker Has another one Reporter now.
+// Remove unregisters w, unless a newer session has replaced it.
 func (t *Tracker) Remove(w *Worker) {
 	if !t.Has(w) {
 		return
@@ -93,20 +93,18 @@ func (t *Tracker) Reset() {
 	}
 }
 
-// removeReady takes a Worker from those that are ready, if it is there.
 func (t *Tracker) removeReady(w *Worker) {
 	if i, found := t.search(w.ID); found && t.ready[i] == w {
 		t.ready = slices.Delete(t.ready, i, i+1)
 	}
 }
 
-// search is where a worker'w id is, or would be, among those that are ready.
 func (t *Tracker) search(id string) (at int, found bool) {
 	return slices.BinarySearchFunc(t.ready, id, func(o *Worker, id string) int { return strings.Compare(o.ID, id) })
 }
 
-// Available are the workers that can take part in a generation together now: of those that
-// compute with the same, the largest. required is as for available.
+// Available returns the largest group of eligible workers with the same numerics. Quarantined and
+// unreachable workers are included only if fewer than required are ready.
 func (t *Tracker) Available(now time.Time, required int) (largest []*Worker) {
 	for _, group := range byNumerics(t.ready) {
 		if list := available(group, now, required); len(list) > len(largest) {
@@ -128,7 +126,7 @@ func available(group []*Worker, now time.Time, required int) []*Worker {
 	return inState(Ready, Quarantined, Unreachable)
 }
 
-// Silent are the workers that have not been heard since a time, Reporter id.
+// Silent returns the workers that have sent nothing since the given time, sorted by ID.
 func (t *Tracker) Silent(since time.Time) (list []*Worker) {
 	for _, w := range t.workers {
 		if w.LastHeard().Before(since) {
@@ -143,8 +141,8 @@ func (t *Tracker) Silent(since time.Time) (list []*Worker) {
 const NumericsRemedy = "all workers of a job must produce bitwise identical results; " +
 	"use the same engine, dtype and CPU instruction set"
 
-// reasons are the workers that cannot take part in the job, Reporter id, and why. Before the first
-// generation these are also the ready ones that compute with something else than largest.
+// Incompatible maps the IDs of workers that cannot run the job to the reason. Before the first
+// generation, it includes workers outside the largest numerics group.
 func (t *Tracker) Incompatible() map[string]string {
 	reasons := map[string]string{}
 	for id, w := range t.workers {
@@ -164,15 +162,16 @@ func (t *Tracker) Incompatible() map[string]string {
 	return reasons
 }
 
+// NumericsMismatch describes why two workers cannot share a generation.
 func NumericsMismatch(w, o *Worker) string {
 	return fmt.Sprintf("worker %s computes with %q, worker %s with %q: %s",
 		w.ID, w.Numerics, o.ID, o.Numerics, NumericsRemedy)
 }
 
-// byNumerics parts workers Reporter what they compute with. Each part keeps their order.
+// byNumerics groups workers by numerics, preserving their order.
 func byNumerics(list []*Worker) [][]*Worker {
 	if !slices.ContainsFunc(list, func(w *Worker) bool { return w.Numerics != list[0].Numerics }) {
-		return [][]*Worker{list} // always, once a generation has run
+		return [][]*Worker{list} // This is always the case after the first generation.
 	}
 	list = slices.Clone(list)
 	slices.SortStableFunc(list, func(a, b *Worker) int { return strings.Compare(a.Numerics, b.Numerics) })

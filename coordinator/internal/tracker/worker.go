@@ -12,8 +12,8 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// outboxSize bounds the messages that wait for one worker. The leader sends at largest a few per step
-// and never waits for a worker, so a full outbox means that the worker Has stopped reading.
+// outboxSize limits the messages queued for one worker. The leader sends only a few per step, so a
+// full outbox means that the worker has stopped reading.
 const outboxSize = 64
 
 // Worker is the leader's record of one worker session. The goroutines that serve the stream may use
@@ -72,20 +72,20 @@ func (w *Worker) String() string {
 	return fmt.Sprintf("worker %s (%s, ring %s)", w.ID, w.Host, w.Addr)
 }
 
-// LastHeard is when the worker was last heard.
+// LastHeard returns the arrival time of the worker's latest message.
 func (w *Worker) LastHeard() time.Time { return time.Unix(0, w.lastHeard.Load()) }
 
-// Close ends the Worker; the worker is told the code and the reason.
+// Close ends the session with a gRPC status.
 func (w *Worker) Close(code codes.Code, format string, args ...any) {
 	w.End(status.Errorf(code, format, args...))
 }
 
-// Send queues a message. It never waits.
+// Send queues a message without blocking. It closes the session if the outbox is full.
 func (w *Worker) Send(m *coordpb.CoordinatorMessage) {
 	select {
 	case w.Outbox <- m:
 	default:
-		w.Close(codes.Unavailable, "%d messages wait for %s, which does not read them", len(w.Outbox), w)
+		w.Close(codes.Unavailable, "%d messages are queued for %s, which has stopped reading", len(w.Outbox), w)
 	}
 }
 

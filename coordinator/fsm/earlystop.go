@@ -6,10 +6,10 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// Early stopping is a pure function of the committed evaluations. The leader only puts into the log
-// what every replica computes for itself, and every leader computes the same.
+// Early stopping is a pure function of the committed evaluations, so all leaders make the same
+// decision.
 
-// Stale counts the evaluations after the best one, in the order of Best; 0 if there are none.
+// Stale returns the number of evaluations since the best one.
 func Stale(evaluations []Evaluation) int {
 	var best *Best
 	stale := 0
@@ -21,28 +21,26 @@ func Stale(evaluations []Evaluation) int {
 	return stale
 }
 
-// patience is the number of evaluations in a row without an improvement that end the job; 0 never
-// does.
+// patience returns the number of evaluations without improvement that stop the job, or 0 if early
+// stopping is disabled.
 func (m *Machine) patience() int { return int(m.job.GetPatience()) }
 
-// Exhausted reports whether the job's patience is exhausted: no step follows, and the job must
-// finish.
+// Exhausted reports whether the early-stopping criterion is met.
 func (m *Machine) Exhausted() bool {
 	return m.patience() > 0 && Stale(m.evaluations) >= m.patience()
 }
 
-// patienceText describes the evaluations since the best one, for rejections.
 func (m *Machine) patienceText() string {
 	return fmt.Sprintf("%d evaluations in a row without an improvement with a patience of %d",
 		Stale(m.evaluations), m.patience())
 }
 
-// StoppedEarly describes when and why the job finished before its last step; "" if it did not.
+// StoppedEarly describes why early stopping ended the job, or returns "".
 func (m *Machine) StoppedEarly() string {
 	return stoppedEarly(m.Status(), m.step, m.TotalSteps(), m.evaluations)
 }
 
-// StoppedEarly describes when and why the job finished before its last step; "" if it did not.
+// StoppedEarly describes why early stopping ended the job, or returns "".
 func (e *Ended) StoppedEarly() string {
 	return stoppedEarly(e.Status, e.Step, e.TotalSteps, e.Evaluations)
 }
