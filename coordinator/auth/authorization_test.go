@@ -24,10 +24,10 @@ import (
 func TestRoles(t *testing.T) {
 	var log auth.LogBuffer
 	ca, c := auth.NewCA(t, "ca"), auth.NewClock()
-	holder := func(may ...Role) *auth.Transport {
-		name := "holder" + strings.ReplaceAll(auth.JoinRoles(may), ", ", "-")
+	holder := func(granted ...Role) *auth.Transport {
+		name := "holder" + strings.ReplaceAll(auth.JoinRoles(granted), ", ", "-")
 		var roles []string
-		for _, r := range may {
+		for _, r := range granted {
 			roles = append(roles, string(r))
 		}
 		leaf, err := certs.Issue(ca, []string{name}, roles, certs.ValidFor(auth.Start, time.Hour))
@@ -75,8 +75,8 @@ func TestRoles(t *testing.T) {
 		},
 	}
 	for _, test := range []struct {
-		may  []auth.Role
-		does string
+		granted []auth.Role
+		does    string
 	}{
 		{[]auth.Role{auth.Worker}, "work"},
 		{[]auth.Role{auth.Replica}, "speak raft, list the jobs"},
@@ -84,7 +84,7 @@ func TestRoles(t *testing.T) {
 		{[]auth.Role{auth.Admin}, "add a replica, list the jobs"},
 		{nil, "list the jobs, work"},
 	} {
-		conf := holder(test.may...)
+		conf := holder(test.granted...)
 		creds := conf.ClientCredentials("the coordinator", false)
 		conn, err := dial.Client(r.addr, nil, grpc.WithTransportCredentials(creds))
 		if err != nil {
@@ -94,7 +94,7 @@ func TestRoles(t *testing.T) {
 			err := call(conf, conn)
 			if allowed := status.Code(err) != codes.PermissionDenied; allowed != strings.Contains(test.does, what) {
 				t.Errorf("a certificate of the roles %q wants to %s: %v; want that it may only %s",
-					auth.JoinRoles(test.may), what, fmt.Sprint(err), test.does)
+					auth.JoinRoles(test.granted), what, fmt.Sprint(err), test.does)
 			}
 		}
 		conn.Close()

@@ -30,7 +30,7 @@ func BenchmarkConnect(b *testing.B) {
 	for name, conf := range benchConfs(b) {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				if m, _ := meet(b, conf, conf); m.client != nil {
+				if m, _ := connect(b, conf, conf); m.client != nil {
 					b.Fatal(m.client)
 				}
 			}

@@ -17,8 +17,8 @@ import (
 // http2 is the ALPN name of gRPC's protocol.
 const http2 = "h2"
 
-// ServerCredentials are for a gRPC server. role names the use of the port in the log. Without TLS
-// they secure nothing.
+// ServerCredentials returns gRPC server credentials, which are plaintext if TLS is disabled. role
+// labels the port in logs.
 func (c *Transport) ServerCredentials(role string) credentials.TransportCredentials {
 	if !c.Enabled() {
 		return insecure.NewCredentials()
@@ -39,12 +39,12 @@ func (s *serverCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 	conn := tls.Server(raw, s.conf.Server(http2))
 	err := conn.HandshakeContext(ctx)
 	if err == nil && conn.ConnectionState().NegotiatedProtocol != http2 {
-		err = errors.New("it did not ask for HTTP/2")
+		err = errors.New("the client did not negotiate HTTP/2")
 	}
 	if err != nil {
 		s.refusals.handshakeFailed(s.role, raw.RemoteAddr(), err)
 		if bad, ok := errors.AsType[tls.RecordHeaderError](err); ok && bad.Conn != nil {
-			answerPlaintext(raw)
+			rejectPlaintext(raw)
 		}
 		conn.Close()
 		return nil, nil, err
@@ -56,7 +56,7 @@ func (s *serverCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 func (s *serverCredentials) ClientHandshake(
 	context.Context, string, net.Conn,
 ) (net.Conn, credentials.AuthInfo, error) {
-	return nil, nil, errors.New("these TLS credentials are a server's")
+	return nil, nil, errors.New("server credentials cannot be used by a client")
 }
 
 func (s *serverCredentials) Info() credentials.ProtocolInfo          { return tlsInfo() }
@@ -65,10 +65,8 @@ func (s *serverCredentials) OverrideServerName(name string) error    { return re
 
 func tlsInfo() credentials.ProtocolInfo { return credentials.ProtocolInfo{SecurityProtocol: "tls"} }
 
-// refuseOverride is the answer to OverrideServerName: the certificate is for the host that is
-// dialed.
 func refuseOverride(name string) error {
-	return fmt.Errorf("server name %q cannot be put in place of the host that is dialed", name)
+	return fmt.Errorf("overriding the server name with %q is not supported", name)
 }
 
 func infoOf(conn *tls.Conn) credentials.TLSInfo {
@@ -82,10 +80,10 @@ func infoOf(conn *tls.Conn) credentials.TLSInfo {
 // starts with it: it would be a settings frame of more than a million bytes.
 const tlsAlert = 21
 
-// answerPlaintext answers a client that does not speak TLS. The answer is what any TLS library
-// takes for a protocol_version alert, and what plainConn recognizes. It then reads what the client
-// has sent: closing a connection with unread bytes resets it, and the answer would be lost.
-func answerPlaintext(raw net.Conn) {
+// rejectPlaintext sends a protocol_version alert to a plaintext client, which plainConn recognizes.
+// It then drains the input, because closing with unread data would reset the connection and lose
+// the alert.
+func rejectPlaintext(raw net.Conn) {
 	if raw.SetDeadline(time.Now().Add(time.Second)) != nil {
 		return
 	}
@@ -97,19 +95,18 @@ func answerPlaintext(raw net.Conn) {
 	}
 }
 
-// ClientCredentials are for gRPC clients. They verify the host that is dialed.
+// ClientCredentials are gRPC client credentials that record why handshakes were rejected.
 type ClientCredentials struct {
 	conf     *Transport
 	role     string
-	refusals *refusalLog // nil where the caller reports refusals itself
+	refusals *refusalLog // refusals is nil if logging is disabled.
 
 	mu      sync.Mutex
-	refused map[string]*RefusedError // by address
+	refused map[string]*RefusedError // refused is keyed by address.
 }
 
-// ClientCredentials returns credentials for a client of one kind of peer, which role names. With
-// logged, refusals are logged, for clients that retry silently. Without TLS the credentials secure
-// nothing.
+// ClientCredentials returns gRPC client credentials, which are plaintext if TLS is disabled. If
+// logged is set, rejected handshakes are logged with role as the peer's label.
 func (c *Transport) ClientCredentials(role string, logged bool) *ClientCredentials {
 	cc := &ClientCredentials{conf: c, role: role, refused: map[string]*RefusedError{}}
 	if logged {
@@ -118,10 +115,8 @@ func (c *Transport) ClientCredentials(role string, logged bool) *ClientCredentia
 	return cc
 }
 
-// Refusal tells why the latest connection to a HOST:PORT was refused, by either side. It is a
-// *RefusedError, or nil if the connection was accepted, failed for another reason, or was asked
-// about before. An attempt that reaches nobody is no connection: a caller must not take an earlier
-// refusal for its result.
+// Refusal returns a *[RefusedError] if either side rejected the latest handshake with addr, and nil
+// otherwise. It clears the record, so that a later dial failure is not mistaken for a rejection.
 func (cc *ClientCredentials) Refusal(addr string) error {
 	cc.mu.Lock()
 	defer cc.mu.Unlock()
@@ -144,7 +139,7 @@ func (cc *ClientCredentials) ClientHandshake(ctx context.Context, authority stri
 	first := make([]byte, 1<<10)
 	err := conn.HandshakeContext(ctx)
 	if err == nil && conn.ConnectionState().NegotiatedProtocol != http2 {
-		err = errors.New("it did not agree to HTTP/2")
+		err = errors.New("the server did not negotiate HTTP/2")
 	}
 	if err == nil {
 		var n int
@@ -158,8 +153,8 @@ func (cc *ClientCredentials) ClientHandshake(ctx context.Context, authority stri
 	return &prereadConn{Conn: conn, first: first}, infoOf(conn), nil
 }
 
-// recordOutcome records whether the connection raw to peer was refused, for Refusal and the log. It
-// returns err, as a *RefusedError where it is a refusal.
+// recordOutcome stores the result of a handshake for Refusal. It returns err, converted to a
+// *RefusedError if it is a rejection.
 func (cc *ClientCredentials) recordOutcome(peer string, raw net.Conn, err error) error {
 	var r *RefusedError
 	if err != nil {
@@ -183,7 +178,7 @@ func (cc *ClientCredentials) recordOutcome(peer string, raw net.Conn, err error)
 
 // ServerHandshake implements credentials.TransportCredentials: clients do not serve.
 func (cc *ClientCredentials) ServerHandshake(net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return nil, nil, errors.New("these TLS credentials are a client's")
+	return nil, nil, errors.New("client credentials cannot be used by a server")
 }
 
 // Info implements credentials.TransportCredentials.
@@ -194,14 +189,13 @@ func (cc *ClientCredentials) Info() credentials.ProtocolInfo {
 	return tlsInfo()
 }
 
-// Clone implements credentials.TransportCredentials. The copy shares its state, so that Refusal
-// knows about all connections.
+// Clone implements credentials.TransportCredentials. Clones share their recorded refusals.
 func (cc *ClientCredentials) Clone() credentials.TransportCredentials { return cc }
 
 // OverrideServerName implements credentials.TransportCredentials.
 func (cc *ClientCredentials) OverrideServerName(name string) error { return refuseOverride(name) }
 
-// readFirst reads the server's first bytes, until ctx ends.
+// readFirst performs one read that ctx can interrupt.
 func readFirst(ctx context.Context, conn net.Conn, buf []byte) (int, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
 	n, err := conn.Read(buf)
@@ -211,7 +205,7 @@ func readFirst(ctx context.Context, conn net.Conn, buf []byte) (int, error) {
 	return n, err
 }
 
-// prereadConn is a connection whose first bytes have been read.
+// prereadConn replays the bytes that were read during the handshake.
 type prereadConn struct {
 	*tls.Conn
 	first []byte
@@ -226,12 +220,12 @@ func (g *prereadConn) Read(p []byte) (int, error) {
 	return g.Conn.Read(p)
 }
 
-// plainConn is a client's connection in plain text. It recognizes the answer of answerPlaintext.
+// plainConn is a plaintext client connection that detects the alert from rejectPlaintext.
 type plainConn struct {
 	net.Conn
 	peer          string
 	recordOutcome func(peer string, raw net.Conn, err error) error
-	hasRead       bool // Read is called from one goroutine at a time
+	hasRead       bool
 }
 
 func (p *plainConn) Read(b []byte) (int, error) {
@@ -242,7 +236,7 @@ func (p *plainConn) Read(b []byte) (int, error) {
 		if b[0] == tlsAlert {
 			refused = &RefusedError{
 				Peer:   peerName(p.peer, p.Conn),
-				Reason: "wants TLS: give --tls-cert, --tls-key and --tls-ca",
+				Reason: "requires TLS; configure a certificate, key and CA",
 			}
 		}
 		if refused = p.recordOutcome(p.peer, p.Conn, refused); refused != nil {

@@ -12,66 +12,65 @@ import (
 	"time"
 )
 
-// Files are the three PEM files of one program.
+// Files holds the paths of the PEM files for mutual TLS.
 type Files struct {
-	Cert string // its certificate, then intermediate ones if any
-	Key  string // the certificate's private key
-	CA   string // the authorities whose signature makes a peer acceptable
+	Cert string // Cert holds the leaf certificate, followed by any intermediates.
+	Key  string // Key holds the unencrypted private key.
+	CA   string // CA holds the trusted certificate authorities.
 }
 
-// material is the checked contents of the files.
+// material is the validated content of the files.
 type material struct {
-	cert  tls.Certificate // with Leaf
+	cert  tls.Certificate
 	roots *x509.CertPool
 }
 
-// load reads the files and checks everything that a peer would check: a peer would refuse a fault
-// with less information. Errors name the flag and the file.
+// load reads the files and validates them as a peer would, but with more informative errors.
 func (f Files) load(now time.Time) (*material, error) {
 	certPEM, err := os.ReadFile(f.Cert)
 	if err != nil {
-		return nil, fmt.Errorf("--tls-cert: %w", err)
+		return nil, fmt.Errorf("TLS certificate: %w", err)
 	}
 	keyPEM, err := os.ReadFile(f.Key)
 	if err != nil {
-		return nil, fmt.Errorf("--tls-key: %w", err)
+		return nil, fmt.Errorf("TLS key: %w", err)
 	}
 	caPEM, err := os.ReadFile(f.CA)
 	if err != nil {
-		return nil, fmt.Errorf("--tls-ca: %w", err)
+		return nil, fmt.Errorf("TLS CA: %w", err)
 	}
 	chain, err := certificates(certPEM)
 	if err != nil {
-		return nil, fmt.Errorf("--tls-cert %s: %w", f.Cert, err)
+		return nil, fmt.Errorf("TLS certificate %s: %w", f.Cert, err)
 	}
 	if err := checkKey(keyPEM); err != nil {
-		return nil, fmt.Errorf("--tls-key %s: %w", f.Key, err)
+		return nil, fmt.Errorf("TLS key %s: %w", f.Key, err)
 	}
 	cas, err := certificates(caPEM)
 	if err != nil {
-		return nil, fmt.Errorf("--tls-ca %s: %w", f.CA, err)
+		return nil, fmt.Errorf("TLS CA %s: %w", f.CA, err)
 	}
 	m := &material{roots: x509.NewCertPool()}
 	for i, ca := range cas {
 		if !ca.IsCA {
-			return nil, fmt.Errorf("--tls-ca %s: certificate %d (%q) is not a CA's", f.CA, i+1, nameOf(ca))
+			return nil, fmt.Errorf("TLS CA %s: certificate %d (%q) is not a CA certificate", f.CA, i+1, nameOf(ca))
 		}
 		m.roots.AddCert(ca)
 	}
-	// The pair comes last: its errors are about the certificate and the key together.
+	// Both files are valid by now, so an error here means a mismatch.
 	if m.cert, err = tls.X509KeyPair(certPEM, keyPEM); err != nil {
-		return nil, fmt.Errorf("--tls-key %s is not the key of --tls-cert %s: %w", f.Key, f.Cert, err)
+		return nil, fmt.Errorf("TLS key %s does not match TLS certificate %s: %w", f.Key, f.Cert, err)
 	}
 	if err := f.checkLeaf(chain, cas, m.roots, now); err != nil {
-		return nil, fmt.Errorf("--tls-cert %s: %w", f.Cert, err)
+		return nil, fmt.Errorf("TLS certificate %s: %w", f.Cert, err)
 	}
 	return m, nil
 }
 
-// checkLeaf verifies the chain as a peer would, for both ends of a connection.
+// checkLeaf verifies the chain for both server and client authentication.
 func (f Files) checkLeaf(chain, cas []*x509.Certificate, roots *x509.CertPool, now time.Time) error {
 	leaf := chain[0]
-	if err := within(leaf, now); err != nil {
+	if err := checkValidity(leaf, now); err != nil {
 		return err
 	}
 	if len(leaf.DNSNames)+len(leaf.IPAddresses) == 0 {
@@ -97,10 +96,10 @@ func (f Files) checkLeaf(chain, cas []*x509.Certificate, roots *x509.CertPool, n
 			for _, ca := range cas {
 				names = append(names, strconv.Quote(nameOf(ca)))
 			}
-			return fmt.Errorf("certificate %q is not signed by a CA in --tls-ca %s: its issuer is %q, the file "+
-				"holds %s", nameOf(leaf), f.CA, leaf.Issuer.CommonName, strings.Join(names, ", "))
+			return fmt.Errorf("certificate %q is not signed by a CA in %s: its issuer is %q, the file holds %s",
+				nameOf(leaf), f.CA, leaf.Issuer.CommonName, strings.Join(names, ", "))
 		case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-			return fmt.Errorf("its CA: %w", within(invalid.Cert, now))
+			return fmt.Errorf("its CA: %w", checkValidity(invalid.Cert, now))
 		case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
 			return fmt.Errorf("certificate %q is not for %s authentication, want one for both server and client",
 				nameOf(leaf), use.name)
@@ -111,8 +110,8 @@ func (f Files) checkLeaf(chain, cas []*x509.Certificate, roots *x509.CertPool, n
 	return nil
 }
 
-// within checks that now is within the validity of the certificate.
-func within(c *x509.Certificate, now time.Time) error {
+// checkValidity verifies that now is within the certificate's validity period.
+func checkValidity(c *x509.Certificate, now time.Time) error {
 	switch {
 	case now.Before(c.NotBefore):
 		return fmt.Errorf("certificate %q is not valid before %s, and this machine's clock says %s",
@@ -124,10 +123,10 @@ func within(c *x509.Certificate, now time.Time) error {
 	return nil
 }
 
-// certificates parses the CERTIFICATE blocks, of which there must be one.
+// certificates parses all CERTIFICATE blocks and requires at least one.
 func certificates(data []byte) ([]*x509.Certificate, error) {
 	var list []*x509.Certificate
-	found := "nothing of PEM"
+	found := "no PEM data"
 	for rest := data; ; {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {
@@ -148,10 +147,10 @@ func certificates(data []byte) ([]*x509.Certificate, error) {
 	return list, nil
 }
 
-// checkKey checks for a private key that needs no password.
+// checkKey requires an unencrypted private key.
 func checkKey(data []byte) error {
 	const want = "want PEM with a PRIVATE KEY block"
-	found := "nothing of PEM"
+	found := "no PEM data"
 	for rest := data; ; {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {
@@ -159,7 +158,7 @@ func checkKey(data []byte) error {
 		}
 		found = fmt.Sprintf("%q", block.Type)
 		if block.Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED") {
-			return fmt.Errorf("found a key under a password, %s that needs none", want)
+			return fmt.Errorf("found an encrypted key, %s without a password", want)
 		}
 		if strings.HasSuffix(block.Type, "PRIVATE KEY") {
 			return nil
@@ -167,10 +166,9 @@ func checkKey(data []byte) error {
 	}
 }
 
-// nameOf is the name of a certificate in messages: its common name, else its first other name, else
-// its serial number.
+// nameOf identifies a certificate by its common name, first alternative name or serial number.
 func nameOf(c *x509.Certificate) string {
-	const longest = 100 // a peer chooses what its certificate says
+	const longest = 100 // The name is controlled by the peer.
 	name := c.Subject.CommonName
 	switch {
 	case name != "":

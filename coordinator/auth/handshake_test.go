@@ -84,13 +84,13 @@ func TestWhoIsRefusedAndWhatBothSidesSay(t *testing.T) {
 func checkMeeting(t *testing.T, server, client side, serverReason, clientSays string) {
 	t.Helper()
 	var serverLog, clientLog LogBuffer
-	m, refused := meet(t, server.open(t, &serverLog), client.open(t, &clientLog))
+	m, refused := connect(t, server.open(t, &serverLog), client.open(t, &clientLog))
 	if serverReason == "" && clientSays == "" {
 		if m.client != nil || refused != nil || strings.Contains(serverLog.String()+clientLog.String(), "refused") {
 			t.Errorf("client %v (refusal %v), server %v, want them to meet", m.client, refused, m.server)
 		}
 		is := func(got, want *x509.Certificate) bool { return got != nil && got.Equal(want) }
-		if !server.plain && (!is(m.clientSaw, server.leaf.Cert) || !is(m.srvrSaw, client.leaf.Cert)) {
+		if !server.plain && (!is(m.clientSaw, server.leaf.Cert) || !is(m.serverSaw, client.leaf.Cert)) {
 			t.Error("the sides do not see each other's certificates")
 		}
 		return
@@ -123,12 +123,12 @@ func TestHostsAreVerified(t *testing.T) {
 	ca := newCA(t, "ca")
 	var log LogBuffer
 	conf := open(t, files(t, newLeaf(t, ca, "trainer.example", start), ca), newClock(), &log)
-	for host, good := range map[string]bool{
+	for host, lastValid := range map[string]bool{
 		"trainer.example": true, "127.0.0.1": true, "::1": true, "localhost": true,
 		"other.example": false, "10.0.0.1": false, "": false,
 	} {
-		if err := conf.CheckHost(host); (err == nil) != good {
-			t.Errorf("CheckHost(%q) = %v, want good: %v", host, err, good)
+		if err := conf.CheckHost(host); (err == nil) != lastValid {
+			t.Errorf("CheckHost(%q) = %v, want good: %v", host, err, lastValid)
 		}
 		if host == "" {
 			continue
@@ -139,13 +139,13 @@ func TestHostsAreVerified(t *testing.T) {
 		go func() {
 			conn, _, err := conf.ServerCredentials("workers").ServerHandshake(server)
 			if err == nil {
-				_, err = conn.Write([]byte(greeting))
+				_, err = conn.Write([]byte(settingsFrame))
 			}
 			served <- err
 		}()
 		_, _, err := creds.ClientHandshake(t.Context(), addr, client)
-		if refused := creds.Refusal(addr); (err == nil) != good || good == (refused != nil) {
-			t.Errorf("dialed as %q: %v, refusal %v; want accepted: %v", host, err, refused, good)
+		if refused := creds.Refusal(addr); (err == nil) != lastValid || lastValid == (refused != nil) {
+			t.Errorf("dialed as %q: %v, refusal %v; want accepted: %v", host, err, refused, lastValid)
 		}
 		if refused := creds.Refusal(addr); refused != nil {
 			t.Errorf("dialed as %q: the refusal %v is told twice", host, refused)
@@ -161,8 +161,8 @@ func TestClientWithoutACertificateIsRefused(t *testing.T) {
 	var log, clientLog LogBuffer
 	server := open(t, files(t, newLeaf(t, ca, "a", start), ca), newClock(), &log)
 	client := open(t, files(t, newLeaf(t, ca, "b", start), ca), newClock(), &clientLog)
-	client.source.good.cert.Certificate = nil // the program itself cannot be started without
-	m, refused := meet(t, server, client)
+	client.source.lastValid.cert.Certificate = nil // the program itself cannot be started without
+	m, refused := connect(t, server, client)
 	if m.client == nil || refused == nil ||
 		!strings.Contains(refused.Error(), "it wants a certificate and was given none (tls: certificate required)") {
 		t.Errorf("the client says %v", m.client)

@@ -15,31 +15,30 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// RefusedError tells why this side or the peer refused a connection.
+// RefusedError reports that either side rejected a TLS handshake.
 type RefusedError struct {
-	Peer   string // its address; for a name with the address that was reached
-	Reason string // a clause about the peer: "does not speak TLS"
-	Err    error  // may be nil
+	Peer   string // Peer is the dialed name and the address that it resolved to.
+	Reason string // Reason completes a sentence about the peer, such as "does not speak TLS".
+	Err    error  // Err is the underlying error, if any.
 }
 
 func (e *RefusedError) Error() string { return e.Peer + " " + e.Reason }
 func (e *RefusedError) Unwrap() error { return e.Err }
 
-// peerName is a dialed HOST:PORT in messages. A name may stand for several machines, so the address
-// that raw has reached stands beside it.
+// peerName formats the dialed name with the remote address, because a name may have several.
 func peerName(addr string, raw net.Conn) string {
 	return dial.Target{Name: addr, Addr: raw.RemoteAddr().String()}.String()
 }
 
-// refusal returns the refusal that err is, or nil where the network or the peer has failed. err is
-// the error of a handshake or of the first read after it.
+// refusal classifies an error from a handshake or the first read. It returns nil for network
+// errors.
 func refusal(peer string, err error) *RefusedError {
 	if already, ok := errors.AsType[*RefusedError](err); ok {
 		return already
 	}
 	r := &RefusedError{Peer: peer, Err: err}
 	if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		r.Reason = "has a certificate that is not accepted here"
+		r.Reason = "has an untrusted certificate"
 		if len(bad.UnverifiedCertificates) > 0 {
 			r.Reason += fmt.Sprintf(", %q", nameOf(bad.UnverifiedCertificates[0]))
 		}
@@ -50,7 +49,7 @@ func refusal(peer string, err error) *RefusedError {
 		r.Reason = "does not speak TLS"
 		return r
 	}
-	// The library does not export the type of alerts, only that one came.
+	// Package crypto/tls does not export the type of received alerts.
 	if remote, ok := errors.AsType[*net.OpError](err); ok && remote.Op == "remote error" {
 		what := "refused the connection"
 		if said, ok := alerts[remote.Err.Error()]; ok {
@@ -62,7 +61,7 @@ func refusal(peer string, err error) *RefusedError {
 	if isNetworkError(err) {
 		return nil
 	}
-	if strings.Contains(err.Error(), "didn't provide a certificate") { // the library has no type for it
+	if strings.Contains(err.Error(), "didn't provide a certificate") { // This error has no type.
 		r.Reason = "presented no certificate"
 		return r
 	}
@@ -70,20 +69,20 @@ func refusal(peer string, err error) *RefusedError {
 	return r
 }
 
-// alerts explain the alerts of a peer, by crypto/tls's text for them (RFC 8446, section 6.2).
+// alerts maps crypto/tls alert messages to explanations (RFC 8446, section 6.2).
 var alerts = map[string]string{
-	"tls: certificate required":           "it wants a certificate and was given none",
+	"tls: certificate required":           "it requires a client certificate",
 	"tls: unknown certificate authority":  "it does not know the CA that signed this program's certificate",
-	"tls: expired certificate":            "by its clock this program's certificate has expired or is not valid yet",
+	"tls: expired certificate":            "it considers this program's certificate expired or not yet valid",
 	"tls: bad certificate":                "it does not accept this program's certificate or its role",
-	"tls: protocol version not supported": "it has no TLS version in common with this program, which wants 1.3",
-	"tls: no application protocol":        "it serves another protocol there",
+	"tls: protocol version not supported": "it does not support TLS 1.3",
+	"tls: no application protocol":        "it serves another protocol on this port",
 }
 
-// isNetworkError reports whether err means that the network failed or the peer vanished.
+// isNetworkError reports whether err is a transport failure rather than a rejection.
 func isNetworkError(err error) bool {
 	op, isOp := errors.AsType[*net.OpError](err)
-	isOp = isOp && op.Op != "remote error" && op.Op != "local error" // those are TLS alerts
+	isOp = isOp && op.Op != "remote error" && op.Op != "local error" // These operations denote TLS alerts.
 	return isOp || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) ||
 		errors.Is(err, io.ErrClosedPipe) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || isTimeout(err)
@@ -94,16 +93,16 @@ func isTimeout(err error) bool {
 	return errors.As(err, &t) && t.Timeout()
 }
 
-// refusalLog logs refused connections at a bounded rate, since anybody who reaches the port
-// determines their number.
+// refusalLog rate-limits log records with a token bucket, because unauthenticated clients can
+// trigger them.
 type refusalLog struct {
 	log *slog.Logger
 	now func() time.Time
 
-	mu       sync.Mutex // guards the fields below
-	tokens   float64    // lines that may be logged now: a token bucket
-	filled   time.Time  // when tokens was last updated; zero before the first refusal
-	unlogged int        // refusals since the last line
+	mu         sync.Mutex // mu guards the fields below.
+	tokens     float64
+	lastRefill time.Time
+	suppressed int
 }
 
 const (
@@ -112,41 +111,41 @@ const (
 	refusalEvery = 10 * time.Second
 )
 
-// warn logs a refusal at level warn. The line also counts the refusals before it that were not
-// logged.
+// warn logs a refusal together with the number of records suppressed since the last one.
 func (d *refusalLog) warn(message string, attrs ...any) {
 	d.mu.Lock()
 	now := d.now()
-	if d.filled.IsZero() {
+	if d.lastRefill.IsZero() {
 		d.tokens = refusalBurst
 	} else {
-		d.tokens = min(refusalBurst, d.tokens+max(0, float64(now.Sub(d.filled))/float64(refusalEvery)))
+		d.tokens = min(refusalBurst, d.tokens+max(0, float64(now.Sub(d.lastRefill))/float64(refusalEvery)))
 	}
-	d.filled = now
+	d.lastRefill = now
 	if d.tokens < 1 {
-		d.unlogged++
+		d.suppressed++
 		d.mu.Unlock()
 		return
 	}
 	d.tokens--
-	unlogged := d.unlogged
-	d.unlogged = 0
+	suppressed := d.suppressed
+	d.suppressed = 0
 	d.mu.Unlock()
-	if unlogged > 0 {
-		attrs = append(attrs, "not_logged_before", unlogged)
+	if suppressed > 0 {
+		attrs = append(attrs, "not_logged_before", suppressed)
 	}
 	d.log.Warn(message, attrs...)
 }
 
-// handshakeFailed logs why the serving side refused a connection.
+// handshakeFailed logs a failed server handshake.
 func (d *refusalLog) handshakeFailed(role string, remote net.Addr, err error) {
 	switch {
 	case isTimeout(err):
 		reason := fmt.Sprintf("no TLS handshake within %v", handshakeTimeout)
-		d.warn("connection given up", "port_for", role, "remote", remote.String(), "reason", reason)
+		d.warn("TLS handshake timed out", "port_for", role, "remote", remote.String(), "reason", reason)
 	case isNetworkError(err):
-		// Port scans and health checks connect and say nothing.
-		d.log.Debug("connection ended in its TLS handshake", "port_for", role, "remote", remote.String(), "reason", err)
+		// Port scanners and TCP health checks disconnect without a handshake.
+		d.log.Debug("connection closed during the TLS handshake",
+			"port_for", role, "remote", remote.String(), "reason", err)
 	default:
 		reason := err.Error()
 		if r := refusal(remote.String(), err); r != nil {

@@ -17,14 +17,14 @@ import (
 // of that.
 func mustMeet(t *testing.T, server, client *Transport, serverName, clientName string) {
 	t.Helper()
-	m, _ := meet(t, server, client)
+	m, _ := connect(t, server, client)
 	if m.client != nil {
 		t.Fatalf("client: %v (server: %v)", m.client, m.server)
 	}
 	if got := nameOf(m.clientSaw); got != serverName {
 		t.Errorf("the server shows %s, want %s", got, serverName)
 	}
-	if got := nameOf(m.srvrSaw); got != clientName {
+	if got := nameOf(m.serverSaw); got != clientName {
 		t.Errorf("the client shows %s, want %s", got, clientName)
 	}
 }
@@ -133,7 +133,7 @@ func TestCertificateThatEndedIsReplacedWithoutARestart(t *testing.T) {
 	server, client := open(t, sf, c, &log), open(t, cf, c, &log)
 	mustMeet(t, server, client, "server", "client")
 	c.advance(23*time.Hour + 30*time.Minute)
-	if m, _ := meet(t, server, client); m.client == nil || !strings.Contains(m.client.Error(), "has expired") {
+	if m, _ := connect(t, server, client); m.client == nil || !strings.Contains(m.client.Error(), "has expired") {
 		t.Fatalf("expired server: %v", m.client)
 	}
 	sf.Replace(t, newLeaf(t, ca, "server-2", start), ca)
@@ -144,8 +144,8 @@ func TestBrokenFilesLeaveTheOldCertificate(t *testing.T) {
 	ca, other := newCA(t, "ca"), newCA(t, "other")
 	clock := newClock()
 	var log LogBuffer
-	good := newLeaf(t, ca, "a", start)
-	f := files(t, good, ca)
+	lastValid := newLeaf(t, ca, "a", start)
+	f := files(t, lastValid, ca)
 	conf := open(t, f, clock, &log)
 	for _, c := range []struct {
 		want    string
@@ -157,7 +157,7 @@ func TestBrokenFilesLeaveTheOldCertificate(t *testing.T) {
 		{"is not signed by", func() { f.Replace(t, newLeaf(t, other, "c", start), ca) }},
 		{"is not valid before", func() { f.Replace(t, newLeaf(t, ca, "early", start.Add(time.Hour)), ca) }},
 	} {
-		f.Replace(t, good, ca) // so that nothing is wrong but what this case breaks
+		f.Replace(t, lastValid, ca) // so that nothing is wrong but what this case breaks
 		mustMeet(t, conf, conf, "a", "a")
 		log.Reset()
 		c.breakIt()
@@ -209,7 +209,7 @@ func TestAuthorityIsReplacedWithoutARestart(t *testing.T) {
 	both("a-2", "b-2")
 
 	stale := open(t, files(t, newLeaf(t, before, "stale", start), before, after), c, &log)
-	if _, refused := meet(t, a, stale); refused == nil || !strings.Contains(refused.Error(), "does not know the CA") {
+	if _, refused := connect(t, a, stale); refused == nil || !strings.Contains(refused.Error(), "does not know the CA") {
 		t.Errorf("a certificate of the CA that went: %v", refused)
 	}
 	if strings.Contains(log.String(), "level=ERROR") {
@@ -228,7 +228,7 @@ func TestFilesChangeUnderHandshakes(t *testing.T) {
 	for range 4 {
 		wg.Go(func() {
 			for range 10 {
-				if m, _ := meet(t, conf, conf); m.client != nil {
+				if m, _ := connect(t, conf, conf); m.client != nil {
 					t.Errorf("while files change: %v", m.client)
 				}
 			}

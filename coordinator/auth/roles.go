@@ -9,21 +9,21 @@ import (
 	"github.com/dptune/dpt/internal/certs"
 )
 
-// Role is what the holder of a certificate may do.
+// Role is a set of permissions granted by a certificate.
 type Role string
 
-// The roles. A certificate has any number of them.
+// A certificate may carry any number of these roles.
 const (
-	Replica Role = "replica" // take part in the coordinator: raft, and what replicas ask each other
-	Worker  Role = "worker"  // compute: join jobs, and the ring
-	User    Role = "user"    // submit, list and cancel jobs, get their prompts, and list the replicas
-	Admin   Role = "admin"   // add and remove replicas, and whatever a user may
+	Replica Role = "replica" // Replica may join the raft group and call other replicas.
+	Worker  Role = "worker"  // Worker may join jobs and the all-reduce ring.
+	User    Role = "user"    // User may manage jobs, download outputs and list replicas.
+	Admin   Role = "admin"   // Admin implies User, and may add and remove replicas.
 )
 
-// AllRoles are all roles.
+// AllRoles lists every role.
 var AllRoles = []Role{Replica, Worker, User, Admin}
 
-// CheckRole checks that v is a role.
+// CheckRole returns an error unless v is the name of a role.
 func CheckRole(v string) error {
 	if !slices.Contains(AllRoles, Role(v)) {
 		return fmt.Errorf("want one of %s", JoinRoles(AllRoles))
@@ -31,7 +31,7 @@ func CheckRole(v string) error {
 	return nil
 }
 
-// JoinRoles lists roles for a person.
+// JoinRoles formats roles as a comma-separated list.
 func JoinRoles(list []Role) string {
 	names := make([]string, len(list))
 	for i, r := range list {
@@ -40,7 +40,7 @@ func JoinRoles(list []Role) string {
 	return strings.Join(names, ", ")
 }
 
-// RolesOf returns the roles that a certificate names; nil if it names none.
+// RolesOf returns the roles that a certificate carries.
 func RolesOf(c *x509.Certificate) (list []Role) {
 	for _, u := range c.URIs {
 		if u.Scheme == certs.RoleScheme {
@@ -50,10 +50,10 @@ func RolesOf(c *x509.Certificate) (list []Role) {
 	return list
 }
 
-// Policy is what certificates may do that name no role, such as those of another CA program.
+// Policy lists the roles granted to certificates that carry none, such as those of an external CA.
 type Policy struct{ Roleless []Role }
 
-// DefaultPolicy lets certificates without a role do everything but what a replica or an admin does.
+// DefaultPolicy grants the worker and user roles.
 var DefaultPolicy = Policy{Roleless: []Role{Worker, User}}
 
 // Check returns an error unless the certificate has one of the wanted roles.
@@ -61,13 +61,13 @@ func (p Policy) Check(c *x509.Certificate, wanted ...Role) error {
 	has := RolesOf(c)
 	found := "has the roles " + JoinRoles(has)
 	if len(has) == 0 {
-		has, found = p.Roleless, "names no role"
+		has, found = p.Roleless, "has no role"
 	}
 	if slices.ContainsFunc(wanted, func(r Role) bool {
 		return slices.Contains(has, r) || r == User && slices.Contains(has, Admin)
 	}) {
 		return nil
 	}
-	return fmt.Errorf("certificate %q %s, want %s: dpt certs --role makes one that does",
+	return fmt.Errorf("certificate %q %s, want %s; issue a certificate with that role",
 		c.Subject.CommonName, found, JoinRoles(wanted))
 }

@@ -7,13 +7,13 @@ import (
 	"sync"
 )
 
-// accepted is the one byte that the server sends when it has accepted the client. In some
-// protocols, such as raft's, the dialing side speaks first; Dial waits for this byte before that.
+// accepted is the byte with which the server acknowledges a handshake. Dial waits for it, because
+// in protocols such as raft the client would otherwise write first.
 const accepted = 1
 
-// Listen returns l with TLS, for connections that Dial makes and that carry the named protocol
-// (ALPN). role names the use of the port in the log. Accept does not wait for a handshake: the
-// first Read or Write of a connection makes it. Without TLS Listen returns l.
+// Listen wraps l to accept connections from Dial with the given ALPN protocol. role labels the port
+// in logs. The handshake occurs on a connection's first Read or Write. If TLS is disabled, Listen
+// returns l.
 func (c *Transport) Listen(l net.Listener, role, protocol string) net.Listener {
 	if !c.Enabled() {
 		return l
@@ -36,7 +36,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	return &servedConn{Conn: tls.Server(raw, l.config), listener: l}, nil
 }
 
-// servedConn makes its handshake when it is first used.
+// servedConn performs its handshake on first use.
 type servedConn struct {
 	*tls.Conn
 	listener *listener
@@ -71,9 +71,8 @@ func (s *servedConn) Write(p []byte) (int, error) {
 	return s.Conn.Write(p)
 }
 
-// Dial connects to a HOST:PORT that Listen serves. It returns when the server has accepted this
-// program's certificate. The error is a *RefusedError where one side refused the other. ctx bounds
-// all of it.
+// Dial connects to a listener from Listen and waits until the server has accepted the client's
+// certificate. A rejection by either side is a *[RefusedError].
 func (c *Transport) Dial(ctx context.Context, addr, protocol string) (net.Conn, error) {
 	raw, err := c.dialer.Dial(ctx, addr)
 	if err != nil || !c.Enabled() {

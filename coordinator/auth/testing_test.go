@@ -97,17 +97,17 @@ func open(t testing.TB, f Files, c *clock, r *LogBuffer) *Transport {
 	return conf
 }
 
-// meeting is what came of one connection.
-type meeting struct {
-	client, server     error
-	clientSaw, srvrSaw *x509.Certificate // the other side's
+// handshakeResult is what came of one connection.
+type handshakeResult struct {
+	client, server       error
+	clientSaw, serverSaw *x509.Certificate // the other side's
 }
 
-// greeting is a gRPC server's first word: an empty settings frame of HTTP/2.
-const greeting = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
+// settingsFrame is a gRPC server's first word: an empty settings frame of HTTP/2.
+const settingsFrame = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 
-// meet connects two sides by their gRPC credentials.
-func meet(t testing.TB, server, client *Transport) (m meeting, refused error) {
+// connect connects two sides by their gRPC credentials.
+func connect(t testing.TB, server, client *Transport) (m handshakeResult, refused error) {
 	t.Helper()
 	l := testutil.Listen(t)
 	done := make(chan struct{})
@@ -124,8 +124,8 @@ func meet(t testing.TB, server, client *Transport) (m meeting, refused error) {
 			return
 		}
 		defer conn.Close()
-		m.srvrSaw = peerOf(info)
-		if _, m.server = conn.Write([]byte(greeting)); m.server == nil {
+		m.serverSaw = peerOf(info)
+		if _, m.server = conn.Write([]byte(settingsFrame)); m.server == nil {
 			_, m.server = conn.Read(make([]byte, 1))
 		}
 	}()
@@ -141,8 +141,8 @@ func meet(t testing.TB, server, client *Transport) (m meeting, refused error) {
 	if m.client = err; err == nil {
 		m.clientSaw = peerOf(info)
 		_, m.client = conn.Write([]byte("PRI * HTTP/2.0\r\n"))
-		got := make([]byte, len(greeting))
-		if n, err := conn.Read(got); err != nil || string(got[:n]) != greeting[:n] {
+		got := make([]byte, len(settingsFrame))
+		if n, err := conn.Read(got); err != nil || string(got[:n]) != settingsFrame[:n] {
 			m.client = err
 		}
 		conn.Close()

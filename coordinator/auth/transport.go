@@ -14,56 +14,53 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// handshakeTimeout bounds a handshake on the serving side.
+// handshakeTimeout limits a server handshake.
 const handshakeTimeout = 10 * time.Second
 
-// Transport secures the connections of one program. Its methods may be called from any goroutine.
+// Transport creates the credentials, listeners and TLS configurations of one process. It is safe
+// for concurrent use.
 type Transport struct {
-	source *source // nil without TLS
+	source *source // source is nil if TLS is disabled.
 	now    func() time.Time
 	log    *slog.Logger
-	dialer dial.Dialer // tests set its Lookup
+	dialer dial.Dialer
 
-	// serverNames are the names for which the peers of a role are verified instead of the host that
-	// is dialed; serverName is the one that Toward has chosen, "" for the host that is dialed.
+	// serverName is the entry of serverNames that ForPeer selected.
 	serverNames map[Role]string
 	serverName  string
 
-	// policy is what certificates may do that name no role; only are the roles of which a client of
-	// this program wants one, nil if any will do here.
-	policy Policy
-	only   []Role
+	// If required is not empty, clients must have one of its roles under policy.
+	policy   Policy
+	required []Role
 }
 
-// Toward returns the Conf for connections to peers of one role: it verifies the name that
-// --tls-server-name gives to the role, or without that the host that is dialed. Without Toward it
-// is always the host.
+// ForPeer returns a Transport for dialing peers with the given role. It verifies the role's entry
+// in [Config.ServerNames], if there is one, instead of the dialed host.
 func (c *Transport) Toward(role Role) *Transport {
-	toward := *c
-	toward.serverName = c.serverNames[role]
-	return &toward
+	scoped := *c
+	scoped.serverName = c.serverNames[role]
+	return &scoped
 }
 
-// Only returns the Conf for a port whose clients need one of the roles.
+// RequireRole returns a Transport whose servers accept only clients with one of the given roles.
 func (c *Transport) Only(wanted ...Role) *Transport {
-	only := *c
-	only.only = wanted
-	return &only
+	required := *c
+	required.required = wanted
+	return &required
 }
 
-// Policy is what certificates may do that name no role.
+// Policy returns the policy for certificates without roles.
 func (c *Transport) Policy() Policy { return c.policy }
 
-// verifyRole is a server's check of a client's role.
 func (c *Transport) verifyRole(cs tls.ConnectionState) error {
-	if len(c.only) == 0 {
+	if len(c.required) == 0 {
 		return nil
 	}
-	return c.policy.Check(cs.PeerCertificates[0], c.only...)
+	return c.policy.Check(cs.PeerCertificates[0], c.required...)
 }
 
-// verified is the name that a server's certificate must be good for when host is dialed.
-func (c *Transport) verified(host string) string {
+// expectedName returns the name that the certificate of host must be valid for.
+func (c *Transport) expectedName(host string) string {
 	if c.serverName != "" {
 		return c.serverName
 	}
@@ -116,7 +113,8 @@ func openWithClock(files Files, now func() time.Time, log *slog.Logger) (*Transp
 	return &Transport{source: s, now: now, log: log, policy: DefaultPolicy}, nil
 }
 
-// Plain secures nothing. Its clients still recognize a server that wants TLS, and say so.
+// Plain returns a Transport without TLS. Its clients report when a server requires TLS. log may be
+// nil.
 func Plain(log *slog.Logger) *Transport {
 	return &Transport{now: time.Now, log: cmp.Or(log, slog.New(slog.DiscardHandler))}
 }
@@ -124,31 +122,28 @@ func Plain(log *slog.Logger) *Transport {
 // Enabled reports whether connections use TLS.
 func (c *Transport) Enabled() bool { return c.source != nil }
 
-// CheckHost checks that the host is among the names of this program's certificate, since its peers
-// will dial it by that name. Where Toward has chosen another name for this program's role, the
-// peers are taken to do the same, and that name must be there. Without TLS there is nothing to
-// check.
+// CheckHost verifies that peers who dial host will accept this process's certificate. After
+// ForPeer, it checks the role's server name instead. It returns nil if TLS is disabled.
 func (c *Transport) CheckHost(host string) error {
 	if !c.Enabled() {
 		return nil
 	}
-	host = c.verified(host)
+	host = c.expectedName(host)
 	leaf := c.source.current().cert.Leaf
 	if err := leaf.VerifyHostname(host); err != nil {
-		return fmt.Errorf("--tls-cert %s: certificate %q is good for %v, want %s among them, by which this program "+
-			"is reached", c.source.files.Cert, nameOf(leaf), names(leaf), host)
+		return fmt.Errorf("TLS certificate %s: %q is valid for %v, but peers connect to %s",
+			c.source.files.Cert, nameOf(leaf), names(leaf), host)
 	}
 	return nil
 }
 
-// Server is the configuration of a serving side, for connections that carry the named protocol
-// (ALPN). It follows changes of the files. It is nil without TLS.
+// Server returns a self-reloading server configuration for an ALPN protocol, or nil if TLS is
+// disabled.
 func (c *Transport) Server(protocol string) *tls.Config {
 	return c.server(protocol, tls.RequireAndVerifyClientCert)
 }
 
-// OpenServer is Server for a port whose clients may prove by something else who they are, such as a
-// token. The certificate of one that has one is verified.
+// OpenServer is like Server, but client certificates are optional, as for token authentication.
 func (c *Transport) OpenServer(protocol string) *tls.Config {
 	return c.server(protocol, tls.VerifyClientCertIfGiven)
 }
@@ -168,27 +163,23 @@ func (c *Transport) server(protocol string, clients tls.ClientAuthType) *tls.Con
 				ClientCAs:    m.roots,
 				ClientAuth:   clients,
 				NextProtos:   []string{protocol},
-				// After the check of the certificate itself.
+				// This runs after chain verification.
 				VerifyConnection: c.verifyRole,
-				// A resumed session would skip the check of the certificate.
+				// Session resumption would skip certificate verification.
 				SessionTicketsDisabled: true,
-				// Small records first would help whoever waits for a first byte; here messages
-				// count as a whole.
+				// Throughput matters more than time to first byte.
 				DynamicRecordSizingDisabled: true,
 			}, nil
 		},
 	}
 }
 
-// Client is the configuration of a dialing side. host is the DNS name or IP address that is dialed.
-// The server's certificate must be good for it, or for the name that Toward has chosen. The
-// configuration follows changes of the files, so it may
-// be kept. It is nil without TLS.
+// Client returns a self-reloading configuration for dialing host, or nil if TLS is disabled.
 func (c *Transport) Client(host, protocol string) *tls.Config {
 	if !c.Enabled() {
 		return nil
 	}
-	host = c.verified(host)
+	host = c.expectedName(host)
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		Time:       c.now,
@@ -196,18 +187,17 @@ func (c *Transport) Client(host, protocol string) *tls.Config {
 		NextProtos: []string{protocol},
 
 		DynamicRecordSizingDisabled: true,
-		// Sent whatever CAs the server says it knows: it can then say what is wrong with it.
+		// Ignore the server's list of acceptable CAs, so that it can report why verification fails.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &c.source.current().cert, nil
 		},
-		// The library's own verification has fixed roots; verify does the same with those that the
-		// file holds now.
+		// Built-in verification cannot reload its roots, so VerifyConnection replaces it.
 		InsecureSkipVerify: true,
 		VerifyConnection:   func(cs tls.ConnectionState) error { return c.verify(cs, host) },
 	}
 }
 
-// verify is a client's check of a server's certificate.
+// verify validates a server's certificate chain and name against the current roots.
 func (c *Transport) verify(cs tls.ConnectionState, host string) error {
 	if len(cs.PeerCertificates) == 0 {
 		return errors.New("tls: the server sent no certificate")
@@ -228,7 +218,7 @@ func (c *Transport) verify(cs tls.ConnectionState, host string) error {
 	return nil
 }
 
-// names are the hosts that a certificate is good for.
+// names returns a certificate's DNS names and IP addresses.
 func names(c *x509.Certificate) []string {
 	list := append([]string(nil), c.DNSNames...)
 	for _, ip := range c.IPAddresses {
@@ -237,7 +227,7 @@ func names(c *x509.Certificate) []string {
 	return list
 }
 
-// hostOf is the host of HOST:PORT, or all of addr where there is no port.
+// hostOf strips the port, if any, from addr.
 func hostOf(addr string) string {
 	if host, _, err := net.SplitHostPort(addr); err == nil {
 		return host

@@ -12,20 +12,21 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// Watcher follows a job through changes of the leader. One goroutine uses it.
+// Watcher resumes a job's update stream after interruptions. It is not safe for concurrent use.
+// Most callers should use [Client.Watch].
 type Watcher struct {
-	// Request says which job, and what of it. Each stream that breaks off moves it on.
+	// Request selects the job. Its cursors advance as updates arrive.
 	Request coordpb.WatchJob
-	// OnUpdate gets what is new, each step, evaluation and event once; every second in which nothing is,
-	// it gets an empty update.
+	// OnUpdate is required. It receives each step, evaluation and event at most once, and an empty
+	// update every second so that displays can refresh.
 	OnUpdate func(*coordpb.JobUpdate)
 
-	job         *coordpb.Job // the last one seen
-	evaluations int          // of it
+	job         *coordpb.Job
+	evaluations int // evaluations counts those delivered for job.
 }
 
-// Watch follows the job until it is over and its files are written; then it returns nil. After an
-// error that is temporary, the caller calls it again.
+// Watch returns nil once the job has ended and its files are written. Call it again to resume after
+// a transient error.
 func (w *Watcher) Watch(ctx context.Context, jobs coordpb.JobsClient) error {
 	for {
 		if again, err := w.watchStream(ctx, jobs); !again {
@@ -34,8 +35,8 @@ func (w *Watcher) Watch(ctx context.Context, jobs coordpb.JobsClient) error {
 	}
 }
 
-// watchStream follows the job on one stream. again means that it is another job than before, of
-// which the stream has left out the first steps.
+// watchStream consumes one stream. It returns again if a different job is now running, whose first
+// steps the cursor skipped.
 func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (again bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := jobs.Watch(ctx, &w.Request)
@@ -61,15 +62,15 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 		}
 	}()
 	defer func() { cancel(); <-ended }()
-	second := time.NewTicker(time.Second)
-	defer second.Stop()
-	told := w.evaluations // the stream tells of them once more
-	seen := false         // a job on this stream
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	delivered := w.evaluations // Each new stream repeats all evaluations.
+	seen := false
 	for {
 		var r received
 		select {
 		case r = <-updates:
-		case <-second.C:
+		case <-ticker.C:
 			w.OnUpdate(&coordpb.JobUpdate{})
 			continue
 		case <-ctx.Done():
@@ -82,18 +83,18 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 			return false, r.err
 		}
 		if u.Job != nil {
-			another := w.job != nil && u.Job.Id != w.job.Id
-			missing := another && !seen && w.Request.AfterStep > 0
-			if another {
-				w.evaluations, told, w.Request.AfterStep = 0, 0, 0
+			jobChanged := w.job != nil && u.Job.Id != w.job.Id
+			missing := jobChanged && !seen && w.Request.AfterStep > 0
+			if jobChanged {
+				w.evaluations, delivered, w.Request.AfterStep = 0, 0, 0
 			}
 			w.job, seen = u.Job, true
 			if missing {
 				return true, nil
 			}
 		}
-		skip := min(told, len(u.Evaluations))
-		told -= skip
+		skip := min(delivered, len(u.Evaluations))
+		delivered -= skip
 		u.Evaluations = u.Evaluations[skip:]
 		w.evaluations += len(u.Evaluations)
 		if n := len(u.Steps); n > 0 {
@@ -106,12 +107,10 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 	}
 }
 
-// Job is the job as it was last seen, without settings and evaluations; nil before the first
-// update.
+// Job returns the last reported state of the job, or nil before the first update.
 func (w *Watcher) Job() *coordpb.Job { return w.job }
 
-// Follow watches the job of a coordinator in this process, until the job is over, the coordinator
-// ends, or ctx does.
+// Follow retries Watch until the job ends, the in-process coordinator stops, or ctx is done.
 func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobsClient) {
 	for {
 		err := w.Watch(ctx, jobs)
@@ -119,22 +118,23 @@ func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobsClient) {
 			return
 		}
 		select {
-		case <-time.After(200 * time.Millisecond): // an election is under way
+		case <-time.After(200 * time.Millisecond): // Wait for the election.
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// CurrentState returns all that there is to see of a job now; nothing if there is no job.
-func CurrentState(ctx context.Context, jobs coordpb.JobsClient, wanted *coordpb.WatchJob) (*coordpb.JobUpdate, error) {
-	ctx, cancel := context.WithCancel(ctx) // ends the stream
+// CurrentState returns a job's first update, which holds its full state. It is empty if there is no
+// job.
+func CurrentState(ctx context.Context, jobs coordpb.JobsClient, req *coordpb.WatchJob) (*coordpb.JobUpdate, error) {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := jobs.Watch(ctx, wanted)
+	stream, err := jobs.Watch(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	u, err := stream.Recv() // the first update has it all
+	u, err := stream.Recv()
 	if errors.Is(err, io.EOF) {
 		return &coordpb.JobUpdate{}, nil
 	}

@@ -55,10 +55,10 @@ func (c *brokenStreams) Watch(
 
 // Steps and evaluations come once, however many leaders tell of them.
 func TestWatcherGoesOnWithTheNextLeader(t *testing.T) {
-	first, second := running(), running()
-	second.Steps = []*coordpb.JobStep{{Step: 123_457}}
-	second.Evaluations = append(second.Evaluations, &coordpb.JobEvaluation{Step: 123_457})
-	jobs := &brokenStreams{streams: [][]*coordpb.JobUpdate{{first}, {second}}}
+	first, ticker := running(), running()
+	ticker.Steps = []*coordpb.JobStep{{Step: 123_457}}
+	ticker.Evaluations = append(ticker.Evaluations, &coordpb.JobEvaluation{Step: 123_457})
+	jobs := &brokenStreams{streams: [][]*coordpb.JobUpdate{{first}, {ticker}}}
 	var steps, evaluations []int64
 	w := &Watcher{OnUpdate: func(u *coordpb.JobUpdate) {
 		for _, s := range u.Steps {

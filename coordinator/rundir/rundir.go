@@ -71,7 +71,7 @@ func (r Reader) Read(ctx context.Context, names ...string) (*Status, error) {
 	return s, s.filter(names)
 }
 
-// filter leaves out the jobs that the names do not name; none names all of them.
+// filter keeps only the named jobs, unless names is empty.
 func (s *Status) filter(names []string) error {
 	if len(names) == 0 {
 		return nil
@@ -97,7 +97,8 @@ func (s *Status) filter(names []string) error {
 	return nil
 }
 
-// queryCoordinator asks the coordinator that writes to a directory for its jobs; nil if there is none.
+// queryCoordinator lists the jobs of the coordinator that writes to dir. It returns nil if none is
+// running.
 func (r Reader) queryCoordinator(ctx context.Context, dir string) (*coordpb.JobList, error) {
 	coord, err := outputs.Announced(dir)
 	if coord == nil || err != nil {
@@ -115,8 +116,8 @@ func (r Reader) queryCoordinator(ctx context.Context, dir string) (*coordpb.JobL
 	return c.List(ctx, true)
 }
 
-// readRuns looks at the jobs in a directory and, if there are none, at those one level below; nil
-// if there are none either. A job that came by no queue goes by the name that is given.
+// readRuns returns the jobs in dir or else in its immediate subdirectories, or nil if there are
+// none. An unnamed job is given name.
 func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error) {
 	list, err := r.queryCoordinator(ctx, dir)
 	if err != nil {
@@ -137,7 +138,7 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 	if j != nil {
 		s := &Status{Jobs: []*coordpb.Job{j}}
 		if j.Status == outputs.Stopped {
-			s.Summary = "nothing runs there now; the command that started the job goes on from there"
+			s.Summary = "no coordinator is running; rerun the training command to resume"
 		}
 		return s, nil
 	}
@@ -145,7 +146,6 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 		return nil, nil
 	}
 
-	// A directory of runs, or that of a queue.
 	all := &Status{}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -169,19 +169,20 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 	return all, nil
 }
 
-// ReadJob reads the job in a directory that no coordinator writes to; nil if there is none.
+// ReadJob reads the job in dir, which must have no running coordinator, and gives it name. It
+// returns nil if dir has no job.
 func ReadJob(dir, name string) (*coordpb.Job, error) {
 	j, err := outputs.ReadJob(dir)
 	if j == nil || err != nil {
 		return nil, err
 	}
-	if j.Name = name; j.Status == string(fsm.Running) { // when it was killed
+	if j.Name = name; j.Status == string(fsm.Running) { // The coordinator was killed.
 		j.Status = outputs.Stopped
 	}
 	return j, nil
 }
 
-// readSweep looks at the runs of a sweep; nil if the directory has none.
+// readSweep returns the runs of a sweep, or nil if the directory is not a sweep.
 func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 	if _, err := os.Stat(filepath.Join(r.Dir, sweep.GridFile)); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -194,7 +195,7 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	results, err := sweep.Read(r.Dir) // after the jobs, so that none is in neither
+	results, err := sweep.Read(r.Dir) // Read these last, so that a run that just ended is not missed.
 	if err != nil {
 		return nil, err
 	}
@@ -220,17 +221,16 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 	case list != nil:
 		s.Summary += "; " + jobview.Cluster(list.Cluster)
 	case o.Count(fsm.Finished) < o.Total:
-		s.Summary += "; nothing runs now, and the same dpt sweep command goes on from there"
+		s.Summary += "; rerun dpt sweep to resume"
 	}
 	return s, nil
 }
 
-// stoppedRuns reads the jobs of a sweep's runs that have no result, in a directory that no
-// coordinator writes to.
+// stoppedRuns reads the unfinished runs of a sweep that is not running.
 func stoppedRuns(dir string, results []sweep.Result) (jobs []*coordpb.Job, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil // they are on a coordinator elsewhere
+		return nil, nil // The sweep used a remote coordinator.
 	} else if err != nil {
 		return nil, err
 	}

@@ -51,8 +51,8 @@ func (r Reader) JobDir(name string) string {
 	return ""
 }
 
-// List implements coordpb.JobsClient. Runs with the same settings have the same id, so here their
-// ids are their names.
+// List implements coordpb.JobsClient. It uses names as IDs, because runs with equal settings share
+// an ID.
 func (f *fileJobs) List(ctx context.Context, m *coordpb.ListJobs, _ ...grpc.CallOption) (*coordpb.JobList, error) {
 	s, err := f.Read(ctx)
 	if err != nil {
@@ -72,7 +72,7 @@ func (f *fileJobs) List(ctx context.Context, m *coordpb.ListJobs, _ ...grpc.Call
 	return list, nil
 }
 
-// find returns a job with its evaluations by its name or id; without one the last that has begun.
+// find returns a job by name or ID, or the latest job if name is empty.
 func (f *fileJobs) find(ctx context.Context, name string) (*coordpb.Job, error) {
 	wanted := &coordpb.ListJobs{Evaluations: true}
 	if name != "" {
@@ -108,7 +108,7 @@ func (f *fileJobs) steps(j *coordpb.Job, after, through int64, points int) (*coo
 	list := &coordpb.StepList{}
 	dir := f.JobDir(j.Name)
 	if dir == "" {
-		return list, nil // they are on a coordinator elsewhere
+		return list, nil // The job ran on a remote coordinator.
 	}
 	lines, err := outputs.Steps(dir, after, through, points)
 	if err != nil {
@@ -120,26 +120,25 @@ func (f *fileJobs) steps(j *coordpb.Job, after, through int64, points int) (*coo
 	return list, nil
 }
 
-// Watch implements coordpb.JobsClient. The stream does not end: the run may go on.
+// Watch implements coordpb.JobsClient. The stream stays open because the run may be resumed.
 func (f *fileJobs) Watch(
 	ctx context.Context, m *coordpb.WatchJob, _ ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[coordpb.JobUpdate], error) {
 	return &fileStream{ctx: ctx, files: f, wanted: m.Job, step: m.AfterStep}, nil
 }
 
-// fileStream tells what is new of a run. One goroutine uses it.
+// fileStream polls a run's files for updates.
 type fileStream struct {
-	grpc.ClientStream // nil: Recv is all that a watcher calls
+	grpc.ClientStream // Only Recv is supported.
 	ctx               context.Context
 	files             *fileJobs
 	wanted            string
 
-	job         *coordpb.Job // as it was told last, without evaluations; nil before the first
-	step        int64        // the last one told
-	evaluations int          // told
+	job         *coordpb.Job // These fields record what has been sent.
+	step        int64
+	evaluations int
 }
 
-// fileInterval is the time between two looks at files that do not change often.
 const fileInterval = 2 * time.Second
 
 // Recv implements grpc.ServerStreamingClient.
@@ -162,7 +161,7 @@ func (s *fileStream) next() (*coordpb.JobUpdate, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.job != nil && j.Id != s.job.Id { // a later one has begun
+	if s.job != nil && j.Id != s.job.Id { // A newer job has started.
 		s.job, s.step, s.evaluations = nil, 0, 0
 	}
 	list, err := s.files.steps(j, s.step, j.Step, 1000)

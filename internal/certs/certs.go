@@ -1,9 +1,7 @@
-// Package certs makes the files for mutual TLS between a job's programs: a private certificate
-// authority, and one certificate for every machine.
+// Package certs issues a private CA and per-machine certificates for mutual TLS.
 //
-// All keys are ECDSA P-256. Every leaf is good for both ends of a connection, since a worker serves
-// its ring neighbour and dials the next one with the same certificate. A leaf carries the loopback
-// names beside its own, since programs on one machine reach each other there.
+// Keys are ECDSA P-256. Every leaf is valid for both server and client authentication, because
+// workers both accept and dial ring connections. Every leaf is also valid for the loopback names.
 package certs
 
 import (
@@ -23,19 +21,18 @@ import (
 	"time"
 )
 
-// PEM block types.
 const (
 	certificateBlock = "CERTIFICATE"
 	keyBlock         = "PRIVATE KEY"
 )
 
-// Skew is the time by which a certificate becomes valid early, for machines whose clocks are slow.
+// Skew backdates certificates to tolerate slow clocks.
 const Skew = 5 * time.Minute
 
 // maxCommonName is the longest common name that X.509 allows (RFC 5280, appendix A.1).
 const maxCommonName = 64
 
-// loopback are the names that every leaf carries beside its own.
+// loopback lists the names that are added to every leaf.
 var loopback = []string{"localhost", "127.0.0.1", "::1"}
 
 // KeyPair is a certificate and its private key.
@@ -43,18 +40,18 @@ type KeyPair struct {
 	Cert    *x509.Certificate
 	Key     *ecdsa.PrivateKey
 	CertPEM []byte
-	KeyPEM  []byte // PKCS #8
+	KeyPEM  []byte // KeyPEM is in PKCS #8 format.
 }
 
-// Validity is the time within which a certificate is valid.
+// Validity is a certificate's validity period.
 type Validity struct{ From, Until time.Time }
 
-// ValidFor is a validity of the given length from now, with Skew before it.
+// ValidFor returns the period from now minus Skew to now plus length.
 func ValidFor(now time.Time, length time.Duration) Validity {
 	return Validity{From: now.Add(-Skew), Until: now.Add(length)}
 }
 
-// NewCA makes a self-signed authority that signs leaves only.
+// NewCA creates a self-signed CA that can sign only leaf certificates.
 func NewCA(name string, v Validity) (*KeyPair, error) {
 	return issue(&x509.Certificate{
 		Subject:               pkix.Name{CommonName: name},
@@ -68,12 +65,11 @@ func NewCA(name string, v Validity) (*KeyPair, error) {
 // RoleScheme is the scheme of the subject alternative name URIs that carry roles, as in dpt:worker.
 const RoleScheme = "dpt"
 
-// Issue makes a leaf that ca signs, for a machine with the given hosts: DNS names or IP addresses
-// that CheckHost accepts. The first one names the certificate. may are its roles; with none it may
-// do what the programs allow to certificates without a role. The leaf is not valid longer than ca.
+// Issue creates a leaf certificate for the given hosts and roles. The first host is the common
+// name. The leaf expires no later than ca.
 func Issue(ca *KeyPair, hosts []string, roles []string, v Validity) (*KeyPair, error) {
 	if len(hosts) == 0 {
-		return nil, fmt.Errorf("issue a certificate: no host, want one or more")
+		return nil, fmt.Errorf("issue a certificate: at least one host is required")
 	}
 	leaf := &x509.Certificate{
 		Subject:               pkix.Name{CommonName: hosts[0][:min(len(hosts[0]), maxCommonName)]},
@@ -100,21 +96,21 @@ func Issue(ca *KeyPair, hosts []string, roles []string, v Validity) (*KeyPair, e
 		v.Until = ca.Cert.NotAfter
 	}
 	if !v.Until.After(v.From) {
-		return nil, fmt.Errorf("issue a certificate for %s: the CA %q ended %s",
+		return nil, fmt.Errorf("issue a certificate for %s: the CA %q expired %s",
 			hosts[0], ca.Cert.Subject.CommonName, formatTime(ca.Cert.NotAfter))
 	}
 	return issue(leaf, ca, v)
 }
 
-// issue signs the certificate with the key of ca. Without ca, the new key signs it.
+// issue generates a key and signs template with ca, or self-signs it if ca is nil.
 func issue(template *x509.Certificate, ca *KeyPair, v Validity) (*KeyPair, error) {
 	name := template.Subject.CommonName
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make the key of %s: %w", name, err)
+		return nil, fmt.Errorf("generate a key for %s: %w", name, err)
 	}
 	if template.SerialNumber, err = rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)); err != nil {
-		return nil, fmt.Errorf("make the serial number of %s: %w", name, err)
+		return nil, fmt.Errorf("generate a serial number for %s: %w", name, err)
 	}
 	template.NotBefore, template.NotAfter = v.From, v.Until
 	parent, signer := template, key
@@ -137,8 +133,7 @@ func issue(template *x509.Certificate, ca *KeyPair, v Validity) (*KeyPair, error
 	return p, nil
 }
 
-// parseCA finds the certificate that the key belongs to. Where one authority succeeds another, the
-// file holds the certificates of both.
+// parseCA finds the CA certificate that matches the key. During a rotation, the file holds several.
 func parseCA(certPEM, keyPEM []byte) (*KeyPair, error) {
 	block, _ := pem.Decode(keyPEM)
 	if block == nil || block.Type != keyBlock {
@@ -154,7 +149,7 @@ func parseCA(certPEM, keyPEM []byte) (*KeyPair, error) {
 	}
 	for rest := certPEM; ; {
 		if block, rest = pem.Decode(rest); block == nil {
-			return nil, fmt.Errorf("its certificate file holds no CA certificate of that key")
+			return nil, fmt.Errorf("no CA certificate matches the key")
 		}
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
@@ -166,8 +161,8 @@ func parseCA(certPEM, keyPEM []byte) (*KeyPair, error) {
 	}
 }
 
-// CheckHost checks for an IP address, or a DNS name of letters, digits, hyphens and underscores
-// that may start with "*.".
+// CheckHost validates an IP address or a DNS name, which may contain underscores or start with
+// "*.".
 func CheckHost(h string) error {
 	if net.ParseIP(h) != nil {
 		return nil
@@ -182,7 +177,7 @@ func CheckHost(h string) error {
 	}
 	for label := range strings.SplitSeq(name, ".") {
 		if label == "" || len(label) > 63 || label[0] == '-' || strings.ContainsFunc(label, notInName) {
-			return fmt.Errorf("found the part %q, %s", label, want)
+			return fmt.Errorf("found the label %q, %s", label, want)
 		}
 	}
 	return nil

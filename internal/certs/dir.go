@@ -10,59 +10,58 @@ import (
 	"time"
 )
 
-// Names of the authority's files in a directory.
+// These are the names of the CA's files.
 const (
 	CAFile    = "ca.pem"
 	CAKeyFile = "ca-key.pem"
 )
 
-// Names of the keys of a Kubernetes Secret of the type kubernetes.io/tls, and of cert-manager's.
+// These are the keys of a kubernetes.io/tls Secret, as used by cert-manager.
 const (
 	SecretCert = "tls.crt"
 	SecretKey  = "tls.key"
 	SecretCA   = "ca.crt"
 )
 
-// Request describes the files to make in a directory.
+// Request describes the certificates to create.
 type Request struct {
 	Dir     string
-	Leaves  [][]string // the hosts of each machine; the first one names its files
+	Leaves  [][]string // Leaves lists each machine's hosts; the first names its files.
 	Roles   []string
 	CAFor   time.Duration
 	LeafFor time.Duration
-	Force   bool // overwrite leaves; the authority is always kept
-	Secrets bool // also make a folder for each machine with the files of a Kubernetes Secret
+	Force   bool // Force overwrites existing leaves, but never the CA.
+	Secrets bool // Secrets also writes a Kubernetes Secret directory per machine.
 	Now     time.Time
-	CAName  string // the common name of a new authority
+	CAName  string // CAName is the common name of a new CA.
 }
 
-// File is one file in the directory after Make.
+// File describes a file that Make wrote or reused.
 type File struct {
 	Path string
-	Kept bool   // it was there before
-	What string // "CA certificate, valid until …"
+	Kept bool // Kept is set if the file already existed.
+	What string
 }
 
-// LeafFiles are the names of a machine's files.
+// LeafFiles returns the file names for a host.
 func LeafFiles(host string) (cert, key string) {
 	base := strings.NewReplacer("*", "_", ":", "_").Replace(host)
 	return base + ".pem", base + "-key.pem"
 }
 
-// SecretDir is the name of a machine's folder that holds the files of a Kubernetes Secret.
+// SecretDir returns the name of a host's Kubernetes Secret directory.
 func SecretDir(host string) string {
 	cert, _ := LeafFiles(host)
 	return strings.TrimSuffix(cert, ".pem")
 }
 
-// Make makes the directory's authority where it has none, and a certificate and key for each
-// machine. It writes nothing unless it can write everything: without Force, a file that exists is
-// an error.
+// Make creates the CA if necessary, and a certificate and key per machine. It checks for conflicts
+// before writing anything. Without Force, an existing file is an error that wraps fs.ErrExist.
 func Make(r Request) ([]File, error) {
 	if err := os.MkdirAll(r.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the directory of certificates: %w", err)
+		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
-	owners := map[string]string{CAFile: "the CA", CAKeyFile: "the CA"} // by file name
+	owners := map[string]string{CAFile: "the CA", CAKeyFile: "the CA"}
 	for _, hosts := range r.Leaves {
 		cert, key := LeafFiles(hosts[0])
 		names := []string{cert, key}
@@ -71,7 +70,7 @@ func Make(r Request) ([]File, error) {
 		}
 		for _, name := range names {
 			if owner, ok := owners[name]; ok {
-				return nil, fmt.Errorf("the file %s of %s would be that of %s too", name, hosts[0], owner)
+				return nil, fmt.Errorf("the file %s of %s conflicts with that of %s", name, hosts[0], owner)
 			}
 			owners[name] = hosts[0]
 			if _, err := os.Lstat(filepath.Join(r.Dir, name)); err == nil && !r.Force {
@@ -138,8 +137,7 @@ func Make(r Request) ([]File, error) {
 	return files, nil
 }
 
-// openCA reads the directory's CA. It makes a new one where the directory has neither of the two
-// files.
+// openCA loads the directory's CA, or creates one if neither of its files exists.
 func openCA(r Request) (ca *KeyPair, kept bool, err error) {
 	certPath, keyPath := filepath.Join(r.Dir, CAFile), filepath.Join(r.Dir, CAKeyFile)
 	cert, certErr := os.ReadFile(certPath)
@@ -163,7 +161,7 @@ func openCA(r Request) (ca *KeyPair, kept bool, err error) {
 		return nil, false, fmt.Errorf("the CA in %s: %w", r.Dir, err)
 	}
 	if !r.Now.Before(ca.Cert.NotAfter) {
-		return nil, false, fmt.Errorf("the CA in %s: %q ended %s, want another directory for a new one",
+		return nil, false, fmt.Errorf("the CA in %s: %q expired %s; create a new CA in another directory",
 			r.Dir, ca.Cert.Subject.CommonName, formatTime(ca.Cert.NotAfter))
 	}
 	return ca, true, nil

@@ -33,23 +33,20 @@ import (
 )
 
 const (
-	// askPatience bounds the time of a question, the model's loading included.
-	askPatience = 5 * time.Minute
-	// modelKept is how long a model stays open after the last question to it.
-	modelKept = 5 * time.Minute
-	// maxQuestion bounds a question, in bytes.
-	maxQuestion = 1 << 20
+	// predictTimeout includes the time to load the model.
+	predictTimeout   = 5 * time.Minute
+	modelIdleTimeout = 5 * time.Minute
+	maxInputBytes    = 1 << 20
 )
 
-// oracle answers questions with the prompts of jobs. It opens a job's model on this machine at the
-// first question, and closes it when nobody has asked for a while.
-type oracle struct {
-	prompts atomic.Pointer[coordpb.PromptsClient] // nil before Dashboard.WatchPrompts
+// predictor runs inference with jobs' prompts. It loads a model on demand and unloads it when idle.
+type predictor struct {
+	prompts atomic.Pointer[coordpb.PromptsClient]
 
-	mu       sync.Mutex // held while a question is answered
+	mu       sync.Mutex // mu serializes predictions.
 	key      pipelineKey
 	pipeline *pipeline.Pipeline
-	idle     *time.Timer // closes the model
+	idle     *time.Timer
 }
 
 // pipelineKey holds the job settings that require a new pipeline when they change.
@@ -58,13 +55,12 @@ type pipelineKey struct {
 	maxSource, maxTarget int
 }
 
-// WatchPrompts gives the dashboard the service that has the jobs' prompts. Without it nobody can
-// ask them.
-func (d *Dashboard) WatchPrompts(prompts coordpb.PromptsClient) { d.oracle.prompts.Store(&prompts) }
+// WatchPrompts sets the service that provides prompts, which enables the prediction form.
+func (d *Dashboard) WatchPrompts(prompts coordpb.PromptsClient) { d.predictor.prompts.Store(&prompts) }
 
-// serveAnswer answers the question of a form with the best prompt so far of its job, as text.
-func (o *oracle) serveAnswer(w http.ResponseWriter, r *http.Request) {
-	r.Body = http.MaxBytesReader(w, r.Body, maxQuestion)
+// servePrediction handles the prediction form and responds with plain text.
+func (o *predictor) servePrediction(w http.ResponseWriter, r *http.Request) {
+	r.Body = http.MaxBytesReader(w, r.Body, maxInputBytes)
 	if err := r.ParseForm(); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -75,22 +71,22 @@ func (o *oracle) serveAnswer(w http.ResponseWriter, r *http.Request) {
 			row[field] = values[0]
 		}
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), askPatience)
+	ctx, cancel := context.WithTimeout(r.Context(), predictTimeout)
 	defer cancel()
-	text, err := o.answer(ctx, r.PostFormValue("job"), row)
+	text, err := o.predict(ctx, r.PostFormValue("job"), row)
 	if err != nil {
 		fail(w, err)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	_, _ = io.WriteString(w, text) // the browser may be gone
+	_, _ = io.WriteString(w, text)
 }
 
-// answer asks the best prompt so far of a job.
-func (o *oracle) answer(ctx context.Context, job string, row map[string]string) (string, error) {
+// predict runs inference on row with the job's best prompt so far.
+func (o *predictor) predict(ctx context.Context, job string, row map[string]string) (string, error) {
 	prompts := o.prompts.Load()
 	if prompts == nil {
-		return "", status.Error(codes.Unavailable, "the coordinator starts, and has no prompts yet")
+		return "", status.Error(codes.Unavailable, "the coordinator is starting")
 	}
 	found, err := (*prompts).Get(ctx, &coordpb.GetPrompt{Job: job, Step: int64(outputs.BestStep)})
 	if err != nil {
@@ -104,8 +100,8 @@ func (o *oracle) answer(ctx context.Context, job string, row map[string]string) 
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if err := o.open(ctx, spec.Model, spec.MaxSourceLength, spec.MaxTargetLength); err != nil {
-		return "", status.Errorf(codes.FailedPrecondition, "the model %s cannot be opened here: %v; "+
-			"dpt predict asks the prompt where the model is", tiny.NameOf(spec.Model), redact.Message(err))
+		return "", status.Errorf(codes.FailedPrecondition, "cannot load model %s on this machine: %v; run dpt "+
+			"predict where the model is available", tiny.NameOf(spec.Model), redact.Message(err))
 	}
 	if err := o.pipeline.SetPrompt(job, file); err != nil {
 		return "", err
@@ -118,11 +114,11 @@ func (o *oracle) answer(ctx context.Context, job string, row map[string]string) 
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("%s (the prompt after step %d)", answerText(predictions[0]), found.Step), nil
+	return fmt.Sprintf("%s (the prompt after step %d)", formatPrediction(predictions[0]), found.Step), nil
 }
 
-// answerText is an answer for people: a text, or the label and the probabilities of all.
-func answerText(a pipeline.Prediction) string {
+// formatPrediction returns the generated text, or the label and all class probabilities.
+func formatPrediction(a pipeline.Prediction) string {
 	if a.Probabilities == nil {
 		return a.Text
 	}
@@ -133,8 +129,8 @@ func answerText(a pipeline.Prediction) string {
 	return a.Label + ": " + strings.Join(all, ", ")
 }
 
-// open opens the model of a job, unless it is open. The caller holds mu.
-func (o *oracle) open(ctx context.Context, name string, maxSource, maxTarget int) error {
+// open loads the model unless it is already loaded. The caller must hold mu.
+func (o *predictor) open(ctx context.Context, name string, maxSource, maxTarget int) error {
 	logger := slog.New(slog.DiscardHandler)
 	dir, err := hub.Locate(ctx, name, logger)
 	if err != nil {
@@ -142,7 +138,7 @@ func (o *oracle) open(ctx context.Context, name string, maxSource, maxTarget int
 	}
 	key := pipelineKey{dir, maxSource, maxTarget}
 	if o.pipeline != nil && o.key == key {
-		o.idle.Reset(modelKept)
+		o.idle.Reset(modelIdleTimeout)
 		return nil
 	}
 	o.close()
@@ -160,7 +156,7 @@ func (o *oracle) open(ctx context.Context, name string, maxSource, maxTarget int
 		return err
 	}
 	o.key = key
-	o.idle = time.AfterFunc(modelKept, func() {
+	o.idle = time.AfterFunc(modelIdleTimeout, func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		o.close()
@@ -169,17 +165,17 @@ func (o *oracle) open(ctx context.Context, name string, maxSource, maxTarget int
 }
 
 // close closes the model. The caller holds mu.
-func (o *oracle) close() {
+func (o *predictor) close() {
 	if o.pipeline != nil {
 		o.idle.Stop()
-		_ = o.pipeline.Close() // it has answered
+		_ = o.pipeline.Close()
 		o.pipeline = nil
 	}
 }
 
-// sizeOf is the size of a directory's largest file, which has the weights, in bytes.
+// sizeOf estimates a model's size in bytes from its largest file.
 func sizeOf(dir string) (size int64) {
-	entries, _ := os.ReadDir(dir) // opening the model says what is wrong
+	entries, _ := os.ReadDir(dir) // Loading the model reports any error.
 	for _, e := range entries {
 		if info, err := os.Stat(filepath.Join(dir, e.Name())); err == nil {
 			size = max(size, info.Size())
@@ -188,8 +184,7 @@ func sizeOf(dir string) (size int64) {
 	return size
 }
 
-// fieldsOf are the fields that the prompt of a job with these settings can be asked for; none if it
-// has no prompt.
+// fieldsOf returns the input fields of a job's task, or nil if the job has no prompt.
 func fieldsOf(settings []byte) []string {
 	var spec job.Spec
 	if json.Unmarshal(settings, &spec) != nil || spec.FineTunes() {
@@ -197,7 +192,7 @@ func fieldsOf(settings []byte) []string {
 	}
 	tasks, err := spec.Tasks()
 	if err != nil || len(tasks) == 0 {
-		return nil // a newer coordinator's
+		return nil // The task may come from a newer coordinator.
 	}
 	form, err := pipeline.NewSchema(tasks[0], dataset.Template(spec.Template))
 	if err != nil {

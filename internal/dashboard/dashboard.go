@@ -30,55 +30,53 @@ var pageText string
 
 var page = template.Must(template.New("page").Funcs(functions).Parse(pageText))
 
-// policy lets the page load what this port has, and nothing else; it runs no script and no style
-// that stands in the HTML. Only the page's script may parse HTML, by the policy "parts".
+// policy is the Content Security Policy. It allows only same-origin resources, forbids inline
+// scripts and styles, and restricts HTML parsing to the Trusted Types policy "parts".
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; " +
 	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'; " +
 	"require-trusted-types-for 'script'; trusted-types parts"
 
-// maxPoints is how many steps a chart has at most; a browser's screen is no wider.
+// maxPoints limits a chart to about one step per pixel on a wide screen.
 const maxPoints = 4000
 
-// patience bounds the wait for the jobs service, and for a browser that does not read.
-const patience = 10 * time.Second
+// requestTimeout limits RPCs and writes to the browser.
+const requestTimeout = 10 * time.Second
 
-// Dashboard serves the page. Its methods may be called from any goroutine.
+// Dashboard serves the web UI. It is safe for concurrent use.
 type Dashboard struct {
 	// ParseJob converts the flags in the submit form to settings. If nil, submissions are rejected.
 	ParseJob func(ctx context.Context, args []string) (job.Settings, error)
 
-	jobs     atomic.Pointer[coordpb.JobsClient]     // nil before Watch
-	replicas atomic.Pointer[coordpb.ReplicasClient] // nil before WatchReplicas
-	list     jobList
-	sweeps   sweeps
-	oracle   oracle
+	jobs      atomic.Pointer[coordpb.JobsClient]
+	replicas  atomic.Pointer[coordpb.ReplicasClient]
+	list      jobList
+	sweeps    sweeps
+	predictor predictor
 }
 
-// Watch gives the dashboard the jobs service to show. Until then the page says that the program
-// starts.
+// Watch sets the jobs service. Until then, the page reports that the coordinator is starting.
 func (d *Dashboard) Watch(jobs coordpb.JobsClient) { d.jobs.Store(&jobs) }
 
-// WatchReplicas gives the dashboard the coordinator's replicas to show.
+// WatchReplicas sets the service that lists replicas.
 func (d *Dashboard) WatchReplicas(replicas coordpb.ReplicasClient) { d.replicas.Store(&replicas) }
 
-// WatchSweep makes the page show the sweep in a directory of this machine, with its figures, in
-// place of what the names of the coordinator's jobs tell of sweeps. Call it before Register.
+// WatchSweep shows the local sweep in dir with its figures, instead of inferring sweeps from job
+// names. Call it before Register.
 func (d *Dashboard) WatchSweep(dir string) { d.sweeps.dir = dir }
 
-// client is the jobs service.
 func (d *Dashboard) client() (coordpb.JobsClient, error) {
 	if jobs := d.jobs.Load(); jobs != nil {
 		return *jobs, nil
 	}
-	return nil, status.Error(codes.Unavailable, "the coordinator reads its job and opens its log")
+	return nil, status.Error(codes.Unavailable, "the coordinator is starting")
 }
 
-// Register adds the dashboard's pages, each with its pattern of http.ServeMux. handle is to let
-// nobody in who may not use the jobs service, and no other website.
+// Register calls handle with each http.ServeMux pattern and its handler. The caller is responsible
+// for authorization and cross-origin protection.
 func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
 	files, err := fs.Sub(static, "static")
 	if err != nil {
-		panic(err) // it is embedded
+		panic(err) // The directory is embedded.
 	}
 	serve := http.StripPrefix("/static/", http.FileServerFS(files))
 	handle("GET /static/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -89,7 +87,7 @@ func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
 	handle("GET /events", http.HandlerFunc(d.serveEvents))
 	handle("GET /steps", http.HandlerFunc(d.serveSteps))
 	handle("GET /figures/{name}", http.HandlerFunc(d.sweeps.serveFigure))
-	handle("POST /ask", http.HandlerFunc(d.oracle.serveAnswer))
+	handle("POST /ask", http.HandlerFunc(d.predictor.servePrediction))
 	handle("POST /jobs/cancel", d.change(func(ctx context.Context, jobs coordpb.JobsClient, job string) error {
 		_, err := jobs.Cancel(ctx, &coordpb.CancelJob{Job: job})
 		return err
@@ -101,14 +99,14 @@ func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
 	handle("POST /jobs/submit", http.HandlerFunc(d.submit))
 }
 
-// servePage answers with the whole page as things are.
+// servePage renders the complete page.
 func (d *Dashboard) servePage(w http.ResponseWriter, r *http.Request) {
 	v := d.newView(r)
-	ctx, cancel := context.WithTimeout(r.Context(), patience)
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	code := http.StatusOK
-	if err := d.look(ctx, v); err != nil {
-		v.Trouble = status.Convert(err).Message()
+	if err := d.load(ctx, v); err != nil {
+		v.Outage = status.Convert(err).Message()
 		code = httpStatus(err)
 	}
 	var text bytes.Buffer
@@ -119,11 +117,11 @@ func (d *Dashboard) servePage(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Security-Policy", policy)
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(code)
-	_, _ = w.Write(text.Bytes()) // the browser may be gone
+	_, _ = w.Write(text.Bytes())
 }
 
-// look fills a view once.
-func (d *Dashboard) look(ctx context.Context, v *view) error {
+// load fills v with the current state.
+func (d *Dashboard) load(ctx context.Context, v *view) error {
 	jobs, err := d.client()
 	if err != nil {
 		return err
@@ -137,14 +135,14 @@ func (d *Dashboard) look(ctx context.Context, v *view) error {
 			return err
 		}
 	}
-	u, err := client.CurrentState(ctx, jobs, &coordpb.WatchJob{Job: v.Wanted})
+	u, err := client.CurrentState(ctx, jobs, &coordpb.WatchJob{Job: v.Selected})
 	if err == nil {
 		v.add(u)
 	}
 	return err
 }
 
-// addReplicas looks up the replicas. A coordinator that is alone has none.
+// addReplicas adds the raft membership, if the coordinator is replicated.
 func (d *Dashboard) addReplicas(ctx context.Context, v *view) {
 	replicas := d.replicas.Load()
 	if replicas == nil {
@@ -155,8 +153,7 @@ func (d *Dashboard) addReplicas(ctx context.Context, v *view) {
 	}
 }
 
-// serveSteps answers with a part of a job's steps: after, through and points are as in
-// coordpb.ListSteps.
+// serveSteps returns a range of a job's steps. Its parameters match coordpb.ListSteps.
 func (d *Dashboard) serveSteps(w http.ResponseWriter, r *http.Request) {
 	m := &coordpb.ListSteps{Job: r.FormValue("job")}
 	var points int64
@@ -173,7 +170,7 @@ func (d *Dashboard) serveSteps(w http.ResponseWriter, r *http.Request) {
 		*dst = v
 	}
 	m.Points = int32(min(points, maxPoints))
-	ctx, cancel := context.WithTimeout(r.Context(), patience)
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	jobs, err := d.client()
 	var list *coordpb.StepList
@@ -188,10 +185,10 @@ func (d *Dashboard) serveSteps(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(encode(columnsOf(list.Steps)))
 }
 
-// change does something with a job of the queue, and goes back to the page.
+// change returns a handler that modifies a job and redirects to the main page.
 func (d *Dashboard) change(do func(ctx context.Context, jobs coordpb.JobsClient, job string) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), patience)
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
 		jobs, err := d.client()
 		if err == nil {
@@ -201,14 +198,14 @@ func (d *Dashboard) change(do func(ctx context.Context, jobs coordpb.JobsClient,
 			fail(w, err)
 			return
 		}
-		d.list.changed()
+		d.list.invalidate()
 		http.Redirect(w, r, "/", http.StatusSeeOther)
 	})
 }
 
-// submit puts a job into the queue, and goes to its page.
+// submit queues a job and redirects to its page.
 func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), patience)
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	if d.ParseJob == nil {
 		http.Error(w, "job submission is disabled", http.StatusForbidden)
@@ -232,16 +229,16 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
-	d.list.changed()
+	d.list.invalidate()
 	http.Redirect(w, r, "/?"+url.Values{"job": {name}}.Encode(), http.StatusSeeOther)
 }
 
-// fail answers with the jobs service's error.
+// fail writes a gRPC error as an HTTP response.
 func fail(w http.ResponseWriter, err error) {
 	http.Error(w, status.Convert(err).Message(), httpStatus(err))
 }
 
-// httpStatus is what HTTP calls an error of the jobs service.
+// httpStatus maps a gRPC error to an HTTP status code.
 func httpStatus(err error) int {
 	switch status.Code(err) {
 	case codes.NotFound:

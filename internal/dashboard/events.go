@@ -18,44 +18,43 @@ import (
 )
 
 const (
-	// updateInterval is the least time between two updates of the charts.
+	// updateInterval is the minimum time between chart updates.
 	updateInterval = 500 * time.Millisecond
-	// refreshInterval is the time between two looks at the jobs, and between two moves of lanes.
+	// refreshInterval is the refresh period of the job list and the worker timeline.
 	refreshInterval = 2 * time.Second
-	// retryInterval is the pause before the next search for a leader.
+	// retryInterval is the delay before reconnecting to the leader.
 	retryInterval = 250 * time.Millisecond
 )
 
-// message is what the page's script gets with each server-sent event. A field that is absent has
-// not changed.
+// message is the payload of a server-sent event. Omitted fields are unchanged.
 type message struct {
 	// Job is the id of the job shown. The page clears its charts when the id changes, and at the
 	// first message of a connection.
 	Job         string            `json:"job"`
 	First       bool              `json:"first,omitempty"`
-	Steps       *columns          `json:"steps,omitempty"`       // new ones, to append
-	Evaluations []evaluation      `json:"evaluations,omitempty"` // all of them
-	Other       *other            `json:"other,omitempty"`       // the whole job to compare with
-	Parts       map[string]string `json:"parts,omitempty"`       // HTML by the id of its element
+	Steps       *columns          `json:"steps,omitempty"`       // Steps holds only new steps.
+	Evaluations []evaluation      `json:"evaluations,omitempty"` // Evaluations is the complete list.
+	Other       *comparison       `json:"other,omitempty"`
+	Parts       map[string]string `json:"parts,omitempty"` // Parts maps element IDs to HTML.
 }
 
-// other is a job to compare with.
-type other struct {
+// comparison is the history of the job that is overlaid on the charts.
+type comparison struct {
 	Steps       *columns     `json:"steps"`
 	Evaluations []evaluation `json:"evaluations"`
 }
 
-// columns are steps as charts take them.
+// columns holds steps in the columnar layout that uPlot expects.
 type columns struct {
 	Step   []int64   `json:"step"`
 	Loss   []float64 `json:"loss"`
 	LR     []float64 `json:"lr"`
 	Norm   []float64 `json:"norm"`
-	Tokens []float64 `json:"tokens"` // a second
+	Tokens []float64 `json:"tokens"` // Tokens is in tokens per second.
 }
 
 func columnsOf(steps []*coordpb.JobStep) *columns {
-	c := &columns{Step: []int64{}} // an array without steps too
+	c := &columns{Step: []int64{}} // Encode an empty list as [] rather than null.
 	for _, s := range steps {
 		c.Step = append(c.Step, s.Step)
 		c.Loss = append(c.Loss, s.Loss)
@@ -66,7 +65,7 @@ func columnsOf(steps []*coordpb.JobStep) *columns {
 	return c
 }
 
-// evaluation is a point of the charts.
+// evaluation is a point on the evaluation charts.
 type evaluation struct {
 	Step  int64   `json:"step"`
 	Split string  `json:"split"`
@@ -75,16 +74,16 @@ type evaluation struct {
 	Best  bool    `json:"best"`
 }
 
-// encode is the JSON of what the page's script reads.
+// encode marshals values that came from JSON and therefore cannot be NaN or infinite.
 func encode(v any) []byte {
 	text, err := json.Marshal(v)
 	if err != nil {
-		panic(fmt.Sprintf("dashboard: numbers of a JSON file do not marshal: %v", err))
+		panic(fmt.Sprintf("dashboard: marshal an update: %v", err))
 	}
 	return text
 }
 
-// serveEvents streams what is new of a job until the browser goes. It follows the leader.
+// serveEvents streams job updates until the browser disconnects.
 func (d *Dashboard) serveEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	ctx, cancel := context.WithCancel(r.Context())
@@ -95,7 +94,7 @@ func (d *Dashboard) serveEvents(w http.ResponseWriter, r *http.Request) {
 	v := d.newView(r)
 	go func() {
 		defer close(ended)
-		d.follow(ctx, v.Wanted, updates)
+		d.follow(ctx, v.Selected, updates)
 	}()
 
 	s := sender{view: v, w: w, flush: http.NewResponseController(w)}
@@ -111,20 +110,20 @@ func (d *Dashboard) serveEvents(w http.ResponseWriter, r *http.Request) {
 		case <-ctx.Done():
 			return
 		}
-		if u.trouble != nil {
-			v.Trouble = status.Convert(u.trouble).Message()
+		if u.err != nil {
+			v.Outage = status.Convert(u.err).Message()
 		}
-		if u.news != nil {
-			v.Trouble = ""
-			v.add(u.news)
+		if u.delta != nil {
+			v.Outage = ""
+			v.add(u.delta)
 		}
-		if err := s.send(u.news); err != nil {
-			return // the browser is gone, or does not read
+		if err := s.send(u.delta); err != nil {
+			return
 		}
 	}
 }
 
-// refresh looks at the jobs again. What it cannot find stays as it is.
+// refresh reloads the job list, keeping the previous data on errors.
 func (d *Dashboard) refresh(ctx context.Context, v *view) {
 	ctx, cancel := context.WithTimeout(ctx, refreshInterval)
 	defer cancel()
@@ -142,14 +141,13 @@ func (d *Dashboard) refresh(ctx context.Context, v *view) {
 	}
 }
 
-// update is something new for a view: of the job, or why there is nothing.
+// update carries either a job update or the error that interrupted the stream.
 type update struct {
-	news    *coordpb.JobUpdate
-	trouble error
+	delta *coordpb.JobUpdate
+	err   error
 }
 
-// follow watches a job, and goes on with the next leader when one is lost. It ends with ctx, or
-// when there is nothing more to come.
+// follow watches a job across leader changes until it ends or ctx is done.
 func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update) {
 	send := func(u update) {
 		select {
@@ -161,7 +159,7 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 		Request: coordpb.WatchJob{Job: wanted, IntervalMs: int32(updateInterval.Milliseconds())},
 		OnUpdate: func(u *coordpb.JobUpdate) {
 			if proto.Size(u) > 0 {
-				send(update{news: u})
+				send(update{delta: u})
 			}
 		},
 	}
@@ -171,7 +169,7 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 			err = w.Watch(ctx, jobs)
 		}
 		if err != nil {
-			send(update{trouble: err})
+			send(update{err: err})
 		}
 		if err == nil && wanted != "" || status.Code(err) == codes.NotFound {
 			return
@@ -188,21 +186,21 @@ type sender struct {
 	view  *view
 	w     io.Writer
 	flush *http.ResponseController
-	sent  map[string]string // the parts, as the browser has them
+	sent  map[string]string // sent holds the fragments that the browser has.
 }
 
-// send sends what has changed, or a comment so that a browser that is gone is noticed.
-func (s *sender) send(news *coordpb.JobUpdate) error {
+// send writes the changes or, if there are none, a keepalive that detects closed connections.
+func (s *sender) send(delta *coordpb.JobUpdate) error {
 	m := message{Job: s.view.Job.GetId(), First: s.sent == nil, Parts: map[string]string{}}
-	if len(news.GetSteps()) > 0 {
-		m.Steps = columnsOf(news.Steps)
+	if len(delta.GetSteps()) > 0 {
+		m.Steps = columnsOf(delta.Steps)
 	}
-	if len(news.GetEvaluations()) > 0 {
+	if len(delta.GetEvaluations()) > 0 {
 		m.Evaluations = s.view.points()
 	}
-	if o := s.view.Other; o != nil && !s.view.otherTold {
-		m.Other = &other{columnsOf(s.view.otherSteps), pointsOf(o.Evaluations, o.Best)}
-		s.view.otherTold = true
+	if o := s.view.Other; o != nil && !s.view.otherSent {
+		m.Other = &comparison{columnsOf(s.view.otherSteps), pointsOf(o.Evaluations, o.Best)}
+		s.view.otherSent = true
 	}
 	for _, name := range parts {
 		var text bytes.Buffer
@@ -219,11 +217,11 @@ func (s *sender) send(news *coordpb.JobUpdate) error {
 	for name, html := range m.Parts {
 		s.sent[name] = html
 	}
-	line := ": nothing new\n\n"
+	line := ": keepalive\n\n"
 	if m.Steps != nil || m.Evaluations != nil || m.Other != nil || len(m.Parts) > 0 {
 		line = fmt.Sprintf("data: %s\n\n", encode(m))
 	}
-	_ = s.flush.SetWriteDeadline(time.Now().Add(patience)) // fails with the write
+	_ = s.flush.SetWriteDeadline(time.Now().Add(requestTimeout))
 	if _, err := io.WriteString(s.w, line); err != nil {
 		return err
 	}

@@ -13,8 +13,7 @@ import (
 	"github.com/dptune/dpt/internal/jobview"
 )
 
-// parts are the templates whose HTML the page's script puts in place, each in the element of its
-// id.
+// parts lists the templates that are updated live. Each replaces the element with the same ID.
 var parts = []string{
 	"head", "summary", "figures", "ask", "grids", "workers", "replicas", "jobs", "settings", "evaluations", "events",
 }
@@ -30,7 +29,7 @@ var functions = template.FuncMap{
 	"clock":    func(ns int64) string { return time.Unix(0, ns).Format("15:04:05") },
 	"instant":  func(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) },
 	"metrics":  metricsText,
-	"short": func(text string) string { // without what is in brackets at the end
+	"short": func(text string) string { // This strips a trailing parenthetical.
 		text, _, _ = strings.Cut(text, " (")
 		return text
 	},
@@ -43,7 +42,7 @@ var functions = template.FuncMap{
 	},
 }
 
-// number writes a measured number with about four digits.
+// number formats v with about four significant digits.
 func number(v float64) string {
 	size := math.Abs(v)
 	switch {
@@ -98,7 +97,7 @@ func duration(d time.Duration) string {
 	return ""
 }
 
-// metricsText is a JSON object of numbers as people read it.
+// metricsText formats a JSON object of metrics as "name value, name value".
 func metricsText(object []byte) string {
 	var list []string
 	for _, s := range settingsOf(object) {

@@ -12,49 +12,49 @@ import (
 	"github.com/dptune/dpt/internal/jobview"
 )
 
-// maxLanes bounds the lanes shown: connected workers first, then those that were there last.
+// maxLanes limits the timeline. Connected workers come first, then the most recently seen.
 const maxLanes = 40
 
-// lanes are the workers over time. All places are percent of the width.
+// lanes is the worker timeline. Positions are percentages of its width.
 type lanes struct {
 	Workers     []*lane
-	Hidden      int // lanes that are left out
+	Hidden      int // Hidden counts the omitted lanes.
 	Generations []bar
 	Ticks       []tick
 }
 
-// lane is what happened to one worker.
+// lane is the history of one worker.
 type lane struct {
 	ID, Host string
-	Worker   *coordpb.Worker // as it is now; nil of one that is gone
-	Bars     []bar           // while it was connected
+	Worker   *coordpb.Worker // Worker is nil after a disconnect.
+	Bars     []bar
 	Marks    []mark
 
-	seen int64 // when it was heard of last
+	seen int64
 }
 
 // bar is a span of time.
 type bar struct {
 	At, Width float64
-	Kind      string // connected or late; of generations their number's parity
+	Kind      string // Kind is the CSS class: connected, suspended, odd or even.
 	Text      string
-	Title     string // says it all
+	Title     string // Title is the tooltip.
 }
 
 // mark is an event.
 type mark struct {
 	At    float64
-	Kind  string // of coordpb.ClusterEvent
+	Kind  string
 	Title string
 }
 
-// tick is a label of the axis.
+// tick is an axis label.
 type tick struct {
 	At   float64
 	Text string
 }
 
-// Lanes draws the workers over time, up to now or the end of the job.
+// Lanes lays out the worker timeline up to now or the end of the job.
 func (v *view) Lanes() lanes {
 	if len(v.Events) == 0 {
 		return lanes{}
@@ -71,8 +71,8 @@ func (v *view) Lanes() lanes {
 
 	var l lanes
 	byID := map[string]*lane{}
-	began := map[string]int64{} // of the bar that is open, by worker
-	late := map[string]int64{}
+	began := map[string]int64{} // These hold the start of each worker's open bars.
+	suspended := map[string]int64{}
 	of := func(id, host string) *lane {
 		w := byID[id]
 		if w == nil {
@@ -93,7 +93,7 @@ func (v *view) Lanes() lanes {
 			w.ID, kind, duration(time.Duration(t-since)))})
 	}
 
-	var generation *coordpb.ClusterEvent // that runs
+	var generation *coordpb.ClusterEvent
 	endGeneration := func(t int64) {
 		if generation == nil {
 			return
@@ -130,15 +130,15 @@ func (v *view) Lanes() lanes {
 		case "joined":
 			began[w.ID] = e.Time
 		case "suspended":
-			late[w.ID] = e.Time
+			suspended[w.ID] = e.Time
 		case "resumed":
-			closeBar(w, late, "suspended", e.Time)
+			closeBar(w, suspended, "suspended", e.Time)
 		case "left", "refused", "evicted":
 			if _, known := began[w.ID]; !known {
-				began[w.ID] = from // it was there before the first event
+				began[w.ID] = from // The worker joined before the first event.
 			}
 			closeBar(w, began, "connected", e.Time)
-			closeBar(w, late, "suspended", e.Time)
+			closeBar(w, suspended, "suspended", e.Time)
 		}
 		w.Marks = append(w.Marks, mark{place(e.Time), e.Kind, jobview.Event(e)})
 	}
@@ -152,13 +152,13 @@ func (v *view) Lanes() lanes {
 	}
 	for _, w := range l.Workers {
 		closeBar(w, began, "connected", to)
-		closeBar(w, late, "suspended", to)
+		closeBar(w, suspended, "suspended", to)
 	}
 
 	slices.SortStableFunc(l.Workers, func(a, b *lane) int {
 		switch {
 		case a.Worker != nil && b.Worker != nil:
-			return cmp.Compare(uint32(a.Worker.Rank), uint32(b.Worker.Rank)) // -1 comes last
+			return cmp.Compare(uint32(a.Worker.Rank), uint32(b.Worker.Rank)) // Rank -1 sorts last.
 		case a.Worker != nil:
 			return -1
 		case b.Worker != nil:
@@ -172,7 +172,7 @@ func (v *view) Lanes() lanes {
 	return l
 }
 
-// ticks label an axis that ends now.
+// ticks returns labels for a time axis that ends at the present.
 func ticks(whole time.Duration) (list []tick) {
 	steps := []time.Duration{
 		time.Second, 2 * time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second, time.Minute,

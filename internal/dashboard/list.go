@@ -8,18 +8,17 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// listShare is the part of the time that may go into listing jobs, as its inverse: a coordinator
-// may remember thousands.
-const listShare = 50
+// listCostFactor limits listing to 1/50 of the time, because there may be thousands of jobs.
+const listCostFactor = 50
 
-// jobList is the coordinator's jobs, looked up for all browsers together.
+// jobList caches the job list for all browsers.
 type jobList struct {
 	mu   sync.Mutex
-	last *coordpb.JobList // nil before the first
-	next time.Time        // when to look again
+	last *coordpb.JobList
+	next time.Time // next is when the cached list expires.
 }
 
-// get returns the jobs as they were at most refreshInterval ago, or longer if there are many.
+// get returns the cached list, refreshing it if it has expired.
 func (l *jobList) get(ctx context.Context, jobs coordpb.JobsClient) (*coordpb.JobList, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -31,12 +30,11 @@ func (l *jobList) get(ctx context.Context, jobs coordpb.JobsClient) (*coordpb.Jo
 	if err != nil {
 		return nil, err
 	}
-	l.last, l.next = list, began.Add(max(refreshInterval, listShare*time.Since(began)))
+	l.last, l.next = list, began.Add(max(refreshInterval, listCostFactor*time.Since(began)))
 	return list, nil
 }
 
-// changed makes the next call look again.
-func (l *jobList) changed() {
+func (l *jobList) invalidate() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.next = time.Time{}

@@ -24,13 +24,13 @@ import (
 	"github.com/dptune/dpt/internal/jobview"
 )
 
-// sweeps are the coordinator's sweeps as tables that fill in. They are made once for all browsers,
-// since a sweep may have thousands of runs.
+// sweeps renders sweep tables and caches them for all browsers, because a sweep may have thousands
+// of runs.
 type sweeps struct {
-	dir string // of the sweep that Dashboard.WatchSweep names; "" for none
+	dir string // dir is set by Dashboard.WatchSweep.
 
-	mu   sync.Mutex
-	made []renderedSweeps // the last of them: browsers do not all look at the newest list
+	mu    sync.Mutex
+	cache []renderedSweeps // Several versions are kept, because browsers refresh at different times.
 }
 
 type renderedSweeps struct {
@@ -49,7 +49,7 @@ type sweepTable struct {
 
 type sweepRow struct {
 	Name  string
-	Cells []sweepCell // by task
+	Cells []sweepCell // Cells is indexed like Tasks.
 }
 
 // sweepCell holds the runs that differ in their seed only.
@@ -59,25 +59,23 @@ type sweepCell struct {
 
 type sweepRun struct {
 	*coordpb.Job
-	Number int // in the sweep, from 1
+	Number int // Number is the 1-based position in the sweep.
 	Seed   string
 }
 
-// Mean is the mean of the task's first metric over the runs that have finished, as the report has
-// it.
+// Mean returns the task's primary metric averaged over the finished runs, as in the report.
 func (c sweepCell) Mean() float64 {
 	sum, n := 0., 0
 	for _, r := range c.Runs {
 		if r.scored() {
-			sum += headline(r.Best)
+			sum += primaryMetric(r.Best)
 			n++
 		}
 	}
 	return sum / float64(max(n, 1))
 }
 
-// headline is the first metric of an evaluation.
-func headline(e *coordpb.JobEvaluation) float64 {
+func primaryMetric(e *coordpb.JobEvaluation) float64 {
 	var metrics dataset.Metrics
 	if err := json.Unmarshal(e.Metrics, &metrics); err != nil || len(metrics) == 0 {
 		return e.Score
@@ -85,14 +83,14 @@ func headline(e *coordpb.JobEvaluation) float64 {
 	return metrics[0].Value
 }
 
-// Done reports whether a run has finished.
+// Done reports whether any run in the cell has a score.
 func (c sweepCell) Done() bool {
 	return slices.ContainsFunc(c.Runs, sweepRun.scored)
 }
 
 func (r sweepRun) scored() bool { return r.Status == string(fsm.Finished) && r.Best != nil }
 
-// Title says all of a run.
+// Title returns the run's tooltip.
 func (r sweepRun) Title() string {
 	text := fmt.Sprintf("run %d, seed %s: %s", r.Number, r.Seed, r.Status)
 	switch {
@@ -111,7 +109,7 @@ func (s *sweeps) get(list *coordpb.JobList) template.HTML {
 	if list == nil {
 		return ""
 	}
-	for _, m := range s.made {
+	for _, m := range s.cache {
 		if m.list == list {
 			return m.html
 		}
@@ -133,11 +131,11 @@ func (s *sweeps) get(list *coordpb.JobList) template.HTML {
 		return template.HTML(template.HTMLEscapeString(err.Error()))
 	}
 	m := renderedSweeps{list, template.HTML(text.String())}
-	s.made = append(s.made[max(0, len(s.made)-3):], m)
+	s.cache = append(s.cache[max(0, len(s.cache)-3):], m)
 	return m.html
 }
 
-// overview is how far the sweep in dir has come.
+// overview returns the progress of the sweep in dir.
 func (s *sweeps) overview(jobs []*coordpb.Job) (*sweep.Overview, error) {
 	grid, err := sweep.ReadGrid(s.dir)
 	if err != nil {
@@ -150,14 +148,14 @@ func (s *sweeps) overview(jobs []*coordpb.Job) (*sweep.Overview, error) {
 	return sweep.NewOverview(grid, results, jobs, filepath.Base(s.dir)+"."), nil
 }
 
-// figureName is what a figure of dpt report may be called.
+// figureName matches the files that may be served as figures.
 var figureName = regexp.MustCompile(`^[A-Za-z0-9_-]+\.svg$`)
 
-// figures are the addresses of the figures in dir, which change with the files.
+// figures returns cache-busting URLs for the figures in dir.
 func (s *sweeps) figures() (list []string) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
-		return nil // there are none yet
+		return nil
 	}
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && info.Mode().IsRegular() && figureName.MatchString(e.Name()) {
@@ -167,7 +165,6 @@ func (s *sweeps) figures() (list []string) {
 	return list
 }
 
-// serveFigure serves one of them.
 func (s *sweeps) serveFigure(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
 	if s.dir == "" || !figureName.MatchString(name) {
@@ -184,11 +181,11 @@ func (s *sweeps) serveFigure(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'")
 	w.Header().Set("Content-Type", "image/svg+xml")
-	_, _ = io.WriteString(w, report.ForPage(text)) // the browser may be gone
+	_, _ = io.WriteString(w, report.ForPage(text))
 }
 
-// tablesOf finds the runs of sweeps among jobs by their names, the latest sweep first. Of several
-// attempts at a run it shows the last.
+// tablesOf groups jobs into sweep tables by name, newest sweep first. A retried run shows its last
+// attempt.
 func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 	type run struct {
 		sweep.JobName
@@ -196,7 +193,7 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 	}
 	var runs []*run
 	byKey := map[string]*run{}
-	numbers := map[string]int{} // of the last run, by sweep
+	numbers := map[string]int{} // numbers counts the runs per sweep.
 	var sweeps []string
 	for _, j := range jobs {
 		name, is := sweep.ParseJobName(j.Name)
@@ -217,9 +214,9 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 	}
 
 	for _, r := range runs {
-		t := find(&tables, func(t *sweepTable) bool { return t.Name == r.Table })
+		t := findOrAppend(&tables, func(t *sweepTable) bool { return t.Name == r.Table })
 		t.Name = r.Table
-		row := find(&t.Rows, func(row *sweepRow) bool { return row.Name == r.Method })
+		row := findOrAppend(&t.Rows, func(row *sweepRow) bool { return row.Name == r.Method })
 		row.Name = r.Method
 		column := slices.Index(t.Tasks, r.Task)
 		if column < 0 {
@@ -246,14 +243,14 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 	return tables
 }
 
-// sweepOf is the name of the sweep that a table belongs to: it has one for each model.
+// sweepOf returns the sweep that a per-model table belongs to.
 func sweepOf(table string) string {
 	of, _, _ := strings.Cut(table, ".")
 	return of
 }
 
-// find returns the last element of a list for which is holds, or adds one.
-func find[T any](list *[]*T, is func(*T) bool) *T {
+// findOrAppend returns the last matching element, appending a zero value if there is none.
+func findOrAppend[T any](list *[]*T, is func(*T) bool) *T {
 	for _, v := range slices.Backward(*list) {
 		if is(v) {
 			return v

@@ -64,8 +64,8 @@ func TestSweepsOfAQueue(t *testing.T) {
 	for range 10 {
 		s.get(&coordpb.JobList{})
 	}
-	if string(s.get(list)) != html || len(s.made) > 4 {
-		t.Errorf("the same list is shown in another way, or kept among %d", len(s.made))
+	if string(s.get(list)) != html || len(s.cache) > 4 {
+		t.Errorf("the same list is shown in another way, or kept among %d", len(s.cache))
 	}
 	if html := (&sweeps{}).get(&coordpb.JobList{Jobs: []*coordpb.Job{run("a", 1)}}); html != "" {
 		t.Errorf("without a sweep there is %q", html)

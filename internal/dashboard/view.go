@@ -15,55 +15,53 @@ import (
 )
 
 const (
-	// maxEvents bounds the events that a view keeps, and shownEvents those in its table.
+	// maxEvents limits the retained events. The other constants limit table rows.
 	maxEvents, shownEvents = 2048, 100
-	// shownEvaluations bounds the evaluations in a view's table.
-	shownEvaluations = 100
-	// shownJobs bounds the jobs in a view's table.
-	shownJobs = 50
+	shownEvaluations       = 100
+	shownJobs              = 50
 )
 
-// view is what one browser shows. The templates read it; one goroutine owns it.
+// view is the template data for one browser. It is not safe for concurrent use.
 type view struct {
-	Wanted string // the job that the address names; "" for the one that runs
-	With   string // the job to compare with; "" for none
+	Selected string // Selected is the job in the URL, or "" for the running job.
+	With     string // With names the job to compare against.
 
-	Trouble     string       // why nothing new comes; "" if it does
-	Job         *coordpb.Job // nil before the first
-	Settings    []setting    // of Job
+	Outage      string // Outage explains why updates have stopped.
+	Job         *coordpb.Job
+	Settings    []setting
 	Last        *coordpb.JobStep
 	Evaluations []*coordpb.JobEvaluation
-	Cluster     *coordpb.Cluster // nil while no leader tells
+	Cluster     *coordpb.Cluster
 	Events      []*coordpb.ClusterEvent
-	Other       *coordpb.Job         // that With names; nil if there is none
-	Replicas    *coordpb.ReplicaList // nil for a coordinator that is alone
+	Other       *coordpb.Job         // Other is the job that With names.
+	Replicas    *coordpb.ReplicaList // Replicas is nil without replication.
 
-	now        time.Time          // to which the lanes go; it moves with each refresh
-	list       *coordpb.JobList   // nil before the first
-	otherSteps []*coordpb.JobStep // of Other, thinned
-	otherTold  bool               // the browser has them
+	now        time.Time // now is the end of the timeline.
+	list       *coordpb.JobList
+	otherSteps []*coordpb.JobStep
+	otherSent  bool
 	sweeps     *sweeps
-	fields     []string // that Job's prompt can be asked for
-	canAsk     bool     // there is a service to ask
+	fields     []string // fields lists the inputs of the prediction form.
+	canPredict bool
 }
 
 // setting is a row of the table of settings.
 type setting struct{ Name, Value string }
 
-// IsDigest reports whether the value is long and of interest to compare only.
+// IsDigest reports whether the value is a hash, which the page abbreviates.
 func (s setting) IsDigest() bool { return strings.HasSuffix(s.Name, " digest") }
 
 func (d *Dashboard) newView(r *http.Request) *view {
 	return &view{
-		Wanted: r.FormValue("job"),
-		With:   r.FormValue("with"),
-		now:    time.Now(),
-		sweeps: &d.sweeps,
-		canAsk: d.oracle.prompts.Load() != nil,
+		Selected:   r.FormValue("job"),
+		With:       r.FormValue("with"),
+		now:        time.Now(),
+		sweeps:     &d.sweeps,
+		canPredict: d.predictor.prompts.Load() != nil,
 	}
 }
 
-// add takes in an update.
+// add merges an update into the view.
 func (v *view) add(u *coordpb.JobUpdate) {
 	if u.Job != nil {
 		if u.Job.Id != v.Job.GetId() {
@@ -104,15 +102,15 @@ func (v *view) addOther(ctx context.Context, jobs coordpb.JobsClient) error {
 	if err != nil {
 		return err
 	}
-	v.otherSteps, v.otherTold = steps.Steps, false
+	v.otherSteps, v.otherSent = steps.Steps, false
 	return nil
 }
 
-// settingsOf are a job's settings in the order of its specification.
+// settingsOf returns the members of a JSON object in order.
 func settingsOf(spec []byte) (list []setting) {
 	dec := json.NewDecoder(bytes.NewReader(spec))
 	if _, err := dec.Token(); err != nil {
-		return nil // no object: there is nothing to show
+		return nil
 	}
 	for dec.More() {
 		name, err := dec.Token()
@@ -124,13 +122,13 @@ func settingsOf(spec []byte) (list []setting) {
 			return list
 		}
 		text := string(value)
-		_ = json.Unmarshal(value, &text) // a string; all else stays as it is written
+		_ = json.Unmarshal(value, &text) // Unquote strings and leave other values unchanged.
 		list = append(list, setting{strings.ReplaceAll(name.(string), "_", " "), text})
 	}
 	return list
 }
 
-// points are the evaluations as the charts take them.
+// points returns the evaluations as chart points.
 func (v *view) points() []evaluation { return pointsOf(v.Evaluations, v.Job.GetBest()) }
 
 func pointsOf(list []*coordpb.JobEvaluation, best *coordpb.JobEvaluation) []evaluation {
@@ -147,20 +145,18 @@ func pointsOf(list []*coordpb.JobEvaluation, best *coordpb.JobEvaluation) []eval
 	return points
 }
 
-// What follows is for the templates.
-
-// Title is the job's name as people know it.
+// Title returns the job's display name.
 func (v *view) Title() string {
 	switch {
 	case v.Job != nil && (v.Job.Name != v.Job.Id || len(v.list.GetJobs()) > 1):
 		return v.Job.Name
 	case v.setting("task") != "":
-		return v.setting("task") // the one job that a coordinator was started with has no name
+		return v.setting("task") // A job outside a queue has no name.
 	}
 	return "Distributed prompt tuning"
 }
 
-// About is what the job trains.
+// About summarizes the job's task, method and model.
 func (v *view) About() string {
 	var list []string
 	for _, name := range []string{"task", "method"} {
@@ -187,7 +183,7 @@ func (v *view) setting(name string) string {
 	return ""
 }
 
-// Status is one word for what the job does.
+// Status returns the job's current activity as one word.
 func (v *view) Status() string {
 	switch {
 	case v.Job == nil:
@@ -200,7 +196,7 @@ func (v *view) Status() string {
 	return v.Job.Status
 }
 
-// Running reports whether the job can still change.
+// Running reports whether the job is running.
 func (v *view) Running() bool { return v.Job.GetStatus() == "running" }
 
 // Left is the time that the job will take.
@@ -208,21 +204,21 @@ func (v *view) Left() time.Duration {
 	return time.Duration(v.Job.GetSecondsLeft() * float64(time.Second))
 }
 
-// Queue reports whether the coordinator takes jobs: one that does not calls its own by its id.
+// Queue reports whether the coordinator accepts submissions. Outside a queue, a job's name is its
+// ID.
 func (v *view) Queue() bool {
 	own := func(j *coordpb.Job) bool { return j.Name == j.Id }
 	return v.list != nil && !slices.ContainsFunc(v.list.Jobs, own)
 }
 
-// Jobs are the one that runs, those that wait, and those that are over. Of many there are some of
-// each.
+// Jobs returns up to shownJobs jobs, including both pending and completed ones.
 func (v *view) Jobs() []*coordpb.Job {
-	queue, over := jobview.InOrder(v.list.GetJobs())
-	queue = queue[:min(len(queue), max(shownJobs/2, shownJobs-len(over)))]
-	return slices.Concat(queue, over[:min(len(over), shownJobs-len(queue))])
+	queue, completed := jobview.InOrder(v.list.GetJobs())
+	queue = queue[:min(len(queue), max(shownJobs/2, shownJobs-len(completed)))]
+	return slices.Concat(queue, completed[:min(len(completed), shownJobs-len(queue))])
 }
 
-// Next is the id of the job whose turn it is next; "" if none waits.
+// Next returns the ID of the first queued job, or "".
 func (v *view) Next() string {
 	for _, j := range v.list.GetJobs() {
 		if j.Status == "queued" {
@@ -232,31 +228,31 @@ func (v *view) Next() string {
 	return ""
 }
 
-// MoreJobs is how many jobs Jobs leaves out.
+// MoreJobs returns the number of jobs that Jobs omits.
 func (v *view) MoreJobs() int { return max(0, len(v.list.GetJobs())-shownJobs) }
 
-// Sweeps are the sweeps, ready for the page.
+// Sweeps returns the rendered sweep tables.
 func (v *view) Sweeps() template.HTML { return v.sweeps.get(v.list) }
 
-// Question are the fields of a question to the best prompt so far; none if there is nothing to ask.
-func (v *view) Question() []string {
-	if v.Job.GetBest() == nil || !v.canAsk {
+// InputFields returns the fields of the prediction form, or nil if prediction is unavailable.
+func (v *view) InputFields() []string {
+	if v.Job.GetBest() == nil || !v.canPredict {
 		return nil
 	}
 	return v.fields
 }
 
-// Leader is the replica that leads.
+// Leader returns the leader's ID.
 func (v *view) Leader() string { return v.list.GetLeader() }
 
-// LastEvaluations are the newest evaluations, newest first.
+// LastEvaluations returns recent evaluations, newest first.
 func (v *view) LastEvaluations() []*coordpb.JobEvaluation {
 	last := slices.Clone(v.Evaluations[max(0, len(v.Evaluations)-shownEvaluations):])
 	slices.Reverse(last)
 	return last
 }
 
-// LastEvents are the newest events, newest first.
+// LastEvents returns recent events, newest first.
 func (v *view) LastEvents() []*coordpb.ClusterEvent {
 	last := slices.Clone(v.Events[max(0, len(v.Events)-shownEvents):])
 	slices.Reverse(last)

@@ -11,16 +11,16 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 )
 
-// access says who may read what; see the package's documentation.
+// access enforces the rules in the package documentation.
 type access struct {
 	secure   *auth.Transport
-	plain    bool   // --http-plain
-	insecure bool   // --insecure
-	host     string // of --http
+	plain    bool
+	insecure bool
+	host     string
 }
 
-// withHeaders adds what every answer has: no browser guesses its type, keeps it, frames it, or runs
-// anything in it. A page that needs more replaces the policy.
+// withHeaders disables MIME sniffing, caching, framing and scripts. Handlers may override the
+// headers.
 func withHeaders(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		header := w.Header()
@@ -33,57 +33,52 @@ func withHeaders(h http.Handler) http.Handler {
 	})
 }
 
-// forProbes lets everybody read who needs no certificate for health and metrics, and everybody with
-// any certificate.
+// forProbes protects the health and metrics endpoints, which accept any valid certificate.
 func (a access) forProbes(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.TLS == nil && !a.plain && !a.insecure && !fromThisMachine(r) {
-			refuse(w, "without TLS this is for this machine only, want HTTPS with a certificate, or --http-plain")
+		if r.TLS == nil && !a.plain && !a.insecure && !fromLoopback(r) {
+			forbid(w, "remote access requires HTTPS with a client certificate, unless plaintext probes are enabled")
 			return
 		}
 		h.ServeHTTP(w, r)
 	})
 }
 
-// forUsers lets those read and change who may do so at the jobs service.
+// forUsers applies the same authorization as the jobs service.
 func (a access) forUsers(h http.Handler) http.Handler {
 	return guard(a.host, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case r.TLS != nil: // the handshake has verified a certificate
+		case r.TLS != nil: // The handshake verified the certificate.
 			if err := a.secure.Policy().Check(r.TLS.PeerCertificates[0], auth.User); err != nil {
-				refuse(w, err.Error())
+				forbid(w, err.Error())
 				return
 			}
 		case a.secure.Enabled():
-			refuse(w, "this program uses TLS, want HTTPS and a certificate with the role user (dpt certs --role user)")
+			forbid(w, "use HTTPS with a client certificate that has the user role")
 			return
-		case !a.insecure && !fromThisMachine(r):
-			refuse(w, "without TLS this is for this machine only, want TLS, a tunnel to this machine, or --insecure")
+		case !a.insecure && !fromLoopback(r):
+			forbid(w, "remote access requires TLS; enable it or connect through a tunnel")
 			return
 		}
 		h.ServeHTTP(w, r)
 	}))
 }
 
-// refuse answers a client that may not read this.
-func refuse(w http.ResponseWriter, why string) { http.Error(w, why, http.StatusForbidden) }
+func forbid(w http.ResponseWriter, why string) { http.Error(w, why, http.StatusForbidden) }
 
-// fromThisMachine reports whether the client is a process on this machine, such as kubectl's
-// port-forward or a tunnel's end.
-func fromThisMachine(r *http.Request) bool {
+// fromLoopback reports whether the client is local, which includes tunnels and port forwarding.
+func fromLoopback(r *http.Request) bool {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	ip := net.ParseIP(host)
 	return err == nil && ip != nil && ip.IsLoopback()
 }
 
-// guard keeps other websites out that the user's browser has open. They can neither send a request
-// that changes something (http.CrossOriginProtection), nor pass for this port under a name of their
-// own that they point here (DNS rebinding).
+// guard protects against cross-site request forgery and DNS rebinding.
 func guard(host string, h http.Handler) http.Handler {
 	h = http.NewCrossOriginProtection().Handler(h)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.TLS == nil && !ownName(r.Host, host) {
-			http.Error(w, fmt.Sprintf("found the host %q, want localhost or the IP address of this port", r.Host),
+		if r.TLS == nil && !trustedHost(r.Host, host) {
+			http.Error(w, fmt.Sprintf("got host %q, want localhost or this server's IP address", r.Host),
 				http.StatusMisdirectedRequest)
 			return
 		}
@@ -91,9 +86,9 @@ func guard(host string, h http.Handler) http.Handler {
 	})
 }
 
-// ownName reports whether no website can have the host of a HOST:PORT: an IP address, a name
-// without a dot, one below localhost, this machine's own, or the one that --http names.
-func ownName(hostport, listening string) bool {
+// trustedHost reports whether a Host header cannot belong to a third-party site: it is an IP
+// address, a single-label name, a .localhost name, this machine's name or the listen host.
+func trustedHost(hostport, listening string) bool {
 	host := hostport
 	if h, _, err := net.SplitHostPort(hostport); err == nil {
 		host = h
@@ -106,12 +101,12 @@ func ownName(hostport, listening string) bool {
 	return strings.EqualFold(host, listening) || err == nil && strings.EqualFold(host, own)
 }
 
-// RequireKey lets in who has the address that the command has printed: others on this machine are not
-// to act with the user's certificate. The browser keeps the key as a cookie.
+// RequireKey admits only browsers that have opened a URL with ?key=key, and stores the key in a
+// cookie. This stops other local users from acting with the owner's certificate.
 func RequireKey(key string, h http.Handler) http.Handler {
 	is := func(found string) bool { return subtle.ConstantTimeCompare([]byte(found), []byte(key)) == 1 }
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Browsers have the cookies of all ports in common, and each dashboard has a port.
+		// Cookies are shared across ports, so include the port in the name.
 		_, port, _ := net.SplitHostPort(r.Host)
 		name := "dpt-dashboard-" + port
 		if r.Method == http.MethodGet && is(r.URL.Query().Get("key")) {
@@ -122,7 +117,7 @@ func RequireKey(key string, h http.Handler) http.Handler {
 			return
 		}
 		if c, err := r.Cookie(name); err != nil || !is(c.Value) {
-			http.Error(w, "this page is for who has started dpt dashboard, want the address that it has printed",
+			http.Error(w, "missing or invalid key; open the URL that dpt dashboard printed",
 				http.StatusForbidden)
 			return
 		}

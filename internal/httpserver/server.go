@@ -24,34 +24,33 @@ import (
 )
 
 const (
-	// maxConnections bounds the open connections, so that they leave files for the protocol.
+	// maxConnections reserves file descriptors for training traffic.
 	maxConnections = 1024
 	// headerTimeout bounds the wait for a request's header, and for the first byte of a connection.
 	headerTimeout = 10 * time.Second
 	idleTimeout   = 2 * time.Minute
-	// closeGrace is how long Close lets answers end that are under way.
+	// closeGrace is how long Close waits for in-flight requests.
 	closeGrace = time.Second
-	// maxScrapes bounds the scrapes at a time: each gathers all metrics.
+	// maxScrapes limits concurrent scrapes.
 	maxScrapes = 4
 )
 
-// Server is an HTTP port that serves. Its methods may be called from any goroutine, and do nothing on
-// nil.
+// Server is a running HTTP server. It is safe for concurrent use, and methods on nil are no-ops.
 type Server struct {
-	listener net.Listener
-	access   access
-	logger   *slog.Logger
-	mux      *http.ServeMux
-	registry *prometheus.Registry
-	server   *http.Server
-	ends     context.CancelFunc // of the requests' contexts
-	serving  sync.WaitGroup
+	listener       net.Listener
+	access         access
+	logger         *slog.Logger
+	mux            *http.ServeMux
+	registry       *prometheus.Registry
+	server         *http.Server
+	cancelRequests context.CancelFunc
+	serving        sync.WaitGroup
 
 	mu     sync.Mutex
 	checks []check
 }
 
-// check is one of the conditions of readiness.
+// check is a readiness check.
 type check struct {
 	name string
 	run  func() error
@@ -74,14 +73,14 @@ func Start(l net.Listener, cfg Config) *Server {
 	a := access{
 		secure: cmp.Or(cfg.TLS, auth.Plain(logger)), plain: cfg.PlainProbes, insecure: cfg.Insecure, host: cfg.Host,
 	}
-	ctx, ends := context.WithCancel(context.Background())
+	ctx, cancelRequests := context.WithCancel(context.Background())
 	p := &Server{
-		listener: l,
-		access:   a,
-		logger:   logger,
-		mux:      http.NewServeMux(),
-		registry: prometheus.NewRegistry(),
-		ends:     ends,
+		listener:       l,
+		access:         a,
+		logger:         logger,
+		mux:            http.NewServeMux(),
+		registry:       prometheus.NewRegistry(),
+		cancelRequests: cancelRequests,
 	}
 	p.server = &http.Server{
 		Handler:           withHeaders(p.mux),
@@ -108,13 +107,13 @@ func Start(l net.Listener, cfg Config) *Server {
 	return p
 }
 
-// start serves plain HTTP, and with TLS HTTPS on the same port.
+// start serves HTTP and, if TLS is enabled, HTTPS on the same port.
 func (p *Server) start() {
 	l := netutil.LimitListener(p.listener, maxConnections)
 	serve := func(l net.Listener) {
 		p.serving.Go(func() {
 			if err := p.server.Serve(l); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-				p.logger.Error("the HTTP port has stopped serving", "address", p.Addr(), "reason", err)
+				p.logger.Error("HTTP server stopped", "address", p.Addr(), "reason", err)
 			}
 		})
 	}
@@ -127,7 +126,7 @@ func (p *Server) start() {
 	serve(tls.NewListener(secure, p.access.secure.Server("http/1.1")))
 }
 
-// Addr is the HOST:PORT at which a browser on this machine reaches the port; "" of nil.
+// Addr returns the HOST:PORT for local clients.
 func (p *Server) Addr() string {
 	if p == nil {
 		return ""
@@ -135,7 +134,7 @@ func (p *Server) Addr() string {
 	return dial.LocalAddr(p.listener.Addr())
 }
 
-// URL is the address at which a browser on this machine reaches the port's pages; "" of nil.
+// URL returns the base URL for local clients.
 func (p *Server) URL() string {
 	switch {
 	case p == nil:
@@ -146,8 +145,8 @@ func (p *Server) URL() string {
 	return "http://" + p.Addr() + "/"
 }
 
-// AddCheck adds a condition of readiness. run returns nil if it holds, else what is awaited. It is
-// called with each request for /readyz, must not block, and may be called from any goroutine.
+// AddCheck adds a readiness check. run returns nil when ready. It must not block and may be called
+// concurrently.
 func (p *Server) AddCheck(name string, run func() error) {
 	if p == nil {
 		return
@@ -157,27 +156,27 @@ func (p *Server) AddCheck(name string, run func() error) {
 	p.checks = append(p.checks, check{name, run})
 }
 
-// Register adds collectors to /metrics. Two with the same metric are a bug, and panic.
+// Register adds collectors to /metrics. It panics on duplicate metrics.
 func (p *Server) Register(list ...prometheus.Collector) {
 	if p != nil {
 		p.registry.MustRegister(list...)
 	}
 }
 
-// Handle adds a page for users. pattern is one of http.ServeMux. The request's context ends when
-// the port closes; a handler that streams must end then.
+// Handle registers a page that requires user access. Streaming handlers must return when the
+// request's context is canceled.
 func (p *Server) Handle(pattern string, h http.Handler) {
 	if p != nil {
 		p.mux.Handle(pattern, p.access.forUsers(h))
 	}
 }
 
-// Close ends the port, and waits for its goroutines.
+// Close shuts down the server and waits for its goroutines.
 func (p *Server) Close() error {
 	if p == nil {
 		return nil
 	}
-	p.ends()
+	p.cancelRequests()
 	ctx, cancel := context.WithTimeout(context.Background(), closeGrace)
 	defer cancel()
 	err := p.server.Shutdown(ctx)
@@ -188,7 +187,7 @@ func (p *Server) Close() error {
 	return err
 }
 
-// serveReadiness answers with a line per check.
+// serveReadiness writes one line per check.
 func (p *Server) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 	p.mu.Lock()
 	checks := p.checks
@@ -209,14 +208,14 @@ func (p *Server) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 	if !ready {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
-	_, _ = w.Write([]byte(text.String())) // the client may be gone
+	_, _ = w.Write([]byte(text.String()))
 }
 
-// registerProcess adds what is known of every process.
+// registerProcess registers the build, Go runtime and process metrics.
 func (p *Server) registerProcess(program, version string) {
 	info := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name:        "dpt_build_info",
-		Help:        "1; the labels say which program and version this is.",
+		Help:        "Always 1, labeled with the program and its version.",
 		ConstLabels: prometheus.Labels{"program": program, "version": version},
 	})
 	info.Set(1)

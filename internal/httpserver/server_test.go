@@ -37,8 +37,8 @@ func open(t *testing.T, addr string, cfg Config) *Server {
 	return p
 }
 
-// ask sends a request and returns the status and the text of the answer.
-func ask(t *testing.T, c *http.Client, method, url string, change func(*http.Request)) (int, string) {
+// send sends a request and returns the status and the text of the answer.
+func send(t *testing.T, c *http.Client, method, url string, change func(*http.Request)) (int, string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, url, nil)
 	if err != nil {
@@ -47,16 +47,16 @@ func ask(t *testing.T, c *http.Client, method, url string, change func(*http.Req
 	if change != nil {
 		change(r)
 	}
-	answer, err := c.Do(r)
+	resp, err := c.Do(r)
 	if err != nil {
 		return 0, err.Error()
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer.StatusCode, string(text)
+	return resp.StatusCode, string(text)
 }
 
 func TestReadiness(t *testing.T) {
@@ -64,7 +64,7 @@ func TestReadiness(t *testing.T) {
 	c := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	expect := func(path string, status int, text string) {
 		t.Helper()
-		if got, body := ask(t, c, "GET", "http://"+p.Addr()+path, nil); got != status || !strings.Contains(body, text) {
+		if got, body := send(t, c, "GET", "http://"+p.Addr()+path, nil); got != status || !strings.Contains(body, text) {
 			t.Errorf("%s: %d %q, want %d and %q", path, got, body, status, text)
 		}
 	}
@@ -102,7 +102,7 @@ func TestOtherWebsites(t *testing.T) {
 		"with a dot":     {"GET", func(r *http.Request) { r.Host = "evil.example." }, 421},
 		"like localhost": {"GET", func(r *http.Request) { r.Host = "localhost.evil.example" }, 421},
 	} {
-		if got, text := ask(t, c, ca.method, "http://"+p.Addr()+"/page", ca.change); got != ca.status {
+		if got, text := send(t, c, ca.method, "http://"+p.Addr()+"/page", ca.change); got != ca.status {
 			t.Errorf("%s: %d %q, want %d", name, got, text, ca.status)
 		}
 	}
@@ -125,7 +125,7 @@ func TestOtherWebsites(t *testing.T) {
 // TestAccess: who reads what, from this machine and from elsewhere. Elsewhere is an address of this
 // machine that is not loopback.
 func TestAccess(t *testing.T) {
-	elsewhere := outerAddress(t)
+	remote := outerAddress(t)
 	ca, err := certs.NewCA("ca", certs.ValidFor(time.Now(), time.Hour))
 	if err != nil {
 		t.Fatal(err)
@@ -133,7 +133,7 @@ func TestAccess(t *testing.T) {
 	dir := t.TempDir()
 	testutil.WriteFile(t, filepath.Join(dir, "ca.pem"), ca.CertPEM)
 	issue := func(name string, may ...string) tls.Certificate {
-		leaf, err := certs.Issue(ca, []string{name, elsewhere}, may, certs.ValidFor(time.Now(), time.Hour))
+		leaf, err := certs.Issue(ca, []string{name, remote}, may, certs.ValidFor(time.Now(), time.Hour))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -171,15 +171,15 @@ func TestAccess(t *testing.T) {
 		health, metrics, pages int // statuses; 0: no connection
 	}{
 		{"loopback", Config{}, "http", "127.0.0.1", client(), 200, 200, 200},
-		{"plain, elsewhere", Config{PlainProbes: true}, "http", elsewhere, client(), 200, 200, 403},
+		{"plain, elsewhere", Config{PlainProbes: true}, "http", remote, client(), 200, 200, 403},
 		{"plain, here", Config{PlainProbes: true}, "http", "127.0.0.1", client(), 200, 200, 200},
-		{"insecure", Config{Insecure: true}, "http", elsewhere, client(), 200, 200, 200},
-		{"TLS, plain text", withTLS, "http", elsewhere, client(), 403, 403, 403},
+		{"insecure", Config{Insecure: true}, "http", remote, client(), 200, 200, 200},
+		{"TLS, plain text", withTLS, "http", remote, client(), 403, 403, 403},
 		{"TLS, plain text, here", withTLS, "http", "127.0.0.1", client(), 200, 200, 403},
-		{"TLS, plain probes", Config{TLS: secure, PlainProbes: true}, "http", elsewhere, client(), 200, 200, 403},
-		{"TLS, user", withTLS, "https", elsewhere, client(user), 200, 200, 200},
-		{"TLS, worker", withTLS, "https", elsewhere, client(worker), 200, 200, 403},
-		{"TLS, nobody", withTLS, "https", elsewhere, client(), 0, 0, 0},
+		{"TLS, plain probes", Config{TLS: secure, PlainProbes: true}, "http", remote, client(), 200, 200, 403},
+		{"TLS, user", withTLS, "https", remote, client(user), 200, 200, 200},
+		{"TLS, worker", withTLS, "https", remote, client(worker), 200, 200, 403},
+		{"TLS, nobody", withTLS, "https", remote, client(), 0, 0, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := open(t, "0.0.0.0:0", c.cfg)
@@ -189,7 +189,7 @@ func TestAccess(t *testing.T) {
 			}
 			for path, want := range map[string]int{"/healthz": c.health, "/metrics": c.metrics, "/page": c.pages} {
 				url := c.scheme + "://" + net.JoinHostPort(c.host, port) + path
-				if got, text := ask(t, c.client, "GET", url, nil); got != want {
+				if got, text := send(t, c.client, "GET", url, nil); got != want {
 					t.Errorf("%s: %d %q, want %d", path, got, text, want)
 				}
 			}
@@ -222,16 +222,16 @@ func TestClose(t *testing.T) {
 		<-r.Context().Done()
 		ended <- r.Context().Err()
 	}))
-	answer, err := http.Get("http://" + p.Addr() + "/stream")
+	resp, err := http.Get("http://" + p.Addr() + "/stream")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	silent, err := net.Dial("tcp", p.Addr())
+	defer resp.Body.Close()
+	pending, err := net.Dial("tcp", p.Addr())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer silent.Close()
+	defer pending.Close()
 	if err := p.Close(); err != nil {
 		t.Error(err)
 	}

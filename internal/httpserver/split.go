@@ -11,41 +11,41 @@ import (
 // recordTypeHandshake is the first byte of a TLS connection; no HTTP request begins with it.
 const recordTypeHandshake = 0x16
 
-// acceptRetry is the pause after a connection that could not be accepted.
+// acceptRetry is the delay after a failed Accept.
 const acceptRetry = 50 * time.Millisecond
 
-// branch is one side of a listener that is split by what its connections begin with.
+// branch is one of the listeners that split returns.
 type branch struct {
 	net.Listener
 	conns  chan net.Conn
-	closed <-chan struct{} // when the listener accepts no more
+	closed <-chan struct{}
 }
 
-// split returns two listeners in place of one: for connections that begin in plain text, and for
-// those that begin a TLS handshake. Closing either closes l. all counts the goroutines.
-func split(l net.Listener, all *sync.WaitGroup) (plain, secure net.Listener) {
+// split demultiplexes l into plaintext and TLS connections by their first byte. Closing either
+// result closes l. Its goroutines are added to wg.
+func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 	closed := make(chan struct{})
 	p := branch{l, make(chan net.Conn), closed}
 	s := branch{l, make(chan net.Conn), closed}
-	var silent sync.Map // connections that have sent nothing yet
-	all.Go(func() {
-		defer silent.Range(func(conn, _ any) bool { _ = conn.(net.Conn).Close(); return true })
+	var pending sync.Map // pending holds connections that have sent no data.
+	wg.Go(func() {
+		defer pending.Range(func(conn, _ any) bool { _ = conn.(net.Conn).Close(); return true })
 		defer close(closed)
 		for {
 			conn, err := l.Accept()
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			if err != nil { // no file is left for it, for example
+			if err != nil { // The process may be out of file descriptors.
 				time.Sleep(acceptRetry)
 				continue
 			}
-			silent.Store(conn, nil)
-			all.Go(func() {
-				first := &begunConn{Conn: conn, r: bufio.NewReaderSize(conn, 16)}
-				_ = conn.SetReadDeadline(time.Now().Add(headerTimeout)) // fails with the read
+			pending.Store(conn, nil)
+			wg.Go(func() {
+				first := &peekedConn{Conn: conn, r: bufio.NewReaderSize(conn, 16)}
+				_ = conn.SetReadDeadline(time.Now().Add(headerTimeout))
 				b, err := first.r.Peek(1)
-				silent.Delete(conn)
+				pending.Delete(conn)
 				if err != nil {
 					conn.Close()
 					return
@@ -76,7 +76,7 @@ func (b branch) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. Each of the branches is closed.
+// Close closes the shared listener. It is idempotent.
 func (b branch) Close() error {
 	if err := b.Listener.Close(); !errors.Is(err, net.ErrClosed) {
 		return err
@@ -84,10 +84,10 @@ func (b branch) Close() error {
 	return nil
 }
 
-// begunConn is a connection whose first bytes are read already.
-type begunConn struct {
+// peekedConn replays the bytes that split inspected.
+type peekedConn struct {
 	net.Conn
 	r *bufio.Reader
 }
 
-func (c *begunConn) Read(p []byte) (int, error) { return c.r.Read(p) }
+func (c *peekedConn) Read(p []byte) (int, error) { return c.r.Read(p) }

@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
-// Event says what has happened to a worker or a generation.
+// Event describes a worker or generation event.
 func Event(e *coordpb.ClusterEvent) string {
 	worker := "worker " + e.Worker
 	if e.Host != "" && !strings.HasPrefix(e.Worker, e.Host) {
@@ -28,11 +28,11 @@ func Event(e *coordpb.ClusterEvent) string {
 	case "refused", "evicted":
 		text = worker + " was " + e.Kind
 	case "disputed":
-		text = worker + " and another one have computed different results"
+		text = worker + " disagreed with another worker in an audit"
 	case "suspended":
-		text = worker + " is a straggler and stands down"
+		text = worker + " was suspended as a straggler"
 	case "resumed":
-		text = worker + " is back"
+		text = worker + " resumed"
 	}
 	if e.Reason != "" {
 		text += ": " + e.Reason
@@ -40,8 +40,7 @@ func Event(e *coordpb.ClusterEvent) string {
 	return text
 }
 
-// Score is an evaluation's metrics for people: "accuracy 87.5, f1 80.1". Without any it is the
-// score.
+// Score formats an evaluation's metrics, as in "accuracy 87.5, f1 80.1", or else its score.
 func Score(e *coordpb.JobEvaluation) string {
 	var metrics dataset.Metrics
 	if err := json.Unmarshal(e.Metrics, &metrics); err != nil || len(metrics) == 0 {
@@ -54,24 +53,23 @@ func Score(e *coordpb.JobEvaluation) string {
 	return strings.Join(parts, ", ")
 }
 
-// InOrder sorts a coordinator's jobs for people: the one that runs and those that wait, the next
-// one first, and those that are over, the latest first.
-func InOrder(jobs []*coordpb.Job) (queue, over []*coordpb.Job) {
+// InOrder splits jobs into pending ones in execution order and completed ones, newest first.
+func InOrder(jobs []*coordpb.Job) (queue, completed []*coordpb.Job) {
 	for _, j := range jobs {
 		if j.Status == string(fsm.Running) || j.Status == string(fsm.Waiting) {
 			queue = append(queue, j)
 		} else {
-			over = append(over, j)
+			completed = append(completed, j)
 		}
 	}
-	slices.Reverse(over)
-	return queue, over
+	slices.Reverse(completed)
+	return queue, completed
 }
 
-// Cluster says in a line how many workers there are, and what is awaited.
+// Cluster summarizes the worker count and the current evaluation or wait.
 func Cluster(c *coordpb.Cluster) string {
 	text := format.Count(c.GetReady(), "worker") + " ready"
-	if n := len(c.GetWorkers()); n > 0 && c.GetReady() == 0 { // between two jobs, or while a model loads
+	if n := len(c.GetWorkers()); n > 0 && c.GetReady() == 0 { // The workers are idle or loading.
 		text = format.Count(n, "worker") + " connected"
 	}
 	if e := c.GetEvaluation(); e != nil {

@@ -1,7 +1,5 @@
-// Package kubeflow tells Kubeflow's Trainer how a job goes, so that kubectl shows its progress in
-// the status of the TrainJob. The protocol is that of version 2.2 (its proposal 2779): an HTTPS
-// request with the whole status, to the address in the environment that the Trainer gives to the
-// pod.
+// Package kubeflow reports training progress to Kubeflow Trainer, which shows it in the TrainJob
+// status. It implements the protocol of Trainer 2.2 (KEP-2779).
 package kubeflow
 
 import (
@@ -26,8 +24,8 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// What the Trainer sets where its feature TrainJobStatus is on. The last two name files, which it
-// renews.
+// Trainer sets these variables if the TrainJobStatus feature is enabled. It rotates the CA and
+// token files.
 const (
 	serverVariable = "KUBEFLOW_TRAINER_SERVER_URL"
 	caVariable     = "KUBEFLOW_TRAINER_SERVER_CA_CERT"
@@ -35,26 +33,26 @@ const (
 )
 
 const (
-	interval = 5 * time.Second // between two reports
-	patience = 5 * time.Second // with the Trainer's answer
-	// lastTries bounds how often the last report is sent again.
-	lastTries = 5
+	interval       = 5 * time.Second
+	requestTimeout = 5 * time.Second
+	// finalRetries limits the retries of the final report.
+	finalRetries = 5
 )
 
-// Enabled reports whether a Trainer wants to hear of this process's job.
+// Enabled reports whether Trainer has requested progress reports.
 func Enabled() bool { return os.Getenv(serverVariable) != "" }
 
-// Report tells the Trainer of the job until it is over or the coordinator ends. A Trainer that does
-// not listen costs the job nothing: it is logged once, and tried again with the next report.
+// Report sends progress until the job or the coordinator ends. Failures are logged once per outage
+// and do not affect training.
 func Report(ctx context.Context, jobs coordpb.JobsClient, logger *slog.Logger) {
 	r := reporter{logger: logger}
 	w := client.Watcher{
 		Request:  coordpb.WatchJob{IntervalMs: int32(interval.Milliseconds()), Points: 1},
-		OnUpdate: func(u *coordpb.JobUpdate) { r.see(ctx, u) },
+		OnUpdate: func(u *coordpb.JobUpdate) { r.update(ctx, u) },
 	}
 	w.Follow(ctx, jobs)
-	// The last report is what kubectl shows from now on.
-	for try := 0; r.failing && try < lastTries; try++ {
+	// Retry the final report, because no later one will replace it.
+	for try := 0; r.failing && try < finalRetries; try++ {
 		select {
 		case <-time.After(time.Second):
 			r.report(ctx)
@@ -64,16 +62,16 @@ func Report(ctx context.Context, jobs coordpb.JobsClient, logger *slog.Logger) {
 	}
 }
 
-// reporter is what a job has told so far. One goroutine uses it.
+// reporter accumulates a job's latest state.
 type reporter struct {
 	logger     *slog.Logger
-	job        *coordpb.Job // nil before the first
+	job        *coordpb.Job
 	step       *coordpb.JobStep
 	evaluation *coordpb.JobEvaluation
-	failing    bool // the last report did not arrive
+	failing    bool // failing is set if the last report failed.
 }
 
-func (r *reporter) see(ctx context.Context, u *coordpb.JobUpdate) {
+func (r *reporter) update(ctx context.Context, u *coordpb.JobUpdate) {
 	if u.Job == nil && len(u.Steps) == 0 && len(u.Evaluations) == 0 {
 		return
 	}
@@ -89,19 +87,18 @@ func (r *reporter) see(ctx context.Context, u *coordpb.JobUpdate) {
 	r.report(ctx)
 }
 
-// report sends all that is known.
 func (r *reporter) report(ctx context.Context) {
 	err := send(ctx, r.status(time.Now()))
 	switch {
 	case err != nil && !r.failing:
-		r.logger.Warn("Kubeflow's Trainer does not take the progress; training goes on", "reason", err)
+		r.logger.Warn("failed to report progress to Kubeflow Trainer; training continues", "reason", err)
 	case err == nil && r.failing:
-		r.logger.Info("Kubeflow's Trainer takes the progress again")
+		r.logger.Info("progress reports to Kubeflow Trainer resumed")
 	}
 	r.failing = err != nil
 }
 
-// trainerStatus is the Trainer's type of this name.
+// trainerStatus mirrors the Kubeflow API type.
 type trainerStatus struct {
 	ProgressPercentage        *int32    `json:"progressPercentage,omitempty"`
 	EstimatedRemainingSeconds *int32    `json:"estimatedRemainingSeconds,omitempty"`
@@ -114,8 +111,7 @@ type metric struct {
 	Value string `json:"value"`
 }
 
-// status is the whole of what is known: each report replaces the one before. The metrics have the
-// names that they have in trainer_state.json.
+// status builds a complete report. Metric names match trainer_state.json.
 func (r *reporter) status(now time.Time) trainerStatus {
 	s := trainerStatus{LastUpdatedTime: now.UTC().Truncate(time.Second)}
 	if total := r.job.GetTotalSteps(); total > 0 {
@@ -141,7 +137,7 @@ func (r *reporter) status(now time.Time) trainerStatus {
 		add("eval_loss", e.Loss)
 		add("eval_score", e.Score)
 		var metrics dataset.Metrics
-		if json.Unmarshal(e.Metrics, &metrics) == nil { // a newer coordinator's may have another form
+		if json.Unmarshal(e.Metrics, &metrics) == nil {
 			for _, m := range metrics {
 				add("eval_"+m.Name, m.Value)
 			}
@@ -167,7 +163,7 @@ func send(ctx context.Context, s trainerStatus) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", tokenVariable, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, os.Getenv(serverVariable), bytes.NewReader(body))
 	if err != nil {
@@ -175,21 +171,21 @@ func send(ctx context.Context, s trainerStatus) error {
 	}
 	request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	request.Header.Set("Content-Type", "application/json")
-	// A connection of its own: certificates may have been renewed since the last one.
+	// Use a new connection, because the certificates may have been rotated.
 	client := dial.Web()
 	client.Transport = &http.Transport{
 		Proxy:             http.ProxyFromEnvironment,
 		TLSClientConfig:   &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12},
 		DisableKeepAlives: true,
 	}
-	answer, err := client.Do(request)
+	resp, err := client.Do(request)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(answer.Body, 200))
-		return fmt.Errorf("%s: found the answer %s, want 200: %q", request.URL.Host, answer.Status, text)
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 200))
+		return fmt.Errorf("%s: got status %s, want 200: %q", request.URL.Host, resp.Status, text)
 	}
 	return nil
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// Start runs a replica without workers and returns its addresses for workers and for
-// replicas.
+// Start runs a replica without workers until the test ends, and returns its gRPC and raft
+// addresses.
 func Start(t *testing.T, id string, join bool, options ...func(*coordinator.Config)) (work, raft string) {
 	t.Helper()
 	workers, replicas := testutil.Listen(t), testutil.Listen(t)
@@ -34,7 +34,7 @@ func Start(t *testing.T, id string, join bool, options ...func(*coordinator.Conf
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan struct{})
-	go func() { defer close(ended); _, _ = coordinator.Run(ctx, cfg) }() // it ends by being stopped or removed
+	go func() { defer close(ended); _, _ = coordinator.Run(ctx, cfg) }()
 	t.Cleanup(func() { stop(); <-ended })
 	return workers.Addr().String(), raft
 }

@@ -11,17 +11,16 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// span is something that took its time.
+// span is a timed phase of a step.
 type span struct {
 	name       string
-	worker     string // "" for the coordinator
+	worker     string // worker is empty for the coordinator.
 	host       string
-	start, end int64 // Unix nanoseconds
-	rows       int64 // of a gradient
+	start, end int64 // Times are in Unix nanoseconds.
+	rows       int64
 }
 
-// spansOf are what a step consists of. None ends before it starts, also where the clock was set
-// back.
+// spansOf returns a step's phases. Durations are clamped to zero in case the clock went backward.
 func spansOf(s *coordpb.StepTrace) (list []span) {
 	for _, w := range s.Workers {
 		list = append(list,
@@ -39,13 +38,13 @@ func spansOf(s *coordpb.StepTrace) (list []span) {
 
 // traceEvent is an event of Chrome's trace event format; its times are in microseconds.
 type traceEvent struct {
-	Name  string         `json:"name"`
-	Phase string         `json:"ph"` // X: a span, M: metadata
-	Time  float64        `json:"ts"`
-	Took  float64        `json:"dur"`
-	PID   int            `json:"pid"`
-	TID   int            `json:"tid"`
-	Args  map[string]any `json:"args,omitempty"`
+	Name     string         `json:"name"`
+	Phase    string         `json:"ph"` // Phase is X for a span and M for metadata.
+	Time     float64        `json:"ts"`
+	Duration float64        `json:"dur"`
+	PID      int            `json:"pid"`
+	TID      int            `json:"tid"`
+	Args     map[string]any `json:"args,omitempty"`
 }
 
 // traceRow is a row of a trace. Spans of one row must not overlap: viewers would drop some.
@@ -54,12 +53,11 @@ type traceRow struct {
 	ends   int64
 }
 
-// Marshal is the course of steps in Chrome's trace event format, with a row for the coordinator
-// and one for each worker, or more where several things happen at once: steps run ahead of the
-// commit. Times count from the first span: as floating-point numbers of microseconds, those of the
-// clock would be rounded.
+// Marshal encodes steps with one track for the coordinator and each worker, plus extra tracks for
+// overlapping spans. Timestamps are relative to the first span to preserve floating-point
+// precision.
 func Marshal(steps []*coordpb.StepTrace) ([]byte, error) {
-	const process = 1 // viewers hide what belongs to process 0 or thread 0, which is the idle one
+	const process = 1 // Viewers hide process 0 and thread 0.
 	events := []traceEvent{{Name: "process_name", Phase: "M", PID: process, Args: map[string]any{"name": "dpt"}}}
 	var rows []traceRow
 	addRow := func(worker, name string) {
@@ -98,7 +96,7 @@ func Marshal(steps []*coordpb.StepTrace) ([]byte, error) {
 				args["rows"] = s.rows
 			}
 			events = append(events, traceEvent{
-				Name: s.name, Phase: "X", Time: float64(s.start-began) / 1e3, Took: float64(s.end-s.start) / 1e3,
+				Name: s.name, Phase: "X", Time: float64(s.start-began) / 1e3, Duration: float64(s.end-s.start) / 1e3,
 				PID: process, TID: at + 1, Args: args,
 			})
 		}

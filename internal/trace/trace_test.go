@@ -49,7 +49,7 @@ func TestChromeTrace(t *testing.T) {
 		case e.Name == "thread_name":
 			found = append(found, fmt.Sprintf("%d is %v", e.TID, e.Args["name"]))
 		case e.Phase == "X":
-			found = append(found, fmt.Sprintf("%d %s %v at %g+%g", e.TID, e.Name, e.Args["step"], e.Time, e.Took))
+			found = append(found, fmt.Sprintf("%d %s %v at %g+%g", e.TID, e.Name, e.Args["step"], e.Time, e.Duration))
 		}
 	}
 	want := []string{

@@ -1,4 +1,4 @@
-// Package usage tells what memory and time this process has taken.
+// Package usage reports the memory and CPU usage of this process.
 package usage
 
 import (
@@ -10,14 +10,13 @@ import (
 	"time"
 )
 
-// ResetPeak gives freed memory back and makes the kernel forget the process's peak so far. Where
-// the kernel does not allow that, the peak is that of the process's whole life.
+// ResetPeak returns free memory to the OS and resets the peak RSS, if the kernel permits it.
 func ResetPeak() {
 	debug.FreeOSMemory()
 	_ = os.WriteFile("/proc/self/clear_refs", []byte("5"), 0)
 }
 
-// PeakResident is the most memory that was resident since ResetPeak, in bytes; 0 if unknown.
+// PeakResident returns the peak RSS since ResetPeak in bytes, or 0 if it is unknown.
 func PeakResident() int64 {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
@@ -35,7 +34,7 @@ func PeakResident() int64 {
 	return 0
 }
 
-// CPUTime is the CPU time of the process so far on all cores, kernel included; 0 if unknown.
+// CPUTime returns the process's user and system time, or 0 if it is unknown.
 func CPUTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

@@ -1,11 +1,11 @@
 //go:build !linux
 
-// Package usage tells what memory and time this process has taken.
+// Package usage reports the memory and CPU usage of this process.
 package usage
 
 import "time"
 
-// ResetPeak, PeakResident and CPUTime measure nothing outside Linux.
+// These functions are no-ops outside Linux.
 func ResetPeak() {}
 
 func PeakResident() int64 { return 0 }

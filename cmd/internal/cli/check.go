@@ -13,11 +13,11 @@ import (
 	"strings"
 )
 
-// Check refuses a value with an error that says what is wanted: "want at least 1". The caller puts
-// the flag and the value before it. Defaults are not checked.
+// Check validates a flag value. Its error states the requirement, such as "want at least 1", and is
+// prefixed with the flag and the value. Defaults are not validated.
 type Check[T any] func(T) error
 
-// AtLeast checks for a value of at least bound.
+// AtLeast requires a value greater than or equal to bound.
 func AtLeast[T cmp.Ordered](bound T) Check[T] {
 	return func(v T) error {
 		if v < bound {
@@ -27,7 +27,7 @@ func AtLeast[T cmp.Ordered](bound T) Check[T] {
 	}
 }
 
-// MoreThan checks for a value above bound.
+// MoreThan requires a value greater than bound.
 func MoreThan[T cmp.Ordered](bound T) Check[T] {
 	return func(v T) error {
 		if v <= bound {
@@ -37,7 +37,7 @@ func MoreThan[T cmp.Ordered](bound T) Check[T] {
 	}
 }
 
-// Between checks for a value from low to high, both included.
+// Between requires a value in [low, high].
 func Between[T cmp.Ordered](low, high T) Check[T] {
 	return func(v T) error {
 		if v < low || v > high {
@@ -47,10 +47,10 @@ func Between[T cmp.Ordered](low, high T) Check[T] {
 	}
 }
 
-// Fraction checks for a number from 0 to 1, both included.
+// Fraction requires a value in [0, 1].
 func Fraction(v float64) error { return Between(0.0, 1.0)(v) }
 
-// NotEmpty checks for a text that is not empty.
+// NotEmpty rejects empty and blank strings.
 func NotEmpty(v string) error {
 	if strings.TrimSpace(v) == "" {
 		return errors.New("want a value that is not empty")
@@ -58,7 +58,7 @@ func NotEmpty(v string) error {
 	return nil
 }
 
-// OneOf checks for one of the values, matched exactly.
+// OneOf requires an exact match with one of values.
 func OneOf(values ...string) Check[string] {
 	return func(v string) error {
 		if !slices.Contains(values, v) {
@@ -68,20 +68,20 @@ func OneOf(values ...string) Check[string] {
 	}
 }
 
-// ExistingDir checks for a directory that exists.
+// ExistingDir requires an existing directory.
 func ExistingDir(path string) error { return existing(path, "a directory", true, false) }
 
-// ExistingFile checks for a file that exists; a device or a pipe counts.
+// ExistingFile requires an existing file, device or pipe.
 func ExistingFile(path string) error { return existing(path, "a file", false, true) }
 
-// Existing checks for a file or a directory that exists.
+// Existing requires an existing file or directory.
 func Existing(path string) error { return existing(path, "a file or directory", true, true) }
 
 func existing(path, want string, dirs, files bool) error {
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("nothing there, want %s", want)
+		return fmt.Errorf("does not exist, want %s", want)
 	case err != nil:
 		// The caller names the path, so only the reason is needed.
 		var at *fs.PathError
@@ -97,8 +97,7 @@ func existing(path, want string, dirs, files bool) error {
 	return nil
 }
 
-// NewFile checks for a path where a file can be written: its directory exists, and it is no
-// directory itself.
+// NewFile requires a path that is not a directory and whose parent exists.
 func NewFile(path string) error {
 	if path == "" {
 		return errors.New("want a file to write")
@@ -113,8 +112,7 @@ func NewFile(path string) error {
 	return nil
 }
 
-// HostPort checks for an address as host:port with a port from 0 to 65535. An empty host is every
-// interface.
+// HostPort requires a HOST:PORT address. An empty host means all interfaces.
 func HostPort(v string) error {
 	_, port, err := net.SplitHostPort(v)
 	if err != nil {
@@ -126,7 +124,7 @@ func HostPort(v string) error {
 	return nil
 }
 
-// orList is "a", "a or b", "a, b or c".
+// orList formats values as "a, b or c".
 func orList(values []string) string {
 	if len(values) < 2 {
 		return strings.Join(values, "")

@@ -71,7 +71,7 @@ func (s *settings) command() *Command {
 	g.Choice(&s.tmpl, "template", "text format", "dpt", "t5")
 	g.Bool(&s.local, "local", "start the workers too")
 	s.logging.Bind(c.Group("Output"))
-	c.Foreign("gradient-accumulation-steps", "want --steps, which is not the same")
+	c.Hint("gradient-accumulation-steps", "want --steps, which is not the same")
 	return c
 }
 

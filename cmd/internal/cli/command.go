@@ -41,23 +41,23 @@ type Command struct {
 	exclusive  [][2]string
 	set        *pflag.FlagSet
 	groups     []*Group
-	aliases    map[string]string // names of flags in other programs of the field, to ours
-	foreign    map[string]string // such names without a flag of ours, to what to do instead
+	aliases    map[string]string // aliases maps alternative names to flag names.
+	hints      map[string]string // hints maps unsupported flags to advice.
 	help       bool
 	version    bool
-	config     string // a file with values of flags; "" for none
+	config     string
 }
 
-// Example is a command line that works, with its purpose.
+// Example is a sample invocation with an optional caption.
 type Example struct {
 	Text    string
 	Command string
 }
 
-// NewCommand returns a command without flags of its own; --help and --version are always there.
+// NewCommand returns a command with the flags --config, --help and --version.
 func NewCommand(name, synopsis, about string) *Command {
 	c := &Command{
-		Name: name, Synopsis: synopsis, About: about, aliases: map[string]string{}, foreign: map[string]string{},
+		Name: name, Synopsis: synopsis, About: about, aliases: map[string]string{}, hints: map[string]string{},
 	}
 	c.cobra = &cobra.Command{
 		Use:               name[strings.LastIndexByte(name, ' ')+1:] + " " + synopsis,
@@ -74,20 +74,20 @@ func NewCommand(name, synopsis, about string) *Command {
 	c.set = c.cobra.Flags()
 	c.set.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		name = strings.ReplaceAll(name, "_", "-")
-		if ours, ok := c.aliases[name]; ok {
-			name = ours
+		if canonical, ok := c.aliases[name]; ok {
+			name = canonical
 		}
 		return pflag.NormalizedName(name)
 	})
 	c.set.BoolVarP(&c.help, "help", "h", false, "print this help and exit")
 	c.set.BoolVar(&c.version, "version", false, "print version, commit, Go version and engines, and exit")
-	c.set.StringVar(&c.config, "config", "", "read flags from a TOML `FILE`: batch-size = 8. The environment "+
-		"(DPT_BATCH_SIZE=8) goes before the file, and the command line before both")
+	c.set.StringVar(&c.config, "config", "", "read flags from a TOML `FILE` (batch-size = 8); environment variables "+
+		"(DPT_BATCH_SIZE=8) override the file, and the command line overrides both")
 	return c
 }
 
-// Group returns the group of flags with this title, and makes it at the first call. Help shows
-// groups, and flags within a group, in the order in which they were made.
+// Group returns the flag group with the given title, creating it if necessary. The help lists
+// groups and flags in order of creation.
 func (c *Command) Group(title string) *Group {
 	for _, g := range c.groups {
 		if g.title == title {
@@ -99,9 +99,8 @@ func (c *Command) Group(title string) *Group {
 	return g
 }
 
-// Foreign makes advice the answer to a flag of another program that has no counterpart here:
-// "want --batch-size, ...".
-func (c *Command) Foreign(name, advice string) { c.foreign[name] = advice }
+// Hint registers advice for a flag that similar tools have but this command does not.
+func (c *Command) Hint(name, advice string) { c.hints[name] = advice }
 
 // Exclusive makes it a usage error to set both flags.
 func (c *Command) Exclusive(a, b string) { c.exclusive = append(c.exclusive, [2]string{a, b}) }
@@ -150,11 +149,11 @@ func (c *Command) validate() error {
 		return err
 	}
 	if c.set.NArg() > c.MaxArgs {
-		stray := c.set.Arg(c.MaxArgs)
+		extra := c.set.Arg(c.MaxArgs)
 		if c.MaxArgs == 0 {
-			return c.Usagef("unexpected argument %s, want flags only", quoteIfNeeded(stray))
+			return c.Usagef("unexpected argument %s, want flags only", quoteIfNeeded(extra))
 		}
-		return c.Usagef("unexpected argument %s, want at most %d", quoteIfNeeded(stray), c.MaxArgs)
+		return c.Usagef("unexpected argument %s, want at most %d", quoteIfNeeded(extra), c.MaxArgs)
 	}
 	for _, pair := range c.exclusive {
 		if c.Changed(pair[0]) && c.Changed(pair[1]) {
@@ -172,13 +171,13 @@ func (c *Command) validate() error {
 	return nil
 }
 
-// Has reports whether there is a flag of that name.
+// Has reports whether the named flag is defined.
 func (c *Command) Has(name string) bool { return c.set.Lookup(name) != nil }
 
-// Changed reports whether the flag was given, on the command line or elsewhere.
+// Changed reports whether the flag was set by an argument, the environment or the config file.
 func (c *Command) Changed(name string) bool { return c.set.Changed(name) }
 
-// Args are the positional arguments; at most MaxArgs after a Parse without error.
+// Args returns the positional arguments.
 func (c *Command) Args() []string { return c.set.Args() }
 
 // Arg returns positional argument i, or "" if there is none.
@@ -202,8 +201,7 @@ func ShellJoin(words []string) string {
 	return strings.Join(quoted, " ")
 }
 
-// Usagef makes the error for a mistake that shows only when flags are seen together. The text is
-// one sentence that names the flag, what was found and what is wanted.
+// Usagef returns a *[UsageError] for this command.
 func (c *Command) Usagef(format string, args ...any) error {
 	return c.usageError(fmt.Sprintf(format, args...))
 }
@@ -212,7 +210,7 @@ func (c *Command) usageError(message string) error {
 	return &UsageError{Command: c.Name, Message: message}
 }
 
-// explain turns pflag's error into one of ours: the flag, what was found, what is wanted.
+// explain rewrites a pflag error to state the flag, its value and the requirement.
 func (c *Command) explain(err error) string {
 	var unknown *pflag.NotExistError
 	var missing *pflag.ValueRequiredError
@@ -224,8 +222,8 @@ func (c *Command) explain(err error) string {
 			return fmt.Sprintf("unknown flag -%s in -%s", unknown.GetSpecifiedName(), short)
 		}
 		name := unknown.GetSpecifiedName()
-		if advice := c.foreign[strings.ReplaceAll(name, "_", "-")]; advice != "" {
-			return fmt.Sprintf("unknown flag --%s, %s", name, advice)
+		if advice := c.hints[strings.ReplaceAll(name, "_", "-")]; advice != "" {
+			return fmt.Sprintf("unknown flag --%s; %s", name, advice)
 		}
 		if near := c.nearest(name); near != "" {
 			return fmt.Sprintf("unknown flag --%s, did you mean --%s?", name, near)
@@ -246,15 +244,15 @@ func (c *Command) explain(err error) string {
 	return err.Error()
 }
 
-// nearest is the flag whose name is at most two edits from the given name, "" if there is none.
+// nearest suggests a flag for a misspelled name.
 func (c *Command) nearest(name string) string {
 	var names []string
 	c.set.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
 	return Nearest(name, names)
 }
 
-// Nearest returns the first of the names with the fewest edits from what the user typed: at most
-// two, and less than half of its letters. It is "" if there is none.
+// Nearest returns the name closest to typed, or "" if none is close. A name is close if its edit
+// distance is at most two and less than half its length.
 func Nearest(typed string, names []string) string {
 	best, at := "", 3
 	for _, name := range names {

@@ -11,43 +11,42 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Group is a heading of the help and the flags under it. Each method binds a variable. The value of
-// the variable now is the default; a value on the command line passes every check before it is
-// stored. The usage text names its argument in back quotes: "read the prompt from `FILE`".
+// Group is a set of flags under one help heading. Its methods bind a variable, whose current value
+// becomes the default. Back quotes in the usage text mark the placeholder, as in "read the prompt
+// from `FILE`".
 type Group struct {
 	title string
 	cmd   *Command
 	flags []*Flag
 }
 
-// Flag is one bound flag.
+// Flag is a flag that is bound to a variable.
 type Flag struct {
-	cmd      *Command
-	flag     *pflag.Flag
-	aliases  []string
-	shown    string   // the default in help; "": the value itself
-	values   []string // what shells complete; nil: by the argument's name
-	required bool
+	cmd         *Command
+	flag        *pflag.Flag
+	aliases     []string
+	defaultText string
+	values      []string // values lists the shell completions.
+	required    bool
 }
 
-// Required makes it wrong usage to omit the flag.
+// Required makes it a usage error to omit the flag.
 func (f *Flag) Required() *Flag { f.required = true; return f }
 
-// DefaultText is the default that help shows, where the value itself says too little: the embedded
-// model rather than "".
-func (f *Flag) DefaultText(text string) *Flag { f.shown = text; return f }
+// DefaultText overrides how the help describes the default.
+func (f *Flag) DefaultText(text string) *Flag { f.defaultText = text; return f }
 
-// Complete names the values that shells complete.
+// Complete sets the values for shell completion.
 func (f *Flag) Complete(values ...string) *Flag { f.values = values; return f }
 
-// Alias accepts the flag under a second name too, the one that Transformers or PEFT have for it.
+// Alias adds an alternative name, which also works in the environment and in config files.
 func (f *Flag) Alias(name string) *Flag {
 	f.cmd.aliases[name] = f.flag.Name
 	f.aliases = append(f.aliases, name)
 	return f
 }
 
-// Int binds a whole number.
+// Int binds an integer.
 func (g *Group) Int(dst *int, name, usage string, checks ...Check[int]) *Flag {
 	return bind(g, dst, name, usage, "N", strconv.Itoa, func(s string) (int, error) {
 		v, err := strconv.Atoi(s)
@@ -55,7 +54,7 @@ func (g *Group) Int(dst *int, name, usage string, checks ...Check[int]) *Flag {
 	}, checks)
 }
 
-// Int64 binds a whole number.
+// Int64 binds a 64-bit integer.
 func (g *Group) Int64(dst *int64, name, usage string, checks ...Check[int64]) *Flag {
 	return bind(g, dst, name, usage, "N", func(v int64) string { return strconv.FormatInt(v, 10) },
 		func(s string) (int64, error) {
@@ -64,7 +63,7 @@ func (g *Group) Int64(dst *int64, name, usage string, checks ...Check[int64]) *F
 		}, checks)
 }
 
-// Uint64 binds a whole number that is not negative, such as a seed.
+// Uint64 binds a non-negative integer.
 func (g *Group) Uint64(dst *uint64, name, usage string, checks ...Check[uint64]) *Flag {
 	return bind(g, dst, name, usage, "N", func(v uint64) string { return strconv.FormatUint(v, 10) },
 		func(s string) (uint64, error) {
@@ -85,7 +84,7 @@ func (g *Group) Float(dst *float64, name, usage string, checks ...Check[float64]
 		}, checks)
 }
 
-// String binds a text.
+// String binds a string.
 func (g *Group) String(dst *string, name, usage string, checks ...Check[string]) *Flag {
 	return bind(g, dst, name, usage, "TEXT", func(v string) string { return v },
 		func(s string) (string, error) { return s, nil }, checks)
@@ -97,28 +96,28 @@ func (g *Group) Choice(dst *string, name, usage string, values ...string) *Flag 
 		func(s string) (string, error) { return s, nil }, []Check[string]{OneOf(values...)}).Complete(values...)
 }
 
-// Duration binds a length of time such as 500ms, 30s or 5m.
+// Duration binds a duration such as 500ms, 30s or 5m.
 func (g *Group) Duration(dst *time.Duration, name, usage string, checks ...Check[time.Duration]) *Flag {
 	return bind(g, dst, name, usage, "TIME", time.Duration.String, func(s string) (time.Duration, error) {
 		v, err := time.ParseDuration(s)
-		return v, orWant(err, "want a time such as 500ms, 30s or 5m")
+		return v, orWant(err, "want a duration such as 500ms, 30s or 5m")
 	}, checks)
 }
 
-// Bool binds a switch: --name turns it on, --name=false off.
+// Bool binds a Boolean flag.
 func (g *Group) Bool(dst *bool, name, usage string) *Flag {
 	g.cmd.set.BoolVar(dst, name, *dst, usage)
 	return g.add(name)
 }
 
-// ShortBool binds a switch that a letter stands for, too: -f for --follow.
+// ShortBool binds a Boolean flag with a one-letter shorthand.
 func (g *Group) ShortBool(dst *bool, name, letter, usage string) *Flag {
 	g.cmd.set.BoolVarP(dst, name, letter, *dst, usage)
 	return g.add(name)
 }
 
-// Strings binds a list. The flag may be repeated, and each value may hold several items with commas
-// between them. Each item passes the checks. The first value given replaces the default.
+// Strings binds a repeatable, comma-separated list and validates each item. The first occurrence
+// replaces the default.
 func (g *Group) Strings(dst *[]string, name, usage string, checks ...Check[string]) *Flag {
 	first := true
 	return bind(g, dst, name, usage, "TEXT,...", func(v []string) string { return strings.Join(v, ",") },
@@ -140,7 +139,7 @@ func (g *Group) Strings(dst *[]string, name, usage string, checks ...Check[strin
 		}, nil)
 }
 
-// Names are the names of the group's flags, in the order in which they were added.
+// Names returns the group's flag names in order of definition.
 func (g *Group) Names() []string {
 	names := make([]string, len(g.flags))
 	for i, f := range g.flags {
@@ -166,15 +165,14 @@ func (f *Flag) complete(*cobra.Command, []string, string) ([]string, cobra.Shell
 	return f.values, cobra.ShellCompDirectiveNoFileComp
 }
 
-// bind adds a flag whose value is parsed and checked before it is stored, so that a variable never
-// holds what the checks refuse.
+// bind defines a flag that stores a value only after it has passed all checks.
 func bind[T any](g *Group, dst *T, name, usage, metavar string, format func(T) string, parse func(string) (T, error),
 	checks []Check[T]) *Flag {
 	g.cmd.set.Var(&value[T]{dst: dst, metavar: metavar, format: format, parse: parse, checks: checks}, name, usage)
 	return g.add(name)
 }
 
-// value is a pflag.Value over a variable of the caller's.
+// value adapts a variable to pflag.Value.
 type value[T any] struct {
 	dst     *T
 	metavar string
@@ -200,7 +198,7 @@ func (v *value[T]) Set(text string) error {
 	return nil
 }
 
-// badValue marks errors of our checks among those of pflag.
+// badValue distinguishes validation errors from pflag's own errors.
 type badValue struct{ want string }
 
 func (e *badValue) Error() string { return e.want }

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/term"
 )
 
-// maxWidth is the widest that help is set: longer lines are hard to read.
+// maxWidth is the maximum width of the help in columns.
 const maxWidth = 100
 
-// Help is the command's help, no line wider than width columns where words allow.
+// Help returns the help text, wrapped to width columns.
 func (c *Command) Help(width int) string {
 	var b strings.Builder
 	const usage = "Usage: "
@@ -82,7 +82,7 @@ func (c *Command) writeFlags(b *strings.Builder, width int) {
 	}
 }
 
-// allGroups are the command's groups and that of the flags which every command has.
+// allGroups returns the command's groups followed by the built-in flags.
 func (c *Command) allGroups() []*Group {
 	return append(c.groups[:len(c.groups):len(c.groups)], &Group{title: "Help", flags: []*Flag{
 		{flag: c.set.Lookup("config")}, {flag: c.set.Lookup("help")}, {flag: c.set.Lookup("version")},
@@ -106,10 +106,10 @@ func formatExamples(examples []Example, width int) string {
 	return b.String()
 }
 
-// maxHead is the widest flag that stands on one line with its text; a wider one gets its own.
+// maxHead is the width above which a flag's description starts on the next line.
 const maxHead = 32
 
-// head is a flag as one types it: "  -o, --out DIR".
+// head returns the flag's syntax, such as "-o, --out DIR".
 func (f *Flag) head() string {
 	head := "      --" + f.flag.Name
 	if f.flag.Shorthand != "" {
@@ -121,7 +121,7 @@ func (f *Flag) head() string {
 	return head
 }
 
-// text is what the flag does, and its default.
+// text returns the flag's description, aliases and default.
 func (f *Flag) text() string {
 	_, usage := pflag.UnquoteUsage(f.flag)
 	if len(f.aliases) > 0 {
@@ -130,8 +130,8 @@ func (f *Flag) text() string {
 	switch {
 	case f.required:
 		return usage + " (required)"
-	case f.shown != "":
-		return usage + " (default: " + f.shown + ")"
+	case f.defaultText != "":
+		return usage + " (default: " + f.defaultText + ")"
 	case f.flag.Value.Type() == "bool" && f.flag.DefValue == "false":
 		return usage
 	case f.flag.DefValue == "":
@@ -140,8 +140,7 @@ func (f *Flag) text() string {
 	return usage + " (default " + f.flag.DefValue + ")"
 }
 
-// writeWrapped writes the text's words and a final newline. The first line starts where the caller
-// left off, at column indent; the rest are indented by as much.
+// writeWrapped writes word-wrapped text with a hanging indent. The cursor must be at column indent.
 func writeWrapped(b *strings.Builder, text string, indent, width int) {
 	at := indent
 	for i, word := range strings.Fields(text) {
@@ -161,8 +160,7 @@ func writeWrapped(b *strings.Builder, text string, indent, width int) {
 	b.WriteByte('\n')
 }
 
-// Width is the width for text on w: the terminal's width, or COLUMNS if that is set, at least 50
-// and at most 100 columns.
+// Width returns COLUMNS or else the terminal width of w, clamped to between 50 and 100.
 func Width(w io.Writer) int {
 	width := maxWidth
 	if f, ok := w.(*os.File); ok {

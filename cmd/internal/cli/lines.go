@@ -13,20 +13,19 @@ import (
 	"unicode"
 )
 
-// SGR sequences (ECMA-48) of a terminal.
+// These are ECMA-48 SGR sequences.
 const (
 	styleFaint, styleYellow, styleRed, styleReset = "\x1b[2m", "\x1b[33m", "\x1b[31m", "\x1b[0m"
 )
 
-// lineHandler logs for people: the time of day, what happened, why, and then the rest as key=value,
-// on one line.
+// lineHandler writes human-readable records in the form "time message: reason key=value".
 type lineHandler struct {
-	mu     *sync.Mutex // held while w is written to
+	mu     *sync.Mutex // mu serializes writes to w.
 	w      io.Writer
 	level  slog.Level
 	color  bool
-	prefix string // of keys: the groups, each with a dot
-	attrs  string // of With, as they are printed
+	prefix string // prefix holds the open groups, each followed by a dot.
+	attrs  string // attrs holds the preformatted attributes from WithAttrs.
 }
 
 // newLineHandler logs to w, in color if that is a terminal and NO_COLOR (no-color.org) is not set.
@@ -91,7 +90,7 @@ func (h *lineHandler) Handle(_ context.Context, r slog.Record) error {
 	return err
 }
 
-// writeAttr writes an attribute with a space before it; a group's attributes, one after another.
+// writeAttr writes " key=value", flattening groups.
 func (h *lineHandler) writeAttr(b *strings.Builder, prefix string, a slog.Attr) {
 	v := a.Value.Resolve()
 	if v.Kind() == slog.KindGroup {
@@ -108,7 +107,7 @@ func (h *lineHandler) writeAttr(b *strings.Builder, prefix string, a slog.Attr) 
 	}
 	b.WriteByte(' ')
 	h.write(b, styleFaint, prefix+a.Key+"=")
-	b.WriteString(textOf(v))
+	b.WriteString(formatValue(v))
 }
 
 func (h *lineHandler) write(b *strings.Builder, style, text string) {
@@ -118,8 +117,8 @@ func (h *lineHandler) write(b *strings.Builder, style, text string) {
 	b.WriteString(text)
 }
 
-// textOf is a value for people: rounded, and quoted where it has blanks.
-func textOf(v slog.Value) string {
+// formatValue rounds numbers and durations, and quotes strings where necessary.
+func formatValue(v slog.Value) string {
 	switch v.Kind() {
 	case slog.KindFloat64:
 		return strconv.FormatFloat(v.Float64(), 'g', 5, 64)
@@ -146,7 +145,7 @@ func textOf(v slog.Value) string {
 	return text
 }
 
-// printable replaces what could steer the terminal: names and reasons come from elsewhere, too.
+// printable replaces control characters, so that remote peers cannot inject terminal escapes.
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
@@ -156,8 +155,8 @@ func printable(text string) string {
 	}, text)
 }
 
-// Printable returns a writer for text with the names and reasons of others: lines and tabs stay,
-// and nothing else in it steers the terminal that w may be.
+// Printable returns a writer that replaces all control characters except newlines and tabs. Use it
+// for untrusted text.
 func Printable(w io.Writer) io.Writer { return printableWriter{w} }
 
 type printableWriter struct{ w io.Writer }

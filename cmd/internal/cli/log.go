@@ -10,40 +10,39 @@ import (
 	"golang.org/x/term"
 )
 
-// Formats of log lines.
 const (
-	formatLines = "lines" // for people
-	formatText  = "text"  // key=value
+	formatLines = "lines"
+	formatText  = "text"
 	formatJSON  = "json"
 )
 
-// Log configures how a program logs. The zero value is not ready: start from [DefaultLog].
+// Log holds the logging flags. Start from [DefaultLog].
 type Log struct {
-	Format string // "lines", "text" or "json"; "" is lines on a terminal, else text
-	Level  string // "debug", "info", "warn" or "error"
-	Quiet  bool   // warnings and errors only, and no progress
+	Format string // Format is "lines", "text" or "json". If empty, For chooses it.
+	Level  string // Level is "debug", "info", "warn" or "error".
+	Quiet  bool   // Quiet suppresses progress and informational records.
 }
 
-// DefaultLog logs from level info.
+// DefaultLog logs at the info level.
 func DefaultLog() Log { return Log{Level: "info"} }
 
 // Bind adds --log-format, --log-level and --quiet to the group.
 func (l *Log) Bind(g *Group) {
-	g.Choice(&l.Format, "log-format", "format of log lines on standard error: lines are for people, text and json for "+
-		"machines, with durations in seconds", formatLines, formatText, formatJSON).
+	g.Choice(&l.Format, "log-format", "set the log format: lines is human-readable; text and json are structured "+
+		"and give durations in seconds", formatLines, formatText, formatJSON).
 		DefaultText("lines on a terminal, else text")
-	g.Choice(&l.Level, "log-level", "least severe `LEVEL` to log, one of debug, info, warn and error",
+	g.Choice(&l.Level, "log-level", "set the minimum log `LEVEL`: debug, info, warn or error",
 		"debug", "info", "warn", "error")
 	g.Bool(&l.Quiet, "quiet", "log warnings and errors only, and show no progress")
 }
 
-// IsTerminal reports whether w is a terminal that can draw a line again.
+// IsTerminal reports whether w is a terminal that supports cursor movement.
 func IsTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd())) && os.Getenv("TERM") != "dumb"
 }
 
-// For chooses the format for w, if it is not chosen yet.
+// For returns l with an unset format resolved for w.
 func (l Log) For(w io.Writer) Log {
 	switch {
 	case l.Format != "":
@@ -55,23 +54,22 @@ func (l Log) For(w io.Writer) Log {
 	return l
 }
 
-// JSON reports whether a program's output is for machines.
+// JSON reports whether the format is JSON.
 func (l Log) JSON() bool { return l.Format == formatJSON }
 
-// ForPeople reports whether people read the log.
+// HumanReadable reports whether the format is "lines".
 func (l Log) ForPeople() bool { return l.Format == formatLines }
 
 // Logger returns the logger that writes to w.
 func (l Log) Logger(w io.Writer) *slog.Logger {
 	var level slog.Level
-	// Level holds one of the four names; UnmarshalText knows them all.
 	if err := level.UnmarshalText([]byte(l.Level)); err != nil {
 		level = slog.LevelInfo
 	}
 	if l.Quiet {
 		level = max(level, slog.LevelWarn)
 	}
-	options := &slog.HandlerOptions{Level: level, ReplaceAttr: typedAttr}
+	options := &slog.HandlerOptions{Level: level, ReplaceAttr: durationAsSeconds}
 	switch l.For(w).Format {
 	case formatLines:
 		return slog.New(newLineHandler(w, level))
@@ -81,9 +79,8 @@ func (l Log) Logger(w io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, options))
 }
 
-// typedAttr makes a number of seconds of a duration: a program reads 1.5 more easily than 1.5s or
-// nanoseconds.
-func typedAttr(_ []string, a slog.Attr) slog.Attr {
+// durationAsSeconds logs durations as numbers of seconds, which are easier to parse.
+func durationAsSeconds(_ []string, a slog.Attr) slog.Attr {
 	if a.Value.Kind() == slog.KindDuration {
 		a.Value = slog.Float64Value(a.Value.Duration().Round(time.Microsecond).Seconds())
 	}

@@ -6,11 +6,9 @@ import (
 	"time"
 )
 
-// loopbackLookup bounds the resolution of a name that Loopback is asked about.
-const loopbackLookup = 8 * time.Second
+const lookupTimeout = 8 * time.Second
 
-// Loopback reports whether a HOST:PORT stays on this machine. The empty host is every interface, so
-// it does not. A name does if it resolves and all its addresses do.
+// Loopback reports whether a HOST:PORT resolves only to loopback addresses.
 func Loopback(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil || host == "" {
@@ -19,7 +17,7 @@ func Loopback(addr string) bool {
 	if ip := net.ParseIP(host); ip != nil {
 		return ip.IsLoopback()
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), loopbackLookup)
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	ips, err := net.DefaultResolver.LookupIPAddr(ctx, host)
 	if err != nil || len(ips) == 0 {

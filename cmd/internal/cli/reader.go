@@ -10,9 +10,8 @@ func ContextReader(ctx context.Context, src io.Reader) io.Reader {
 	return &interruptible{ctx: ctx, src: src}
 }
 
-// interruptible lets a Read that waits for a terminal or a pipe end with its context. The goroutine
-// that waits in the operating system's read cannot be ended. It lives at most as long as the
-// process, and after Read has given up on it, it never touches the caller's memory.
+// interruptible reads in a goroutine, because a read from a terminal or pipe cannot be canceled. An
+// abandoned goroutine may live until the process exits, but it only writes to its own buffer.
 type interruptible struct {
 	ctx     context.Context
 	src     io.Reader

@@ -11,25 +11,24 @@ import (
 	"syscall"
 )
 
-// Exit codes of every program.
+// These exit codes are shared by all programs.
 const (
 	ExitDone        = 0
-	ExitFailed      = 1 // another attempt may succeed
+	ExitFailed      = 1 // A transient failure occurred; a retry may succeed.
 	ExitUsage       = 2
-	ExitFinal       = 3   // another attempt would end the same way
-	ExitInterrupted = 130 // at the second interrupt, without cleaning up
+	ExitFinal       = 3   // A permanent failure occurred.
+	ExitInterrupted = 130 // A second signal aborted the graceful shutdown.
 )
 
-// IO is the streams of a program; in tests they are buffers.
+// IO holds a command's standard streams.
 type IO struct {
 	In       io.Reader
 	Out, Err io.Writer
 }
 
-// UsageError is a mistake of the user on the command line. Message is one sentence that names the
-// flag, what was found and what is wanted.
+// UsageError reports an invalid command line.
 type UsageError struct {
-	Command string // the command whose help explains the usage
+	Command string
 	Message string
 }
 
@@ -37,8 +36,7 @@ func (e *UsageError) Error() string {
 	return fmt.Sprintf("%s (see %s --help)", e.Message, e.Command)
 }
 
-// FinalError is a failure that another attempt would not change, such as a job that has failed
-// because of its data, or a refusal.
+// PermanentError is a failure that a retry cannot fix, such as invalid training data.
 type FinalError struct{ Err error }
 
 func (e *FinalError) Error() string { return e.Err.Error() }
@@ -47,7 +45,7 @@ func (e *FinalError) Unwrap() error { return e.Err }
 // Permanent returns true. [Run] recognizes any error that has this method.
 func (e *FinalError) Permanent() bool { return true }
 
-// Final marks an error as one that another attempt would not change; nil stays nil.
+// Permanent wraps a non-nil error in a *[PermanentError].
 func Final(err error) error {
 	if err == nil {
 		return nil
@@ -55,13 +53,12 @@ func Final(err error) error {
 	return &FinalError{err}
 }
 
-// Interrupted is the cause of a context that a signal cancelled; context.Cause(ctx) returns it.
+// Interrupted is the cause of a context that was canceled by a signal.
 type Interrupted struct{ Signal os.Signal }
 
 func (e *Interrupted) Error() string { return fmt.Sprintf("stopped by signal: %v", e.Signal) }
 
-// Main runs the program on the process's arguments and streams and exits with its code. The first
-// SIGINT or SIGTERM cancels the context with cause *[Interrupted]; the second ends the process.
+// Main runs root on the standard streams and exits. It handles signals like [WithSignals].
 func Main(root *Command, args []string) {
 	target, _ := root.find(args)
 	ctx, stop := WithSignals(context.Background(), target.Name, os.Stderr)
@@ -70,9 +67,8 @@ func Main(root *Command, args []string) {
 	os.Exit(code)
 }
 
-// WithSignals returns a context that the first SIGINT or SIGTERM cancels, with a line on w. The
-// second signal exits the process with [ExitInterrupted]. stop releases the signals and ends the
-// watcher.
+// WithSignals returns a context that is canceled with an *[Interrupted] cause on the first SIGINT
+// or SIGTERM. A second signal exits with [ExitInterrupted]. Call stop to remove the handler.
 func WithSignals(parent context.Context, name string, w io.Writer) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	signals := make(chan os.Signal, 2)
@@ -86,7 +82,7 @@ func WithSignals(parent context.Context, name string, w io.Writer) (ctx context.
 				if caught > 0 {
 					os.Exit(ExitInterrupted)
 				}
-				fmt.Fprintf(w, "%s: %v: stopping; once more ends at once\n", name, s)
+				fmt.Fprintf(w, "%s: %v: stopping; signal again to force exit\n", name, s)
 				cancel(&Interrupted{Signal: s})
 			case <-quit:
 				return
@@ -101,8 +97,7 @@ func WithSignals(parent context.Context, name string, w io.Writer) (ctx context.
 	}
 }
 
-// Run is Main without the process: it runs the program and returns its exit code. Where that is not
-// 0, it writes one line to std.Err.
+// Run executes root with args and returns the exit code. On failure it writes one line to std.Err.
 func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	target, rest := root.find(args)
 	target.rawArgs = rest
@@ -135,7 +130,7 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	return ExitFailed
 }
 
-// oneLine joins the lines of a message. errors.Join makes messages with several lines.
+// oneLine flattens a multi-line message, such as one from errors.Join.
 func oneLine(message string) string {
 	lines := strings.FieldsFunc(message, func(r rune) bool { return r == '\n' || r == '\r' })
 	for i := range lines {

@@ -15,18 +15,14 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// Where the values of flags come from, besides the command line: the environment, and a file. A
-// value from there passes the same checks.
-
-// environmentPrefix begins the names of the variables that stand for flags.
 const environmentPrefix = "DPT_"
 
-// variableOf is the environment variable that stands for a flag.
-func variableOf(flag string) string {
+// envName returns the environment variable for a flag.
+func envName(flag string) string {
 	return environmentPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// readSources sets the flags that the command line has not set.
+// readSources fills unset flags from the environment and then from the config file.
 func (c *Command) readSources() error {
 	if c.CommandLineOnly {
 		if c.Changed("config") {
@@ -38,12 +34,12 @@ func (c *Command) readSources() error {
 	c.set.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
 	for _, name := range append(names, slices.Sorted(maps.Keys(c.aliases))...) {
 		// An empty variable counts as unset, because a manifest cannot always omit one.
-		value := os.Getenv(variableOf(name))
+		value := os.Getenv(envName(name))
 		if c.Changed(name) || value == "" || name == "help" || name == "version" {
 			continue
 		}
 		if err := c.set.Set(name, value); err != nil {
-			return c.Usagef("%s: %s", variableOf(name), c.explain(err))
+			return c.Usagef("%s: %s", envName(name), c.explain(err))
 		}
 	}
 	if c.config == "" {
@@ -52,8 +48,8 @@ func (c *Command) readSources() error {
 	return c.readFile(c.config)
 }
 
-// readFile sets the flags that are not set yet from a TOML file. A table there is for the command
-// of its name, and goes before the rest.
+// readFile fills unset flags from a TOML file. The table named after the command overrides
+// top-level keys, and other commands' tables are ignored.
 func (c *Command) readFile(path string) error {
 	data, err := fsutil.ReadFile(path)
 	if err != nil {
@@ -74,13 +70,13 @@ func (c *Command) readFile(path string) error {
 	}
 	maps.DeleteFunc(all, func(name string, value any) bool {
 		_, table := value.(map[string]any)
-		return table && (name == own || Nearest(name, []string{own}) == "") // another command's
+		return table && (name == own || Nearest(name, []string{own}) == "")
 	})
 	return c.readTable(path, all)
 }
 
 func (c *Command) readTable(path string, table map[string]any) error {
-	given := map[string]bool{} // before this table
+	given := map[string]bool{}
 	c.set.Visit(func(f *pflag.Flag) { given[f.Name] = true })
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		f := c.set.Lookup(name)
@@ -94,7 +90,7 @@ func (c *Command) readTable(path string, table map[string]any) error {
 		if given[f.Name] {
 			continue
 		}
-		values, err := textsOf(table[name])
+		values, err := flagValues(table[name])
 		if err != nil {
 			return c.Usagef("--config %s: %s: %v", path, name, err)
 		}
@@ -107,8 +103,8 @@ func (c *Command) readTable(path string, table map[string]any) error {
 	return nil
 }
 
-// textsOf is a TOML value as one would type it on the command line: a list gives several.
-func textsOf(value any) ([]string, error) {
+// flagValues converts a TOML value to flag arguments. An array yields one argument per element.
+func flagValues(value any) ([]string, error) {
 	switch v := value.(type) {
 	case string:
 		return []string{v}, nil
@@ -121,7 +117,7 @@ func textsOf(value any) ([]string, error) {
 	case []any:
 		var list []string
 		for _, item := range v {
-			texts, err := textsOf(item)
+			texts, err := flagValues(item)
 			if err != nil {
 				return nil, err
 			}
@@ -129,10 +125,10 @@ func textsOf(value any) ([]string, error) {
 		}
 		return list, nil
 	}
-	return nil, fmt.Errorf("found a %T, want a text, a number, true, false or a list of them", value)
+	return nil, fmt.Errorf("got a %T, want a string, number, Boolean or array", value)
 }
 
-// Values are all flags with their values, as they were resolved.
+// Values returns the resolved value of every flag.
 func (c *Command) Values() map[string]string {
 	values := map[string]string{}
 	for _, g := range c.groups {

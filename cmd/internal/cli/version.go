@@ -8,17 +8,11 @@ import (
 	"strings"
 )
 
-// version and revision name the build where there is no git checkout, as in a container's build.
-// The linker sets them:
-//
-//	-ldflags "-X github.com/dptune/dpt/cmd/internal/cli.version=v1.2.3
-//	          -X github.com/dptune/dpt/cmd/internal/cli.revision=0123abc"
-//
-// Where one is empty, what the Go toolchain recorded takes its place.
+// version and revision override the toolchain's build information. Builds without a git checkout
+// set them with the linker's -X flag.
 var version, revision string
 
-// VersionText is what --version prints: the program, its module version and commit as the Go
-// toolchain recorded them, the Go version and platform, and the engines built in.
+// VersionText returns the output of --version.
 func VersionText(name string, engines []string) string {
 	v, commit := readVersion()
 	text := fmt.Sprintf("%s %s\ncommit %s\n%s %s/%s\n",
@@ -29,7 +23,7 @@ func VersionText(name string, engines []string) string {
 	return text
 }
 
-// Version is the module's version and commit on one line, by which peers tell builds apart.
+// Version returns the module version and commit, which peers compare to detect mixed builds.
 func Version() string {
 	v, commit := readVersion()
 	return v + " " + commit
@@ -43,13 +37,12 @@ func readVersion() (v, commit string) {
 	return stamped(v, commit)
 }
 
-// stamped puts what the linker set in the place of what was recorded.
+// stamped applies the linker's overrides.
 func stamped(v, commit string) (string, string) {
 	return cmp.Or(version, v), cmp.Or(revision, commit)
 }
 
-// buildVersion reads the module's version and the commit, with "modified" where the tree was not
-// clean.
+// buildVersion returns the module version and the commit, which is marked if the tree was dirty.
 func buildVersion(info *debug.BuildInfo) (v, commit string) {
 	v, commit = info.Main.Version, "unknown"
 	if v == "" {

@@ -14,7 +14,7 @@ import (
 // Coord returns the "dpt coord" command.
 func Coord() *cli.Command {
 	cmd := cli.NewParent("dpt coord",
-		"Lists and changes the replicas of a running coordinator. The job goes on meanwhile.")
+		"List and change the replicas of a running coordinator without interrupting training.")
 	cmd.Short = "Manage coordinator replicas"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt coord list --coord trainer:7070"},
@@ -86,7 +86,7 @@ func membershipCommand(
 	return cmd
 }
 
-// writeReplicas prints a line for each replica: its id, its address, what it is, and what is wrong.
+// writeReplicas prints each replica's ID, address, role and health.
 func writeReplicas(w io.Writer, list *coordpb.ReplicaList) error {
 	var b strings.Builder
 	for _, r := range list.Replicas {
@@ -101,7 +101,7 @@ func writeReplicas(w io.Writer, list *coordpb.ReplicaList) error {
 		switch {
 		case r.Id == list.Leader:
 		case r.SilentSeconds > 0:
-			b.WriteString("\tdoes not answer")
+			b.WriteString("\tnot responding")
 		case r.Lag > 0:
 			fmt.Fprintf(&b, "\t%d entries behind", r.Lag)
 		}

@@ -29,35 +29,32 @@ import (
 )
 
 const (
-	// doctorWait bounds how long one machine is waited for.
-	doctorWait = 5 * time.Second
-	// clockTolerance is how far clocks may be apart before somebody should do something.
-	clockTolerance = 5.0 // seconds
-	// certificateLeft is the validity below which a certificate should be renewed.
-	certificateLeft = 14 * 24 * time.Hour
+	probeTimeout = 5 * time.Second
+	// clockTolerance is the largest acceptable clock skew, in seconds.
+	clockTolerance = 5.0
+	// renewBefore is the remaining validity at which a certificate is reported.
+	renewBefore = 14 * 24 * time.Hour
 )
 
-// What to do about a clock, and about a connection that fails with TLS.
+// These remedies are shared by several findings.
 const (
-	setClock        = "let the machines take their time from a server (chrony, systemd-timesyncd)"
-	useCertificates = "give --tls-cert, --tls-key and --tls-ca here and there, with certificates of one CA, or none " +
-		"on both sides; dpt certs makes them"
+	setClock        = "synchronize the clocks with NTP"
+	useCertificates = "set --tls-cert, --tls-key and --tls-ca on both sides or on neither; see dpt certs"
 )
 
-// finding is what dpt doctor says of a machine.
+// finding is the result of one check.
 type finding struct {
 	machine string
-	found   string
-	do      string // what to do about it; "" if all is well
+	detail  string
+	remedy  string // remedy is empty if the check passed.
 }
 
 // Doctor returns the "dpt doctor" command.
 func Doctor() *cli.Command {
 	var f flags.Coordinator
 	cmd := cli.NewCommand("dpt doctor", "[--coord ADDRESS,... | --out DIR]",
-		"Checks this machine, the coordinator's replicas and all workers: whether their ports are reached, TLS and "+
-			"certificates, clocks, versions, whether they hold the job's model, and engines. It prints a line for "+
-			"each, with what to do where something is wrong, and then ends with code 1.")
+		"Check connectivity, certificates, clocks, versions, models and engines on this machine, the replicas and "+
+			"the workers. Print a remedy for each problem, and exit with code 1 if there are any.")
 	cmd.Short = "Diagnose cluster problems"
 	cmd.Examples = []cli.Example{{Command: "dpt doctor --coord h1:7070,h2:7070,h3:7070 --insecure"}}
 	f.BindWithDir(cmd)
@@ -66,7 +63,7 @@ func Doctor() *cli.Command {
 			return err
 		}
 		c, err := f.Client(client.Config{
-			Timeout: doctorWait, RetryTimeout: time.Nanosecond, Logger: cli.Log{Quiet: true}.Logger(std.Err),
+			Timeout: probeTimeout, RetryTimeout: time.Nanosecond, Logger: cli.Log{Quiet: true}.Logger(std.Err),
 		})
 		if err != nil {
 			return err
@@ -74,7 +71,7 @@ func Doctor() *cli.Command {
 
 		all := []finding{{
 			machine: "this machine",
-			found: fmt.Sprintf("dpt %s, engines %s, %s, %s of memory free", cli.Version(), strings.Join(model.Engines(), ", "),
+			detail: fmt.Sprintf("dpt %s, engines %s, %s, %s of memory free", cli.Version(), strings.Join(model.Engines(), ", "),
 				format.Count(runtime.NumCPU(), "CPU"), format.Bytes(sysmem.Available())),
 		}}
 		for _, addr := range f.Addrs {
@@ -86,27 +83,27 @@ func Doctor() *cli.Command {
 				all = append(all, examineReplica(p.Addr, p.Err, &p.Peer))
 			}
 		}
-		asked := time.Now()
+		sent := time.Now()
 		list, err := c.List(ctx, false)
 		if err == nil {
-			all = append(all, examineLeader(list, cli.Version(), asked, time.Now()))
+			all = append(all, examineLeader(list, cli.Version(), sent, time.Now()))
 			all = append(all, examineMembers(ctx, c)...)
 			for _, w := range list.Cluster.GetWorkers() {
 				all = append(all, examineWorker(w, list.Version))
 			}
 			if waiting := list.Cluster.GetWaiting(); waiting != "" {
-				all = append(all, finding{"the job", "does not go on", waiting})
+				all = append(all, finding{"the job", "is blocked", waiting})
 			}
-		} else if slices.ContainsFunc(all[1:], func(f finding) bool { return f.do == "" }) { // replicas answer
-			all = append(all, finding{"the coordinator", "has no leader that answers",
-				"see to it that a majority of its replicas runs, and reaches one another's --raft-listen"})
+		} else if slices.ContainsFunc(all[1:], func(f finding) bool { return f.remedy == "" }) {
+			all = append(all, finding{"the coordinator", "has no reachable leader",
+				"make sure that a majority of replicas is running and can reach each other's --raft-listen"})
 		}
-		bad, err := writeFindings(std.Out, all)
+		problems, err := writeFindings(std.Out, all)
 		if err != nil {
 			return err
 		}
-		if bad > 0 {
-			return fmt.Errorf("found %s", format.Count(bad, "problem"))
+		if problems > 0 {
+			return fmt.Errorf("found %s", format.Count(problems, "problem"))
 		}
 		return nil
 	}
@@ -114,26 +111,26 @@ func Doctor() *cli.Command {
 }
 
 // writeFindings prints a line for each finding, and returns how many are problems.
-func writeFindings(w io.Writer, all []finding) (bad int, err error) {
+func writeFindings(w io.Writer, all []finding) (problems int, err error) {
 	t := tabwriter.NewWriter(cli.Printable(w), 0, 0, 2, ' ', 0)
 	for _, f := range all {
 		mark := "ok"
-		if f.do != "" {
-			mark, f.found = "PROBLEM", f.found+": "+f.do
-			bad++
+		if f.remedy != "" {
+			mark, f.detail = "PROBLEM", f.detail+": "+f.remedy
+			problems++
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", mark, f.machine, strings.Join(strings.Fields(f.found), " "))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", mark, f.machine, strings.Join(strings.Fields(f.detail), " "))
 	}
-	return bad, t.Flush()
+	return problems, t.Flush()
 }
 
-// examineReplica judges how a replica has answered. p has no address if it was not reached.
+// examineReplica interprets a replica's response. p.Addr is nil if the connection failed.
 func examineReplica(machine string, err error, p *peer.Peer) finding {
 	if refused, ok := errors.AsType[*auth.RefusedError](err); ok {
 		reason, _, _ := strings.Cut(refused.Reason, "; ")
 		return finding{machine, reason, useCertificates}
 	}
-	f := finding{machine: machine, found: "leads"}
+	f := finding{machine: machine, detail: "leads"}
 	reason := ""
 	if err != nil {
 		reason = dial.Reason(err)
@@ -141,49 +138,48 @@ func examineReplica(machine string, err error, p *peer.Peer) finding {
 	switch {
 	case err == nil:
 	case p.Addr == nil && strings.Contains(reason, "refused"):
-		f.found, f.do = reason, "start dpt-coord there, with a --listen that other machines reach"
+		f.detail, f.remedy = reason, "start dpt-coord with a reachable --listen address"
 		return f
 	case p.Addr == nil && client.IsUnavailable(err):
-		f.found, f.do = reason, "open the port in the firewalls between, and see whether the machine runs"
+		f.detail, f.remedy = reason, "check that the machine is up and that no firewall blocks the port"
 		return f
 	case client.IsUnavailable(err) && coordpb.RedirectOf(err) != "":
-		f.found = "follows " + coordpb.RedirectOf(err)
+		f.detail = "follows " + coordpb.RedirectOf(err)
 	case client.IsUnavailable(err):
-		f.found, f.do = reason, "see its log"
+		f.detail, f.remedy = reason, "check the replica's log"
 	default:
-		f.found, f.do = reason, "use a certificate that may do this: see dpt certs"
+		f.detail, f.remedy = reason, "use a certificate with the user role; see dpt certs"
 		return f
 	}
 	info, ok := p.AuthInfo.(credentials.TLSInfo)
 	if !ok {
-		f.found += ", without TLS"
+		f.detail += ", without TLS"
 		return f
 	}
 	if certs := info.State.PeerCertificates; len(certs) > 0 {
-		f.found += fmt.Sprintf(", %s until %s", tls.VersionName(info.State.Version),
+		f.detail += fmt.Sprintf(", %s until %s", tls.VersionName(info.State.Version),
 			certs[0].NotAfter.Format(time.DateOnly))
-		if time.Until(certs[0].NotAfter) < certificateLeft {
-			f.do = "renew its certificate: see dpt certs"
+		if time.Until(certs[0].NotAfter) < renewBefore {
+			f.remedy = "renew its certificate: see dpt certs"
 		}
 	}
 	return f
 }
 
-// examineMembers asks the leader which of its replicas do not answer. A coordinator that runs alone
-// has none.
+// examineMembers reports the leader's view of its followers, if there are any.
 func examineMembers(ctx context.Context, c *client.Client) (list []finding) {
 	members, err := coordpb.NewReplicasClient(c).Members(ctx, &coordpb.ListReplicas{})
 	if err != nil {
 		return nil
 	}
 	for _, r := range members.Replicas {
-		f := finding{machine: "replica " + r.Id, found: "has the whole log"}
+		f := finding{machine: "replica " + r.Id, detail: "is up to date"}
 		if r.Lag > 0 {
-			f.found = fmt.Sprintf("lacks the last %d of the log's entries", r.Lag)
+			f.detail = fmt.Sprintf("is %d log entries behind", r.Lag)
 		}
 		if r.SilentSeconds > 0 {
-			f.found = "has not answered the leader for " + format.Duration(r.SilentSeconds)
-			f.do = fmt.Sprintf("see whether it runs, and whether the others reach %s", r.Addr)
+			f.detail = "has not answered the leader for " + format.Duration(r.SilentSeconds)
+			f.remedy = fmt.Sprintf("check that it is running and that the other replicas can reach %s", r.Addr)
 		}
 		if r.Id != members.Leader {
 			list = append(list, f)
@@ -192,42 +188,43 @@ func examineMembers(ctx context.Context, c *client.Client) (list []finding) {
 	return list
 }
 
-// examineLeader judges the leader by its answer, which was asked for and came at these times.
-func examineLeader(list *coordpb.JobList, version string, asked, came time.Time) finding {
+// examineLeader checks the leader's version and clock, given when the request was sent and
+// answered.
+func examineLeader(list *coordpb.JobList, version string, sent, received time.Time) finding {
 	f := finding{
 		machine: "leader " + list.Leader,
-		found:   fmt.Sprintf("dpt %s, %s", list.Version, format.Count(len(list.Cluster.GetWorkers()), "worker")),
+		detail:  fmt.Sprintf("dpt %s, %s", list.Version, format.Count(len(list.Cluster.GetWorkers()), "worker")),
 	}
 	if list.Time > 0 {
-		// The leader has read its clock between the question and the answer.
+		// Only a timestamp outside the round trip proves that the clocks differ.
 		at, ahead := time.Unix(0, list.Time), 0.0
-		if at.Before(asked) {
-			ahead = -asked.Sub(at).Seconds()
-		} else if at.After(came) {
-			ahead = at.Sub(came).Seconds()
+		if at.Before(sent) {
+			ahead = -sent.Sub(at).Seconds()
+		} else if at.After(received) {
+			ahead = at.Sub(received).Seconds()
 		}
-		f.found += ", " + describeClock(ahead, "this machine's")
+		f.detail += ", " + describeClock(ahead, "this machine's")
 		if math.Abs(ahead) > clockTolerance {
-			f.do = setClock
+			f.remedy = setClock
 		}
 	}
 	if list.Version != version {
-		f.do = "install the same build here and there: this is dpt " + version
+		f.remedy = "install the same build here and there: this is dpt " + version
 	}
 	return f
 }
 
-func describeClock(ahead float64, than string) string {
+func describeClock(ahead float64, reference string) string {
 	switch {
 	case math.Abs(ahead) <= 1:
-		return "clock as " + than
+		return "clock as " + reference
 	case ahead > 0:
-		return fmt.Sprintf("clock %s ahead of %s", format.Duration(ahead), than)
+		return fmt.Sprintf("clock %s ahead of %s", format.Duration(ahead), reference)
 	}
-	return fmt.Sprintf("clock %s behind %s", format.Duration(-ahead), than)
+	return fmt.Sprintf("clock %s behind %s", format.Duration(-ahead), reference)
 }
 
-// examineWorker judges a worker by what the leader knows of it.
+// examineWorker checks a worker's status as reported by the leader.
 func examineWorker(w *coordpb.Worker, version string) finding {
 	f := finding{machine: fmt.Sprintf("worker %s on %s", w.Id, w.Host)}
 	parts := []string{w.State}
@@ -238,20 +235,19 @@ func examineWorker(w *coordpb.Worker, version string) finding {
 		parts = append(parts, "has the job's model", "engine "+w.Engine)
 	}
 	parts = append(parts, describeClock(w.ClockSeconds, "the leader's"))
-	f.found = strings.Join(parts, ", ")
+	f.detail = strings.Join(parts, ", ")
 	_, port, _ := net.SplitHostPort(w.Addr)
 	switch {
 	case w.State == "unreachable":
-		f.do = fmt.Sprintf("open port %s there for the other workers, or name an address that they reach by "+
-			"--advertise", port)
+		f.remedy = fmt.Sprintf("open port %s to the other workers, or set --advertise to a reachable address", port)
 	case w.State == "incompatible":
-		f.do = "give it the job's model and the engine that the others have; the reason says which"
+		f.remedy = "use the same model and engine as the other workers"
 	case w.State == "suspended", w.State == "quarantined":
-		f.do = "see what else keeps the machine or its network busy"
+		f.remedy = "check whether the machine or its network is busy"
 	case math.Abs(w.ClockSeconds) > clockTolerance:
-		f.do = setClock
+		f.remedy = setClock
 	case w.Version != version:
-		f.do = fmt.Sprintf("install the leader's build: it has dpt %s, the leader %s", w.Version, version)
+		f.remedy = fmt.Sprintf("install the leader's build: it has dpt %s, the leader %s", w.Version, version)
 	}
 	return f
 }

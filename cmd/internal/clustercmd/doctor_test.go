@@ -63,12 +63,12 @@ func TestDoctorJudges(t *testing.T) {
 		{examineWorker(&coordpb.Worker{State: "ready", Version: "v0"}, "v1"), "^PROBLEM .*install the leader's build"},
 	} {
 		var b bytes.Buffer
-		bad, err := writeFindings(&b, []finding{c.finding})
+		problems, err := writeFindings(&b, []finding{c.finding})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !regexp.MustCompile(c.want).MatchString(b.String()) || bad > 0 != strings.HasPrefix(b.String(), "PROBLEM") {
-			t.Errorf("%d problems, found %swant %s", bad, b.String(), c.want)
+		if !regexp.MustCompile(c.want).MatchString(b.String()) || problems > 0 != strings.HasPrefix(b.String(), "PROBLEM") {
+			t.Errorf("%d problems, found %swant %s", problems, b.String(), c.want)
 		}
 	}
 }

@@ -12,16 +12,15 @@ func recoverCommand() *cli.Command {
 	var dir string
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt coord recover", "--state-dir DIR",
-		"Makes the log of one stopped replica that of a coordinator which is alone, for when a majority of the "+
-			"replicas is lost for good. Steps that the others had committed and this one has not are lost: of several "+
-			"replicas that are left, take the one with the most steps. Then start it with the same command as before, "+
-			"and the others with empty data directories: its leader adds them.")
+		"Convert a stopped replica into a single-replica cluster after a majority has been permanently lost. Steps "+
+			"missing from its log are lost, so choose the most up-to-date survivor. Then restart it with its usual "+
+			"command, and start the others with empty state directories; the leader adds them.")
 	cmd.Short = "Recover from a permanent loss of quorum"
-	cmd.Notes = "Not for a majority that is only down: start that instead. A replica that turns up later with its " +
-		"old log is refused."
+	cmd.Notes = "If the other replicas are only temporarily down, restart them instead. After recovery, a replica " +
+		"that returns with its old log is rejected."
 	cmd.Examples = []cli.Example{{Command: "dpt coord recover --state-dir runs/record/state"}}
 	g := cmd.Group("Replica")
-	g.String(&dir, "state-dir", "`DIR` of its log: dpt-coord's --state-dir, or OUT/state", cli.NotEmpty).
+	g.String(&dir, "state-dir", "recover the raft log in `DIR`, usually OUT/state", cli.NotEmpty).
 		Required().Alias("data-dir")
 	log.Bind(g)
 	cmd.Run = func(_ context.Context, std cli.IO) error {
@@ -29,12 +28,13 @@ func recoverCommand() *cli.Command {
 		if err != nil {
 			return err
 		}
-		of := "before any job"
+		position := "before any job"
 		if r.JobID != "" {
-			of = fmt.Sprintf("at committed step %d of %d", r.Step, r.Total)
+			position = fmt.Sprintf("at committed step %d of %d", r.Step, r.Total)
 		}
-		_, err = fmt.Fprintf(std.Out, "The log of replica %s goes on alone, %s; later steps of the others are lost.\n",
-			r.Replica, of)
+		_, err = fmt.Fprintf(std.Out, "Recovered replica %s as a single-replica cluster, %s. Any later "+
+			"steps are lost.\n",
+			r.Replica, position)
 		return err
 	}
 	return cmd

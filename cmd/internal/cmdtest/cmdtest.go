@@ -31,11 +31,10 @@ func Main(m *testing.M, root func() *cli.Command) {
 	os.Exit(testmodel.Main(m, &ModelDir))
 }
 
-// ModelDir is the directory of the model that commands run.
+// ModelDir holds a small model with random weights.
 var ModelDir string
 
-// Run runs the program and returns its exit code and what it wrote. A command that runs a model has
-// the small random one unless args name another.
+// Run is like RunExact, but inference commands default to ModelDir.
 func Run(t *testing.T, stdin io.Reader, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	runsModel := len(args) > 0 && slices.Contains([]string{"score", "eval", "predict"}, args[0])
@@ -45,7 +44,7 @@ func Run(t *testing.T, stdin io.Reader, args ...string) (code int, stdout, stder
 	return RunExact(t, stdin, args...)
 }
 
-// RunExact runs the program as main does.
+// RunExact runs dpt with args and returns its exit code and output.
 func RunExact(t *testing.T, stdin io.Reader, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -66,7 +65,7 @@ func MustRun(t *testing.T, stdin io.Reader, args ...string) string {
 	return out
 }
 
-// WriteFile writes a file of the test and returns its path.
+// WriteFile writes text to dir/name and returns the path.
 func WriteFile(t *testing.T, dir, name, text string) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
@@ -74,7 +73,7 @@ func WriteFile(t *testing.T, dir, name, text string) string {
 	return path
 }
 
-// NewPrompt is a small prompt with factors for the model, drawn from a seed.
+// NewPrompt returns a small, deterministic DPT prompt for the model in ModelDir.
 func NewPrompt(t *testing.T) checkpoint.Prompt {
 	t.Helper()
 	return NewPromptWithDim(t, testmodel.DModel)

@@ -14,16 +14,16 @@ func batchesCommand() *cli.Command {
 	first, count := int64(1), int64(1)
 	s := job.DefaultSettings()
 	log := cli.DefaultLog()
-	cmd := cli.NewCommand("dpt data batches", "--task TASK [--data DIR] [--count N] [flags of a job]",
-		"Writes a JSON line for each example of a job's steps: step, micro-batch, id, and the token ids of source and "+
-			"target. They are those that dpt-coord deals out with the same flags.")
+	cmd := cli.NewCommand("dpt data batches", "--task TASK [--data DIR] [--count N] [job flags]",
+		"Print the batches that training would use with the same flags. Each JSON line holds one example's step, "+
+			"micro-batch, ID, and source and target token IDs.")
 	cmd.Short = "Print the token IDs of a job's batches"
 	cmd.Examples = []cli.Example{{
 		Command: "dpt data batches --task cb --data ./superglue --tokenizer ./t5-base --count 3",
 	}}
 	g := cmd.Group("Steps")
-	g.Int64(&first, "first", "the first step, `N`", cli.AtLeast(int64(1)))
-	g.Int64(&count, "count", "`N` steps", cli.AtLeast(int64(1)))
+	g.Int64(&first, "first", "start at step `N`", cli.AtLeast(int64(1)))
+	g.Int64(&count, "count", "print `N` steps", cli.AtLeast(int64(1)))
 	flags := jobflags.Bind(cmd, &s)
 	log.Bind(cmd.Group("Logging"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
@@ -49,7 +49,6 @@ func batchesCommand() *cli.Command {
 	return cmd
 }
 
-// batchLine is an example of a step.
 type batchLine struct {
 	Step   int64   `json:"step"`
 	Micro  int32   `json:"micro"`

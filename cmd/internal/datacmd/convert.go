@@ -17,11 +17,11 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// textRow is a row of a converted split. The task dataset.Pairs reads it.
+// textRow is a converted example, in the format of the dataset.Pairs task.
 type textRow struct {
 	ID     string   `json:"id" parquet:"id"`
 	Source string   `json:"source" parquet:"source"`
-	Target []string `json:"target,omitempty" parquet:"target,list"` // all answers that are right
+	Target []string `json:"target,omitempty" parquet:"target,list"` // Target lists all references.
 }
 
 // rowWriter writes rows in one format. Close does not close the file.
@@ -30,7 +30,7 @@ type rowWriter interface {
 	Close() error
 }
 
-// textFormats are the values of --format.
+// textFormats maps each value of --format to its writer.
 var textFormats = map[string]func(w io.Writer) rowWriter{
 	"jsonl": func(w io.Writer) rowWriter { return newJSONRows(w) },
 	"csv":   func(w io.Writer) rowWriter { return &csvRows{w: csv.NewWriter(w)} },
@@ -43,16 +43,16 @@ func convertCommand() *cli.Command {
 	var f dataFlags
 	out, fileFormat := "", "jsonl"
 	cmd := cli.NewCommand("dpt data convert", "--task TASK [--data DIR] --out DIR [--format jsonl|csv|parquet]",
-		"Writes each split as rows with id, source and target: the texts that training reads, for other programs, and "+
-			"for --task "+dataset.Pairs+". Several tasks have a directory each.")
+		"Apply the task's template and write each split with the columns id, source and target, for use with other "+
+			"tools or with --task "+dataset.Pairs+". Multiple tasks are written to separate directories.")
 	cmd.Short = "Convert a dataset to JSON Lines, CSV or Parquet"
 	cmd.Examples = []cli.Example{{
 		Command: "dpt data convert --task record --data ./superglue --out texts --format parquet",
 	}}
 	f.bind(cmd)
 	g := cmd.Group("Output")
-	g.String(&out, "out", "`DIR` for the files", cli.NotEmpty).Required()
-	g.Choice(&fileFormat, "format", "of the files", "jsonl", "csv", "parquet")
+	g.String(&out, "out", "write the files to `DIR`", cli.NotEmpty).Required()
+	g.Choice(&fileFormat, "format", "set the output format", "jsonl", "csv", "parquet")
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.open(cmd); err != nil {
 			return err
@@ -88,7 +88,7 @@ func convertCommand() *cli.Command {
 	return cmd
 }
 
-// writeTexts writes a split to a file, whole or not at all.
+// writeTexts writes a split to path atomically.
 func writeTexts(ctx context.Context, path string, split examples, fileFormat func(io.Writer) rowWriter) error {
 	_, training := split.(*dataset.Training)
 	return fsutil.WriteAtomic(path, func(file io.Writer) error {
@@ -110,7 +110,7 @@ func writeTexts(ctx context.Context, path string, split examples, fileFormat fun
 	})
 }
 
-// jsonRows writes JSON lines, in which one answer is a text and several are a list.
+// jsonRows writes JSON Lines. A single target is a string, and multiple targets are an array.
 type jsonRows struct{ enc *json.Encoder }
 
 func newJSONRows(w io.Writer) jsonRows {
@@ -119,7 +119,6 @@ func newJSONRows(w io.Writer) jsonRows {
 	return jsonRows{enc}
 }
 
-// Write implements rowWriter.
 func (j jsonRows) Write(r textRow) error {
 	if len(r.Target) != 1 {
 		return j.enc.Encode(r)
@@ -131,19 +130,17 @@ func (j jsonRows) Write(r textRow) error {
 	}{r.ID, r.Source, r.Target[0]})
 }
 
-// Close implements rowWriter.
 func (j jsonRows) Close() error { return nil }
 
-// csvRows writes a table with the names of the fields in its first line.
+// csvRows writes CSV with a header row.
 type csvRows struct {
 	w       *csv.Writer
 	started bool
 }
 
-// Write implements rowWriter.
 func (c *csvRows) Write(r textRow) error {
 	if len(r.Target) != 1 {
-		return fmt.Errorf("it has %d answers, and CSV has room for one: want --format jsonl or parquet", len(r.Target))
+		return fmt.Errorf("CSV cannot hold its %d targets; use --format jsonl or parquet", len(r.Target))
 	}
 	if !c.started {
 		c.started = true
@@ -154,22 +151,19 @@ func (c *csvRows) Write(r textRow) error {
 	return c.w.Write([]string{r.ID, r.Source, r.Target[0]})
 }
 
-// Close implements rowWriter.
 func (c *csvRows) Close() error {
 	c.w.Flush()
 	return c.w.Error()
 }
 
-// parquetRows writes the answers as a list.
+// parquetRows writes Parquet with a list-valued target column.
 type parquetRows struct {
 	w *parquet.GenericWriter[textRow]
 }
 
-// Write implements rowWriter.
 func (p parquetRows) Write(r textRow) error {
 	_, err := p.w.Write([]textRow{r})
 	return err
 }
 
-// Close implements rowWriter.
 func (p parquetRows) Close() error { return p.w.Close() }

@@ -12,7 +12,7 @@ import (
 // New returns the "dpt data" command.
 func New() *cli.Command {
 	cmd := cli.NewParent("dpt data",
-		"Shows what a model reads of a task's data, before anything is trained, and writes it to files.")
+		"Download datasets, inspect the model inputs that they produce, and convert them to other formats.")
 	cmd.Short = "Download, inspect and convert datasets"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt data preview --task reviews/reviews.toml"},
@@ -22,7 +22,7 @@ func New() *cli.Command {
 	return cmd
 }
 
-// dataFlags say which texts are made of which data.
+// dataFlags selects the tasks, their data and the template.
 type dataFlags struct {
 	task, data, template string
 
@@ -32,15 +32,15 @@ type dataFlags struct {
 
 func (f *dataFlags) bind(cmd *cli.Command) {
 	g := cmd.Group("Data")
-	g.String(&f.task, "task", "one of "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+", or FILE.toml that describes "+
-		"another, or several with commas: `TASK`", jobflags.CheckTasks).Required()
-	g.String(&f.data, "data", "`DIR` with train, val and test files, or such a directory for each task", cli.Existing).
-		DefaultText("the embedded data set; the directory of FILE.toml")
+	g.String(&f.task, "task", "one of "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+", or a task config "+
+		"FILE.toml; `TASK` may be a comma-separated list", jobflags.CheckTasks).Required()
+	g.String(&f.data, "data", "read the splits from `DIR` or its per-task subdirectories", cli.Existing).
+		DefaultText("the embedded dataset, or the directory of FILE.toml")
 	f.template = string(dataset.DPT)
-	g.String(&f.template, "template", "how examples become text, `NAME`: dpt, t5, or one of the task's description")
+	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config")
 }
 
-// open reads the descriptions and opens the data. Call it after Parse.
+// open reads the task configs and opens the data directory.
 func (f *dataFlags) open(cmd *cli.Command) error {
 	list, err := jobflags.ReadTasks(f.task)
 	if err != nil {
@@ -61,14 +61,13 @@ func (f *dataFlags) open(cmd *cli.Command) error {
 	return err
 }
 
-// splitNames are the names of the splits, in the order in which commands write them.
 var splitNames = []string{"train", "val", "test"}
 
-// examples are those of a split as a model sees them: the training examples of train, and the ones
-// to decode of the others. There are none if the data has no such split.
+// examples returns the training examples of "train" and the evaluation examples of other splits. It
+// returns nil if the split does not exist.
 func (f *dataFlags) examples(task dataset.Task, split string) (examples, error) {
-	there, err := dataset.HasSplit(f.fsys, task, split)
-	if err != nil || !there {
+	exists, err := dataset.HasSplit(f.fsys, task, split)
+	if err != nil || !exists {
 		return nil, err
 	}
 	if split == "train" {
@@ -78,16 +77,16 @@ func (f *dataFlags) examples(task dataset.Task, split string) (examples, error) 
 	if err != nil {
 		return nil, err
 	}
-	return evaluated(s.Eval), nil
+	return evalExamples(s.Eval), nil
 }
 
-// examples are a dataset.Training, or those of another split.
+// examples provides random access to a split.
 type examples interface {
 	Len() int
 	At(i int) dataset.Example
 }
 
-type evaluated []dataset.Example
+type evalExamples []dataset.Example
 
-func (e evaluated) Len() int                 { return len(e) }
-func (e evaluated) At(i int) dataset.Example { return e[i] }
+func (e evalExamples) Len() int                 { return len(e) }
+func (e evalExamples) At(i int) dataset.Example { return e[i] }

@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/model/hub"
 )
 
-// superGLUE is where the hub has the data set that --data takes for all embedded tasks.
+// superGLUE is the Hub repository that holds the data of all built-in tasks.
 const superGLUE = "aps/super_glue"
 
 func getCommand() *cli.Command {
@@ -17,9 +17,8 @@ func getCommand() *cli.Command {
 	var subsets []string
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt data get", "superglue|NAME[@REVISION] --out DIR",
-		"Brings the Parquet files of a data set on the Hugging Face hub into a directory for --data: SuperGLUE, or "+
-			"any other by its name. Files that are there do not come again, and a transfer that breaks off goes on "+
-			"where it was. The environment's HF_ENDPOINT, HF_TOKEN and HTTPS_PROXY count.")
+		"Download a dataset's Parquet files from the Hugging Face Hub for use with --data. Existing files are "+
+			"skipped and interrupted downloads resume. HF_ENDPOINT, HF_TOKEN and HTTPS_PROXY are honored.")
 	cmd.Short = "Download a dataset from the Hugging Face Hub"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt data get superglue --out ./superglue"},
@@ -27,13 +26,13 @@ func getCommand() *cli.Command {
 	}
 	cmd.MaxArgs = 1
 	g := cmd.Group("Data")
-	g.String(&out, "out", "`DIR` to write", cli.NotEmpty).Required()
-	g.Strings(&subsets, "subset", "subsets of the data set, such as tasks of superglue, `NAME,...`",
+	g.String(&out, "out", "write the files to `DIR`", cli.NotEmpty).Required()
+	g.Strings(&subsets, "subset", "download only the subsets `NAME,...`, such as individual SuperGLUE tasks",
 		cli.NotEmpty).DefaultText("all")
 	log.Bind(cmd.Group("Logging"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if len(cmd.Args()) == 0 {
-			return cmd.Usagef("no data set given, want superglue or a name such as stanfordnlp/sst2")
+			return cmd.Usagef("no dataset given; pass superglue or a name such as stanfordnlp/sst2")
 		}
 		name := cmd.Args()[0]
 		if name == "superglue" {

@@ -16,7 +16,6 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
-// previewFlags are the flags of dpt data preview.
 type previewFlags struct {
 	dataFlags
 	model, tokenizer     string
@@ -24,15 +23,15 @@ type previewFlags struct {
 	maxSource, maxTarget int
 }
 
-// measuredExamples bounds the examples of a split that are tokenized for its lengths.
+// measuredExamples is the maximum sample size for length statistics.
 const measuredExamples = 10000
 
 func previewCommand() *cli.Command {
 	defaults := job.DefaultSettings()
 	f := previewFlags{show: 3, maxSource: defaults.MaxSourceLength, maxTarget: defaults.MaxTargetLength}
 	cmd := cli.NewCommand("dpt data preview", "--task TASK [--data DIR] [--model MODEL]",
-		"Shows the first examples of the training data as the model reads them, and what is cut; then, of every "+
-			"split, the lengths, the balance of the labels, and sources that come up twice or in training too.")
+		"Show the first training examples as text and tokens. Then report each split's token lengths, truncation "+
+			"rate, label distribution, duplicates and overlap with the training split.")
 	cmd.Short = "Show examples, token lengths and label counts"
 	cmd.Examples = []cli.Example{{Command: "dpt data preview --task reviews/reviews.toml --model ./t5-base"}}
 	f.bind(cmd)
@@ -41,9 +40,9 @@ func previewCommand() *cli.Command {
 		DefaultText("the embedded tiny T5")
 	models.BindTokenizer(g, &f.tokenizer).DefaultText("the model's")
 	g = cmd.Group("Examples")
-	g.Int(&f.show, "examples", "show the first `N`", cli.AtLeast(0))
-	g.Int(&f.maxSource, "max-source-length", "source tokens that training keeps, including </s>", cli.AtLeast(1))
-	g.Int(&f.maxTarget, "max-target-length", "target tokens that training keeps, including </s>", cli.AtLeast(1))
+	g.Int(&f.show, "examples", "show the first `N` examples", cli.AtLeast(0))
+	g.Int(&f.maxSource, "max-source-length", "truncate sources to `N` tokens, including </s>", cli.AtLeast(1))
+	g.Int(&f.maxTarget, "max-target-length", "truncate targets to `N` tokens, including </s>", cli.AtLeast(1))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.open(cmd); err != nil {
 			return err
@@ -67,7 +66,7 @@ func previewCommand() *cli.Command {
 	return cmd
 }
 
-// preview writes what there is to say about a task.
+// preview writes the examples and statistics of one task.
 func (f *previewFlags) preview(ctx context.Context, task dataset.Task, tok tokenizer.Tokenizer, w io.Writer) error {
 	var trained map[uint64]bool
 	seed := maphash.MakeSeed()
@@ -77,14 +76,14 @@ func (f *previewFlags) preview(ctx context.Context, task dataset.Task, tok token
 			return err
 		}
 		if split == nil {
-			if _, err := fmt.Fprintf(w, "%s %s: there is none\n", task.Title(), name); err != nil {
+			if _, err := fmt.Fprintf(w, "%s %s: not found\n", task.Title(), name); err != nil {
 				return err
 			}
 			continue
 		}
-		if trained == nil { // the first split that there is
+		if trained == nil { // Only the first split's examples are shown.
 			for i := range min(f.show, split.Len()) {
-				if _, err := io.WriteString(w, f.shown(split.At(i), tok)); err != nil {
+				if _, err := io.WriteString(w, f.formatExample(split.At(i), tok)); err != nil {
 					return err
 				}
 			}
@@ -116,52 +115,52 @@ func (f *previewFlags) preview(ctx context.Context, task dataset.Task, tok token
 	return nil
 }
 
-// shown is an example as text and tokens, with what is cut of it.
-func (f *previewFlags) shown(e dataset.Example, tok tokenizer.Tokenizer) string {
+// formatExample renders an example's text, its tokens and any truncated part.
+func (f *previewFlags) formatExample(e dataset.Example, tok tokenizer.Tokenizer) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "example %s\n", e.ID)
 	for _, text := range []struct {
 		name, text string
-		most       int
+		limit      int
 	}{{"source", e.Source, f.maxSource}, {"target", e.Target, f.maxTarget}} {
 		ids := models.Encode(tok, text.text, 0)
 		fmt.Fprintf(&b, "  %s  %s\n  tokens  %s\n", text.name, text.text, tokenList(tok, ids))
-		if cut := len(ids) - text.most; cut > 0 {
-			fmt.Fprintf(&b, "  cut     %d of %d tokens: %s\n", cut, len(ids), tok.Decode(ids[text.most-1:]))
+		if truncated := len(ids) - text.limit; truncated > 0 {
+			fmt.Fprintf(&b, "  cut     %d of %d tokens: %s\n", truncated, len(ids), tok.Decode(ids[text.limit-1:]))
 		}
 	}
 	b.WriteByte('\n')
 	return b.String()
 }
 
-// tokenList lists the first tokens with what each stands for.
+// tokenList formats the first token IDs with their text.
 func tokenList(tok tokenizer.Tokenizer, ids []int32) string {
-	const most = 12
+	const limit = 12
 	var parts []string
-	for _, id := range ids[:min(most, len(ids))] {
+	for _, id := range ids[:min(limit, len(ids))] {
 		parts = append(parts, fmt.Sprintf("%d %q", id, tok.Decode([]int32{id})))
 	}
-	if rest := len(ids) - most; rest > 0 {
+	if rest := len(ids) - limit; rest > 0 {
 		parts = append(parts, fmt.Sprintf("and %d more", rest))
 	}
 	return strings.Join(parts, ", ")
 }
 
-// summary is what a preview says about a split.
+// summary accumulates the statistics of a split.
 type summary struct {
 	maxSource, maxTarget int
-	sources, targets     []int           // lengths in tokens
-	labels               map[int]int     // how often each class comes up
-	seen, trained        map[uint64]bool // the split's sources, and those of training, by their hashes
-	repeated, known      int             // sources that are in the split before, or in training
+	sources, targets     []int           // Lengths are in tokens.
+	labels               map[int]int     // labels counts the examples per class.
+	seen, trained        map[uint64]bool // These hold the source hashes of this and the training split.
+	duplicates, leaked   int
 }
 
 func (s *summary) count(e dataset.Example, source uint64) {
 	if s.seen[source] {
-		s.repeated++
+		s.duplicates++
 	}
 	if s.trained[source] {
-		s.known++
+		s.leaked++
 	}
 	s.seen[source] = true
 	if e.Label >= 0 {
@@ -172,7 +171,7 @@ func (s *summary) count(e dataset.Example, source uint64) {
 func (s *summary) text(task dataset.Task) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "  source tokens  %s\n", lengths(s.sources, s.maxSource))
-	if slices.Max(s.targets) > 1 { // more than </s>
+	if slices.Max(s.targets) > 1 { // Unlabeled targets contain only </s>.
 		fmt.Fprintf(&b, "  target tokens  %s\n", lengths(s.targets, s.maxTarget))
 	}
 	if names := task.LabelNames(); len(names) > 0 && len(s.labels) > 0 {
@@ -185,29 +184,29 @@ func (s *summary) text(task dataset.Task) string {
 		}
 		fmt.Fprintf(&b, "  labels         %s\n", strings.Join(names, ", "))
 	}
-	if s.repeated > 0 {
-		fmt.Fprintf(&b, "  repeated       %s earlier in the split\n", format.Count(s.repeated, "source is"))
+	if s.duplicates > 0 {
+		fmt.Fprintf(&b, "  repeated       %s earlier in the split\n", format.Count(s.duplicates, "source"))
 	}
-	if s.known > 0 {
-		fmt.Fprintf(&b, "  known          %s in the training split too\n", format.Count(s.known, "source is"))
+	if s.leaked > 0 {
+		fmt.Fprintf(&b, "  known          %s in the training split too\n", format.Count(s.leaked, "source"))
 	}
 	return b.String()
 }
 
-// lengths describes numbers of tokens, and how many are cut at most.
-func lengths(all []int, most int) string {
+// lengths summarizes token counts and the fraction that exceeds limit.
+func lengths(all []int, limit int) string {
 	all = slices.Clone(all)
 	slices.Sort(all)
-	cut := 0
+	truncated := 0
 	for _, n := range all {
-		if n > most {
-			cut++
+		if n > limit {
+			truncated++
 		}
 	}
 	at := func(share float64) int { return all[int(share*float64(len(all)-1))] }
 	text := fmt.Sprintf("median %d, 95%% up to %d, longest %d", at(0.5), at(0.95), all[len(all)-1])
-	if cut > 0 {
-		text += fmt.Sprintf("; %.1f%% are cut to %d", 100*float64(cut)/float64(len(all)), most)
+	if truncated > 0 {
+		text += fmt.Sprintf("; %.1f%% are truncated to %d", 100*float64(truncated)/float64(len(all)), limit)
 	}
 	return text
 }

@@ -1,5 +1,4 @@
-// Package dryrun says what a job will take before it runs: it computes some of its batches and
-// evaluation examples, and counts the rest.
+// Package dryrun estimates a job's time and memory by running a sample of its batches.
 package dryrun
 
 import (
@@ -21,31 +20,30 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// Estimate is what a job takes on one machine, as measured there.
+// Estimate is a job's projected cost on this machine.
 type Estimate struct {
 	Spec        job.Spec
 	Engine      string
 	Steps       int64
-	StepTime    time.Duration // mean of a step on this machine
+	StepTime    time.Duration // StepTime is the mean duration of a step.
 	Evaluations int64
-	EvalTime    time.Duration // of one evaluation with the initial prompt
-	Memory      int64         // most memory of the process while it computed, in bytes; 0 if unknown
+	EvalTime    time.Duration // EvalTime is one evaluation of the initial prompt.
+	Memory      int64         // Memory is the peak RSS in bytes, or 0 if unknown.
 }
 
-// Training is the time of all steps.
+// Training returns the total duration of all steps.
 func (e *Estimate) Training() time.Duration { return time.Duration(e.Steps) * e.StepTime }
 
-// Evaluating is the time of all evaluations.
+// Evaluating returns the total duration of all evaluations.
 func (e *Estimate) Evaluating() time.Duration { return time.Duration(e.Evaluations) * e.EvalTime }
 
-// Run loads the job and measures it with a backbone that options describe: steps for about the
-// given time, and evaluation for as long; at least a bit of each.
+// Run loads the job and times training and evaluation, each for about measure and for at least one
+// batch.
 func Run(
 	ctx context.Context, s job.Settings, options model.Options, measure time.Duration, logger *slog.Logger,
 ) (*Estimate, error) {
 	if s.Method == job.FineTuning {
-		return nil, errors.New("--dry-run with --method ft, want a method that trains a prompt; " +
-			"dpt bench step --without frozen measures a step that trains all weights")
+		return nil, errors.New("--dry-run does not support --method ft; time a short run with --steps instead")
 	}
 	j, err := job.Load(s, logger)
 	if err != nil {
@@ -79,15 +77,15 @@ func Run(
 	return e, nil
 }
 
-// measureSteps computes steps from all over the job, and returns the mean time of one. A step's
-// work grows with its tokens, so that the measured ones stand for those that were only counted.
+// measureSteps returns the mean step time. It times a sample of steps and extrapolates by token
+// count.
 func measureSteps(
 	ctx context.Context, j *job.Job, b *model.Backbone, prompt []float32, measure time.Duration,
 ) (time.Duration, error) {
-	const sample = 64 // steps whose tokens are counted
+	const sample = 64
 	n := min(sample, j.Spec.Steps)
 	var all, measured int
-	var took time.Duration
+	var elapsed time.Duration
 	for i, at := range shuffled(int(n)) {
 		p := j.Plan(ids.Step(1 + int64(at)*j.Spec.Steps/n))
 		cost := 0
@@ -95,7 +93,7 @@ func measureSteps(
 			cost += c
 		}
 		all += cost
-		if i > 0 && took >= measure {
+		if i > 0 && elapsed >= measure {
 			continue
 		}
 		if err := ctx.Err(); err != nil {
@@ -105,26 +103,26 @@ func measureSteps(
 		for k, mb := range p.Micro {
 			pairs[k] = pairsOf(mb.Examples)
 		}
-		began := time.Now()
+		start := time.Now()
 		if _, _, err := b.LossGrads(prompt, pairs); err != nil {
-			return 0, fmt.Errorf("a step: %w", err)
+			return 0, fmt.Errorf("training step: %w", err)
 		}
-		took += time.Since(began)
+		elapsed += time.Since(start)
 		measured += cost
 	}
-	return time.Duration(float64(took) / float64(measured) * float64(all) / float64(n)), nil
+	return time.Duration(float64(elapsed) / float64(measured) * float64(all) / float64(n)), nil
 }
 
-// measureEvaluation evaluates examples from all over the split, and returns the time for all.
+// measureEvaluation times a sample of the evaluation split and extrapolates to all of it.
 func measureEvaluation(
 	ctx context.Context, j *job.Job, b *model.Backbone, prompt []float32, measure time.Duration,
 ) (time.Duration, error) {
 	const chunk = 16
-	var took time.Duration
+	var elapsed time.Duration
 	done := 0
 	chunks := (len(j.Eval) + chunk - 1) / chunk
 	for i, at := range shuffled(chunks) {
-		if i > 0 && took >= measure {
+		if i > 0 && elapsed >= measure {
 			break
 		}
 		if err := ctx.Err(); err != nil {
@@ -132,18 +130,18 @@ func measureEvaluation(
 		}
 		from := at * chunk
 		to := min(from+chunk, len(j.Eval))
-		began := time.Now()
+		start := time.Now()
 		_, _, err := b.Evaluate(prompt, pairsOf(j.EvalExamples(from, to)), j.Spec.MaxTargetLength)
 		if err != nil {
 			return 0, fmt.Errorf("evaluation: %w", err)
 		}
-		took += time.Since(began)
+		elapsed += time.Since(start)
 		done += to - from
 	}
-	return took * time.Duration(len(j.Eval)) / time.Duration(done), nil
+	return elapsed * time.Duration(len(j.Eval)) / time.Duration(done), nil
 }
 
-// shuffled is a fixed permutation of 0 to n-1: examples lie in an order that may say something.
+// shuffled returns a fixed permutation of [0, n), so that sorted data does not bias the sample.
 func shuffled(n int) []int { return rand.New(rand.NewPCG(1, 2)).Perm(n) }
 
 func pairsOf(examples []*coordpb.Example) []model.Pair {
@@ -154,17 +152,17 @@ func pairsOf(examples []*coordpb.Example) []model.Pair {
 	return pairs
 }
 
-// Print writes the estimate for people.
+// Print writes a human-readable report.
 func (e *Estimate) Print(w io.Writer) error {
 	s := e.Spec
 	fmt.Fprintf(w, "Job:         %s, %d examples; method %s trains %d numbers for model %s\n",
 		s.Task, s.TrainExamples, s.Method, s.Parameters, tiny.NameOf(s.Model))
 	fmt.Fprintf(w, "Steps:       %d of %d examples, %s each here: %s\n",
-		e.Steps, s.BatchSize, short(e.StepTime), short(e.Training()))
+		e.Steps, s.BatchSize, formatDuration(e.StepTime), formatDuration(e.Training()))
 	total := e.Training() + e.Evaluating()
 	if e.Evaluations > 0 {
 		fmt.Fprintf(w, "Evaluations: %d of %d examples, %s each here: %s, %.0f%% of the time\n",
-			e.Evaluations, s.EvalExamples, short(e.EvalTime), short(e.Evaluating()),
+			e.Evaluations, s.EvalExamples, formatDuration(e.EvalTime), formatDuration(e.Evaluating()),
 			100*e.Evaluating().Seconds()/max(total.Seconds(), 1e-9))
 	} else {
 		fmt.Fprintln(w, "Evaluations: none")
@@ -172,16 +170,15 @@ func (e *Estimate) Print(w io.Writer) error {
 	if e.Memory > 0 {
 		fmt.Fprintf(w, "Memory:      %d MiB for a worker\n", e.Memory>>20)
 	}
-	_, err := fmt.Fprintf(w, "In all:      %s on this machine (%s); several share the work\n", short(total), e.Engine)
+	_, err := fmt.Fprintf(w, "In all:      %s on this machine (%s); several share the work\n", formatDuration(total), e.Engine)
 	if err == nil && e.Evaluating() > e.Training() {
-		_, err = fmt.Fprintln(w, "Most of it is evaluation: a larger --eval-every makes it rarer, a smaller "+
-			"--max-target-length shorter")
+		_, err = fmt.Fprintln(w, "Evaluation dominates; increase --eval-every or decrease --max-target-length")
 	}
 	return err
 }
 
-// short is a duration for people; steps may take milliseconds.
-func short(d time.Duration) string {
+// formatDuration is format.Duration with millisecond resolution below one second.
+func formatDuration(d time.Duration) string {
 	if d < time.Second {
 		return fmt.Sprintf("%d ms", d.Milliseconds())
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/dptune/dpt/internal/httpserver"
 )
 
-// HTTP are --http, --http-plain and --http-pprof, or --dashboard.
+// HTTP holds the flags of the monitoring server.
 type HTTP struct {
 	addr      string
 	plain     bool
@@ -20,21 +20,18 @@ type HTTP struct {
 
 // Bind adds the flags to the group.
 func (f *HTTP) Bind(g *cli.Group) {
-	g.String(&f.addr, "http", "`ADDRESS` for /healthz, /readyz, Prometheus' /metrics and a coordinator's dashboard; "+
-		"port 0 picks a free one", cli.HostPort).DefaultText("none")
-	g.Bool(&f.plain, "http-plain", "answer the first three without TLS beyond this machine too, for probes and "+
-		"scrapers")
-	g.Bool(&f.pprof, "http-pprof", "serve Go's profiles at /debug/pprof there")
+	g.String(&f.addr, "http", "serve /healthz, /readyz, /metrics and a coordinator's dashboard on `ADDRESS`; port 0 "+
+		"picks a free port", cli.HostPort).DefaultText("none")
+	g.Bool(&f.plain, "http-plain", "serve health checks and metrics to remote clients without TLS")
+	g.Bool(&f.pprof, "http-pprof", "serve Go profiles at /debug/pprof")
 }
 
-// BindDashboard adds --dashboard in place of the others: for programs that people watch on this
-// machine.
+// BindDashboard adds only --dashboard, which serves on a free loopback port.
 func (f *HTTP) BindDashboard(g *cli.Group) {
-	g.Bool(&f.dashboard, "dashboard", "show the job in a browser; prints the page's address")
+	g.Bool(&f.dashboard, "dashboard", "serve a dashboard and print its URL")
 }
 
-// Check checks that the address stays on this machine, or that a flag allows more. Call it after
-// cmd.Parse.
+// Check rejects a non-loopback address unless TLS, --http-plain or --insecure allows it.
 func (f *HTTP) Check(cmd *cli.Command, security *TLS) error {
 	if f.dashboard {
 		f.addr = "127.0.0.1:0"
@@ -42,7 +39,7 @@ func (f *HTTP) Check(cmd *cli.Command, security *TLS) error {
 	if f.addr == "" {
 		for _, name := range []string{"http-plain", "http-pprof"} {
 			if cmd.Changed(name) {
-				return cmd.Usagef("--%s without --http, want the address of the port with it", name)
+				return cmd.Usagef("--%s requires --http", name)
 			}
 		}
 		return nil
@@ -53,8 +50,7 @@ func (f *HTTP) Check(cmd *cli.Command, security *TLS) error {
 	return security.Check(cmd, Address{Flag: "http", Addr: f.addr})
 }
 
-// Open listens and serves. It returns nil without --http. security are the flags that secure comes
-// from.
+// Open starts the server. It returns nil if no address is set.
 func (f *HTTP) Open(
 	program string, secure *auth.Transport, security *TLS, logger *slog.Logger,
 ) (*httpserver.Server, error) {

@@ -12,33 +12,32 @@ import (
 	"github.com/dptune/dpt/internal/certs"
 )
 
-// TLS are --tls-cert, --tls-key, --tls-ca, --tls-server-name, --tls-roleless and --insecure. The
-// zero value is as if none were given.
+// TLS holds the --tls-* flags and --insecure. The zero value disables TLS.
 type TLS struct {
 	files       auth.Files
-	serverNames []string // NAME or ROLE=NAME
-	roleless    []string // the roles of certificates that name none; nil for the defaults
+	serverNames []string // Each entry is NAME or ROLE=NAME.
+	roleless    []string
 	insecure    bool
 }
 
 // Bind adds the flags to the group.
 func (f *TLS) Bind(g *cli.Group) {
-	g.String(&f.files.Cert, "tls-cert", "this machine's certificate, a PEM `FILE`; dpt certs makes it", cli.NotEmpty).
+	g.String(&f.files.Cert, "tls-cert", "present the certificate in PEM `FILE`; see dpt certs", cli.NotEmpty).
 		DefaultText("no TLS")
-	g.String(&f.files.Key, "tls-key", "the certificate's key, a PEM `FILE`", cli.NotEmpty).DefaultText("no TLS")
-	g.String(&f.files.CA, "tls-ca", "PEM `FILE` of the CAs whose certificates are accepted", cli.NotEmpty).
+	g.String(&f.files.Key, "tls-key", "read the private key from PEM `FILE`", cli.NotEmpty).DefaultText("no TLS")
+	g.String(&f.files.CA, "tls-ca", "trust the CAs in PEM `FILE`", cli.NotEmpty).
 		DefaultText("no TLS")
-	g.Strings(&f.serverNames, "tls-server-name", "verify peers' certificates for a name instead of the host that is "+
-		"dialed: `NAME` for every peer, or coordinator=NAME, worker=NAME or both for those", serverNameEntry).
-		DefaultText("the host that is dialed")
+	g.Strings(&f.serverNames, "tls-server-name", "verify peer certificates against `NAME` instead of the dialed "+
+		"host; use coordinator=NAME and worker=NAME to set it per role", serverNameEntry).
+		DefaultText("the dialed host")
 	f.roleless = defaultRoleless()
 	g.Strings(&f.roleless, "tls-roleless",
-		"`ROLE,...` of certificates that name no role, such as another CA program's: "+auth.JoinRoles(auth.AllRoles),
+		"grant `ROLE,...` to certificates that carry no role, such as those of an "+
+			"external CA: "+auth.JoinRoles(auth.AllRoles),
 		auth.CheckRole)
-	g.Bool(&f.insecure, "insecure", "allow connections beyond this machine without TLS")
+	g.Bool(&f.insecure, "insecure", "allow non-loopback connections without TLS")
 }
 
-// defaultRoleless are the roles of certificates that name none, unless a flag says otherwise.
 func defaultRoleless() (names []string) {
 	for _, r := range auth.DefaultPolicy.Roleless {
 		names = append(names, string(r))
@@ -46,7 +45,7 @@ func defaultRoleless() (names []string) {
 	return names
 }
 
-// serverNameEntry checks for one NAME or ROLE=NAME.
+// serverNameEntry validates NAME or ROLE=NAME.
 func serverNameEntry(v string) error {
 	role, name, ok := strings.Cut(v, "=")
 	if !ok {
@@ -59,13 +58,13 @@ func serverNameEntry(v string) error {
 		return err
 	}
 	if strings.Contains(name, "*") {
-		return errors.New("found a wildcard, want the name itself, which a wildcard certificate is good for")
+		return errors.New("found a wildcard, want a concrete host name")
 	}
 	return nil
 }
 
-// namesOfRoles are the values of --tls-server-name by role. The error tells of a role with two.
-func (f *TLS) namesOfRoles() (map[auth.Role]string, error) {
+// namesByRole parses --tls-server-name. Each role may have only one name.
+func (f *TLS) namesByRole() (map[auth.Role]string, error) {
 	names := map[auth.Role]string{}
 	for _, v := range f.serverNames {
 		role, name, ok := strings.Cut(v, "=")
@@ -87,8 +86,8 @@ func (f *TLS) namesOfRoles() (map[auth.Role]string, error) {
 	return names, nil
 }
 
-// Check checks that all three files are given or none, and that without TLS the addresses stay on
-// this machine. Call it after cmd.Parse. An empty address is not checked.
+// Check requires all three files or none. Without TLS or --insecure, every non-empty address must
+// be a loopback address.
 func (f *TLS) Check(cmd *cli.Command, addresses ...Address) error {
 	var given, missing []string
 	for _, file := range []struct{ flag, path string }{{"--tls-cert", f.files.Cert}, {"--tls-key", f.files.Key},
@@ -104,11 +103,11 @@ func (f *TLS) Check(cmd *cli.Command, addresses ...Address) error {
 		return cmd.Usagef("%s without %s, want all of --tls-cert, --tls-key and --tls-ca or none",
 			strings.Join(given, " and "), strings.Join(missing, " and "))
 	case len(given) > 0 && f.insecure:
-		return cmd.Usagef("--insecure and --tls-cert, want one of them: with TLS every connection is verified")
+		return cmd.Usagef("--insecure and --tls-cert are mutually exclusive")
 	case len(given) == 0 && len(f.serverNames) > 0:
-		return cmd.Usagef("--tls-server-name without TLS, want --tls-cert, --tls-key and --tls-ca with it")
+		return cmd.Usagef("--tls-server-name requires --tls-cert, --tls-key and --tls-ca")
 	}
-	if _, err := f.namesOfRoles(); err != nil {
+	if _, err := f.namesByRole(); err != nil {
 		return cmd.Usagef("%v", err)
 	}
 	if len(given) > 0 || f.insecure {
@@ -116,22 +115,22 @@ func (f *TLS) Check(cmd *cli.Command, addresses ...Address) error {
 	}
 	for _, a := range addresses {
 		if a.Addr != "" && !cli.Loopback(a.Addr) {
-			return cmd.Usagef("--%s %s: reaches beyond this machine without TLS, want --tls-cert, --tls-key and "+
-				"--tls-ca (dpt certs makes them), a loopback address or --insecure", a.Flag, a.Addr)
+			return cmd.Usagef("--%s %s: non-loopback address without TLS; set --tls-cert, --tls-key and --tls-ca "+
+				"(see dpt certs), or use a loopback address or --insecure", a.Flag, a.Addr)
 		}
 	}
 	return nil
 }
 
-// Address is the value of a flag that gives an address to listen on or to dial.
+// Address is a listen or dial address together with the flag that set it.
 type Address struct{ Flag, Addr string }
 
-// Open reads and checks the files, if there are any. Call it after Check.
+// Open returns the configured transport. Call it after Check.
 func (f *TLS) Open(log *slog.Logger) (*auth.Transport, error) {
 	if f.files.Cert == "" {
 		return auth.Plain(log), nil
 	}
-	names, err := f.namesOfRoles()
+	names, err := f.namesByRole()
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +141,7 @@ func (f *TLS) Open(log *slog.Logger) (*auth.Transport, error) {
 	return auth.Open(cfg)
 }
 
-// Args are the flags as a child process of this program takes them.
+// Args returns the arguments that pass this configuration to a subprocess.
 func (f *TLS) Args() []string {
 	var args []string
 	if f.files.Cert != "" {

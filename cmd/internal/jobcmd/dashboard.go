@@ -24,18 +24,16 @@ func Dashboard() *cli.Command {
 	listen := "127.0.0.1:0"
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt dashboard", "--coord ADDRESS",
-		"Shows a coordinator's jobs in a browser on this machine: prints the page's address and serves it until it is "+
-			"stopped. The page asks the coordinator with this command's certificate, so the browser needs none, and "+
-			"goes on when the leader changes. With --out it also shows runs that are over, and several beside each "+
-			"other.")
+		"Serve a dashboard on this machine and print its URL. The command connects to the coordinator with its own "+
+			"certificate, so the browser needs none. With --out, it can also show and compare completed runs.")
 	cmd.Short = "Monitor jobs in a browser"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt dashboard --coord trainer:7070 --insecure"},
-		{Text: "A sweep on this machine, with its tables and figures:", Command: "dpt dashboard --out runs/table1"},
-		{Text: "All runs in a directory, running or over:", Command: "dpt dashboard --out runs"},
+		{Text: "Show a local sweep with its tables and figures:", Command: "dpt dashboard --out runs/table1"},
+		{Text: "Show all runs in a directory:", Command: "dpt dashboard --out runs"},
 	}
 	g := f.BindWithDir(cmd)
-	g.String(&listen, "listen", "`ADDRESS` of the page, on this machine; port 0 picks a free one", cli.HostPort)
+	g.String(&listen, "listen", "listen on the loopback `ADDRESS`; port 0 picks a free port", cli.HostPort)
 	log.Bind(cmd.Group("Log"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if !cli.Loopback(listen) {
@@ -49,11 +47,11 @@ func Dashboard() *cli.Command {
 		if err != nil {
 			return fmt.Errorf("--listen %s: %w", listen, err)
 		}
-		port := httpserver.Start(l, httpserver.Config{Program: "dpt", Version: cli.Version(), Logger: log.Logger(std.Err)})
-		defer port.Close()
+		server := httpserver.Start(l, httpserver.Config{Program: "dpt", Version: cli.Version(), Logger: log.Logger(std.Err)})
+		defer server.Close()
 		key := rand.Text()
-		page.Register(func(pattern string, h http.Handler) { port.Handle(pattern, httpserver.RequireKey(key, h)) })
-		if _, err := fmt.Fprintf(std.Out, "%s?key=%s\n", port.URL(), key); err != nil {
+		page.Register(func(pattern string, h http.Handler) { server.Handle(pattern, httpserver.RequireKey(key, h)) })
+		if _, err := fmt.Fprintf(std.Out, "%s?key=%s\n", server.URL(), key); err != nil {
 			return err
 		}
 		<-ctx.Done()

@@ -25,13 +25,13 @@ import (
 func Describe() *cli.Command {
 	var f flags.Coordinator
 	cmd := cli.NewCommand("dpt describe", "[--coord ADDRESS | --out DIR] [JOB]",
-		"Says all about a job, by its name or id: where it is, its evaluations and settings, and the workers of one "+
-			"that runs. With --out it is the one that runs there or ran last, unless another is named.")
+		"Show a job's progress, evaluations, settings and workers. JOB is a name or ID. With --out, it defaults to "+
+			"the most recent job.")
 	cmd.Short = "Show the details of a job"
 	cmd.MaxArgs = 1
 	cmd.Examples = []cli.Example{
 		{Command: "dpt describe --coord trainer:7070 --insecure rte-1"},
-		{Text: "The third run of a sweep:", Command: "dpt describe --out runs/table1 3"},
+		{Text: "Describe the third run of a sweep:", Command: "dpt describe --out runs/table1 3"},
 	}
 	f.BindWithDir(cmd)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
@@ -54,7 +54,7 @@ func Describe() *cli.Command {
 	return cmd
 }
 
-// writeJob prints a job in paragraphs.
+// writeJob prints a job's summary, followed by its workers, evaluations and settings.
 func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	w = cli.Printable(w)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -68,11 +68,11 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	runs := j.Status == string(fsm.Running)
 	if j.TotalSteps > 0 {
 		row("Step", "%d of %d", j.Step, j.TotalSteps)
-		took := format.Duration(j.Seconds)
+		elapsed := format.Duration(j.Seconds)
 		if j.SecondsLeft > 0 {
-			took += ", about " + format.Duration(j.SecondsLeft) + " left"
+			elapsed += ", about " + format.Duration(j.SecondsLeft) + " left"
 		}
-		row("Time", "%s", took)
+		row("Time", "%s", elapsed)
 		row("State", "%s", j.StateDigest)
 	}
 	if last := j.Last; last != nil {
@@ -86,7 +86,6 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 		row("Cluster", "%s", jobview.Cluster(s.Cluster))
 	}
 
-	// What it consists of.
 	if workers := s.Cluster.GetWorkers(); runs && len(workers) > 0 {
 		fmt.Fprintln(t)
 		if err := errors.Join(t.Flush(), writeWorkers(w, workers)); err != nil {
@@ -112,8 +111,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	return t.Flush()
 }
 
-// writeWorkers prints a table of workers: how fast they are, and how much later than the first one
-// they have computed their part of a step.
+// writeWorkers prints a table of workers. LAG is the delay relative to the fastest worker.
 func writeWorkers(w io.Writer, workers []*coordpb.Worker) error {
 	t := tabwriter.NewWriter(cli.Printable(w), 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "WORKER\tHOST\tSTATE\tROWS/S\tLAG\tMEMORY\tSTEPS\tENGINE")

@@ -24,14 +24,14 @@ type comparedRun struct {
 // Diff returns the "dpt diff" command.
 func Diff() *cli.Command {
 	cmd := cli.NewCommand("dpt diff", "RUN RUN",
-		"Compares two runs by their output directories: in which settings they differ, how good and how fast they "+
-			"are, and up to which step they have the same bits.")
+		"Compare the settings, scores and speed of two runs, and find the first step at which their trainer states "+
+			"differ. Each RUN is an output directory.")
 	cmd.Short = "Compare two runs"
 	cmd.MaxArgs = 2
 	cmd.Examples = []cli.Example{{Command: "dpt diff runs/lr-0.1 runs/lr-0.3"}}
 	cmd.Run = func(_ context.Context, std cli.IO) error {
 		if len(cmd.Args()) != 2 {
-			return cmd.Usagef("found %s, want the output directories of two", format.Count(len(cmd.Args()), "run"))
+			return cmd.Usagef("got %s, want two output directories", format.Count(len(cmd.Args()), "run"))
 		}
 		a, err := readRun(cmd.Arg(0))
 		if err != nil {
@@ -52,13 +52,13 @@ func readRun(dir string) (*comparedRun, error) {
 		return nil, fmt.Errorf("run %s: %w", dir, err)
 	}
 	if job == nil {
-		return nil, fmt.Errorf("%s: found no job.json, want the directory of a run (--out)", dir)
+		return nil, fmt.Errorf("%s: no job.json; pass the output directory of a run", dir)
 	}
 	steps, err := outputs.Steps(dir, 0, math.MaxInt64, math.MaxInt32)
 	return &comparedRun{dir, job, steps}, err
 }
 
-// writeDiff writes a table of settings and results, and a sentence about the bits.
+// writeDiff prints the differing settings, the results and the point of divergence.
 func writeDiff(w io.Writer, a, b *comparedRun) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "\t%s\t%s\n", a.dir, b.dir)
@@ -87,7 +87,7 @@ func writeDiff(w io.Writer, a, b *comparedRun) error {
 			}
 			return fmt.Sprintf("%.4g", r.steps[len(r.steps)-1].Loss)
 		}},
-		{"time of steps", func(r *comparedRun) string {
+		{"training time", func(r *comparedRun) string {
 			var seconds float64
 			for _, s := range r.steps {
 				seconds += s.Seconds
@@ -100,11 +100,11 @@ func writeDiff(w io.Writer, a, b *comparedRun) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(w, "\n%s\n", sameBits(a.steps, b.steps))
+	_, err := fmt.Fprintf(w, "\n%s\n", divergence(a.steps, b.steps))
 	return err
 }
 
-// brief is a setting on a line of a table: a digest by its first digits, and nothing as "none".
+// brief abbreviates digests and shows empty strings as "none".
 func brief(v any) any {
 	if s, ok := v.(string); ok && s == "" {
 		return "none"
@@ -114,13 +114,13 @@ func brief(v any) any {
 	return v
 }
 
-// sameBits says from which step on the trainer states of two runs differ.
-func sameBits(a, b []outputs.StepLine) string {
+// divergence describes the first step at which two runs' trainer states differ.
+func divergence(a, b []outputs.StepLine) string {
 	digests := map[int64]string{}
 	for _, s := range a {
 		digests[s.Step] = s.StateDigest
 	}
-	var last int64 // with the same state in both
+	var last int64 // last is the latest step with equal digests.
 	for _, s := range b {
 		switch digest, ok := digests[s.Step]; {
 		case !ok:
@@ -129,12 +129,12 @@ func sameBits(a, b []outputs.StepLine) string {
 		case last == 0:
 			return fmt.Sprintf("The trainer states differ from step %d on.", s.Step)
 		default:
-			return fmt.Sprintf("The trainer states have the same bits up to step %d, and differ from step %d on.",
+			return fmt.Sprintf("The trainer states are bitwise identical up to step %d, and differ from step %d on.",
 				last, s.Step)
 		}
 	}
 	if last == 0 {
 		return "The runs have no step in common."
 	}
-	return fmt.Sprintf("The trainer states have the same bits in all steps that both have, up to step %d.", last)
+	return fmt.Sprintf("The trainer states are bitwise identical in all common steps, up to step %d.", last)
 }

@@ -21,20 +21,19 @@ func Fetch() *cli.Command {
 	out := ""
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt fetch", "--coord ADDRESS JOB --out DIR",
-		"Copies the files of a job that is over, by its name or id: the prompt, the adapter, metrics and settings. "+
-			"Each is checked against its SHA-256. Files that are there already stay, and the same command goes on "+
-			"where one was stopped.")
+		"Download the prompt, adapter, metrics and settings of a completed job and verify their SHA-256 digests. "+
+			"Existing files are skipped and interrupted downloads resume.")
 	cmd.Short = "Download a job's output files"
 	cmd.MaxArgs = 1
 	cmd.Examples = []cli.Example{
 		{Command: "dpt fetch --coord trainer:7070 --insecure rte-1 --out runs/rte-1"},
 		{
-			Text:    "From a coordinator in Kubernetes, without a port to it",
+			Text:    "Download from Kubernetes without port forwarding:",
 			Command: "kubectl exec dpt-coord-0 -- dpt fetch rte-1 --out - | tar x",
 		},
 	}
 	g := f.Bind(cmd)
-	g.String(&out, "out", "`DIR` for the files; - writes a tar archive of them to standard output", cli.NotEmpty).
+	g.String(&out, "out", "write the files to `DIR`, or as a tar archive to standard output if DIR is -", cli.NotEmpty).
 		DefaultText("the job's name")
 	log.Bind(cmd.Group("Logging"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
@@ -49,7 +48,7 @@ func Fetch() *cli.Command {
 		}
 		if out == "-" {
 			if file, ok := std.Out.(*os.File); ok && cli.IsTerminal(file) {
-				return cmd.Usagef("--out -: standard output is a terminal, want a file or a pipe: | tar x")
+				return cmd.Usagef("--out -: standard output is a terminal; redirect it or pipe it to tar x")
 			}
 			return fetchArchive(ctx, &f, cmd.Arg(0), log, std)
 		}
@@ -58,14 +57,14 @@ func Fetch() *cli.Command {
 	return cmd
 }
 
-// fetchArchive writes the files of a job to standard output, in a directory of the job's name.
+// fetchArchive writes a tar archive of the job's directory to standard output.
 func fetchArchive(ctx context.Context, f *flags.Coordinator, job string, log cli.Log, std cli.IO) error {
 	dir, err := os.MkdirTemp("", "dpt-fetch-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	// Files are checked before any of them is written.
+	// Verify all files before writing any output.
 	if err := fetchJob(ctx, f, job, filepath.Join(dir, job), log, cli.IO{Out: io.Discard, Err: std.Err}); err != nil {
 		return err
 	}
@@ -76,9 +75,9 @@ func fetchArchive(ctx context.Context, f *flags.Coordinator, job string, log cli
 	return w.Close()
 }
 
-// fetchJob copies the files of a job to a directory.
+// fetchJob downloads a job's files to dir and shows the progress.
 func fetchJob(ctx context.Context, f *flags.Coordinator, job, dir string, log cli.Log, std cli.IO) error {
-	line, _, logger := progress.Beside(std.Err, log)
+	line, _, logger := progress.WithLogger(std.Err, log)
 	defer line.Stop()
 	c, err := f.Client(retryForever(logger))
 	if err != nil {

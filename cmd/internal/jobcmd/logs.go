@@ -23,15 +23,14 @@ func Logs() *cli.Command {
 	var follow bool
 	tail := 20
 	cmd := cli.NewCommand("dpt logs", "[--coord ADDRESS | --out DIR] [JOB]",
-		"Prints a job's last steps, its evaluations, and what has happened to its workers since the present leader "+
-			"leads; the job by its name or id. With --out it is the one that runs there or ran last, unless another "+
-			"is named.")
+		"Print a job's recent steps, its evaluations, and the worker events seen by the current leader. JOB is a "+
+			"name or ID. With --out, it defaults to the most recent job.")
 	cmd.Short = "Print a job's steps, evaluations and events"
 	cmd.MaxArgs = 1
 	cmd.Examples = []cli.Example{{Command: "dpt logs --coord trainer:7070 --insecure -f rte-1"}}
 	g := f.BindWithDir(cmd)
-	g.ShortBool(&follow, "follow", "f", "go on until the job is over, through changes of the leader")
-	g.Int(&tail, "tail", "begin with the last `N` steps; 0 is all of them, at most 10,000 evenly spread",
+	g.ShortBool(&follow, "follow", "f", "stream updates until the job ends")
+	g.Int(&tail, "tail", "start with the last `N` steps; 0 prints all, downsampled to 10,000",
 		cli.AtLeast(0))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		p := newLogPrinter(std.Out)
@@ -72,7 +71,7 @@ func Logs() *cli.Command {
 	return cmd
 }
 
-// printStopped prints what the files in --out say of a job, where nothing runs now.
+// printStopped prints a job's log from the files in --out.
 func printStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, tail int, p *logPrinter) error {
 	s, err := readDir(ctx, cmd, f)
 	if err != nil {
@@ -81,8 +80,8 @@ func printStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, t
 	name := s.Latest().Name
 	dir := dirReader(cmd, f).JobDir(name)
 	if dir == "" {
-		return fmt.Errorf("--out %s: nothing runs there now, and job %s has left no files; dpt status --out %s says "+
-			"what is there", f.Dir, name, f.Dir)
+		return fmt.Errorf("--out %s: no coordinator is running, and job %s has no files; list the jobs with dpt "+
+			"status --out %s", f.Dir, name, f.Dir)
 	}
 	j, err := rundir.ReadJob(dir, name)
 	if err != nil {
@@ -107,9 +106,9 @@ func printStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, t
 // logPrinter prints updates of a job as lines.
 type logPrinter struct {
 	w   io.Writer
-	err error // of the first line that could not be written
+	err error // err is the first write error.
 
-	status, waiting string // that were printed last
+	status, waiting string // These are the last values printed.
 }
 
 func newLogPrinter(w io.Writer) *logPrinter { return &logPrinter{w: cli.Printable(w)} }
@@ -120,8 +119,7 @@ func (p *logPrinter) line(format string, args ...any) {
 	}
 }
 
-// print prints an update, in the order of the steps: an evaluation comes after its step, and so
-// does what happened when that was the last one.
+// print interleaves an update's steps, events and evaluations in step order.
 func (p *logPrinter) print(u *coordpb.JobUpdate) {
 	evaluations, events := u.Evaluations, u.Events
 	until := func(step int64) {

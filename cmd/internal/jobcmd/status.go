@@ -20,34 +20,31 @@ import (
 	"github.com/dptune/dpt/internal/jobview"
 )
 
-// watchPause is the time between two looks at the jobs with --watch.
-const watchPause = time.Second
+const refreshInterval = time.Second
 
 // Status returns the "dpt status" command.
 func Status() *cli.Command {
 	var f flags.Coordinator
 	var asJSON, watch bool
 	cmd := cli.NewCommand("dpt status", "[--coord ADDRESS | --out DIR] [JOB ...]",
-		"Lists a coordinator's jobs: those that are over, the one that runs, and those that wait; with names or ids, "+
-			"only those jobs. Any coordinator answers, also one without a queue. With --out it lists what a directory "+
-			"holds, whether anything runs there now or not: a run, several, or a sweep's runs, which go by their "+
-			"numbers too.")
+		"List completed, running and queued jobs, optionally filtered by name or ID. With --out, list the runs in a "+
+			"local directory, even if no coordinator is running. A sweep's runs can also be selected by number.")
 	cmd.Short = "List jobs and their progress"
 	cmd.MaxArgs = 1 << 12
 	cmd.Examples = []cli.Example{
 		{Command: "dpt status --coord trainer:7070 --insecure --watch"},
-		{Text: "How far is a run on this machine?", Command: "dpt status --out runs/cb"},
-		{Text: "What did the third run of a sweep score?", Command: "dpt status --out runs/table1 3"},
+		{Text: "Check a local run:", Command: "dpt status --out runs/cb"},
+		{Text: "Show the third run of a sweep:", Command: "dpt status --out runs/table1 3"},
 	}
 	g := f.BindWithDir(cmd)
-	g.Bool(&asJSON, "json", "a line of JSON for each job, with its evaluations")
-	g.Bool(&watch, "watch", "show it again every second, until Ctrl-C")
+	g.Bool(&asJSON, "json", "print one JSON line per job, including its evaluations")
+	g.Bool(&watch, "watch", "refresh every second until interrupted")
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		var cfg client.Config
 		if watch {
 			cfg = retryForever(cli.DefaultLog().Logger(std.Err))
 		}
-		look, err := newStatusSource(cmd, &f, cfg, asJSON)
+		read, err := newStatusSource(cmd, &f, cfg, asJSON)
 		if err != nil {
 			return err
 		}
@@ -56,9 +53,9 @@ func Status() *cli.Command {
 			write = writeJobLines
 		}
 		if watch {
-			return watchJobs(ctx, look, write, std)
+			return watchJobs(ctx, read, write, std)
 		}
-		s, err := look(ctx)
+		s, err := read(ctx)
 		if err != nil {
 			return err
 		}
@@ -67,12 +64,12 @@ func Status() *cli.Command {
 	return cmd
 }
 
-// watchJobs writes the jobs again and again, on a terminal in the same place, until ctx ends.
-func watchJobs(ctx context.Context, look statusSource, write func(io.Writer, *rundir.Status) error, std cli.IO) error {
+// watchJobs prints the jobs periodically until ctx is done.
+func watchJobs(ctx context.Context, read statusSource, write func(io.Writer, *rundir.Status) error, std cli.IO) error {
 	const cursorHome, clearLine, clearRest = "\x1b[H", "\x1b[K", "\x1b[J"
 	onTerminal := cli.IsTerminal(std.Out)
 	for {
-		s, err := look(ctx)
+		s, err := read(ctx)
 		if ctx.Err() != nil {
 			return nil
 		} else if err != nil {
@@ -83,21 +80,21 @@ func watchJobs(ctx context.Context, look statusSource, write func(io.Writer, *ru
 			return err
 		}
 		shown := text.String()
-		if onTerminal { // over what is there, as clearing it all first would flicker
+		if onTerminal { // Overwrite in place, because clearing the screen would flicker.
 			shown = cursorHome + strings.ReplaceAll(shown, "\n", clearLine+"\n") + clearRest
 		}
 		if _, err := io.WriteString(std.Out, shown); err != nil {
 			return err
 		}
 		select {
-		case <-time.After(watchPause):
+		case <-time.After(refreshInterval):
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// writeJobs prints the jobs as a table, and below it what the one that runs waits for.
+// writeJobs prints a table of jobs and a summary line.
 func writeJobs(w io.Writer, s *rundir.Status) error {
 	w = cli.Printable(w)
 	if len(s.Jobs) == 0 {
@@ -110,10 +107,10 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 	}
 	fmt.Fprintln(t, "JOB\tSTATUS\tSTEP\tTIME\tLEFT\tLOSS\tSPEED\tBEST")
 	for i, j := range s.Jobs {
-		var steps, took, left, loss, speed string
+		var steps, elapsed, left, loss, speed string
 		if j.TotalSteps > 0 {
 			steps = fmt.Sprintf("%d/%d", j.Step, j.TotalSteps)
-			took = format.Duration(j.Seconds)
+			elapsed = format.Duration(j.Seconds)
 		}
 		if j.SecondsLeft > 0 {
 			left = format.Duration(j.SecondsLeft)
@@ -132,7 +129,7 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 		if s.RunNumbers != nil {
 			fmt.Fprintf(t, "%d\t", s.RunNumbers[i])
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.Name, j.Status, steps, took, left, loss, speed,
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.Name, j.Status, steps, elapsed, left, loss, speed,
 			strings.Join(remarks, "; "))
 	}
 	if err := t.Flush(); err != nil || s.Summary == "" {
@@ -142,9 +139,9 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 	return err
 }
 
-// jobLine is a job as dpt status --json prints it.
+// jobLine is the output format of dpt status --json.
 type jobLine struct {
-	Run         int             `json:"run,omitempty"` // its number in its sweep
+	Run         int             `json:"run,omitempty"`
 	Job         string          `json:"job"`
 	ID          string          `json:"id"`
 	Status      string          `json:"status"`
@@ -155,8 +152,8 @@ type jobLine struct {
 	StateDigest string          `json:"state_digest,omitempty"`
 	Settings    json.RawMessage `json:"settings,omitempty"`
 	Evaluations []jobEvaluation `json:"evaluations,omitempty"`
-	// Of a job that runs:
-	Loss         float64 `json:"loss,omitempty"` // of the last step
+	// The remaining fields describe a running job.
+	Loss         float64 `json:"loss,omitempty"`
 	TokensPerSec float64 `json:"tokens_per_s,omitempty"`
 	SecondsLeft  float64 `json:"seconds_left,omitempty"`
 	Workers      int32   `json:"workers,omitempty"`

@@ -17,21 +17,20 @@ func Submit() *cli.Command {
 	var wait bool
 	log := cli.DefaultLog()
 	s := job.DefaultSettings()
-	cmd := cli.NewCommand("dpt submit", "--coord ADDRESS --name NAME [flags of a job]",
-		"Puts a job at the end of the queue of a coordinator that was started with --serve, and prints its id. The "+
-			"coordinator reads the model and the data, so their paths are those on its machine. Submitting the same "+
-			"job again does not queue it twice.")
+	cmd := cli.NewCommand("dpt submit", "--coord ADDRESS --name NAME [job flags]",
+		"Submit a job to a coordinator that runs with --queue, and print the job's ID. Model and data paths must "+
+			"exist on the coordinator's machine. Resubmitting the same job has no effect.")
 	cmd.Short = "Submit a job to a coordinator's queue"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt submit --coord trainer:7070 --name rte-1 --task rte --data /data/superglue " +
 			"--model /models/t5-large --insecure"},
-		{Text: "Wait for its end, and get the prompt:",
+		{Text: "Wait for the job and download its outputs:",
 			Command: "dpt submit --wait --fetch out --coord trainer:7070 --insecure --name cb-1 --task cb"},
 	}
 	g := f.Bind(cmd)
-	g.String(&name, "name", "`NAME` of the job, and of its directory in the coordinator's --out", cli.NotEmpty).
+	g.String(&name, "name", "use `NAME` for the job and its output directory", cli.NotEmpty).
 		Required()
-	g.Bool(&wait, "wait", "wait until the job is over, as dpt wait does")
+	g.Bool(&wait, "wait", "wait for the job to end, like dpt wait")
 	bindFetch(g, &fetch)
 	log.Bind(cmd.Group("Logging"))
 	jobFlags := jobflags.Bind(cmd, &s)

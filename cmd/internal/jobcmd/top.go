@@ -21,9 +21,8 @@ import (
 func Top() *cli.Command {
 	var f flags.Coordinator
 	cmd := cli.NewCommand("dpt top", "[--coord ADDRESS | --out DIR]",
-		"Shows the job that runs, with the course of its loss, its workers and the queue, on the whole terminal, "+
-			"until q or Ctrl-C. It goes on through a change of the leader. Keys: up and down choose a job, Enter says "+
-			"all about it, c cancels it, once you have said yes.")
+		"Show a live, full-screen view of the running job, its loss curve, the workers and the queue. Use the arrow "+
+			"keys to select a job, Enter to open it, c to cancel it and q to quit.")
 	cmd.Short = "Monitor jobs and workers in the terminal"
 	cmd.Examples = []cli.Example{{Command: "dpt top --coord trainer:7070 --insecure"}}
 	f.BindWithDir(cmd)
@@ -69,7 +68,7 @@ func (m *topModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	case tea.WindowSizeMsg:
 		m.width, m.height = msg.Width, msg.Height
 	case tickMsg:
-		return m, tea.Batch(m.refresh(), tea.Tick(watchPause, func(time.Time) tea.Msg { return tickMsg{} }))
+		return m, tea.Batch(m.refresh(), tea.Tick(refreshInterval, func(time.Time) tea.Msg { return tickMsg{} }))
 	case view:
 		m.loading = false
 		if m.show(msg); m.err != nil {
@@ -80,11 +79,11 @@ func (m *topModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 		return m, m.refresh()
 	case tea.KeyPressMsg:
 		switch a := m.press(msg.String()); a.kind {
-		case wishQuit:
+		case actionQuit:
 			return m, tea.Quit
-		case wishCancel:
+		case actionCancel:
 			return m, m.cancel(a.job)
-		case wishLook:
+		case actionRefresh:
 			return m, m.refresh()
 		}
 	}
@@ -107,7 +106,7 @@ func (m *topModel) refresh() tea.Cmd {
 	return func() tea.Msg {
 		v, err := fetchView(m.ctx, m.jobs, opened)
 		if client.IsUnavailable(err) {
-			return view{trouble: fmt.Sprintf("coordinator is unavailable (%v); retrying", err)}
+			return view{outage: fmt.Sprintf("coordinator is unavailable (%v); retrying", err)}
 		}
 		v.err = err
 		return v
@@ -124,16 +123,16 @@ func (m *topModel) cancel(j *coordpb.Job) tea.Cmd {
 	}
 }
 
-// view is what dpt top has been told.
+// view is the result of one refresh.
 type view struct {
-	list    *coordpb.JobList
-	opened  *coordpb.Job       // with its evaluations; nil unless the user has opened one
-	steps   []*coordpb.JobStep // of it, or of the job that runs, evenly spread
-	trouble string             // "" while a coordinator answers; then the rest is empty
-	err     error              // that ends the program
+	list   *coordpb.JobList
+	opened *coordpb.Job       // opened is the job in the detail view, if any.
+	steps  []*coordpb.JobStep // steps samples the opened or running job.
+	outage string             // outage describes why the coordinator is unavailable.
+	err    error              // err is a fatal error.
 }
 
-// topPoints are the steps that the course of the loss is drawn from.
+// topPoints is the number of steps sampled for the loss curve.
 const topPoints = 512
 
 func fetchView(ctx context.Context, jobs coordpb.JobsClient, opened string) (v view, err error) {

@@ -16,57 +16,57 @@ import (
 	"github.com/dptune/dpt/internal/jobview"
 )
 
-// wish is what a key asks of the program, beyond the screen.
-type wish struct {
-	kind wishKind
-	job  *coordpb.Job // to cancel
+// action is the side effect of a key press.
+type action struct {
+	kind actionKind
+	job  *coordpb.Job
 }
 
-type wishKind int
+type actionKind int
 
 const (
-	wishNothing wishKind = iota
-	wishQuit
-	wishCancel // a job
-	wishLook   // at the coordinator, without waiting for the next second
+	actionNone actionKind = iota
+	actionQuit
+	actionCancel
+	actionRefresh
 )
 
-// topScreen is what dpt top shows, and what the user has chosen there.
+// topScreen holds the displayed data and the user's selection.
 type topScreen struct {
 	view
-	chosen   string       // id of a job; "" for the first one
-	openedID string       // of the job that the whole screen is about; "" for none
-	asks     *coordpb.Job // whether to cancel it
-	message  string       // how the last wish has ended
+	selectedID string
+	openedID   string
+	confirming *coordpb.Job // confirming is the job whose cancellation awaits confirmation.
+	message    string
 }
 
-// show takes in what a coordinator has said, or that none answers.
+// show applies a refresh. During an outage, the previous data stays on screen.
 func (s *topScreen) show(v view) {
-	if v.trouble != "" {
-		s.trouble = v.trouble
+	if v.outage != "" {
+		s.outage = v.outage
 		return
 	}
 	s.view = v
 }
 
-// press takes in a key.
-func (s *topScreen) press(k string) wish {
+// press handles a key, given by its bubbletea name.
+func (s *topScreen) press(k string) action {
 	s.message = ""
 	if k == "ctrl+c" {
-		return wish{kind: wishQuit}
+		return action{kind: actionQuit}
 	}
-	if job := s.asks; job != nil {
-		if s.asks = nil; k == "y" {
+	if job := s.confirming; job != nil {
+		if s.confirming = nil; k == "y" {
 			s.message = "cancelling " + job.Name
-			return wish{wishCancel, job}
+			return action{actionCancel, job}
 		}
-		return wish{}
+		return action{}
 	}
 	jobs := s.inOrder()
-	at := s.place(jobs)
+	at := s.selectedIndex(jobs)
 	switch k {
 	case "q":
-		return wish{kind: wishQuit}
+		return action{kind: actionQuit}
 	case "up", "k", "down", "j":
 		if k == "up" || k == "k" {
 			at--
@@ -74,77 +74,75 @@ func (s *topScreen) press(k string) wish {
 			at++
 		}
 		if at >= 0 && at < len(jobs) {
-			s.chosen = jobs[at].Id
+			s.selectedID = jobs[at].Id
 		}
 	case "enter":
 		if at < len(jobs) {
-			s.chosen, s.openedID = jobs[at].Id, jobs[at].Id
-			return wish{kind: wishLook}
+			s.selectedID, s.openedID = jobs[at].Id, jobs[at].Id
+			return action{kind: actionRefresh}
 		}
 	case "esc", "backspace":
 		s.openedID = ""
-		return wish{kind: wishLook}
+		return action{kind: actionRefresh}
 	case "c":
 		if at >= len(jobs) {
 			break
 		}
 		if j := jobs[at]; j.Status == string(fsm.Running) || j.Status == string(fsm.Waiting) {
-			s.asks = j
+			s.confirming = j
 		} else {
-			s.message = fmt.Sprintf("%s is %s already", j.Name, j.Status)
+			s.message = fmt.Sprintf("%s is already %s", j.Name, j.Status)
 		}
 	}
-	return wish{}
+	return action{}
 }
 
-// inOrder are the jobs as the screen lists them.
 func (s *topScreen) inOrder() []*coordpb.Job {
-	queue, over := jobview.InOrder(s.list.GetJobs())
-	return append(queue, over...)
+	queue, completed := jobview.InOrder(s.list.GetJobs())
+	return append(queue, completed...)
 }
 
-// place is where the chosen job is in the list.
-func (s *topScreen) place(jobs []*coordpb.Job) int {
-	return max(0, slices.IndexFunc(jobs, func(j *coordpb.Job) bool { return j.Id == s.chosen }))
+func (s *topScreen) selectedIndex(jobs []*coordpb.Job) int {
+	return max(0, slices.IndexFunc(jobs, func(j *coordpb.Job) bool { return j.Id == s.selectedID }))
 }
 
-// lines are the rows of a screen of that size.
+// lines renders the screen at the given size.
 func (s *topScreen) lines(width, height int) []string {
 	var b strings.Builder
-	if s.trouble != "" {
-		fmt.Fprintf(&b, "%s\n\n", s.trouble)
+	if s.outage != "" {
+		fmt.Fprintf(&b, "%s\n\n", s.outage)
 	}
 	if s.list == nil {
-		return cut(b.String(), width, height)
+		return clip(b.String(), width, height)
 	}
 	shown := s.running()
 	if s.opened != nil {
 		shown = s.opened
 	}
-	s.writeCourse(&b, shown, width)
+	s.writeProgress(&b, shown, width)
 	if s.opened != nil {
 		all := rundir.Status{Cluster: s.list.Cluster}
-		_ = writeJob(&b, s.opened, &all) // to memory
+		_ = writeJob(&b, s.opened, &all)
 	} else {
 		fmt.Fprintf(&b, "%s\n\n", jobview.Cluster(s.list.Cluster))
 		if workers := s.list.Cluster.GetWorkers(); len(workers) > 0 {
-			_ = writeWorkers(&b, workers) // to memory
+			_ = writeWorkers(&b, workers)
 			b.WriteString("\n")
 		}
-		s.writeQueue(&b, height-2-strings.Count(b.String(), "\n")) // beside its header and the last line
+		s.writeQueue(&b, height-2-strings.Count(b.String(), "\n")) // Reserve the header and footer.
 	}
-	lines := cut(b.String(), width, height-1)
+	lines := clip(b.String(), width, height-1)
 	for len(lines) < height-1 {
 		lines = append(lines, "")
 	}
-	return append(lines, cut(s.footer(), width, 1)...)
+	return append(lines, clip(s.footer(), width, 1)...)
 }
 
-// footer is the last line: a question, an answer, or the keys.
+// footer returns a confirmation prompt, a status message or the key bindings.
 func (s *topScreen) footer() string {
 	switch {
-	case s.asks != nil:
-		return fmt.Sprintf("Cancel %s? What it has written so far stays. y: yes, any other key: no", s.asks.Name)
+	case s.confirming != nil:
+		return fmt.Sprintf("Cancel %s? Its output files are kept. [y/N]", s.confirming.Name)
 	case s.message != "":
 		return s.message
 	case s.openedID != "":
@@ -153,10 +151,10 @@ func (s *topScreen) footer() string {
 	return "up, down: choose   Enter: open   c: cancel   q: quit"
 }
 
-// writeCourse says how far a job is, and draws the course of its loss.
-func (s *topScreen) writeCourse(b *strings.Builder, j *coordpb.Job, width int) {
+// writeProgress renders a job's progress and loss curve.
+func (s *topScreen) writeProgress(b *strings.Builder, j *coordpb.Job, width int) {
 	if j == nil {
-		b.WriteString("no job runs\n")
+		b.WriteString("no job is running\n")
 		return
 	}
 	fmt.Fprintf(b, "%s  step %d of %d after %s", j.Name, j.Step, j.TotalSteps, format.Duration(j.Seconds))
@@ -176,11 +174,11 @@ func (s *topScreen) writeCourse(b *strings.Builder, j *coordpb.Job, width int) {
 	b.WriteString("\n")
 }
 
-// writeQueue lists the jobs on as many rows as there are, the chosen one among them.
+// writeQueue renders up to rows jobs, scrolled to keep the selection visible.
 func (s *topScreen) writeQueue(b *strings.Builder, rows int) {
 	rows = max(0, rows)
 	jobs := s.inOrder()
-	at := s.place(jobs)
+	at := s.selectedIndex(jobs)
 	from := max(0, min(at-rows/2, len(jobs)-rows))
 	t := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "  JOB\tSTATUS\tSTEP\tBEST")
@@ -199,13 +197,13 @@ func (s *topScreen) writeQueue(b *strings.Builder, rows int) {
 		}
 		fmt.Fprintf(t, "%s %s\t%s\t%s\t%s\n", mark, j.Name, j.Status, steps, best)
 	}
-	_ = t.Flush() // to memory
+	_ = t.Flush()
 }
 
-// cut are the lines of a text that fit on a screen.
-func cut(text string, width, height int) []string {
+// clip sanitizes text and crops it to the screen.
+func clip(text string, width, height int) []string {
 	var clean strings.Builder
-	_, _ = io.WriteString(cli.Printable(&clean), strings.TrimRight(text, "\n")) // to memory
+	_, _ = io.WriteString(cli.Printable(&clean), strings.TrimRight(text, "\n"))
 	lines := strings.Split(clean.String(), "\n")
 	lines = lines[:min(len(lines), max(0, height))]
 	for i, line := range lines {
@@ -216,7 +214,7 @@ func cut(text string, width, height int) []string {
 	return lines
 }
 
-// sparkline draws the course of the loss: each column is the mean loss of its share of the steps.
+// sparkline plots the loss, averaging the steps that fall into each column.
 func sparkline(steps []*coordpb.JobStep, columns int) string {
 	columns = min(columns, len(steps))
 	means := make([]float64, columns)
@@ -233,7 +231,7 @@ func sparkline(steps []*coordpb.JobStep, columns int) string {
 	line := make([]rune, columns)
 	for i, v := range means {
 		level := 0
-		if high > low { // not where a loss is NaN
+		if high > low { // This is false if a loss is NaN.
 			level = int((v - low) / (high - low) * float64(len(marks)-1))
 		}
 		line[i] = marks[min(max(level, 0), len(marks)-1)]

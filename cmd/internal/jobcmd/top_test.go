@@ -59,9 +59,9 @@ func TestTopFitsTheScreen(t *testing.T) {
 		}
 		at += next
 	}
-	v.trouble = "no coordinator answers"
-	if lines := v.lines(80, 24); lines[0] != v.trouble {
-		t.Errorf("the first line is %q, want %q", lines[0], v.trouble)
+	v.outage = "no coordinator answers"
+	if lines := v.lines(80, 24); lines[0] != v.outage {
+		t.Errorf("the first line is %q, want %q", lines[0], v.outage)
 	}
 	if lines := (&topScreen{}).lines(80, 24); len(lines) > 1 {
 		t.Errorf("before the first answer: %q", lines)

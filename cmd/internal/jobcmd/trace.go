@@ -18,17 +18,17 @@ func Trace() *cli.Command {
 	var f flags.Coordinator
 	file, steps := "trace.json", 10
 	cmd := cli.NewCommand("dpt trace", "[--coord ADDRESS | --out DIR] [--steps N] [--file FILE]",
-		"Writes what each worker did when in the last steps of the job that runs: its gradient, the all-reduce and "+
-			"the update, and the commit. Perfetto (ui.perfetto.dev) and Chrome (chrome://tracing) show the file. "+
-			"All times are by the coordinator's clock.")
+		"Export a timeline of the running job's recent steps: each worker's gradient computation, all-reduce and "+
+			"update, and the commit. Open the file in Perfetto (ui.perfetto.dev) or chrome://tracing. All "+
+			"timestamps use the coordinator's clock.")
 	cmd.Short = "Export a timeline of recent training steps"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt trace --out runs/cb --steps 20 --file cb.json"},
 	}
 	f.BindWithDir(cmd)
 	g := cmd.Group("Trace")
-	g.Int(&steps, "steps", "the last `N` steps; the coordinator remembers 128", cli.Between(1, 128))
-	g.String(&file, "file", "`FILE` in Chrome's trace event format", cli.NotEmpty)
+	g.Int(&steps, "steps", "export the last `N` steps, at most 128", cli.Between(1, 128))
+	g.String(&file, "file", "write the trace to `FILE` in the Chrome trace event format", cli.NotEmpty)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		c, err := f.Connect(cmd)
 		if err != nil {
@@ -39,7 +39,7 @@ func Trace() *cli.Command {
 			return err
 		}
 		if len(list.Steps) == 0 {
-			return errors.New("this coordinator has seen no step yet, want one; dpt status says what it waits for")
+			return errors.New("the coordinator has not completed a step yet; check dpt status")
 		}
 		data, err := trace.Marshal(list.Steps)
 		if err != nil {

@@ -21,12 +21,12 @@ func Wait() *cli.Command {
 	var fetch string
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt wait", "[--coord ADDRESS | --out DIR] [JOB]",
-		"Waits until a job is over, by its name or id, and shows its progress on standard error. It goes on through a "+
-			"change of the leader and while no coordinator answers. Ctrl-C ends the waiting, not the job.")
+		"Wait for a job to end and show its progress on standard error. The command survives leader changes and "+
+			"coordinator outages. Interrupting it does not cancel the job.")
 	cmd.Short = "Wait for a job to finish"
 	cmd.MaxArgs = 1
-	cmd.Notes = "Exit codes: 0 the job is finished; 1 the waiting was stopped: try again; 3 the job has failed, was " +
-		"cancelled or is not there."
+	cmd.Notes = "The exit code is 0 if the job finished, 1 if the wait was interrupted, and 3 if the job failed, " +
+		"was canceled or does not exist."
 	cmd.Examples = []cli.Example{{Command: "dpt wait --coord trainer:7070 --insecure --fetch out rte-1"}}
 	f.BindWithDir(cmd)
 	bindFetch(cmd.Group("Coordinator"), &fetch)
@@ -46,11 +46,11 @@ func Wait() *cli.Command {
 }
 
 func bindFetch(g *cli.Group, dir *string) {
-	g.String(dir, "fetch", "once the job is finished, copy its files to `DIR`").DefaultText("they stay there")
+	g.String(dir, "fetch", "download the finished job's files to `DIR`").DefaultText("none")
 }
 
-// waitForJob shows a job until it is over, and then fetches its files if fetch names a directory.
-// The error is a *cli.FinalError if the job has not finished.
+// waitForJob shows a job's progress until it ends, then downloads its files if fetch is set. A
+// failed or canceled job is a permanent error.
 func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, log cli.Log, std cli.IO) error {
 	display, logger := newDisplay(std.Err, log)
 	c, err := f.Client(retryForever(logger))
@@ -60,7 +60,7 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: name}, display.Show)
 	display.Stop()
 	if err != nil {
-		return fmt.Errorf("%w; the job goes on without this command", err)
+		return fmt.Errorf("%w; the job is not affected", err)
 	}
 	if j.Status != string(fsm.Finished) {
 		if j.Reason != "" {
@@ -77,7 +77,7 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 	return fetchJob(ctx, f, j.Id, fetch, log, std)
 }
 
-// newDisplay is a bar on a terminal, log lines elsewhere.
+// newDisplay returns a progress bar on a terminal and a logging display otherwise.
 func newDisplay(w io.Writer, log cli.Log) (progress.Display, *slog.Logger) {
 	log = log.For(w)
 	if !log.Quiet && log.ForPeople() && cli.IsTerminal(w) {
@@ -85,10 +85,10 @@ func newDisplay(w io.Writer, log cli.Log) (progress.Display, *slog.Logger) {
 		return bar, log.Logger(bar.Above())
 	}
 	logger := log.Logger(w)
-	return &progress.Lines{Logger: logger, Awaited: true}, logger
+	return &progress.Lines{Logger: logger, LogWaits: true}, logger
 }
 
-// describeEnd says in a line how a job has ended.
+// describeEnd summarizes a job's outcome in one line.
 func describeEnd(j *coordpb.Job) string {
 	text := fmt.Sprintf("%s is %s: step %d of %d in %s", j.Name, j.Status, j.Step, j.TotalSteps,
 		format.Duration(j.Seconds))

@@ -1,5 +1,4 @@
-// Package jobflags has the flags that determine what a job trains and how. The programs that start
-// jobs share them.
+// Package jobflags binds job settings to flags for the commands that start jobs.
 package jobflags
 
 import (
@@ -16,51 +15,52 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// Flags are a job's flags bound to its settings.
+// Flags holds the flags that are bound to a job's settings.
 type Flags struct {
 	cmd      *cli.Command
 	settings *job.Settings
 	groups   []*cli.Group
-	hasTask  bool // there is a flag --task
+	hasTask  bool
 }
 
-// Bind adds all of a job's flags to cmd. The values of s are their defaults, and Parse writes to s.
+// Bind binds all job flags to s, whose current values are the defaults.
 func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	f := &Flags{cmd: cmd, settings: s, hasTask: true}
 	g := f.group("Job")
 	g.String(&s.Model, "model", models.Usage).DefaultText("an embedded tiny T5").Alias("model-name-or-path")
 	f.bindData(g)
-	g.String(&s.Task, "task", "`TASK`: "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+" (lines with source "+
-		"and target), or FILE.toml that describes a task of your own; several with commas between them train one "+
-		"prompt for all", CheckTasks)
+	g.String(&s.Task, "task", "`TASK`: "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+" (source and "+
+		"target columns), or a task config FILE.toml; a comma-separated list trains one prompt on a mixture",
+		CheckTasks)
 	g.Choice(&s.Mixture, "mixture",
-		"how several tasks are mixed: by their numbers of examples (proportional), or with equal shares (equal)",
+		"sample multiple tasks in proportion to their sizes, or equally",
 		job.Mixtures...).DefaultText("proportional")
-	g.Int(&s.MixtureLimit, "mixture-limit", "count no task with more than `K` examples in a proportional mixture",
+	g.Int(&s.MixtureLimit, "mixture-limit", "cap each task's size at `K` examples when weighting a "+
+		"proportional mixture",
 		cli.AtLeast(1)).DefaultText("262144")
-	g.Int(&s.Shots, "shots", "train on `K` examples drawn by the seed (the paper takes 8, 16, 32); 0 is all",
+	g.Int(&s.Shots, "shots", "train on `K` randomly sampled examples (the paper uses 8, 16 and 32); 0 uses all",
 		cli.AtLeast(0))
-	g.Uint64(&s.Seed, "seed", "seed of the initial prompt and of the order of examples")
+	g.Uint64(&s.Seed, "seed", "seed the prompt initialization and the data order")
 
 	g = f.group("Prompt")
 	g.Choice(&s.Method, "method", methodHelp(), job.MethodNames()...)
-	g.Int(&s.PromptLength, "prompt-length", "virtual tokens, c", cli.Between(1, 1<<16)).Alias("num-virtual-tokens")
+	g.Int(&s.PromptLength, "prompt-length", "use `N` virtual tokens (c in the paper)",
+		cli.Between(1, 1<<16)).Alias("num-virtual-tokens")
 	bottleneck, bottleneckDefault := bottleneckHelp()
 	g.Int(&s.Bottleneck, "bottleneck", bottleneck, cli.Between(1, 1<<20)).DefaultText(bottleneckDefault)
-	g.Choice(&s.InitFrom, "init-from", "start from random numbers, normally distributed (gaussian) or uniform in "+
-		"±0.5 as in the paper's code (uniform), from the embeddings of tokens drawn from the 5,000 most frequent "+
-		"(vocabulary), or from those of the task's labels and then of such tokens (labels)", job.InitFroms...).
+	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
+		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
+		"embeddings followed by such tokens (labels)", job.InitFroms...).
 		DefaultText(initFromDefault())
-	g.Float(&s.InitStd, "init-std", "standard deviation of the Gaussian", cli.MoreThan(0.0))
-	g.String(&s.InitText, "init-text", "start from the embeddings of the tokens of `TEXT`, repeated to the length",
+	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", cli.MoreThan(0.0))
+	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
 		cli.NotEmpty).DefaultText("--init-from")
-	g.String(&s.Init, "init", "start from the prompt in `FILE`").DefaultText("--init-from")
+	g.String(&s.Init, "init", "initialize from the prompt in `FILE`").DefaultText("--init-from")
 	f.bindTraining()
 	return f
 }
 
-// BindShared adds the flags that all jobs of an experiment share: the data, the training and the
-// evaluation.
+// BindShared binds only the data, training and evaluation flags, which a sweep's jobs share.
 func BindShared(cmd *cli.Command, s *job.Settings) *Flags {
 	f := &Flags{cmd: cmd, settings: s}
 	f.bindData(f.group("Data"))
@@ -76,50 +76,51 @@ func (f *Flags) group(title string) *cli.Group {
 
 func (f *Flags) bindData(g *cli.Group) {
 	s := f.settings
-	g.String(&s.Tokenizer, "tokenizer", "tokenizer, a `FILE` or directory").DefaultText("the model's")
-	g.String(&s.Data, "data", "a `DIR` with train, val and test files (JSON lines, CSV, Parquet), or such a "+
-		"directory for each task, as SuperGLUE is published").
-		DefaultText("an embedded tiny set; the directory of FILE.toml")
-	g.String(&s.Template, "template", "how examples become text, `NAME`: dpt (the paper's code) or t5 (T5's own), "+
-		"or one of the task's description", cli.NotEmpty)
+	g.String(&s.Tokenizer, "tokenizer", "load the tokenizer from `FILE` or a directory").DefaultText("the model's")
+	g.String(&s.Data, "data", "read the train, val and test splits (JSON Lines, CSV or Parquet) from `DIR` or its "+
+		"per-task subdirectories").
+		DefaultText("the embedded dataset, or the directory of FILE.toml")
+	g.String(&s.Template, "template", "format examples with template `NAME`: dpt (as in the paper), t5, or one from "+
+		"the task config", cli.NotEmpty)
 }
 
 func (f *Flags) bindTraining() {
 	s := f.settings
 	g := f.group("Training")
-	g.Int(&s.Epochs, "epochs", "passes over the training examples", cli.AtLeast(1)).Alias("num-train-epochs")
-	g.Int64(&s.Steps, "steps", "optimizer steps; 0 leaves it to --epochs", cli.AtLeast(int64(0))).Alias("max-steps")
-	g.Int(&s.BatchSize, "batch-size", "examples of a global batch, over all workers", cli.Between(1, 1<<16))
-	g.Int(&s.MicroBatch, "micro-batch", "examples that a worker computes at a time, at most --batch-size",
+	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs")
+	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs",
+		cli.AtLeast(int64(0))).Alias("max-steps")
+	g.Int(&s.BatchSize, "batch-size", "set the global batch size across all workers", cli.Between(1, 1<<16))
+	g.Int(&s.MicroBatch, "micro-batch", "assign work in units of `N` examples, at most --batch-size",
 		cli.AtLeast(1))
-	g.Float(&s.LR, "lr", "learning rate after warm-up; with --method ft the default is 0.0001", cli.AtLeast(0.0)).
+	g.Float(&s.LR, "lr", "set the peak learning rate; --method ft defaults to 0.0001", cli.AtLeast(0.0)).
 		Alias("learning-rate")
-	g.Float(&s.Warmup, "warmup", "warm-up: above 1 a number of steps, else a share of all; the rate then falls "+
-		"linearly to 0", cli.AtLeast(0.0)).Alias("warmup-ratio")
-	g.Float(&s.WeightDecay, "weight-decay", "AdamW's decoupled weight decay", cli.AtLeast(0.0))
-	g.Float(&s.MaxGradNorm, "max-grad-norm", "clip the gradient's global norm; 0 does not clip", cli.AtLeast(0.0))
-	g.Int(&s.MaxSourceLength, "max-source-length", "source tokens kept, including </s>, without the prompt",
+	g.Float(&s.Warmup, "warmup", "warm up for this fraction of the steps, or this many steps if above 1; the rate "+
+		"then decays linearly to 0", cli.AtLeast(0.0)).Alias("warmup-ratio")
+	g.Float(&s.WeightDecay, "weight-decay", "set the AdamW weight decay", cli.AtLeast(0.0))
+	g.Float(&s.MaxGradNorm, "max-grad-norm", "clip the global gradient norm; 0 disables clipping", cli.AtLeast(0.0))
+	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens, including </s> but not the prompt",
 		cli.AtLeast(1))
-	g.Int(&s.MaxTargetLength, "max-target-length", "target tokens kept, and the longest output in evaluation",
+	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets and generated outputs to `N` tokens",
 		cli.AtLeast(1))
 
-	f.cmd.Foreign("per-device-train-batch-size", "want --batch-size N: here a batch is that of all workers together, "+
-		"and the result does not depend on their number; --micro-batch N bounds what one computes at a time")
-	f.cmd.Foreign("gradient-accumulation-steps", "want --batch-size N: workers compute and sum a batch in parts of "+
-		"--micro-batch examples, whatever fits into their memory")
-	f.cmd.Foreign("warmup-steps", "want --warmup N with a number of steps above 1")
+	f.cmd.Hint("per-device-train-batch-size", "use --batch-size for the global batch size and --micro-batch for "+
+		"the examples processed at a time")
+	f.cmd.Hint("gradient-accumulation-steps", "use --batch-size; gradients are accumulated over micro-batches "+
+		"automatically")
+	f.cmd.Hint("warmup-steps", "use --warmup with a step count above 1")
 
 	g = f.group("Evaluation")
-	g.Int64(&s.EvalEvery, "eval-every", "evaluate every `N` steps; 0 is after every epoch, -1 never",
+	g.Int64(&s.EvalEvery, "eval-every", "evaluate every `N` steps; 0 evaluates every epoch and -1 never",
 		cli.AtLeast(int64(-1))).Alias("eval-steps")
-	g.Choice(&s.EvalSplit, "eval-split", "`SPLIT` to evaluate and to choose the best prompt on: val or train",
-		"val", "validation", "train").DefaultText("val where the data has it")
-	g.Bool(&s.EvalFirst, "eval-first", "evaluate the initial prompt too")
-	g.Int(&s.Patience, "patience", "stop early, after `N` evaluations in a row without an improvement; 0 does all "+
-		"steps. The learning rate's schedule stays that of all steps", cli.AtLeast(0))
+	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best prompt on `SPLIT`: val or train",
+		"val", "validation", "train").DefaultText("val, if present")
+	g.Bool(&s.EvalFirst, "eval-first", "also evaluate before the first step")
+	g.Int(&s.Patience, "patience", "stop after `N` consecutive evaluations without improvement; 0 disables early "+
+		"stopping; does not change the learning rate schedule", cli.AtLeast(0))
 }
 
-// Check completes the settings and checks them. Call it after cmd.Parse.
+// Check applies dependent defaults and validates the parsed settings.
 func (f *Flags) Check() error {
 	if err := f.readTasks(); err != nil {
 		return err
@@ -140,7 +141,7 @@ func (f *Flags) Check() error {
 	return nil
 }
 
-// FirstChanged is the name of the first of the flags that the user gave; "" if there is none.
+// FirstChanged returns the name of the first job flag that was set, or "".
 func (f *Flags) FirstChanged() string {
 	for _, g := range f.groups {
 		for _, name := range g.Names() {
@@ -152,8 +153,8 @@ func (f *Flags) FirstChanged() string {
 	return ""
 }
 
-// Absolute makes the settings' paths absolute, since a coordinator has another working directory
-// than the program that asks it, and pins the model's revision if that is one on a hub.
+// Absolute prepares settings for a remote coordinator: it makes paths absolute and pins the
+// revision of a Hub model.
 func Absolute(ctx context.Context, s *job.Settings, logger *slog.Logger) (err error) {
 	if s.Model, err = models.Pin(ctx, s.Model, logger); err != nil {
 		return err

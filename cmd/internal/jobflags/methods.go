@@ -20,7 +20,7 @@ func methodHelp() string {
 	for _, m := range methods() {
 		parts = append(parts, m.Name+" ("+m.Summary+")")
 	}
-	return "what is trained: " + enumerate(parts, "or")
+	return "select the method: " + enumerate(parts, "or")
 }
 
 // bottleneckHelp describes --bottleneck and its default, which depends on the method.
@@ -34,7 +34,7 @@ func bottleneckHelp() (text, defaultText string) {
 		meanings = append(meanings, b.Meaning)
 		defaults = append(defaults, m.Name+" "+b.DefaultText)
 	}
-	return "inner dimension: " + strings.Join(meanings, ", "), strings.Join(defaults, ", ")
+	return "set the inner dimension: " + strings.Join(meanings, ", "), strings.Join(defaults, ", ")
 }
 
 // initFromDefault describes the default of --init-from, which depends on the method.

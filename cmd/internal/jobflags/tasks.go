@@ -9,17 +9,16 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// Tasks are those of a --task flag.
+// Tasks is a parsed --task flag.
 type Tasks struct {
-	Names       string               // with commas between them
-	TaskConfigs []dataset.TaskConfig // of those that are not embedded
-	// Dir is the first description's directory if all tasks have one, else "": the data lie there
-	// unless --data says where.
+	Names       string               // Names is comma-separated.
+	TaskConfigs []dataset.TaskConfig // TaskConfigs defines the custom tasks.
+	// Dir is the default data directory: that of the first task config if all tasks are custom, and
+	// otherwise empty.
 	Dir string
 }
 
-// ReadTasks reads a list of tasks, with commas between them: names of embedded ones, and files that
-// describe others.
+// ReadTasks parses a comma-separated list of built-in task names and task config files.
 func ReadTasks(list string) (t Tasks, err error) {
 	var names []string
 	files := 0
@@ -50,8 +49,7 @@ func ReadTasks(list string) (t Tasks, err error) {
 // List returns the tasks, in their order.
 func (t Tasks) List() ([]dataset.Task, error) { return job.ParseTasks(t.Names, t.TaskConfigs...) }
 
-// readTasks puts the descriptions of --task into the settings, and checks that they have
-// --template.
+// readTasks loads task configs into the settings and verifies that they define the template.
 func (f *Flags) readTasks() error {
 	if !f.hasTask {
 		return nil
@@ -76,11 +74,11 @@ func (f *Flags) readTasks() error {
 	return nil
 }
 
-// CheckTasks checks for a task's name or the file of its description, or several with commas.
+// CheckTasks validates a value of --task.
 func CheckTasks(list string) error {
 	_, err := ReadTasks(list)
 	if err != nil && !strings.Contains(strings.ToLower(list), ".toml") {
-		return fmt.Errorf("want one of %s, %s, or FILE.toml, or several of them with commas, each once",
+		return fmt.Errorf("want one of %s, %s, or FILE.toml, or a comma-separated list without duplicates",
 			strings.Join(dataset.Tasks(), ", "), dataset.Pairs)
 	}
 	return err

@@ -2,8 +2,8 @@ package localworkers
 
 import "syscall"
 
-// childAttr puts a worker into a process group of its own, so that a Ctrl-C on the terminal reaches
-// the coordinator alone. The kernel kills the worker when the coordinator is killed.
+// childAttr gives a worker its own process group, so that Ctrl-C reaches only the coordinator, and
+// makes the kernel kill the worker if the coordinator dies.
 func childAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }

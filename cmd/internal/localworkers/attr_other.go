@@ -4,6 +4,5 @@ package localworkers
 
 import "syscall"
 
-// childAttr is nil outside Linux: there a worker shares the process group of the coordinator, and
-// outlives it if it is killed.
+// childAttr returns nil. Workers share the coordinator's process group and may outlive it.
 func childAttr() *syscall.SysProcAttr { return nil }

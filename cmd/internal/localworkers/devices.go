@@ -8,35 +8,34 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// Devices are --gpus, --dtype, --engine and --threads: what the workers of Start compute with.
+// Devices holds --gpus, --dtype, --engine and --threads for local workers.
 type Devices struct {
 	gpus    int
 	dtype   string
 	engine  string
-	threads int // of each worker on CPUs; 0 shares out the machine's
+	threads int
 }
 
 // Bind adds the flags to the group.
 func (d *Devices) Bind(g *cli.Group) {
 	d.dtype, d.engine = "auto", "auto"
-	g.Int(&d.gpus, "gpus", "let the workers that this program starts compute on this machine's first `N` GPUs, one "+
-		"each; needs a build with the engine for GPUs (make gpu)", cli.Between(0, 64)).DefaultText("the CPU")
-	g.String(&d.dtype, "dtype", "let them compute products in `TYPE`: f32, bf16, or auto, which is f32")
-	g.String(&d.engine, "engine", "let them compute with engine `NAME`: auto, portable, or, if the build has them, "+
-		"onednn or cuda")
-	g.Int(&d.threads, "threads", "CPU threads of each of them, `N`; results do not depend on it", cli.AtLeast(0)).
+	g.Int(&d.gpus, "gpus", "run one local worker on each of the first `N` GPUs; requires a GPU build (make gpu)",
+		cli.Between(0, 64)).DefaultText("the CPU")
+	g.String(&d.dtype, "dtype", "compute matmuls on local workers in `TYPE`: f32, bf16 or auto (f32)")
+	g.String(&d.engine, "engine", "run local workers on engine `NAME`: auto, portable, or onednn or cuda if built in")
+	g.Int(&d.threads, "threads", "use `N` CPU threads per local worker; does not affect results", cli.AtLeast(0)).
 		DefaultText("an equal share of the cores")
 }
 
-// Check checks the flags. nodes is --nodes, which is the number of GPUs unless the user gave it.
-// local tells whether this program starts workers.
+// Check validates the flags and defaults *nodes to the number of GPUs. local reports whether the
+// command starts workers.
 func (d *Devices) Check(cmd *cli.Command, nodes *int, local bool) error {
-	for _, f := range []struct{ name, ofWorker string }{
+	for _, f := range []struct{ name, workerFlag string }{
 		{"gpus", "gpu N"}, {"dtype", "dtype"}, {"engine", "engine"}, {"threads", "threads"},
 	} {
 		if !local && cmd.Changed(f.name) {
-			return cmd.Usagef("--%s: this program starts no workers, want --%s with each dpt-worker",
-				f.name, f.ofWorker)
+			return cmd.Usagef("--%s applies only to local workers; pass --%s to each dpt-worker instead",
+				f.name, f.workerFlag)
 		}
 	}
 	switch {
@@ -48,7 +47,7 @@ func (d *Devices) Check(cmd *cli.Command, nodes *int, local bool) error {
 	return d.Options(0).Check()
 }
 
-// Options are those of worker i.
+// Options returns the engine options of worker i.
 func (d *Devices) Options(i int) model.Options {
 	o := model.Options{Device: model.CPU, Engine: d.engine, DType: d.dtype, Threads: d.threads}
 	if d.gpus > 0 {
@@ -57,7 +56,7 @@ func (d *Devices) Options(i int) model.Options {
 	return o
 }
 
-// args are the flags of worker i of n.
+// args returns the engine flags of worker i of n.
 func (d *Devices) args(i, n int) []string {
 	args := []string{"--dtype", d.dtype, "--engine", d.engine}
 	if d.gpus > 0 {

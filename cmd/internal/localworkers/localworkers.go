@@ -1,5 +1,4 @@
-// Package localworkers keeps worker processes running on this machine: a program starts its own
-// executable again as a worker.
+// Package localworkers runs workers as supervised subprocesses of the current executable.
 package localworkers
 
 import (
@@ -21,18 +20,15 @@ import (
 )
 
 const (
-	// shortLife is a run time after which a worker did start: one that ends sooner counts as unable
-	// to start.
-	shortLife = 10 * time.Second
-	// maxShortLives is how many times in a row a worker may end that soon.
-	maxShortLives = 3
-	// restartDelay is the pause before a restart.
-	restartDelay = 500 * time.Millisecond
-	// stopGrace is how long a worker has to leave before it is killed.
+	// A worker that exits within minUptime, maxQuickExits times in a row, is not restarted.
+	minUptime     = 10 * time.Second
+	maxQuickExits = 3
+	restartDelay  = 500 * time.Millisecond
+	// stopGrace is the time between SIGTERM and SIGKILL.
 	stopGrace = 5 * time.Second
 )
 
-// Command is the first argument that makes a program run workercmd, as one of its own workers.
+// Command is the hidden first argument that makes the executable run as a worker.
 const Command = "worker"
 
 // Runner returns a function that runs one of n workers in a subprocess and restarts it if it dies.
@@ -51,14 +47,14 @@ func Runner(n int, devices *Devices, security *flags.TLS, log cli.Log, stderr io
 	}
 }
 
-// supervise runs one worker, again if it fails, until it ends well or ctx ends.
+// supervise restarts a worker until it exits successfully, crash-loops, or ctx is done.
 func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find this program: %w", err)
+		return fmt.Errorf("locate the executable: %w", err)
 	}
-	for short := 0; ; {
-		began := time.Now()
+	for quickExits := 0; ; {
+		start := time.Now()
 		output := &lastLine{w: stderr, ctx: ctx}
 		cmd := exec.CommandContext(ctx, self, args...)
 		cmd.Stderr = output
@@ -69,11 +65,11 @@ func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 		if err == nil || ctx.Err() != nil {
 			return nil
 		}
-		if short++; time.Since(began) > shortLife {
-			short = 1
+		if quickExits++; time.Since(start) > minUptime {
+			quickExits = 1
 		}
-		if short >= maxShortLives {
-			return fmt.Errorf("ended %d times soon after its start, last with %w: %s", short, err, output.line())
+		if quickExits >= maxQuickExits {
+			return fmt.Errorf("exited %d times shortly after starting, last with %w: %s", quickExits, err, output.line())
 		}
 		select {
 		case <-ctx.Done():
@@ -83,7 +79,7 @@ func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 	}
 }
 
-// lastLine passes on a worker's standard error and remembers its last line.
+// lastLine forwards a worker's standard error and retains the last line.
 type lastLine struct {
 	w    io.Writer
 	ctx  context.Context // Output is discarded after ctx is done, to hide shutdown messages.

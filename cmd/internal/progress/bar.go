@@ -11,15 +11,15 @@ import (
 	"github.com/dptune/dpt/internal/jobview"
 )
 
-// patience is how long something may be awaited before a display says how to end that.
-const patience = 5 * time.Second
+// hintDelay is how long a job must be blocked before the remedy is shown.
+const hintDelay = 5 * time.Second
 
-// Bar shows a job on a Line of a terminal.
+// Bar shows a job's progress on one terminal line.
 type Bar struct {
 	*Line
 
 	state
-	told bool // what is awaited now, and how to end that
+	hinted bool // hinted is set once the remedy for the current wait has been printed.
 }
 
 // NewBar returns a bar on a terminal.
@@ -28,18 +28,18 @@ func NewBar(w io.Writer) *Bar { return &Bar{Line: &Line{w: w}} }
 // Show implements Display.
 func (b *Bar) Show(u *coordpb.JobUpdate) {
 	now := time.Now()
-	b.take(u, now)
+	b.apply(u, now)
 	if b.waiting.IsZero() {
-		b.told = false
-	} else if !b.told && now.Sub(b.waiting) >= patience {
-		b.told = true
+		b.hinted = false
+	} else if !b.hinted && now.Sub(b.waiting) >= hintDelay {
+		b.hinted = true
 		fmt.Fprintln(b.Above(), b.cluster.Waiting)
 	}
 	done, total, parts := b.parts()
 	b.Draw(done, total, parts...)
 }
 
-// parts are what there is to say, the most important first, and how much of what counts is done.
+// parts returns the bar's position and its labels in order of importance.
 func (b *Bar) parts() (done, total int64, parts []string) {
 	j, c := b.job, b.cluster
 	if j == nil || j.TotalSteps == 0 {

@@ -1,5 +1,3 @@
-// Package progress shows people how a job goes: as a line with a bar on a terminal ([Bar]), or as
-// log lines ([Lines]). Both show what Jobs.Watch of a coordinator tells, be it in this process or
-// elsewhere; [Watcher] keeps the stream going. Commands that do other things for long have a
-// [Line].
+// Package progress displays job updates as a terminal progress bar ([Bar]) or as log records
+// ([Lines]). [Line] is the underlying bar, which also serves downloads and sweeps.
 package progress

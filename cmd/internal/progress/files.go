@@ -10,14 +10,14 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
-// Files reports files that come over a network: on a line of a terminal each, elsewhere by log
-// lines. One goroutine at a time calls its methods.
+// Files reports download progress with one bar per file, or with log records if W is not a
+// terminal. It is not safe for concurrent use.
 type Files struct {
 	W      io.Writer
 	Logger *slog.Logger
 
-	file  string // that comes now
-	line  *Line  // nil without a terminal
+	file  string
+	line  *Line
 	since time.Time
 }
 
@@ -26,8 +26,8 @@ const (
 	fileInterval = 5 * time.Second
 )
 
-// Report says how many bytes of a file are there.
-func (f *Files) Report(file string, there, size int64) {
+// Report records that done of size bytes have been downloaded.
+func (f *Files) Report(file string, done, size int64) {
 	interval := fileInterval
 	if f.file != file {
 		f.Stop()
@@ -36,15 +36,15 @@ func (f *Files) Report(file string, there, size int64) {
 	} else if f.line != nil {
 		interval = drawInterval
 	}
-	if time.Since(f.since) < interval && there < size {
+	if time.Since(f.since) < interval && done < size {
 		return
 	}
 	f.since = time.Now()
 	if f.line == nil {
-		f.Logger.Info("fetching", "file", file, "there", format.Bytes(there), "of", format.Bytes(size))
+		f.Logger.Info("fetching", "file", file, "there", format.Bytes(done), "of", format.Bytes(size))
 		return
 	}
-	f.line.Draw(there, size, path.Base(file), fmt.Sprintf("%s of %s", format.Bytes(there), format.Bytes(size)))
+	f.line.Draw(done, size, path.Base(file), fmt.Sprintf("%s of %s", format.Bytes(done), format.Bytes(size)))
 }
 
 // Stop ends the line of the last file.

@@ -15,23 +15,23 @@ import (
 )
 
 const (
-	// minBar and maxBar are the columns of the bar itself.
+	// minBar and maxBar limit the bar's width in columns.
 	minBar, maxBar = 8, 40
-	// control sequences (ECMA-48): clear the line; one line up; clear from the line's beginning on.
+	// These are ECMA-48 control sequences.
 	clearLine, lineUp, clearBelow = "\r\x1b[K", "\x1b[A", "\r\x1b[J"
 )
 
-// Line is one line of a terminal, with a bar, that is drawn again and again. What else goes to the
-// terminal must go through Above. Any goroutine may use it. A nil one draws nothing.
+// Line is a progress bar that is redrawn in place. All other output to the terminal must go through
+// Above. It is safe for concurrent use, and a nil *Line draws nothing.
 type Line struct {
-	w io.Writer // a terminal; of another writer the lines have up to 80 columns
+	w io.Writer
 
-	mu    sync.Mutex // held while the terminal is written to
-	line  string     // that is drawn now; "" for none
+	mu    sync.Mutex // mu guards w and the fields below.
+	line  string     // line is the text currently on screen.
 	ended bool
 }
 
-// NewLine returns a line on w, or nil if that is no terminal.
+// NewLine returns a Line on w, or nil if w is not a terminal.
 func NewLine(w io.Writer) *Line {
 	if !cli.IsTerminal(w) {
 		return nil
@@ -39,9 +39,9 @@ func NewLine(w io.Writer) *Line {
 	return &Line{w: w}
 }
 
-// Beside returns a line on w for a command that logs there, the writer for all else that goes
-// there, and a logger to that. The line is nil where log wants none, or w is no terminal.
-func Beside(w io.Writer, log cli.Log) (*Line, io.Writer, *slog.Logger) {
+// WithLogger returns a Line on w, and a writer and a logger that print above it. The Line is nil if
+// w is not a terminal or the log is quiet or structured.
+func WithLogger(w io.Writer, log cli.Log) (*Line, io.Writer, *slog.Logger) {
 	log = log.For(w)
 	if log.ForPeople() && !log.Quiet {
 		if l := NewLine(w); l != nil {
@@ -51,8 +51,8 @@ func Beside(w io.Writer, log cli.Log) (*Line, io.Writer, *slog.Logger) {
 	return nil, w, log.Logger(w)
 }
 
-// Draw shows how much is done of a total, 0 if that is not known, and as many parts of the text as
-// there is room for, the most important first.
+// Draw shows done out of total, followed by as many leading parts as fit. A zero total hides the
+// bar.
 func (l *Line) Draw(done, total int64, parts ...string) {
 	if l == nil {
 		return
@@ -64,7 +64,7 @@ func (l *Line) Draw(done, total int64, parts ...string) {
 	}
 }
 
-// Stop ends the line, which stays.
+// Stop leaves the line on screen and ignores further calls to Draw.
 func (l *Line) Stop() {
 	if l == nil {
 		return
@@ -77,12 +77,12 @@ func (l *Line) Stop() {
 	l.line, l.ended = "", true
 }
 
-// Above returns a writer for whole lines, which go above this one. Any goroutine may use it.
+// Above returns a writer that prints complete lines above the bar.
 func (l *Line) Above() io.Writer { return above{l} }
 
 type above struct{ l *Line }
 
-// IsTerminal says that lines may have colors.
+// IsTerminal enables colored log output.
 func (a above) IsTerminal() bool { return true }
 
 // Write implements io.Writer.
@@ -98,11 +98,11 @@ func (a above) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// draw puts a line in the place of the one that is there. The caller holds mu.
+// draw replaces the current line. The caller must hold mu.
 func (l *Line) draw(line string) {
 	var text strings.Builder
 	if l.line != "" {
-		// A terminal that has become narrower shows the old line on several.
+		// The old line has wrapped if the terminal was narrowed.
 		if up := (utf8.RuneCountInString(l.line) - 1) / l.width(); up > 0 {
 			text.WriteString(strings.Repeat(lineUp, up) + clearBelow)
 		} else {
@@ -111,11 +111,10 @@ func (l *Line) draw(line string) {
 	}
 	text.WriteString(line)
 	l.line = line
-	_, _ = io.WriteString(l.w, text.String()) // the work goes on without
+	_, _ = io.WriteString(l.w, text.String())
 }
 
-// width is how many columns a line may have. The last column stays free: some terminals go to the
-// next line there.
+// width returns the usable columns. Some terminals wrap when the last column is written.
 func (l *Line) width() int {
 	if f, ok := l.w.(*os.File); ok {
 		if w, _, err := term.GetSize(int(f.Fd())); err == nil && w > 1 {
@@ -125,10 +124,10 @@ func (l *Line) width() int {
 	return 79
 }
 
-// compose returns the line: the bar, and beside it as many parts of the text as fit into width
-// columns. On a narrow terminal the text is more important than the bar.
+// compose lays out the bar and as many parts as fit in width. On a narrow terminal, text has
+// priority.
 func compose(width int, done, total int64, parts []string) string {
-	const frame, narrow = len("100% ||  "), 40 // columns around the bar; below which it has to give way
+	const frame, narrow = len("100% ||  "), 40
 	room := width
 	if total > 0 && width >= narrow {
 		room -= frame + minBar

@@ -20,7 +20,7 @@ func TestOneLineOnATerminal(t *testing.T) {
 				return func(s string) { fmt.Fprintln(b.Above(), s) }, func() { b.Show(running()) }, b.Stop
 			},
 			"command": func(w *testutil.Terminal) (func(string), func(), func()) {
-				line, _, logger := Beside(w.File, cli.DefaultLog())
+				line, _, logger := WithLogger(w.File, cli.DefaultLog())
 				if line == nil {
 					t.Fatal("no line on a terminal")
 				}

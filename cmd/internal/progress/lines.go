@@ -10,25 +10,24 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// lineInterval is the least time between two steps that Lines logs.
+// lineInterval is the minimum time between logged steps.
 const lineInterval = 5 * time.Second
 
-// Lines shows a job by log lines: its start, a step every few seconds, each evaluation, what is
-// awaited, and the last step.
+// Lines logs a job's start, its evaluations, a step every few seconds, and the final step.
 type Lines struct {
 	Logger *slog.Logger
-	// Awaited logs what the job waits for, too. The log of a coordinator says that by itself.
-	Awaited bool
+	// LogWaits also logs why the job is blocked. A coordinator already logs this itself.
+	LogWaits bool
 
 	state
-	logged time.Time // when a step was
-	told   string    // what is awaited, as it was logged last
+	lastLogged time.Time
+	hinted     string
 }
 
 // Show implements Display.
 func (l *Lines) Show(u *coordpb.JobUpdate) {
 	now := time.Now()
-	if l.take(u, now) {
+	if l.apply(u, now) {
 		l.Logger.Info("job", "job", l.job.Name, "task", l.spec.Task, "model", tiny.NameOf(l.spec.Model),
 			"method", l.spec.Method, "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
 			"batch", l.spec.BatchSize, "step", l.job.Step, "steps", l.job.TotalSteps)
@@ -37,8 +36,8 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		l.Logger.Info("evaluation", "step", e.Step, "split", e.Split, "loss", round(e.Loss, 4), "metrics", jobview.Score(e),
 			"best", l.job.GetBest().GetStep() == e.Step)
 	}
-	if n := len(u.Steps); n > 0 && (now.Sub(l.logged) >= lineInterval || u.Steps[n-1].Step == l.job.GetTotalSteps()) {
-		l.logged = now
+	if n := len(u.Steps); n > 0 && (now.Sub(l.lastLogged) >= lineInterval || u.Steps[n-1].Step == l.job.GetTotalSteps()) {
+		l.lastLogged = now
 		s := u.Steps[n-1]
 		l.Logger.Info("step", "step", s.Step, "of", l.job.GetTotalSteps(), "epoch", s.Epoch, "loss", round(s.Loss, 4),
 			"lr", round(s.LearningRate, 5), "grad_norm", round(s.GradNorm, 4), "tokens_per_s", int64(s.TokensPerSecond),
@@ -46,9 +45,9 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 	}
 	switch waiting := l.cluster.GetWaiting(); {
 	case waiting == "":
-		l.told = ""
-	case l.Awaited && waiting != l.told && now.Sub(l.waiting) >= patience:
-		l.told = waiting
+		l.hinted = ""
+	case l.LogWaits && waiting != l.hinted && now.Sub(l.waiting) >= hintDelay:
+		l.hinted = waiting
 		l.Logger.Warn(waiting)
 	}
 }
@@ -56,7 +55,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 // Stop implements Display.
 func (l *Lines) Stop() {}
 
-// round rounds v to a number of digits after the point.
+// round rounds v to the given number of decimal places.
 func round(v float64, digits int) float64 {
 	r, err := strconv.ParseFloat(strconv.FormatFloat(v, 'f', digits, 64), 64)
 	if err != nil {

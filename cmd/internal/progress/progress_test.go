@@ -40,14 +40,14 @@ func TestBarFitsAnyWidth(t *testing.T) {
 	states["waiting"] = running()
 	states["waiting"].Cluster.Waiting = "waiting for 12 workers; start one with dpt-worker --coord 10.0.0.1:7070"
 	for name, u := range states {
-		b.take(u, time.Now())
+		b.apply(u, time.Now())
 		for width := 1; width < 250; width++ {
 			if n := utf8.RuneCountInString(composed(width)); n > width {
 				t.Fatalf("%s on %d columns: %d columns of %q", name, width, n, composed(width))
 			}
 		}
 	}
-	b.take(running(), time.Now())
+	b.apply(running(), time.Now())
 	for width, want := range map[int]struct {
 		full, free int // columns of the bar
 		text       string

@@ -9,35 +9,35 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
-// Display shows jobs to people. One goroutine at a time calls its methods.
+// Display presents a job's progress. Implementations are not safe for concurrent use.
 type Display interface {
-	// Show takes in what is new of a job.
+	// Show applies an update.
 	Show(u *coordpb.JobUpdate)
-	// Stop is the last call.
+	// Stop finishes the output.
 	Stop()
 }
 
-// state is all that a display has been told of the present job.
+// state accumulates the updates of the current job.
 type state struct {
-	job     *coordpb.Job // nil before the first
-	spec    job.Spec     // zero before the job starts
+	job     *coordpb.Job
+	spec    job.Spec
 	step    *coordpb.JobStep
 	eval    *coordpb.JobEvaluation
 	cluster *coordpb.Cluster
-	waiting time.Time // since when something is awaited; zero if nothing is
+	waiting time.Time // waiting is when the job became blocked, or zero.
 }
 
-// take takes in an update. begins means that the job has just started, or is the first one seen.
-func (s *state) take(u *coordpb.JobUpdate, now time.Time) (begins bool) {
+// apply merges an update and reports whether it is the first to include the job's spec.
+func (s *state) apply(u *coordpb.JobUpdate, now time.Time) (started bool) {
 	if u.Job != nil {
 		if u.Job.Id != s.job.GetId() {
 			*s = state{cluster: s.cluster, waiting: s.waiting}
 		}
 		s.job = u.Job
 		if len(u.Job.Spec) > 0 && s.spec.Steps == 0 {
-			// A newer coordinator's may have other fields; what is missing is not shown.
+			// Fields that cannot be decoded, as from a newer coordinator, are not shown.
 			_ = json.Unmarshal(u.Job.Spec, &s.spec)
-			begins = true
+			started = true
 		}
 	}
 	if n := len(u.Steps); n > 0 {
@@ -55,10 +55,10 @@ func (s *state) take(u *coordpb.JobUpdate, now time.Time) (begins bool) {
 			s.waiting = now
 		}
 	}
-	return begins
+	return started
 }
 
-// left is the estimated time to the job's end; "" while it is not known.
+// left formats the estimated remaining time, or returns "" if it is unknown.
 func (s *state) left() string {
 	if s.job.GetSecondsLeft() <= 0 {
 		return ""

@@ -16,7 +16,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// number checks for a whole number of at least low.
+// number requires an integer of at least low.
 func number(low uint64) cli.Check[string] {
 	return func(text string) error {
 		if n, err := strconv.ParseUint(text, 10, 63); err != nil || n < low {
@@ -26,7 +26,7 @@ func number(low uint64) cli.Check[string] {
 	}
 }
 
-// checkRate checks for X or METHOD=X.
+// checkRate validates X or METHOD=X.
 func checkRate(text string) error {
 	_, err := parseRate(text)
 	return err
@@ -48,7 +48,7 @@ func parseRate(text string) (r sweep.Rate, err error) {
 	return r, nil
 }
 
-// parseNumbers reads texts that number has checked.
+// parseNumbers converts values that were validated by number.
 func parseNumbers(texts []string) []int {
 	list := make([]int, len(texts))
 	for i, t := range texts {
@@ -57,8 +57,7 @@ func parseNumbers(texts []string) []int {
 	return list
 }
 
-// grid is the preset's grid, with the user's lists in place of its own, and the settings that all
-// runs share.
+// grid returns the preset's grid with the flags' overrides and the shared settings applied.
 func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) {
 	backbones := f.models
 	if backbones == nil {
@@ -69,7 +68,7 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 		return g, err
 	}
 	if f.tasks != nil {
-		if err := f.describeTasks(&g, &s); err != nil {
+		if err := f.applyTasks(&g, &s); err != nil {
 			return g, err
 		}
 	}
@@ -106,15 +105,15 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 	}
 	tuning := func(r sweep.Rate) bool { return r.Method == "" || r.Method == job.FineTuning }
 	if f.models == nil && !cmd.Changed("lr") && !slices.ContainsFunc(rates, tuning) {
-		rates = append(rates, sweep.Rate{Method: job.FineTuning, LR: embeddedTuning})
+		rates = append(rates, sweep.Rate{Method: job.FineTuning, LR: embeddedFineTuningLR})
 	}
 	g.VaryLearningRates(rates)
 	if f.halving > 0 {
 		g.Halving = &sweep.Halving{Eta: f.halving, Rungs: f.rungs}
 	} else if cmd.Changed("rungs") {
-		return g, cmd.Usagef("--rungs without --halving, want both or none")
+		return g, cmd.Usagef("--rungs requires --halving")
 	}
-	s.Model, s.Task, s.Method, s.Shots, s.Seed = "", "", "", 0, 0 // each run has its own
+	s.Model, s.Task, s.Method, s.Shots, s.Seed = "", "", "", 0, 0 // These vary by run.
 	g.Settings = s
 	if err := g.Validate(); err != nil {
 		return g, cmd.Usagef("%s", err)
@@ -122,8 +121,8 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 	return g, nil
 }
 
-// describeTasks puts the tasks of --tasks into the grid, and what describes them into the settings.
-func (f *sweepFlags) describeTasks(g *sweep.Grid, s *job.Settings) error {
+// applyTasks adds the tasks of --tasks to g and their configs to s.
+func (f *sweepFlags) applyTasks(g *sweep.Grid, s *job.Settings) error {
 	t, err := jobflags.ReadTasks(strings.Join(f.tasks, ","))
 	if err != nil {
 		return err
@@ -145,7 +144,7 @@ func (f *sweepFlags) describeTasks(g *sweep.Grid, s *job.Settings) error {
 	return nil
 }
 
-// checkSplits refuses a grid whose data lacks a split of a task, before hours of other runs.
+// checkSplits verifies that every task has the required splits, so that a sweep fails early.
 func checkSplits(g sweep.Grid) error {
 	s := g.Settings
 	fsys, err := dataset.OpenDir(s.Data)
@@ -161,13 +160,13 @@ func checkSplits(g sweep.Grid) error {
 			return err
 		}
 		for _, split := range []string{"train", cmp.Or(s.EvalSplit, "val")} {
-			there, err := dataset.HasSplit(fsys, task, split)
+			exists, err := dataset.HasSplit(fsys, task, split)
 			if err != nil {
 				return err
 			}
-			if !there {
-				return fmt.Errorf("task %s has no %s split in %s, want one: a sweep trains on one split and compares "+
-					"evaluations on another (--eval-split train takes the training examples for both)",
+			if !exists {
+				return fmt.Errorf("task %s has no %s split in %s; add it, or use --eval-split train to evaluate on "+
+					"the training data",
 					task.Name(), split, s.Data)
 			}
 		}

@@ -26,10 +26,8 @@ import (
 	"github.com/dptune/dpt/internal/jobview"
 )
 
-// sweepPoll is the time between two looks at the queue.
-const sweepPoll = 500 * time.Millisecond
+const pollInterval = 500 * time.Millisecond
 
-// sweepFlags are the flags of dpt sweep, except those of the jobs' shared settings.
 type sweepFlags struct {
 	flags.Coordinator
 	preset, out                        string
@@ -47,45 +45,47 @@ func Sweep() *cli.Command {
 	f := sweepFlags{preset: "table1", log: cli.DefaultLog(), nodes: max(1, runtime.NumCPU()/2), rungs: 3}
 	s := job.DefaultSettings()
 	cmd := cli.NewCommand("dpt sweep", "--preset NAME --out DIR [flags]",
-		"Runs one of the paper's experiments, or a grid of your own: many jobs, one after another on the same "+
-			"workers, which load the backbone once. Each run that ends adds a line to DIR/results.jsonl; tables and "+
-			"figures are rendered as runs end. If it is stopped or killed, the same command continues from there.")
+		"Run one of the paper's experiments or a custom grid. Jobs run sequentially on the same workers, which load "+
+			"the backbone once. Each completed run is appended to DIR/results.jsonl and updates the report. Rerun "+
+			"the command to resume an interrupted sweep.")
 	cmd.Short = "Run a hyperparameter sweep or one of the paper's experiments"
-	cmd.Notes = "Presets, with the paper's tasks, sizes and three seeds: table1 (Tables 1, 3 and 4), fewshot " +
-		"(figure 4), bottleneck (5 and 10), length (6 and 11), short (7), overparam (8), rank (3 and 9, one seed), " +
-		"custom (dpt on all tasks; give the lists you want). " + embeddedNote
+	cmd.Notes = "The presets use the paper's tasks and sizes with three seeds: table1 (Tables 1, 3 and 4), fewshot " +
+		"(Figure 4), bottleneck (Figures 5 and 10), length (Figures 6 and 11), short (Figure 7), overparam (Figure " +
+		"8) and rank (Figures 3 and 9, one seed). The custom preset runs dpt on all tasks unless flags " +
+		"override it. " + embeddedNote
 	cmd.Examples = []cli.Example{
-		{Text: "Table 1 on the embedded model and data, with workers on this machine:",
+		{Text: "Run Table 1 locally on the embedded model and data:",
 			Command: "dpt sweep --preset table1 --out runs/table1"},
-		{Text: "The effect of the prompt's length, on a cluster:",
+		{Text: "Vary the prompt length on a cluster:",
 			Command: "dpt sweep --preset length --models /models/t5-large --data /data/superglue " +
 				"--coord trainer:7070 --insecure --out runs/length"},
 	}
 	g := cmd.Group("Experiment")
-	g.Choice(&f.preset, "preset", "the experiment", sweep.Presets...)
-	g.Strings(&f.models, "models", "backbones, directories or names on the Hugging Face hub, `MODEL,...`",
+	g.Choice(&f.preset, "preset", "select the experiment", sweep.Presets...)
+	g.Strings(&f.models, "models", "use the backbones `MODEL,...`, given as directories or Hugging Face Hub names",
 		cli.NotEmpty).DefaultText("the embedded tiny T5")
-	g.Strings(&f.tasks, "tasks", "tasks, `TASK,...`, or FILE.toml that describes one", jobflags.CheckTasks).
+	g.Strings(&f.tasks, "tasks", "train on `TASK,...`, given as names or task config files", jobflags.CheckTasks).
 		DefaultText("the preset's")
-	g.Strings(&f.methods, "methods", "methods, `METHOD,...` of "+strings.Join(sweep.Methods(), ", "),
+	g.Strings(&f.methods, "methods", "compare `METHOD,...` from "+strings.Join(sweep.Methods(), ", "),
 		cli.OneOf(sweep.Methods()...)).DefaultText("the preset's")
-	g.Strings(&f.seeds, "seeds", "seeds, `N,...`", number(0)).DefaultText("the preset's")
-	g.Strings(&f.shots, "shots", "sizes of the training set, `K,...`; 0 is all", number(0)).DefaultText("the preset's")
-	g.Strings(&f.lengths, "prompt-lengths", "virtual tokens, `C,...`, for every method with a prompt but respt-10",
+	g.Strings(&f.seeds, "seeds", "use the seeds `N,...`", number(0)).DefaultText("the preset's")
+	g.Strings(&f.shots, "shots", "train on `K,...` examples; 0 uses all", number(0)).DefaultText("the preset's")
+	g.Strings(&f.lengths, "prompt-lengths", "use `C,...` virtual tokens for all prompt methods except respt-10",
 		number(1)).DefaultText("the preset's")
-	g.Strings(&f.bottlenecks, "bottlenecks", "`B,...`, for dpt", number(1)).DefaultText("the preset's")
-	g.Strings(&f.lrs, "lrs", "learning rates, `[METHOD=]X,...`: candidates for all methods, or one method's own",
+	g.Strings(&f.bottlenecks, "bottlenecks", "use the bottleneck sizes `B,...` for dpt",
+		number(1)).DefaultText("the preset's")
+	g.Strings(&f.lrs, "lrs", "try the learning rates `[METHOD=]X,...`, for all methods or for one",
 		checkRate).DefaultText("--lr")
-	g.Int(&f.halving, "halving", "successive halving among the sizes and learning rates of each method: only the "+
-		"best one in `ETA` goes on from rung to rung; 0 trains all of them in full", cli.Between(0, 64))
+	g.Int(&f.halving, "halving", "apply successive halving to each method's sizes and learning rates, promoting the "+
+		"best 1/`ETA` at each rung; 0 disables it", cli.Between(0, 64))
 	g.Int(&f.rungs, "rungs",
-		"`N` rungs of halving: the first trains with 1/ETA^(N-1) of the epochs or steps, the last with all",
+		"use `N` halving rungs; the first has 1/ETA^(N-1) of the training budget and the last all of it",
 		cli.Between(2, 16))
-	g.String(&f.out, "out", "`DIR` for results.jsonl, report.html, tables.csv and the figures", cli.NotEmpty).Required()
+	g.String(&f.out, "out", "write the results and the report to `DIR`", cli.NotEmpty).Required()
 	g = cmd.Group("Cluster")
 	f.BindAddrs(g)
 	f.Addrs = nil
-	g.Int(&f.nodes, "nodes", "without --coord: workers to start on this machine", cli.Between(1, 1<<8)).
+	g.Int(&f.nodes, "nodes", "start `N` local workers, unless --coord is set", cli.Between(1, 1<<8)).
 		Alias("workers")
 	f.devices.Bind(g)
 	f.Security.Bind(cmd.Group("Security"))
@@ -115,8 +115,7 @@ func (f *sweepFlags) prepare(
 		return grid, cmd.Usagef("--eval-every -1: a sweep compares evaluations, want 0 or a number of steps")
 	}
 	if cmd.Changed("nodes") && len(f.Addrs) > 0 {
-		return grid, cmd.Usagef("--nodes and --coord, want one of them: workers on this machine or a coordinator that " +
-			"has its own")
+		return grid, cmd.Usagef("--nodes and --coord are mutually exclusive")
 	}
 	if err := f.devices.Check(cmd, &f.nodes, len(f.Addrs) == 0); err != nil {
 		return grid, err
@@ -136,7 +135,7 @@ func (f *sweepFlags) prepare(
 	if err != nil {
 		return grid, err
 	}
-	// The data of a coordinator elsewhere may lie on its machine alone.
+	// A remote coordinator's data may not exist on this machine.
 	if _, missing := os.Stat(grid.Settings.Data); len(f.Addrs) == 0 || grid.Settings.Data != "" && missing == nil {
 		if err := checkSplits(grid); err != nil {
 			return grid, err
@@ -155,7 +154,7 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 		return err
 	}
 	defer results.Close()
-	line, above, logger := progress.Beside(std.Err, f.log)
+	line, above, logger := progress.WithLogger(std.Err, f.log)
 	defer line.Stop()
 	std.Err = above
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -178,24 +177,24 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 	}
 	defer withdraw()
 	runner := &sweep.Runner{
-		Jobs: queue{c}, Grid: grid, Results: results, Logger: logger, Poll: sweepPoll,
+		Jobs: queue{c}, Grid: grid, Results: results, Logger: logger, Poll: pollInterval,
 		OnProgress: func(p sweep.Progress) { drawSweep(line, p) },
 		Finished: func(done, total int) {
 			if _, err := report.Write(f.out); err != nil && done > 0 {
-				logger.Warn("report not rendered", "reason", err)
+				logger.Warn("failed to render the report", "reason", err)
 			}
 		},
 	}
 	if remote {
 		runner.Prefix = filepath.Base(f.out) + "."
 	}
-	ran := runner.Run(ctx)
-	if errors.Is(ran, context.Cause(ctx)) && ctx.Err() != nil {
-		return fmt.Errorf("%w; %d of %d runs are finished, and the same command goes on from there: %s",
-			ran, results.Len(), grid.Total(), cmd.CommandLine())
+	runErr := runner.Run(ctx)
+	if errors.Is(runErr, context.Cause(ctx)) && ctx.Err() != nil {
+		return fmt.Errorf("%w; %d of %d runs are finished; to resume, run: %s",
+			runErr, results.Len(), grid.Total(), cmd.CommandLine())
 	}
 	path, err := report.Write(f.out)
-	if err := errors.Join(ran, err); err != nil {
+	if err := errors.Join(runErr, err); err != nil {
 		return err
 	}
 	line.Stop()
@@ -203,16 +202,16 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 	return err
 }
 
-// drawSweep shows how far a sweep is, and its present run.
+// drawSweep shows the progress of the sweep and its current run.
 func drawSweep(line *progress.Line, p sweep.Progress) {
-	const one = 1000 // run, in parts of which the bar counts
-	done := int64(p.Done) * one
+	const unitsPerRun = 1000
+	done := int64(p.Done) * unitsPerRun
 	parts := []string{fmt.Sprintf("%d of %s", p.Done, format.Count(p.Total, "run")), "", p.Run}
 	if p.Left > 0 {
 		parts[1] = format.Duration(p.Left.Seconds()) + " left"
 	}
 	if j := p.Job; j.GetTotalSteps() > 0 {
-		done += one * j.Step / j.TotalSteps
+		done += unitsPerRun * j.Step / j.TotalSteps
 		parts = append(parts, fmt.Sprintf("step %d of %d", j.Step, j.TotalSteps))
 		if j.Last != nil {
 			parts = append(parts, fmt.Sprintf("loss %.4f", j.Last.Loss))
@@ -221,27 +220,25 @@ func drawSweep(line *progress.Line, p sweep.Progress) {
 			parts = append(parts, "best "+jobview.Score(j.Best))
 		}
 	}
-	line.Draw(done, int64(p.Total)*one, parts...)
+	line.Draw(done, int64(p.Total)*unitsPerRun, parts...)
 }
 
-// Settings of runs on the embedded model where no flags give them. A hundred epochs of each of
-// eight tasks would take hours, and the sources and targets are short.
+// These defaults apply to the embedded model, on which the paper's 100 epochs would take hours.
 const (
-	embeddedSteps, embeddedEvery = 50, 25
-	embeddedTarget               = 8
-	embeddedTuning               = 10 * job.FineTuningLR // full fine-tuning's learning rate: there are few steps
+	embeddedSteps, embeddedEvalEvery = 50, 25
+	embeddedTarget                   = 8
+	embeddedFineTuningLR             = 10 * job.FineTuningLR // Short runs need a higher learning rate.
 )
 
-var embeddedNote = fmt.Sprintf("On the embedded model, prompts of 20 tokens and more are a fifth as long. Unless "+
-	"flags say otherwise, runs have %d steps (--steps) and are evaluated every %d (--eval-every) with outputs of at "+
-	"most %d tokens (--max-target-length), and ft has the learning rate %g (--lrs).",
-	embeddedSteps, embeddedEvery, embeddedTarget, embeddedTuning)
+var embeddedNote = fmt.Sprintf("On the embedded model, prompt lengths of 20 or more are divided by five, and the "+
+	"defaults are --steps %d, --eval-every %d, --max-target-length %d and --lrs ft=%g.",
+	embeddedSteps, embeddedEvalEvery, embeddedTarget, embeddedFineTuningLR)
 
 func embeddedSettings(cmd *cli.Command, s *job.Settings) {
 	if !cmd.Changed("steps") && !cmd.Changed("epochs") {
 		s.Steps = embeddedSteps
 		if !cmd.Changed("eval-every") {
-			s.EvalEvery = embeddedEvery
+			s.EvalEvery = embeddedEvalEvery
 		}
 	}
 	if !cmd.Changed("max-target-length") {

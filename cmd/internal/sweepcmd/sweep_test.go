@@ -24,7 +24,7 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 		length, short int     // virtual tokens of dpt and of the short residual prompt
 		tuning        float64 // full fine-tuning's own learning rate
 	}{
-		{"embedded", sweepFlags{}, nil, embeddedSteps, embeddedEvery, embeddedTarget, 20, 10, embeddedTuning},
+		{"embedded", sweepFlags{}, nil, embeddedSteps, embeddedEvalEvery, embeddedTarget, 20, 10, embeddedFineTuningLR},
 		{"flags", sweepFlags{lengths: []string{"7"}, lrs: []string{"ft=0.5", "dpt=1"}},
 			[]string{"--steps", "7", "--max-target-length", "3"}, 7, paper.EvalEvery, 3, 7, 10, 0.5},
 		{"epochs", sweepFlags{},

@@ -1,5 +1,4 @@
-// Package traincmd runs a coordinator from its command line: it waits for workers, trains,
-// evaluates, writes the prompt and returns. See package coordinator.
+// Package traincmd implements dpt-coord and "dpt train".
 package traincmd
 
 import (
@@ -36,18 +35,16 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// raftProtocol is the ALPN name of the replicas' protocol, so that the port for replicas refuses a
-// connection that is meant for the port for workers.
+// raftProtocol is the ALPN name for raft. It makes the raft port reject misdirected gRPC clients.
 const raftProtocol = "dpt-raft"
 
-// options are the values of the flags that are neither the job's settings nor in
-// coordinator.Config.
+// options holds the flags that belong to neither job.Settings nor coordinator.Config.
 type options struct {
 	listen     string
 	advertise  string
 	id         string
 	peers      []string
-	peersDNS   string // with replicas, in place of peers
+	peersDNS   string
 	replicas   int
 	raftListen string
 	election   time.Duration
@@ -62,7 +59,7 @@ type options struct {
 // Coordinator returns the dpt-coord command.
 func Coordinator() *cli.Command { return build(newCommand) }
 
-// binder makes the command and binds its flags to the variables, whose values are the defaults.
+// binder creates a command and binds its flags to the arguments.
 type binder func(*job.Settings, *coordinator.Config, *options, *cli.Log) (*cli.Command, *jobflags.Flags)
 
 func build(bind binder) *cli.Command {
@@ -86,7 +83,7 @@ func build(bind binder) *cli.Command {
 // check validates the flags together and fills in the defaults that depend on other flags.
 func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, s *job.Settings, cfg *coordinator.Config) error {
 	if name := jobFlags.FirstChanged(); cfg.Queue && name != "" {
-		return cmd.Usagef("--queue with --%s, want jobs' settings with dpt submit or dpt sweep", name)
+		return cmd.Usagef("--queue does not accept --%s; pass job settings to dpt submit or dpt sweep", name)
 	}
 	if err := jobFlags.Check(); err != nil {
 		return err
@@ -121,7 +118,7 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, s *job.Setti
 func (o *options) run(
 	ctx context.Context, cmd *cli.Command, s job.Settings, cfg coordinator.Config, log cli.Log, std cli.IO,
 ) error {
-	began := time.Now()
+	start := time.Now()
 	model, err := models.Find(ctx, s.Model, log.Logger(std.Err), std.Err)
 	if err != nil {
 		return err
@@ -133,23 +130,23 @@ func (o *options) run(
 	cfg.FindModel = func(ctx context.Context, model string) (string, error) {
 		return models.Find(ctx, model, logger, io.Discard)
 	}
-	var showing sync.WaitGroup
+	var watchers sync.WaitGroup
 	page := dashboard.Dashboard{ParseJob: jobflags.ParseRemote}
 	cfg.Jobs = func(jobs coordpb.JobsClient) {
 		page.Watch(jobs)
-		showing.Go(func() {
+		watchers.Go(func() {
 			defer display.Stop()
 			w := &client.Watcher{Request: coordpb.WatchJob{IntervalMs: 100}, OnUpdate: display.Show}
 			w.Follow(context.WithoutCancel(ctx), jobs)
 		})
 		if kubeflow.Enabled() {
-			showing.Go(func() { kubeflow.Report(context.WithoutCancel(ctx), jobs, logger) })
+			watchers.Go(func() { kubeflow.Report(context.WithoutCancel(ctx), jobs, logger) })
 		}
 	}
 
 	if o.dryRun {
 		if cfg.Queue {
-			return cmd.Usagef("--dry-run and --queue, want the settings of one job")
+			return cmd.Usagef("--dry-run and --queue are mutually exclusive")
 		}
 		e, err := dryrun.Run(ctx, cfg.Settings, o.devices.Options(0), 10*time.Second, cfg.Logger)
 		if err != nil {
@@ -181,17 +178,17 @@ func (o *options) run(
 		return err
 	}
 	res, err := o.serve(ctx, cfg, secure, log, std.Err)
-	showing.Wait()
+	watchers.Wait()
 	switch stopped, ok := errors.AsType[*coordinator.StoppedError](err); {
 	case ok:
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
 			stopped.Step, stopped.Total, cmd.CommandLine())
-	case isFinal(err):
+	case isPermanent(err):
 		return cli.Final(err)
 	case err != nil || cfg.Queue:
 		return err
 	}
-	return summarize(std.Out, s, res, time.Since(began), log.JSON())
+	return summarize(std.Out, s, res, time.Since(start), log.JSON())
 }
 
 // serve publishes the coordinator's address in the output directory and runs it.
@@ -241,7 +238,7 @@ func (o *options) openListeners(
 	addr := listener.Addr().String()
 	level := slog.LevelInfo
 	if o.local && !cmd.Changed("listen") {
-		level = slog.LevelDebug // nobody else is to join
+		level = slog.LevelDebug // No external workers are expected.
 	}
 	cfg.Logger.Log(ctx, level, "listening for workers",
 		"address", addr, "nodes", cfg.Nodes, "join", "dpt-worker --coord "+addr)
@@ -250,34 +247,35 @@ func (o *options) openListeners(
 
 func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command, *jobflags.Flags) {
 	cmd := cli.NewCommand("dpt-coord", "[flags]",
-		"Coordinates the training of a soft prompt for a frozen T5, decomposed unless --method says otherwise: waits "+
-			"for workers, deals out the batches, commits every step to its log, evaluates, writes the prompt and "+
-			"exits. Without --model and --data it trains an embedded tiny T5 on an embedded tiny data set. Defaults "+
-			"are the paper's.")
+		"Coordinate distributed prompt tuning of a frozen T5: wait for workers, assign batches, commit each step to "+
+			"the raft log, evaluate, and write the prompt. The defaults follow the Decomposed Prompt Tuning paper. "+
+			"Without --model and --data, an embedded tiny model and dataset are used.")
 	cmd.Short = "Coordinate distributed training"
 	cmd.Engines = model.Engines()
 
 	jobFlags := jobflags.Bind(cmd, s)
 
 	g := cmd.Group("Cluster")
-	g.Int(&cfg.Nodes, "nodes", "workers to wait for before training starts", cli.Between(1, 1<<12)).
+	g.Int(&cfg.Nodes, "nodes", "set the number of workers to wait for before training starts", cli.Between(1, 1<<12)).
 		Alias("workers")
-	g.Int(&cfg.MinNodes, "min-nodes", "workers to go on with when others are lost", cli.AtLeast(1))
-	g.Bool(&o.local, "local", "start the workers on this machine too")
+	g.Int(&cfg.MinNodes, "min-nodes", "continue training as long as `N` workers remain", cli.AtLeast(1))
+	g.Bool(&o.local, "local", "also start the workers on this machine")
 	o.devices.Bind(g)
 	g.Bool(&cfg.Queue, "queue",
-		"run the jobs that dpt submit and dpt sweep send, one after another, until stopped; without the flags of a job").
+		"run jobs from dpt submit and dpt sweep in order until stopped").
 		Alias("serve")
-	g.String(&o.listen, "listen", "`ADDRESS` for workers; port 0 picks a free one", cli.HostPort).
+	g.String(&o.listen, "listen", "listen for workers and clients on `ADDRESS`; port 0 picks a free port",
+		cli.HostPort).
 		DefaultText("127.0.0.1:7070, or a free port with --local")
-	g.Int64(&cfg.CommitEvery, "commit-every", "commit every `N` steps; a failure costs at most the steps since",
+	g.Int64(&cfg.CommitEvery, "commit-every", "commit every `N` steps; uncommitted steps are repeated after a failure",
 		cli.Between(int64(1), int64(1024)))
-	g.Int(&cfg.CommitWindow, "commit-window", "steps that may run ahead of the commit", cli.Between(0, 16))
-	g.Duration(&cfg.HeartbeatTimeout, "heartbeat-timeout", "silence after which a worker counts as lost",
+	g.Int(&cfg.CommitWindow, "commit-window", "allow `N` steps to run ahead of the commit", cli.Between(0, 16))
+	g.Duration(&cfg.HeartbeatTimeout, "heartbeat-timeout", "drop a worker after this long without a heartbeat",
 		cli.AtLeast(500*time.Millisecond))
-	g.Float(&cfg.Audit, "audit", "let two workers compute a share `P` of the micro-batches and compare their results; "+
-		"a worker that computes wrongly is expelled", cli.Fraction)
-	g.Duration(&cfg.StepTimeout, "step-timeout", "longest all-reduce, waiting for the slowest worker included",
+	g.Float(&cfg.Audit, "audit", "recompute a fraction `P` of micro-batches on a second worker, and evict workers "+
+		"with incorrect results", cli.Fraction)
+	g.Duration(&cfg.StepTimeout, "step-timeout", "limit the duration of an all-reduce, including the wait for the "+
+		"slowest worker",
 		cli.AtLeast(time.Second))
 
 	o.security.Bind(cmd.Group("Security"))
@@ -285,31 +283,31 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 
 	g = cmd.Group("Replicas")
 	g.Strings(&o.peers, "peers",
-		"the coordinator's replicas, `ID=HOST:PORT,...`, 3 or 5 of them, the same list for each", peerEntry).
-		DefaultText("this one alone")
-	g.String(&o.peersDNS, "peers-dns", "`NAME` under which the replicas are found, in place of --peers: STEM-0.NAME, "+
-		"STEM-1.NAME and so on, as Kubernetes names the pods of a StatefulSet or an indexed Job", dnsName).
+		"replicate across `ID=HOST:PORT,...`; pass the same 3 or 5 entries to every replica", peerEntry).
+		DefaultText("no replication")
+	g.String(&o.peersDNS, "peers-dns", "derive --peers from the DNS `NAME` as STEM-0.NAME, STEM-1.NAME and so on, "+
+		"like the pods of a StatefulSet or an indexed Job", dnsName).
 		DefaultText("--peers")
-	g.Int(&o.replicas, "replicas", "how many replicas --peers-dns stands for", cli.Between(1, 99))
-	g.String(&o.id, "id", "`ID` of this replica, one of --peers", cli.NotEmpty).
-		DefaultText("with --peers-dns this host's name, STEM-N")
-	g.String(&o.raftListen, "raft-listen", "`ADDRESS` for the other replicas", cli.HostPort).
-		DefaultText("this replica's in --peers, or port 7071 of every interface")
-	g.String(&o.advertise, "advertise", "`ADDRESS` under which workers reach this replica", cli.HostPort).
+	g.Int(&o.replicas, "replicas", "set the number of replicas for --peers-dns", cli.Between(1, 99))
+	g.String(&o.id, "id", "set this replica's `ID` in --peers", cli.NotEmpty).
+		DefaultText("the host name, with --peers-dns")
+	g.String(&o.raftListen, "raft-listen", "listen for raft traffic on `ADDRESS`", cli.HostPort).
+		DefaultText("this replica's address in --peers, or :7071")
+	g.String(&o.advertise, "advertise", "advertise `ADDRESS` to workers and clients", cli.HostPort).
 		DefaultText("--listen")
-	g.Bool(&o.join, "join", "start empty and wait until dpt coord add adds this replica to the running ones")
-	g.Duration(&o.election, "election-timeout", "silence after which the replicas elect another leader",
+	g.Bool(&o.join, "join", "wait to be added with dpt coord add instead of bootstrapping")
+	g.Duration(&o.election, "election-timeout", "start an election after this long without contact with the leader",
 		cli.AtLeast(50*time.Millisecond))
 
 	bindOutput(cmd, cfg, o, log)
 
 	cmd.Examples = []cli.Example{
-		{Text: "Everything embedded, four workers on this machine:", Command: "dpt-coord --nodes 4 --local"},
-		{Text: "The same on eight GPUs of this machine:", Command: "dpt-coord --local --gpus 8 --dtype bf16"},
-		{Text: "ReCoRD on T5-Large with workers that join from elsewhere:",
+		{Text: "Train the embedded model with four local workers:", Command: "dpt-coord --nodes 4 --local"},
+		{Text: "Train on eight local GPUs:", Command: "dpt-coord --local --gpus 8 --dtype bf16"},
+		{Text: "Train T5-Large on ReCoRD with remote workers:",
 			Command: "dpt-coord --nodes 4 --listen 0.0.0.0:7070 --tls-cert trainer.pem --tls-key trainer-key.pem " +
 				"--tls-ca ca.pem --model google-t5/t5-large --task record --data ./superglue --out runs/record"},
-		{Text: "A queue of jobs, for dpt submit, dpt sweep, dpt status and dpt cancel:",
+		{Text: "Run a job queue:",
 			Command: "dpt-coord --queue --nodes 4 --local --listen 127.0.0.1:7070"},
 	}
 	return cmd, jobFlags
@@ -317,27 +315,25 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 
 func bindOutput(cmd *cli.Command, cfg *coordinator.Config, o *options, log *cli.Log) {
 	g := cmd.Group("Output")
-	g.String(&cfg.Out, "out", "`DIR` for prompt.safetensors, adapter/, metrics.jsonl, eval.jsonl, job.json").
+	g.String(&cfg.Out, "out", "write the prompt, adapter, metrics and job.json to `DIR`").
 		DefaultText("runs/TASK").Alias("output-dir")
 	g.String(&cfg.StateDir, "state-dir",
-		"`DIR` of the raft log and of large trainer states; the same directory goes on where it stopped").
+		"store the raft log and large trainer states in `DIR`; reuse it to resume").
 		DefaultText("OUT/state").Alias("data-dir")
-	g.Bool(&cfg.Overwrite, "overwrite", "write over the outputs of another job in --out, which are lost")
-	g.Bool(&o.dryRun, "dry-run", "train nothing: compute some of the batches on this machine, for about 20 s, and say "+
-		"what time and memory the job will take")
+	g.Bool(&cfg.Overwrite, "overwrite", "overwrite a different job's outputs in --out")
+	g.Bool(&o.dryRun, "dry-run", "estimate the job's time and memory from a 20-second sample instead of training")
 	g.Bool(&cfg.LogExamples, "log-examples", "write each step's example ids to metrics.jsonl")
 	log.Bind(g)
 }
 
-// isFinal reports whether the same command would fail again.
-func isFinal(err error) bool {
+// isPermanent reports whether the same command would fail again.
+func isPermanent(err error) bool {
 	_, failed := errors.AsType[*coordinator.FailedError](err)
 	_, unusable := errors.AsType[*coordinator.LoadError](err)
 	return failed || unusable
 }
 
-// checkLocal checks that the host by which local workers dial is among the names of the
-// certificate.
+// checkLocal verifies that the certificate is valid for the address that local workers dial.
 func checkLocal(secure *auth.Transport, addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -349,9 +345,8 @@ func checkLocal(secure *auth.Transport, addr string) error {
 	return nil
 }
 
-// newDisplay chooses how to show progress: a bar on a terminal, log lines elsewhere, nothing with
-// --quiet. With a bar, everything that goes to standard error appears above it, including the
-// output of local workers.
+// newDisplay returns a progress bar on a terminal and a logging display otherwise. With a bar, it
+// redirects std.Err so that all other output appears above the bar.
 func newDisplay(std *cli.IO, log cli.Log, serve bool) (progress.Display, *slog.Logger) {
 	if !serve && !log.Quiet && log.ForPeople() && cli.IsTerminal(std.Err) {
 		bar := progress.NewBar(std.Err)

@@ -18,7 +18,7 @@ import (
 	"github.com/dptune/dpt/internal/certs"
 )
 
-// peerEntry checks for one replica as ID=HOST:PORT.
+// peerEntry validates ID=HOST:PORT.
 func peerEntry(v string) error {
 	id, addr, ok := strings.Cut(v, "=")
 	if !ok || id == "" {
@@ -28,12 +28,12 @@ func peerEntry(v string) error {
 }
 
 const (
-	// defaultReplicas and raftPort are what --peers-dns assumes without other flags.
+	// These are the defaults for --peers-dns.
 	defaultReplicas = 3
 	raftPort        = "7071"
 )
 
-// dnsName checks for a DNS name that replicas' names can be put before.
+// dnsName validates the domain of --peers-dns.
 func dnsName(v string) error {
 	if err := certs.CheckHost(v); err != nil || net.ParseIP(v) != nil || strings.Contains(v, "*") {
 		return errors.New("want a DNS name such as dpt-coord, without a port")
@@ -41,26 +41,26 @@ func dnsName(v string) error {
 	return nil
 }
 
-// findPeers fills in what --peers-dns stands for: the peers, and the id where there is none.
+// findPeers expands --peers-dns into a peer list and defaults the ID to the host name.
 func (o *options) findPeers(cmd *cli.Command, hostname func() (string, error)) error {
 	switch {
 	case o.peersDNS == "" && cmd.Changed("replicas"):
-		return cmd.Usagef("--replicas without --peers-dns, want both or neither")
+		return cmd.Usagef("--replicas requires --peers-dns")
 	case o.peersDNS == "":
 		return nil
 	case len(o.peers) > 0:
-		return cmd.Usagef("--peers and --peers-dns, want one of them")
+		return cmd.Usagef("--peers and --peers-dns are mutually exclusive")
 	}
 	if o.id == "" {
 		host, err := hostname()
 		if err != nil {
-			return fmt.Errorf("find the id of this replica: %w", err)
+			return fmt.Errorf("derive the replica ID: %w", err)
 		}
 		o.id, _, _ = strings.Cut(host, ".")
 	}
 	port := raftPort
 	if o.raftListen == "" {
-		// The port of every interface, since this replica's name may not resolve yet.
+		// Listen on all interfaces, because this replica's name may not resolve yet.
 		o.raftListen = net.JoinHostPort("", port)
 	} else if _, p, err := net.SplitHostPort(o.raftListen); err == nil {
 		port = p
@@ -76,7 +76,7 @@ func (o *options) findPeers(cmd *cli.Command, hostname func() (string, error)) e
 	return nil
 }
 
-// replication turns the flags into the configuration of a replica; without --peers there is none.
+// replication sets cfg.Replication from the flags, unless there are no peers.
 func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 	if err := o.findPeers(cmd, os.Hostname); err != nil {
 		return err
@@ -84,20 +84,20 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 	if len(o.peers) == 0 {
 		for _, f := range []string{"id", "raft-listen", "advertise", "join", "election-timeout"} {
 			if cmd.Changed(f) {
-				return cmd.Usagef("--%s without --peers, want both or neither", f)
+				return cmd.Usagef("--%s requires --peers", f)
 			}
 		}
 		return nil
 	}
 	if o.id == "" {
-		return cmd.Usagef("--peers without --id, want the id of this replica among them")
+		return cmd.Usagef("--peers requires --id")
 	}
 	r := &replica.Replication{ID: o.id, Join: o.join, ElectionTimeout: o.election}
 	own, seen := "", map[string]bool{}
 	for _, v := range o.peers {
 		id, addr, _ := strings.Cut(v, "=")
 		if seen[id] || seen[addr] {
-			return cmd.Usagef("--peers %s: %s is there twice, want every id and address once",
+			return cmd.Usagef("--peers %s: %s repeats an ID or address",
 				strings.Join(o.peers, ","), v)
 		}
 		seen[id], seen[addr] = true, true
@@ -127,20 +127,18 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 }
 
 const (
-	// listenWait bounds the wait for a name to listen on, which a cluster may make only after it
-	// has started this process; listenRetry is the pause before it is looked up again.
-	listenWait  = 30 * time.Second
-	listenRetry = time.Second
-	// listenLookup bounds one look-up.
-	listenLookup = 8 * time.Second
+	// listenWait limits the wait for a DNS record, which Kubernetes may create after the pod
+	// starts.
+	listenWait    = 30 * time.Second
+	listenRetry   = time.Second
+	lookupTimeout = 8 * time.Second
 )
 
-// listenForReplicas listens on addr, which is this replica's in --peers and so often a name. While
-// the name does not resolve, it says so and tries again, for listenWait.
+// listenForReplicas listens on addr, retrying for up to listenWait while its host does not resolve.
 func listenForReplicas(ctx context.Context, addr string, logger *slog.Logger) (net.Listener, error) {
 	warned := false
 	for deadline := time.Now().Add(listenWait); ; {
-		lookup, cancel := context.WithTimeout(ctx, listenLookup)
+		lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
 		l, err := new(net.ListenConfig).Listen(lookup, "tcp", addr)
 		cancel()
 		if _, unresolved := errors.AsType[*net.DNSError](err); !unresolved || time.Now().After(deadline) {
@@ -148,7 +146,7 @@ func listenForReplicas(ctx context.Context, addr string, logger *slog.Logger) (n
 		}
 		if !warned {
 			warned = true
-			logger.Warn("the address for the other replicas does not resolve yet; trying again",
+			logger.Warn("raft address does not resolve yet; retrying",
 				"address", addr, "for", listenWait, "reason", err)
 		}
 		select {
@@ -159,8 +157,8 @@ func listenForReplicas(ctx context.Context, addr string, logger *slog.Logger) (n
 	}
 }
 
-// workerAddr is the address that workers are sent to. It is the address of the listener; where that
-// listens on every interface, its host is the one by which the other replicas know this one.
+// workerAddr returns the address to advertise. For a wildcard listener, the host comes from
+// --peers.
 func (o *options) workerAddr(listening net.Addr) string {
 	if o.advertise != "" {
 		return o.advertise

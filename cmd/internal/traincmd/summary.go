@@ -22,7 +22,7 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// Summary is the result of a job, as --log-format json prints it at the end.
+// Summary is the job result that is printed with --log-format json.
 type Summary struct {
 	Steps           int64           `json:"steps"`
 	StoppedEarly    string          `json:"stopped_early,omitempty"`
@@ -35,15 +35,14 @@ type Summary struct {
 	PromptStep      int64           `json:"prompt_step"`
 	Prompt          string          `json:"prompt,omitempty"`
 	Adapter         string          `json:"adapter,omitempty"`
-	Model           string          `json:"model,omitempty"` // in place of both, after full fine-tuning
+	Model           string          `json:"model,omitempty"` // Model is set for full fine-tuning.
 	StateDigest     string          `json:"state_digest"`
-	Seconds         float64         `json:"seconds"` // that this program ran
+	Seconds         float64         `json:"seconds"` // Seconds is this process's wall time.
 }
 
-// summarize prints how the job ended: losses and metrics before and after, and where the prompt is.
-//
-// took is how long this program ran.
-func summarize(w io.Writer, s job.Settings, res *coordinator.Result, took time.Duration, asJSON bool) error {
+// summarize prints a job's metrics, output paths and suggested next commands. elapsed is this
+// process's wall time.
+func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed time.Duration, asJSON bool) error {
 	first, last := res.Epochs[0], res.Epochs[len(res.Epochs)-1]
 	sum := Summary{
 		Steps:           int64(res.Steps),
@@ -54,7 +53,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, took time.D
 		Prompt:          filepath.Join(res.Out, "prompt.safetensors"),
 		Adapter:         filepath.Join(res.Out, "adapter"),
 		StateDigest:     res.StateDigest.String(),
-		Seconds:         took.Seconds(),
+		Seconds:         elapsed.Seconds(),
 	}
 	what := "prompt"
 	if s.Method == job.FineTuning {
@@ -76,13 +75,13 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, took time.D
 	}
 	var b strings.Builder
 	if res.AlreadyDone {
-		b.WriteString("This job was finished before; its outputs are written again. Another --out starts another " +
-			"job.\n")
+		b.WriteString("This job had already finished; its outputs were rewritten. Use a different --out to start " +
+			"a new job.\n")
 	}
 	if res.StoppedEarly != "" {
 		fmt.Fprintf(&b, "The job %s.\n", res.StoppedEarly)
 	}
-	fmt.Fprintf(&b, "Done: step %d, epoch %d. On the examples each epoch trained on, before each update:\n",
+	fmt.Fprintf(&b, "Done: step %d, epoch %d.\n",
 		res.Steps, len(res.Epochs))
 	fmt.Fprintf(&b, "  training loss    %.4f in the first epoch, %.4f in the last\n", first.Mean(), last.Mean())
 	if before != nil {
@@ -102,7 +101,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, took time.D
 			b.WriteByte('\n')
 		}
 	}
-	fmt.Fprintf(&b, "Time:    %s\n", describeTime(res, took))
+	fmt.Fprintf(&b, "Time:    %s\n", describeTime(res, elapsed))
 	if sum.Model != "" {
 		fmt.Fprintf(&b, "Model:   %s (for Transformers)\n", sum.Model)
 	} else {
@@ -117,8 +116,8 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, took time.D
 	return err
 }
 
-// describeTime says how long the job took, and with what.
-func describeTime(res *coordinator.Result, took time.Duration) string {
+// describeTime breaks down the job's duration into training, evaluation and overhead.
+func describeTime(res *coordinator.Result, elapsed time.Duration) string {
 	var evaluations float64
 	for _, e := range res.Evaluations {
 		evaluations += e.Seconds
@@ -126,7 +125,7 @@ func describeTime(res *coordinator.Result, took time.Duration) string {
 	steps := res.Seconds - evaluations
 	text := fmt.Sprintf("%s in %s", format.Duration(steps), format.Count(int64(res.Steps), "step"))
 
-	// The mean speed, by the metrics: all lines, or as many as say enough.
+	// Estimate the throughput from a sample of the recorded steps.
 	lines, err := outputs.Steps(res.Out, 0, int64(res.Steps), 10_000)
 	var tokens, seconds float64
 	for _, l := range lines {
@@ -139,16 +138,16 @@ func describeTime(res *coordinator.Result, took time.Duration) string {
 		text += fmt.Sprintf(", %s in %s", format.Duration(evaluations),
 			format.Count(len(res.Evaluations), "evaluation"))
 	}
-	rest := took.Seconds() - res.Seconds
-	if rest < 0 { // a part was done before this program started
+	rest := elapsed.Seconds() - res.Seconds
+	if rest < 0 { // The job was resumed.
 		return text + ", earlier runs included"
 	}
 	return fmt.Sprintf("%s: %s, %s loading and waiting",
-		format.Duration(took.Seconds()), text, format.Duration(rest))
+		format.Duration(elapsed.Seconds()), text, format.Duration(rest))
 }
 
-// nextCommands are dpt commands that evaluate what was trained, use it, and train on from it. They
-// assume that dpt is beside this program.
+// nextCommands suggests commands that use the result. They assume that dpt is in the same directory
+// as this executable.
 func nextCommands(s job.Settings, sum Summary) []string {
 	dpt := filepath.Join(filepath.Dir(os.Args[0]), "dpt")
 	var model, trained, data []string
@@ -177,9 +176,9 @@ func nextCommands(s job.Settings, sum Summary) []string {
 		name := strings.ReplaceAll(s.Task, ",", "+")
 		list = append(list, slices.Concat([]string{dpt, "serve"}, model, []string{"--prompt", name + "=" + sum.Prompt}))
 	}
-	if len(s.TaskConfigs) == 0 { // another task that the data may have
+	if len(s.TaskConfigs) == 0 { // Suggest transfer to another built-in task.
 		list = append(list, slices.Concat([]string{dpt, "train", "--task", otherTask(s.Task)}, model, data,
-			startFlags(s, sum)))
+			initFlags(s, sum)))
 	}
 	commands := make([]string, len(list))
 	for i, words := range list {
@@ -188,7 +187,8 @@ func nextCommands(s job.Settings, sum Summary) []string {
 	return commands
 }
 
-// fieldFlags ask dpt predict about a row of the first task; nil if it has a field that is no flag.
+// fieldFlags returns the dpt predict flags for the first task's fields, or nil if a field is not a
+// valid flag name.
 func fieldFlags(s job.Settings) (flags []string) {
 	tasks, err := job.ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
@@ -207,8 +207,8 @@ func fieldFlags(s job.Settings) (flags []string) {
 	return flags
 }
 
-// startFlags start another prompt from the trained one, where its method can.
-func startFlags(s job.Settings, sum Summary) []string {
+// initFlags returns the flags that initialize from the trained prompt, if the method supports it.
+func initFlags(s job.Settings, sum Summary) []string {
 	method, err := job.LookupMethod(s.Method)
 	if err != nil || method.Prompt == nil || !slices.Contains(method.Prompt.Inits, prompt.InitFile) {
 		return nil
@@ -220,7 +220,6 @@ func startFlags(s job.Settings, sum Summary) []string {
 	return flags
 }
 
-// otherTask is one to go on with after a task.
 func otherTask(task string) string {
 	if task == "cb" {
 		return "rte"

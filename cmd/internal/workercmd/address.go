@@ -12,29 +12,24 @@ import (
 )
 
 const (
-	// addrRetry is the pause before a name that does not resolve is looked up again.
-	addrRetry = time.Second
-	// addrWarnInterval is the time between two warnings about it.
+	addrRetry        = time.Second
 	addrWarnInterval = 30 * time.Second
-	// ownNameWait bounds the wait for the name of --advertise: it may resolve for the other workers
-	// and never for this one.
-	ownNameWait = 30 * time.Second
+	// advertiseTimeout limits the wait for the advertised name, which may resolve only on other
+	// hosts.
+	advertiseTimeout = 30 * time.Second
 )
 
-// ownAddress finds the address under which the other workers reach this one. Where that depends on
-// a name that does not resolve, it says so and tries again: a cluster may make names only after it
-// has started its first processes.
-type ownAddress struct {
-	dialer dial.Dialer
-	logger *slog.Logger
-	warned time.Time // of the last warning; zero before the first
+// addressResolver determines the address that this worker advertises. It retries DNS failures,
+// because Kubernetes may create records after the pods start.
+type addressResolver struct {
+	dialer      dial.Dialer
+	logger      *slog.Logger
+	lastWarning time.Time
 }
 
-// findAddr returns the address to give to the other workers. It is the listener's; where that
-// listens on every interface, it is the address of this machine from which it reaches the first of
-// the coordinator's replicas whose name resolves and to which there is a route. It tries again
-// until there is one or ctx ends.
-func (o *ownAddress) findAddr(ctx context.Context, listening net.Addr, coord []string) (string, error) {
+// findAddr returns the listener's address. For a wildcard listener, it uses the local IP of the
+// route to the first routable replica, retrying until ctx is done.
+func (o *addressResolver) findAddr(ctx context.Context, listening net.Addr, coord []string) (string, error) {
 	tcp, ok := listening.(*net.TCPAddr)
 	if !ok || !tcp.IP.IsUnspecified() {
 		return listening.String(), nil
@@ -48,8 +43,8 @@ func (o *ownAddress) findAddr(ctx context.Context, listening net.Addr, coord []s
 			if ctx.Err() != nil {
 				return "", context.Cause(ctx)
 			}
-			// A lookup may take seconds, so that the warning does not wait for those that follow.
-			o.warn("the coordinator is not found yet; trying again until it is",
+			// Warn now, because the remaining lookups may take seconds.
+			o.warn("cannot locate the coordinator; retrying",
 				"coordinator", strings.Join(coord, ","), "reason", err)
 		}
 		if err := pause(ctx, addrRetry); err != nil {
@@ -58,10 +53,10 @@ func (o *ownAddress) findAddr(ctx context.Context, listening net.Addr, coord []s
 	}
 }
 
-// awaitName waits until the host of advertise, HOST:PORT, resolves, since ring neighbours could not
-// reach this worker before. It waits no longer than ownNameWait. The error is that ctx has ended.
-func (o *ownAddress) awaitName(ctx context.Context, advertise string) error {
-	for deadline := time.Now().Add(ownNameWait); ; {
+// awaitName waits up to advertiseTimeout for the advertised host to resolve, so that ring neighbors
+// can connect. It fails only if ctx is done.
+func (o *addressResolver) awaitName(ctx context.Context, advertise string) error {
+	for deadline := time.Now().Add(advertiseTimeout); ; {
 		_, err := o.dialer.Targets(ctx, advertise)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -70,27 +65,28 @@ func (o *ownAddress) awaitName(ctx context.Context, advertise string) error {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			o.logger.Warn("joining under an address that does not resolve here", "advertise", advertise, "reason", err)
+			o.logger.Warn("advertised address does not resolve locally; joining anyway",
+				"advertise", advertise, "reason", err)
 			return nil
 		}
-		o.warn("the address of this worker does not resolve yet; trying again before it joins",
-			"advertise", advertise, "for", ownNameWait, "reason", err)
+		o.warn("advertised address does not resolve yet; retrying",
+			"advertise", advertise, "for", advertiseTimeout, "reason", err)
 		if err := pause(ctx, addrRetry); err != nil {
 			return err
 		}
 	}
 }
 
-// warn logs a warning, once in addrWarnInterval.
-func (o *ownAddress) warn(message string, attrs ...any) {
-	if time.Since(o.warned) < addrWarnInterval {
+// warn logs at most one warning per addrWarnInterval.
+func (o *addressResolver) warn(message string, attrs ...any) {
+	if time.Since(o.lastWarning) < addrWarnInterval {
 		return
 	}
-	o.warned = time.Now()
+	o.lastWarning = time.Now()
 	o.logger.Warn(message, attrs...)
 }
 
-// pause waits for d. The error is that ctx has ended before.
+// pause sleeps for d or until ctx is done.
 func pause(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):

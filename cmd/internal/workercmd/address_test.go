@@ -23,8 +23,8 @@ func resolvesAfter(failures int) dial.Lookup {
 	}
 }
 
-func own(log *testutil.Output, lookup dial.Lookup) ownAddress {
-	return ownAddress{dialer: dial.Dialer{Lookup: lookup}, logger: slog.New(slog.NewTextHandler(log, nil))}
+func resolver(log *testutil.Output, lookup dial.Lookup) addressResolver {
+	return addressResolver{dialer: dial.Dialer{Lookup: lookup}, logger: slog.New(slog.NewTextHandler(log, nil))}
 }
 
 func TestFindAddr(t *testing.T) {
@@ -47,7 +47,7 @@ func TestFindAddr(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			var log testutil.Output
-			o := own(&log, resolvesAfter(test.failures))
+			o := resolver(&log, resolvesAfter(test.failures))
 			got, err := o.findAddr(t.Context(), test.listening, test.coord)
 			if err != nil || got != test.want {
 				t.Errorf("address %s, %v; want %s", got, err, test.want)
@@ -64,7 +64,7 @@ func TestFindAddrStops(t *testing.T) {
 	why := errors.New("stopped")
 	time.AfterFunc(50*time.Millisecond, func() { stop(why) })
 	var log testutil.Output
-	o := own(&log, resolvesAfter(1000))
+	o := resolver(&log, resolvesAfter(1000))
 	if _, err := o.findAddr(ctx, &net.TCPAddr{IP: net.IPv4zero, Port: 7}, []string{"trainer.test:1"}); err != why {
 		t.Errorf("error %v, want %v", err, why)
 	}
@@ -75,7 +75,7 @@ func TestFindAddrStops(t *testing.T) {
 
 func TestAwaitName(t *testing.T) {
 	var log testutil.Output
-	o := own(&log, resolvesAfter(1))
+	o := resolver(&log, resolvesAfter(1))
 	if err := o.awaitName(t.Context(), "w.test:1"); err != nil {
 		t.Error(err)
 	}

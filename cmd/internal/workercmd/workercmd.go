@@ -1,5 +1,4 @@
-// Package workercmd is the dpt-worker program. It is a package of its own because dpt-coord
-// contains it too: with --local it starts its workers from its own executable.
+// Package workercmd implements dpt-worker. The other programs link it to start local workers.
 package workercmd
 
 import (
@@ -66,29 +65,30 @@ func newCommand() *cli.Command {
 		log       = cli.DefaultLog()
 	)
 	cmd := cli.NewCommand(name, "[flags]",
-		"Runs one worker of a training job: it joins the coordinator, loads the frozen backbone that the job names, "+
-			"and computes gradients until the job is finished. It needs nothing but the coordinator's address: the "+
-			"backbone comes from there, and stays in a cache. A worker holds no data and no state: you may stop and "+
-			"start it at any time. It keeps trying while it cannot reach the coordinator or resolve a name.")
+		"Join a coordinator and compute gradients until its job finishes. Only the coordinator's address is "+
+			"required; the backbone is downloaded from it and cached if necessary. Workers can be stopped and "+
+			"restarted at any time, and retry while the coordinator is unreachable.")
 	cmd.Short = "Run a training worker"
 	cmd.Engines = model.Engines()
 	g := cmd.Group("Cluster")
-	g.Strings(&coord, "coord", "`ADDRESS,...` of the coordinator's replicas, or one name that stands for all of them",
+	g.Strings(&coord, "coord", "connect to the coordinator replicas at `ADDRESS,...`, or to a name that resolves "+
+		"to all of them",
 		cli.HostPort)
-	g.String(&listen, "listen", "`ADDRESS` for the ring's streams; port 0 picks a free one", cli.HostPort).
-		DefaultText("127.0.0.1:0, or every interface for a coordinator elsewhere")
-	g.String(&advertise, "advertise", "`ADDRESS` under which the other workers reach this one", cli.HostPort).
-		DefaultText("the one listened on")
-	g.String(&id, "id", "`NAME` of this worker, unique in the job", cli.NotEmpty).
-		DefaultText("host, process and a random number")
+	g.String(&listen, "listen", "listen for all-reduce traffic on `ADDRESS`; port 0 picks a free port", cli.HostPort).
+		DefaultText("127.0.0.1:0, or all interfaces for a remote coordinator")
+	g.String(&advertise, "advertise", "advertise `ADDRESS` to the other workers", cli.HostPort).
+		DefaultText("the listen address")
+	g.String(&id, "id", "identify this worker by the unique `NAME`", cli.NotEmpty).
+		DefaultText("host name, PID and a random suffix")
 	security.Bind(cmd.Group("Security"))
 	monitor.Bind(cmd.Group("Monitoring"))
 	g = cmd.Group("Backbone")
-	g.String(&modelDir, "model", "`DIR` of the backbone on this machine").
-		DefaultText("where the coordinator has it, or a copy from there")
-	g.String(&cacheDir, "cache", "`DIR` for copies of backbones, which the workers of a machine share", cli.NotEmpty).
+	g.String(&modelDir, "model", "load the backbone from `DIR`").
+		DefaultText("the coordinator's path, or a downloaded copy")
+	g.String(&cacheDir, "cache", "cache downloaded backbones in `DIR`, which workers may share", cli.NotEmpty).
 		DefaultText("dpt/models in the user's cache directory")
-	g.Float(&cacheGB, "cache-size", "most `GB` of copies; those used least recently go first", cli.MoreThan(0.0))
+	g.Float(&cacheGB, "cache-size", "limit the cache to `GB`, evicting the least recently used models",
+		cli.MoreThan(0.0))
 	engine.Bind(cmd.Group("Engine"))
 	log.Bind(cmd.Group("Logging"))
 	cmd.Examples = []cli.Example{
@@ -116,11 +116,11 @@ func newCommand() *cli.Command {
 				listen = ":0"
 			}
 		}
-		var reached []flags.Address
+		var addrs []flags.Address
 		for _, addr := range coord {
-			reached = append(reached, flags.Address{Flag: "coord", Addr: addr})
+			addrs = append(addrs, flags.Address{Flag: "coord", Addr: addr})
 		}
-		if err := security.Check(cmd, append(reached, flags.Address{Flag: "listen", Addr: listen})...); err != nil {
+		if err := security.Check(cmd, append(addrs, flags.Address{Flag: "listen", Addr: listen})...); err != nil {
 			return err
 		}
 		if err := monitor.Check(cmd, &security); err != nil {
@@ -147,9 +147,9 @@ func newCommand() *cli.Command {
 		if err != nil {
 			return fmt.Errorf("--listen %s: %w", listen, err)
 		}
-		own := ownAddress{logger: logger}
+		resolver := addressResolver{logger: logger}
 		if advertise == "" {
-			if advertise, err = own.findAddr(ctx, listener.Addr(), coord); err != nil {
+			if advertise, err = resolver.findAddr(ctx, listener.Addr(), coord); err != nil {
 				listener.Close()
 				return err
 			}
@@ -157,10 +157,10 @@ func newCommand() *cli.Command {
 		if host, _, err := net.SplitHostPort(advertise); err == nil {
 			if err := secure.Toward(auth.Worker).CheckHost(host); err != nil {
 				listener.Close()
-				return fmt.Errorf("%w; --advertise gives another address", err)
+				return fmt.Errorf("%w; use --advertise to set a different address", err)
 			}
 		}
-		if err := own.awaitName(ctx, advertise); err != nil {
+		if err := resolver.awaitName(ctx, advertise); err != nil {
 			listener.Close()
 			return err
 		}
@@ -187,8 +187,7 @@ func newCommand() *cli.Command {
 	return cmd
 }
 
-// defaultCache is the user's cache directory, or one among the temporary files where a user has no
-// home, as in a container.
+// defaultCache falls back to the temporary directory if the user has no home, as in a container.
 func defaultCache() string {
 	dir, err := os.UserCacheDir()
 	if err != nil {
