@@ -39,7 +39,7 @@ func TestRoles(t *testing.T) {
 	server := holder(auth.Replica)
 	r := coordinate(t, server, 1, log.Logger())
 	raft := testutil.Listen(t)
-	auth.Echo(t, server.Only(auth.Replica).Listen(raft, "replicas", "dpt-test"))
+	auth.Echo(t, server.RequireRole(auth.Replica).Listen(raft, "replicas", "dpt-test"))
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()

@@ -216,8 +216,8 @@ func TestClusterByName(t *testing.T) {
 		secure := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, id+".test", auth.Start), ca), c, &log)
 		secure.SetServerNames(names)
 		cfg := r.workerConfig(secure, id, log.Logger())
-		cfg.Credentials.Coordinator = secure.Toward(auth.Replica).ClientCredentials("the coordinator", false)
-		cfg.Credentials.RingClient = secure.Toward(auth.Worker).ClientCredentials("the ring neighbour", true)
+		cfg.Credentials.Coordinator = secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false)
+		cfg.Credentials.RingClient = secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbour", true)
 		cfg.Coordinators = []string{host + ":" + port}
 		cfg.Lookup = func(context.Context, string) ([]string, error) { return []string{"::1", "127.0.0.1"}, nil }
 		ended := make(chan error, 1)

@@ -90,7 +90,7 @@ func TestStreams(t *testing.T) {
 		t.Errorf("another name: %v, want a refusal that says so", err)
 	}
 	client.serverNames = map[Role]string{Replica: "a"}
-	if conn, err := client.Toward(Replica).Dial(t.Context(), "other:"+port, "dpt-test"); err != nil {
+	if conn, err := client.ForPeer(Replica).Dial(t.Context(), "other:"+port, "dpt-test"); err != nil {
 		t.Errorf("another name with --tls-server-name: %v", err)
 	} else {
 		conn.Close()

@@ -36,14 +36,14 @@ type Transport struct {
 
 // ForPeer returns a Transport for dialing peers with the given role. It verifies the role's entry
 // in [Config.ServerNames], if there is one, instead of the dialed host.
-func (c *Transport) Toward(role Role) *Transport {
+func (c *Transport) ForPeer(role Role) *Transport {
 	scoped := *c
 	scoped.serverName = c.serverNames[role]
 	return &scoped
 }
 
 // RequireRole returns a Transport whose servers accept only clients with one of the given roles.
-func (c *Transport) Only(wanted ...Role) *Transport {
+func (c *Transport) RequireRole(wanted ...Role) *Transport {
 	required := *c
 	required.required = wanted
 	return &required

@@ -304,7 +304,7 @@ func TestRunExitCodes(t *testing.T) {
 		{"done", t.Context(), fail(nil), 0, "", ""},
 		{"failed", t.Context(), fail(errors.Join(errors.New("one"), errors.New("two\n  three"))), 1, "",
 			"prog: one; two; three\n"},
-		{"failed for good", t.Context(), fail(fmt.Errorf("job: %w", Final(errors.New("no data")))), 3, "",
+		{"failed for good", t.Context(), fail(fmt.Errorf("job: %w", Permanent(errors.New("no data")))), 3, "",
 			"prog: job: no data\n"},
 		{"wrapped usage", t.Context(), fail(fmt.Errorf("job: %w", &UsageError{Command: "prog sub", Message: "--a 1"})),
 			2, "", "prog sub: job: --a 1 (see prog sub --help)\n"},

@@ -58,7 +58,7 @@ func (l Log) For(w io.Writer) Log {
 func (l Log) JSON() bool { return l.Format == formatJSON }
 
 // HumanReadable reports whether the format is "lines".
-func (l Log) ForPeople() bool { return l.Format == formatLines }
+func (l Log) HumanReadable() bool { return l.Format == formatLines }
 
 // Logger returns the logger that writes to w.
 func (l Log) Logger(w io.Writer) *slog.Logger {

@@ -16,7 +16,7 @@ const (
 	ExitDone        = 0
 	ExitFailed      = 1 // A transient failure occurred; a retry may succeed.
 	ExitUsage       = 2
-	ExitFinal       = 3   // A permanent failure occurred.
+	ExitPermanent       = 3   // A permanent failure occurred.
 	ExitInterrupted = 130 // A second signal aborted the graceful shutdown.
 )
 
@@ -37,20 +37,20 @@ func (e *UsageError) Error() string {
 }
 
 // PermanentError is a failure that a retry cannot fix, such as invalid training data.
-type FinalError struct{ Err error }
+type PermanentError struct{ Err error }
 
-func (e *FinalError) Error() string { return e.Err.Error() }
-func (e *FinalError) Unwrap() error { return e.Err }
+func (e *PermanentError) Error() string { return e.Err.Error() }
+func (e *PermanentError) Unwrap() error { return e.Err }
 
 // Permanent returns true. [Run] recognizes any error that has this method.
-func (e *FinalError) Permanent() bool { return true }
+func (e *PermanentError) Permanent() bool { return true }
 
 // Permanent wraps a non-nil error in a *[PermanentError].
-func Final(err error) error {
+func Permanent(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &FinalError{err}
+	return &PermanentError{err}
 }
 
 // Interrupted is the cause of a context that was canceled by a signal.
@@ -125,7 +125,7 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	fmt.Fprintf(std.Err, "%s: %s\n", target.Name, oneLine(err.Error()))
 	var failure interface{ Permanent() bool }
 	if errors.As(err, &failure) && failure.Permanent() {
-		return ExitFinal
+		return ExitPermanent
 	}
 	return ExitFailed
 }

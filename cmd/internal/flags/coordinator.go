@@ -67,7 +67,7 @@ func (f *Coordinator) Client(cfg client.Config) (*client.Client, error) {
 		return nil, err
 	}
 	cfg.Addrs = f.Addrs
-	cfg.Credentials = secure.Toward(auth.Replica).ClientCredentials("the coordinator", false)
+	cfg.Credentials = secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false)
 	return client.New(cfg)
 }
 

@@ -47,7 +47,7 @@ func dirReader(cmd *cli.Command, f *flags.Coordinator) rundir.Reader {
 func readDir(ctx context.Context, cmd *cli.Command, f *flags.Coordinator) (*rundir.Status, error) {
 	s, err := dirReader(cmd, f).Read(ctx, cmd.Args()...)
 	if errors.Is(err, rundir.ErrNoRuns) {
-		err = cli.Final(fmt.Errorf("%w; pass the output directory of dpt train, dpt-coord or dpt sweep", err))
+		err = cli.Permanent(fmt.Errorf("%w; pass the output directory of dpt train, dpt-coord or dpt sweep", err))
 	}
 	return s, err
 }

@@ -64,9 +64,9 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 	}
 	if j.Status != string(fsm.Finished) {
 		if j.Reason != "" {
-			return cli.Final(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
+			return cli.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
 		}
-		return cli.Final(fmt.Errorf("job %s is %s", j.Name, j.Status))
+		return cli.Permanent(fmt.Errorf("job %s is %s", j.Name, j.Status))
 	}
 	if _, err := fmt.Fprintln(cli.Printable(std.Out), describeEnd(j)); err != nil {
 		return err
@@ -80,7 +80,7 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 // newDisplay returns a progress bar on a terminal and a logging display otherwise.
 func newDisplay(w io.Writer, log cli.Log) (progress.Display, *slog.Logger) {
 	log = log.For(w)
-	if !log.Quiet && log.ForPeople() && cli.IsTerminal(w) {
+	if !log.Quiet && log.HumanReadable() && cli.IsTerminal(w) {
 		bar := progress.NewBar(w)
 		return bar, log.Logger(bar.Above())
 	}

@@ -53,7 +53,7 @@ func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w i
 		if !strings.Contains(name, "@") {
 			err = fmt.Errorf("%w; no directory here has the name either", err)
 		}
-		return "", cli.Final(err)
+		return "", cli.Permanent(err)
 	}
 	return dir, err
 }
@@ -69,7 +69,7 @@ func Push(
 		return err
 	})
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
-		return "", cli.Final(fmt.Errorf("%w; to write there, the token needs the right to", err))
+		return "", cli.Permanent(fmt.Errorf("%w; to write there, the token needs the right to", err))
 	}
 	return at, err
 }

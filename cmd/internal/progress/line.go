@@ -43,7 +43,7 @@ func NewLine(w io.Writer) *Line {
 // w is not a terminal or the log is quiet or structured.
 func WithLogger(w io.Writer, log cli.Log) (*Line, io.Writer, *slog.Logger) {
 	log = log.For(w)
-	if log.ForPeople() && !log.Quiet {
+	if log.HumanReadable() && !log.Quiet {
 		if l := NewLine(w); l != nil {
 			return l, l.Above(), log.Logger(l.Above())
 		}

@@ -184,7 +184,7 @@ func (o *options) run(
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
 			stopped.Step, stopped.Total, cmd.CommandLine())
 	case isPermanent(err):
-		return cli.Final(err)
+		return cli.Permanent(err)
 	case err != nil || cfg.Queue:
 		return err
 	}
@@ -227,11 +227,11 @@ func (o *options) openListeners(
 			return fmt.Errorf("--raft-listen %s: %w", o.raftListen, err)
 		}
 		r.WorkerAddr = o.workerAddr(listener.Addr())
-		r.Listener = secure.Only(auth.Replica).Listen(r.Listener, "replicas", raftProtocol)
+		r.Listener = secure.RequireRole(auth.Replica).Listen(r.Listener, "replicas", raftProtocol)
 		r.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			return secure.Toward(auth.Replica).Dial(ctx, addr, raftProtocol)
+			return secure.ForPeer(auth.Replica).Dial(ctx, addr, raftProtocol)
 		}
-		r.Credentials = secure.Toward(auth.Replica).ClientCredentials("the other replicas", false)
+		r.Credentials = secure.ForPeer(auth.Replica).ClientCredentials("the other replicas", false)
 		cfg.Logger.Info("listening for replicas",
 			"address", r.Listener.Addr().String(), "replica", r.ID, "replicas", len(r.Peers))
 	}
@@ -339,7 +339,7 @@ func checkLocal(secure *auth.Transport, addr string) error {
 	if err != nil {
 		return err
 	}
-	if err := secure.Toward(auth.Replica).CheckHost(host); err != nil {
+	if err := secure.ForPeer(auth.Replica).CheckHost(host); err != nil {
 		return fmt.Errorf("--local: %w", err)
 	}
 	return nil
@@ -348,7 +348,7 @@ func checkLocal(secure *auth.Transport, addr string) error {
 // newDisplay returns a progress bar on a terminal and a logging display otherwise. With a bar, it
 // redirects std.Err so that all other output appears above the bar.
 func newDisplay(std *cli.IO, log cli.Log, serve bool) (progress.Display, *slog.Logger) {
-	if !serve && !log.Quiet && log.ForPeople() && cli.IsTerminal(std.Err) {
+	if !serve && !log.Quiet && log.HumanReadable() && cli.IsTerminal(std.Err) {
 		bar := progress.NewBar(std.Err)
 		std.Err = bar.Above()
 		return bar, log.Logger(std.Err)

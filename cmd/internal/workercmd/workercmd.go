@@ -155,7 +155,7 @@ func newCommand() *cli.Command {
 			}
 		}
 		if host, _, err := net.SplitHostPort(advertise); err == nil {
-			if err := secure.Toward(auth.Worker).CheckHost(host); err != nil {
+			if err := secure.ForPeer(auth.Worker).CheckHost(host); err != nil {
 				listener.Close()
 				return fmt.Errorf("%w; use --advertise to set a different address", err)
 			}
@@ -169,9 +169,9 @@ func newCommand() *cli.Command {
 			Cache:   &download.Cache{Dir: cacheDir, Max: int64(cacheGB * 1e9), Logger: logger},
 			Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
 			Credentials: worker.Credentials{
-				Coordinator: secure.Toward(auth.Replica).ClientCredentials("the coordinator", false),
-				RingServer:  secure.Only(auth.Worker).ServerCredentials("the ring"),
-				RingClient:  secure.Toward(auth.Worker).ClientCredentials("the ring neighbour", true),
+				Coordinator: secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false),
+				RingServer:  secure.RequireRole(auth.Worker).ServerCredentials("the ring"),
+				RingClient:  secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbour", true),
 			},
 		})
 		var stopped *cli.Interrupted
@@ -180,7 +180,7 @@ func newCommand() *cli.Command {
 				err, name, strings.Join(coord, ","))
 		}
 		if _, final := errors.AsType[*worker.FinalError](err); final {
-			return cli.Final(err)
+			return cli.Permanent(err)
 		}
 		return err
 	}
