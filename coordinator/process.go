@@ -116,15 +116,15 @@ func open(cfg *Config) (*process, error) {
 		return nil, errors.Join(fmt.Errorf("state directory %s: %w", cfg.StateDir, err), p.node.Close())
 	}
 	p.blobs = blobsync.New(blobsync.Options{
-		Node:       p.node,
-		Blobs:      store,
-		Dir:        cfg.blobDir(),
-		WorkerAddr: cfg.workerAddr(),
-		LoadedJob:  p.jobs.Loaded,
-		Dial:       cfg.dialReplica,
-		Introduced: connlimit.AdmitCaller,
-		Silence:    cfg.HeartbeatTimeout,
-		Logger:     cfg.Logger,
+		Node:        p.node,
+		Blobs:       store,
+		Dir:         cfg.blobDir(),
+		WorkerAddr:  cfg.workerAddr(),
+		LoadedJob:   p.jobs.Loaded,
+		Dial:        cfg.dialReplica,
+		Admit:       connlimit.AdmitCaller,
+		IdleTimeout: cfg.HeartbeatTimeout,
+		Logger:      cfg.Logger,
 	})
 	var reserved string
 	if rel, err := filepath.Rel(cfg.Out, cfg.StateDir); err == nil && filepath.IsLocal(rel) {

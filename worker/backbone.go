@@ -21,25 +21,22 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// Where the backbone comes from: a path on this machine, or the coordinator.
-
-// errNoModel is in the chain of errors of a model that was not fetched because the coordinator, or
-// the way to it, failed.
-var errNoModel = errors.New("the model did not come through")
+// errModelDownload wraps transient download failures caused by the coordinator or the network.
+var errModelDownload = errors.New("model download failed")
 
 const (
-	// fetchAttempts is how often in a row a transfer may bring nothing before the worker looks for
-	// a coordinator anew.
+	// fetchAttempts is the number of consecutive attempts without progress after which the worker
+	// reconnects.
 	fetchAttempts = 3
-	// fetchWord is the time between two log lines of a transfer.
-	fetchWord = 10 * time.Second
-	// maxModelFiles bounds the files of a model.
+	// fetchLogInterval is the time between progress messages.
+	fetchLogInterval = 10 * time.Second
+	// maxModelFiles limits the number of files in a model.
 	maxModelFiles = 10_000
 )
 
-// loadBackbone makes the job's backbone available, whose path the coordinator names. One of
-// Config.Model counts whatever its digest: Ready tells the coordinator, which refuses it if it is
-// not the job's. The error is an errNoModel if the coordinator, or the way to it, failed.
+// loadBackbone loads the job's model from Config.Model, from the coordinator's path, or by
+// downloading it. The digest of Config.Model is not checked here; the coordinator rejects a
+// mismatch. Transient errors wrap errModelDownload.
 func (s *session) loadBackbone(ctx context.Context, name string, want ids.Digest) error {
 	if s.Model != "" {
 		if s.backbone != nil {
@@ -54,39 +51,38 @@ func (s *session) loadBackbone(ctx context.Context, name string, want ids.Digest
 		return err
 	}
 
-	// The coordinator's path, if this machine has the same there.
+	// Try the coordinator's path, which may exist on this machine too.
 	err := s.openBackbone(name)
 	switch {
 	case err == nil && s.backbone.Digest() == want:
 		return nil
 	case s.Cache == nil && errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("%w (that is the coordinator's path; --model gives the path on this machine)", err)
+		return fmt.Errorf("%w (this is the coordinator's path; set the worker's model path to a local copy)", err)
 	case s.Cache == nil:
-		return err // nil for another model, which the coordinator refuses
+		return err // On a digest mismatch err is nil, and the coordinator rejects the worker.
 	case err == nil:
-		s.Logger.Info("the model here is not the job's", "model", tiny.NameOf(name),
+		s.Logger.Info("local model differs from the job's", "model", tiny.NameOf(name),
 			"digest", ids.Digest(s.backbone.Digest()).Short(), "want", want.Short())
 		if err := s.closeBackbone(); err != nil {
 			return err
 		}
 	case !errors.Is(err, fs.ErrNotExist):
-		s.Logger.Info("the model at the coordinator's path is of no use here", "reason", err)
+		s.Logger.Info("cannot load the model from the coordinator's path", "reason", err)
 	}
 
-	return s.readAhead(ctx, func(ctx context.Context) error { return s.loadCopy(ctx, want) })
+	return s.readAhead(ctx, func(ctx context.Context) error { return s.loadCached(ctx, want) })
 }
 
-// loadCopy loads the backbone from the cache, which gets it from the coordinator. What is in the
-// cache may have been damaged since it came: then it comes again.
-func (s *session) loadCopy(ctx context.Context, want ids.Digest) error {
+// loadCached loads the model from the cache, downloading it if it is missing or corrupt.
+func (s *session) loadCached(ctx context.Context, want ids.Digest) error {
 	for try := 1; ; try++ {
 		entry, err := s.Cache.Open(ctx, want.String(), func(dir string, makeRoom func(int64) error) error {
 			return s.fetchModel(ctx, want, dir, makeRoom)
 		})
-		if errors.Is(err, errNoModel) {
+		if errors.Is(err, errModelDownload) {
 			return err
 		} else if err != nil {
-			return fmt.Errorf("%w (--cache and --cache-size say where a worker keeps models, and how many bytes)", err)
+			return fmt.Errorf("%w (check the directory and size of the worker's model cache)", err)
 		}
 		err = s.openBackbone(entry.Dir)
 		if err == nil && s.backbone.Digest() == want {
@@ -101,13 +97,12 @@ func (s *session) loadCopy(ctx context.Context, want ids.Digest) error {
 			return err
 		}
 		if try == 2 {
-			return fmt.Errorf("%w: the coordinator's files are not those that its job began with", err)
+			return fmt.Errorf("%w: the coordinator's model files have changed since the job started", err)
 		}
-		s.Logger.Warn("a copy of the model is damaged: fetching it again", "reason", err)
+		s.Logger.Warn("cached model is corrupt; downloading it again", "reason", err)
 	}
 }
 
-// openBackbone loads the backbone at a path.
 func (w *worker) openBackbone(path string) error {
 	began := time.Now()
 	b, err := w.open(path)
@@ -121,7 +116,7 @@ func (w *worker) openBackbone(path string) error {
 	return nil
 }
 
-// closeBackbone gives up the backbone, if there is one, and the copy that it came from.
+// closeBackbone releases the backbone and its cache entry, if any.
 func (w *worker) closeBackbone() (err error) {
 	if w.backbone != nil {
 		err = w.backbone.Close()
@@ -134,28 +129,24 @@ func (w *worker) closeBackbone() (err error) {
 	return err
 }
 
-// fetchModel brings the files of a model from the coordinator into a directory, but for those that
-// are there.
+// fetchModel downloads the missing files of a model into dir.
 func (s *session) fetchModel(ctx context.Context, want ids.Digest, dir string, makeRoom func(int64) error) error {
 	list, err := s.models.Describe(ctx, &coordpb.DescribeModel{Digest: want[:]})
-	if status.Code(err) == codes.Unimplemented {
-		return fmt.Errorf("coordinator %s is of an older version, which gives no models to workers: "+
-			"--model gives the path on this machine", s.addr)
-	} else if err != nil {
-		return fmt.Errorf("%w: %w", errNoModel, plainError(err))
+	if err != nil {
+		return fmt.Errorf("%w: %w", errModelDownload, plainError(err))
 	}
 	total := int64(0)
 	for _, f := range list.Files {
 		if total += f.Size; f.Size < 0 || total < 0 || !filepath.IsLocal(f.Name) || len(list.Files) > maxModelFiles {
-			return fmt.Errorf("coordinator %s: file %.*q of %d bytes among %d of a model, "+
-				"want at most %d with names in its directory",
+			return fmt.Errorf("coordinator %s: invalid model file %.*q (%d bytes, one of %d), want at most %d files "+
+				"with local paths",
 				s.addr, coordpb.MaxNameLength, f.Name, f.Size, len(list.Files), maxModelFiles)
 		}
 	}
 	if err := makeRoom(total); err != nil {
 		return err
 	}
-	s.Logger.Info("fetching the model from the coordinator", "bytes", total, "into", s.Cache.Dir)
+	s.Logger.Info("downloading the model from the coordinator", "bytes", total, "into", s.Cache.Dir)
 	began := time.Now()
 	for _, f := range list.Files {
 		path := filepath.Join(dir, filepath.FromSlash(f.Name))
@@ -172,12 +163,11 @@ func (s *session) fetchModel(ctx context.Context, want ids.Digest, dir string, m
 			return err
 		}
 	}
-	s.Logger.Info("the model is here", "seconds", time.Since(began).Round(time.Millisecond).Seconds())
+	s.Logger.Info("model downloaded", "seconds", time.Since(began).Round(time.Millisecond).Seconds())
 	return nil
 }
 
-// fetchWeights brings a file of weights to a path. The backbone's digest tells later whether it has
-// the right bytes.
+// fetchWeights downloads one weights file. Its content is verified later, by the backbone's digest.
 func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb.ModelFile, path string) error {
 	word := time.Now()
 	source := func(ctx context.Context, offset int64) (io.ReadCloser, error) {
@@ -185,7 +175,7 @@ func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb
 		stream, err := s.models.Fetch(ctx, &coordpb.FetchModel{Digest: model[:], Name: f.Name, Offset: offset})
 		if err != nil {
 			cancel()
-			return nil, fmt.Errorf("%w: %w", errNoModel, plainError(err))
+			return nil, fmt.Errorf("%w: %w", errModelDownload, plainError(err))
 		}
 		return &weightsReader{session: s, stream: stream, cancel: cancel}, nil
 	}
@@ -193,42 +183,42 @@ func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb
 		Attempts: fetchAttempts,
 		Logger:   s.Logger,
 		Volatile: true,
-		Progress: func(there int64) {
-			if time.Since(word) >= fetchWord {
+		Progress: func(downloaded int64) {
+			if time.Since(word) >= fetchLogInterval {
 				word = time.Now()
-				s.Logger.Info("fetching the model", "file", f.Name, "there", format.Bytes(there),
+				s.Logger.Info("downloading the model", "file", f.Name, "downloaded", format.Bytes(downloaded),
 					"of", format.Bytes(f.Size))
 			}
 		},
 	})
 }
 
-// weightsReader reads the bytes of a stream of weights.
+// weightsReader adapts a stream of model chunks to io.ReadCloser.
 type weightsReader struct {
 	session *session
 	stream  grpc.ServerStreamingClient[coordpb.ModelChunk]
 	cancel  context.CancelFunc
-	rest    []byte // of the last piece: what is not read yet
-	ahead   int32  // as last logged
+	rest    []byte // The unread part of the last chunk.
+	ahead   int32  // The queue position that was last logged.
 }
 
-// Read implements io.Reader. It reads nothing when the coordinator says that this worker waits.
+// Read implements io.Reader. It returns 0, nil while the download is queued.
 func (r *weightsReader) Read(b []byte) (int, error) {
 	if len(r.rest) == 0 {
 		m, err := r.stream.Recv()
 		if err == io.EOF {
 			return 0, err
-		} else if status.Code(err) == codes.NotFound { // the job is over, or another coordinator leads
-			return 0, &download.PermanentError{Err: fmt.Errorf("%w: %w", errNoModel, plainError(err))}
+		} else if status.Code(err) == codes.NotFound { // The job has ended or the leader has changed.
+			return 0, &download.PermanentError{Err: fmt.Errorf("%w: %w", errModelDownload, plainError(err))}
 		} else if err != nil {
-			return 0, fmt.Errorf("%w: %w", errNoModel, plainError(err))
+			return 0, fmt.Errorf("%w: %w", errModelDownload, plainError(err))
 		}
 		if len(m.Data) > coordpb.MaxChunkSize {
-			return 0, fmt.Errorf("%w: a piece of %d bytes, want at most %d",
-				errNoModel, len(m.Data), coordpb.MaxChunkSize)
+			return 0, fmt.Errorf("%w: a chunk of %d bytes, want at most %d",
+				errModelDownload, len(m.Data), coordpb.MaxChunkSize)
 		}
 		if m.Ahead != r.ahead && m.Ahead > 0 {
-			r.session.Logger.Info("waiting for the model: other workers fetch it first", "ahead", m.Ahead)
+			r.session.Logger.Info("model download queued behind other workers", "ahead", m.Ahead)
 		}
 		r.rest, r.ahead = m.Data, m.Ahead
 	}

@@ -16,16 +16,14 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
-// A trainer state that is too large for a message goes between coordinator and worker as a blob,
-// piece by piece and straight from or into the numbers that are trained: the worker holds no copy
-// of it.
+// A trainer state that is too large for one message is transferred as a blob. Chunks are streamed
+// directly to and from the live state, so the worker never holds a second copy.
 
-// errTransfer is in the chain of errors of a state that was not transferred because the
-// coordinator, or the way to it, failed.
-var errTransfer = errors.New("a trainer state did not come through")
+// errTransfer wraps transient blob failures caused by the coordinator or the network.
+var errTransfer = errors.New("trainer state transfer failed")
 
-// fetchState makes the trainer's state that of the blob, which is the state after step. It fetches
-// the blob unless the trainer holds that state already, and reports whether it did.
+// fetchState loads the state after step from a blob, unless the trainer already has it. It reports
+// whether it downloaded the blob.
 func (t *trainer) fetchState(
 	ctx context.Context, from coordpb.BlobsClient, b ids.Blob, step int64,
 ) (fetched bool, err error) {
@@ -43,27 +41,27 @@ func (t *trainer) fetchState(
 	return fetched, nil
 }
 
-// fetchBlob reads a blob into the state. After an error the state is not whole, and digest is zero.
+// fetchBlob reads a blob into the state. After an error, the state is invalid and digest is zero.
 func (t *trainer) fetchBlob(ctx context.Context, from coordpb.BlobsClient, b ids.Blob) error {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // ends the stream however this ends
+	defer cancel()
 	stream, err := from.Fetch(ctx, &coordpb.FetchBlob{Digest: b.Digest[:], WorkerId: t.workerID})
 	if err != nil {
 		return transferError(err)
 	}
 
-	// Read into the state that is there, which is not whole meanwhile.
+	// The state is overwritten in place, so invalidate it first.
 	t.digest = ids.Digest{}
 	if n := t.objective.parameters(); len(t.state.Params) != n {
 		t.state = *optim.NewState(make([]float32, n))
 	}
 	h := sha256.New()
-	r := io.TeeReader(&pieceReader{stream: stream}, h)
+	r := io.TeeReader(&chunkReader{stream: stream}, h)
 	if err := t.state.Read(r); err != nil {
 		return fmt.Errorf("%w: %w", errTransfer, err)
 	}
 
-	// The blob must end there, and be the one that was asked for.
+	// Verify the length and the digest.
 	more, err := io.Copy(io.Discard, r)
 	if err == nil && more > 0 {
 		err = fmt.Errorf("%w: %d bytes beyond the %d of the blob", errTransfer, more, b.Size)
@@ -79,14 +77,14 @@ func (t *trainer) fetchBlob(ctx context.Context, from coordpb.BlobsClient, b ids
 	return nil
 }
 
-// pieceReader reads the bytes of a stream of pieces.
-type pieceReader struct {
+// chunkReader adapts a stream of blob chunks to io.Reader.
+type chunkReader struct {
 	stream grpc.ServerStreamingClient[coordpb.BlobChunk]
-	rest   []byte // of the last piece: what is not read yet
+	rest   []byte // The unread part of the last chunk.
 }
 
 // Read implements io.Reader.
-func (p *pieceReader) Read(b []byte) (int, error) {
+func (p *chunkReader) Read(b []byte) (int, error) {
 	for len(p.rest) == 0 {
 		m, err := p.stream.Recv()
 		if err == io.EOF {
@@ -95,7 +93,7 @@ func (p *pieceReader) Read(b []byte) (int, error) {
 			return 0, transferError(err)
 		}
 		if len(m.Data) > coordpb.MaxChunkSize {
-			return 0, fmt.Errorf("%w: a piece of %d bytes, want at most %d",
+			return 0, fmt.Errorf("%w: a chunk of %d bytes, want at most %d",
 				errTransfer, len(m.Data), coordpb.MaxChunkSize)
 		}
 		p.rest = m.Data
@@ -122,9 +120,9 @@ func (t *trainer) storeState(ctx context.Context, to coordpb.BlobsClient, genera
 		Size:       int64(optim.StateSize(len(t.state.Params))),
 	}}})
 	if err == nil {
-		err = t.state.Write(pieceWriter{stream})
+		err = t.state.Write(chunkWriter{stream})
 	}
-	if err != nil && !errors.Is(err, io.EOF) { // io.EOF means that the answer is there already
+	if err != nil && !errors.Is(err, io.EOF) { // io.EOF means that the server has already responded.
 		return transferError(err)
 	}
 	if _, err := stream.CloseAndRecv(); err != nil {
@@ -133,13 +131,13 @@ func (t *trainer) storeState(ctx context.Context, to coordpb.BlobsClient, genera
 	return nil
 }
 
-// pieceWriter sends the bytes that are written to it as pieces.
-type pieceWriter struct {
+// chunkWriter adapts a stream of blob chunks to io.Writer.
+type chunkWriter struct {
 	stream grpc.ClientStreamingClient[coordpb.StoreBlob, coordpb.StoredBlob]
 }
 
 // Write implements io.Writer. A message is encoded before Send returns, so p can be used again.
-func (s pieceWriter) Write(p []byte) (int, error) {
+func (s chunkWriter) Write(p []byte) (int, error) {
 	sent := 0
 	for len(p) > 0 {
 		n := min(len(p), coordpb.MaxChunkSize)
@@ -151,14 +149,13 @@ func (s pieceWriter) Write(p []byte) (int, error) {
 	return sent, nil
 }
 
-// transferError classifies the error of a transfer. It is an errTransfer if the coordinator or the
-// way to it failed, so that another session may succeed, but not if the coordinator objects to what
-// this worker sent.
+// transferError wraps errTransfer around errors that a new session may resolve, but not around a
+// rejection of the uploaded data.
 func transferError(err error) error {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.FailedPrecondition:
 		return plainError(err)
-	case codes.Aborted: // the coordinator has ended the generation, and the session tells why
+	case codes.Aborted: // The coordinator has ended the generation.
 		return fmt.Errorf("%w: %w", errUnreportable, plainError(err))
 	}
 	return fmt.Errorf("%w: %w", errTransfer, plainError(err))

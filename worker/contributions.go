@@ -10,19 +10,18 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// maxCacheBytes bounds a worker's cached contributions, in bytes. One to T5-Large's prompt takes
-// 45 KB.
+// maxCacheBytes limits the size of the contribution cache. A T5-Large prompt gradient takes 45 KB.
 const maxCacheBytes = 64 << 20
 
-// contribution is what one micro-batch adds to a step's sums.
+// contribution is one micro-batch's gradient, loss and token count.
 type contribution struct {
 	grad   []float32
-	loss   float64 // sum over the target tokens
-	tokens int     // target tokens
-	cached bool    // a contributionCache holds it, so grad's memory must not be used again
+	loss   float64 // Sum over the target tokens.
+	tokens int     // Target tokens.
+	cached bool    // The cache owns grad, so it must not be reused.
 }
 
-// digest identifies the contribution of the micro-batch index by its bits.
+// digest hashes the contribution together with its micro-batch index.
 func (c *contribution) digest(index int32) ids.Digest {
 	h := sha256.New()
 	b := make([]byte, 0, min(20+4*len(c.grad), digestBufferSize))
@@ -43,23 +42,22 @@ func (c *contribution) digest(index int32) ids.Digest {
 // digestBufferSize bounds how many bytes of a contribution are encoded at a time.
 const digestBufferSize = 64 << 10
 
-// contributionCache keeps the contributions that this worker has computed for steps that are not
-// committed yet, so that a step which is done again costs only what was lost. A contribution is a
-// pure function of job, step, micro-batch and the state before the step, which are its key. The
-// zero value is ready. Any goroutine may use it.
+// contributionCache holds the contributions to uncommitted steps, so that a retried step recomputes
+// only what was lost. A contribution is a pure function of its key. The cache is safe for
+// concurrent use, and the zero value is empty.
 type contributionCache struct {
-	mu      sync.Mutex // guards what follows
-	job     string     // whose contributions these are
-	entries map[contributionKey]*contribution
-	bytes   int               // taken by the gradients in entries
-	begun   []contributionKey // of those that are being computed
+	mu         sync.Mutex
+	job        string
+	entries    map[contributionKey]*contribution
+	bytes      int
+	inProgress []contributionKey // Contributions that are being computed.
 }
 
 // contributionKey identifies a contribution within a job.
 type contributionKey struct {
 	step  int64
-	index int32      // of the micro-batch in the global batch
-	state ids.Digest // of the trainer state before the step
+	index int32
+	state ids.Digest // The trainer state before the step.
 }
 
 // forJob empties the cache unless it holds this job's contributions, and returns it.
@@ -67,7 +65,7 @@ func (cache *contributionCache) forJob(job string) *contributionCache {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	if cache.job != job {
-		cache.job, cache.entries, cache.bytes, cache.begun = job, map[contributionKey]*contribution{}, 0, nil
+		cache.job, cache.entries, cache.bytes, cache.inProgress = job, map[contributionKey]*contribution{}, 0, nil
 	}
 	return cache
 }
@@ -79,34 +77,34 @@ func (cache *contributionCache) get(k contributionKey) *contribution {
 	return cache.entries[k]
 }
 
-// begin notes which contributions are being computed from now on.
+// begin records which contributions are being computed.
 func (cache *contributionCache) begin(keys []contributionKey) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	cache.begun = keys
+	cache.inProgress = keys
 }
 
 // computing reports whether contributions are being computed.
 func (cache *contributionCache) computing() bool {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	return len(cache.begun) > 0
+	return len(cache.inProgress) > 0
 }
 
-// list returns what is cached, and what is being computed, in no order.
+// list returns the cached and in-progress contributions in arbitrary order.
 func (cache *contributionCache) list() (held []*coordpb.CachedContribution) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	for k := range cache.entries {
 		held = append(held, &coordpb.CachedContribution{Step: k.step, MicroBatch: k.index})
 	}
-	for _, k := range cache.begun {
+	for _, k := range cache.inProgress {
 		held = append(held, &coordpb.CachedContribution{Step: k.step, MicroBatch: k.index, InProgress: true})
 	}
 	return held
 }
 
-// put keeps a contribution if there is room. To make room it drops those of earlier steps.
+// put stores a contribution if it fits after evicting those of earlier steps.
 func (cache *contributionCache) put(k contributionKey, c *contribution) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
@@ -114,7 +112,7 @@ func (cache *contributionCache) put(k contributionKey, c *contribution) {
 	if cache.bytes+size > maxCacheBytes {
 		cache.dropThroughLocked(k.step - 1)
 	}
-	if _, there := cache.entries[k]; there || cache.bytes+size > maxCacheBytes {
+	if _, downloaded := cache.entries[k]; downloaded || cache.bytes+size > maxCacheBytes {
 		return
 	}
 	cache.entries[k], c.cached = c, true

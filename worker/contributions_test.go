@@ -9,8 +9,8 @@ import (
 
 // A contribution's digest is that of its whole encoding, although that is hashed piece by piece.
 func TestContributionDigest(t *testing.T) {
-	const piece = digestBufferSize / 4 // numbers in a buffer
-	for _, n := range []int{0, 1, piece - 6, piece - 5, piece - 4, 2*piece + 3} {
+	const chunk = digestBufferSize / 4 // numbers in a buffer
+	for _, n := range []int{0, 1, chunk - 6, chunk - 5, chunk - 4, 2*chunk + 3} {
 		c := &contribution{loss: 1.5, tokens: 3}
 		whole := binary.LittleEndian.AppendUint32(nil, 7)
 		whole = binary.LittleEndian.AppendUint64(whole, 3)

@@ -12,26 +12,26 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// discovery orders the coordinator's replicas for a worker that looks for the leader: first the
-// replica that another one has just named as the leader, then all in turn, beginning after the one
-// that was asked last, and last those that did not answer the last time. One goroutine uses it.
+// discovery decides the order in which a worker tries replicas: first the target of the last
+// redirect, then the rest in round-robin order, with unresponsive ones last. It is not safe for
+// concurrent use.
 type discovery struct {
-	addrs []string // as configured: host:port, where a host may stand for several replicas
-	// targets resolves a host:port, which may take some seconds. Several goroutines call it.
+	addrs []string // Each host may resolve to several replicas.
+	// targets resolves a host:port. It may be slow and is called concurrently.
 	targets func(ctx context.Context, addr string) ([]dial.Target, error)
 
-	leaderHint string          // the leader as a replica has just named it; "" once it was asked
-	next       int             // where the next round begins among the resolved addresses
-	silent     map[string]bool // dialed addresses that did not answer when they were last asked
+	leaderHint string          // The target of the last redirect, until it is tried.
+	next       int             // The index at which the next round starts.
+	silent     map[string]bool // Addresses that timed out on the last attempt.
 }
 
-// candidate is a replica to ask, or a name that does not resolve.
+// candidate is a replica to try, or a name that failed to resolve.
 type candidate struct {
-	dial.Target       // Addr is "" where the address is not known before it is dialed
-	err         error // why the name has no address now; nil for a replica
+	dial.Target       // Addr is empty if the dialer resolves the name.
+	err         error // The resolution error, if any.
 }
 
-// dialed is what stands for the replica's address.
+// dialed returns the address that identifies a target.
 func dialed(t dial.Target) string {
 	if t.Addr == "" {
 		return t.Name
@@ -39,11 +39,10 @@ func dialed(t dial.Target) string {
 	return t.Addr
 }
 
-// candidates yields each replica once. A leader hint that recordAttempt takes in the meantime comes
-// first.
+// candidates yields each replica once. A redirect recorded during iteration is followed next.
 func (d *discovery) candidates(ctx context.Context) iter.Seq[candidate] {
 	return func(yield func(candidate) bool) {
-		// Begin after the replica that was asked last, and end with the silent ones.
+		// Continue the rotation, and move unresponsive replicas to the end.
 		all := d.resolve(ctx)
 		if len(all) > 0 {
 			d.next %= len(all)
@@ -56,7 +55,7 @@ func (d *discovery) candidates(ctx context.Context) iter.Seq[candidate] {
 		known := all
 		asked := map[dial.Target]bool{}
 		for {
-			// Take the hint if there is one that was not asked yet, else the next address.
+			// Prefer an untried redirect to the next address.
 			c := candidate{Target: hinted(d.leaderHint, known)}
 			d.leaderHint = ""
 			for len(all) > 0 && (c.Name == "" || asked[c.Target]) {
@@ -74,8 +73,8 @@ func (d *discovery) candidates(ctx context.Context) iter.Seq[candidate] {
 	}
 }
 
-// hinted returns the target of an address that a replica has named: one of the known ones, if it is
-// among them, so that TLS verifies the configured name.
+// hinted returns the target for a redirect. It prefers a known target, so that TLS verifies the
+// configured name.
 func hinted(addr string, known []candidate) dial.Target {
 	for _, c := range known {
 		if c.err == nil && c.Addr == addr {
@@ -85,19 +84,18 @@ func hinted(addr string, known []candidate) dial.Target {
 	return dial.Target{Name: addr}
 }
 
-// recordAttempt notes how an attempt to join a replica, or a session with it, ended.
+// recordAttempt records the outcome of a session with a replica.
 func (d *discovery) recordAttempt(t dial.Target, err error) {
 	if d.silent == nil {
 		d.silent = map[string]bool{}
 	}
-	d.silent[dialed(t)] = errors.Is(err, errSilent)
+	d.silent[dialed(t)] = errors.Is(err, errUnresponsive)
 	if leader := coordpb.RedirectOf(err); leader != "" && leader != t.Name && leader != t.Addr {
 		d.leaderHint = leader
 	}
 }
 
-// resolve returns a candidate for each address of each name, in order. It looks all names up at the
-// same time, since each may take as long as a name server does not answer.
+// resolve looks up all names concurrently and returns one candidate per address, in order.
 func (d *discovery) resolve(ctx context.Context) []candidate {
 	found := make([][]candidate, len(d.addrs))
 	var wait sync.WaitGroup

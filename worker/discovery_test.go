@@ -16,7 +16,7 @@ func TestDiscoveryOrder(t *testing.T) {
 		return coordpb.RedirectTo(&coordpb.Redirect{WorkerAddr: addr}, "go to %s", addr)
 	}
 	no := errors.New("refused")
-	silent := fmt.Errorf("%w: stopped", errSilent)
+	silent := fmt.Errorf("%w: stopped", errUnresponsive)
 	type round struct {
 		answers []error // to each question; nil takes the worker and is the round's last
 		asked   []string

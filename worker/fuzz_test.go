@@ -29,7 +29,6 @@ type scriptedStream struct {
 	session  *session
 	lines    []*coordpb.CoordinatorMessage // what is left of the script
 	finished bool                          // a Finish was read
-	heard    chan struct{}                 // receives when the session sends a message
 }
 
 var errScriptOver = errors.New("the script is over")
@@ -43,30 +42,21 @@ func (s *scriptedStream) Recv() (*coordpb.CoordinatorMessage, error) {
 		s.finished = m.GetFinish() != nil
 		return m, nil
 	}
-	if g := s.session.gen; g != nil {
-		patience := time.After(20 * time.Millisecond)
-		for open := true; open; {
-			select {
-			case <-s.heard:
-			case <-g.done:
-				open = false
-			case <-patience:
-				open = false
-			}
+	if g := s.session.gen; g != nil && len(g.members) == 1 {
+		// An invalid plan ends the generation once it has processed all earlier messages.
+		last := &coordpb.CoordinatorMessage_Plan{Plan: &coordpb.Plan{Step: math.MinInt64}}
+		select {
+		case g.queue <- &coordpb.CoordinatorMessage{Body: last}:
+			<-g.done
+		case <-g.done:
 		}
 	}
 	return nil, errScriptOver
 }
 
 func (s *scriptedStream) Send(m *coordpb.WorkerMessage) error {
-	if _, err := proto.Marshal(m); err != nil {
-		return err
-	}
-	select {
-	case s.heard <- struct{}{}:
-	default:
-	}
-	return nil
+	_, err := proto.Marshal(m)
+	return err
 }
 
 func (s *scriptedStream) CloseSend() error { return nil }
@@ -146,7 +136,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		e.Generation = 1
 		return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Evaluate{Evaluate: e}}
 	}
-	standDown := &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Suspend{
+	suspend := &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Suspend{
 		Suspend: &coordpb.Suspend{Generation: 1},
 	}}
 	idle := func(ms int64) *coordpb.CoordinatorMessage {
@@ -217,7 +207,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	add(1, generation(func(g *coordpb.StartGeneration) { g.State, g.StateSize = nil, math.MaxInt64 }), good[2])
 	add(2, good[1], good[2], good[2])
 	add(2, many(2*maxUnfinished, good[1])...)
-	add(2, many(2*maxUnfinished, standDown)...)
+	add(2, many(2*maxUnfinished, suspend)...)
 	add(2, many(2*queueSize, good[2])...)
 	add(2, plan(func(p *coordpb.Plan) { p.Step = math.MinInt64 }))
 	add(2, plan(func(p *coordpb.Plan) { p.Shard = nil }))
@@ -237,7 +227,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		Examples:     []*coordpb.Example{{Source: []int32{4, 1}}},
 	}))
 	add(2, evaluate(&coordpb.Evaluate{MaxNewTokens: 2}))
-	add(3, standDown, generation(func(g *coordpb.StartGeneration) { g.Generation = 2 }))
+	add(3, suspend, generation(func(g *coordpb.StartGeneration) { g.Generation = 2 }))
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -250,7 +240,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	}
 	f.Cleanup(func() { ring.Close() })
 	f.Fuzz(func(t *testing.T, data []byte) {
-		s := &scriptedStream{heard: make(chan struct{}, 1)}
+		s := &scriptedStream{}
 		size := len(data)
 		if len(data) > 0 {
 			s.lines = append(s.lines, good[:int(data[0])%(len(good)+1)]...)
@@ -293,7 +283,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		runtime.ReadMemStats(&before)
 		err := s.session.run(ctx, time.NewTimer(time.Hour))
 		s.session.stopGeneration()
-		s.session.standDowns.Wait()
+		s.session.suspensions.Wait()
 		runtime.ReadMemStats(&after)
 		if s.finished != (err == nil) {
 			t.Errorf("the session ended with %v when %d messages were left; finished: %v",

@@ -11,16 +11,15 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// queueSize bounds how many messages the coordinator may be ahead of a generation: a few plans and
-// evaluation chunks.
+// queueSize limits the plans and evaluation chunks queued for a generation.
 const queueSize = 64
 
-// errUnreportable is in the chain of errors that end a generation without a Failure to the
-// coordinator: it cannot be reached, or the session itself tells why.
-var errUnreportable = errors.New("the coordinator does not hear this worker")
+// errUnreportable wraps errors that end a generation without a Failure message, because the session
+// itself has failed.
+var errUnreportable = errors.New("cannot reach the coordinator")
 
-// generation is this worker's part in one ring. One goroutine runs it; it ends at the first error
-// or when stopped.
+// generation is this worker's membership in one ring. It runs on its own goroutine until it fails
+// or is stopped.
 type generation struct {
 	// Set by newGeneration and constant from then on.
 	session   *session
@@ -28,16 +27,15 @@ type generation struct {
 	number    allreduce.Generation
 	rank      allreduce.Rank
 	members   []allreduce.Member
-	resume    int64    // the committed step that the generation starts after
-	stateBlob ids.Blob // the trainer state after resume, if it does not come in the message
+	resume    int64    // The committed step from which the generation resumes.
+	stateBlob ids.Blob // The initial state, if it is a blob.
 
-	state  []byte                           // the same, if it comes in the message; run drops it
-	queue  chan *coordpb.CoordinatorMessage // plans and evaluations, from the session's reader
-	cancel context.CancelFunc               // stops the generation; set by start
-	done   chan struct{}                    // closed when the generation has ended
+	state  []byte                           // The initial state, if it is inline; released by run.
+	queue  chan *coordpb.CoordinatorMessage // Plans and evaluation requests.
+	cancel context.CancelFunc               // Stops the generation; set by start.
+	done   chan struct{}                    // Closed when the generation has ended.
 
-	// abandonedWork is what was computed of the step in flight when the generation ended. The
-	// generation sets it before it closes done, because the trainer goes on to the next generation.
+	// abandonedWork is the work done on the last, incomplete step. It is valid once done is closed.
 	abandonedWork gradientWork
 }
 
@@ -62,9 +60,8 @@ func newGeneration(s *session, t *trainer, m *coordpb.StartGeneration) *generati
 	return g
 }
 
-// start runs the generation until ctx ends, it is stopped, or something fails. It begins when the
-// one before, which is cancelled, has ended the call of the model that it is in: what that gives is
-// of use to this one.
+// start runs the generation in the background. It first waits for the canceled previous generation
+// to finish its model call, whose results are cached for this one.
 func (g *generation) start(ctx context.Context, before *generation) {
 	ctx, g.cancel = context.WithCancel(ctx)
 	go func() {
@@ -82,9 +79,8 @@ func (g *generation) start(ctx context.Context, before *generation) {
 	}()
 }
 
-// run restores the state, joins the ring and works. The ring forms while the first gradient is
-// computed, and while a large state is on its way, so that neighbours which have the state already
-// do not time out.
+// run restores the state, joins the ring and processes the queue. The ring forms concurrently with
+// the state download and the first gradient, so that faster neighbors do not time out.
 func (g *generation) run(stopped context.Context) {
 	if g.stateBlob.Size == 0 {
 		if err := g.trainer.restore(g.state, g.resume); err != nil {
@@ -98,7 +94,7 @@ func (g *generation) run(stopped context.Context) {
 	// Join the ring in the background. Its failure ends the work too.
 	ctx, fail := context.WithCancelCause(stopped)
 	var ring *allreduce.Ring
-	joined := make(chan struct{}) // closed when Join has returned; ring is constant from then on
+	joined := make(chan struct{}) // Closed when Join has returned; ring is constant from then on.
 	go func() {
 		defer close(joined)
 		joinCtx, cancel := context.WithTimeout(ctx, g.trainer.stepTimeout)
@@ -135,10 +131,10 @@ func (g *generation) run(stopped context.Context) {
 		err = g.serve(ctx, stepIO{ring: awaitRing, progress: g.sendProgress, blobs: g.session.blobs})
 	}
 	if ctx.Err() != nil {
-		err = context.Cause(ctx) // why the ring could not be formed, rather than that the work was cancelled
+		err = context.Cause(ctx) // Report why the join failed rather than the resulting cancellation.
 	}
 	if stopped.Err() == nil {
-		g.reportFailure(err) // before the ring is left: the neighbours' complaints come after the reason
+		g.reportFailure(err) // Report before leaving the ring, so that the root cause arrives first.
 	}
 }
 
@@ -152,14 +148,14 @@ func (g *generation) fetchState(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("generation %d: %w", g.number, err)
 	}
-	g.session.Logger.Debug("trainer state is here", "generation", uint64(g.number), "after_step", g.resume,
+	g.session.Logger.Debug("trainer state loaded", "generation", uint64(g.number), "after_step", g.resume,
 		"bytes", g.stateBlob.Size, "fetched", fetched, "seconds", time.Since(began).Seconds())
 	return nil
 }
 
-// serve does the queued work and reports it, one piece after another.
+// serve processes queued messages in order and sends the results.
 func (g *generation) serve(ctx context.Context, io stepIO) error {
-	var next *coordpb.CoordinatorMessage // taken from the queue, and not yet done
+	var next *coordpb.CoordinatorMessage // Dequeued but not yet processed.
 	for {
 		m := next
 		if m == nil {
@@ -190,9 +186,8 @@ func (g *generation) serve(ctx context.Context, io stepIO) error {
 	}
 }
 
-// takeChunks returns the chunk that a message asks for, if it asks for one, with those behind it in
-// the queue, which take less time together. next is the first message that asks for something else,
-// if the queue has one.
+// takeChunks batches m with the evaluation requests queued directly behind it. next is the first
+// dequeued message that cannot join the batch.
 func (g *generation) takeChunks(m *coordpb.CoordinatorMessage) (
 	chunks []*coordpb.Evaluate, next *coordpb.CoordinatorMessage,
 ) {
@@ -214,7 +209,6 @@ func (g *generation) takeChunks(m *coordpb.CoordinatorMessage) (
 	}
 }
 
-// send sends a message to the coordinator.
 func (g *generation) send(m *coordpb.WorkerMessage) error {
 	if err := g.session.send(m); err != nil {
 		return fmt.Errorf("%w: %w", errUnreportable, err)
@@ -222,25 +216,24 @@ func (g *generation) send(m *coordpb.WorkerMessage) error {
 	return nil
 }
 
-// sendProgress tells the coordinator how many micro-batches of a step are computed here, and how
-// many after them are being computed.
-func (g *generation) sendProgress(step int64, done, begun int) error {
+// sendProgress reports how many micro-batches are done and how many are in progress.
+func (g *generation) sendProgress(step int64, done, inProgress int) error {
 	return g.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: &coordpb.Progress{
 		Generation: uint64(g.number),
 		Step:       step,
 		Done:       int32(done),
-		InProgress: int32(begun),
+		InProgress: int32(inProgress),
 	}}})
 }
 
-// reportFailure tells the coordinator why this generation cannot go on here, and ends the session
-// if the reason is this machine or the way to the coordinator.
+// reportFailure reports why the generation failed. It also ends the session if the cause is local
+// or the coordinator is unreachable.
 func (g *generation) reportFailure(err error) {
 	if errors.Is(err, errUnreportable) {
 		return
 	}
 	if errors.Is(err, errTransfer) {
-		g.session.Logger.Warn("generation failed here", "generation", uint64(g.number), "reason", err)
+		g.session.Logger.Warn("generation failed", "generation", uint64(g.number), "reason", err)
 		g.session.abort(err)
 		return
 	}
@@ -253,9 +246,9 @@ func (g *generation) reportFailure(err error) {
 	case errors.As(err, &data):
 		f.Fatal, f.MicroBatch = true, data.microBatch
 	default:
-		// Not a neighbour and not the data: this machine cannot compute. The others can.
+		// Neither a neighbor nor the data is at fault, so this worker is.
 		defer g.session.abort(&localError{err})
 	}
-	g.session.Logger.Warn("generation failed here", "generation", uint64(g.number), "step", f.Step, "reason", err)
+	g.session.Logger.Warn("generation failed", "generation", uint64(g.number), "step", f.Step, "reason", err)
 	_ = g.session.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: f}})
 }

@@ -11,26 +11,23 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// maxCallRows bounds the rows of a call of the objective, for the memory of its results. Else a
-// call takes all that a worker has to compute, since micro-batches take less time together. That
-// costs nothing when the generation fails: the call goes on, and the coordinator, which knows what
-// is in it, deals that to the same worker again.
+// maxCallRows limits the tokens in one model call, to bound memory. Below the limit, a call covers
+// the whole shard, because batching is faster. A generation change does not waste the call: it runs
+// to completion, and the coordinator assigns the same micro-batches again.
 const maxCallRows = 1 << 15
 
-// gradientWork is how much of a step's gradient was computed, and how long that took. Contributions
-// that were cached do not count.
+// gradientWork measures the computation in one step, excluding cache hits.
 type gradientWork struct {
-	cost int64 // rows: source, prompt and target tokens
+	cost int64 // Source, prompt and target tokens.
 	took time.Duration
 }
 
-// progressInterval is the least time between two Progress messages about a shard, but for the last
-// and those about calls that take longer.
+// progressInterval rate-limits Progress messages. It does not apply to the last one or before long
+// calls.
 const progressInterval = 100 * time.Millisecond
 
-// gradient fills the accumulator with the shard's share of the global batch's summed gradient, loss
-// and tokens. The sums are exact, so how the batch is dealt out cannot change their bits. Then it
-// computes the micro-batches to audit, which enter no sum.
+// gradient adds the shard's gradient, loss and token count to the accumulator, and then computes
+// the audited micro-batches. The sums are exact, so the result does not depend on the assignment.
 func (t *trainer) gradient(ctx context.Context, io stepIO, p *coordpb.Plan, r *coordpb.Report) error {
 	t.acc.Reset()
 	t.work = gradientWork{}
@@ -51,8 +48,7 @@ func (t *trainer) gradient(ctx context.Context, io stepIO, p *coordpb.Plan, r *c
 			}
 		}
 
-		// Compute the next micro-batches. If that fails, go on one by one: the first ones may be
-		// right, and the error is to name the one that is not.
+		// If a batched call fails, retry one micro-batch at a time to identify the culprit.
 		list, err := t.compute(p.Step, next)
 		if err != nil && ctx.Err() != nil {
 			return ctx.Err()
@@ -98,14 +94,13 @@ func (t *trainer) add(
 		r.Contributions = append(r.Contributions, &coordpb.Contribution{MicroBatch: mb.Index, Digest: d[:]})
 	}
 	if !c.cached {
-		t.spareGrad = c.grad // a gradient of all weights is too large to cache, or to allocate each time
+		t.spareGrad = c.grad // A full-model gradient is too large to cache or reallocate.
 	}
 	return nil
 }
 
-// nextCall returns those of the micro-batches, from the first on, that the next call takes, and the
-// rows to compute for them. It takes at least one, and no more if it is to take a single one.
-// Cached ones have no rows.
+// nextCall returns the prefix of microBatches for the next model call, and its uncached token
+// count. The prefix has at least one element, and exactly one if single is set.
 func (t *trainer) nextCall(step int64, microBatches []*coordpb.MicroBatch, single bool) (
 	call []*coordpb.MicroBatch, rows int64,
 ) {
@@ -122,8 +117,7 @@ func (t *trainer) nextCall(step int64, microBatches []*coordpb.MicroBatch, singl
 	return microBatches, rows
 }
 
-// compute returns what micro-batches add to step's sums: from the cache, or computed now in one
-// call.
+// compute returns the contributions of microBatches, computing the uncached ones in a single call.
 func (t *trainer) compute(step int64, microBatches []*coordpb.MicroBatch) ([]*contribution, error) {
 	list := make([]*contribution, len(microBatches))
 	var missing []int
@@ -139,11 +133,11 @@ func (t *trainer) compute(step int64, microBatches []*coordpb.MicroBatch) ([]*co
 		return list, nil
 	}
 	began := time.Now()
-	begun := make([]contributionKey, len(missing))
+	inProgress := make([]contributionKey, len(missing))
 	for k, i := range missing {
-		begun[k] = t.key(step, microBatches[i])
+		inProgress[k] = t.key(step, microBatches[i])
 	}
-	t.contributions.begin(begun)
+	t.contributions.begin(inProgress)
 	computed, err := t.lossGrads(pairs...)
 	t.contributions.begin(nil)
 	if err != nil {
@@ -160,12 +154,12 @@ func (t *trainer) compute(step int64, microBatches []*coordpb.MicroBatch) ([]*co
 	return list, nil
 }
 
-// key is a micro-batch's in the cache, under the present state.
+// key returns a micro-batch's cache key for the current state.
 func (t *trainer) key(step int64, mb *coordpb.MicroBatch) contributionKey {
 	return contributionKey{step, mb.Index, t.digest}
 }
 
-// cost counts the rows that examples take: those of source, prompt and target.
+// cost returns the number of source, prompt and target tokens in examples.
 func (t *trainer) cost(examples []*coordpb.Example) (rows int64) {
 	for _, e := range examples {
 		rows += int64(len(e.Source) + t.objective.promptRows() + len(e.Target))
@@ -180,8 +174,8 @@ func (t *trainer) lossGrads(microBatches ...[]model.Pair) ([]*contribution, erro
 	return t.objective.lossGrads(t.state.Params, microBatches, into)
 }
 
-// blameExample finds the example that makes a micro-batch fail, so that the error can name it. The
-// numbers of an example are the same on any machine, so the job cannot go on elsewhere either.
+// blameExample identifies the example that makes a micro-batch fail. Computation is deterministic,
+// so it would fail on every worker.
 func (t *trainer) blameExample(mb *coordpb.MicroBatch, limit float64, cause error) error {
 	for _, e := range mb.Examples {
 		list, err := t.lossGrads(pairsOf([]*coordpb.Example{e}))

@@ -10,19 +10,17 @@ import (
 )
 
 const (
-	// defaultHeartbeat is the interval between heartbeats if the coordinator names none.
+	// defaultHeartbeat is the heartbeat interval if the coordinator leaves it unset.
 	defaultHeartbeat = time.Second
-	// maxHeartbeat and maxSilence bound the interval and the timeout that the coordinator may name,
-	// so that a worker does not wait long for a coordinator that is gone.
+	// maxHeartbeat and maxSilence limit the interval and the timeout that a coordinator may
+	// request.
 	maxHeartbeat = time.Hour
 	maxSilence   = missedHeartbeats * maxHeartbeat
-	// missedHeartbeats is the timeout in intervals if the coordinator names none: its build is
-	// older than the field.
+	// missedHeartbeats is the default timeout, in intervals.
 	missedHeartbeats = 5
 )
 
-// heartbeatsOf returns what the coordinator's first answer, a Welcome or an Idle, names: the
-// interval between heartbeats, and the silence after which this worker gives the coordinator up.
+// heartbeatsOf returns the validated heartbeat interval and timeout from a Welcome or Idle message.
 func heartbeatsOf(
 	welcome *coordpb.Welcome, idle *coordpb.Idle,
 ) (interval, timeout time.Duration, err error) {
@@ -46,7 +44,7 @@ func heartbeatsOf(
 	return interval, time.Duration(timeoutMs) * time.Millisecond, nil
 }
 
-// sendHeartbeats tells the coordinator that this process is alive, also while it loads or computes.
+// sendHeartbeats sends heartbeats until ctx is canceled, including during loading and computation.
 func (s *session) sendHeartbeats(ctx context.Context, interval time.Duration) {
 	t := time.NewTicker(interval)
 	defer t.Stop()
@@ -56,13 +54,13 @@ func (s *session) sendHeartbeats(ctx context.Context, interval time.Duration) {
 			return
 		case <-t.C:
 			if s.sendHeartbeat() != nil {
-				return // the reader learns why
+				return // The reader reports stream errors.
 			}
 		}
 	}
 }
 
-// sendHeartbeat sends one heartbeat, with what memory this process uses.
+// sendHeartbeat sends one heartbeat with the process's memory usage.
 func (s *session) sendHeartbeat() error {
 	beat := &coordpb.Heartbeat{Memory: sysmem.Resident(), Time: time.Now().UnixNano()}
 	return s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Heartbeat{Heartbeat: beat}})

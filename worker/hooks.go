@@ -8,17 +8,13 @@ import (
 	"github.com/dptune/dpt/internal/modelref"
 )
 
-// Test hooks: where a simulation of a whole cluster crashes a worker, what it replaces, and the
-// bugs that its tests plant.
-
-// The crash points, at which Config.Mark is called: where a crash separates two effects that belong
-// together.
+// The simulation crashes workers at these points, which are passed to Config.Mark.
 const (
-	afterJoin    = "worker: after join"    // the neighbours count on this member
-	BeforeReduce = "worker: before reduce" // only this worker has its gradient
-	afterReduce  = "worker: after reduce"  // the others may have the sum or not
-	afterUpdate  = "worker: after update"  // the new state is computed, the report is not sent
-	afterReport  = "worker: after report"  // the report is sent, but may be lost on its way
+	afterJoin    = "worker: after join"    // The neighbors depend on this worker.
+	BeforeReduce = "worker: before reduce" // Only this worker has its gradient.
+	afterReduce  = "worker: after reduce"  // The others may or may not have the sum.
+	afterUpdate  = "worker: after update"  // The report has not been sent.
+	afterReport  = "worker: after report"  // The report may still be lost.
 )
 
 // Marks returns all crash points in the order in which a step passes them.
@@ -26,14 +22,13 @@ func Marks() []string {
 	return []string{afterJoin, BeforeReduce, afterReduce, afterUpdate, afterReport}
 }
 
-// mark tells the simulation that this worker passes a crash point.
 func (w *worker) mark(point string) {
 	if w.Mark != nil {
 		w.Mark(point)
 	}
 }
 
-// dialer returns a function that connects to a HOST:PORT: Dial if that is set.
+// dialer returns Config.Dial or the default dialer.
 func (c *Config) dialer() dial.Func {
 	if c.Dial != nil {
 		return c.Dial
@@ -41,8 +36,7 @@ func (c *Config) dialer() dial.Func {
 	return dial.Dialer{Lookup: c.Lookup}.Dial
 }
 
-// targets returns the addresses that a HOST:PORT stands for. With Dial, which resolves names
-// itself, that is the HOST:PORT.
+// targets resolves a host:port, unless Config.Dial is set and resolves names itself.
 func (c *Config) targets(ctx context.Context, addr string) ([]dial.Target, error) {
 	if c.Dial != nil {
 		return []dial.Target{{Name: addr, Addr: addr}}, nil
@@ -50,13 +44,12 @@ func (c *Config) targets(ctx context.Context, addr string) ([]dial.Target, error
 	return dial.Dialer{Lookup: c.Lookup}.Targets(ctx, addr)
 }
 
-// targetDialer returns a function that connects to a target.
 func (c *Config) targetDialer(t dial.Target) dial.Func {
 	if c.Dial != nil {
 		return c.Dial
 	}
 	if t.Addr == "" {
-		// A name that another replica has named: its addresses share the time for a welcome.
+		// All addresses of a redirect target share one welcomeTimeout.
 		return func(ctx context.Context, addr string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, welcomeTimeout)
 			defer cancel()
@@ -73,7 +66,7 @@ func (w *worker) open(dir string) (Backbone, error) {
 	}
 	b, err := modelref.Open(dir, w.Options)
 	if err != nil {
-		return nil, err // not b: a nil *model.Backbone is no nil Backbone
+		return nil, err // Returning b would produce a non-nil interface.
 	}
 	return b, nil
 }

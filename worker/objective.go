@@ -10,8 +10,8 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// Backbone is what a worker asks of a frozen model; *model.Backbone documents the methods. One
-// goroutine at a time uses it.
+// Backbone is the frozen model that a worker trains against. See [model.Backbone] for the methods.
+// Calls are never concurrent.
 type Backbone interface {
 	Dim() int
 	Name() string
@@ -31,24 +31,22 @@ type trainableBackbone interface {
 	WeightsEvaluate(weights []float32, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error)
 }
 
-// objective is what a job trains: one vector of parameters, its loss and its gradient.
+// objective computes the loss and gradient of a flat parameter vector.
 type objective interface {
 	// parameters returns the length of the vector.
 	parameters() int
 	// promptRows returns the number of virtual tokens before a source.
 	promptRows() int
-	// lossGrads returns the contributions of micro-batches. Their bits do not depend on the other
-	// micro-batches of the call. It may write a gradient into the memory of into, which is nil or a
-	// gradient that is not needed any more.
+	// lossGrads returns one contribution per micro-batch, each bitwise independent of the others.
+	// into is an optional buffer to reuse for a gradient.
 	lossGrads(params []float32, microBatches [][]model.Pair, into []float32) ([]*contribution, error)
-	// sharesPasses reports whether lossGrads takes less time for several micro-batches together.
+	// sharesPasses reports whether batching several micro-batches in one lossGrads call is faster.
 	sharesPasses() bool
 	// evaluate decodes each pair's source greedily, up to maxNew tokens, and scores its target.
 	evaluate(params []float32, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error)
 }
 
-// newObjective returns the objective that a job's specification names, on a backbone. It checks
-// that they fit together.
+// newObjective returns the objective for spec, after checking that the backbone is compatible.
 func newObjective(b Backbone, spec *coordpb.TrainSpec) (objective, error) {
 	if b.Dim() != int(spec.Dim) {
 		return nil, fmt.Errorf("model %s has d_model %d, want the job's %d", b.Name(), b.Dim(), spec.Dim)
@@ -80,7 +78,7 @@ func newObjective(b Backbone, spec *coordpb.TrainSpec) (objective, error) {
 	return &promptTuning{b, conf, graph}, nil
 }
 
-// promptTuning trains a prompt's parametrization before a frozen backbone.
+// promptTuning trains a soft prompt for a frozen backbone.
 type promptTuning struct {
 	backbone Backbone
 	conf     prompt.Config
@@ -90,8 +88,8 @@ type promptTuning struct {
 func (p *promptTuning) parameters() int { return p.conf.Size() }
 func (p *promptTuning) promptRows() int { return p.conf.Length }
 
-// lossGrads computes the prompt's gradients of all micro-batches when the graph of the first one
-// asks for its own. The other graphs compute the same prompt.
+// lossGrads runs the backbone for all micro-batches when the first graph needs its gradient. This
+// is valid because every graph produces the same prompt.
 func (p *promptTuning) lossGrads(params []float32, microBatches [][]model.Pair, _ []float32) ([]*contribution, error) {
 	var results []model.Result
 	var grads [][]float32
@@ -114,8 +112,7 @@ func (p *promptTuning) lossGrads(params []float32, microBatches [][]model.Pair, 
 	return list, nil
 }
 
-// withoutIndex returns what is wrong with a micro-batch, without its index in a call: the caller
-// knows which one it is.
+// withoutIndex strips the call-relative micro-batch index from an error.
 func withoutIndex(err error) error {
 	var failed *model.MicroBatchError
 	if errors.As(err, &failed) {

@@ -6,38 +6,35 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// Observer is told how a worker does, for metrics and readiness. Calls come one at a time or from
-// several goroutines, and must not block.
+// Observer receives a worker's activity, for metrics and readiness checks. Its methods may be
+// called concurrently and must not block.
 type Observer interface {
-	// Joined reports whether a coordinator has this worker, which has loaded the job's backbone or
-	// waits for a job.
+	// Joined reports whether the worker is connected and is either ready for the job or idle.
 	Joined(joined bool)
 	// Step reports a step that this worker has computed. It may never be committed.
 	Step(s StepStats)
 }
 
-// StepStats are what one step took at one worker.
+// StepStats holds one worker's timings for one step.
 type StepStats struct {
 	Generation uint64
 	Step       int64
-	Gradient   time.Duration // for the shard and what it audits
-	AllReduce  time.Duration // the wait for slower workers included
-	Whole      time.Duration // from the plan to the report
+	Gradient   time.Duration // Computing the shard and the audits.
+	AllReduce  time.Duration // Includes waiting for slower workers.
+	Whole      time.Duration // From the plan to the report.
 	// Sent and Received count the bytes of the all-reduce's messages since the process started.
 	Sent, Received uint64
 }
 
-// observeJoined tells the observer, if there is one, whether a coordinator has this worker.
 func (w *worker) observeJoined(joined bool) {
 	if w.Observer != nil {
 		w.Observer.Joined(joined)
 	}
 }
 
-// stepTimes are the moments at which the parts of a step began.
+// stepTimes holds the start times of a step's phases.
 type stepTimes struct{ began, reduced, updated time.Time }
 
-// observeStep tells the observer, if there is one, of a step that ends now.
 func (w *worker) observeStep(p *coordpb.Plan, t stepTimes) {
 	if w.Observer == nil {
 		return

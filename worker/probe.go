@@ -10,11 +10,11 @@ import (
 const (
 	// probeTimeout bounds the attempt to reach another worker's ring address.
 	probeTimeout = 4 * time.Second
-	// maxProbes bounds the attempts at a time; the coordinator gets no answer to more.
+	// maxProbes limits concurrent probes. Excess requests are ignored.
 	maxProbes = 64
 )
 
-// probe tells the coordinator whether this worker reaches another one's ring address.
+// probe tests another worker's ring address and reports the result.
 func (s *session) probe(ctx context.Context, m *coordpb.Probe) {
 	if s.probing.Add(1) > maxProbes {
 		s.probing.Add(-1)
@@ -24,13 +24,13 @@ func (s *session) probe(ctx context.Context, m *coordpb.Probe) {
 		defer s.probing.Add(-1)
 		bounded, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
-		answer := &coordpb.ProbeResult{RingAddr: m.RingAddr}
+		response := &coordpb.ProbeResult{RingAddr: m.RingAddr}
 		if err := s.ring.Reach(bounded, m.RingAddr); err != nil {
-			answer.Error = err.Error()
+			response.Error = err.Error()
 		}
 		if ctx.Err() == nil {
-			// If this fails, the reader learns why.
-			_ = s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_ProbeResult{ProbeResult: answer}})
+			// The reader reports stream errors.
+			_ = s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_ProbeResult{ProbeResult: response}})
 		}
 	})
 }

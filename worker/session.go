@@ -26,45 +26,43 @@ import (
 )
 
 const (
-	// leaveGrace bounds the wait for the coordinator to take note of a Leave.
+	// leaveGrace bounds the wait for the coordinator to acknowledge Leave.
 	leaveGrace = time.Second
-	// maxUnfinished bounds session.unfinished: a coordinator cannot make this worker pile up
-	// goroutines.
+	// maxUnfinished limits session.unfinished, so that a coordinator cannot cause a goroutine leak.
 	maxUnfinished = 64
-	// welcomeTimeout bounds the wait for a coordinator's first answer. A replica holds it back for
-	// up to two seconds while it knows no leader.
+	// welcomeTimeout bounds the wait for the first response. A replica delays it by up to two
+	// seconds during an election.
 	welcomeTimeout = 4 * time.Second
 )
 
-// errSilent is in the chain of errors of a coordinator that did not answer in time.
-var errSilent = errors.New("the coordinator is silent")
+// errUnresponsive wraps coordinator timeouts.
+var errUnresponsive = errors.New("the coordinator is not responding")
 
-// session is one connection to the coordinator. The goroutine that runs it reads from the stream
-// and owns the fields that have no comment about others; send may be called from any goroutine.
+// session is one connection to the coordinator. Unless noted otherwise, its fields belong to the
+// goroutine that reads the stream.
 type session struct {
 	*worker
-	addr   string // of the coordinator
-	joined bool   // the coordinator has welcomed this worker
+	addr   string
+	joined bool // The coordinator has accepted this worker.
 	stream coordpb.Coordinator_SessionClient
-	blobs  coordpb.BlobsClient  // on the same connection
-	models coordpb.ModelsClient // on the same connection
-	mu     sync.Mutex           // serializes stream.Send and CloseSend
-	early  <-chan received      // a message that readAhead has read, or will; nil if it reads none
-	ahead  *sync.WaitGroup      // readAhead's goroutines, which end with the stream
+	blobs  coordpb.BlobsClient
+	models coordpb.ModelsClient
+	mu     sync.Mutex      // Serializes stream.Send and CloseSend.
+	early  <-chan received // The pending result of readAhead, or nil.
+	ahead  *sync.WaitGroup // Tracks the readAhead goroutines.
 
-	// unfinished counts the generations that have not ended, including the present one, and the
-	// Standbys that wait for the end of one. The goroutines that wait lower it.
+	// unfinished counts the running generations and the goroutines that wait for one to end.
 	unfinished atomic.Int32
-	// standDowns waits for the goroutines that send a Suspended when a generation has ended.
-	standDowns sync.WaitGroup
-	probes     sync.WaitGroup // the same for those that answer a Probe
-	probing    atomic.Int32   // how many of these there are
-	// abort ends the session from within, for the reason given. Any goroutine calls it.
+	// suspensions tracks the goroutines that respond to Suspend.
+	suspensions sync.WaitGroup
+	probes      sync.WaitGroup // Tracks the goroutines that respond to Probe.
+	probing     atomic.Int32
+	// abort ends the session with a cause. It is safe for concurrent use.
 	abort context.CancelCauseFunc
 }
 
-// session connects, joins and works until the stream ends. It returns nil after the coordinator's
-// Finish; joined reports whether the coordinator took this worker.
+// session connects to a replica and works until the stream ends. It returns nil after Finish.
+// joined reports whether the replica accepted the worker.
 func (w *worker) session(ctx context.Context, replica dial.Target) (joined bool, err error) {
 	addr := replica.String()
 	conn, err := dial.Client(replica.Name, w.targetDialer(replica),
@@ -87,7 +85,7 @@ func (w *worker) session(ctx context.Context, replica dial.Target) (joined bool,
 	streamCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer cancel(nil)
 	welcome := time.AfterFunc(welcomeTimeout, func() {
-		cancel(fmt.Errorf("coordinator %s: %w: no welcome within %v", addr, errSilent, welcomeTimeout))
+		cancel(fmt.Errorf("coordinator %s: %w: no welcome within %v", addr, errUnresponsive, welcomeTimeout))
 	})
 	defer welcome.Stop()
 	stream, err := coordpb.NewCoordinatorClient(conn).Session(streamCtx)
@@ -99,15 +97,14 @@ func (w *worker) session(ctx context.Context, replica dial.Target) (joined bool,
 	defer w.observeJoined(false)
 	defer func() {
 		if s.contributions.computing() {
-			s.gen.cancel() // the call of the model goes on: the next leader needs what it gives
+			s.gen.cancel() // The model call continues, and its result is cached for the next leader.
 		} else {
 			s.stopGeneration()
 		}
 		cancel(nil)
-		s.standDowns.Wait()
+		s.suspensions.Wait()
 	}()
 
-	// When ctx ends, leave; then run.
 	left := context.AfterFunc(ctx, func() {
 		_ = s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Leave{Leave: &coordpb.Leave{}}})
 		time.AfterFunc(leaveGrace, func() { cancel(context.Cause(ctx)) })
@@ -115,13 +112,13 @@ func (w *worker) session(ctx context.Context, replica dial.Target) (joined bool,
 	defer left()
 	err = s.run(streamCtx, welcome)
 	if cause := context.Cause(streamCtx); cause != nil && ctx.Err() == nil {
-		err = cause // why the session was aborted, not that its stream was cancelled
+		err = cause // Report the cause rather than the resulting cancellation.
 	}
 	return s.joined, err
 }
 
-// run says hello and handles the coordinator's messages until the stream ends. It stops
-// welcomeTimer at the first answer.
+// run sends Hello and handles messages until the stream ends. It stops welcomeTimer on the first
+// response.
 func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 	if err := s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Hello{Hello: &coordpb.Hello{
 		Protocol: coordpb.ProtocolVersion,
@@ -133,7 +130,7 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 		return s.streamError(err)
 	}
 
-	// The first answer welcomes this worker to a job or to wait for one, or says that all is done.
+	// The first response is Welcome, Idle or Finish.
 	first, err := s.stream.Recv()
 	if err != nil {
 		return err
@@ -153,7 +150,7 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 	}
 	s.joined = true
 
-	// Heartbeats go out from here on, also while this goroutine loads the backbone.
+	// Start heartbeats before loading the backbone, which can be slow.
 	if err := s.sendHeartbeat(); err != nil {
 		return err
 	}
@@ -162,21 +159,21 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 	go func() { defer close(beatsEnded); s.sendHeartbeats(beatCtx, interval) }()
 	defer func() { stopBeat(); <-beatsEnded; s.probes.Wait() }()
 
-	var job *trainer // nil while there is no job
+	var job *trainer // Nil between jobs.
 	if welcome != nil {
 		if job, err = s.takeJob(ctx, welcome); err != nil {
 			return err
 		}
 	} else {
 		s.stopGeneration()
-		s.Logger.Info("joined the coordinator, which has no job now", "coordinator", s.addr, "ring", s.Advertise)
+		s.Logger.Info("joined the coordinator; waiting for a job", "coordinator", s.addr, "ring", s.Advertise)
 	}
 
 	s.observeJoined(true)
 
-	// A coordinator that hangs keeps its connections, but its heartbeats stay out.
+	// A hung coordinator keeps its connections open, so rely on its heartbeats.
 	silence := time.AfterFunc(timeout, func() {
-		s.abort(fmt.Errorf("coordinator %s: %w: not heard for %v", s.addr, errSilent, timeout))
+		s.abort(fmt.Errorf("coordinator %s: %w: no heartbeat for %v", s.addr, errUnresponsive, timeout))
 	})
 	defer silence.Stop()
 	for {
@@ -191,7 +188,7 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 		switch b := m.Body.(type) {
 		case *coordpb.CoordinatorMessage_Welcome:
 			s.stopGeneration()
-			silence.Stop() // while this goroutine loads the backbone, it reads no messages
+			silence.Stop() // Heartbeats are not tracked while the backbone loads.
 			s.observeJoined(false)
 			if job, err = s.takeJob(ctx, b.Welcome); err != nil {
 				return err
@@ -200,7 +197,7 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 			silence.Reset(timeout)
 		case *coordpb.CoordinatorMessage_Idle:
 			s.stopGeneration()
-			job = nil // after Incompatible, too
+			job = nil // Idle may also follow an incompatible job.
 		case *coordpb.CoordinatorMessage_StartGeneration:
 			if job == nil {
 				return &localError{fmt.Errorf("coordinator %s: generation %d without a job, want a welcome first",
@@ -214,13 +211,13 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 		case *coordpb.CoordinatorMessage_Evaluate:
 			s.queue(b.Evaluate.Generation, m)
 		case *coordpb.CoordinatorMessage_Suspend:
-			if err := s.standDown(ctx, b.Suspend.Generation); err != nil {
+			if err := s.suspend(ctx, b.Suspend.Generation); err != nil {
 				return err
 			}
 		case *coordpb.CoordinatorMessage_Probe:
 			s.probe(beatCtx, b.Probe)
 		case *coordpb.CoordinatorMessage_StallQuery:
-			if err := s.tellAwaited(b.StallQuery); err != nil {
+			if err := s.reportStall(b.StallQuery); err != nil {
 				return s.streamError(err)
 			}
 		case *coordpb.CoordinatorMessage_Notice:
@@ -234,7 +231,6 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 	}
 }
 
-// received is what the stream gave.
 type received struct {
 	m   *coordpb.CoordinatorMessage
 	err error
@@ -250,18 +246,18 @@ func (s *session) receive() (*coordpb.CoordinatorMessage, error) {
 	return r.m, r.err
 }
 
-// errOvertaken means that the coordinator had something else to say while this worker prepared for
-// a job. receive returns it next.
-var errOvertaken = errors.New("the coordinator has other news")
+// errSuperseded reports that a message arrived during job preparation. receive returns that message
+// next.
+var errSuperseded = errors.New("superseded by a new message from the coordinator")
 
-// readAhead calls f, which may take minutes, and reads messages meanwhile. Any but a heartbeat or a
-// notice ends f's context, and the error is errOvertaken if f fails then: the job may be over.
+// readAhead runs the slow function f while reading messages. Any message other than a heartbeat or
+// notice cancels f, because the job may have ended; the error is then errSuperseded.
 func (s *session) readAhead(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	early := make(chan received, 1)
 	s.early = early
-	var over atomic.Bool // f has returned
+	var over atomic.Bool // Set once f has returned.
 	s.ahead.Go(func() {
 		for {
 			m, err := s.stream.Recv()
@@ -272,33 +268,33 @@ func (s *session) readAhead(ctx context.Context, f func(context.Context) error) 
 				continue
 			}
 			early <- received{m, err}
-			cancel(errOvertaken)
+			cancel(errSuperseded)
 			return
 		}
 	})
 	err := f(ctx)
 	over.Store(true)
-	if err != nil && context.Cause(ctx) == errOvertaken {
-		return errOvertaken
+	if err != nil && context.Cause(ctx) == errSuperseded {
+		return errSuperseded
 	}
 	return err
 }
 
 func (s *session) logNotice(n *coordpb.Notice) {
-	s.Logger.Warn("the coordinator says", "coordinator", s.addr, "text", n.Text)
+	s.Logger.Warn("notice from the coordinator", "coordinator", s.addr, "text", n.Text)
 }
 
-// takeJob prepares for a job. If this machine cannot do it and there are others, it says so and
-// returns nil. It also returns nil if the coordinator has other news.
+// takeJob prepares for a job. It returns a nil trainer if the job was superseded, or if it is a
+// queued job that this worker has reported as incompatible.
 func (s *session) takeJob(ctx context.Context, w *coordpb.Welcome) (*trainer, error) {
 	job, err := s.prepareJob(ctx, w)
-	if errors.Is(err, errOvertaken) {
+	if errors.Is(err, errSuperseded) {
 		return nil, nil
 	}
 	if _, local := errors.AsType[*localError](err); !local || !w.Queued {
 		return job, err
 	}
-	s.Logger.Error("this worker cannot take part in the job, and waits for the next", "job", w.JobId, "reason", err)
+	s.Logger.Error("worker is incompatible with the job; waiting for the next one", "job", w.JobId, "reason", err)
 	m := &coordpb.Incompatible{JobId: w.JobId, Error: redact.Message(err)}
 	if err := s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Incompatible{Incompatible: m}}); err != nil {
 		return nil, s.streamError(err)
@@ -306,22 +302,21 @@ func (s *session) takeJob(ctx context.Context, w *coordpb.Welcome) (*trainer, er
 	return nil, nil
 }
 
-// prepareJob loads the backbone, makes a trainer for the job and sends Ready. If the job is still
-// that of the last session, the trainer stays, and its generation may still be in a call of the
-// model.
+// prepareJob loads the backbone, creates a trainer and sends Ready. After a reconnect to the same
+// job it reuses the trainer, which may still be in a model call.
 func (s *session) prepareJob(ctx context.Context, w *coordpb.Welcome) (*trainer, error) {
 	if t := s.trainer; t != nil && s.ready != nil && t.continues(w) && bytes.Equal(s.ready.ModelDigest, w.ModelDigest) {
 		return t, s.sendReady(t)
 	}
 	s.stopGeneration()
-	s.ready = nil // the trainer's backbone may be closed from here on
+	s.ready = nil // The trainer's backbone may be closed below.
 	want, err := ids.DigestOf(w.ModelDigest)
 	if err != nil {
 		return nil, &localError{fmt.Errorf("coordinator %s: model %w", s.addr, err)}
 	}
 	err = s.loadBackbone(ctx, w.ModelName, want)
 	switch {
-	case errors.Is(err, errOvertaken) || errors.Is(err, errNoModel):
+	case errors.Is(err, errSuperseded) || errors.Is(err, errModelDownload):
 		return nil, err
 	case err != nil && ctx.Err() != nil:
 		return nil, context.Cause(ctx)
@@ -343,8 +338,7 @@ func (s *session) prepareJob(ctx context.Context, w *coordpb.Welcome) (*trainer,
 	return job, s.sendReady(job)
 }
 
-// sendReady tells the coordinator that this worker can take part in the trainer's job, and what it
-// has computed of it.
+// sendReady sends Ready with the list of cached contributions.
 func (s *session) sendReady(t *trainer) error {
 	s.Logger.Info("joined the coordinator", "coordinator", s.addr, "job", t.jobID, "ring", s.Advertise)
 	m := proto.CloneOf(s.ready)
@@ -378,18 +372,17 @@ func (s *session) send(m *coordpb.WorkerMessage) error {
 	return s.stream.Send(m)
 }
 
-// closeSend ends the messages to the coordinator. A heartbeat may be on its way: a stream allows no
-// CloseSend beside a Send.
+// closeSend half-closes the stream. It takes the lock because gRPC forbids CloseSend concurrently
+// with Send.
 func (s *session) closeSend() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.stream.CloseSend()
 }
 
-// startGeneration abandons the present generation and starts the next. It does not wait for the
-// abandoned one's end, so that this goroutine goes on reading.
+// startGeneration cancels the current generation and starts the next, without blocking the reader.
 func (s *session) startGeneration(ctx context.Context, t *trainer, m *coordpb.StartGeneration) error {
-	// The state comes in the message or as a blob, whole in either case.
+	// The state has the same size whether it is inline or a blob.
 	want := int64(optim.StateSize(len(t.grad)))
 	if size := m.StateSize + int64(len(m.State)); size != want || m.StateSize != 0 && len(m.State) > 0 {
 		return &localError{fmt.Errorf(
@@ -413,20 +406,19 @@ func (s *session) startGeneration(ctx context.Context, t *trainer, m *coordpb.St
 	return nil
 }
 
-// addUnfinished counts one more goroutine that waits for the end of a generation, unless there are
-// too many. That goroutine lowers unfinished.
+// addUnfinished increments unfinished, or fails at the limit. The new goroutine must decrement it.
 func (s *session) addUnfinished() error {
 	if n := s.unfinished.Add(1); n > maxUnfinished {
 		s.unfinished.Add(-1)
-		return &localError{fmt.Errorf("coordinator %s: %d generations that have not ended here, want at most %d",
+		return &localError{fmt.Errorf("coordinator %s: %d unfinished generations, want at most %d",
 			s.addr, n, maxUnfinished)}
 	}
 	return nil
 }
 
-// standDown abandons a generation that goes on without this worker, and sends a Suspended when that
-// has ended here: late, if the worker hangs or computes slowly. ctx is the session's.
-func (s *session) standDown(ctx context.Context, generation uint64) error {
+// suspend cancels a generation and sends Suspended once it has stopped, which shows that the
+// worker is responsive again.
+func (s *session) suspend(ctx context.Context, generation uint64) error {
 	if err := s.addUnfinished(); err != nil {
 		return err
 	}
@@ -434,7 +426,7 @@ func (s *session) standDown(ctx context.Context, generation uint64) error {
 	if g != nil && uint64(g.number) == generation {
 		g.cancel()
 	}
-	s.standDowns.Go(func() {
+	s.suspensions.Go(func() {
 		defer s.unfinished.Add(-1)
 		m := &coordpb.Suspended{Generation: generation}
 		if g != nil && uint64(g.number) == generation {
@@ -445,26 +437,25 @@ func (s *session) standDown(ctx context.Context, generation uint64) error {
 			}
 			m.GradientNs, m.GradientCost = g.abandonedWork.took.Nanoseconds(), g.abandonedWork.cost
 		}
-		// If this fails, the reader learns why.
+		// The reader reports stream errors.
 		_ = s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Suspended{Suspended: m}})
 	})
 	return nil
 }
 
-// tellAwaited tells the coordinator which ring neighbour this worker waits for.
-func (s *session) tellAwaited(m *coordpb.StallQuery) error {
-	answer := &coordpb.StallReport{Generation: m.Generation, Step: m.Step}
+// reportStall reports which ring neighbor this worker is blocked on.
+func (s *session) reportStall(m *coordpb.StallQuery) error {
+	response := &coordpb.StallReport{Generation: m.Generation, Step: m.Step}
 	if g := s.gen; g != nil && uint64(g.number) == m.Generation {
 		peer, hops := s.ring.Awaited(g.trainer.jobID, g.number)
 		if peer != nil && (peer.Action == allreduce.Joining || peer.Step == allreduce.Step(m.Step)) {
-			answer.PeerId, answer.Hops, answer.Text = peer.ID, int32(hops), peer.Error()
+			response.PeerId, response.Hops, response.Text = peer.ID, int32(hops), peer.Error()
 		}
 	}
-	return s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: answer}})
+	return s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: response}})
 }
 
-// stopGeneration abandons the step in flight, interrupts the call of the model that it is in, and
-// waits until the generation has ended.
+// stopGeneration cancels the generation, interrupts its model call and waits for it to end.
 func (w *worker) stopGeneration() {
 	if w.gen != nil {
 		w.gen.cancel()
@@ -475,7 +466,7 @@ func (w *worker) stopGeneration() {
 	}
 }
 
-// queue hands work to the generation that it belongs to, and drops that of another.
+// queue passes a message to the current generation and drops stale ones.
 func (s *session) queue(generation uint64, m *coordpb.CoordinatorMessage) {
 	if s.gen == nil || uint64(s.gen.number) != generation {
 		return

@@ -15,14 +15,13 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
-// trainer computes the steps and evaluations of one job: it holds what is trained, the trainer
-// state and the accumulator. One generation at a time uses it, from its goroutine.
+// trainer computes the steps and evaluations of one job. Only one generation uses it at a time.
 type trainer struct {
 	// Set by newTrainer and constant from then on.
 	jobID       string
 	workerID    string
-	mark        func(point string)             // worker.mark
-	observe     func(*coordpb.Plan, stepTimes) // worker.observeStep
+	mark        func(point string)
+	observe     func(*coordpb.Plan, stepTimes)
 	objective   objective
 	adam        optim.AdamW
 	schedule    optim.Linear
@@ -30,33 +29,33 @@ type trainer struct {
 	stepTimeout time.Duration
 
 	state         optim.State
-	digest        ids.Digest // of state; zero while state is not whole
+	digest        ids.Digest // The digest of state, or zero while state is invalid.
 	contributions *contributionCache
-	work          gradientWork           // in the step in flight
-	resumedAfter  int64                  // the step that the generation started after
-	acc           *allreduce.Accumulator // the gradient, then the loss sum and the token count
-	grad          []float32              // the mean gradient
-	spareGrad     []float32              // a micro-batch's gradient that is not needed any more, for its memory
-	speed         float64                // rows a second in the latest call of the objective; 0 before the first
+	work          gradientWork           // The work done in the current step.
+	resumedAfter  int64                  // The committed step from which the generation resumes.
+	acc           *allreduce.Accumulator // The gradient, then the loss sum and the token count.
+	grad          []float32              // The mean gradient.
+	spareGrad     []float32              // A gradient buffer available for reuse.
+	speed         float64                // Tokens per second in the latest model call.
 }
 
 // maxNewTokens bounds the outputs of an evaluation, whose memory and time grow with it.
 const maxNewTokens = 1 << 16
 
-// dataError is a failure that the examples cause on any machine.
+// dataError is a failure that the same examples would cause on any worker.
 type dataError struct {
 	err        error
-	microBatch int32 // 1 + the index of the micro-batch that fails; 0 if all ranks fail alike
+	microBatch int32 // The one-based index of the failing micro-batch, or 0 if the update failed.
 }
 
 func (e *dataError) Error() string { return e.err.Error() }
 func (e *dataError) Unwrap() error { return e.err }
 
-// newTrainer returns the trainer for the job that a Welcome describes, and makes it own's.
-func newTrainer(own *worker, w *coordpb.Welcome) (*trainer, error) {
-	b, spec := own.backbone, w.Train
+// newTrainer creates the trainer for a job and installs it in the worker.
+func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
+	b, spec := owner.backbone, w.Train
 	if spec == nil {
-		return nil, errors.New("found a welcome without a training specification, want one with it")
+		return nil, errors.New("the welcome message has no training specification")
 	}
 	what, err := newObjective(b, spec)
 	if err != nil {
@@ -65,9 +64,9 @@ func newTrainer(own *worker, w *coordpb.Welcome) (*trainer, error) {
 	n := what.parameters()
 	t := &trainer{
 		jobID:     w.JobId,
-		workerID:  own.ID,
-		mark:      own.mark,
-		observe:   own.observeStep,
+		workerID:  owner.ID,
+		mark:      owner.mark,
+		observe:   owner.observeStep,
 		objective: what,
 		adam: optim.AdamW{
 			LR:          spec.LearningRate,
@@ -79,17 +78,17 @@ func newTrainer(own *worker, w *coordpb.Welcome) (*trainer, error) {
 		schedule:      optim.Linear{Warmup: spec.WarmupSteps, Total: spec.TotalSteps},
 		maxNorm:       spec.MaxGradNorm,
 		stepTimeout:   time.Duration(w.StepTimeoutMs) * time.Millisecond,
-		contributions: own.contributions.forJob(w.JobId),
+		contributions: owner.contributions.forJob(w.JobId),
 	}
-	if before := own.trainer; before != nil && before.jobID == t.jobID && len(before.grad) == n {
-		// A session has ended, the job has not: keep the state and the memory, which may be large.
+	if before := owner.trainer; before != nil && before.jobID == t.jobID && len(before.grad) == n {
+		// This is a reconnect to the same job, so reuse the state and the buffers.
 		t.state, t.digest = before.state, before.digest
 		t.acc, t.grad, t.spareGrad = before.acc, before.grad, before.spareGrad
 	} else {
-		own.trainer = nil
+		owner.trainer = nil
 		t.acc, t.grad = allreduce.NewAccumulator(n+2), make([]float32, n)
 	}
-	own.trainer = t
+	owner.trainer = t
 	return t, nil
 }
 
@@ -98,7 +97,7 @@ func (t *trainer) continues(w *coordpb.Welcome) bool {
 	return t.jobID == w.JobId && t.stepTimeout == time.Duration(w.StepTimeoutMs)*time.Millisecond
 }
 
-// restore takes the state that the coordinator sends with a generation.
+// restore loads an inline trainer state.
 func (t *trainer) restore(data []byte, step int64) error {
 	var s optim.State
 	if err := s.UnmarshalBinary(data); err != nil {
@@ -118,8 +117,7 @@ func (t *trainer) restore(data []byte, step int64) error {
 	return nil
 }
 
-// handle does a plan's step, or evaluates chunks if there are any, and returns the answers to the
-// coordinator.
+// handle runs a training step or, if there are chunks, an evaluation, and returns the responses.
 func (t *trainer) handle(
 	ctx context.Context, io stepIO, p *coordpb.Plan, chunks []*coordpb.Evaluate,
 ) ([]*coordpb.WorkerMessage, error) {
@@ -132,9 +130,9 @@ func (t *trainer) handle(
 
 // stepIO connects a step with the other workers and the coordinator.
 type stepIO struct {
-	ring     func(context.Context) (*allreduce.Ring, error) // waits until the ring has formed
-	progress func(step int64, done, begun int) error        // reports how many micro-batches are computed, and begun
-	blobs    coordpb.BlobsClient                            // where the coordinator keeps large states
+	ring     func(context.Context) (*allreduce.Ring, error) // Waits until the ring has formed.
+	progress func(step int64, done, inProgress int) error   // Reports micro-batch progress.
+	blobs    coordpb.BlobsClient
 }
 
 // step does one training step: the shard's gradient, the all-reduce, the update.
@@ -164,7 +162,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	t.mark(afterReduce)
 	times.updated = time.Now()
 
-	// Update the state, which is not whole meanwhile, and report or store it.
+	// The state is invalid until the update completes.
 	t.digest = ids.Digest{}
 	if err := t.update(r); err != nil {
 		return nil, &dataError{err: fmt.Errorf("step %d: %w", p.Step, err)}
@@ -212,8 +210,8 @@ func (t *trainer) update(r *coordpb.Report) error {
 	return t.adam.Update(&t.state, t.grad, factor)
 }
 
-// evaluate decodes and scores chunks of evaluation examples under the current state, all in one
-// call of the model, and returns a report for each. They are of one step.
+// evaluate decodes and scores the chunks of one step in a single model call, and returns a report
+// for each.
 func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage, error) {
 	first := chunks[0]
 	if first.Step != t.state.Step {
@@ -232,7 +230,7 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 		return nil, fmt.Errorf("evaluate step %d: %w", first.Step, err)
 	}
 
-	// Cut the outputs into those of the chunks.
+	// Split the outputs by chunk.
 	replies, next := make([]*coordpb.WorkerMessage, len(chunks)), 0
 	for i, e := range chunks {
 		r := &coordpb.EvaluationReport{Generation: e.Generation, Step: e.Step, Chunk: e.Chunk}
@@ -249,7 +247,6 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 	return replies, nil
 }
 
-// pairsOf converts examples to what the model takes.
 func pairsOf(examples []*coordpb.Example) []model.Pair {
 	pairs := make([]model.Pair, len(examples))
 	for i, e := range examples {

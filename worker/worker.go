@@ -1,15 +1,14 @@
-// Package worker is one worker of a job: it joins a coordinator, loads the backbone that the job
-// names, and then, for every step, computes the gradient of its share of the global batch,
-// all-reduces it with the other workers, applies the update and reports.
+// Package worker implements a data-parallel training worker. A worker joins a coordinator and loads
+// the job's backbone. In each step, it computes the gradient of its shard, all-reduces it with its
+// peers, applies the update and reports the result.
 //
-// A worker keeps nothing but the backbone and, until a step is committed, the contributions that it
-// has computed for that step. The trainer state reaches it with each generation, the tokenized
-// examples with each plan. Recovery is one path, whatever goes wrong: the generation ends, the
-// coordinator starts another, and the worker resumes from the state that the coordinator sends.
-// While no coordinator answers, the worker keeps trying.
+// Workers hold no durable state. They receive the trainer state with each generation and tokenized
+// examples with each plan. After any failure, the coordinator starts a new generation from the
+// committed state. If the coordinator is unreachable, the worker retries indefinitely.
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,108 +33,114 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// Config is how a worker runs.
+// Config configures a worker. Coordinators and Listener are required.
 type Config struct {
-	// Coordinators are the host:port of each replica. A name with several addresses stands for all
-	// of them; TLS verifies the name at each. A name that does not resolve is tried again.
+	// Coordinators lists the replicas as host:port. A name may resolve to several replicas, and TLS
+	// verifies the name on each. Failed lookups are retried.
 	Coordinators []string
-	ID           string       // unique among the job's workers
-	Listener     net.Listener // for ring streams; the worker closes it
-	// Advertise is the host:port at which ring neighbours reach Listener. Empty means its own
+	ID           string       // Must be unique in the cluster; defaults to a random ID.
+	Listener     net.Listener // Accepts ring connections. Run closes it.
+	// Advertise is the host:port at which peers reach Listener. It defaults to the listener's
 	// address.
 	Advertise string
-	// Model is the backbone's path on this machine. Empty means the path that the coordinator names
-	// or, if the job's backbone is not there, a copy in Cache, which the coordinator fills.
+	// Model is the local path of the backbone. If it is empty, the worker tries the coordinator's
+	// path and then downloads the model into Cache.
 	Model   string
-	Cache   *download.Cache // nil keeps no copies
+	Cache   *download.Cache // Nil disables downloads.
 	Options model.Options
-	Version string // of this build, for messages to people
+	Version string // The build version, for logs and status.
 	Logger  *slog.Logger
-	// Observer is told how this worker does; nil for none.
+	// Observer, if not nil, receives the worker's activity.
 	Observer Observer
 
 	Credentials Credentials
-	// Lookup returns the IP addresses of a host name; nil is the system's resolver.
+	// Lookup resolves host names. It defaults to the system resolver.
 	Lookup func(ctx context.Context, host string) ([]string, error)
 
-	// Test hooks: what a simulation of a whole cluster replaces. Zero means the real thing.
+	// The remaining fields let the cluster simulation replace the environment. Leave them unset.
 
-	// Dial replaces TCP, to the coordinator and to ring neighbours. It resolves names, too.
+	// Dial replaces name resolution and TCP for all outgoing connections.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Open replaces model.Open.
 	Open func(dir string, options model.Options) (backbone Backbone, err error)
-	// Mark is called at the points that Marks names.
+	// Mark is called at each crash point; see [Marks].
 	Mark func(point string)
-	// Send is called with each message to the coordinator after the first. It may change the
-	// message, and reports whether it goes out.
+	// Send intercepts each message after Hello. It may modify the message, or return false to drop
+	// it.
 	Send func(m *coordpb.WorkerMessage) bool
 }
 
-// Credentials secure a worker's connections; where one is nil, they are in plain text.
+// Credentials secures a worker's connections. A nil field means no encryption.
 type Credentials struct {
-	// Coordinator is for the session. If it is a Refuser and all replicas refuse the worker before
-	// any has ever welcomed it, Run ends: to try again would not help. Later refusals do not end
-	// it, as a certificate may be about to be replaced.
+	// Coordinator secures the session. If it implements [Refuser] and every replica rejects the
+	// first connection, Run fails. Later rejections are retried, because a certificate may be being
+	// rotated.
 	Coordinator credentials.TransportCredentials
-	// RingServer is for connections from ring neighbours, RingClient for those to them. If
-	// RingClient is a Refuser, a refusal ends the generation, and the worker tells the coordinator
-	// why.
+	// RingServer and RingClient secure incoming and outgoing ring connections. If RingClient
+	// implements [Refuser], the reason for a rejection is reported to the coordinator.
 	RingServer, RingClient credentials.TransportCredentials
 }
 
 // Refuser is implemented by credentials that know why a connection was refused.
 type Refuser interface {
-	// Refusal returns why the latest connection to addr (host:port) was refused, by either side. It
-	// returns nil if the connection was not refused, failed for another reason, or if Refusal was
-	// asked about it before.
+	// Refusal returns and clears the reason why either side rejected the latest handshake with
+	// addr, or returns nil.
 	Refusal(addr string) error
 }
 
 const (
-	// firstRetry and maxRetry bound the pause before the worker asks the replicas again. The pause
-	// doubles each time, and half of it is random.
+	// firstRetry and maxRetry bound the jittered exponential backoff between connection rounds.
 	firstRetry = 100 * time.Millisecond
 	maxRetry   = 2 * time.Second
-	// warnInterval is the least time between two warnings that no coordinator answers. The first
-	// comes when all replicas have been asked, or after firstWarning if that takes longer.
+	// warnInterval rate-limits warnings about an unreachable coordinator. The first is logged after
+	// one round or after firstWarning, whichever comes first.
 	warnInterval = 30 * time.Second
 	firstWarning = 5 * time.Second
 )
 
-// worker is the state that outlives a session. The goroutine that runs Run writes its fields, but
-// for trainer's contents, which belong to the generation that is running. That one may outlive its
-// session, too: a call of the model goes on while the worker looks for the next leader.
+// worker holds the state that outlives a session. Its fields belong to the goroutine in Run, except
+// that the running generation owns the trainer. A generation may finish its model call while the
+// worker looks for a new leader.
 type worker struct {
 	Config
 	hostname      string
 	ring          *allreduce.Node
-	backbone      Backbone        // nil before the first job
-	backbonePath  string          // the path that backbone was loaded from
-	copy          *download.Entry // of Cache, if backbone was loaded from there; else nil
+	backbone      Backbone // Nil before the first job.
+	backbonePath  string
+	copy          *download.Entry // The backbone's cache entry, if any.
 	contributions contributionCache
-	trainer       *trainer    // the last session's, for its memory and its state; nil before the first
-	gen           *generation // the latest; nil while there is none
-	welcomed      bool        // a coordinator has welcomed this worker before
-	interrupted   atomic.Bool // the backbone gives up the call that it is in
-	// ready is what the trainer's first session has said of this machine; nil without a trainer
-	// that another session can go on with.
+	trainer       *trainer    // Retained across sessions.
+	gen           *generation // The most recent generation, or nil.
+	welcomed      bool        // A coordinator has accepted this worker at least once.
+	interrupted   atomic.Bool // Tells the backbone to abort its current call.
+	// ready is the message to resend after a reconnect, or nil if the trainer cannot be reused.
 	ready *coordpb.Ready
-	// seeking is when the search for a coordinator began that goes on now, warned the time of its
-	// last warning, zero before the first.
+	// seeking is when the current search for a coordinator began, and warned is the time of its
+	// last warning.
 	seeking, warned time.Time
 }
 
-// FinalError means that another worker, started the same way, would end the same way: the
-// coordinator has refused this one for good, the job has failed, or this machine lacks what it
-// takes.
-type FinalError struct{ Err error }
+// PermanentError reports a failure that a restart would not fix: the coordinator rejected the worker,
+// the job failed, or this machine cannot run it.
+type PermanentError struct{ Err error }
 
-func (e *FinalError) Error() string { return e.Err.Error() }
-func (e *FinalError) Unwrap() error { return e.Err }
+func (e *PermanentError) Error() string { return e.Err.Error() }
+func (e *PermanentError) Unwrap() error { return e.Err }
 
-// Run works until the job is finished (nil), ctx is cancelled (its cause), the coordinator refuses
-// the worker for good or this machine lacks something (a *FinalError).
+// Run runs a worker. It returns nil when a standalone job finishes, the cause of ctx if it is
+// canceled, and a [*PermanentError] on a permanent failure.
 func Run(ctx context.Context, cfg Config) (err error) {
+	if cfg.Listener == nil {
+		return errors.New("worker: Config.Listener is required")
+	}
+	if len(cfg.Coordinators) == 0 {
+		return errors.Join(errors.New("worker: Config.Coordinators is required"), cfg.Listener.Close())
+	}
+	if cfg.ID == "" {
+		cfg.ID = fmt.Sprintf("worker-%08x", rand.Uint32())
+	}
+	cfg.Version = cmp.Or(cfg.Version, "unknown")
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	w := &worker{Config: cfg}
 	w.Options.Interrupted = w.interrupted.Load
 	if w.hostname, err = os.Hostname(); err != nil {
@@ -167,7 +172,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		err = errors.Join(err, w.ring.Close(), w.closeBackbone())
 	}()
 
-	// One session after another, until one finishes the job or ends the worker.
+	// Reconnect until the job finishes or an error is permanent.
 	replicas := &discovery{addrs: w.Coordinators, targets: w.targets}
 	retry := firstRetry
 	w.seeking = time.Now()
@@ -180,30 +185,29 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case isPermanent(err):
-			return &FinalError{plainError(err)}
+			return &PermanentError{plainError(err)}
 		}
 		if joined {
 			retry = firstRetry
 			w.seeking, w.warned = time.Now(), time.Time{}
 		}
-		w.warnUnreached(err)
+		w.warnUnreachable(err)
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-time.After(retry/2 + rand.N(retry)): // so that workers which lost one leader spread out
+		case <-time.After(retry/2 + rand.N(retry)): // Jitter avoids a thundering herd.
 		}
 		retry = min(2*retry, maxRetry)
 	}
 }
 
-// tryReplicas asks the coordinator's replicas one after another until one takes this worker, and
-// works for that one until the session ends. joined reports whether one did. If none did, err tells
-// why of each.
+// tryReplicas tries each replica until one accepts the worker, and then runs that session. If none
+// does, err lists each failure.
 func (w *worker) tryReplicas(ctx context.Context, replicas *discovery) (joined bool, err error) {
 	refusals := 0
 	var round roundError
 	for replica := range replicas.candidates(ctx) {
-		// Of a name without an address there is nobody to ask.
+		// Skip names that did not resolve.
 		joined, err = false, replica.err
 		if err == nil {
 			joined, err = w.session(ctx, replica.Target)
@@ -217,15 +221,15 @@ func (w *worker) tryReplicas(ctx context.Context, replicas *discovery) (joined b
 			err = fmt.Errorf("coordinator %w", refused)
 		}
 		round = append(round, replicaError{replica.String(), err})
-		w.Logger.Debug("this coordinator does not take workers now",
+		w.Logger.Debug("replica did not accept the worker",
 			"coordinator", replica.String(), "reason", dial.Reason(err))
 		if time.Since(w.seeking) > firstWarning {
-			w.warnUnreached(round) // replicas that do not answer make a round long
+			w.warnUnreachable(round) // Timeouts can make a round slow, so warn early.
 		}
 	}
 	switch {
 	case refusals > 0 && refusals == len(round) && !w.welcomed:
-		err = &localError{err} // every replica refuses: to try again would not help
+		err = &localError{err} // Every replica rejected the credentials.
 	case len(round) > 1:
 		err = round
 	case err == nil:
@@ -234,26 +238,25 @@ func (w *worker) tryReplicas(ctx context.Context, replicas *discovery) (joined b
 	return false, err
 }
 
-// warnUnreached logs that no coordinator takes this worker and why, once in warnInterval.
-func (w *worker) warnUnreached(err error) {
+// warnUnreachable logs connection failures at most once per warnInterval.
+func (w *worker) warnUnreachable(err error) {
 	if time.Since(w.warned) <= warnInterval {
 		return
 	}
 	w.warned = time.Now()
-	w.Logger.Warn("no coordinator; trying again until it is there",
+	w.Logger.Warn("no coordinator available; retrying",
 		"coordinator", strings.Join(w.Coordinators, ","), "reason", dial.Reason(err))
 }
 
-// roundError tells why none of the replicas that were asked takes this worker.
+// roundError lists the failures of one round of connection attempts.
 type roundError []replicaError
 
-// replicaError is why one replica does not take this worker.
+// replicaError is the failure of one connection attempt.
 type replicaError struct {
 	replica string
 	err     error
 }
 
-// Error is one reason after another, each with the replica's address.
 func (e roundError) Error() string {
 	reasons := make([]string, len(e))
 	for i, r := range e {
@@ -265,7 +268,7 @@ func (e roundError) Error() string {
 	return strings.Join(reasons, "; ")
 }
 
-// localError is a failure of this machine, not of the connection: trying again would fail again.
+// localError is a failure that reconnecting would not fix.
 type localError struct{ err error }
 
 func (e *localError) Error() string { return e.err.Error() }
@@ -294,8 +297,7 @@ func refusalOf(c credentials.TransportCredentials, addr string) error {
 	return nil
 }
 
-// plainError returns an error from the other side without the prefix that gRPC puts before its
-// message.
+// plainError strips the gRPC prefix from a remote error.
 func plainError(err error) error {
 	if s, ok := status.FromError(err); ok {
 		return errors.New(s.Message())

@@ -230,7 +230,7 @@ func TestClusterByName(t *testing.T) {
 	// Refused: ::1 is not there, so one of two replicas refuses; the worker goes on until it is
 	// stopped, and says why.
 	work("x", "other.test", nil)
-	if !log.Await("no coordinator; trying again", "other.test:"+port) {
+	if !log.Await("no coordinator available; retrying", "other.test:"+port) {
 		t.Errorf("the log says nothing of a refused name: %s", &log)
 	}
 	if !log.Await("certificate is valid for trainer.test, localhost, not other.test") {

@@ -5,23 +5,21 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync"
-	"syscall"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// Disk is where a store keeps its files, in one flat directory. The store calls its methods from
-// any goroutine.
+// Disk is a flat directory of files. Implementations must be safe for concurrent use.
 type Disk interface {
-	// List names the files in the directory, in any order; none if the directory does not exist.
+	// List returns the file names in any order. A missing directory is empty.
 	List() ([]string, error)
 	// Create creates a file for writing. It is an error if the file exists.
 	Create(name string) (File, error)
 	// Open opens a file for reading. The error wraps fs.ErrNotExist if there is no such file. A
 	// reader of a file that is removed meanwhile still reads all of it.
 	Open(name string) (io.ReadCloser, error)
-	// Rename renames a file and replaces what has the new name. Once it returns, the new name
-	// survives a crash.
+	// Rename durably renames a file, replacing any existing one.
 	Rename(from, to string) error
 	// Remove removes a file. If there is none, the error is nil or wraps fs.ErrNotExist.
 	Remove(name string) error
@@ -39,7 +37,7 @@ type directory struct {
 	path string
 
 	mu      sync.Mutex
-	created bool // by create; guarded by mu
+	created bool
 }
 
 func (d *directory) pathOf(name string) string { return filepath.Join(d.path, name) }
@@ -72,7 +70,7 @@ func (d *directory) create() error {
 	if err := os.MkdirAll(d.path, 0o755); err != nil {
 		return err
 	}
-	if err := syncDir(filepath.Dir(d.path)); err != nil {
+	if err := fsutil.SyncDir(filepath.Dir(d.path)); err != nil {
 		return err
 	}
 	d.created = true
@@ -85,22 +83,7 @@ func (d *directory) Rename(from, to string) error {
 	if err := os.Rename(d.pathOf(from), d.pathOf(to)); err != nil {
 		return err
 	}
-	return syncDir(d.path)
+	return fsutil.SyncDir(d.path)
 }
 
 func (d *directory) Remove(name string) error { return os.Remove(d.pathOf(name)) }
-
-// syncDir makes renames in dir durable, as far as the system can.
-func syncDir(dir string) error {
-	if runtime.GOOS == "windows" {
-		return nil
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	if err := d.Sync(); err != nil && !errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, syscall.EINVAL) {
-		return errors.Join(err, d.Close())
-	}
-	return d.Close()
-}

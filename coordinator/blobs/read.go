@@ -12,16 +12,16 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// Reader reads one blob. Where the blob ends, Read returns an error that wraps ErrDamaged instead
-// of io.EOF unless the bytes have the blob's digest. One goroutine uses it.
+// Reader reads one blob and verifies it. On a digest mismatch, Read returns an error that wraps
+// ErrCorrupt instead of io.EOF. It is not safe for concurrent use.
 type Reader struct {
 	file   io.ReadCloser
-	path   string // for messages
+	path   string
 	digest ids.Digest
-	size   int64 // of the blob; -1 accepts any
+	size   int64 // The expected size, or -1 if unknown.
 
-	hash hash.Hash // over the bytes read so far
-	read int64     // bytes read so far
+	hash hash.Hash
+	read int64
 }
 
 // Open opens a blob for reading; the caller closes the reader. The error wraps ErrMissing if the
@@ -36,7 +36,7 @@ func (s *Store) Open(d ids.Digest) (*Reader, error) {
 	return s.open(d, size)
 }
 
-// open opens the file of a blob of size bytes, or of any number if size is -1.
+// open opens a blob's file. size is -1 if unknown.
 func (s *Store) open(d ids.Digest, size int64) (*Reader, error) {
 	path := filepath.Join(s.dir, d.String())
 	f, err := s.disk.Open(d.String())
@@ -57,10 +57,10 @@ func (r *Reader) Read(p []byte) (int, error) {
 		got := ids.Digest(r.hash.Sum(nil))
 		switch {
 		case r.size >= 0 && r.read != r.size:
-			return n, fmt.Errorf("%w: blob %s has %d bytes, want %d", ErrDamaged, r.path, r.read, r.size)
+			return n, fmt.Errorf("%w: blob %s has %d bytes, want %d", ErrCorrupt, r.path, r.read, r.size)
 		case got != r.digest:
 			return n, fmt.Errorf("%w: blob %s of %d bytes has digest %s, want %s",
-				ErrDamaged, r.path, r.read, got.Short(), r.digest.Short())
+				ErrCorrupt, r.path, r.read, got.Short(), r.digest.Short())
 		}
 		return n, io.EOF
 	}

@@ -1,8 +1,7 @@
-// Package blobs keeps what is too large for a log entry or a message as files named by their
-// digests. It knows nothing of what they hold.
+// Package blobs is a content-addressed file store for data that is too large for a log entry.
 //
-// A store has a blob whole or not at all: a Writer writes it under another name, checks its length
-// and digest, and makes it durable before it gets its name. A Reader checks it again.
+// Writes are atomic: a blob is written to a temporary file, verified, synced and then renamed.
+// Reads verify the digest again.
 package blobs
 
 import (
@@ -21,27 +20,26 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// ErrDamaged means that the content of a blob's file does not have the digest that the file is
-// named by.
-var ErrDamaged = errors.New("damaged")
+// ErrCorrupt reports that a blob's content does not match its digest.
+var ErrCorrupt = errors.New("corrupt")
 
 // ErrMissing means that a blob is not in the store.
 var ErrMissing = errors.New("no such blob")
 
-// The suffixes of file names that are no blob's.
+// These suffixes mark incomplete and corrupt files.
 const (
-	partialSuffix = ".tmp"     // of a blob that is being written
-	damagedSuffix = ".damaged" // of a blob that was found damaged
+	partialSuffix = ".tmp"
+	corruptSuffix = ".corrupt"
 )
 
-// Store is a directory of blobs. Its methods may be called from any goroutine.
+// Store is a directory of blobs. It is safe for concurrent use.
 type Store struct {
 	disk Disk
-	dir  string // for messages
+	dir  string
 
-	mu          sync.Mutex           // guards what follows
-	sizes       map[ids.Digest]int64 // of the blobs in the store, in bytes; Commit adds, Discard and Keep remove
-	nextPartial int                  // numbers the files of Create, so that two writers of a blob have two
+	mu          sync.Mutex
+	sizes       map[ids.Digest]int64 // The size in bytes of each stored blob.
+	nextPartial int                  // Makes temporary file names unique.
 }
 
 // Open opens the store in dir, which need not exist: the first blob creates it.
@@ -49,8 +47,8 @@ func Open(dir string, logger *slog.Logger) (*Store, error) {
 	return OpenOn(&directory{path: dir}, dir, logger)
 }
 
-// OpenOn opens the store on a disk, which messages call dir. It reads every blob, and renames and
-// logs those that are damaged. It removes what an earlier process was writing when it died.
+// OpenOn opens the store on disk; dir is used only in messages. It verifies every blob, sets
+// corrupt ones aside and removes incomplete ones.
 func OpenOn(disk Disk, dir string, logger *slog.Logger) (*Store, error) {
 	s := &Store{disk: disk, dir: dir, sizes: map[ids.Digest]int64{}}
 	names, err := disk.List()
@@ -58,7 +56,7 @@ func OpenOn(disk Disk, dir string, logger *slog.Logger) (*Store, error) {
 		return nil, fmt.Errorf("blobs: %w", err)
 	}
 	for _, name := range names {
-		if strings.HasSuffix(name, partialSuffix) || strings.HasSuffix(name, damagedSuffix) {
+		if strings.HasSuffix(name, partialSuffix) || strings.HasSuffix(name, corruptSuffix) {
 			if err := disk.Remove(name); err != nil {
 				return nil, fmt.Errorf("blobs: %w", err)
 			}
@@ -66,14 +64,14 @@ func OpenOn(disk Disk, dir string, logger *slog.Logger) (*Store, error) {
 		}
 		d, err := ids.ParseDigest(name)
 		if err != nil {
-			logger.Warn("file among the blobs is no blob", "file", filepath.Join(dir, name))
+			logger.Warn("unexpected file in the blob directory", "file", filepath.Join(dir, name))
 			continue
 		}
 		size, err := s.check(d)
 		switch {
-		case errors.Is(err, ErrDamaged):
-			logger.Error("blob left aside", "reason", err)
-			if err := disk.Rename(name, name+damagedSuffix); err != nil {
+		case errors.Is(err, ErrCorrupt):
+			logger.Error("corrupt blob set aside", "reason", err)
+			if err := disk.Rename(name, name+corruptSuffix); err != nil {
 				return nil, fmt.Errorf("blobs: %w", err)
 			}
 		case err != nil:
@@ -85,8 +83,7 @@ func OpenOn(disk Disk, dir string, logger *slog.Logger) (*Store, error) {
 	return s, nil
 }
 
-// check reads a blob's file to its end and returns its size; the error wraps ErrDamaged if it is
-// damaged.
+// check verifies a blob and returns its size.
 func (s *Store) check(d ids.Digest) (size int64, err error) {
 	r, err := s.open(d, -1)
 	if err != nil {
@@ -96,7 +93,7 @@ func (s *Store) check(d ids.Digest) (size int64, err error) {
 	return size, errors.Join(err, r.Close())
 }
 
-// Has reports whether the store has the blob, whole and durable.
+// Has reports whether the blob is durably stored.
 func (s *Store) Has(d ids.Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -111,24 +108,23 @@ func (s *Store) Any() bool {
 	return len(s.sizes) > 0
 }
 
-// Discard renames a blob that was found damaged, so that it can be fetched and stored again.
+// Discard sets a corrupt blob aside, so that it can be downloaded again.
 func (s *Store) Discard(d ids.Digest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.sizes, d)
-	if err := s.disk.Rename(d.String(), d.String()+damagedSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.disk.Rename(d.String(), d.String()+corruptSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("blobs: %w", err)
 	}
 	return nil
 }
 
-// Keep removes all blobs but those that are wanted. It goes on after an error and returns all of
-// them.
+// Keep removes every blob for which wanted returns false. It continues after errors and joins them.
 func (s *Store) Keep(wanted func(ids.Digest) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var errs []error
-	byDigest := func(a, b ids.Digest) int { return bytes.Compare(a[:], b[:]) } // so that the errors have an order
+	byDigest := func(a, b ids.Digest) int { return bytes.Compare(a[:], b[:]) } // Keeps errors deterministic.
 	for _, d := range slices.SortedFunc(maps.Keys(s.sizes), byDigest) {
 		if wanted(d) {
 			continue

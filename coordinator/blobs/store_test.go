@@ -201,10 +201,10 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// A reader notices damage, and a store that is opened again sets the damaged blob aside and logs
+// A reader notices damage, and a store that is opened again sets the corrupt blob aside and logs
 // what it found.
 func TestDamage(t *testing.T) {
-	good, bad := []byte("good"), []byte("to be damaged")
+	good, bad := []byte("good"), []byte("to be corrupt")
 	flipped, torn := bytes.Replace(bad, []byte("m"), []byte("n"), 1), bad[:5]
 	for _, c := range []struct {
 		name   string
@@ -231,7 +231,7 @@ func TestDamage(t *testing.T) {
 				}
 			}
 			_, err := get(s, d)
-			if !errors.Is(err, ErrDamaged) ||
+			if !errors.Is(err, ErrCorrupt) ||
 				!strings.Contains(err.Error(), c.read) || !strings.Contains(err.Error(), dir) {
 				t.Errorf("read with %v, want an error that names the file and %q", err, c.read)
 			}
@@ -242,7 +242,7 @@ func TestDamage(t *testing.T) {
 				t.Fatal(err)
 			}
 			if again.Has(d) || !again.Has(ids.Sum(good)) {
-				t.Errorf("opened again the store has the damaged blob: %v, the good one: %v; want the good one alone",
+				t.Errorf("opened again the store has the corrupt blob: %v, the good one: %v; want the good one alone",
 					again.Has(d), again.Has(ids.Sum(good)))
 			}
 			for _, want := range []string{c.logged, "stray"} {
@@ -254,7 +254,7 @@ func TestDamage(t *testing.T) {
 				t.Error("the partial file of a process that died is still there")
 			}
 			if err := put(again, blobOf(bad), bad); err != nil || !again.Has(d) {
-				t.Errorf("the damaged blob cannot be stored again: %v", err)
+				t.Errorf("the corrupt blob cannot be stored again: %v", err)
 			}
 			if err := again.Discard(d); err != nil || again.Has(d) {
 				t.Errorf("discarded: %v", err)

@@ -9,24 +9,24 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// Writer writes one blob. One goroutine uses it, and ends it with Commit or Abort.
+// Writer writes one blob and must be finished with Commit or Abort. It is not safe for concurrent
+// use.
 type Writer struct {
 	store *Store
-	blob  ids.Blob // that is to be written
-	name  string   // of the partial file
+	blob  ids.Blob
+	name  string // The temporary file.
 
-	file    File      // nil after Commit or Abort
-	hash    hash.Hash // over the bytes written so far
-	written int64     // bytes written so far
+	file    File // Nil after Commit or Abort.
+	hash    hash.Hash
+	written int64
 }
 
-// ContentError means that the bytes written are not those of the blob: too many, too few or others.
-// The store is as it was.
+// ContentError reports that the written data has the wrong size or digest. The store is unchanged.
 type ContentError struct{ Text string }
 
 func (e *ContentError) Error() string { return e.Text }
 
-// Create begins to write a blob. Two writers of the same blob do not disturb each other.
+// Create starts writing a blob. Concurrent writers of the same blob are independent.
 func (s *Store) Create(b ids.Blob) (*Writer, error) {
 	s.mu.Lock()
 	name := fmt.Sprintf("%s.%d%s", b.Digest, s.nextPartial, partialSuffix)
@@ -39,7 +39,7 @@ func (s *Store) Create(b ids.Blob) (*Writer, error) {
 	return &Writer{store: s, blob: b, name: name, file: f, hash: sha256.New()}, nil
 }
 
-// Write implements io.Writer. The error is a *ContentError if the blob has fewer bytes.
+// Write implements io.Writer. Writing past the blob's size returns a *ContentError.
 func (w *Writer) Write(p []byte) (int, error) {
 	if total := w.written + int64(len(p)); total > w.blob.Size {
 		return 0, &ContentError{Text: fmt.Sprintf("blob %s: %d bytes and more, want %d",
@@ -55,8 +55,8 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// Commit makes the blob durable and adds it to the store. On an error nothing of it remains; the
-// error is a *ContentError if the bytes are not those of the blob.
+// Commit verifies the blob and durably adds it to the store. On failure it removes the temporary
+// file. A mismatch returns a *ContentError.
 func (w *Writer) Commit() error {
 	if err := w.checkContent(); err != nil {
 		return errors.Join(err, w.Abort())
@@ -70,7 +70,7 @@ func (w *Writer) Commit() error {
 	return nil
 }
 
-// checkContent returns a *ContentError unless the bytes written are those of the blob.
+// checkContent verifies the size and digest of the written data.
 func (w *Writer) checkContent() error {
 	got := ids.Digest(w.hash.Sum(nil))
 	switch {

@@ -14,14 +14,10 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// What the leader knows of the replicas' blobs, and how they report it.
-
-// maxHeld bounds the blobs that a replica reports: those of the running job, and of the ended jobs
-// whose states the log keeps.
+// maxHeld limits the number of blobs in a replica's report.
 const maxHeld = 64
 
-// BeginTerm forgets what was reported while this replica led before: the others may have restarted
-// since.
+// BeginTerm discards the reports from earlier terms, because followers may have restarted since.
 func (s *Sync) BeginTerm() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -30,25 +26,24 @@ func (s *Sync) BeginTerm() {
 	clear(s.transfers)
 }
 
-// ExpectUpload admits the upload of a state of size bytes, which a plan asks a worker for.
+// ExpectUpload authorizes a worker to upload a state of size bytes.
 func (s *Sync) ExpectUpload(u Upload, size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.uploads[u] == nil {
-		s.uploads[u] = &arrival{size: size}
+		s.uploads[u] = &uploadState{size: size}
 	}
 }
 
-// LastTransfer is when a piece of a blob last went to a worker or came from it; zero if none has.
+// LastTransfer returns when a worker last sent or received a chunk, or the zero time.
 func (s *Sync) LastTransfer(worker string) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.transfers[worker]
 }
 
-// noteTransfer records that a piece went to a worker or came from it. The worker is "" if the peer
-// is a replica.
-func (s *Sync) noteTransfer(worker string) {
+// recordTransfer records chunk activity. worker is empty if the peer is a replica.
+func (s *Sync) recordTransfer(worker string) {
 	if worker == "" {
 		return
 	}
@@ -57,7 +52,7 @@ func (s *Sync) noteTransfer(worker string) {
 	s.transfers[worker] = time.Now()
 }
 
-// RecordReport records a replica's report of what it holds. It refuses a malformed one.
+// RecordReport validates and stores a replica's blob report.
 func (s *Sync) RecordReport(m *coordpb.BlobReport) error {
 	h := holder{addr: m.WorkerAddr, generation: ids.Generation(m.Generation), step: ids.Step(m.Step)}
 	if len(h.addr) > coordpb.MaxNameLength || len(m.Digests) > maxHeld {
@@ -75,7 +70,7 @@ func (s *Sync) RecordReport(m *coordpb.BlobReport) error {
 	s.mu.Lock()
 	s.holders[m.Id] = h
 	s.mu.Unlock()
-	s.opts.Node.Wake() // Run may fetch from it what is missing here
+	s.opts.Node.Wake() // The replica may have a blob that is missing locally.
 	return nil
 }
 
@@ -103,8 +98,8 @@ func (s *Sync) HeldByQuorum(o fsm.Offer) (bool, error) {
 	return 2*holding > voters, nil
 }
 
-// report tells the leader which of the wanted blobs are here, unless it has acknowledged that
-// already. It returns whether the leader knows.
+// report tells the leader which of the wanted blobs are stored locally. It returns true if the
+// leader is up to date.
 func (s *Sync) report(ctx context.Context, wanted []ids.Blob, offer *fsm.Offer) bool {
 	if s.opts.Node.Alone() || s.opts.Node.IsLeader() {
 		s.reported = ""
@@ -115,7 +110,6 @@ func (s *Sync) report(ctx context.Context, wanted []ids.Blob, offer *fsm.Offer) 
 		return false
 	}
 
-	// What is here, and whether the offered blob is.
 	m := &coordpb.BlobReport{Id: s.opts.Node.ID(), WorkerAddr: s.opts.WorkerAddr}
 	for _, b := range wanted {
 		if !s.opts.Blobs.Has(b.Digest) {
@@ -127,8 +121,7 @@ func (s *Sync) report(ctx context.Context, wanted []ids.Blob, offer *fsm.Offer) 
 		}
 	}
 
-	// What this leader has acknowledged in this term is not sent again, except every reportInterval
-	// while an offer stands.
+	// An acknowledged report is repeated only while an offer is pending, every reportInterval.
 	content := fmt.Sprintf("%s %d %x %d %d", id, s.opts.Node.Term(), m.Digests, m.Generation, m.Step)
 	if content == s.reported && (offer == nil || time.Since(s.reportedAt) < reportInterval) {
 		return true
@@ -141,7 +134,7 @@ func (s *Sync) report(ctx context.Context, wanted []ids.Blob, offer *fsm.Offer) 
 		_, err = coordpb.NewReplicasClient(conn).ReportBlobs(ctx, m)
 	}
 	if err != nil {
-		s.opts.Logger.Debug("leader not told which trainer states are here", "leader", addr, "reason", err)
+		s.opts.Logger.Debug("failed to report blobs to the leader", "leader", addr, "reason", err)
 		return false
 	}
 	s.reported, s.reportedAt = content, time.Now()

@@ -11,9 +11,7 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
-// The blobs that are here.
-
-// write makes a blob whose content fill writes. An error ends the replica.
+// write stores the blob that fill produces. An error is fatal to the replica.
 func (s *Sync) write(b ids.Blob, fill func(io.Writer) error) error {
 	w, err := s.opts.Blobs.Create(b)
 	if err == nil {
@@ -29,26 +27,26 @@ func (s *Sync) write(b ids.Blob, fill func(io.Writer) error) error {
 	return err
 }
 
-// Has reports whether a blob is here. The zero Blob, which stands for a state in the log, always
-// is.
+// Has reports whether a blob is stored locally. It is true for the zero Blob, which denotes an
+// inline state.
 func (s *Sync) Has(b ids.Blob) bool { return b.Size == 0 || s.opts.Blobs.Has(b.Digest) }
 
-// read passes a blob to f, which reads it to its end. It discards a damaged blob, so that it is
-// fetched again.
+// read passes a blob to f, which must read to EOF. A corrupt blob is discarded so that it is
+// downloaded again.
 func (s *Sync) read(b ids.Blob, f func(io.Reader) error) error {
 	r, err := s.opts.Blobs.Open(b.Digest)
 	if err != nil {
 		return err
 	}
 	err = errors.Join(f(r), r.Close())
-	if errors.Is(err, blobs.ErrDamaged) {
+	if errors.Is(err, blobs.ErrCorrupt) {
 		err = errors.Join(err, s.opts.Blobs.Discard(b.Digest))
 		s.opts.Node.Wake()
 	}
 	return err
 }
 
-// State returns the encoding of a trainer state: inline, or the content of the blob if b names one.
+// State returns an encoded trainer state: the content of b, or inline if b is zero.
 func (s *Sync) State(inline []byte, b ids.Blob) (state []byte, err error) {
 	if b.Size == 0 {
 		return inline, nil
@@ -58,8 +56,7 @@ func (s *Sync) State(inline []byte, b ids.Blob) (state []byte, err error) {
 	return buf.Bytes(), err
 }
 
-// Params returns the n parameters of a trainer state, whose encoding is inline, or the content of
-// the blob if b names one.
+// Params decodes the n parameters of the trainer state in b, or in inline if b is zero.
 func (s *Sync) Params(inline []byte, b ids.Blob, n int) (params []float32, err error) {
 	if b.Size == 0 {
 		return optim.ReadParams(bytes.NewReader(inline), n)
@@ -68,7 +65,7 @@ func (s *Sync) Params(inline []byte, b ids.Blob, n int) (params []float32, err e
 		if params, err = optim.ReadParams(r, n); err != nil {
 			return err
 		}
-		more, err := io.Copy(io.Discard, r) // to its end, where the digest is checked
+		more, err := io.Copy(io.Discard, r) // The digest is verified at EOF.
 		if err == nil && more > 0 {
 			err = fmt.Errorf("trainer state is %d bytes longer than that of %d parameters", more, n)
 		}

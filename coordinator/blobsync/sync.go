@@ -20,97 +20,94 @@ import (
 )
 
 const (
-	// reportInterval is the time between a replica's reports of what it holds while an offer
-	// stands. They repeat because a new leader does not know the earlier ones.
+	// reportInterval is how often a replica repeats its report while an offer is pending, in case
+	// the leader has changed.
 	reportInterval = time.Second
 	// reportTimeout bounds one report.
 	reportTimeout = time.Second
 	// firstRetry and maxRetry bound the wait before another attempt to fetch a blob.
 	firstRetry = 100 * time.Millisecond
 	maxRetry   = 2 * time.Second
-	// missingGrace is how long a blob may be missing before that is logged, and missingInterval the
-	// time between two such log lines.
+	// A missing blob is logged after missingGrace, and then every missingInterval.
 	missingGrace    = 2 * time.Second
 	missingInterval = 30 * time.Second
 )
 
-// Options are what a Sync works with.
+// Options configures a [Sync].
 type Options struct {
 	Node  *replica.Node
 	Blobs *blobs.Store
 	// Dir is the directory of Blobs, for errors.
 	Dir string
-	// WorkerAddr is where workers and other replicas reach this one's services.
+	// WorkerAddr is the advertised address of this replica's gRPC services.
 	WorkerAddr string
-	// LoadedJob returns the job that this replica has loaded last; nil if none.
+	// LoadedJob returns the most recently loaded job, or nil.
 	LoadedJob func() *job.Job
 	// Dial connects to the services of the replica at a worker-facing address.
 	Dial func(addr string) (*grpc.ClientConn, error)
-	// Introduced is called with a stream's context once its peer has sent a valid request, and so
-	// is no stranger.
-	Introduced func(ctx context.Context)
-	// Silence is how long a transfer may bring nothing before it is abandoned.
-	Silence time.Duration
-	Logger  *slog.Logger
+	// Admit lifts the pending-connection limits after a peer has sent a valid request.
+	Admit func(ctx context.Context)
+	// IdleTimeout aborts a transfer that makes no progress.
+	IdleTimeout time.Duration
+	Logger      *slog.Logger
 }
 
-// Sync keeps this replica's blobs. One goroutine, Run, fetches every blob that the state machine
-// refers to, reports to the leader what is here, and removes what nothing refers to any more. The
-// other methods may be called from any goroutine.
+// Sync keeps the local blob store consistent with the state machine. Run must be called once; all
+// other methods are safe for concurrent use.
 type Sync struct {
 	coordpb.UnimplementedBlobsServer
 	opts    Options
-	changes <-chan struct{} // of the state machine
+	changes <-chan struct{}
 
-	mu        sync.Mutex           // guards the fields below
-	uploads   map[Upload]*arrival  // those that plans have asked for
-	transfers map[string]time.Time // by worker, when a piece of a blob last went to it or came from it
-	holders   map[string]holder    // by replica, its last report
+	mu        sync.Mutex
+	uploads   map[Upload]*uploadState // The expected uploads.
+	transfers map[string]time.Time    // The last chunk activity of each worker.
+	holders   map[string]holder       // The latest report of each replica.
 
 	// The fields below belong to Run's goroutine.
-	reported     string        // the last report that a leader has acknowledged, with its term
-	reportedAt   time.Time     // when it was
-	retry        time.Duration // the last wait for something that is missing
-	missingSince time.Time     // zero if nothing is missing
-	loggedAt     time.Time     // when that was last logged
+	reported     string // The last acknowledged report, including the term.
+	reportedAt   time.Time
+	retry        time.Duration // The current backoff.
+	missingSince time.Time     // Zero if nothing is missing.
+	loggedAt     time.Time
 }
 
-// Upload is a trainer state that one worker stores for all: the one after Step, as Generation has
-// computed it.
+// Upload identifies a worker's upload of the trainer state after Step.
 type Upload struct {
 	Worker     string
 	Generation ids.Generation
 	Step       ids.Step
 }
 
-// arrival is the progress of an upload.
-type arrival struct {
-	size int64    // as the plan expects
-	blob ids.Blob // zero until the head has come
-	busy bool     // a stream brings its pieces
+// uploadState is the progress of an upload.
+type uploadState struct {
+	size int64
+	blob ids.Blob // Zero until the header arrives.
+	busy bool     // A stream is active.
 }
 
 // holder is a replica's report of the blobs that it holds.
 type holder struct {
-	addr    string // of its services
+	addr    string
 	digests []ids.Digest
-	// generation and step are those of the offer whose blob it holds; 0 if it holds none.
+	// generation and step identify the offer whose blob the replica has, or are zero.
 	generation ids.Generation
 	step       ids.Step
 }
 
-// New makes a Sync; Run starts it.
+// New returns a Sync. Call Run to start it.
 func New(o Options) *Sync {
 	return &Sync{
 		opts:      o,
 		changes:   o.Node.Changes(),
-		uploads:   map[Upload]*arrival{},
+		uploads:   map[Upload]*uploadState{},
 		transfers: map[string]time.Time{},
 		holders:   map[string]holder{},
 	}
 }
 
-// Run returns when ctx ends. A disk that fails ends the replica.
+// Run downloads missing blobs, reports them to the leader and removes unreferenced ones until ctx
+// is canceled. A disk error is fatal to the replica.
 func (s *Sync) Run(ctx context.Context) error {
 	for {
 		var again <-chan time.Time
@@ -121,14 +118,13 @@ func (s *Sync) Run(ctx context.Context) error {
 		case <-s.changes:
 		case <-again:
 		case <-ctx.Done():
-			s.sweepIfSafe() // the last entries may have dropped blobs
+			s.sweepIfSafe() // The last entries may have dropped blobs.
 			return nil
 		}
 	}
 }
 
-// round fetches what is missing, reports what is here and sweeps, as far as that can be done now.
-// It returns the wait until the next round; 0 is until something changes.
+// round makes one pass of Run. It returns the delay before a retry, or 0 if none is needed.
 func (s *Sync) round(ctx context.Context) (wait time.Duration) {
 	var wanted []ids.Blob
 	var offer *fsm.Offer
@@ -137,7 +133,7 @@ func (s *Sync) round(ctx context.Context) (wait time.Duration) {
 		return 0
 	}
 
-	incomplete := false // something is missing here, or the leader does not know what is here
+	incomplete := false // A download or the report failed.
 	for _, b := range wanted {
 		if s.opts.Blobs.Has(b.Digest) {
 			continue
@@ -169,37 +165,37 @@ func (s *Sync) round(ctx context.Context) (wait time.Duration) {
 	return 0
 }
 
-// logMissing logs that a blob could not be fetched. It warns only if that lasts: the log entries
-// that a replica catches up with refer to blobs that are gone everywhere.
-func (s *Sync) logMissing(b ids.Blob, why error) {
+// logMissing logs a failed download. It warns only if the failure persists, because a replica that
+// is catching up sees references to blobs that were already deleted.
+func (s *Sync) logMissing(b ids.Blob, reason error) {
 	now := time.Now()
 	if s.missingSince.IsZero() {
 		s.missingSince = now
 	}
 	missingFor := now.Sub(s.missingSince)
 	if missingFor < missingGrace || now.Sub(s.loggedAt) < missingInterval {
-		s.opts.Logger.Debug("trainer state is not here yet", "digest", b.Digest.Short(), "bytes", b.Size, "reason", why)
+		s.opts.Logger.Debug("trainer state not yet available",
+			"digest", b.Digest.Short(), "bytes", b.Size, "reason", reason)
 		return
 	}
 	s.loggedAt = now
-	s.opts.Logger.Warn("trainer state is not here; trying again until it is",
-		"digest", b.Digest.Short(), "bytes", b.Size, "missing_for", missingFor.Round(time.Second), "reason", why)
+	s.opts.Logger.Warn("failed to download trainer state; retrying",
+		"digest", b.Digest.Short(), "bytes", b.Size, "missing_for", missingFor.Round(time.Second), "reason", reason)
 }
 
-// sweepIfSafe sweeps unless this replica still replays its log: its machine then refers to old
-// blobs instead of those that are here.
+// sweepIfSafe collects garbage, except during log replay, when the state machine's references are
+// stale.
 func (s *Sync) sweepIfSafe() {
 	if !s.opts.Node.Replayed() || s.opts.Node.Err() != nil {
 		return
 	}
 	if err := s.sweep(); err != nil {
-		s.opts.Logger.Warn("old trainer states stay on disk", "reason", err)
+		s.opts.Logger.Warn("failed to remove old trainer states", "reason", err)
 	}
 }
 
-// sweep removes the blobs that nothing refers to. The state machine does not refer to what a worker
-// stores until it is offered or committed; such a blob stays until its generation has ended or its
-// step is committed.
+// sweep removes unreferenced blobs. An upload that is not yet offered is retained until its
+// generation ends or its step is committed.
 func (s *Sync) sweep() error {
 	var wanted []ids.Blob
 	var generation ids.Generation
@@ -222,15 +218,15 @@ func (s *Sync) sweep() error {
 	})
 }
 
-// get brings a blob here: it writes the loaded job's initial state, and fetches any other.
+// get obtains a blob. The initial state is regenerated locally; any other is downloaded.
 func (s *Sync) get(ctx context.Context, b ids.Blob) error {
 	j := s.opts.LoadedJob()
 	if j != nil && j.InitialBlob == b {
 		return s.write(b, j.Initial.Write)
 	}
 	if s.opts.Node.Alone() {
-		err := fmt.Errorf("trainer state of %d bytes with digest %s is missing or damaged in %s, "+
-			"and there is no other replica to fetch it from", b.Size, b.Digest, s.opts.Dir)
+		err := fmt.Errorf("trainer state of %d bytes with digest %s is missing or corrupt in %s, and there is no "+
+			"other replica to fetch it from", b.Size, b.Digest, s.opts.Dir)
 		if s.opts.Node.Replayed() && s.isLost(b, j) {
 			s.opts.Node.Fail(err)
 		}
@@ -251,8 +247,8 @@ func (s *Sync) get(ctx context.Context, b ids.Blob) error {
 	return failed
 }
 
-// isLost reports whether the log's job needs a blob that is not here, and cannot be the job's
-// initial state. A replica of a queue may not have loaded the job yet, and cannot tell before that.
+// isLost reports whether the job needs a missing blob that cannot be regenerated. That is unknown
+// until the job is loaded.
 func (s *Sync) isLost(b ids.Blob, loaded *job.Job) (lost bool) {
 	s.opts.Node.View(func(m *fsm.Machine) {
 		needed := m.Blob() == b || m.Best() != nil && m.Best().Blob == b
@@ -262,8 +258,8 @@ func (s *Sync) isLost(b ids.Blob, loaded *job.Job) (lost bool) {
 	return lost
 }
 
-// sources returns the addresses to try for a blob: replicas that have reported it, then the leader,
-// then replicas that have led.
+// sources returns the addresses to try for a blob: replicas that reported it, the leader, and then
+// former leaders.
 func (s *Sync) sources(d ids.Digest) (list []string) {
 	add := func(addr string) {
 		if addr != "" && addr != s.opts.WorkerAddr && !slices.Contains(list, addr) {

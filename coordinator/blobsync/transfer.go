@@ -16,25 +16,22 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// How blobs travel: from a worker to the leader, from replica to replica, and to workers.
+// errUnwanted aborts the download of a blob that is no longer referenced.
+var errUnwanted = errors.New("the blob is no longer referenced")
 
-// errUnwanted means that the state machine does not refer to the blob any more, so that it need not
-// be fetched.
-var errUnwanted = errors.New("nothing refers to the blob any more")
-
-// peerError is a failure of the other end, a replica or a worker. It does not end this replica.
+// peerError is a failure of the remote side, which is not fatal to this replica.
 type peerError struct{ err error }
 
 func (e *peerError) Error() string { return e.err.Error() }
 func (e *peerError) Unwrap() error { return e.err }
 
-// fetch fetches a blob from the replica at addr. An error of this replica's disk ends this replica.
+// fetch downloads a blob from the replica at addr.
 func (s *Sync) fetch(ctx context.Context, addr string, b ids.Blob) (err error) {
 	began := time.Now()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := time.AfterFunc(s.opts.Silence, func() { cancel(fmt.Errorf("nothing came for %v", s.opts.Silence)) })
-	defer silence.Stop()
+	idle := time.AfterFunc(s.opts.IdleTimeout, func() { cancel(fmt.Errorf("no data received for %v", s.opts.IdleTimeout)) })
+	defer idle.Stop()
 	conn, err := s.opts.Dial(addr)
 	if err != nil {
 		return fmt.Errorf("replica at %s: %w", addr, err)
@@ -46,7 +43,7 @@ func (s *Sync) fetch(ctx context.Context, addr string, b ids.Blob) (err error) {
 	}
 	err = s.receive(b, func() ([]byte, error) {
 		m, err := stream.Recv()
-		silence.Reset(s.opts.Silence)
+		idle.Reset(s.opts.IdleTimeout)
 		switch {
 		case err == io.EOF:
 			return nil, err
@@ -67,9 +64,8 @@ func (s *Sync) fetch(ctx context.Context, addr string, b ids.Blob) (err error) {
 	return nil
 }
 
-// receive writes what next returns, piece after piece until io.EOF, and makes it durable. It
-// returns next's error, a *blobs.ContentError if the bytes are not the blob's, or the error of the
-// disk, which ends the replica: what cannot be kept must not be acknowledged.
+// receive durably stores the chunks that next returns until io.EOF. It returns an error from next,
+// a *blobs.ContentError, or a disk error, which is fatal to the replica.
 func (s *Sync) receive(b ids.Blob, next func() ([]byte, error)) error {
 	if s.opts.Blobs.Has(b.Digest) {
 		return nil
@@ -80,17 +76,17 @@ func (s *Sync) receive(b ids.Blob, next func() ([]byte, error)) error {
 		return err
 	}
 	for {
-		piece, err := next()
+		chunk, err := next()
 		switch {
 		case err == io.EOF:
 			if err = w.Commit(); err == nil {
 				return nil
 			}
-		case err == nil && len(piece) > coordpb.MaxChunkSize:
-			text := fmt.Sprintf("a piece of %d bytes, want at most %d", len(piece), coordpb.MaxChunkSize)
+		case err == nil && len(chunk) > coordpb.MaxChunkSize:
+			text := fmt.Sprintf("a chunk of %d bytes, want at most %d", len(chunk), coordpb.MaxChunkSize)
 			err = &blobs.ContentError{Text: text}
 		case err == nil:
-			if _, err = w.Write(piece); err == nil {
+			if _, err = w.Write(chunk); err == nil {
 				continue
 			}
 		}
@@ -111,16 +107,16 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 		return status.Errorf(codes.InvalidArgument, "blob for a worker id of %d bytes, want at most %d: %v",
 			len(m.WorkerId), coordpb.MaxNameLength, err)
 	}
-	var sent error // of the stream
+	var sent error
 	err = s.read(ids.Blob{Digest: d}, func(r io.Reader) error {
-		piece := make([]byte, coordpb.ChunkSize)
+		chunk := make([]byte, coordpb.ChunkSize)
 		for {
-			n, err := io.ReadFull(r, piece)
+			n, err := io.ReadFull(r, chunk)
 			if n > 0 {
-				if sent = stream.Send(&coordpb.BlobChunk{Data: piece[:n]}); sent != nil {
+				if sent = stream.Send(&coordpb.BlobChunk{Data: chunk[:n]}); sent != nil {
 					return sent
 				}
-				s.noteTransfer(m.WorkerId)
+				s.recordTransfer(m.WorkerId)
 			}
 			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 				return nil
@@ -141,8 +137,8 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 	return nil
 }
 
-// Store implements coordpb.BlobsServer: it takes a trainer state that a plan has asked a worker
-// for, a head and then pieces.
+// Store implements coordpb.BlobsServer. It receives a header and then the chunks of an expected
+// upload.
 func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordpb.StoredBlob]) error {
 	first, err := stream.Recv()
 	if err != nil {
@@ -150,21 +146,21 @@ func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordp
 	}
 	h := first.GetHead()
 	if h == nil {
-		return status.Errorf(codes.InvalidArgument, "first message is %T, want a head", first.GetBody())
+		return status.Errorf(codes.InvalidArgument, "first message is %T, want a header", first.GetBody())
 	}
 	d, err := ids.DigestOf(h.Digest)
 	if err != nil {
 		return status.Errorf(codes.InvalidArgument, "blob: %v", err)
 	}
 
-	// Only uploads that were asked for get any further.
+	// Reject unexpected uploads before reading any data.
 	u := Upload{Worker: h.WorkerId, Generation: ids.Generation(h.Generation), Step: ids.Step(h.Step)}
 	b := ids.Blob{Digest: d, Size: h.Size}
 	if err := s.beginUpload(u, b); err != nil {
 		return err
 	}
 	defer s.endUpload(u)
-	s.opts.Introduced(stream.Context())
+	s.opts.Admit(stream.Context())
 
 	err = s.receive(b, func() ([]byte, error) {
 		m, err := stream.Recv()
@@ -173,14 +169,13 @@ func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordp
 		} else if err != nil {
 			return nil, &peerError{err}
 		}
-		s.noteTransfer(u.Worker)
+		s.recordTransfer(u.Worker)
 		if m.GetHead() != nil {
-			return nil, &blobs.ContentError{Text: "another head, want a piece"}
+			return nil, &blobs.ContentError{Text: "got a second header, want a chunk"}
 		}
 		return m.GetData(), nil
 	})
 
-	// What to answer: the worker's own fault, or this replica's.
 	var peer *peerError
 	var content *blobs.ContentError
 	switch {
@@ -191,12 +186,12 @@ func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordp
 	case err != nil:
 		return status.Errorf(codes.Unavailable, "replica %s: %v", s.opts.Node.ID(), err)
 	}
-	s.noteTransfer(u.Worker)
+	s.recordTransfer(u.Worker)
 	return stream.SendAndClose(&coordpb.StoredBlob{})
 }
 
-// beginUpload begins an upload that a plan has asked for. It admits one stream at a time, and
-// another after one that broke off or whose answer was lost.
+// beginUpload claims an expected upload. It allows one stream at a time, and retries after a
+// failure.
 func (s *Sync) beginUpload(u Upload, b ids.Blob) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,7 +199,7 @@ func (s *Sync) beginUpload(u Upload, b ids.Blob) error {
 	switch {
 	case a == nil:
 		return status.Errorf(codes.Aborted,
-			"nobody waits for the state after step %d of generation %d from worker %.*s",
+			"unexpected upload of the state after step %d of generation %d from worker %.*s",
 			u.Step, u.Generation, coordpb.MaxNameLength, u.Worker)
 	case b.Size != a.size:
 		return status.Errorf(codes.InvalidArgument, "trainer state after step %d of %d bytes, want %d",
@@ -214,14 +209,13 @@ func (s *Sync) beginUpload(u Upload, b ids.Blob) error {
 			u.Step, b.Digest.Short(), a.blob.Digest.Short())
 	}
 	if a.busy {
-		return status.Errorf(codes.Aborted, "the state after step %d of generation %d is on its way already",
+		return status.Errorf(codes.Aborted, "the state after step %d of generation %d is already being uploaded",
 			u.Step, u.Generation)
 	}
 	a.blob, a.busy = b, true
 	return nil
 }
 
-// endUpload ends the stream of an upload.
 func (s *Sync) endUpload(u Upload) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

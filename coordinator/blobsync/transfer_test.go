@@ -63,15 +63,15 @@ func newTestReplica(t *testing.T) *testReplica {
 		t.Fatal(err)
 	}
 	r.sync = New(Options{
-		Node:       n,
-		Blobs:      store,
-		Dir:        r.dir,
-		WorkerAddr: r.addr,
-		LoadedJob:  func() *job.Job { return nil },
-		Dial:       dial,
-		Introduced: func(context.Context) {},
-		Silence:    time.Minute,
-		Logger:     slog.New(slog.DiscardHandler),
+		Node:        n,
+		Blobs:       store,
+		Dir:         r.dir,
+		WorkerAddr:  r.addr,
+		LoadedJob:   func() *job.Job { return nil },
+		Dial:        dial,
+		Admit:       func(context.Context) {},
+		IdleTimeout: time.Minute,
+		Logger:      slog.New(slog.DiscardHandler),
 	})
 	srv := grpc.NewServer()
 	coordpb.RegisterBlobsServer(srv, r.sync)
@@ -88,7 +88,7 @@ func newTestReplica(t *testing.T) *testReplica {
 }
 
 // store sends a head, unless it is nil, and pieces, and returns the answer.
-func (r *testReplica) store(head *coordpb.BlobHeader, pieces ...[]byte) error {
+func (r *testReplica) store(head *coordpb.BlobHeader, chunks ...[]byte) error {
 	stream, err := r.client.Store(context.Background())
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func (r *testReplica) store(head *coordpb.BlobHeader, pieces ...[]byte) error {
 	if head != nil {
 		err = stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Head{Head: head}})
 	}
-	for _, p := range pieces {
+	for _, p := range chunks {
 		if err == nil {
 			err = stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Data{Data: p}})
 		}
@@ -232,11 +232,11 @@ func TestStoreRefuses(t *testing.T) {
 	}{
 		"another worker's": {
 			func(h *coordpb.BlobHeader) { h.WorkerId = "x" },
-			codes.Aborted, "nobody waits for the state after step 1 of generation 1 from worker x",
+			codes.Aborted, "unexpected upload of the state after step 1 of generation 1 from worker x",
 		},
 		"another step's": {
 			func(h *coordpb.BlobHeader) { h.Step = 2 },
-			codes.Aborted, "nobody waits for the state after step 2",
+			codes.Aborted, "unexpected upload of the state after step 2",
 		},
 		"another generation's": {
 			func(h *coordpb.BlobHeader) { h.Generation = 2 },
@@ -258,7 +258,7 @@ func TestStoreRefuses(t *testing.T) {
 	refused(t, "without a head", r.store(nil, halves...), codes.InvalidArgument, "want a head")
 
 	for name, c := range map[string]struct {
-		pieces [][]byte
+		chunks [][]byte
 		want   string
 	}{
 		"torn":       {halves[:1], "ends after 262144 bytes, want 393216"},
@@ -266,14 +266,14 @@ func TestStoreRefuses(t *testing.T) {
 		"wrong":      {[][]byte{halves[0], bytes.Repeat([]byte("x"), len(halves[1]))}, "has digest"},
 		"big pieces": {[][]byte{make([]byte, coordpb.MaxChunkSize+1)}, "of 1048577 bytes, want at most 1048576"},
 	} {
-		refused(t, name, r.store(headOf(1, b), c.pieces...), codes.InvalidArgument, c.want)
+		refused(t, name, r.store(headOf(1, b), c.chunks...), codes.InvalidArgument, c.want)
 		if r.sync.Has(b) {
 			t.Fatalf("%s: the blob is here", name)
 		}
 	}
 	r.holdsNothing(t)
 	if !r.sync.LastTransfer("x").IsZero() {
-		t.Error("a piece of a refused upload counts as a transfer")
+		t.Error("a chunk of a refused upload counts as a transfer")
 	}
 	if err := r.store(headOf(1, b), halves...); err != nil {
 		t.Errorf("the right state after all that: error %v", err)
@@ -301,7 +301,7 @@ func TestStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.waitUntilBusy(u, true)
-	refused(t, "two at once", r.store(headOf(1, b), halves...), codes.Aborted, "on its way already")
+	refused(t, "two at once", r.store(headOf(1, b), halves...), codes.Aborted, "already being uploaded")
 	breakOff()
 	r.waitUntilBusy(u, false)
 	r.holdsNothing(t)

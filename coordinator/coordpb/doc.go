@@ -1,12 +1,11 @@
-// Package coordpb holds the messages and gRPC services of the coordinator: for its workers, for its
-// replicas and for users.
+// Package coordpb defines the coordinator's gRPC services for workers, replicas and clients.
 package coordpb
 
 //go:generate -command protoc-go protoc --go_out=. --go_opt=paths=source_relative --go-grpc_out=.
 //go:generate protoc-go --go-grpc_opt=paths=source_relative coord.proto replicas.proto jobs.proto
 //go:generate protoc-go --go-grpc_opt=paths=source_relative blobs.proto models.proto prompts.proto
 
-// ProtocolVersion changes whenever an older peer would misread a message, one of raft included. A
-// coordinator refuses a worker of another version, and a replica another replica, with an error
-// that names both. It is at most 127: replicas greet each other with it as one byte.
+// ProtocolVersion is incremented for incompatible changes to any message, including raft's. Peers
+// with different versions reject each other. It must not exceed 127, because the raft handshake
+// sends it in one byte.
 const ProtocolVersion = 3

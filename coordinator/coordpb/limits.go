@@ -1,17 +1,17 @@
 package coordpb
 
-// What both ends of a connection hold messages to.
+// Both ends of a connection enforce these limits.
 const (
-	// MaxMessage bounds one message, in bytes. A trainer state that might not fit goes in pieces.
+	// MaxMessage is the maximum message size in bytes. Larger trainer states are sent in chunks.
 	MaxMessage = 64 << 20
-	// MaxNameLength bounds every name and address that a peer gives, in bytes.
+	// MaxNameLength is the maximum length of a name or address in bytes.
 	MaxNameLength = 256
-	// MaxSettings bounds the settings of a job that is submitted, in bytes of JSON.
+	// MaxSettings is the maximum size of a job's JSON settings in bytes.
 	MaxSettings = 32 << 10
-	// MaxFirstSettings bounds those in a client's first request on a connection: little is read of
-	// strangers. A client with longer ones asks something else before.
+	// MaxFirstSettings is the limit for the first request on a connection, which has a small read
+	// budget. A client with larger settings must make another call first.
 	MaxFirstSettings = 4 << 10
-	// ChunkSize is the number of bytes of a blob that a message carries; MaxChunkSize is the bound.
+	// ChunkSize is the size in bytes of the chunks sent, and MaxChunkSize is the largest accepted.
 	ChunkSize    = 256 << 10
 	MaxChunkSize = 1 << 20
 )

@@ -8,18 +8,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// RedirectTo is the UNAVAILABLE status of a replica that does not lead, with the Redirect among its
-// details.
+// RedirectTo returns an UNAVAILABLE status with a Redirect in its details.
 func RedirectTo(to *Redirect, format string, args ...any) error {
 	st := status.Newf(codes.Unavailable, format, args...)
 	detailed, err := st.WithDetails(to)
 	if err != nil {
-		return st.Err() // without the details
+		return st.Err()
 	}
 	return detailed.Err()
 }
 
-// RedirectOf is the leader's address for workers in the details of err; "" if there is none.
+// RedirectOf returns the leader address in the details of err, or "".
 func RedirectOf(err error) string {
 	for _, d := range status.Convert(err).Details() {
 		if r, ok := d.(*Redirect); ok {
@@ -31,13 +30,13 @@ func RedirectOf(err error) string {
 
 const relayKey = "dpt-relay"
 
-// Relayed makes calls ask a replica that does not lead to relay them to the leader, in place of a
-// Redirect. It is for callers who do not reach the leader's address.
+// Relayed returns a context that asks a follower to forward calls to the leader instead of
+// redirecting. Use it when the leader is not directly reachable.
 func Relayed(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, relayKey, "leader")
 }
 
-// IsRelayed reports whether the caller of a server asks for what Relayed does.
+// IsRelayed reports whether an incoming call was made with [Relayed].
 func IsRelayed(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, relayKey)) > 0
 }

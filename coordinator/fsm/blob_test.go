@@ -77,7 +77,7 @@ func TestBlobRejections(t *testing.T) {
 		return edit(e, (*fsmpb.Entry).GetStepCommitted, change)
 	}
 	running := []*fsmpb.Entry{queued("job"), withBlob(job(3, 2)), generation(1, 0, "a"), withBlob(step(1, 1))}
-	offered, failed := append(running[:3:3], offer(1, 2)), append(running[:3:3], failure(2, "why"))
+	offered, failed := append(running[:4:4], offer(1, 2)), append(running[:4:4], failure(2, "why"))
 	for _, c := range []struct {
 		name   string
 		before []*fsmpb.Entry
@@ -88,7 +88,7 @@ func TestBlobRejections(t *testing.T) {
 		{"offer of another generation", running, offer(2, 2), "generation 2 offered, current is 1"},
 		{"offer of a committed step", running, offer(1, 1), "after step 1 offered, want one of 2 to 3"},
 		{"offer beyond the end", running, offer(1, 4), "after step 4 offered, want one of 2 to 3"},
-		{"offer beside another", offered, offer(1, 3), "after step 3 offered, that after step 2 is"},
+		{"offer beside another", offered, offer(1, 3), "after step 3 offered while the offer for step 2 is"},
 		{"offer without a digest", running,
 			editOffer(offer(1, 2), func(o *fsmpb.StateOffered) { o.Digest = nil }), "0 bytes, want 32"},
 		{"offer of nothing", running,

@@ -55,8 +55,8 @@ func TestRejectionsChangeNothing(t *testing.T) {
 		return edit(e, (*fsmpb.Entry).GetGenerationStarted, func(g *fsmpb.GenerationStarted) { g.Numerics = numerics })
 	}
 	running := []*fsmpb.Entry{queued("job"), job(3, 2), generation(1, 0, "a", "b"), step(1, 1)}
-	otherNumerics := append(running[:2:2], withNumerics(generation(2, 0, "a"), "x/f32"))
-	evaluated := append(running[:3:3], evaluation(1, 1))
+	otherNumerics := append(running[:3:3], withNumerics(generation(2, 0, "a"), "x/f32"))
+	evaluated := append(running[:4:4], evaluation(1, 1))
 	for _, c := range []struct {
 		name   string
 		before []*fsmpb.Entry
@@ -129,7 +129,7 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 	}{
 		{"flipped", flipped, "damaged"},
 		{"cut", good[:len(good)-1], "damaged"},
-		{"nothing", nil, "cut short"},
+		{"nothing", nil, "truncated"},
 		{"other format", append([]byte{9}, good[1:]...), "format 9, this build reads 1"},
 		{"unknown kind", encode(t, &fsmpb.Entry{}), "newer version"},
 		{"unknown field", encode(t, newer), "newer version"},

@@ -28,7 +28,7 @@ func endedNames(m *Machine) (names []string) {
 func TestQueue(t *testing.T) {
 	m := New()
 	mustApply(t, m, queued("a"), queued("b"), queued("c"), queued("d"), queued("e"))
-	mustReject(t, m, "a name that is taken", queued("c"), "there is one of that name")
+	mustReject(t, m, "a name that is taken", queued("c"), "already exists")
 	mustApply(t, m, prioritized("c"))
 	if got := waitingNames(m); !slices.Equal(got, []string{"c", "a", "b", "d", "e"}) {
 		t.Errorf("after c was put first: %q", got)
@@ -38,8 +38,8 @@ func TestQueue(t *testing.T) {
 	mustReject(t, m, "a job that nobody queued", started("x", 1), "job id-a is next")
 	mustApply(t, m, started("a", 1))
 	mustReject(t, m, "a second job beside the first", started("b", 1), "already started")
-	mustReject(t, m, "put the running job first", prioritized("a"), "no job of this id waits")
-	mustReject(t, m, "the running job's name", queued("a"), "there is one of that name")
+	mustReject(t, m, "put the running job first", prioritized("a"), "no such job is queued")
+	mustReject(t, m, "the running job's name", queued("a"), "already exists")
 	mustApply(t, m, generation(1, 0, "w"), step(1, 1))
 	if q := m.Request(); q.Name != "a" || m.Status() != Running || m.Over() {
 		t.Errorf("job %+v is %s", q, m.Status())
@@ -57,7 +57,7 @@ func TestQueue(t *testing.T) {
 	mustReject(t, m, "the number of an earlier generation", generation(1, 0, "w"), "generation 1 after generation 1")
 	mustApply(t, m, generation(2, 0, "w"), cancelled("b", ""))
 	mustReject(t, m, "a step of a cancelled job", step(2, 1), "the job is cancelled")
-	mustReject(t, m, "why a job that has run cannot start", cancelled("b", "no such file"), "no job of this id")
+	mustReject(t, m, "why a job that has run cannot start", cancelled("b", "no such file"), "no such job")
 	mustApply(t, m, cancelled("d", "no such file"), started("e", 1))
 	for _, n := range []*Machine{m, restored(t, m)} {
 		if n.FirstGeneration() != 2 {
@@ -140,7 +140,7 @@ func TestQueueBounds(t *testing.T) {
 	if got := len(m.Queue()); got != maxQueued {
 		t.Fatalf("%d jobs wait, want %d", got, maxQueued)
 	}
-	mustReject(t, m, "one job too many", queued("more"), "4096 jobs wait")
+	mustReject(t, m, "one job too many", queued("more"), "the queue is full")
 	mustReject(t, New(), "a job that was never queued", job(1, 1), ErrNotNext.Error())
 
 }

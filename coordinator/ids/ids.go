@@ -1,7 +1,5 @@
-// Package ids holds the types by which all processes of a job name the same thing: a step, a
-// generation of workers, a digest, and a trainer state by its digest. It imports nothing of the
-// project, so that workers and blob stores can name what the log holds without importing the
-// replicated state machine.
+// Package ids defines the identifiers shared by coordinators and workers. It has no dependencies
+// within the project.
 package ids
 
 import (
@@ -14,22 +12,22 @@ import (
 // initial one.
 type Step int64
 
-// Generation numbers a fixed ring of workers. It only grows.
+// Generation identifies a ring with fixed membership. It increases monotonically.
 type Generation uint64
 
-// Digest is a SHA-256.
+// Digest is a SHA-256 hash.
 type Digest [sha256.Size]byte
 
-// Sum is the digest of data.
+// Sum returns the digest of data.
 func Sum(data []byte) Digest { return sha256.Sum256(data) }
 
-// String is the digest as 64 lower-case hexadecimal digits.
+// String returns the digest as 64 lowercase hexadecimal digits.
 func (d Digest) String() string { return hex.EncodeToString(d[:]) }
 
-// Short is the first 12 hexadecimal digits, for messages to people.
+// Short returns the first 12 hexadecimal digits, for messages.
 func (d Digest) Short() string { return hex.EncodeToString(d[:6]) }
 
-// DigestOf is the digest whose bytes are b; an error unless there are 32 of them.
+// DigestOf converts b to a digest. It returns an error unless b has 32 bytes.
 func DigestOf(b []byte) (Digest, error) {
 	var d Digest
 	if len(b) != len(d) {
@@ -39,7 +37,7 @@ func DigestOf(b []byte) (Digest, error) {
 	return d, nil
 }
 
-// ParseDigest reads what String writes, and nothing else: upper-case digits are an error.
+// ParseDigest parses the output of [Digest.String]. It rejects uppercase digits.
 func ParseDigest(text string) (Digest, error) {
 	b, err := hex.DecodeString(text)
 	if err != nil || text != hex.EncodeToString(b) {
@@ -48,9 +46,8 @@ func ParseDigest(text string) (Digest, error) {
 	return DigestOf(b)
 }
 
-// Blob names a trainer state that is too large for a log entry: replicas keep it as a file, and the
-// log holds its name.
+// Blob references a trainer state that is stored as a file because it is too large for a log entry.
 type Blob struct {
 	Digest Digest
-	Size   int64 // in bytes; 0 is no blob
+	Size   int64 // The size in bytes; 0 means no blob.
 }

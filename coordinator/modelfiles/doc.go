@@ -1,8 +1,7 @@
-// Package modelfiles gives workers the model of the job, so that they need nothing but the
-// coordinator's address.
+// Package modelfiles serves the job's model to workers, so that they need only the coordinator's
+// address.
 //
-// A worker asks for a model by its digest. It gets the small files at once, and the weights as
-// streams, which it can take up again where one broke off. Few streams go at the same time: they
-// share the replica's network with the training; the other workers wait in a line. The worker
-// checks the digest of the whole when it loads the model, which it does in any case.
+// Models are identified by digest. Small files are returned in one response, and weights as
+// resumable streams. Concurrent streams are limited, because they share bandwidth with training.
+// Workers verify the digest when they load the model.
 package modelfiles

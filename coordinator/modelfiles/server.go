@@ -26,13 +26,13 @@ import (
 )
 
 const (
-	// Streams is how many streams of weights a replica sends at the same time.
+	// Streams is the maximum number of concurrent weight downloads per replica.
 	Streams = 4
-	// turnTimeout is how long a worker may read nothing before another one gets its turn, too.
+	// turnTimeout is how long a download may stall before its slot is released.
 	turnTimeout = 10 * time.Second
-	// lineInterval is the time between two words to a worker that waits for its turn.
-	lineInterval = 5 * time.Second
-	// maxSmall bounds the files without weights, in bytes all together: they go in one message.
+	// positionInterval is the time between position updates to a queued worker.
+	positionInterval = 5 * time.Second
+	// maxSmall limits the total size of the non-weight files, which must fit in one message.
 	maxSmall = coordpb.MaxMessage - 1<<20
 )
 
@@ -41,28 +41,27 @@ type Server struct {
 	coordpb.UnimplementedModelsServer
 	loaded func() *job.Job
 	logger *slog.Logger
-	line   *line
+	slots  *fifoSemaphore
 
-	turnTimeout time.Duration // turnTimeout, but in tests
+	turnTimeout time.Duration // Overridden in tests.
 }
 
-// NewServer returns a server of the model of the job that loaded returns; nil is none.
+// NewServer returns a server for the model of the current job. loaded returns nil if there is none.
 func NewServer(loaded func() *job.Job, logger *slog.Logger) *Server {
-	return &Server{loaded: loaded, logger: logger, line: newLine(Streams), turnTimeout: turnTimeout}
+	return &Server{loaded: loaded, logger: logger, slots: newLine(Streams), turnTimeout: turnTimeout}
 }
 
-// model is where the files of a model are.
 type model struct {
 	fs.FS
-	dir string // "" is the embedded model
+	dir string // Empty for the embedded model.
 }
 
-// openWeights opens a file for reading from an offset on.
+// openWeights opens a file at an offset.
 func (m model) openWeights(name string, offset int64) (f io.ReadCloser, err error) {
 	if m.dir == "" {
 		f, err = m.Open(name)
 	} else {
-		f, err = fsutil.Open(filepath.Join(m.dir, filepath.FromSlash(name))) // it may be larger than the memory
+		f, err = fsutil.Open(filepath.Join(m.dir, filepath.FromSlash(name))) // It may not fit in memory.
 	}
 	if err != nil {
 		return nil, err
@@ -97,7 +96,7 @@ func (s *Server) Describe(_ context.Context, m *coordpb.DescribeModel) (*coordpb
 	}
 	files, err := describe(from)
 	if err != nil {
-		s.logger.Error("the model cannot be given to workers", "reason", err)
+		s.logger.Error("failed to read the model for a worker", "reason", err)
 		return nil, status.Errorf(codes.Unavailable, "the coordinator cannot read the model: %s", redact.Message(err))
 	}
 	return files, nil
@@ -158,10 +157,10 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 	}
 	defer f.Close()
 
-	// Wait for a turn, and tell the worker so.
-	turn, leave := s.line.enter()
+	// Wait for a slot, and keep the worker informed of its position.
+	turn, leave := s.slots.enter()
 	defer leave()
-	word := time.NewTicker(lineInterval)
+	word := time.NewTicker(positionInterval)
 	defer word.Stop()
 	for waiting := true; waiting; {
 		select {
@@ -170,7 +169,7 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 			continue
 		default:
 		}
-		if err := stream.Send(&coordpb.ModelChunk{Ahead: s.line.ahead(turn)}); err != nil {
+		if err := stream.Send(&coordpb.ModelChunk{Ahead: s.slots.ahead(turn)}); err != nil {
 			return err
 		}
 		select {
@@ -186,13 +185,13 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 	return s.send(f, stream, func() { idle.Reset(s.turnTimeout) })
 }
 
-// send sends a file to its end, and calls sent after each piece.
+// send streams a file and calls sent after each chunk.
 func (s *Server) send(f io.Reader, stream grpc.ServerStreamingServer[coordpb.ModelChunk], sent func()) error {
-	piece := make([]byte, coordpb.ChunkSize)
+	chunk := make([]byte, coordpb.ChunkSize)
 	for {
-		n, err := io.ReadFull(f, piece)
+		n, err := io.ReadFull(f, chunk)
 		if n > 0 {
-			if err := stream.Send(&coordpb.ModelChunk{Data: piece[:n]}); err != nil {
+			if err := stream.Send(&coordpb.ModelChunk{Data: chunk[:n]}); err != nil {
 				return err
 			}
 			sent()

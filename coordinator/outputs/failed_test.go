@@ -10,9 +10,9 @@ import (
 
 func TestFailedErrorSaysWhatIsKept(t *testing.T) {
 	for committed, want := range []string{
-		"or --data-dir",
-		"or --data-dir (step 1 of 9 is committed and kept in d)",
-		"or --data-dir (steps 1 to 2 of 9 are committed and kept in d)",
+		"or state directory",
+		"or state directory (step 1 of 9 is committed and kept in d)",
+		"or state directory (steps 1 to 2 of 9 are committed and kept in d)",
 	} {
 		err := &FailedError{
 			Failure:   fsm.Failure{Step: 3, Reason: "why"},

@@ -57,7 +57,7 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	whole := func(name string) bool { return !strings.Contains(name, "0123456789abcdef") }
+	whole := func(name string) bool { return !strings.Contains(name, "1234567890") }
 	expect("the same job", whole)
 	if _, err := openWriter(o, j, "a", 1); !errors.Is(err, errInUse) {
 		t.Errorf("a second writer: %v, want %v", err, errInUse)

@@ -60,7 +60,7 @@ func (r *recorder) refreshPrompt() error {
 		return nil
 	}
 	err := r.writer.writePrompt(best)
-	if errors.Is(err, blobs.ErrDamaged) || errors.Is(err, blobs.ErrMissing) {
+	if errors.Is(err, blobs.ErrCorrupt) || errors.Is(err, blobs.ErrMissing) {
 		r.opts.Logger.Warn("best prompt not written yet", "step", best.step, "reason", err)
 		return nil
 	}
@@ -86,7 +86,7 @@ func (r *recorder) writeResults(ctx context.Context) error {
 			}
 		}
 		err := r.writer.writeResults(best, last)
-		if !errors.Is(err, blobs.ErrDamaged) && !errors.Is(err, blobs.ErrMissing) {
+		if !errors.Is(err, blobs.ErrCorrupt) && !errors.Is(err, blobs.ErrMissing) {
 			return err
 		}
 		r.opts.Logger.Error("results not written yet", "reason", err)

@@ -1,5 +1,4 @@
-// Package joboutputs reads what a finished job has written and checks that it is complete. It is
-// for tests, of real clusters and of simulated ones.
+// Package joboutputs reads and validates a finished job's outputs for tests.
 package joboutputs
 
 import (
@@ -19,8 +18,8 @@ type Outputs struct {
 	Steps  []outputs.StepLine // metrics.jsonl, by step from 1
 }
 
-// Read reads the outputs in a job's directory. It returns an error unless the job has finished,
-// metrics.jsonl has every step once, and in every epoch every example once.
+// Read reads a job's output directory. It returns an error unless the job has finished, each step
+// appears exactly once, and each example was used exactly once per epoch.
 func Read(dir string) (*Outputs, error) {
 	o := new(Outputs)
 	data, err := os.ReadFile(filepath.Join(dir, "job.json"))
@@ -55,7 +54,7 @@ func (o *Outputs) checkSteps() error {
 		epoch   int
 		example string
 	}
-	seen := map[use]int64{} // the step that applied the example
+	seen := map[use]int64{} // The step that applied the example.
 	for i, l := range o.Steps {
 		if l.Step != int64(i+1) {
 			return fmt.Errorf("metrics.jsonl, line %d is of step %d, want step %d", i+1, l.Step, i+1)

@@ -14,8 +14,7 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// Coordinator collects the metrics of one replica. It is the replica's Reporter, passes all on to
-// the one in it, and is its Observer.
+// Coordinator is the Prometheus collector for one replica.
 type Coordinator struct {
 	gauges      gauges
 	steps       prometheus.Histogram
@@ -23,48 +22,47 @@ type Coordinator struct {
 	evaluations prometheus.Histogram
 
 	mu    sync.Mutex
-	state func() coordinator.ReplicaState // nil before Opened
-	spec  *job.Spec                       // of the job that Start has told of last
-	step  ids.Step                        // the step that speed is of
-	speed float64                         // in tokens a second
+	state func() coordinator.ReplicaState // Nil before Opened.
+	spec  *job.Spec                       // The most recently started job.
+	step  ids.Step                        // The step at which speed was measured.
+	speed float64                         // Tokens per second.
 }
 
 var _ prometheus.Collector = (*Coordinator)(nil)
 
-// NewCoordinator returns the metrics of a replica whose reports go to next as well.
+// NewCoordinator returns a collector. Pass its Observer to the replica.
 func NewCoordinator() *Coordinator {
 	c := &Coordinator{
 		gauges: gauges{},
 		steps: newHistogram("dpt_step_duration_seconds",
 			"Time between committed steps, as the leader measured it."),
 		commits: newHistogram("dpt_commit_duration_seconds",
-			"Time from a step's proposal until a majority's log held it; of this replica while it leads."),
-		evaluations: newHistogram("dpt_evaluation_duration_seconds", "Time that evaluations took."),
+			"Time from a step's proposal to its commit (leader only)."),
+		evaluations: newHistogram("dpt_evaluation_duration_seconds", "Duration of evaluations."),
 	}
 	g := c.gauges
 	g.add("dpt_replica_ready", "1 if this replica knows a leader and has applied its log.")
-	g.add("dpt_replica_leader", "1 if this replica leads.")
+	g.add("dpt_replica_leader", "1 if this replica is the leader.")
 	g.add("dpt_replica_unapplied_entries", "Committed entries of the log that this replica has yet to apply.")
-	g.add("dpt_replica_lag_entries", "Entries of the leader's log that a replica lacked when it last answered; "+
-		"of the replica that leads.", "replica")
+	g.add("dpt_replica_lag_entries", "Log entries by which each replica trails the leader (leader only).", "replica")
 	g.add("dpt_generation", "Number of the last generation: a fixed ring of workers.")
-	g.add("dpt_workers", "Workers of the last generation.")
-	g.add("dpt_workers_ready", "Workers that can take part; of the replica that leads.")
-	g.add("dpt_jobs", "Jobs that the log remembers.", "status")
+	g.add("dpt_workers", "Workers in the latest generation.")
+	g.add("dpt_workers_ready", "Workers that have loaded the model (leader only).")
+	g.add("dpt_jobs", "Known jobs by status.", "status")
 	g.add("dpt_job_info", "1; the labels describe the current job.", "job", "task", "method", "model")
 	g.add("dpt_job_step", "Committed steps of the current job.")
-	g.add("dpt_job_steps", "Steps that the current job has in all.")
+	g.add("dpt_job_steps", "Total steps of the current job.")
 	g.add("dpt_job_loss", "Mean token loss of the last committed step, before its update.")
 	g.add("dpt_job_learning_rate", "Learning rate of the last committed step.")
 	g.add("dpt_job_gradient_norm", "Norm of the last committed step's gradient, before clipping.")
-	g.add("dpt_job_tokens_per_second", "Source and target tokens a second of the last committed step.")
+	g.add("dpt_job_tokens_per_second", "Source and target tokens per second in the last committed step.")
 	g.add("dpt_job_evaluation_loss", "Mean token loss of the last evaluation.", "split")
 	g.add("dpt_job_evaluation_score", "Score of the last evaluation, in percent.", "split")
 	g.add("dpt_job_best_score", "Score of the best evaluation, in percent.")
 	return c
 }
 
-// Ready is the replica's check of readiness: nil, or what it waits for.
+// Ready returns nil if the replica is ready, and otherwise the reason why not.
 func (c *Coordinator) Ready() error {
 	if state := c.current(); state != nil {
 		return state().Waiting
@@ -141,7 +139,6 @@ func (c *Coordinator) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// collectJob sends what is known of the current job.
 func (c *Coordinator) collectJob(send func(string, float64, ...string), s coordinator.ReplicaState) {
 	c.mu.Lock()
 	spec, step, speed := c.spec, c.step, c.speed

@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// Worker collects the metrics of one worker. It is its Observer.
+// Worker is the Prometheus collector for one worker. It implements [worker.Observer].
 type Worker struct {
 	gauges     gauges
 	sent       *prometheus.Desc
@@ -20,7 +20,7 @@ type Worker struct {
 
 	mu     sync.Mutex
 	joined bool
-	last   worker.StepStats // zero before the first
+	last   worker.StepStats // Zero before the first step.
 }
 
 var (
@@ -42,13 +42,13 @@ func NewWorker() *Worker {
 		allReduces: newHistogram("dpt_worker_all_reduce_duration_seconds",
 			"Time for a step's all-reduce, the wait for slower workers included."),
 	}
-	w.gauges.add("dpt_worker_joined", "1 if a coordinator has this worker: it takes part in a job, or waits for one.")
+	w.gauges.add("dpt_worker_joined", "1 if this worker is connected and either ready for the job or idle.")
 	w.gauges.add("dpt_worker_step", "The last step that this worker has computed.")
 	w.gauges.add("dpt_worker_generation", "Number of the generation of that step.")
 	return w
 }
 
-// Ready is the worker's check of readiness: nil, or what it waits for.
+// Ready returns nil if the worker is ready, and otherwise the reason why not.
 func (w *Worker) Ready() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -53,10 +53,10 @@ type seedRange struct{ from, to, stride uint64 }
 // A child's environment is the same in each run but for the values of these variables, and it works
 // in a directory of its own: whatever differs from run to run would lie differently on the heap.
 const (
-	childSpan      = "SIM_CHILD_SPAN" // from:to:stride
-	childBug       = "SIM_CHILD_BUG"  // a planted bug
-	childRuntime   = "SIM_RUNTIME"    // the runtime draws from the seed from its start
-	logVariable    = "SIM_LOG"        // 1: the trace has all log lines of all processes too
+	childSpan      = "SIM_CHILD_SPAN"   // from:to:stride
+	childBug       = "DPT_INJECTED_BUG" // a planted bug
+	childRuntime   = "SIM_RUNTIME"      // the runtime draws from the seed from its start
+	logVariable    = "SIM_LOG"          // 1: the trace has all log lines of all processes too
 	referencesFile = "references.json"
 	dataName       = "data" // of the data set's directory, beside the child's
 )
@@ -68,15 +68,13 @@ var testProgram = sync.OnceValues(func() (path string, replays bool) {
 	if err != nil {
 		panic(err)
 	}
-	if replaysExactly || raceEnabled || testing.Short() {
+	if replaysExactly || raceEnabled || !testutil.IsExtended() && os.Getenv("SIM_BUG") == "" {
 		return self, replaysExactly
 	}
 	built := filepath.Join(scratchDir(), "simulation.test")
 	cmd := exec.Command("go", "run", "github.com/dptune/dpt/internal/sim/replay", "-o", built)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "seeds do not replay exactly here, because command replay "+
-			"cannot build its program: %v\n%s\n", err, out)
-		return self, false
+		panic(fmt.Sprintf("cannot build the patched runtime; update internal/sim/replay: %v\n%s", err, out))
 	}
 	return built, true
 })

@@ -4,13 +4,15 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestBadMembers plays each kind of bad member beside three honest workers, without other faults.
 // The run ends like the undisturbed one, and none costs as much as the step timeout.
 func TestBadMembers(t *testing.T) {
 	seeds := uint64(6)
-	if testing.Short() || raceEnabled {
+	if !testutil.IsExtended() || raceEnabled {
 		seeds = 2
 	}
 	refs := references(t)

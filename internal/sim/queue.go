@@ -206,13 +206,13 @@ func (c Call) send(ctx context.Context, to coordpb.JobsClient, o grpc.CallOption
 }
 
 // checkEnded checks a job that is over. It may fail only for its own files, or for a replica that
-// has crashed twice while it loaded the job. Of a finished job, each replica that has its files
+// has crashed twice while loading the job. Of a finished job, each replica that has its files
 // writes the outputs of the undisturbed run.
 func (w *world) checkEnded(j *coordpb.Job) {
 	switch fsm.Status(j.Status) {
 	case fsm.Failed:
 		w.record("job %s has failed: %s", j.Name, j.Reason)
-		if j.Reason == "" || !w.plan.hasFlaw("", j.Name) && !strings.Contains(j.Reason, "while it loaded the job") {
+		if j.Reason == "" || !w.plan.hasFlaw("", j.Name) && !strings.Contains(j.Reason, "while loading the job") {
 			w.violation("job %s has failed, and its files are good: %q", j.Name, j.Reason)
 		}
 	case fsm.Finished:

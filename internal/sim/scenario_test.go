@@ -5,13 +5,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestScenarios plays scripts that are written by hand, each under several seeds, which vary the
 // latencies and how long computing takes.
 func TestScenarios(t *testing.T) {
 	seeds := uint64(5)
-	if testing.Short() || raceEnabled {
+	if !testutil.IsExtended() || raceEnabled {
 		seeds = 2
 	}
 	cluster := func(replicas, workers int, faults ...[]Fault) Plan {

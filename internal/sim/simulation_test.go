@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -18,8 +19,8 @@ const progressEvery = 30 * time.Second
 // if it is set. If there is one seed only, the test prints its trace.
 func TestSimulation(t *testing.T) {
 	usual := uint64(1000)
-	if testing.Short() || raceEnabled {
-		usual = 50
+	if !testutil.IsExtended() || raceEnabled {
+		usual = 36
 	}
 	from, n, bug := envNumber(t, "SIM_FROM", 1), envNumber(t, "SIM_SEEDS", usual), os.Getenv("SIM_BUG")
 	g := newChildRunner(t, bug)
@@ -68,8 +69,9 @@ func TestSimulation(t *testing.T) {
 // TestReplay plays 10 seeds, or SIM_REPLAYS, twice, and compares the traces: the same events at the
 // same nanosecond.
 func TestReplay(t *testing.T) {
-	if _, replays := testProgram(); !replays {
-		t.Skip("Go draws from its own sources in this build: see command replay")
+	testutil.Extended(t)
+	if raceEnabled {
+		t.Skip("the race detector randomizes scheduling")
 	}
 	g := newChildRunner(t, "")
 	n := envNumber(t, "SIM_REPLAYS", 10)

@@ -287,7 +287,7 @@ func (w *world) checkLog(p *process, level slog.Level, message, text string) {
 	if w.Log && !p.dead {
 		w.recordLocked("    %v %v %s", p, level, text)
 	}
-	if message == "worker expelled" && !strings.Contains(text, "worker="+badHost+" ") && !p.dead && !w.shuttingDown {
+	if message == "worker evicted" && !strings.Contains(text, "worker="+badHost+" ") && !p.dead && !w.shuttingDown {
 		w.violationLocked("%v: %s", p, text)
 	}
 }

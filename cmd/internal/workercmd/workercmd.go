@@ -179,7 +179,7 @@ func newCommand() *cli.Command {
 			return fmt.Errorf("left the job (%w); start it again to rejoin: %s --coord %s",
 				err, name, strings.Join(coord, ","))
 		}
-		if _, final := errors.AsType[*worker.FinalError](err); final {
+		if _, final := errors.AsType[*worker.PermanentError](err); final {
 			return cli.Permanent(err)
 		}
 		return err

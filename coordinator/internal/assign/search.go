@@ -5,49 +5,47 @@ import (
 	"slices"
 )
 
-// maxSearched is the largest number of pieces for which all deals are tried, as far as maxTrials
-// goes.
+// maxSearched is the largest number of tasks for which branch and bound is used.
 const maxSearched = 12
 
-// search replaces the deal by the best one, found by branch and bound, where there are few pieces.
+// search optimizes a small assignment by branch and bound.
 //
-// It earns its place: over 3,000 random deals of 2 to 12 micro-batches to 2 to 5 ranks of unequal
-// speeds a step ends 1.1% earlier than without it, 0.3 to 1.0% with audits, 0.9% where some
-// contributions are held, and in the worst single deals 21 to 48%; at equal speeds 0.2%. It takes
-// at most 0.3 ms.
-func (d *deal) search() {
-	var pieces []piece
-	for _, h := range d.hands {
-		pieces = append(pieces, h...)
+// Over 3,000 random problems with 2 to 12 micro-batches and 2 to 5 ranks of unequal speed, it
+// shortens a step by 1.1% on average (0.3 to 1.0% with audits, 0.9% with cached contributions, 0.2%
+// at equal speeds) and by 21 to 48% in the worst cases. It takes at most 0.3 ms.
+func (d *assignment) search() {
+	var tasks []task
+	for _, h := range d.byRank {
+		tasks = append(tasks, h...)
 	}
-	if len(pieces) > maxSearched {
+	if len(tasks) > maxSearched {
 		return
 	}
-	slices.SortFunc(pieces, d.searchOrder)
-	s := searcher{deal: d, pieces: pieces, ranks: make([]int, len(pieces)), loads: slices.Clone(d.begun)}
+	slices.SortFunc(tasks, d.searchOrder)
+	s := searcher{assignment: d, tasks: tasks, ranks: make([]int, len(tasks)), loads: slices.Clone(d.inProgress)}
 
-	// No deal ends before the work divided by all speeds, and none that ends after the present one
-	// is of interest.
+	// The lower bound is the total work divided by the total speed. The upper bound is the current
+	// makespan.
 	var total, speed float64
-	for r := range d.hands {
+	for r := range d.byRank {
 		s.best = max(s.best, d.end(r, 0))
 		total += d.loads[r]
 		speed += d.Speeds[r]
 	}
-	s.least = total / speed
+	s.lowerBound = total / speed
 	if s.try(0, 0); s.found == nil {
 		return
 	}
-	for r := range d.hands {
-		d.hands[r], d.loads[r] = nil, float64(d.begun[r])
+	for r := range d.byRank {
+		d.byRank[r], d.loads[r] = nil, float64(d.inProgress[r])
 	}
-	for i, p := range pieces {
-		d.give(p, s.found[i])
+	for i, p := range tasks {
+		d.add(p, s.found[i])
 	}
 }
 
-// searchOrder puts the longest pieces first, and an audit after what it audits.
-func (d *deal) searchOrder(a, b piece) int {
+// searchOrder sorts the longest tasks first, and each audit after its micro-batch.
+func (d *assignment) searchOrder(a, b task) int {
 	if c := cmp.Or(d.Costs[b.micro]-d.Costs[a.micro], a.micro-b.micro); c != 0 || a.audit == b.audit {
 		return c
 	}
@@ -57,28 +55,28 @@ func (d *deal) searchOrder(a, b piece) int {
 	return 1
 }
 
-// searcher is a branch-and-bound search over the ranks of a list of pieces.
+// searcher holds the state of the branch-and-bound search.
 type searcher struct {
-	*deal
-	pieces []piece
-	ranks  []int   // by piece, the rank that has it in the branch at hand
-	loads  []int   // by rank, the cost of that
-	best   float64 // the end of the best deal so far
-	found  []int   // its ranks; nil while the present deal is the best
-	least  float64 // no deal ends earlier
+	*assignment
+	tasks      []task
+	ranks      []int   // The rank of each task in the current branch.
+	loads      []int   // The cost of each rank in the current branch.
+	best       float64 // The best makespan so far.
+	found      []int   // The ranks that achieve it, or nil if nothing has improved.
+	lowerBound float64 // A lower bound on the makespan.
 }
 
-// try tries all ranks for piece i, where those before it end at end.
+// try branches on the rank of task i. end is the makespan of the preceding tasks.
 func (s *searcher) try(i int, end float64) {
 	limit := s.best * (1 - 1e-9)
-	if s.trials++; s.trials > maxTrials || end >= limit || s.least >= limit {
+	if s.trials++; s.trials > maxTrials || end >= limit || s.lowerBound >= limit {
 		return
 	}
-	if i == len(s.pieces) {
+	if i == len(s.tasks) {
 		s.best, s.found = end, slices.Clone(s.ranks)
 		return
 	}
-	p := s.pieces[i]
+	p := s.tasks[i]
 	for r := range s.loads {
 		if s.bars(p.micro, r) || p.audit && s.sums(i, r) || !p.audit && s.repeats(r) {
 			continue
@@ -90,20 +88,19 @@ func (s *searcher) try(i int, end float64) {
 	}
 }
 
-// sums reports whether a rank sums what piece i audits: the piece before it in the search, or a
-// held contribution.
+// sums reports whether the shard of rank r contains the micro-batch that task i audits.
 func (s *searcher) sums(i, r int) bool {
-	micro := s.pieces[i].micro
-	if i > 0 && s.pieces[i-1].micro == micro {
+	micro := s.tasks[i].micro
+	if i > 0 && s.tasks[i-1].micro == micro {
 		return s.ranks[i-1] == r
 	}
-	return s.summer[micro] == r
+	return s.owner[micro] == r
 }
 
-// repeats reports whether giving a rank a piece is the same as giving it to the rank before, so
-// that it need not be tried.
+// repeats reports whether rank r is interchangeable with the previous rank, so that its branch can
+// be pruned.
 func (s *searcher) repeats(r int) bool {
-	if r == 0 || s.Barred != nil || len(s.Held) > 0 || len(s.Audited) > 0 {
+	if r == 0 || s.Excluded != nil || len(s.Cached) > 0 || len(s.Audited) > 0 {
 		return false
 	}
 	return s.loads[r-1] == s.loads[r] && s.Speeds[r-1] == s.Speeds[r]

@@ -15,11 +15,10 @@ import (
 // Model is the directory of the model while Main runs.
 var Model string
 
-// Main is for the TestMain of a package that uses the others. It runs the tests and returns the
-// exit status.
+// Main creates the model, runs the tests and returns the exit status. Call it from TestMain.
 func Main(m *testing.M) int { return testmodel.Main(m, &Model) }
 
-// Settings are the defaults, with Model.
+// Settings returns the default settings with Model.
 func Settings() job.Settings {
 	s := job.DefaultSettings()
 	s.Model = Model
@@ -41,7 +40,7 @@ func RTE(t testing.TB, lines ...string) string {
 	return dir
 }
 
-// Load loads the job of Settings after a change.
+// Load applies change to Settings and loads the job.
 func Load(t testing.TB, change func(s *job.Settings)) *job.Job {
 	t.Helper()
 	j, err := TryLoad(change)
@@ -51,7 +50,7 @@ func Load(t testing.TB, change func(s *job.Settings)) *job.Job {
 	return j
 }
 
-// TryLoad is Load for a change that may be refused.
+// TryLoad is like Load, but returns the error.
 func TryLoad(change func(s *job.Settings)) (*job.Job, error) {
 	s := Settings()
 	change(&s)

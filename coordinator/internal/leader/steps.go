@@ -98,7 +98,7 @@ func (g *generation) attachingRank(t ids.Step) int {
 func (g *generation) sendPlan(t ids.Step) {
 	p := g.run.job.Plan(t)
 	work := g.workOf(t, p)
-	shards, audits, err := work.Deal()
+	shards, audits, err := work.Assign()
 	if d := g.run.disputes.Exhausted(t, g.ranks); err != nil && d != nil {
 		// The workers that could vote have left, or the dispute already has a verdict.
 		if g.run.resolveDispute(d) {
@@ -145,7 +145,7 @@ func (g *generation) sendPlan(t ids.Step) {
 				m.Compare = append(m.Compare, int32(i))
 				reports.digests[r][i] = true
 			}
-			if h, ok := work.Held[i]; !ok || h != r {
+			if h, ok := work.Cached[i]; !ok || h != r {
 				reports.cost[r] += p.Costs[i]
 			}
 		}
@@ -165,12 +165,12 @@ func (g *generation) sendPlan(t ids.Step) {
 func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 	held, started := g.cachedContributions(t)
 	work := assign.Work{
-		Costs:    p.Costs,
-		Speeds:   g.speeds(),
-		Held:     held,
-		Begun:    started,
-		Audited:  g.auditedMicroBatches(t, len(p.Micro)),
-		Measured: g.ranksToMeasure(),
+		Costs:      p.Costs,
+		Speeds:     g.speeds(),
+		Cached:     held,
+		InProgress: started,
+		Audited:    g.auditedMicroBatches(t, len(p.Micro)),
+		Measured:   g.ranksToMeasure(),
 	}
 	for _, d := range g.run.disputes {
 		if d.Step != t {
@@ -180,7 +180,7 @@ func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 			work.Audited = map[int]bool{}
 		}
 		work.Audited[d.MicroBatch] = true // Collect two votes at once if possible.
-		work.Barred = func(micro, r int) bool {
+		work.Excluded = func(micro, r int) bool {
 			d := g.run.disputes.Find(t, micro)
 			return d != nil && d.Has(g.ranks[r])
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// OpenLeader opens a replica that is alone and waits until it leads. The caller closes it.
+// OpenLeader opens a single-node replica and waits until it is the leader. The caller closes it.
 func OpenLeader(t testing.TB, dir string) *replica.Node {
 	t.Helper()
 	n, err := replica.Open(dir, replica.Storage{}, nil, 0, slog.New(slog.DiscardHandler))
@@ -51,7 +51,8 @@ func Commit(t testing.TB, n *replica.Node, entries ...*fsmpb.Entry) {
 	}
 }
 
-// Start makes the entries that start a job of total steps, and its first generation of one worker.
+// Start returns the entries that queue and start a job of total steps, with a generation of one
+// worker.
 func Start(total int64) []*fsmpb.Entry {
 	state := []byte("state 0")
 	d := ids.Sum(state)
@@ -71,8 +72,7 @@ func Start(total int64) []*fsmpb.Entry {
 	}
 }
 
-// Steps makes the entries of steps with states of the given size, each filled with a byte that
-// tells the step: 'A' + step%20.
+// Steps returns step entries whose states are size bytes of 'A' + step%20.
 func Steps(from, to int64, size int) (list []*fsmpb.Entry) {
 	for t := from; t <= to; t++ {
 		state := bytes.Repeat([]byte{byte('A' + t%20)}, size)

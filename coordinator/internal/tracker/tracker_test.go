@@ -204,7 +204,7 @@ func TestWhoeverBreaksRingsRests(t *testing.T) {
 				var reports []FailureReport
 				for _, k := range ring {
 					report := FailureReport{Reporter: ranks[k.Reporter], Reason: "failed"}
-					if k.Peer >= 0 {
+					if k.Peer >= 0 && k.Peer < len(ranks) {
 						report.Peer = ranks[k.Peer]
 					}
 					reports = append(reports, report)

@@ -20,32 +20,31 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// FileName is the event file's name. It never changes, so that a TensorBoard that is open goes on
-// reading when a job goes on.
+// FileName is the name of the event file. It is fixed, so that a running TensorBoard follows a
+// resumed job.
 const FileName = "events.out.tfevents.dpt"
 
-// Scalar is one value under the name of its chart, such as "train/loss".
+// Scalar is a value with a tag, such as "train/loss".
 type Scalar struct {
 	Tag   string
 	Value float64
 }
 
-// File is an event file that grows.
+// File is an append-only event file.
 type File struct {
 	f    *os.File
-	size int64            // up to the last whole record
-	last map[string]int64 // the last step of each tag
+	size int64            // The length of the complete records.
+	last map[string]int64 // The last step of each tag.
 }
 
-// Open opens the event file in a directory, or makes both. It cuts off what a killed process has
-// left half written.
+// Open opens or creates the event file in dir, and truncates an incomplete last record.
 func Open(dir string) (_ *File, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, fmt.Errorf("TensorBoard's events: %w", err)
+		return nil, fmt.Errorf("TensorBoard event file: %w", err)
 	}
 	f, err := os.OpenFile(filepath.Join(dir, FileName), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
-		return nil, fmt.Errorf("TensorBoard's events: %w", err)
+		return nil, fmt.Errorf("TensorBoard event file: %w", err)
 	}
 	defer func() {
 		if err != nil {
@@ -64,12 +63,12 @@ func Open(dir string) (_ *File, err error) {
 		return e, e.Reset()
 	}
 	if err := f.Truncate(e.size); err != nil {
-		return nil, fmt.Errorf("TensorBoard's events: %w", err)
+		return nil, fmt.Errorf("TensorBoard event file: %w", err)
 	}
 	return e, nil
 }
 
-// Last is the last step that has a value of the tag; -1 if there is none.
+// Last returns the last step recorded for a tag, or -1.
 func (e *File) Last(tag string) int64 {
 	if step, ok := e.last[tag]; ok {
 		return step
@@ -80,7 +79,7 @@ func (e *File) Last(tag string) int64 {
 // Reset removes all events.
 func (e *File) Reset() error {
 	if err := e.f.Truncate(0); err != nil {
-		return fmt.Errorf("TensorBoard's events: %w", err)
+		return fmt.Errorf("TensorBoard event file: %w", err)
 	}
 	e.size = 0
 	clear(e.last)
@@ -106,7 +105,7 @@ func (e *File) Add(step int64, at time.Time, scalars ...Scalar) error {
 func Read(dir string, f func(step int64, scalars []Scalar)) error {
 	file, err := os.Open(filepath.Join(dir, FileName))
 	if err != nil {
-		return fmt.Errorf("TensorBoard's events: %w", err)
+		return fmt.Errorf("TensorBoard event file: %w", err)
 	}
 	defer file.Close()
 	_, err = read(file, f)
@@ -116,14 +115,14 @@ func Read(dir string, f func(step int64, scalars []Scalar)) error {
 // Close closes the file.
 func (e *File) Close() error { return e.f.Close() }
 
-// Sync puts the events on disk.
+// Sync flushes the file to disk.
 func (e *File) Sync() error { return e.f.Sync() }
 
-// write appends one record, or none of it.
+// write appends one record, and rolls it back on failure.
 func (e *File) write(event []byte) error {
 	record := appendRecord(nil, event)
 	if _, err := e.f.WriteAt(record, e.size); err != nil {
-		return errors.Join(fmt.Errorf("TensorBoard's events: %w", err), e.f.Truncate(e.size))
+		return errors.Join(fmt.Errorf("TensorBoard event file: %w", err), e.f.Truncate(e.size))
 	}
 	e.size += int64(len(record))
 	return nil
@@ -152,7 +151,7 @@ func appendEvent(b []byte, step int64, at time.Time, scalars []Scalar) []byte {
 	return protowire.AppendBytes(b, summary)
 }
 
-// checksum is a record's: a CRC-32C, rotated and moved, since the record itself may hold such sums.
+// checksum returns the masked CRC-32C that TFRecord uses.
 func checksum(b []byte) uint32 {
 	c := crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli))
 	return (c>>15 | c<<17) + 0xa282ead8
@@ -166,21 +165,20 @@ func appendRecord(b, event []byte) []byte {
 	return binary.LittleEndian.AppendUint32(b, checksum(event))
 }
 
-// maxEvent bounds an event that is read, in bytes. Ours have some hundred.
+// maxEvent is the size in bytes of the largest event that is read.
 const maxEvent = 1 << 20
 
-// read calls f with the scalars of each event, and returns the length of the whole records. What
-// follows them is damaged or half written.
+// read calls f for each event and returns the length of the valid prefix of the file.
 func read(file io.Reader, f func(step int64, scalars []Scalar)) (size int64, err error) {
 	r := bufio.NewReader(file)
 	var head [12]byte
 	for {
 		event, err := readRecord(r, head[:])
-		if errors.Is(err, errDamaged) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		if errors.Is(err, errCorrupt) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			return size, nil
 		}
 		if err != nil {
-			return size, fmt.Errorf("TensorBoard's events: %w", err)
+			return size, fmt.Errorf("TensorBoard event file: %w", err)
 		}
 		step, scalars, ok := parseEvent(event)
 		if !ok {
@@ -193,7 +191,7 @@ func read(file io.Reader, f func(step int64, scalars []Scalar)) (size int64, err
 	}
 }
 
-var errDamaged = errors.New("a damaged record")
+var errCorrupt = errors.New("corrupt record")
 
 func readRecord(r io.Reader, head []byte) (event []byte, err error) {
 	if _, err := io.ReadFull(r, head); err != nil {
@@ -201,19 +199,19 @@ func readRecord(r io.Reader, head []byte) (event []byte, err error) {
 	}
 	n := binary.LittleEndian.Uint64(head)
 	if checksum(head[:8]) != binary.LittleEndian.Uint32(head[8:]) || n > maxEvent {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	event = make([]byte, n+4)
 	if _, err := io.ReadFull(r, event); err != nil {
 		return nil, err
 	}
 	if checksum(event[:n]) != binary.LittleEndian.Uint32(event[n:]) {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	return event[:n], nil
 }
 
-// parseEvent returns an event's step and its simple values. Other fields are passed over.
+// parseEvent returns an event's step and scalars, ignoring other fields.
 func parseEvent(b []byte) (step int64, scalars []Scalar, ok bool) {
 	ok = fields(b, func(n protowire.Number, number uint64, text []byte) bool {
 		switch n {
@@ -240,8 +238,8 @@ func parseEvent(b []byte) (step int64, scalars []Scalar, ok bool) {
 	return step, scalars, ok
 }
 
-// fields calls f with each field of a message until it returns false: its number, and its value as
-// a number or as bytes. It reports whether all is well formed and f has always returned true.
+// fields calls f with the number and value of each protobuf field. It returns false if the message
+// is malformed or f returns false.
 func fields(b []byte, f func(n protowire.Number, number uint64, text []byte) bool) bool {
 	for len(b) > 0 {
 		n, kind, size := protowire.ConsumeTag(b)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
 )
@@ -23,9 +24,7 @@ func withAudit(share float64) func(*coordinator.Config) {
 // A worker that computes wrongly makes all others apply its wrong sum, so that their states agree.
 // Only an audit finds it.
 func TestAuditFindsTheWorkerThatComputesWrongly(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := settings()
 	prompt, job := undisturbed(t, s)
 	always := func(_ []float32, _ []model.Pair, _ *model.Result, grad []float32) { grad[0]++ }
@@ -72,8 +71,8 @@ func TestAuditFindsTheWorkerThatComputesWrongly(t *testing.T) {
 			}
 			mustFail(t, "the bad worker", <-bad, "worker bad (", "this machine computes differently", "micro-batch ")
 			text := <-told // on a slow machine it may leave and join between the two
-			if _, after, _ := strings.Cut(text, " disputed"); !strings.Contains(after, " expelled") {
-				t.Errorf("who looks on is told %q of the bad worker, want that it was disputed and expelled", text)
+			if _, after, _ := strings.Cut(text, " disputed"); !strings.Contains(after, " evicted") {
+				t.Errorf("who looks on is told %q of the bad worker, want that it was disputed and evicted", text)
 			}
 		})
 	}
@@ -99,9 +98,7 @@ func (b *lyingEvaluation) Evaluate(prompt []float32, pairs []model.Pair, maxNew 
 // found by an audit, another one without: it is named, and the best prompt is the undisturbed
 // run's.
 func TestLyingEvaluatorIsExpelled(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := settings()
 	s.EvalEvery, s.EvalFirst, s.Epochs = 2, true, 1
 	prompt, job := undisturbed(t, s)
@@ -159,13 +156,13 @@ func TestAuditOfTwoCannotSayWhoIsRight(t *testing.T) {
 		func(_ []float32, _ []model.Pair, _ *model.Result, grad []float32) { grad[1]++ }))
 	o := <-c.result
 	mustFail(t, "the coordinator", o.err,
-		"worker good (", "worker bad (", "nobody is left to decide who is right", "micro-batch ")
+		"worker good (", "worker bad (", "no other worker is available to break the tie", "micro-batch ")
 	var failed *coordinator.FailedError
 	if errors.As(o.err, &failed) {
 		t.Error("the job is given up for good, though its data may be right")
 	}
 	for name, ended := range map[string]<-chan error{"good": good, "bad": bad} {
-		mustFail(t, name, <-ended, "nobody is left to decide")
+		mustFail(t, name, <-ended, "no other worker is available to break the tie")
 	}
 }
 
@@ -210,9 +207,7 @@ func TestWorkersWithoutWork(t *testing.T) {
 // A worker that hangs in a gradient while its heartbeats go on does not stop the job: the others
 // take over its micro-batches, compute nothing twice, and it comes back when it answers.
 func TestStuckWorkerStandsDown(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := settings()
 	s.Epochs = 10
 	prompt, job := undisturbed(t, s)
@@ -241,10 +236,10 @@ func TestStuckWorkerStandsDown(t *testing.T) {
 		}
 	}))
 	<-hangs
-	c.awaitLog("worker stands down")
+	c.awaitLog("straggler suspended")
 	c.awaitStep(15) // without it
 	close(goOn)
-	c.awaitLog("worker is back")
+	c.awaitLog("worker resumed")
 	c.awaitLog("generation started") // with it, unless the job has ended first
 	c.finish()
 	c.mustEqual(prompt, job)
@@ -284,9 +279,7 @@ func (b *blockingEvaluation) Evaluate(
 
 // A worker that hangs in an evaluation delays neither the evaluation nor the step after it.
 func TestWorkerStuckInAnEvaluationStandsDown(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := settings()
 	s.EvalEvery, s.EvalFirst, s.Epochs = 100, true, 1
 	prompt, job := undisturbed(t, s)
@@ -296,8 +289,8 @@ func TestWorkerStuckInAnEvaluationStandsDown(t *testing.T) {
 	c.startWorker("stuck", withBackbone(func(b worker.Backbone) worker.Backbone {
 		return &blockingEvaluation{b, goOn}
 	}))
-	c.awaitLog("evaluation chunk is late; another worker computes it too")
-	c.awaitLog("worker stands down")
+	c.awaitLog("evaluation chunk is late; also assigning it to another worker")
+	c.awaitLog("straggler suspended")
 	c.awaitStep(2)
 	close(goOn)
 	c.finish()

@@ -141,8 +141,8 @@ func TestModelsThatDoNotCome(t *testing.T) {
 	}
 	small := t.TempDir()
 	for want, change := range map[string]func(*worker.Config){
-		"the coordinator's files are not those that its job began with": elsewhere(s.Model, t.TempDir()),
-		"want at most the 1000 bytes that it may hold": func(c *worker.Config) {
+		"model files have changed since the job started": elsewhere(s.Model, t.TempDir()),
+		"exceeds the capacity of 1000 bytes": func(c *worker.Config) {
 			elsewhere(s.Model, small)(c)
 			c.Cache.Max = 1000
 		},
@@ -200,11 +200,11 @@ func TestLiesAboutModels(t *testing.T) {
 		return []*coordpb.ModelFile{{Name: name, Size: size}}
 	}
 	for want, l := range map[string]*liar{
-		"1000 bytes and more, want 999":            {files: weights("model.safetensors", 999), give: make([]byte, 500)},
-		"want at most the 1.1 GB that it may hold": {files: weights("model.safetensors", 1<<60)},
-		`file "../model.safetensors" of 9 bytes`:   {files: weights("../model.safetensors", 9)},
-		`of -1 bytes`:                              {files: weights("model.safetensors", -1)},
-		"not those that its job began with": {
+		"at least 1000 bytes, want 999":        {files: weights("model.safetensors", 999), give: make([]byte, 500)},
+		"exceeds the capacity of 1.1 GB":       {files: weights("model.safetensors", 1<<60)},
+		`file "../model.safetensors" (9 bytes`: {files: weights("../model.safetensors", 9)},
+		`(-1 bytes`:                            {files: weights("model.safetensors", -1)},
+		"model files have changed since the job started": {
 			files: append(weights("model.safetensors", 9), &coordpb.ModelFile{
 				Name:    "config.json",
 				Size:    2,
@@ -255,7 +255,7 @@ func TestJobEndsWhileTheModelComes(t *testing.T) {
 		elsewhere(tinyModel, cache)(cfg)
 	})
 	for m := range waiting {
-		if strings.HasPrefix(m, "another process fetches the same") {
+		if strings.HasPrefix(m, "waiting for another process") {
 			break
 		}
 	}

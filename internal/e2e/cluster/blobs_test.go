@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // Large trainer states travel and are kept as blobs, which the log only names. These tests count
@@ -39,9 +40,7 @@ func blobsOf(t *testing.T, out string) (names []string) {
 // Workers that come and go and a coordinator that is started again do not change the bits: they are
 // those of the undisturbed run, whose states go through the log.
 func TestLargeStatesLeaveNoTrace(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := settings()
 	s.Epochs, s.EvalEvery = 5, 4
 	prompt, job := undisturbed(t, s)
@@ -93,7 +92,7 @@ func TestLargeStatesLeaveNoTrace(t *testing.T) {
 		}
 		again := startCoordinatorWith(t, s, 1, half, c.addr, statesAsBlobs)
 		o := <-again.result
-		if !contains(o.err, "is missing or damaged in "+filepath.Join(half, "state", "blobs")) {
+		if !contains(o.err, "is missing or corrupt in "+filepath.Join(half, "state", "blobs")) {
 			t.Errorf("error %v, want one that says where a trainer state is missing", o.err)
 		}
 	})
@@ -124,9 +123,7 @@ func TestLargeStatesLeaveNoTrace(t *testing.T) {
 // Leaders are lost in the middle of the job, one replica loses its trainer states, and all replicas
 // end with the bits of the undisturbed run.
 func TestLargeStatesSurviveLeaders(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := longJob()
 	prompt, job := longUndisturbed(t)
 	c := newReplicaSet(t, s, "a", "b", "c")

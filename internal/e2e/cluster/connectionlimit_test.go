@@ -20,7 +20,7 @@ func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 		}
 		defer conn.Close()
 	}
-	c.awaitLog("connections closed to make room: nobody had introduced himself on them")
+	c.awaitLog("pending connection limit reached; closed connections with no handshake")
 	c.startWorker("b", nil)
 	c.finish()
 	c.mustEqual(prompt, job)

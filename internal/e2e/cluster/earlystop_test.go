@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // earlyStopSettings returns a job of 36 steps that is evaluated every second step, on data with the
@@ -41,9 +42,7 @@ func earlyStopSettings(t *testing.T) job.Settings {
 // A job whose patience runs out ends with the same bits however it ran: on one worker, on two, with
 // a stop of the coordinator in between, and with replicas whose leader is killed.
 func TestEarlyStop(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := earlyStopSettings(t)
 	prompt, job := undisturbed(t, s)
 	if job.Status != "finished" || job.StoppedEarly == "" || job.Step >= job.Settings.Steps ||

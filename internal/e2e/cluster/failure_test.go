@@ -108,8 +108,8 @@ func TestFailedJobStaysFailed(t *testing.T) {
 		other := s
 		other.Shots = 11
 		again := startCoordinator(t, other, 2, c.out, "")
-		mustFail(t, "the coordinator", (<-again.result).err, "holds a job that failed at step 2",
-			"example "+id, "train_digest is", "another --out or --data-dir")
+		mustFail(t, "the coordinator", (<-again.result).err, "holds a different job, which failed at step 2",
+			"example "+id, "train_digest is", "another output or state directory")
 	})
 }
 

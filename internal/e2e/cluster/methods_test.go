@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -20,9 +21,7 @@ var smallTasks = filepath.Join("..", "..", "..", "dataset", "testdata", "tasks")
 // Every method trains on a cluster: one and two workers write the same bytes, every parameter
 // changes, and the file holds what was trained, so that another job can start from it.
 func TestMethodsTrain(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	for _, method := range prompt.Names() {
 		t.Run(method, func(t *testing.T) {
 			s := settings()

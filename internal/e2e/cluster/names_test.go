@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/dptune/dpt/worker"
 )
@@ -64,7 +63,7 @@ func TestNameThatResolvesLater(t *testing.T) {
 			return hosts.lookup(ctx, host)
 		}
 	})
-	c.awaitLog("no coordinator; trying again until it is there")
+	c.awaitLog("no coordinator available; retrying")
 	exists.Store(true)
 	c.finish()
 	if err := <-ended; err != nil {
@@ -81,14 +80,18 @@ func TestSilentReplicasAreSaidInTime(t *testing.T) {
 		return l.Addr().String()
 	}
 	c := &cluster{t: t, logged: make(chan string, 64)}
-	began := time.Now()
 	stop, ended := c.startWorker("w0", func(cfg *worker.Config) {
 		cfg.Logger = testLogger(t, "w0", c.logged)
 		cfg.Coordinators = []string{silent(), silent(), silent(), silent()}
 	})
-	c.awaitLog("no coordinator; trying again until it is there")
-	if waited := time.Since(began); waited > 10*time.Second {
-		t.Errorf("the worker says after %v that no coordinator answers, want at most 10s", waited)
+	attempts := 0
+	for m := <-c.logged; m != "no coordinator available; retrying"; m = <-c.logged {
+		if m == "replica did not accept the worker" {
+			attempts++
+		}
+	}
+	if attempts < 1 || attempts > 2 {
+		t.Errorf("the worker warned after %d of 4 attempts, want 1 or 2", attempts)
 	}
 	stop()
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), "context canceled") {

@@ -21,6 +21,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/modelref"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
 )
@@ -89,9 +90,9 @@ func (c *cluster) refused(name string, s job.Settings) error {
 
 // retryWhileUnavailable asks until a leader answers, and returns its answer.
 func retryWhileUnavailable(ask func() error) error {
-	for {
+	for deadline := time.Now().Add(5 * time.Minute); ; {
 		err := ask()
-		if status.Code(err) != codes.Unavailable {
+		if status.Code(err) != codes.Unavailable || time.Now().After(deadline) {
 			return err
 		}
 		time.Sleep(20 * time.Millisecond)
@@ -160,9 +161,8 @@ func TestQueue(t *testing.T) {
 		t.Error(err)
 	}
 	// Stop the coordinator in the middle of a job and start it again, with the same workers.
-	for step := c.await("long", "running").Step; c.await("long", "running").Step < step+3; {
-		time.Sleep(10 * time.Millisecond)
-	}
+	step := c.await("long", "running").Step
+	testutil.Eventually(t, "three steps", func() bool { return c.await("long", "running").Step >= step+3 })
 	c.stop()
 	if o := <-c.result; o.err != nil {
 		t.Fatalf("stopped: %v", o.err)
@@ -172,9 +172,7 @@ func TestQueue(t *testing.T) {
 	if before < 3 {
 		t.Errorf("job goes on at step %d, want at least 3", before)
 	}
-	for c2.await("long", "running").Step < before+3 {
-		time.Sleep(10 * time.Millisecond)
-	}
+	testutil.Eventually(t, "three more steps", func() bool { return c2.await("long", "running").Step >= before+3 })
 	if _, err := c2.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "long"}); err != nil {
 		t.Error(err)
 	}
@@ -311,7 +309,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	c.submit("blocked", settings())
 	c.submit("done", done)
 	c.submit("long", long)
-	if j := c.await("absent", "failed"); !strings.Contains(j.Reason, "1 of 1 workers cannot take part") ||
+	if j := c.await("absent", "failed"); !strings.Contains(j.Reason, "1 of 1 workers are incompatible") ||
 		!strings.Contains(j.Reason, "model "+absent.Model+": file does not exist") {
 		t.Errorf("a job whose model no worker has failed because %q", j.Reason)
 	}
@@ -324,11 +322,11 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	c.await("blocked", "finished")
 	c.await("done", "finished")
 	// The outputs of one job after the other are written.
-	for c.await("long", "running"); ; time.Sleep(10 * time.Millisecond) {
-		if _, err := os.Stat(filepath.Join(out, "long", "metrics.jsonl")); err == nil {
-			break
-		}
-	}
+	c.await("long", "running")
+	testutil.Eventually(t, "the job's metrics file", func() bool {
+		_, err := os.Stat(filepath.Join(out, "long", "metrics.jsonl"))
+		return err == nil
+	})
 	if _, err := os.Stat(filepath.Join(out, "done", "adapter")); err != nil {
 		t.Error(err)
 	}
@@ -344,7 +342,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	}
 	again := startQueue(t, 1, out, c.addr)
 	again.submit("next", settings())
-	if j := again.await("long", "failed"); !strings.Contains(j.Reason, "cannot go on with it: job long: ") {
+	if j := again.await("long", "failed"); !strings.Contains(j.Reason, "cannot resume the job: job long: ") {
 		t.Errorf("a job whose data has vanished failed because %q", j.Reason)
 	}
 	again.await("next", "finished")

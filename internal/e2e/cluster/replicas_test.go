@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -16,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestReplicasAllHoldTheResult(t *testing.T) {
@@ -88,9 +88,7 @@ func TestCleanStopHandsOver(t *testing.T) {
 }
 
 func TestMinorityMakesNoProgress(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := longJob()
 	prompt, job := longUndisturbed(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
@@ -113,15 +111,18 @@ func TestMinorityMakesNoProgress(t *testing.T) {
 	for id := range c.members {
 		c.raftNetwork.setCut(id, true) // no replica has a majority
 	}
-	time.Sleep(500 * time.Millisecond) // lets what is under way end; the test does not depend on it
-	for id := range c.members {
-		drain(c.members[id].steps)
-	}
-	time.Sleep(time.Second)
-	for id := range c.members {
-		if steps := drain(c.members[id].steps); len(steps) > 0 {
-			t.Errorf("replica %s commits steps %v without a majority; %s led", id, steps, now)
+	status := func() (step ids.Step, hasLeader bool) {
+		for _, m := range c.members {
+			state := (*m.state.Load())()
+			step, hasLeader = max(step, state.Step), hasLeader || state.Leader != ""
 		}
+		return step, hasLeader
+	}
+	before, _ := status()
+	testutil.Eventually(t, "the leader to step down", func() bool { _, hasLeader := status(); return !hasLeader })
+	// The next step and the one in the commit window may have been replicated before the partition.
+	if after, _ := status(); after > before+2 {
+		t.Errorf("leader %s advanced from step %d to %d without a majority", now, before, after)
 	}
 	for id := range c.members {
 		c.raftNetwork.setCut(id, false)
@@ -130,9 +131,7 @@ func TestMinorityMakesNoProgress(t *testing.T) {
 }
 
 func TestAllReplicasRestart(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := longJob()
 	prompt, job := longUndisturbed(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
@@ -155,9 +154,7 @@ func TestAllReplicasRestart(t *testing.T) {
 }
 
 func TestCommitEveryFewSteps(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := longJob()
 	prompt, job := longUndisturbed(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
@@ -173,9 +170,7 @@ func TestCommitEveryFewSteps(t *testing.T) {
 }
 
 func TestReplicasComeAndGo(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+	testutil.Extended(t)
 	s := longJob()
 	prompt, job := longUndisturbed(t)
 	c := newReplicaSet(t, s, "a", "b", "c")

@@ -61,6 +61,7 @@ type member struct {
 	stop       context.CancelFunc // stops the process
 	result     chan outcome       // of the process
 	steps      chan ids.Step      // committed steps as the process learns of them
+	state      atomic.Pointer[func() coordinator.ReplicaState]
 }
 
 // newReplicaSet reserves addresses for replicas. It starts none.
@@ -193,7 +194,10 @@ func (c *replicaSet) start(replicas ...string) {
 			LogExamples:      true,
 			Version:          "test",
 			Logger:           slog.New(&leaderWatcher{testLogger(c.t, id, nil).Handler(), c, id}),
-			Observer:         coordinator.Observer{Step: stepWatcher{steps: s.steps}.Step},
+			Observer: coordinator.Observer{
+				Step:   stepWatcher{steps: s.steps}.Step,
+				Opened: func(state func() coordinator.ReplicaState) { s.state.Store(&state) },
+			},
 			Replication: &replica.Replication{
 				ID:              id,
 				Peers:           peers,

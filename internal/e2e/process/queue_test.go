@@ -183,7 +183,7 @@ func TestServe(t *testing.T) {
 		{[]string{"logs", "-f", "short"}, 0, "\nstep 3, epoch 1: loss "},
 		{[]string{"logs", "--tail", "1", "short"}, 0, "step 3, epoch 1: loss "},
 		{[]string{"wait", "long"}, 3, "job long is cancelled"},
-		{[]string{"fetch", "unwanted"}, 3, "has no files of job unwanted"},
+		{[]string{"fetch", "unwanted"}, 3, "has no files for job unwanted"},
 		{[]string{"submit", "--name", "short", "--task", "rte"}, 3, "with other settings"},
 		{[]string{"submit", "--wait", "--name", "lost", "--data", out + "/no-data"}, 3, `no-data" does not exist`},
 	} {

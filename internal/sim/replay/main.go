@@ -112,7 +112,8 @@ func build(dir, out string) error {
 		return err
 	}
 	// The linters vet. With -toolexec the go command would vet all dependencies anew.
-	cmd := exec.Command("go", "test", "-c", "-vet=off", "-tags", "replay", "-toolexec", self, "-o", out, simulation)
+	cmd := exec.Command("go", "test", "-c", "-vet=off", "-tags", "replay,injectbugs",
+		"-toolexec", self, "-o", out, simulation)
 	cmd.Env = append(os.Environ(), linkVariable+"="+runtime)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	if err := cmd.Run(); err != nil {

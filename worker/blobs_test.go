@@ -27,16 +27,16 @@ type fakeBlobs struct {
 	failure error    // after the pieces; nil is their end
 	fetched int      // counts calls of Fetch
 
-	head   *coordpb.BlobHeader // of the last Store
-	stored []byte              // by the last Store
-	answer error               // to Store
+	head     *coordpb.BlobHeader // of the last Store
+	stored   []byte              // by the last Store
+	response error               // to Store
 }
 
 func (d *fakeBlobs) Fetch(ctx context.Context, _ *coordpb.FetchBlob, _ ...grpc.CallOption) (
 	grpc.ServerStreamingClient[coordpb.BlobChunk], error,
 ) {
 	d.fetched++
-	return &fakeFetch{ctx: ctx, pieces: d.fetch, failure: d.failure}, nil
+	return &fakeFetch{ctx: ctx, chunks: d.fetch, failure: d.failure}, nil
 }
 
 func (d *fakeBlobs) Store(ctx context.Context, _ ...grpc.CallOption) (
@@ -50,7 +50,7 @@ func (d *fakeBlobs) Store(ctx context.Context, _ ...grpc.CallOption) (
 type fakeFetch struct {
 	grpc.ClientStream
 	ctx     context.Context
-	pieces  [][]byte
+	chunks  [][]byte
 	failure error
 }
 
@@ -58,13 +58,13 @@ func (g *fakeFetch) Recv() (*coordpb.BlobChunk, error) {
 	if err := g.ctx.Err(); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
-	if len(g.pieces) == 0 && g.failure != nil {
+	if len(g.chunks) == 0 && g.failure != nil {
 		return nil, g.failure
-	} else if len(g.pieces) == 0 {
+	} else if len(g.chunks) == 0 {
 		return nil, io.EOF
 	}
-	p := g.pieces[0]
-	g.pieces = g.pieces[1:]
+	p := g.chunks[0]
+	g.chunks = g.chunks[1:]
 	return &coordpb.BlobChunk{Data: p}, nil
 }
 
@@ -75,7 +75,7 @@ type fakeStore struct {
 }
 
 func (t *fakeStore) Send(m *coordpb.StoreBlob) error {
-	if t.blobs.answer != nil {
+	if t.blobs.response != nil {
 		return io.EOF // as gRPC does: the reason is in the answer
 	}
 	if h := m.GetHead(); h != nil {
@@ -86,7 +86,7 @@ func (t *fakeStore) Send(m *coordpb.StoreBlob) error {
 }
 
 func (t *fakeStore) CloseAndRecv() (*coordpb.StoredBlob, error) {
-	return &coordpb.StoredBlob{}, t.blobs.answer
+	return &coordpb.StoredBlob{}, t.blobs.response
 }
 
 // fakeObjective is an objective of some number of parameters that computes nothing.
@@ -125,12 +125,12 @@ func stateAfter(step int64, n int) (data []byte, b ids.Blob) {
 func TestFetchOnlyWhatIsMissing(t *testing.T) {
 	const n = 300_000 // several pieces
 	data, b := stateAfter(5, n)
-	var pieces [][]byte
+	var chunks [][]byte
 	for rest := data; len(rest) > 0; {
 		k := min(len(rest), 1<<18)
-		pieces, rest = append(pieces, rest[:k]), rest[k:]
+		chunks, rest = append(chunks, rest[:k]), rest[k:]
 	}
-	d := &fakeBlobs{fetch: pieces}
+	d := &fakeBlobs{fetch: chunks}
 	tr := newTestTrainer(n)
 	for i, want := range []bool{true, false, false} {
 		if fetched, err := tr.fetchState(t.Context(), d, b, 5); err != nil || fetched != want {
@@ -159,7 +159,7 @@ func TestFetchRefuses(t *testing.T) {
 	_, other := stateAfter(6, 4)
 	gone, missing := status.Error(codes.Unavailable, "gone"), status.Error(codes.NotFound, "no blob")
 	for name, c := range map[string]struct {
-		pieces  [][]byte
+		chunks  [][]byte
 		failure error
 		blob    ids.Blob
 		want    string
@@ -169,7 +169,7 @@ func TestFetchRefuses(t *testing.T) {
 		"other": {[][]byte{data}, nil, other,
 			"with digest " + b.Digest.Short() + ", want " + other.Digest.Short()},
 		"not finite":  {[][]byte{data[:28], {0, 0, 0x80, 0x7f}, data[32:]}, nil, b, "parameter 0 is +Inf"},
-		"big pieces":  {[][]byte{data[:8], make([]byte, coordpb.MaxChunkSize+1)}, nil, b, "a piece of 1048577 bytes"},
+		"big pieces":  {[][]byte{data[:8], make([]byte, coordpb.MaxChunkSize+1)}, nil, b, "a chunk of 1048577 bytes"},
 		"unavailable": {[][]byte{data[:40]}, gone, b, "gone"},
 		"not found":   {nil, missing, b, "no blob"},
 	} {
@@ -179,7 +179,7 @@ func TestFetchRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 		tr.digest = ids.Digest{}
-		_, err := tr.fetchState(t.Context(), &fakeBlobs{fetch: c.pieces, failure: c.failure}, c.blob, 5)
+		_, err := tr.fetchState(t.Context(), &fakeBlobs{fetch: c.chunks, failure: c.failure}, c.blob, 5)
 		if !errors.Is(err, errTransfer) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: error %v, want one of the transfer with %q", name, err, c.want)
 		}
@@ -196,8 +196,8 @@ func TestStoreSendsTheState(t *testing.T) {
 	const n = 300_000
 	data, b := stateAfter(5, n)
 	tr := newTestTrainer(n)
-	pieces := slices.Collect(slices.Chunk(data, 1<<20))
-	if _, err := tr.fetchState(t.Context(), &fakeBlobs{fetch: pieces}, b, 5); err != nil {
+	chunks := slices.Collect(slices.Chunk(data, 1<<20))
+	if _, err := tr.fetchState(t.Context(), &fakeBlobs{fetch: chunks}, b, 5); err != nil {
 		t.Fatal(err)
 	}
 	d := new(fakeBlobs)
@@ -210,7 +210,7 @@ func TestStoreSendsTheState(t *testing.T) {
 		codes.Unavailable:     errTransfer,
 		codes.InvalidArgument: nil, // neither
 	} {
-		err := tr.storeState(t.Context(), &fakeBlobs{answer: status.Error(code, "the reason")}, 3)
+		err := tr.storeState(t.Context(), &fakeBlobs{response: status.Error(code, "the reason")}, 3)
 		if err == nil || !strings.Contains(err.Error(), "the reason") {
 			t.Errorf("refused with %v: %v, want the reason", code, err)
 		}

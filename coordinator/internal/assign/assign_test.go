@@ -10,21 +10,21 @@ import (
 
 // assign deals micro-batches of which nothing is known but what they cost.
 func assign(costs []int, speeds []float64) ([][]int, error) {
-	shards, _, err := Work{Costs: costs, Speeds: speeds}.Deal()
+	shards, _, err := Work{Costs: costs, Speeds: speeds}.Assign()
 	return shards, err
 }
 
 // bestEnd is when the last rank ends in the best deal of all, found by trying every one.
 func bestEnd(costs []int, speeds []float64) float64 {
-	least := math.Inf(1)
+	lowerBound := math.Inf(1)
 	loads := make([]float64, len(speeds))
 	var try func(i int, end float64)
 	try = func(i int, end float64) {
-		if end >= least {
+		if end >= lowerBound {
 			return
 		}
 		if i == len(costs) {
-			least = end
+			lowerBound = end
 			return
 		}
 		for r := range loads {
@@ -34,7 +34,7 @@ func bestEnd(costs []int, speeds []float64) float64 {
 		}
 	}
 	try(0, 0)
-	return least
+	return lowerBound
 }
 
 func lastEnd(costs []int, speeds []float64, shards [][]int) (end float64) {
@@ -156,12 +156,12 @@ func TestDealKeepsAuditsApartAndWhatIsHeld(t *testing.T) {
 	for range 500 {
 		n := 1 + r.IntN(6)
 		d := Work{
-			Costs:    make([]int, r.IntN(20)),
-			Speeds:   make([]float64, n),
-			Held:     map[int]int{},
-			Begun:    map[int]int{},
-			Audited:  map[int]bool{},
-			Measured: map[int]bool{},
+			Costs:      make([]int, r.IntN(20)),
+			Speeds:     make([]float64, n),
+			Cached:     map[int]int{},
+			InProgress: map[int]int{},
+			Audited:    map[int]bool{},
+			Measured:   map[int]bool{},
 		}
 		for i := range d.Speeds {
 			d.Speeds[i], d.Measured[i] = 0.2+r.Float64(), r.IntN(4) == 0
@@ -169,28 +169,28 @@ func TestDealKeepsAuditsApartAndWhatIsHeld(t *testing.T) {
 		for i := range d.Costs {
 			d.Costs[i] = 1 + r.IntN(100)
 			if r.IntN(3) == 0 {
-				d.Held[i] = r.IntN(n)
+				d.Cached[i] = r.IntN(n)
 			} else if r.IntN(3) == 0 {
-				d.Begun[i] = r.IntN(n)
+				d.InProgress[i] = r.IntN(n)
 			}
 			d.Audited[i] = r.IntN(2) == 0
 		}
 		no := -1 // one micro-batch that two ranks must not have
 		if n > 2 && len(d.Costs) > 0 {
 			no = r.IntN(len(d.Costs))
-			d.Barred = func(micro, rank int) bool { return micro == no && rank < 2 }
+			d.Excluded = func(micro, rank int) bool { return micro == no && rank < 2 }
 		}
-		shards, audits, err := d.Deal()
+		shards, audits, err := d.Assign()
 		if err != nil {
 			t.Fatal(err)
 		}
-		summer, second := map[int]int{}, map[int]int{}
+		owner, second := map[int]int{}, map[int]int{}
 		for rank := range n {
 			for _, i := range shards[rank] {
-				if _, again := summer[i]; again {
+				if _, again := owner[i]; again {
 					t.Fatalf("micro-batch %d is summed twice", i)
 				}
-				summer[i] = rank
+				owner[i] = rank
 			}
 			for _, i := range audits[rank] {
 				if _, again := second[i]; again {
@@ -200,9 +200,9 @@ func TestDealKeepsAuditsApartAndWhatIsHeld(t *testing.T) {
 			}
 		}
 		for i := range d.Costs {
-			rank, ok := summer[i]
-			h, held := d.Held[i]
-			b, begun := d.Begun[i]
+			rank, ok := owner[i]
+			h, held := d.Cached[i]
+			b, inProgress := d.InProgress[i]
 			a, audited := second[i]
 			switch {
 			case !ok:
@@ -213,7 +213,7 @@ func TestDealKeepsAuditsApartAndWhatIsHeld(t *testing.T) {
 				t.Errorf("micro-batch %d goes to ranks %d and %d, which must not have it", i, rank, a)
 			case held && i != no && h != rank:
 				t.Errorf("micro-batch %d goes to rank %d, rank %d holds it", i, rank, h)
-			case begun && i != no && b != rank:
+			case inProgress && i != no && b != rank:
 				t.Errorf("micro-batch %d goes to rank %d, rank %d computes it", i, rank, b)
 			case d.Audited[i] && !audited && n > 1 && i != no:
 				t.Errorf("micro-batch %d is not audited among %d ranks", i, n)
@@ -225,30 +225,30 @@ func TestDealKeepsAuditsApartAndWhatIsHeld(t *testing.T) {
 // What a rank has begun takes its time, so it gets less of the rest.
 func TestDealWeighsWhatIsBegun(t *testing.T) {
 	for _, c := range []struct {
-		costs []int
-		begun map[int]int
-		want  [][]int
+		costs      []int
+		inProgress map[int]int
+		want       [][]int
 	}{
 		{[]int{2, 2, 2, 2}, map[int]int{0: 1, 3: 1}, [][]int{{1, 2}, {0, 3}}},
 		{[]int{2, 2, 3, 2, 2, 3}, map[int]int{0: 0, 1: 0, 2: 0}, [][]int{{0, 1, 2}, {3, 4, 5}}},
 		{slices.Repeat([]int{1}, 40), map[int]int{0: 1, 1: 1}, nil},
 	} {
-		w := Work{Costs: c.costs, Speeds: []float64{1, 1}, Begun: c.begun}
-		shards, _, err := w.Deal()
+		w := Work{Costs: c.costs, Speeds: []float64{1, 1}, InProgress: c.inProgress}
+		shards, _, err := w.Assign()
 		if err != nil || c.want != nil && !reflect.DeepEqual(shards, c.want) || len(shards[0]) != len(shards[1]) {
-			t.Errorf("%v with %v begun is dealt as %v, %v; want %v", c.costs, c.begun, shards, err, c.want)
+			t.Errorf("%v with %v begun is dealt as %v, %v; want %v", c.costs, c.inProgress, shards, err, c.want)
 		}
 	}
 }
 
 func TestIdleRankIsMeasured(t *testing.T) {
 	d := Work{Costs: []int{5, 3}, Speeds: []float64{10, 10, 0.1}, Measured: map[int]bool{2: true}}
-	shards, audits, err := d.Deal()
+	shards, audits, err := d.Assign()
 	if want := [][]int{nil, nil, {1}}; err != nil || len(shards[2]) > 0 || !reflect.DeepEqual(audits, want) {
 		t.Errorf("shards %v, audits %v, %v; want the slow rank to audit the shorter one", shards, audits, err)
 	}
-	nobody := Work{Costs: []int{1}, Speeds: []float64{1}, Barred: func(int, int) bool { return true }}
-	if _, _, err := nobody.Deal(); err == nil {
+	nobody := Work{Costs: []int{1}, Speeds: []float64{1}, Excluded: func(int, int) bool { return true }}
+	if _, _, err := nobody.Assign(); err == nil {
 		t.Error("a micro-batch that nobody may have is dealt")
 	}
 }

@@ -1,0 +1,245 @@
+// Package assign distributes a step's micro-batches among ranks to minimize the makespan, which is
+// the time at which the last rank finishes.
+//
+// Sums over micro-batches are exact, so the assignment affects only speed and never the result.
+package assign
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"sort"
+)
+
+// Work describes an assignment problem. Costs and speeds may use any consistent units.
+type Work struct {
+	// Costs[i] is the work in micro-batch i.
+	Costs []int
+	// Speeds[r] is the work that rank r does in a unit of time.
+	Speeds []float64
+	// Cached maps a micro-batch to the rank that cached it in an abandoned attempt. It costs that
+	// rank nothing.
+	Cached map[int]int
+	// InProgress maps a micro-batch to the rank that is already computing it.
+	InProgress map[int]int
+	// Audited holds the micro-batches that a second rank computes too.
+	Audited map[int]bool
+	// Excluded, if not nil, reports whether a rank may neither compute nor audit a micro-batch.
+	Excluded func(micro, rank int) bool
+	// Measured holds the ranks that receive an audit if they would otherwise idle, to measure their
+	// speed.
+	Measured map[int]bool
+}
+
+// task is a micro-batch to compute: for the sum, or to audit it.
+type task struct {
+	micro int
+	audit bool
+}
+
+// maxTrials limits the optimization to a fraction of a millisecond.
+const maxTrials = 100_000
+
+// assignment is an assignment under construction.
+type assignment struct {
+	Work
+	byRank     [][]task  // The movable tasks of each rank.
+	inProgress []int     // The cost of each rank's in-progress work, which cannot move.
+	loads      []float64 // The total cost of each rank.
+	pace       []float64 // Each rank's time per unit of work.
+	owner      []int     // The rank whose shard contains each micro-batch.
+	auditor    []int     // The rank that audits each micro-batch, or -1.
+	trials     int       // The number of candidates examined.
+}
+
+// Assign returns each rank's shard and audits as sorted lists of micro-batch indexes.
+//
+// It starts with longest-processing-time-first scheduling, breaking ties by lowest rank, and
+// improves the result by local moves and swaps. Small problems, where the greedy result is often
+// poor, are then solved by branch and bound.
+//
+// It returns an error if there are no ranks, a speed is not positive, or a micro-batch is excluded
+// from every rank. An audit with no eligible rank is omitted.
+func (w Work) Assign() (shards, audits [][]int, err error) {
+	if len(w.Speeds) == 0 {
+		return nil, nil, fmt.Errorf("assign %d micro-batches: found no ranks, want at least one", len(w.Costs))
+	}
+	d := newAssignment(w)
+	for r, v := range w.Speeds {
+		if !(v > 0) {
+			return nil, nil, fmt.Errorf("assign %d micro-batches: rank %d has speed %v, want a positive one",
+				len(w.Costs), r, v)
+		}
+		d.pace[r] = 1 / v
+	}
+	longestFirst := make([]int, len(w.Costs))
+	for i := range longestFirst {
+		longestFirst[i] = i
+	}
+	sort.SliceStable(longestFirst, func(a, b int) bool { return w.Costs[longestFirst[a]] > w.Costs[longestFirst[b]] })
+	for i := range w.Costs {
+		if r, ok := w.Cached[i]; ok && !d.bars(i, r) {
+			d.owner[i] = r
+		} else if r, ok := w.InProgress[i]; ok && !d.bars(i, r) {
+			d.owner[i] = r
+			d.inProgress[r] += w.Costs[i]
+			d.loads[r] += float64(w.Costs[i])
+		}
+	}
+	for _, i := range longestFirst {
+		if d.owner[i] >= 0 {
+			// The micro-batch stays with its current rank.
+		} else if err := d.place(task{micro: i}); err != nil {
+			return nil, nil, err
+		}
+		if w.Audited[i] && len(w.Speeds) > 1 {
+			if err := d.place(task{micro: i, audit: true}); err != nil {
+				return nil, nil, err
+			}
+		}
+	}
+	for d.improve() {
+	}
+	d.search()
+	d.measure(longestFirst)
+	shards, audits = d.lists()
+	return shards, audits, nil
+}
+
+func newAssignment(w Work) *assignment {
+	d := &assignment{
+		Work:       w,
+		byRank:     make([][]task, len(w.Speeds)),
+		inProgress: make([]int, len(w.Speeds)),
+		loads:      make([]float64, len(w.Speeds)),
+		pace:       make([]float64, len(w.Speeds)),
+		owner:      make([]int, len(w.Costs)),
+		auditor:    make([]int, len(w.Costs)),
+	}
+	for i := range w.Costs {
+		d.owner[i], d.auditor[i] = -1, -1
+	}
+	return d
+}
+
+func (d *assignment) lists() (shards, audits [][]int) {
+	shards, audits = make([][]int, len(d.Speeds)), make([][]int, len(d.Speeds))
+	for i, r := range d.owner {
+		shards[r] = append(shards[r], i)
+	}
+	for i, r := range d.auditor {
+		if r >= 0 {
+			audits[r] = append(audits[r], i)
+		}
+	}
+	return shards, audits
+}
+
+func (d *assignment) bars(micro, r int) bool { return d.Excluded != nil && d.Excluded(micro, r) }
+
+// allows reports whether rank r may take a task. A rank never audits its own shard.
+func (d *assignment) allows(p task, r int) bool {
+	if p.audit {
+		return d.owner[p.micro] != r && !d.bars(p.micro, r)
+	}
+	return d.auditor[p.micro] != r && !d.bars(p.micro, r)
+}
+
+// end returns the finish time of rank r with additional work.
+func (d *assignment) end(r, more int) float64 { return (d.loads[r] + float64(more)) * d.pace[r] }
+
+func (d *assignment) add(p task, r int) {
+	d.byRank[r] = append(d.byRank[r], p)
+	d.loads[r] += float64(d.Costs[p.micro])
+	if p.audit {
+		d.auditor[p.micro] = r
+	} else {
+		d.owner[p.micro] = r
+	}
+}
+
+func (d *assignment) remove(r, at int) task {
+	p := d.byRank[r][at]
+	d.byRank[r] = slices.Delete(d.byRank[r], at, at+1)
+	d.loads[r] -= float64(d.Costs[p.micro])
+	return p
+}
+
+// place assigns a task to the rank that would finish it earliest.
+func (d *assignment) place(p task) error {
+	best, end, cost := -1, math.Inf(1), float64(d.Costs[p.micro])
+	pace := d.pace[:len(d.loads)]
+	for r, load := range d.loads {
+		if e := (load + cost) * pace[r]; e < end && d.allows(p, r) {
+			best, end = r, e
+		}
+	}
+	switch {
+	case best >= 0:
+		d.add(p, best)
+	case !p.audit:
+		return fmt.Errorf("assign micro-batch %d: none of %d ranks may have it", p.micro, len(d.byRank))
+	}
+	return nil
+}
+
+// improve applies the move or swap that most reduces the makespan, and reports whether there was
+// one.
+func (d *assignment) improve() bool {
+	last, end := 0, d.end(0, 0)
+	for r := range d.byRank {
+		if e := d.end(r, 0); e > end {
+			last, end = r, e
+		}
+	}
+
+	// The best exchange so far moves task `at` of the slowest rank to rank `to`, in return for task
+	// `back`, or for none if that is -1.
+	best, to, at, back := end, -1, 0, -1
+	for i, p := range d.byRank[last] {
+		cost := d.Costs[p.micro]
+		for r := range d.byRank {
+			if d.trials++; d.trials > maxTrials {
+				return false
+			}
+			if r == last || !d.allows(p, r) {
+				continue
+			}
+			if e := max(d.end(r, cost), d.end(last, -cost)); e < best {
+				best, to, at, back = e, r, i, -1
+			}
+			for j, q := range d.byRank[r] {
+				other := d.Costs[q.micro]
+				d.trials++
+				e := max(d.end(r, cost-other), d.end(last, other-cost))
+				if e < best && q.micro != p.micro && d.allows(q, last) {
+					best, to, at, back = e, r, i, j
+				}
+			}
+		}
+	}
+	if to < 0 || best >= end*(1-1e-9) {
+		return false
+	}
+	p := d.remove(last, at)
+	if back >= 0 {
+		d.add(d.remove(to, back), last)
+	}
+	d.add(p, to)
+	return true
+}
+
+// measure assigns the shortest eligible audit to each idle rank that needs a speed measurement.
+func (d *assignment) measure(longestFirst []int) {
+	for r := range d.byRank {
+		if !d.Measured[r] || len(d.byRank[r]) > 0 || d.inProgress[r] > 0 {
+			continue
+		}
+		for _, i := range slices.Backward(longestFirst) {
+			if p := (task{micro: i, audit: true}); d.auditor[i] < 0 && d.allows(p, r) {
+				d.add(p, r)
+				break
+			}
+		}
+	}
+}
