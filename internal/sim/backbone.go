@@ -8,15 +8,14 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// backbone is a simulated backbone in place of T5: each pair pulls the prompt towards a target of
-// its own. Losses and gradients are pure functions of prompt and pair; time passes while it
-// computes them.
+// backbone is a cheap stand-in for T5. Each pair pulls the prompt toward its own target vector.
+// Results are pure functions of the prompt and the pair, and computing them takes simulated time.
 type backbone struct {
 	dim      int
 	digest   [32]byte
-	pairTime func() time.Duration                   // how long one pair takes
-	callTime func(pairs []model.Pair) time.Duration // how long a whole call takes; nil: the sum of pairTime
-	// interrupted reports whether a call gives up before the next pair or micro-batch.
+	pairTime func() time.Duration                   // How long one pair takes.
+	callTime func(pairs []model.Pair) time.Duration // The duration of a call; nil sums pairTime.
+	// interrupted reports whether the current call should abort.
 	interrupted func() bool
 }
 
@@ -27,8 +26,7 @@ func (b *backbone) Numerics() string   { return "simulated" }
 func (b *backbone) Digest() [32]byte   { return b.digest }
 func (b *backbone) Close() error       { return nil }
 
-// target returns a pair's target: number i of it is what number i of the prompt is pulled to, in
-// [-1, 1).
+// target returns a pair's target vector, with elements in [-1, 1).
 func target(p model.Pair) func(i int) float64 {
 	h := fnv.New64a()
 	for _, ids := range [][]int32{p.Source, p.Target} {
@@ -83,8 +81,8 @@ func (b *backbone) lossGrad(prompt []float32, pairs []model.Pair) (model.Result,
 	return res, grad
 }
 
-// Evaluate outputs a pair's Target if the prompt's first number has the same sign as the first
-// number that the pair pulls it to, and nothing otherwise.
+// Evaluate outputs a pair's Target if the first elements of the prompt and the target vector have
+// the same sign, and nothing otherwise.
 func (b *backbone) Evaluate(
 	prompt []float32, pairs []model.Pair, maxNew int,
 ) ([][]int32, model.Result, error) {

@@ -10,10 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// flipBit flips one bit of what the disk holds: of an entry of the log, its index and type
-// included, of a vote or term, of a snapshot, or, if files is set, of a large trainer state. It
-// returns what it has flipped, and undo, which flips it back unless that was overwritten. On an
-// empty disk it does nothing, and undo is nil.
+// flipBit corrupts one random bit of a log entry, the stable store, a snapshot or, if files is set,
+// a blob. It returns a description and a function that restores the bit unless it was overwritten.
+// On an empty disk, undo is nil.
 func (d *disk) flipBit(r *rand.Rand, files bool) (what string, undo func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -30,7 +29,7 @@ func (d *disk) flipBit(r *rand.Rand, files bool) (what string, undo func()) {
 		name := pick(r, slices.Sorted(maps.Keys(d.files)))
 		good := d.files[name]
 		d.files[name] = flip(good)
-		return "file " + name, locked(func() { d.files[name] = good }) // its name is its digest
+		return "file " + name, locked(func() { d.files[name] = good }) // Blobs are immutable.
 	}
 	switch {
 	case kind == 0 && len(d.stable) > 0:

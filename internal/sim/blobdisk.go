@@ -11,8 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/blobs"
 )
 
-// blobDisk is the disk as the store of large trainer states sees it. A crash loses what is not
-// synced and renamed.
+// blobDisk implements blobs.Disk. A crash loses files that were not synced and renamed.
 type blobDisk struct{ *mount }
 
 // List implements blobs.Disk.
@@ -61,7 +60,7 @@ func (f blobDisk) Remove(name string) error {
 	return f.update(func(d *disk) error { delete(d.files, name); return nil })
 }
 
-// update changes what the process sees and, unless it has crashed, what is on the disk.
+// update applies a change to the process's view and, unless it has crashed, to the disk.
 func (f blobDisk) update(change func(*disk) error) error {
 	f.disk.mu.Lock()
 	defer f.disk.mu.Unlock()
@@ -88,7 +87,7 @@ func (w *blobFile) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Sync implements blobs.File. It takes as long as a disk takes.
+// Sync implements blobs.File, with simulated latency.
 func (w *blobFile) Sync() error {
 	w.disk.mu.Lock()
 	took := between(w.rand, 50*time.Microsecond, 3*time.Millisecond)

@@ -10,29 +10,26 @@ import (
 	"github.com/dptune/dpt/internal/joboutputs"
 )
 
-// The checker: it compares what coordinators make known, and what the job leaves, with the
-// undisturbed run.
-
-// References are undisturbed runs, by their jobs' specKey.
+// References holds the results of fault-free runs, keyed by specKey.
 type References map[string]*Reference
 
-// Reference is what an undisturbed run of a job ends with.
+// Reference is the result of a fault-free run.
 type Reference struct {
-	Steps     []fsm.StepRecord // by step, from 1
-	History   string           // digest over all steps
-	Prompt    string           // digest of prompt.safetensors
-	Different bool             // it has trained on DifferentData
+	Steps     []fsm.StepRecord
+	History   string // Digest over all steps.
+	Prompt    string // Digest of prompt.safetensors.
+	Different bool   // The job was trained on DifferentData.
 }
 
 // specKey identifies a job by its canonical spec: its settings, data and model.
 func specKey(spec []byte) string { return ids.Sum(spec).Short() }
 
-// ledger is what the checker has seen of a job. world.mu guards it.
+// ledger records the checker's observations of one job. It is guarded by world.mu.
 type ledger struct {
-	want      *Reference                  // nil in the run that makes it
-	got       *Reference                  // nil until the job's outputs are checked
-	steps     map[ids.Step]fsm.StepRecord // committed steps as first seen
-	lastKnown ids.Step                    // the last step that was made known as committed
+	want      *Reference                  // Nil in the reference run itself.
+	got       *Reference                  // Nil until the job's outputs are checked.
+	steps     map[ids.Step]fsm.StepRecord // Committed steps as first seen.
+	lastKnown ids.Step                    // The highest step reported as committed.
 }
 
 // ledgerOf returns the ledger of the job with a canonical spec. w.mu is held.
@@ -41,13 +38,13 @@ func (w *world) ledgerOf(spec []byte) *ledger {
 	if w.ledgers[key] == nil {
 		w.ledgers[key] = &ledger{want: w.References[key], steps: map[ids.Step]fsm.StepRecord{}}
 		if w.References != nil && w.References[key] == nil {
-			w.violationLocked("no undisturbed run has the job %s", spec)
+			w.violationLocked("no reference run has the job %s", spec)
 		}
 	}
 	return w.ledgers[key]
 }
 
-// violation reports that the cluster did what it must not do.
+// violation records a broken invariant.
 func (w *world) violation(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -60,7 +57,7 @@ func (w *world) violationLocked(format string, args ...any) {
 	w.recordLocked("VIOLATION: %s", text)
 }
 
-// checkStart is called when a coordinator has applied its log up to what it knows to be committed.
+// checkStart is called when a coordinator starts or resumes a job.
 func (w *world) checkStart(p *process, spec job.Spec, step ids.Step) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -68,7 +65,7 @@ func (w *world) checkStart(p *process, spec job.Spec, step ids.Step) {
 		return
 	}
 	p.ledger, p.lastKnown = w.ledgerOf(spec.Canonical()), step
-	w.recordLocked("%v goes on after step %d", p, step)
+	w.recordLocked("%v resumes after step %d", p, step)
 }
 
 // checkGeneration is called when a coordinator has started a generation after a step.
@@ -83,36 +80,37 @@ func (w *world) checkGeneration(p *process, g ids.Generation, workers int, after
 	if g <= w.lastGeneration {
 		w.violationLocked("%v starts generation %d after generation %d", p, g, w.lastGeneration)
 	}
-	if !w.plan.serves() { // the call does not tell which job of a queue it is about
+	if !w.plan.usesQueue() { // In queue mode, the callback does not identify the job.
 		w.checkResume(p, g, after)
 	}
 	w.lastGeneration = g
 }
 
-// checkResume checks the step after which a generation of the only job starts. w.mu is held.
+// checkResume verifies the step from which a standalone job's generation resumes. w.mu must be
+// held.
 func (w *world) checkResume(p *process, g ids.Generation, after ids.Step) {
 	if known := p.ledger.lastKnown; after < known {
-		w.violationLocked("%v starts generation %d after step %d, but step %d was made known as committed",
+		w.violationLocked("%v starts generation %d after step %d, but step %d was reported as committed",
 			p, g, after, known)
 	}
 
-	// Steps that were dealt out and are not committed are done again.
-	if q := w.lastDealer; q != nil {
-		redone := q.generationStart + q.plansDealt - after
+	// Steps that were planned but not committed are repeated.
+	if q := w.lastPlanner; q != nil {
+		redone := q.generationStart + q.plansSent - after
 		most := ids.Step(w.plan.CommitEvery) + ids.Step(w.plan.CommitWindow)
 		if redone > most {
 			w.violationLocked(
-				"%v starts generation %d after step %d: %d steps of generation %d are done again, want at most %d",
+				"%v starts generation %d after step %d: %d steps of generation %d are repeated, want at most %d",
 				p, g, after, redone, w.lastGeneration, most)
 		} else {
 			w.report.Redone += max(0, int(redone))
-			w.report.MostRedone = max(w.report.MostRedone, int(redone))
+			w.report.MaxRedone = max(w.report.MaxRedone, int(redone))
 		}
 	}
-	w.lastDealer, p.generationStart, p.plansDealt = p, after, 0
+	w.lastPlanner, p.generationStart, p.plansSent = p, after, 0
 }
 
-// checkCommit is called when a coordinator makes a committed step known.
+// checkCommit is called when a coordinator reports a committed step.
 func (w *world) checkCommit(p *process, r fsm.StepRecord) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -122,9 +120,9 @@ func (w *world) checkCommit(p *process, r fsm.StepRecord) {
 	w.recordLocked("%v commits step %d of generation %d with state %s",
 		p, r.Step, r.Generation, r.StateDigest.Short())
 
-	// The process makes steps known in order, and every process the same ones.
+	// Steps must be reported in order, and identically by all processes.
 	if r.Step != p.lastKnown+1 {
-		w.violationLocked("%v makes step %d known after step %d", p, r.Step, p.lastKnown)
+		w.violationLocked("%v reports step %d after step %d", p, r.Step, p.lastKnown)
 	}
 	p.lastKnown = r.Step
 	l := p.ledger
@@ -138,7 +136,7 @@ func (w *world) checkCommit(p *process, r fsm.StepRecord) {
 	}
 	l.lastKnown = max(l.lastKnown, r.Step)
 
-	// They are the undisturbed run's.
+	// They must match the reference run.
 	if l.want == nil {
 		return
 	}
@@ -149,22 +147,22 @@ func (w *world) checkCommit(p *process, r fsm.StepRecord) {
 	want := l.want.Steps[r.Step-1]
 	if r.StateDigest != want.StateDigest || r.BatchDigest != want.BatchDigest ||
 		r.LossSum != want.LossSum || r.Tokens != want.Tokens {
-		w.violationLocked("%v: step %d has state %s, batch %s, loss %v; the undisturbed run has %s, %s, %v",
+		w.violationLocked("%v: step %d has state %s, batch %s, loss %v; the reference run has %s, %s, %v",
 			p, r.Step, r.StateDigest.Short(), r.BatchDigest.Short(), r.LossSum,
 			want.StateDigest.Short(), want.BatchDigest.Short(), want.LossSum)
 	}
 }
 
-// checkEnd checks what is left when all processes have ended, and completes the report. winner is
-// the coordinator that has finished the only job; nil if none has.
+// checkEnd verifies the final state and completes the report. winner is the coordinator that
+// finished the standalone job, or nil.
 func (w *world) checkEnd(winner *process) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.history.linearizable() {
-		w.violationLocked("the users' calls are not linearizable: no single queue gives these answers")
+		w.violationLocked("the client history is not linearizable")
 	}
 	if winner != nil && len(w.ledgers) != 1 {
-		w.violationLocked("%v has finished, and %d jobs were made known, want one", winner, len(w.ledgers))
+		w.violationLocked("%v has finished, and %d jobs were reported, want one", winner, len(w.ledgers))
 	}
 	w.report.Processes, w.report.Calls = len(w.processes), len(w.history.calls)
 	for key, l := range w.ledgers {
@@ -181,8 +179,7 @@ func (w *world) checkEnd(winner *process) {
 	}
 }
 
-// checkOutputs compares the outputs of a job that has finished in a state with what was committed,
-// and with the undisturbed run's.
+// checkOutputs compares a finished job's outputs with the committed steps and the reference run.
 func (l *ledger) checkOutputs(dir, state string) error {
 	o, err := joboutputs.Read(dir)
 	if err != nil {
@@ -195,7 +192,7 @@ func (l *ledger) checkOutputs(dir, state string) error {
 	for _, line := range o.Steps {
 		r, ok := l.steps[ids.Step(line.Step)]
 		if !ok {
-			continue // no live process has made it known
+			continue // No live process reported this step.
 		}
 		if r.StateDigest.String() != line.StateDigest {
 			return fmt.Errorf("metrics.jsonl has step %d with state %s, it was committed with %s",
@@ -209,11 +206,11 @@ func (l *ledger) checkOutputs(dir, state string) error {
 	}
 	switch last := l.want.Steps[len(l.want.Steps)-1].StateDigest.String(); {
 	case l.got.History != l.want.History:
-		return fmt.Errorf("history %s, the undisturbed run has %s", l.got.History, l.want.History)
+		return fmt.Errorf("history %s, the reference run has %s", l.got.History, l.want.History)
 	case l.got.Prompt != l.want.Prompt:
-		return errors.New("prompt.safetensors differs from the undisturbed run's")
+		return errors.New("prompt.safetensors differs from the reference run's")
 	case state != last:
-		return fmt.Errorf("final state %s, the undisturbed run has %s", state, last)
+		return fmt.Errorf("final state %s, the reference run has %s", state, last)
 	}
 	return nil
 }

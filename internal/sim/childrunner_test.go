@@ -43,7 +43,7 @@ type outcome struct {
 	Calls      int
 	Processes  int
 	Redone     int
-	MostRedone int
+	MaxRedone  int
 	Crashed    map[string]int
 }
 
@@ -148,8 +148,8 @@ func writeData(dir string, train int) {
 	}
 }
 
-// play runs a plan in a bubble of its own.
-func play(t *testing.T, plan Plan, options Options) (rep *Report) {
+// runPlan runs a plan in a bubble of its own.
+func runPlan(t *testing.T, plan Plan, options Options) (rep *Report) {
 	t.Helper()
 	if options.Scratch == "" {
 		options.Scratch = scratchDir()
@@ -168,7 +168,7 @@ func play(t *testing.T, plan Plan, options Options) (rep *Report) {
 // madeReferences keeps what references returns. The tests run one after another.
 var madeReferences References
 
-// references returns the undisturbed runs of all jobs: the only one, without and with evaluations,
+// references returns the reference runs of all jobs: the only one, without and with evaluations,
 // and those of queues.
 func references(t *testing.T) References {
 	t.Helper()
@@ -176,10 +176,10 @@ func references(t *testing.T) References {
 		return madeReferences
 	}
 	refs := References{}
-	for _, plan := range append(UndisturbedQueues(), Undisturbed(false), Undisturbed(true)) {
-		rep := play(t, plan, Options{})
+	for _, plan := range append(ReferenceQueuePlans(), ReferencePlan(false), ReferencePlan(true)) {
+		rep := runPlan(t, plan, Options{})
 		if len(rep.Violations) > 0 || len(rep.References) == 0 {
-			t.Fatalf("undisturbed run: %q\n%s", rep.Violations, strings.Join(rep.Trace, "\n"))
+			t.Fatalf("reference run: %q\n%s", rep.Violations, strings.Join(rep.Trace, "\n"))
 		}
 		maps.Copy(refs, rep.References)
 	}
@@ -223,7 +223,7 @@ func TestChild(t *testing.T) {
 		fmt.Printf("\n@start %d\n", seed)
 		plan := PlanOf(seed)
 		seedRuntime(seed)
-		rep := play(t, plan, Options{References: refs, Scratch: ".", Log: os.Getenv(logVariable) == "1"})
+		rep := runPlan(t, plan, Options{References: refs, Scratch: ".", Log: os.Getenv(logVariable) == "1"})
 		line, err := json.Marshal(outcome{
 			Seed:       seed,
 			Digest:     fmt.Sprintf("%x", rep.Digest()),
@@ -234,7 +234,7 @@ func TestChild(t *testing.T) {
 			Calls:      rep.Calls,
 			Processes:  rep.Processes,
 			Redone:     rep.Redone,
-			MostRedone: rep.MostRedone,
+			MaxRedone:  rep.MaxRedone,
 			Crashed:    rep.Crashed,
 		})
 		if err != nil {
@@ -376,9 +376,9 @@ func seedRanges(from, to, stride uint64) (list []seedRange) {
 	return list
 }
 
-// playSeeds plays n seeds on all cores and passes each outcome to tell, one at a time. It stops
+// runSeeds plays n seeds on all cores and passes each outcome to tell, one at a time. It stops
 // early if tell returns false.
-func (g *childRunner) playSeeds(t *testing.T, from, n uint64, tell func(outcome) (more bool)) {
+func (g *childRunner) runSeeds(t *testing.T, from, n uint64, tell func(outcome) (more bool)) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()

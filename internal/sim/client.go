@@ -14,15 +14,15 @@ import (
 const (
 	// callTimeout bounds one call of a client, which then tries the next replica.
 	callTimeout = 5 * time.Second
-	// callPause is a client's pause after all replicas have failed it.
+	// callPause is a client's delay after all replicas have failed.
 	callPause = 100 * time.Millisecond
 )
 
-// client is the machine of a user or an administrator. One goroutine uses it.
+// client is a simulated user or administrator. It is not safe for concurrent use.
 type client struct {
 	world *world
 	host  *host
-	conns map[string]*grpc.ClientConn // by replica
+	conns map[string]*grpc.ClientConn
 }
 
 func (w *world) newClient(name string) *client {
@@ -35,14 +35,14 @@ func (c *client) close() {
 	}
 }
 
-// askInTurn asks one replica after another, from the given one, until ask reports an answer. It
-// reports whether that was before the end of the run.
-func (c *client) askInTurn(first int, ask func(context.Context, *grpc.ClientConn) (answered bool)) bool {
+// tryReplicas tries the replicas in round-robin order until one responds. It returns false if the run
+// ends first.
+func (c *client) tryReplicas(first int, request func(context.Context, *grpc.ClientConn) (answered bool)) bool {
 	replicas := c.world.plan.coordinators()
 	for more := true; more; more = c.world.sleep(callPause) {
 		for i := range replicas {
 			ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
-			answered := ask(ctx, c.connect(replicas[(first+i)%len(replicas)]))
+			answered := request(ctx, c.connect(replicas[(first+i)%len(replicas)]))
 			cancel()
 			if answered {
 				return true
@@ -52,8 +52,8 @@ func (c *client) askInTurn(first int, ask func(context.Context, *grpc.ClientConn
 	return false
 }
 
-// connect returns the connection to a replica. It replaces one that has failed, which gRPC would
-// try again only after a pause.
+// connect returns a connection to a replica. It replaces failed connections to bypass gRPC's
+// backoff.
 func (c *client) connect(replica string) *grpc.ClientConn {
 	if conn := c.conns[replica]; conn != nil {
 		if conn.GetState() == connectivity.Ready {
@@ -64,7 +64,7 @@ func (c *client) connect(replica string) *grpc.ClientConn {
 	conn, err := dial.Client(addressOf(replica, workerPort).String(), c.host.dial,
 		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
-		panic(err) // the options are the same each time
+		panic(err) // The options are the same each time.
 	}
 	c.conns[replica] = conn
 	return conn

@@ -13,23 +13,23 @@ import (
 type conn struct {
 	host          *host
 	peer          *conn
-	in            *pipe // from peer
+	in            *pipe
 	local, remote address
-	closed        bool // guarded by network.mu
+	closed        bool // Guarded by network.mu.
 }
 
 // pipe carries bytes in one direction. network.mu guards its fields.
 type pipe struct {
 	net       *network
 	link      *link
-	rand      *rand.Rand    // of latencies
-	chunks    []chunk       // what is under way, or has arrived and is not read yet
-	last      time.Time     // when the last chunk arrives
-	err       error         // what the reader gets after the chunks, from errAt on
-	errAt     time.Time     // when err arrives
-	immediate bool          // err comes from the reader's own host, so a held link does not hold it
-	deadline  time.Time     // of the reader
-	changed   chan struct{} // tells the reader to look again
+	rand      *rand.Rand
+	chunks    []chunk   // Data that is in flight or unread.
+	last      time.Time // The arrival time of the last chunk.
+	err       error     // Returned after the chunks, once errAt has passed.
+	errAt     time.Time
+	immediate bool // err is local, so a partition does not delay it.
+	deadline  time.Time
+	changed   chan struct{} // Wakes the reader.
 }
 
 // chunk is the data of one write and when it arrives.
@@ -42,7 +42,6 @@ func newPipe(n *network, l *link, r *rand.Rand) *pipe {
 	return &pipe{net: n, link: l, rand: r, changed: make(chan struct{}, 1)}
 }
 
-// wake makes the reader look again.
 func (p *pipe) wake() {
 	select {
 	case p.changed <- struct{}{}:
@@ -50,7 +49,7 @@ func (p *pipe) wake() {
 	}
 }
 
-// arrival returns when something sent now arrives: not before what was sent earlier.
+// arrival returns the delivery time of data sent now, preserving order.
 func (p *pipe) arrival(now time.Time) time.Time {
 	at := now.Add(p.link.latency(p.rand))
 	if at.Before(p.last) {
@@ -60,7 +59,7 @@ func (p *pipe) arrival(now time.Time) time.Time {
 	return at
 }
 
-// endWith makes the pipe end with err at a time. The first reason counts.
+// endWith schedules the pipe to fail with err. Only the first call has an effect.
 func (p *pipe) endWith(err error, at time.Time) {
 	if p.err == nil {
 		p.err, p.errAt = err, at
@@ -83,7 +82,7 @@ func (c *conn) Read(b []byte) (int, error) {
 			p.net.mu.Unlock()
 			return 0, nil
 		case p.link.holds > 0 && !p.immediate:
-			// Nothing arrives on a held link.
+			// Nothing is delivered while the link is blocked.
 		case len(p.chunks) > 0 && !p.chunks[0].at.After(now):
 			n := copy(b, p.chunks[0].data)
 			if p.chunks[0].data = p.chunks[0].data[n:]; len(p.chunks[0].data) == 0 {
@@ -123,7 +122,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
-// Write implements net.Conn. It never waits: only the protocols above bound what is under way.
+// Write implements net.Conn. It never blocks; flow control is left to higher layers.
 func (c *conn) Write(b []byte) (int, error) {
 	n := c.host.net
 	n.mu.Lock()
@@ -133,7 +132,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	}
 	p := c.peer.in
 	if c.host.down || c.peer.host.down || c.peer.closed || p.err != nil {
-		return len(b), nil // it is lost; the reader of this end learns that the connection has ended
+		return len(b), nil // The data is lost, and Read reports the failure.
 	}
 	p.chunks = append(p.chunks, chunk{at: p.arrival(time.Now()), data: slices.Clone(b)})
 	p.wake()

@@ -16,23 +16,21 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// disk keeps what a coordinator has synced. It outlives the coordinator's processes, each of which
-// mounts it.
+// disk holds a coordinator's synced data across process restarts.
 type disk struct {
-	mu        sync.Mutex           // guards what follows, and the mounts
-	logs      map[uint64]*raft.Log // by index
-	stable    map[string][]byte    // raft's stable store: votes and terms
-	snapshots []snapshot           // oldest first
-	files     map[string][]byte    // the large trainer states, by name
+	mu        sync.Mutex // Also guards the disk's mounts.
+	logs      map[uint64]*raft.Log
+	stable    map[string][]byte // The raft stable store, which holds votes and terms.
+	snapshots []snapshot        // Oldest first.
+	files     map[string][]byte // The large trainer states, by name.
 }
 
-// snapshot is a snapshot of raft's.
 type snapshot struct {
 	meta raft.SnapshotMeta
 	data []byte
 }
 
-// keptSnapshots is how many snapshots the product keeps.
+// keptSnapshots matches the retention of the real snapshot store.
 const keptSnapshots = 2
 
 func newDisk() *disk {
@@ -46,27 +44,27 @@ func (d *disk) hasLog() bool {
 	return len(d.logs) > 0 || len(d.snapshots) > 0
 }
 
-// The errors of a disk that fails, and of one that is full.
+// These errors simulate a failing and a full disk.
 var (
 	errSync = errors.New("fsync: input/output error (simulated)")
 	errFull = fmt.Errorf("write (simulated): %w", syscall.ENOSPC)
 )
 
-var errNotFound = raftboltdb.ErrKeyNotFound // what the product's store returns
+var errNotFound = raftboltdb.ErrKeyNotFound // The error that the real store returns.
 
 // mount is one process's access to a disk. After the process has crashed, its writes change only
 // its own view.
 type mount struct {
 	disk     *disk
 	rand     *rand.Rand
-	slowSync time.Duration // Plan.SlowSync
+	slowSync time.Duration
 
 	// Guarded by disk.mu.
-	view     *disk       // the disk as the process sees it
-	crashed  bool        // the process has crashed
-	writeErr error       // what the next write returns, and all after it; nil: they succeed
-	failIn   int         // counts down to the write to the log that fails first; 0: none is chosen
-	pending  []*raft.Log // an append that is being synced
+	view     *disk // The disk as seen by the process.
+	crashed  bool
+	writeErr error       // If set, all writes fail with it.
+	failIn   int         // Log writes until the disk fails, or 0.
+	pending  []*raft.Log // An append that is being synced.
 }
 
 // mount opens the disk for a process.
@@ -81,8 +79,8 @@ func (d *disk) mount(r *rand.Rand) *mount {
 	}}
 }
 
-// crash ends the process's access: the disk keeps what is synced, and nothing, some or all of an
-// append under way.
+// crash detaches the process. The disk keeps the synced data and a random prefix of any pending
+// append.
 func (m *mount) crash() {
 	m.disk.mu.Lock()
 	defer m.disk.mu.Unlock()
@@ -92,7 +90,7 @@ func (m *mount) crash() {
 	}
 }
 
-// tearLocked writes a random part of the pending append, from its beginning.
+// tearLocked persists a random prefix of the pending append.
 func (m *mount) tearLocked() {
 	for _, l := range m.pending[:m.rand.IntN(len(m.pending)+1)] {
 		m.disk.logs[l.Index] = l
@@ -115,7 +113,7 @@ func (m *mount) countWriteLocked() {
 	m.failIn = max(0, m.failIn-1)
 }
 
-// StoreLogs implements raft.LogStore. It takes as long as a disk takes.
+// StoreLogs implements raft.LogStore, with simulated latency.
 func (m *mount) StoreLogs(logs []*raft.Log) error {
 	// The append is pending until the disk has synced it.
 	m.disk.mu.Lock()
@@ -139,7 +137,7 @@ func (m *mount) StoreLogs(logs []*raft.Log) error {
 	for _, l := range logs {
 		c := cloneLog(l)
 		m.view.logs[l.Index] = c
-		if !m.crashed { // otherwise crash has decided how much of it is there
+		if !m.crashed { // After a crash, tearLocked has decided what persists.
 			m.disk.logs[l.Index] = c
 		}
 	}
@@ -147,7 +145,6 @@ func (m *mount) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// cloneLog returns a copy of an entry of the log that shares nothing with it.
 func cloneLog(l *raft.Log) *raft.Log {
 	c := *l
 	c.Data, c.Extensions = bytes.Clone(l.Data), bytes.Clone(l.Extensions)
@@ -246,7 +243,7 @@ func (m *mount) GetUint64(key []byte) (v uint64, err error) {
 // Close implements io.Closer.
 func (m *mount) Close() error { return nil }
 
-// snapshotStore is the disk's snapshots as raft sees them.
+// snapshotStore implements raft.SnapshotStore.
 type snapshotStore struct{ *mount }
 
 // Create implements raft.SnapshotStore.

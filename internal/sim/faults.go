@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 )
 
-// inject makes a fault and schedules its remedy.
+// inject applies a fault and schedules its repair.
 func (w *world) inject(f Fault) {
 	// Resolve "leader" to the replica that leads now.
 	w.mu.Lock()
@@ -29,9 +29,9 @@ func (w *world) inject(f Fault) {
 	p := w.current[f.Host]
 	w.recordLocked("fault: %v", f)
 	w.mu.Unlock()
-	remedy := func(do func()) { w.schedule(w.now()+f.For, func() { w.record("remedy: %v", f); do() }) }
+	repair := func(do func()) { w.schedule(w.now()+f.For, func() { w.record("repair: %v", f); do() }) }
 
-	// Faults of the network and of hosts, whether their process runs or not.
+	// Network and host faults apply even if the process is down.
 	switch f.Kind {
 	case Join:
 		w.start(f.Host)
@@ -44,16 +44,16 @@ func (w *world) inject(f Fault) {
 		return
 	case SlowCompute:
 		w.slowdown(f.Host).Store(int64(f.Count))
-		remedy(func() { w.slowdown(f.Host).Store(1) })
+		repair(func() { w.slowdown(f.Host).Store(1) })
 		return
 	case Hang, Partition, OneWayPartition:
 		oneWay := f.Kind == OneWayPartition
 		w.net.changeLinks(f.Host, f.Other, oneWay, func(l *link) { l.holds++ })
-		remedy(func() { w.net.changeLinks(f.Host, f.Other, oneWay, func(l *link) { l.holds-- }) })
+		repair(func() { w.net.changeLinks(f.Host, f.Other, oneWay, func(l *link) { l.holds-- }) })
 		return
 	case SlowLink:
 		w.net.changeLinks(f.Host, f.Other, false, func(l *link) { l.slowdown *= f.Count })
-		remedy(func() { w.net.changeLinks(f.Host, f.Other, false, func(l *link) { l.slowdown /= f.Count }) })
+		repair(func() { w.net.changeLinks(f.Host, f.Other, false, func(l *link) { l.slowdown /= f.Count }) })
 		return
 	case Garbage:
 		w.sendGarbage(f)
@@ -63,7 +63,7 @@ func (w *world) inject(f Fault) {
 		return
 	}
 
-	// Faults of a running process and of its disk.
+	// The remaining faults require a running process.
 	if p == nil || p.dead {
 		return
 	}
@@ -75,13 +75,13 @@ func (w *world) inject(f Fault) {
 		w.mu.Lock()
 		delete(w.disks, f.Host)
 		delete(w.flippedBits, f.Host)
-		// Before a cluster is founded there is nothing to join: the new machine founds it too.
+		// Before bootstrap there is no cluster to join, so the replacement bootstraps it too.
 		joins := f.Kind == Replace && slices.ContainsFunc(slices.Collect(maps.Values(w.disks)), (*disk).hasLog)
 		p.diskLost, w.joins[f.Host] = true, joins
 		w.mu.Unlock()
 		if joins {
 			w.replace(p, f)
-			return // which has another one started
+			return // replace starts the new process.
 		}
 	case Stop:
 		w.mu.Lock()
@@ -90,16 +90,16 @@ func (w *world) inject(f Fault) {
 		p.cancel(errStop)
 	case BitFlip:
 		p.crash(false, string(f.Kind))
-		// A replica drops a damaged trainer state and takes another's copy. If a lost disk had
-		// that, no majority would be left of those that have stored the state.
+		// A corrupt blob is restored from another replica. Do not corrupt blobs if a disk is also
+		// lost, because that could destroy all copies.
 		loses := func(f Fault) bool { return f.Kind == LostDisk || f.Kind == Replace }
 		files := !slices.ContainsFunc(w.plan.Faults, loses)
 		w.mu.Lock()
 		what, undo := w.disk(f.Host).flipBit(p.rand("bit flip"), files)
-		// The same holds for a state whose other copy was damaged before.
-		lastCopy := strings.HasPrefix(what, "file ") && cmp.Or(w.damaged[what], f.Host) != f.Host
+		// Likewise, spare a blob whose other copy is already corrupt.
+		lastCopy := strings.HasPrefix(what, "file ") && cmp.Or(w.corrupted[what], f.Host) != f.Host
 		if undo != nil && w.flippedBits[f.Host] == nil && !lastCopy {
-			w.flippedBits[f.Host], w.damaged[what] = undo, f.Host
+			w.flippedBits[f.Host], w.corrupted[what] = undo, f.Host
 			w.recordLocked("%v: a bit of %s flips", p, what)
 		} else if undo != nil {
 			undo()
@@ -110,19 +110,18 @@ func (w *world) inject(f Fault) {
 		p.diskFailing = true
 		w.mu.Unlock()
 		p.mount.failWrites(map[Kind]error{DiskError: errSync, DiskFull: errFull}[f.Kind])
-		return // handleEnd starts it again when it has given up
+		return // handleEnd restarts the process after it exits.
 	}
-	remedy(func() { w.restart(f.Host) })
+	repair(func() { w.restart(f.Host) })
 }
 
-// passCrashPoint is called by a process at a crash point. It crashes the process if a fault waits
-// for that.
+// passCrashPoint crashes the process if a fault is armed for this point.
 func (w *world) passCrashPoint(p *process, point string) {
 	w.mu.Lock()
 	var hit *Fault
 	if !p.dead && !w.shuttingDown {
 		if point == coordinator.HalfPlan {
-			p.plansDealt++
+			p.plansSent++
 		}
 		for i, f := range w.armedCrashes[p.name] {
 			if f.Point == point {

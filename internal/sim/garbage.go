@@ -11,9 +11,8 @@ import (
 // garbageHost is the host that garbage comes from.
 const garbageHost = "w99"
 
-// sendGarbage connects to one of a host's ports and sends bytes that do not belong there: after
-// nothing, or after the right beginning of HTTP/2 or of raft's greeting. It reads what comes back
-// and hangs up when the fault's time is over. The run ends after that.
+// sendGarbage sends random bytes to one of a host's ports, optionally after a valid HTTP/2 or raft
+// preamble. It disconnects when the fault ends.
 func (w *world) sendGarbage(f Fault) {
 	r := seededRand(w.plan.Seed, "garbage", fmt.Sprint(f.At), f.Host)
 	ports := []int{workerPort, raftPort}
@@ -22,7 +21,7 @@ func (w *world) sendGarbage(f Fault) {
 	}
 	addr := addressOf(f.Host, pick(r, ports)).String()
 	const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-	const settings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00" // an empty SETTINGS frame
+	const settings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00" // An empty SETTINGS frame.
 	greeting := fmt.Sprintf("dptraft%c", coordpb.ProtocolVersion)
 	data := []byte(pick(r, []string{
 		"", preface, preface + settings, greeting, greeting + "\x00", greeting + "\x02",
@@ -44,9 +43,9 @@ func (w *world) sendGarbage(f Fault) {
 		if err := c.SetReadDeadline(time.Now().Add(f.For)); err != nil {
 			return
 		}
-		var answer [512]byte
+		var apply [512]byte
 		for err == nil {
-			_, err = c.Read(answer[:])
+			_, err = c.Read(apply[:])
 		}
 	})
 }

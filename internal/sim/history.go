@@ -14,23 +14,22 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 )
 
-// history holds the calls that users have made of the queue. They must be linearizable (Herlihy and
-// Wing, 1990): each seems to take effect at one instant between its start and its answer, on one
-// queue that never fails. A call without an answer takes effect at any later time, or never.
+// history records client calls for a linearizability check (Herlihy and Wing, 1990). A call without
+// a response may take effect at any later time, or never.
 type history struct {
-	mu    sync.Mutex // guards what follows
-	clock int64      // counts starts and answers; simulated time does not tell them all apart
+	mu    sync.Mutex
+	clock int64 // A logical clock; simulated time has ties.
 	calls []porcupine.Operation
 }
 
-// reply is the answer to a call.
+// reply is the outcome of a call.
 type reply struct {
-	lost bool // there is none
+	lost bool // No response arrived.
 	code codes.Code
-	jobs queue // of a List
+	jobs queue // The result of List.
 }
 
-// tick returns the time of a call's start or answer.
+// tick advances and returns the logical clock.
 func (h *history) tick() int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -49,14 +48,14 @@ func (h *history) add(c Call, began int64, r reply) {
 	h.calls = append(h.calls, porcupine.Operation{Input: c, Call: began, Output: r, Return: ended})
 }
 
-// linearizable reports whether one queue could have given all answers.
+// linearizable reports whether a sequential queue could have produced all responses.
 func (h *history) linearizable() bool {
 	model := porcupine.NondeterministicModel{
 		Init:  func() []any { return []any{queue{}} },
 		Equal: func(a, b any) bool { return slices.Equal(a.(queue), b.(queue)) },
-		Step: func(state, call, answer any) (next []any) {
+		Step: func(state, call, apply any) (next []any) {
 			for _, q := range state.(queue).futures() {
-				if after, possible := q.answer(call.(Call), answer.(reply)); possible {
+				if after, possible := q.apply(call.(Call), apply.(reply)); possible {
 					next = append(next, after)
 				}
 			}
@@ -68,9 +67,8 @@ func (h *history) linearizable() bool {
 	return len(h.calls) == 0 || porcupine.CheckOperations(model.ToModel(), withoutRepeats(h.calls))
 }
 
-// withoutRepeats keeps the earliest of equal calls that have no answer, since each doubles the
-// search. A job is submitted or cancelled once at most; it may be put first again. Leaving out such
-// a call excuses no answer.
+// withoutRepeats keeps only the first of identical unanswered calls, because each one doubles the
+// search space. Dropping such a call can only make the check stricter.
 func withoutRepeats(calls []porcupine.Operation) []porcupine.Operation {
 	byStart := func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) }
 	kept := map[Method]int{Submit: 1, Cancel: 1, Prioritize: 2}
@@ -85,8 +83,8 @@ func withoutRepeats(calls []porcupine.Operation) []porcupine.Operation {
 	})
 }
 
-// queue is the model of a queue, as coordpb/jobs.proto describes it: the jobs that are over, oldest
-// first, then the one that runs, then those that wait. Its methods return changed copies.
+// queue is the sequential model of the job queue: ended jobs, the running job, and then queued
+// jobs. Its methods return modified copies.
 type queue []entry
 
 // entry is a job of the model.
@@ -94,8 +92,8 @@ type entry struct {
 	name   string
 	rival  bool
 	status fsm.Status
-	id     string // "" until a user has seen it
-	step   int64  // the last one that a user has seen
+	id     string // Empty until a client has seen it.
+	step   int64  // The last step that a client has seen.
 }
 
 func (e entry) String() string { return fmt.Sprintf("%s:%s@%d", e.name, e.status, e.step) }
@@ -109,8 +107,8 @@ func entriesOf(jobs []*coordpb.Job) (q queue) {
 
 func isOver(s fsm.Status) bool { return s != fsm.Waiting && s != fsm.Running }
 
-// move gives job i a status, and puts it before the other jobs that wait or, unless it waits
-// itself, before all that are not over.
+// move sets the status of job i and moves it ahead of the queued jobs. Unless it is queued itself,
+// it also moves ahead of the running job.
 func (q queue) move(i int, status fsm.Status) queue {
 	to := slices.IndexFunc(q, func(e entry) bool {
 		return e.status == fsm.Waiting || e.status == fsm.Running && status != fsm.Waiting
@@ -120,8 +118,7 @@ func (q queue) move(i int, status fsm.Status) queue {
 	return slices.Insert(slices.Delete(slices.Clone(q), i, i+1), to, e)
 }
 
-// futures returns the queue and all that may become of it without a call: the first job starts or
-// finishes, and any fails.
+// futures returns all states reachable without a client call, as jobs start, finish or fail.
 func (q queue) futures() []queue {
 	all := []queue{q}
 	add := func(next queue) {
@@ -139,7 +136,7 @@ func (q queue) futures() []queue {
 			add(q.move(first, fsm.Failed))
 		default:
 			add(q.move(first, fsm.Running))
-			for i := first; i < len(q); i++ { // another may have overtaken the one that cannot start
+			for i := first; i < len(q); i++ { // A job may be displaced before its load fails.
 				add(q.move(i, fsm.Failed))
 			}
 		}
@@ -147,8 +144,8 @@ func (q queue) futures() []queue {
 	return all
 }
 
-// answer returns the queue after a call, and whether it could have given the reply.
-func (q queue) answer(c Call, r reply) (after queue, possible bool) {
+// apply applies a call and reports whether the reply is consistent with the model.
+func (q queue) apply(c Call, r reply) (after queue, possible bool) {
 	code := codes.OK
 	i := slices.IndexFunc(q, func(e entry) bool { return e.name == c.Job })
 	switch {
@@ -156,8 +153,8 @@ func (q queue) answer(c Call, r reply) (after queue, possible bool) {
 		after, possible = q.show(r.jobs)
 		return after, possible && r.code == codes.OK
 	case c.Method == Submit && i < 0:
-		q = append(slices.Clone(q), entry{name: c.Job, rival: c.Rival, status: fsm.Waiting})
-	case c.Method == Submit && q[i].rival != c.Rival:
+		q = append(slices.Clone(q), entry{name: c.Job, rival: c.Conflicting, status: fsm.Waiting})
+	case c.Method == Submit && q[i].rival != c.Conflicting:
 		code = codes.AlreadyExists
 	case c.Method == Submit:
 	case i < 0:
@@ -172,8 +169,8 @@ func (q queue) answer(c Call, r reply) (after queue, possible bool) {
 	return q, r.lost || r.code == code
 }
 
-// show returns the queue after a user has seen a list, and whether it could have shown that list.
-// A job keeps its id, and its steps never go back.
+// show applies a List result and reports whether it is consistent. IDs never change and steps never
+// decrease.
 func (q queue) show(seen queue) (after queue, possible bool) {
 	if !slices.EqualFunc(q, seen, func(e, s entry) bool {
 		return e.name == s.name && e.status == s.status && (e.id == "" || e.id == s.id) && e.step <= s.step

@@ -23,7 +23,7 @@ func TestHistory(t *testing.T) {
 	b := func(s fsm.Status) entry { return entry{name: "b", status: s} }
 	submitA, submitB := do(Submit, "a", codes.OK), do(Submit, "b", codes.OK)
 	lostA := answered{submitA.call, reply{lost: true}}
-	rivalA := answered{call: Call{Method: Submit, Job: "a", Rival: true}}
+	rivalA := answered{call: Call{Method: Submit, Job: "a", Conflicting: true}}
 	nextB, overtaken := do(Prioritize, "b", codes.OK), list(b(fsm.Running), a(fsm.Waiting, 0))
 	for _, c := range []struct {
 		name  string

@@ -30,7 +30,7 @@ func TestInjectedBugs(t *testing.T) {
 		bug := string(b)
 		t.Run(bug, func(t *testing.T) {
 			found := false
-			newChildRunner(t, bug).playSeeds(t, 1, 1000, func(o outcome) bool {
+			newChildRunner(t, bug).runSeeds(t, 1, 1000, func(o outcome) bool {
 				if found = found || len(o.Violations) > 0; found {
 					t.Logf("found by seed %d (again: %s): %s", o.Seed, replayCommand(o.Seed, bug), o.Violations[0])
 				}

@@ -10,33 +10,32 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// FlawKind tells what is wrong with a job's files.
+// FlawKind is a kind of problem with a job's files.
 type FlawKind string
 
-// The flaws.
 const (
-	// Missing files are not there.
+	// Missing files do not exist.
 	Missing FlawKind = "missing"
 	// Different files hold other examples: those in DifferentData.
 	Different FlawKind = "different"
-	// Blocking files keep their reader waiting, and nothing interrupts it.
+	// Blocking files hang their reader uninterruptibly.
 	Blocking FlawKind = "blocking"
 )
 
 // DifferentData is the directory in Options.Data that holds other examples of the same task.
 const DifferentData = "different"
 
-// Flaw is something wrong with the files of one job of the queue, on one replica's machine.
+// Flaw is a problem with one queued job's files on one replica.
 type Flaw struct {
-	At   time.Duration // since the start of the run
-	For  time.Duration // 0 is for good
+	At   time.Duration // The offset from the start of the run.
+	For  time.Duration // Zero means permanent.
 	Kind FlawKind
 	Host string
 	Job  string
 }
 
-// drawFlaws draws up to two flaws. Half of them are there from the start, and half stay.
-func (p *Plan) drawFlaws(r *rand.Rand) {
+// addFlaws adds up to two flaws. Half begin at time zero, and half are permanent.
+func (p *Plan) addFlaws(r *rand.Rand) {
 	for range r.IntN(3) {
 		p.Flaws = append(p.Flaws, Flaw{
 			At:   pick(r, []time.Duration{0, between(r, 0, faultWindow)}),
@@ -46,7 +45,7 @@ func (p *Plan) drawFlaws(r *rand.Rand) {
 			Job:  pick(r, jobNames),
 		})
 
-		// A flaw matters most to whoever takes over in the middle of a job.
+		// Force a failover, because a flaw matters most to a new leader in the middle of a job.
 		p.Faults = append(p.Faults, Fault{
 			At:    between(r, 0, faultWindow/4),
 			For:   between(r, 50*time.Millisecond, faultWindow),
@@ -58,7 +57,7 @@ func (p *Plan) drawFlaws(r *rand.Rand) {
 	}
 }
 
-// hasFlaw reports whether a job's files have a flaw at some time, on a host or, for "", on any.
+// hasFlaw reports whether a job's files ever have a flaw on host, or on any host if it is empty.
 func (p *Plan) hasFlaw(host, job string) bool {
 	return slices.ContainsFunc(p.Flaws, func(f Flaw) bool { return f.Job == job && (host == "" || f.Host == host) })
 }

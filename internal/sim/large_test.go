@@ -8,7 +8,7 @@ import (
 )
 
 // TestRingOf64 has 64 members in a generation: two lose the connection between them, one crashes,
-// the leader crashes, one hangs, and the job ends with the undisturbed run's bits. While some are
+// the leader crashes, one hangs, and the job ends with the reference run's bits. While some are
 // away, the ring has sizes that are no powers of two, too.
 func TestRingOf64(t *testing.T) {
 	const ms = time.Millisecond
@@ -22,7 +22,7 @@ func TestRingOf64(t *testing.T) {
 		{At: 1500 * ms, For: 700 * ms, Kind: Crash, Host: Leader}, // back before the job can end
 		{At: 2850 * ms, For: 2000 * ms, Kind: Hang, Host: "w5"},
 	}}
-	rep := play(t, plan, Options{References: references(t)})
+	rep := runPlan(t, plan, Options{References: references(t)})
 	trace := strings.Join(rep.Trace, "\n")
 	for _, v := range rep.Violations {
 		t.Error(v)

@@ -18,7 +18,7 @@ func TestWorkOutlivesTheLeader(t *testing.T) {
 		plan := Plan{Seed: 1, Replicas: 3, Workers: 3, CommitEvery: 1, CommitWindow: window, Faults: []Fault{
 			{At: 3 * time.Second, For: 20 * time.Second, Kind: Crash, Host: Leader},
 		}}
-		rep := play(t, plan, Options{
+		rep := runPlan(t, plan, Options{
 			References: references(t),
 			ComputeTime: func(string, []model.Pair) time.Duration {
 				computed.Add(1)

@@ -13,12 +13,11 @@ import (
 // adminHost is the host from which replicas are added and removed.
 const adminHost = "w98"
 
-// replace does what an administrator does when a replica's machine is lost for good: it removes the
-// replica, has the director start another one in its place, which joins with an empty disk, and
-// adds that. It goes on for as long as it takes, or until the run is over.
+// replace acts as an administrator after a replica's machine is lost. It removes the replica,
+// starts a replacement with an empty disk and adds it, retrying until the run ends.
 func (w *world) replace(lost *process, f Fault) {
 	w.helpers.Go(func() {
-		if !w.askLeader(func(ctx context.Context, r coordpb.ReplicasClient) error {
+		if !w.callLeader(func(ctx context.Context, r coordpb.ReplicasClient) error {
 			_, err := r.Remove(ctx, &coordpb.RemoveReplica{Id: f.Host})
 			return err
 		}) {
@@ -26,7 +25,7 @@ func (w *world) replace(lost *process, f Fault) {
 		}
 		w.record("%s is removed", f.Host)
 		w.crashes <- crashEvent{lost, &f}
-		if w.askLeader(func(ctx context.Context, r coordpb.ReplicasClient) error {
+		if w.callLeader(func(ctx context.Context, r coordpb.ReplicasClient) error {
 			replica := &coordpb.Replica{Id: f.Host, Addr: addressOf(f.Host, raftPort).String()}
 			_, err := r.Add(ctx, &coordpb.AddReplica{Replica: replica})
 			return err
@@ -36,13 +35,13 @@ func (w *world) replace(lost *process, f Fault) {
 	})
 }
 
-// askLeader asks one replica after another until one has done what is asked for, and reports
-// whether that was before the end of the run. A request whose answer was lost is made again.
-func (w *world) askLeader(ask func(context.Context, coordpb.ReplicasClient) error) bool {
+// callLeader retries a request on each replica until it succeeds. It returns false if the run ends
+// first.
+func (w *world) callLeader(request func(context.Context, coordpb.ReplicasClient) error) bool {
 	admin := w.newClient(adminHost)
 	defer admin.close()
-	return admin.askInTurn(0, func(ctx context.Context, conn *grpc.ClientConn) bool {
-		err := ask(ctx, coordpb.NewReplicasClient(conn))
+	return admin.tryReplicas(0, func(ctx context.Context, conn *grpc.ClientConn) bool {
+		err := request(ctx, coordpb.NewReplicasClient(conn))
 		return err == nil || status.Code(err) == codes.NotFound
 	})
 }

@@ -13,32 +13,31 @@ import (
 	"time"
 )
 
-// network connects hosts by streams in memory. Its methods may be called from any goroutine of the
-// bubble; none of them waits for the network while it holds the lock.
+// network connects hosts with in-memory streams. It is safe for concurrent use within the synctest
+// bubble.
 type network struct {
 	seed uint64
 
-	mu        sync.Mutex           // guards what follows, and the fields of hosts, links, conns and pipes
-	listeners map[string]*listener // by address
-	links     map[[2]string]*link  // by from and to
-	conns     []*conn              // both ends of every connection, in the order of dialing
+	mu        sync.Mutex // Also guards all hosts, links, conns and pipes.
+	listeners map[string]*listener
+	links     map[[2]string]*link // Keyed by source and destination.
+	conns     []*conn             // Both ends of every connection, in the order of dialing.
 }
 
 // link is one direction between two hosts.
 type link struct {
 	from, to string
-	base     time.Duration // the least latency
-	jitter   time.Duration // the most that is added to it
-	slowdown int           // factor; 1 is as drawn
-	holds    int           // how many faults hold it
-	dialed   uint64        // connections so far, which numbers their draws
+	base     time.Duration // The minimum latency.
+	jitter   time.Duration // The maximum additional latency.
+	slowdown int           // A latency multiplier.
+	holds    int           // The number of faults that block the link.
+	dialed   uint64        // The connection count, used to seed each connection.
 }
 
 func newNetwork(seed uint64) *network {
 	return &network{seed: seed, listeners: map[string]*listener{}, links: map[[2]string]*link{}}
 }
 
-// linkLocked returns the link from one host to another.
 func (n *network) linkLocked(from, to string) *link {
 	l := n.links[[2]string{from, to}]
 	if l == nil {
@@ -55,7 +54,7 @@ func (n *network) linkLocked(from, to string) *link {
 	return l
 }
 
-// latency draws the time that one write takes.
+// latency samples the delay of one write.
 func (l *link) latency(r *rand.Rand) time.Duration {
 	return time.Duration(l.slowdown) * (l.base + time.Duration(r.Int64N(int64(l.jitter))))
 }
@@ -89,8 +88,7 @@ func (n *network) createLinks(hosts []string) {
 	}
 }
 
-// disconnect breaks all connections between two hosts. Both ends learn of it at once, and what is
-// under way is lost.
+// disconnect resets all connections between two hosts and drops the data in flight.
 func (n *network) disconnect(a, b string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -112,13 +110,13 @@ func (n *network) dropClosedLocked() {
 type host struct {
 	net  *network
 	name string
-	down bool // its process has ended; guarded by net.mu
+	down bool // Its process has ended; guarded by net.mu.
 }
 
 var errReset = &net.OpError{Op: "read", Net: "sim", Err: os.NewSyscallError("read", syscall.ECONNRESET)}
 
-// takeDown ends the host's listeners and connections. The other ends learn of it, unless silently
-// because the machine has lost its power: then they learn nothing until revive.
+// takeDown closes the host's listeners and connections. If silently is set, as in a power loss,
+// peers notice nothing until revive.
 func (h *host) takeDown(silently bool) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -143,8 +141,7 @@ func (h *host) takeDown(silently bool) {
 	}
 }
 
-// revive lets the other ends of the host's connections learn that these have ended: the machine
-// runs again.
+// revive resets the host's old connections, as a rebooted machine would.
 func (h *host) revive() {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -159,8 +156,7 @@ func (h *host) revive() {
 // address is an address of the simulated network. It implements net.Addr.
 type address string
 
-// addressOf returns the address of a host's port: cN is 10.0.1.N, wN is 10.0.2.N. Hosts are
-// numbers, so that no names are looked up.
+// addressOf maps host cN to 10.0.1.N and wN to 10.0.2.N, which avoids name resolution.
 func addressOf(name string, port int) address {
 	net := 2
 	if name[0] == 'c' {
@@ -230,18 +226,17 @@ func (l *listener) Close() error {
 // Addr implements net.Listener.
 func (l *listener) Addr() net.Addr { return l.addr }
 
-// dialPoll is the interval at which a dial over a held link tries again.
+// dialPoll is the retry interval of a dial over a blocked link.
 const dialPoll = 50 * time.Millisecond
 
-// dial connects to an address, which takes a round trip. Over a held link it waits for as long as
-// ctx allows.
+// dial connects after one round trip. If the link is blocked, it waits until ctx is done.
 func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 	name, err := nameAt(addr)
 	if err != nil {
 		return nil, err
 	}
 
-	// Wait for a round trip, until neither direction is held.
+	// Wait for a round trip with both directions unblocked.
 	n := h.net
 	n.mu.Lock()
 	there, back := n.linkLocked(h.name, name), n.linkLocked(name, h.name)

@@ -10,17 +10,17 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 )
 
-// Outputs are real files. The goroutines of a crashed process still write to them, so each process
-// has a directory of its own, which starts with what the one before had when it ended.
+// Outputs are real files, and the goroutines of a crashed process may still write to them. Each
+// process therefore gets a new directory with a copy of its predecessor's files.
 
-// leftFile is a file that a process has left in its output directory.
-type leftFile struct {
-	path string // in the directory
+// savedFile is a file that a process has left in its output directory.
+type savedFile struct {
+	path string
 	data []byte
 }
 
-// keepOutputs reads the output directory of a coordinator that has just ended. A machine that has
-// lost its power loses any part of metrics.jsonl that was not synced. world.mu is held.
+// keepOutputs snapshots the outputs of a coordinator that has just ended. A power loss truncates an
+// unsynced metrics.jsonl. world.mu must be held.
 func (p *process) keepOutputs() {
 	if p.isWorker() {
 		return
@@ -31,14 +31,14 @@ func (p *process) keepOutputs() {
 			data, err = os.ReadFile(path)
 		}
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // it was renamed meanwhile
+			return nil // The file was renamed concurrently.
 		} else if err != nil || d.IsDir() {
 			return err
 		}
 		if p.powerLost && d.Name() == "metrics.jsonl" && !isSynced(filepath.Dir(path)) {
 			data = data[:p.rand("metrics").IntN(len(data)+1)]
 		}
-		p.left = append(p.left, leftFile{strings.TrimPrefix(path, p.out), data})
+		p.left = append(p.left, savedFile{strings.TrimPrefix(path, p.out), data})
 		return nil
 	})
 	if err != nil {
@@ -53,7 +53,7 @@ func isSynced(dir string) bool {
 	return err == nil && f != nil && f.Finished
 }
 
-// restoreOutputs writes what the process before has left into this one's output directory.
+// restoreOutputs copies the previous process's outputs into this one's directory.
 func (p *process) restoreOutputs(old *process) error {
 	for _, f := range old.left {
 		path := filepath.Join(p.out, f.path)

@@ -13,84 +13,82 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// Plan is what a seed stands for: a cluster, a job and a script of faults.
+// Plan describes a cluster, a job and a fault schedule.
 type Plan struct {
 	Seed         uint64
-	Replicas     int // of the coordinator: 1 or 3
-	Workers      int // at the start; the job waits for all of them
+	Replicas     int // Either 1 or 3.
+	Workers      int // The initial number of workers.
 	CommitEvery  int64
 	CommitWindow int
-	Evaluate     bool // the job has evaluations
+	Evaluate     bool
 	Compact      replica.Compaction
-	Large        bool          // every trainer state counts as too large for the log
-	Bad          Bad           // one more worker, which is bad; "" is none
-	SlowSync     time.Duration // the most that is added to the time of each append to a log
+	Large        bool          // All trainer states are stored as blobs.
+	Byzantine    Byzantine     // The behavior of an extra Byzantine worker, if any.
+	SlowSync     time.Duration // The maximum extra latency of a log append.
 	Faults       []Fault
-	// Users are the scripts of those who call a queue. Without any, the coordinator runs one job.
+	// Users holds one script per queue client. If it is empty, the coordinator runs a standalone
+	// job.
 	Users [][]Call
-	Flaws []Flaw // of the queue's jobs
-	// FailingWrite is, by replica, the write to its log at which the disk fails under its first
-	// process, from 1. The first writes follow each other too closely for a fault to fall between.
+	Flaws []Flaw
+	// FailingWrite maps a replica to the one-based index of the log write that fails in its first
+	// process. The bootstrap writes are too close together for a timed fault to separate them.
 	FailingWrite map[string]int
 }
 
-// Kind tells what a fault does.
+// Kind is a kind of fault.
 type Kind string
 
-// The faults. Each but Join is followed by a remedy after Fault.For.
+// Every fault except Join is repaired after Fault.For, which restarts any stopped process.
 const (
-	// Crash ends a process at once. It is started again.
+	// Crash kills a process.
 	Crash Kind = "crash"
-	// PowerLoss ends a machine: its process ends and no neighbour hears of it. It is started again.
+	// PowerLoss kills a process without closing its connections.
 	PowerLoss Kind = "power loss"
-	// CrashAtPoint ends a process at a crash point of its code. It is started again.
+	// CrashAtPoint kills a process when it reaches a crash point.
 	CrashAtPoint Kind = "crash at point"
-	// Stop asks a process to stop. It is started again.
+	// Stop shuts a process down gracefully.
 	Stop Kind = "stop"
-	// Hang holds all that a host sends and receives. Then it arrives.
+	// Hang delays all traffic to and from a host.
 	Hang Kind = "hang"
 	// SlowCompute slows a worker's computing by the factor Count.
 	SlowCompute Kind = "slow compute"
 	// SlowLink slows the links between two hosts, both ways, by the factor Count.
 	SlowLink Kind = "slow link"
-	// Partition holds all bytes between a host and another one or all others. Then they arrive.
+	// Partition delays all traffic between a host and one or all others.
 	Partition Kind = "partition"
-	// OneWayPartition holds the bytes from a host to another. Then they arrive.
+	// OneWayPartition delays the traffic in one direction.
 	OneWayPartition Kind = "one-way partition"
-	// Disconnect breaks the connections between two hosts, and loses what is under way.
+	// Disconnect resets the connections between two hosts.
 	Disconnect Kind = "disconnect"
-	// DiskError makes an append to a coordinator's log fail to sync. The coordinator gives up and
-	// is started again.
+	// DiskError makes a coordinator's log sync fail.
 	DiskError Kind = "disk error"
-	// DiskFull makes all further writes of a coordinator fail. It gives up and is started again,
-	// with room on its disk.
+	// DiskFull makes all further writes of a coordinator fail.
 	DiskFull Kind = "disk full"
-	// BitFlip ends a coordinator and flips a bit on its disk. It is started again, and if it
-	// refuses to go on, the bit is flipped back.
+	// BitFlip kills a coordinator and flips a bit on its disk. If it then refuses to run, the bit
+	// is restored.
 	BitFlip Kind = "bit flip"
-	// LostDisk ends one replica of three and empties its disk. It is started again. A plan has one
-	// at most, or one Replace: with a majority of the disks the job is lost.
+	// LostDisk kills one of three replicas and erases its disk. A plan has at most one LostDisk or
+	// Replace, because losing a majority loses the job.
 	LostDisk Kind = "lost disk"
-	// Replace ends one replica of three for good. It is removed, and after Fault.For another one
-	// with an empty disk joins and is added in its place.
+	// Replace permanently removes one of three replicas and adds a new one after Fault.For.
 	Replace Kind = "replace"
-	// Garbage connects to a port of a host and sends bytes that do not belong there.
+	// Garbage sends random bytes to a host's port.
 	Garbage Kind = "garbage"
-	// Join adds a worker for good.
+	// Join adds a worker.
 	Join Kind = "join"
 )
 
-// Leader as a fault's target stands for the replica that leads at that moment.
+// Leader is a fault target that resolves to the current leader.
 const Leader = "leader"
 
-// Fault is one line of the script.
+// Fault is one entry in the fault schedule.
 type Fault struct {
-	At    time.Duration // since the start of the run
-	For   time.Duration // until the remedy
+	At    time.Duration // The offset from the start of the run.
+	For   time.Duration // The time until the repair.
 	Kind  Kind
-	Host  string // the target
-	Other string // the other end of a link; "" means all other hosts
-	Point string // the crash point of CrashAtPoint
+	Host  string
+	Other string // The other end of a link, or empty for all hosts.
+	Point string // The crash point for CrashAtPoint.
 	// Count is how often the process must pass the point from now on, for CrashAtPoint, and the
 	// factor for SlowCompute and SlowLink.
 	Count int
@@ -115,9 +113,9 @@ const faultWindow = 4 * time.Second
 // firstWrites is how many writes take a replica from an empty disk through its first election.
 const firstWrites = 12
 
-// PlanOf draws the plan of a seed.
+// PlanOf derives a plan from a seed.
 func PlanOf(seed uint64) Plan {
-	// The cluster and the job.
+	// Choose the cluster and the job.
 	r := seededRand(seed, "plan")
 	p := Plan{
 		Seed:         seed,
@@ -128,15 +126,15 @@ func PlanOf(seed uint64) Plan {
 		Evaluate:     r.IntN(3) == 0,
 	}
 
-	// Every sixth coordinator serves a queue, more often as three replicas than alone.
+	// One seed in six uses a queue, usually with three replicas.
 	if r := seededRand(seed, "queue"); r.IntN(6) == 0 {
 		p.Replicas = pick(r, []int{1, 3, 3})
 		p.SlowSync = pick(r, []time.Duration{0, 100 * time.Millisecond})
-		p.drawUsers(r)
-		p.drawFlaws(r)
+		p.addUsers(r)
+		p.addFlaws(r)
 	}
 
-	// Up to eight faults, every second soon after another: recovery is where faults hurt most.
+	// Add up to eight faults. Half closely follow another, to hit the recovery path.
 	joined := 0
 	for range 1 + r.IntN(8) {
 		f := p.fault(r)
@@ -150,7 +148,7 @@ func PlanOf(seed uint64) Plan {
 		p.Faults = append(p.Faults, f)
 	}
 	if r.IntN(8) == 0 {
-		// All processes go at once, and come back one by one.
+		// Kill all processes at once and restart them one by one.
 		at, kind := between(r, 500*time.Millisecond, faultWindow), pick(r, []Kind{Crash, PowerLoss})
 		for _, name := range append(p.coordinators(), p.workers()...) {
 			p.Faults = append(p.Faults, Fault{
@@ -162,7 +160,7 @@ func PlanOf(seed uint64) Plan {
 		}
 	}
 
-	// The log and the trainer states.
+	// Choose the storage settings.
 	if r.IntN(2) == 0 {
 		p.Compact = replica.Compaction{
 			Threshold: 1 + r.Uint64N(6),
@@ -172,8 +170,8 @@ func PlanOf(seed uint64) Plan {
 	}
 	p.Large = seededRand(seed, "large").IntN(3) == 0
 	if r := seededRand(seed, "bad"); p.Workers >= 3 && r.IntN(3) == 0 {
-		p.Bad = pick(r, badKinds)
-		p.Evaluate = p.Evaluate || p.Bad == WrongEvaluation
+		p.Byzantine = pick(r, badKinds)
+		p.Evaluate = p.Evaluate || p.Byzantine == WrongEvaluation
 	}
 	if r := seededRand(seed, "lost disk"); p.Replicas > 1 && r.IntN(2) == 0 {
 		p.Faults = append(p.Faults, Fault{
@@ -190,12 +188,12 @@ func PlanOf(seed uint64) Plan {
 	return p
 }
 
-// Undisturbed returns the plan of the job without faults, on one coordinator and one worker.
-func Undisturbed(evaluate bool) Plan {
+// ReferencePlan returns the plan of the job without faults, on one coordinator and one worker.
+func ReferencePlan(evaluate bool) Plan {
 	return Plan{Replicas: 1, Workers: 1, CommitEvery: 1, Evaluate: evaluate}
 }
 
-// fault draws one fault.
+// fault samples one fault.
 func (p *Plan) fault(r *rand.Rand) Fault {
 	w := fmt.Sprintf("w%d", 1+r.IntN(p.Workers))
 	c := pick(r, append(p.coordinators(), Leader))
@@ -206,7 +204,7 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 		Partition, OneWayPartition, Disconnect, DiskError, DiskFull, BitFlip, BitFlip, Garbage, Join,
 	})
 
-	// What the kind needs besides a host.
+	// Fill in the parameters specific to the kind.
 	switch f.Kind {
 	case CrashAtPoint:
 		f.Count = 1 + r.IntN(3)
@@ -216,7 +214,7 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 			f.Point = pick(r, coordinator.Marks())
 		}
 		if f.Point == outputs.BeforePrompts || f.Point == outputs.AfterPrompts {
-			f.Count = 1 // a process passes it once
+			f.Count = 1 // A process reaches this point only once.
 		}
 	case SlowCompute:
 		f.Host, f.Count = w, 2+r.IntN(6)
@@ -226,7 +224,7 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 	case Disconnect:
 		f.Other = p.otherHost(r, host)
 	case OneWayPartition:
-		f.Host, f.Other = w, c // the worker receives, but what it sends is held
+		f.Host, f.Other = w, c // The worker can receive but not send.
 		if r.IntN(2) == 0 {
 			f.Host, f.Other = c, w
 		}
@@ -240,8 +238,8 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 	return f
 }
 
-// serves reports whether jobs come by the queue.
-func (p *Plan) serves() bool { return len(p.Users) > 0 }
+// usesQueue reports whether the coordinator runs in queue mode.
+func (p *Plan) usesQueue() bool { return len(p.Users) > 0 }
 
 // coordinators returns the names of the replicas.
 func (p *Plan) coordinators() (names []string) {
@@ -262,8 +260,8 @@ func (p *Plan) workers() (names []string) {
 // hosts returns the names of all hosts that take part at some time.
 func (p *Plan) hosts() []string {
 	names := append(p.coordinators(), p.workers()...)
-	if p.Bad != "" {
-		names = append(names, badHost)
+	if p.Byzantine != "" {
+		names = append(names, byzantineHost)
 	}
 	names = append(names, adminHost)
 	for i := range p.Users {
@@ -277,7 +275,7 @@ func (p *Plan) hosts() []string {
 	return names
 }
 
-// otherHost draws a host that is not the given one.
+// otherHost picks a random host other than the given one.
 func (p *Plan) otherHost(r *rand.Rand, not string) string {
 	for {
 		if name := pick(r, append(p.coordinators(), p.workers()...)); name != not {
@@ -286,7 +284,7 @@ func (p *Plan) otherHost(r *rand.Rand, not string) string {
 	}
 }
 
-// end returns when the last remedy is done.
+// end returns the time of the last repair.
 func (p *Plan) end() (at time.Duration) {
 	for _, f := range p.Faults {
 		at = max(at, f.At+f.For)

@@ -21,46 +21,44 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// process is one process of a coordinator or a worker. After its end, world.start makes the next
-// one of the same host.
+// process is one incarnation of a coordinator or worker.
 type process struct {
 	// Set by world.start and constant from then on.
-	world    *world
-	name     string // of its host
-	life     int    // numbers the processes of the host, from 1
-	host     *host
-	mount    *mount // of its host's disk; nil for a worker
-	out      string // output directory; "" for a worker
-	slowdown *atomic.Int64
-	cancel   context.CancelCauseFunc // ends it; what it returns is err then
-	over     <-chan struct{}         // closed by cancel
+	world       *world
+	name        string
+	incarnation int // The incarnation number, starting at 1.
+	host        *host
+	mount       *mount // Nil for a worker.
+	out         string // The output directory; empty for a worker.
+	slowdown    *atomic.Int64
+	cancel      context.CancelCauseFunc // Stops the process.
+	over        <-chan struct{}         // Closed by cancel.
 
-	done   chan struct{}       // closed when it has ended
-	result *coordinator.Result // what it returned; set before done is closed
-	err    error               // the same
+	done   chan struct{}       // Closed when it has ended.
+	result *coordinator.Result // result and err are valid once done is closed.
+	err    error
 
 	// Guarded by world.mu.
-	dead            bool       // it has ended or crashed: what it does from then on has no effect
-	powerLost       bool       // it crashed with its machine
-	stopping        bool       // it was asked to stop
-	diskFailing     bool       // its disk was made to fail
-	diskLost        bool       // its disk is gone
-	left            []leftFile // its outputs when it ended
-	ledger          *ledger    // of the job whose steps it makes known; nil before the first
-	generationStart ids.Step   // the step after which its last generation started
-	plansDealt      ids.Step   // steps that it has dealt out in that generation
-	lastKnown       ids.Step   // the last step that it has made known; -1 before the first
+	dead            bool        // The process has ended, and its further actions are ignored.
+	powerLost       bool        // It ended in a power loss.
+	stopping        bool        // It was asked to stop.
+	diskFailing     bool        // A disk fault was injected.
+	diskLost        bool        // Its disk was erased.
+	left            []savedFile // Its outputs at exit.
+	ledger          *ledger     // The current job's ledger, or nil.
+	generationStart ids.Step    // The step from which its last generation resumed.
+	plansSent       ids.Step    // The number of steps planned in that generation.
+	lastKnown       ids.Step    // The last step that it reported, or -1.
 }
 
-// errCrash ends a crashed process's goroutines, whose effects nobody sees.
+// errCrash cancels the goroutines of a crashed process.
 var errCrash = errors.New("crashed (simulated)")
 
 // errStop asks a process to stop, as a signal does.
 var errStop = errors.New("stopped (simulated)")
 
-func (p *process) String() string { return fmt.Sprintf("%s.%d", p.name, p.life) }
+func (p *process) String() string { return fmt.Sprintf("%s.%d", p.name, p.incarnation) }
 
-// isWorker reports whether it is a worker and not a coordinator.
 func (p *process) isWorker() bool { return p.name[0] == 'w' }
 
 // start starts the next process of the named host.
@@ -69,16 +67,16 @@ func (w *world) start(name string) {
 	defer w.mu.Unlock()
 	old := w.current[name]
 	p := &process{
-		world:     w,
-		name:      name,
-		life:      1,
-		host:      &host{net: w.net, name: name},
-		done:      make(chan struct{}),
-		lastKnown: -1,
-		slowdown:  w.slowdown(name),
+		world:       w,
+		name:        name,
+		incarnation: 1,
+		host:        &host{net: w.net, name: name},
+		done:        make(chan struct{}),
+		lastKnown:   -1,
+		slowdown:    w.slowdown(name),
 	}
 	if old != nil {
-		p.life = old.life + 1
+		p.incarnation = old.incarnation + 1
 		if old.powerLost {
 			old.host.revive()
 		}
@@ -110,14 +108,14 @@ func (w *world) start(name string) {
 }
 
 func (p *process) rand(of string) *rand.Rand {
-	return seededRand(p.world.plan.Seed, "process", p.name, fmt.Sprint(p.life), of)
+	return seededRand(p.world.plan.Seed, "process", p.name, fmt.Sprint(p.incarnation), of)
 }
 
 // The ports that hosts listen on.
 const (
-	workerPort = 7070 // of a coordinator, for workers
-	raftPort   = 7071 // of a coordinator, for other replicas
-	ringPort   = 7072 // of a worker, for ring neighbours
+	workerPort = 7070 // A coordinator's gRPC services.
+	raftPort   = 7071 // A coordinator's raft transport.
+	ringPort   = 7072 // A worker's all-reduce listener.
 )
 
 func (p *process) dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -157,8 +155,8 @@ func (p *process) workerConfig() worker.Config {
 			return b, nil
 		},
 	}
-	if p.name == badHost {
-		p.world.plan.Bad.makeBad(&cfg, p.rand("bad"), p.over)
+	if p.name == byzantineHost {
+		p.world.plan.Byzantine.install(&cfg, p.rand("bad"), p.over)
 	}
 	for _, c := range p.world.plan.coordinators() {
 		cfg.Coordinators = append(cfg.Coordinators, addressOf(c, workerPort).String())
@@ -166,8 +164,8 @@ func (p *process) workerConfig() worker.Config {
 	return cfg
 }
 
-// coordinatorConfig mounts the host's disk, copies what the process before left in its output
-// directory, and returns the coordinator's configuration.
+// coordinatorConfig mounts the host's disk, restores the previous outputs and returns the
+// configuration.
 func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err error) {
 	w := p.world
 	p.mount = w.disk(p.name).mount(p.rand("disk"))
@@ -186,7 +184,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 	}
 	cfg = coordinator.Config{
 		Settings:         w.settings(),
-		Queue:            w.plan.serves(),
+		Queue:            w.plan.usesQueue(),
 		FindData:         p.findData,
 		Nodes:            w.plan.Workers,
 		MinNodes:         1,
@@ -211,10 +209,10 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 			Blobs: blobDisk{p.mount},
 		},
 	}
-	if w.plan.Bad != "" {
-		// The bad worker alone would have nobody to contradict it.
+	if w.plan.Byzantine != "" {
+		// Detecting the Byzantine worker requires audits and a second worker.
 		cfg.Audit, cfg.MinNodes = 1, 2
-		cfg.StepTimeout = badPause // nothing may depend on it
+		cfg.StepTimeout = byzantinePause // Recovery must not rely on this timeout.
 	}
 	if w.plan.Large {
 		cfg.Storage.Inline = 1
@@ -232,8 +230,8 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 	return cfg, nil
 }
 
-// crash ends the process at once, and with it its machine if powerLost: its connections break, or
-// fall silent with the machine, and its disk keeps what was synced.
+// crash kills the process. Its connections are reset, or hang if powerLost is set, and its disk
+// keeps only synced data.
 func (p *process) crash(powerLost bool, why string) {
 	w := p.world
 	w.mu.Lock()
@@ -252,7 +250,7 @@ func (p *process) crash(powerLost bool, why string) {
 	p.cancel(errCrash)
 }
 
-// progressChecker passes on what a coordinator makes known to the checker.
+// progressChecker forwards a coordinator's observer callbacks to the checker.
 type progressChecker struct {
 	process *process
 }
@@ -273,7 +271,7 @@ func (c *progressChecker) Generation(g ids.Generation, workers int, after ids.St
 	c.process.world.checkGeneration(c.process, g, workers, after)
 }
 
-// logHandler passes on what a process logs to the checker.
+// logHandler forwards a process's log records to the checker.
 type logHandler struct {
 	p     *process
 	attrs []slog.Attr

@@ -21,8 +21,6 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 )
 
-// A coordinator that serves a queue, and the users who call it while the faults go on.
-
 // Method is a method of the jobs service.
 type Method string
 
@@ -34,36 +32,36 @@ const (
 	List       Method = "list"
 )
 
-// Call is one line of a user's script. The user repeats it until a replica answers.
+// Call is one step of a client's script. It is retried until a replica responds.
 type Call struct {
-	After   time.Duration // since the user's last answer
-	Method  Method
-	Job     string // its name; "" for List
-	Rival   bool   // of Submit: with other settings than the name usually has
-	Replica int    // which one is asked first, from 0
-	Relayed bool   // a replica that does not lead relays the call
+	After       time.Duration // The delay after the previous response.
+	Method      Method
+	Job         string // The job name; empty for List.
+	Conflicting bool   // Submit different settings under the same name.
+	Replica     int    // The index of the first replica to try.
+	Relayed     bool   // Ask followers to relay the call.
 }
 
 func (c Call) String() string {
-	if c.Rival {
-		return fmt.Sprintf("%s a rival of %s", c.Method, c.Job)
+	if c.Conflicting {
+		return fmt.Sprintf("%s %s with conflicting settings", c.Method, c.Job)
 	}
 	return strings.TrimSpace(fmt.Sprintf("%s %s", c.Method, c.Job))
 }
 
-// jobNames are the jobs that users submit: fewer than the log keeps whole when they have ended, so
-// that every replica can write the outputs of all.
+// jobNames are the jobs that clients submit. There are fewer than the log archives, so every
+// replica can write all outputs.
 var jobNames = []string{"a", "b", "c"}
 
-// queuePoll is the time between two looks at a queue that has jobs left.
+// queuePoll is the polling interval while the queue drains.
 const queuePoll = 400 * time.Millisecond
 
 // userHost is the machine of user i, from 0.
 func userHost(i int) string { return fmt.Sprintf("w%d", 95+i) }
 
-// drawUsers draws the scripts of two users. Each job is submitted early, and the other calls fall
-// among the faults.
-func (p *Plan) drawUsers(r *rand.Rand) {
+// addUsers generates two client scripts. Jobs are submitted early, and other calls overlap the
+// faults.
+func (p *Plan) addUsers(r *rand.Rand) {
 	p.Users = make([][]Call, 2)
 	add := func(c Call, within time.Duration) {
 		c.After, c.Replica, c.Relayed = between(r, 0, within), r.IntN(p.Replicas), r.IntN(3) == 0
@@ -71,26 +69,26 @@ func (p *Plan) drawUsers(r *rand.Rand) {
 		p.Users[user] = append(p.Users[user], c)
 	}
 	for _, name := range jobNames {
-		add(Call{Method: Submit, Job: name, Rival: r.IntN(8) == 0}, faultWindow/5)
+		add(Call{Method: Submit, Job: name, Conflicting: r.IntN(8) == 0}, faultWindow/5)
 	}
 	for range 4 + r.IntN(12) {
 		c := Call{Method: pick(r, []Method{List, List, List, List, Submit, Cancel, Prioritize, Prioritize})}
 		if c.Method != List {
-			c.Job, c.Rival = pick(r, jobNames), c.Method == Submit && r.IntN(2) == 0
+			c.Job, c.Conflicting = pick(r, jobNames), c.Method == Submit && r.IntN(2) == 0
 		}
 		add(c, pick(r, []time.Duration{10 * time.Millisecond, faultWindow / 3}))
 	}
 }
 
-// UndisturbedQueues returns plans without faults that together run every job that a queue may come
-// to run: of each name, with either settings, from either data.
-func UndisturbedQueues() (plans []Plan) {
+// ReferenceQueuePlans returns fault-free plans that cover every combination of job name, settings and
+// data.
+func ReferenceQueuePlans() (plans []Plan) {
 	for _, rival := range []bool{false, true} {
-		p := Undisturbed(false)
+		p := ReferencePlan(false)
 		p.Users = make([][]Call, 1)
 		var differ []Flaw
 		for _, name := range jobNames {
-			p.Users[0] = append(p.Users[0], Call{Method: Submit, Job: name, Rival: rival})
+			p.Users[0] = append(p.Users[0], Call{Method: Submit, Job: name, Conflicting: rival})
 			differ = append(differ, Flaw{Kind: Different, Host: "c1", Job: name})
 		}
 		plans = append(plans, p)
@@ -100,19 +98,19 @@ func UndisturbedQueues() (plans []Plan) {
 	return plans
 }
 
-// settingsOf returns what a user submits: one epoch of the usual job, from a seed of its own. The
-// first job is evaluated. A job's name stands for its data: see process.findData.
+// settingsOf returns the settings for a Submit call: one epoch with a per-job seed. The data path
+// is the job name, which process.findData resolves.
 func settingsOf(c Call) job.Settings {
 	s := (&Plan{Evaluate: c.Job == jobNames[0]}).settings()
 	s.Data, s.Epochs, s.Seed = c.Job, 1, uint64(2*slices.Index(jobNames, c.Job))
-	if c.Rival {
+	if c.Conflicting {
 		s.Seed++
 	}
 	return s
 }
 
-// useQueue plays the users' scripts. After the last remedy it waits until all jobs are over and the
-// replicas have their outputs, checks them, and closes w.drained.
+// useQueue runs the client scripts, waits for all jobs to end, checks their outputs and closes
+// w.drained.
 func (w *world) useQueue() {
 	var users sync.WaitGroup
 	for i, script := range w.plan.Users {
@@ -130,7 +128,7 @@ func (w *world) useQueue() {
 	users.Wait()
 	w.sleep(w.plan.end() - w.now())
 
-	// Nobody waits for storage that never answers: such a job can always be cancelled.
+	// A job whose storage hangs forever must still be cancelable.
 	u := w.newClient(adminHost)
 	defer u.close()
 	for _, f := range w.plan.Flaws {
@@ -149,10 +147,10 @@ func (w *world) useQueue() {
 	close(w.drained)
 }
 
-// call makes a call until a replica answers it or the run is over, and adds each attempt that may
-// have had an effect to the history. It returns the jobs of a List.
+// call retries c until it gets a response, and records every attempt that may have taken effect. It
+// returns the result of a List.
 func (w *world) call(u *client, c Call) (jobs []*coordpb.Job) {
-	u.askInTurn(c.Replica, func(ctx context.Context, conn *grpc.ClientConn) bool {
+	u.tryReplicas(c.Replica, func(ctx context.Context, conn *grpc.ClientConn) bool {
 		var reached peer.Peer
 		var err error
 		began := w.history.tick()
@@ -165,7 +163,8 @@ func (w *world) call(u *client, c Call) (jobs []*coordpb.Job) {
 			} else if w.Log {
 				w.record("%s: %v: %v", u.host.name, c, err)
 			}
-			return c.Method == Submit && code == codes.DeadlineExceeded && w.plan.hasFlaw("", c.Job) // gives up
+			// Stop retrying.
+			return c.Method == Submit && code == codes.DeadlineExceeded && w.plan.hasFlaw("", c.Job)
 		case code == codes.InvalidArgument && w.plan.hasFlaw("", c.Job):
 			w.record("%s: %v: %v", u.host.name, c, err)
 		default:
@@ -178,7 +177,7 @@ func (w *world) call(u *client, c Call) (jobs []*coordpb.Job) {
 	return jobs
 }
 
-// isRedirect reports whether a replica has refused a call because it does not lead.
+// isRedirect reports whether a call was rejected by a follower.
 func isRedirect(err error) bool {
 	return coordpb.RedirectOf(err) != "" || strings.Contains(err.Error(), "knows of no leader")
 }
@@ -207,7 +206,7 @@ func (c Call) send(ctx context.Context, to coordpb.JobsClient, o grpc.CallOption
 
 // checkEnded checks a job that is over. It may fail only for its own files, or for a replica that
 // has crashed twice while loading the job. Of a finished job, each replica that has its files
-// writes the outputs of the undisturbed run.
+// writes the outputs of the reference run.
 func (w *world) checkEnded(j *coordpb.Job) {
 	switch fsm.Status(j.Status) {
 	case fsm.Failed:

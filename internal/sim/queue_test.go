@@ -20,7 +20,7 @@ func TestCallsAsJobStarts(t *testing.T) {
 			{{{After: at, Method: Cancel, Job: "b"}, {Method: Submit, Job: "c", After: time.Second}}},
 			{submit("c", 1500*ms), {{After: at, Method: Prioritize, Job: "c"}, {Method: Prioritize, Job: "b"}}},
 		} {
-			plan := Undisturbed(false)
+			plan := ReferencePlan(false)
 			plan.Seed, plan.SlowSync, plan.Flaws = uint64(at), 100*ms, []Flaw{loads}
 			plan.Users = append(others, submit("b", time.Second))
 			rep := mustPass(t, plan)
@@ -36,7 +36,7 @@ func TestCallsAsJobStarts(t *testing.T) {
 func TestFlawOnOneReplica(t *testing.T) {
 	for _, kind := range []FlawKind{Missing, Different, Blocking} {
 		for _, host := range []string{"c1", "c2"} {
-			plan := UndisturbedQueues()[0]
+			plan := ReferenceQueuePlans()[0]
 			plan.Replicas, plan.Flaws = 3, []Flaw{{Kind: kind, Host: host, Job: "b"}}
 			plan.Users[0] = append(plan.Users[0], Call{After: 15 * time.Second, Method: List})
 			if rep := mustPass(t, plan); len(rep.References) < 2 {

@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// seededRand returns the source of random numbers for a purpose, under a seed. The names tell the
-// purpose: purposes do not take numbers from each other.
+// seededRand returns an independent random stream for the purpose that names identifies.
 func seededRand(seed uint64, names ...string) *rand.Rand {
 	h := sha256.New()
 	h.Write(binary.LittleEndian.AppendUint64(nil, seed))
@@ -19,10 +18,10 @@ func seededRand(seed uint64, names ...string) *rand.Rand {
 	return rand.New(rand.NewChaCha8([32]byte(h.Sum(nil))))
 }
 
-// between draws a time in [lo, hi).
+// between samples a duration in [lo, hi).
 func between(r *rand.Rand, lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(r.Int64N(int64(hi-lo)))
 }
 
-// pick draws one of a list.
+// pick returns a random element.
 func pick[T any](r *rand.Rand, list []T) T { return list[r.IntN(len(list))] }

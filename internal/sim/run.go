@@ -14,12 +14,12 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// Options tell how to run a plan.
+// Options configures [Run].
 type Options struct {
-	// References are what jobs must end with; nil for the runs that make them.
+	// References holds the expected results. It is nil for the reference runs themselves.
 	References References
-	// Scratch is a directory for outputs, better in memory. Empty means the system's for temporary
-	// files.
+	// Scratch is the directory for outputs, preferably on tmpfs. It defaults to the temporary
+	// directory.
 	Scratch string
 	// Data is the directory of the job's data set; empty means the embedded one.
 	Data string
@@ -28,23 +28,23 @@ type Options struct {
 
 	// Settings changes the plan's job, if it is not nil.
 	Settings func(*job.Settings)
-	// ComputeTime returns how long a worker computes a call; nil means times drawn from the seed.
+	// ComputeTime, if not nil, overrides the random duration of a model call.
 	ComputeTime func(worker string, pairs []model.Pair) time.Duration
 }
 
 // Report describes what happened in a run.
 type Report struct {
 	Plan       Plan
-	Violations []string // what the checker found, in order
-	Trace      []string // faults, starts, ends, generations, commits, each with its time
+	Violations []string // The broken invariants, in order.
+	Trace      []string // Faults, starts, ends, generations, commits, each with its time.
 	Took       time.Duration
-	Commits    int            // steps made known as committed, each counted once
-	Processes  int            // processes started
-	Redone     int            // steps that were done again
-	MostRedone int            // steps that were done again after one failure, at most
-	Crashed    map[string]int // crashes by crash point
-	Calls      int            // of users, that the queue has answered or may have taken
-	References References     // of the jobs that the run itself has finished
+	Commits    int // Distinct committed steps.
+	Processes  int
+	Redone     int            // Repeated steps.
+	MaxRedone  int            // The most steps repeated after one failure.
+	Crashed    map[string]int // Crashes by crash point.
+	Calls      int            // Client calls that may have taken effect.
+	References References     // The results of the jobs that finished.
 }
 
 // Digest identifies the trace: two runs with equal digests saw the same events at the same times.
@@ -52,13 +52,13 @@ func (r *Report) Digest() [sha256.Size]byte {
 	return sha256.Sum256([]byte(strings.Join(r.Trace, "\n")))
 }
 
-// Run plays a plan. It must be called in a testing/synctest bubble, which gives it its clock.
+// Run executes a plan. It must be called in a testing/synctest bubble.
 func Run(plan Plan, options Options) (*Report, error) {
 	dir, err := os.MkdirTemp(options.Scratch, "dpt-sim-")
 	if err != nil {
 		return nil, err
 	}
-	dir = filepath.Clean(dir) // as errors will name it
+	dir = filepath.Clean(dir)
 	defer os.RemoveAll(dir)
 	width, digest, err := embedded()
 	if err != nil {
@@ -70,9 +70,8 @@ func Run(plan Plan, options Options) (*Report, error) {
 	return w.report, nil
 }
 
-// embedded returns the width and the digest of the embedded model, which the coordinators read and
-// the simulated backbone stands in for. It is not a model in a directory, whose path would differ
-// from run to run.
+// embedded returns the hidden size and digest of the embedded model. The simulation uses that model
+// because a path would differ between runs.
 func embedded() (width int, digest ids.Digest, err error) {
 	m, err := tiny.Open()
 	if err != nil {

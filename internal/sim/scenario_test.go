@@ -89,7 +89,7 @@ func TestScenarios(t *testing.T) {
 // election. Of three replicas another one is then away, so that the job needs this one.
 func TestFailingFirstWrites(t *testing.T) {
 	for write := 1; write <= firstWrites; write++ {
-		alone := Undisturbed(false)
+		alone := ReferencePlan(false)
 		alone.FailingWrite = map[string]int{"c1": write}
 		mustPass(t, alone)
 		for _, host := range []string{"c1", "c2"} { // the first one stands for election at once
@@ -106,7 +106,7 @@ func TestFailingFirstWrites(t *testing.T) {
 // mustPass plays a plan, and ends the test with the trace if the checker finds anything.
 func mustPass(t *testing.T, plan Plan) *Report {
 	t.Helper()
-	rep := play(t, plan, Options{References: references(t)})
+	rep := runPlan(t, plan, Options{References: references(t)})
 	if len(rep.Violations) > 0 {
 		t.Fatalf("%+v: %s\n%s", plan, strings.Join(rep.Violations, "\n"), strings.Join(rep.Trace, "\n"))
 	}

@@ -29,10 +29,10 @@ func TestSimulation(t *testing.T) {
 	var seeds, failed, commits, calls, processes, redone, most int
 	var took float64
 	crashed := map[string]int{}
-	g.playSeeds(t, from, n, func(o outcome) bool {
+	g.runSeeds(t, from, n, func(o outcome) bool {
 		seeds, calls = seeds+1, calls+o.Calls
 		commits, processes, took = commits+o.Commits, processes+o.Processes, took+o.Took
-		redone, most = redone+o.Redone, max(most, o.MostRedone)
+		redone, most = redone+o.Redone, max(most, o.MaxRedone)
 		for point, k := range o.Crashed {
 			crashed[point] += k
 		}
@@ -76,9 +76,9 @@ func TestReplay(t *testing.T) {
 	g := newChildRunner(t, "")
 	n := envNumber(t, "SIM_REPLAYS", 10)
 	first := map[uint64]outcome{}
-	g.playSeeds(t, 1, n, func(o outcome) bool { first[o.Seed] = o; return true })
+	g.runSeeds(t, 1, n, func(o outcome) bool { first[o.Seed] = o; return true })
 	differ := 0
-	g.playSeeds(t, 1, n, func(o outcome) bool {
+	g.runSeeds(t, 1, n, func(o outcome) bool {
 		a, b := first[o.Seed].Trace, o.Trace
 		if o.Digest == first[o.Seed].Digest {
 			return true

@@ -37,8 +37,8 @@ type workload struct {
 	faults       []Fault // besides
 }
 
-// play plays the job and returns its settings and its steps.
-func (s workload) play(t *testing.T) (job.Settings, []fsm.StepRecord) {
+// runPlan plays the job and returns its settings and its steps.
+func (s workload) runPlan(t *testing.T) (job.Settings, []fsm.StepRecord) {
 	t.Helper()
 	plan := Plan{Seed: 1, Replicas: 1, Workers: len(s.slowBy), CommitEvery: 1, CommitWindow: 1, Faults: s.faults}
 	change := func(set *job.Settings) {
@@ -53,7 +53,7 @@ func (s workload) play(t *testing.T) (job.Settings, []fsm.StepRecord) {
 	}
 	settings := plan.settings()
 	change(&settings)
-	rep := play(t, plan, Options{Settings: change, ComputeTime: func(_ string, pairs []model.Pair) time.Duration {
+	rep := runPlan(t, plan, Options{Settings: change, ComputeTime: func(_ string, pairs []model.Pair) time.Duration {
 		rows := 0
 		for _, p := range pairs {
 			rows += len(p.Source) + len(p.Target) + settings.PromptLength
@@ -146,7 +146,7 @@ func TestThroughputWithASlowWorker(t *testing.T) {
 		name := fmt.Sprintf("batch %d in micro-batches of %d, slow by %v", s.batch, s.micro, s.slowBy)
 		t.Run(name, func(t *testing.T) {
 			s.epochs = 16
-			settings, steps := s.play(t)
+			settings, steps := s.runPlan(t)
 			steps = steps[warmUp:]
 			divisible, whole := s.ideals(t, settings, steps)
 			took := seconds(steps)
@@ -175,7 +175,7 @@ func TestThroughputAfterASpeedChanges(t *testing.T) {
 		slowBy: []int{1, 1, 1, 1},
 		faults: []Fault{{At: 6 * time.Second, For: 8 * time.Second, Kind: SlowCompute, Host: "w4", Count: 3}},
 	}
-	settings, steps := s.play(t)
+	settings, steps := s.runPlan(t)
 	var at float64
 	var before, during, after []fsm.StepRecord
 	slow := workload{slowBy: []int{1, 1, 1, 3}}

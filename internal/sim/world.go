@@ -15,52 +15,51 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// patience is how long a whole cluster may take to end the job after the last remedy. It covers a
-// few rounds of the longest waits: the step timeout, the backoff between generations, a worker's
-// retries.
-const patience = 2 * time.Minute
+// finishTimeout is how long the job may take after the last repair. It covers several rounds of the
+// longest timeouts and backoffs.
+const finishTimeout = 2 * time.Minute
 
-// world is a simulated cluster. One goroutine, the director, runs the script; processes call in
-// from their goroutines.
+// world is a simulated cluster. A single scheduler goroutine runs the fault schedule, and processes
+// call in from their own goroutines.
 type world struct {
 	// Set by Run and constant from then on.
 	Options
 	plan      Plan
 	net       *network
-	dir       string // holds the output directories
+	dir       string
 	startTime time.Time
-	dim       int        // d_model of the embedded model
-	model     ids.Digest // of the embedded model
+	dim       int // The embedded model's d_model.
+	model     ids.Digest
 
-	ended   chan *process   // processes that have ended, to the director
-	crashes chan crashEvent // crashes at crash points, which the director remedies
-	drained chan struct{}   // closed when the queue's jobs are over and checked
-	over    chan struct{}   // closed when the run is over
-	history history         // of the users' calls
+	ended   chan *process   // Delivers exited processes to the scheduler.
+	crashes chan crashEvent // Delivers crashes at crash points to the scheduler.
+	drained chan struct{}   // Closed when all queued jobs have ended and been checked.
+	over    chan struct{}   // Closed when the run is over.
+	history history
 
-	// Only the director uses these.
-	timetable taskHeap
-	taskCount int                      // numbers the tasks in the order of scheduling
-	slowdowns map[string]*atomic.Int64 // by host: the factor by which its computing is slower
+	// These fields belong to the scheduler goroutine.
+	tasks     taskHeap
+	taskCount int                      // The next task's sequence number.
+	slowdowns map[string]*atomic.Int64 // The compute slowdown of each host.
 
-	helpers sync.WaitGroup // counts the goroutines of sendGarbage, replace and useQueue
+	helpers sync.WaitGroup // Tracks sendGarbage, replace and useQueue.
 
-	mu           sync.Mutex // guards what follows
+	mu           sync.Mutex
 	report       *Report
-	current      map[string]*process // the last process of each host
-	processes    []*process          // all processes, in the order of starting
-	disks        map[string]*disk    // by host
-	armedCrashes map[string][]*Fault // by host: CrashAtPoint faults that wait for their point
-	flippedBits  map[string]func()   // by host: flips the bit on its disk back
-	damaged      map[string]string   // by what has had a bit flipped: on which host
-	joins        map[string]bool     // by host: its replica was replaced by one that joins
-	shuttingDown bool                // the run is over, and what happens is not looked at
+	current      map[string]*process // The last process of each host.
+	processes    []*process          // All processes, in the order of starting.
+	disks        map[string]*disk
+	armedCrashes map[string][]*Fault // Each host's pending CrashAtPoint faults.
+	flippedBits  map[string]func()   // Restores the flipped bit on each host.
+	corrupted    map[string]string   // Maps each corrupted item to its host.
+	joins        map[string]bool     // Hosts whose replica is a replacement.
+	shuttingDown bool                // Events are no longer checked.
 
-	// What the checker has seen.
-	leader         string             // the replica that started the last generation
-	ledgers        map[string]*ledger // by specKey
-	lastGeneration ids.Generation     // the last generation that was started
-	lastDealer     *process           // the process that started it
+	// These fields hold the checker's observations.
+	leader         string // The replica that started the last generation.
+	ledgers        map[string]*ledger
+	lastGeneration ids.Generation // The last generation that was started.
+	lastPlanner    *process       // The process that started it.
 }
 
 // crashEvent is a process that has crashed at the crash point of a fault.
@@ -84,7 +83,7 @@ func newWorld(plan Plan, options Options, dir string) *world {
 		slowdowns:    map[string]*atomic.Int64{},
 		armedCrashes: map[string][]*Fault{},
 		flippedBits:  map[string]func(){},
-		damaged:      map[string]string{},
+		corrupted:    map[string]string{},
 		joins:        map[string]bool{},
 		ledgers:      map[string]*ledger{},
 		drained:      make(chan struct{}),
@@ -100,29 +99,29 @@ func (w *world) runScript() {
 	for _, name := range append(w.plan.coordinators(), w.plan.workers()...) {
 		w.start(name)
 	}
-	if w.plan.Bad != "" {
-		w.start(badHost)
+	if w.plan.Byzantine != "" {
+		w.start(byzantineHost)
 	}
 	for _, f := range w.plan.Faults {
 		w.schedule(f.At, func() { w.inject(f) })
 	}
-	if w.plan.serves() {
+	if w.plan.usesQueue() {
 		w.helpers.Go(w.useQueue)
 	}
-	winner := w.direct()
+	winner := w.runScheduler()
 	w.report.Took = w.now()
 	w.shutDown()
 	w.checkEnd(winner)
 }
 
-// direct waits for the next event and does what is due, until the queue is drained, patience runs
-// out, or a coordinator has finished the one job: that is the winner.
-func (w *world) direct() (winner *process) {
-	deadline := w.plan.end() + patience
+// runScheduler runs scheduled tasks until the queue is drained, the deadline passes or a coordinator
+// finishes the standalone job, in which case it returns that process.
+func (w *world) runScheduler() (winner *process) {
+	deadline := w.plan.end() + finishTimeout
 	for w.now() < deadline {
 		wait := deadline
-		if len(w.timetable) > 0 {
-			wait = min(wait, w.timetable[0].at)
+		if len(w.tasks) > 0 {
+			wait = min(wait, w.tasks[0].at)
 		}
 		select {
 		case p := <-w.ended:
@@ -135,15 +134,15 @@ func (w *world) direct() (winner *process) {
 			w.schedule(w.now()+c.fault.For, func() { w.restart(c.process.name) })
 		case <-time.After(wait - w.now()):
 		}
-		for len(w.timetable) > 0 && w.timetable[0].at <= w.now() {
-			heap.Pop(&w.timetable).(*task).do()
+		for len(w.tasks) > 0 && w.tasks[0].at <= w.now() {
+			heap.Pop(&w.tasks).(*task).do()
 		}
 	}
-	w.violation("the work has not ended %v after the last remedy", patience)
+	w.violation("the work has not ended %v after the last repair", finishTimeout)
 	return nil
 }
 
-// sleep waits for a time, and reports whether the run still goes on.
+// sleep waits for d and reports whether the run is still active.
 func (w *world) sleep(d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -153,7 +152,7 @@ func (w *world) sleep(d time.Duration) bool {
 	}
 }
 
-// shutDown ends all processes. Workers that no coordinator told of the job's end are still waiting.
+// shutDown stops all processes, including workers that missed the end of the job.
 func (w *world) shutDown() {
 	w.mu.Lock()
 	w.shuttingDown = true
@@ -166,14 +165,14 @@ func (w *world) shutDown() {
 		p.host.takeDown(false)
 		select {
 		case <-p.done:
-		case <-time.After(patience):
+		case <-time.After(finishTimeout):
 			// Its goroutines would run forever, and so would the bubble.
 			panic(fmt.Sprintf("simulation: seed %d: %v does not end %v after it was told to; what happened before:\n%s",
-				w.plan.Seed, p, patience, strings.Join(w.report.Trace, "\n")))
+				w.plan.Seed, p, finishTimeout, strings.Join(w.report.Trace, "\n")))
 		}
 	}
 	close(w.over)
-	w.helpers.Wait() // the bubble's time stands still once this goroutine returns
+	w.helpers.Wait() // Simulated time stops once this goroutine returns.
 }
 
 // handleEnd handles the end of a process, and returns the process if it has finished the job. It
@@ -185,7 +184,7 @@ func (w *world) handleEnd(p *process) (winner *process) {
 		return nil
 	}
 	p.dead = true
-	if p.err != nil || w.plan.serves() { // else no process comes after it
+	if p.err != nil || w.plan.usesQueue() { // Otherwise it has no successor.
 		p.keepOutputs()
 	}
 	p.host.takeDown(false)
@@ -193,7 +192,7 @@ func (w *world) handleEnd(p *process) (winner *process) {
 		p.mount.crash()
 	}
 	switch {
-	case p.err == nil && !w.plan.serves():
+	case p.err == nil && !w.plan.usesQueue():
 		w.recordLocked("%v has finished", p)
 		if !p.isWorker() {
 			return p
@@ -201,22 +200,22 @@ func (w *world) handleEnd(p *process) (winner *process) {
 		return nil
 	case p.stopping && (errors.Is(p.err, errStop) || !p.isWorker()):
 		w.recordLocked("%v has stopped", p)
-		return nil // its remedy starts it again
+		return nil // The repair restarts it.
 	case p.diskFailing:
-		w.recordLocked("%v gives up: %v", p, p.err)
-	case p.name == badHost:
-		w.recordLocked("%v is sent away: %v", p, p.err)
+		w.recordLocked("%v exits after a disk fault: %v", p, p.err)
+	case p.name == byzantineHost:
+		w.recordLocked("%v is evicted: %v", p, p.err)
 	case w.joins[p.name] && strings.Contains(fmt.Sprint(p.err), "was removed"):
-		// Another fault's remedy had started it before it was removed.
+		// Another repair restarted it before it was removed.
 		w.recordLocked("%v learns that it is removed", p)
 		p.diskLost = true
 		delete(w.disks, p.name)
 	case w.flippedBits[p.name] != nil:
-		w.recordLocked("%v refuses to go on: %v", p, p.err)
+		w.recordLocked("%v detects corruption: %v", p, p.err)
 		w.flippedBits[p.name]()
 		delete(w.flippedBits, p.name)
 	default:
-		w.violationLocked("%v ended by itself: %v", p, p.err)
+		w.violationLocked("%v exited unexpectedly: %v", p, p.err)
 	}
 	w.schedule(w.now()+time.Second, func() { w.restart(p.name) })
 	return nil
@@ -244,7 +243,7 @@ func (w *world) disk(name string) *disk {
 	return w.disks[name]
 }
 
-// slowdown returns the factor by which a host's computing is slower. Only the director calls it.
+// slowdown returns a host's compute slowdown. Only the scheduler goroutine may call it.
 func (w *world) slowdown(name string) *atomic.Int64 {
 	if w.slowdowns[name] == nil {
 		w.slowdowns[name] = new(atomic.Int64)
@@ -253,7 +252,6 @@ func (w *world) slowdown(name string) *atomic.Int64 {
 	return w.slowdowns[name]
 }
 
-// settings returns the job's settings.
 func (w *world) settings() job.Settings {
 	s := w.plan.settings()
 	s.Data = w.Data
@@ -280,14 +278,14 @@ func (w *world) recordLocked(format string, args ...any) {
 	}
 }
 
-// checkLog looks at a line that a process logs.
+// checkLog checks a log record for violations.
 func (w *world) checkLog(p *process, level slog.Level, message, text string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.Log && !p.dead {
 		w.recordLocked("    %v %v %s", p, level, text)
 	}
-	if message == "worker evicted" && !strings.Contains(text, "worker="+badHost+" ") && !p.dead && !w.shuttingDown {
+	if message == "worker evicted" && !strings.Contains(text, "worker="+byzantineHost+" ") && !p.dead && !w.shuttingDown {
 		w.violationLocked("%v: %s", p, text)
 	}
 }

@@ -38,7 +38,7 @@ func blobsOf(t *testing.T, out string) (names []string) {
 }
 
 // Workers that come and go and a coordinator that is started again do not change the bits: they are
-// those of the undisturbed run, whose states go through the log.
+// those of the reference run, whose states go through the log.
 func TestLargeStatesLeaveNoTrace(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
@@ -121,7 +121,7 @@ func TestLargeStatesLeaveNoTrace(t *testing.T) {
 }
 
 // Leaders are lost in the middle of the job, one replica loses its trainer states, and all replicas
-// end with the bits of the undisturbed run.
+// end with the bits of the reference run.
 func TestLargeStatesSurviveLeaders(t *testing.T) {
 	testutil.Extended(t)
 	s := longJob()

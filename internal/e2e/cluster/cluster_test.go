@@ -264,7 +264,7 @@ func readFile(t *testing.T, parts ...string) []byte {
 	return b
 }
 
-// undisturbed runs a job with one worker and returns its prompt and its job.json.
+// reference runs a job with one worker and returns its prompt and its job.json.
 func undisturbed(t *testing.T, s job.Settings) (prompt []byte, job outputs.JobFile) {
 	t.Helper()
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
@@ -284,7 +284,7 @@ func readJob(t *testing.T, out string) (f outputs.JobFile) {
 	return f
 }
 
-// mustEqual fails the test unless the job has finished with the undisturbed run's bits.
+// mustEqual fails the test unless the job has finished with the reference run's bits.
 func (c *cluster) mustEqual(prompt []byte, job outputs.JobFile) {
 	c.t.Helper()
 	got, err := joboutputs.Read(c.out)
@@ -292,7 +292,7 @@ func (c *cluster) mustEqual(prompt []byte, job outputs.JobFile) {
 		c.t.Fatalf("outputs: %v", err)
 	}
 	if !bytes.Equal(prompt, got.Prompt) {
-		c.t.Error("prompt.safetensors differs from the undisturbed run's")
+		c.t.Error("prompt.safetensors differs from the reference run's")
 	}
 	if got.Job.HistoryDigest != job.HistoryDigest || got.Job.StateDigest != job.StateDigest {
 		c.t.Errorf("history %s, state %s, want %s, %s",

@@ -90,7 +90,7 @@ func dropHow(value any) {
 }
 
 // One worker of four lies, and all micro-batches are audited: every file of the result is the
-// undisturbed run's, and the liar is named.
+// reference run's, and the liar is named.
 func TestLiarLeavesNoTrace(t *testing.T) {
 	s := settings()
 	s.EvalEvery, s.EvalFirst = 2, true
@@ -102,7 +102,7 @@ func TestLiarLeavesNoTrace(t *testing.T) {
 		"prompt.safetensors", "final.safetensors", "metrics.jsonl", "eval.jsonl", "job.json",
 	} {
 		if want[name] == "" {
-			t.Fatalf("the undisturbed run leaves no %s", name)
+			t.Fatalf("the reference run leaves no %s", name)
 		}
 	}
 
@@ -184,12 +184,12 @@ func TestLiarLeavesNoTrace(t *testing.T) {
 			got := resultFiles(t, c.out)
 			for name := range want {
 				if got[name] != want[name] {
-					t.Errorf("%s differs from the undisturbed run's", name)
+					t.Errorf("%s differs from the reference run's", name)
 				}
 			}
 			for name := range got {
 				if _, there := want[name]; !there {
-					t.Errorf("%s is not there in the undisturbed run", name)
+					t.Errorf("%s is not there in the reference run", name)
 				}
 			}
 		})

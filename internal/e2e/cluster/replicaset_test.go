@@ -304,7 +304,7 @@ func longUndisturbed(t *testing.T) ([]byte, outputs.JobFile) {
 	t.Helper()
 	longOnce.Do(func() { longOnce.prompt, longOnce.job = undisturbed(t, longJob()) })
 	if longOnce.prompt == nil {
-		t.Fatal("the undisturbed run has failed")
+		t.Fatal("the reference run has failed")
 	}
 	return longOnce.prompt, longOnce.job
 }

@@ -1,14 +1,11 @@
-// Command replay plays seeds of the simulation exactly. It builds the simulation's test program on
-// a Go runtime that draws its random numbers from the seed and does nothing by the clock, and has
-// it play a seed in a process of its own on one thread.
+// Command replay runs a simulation seed deterministically. It builds the simulation's test binary
+// with a patched Go runtime, whose randomness comes from the seed and which ignores the wall clock.
 //
 //	go run ./internal/sim/replay -seed 17
 //	go run ./internal/sim/replay -o bin/simulation.test
 //
-// The first form prints the trace of seed 17, the second only builds the program.
-//
-// The tests of package simulation build and use the same program, so that a seed which fails there
-// fails here in the same way.
+// The first form prints the trace of seed 17, and the second only builds the binary. The extended
+// tests of package sim use the same binary, so their failures reproduce here.
 package main
 
 import (
@@ -22,22 +19,21 @@ import (
 	"strings"
 )
 
-// simulation is the package whose tests play seeds.
 const simulation = "github.com/dptune/dpt/internal/sim"
 
 func main() {
 	if runtime := os.Getenv(linkVariable); runtime != "" {
 		exit(runTool(runtime, os.Args[1:]))
 	}
-	out := flag.String("o", "", "path for the program, which is removed without this flag")
-	seed := flag.Int64("seed", -1, "the seed to play; none without this flag")
-	bug := flag.String("bug", "", "a bug to plant")
-	log := flag.Bool("log", false, "print what the processes log too")
+	out := flag.String("o", "", "write the test binary to this path")
+	seed := flag.Int64("seed", -1, "run this seed")
+	bug := flag.String("bug", "", "inject this bug (see package injected)")
+	log := flag.Bool("log", false, "include process logs in the trace")
 	flag.Parse()
 	exit(run(*out, *seed, *bug, *log))
 }
 
-// exit ends this program. If err is that of a program it ran, it ends with the same exit status.
+// exit terminates the program, propagating the exit status of a failed subprocess.
 func exit(err error) {
 	var failed *exec.ExitError
 	if errors.As(err, &failed) {
@@ -50,11 +46,10 @@ func exit(err error) {
 	os.Exit(0)
 }
 
-// run builds the program at out, or somewhere if out is "", and has it play seed unless that is
-// negative.
+// run builds the binary at out, or in a temporary directory, and runs seed unless it is negative.
 func run(out string, seed int64, bug string, log bool) error {
 	if out == "" && seed < 0 {
-		return errors.New("found neither -o nor -seed, want one of them")
+		return errors.New("specify -o or -seed")
 	}
 	dir, err := os.MkdirTemp("", "dpt-replay-")
 	if err != nil {
@@ -86,9 +81,8 @@ func run(out string, seed int64, bug string, log bool) error {
 // the path of the archive of the edited runtime.
 const linkVariable = "DPT_REPLAY_RUNTIME"
 
-// build compiles the edited runtime and links the test program with it. All other packages are as
-// in any other build and need not be compiled again: the edits do not change what they see of the
-// runtime.
+// build compiles the patched runtime and links the test binary against it. The patches do not
+// change the runtime's export data, so other packages come from the build cache.
 func build(dir, out string) error {
 	overlay, trimPaths, err := edit(dir)
 	if err != nil {
@@ -111,7 +105,7 @@ func build(dir, out string) error {
 	if err != nil {
 		return err
 	}
-	// The linters vet. With -toolexec the go command would vet all dependencies anew.
+	// Skip vet, which -toolexec would rerun on all dependencies.
 	cmd := exec.Command("go", "test", "-c", "-vet=off", "-tags", "replay,injectbugs",
 		"-toolexec", self, "-o", out, simulation)
 	cmd.Env = append(os.Environ(), linkVariable+"="+runtime)

@@ -8,29 +8,21 @@ import (
 	"strings"
 )
 
-// change replaces one text in a file of the runtime. The text must occur exactly once, and what
-// replaces it must have as many lines, so that everything else keeps its place: the linker compares
-// what packages know of each other, source positions included.
+// change replaces text that occurs exactly once in a runtime source file. It must preserve the line
+// count, because the linker's fingerprints include source positions.
 type change struct{ from, to string }
 
-// edits replace the runtime's sources of order that neither the program nor the seed decides. They
-// take effect when SIM_RUNTIME is in the environment.
+// edits remove the runtime's sources of nondeterminism when SIM_RUNTIME is set:
 //
-//   - Random numbers: those of the program (math/rand, seeds of maps), of iteration over maps, of
-//     the choice among the ready cases of a select, and of timers that are due at one instant. A
-//     new thread draws none of them.
-//   - Time: the runtime makes a mutex fair after a wait of a millisecond, and looks into the global
-//     queue first at every 61st scheduling since the start of the process. Its monitor preempts a
-//     goroutine after 10 ms, takes the processor of a thread that is in a system call for 20 µs,
-//     and wakes the scavenger; there is no monitor.
-//   - Memory: the garbage collector decides when finalizers run and pools are emptied. It is off,
-//     and does not run when the program asks for it either. Addresses order iteration over maps
-//     whose keys are pointers, so the heap must grow in the same way.
-//   - Threads: a goroutine that is locked to one makes the scheduler find another, which it starts
-//     or not. With one processor no goroutine needs its own thread.
+//   - Randomness. math/rand, map seeds and iteration, select and simultaneous timers all use seeded
+//     streams.
+//   - Time. Mutex starvation mode, the periodic check of the global run queue and sysmon are
+//     disabled.
+//   - Memory. The garbage collector is disabled, because it affects finalizers, pools and the
+//     addresses that order maps with pointer keys.
+//   - Threads. LockOSThread is a no-op, so the scheduler never starts another thread.
 //
-// Others save time in a process that lives for a tenth of a second: the heap grows in huge pages,
-// and a goroutine's stack starts as large as gRPC and raft need it.
+// The remaining edits speed up short-lived processes with huge pages and larger initial stacks.
 var edits = map[string][]change{
 	"rand.go": {
 		{"func rand() uint64 {\n", "func rand() uint64 { if simulating() { return simulatedRand(0) }\n"},
@@ -84,9 +76,8 @@ var edits = map[string][]change{
 	},
 }
 
-// addition is appended to rand.go. A linkname makes a function known by its name. There is no new
-// variable, because variables are known by numbers, and a new one would shift the numbers of those
-// after it.
+// addition is appended to rand.go. It declares no variables, which would shift the symbol indexes
+// that other packages use. Its functions are referenced by linkname.
 const addition = `
 // The 32 bytes of seed are of no use to the program's own random numbers any more. They hold the
 // states of a simulation's sources of random numbers: of the program, maps, selects and timers.
@@ -117,9 +108,8 @@ func simulatedRand(of int) uint64 {
 }
 `
 
-// edit writes edited copies of the runtime's files into dir. It returns the path of the go
-// command's overlay that lists them, and for the compiler's -trimpath the names of the originals.
-// The installation stays as it is.
+// edit writes patched copies of the runtime's files to dir. It returns an overlay file for the go
+// command, and -trimpath rules that restore the original names.
 func edit(dir string) (overlay, trimPaths string, err error) {
 	root, err := output("go", "env", "GOROOT")
 	if err != nil {
@@ -136,7 +126,7 @@ func edit(dir string) (overlay, trimPaths string, err error) {
 		text := string(data)
 		for _, c := range changes {
 			if n := strings.Count(text, c.from); n != 1 {
-				return "", "", fmt.Errorf("%s: found %q %d times, want once: this version of Go needs other edits",
+				return "", "", fmt.Errorf("%s: found %q %d times, want once; update the patches for this Go version",
 					path, c.from, n)
 			}
 			text = strings.Replace(text, c.from, c.to, 1)

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// task is something that the director is to do at a time.
+// task is a scheduled action.
 type task struct {
 	at  time.Duration
-	seq int // orders tasks of one time by their scheduling
+	seq int // Breaks ties in scheduling order.
 	do  func()
 }
 
@@ -28,8 +28,8 @@ func (t *taskHeap) Pop() any {
 	return x
 }
 
-// schedule puts a task on the timetable. Only the director calls it.
+// schedule runs do at the given time. Only the scheduler goroutine may call it.
 func (w *world) schedule(at time.Duration, do func()) {
 	w.taskCount++
-	heap.Push(&w.timetable, &task{at, w.taskCount, do})
+	heap.Push(&w.tasks, &task{at, w.taskCount, do})
 }

@@ -27,9 +27,9 @@ func TestBadMembers(t *testing.T) {
 					CommitEvery:  1,
 					CommitWindow: int(seed % 2),
 					Evaluate:     true,
-					Bad:          kind,
+					Byzantine:    kind,
 				}
-				rep := play(t, plan, Options{References: refs})
+				rep := runPlan(t, plan, Options{References: refs})
 				slowest = max(slowest, rep.Took)
 				for _, v := range rep.Violations {
 					t.Errorf("seed %d: %s", seed, v)

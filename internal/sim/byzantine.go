@@ -13,58 +13,56 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// badHost is the host of a bad member.
-const badHost = "w90"
+// byzantineHost is the host of the Byzantine worker.
+const byzantineHost = "w90"
 
-// Bad is a worker that is alive and wrong.
-type Bad string
+// Byzantine is a kind of Byzantine worker behavior.
+type Byzantine string
 
-// The kinds of bad members. They take part beside honest workers, and come back whenever they are
-// sent away.
+// A Byzantine worker runs alongside the correct ones and is restarted whenever it is evicted.
 const (
-	// Unreachable is honest, but nobody reaches its ring address.
-	Unreachable Bad = "unreachable"
-	// WrongGradient computes some gradients wrongly.
-	WrongGradient Bad = "wrong gradient"
-	// WrongEvaluation returns some outputs and losses that the model does not give.
-	WrongEvaluation Bad = "wrong evaluation"
+	// Unreachable advertises an unreachable ring address.
+	Unreachable Byzantine = "unreachable"
+	// WrongGradient corrupts some gradients.
+	WrongGradient Byzantine = "wrong gradient"
+	// WrongEvaluation corrupts some outputs and losses.
+	WrongEvaluation Byzantine = "wrong evaluation"
 	// Mutation changes a field of some of its messages to any value.
-	Mutation Bad = "mutation"
-	// Silence holds back some of its messages.
-	Silence Bad = "silence"
-	// Accusation claims now and then that a neighbour has failed, or that an example cannot be
-	// computed.
-	Accusation Bad = "accusation"
-	// Standstill joins rings and computes its share, and sometimes sends no sum for long.
-	Standstill Bad = "standstill"
-	// Sloth claims to need ages for what it computes, and sometimes does need long.
-	Sloth Bad = "sloth"
+	Mutation Byzantine = "mutation"
+	// DroppedMessages drops some of its messages.
+	DroppedMessages Byzantine = "silence"
+	// FalseFailure sends false reports of neighbor failures and invalid examples.
+	FalseFailure Byzantine = "accusation"
+	// StalledReduce sometimes hangs between computing its shard and the all-reduce.
+	StalledReduce Byzantine = "standstill"
+	// FakeSlowness exaggerates its compute time, and sometimes hangs while computing.
+	FakeSlowness Byzantine = "sloth"
 )
 
-var badKinds = []Bad{
-	Unreachable, WrongGradient, WrongEvaluation, Mutation, Silence, Accusation, Standstill, Sloth,
+var badKinds = []Byzantine{
+	Unreachable, WrongGradient, WrongEvaluation, Mutation, DroppedMessages, FalseFailure, StalledReduce, FakeSlowness,
 }
 
-// badPause is how long a Standstill or a Sloth does nothing: as long as the simulated run lasts.
-const badPause = 10 * time.Minute
+// byzantinePause is the length of a Byzantine worker's hang, which outlasts the run.
+const byzantinePause = 10 * time.Minute
 
-// makeBad makes the worker of a configuration a bad one, until its process is over.
-func (b Bad) makeBad(cfg *worker.Config, r *rand.Rand, over <-chan struct{}) {
+// install installs the behavior in cfg. over is closed when the process ends.
+func (b Byzantine) install(cfg *worker.Config, r *rand.Rand, over <-chan struct{}) {
 	now := func() bool { return r.IntN(4) == 0 }
 	pause := func() {
 		select {
 		case <-over:
-		case <-time.After(badPause):
+		case <-time.After(byzantinePause):
 		}
 	}
 	switch b {
 	case Unreachable:
-		cfg.Advertise = addressOf(badHost, ringPort+1).String()
+		cfg.Advertise = addressOf(byzantineHost, ringPort+1).String()
 	case WrongGradient, WrongEvaluation:
 		open := cfg.Open
 		cfg.Open = func(dir string, options model.Options) (worker.Backbone, error) {
 			honest, err := open(dir, options)
-			return &lyingBackbone{Backbone: honest, kind: b, now: now}, err
+			return &corruptingBackbone{Backbone: honest, kind: b, now: now}, err
 		}
 	case Mutation:
 		cfg.Send = func(m *coordpb.WorkerMessage) bool {
@@ -73,18 +71,18 @@ func (b Bad) makeBad(cfg *worker.Config, r *rand.Rand, over <-chan struct{}) {
 			}
 			return true
 		}
-	case Silence:
+	case DroppedMessages:
 		cfg.Send = func(m *coordpb.WorkerMessage) bool {
 			return m.GetReady() != nil || m.GetHeartbeat() != nil || !now()
 		}
-	case Standstill:
+	case StalledReduce:
 		mark := cfg.Mark
 		cfg.Mark = func(point string) {
 			if mark(point); point == worker.BeforeReduce && now() {
 				pause()
 			}
 		}
-	case Sloth:
+	case FakeSlowness:
 		open := cfg.Open
 		cfg.Open = func(dir string, options model.Options) (worker.Backbone, error) {
 			honest, err := open(dir, options)
@@ -103,13 +101,13 @@ func (b Bad) makeBad(cfg *worker.Config, r *rand.Rand, over <-chan struct{}) {
 			}
 			return true
 		}
-	case Accusation:
+	case FalseFailure:
 		cfg.Send = func(m *coordpb.WorkerMessage) bool {
 			if p := m.GetProgress(); p != nil && now() {
 				m.Body = &coordpb.WorkerMessage_Failure{Failure: &coordpb.Failure{
 					Generation: p.Generation,
 					Step:       p.Step,
-					Error:      "it says so",
+					Error:      "fabricated failure",
 					PeerId:     fmt.Sprintf("w%d", 1+r.IntN(3)),
 					Fatal:      r.IntN(2) == 0,
 					MicroBatch: int32(r.IntN(5)),
@@ -120,15 +118,15 @@ func (b Bad) makeBad(cfg *worker.Config, r *rand.Rand, over <-chan struct{}) {
 	}
 }
 
-// lyingBackbone changes some results of an honest one.
-type lyingBackbone struct {
+// corruptingBackbone corrupts some results of the backbone that it wraps.
+type corruptingBackbone struct {
 	worker.Backbone
-	kind Bad
+	kind Byzantine
 	now  func() bool
 }
 
 // LossGrads implements worker.Backbone.
-func (b *lyingBackbone) LossGrads(prompt []float32, microBatches [][]model.Pair) (
+func (b *corruptingBackbone) LossGrads(prompt []float32, microBatches [][]model.Pair) (
 	[]model.Result, [][]float32, error,
 ) {
 	results, grads, err := b.Backbone.LossGrads(prompt, microBatches)
@@ -139,7 +137,7 @@ func (b *lyingBackbone) LossGrads(prompt []float32, microBatches [][]model.Pair)
 }
 
 // Evaluate implements worker.Backbone.
-func (b *lyingBackbone) Evaluate(prompt []float32, pairs []model.Pair, maxNew int) (
+func (b *corruptingBackbone) Evaluate(prompt []float32, pairs []model.Pair, maxNew int) (
 	[][]int32, model.Result, error,
 ) {
 	outputs, res, err := b.Backbone.Evaluate(prompt, pairs, maxNew)
@@ -202,7 +200,7 @@ func mutate(m protoreflect.Message, r *rand.Rand) {
 	case protoreflect.DoubleKind:
 		m.Set(f, protoreflect.ValueOfFloat64(pick(r, []float64{0, math.NaN(), math.Inf(-1), math.MaxFloat64, 0.5})))
 	case protoreflect.StringKind:
-		m.Set(f, protoreflect.ValueOfString(pick(r, []string{"", "w1", badHost, string(make([]byte, 9999))})))
+		m.Set(f, protoreflect.ValueOfString(pick(r, []string{"", "w1", byzantineHost, string(make([]byte, 9999))})))
 	case protoreflect.BytesKind:
 		b := append([]byte{0}, m.Get(f).Bytes()...)
 		if b[len(b)-1]++; r.IntN(2) == 0 {
