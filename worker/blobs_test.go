@@ -164,7 +164,7 @@ func TestFetchRefuses(t *testing.T) {
 		blob    ids.Blob
 		want    string
 	}{
-		"torn": {[][]byte{data[:50]}, nil, b, "ends within"},
+		"torn": {[][]byte{data[:50]}, nil, b, "truncated"},
 		"more": {[][]byte{data, []byte("more")}, nil, b, "4 bytes beyond"},
 		"other": {[][]byte{data}, nil, other,
 			"with digest " + b.Digest.Short() + ", want " + other.Digest.Short()},

@@ -127,8 +127,8 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 		data []byte
 		want string // part of the error
 	}{
-		{"flipped", flipped, "damaged"},
-		{"cut", good[:len(good)-1], "damaged"},
+		{"flipped", flipped, "corrupted"},
+		{"cut", good[:len(good)-1], "corrupted"},
 		{"nothing", nil, "truncated"},
 		{"other format", append([]byte{9}, good[1:]...), "format 9, this build reads 1"},
 		{"unknown kind", encode(t, &fsmpb.Entry{}), "newer version"},

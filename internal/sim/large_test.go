@@ -38,7 +38,7 @@ func TestRingOf64(t *testing.T) {
 		fmt.Sprintf("generation 1 of %d workers", workers),
 		"generation 2 of ",
 		fmt.Sprintf(" of %d workers", workers-1),
-		"goes on after step",
+		"resumes after step",
 	} {
 		if !strings.Contains(trace, want) {
 			t.Errorf("the faults came at other times than they should: no %q in\n%s", want, trace)
