@@ -19,12 +19,11 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// TestRoles calls what a worker, a replica, a user and an admin call, with the certificate of each
-// and with one that names no role.
+// Each kind of call is attempted with each role, and with a certificate that has none.
 func TestRoles(t *testing.T) {
 	var log auth.LogBuffer
 	ca, c := auth.NewCA(t, "ca"), auth.NewClock()
-	holder := func(granted ...Role) *auth.Transport {
+	holder := func(granted ...auth.Role) *auth.Transport {
 		name := "holder" + strings.ReplaceAll(auth.JoinRoles(granted), ", ", "-")
 		var roles []string
 		for _, r := range granted {

@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// benchConfs are the same connections without and with TLS.
+// benchConfs returns a plaintext and a TLS transport.
 func benchConfs(b *testing.B) map[string]*Transport {
 	ca := newCA(b, "ca")
 	var log LogBuffer
@@ -24,8 +24,7 @@ func benchConfs(b *testing.B) map[string]*Transport {
 	}
 }
 
-// BenchmarkConnect is a connection over loopback to the server's first word, both sides in one
-// process.
+// BenchmarkConnect measures a loopback connection up to the server's first byte.
 func BenchmarkConnect(b *testing.B) {
 	for name, conf := range benchConfs(b) {
 		b.Run(name, func(b *testing.B) {
@@ -38,8 +37,7 @@ func BenchmarkConnect(b *testing.B) {
 	}
 }
 
-// BenchmarkAllReduce is a step of T5-Large's prompt among four members in one process, over
-// loopback.
+// BenchmarkAllReduce reduces a T5-Large prompt gradient among four in-process ranks.
 func BenchmarkAllReduce(b *testing.B) {
 	const members, length = 4, 11240 + 2
 	for name, conf := range benchConfs(b) {
@@ -47,7 +45,7 @@ func BenchmarkAllReduce(b *testing.B) {
 			var nodes []*allreduce.Node
 			var list []allreduce.Member
 			for i := range members {
-				server, client := conf.ServerCredentials("the ring"), conf.ClientCredentials("the ring neighbour", true)
+				server, client := conf.ServerCredentials("the ring"), conf.ClientCredentials("the ring neighbor", true)
 				node, err := allreduce.NewNode(allreduce.Config{
 					Listener:      testutil.Listen(b),
 					ServerOptions: []grpc.ServerOption{grpc.Creds(server)},

@@ -70,7 +70,7 @@ func (r *run) workerConfig(conf *auth.Transport, id string, log *slog.Logger) wo
 		Credentials: worker.Credentials{
 			Coordinator: conf.ClientCredentials("the coordinator", false),
 			RingServer:  conf.ServerCredentials("the ring"),
-			RingClient:  conf.ClientCredentials("the ring neighbour", true),
+			RingClient:  conf.ClientCredentials("the ring neighbor", true),
 		},
 	}
 }
@@ -92,7 +92,7 @@ func (r *run) prompt() []byte {
 	return testutil.ReadFile(r.t, r.out, "prompt.safetensors")
 }
 
-// await receives a value. It fails the test only long after something is wrong.
+// await receives a value, with a generous timeout to detect hangs.
 func await[T any](t *testing.T, from <-chan T, what string) (v T) {
 	t.Helper()
 	select {
@@ -103,7 +103,7 @@ func await[T any](t *testing.T, from <-chan T, what string) (v T) {
 	return v
 }
 
-func TestClusterUnderTLSGivesTheSameBits(t *testing.T) {
+func TestTLSDoesNotChangeResults(t *testing.T) {
 	var log auth.LogBuffer
 	plain := coordinate(t, auth.Plain(log.Logger()), 1, log.Logger())
 	_, ended := plain.work(auth.Plain(log.Logger()), "alone", log.Logger())
@@ -126,7 +126,7 @@ func TestClusterUnderTLSGivesTheSameBits(t *testing.T) {
 			foreign := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, other, "foreign", auth.Start), other, ca), c, &log)
 			await(t, r.refuses(foreign, &log, "does not know the CA that signed this program's certificate"),
 				"the refusal of a foreign worker")
-			await(t, r.refuses(auth.Plain(log.Logger()), &log, "wants TLS: give --tls-cert"),
+			await(t, r.refuses(auth.Plain(log.Logger()), &log, "requires TLS; configure"),
 				"the refusal of a worker without TLS")
 		} else {
 			workers = append(workers, ended)
@@ -134,11 +134,10 @@ func TestClusterUnderTLSGivesTheSameBits(t *testing.T) {
 	}
 	for await(t, r.steps, "a step") < 3 {
 	}
-	// Everything changes under the running job: the coordinator's certificate, and a worker leaves
-	// and another joins.
+	// Rotate the coordinator's certificate and replace a worker during the job.
 	cf.Replace(t, auth.NewLeaf(t, ca, "coordinator-2", auth.Start), ca)
 	first()
-	// The new one may come too late to a job this short, and then waits for the next.
+	// The job may finish before the new worker joins.
 	r.work(auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, "d", auth.Start), ca), c, &log), "d", log.Logger())
 	if got := r.prompt(); !bytes.Equal(got, want) {
 		t.Error("prompt.safetensors differs from that of a run without TLS")
@@ -150,8 +149,7 @@ func TestClusterUnderTLSGivesTheSameBits(t *testing.T) {
 	}
 }
 
-// refuses runs a worker that must end because it is refused, and wants why in its error, and a line
-// in the coordinator's log.
+// refuses runs a worker that must be rejected, and checks its error and the coordinator's log.
 func (r *run) refuses(conf *auth.Transport, log *auth.LogBuffer, want string) <-chan struct{} {
 	done := make(chan struct{})
 	before := strings.Count(log.String(), `msg="connection refused" port_for=workers`)
@@ -164,7 +162,7 @@ func (r *run) refuses(conf *auth.Transport, log *auth.LogBuffer, want string) <-
 			r.t.Errorf("the refused worker ends with %v, want %q", err, want)
 		}
 		refusals := func() int { return strings.Count(log.String(), `msg="connection refused" port_for=workers`) }
-		for i := 0; i < 6000 && refusals() == before; i++ { // the line may come after the refusal
+		for i := 0; i < 6000 && refusals() == before; i++ { // The log record may follow the rejection.
 			time.Sleep(10 * time.Millisecond)
 		}
 		if refusals() == before {
@@ -174,9 +172,8 @@ func (r *run) refuses(conf *auth.Transport, log *auth.LogBuffer, want string) <-
 	return done
 }
 
-// TestRingRefusalIsTold: neighbours that refuse each other end the generation, and the coordinator
-// learns why.
-func TestRingRefusalIsTold(t *testing.T) {
+// A rejected ring handshake ends the generation and is reported to the coordinator.
+func TestRingRejectionIsReported(t *testing.T) {
 	ca := auth.NewCA(t, "ca")
 	var log auth.LogBuffer
 	conf := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, "a", auth.Start), ca), auth.NewClock(), &log)
@@ -185,7 +182,7 @@ func TestRingRefusalIsTold(t *testing.T) {
 	ctx, stop := context.WithCancel(context.Background())
 	t.Cleanup(stop)
 	r.wg.Go(func() {
-		// Its session is as it should be, its ring port is not.
+		// This worker uses TLS for its session but not for its ring port.
 		cfg := r.workerConfig(conf, "b", log.Logger())
 		cfg.Credentials.RingServer = auth.Plain(log.Logger()).ServerCredentials("the ring")
 		_ = worker.Run(ctx, cfg)
@@ -199,13 +196,13 @@ func TestRingRefusalIsTold(t *testing.T) {
 		return false
 	}
 	testutil.Eventually(t, "the reason in the coordinator's log", told)
-	if !log.Await(`msg="connection refused" to="the ring neighbour"`) {
+	if !log.Await(`msg="connection refused" to="the ring neighbor"`) {
 		t.Errorf("the worker does not log it: %s", &log)
 	}
 }
 
-// The coordinator is dialed by a name of several addresses. The worker verifies that name, also
-// where the certificate is good for the address, or the name that --tls-server-name gives.
+// Workers verify the dialed or configured server name, even if the certificate is valid for the IP
+// address.
 func TestClusterByName(t *testing.T) {
 	var log auth.LogBuffer
 	ca, c := auth.NewCA(t, "ca"), auth.NewClock()
@@ -217,7 +214,7 @@ func TestClusterByName(t *testing.T) {
 		secure.SetServerNames(names)
 		cfg := r.workerConfig(secure, id, log.Logger())
 		cfg.Credentials.Coordinator = secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false)
-		cfg.Credentials.RingClient = secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbour", true)
+		cfg.Credentials.RingClient = secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbor", true)
 		cfg.Coordinators = []string{host + ":" + port}
 		cfg.Lookup = func(context.Context, string) ([]string, error) { return []string{"::1", "127.0.0.1"}, nil }
 		ended := make(chan error, 1)
@@ -227,8 +224,8 @@ func TestClusterByName(t *testing.T) {
 		return ended
 	}
 
-	// Refused: ::1 is not there, so one of two replicas refuses; the worker goes on until it is
-	// stopped, and says why.
+	// One address is unreachable and the other fails verification, so the worker logs the reason
+	// and retries.
 	work("x", "other.test", nil)
 	if !log.Await("no coordinator available; retrying", "other.test:"+port) {
 		t.Errorf("the log says nothing of a refused name: %s", &log)

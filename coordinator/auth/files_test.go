@@ -17,15 +17,15 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-func TestBadFilesAreNamed(t *testing.T) {
+func TestInvalidFiles(t *testing.T) {
 	ca, other := newCA(t, "ours"), newCA(t, "theirs")
 	leaf, second := newLeaf(t, ca, "a", start), newLeaf(t, ca, "b", start)
 	garbled := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("no DER")})
 	for _, test := range []struct {
 		name   string
 		change func(t *testing.T, f Files)
-		at     time.Duration // after start
-		want   string        // with {cert}, {key} and {ca} for the paths
+		at     time.Duration // at is relative to start.
+		want   string        // want uses {cert}, {key} and {ca} for the paths.
 	}{
 		{"good", func(*testing.T, Files) {}, 0, ""},
 		{"good with several CAs", func(t *testing.T, f Files) { f.Replace(t, leaf, other, ca) }, 0, ""},
@@ -33,48 +33,48 @@ func TestBadFilesAreNamed(t *testing.T) {
 			func(t *testing.T, f Files) { testutil.WriteFile(t, f.CA, append([]byte("# ours\n"), ca.CertPEM...)) }, 0,
 			""},
 		{"no certificate file", func(t *testing.T, f Files) { testutil.RemoveFile(t, f.Cert) }, 0,
-			"--tls-cert: open {cert}: no such file"},
+			"TLS certificate: open {cert}: no such file"},
 		{"no key file", func(t *testing.T, f Files) { testutil.RemoveFile(t, f.Key) }, 0,
-			"--tls-key: open {key}: no such file"},
+			"TLS key: open {key}: no such file"},
 		{"no CA file", func(t *testing.T, f Files) { testutil.RemoveFile(t, f.CA) }, 0,
-			"--tls-ca: open {ca}: no such file"},
+			"TLS CA: open {ca}: no such file"},
 		{"empty certificate", func(t *testing.T, f Files) { testutil.WriteFile(t, f.Cert, nil) }, 0,
-			"--tls-cert {cert}: found nothing of PEM, want PEM with a CERTIFICATE block"},
+			"TLS certificate {cert}: found no PEM data, want PEM with a CERTIFICATE block"},
 		{"key for a certificate", func(t *testing.T, f Files) { testutil.WriteFile(t, f.Cert, leaf.KeyPEM) }, 0,
-			`--tls-cert {cert}: found "PRIVATE KEY", want PEM with a CERTIFICATE block`},
+			`TLS certificate {cert}: found "PRIVATE KEY", want PEM with a CERTIFICATE block`},
 		{"certificate for a key", func(t *testing.T, f Files) { testutil.WriteFile(t, f.Key, leaf.CertPEM) }, 0,
-			`--tls-key {key}: found "CERTIFICATE", want PEM with a PRIVATE KEY block`},
+			`TLS key {key}: found "CERTIFICATE", want PEM with a PRIVATE KEY block`},
 		{"DER", func(t *testing.T, f Files) { testutil.WriteFile(t, f.CA, ca.Cert.Raw) }, 0,
-			"--tls-ca {ca}: found nothing of PEM"},
+			"TLS CA {ca}: found no PEM data"},
 		{"garbled CA", func(t *testing.T, f Files) {
 			testutil.WriteFile(t, f.CA, append(ca.CertPEM[:len(ca.CertPEM):len(ca.CertPEM)], garbled...))
-		}, 0, "--tls-ca {ca}: certificate 2: x509:"},
+		}, 0, "TLS CA {ca}: certificate 2: x509:"},
 		{"garbled certificate", func(t *testing.T, f Files) { testutil.WriteFile(t, f.Cert, garbled) }, 0,
-			"--tls-cert {cert}: certificate 1: x509:"},
+			"TLS certificate {cert}: certificate 1: x509:"},
 		{"garbled key", func(t *testing.T, f Files) {
 			testutil.WriteFile(t, f.Key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("no DER")}))
-		}, 0, "--tls-key {key} is not the key of --tls-cert {cert}: tls: failed to parse private key"},
+		}, 0, "TLS key {key} does not match TLS certificate {cert}: tls: failed to parse private key"},
 		{"key under a password", func(t *testing.T, f Files) {
 			testutil.WriteFile(t, f.Key, pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}}))
-		}, 0, "--tls-key {key}: found a key under a password, want PEM with a PRIVATE KEY block that needs none"},
+		}, 0, "TLS key {key}: found an encrypted key, want PEM with a PRIVATE KEY block without a password"},
 		{"old key under a password", func(t *testing.T, f Files) {
 			headers := map[string]string{"Proc-Type": "4,ENCRYPTED", "DEK-Info": "x"}
 			block := &pem.Block{Type: "EC PRIVATE KEY", Headers: headers, Bytes: []byte{1}}
 			testutil.WriteFile(t, f.Key, pem.EncodeToMemory(block))
-		}, 0, "found a key under a password"},
+		}, 0, "found an encrypted key"},
 		{"mismatched key", func(t *testing.T, f Files) { testutil.WriteFile(t, f.Key, second.KeyPEM) }, 0,
-			"--tls-key {key} is not the key of --tls-cert {cert}: tls: private key does not match public key"},
+			"TLS key {key} does not match TLS certificate {cert}: tls: private key does not match public key"},
 		{"leaf for a CA", func(t *testing.T, f Files) { testutil.WriteFile(t, f.CA, second.CertPEM) }, 0,
-			`--tls-ca {ca}: certificate 1 ("b") is not a CA's`},
+			`TLS CA {ca}: certificate 1 ("b") is not a CA certificate`},
 		{"foreign CA", func(t *testing.T, f Files) { testutil.WriteFile(t, f.CA, other.CertPEM) }, 0,
-			`--tls-cert {cert}: certificate "a" is not signed by a CA in --tls-ca {ca}: its issuer is "ours", the ` +
+			`TLS certificate {cert}: certificate "a" is not signed by a CA in {ca}: its issuer is "ours", the ` +
 				`file holds "theirs"`},
-		{"expired", func(*testing.T, Files) {}, 24*time.Hour + time.Second, `--tls-cert {cert}: certificate "a" ` +
+		{"expired", func(*testing.T, Files) {}, 24*time.Hour + time.Second, `TLS certificate {cert}: certificate "a" ` +
 			`expired 2031-02-04T04:05:06Z, and this machine's clock says 2031-02-04T04:05:07Z`},
-		{"not yet valid", func(*testing.T, Files) {}, -time.Second, `--tls-cert {cert}: certificate "a" is not valid ` +
+		{"not yet valid", func(*testing.T, Files) {}, -time.Second, `TLS certificate {cert}: certificate "a" is not valid ` +
 			`before 2031-02-03T04:05:06Z, and this machine's clock says 2031-02-03T04:05:05Z`},
 		{"expired CA", func(t *testing.T, f Files) { shortCA(t, f, nil) }, 2 * time.Hour,
-			`--tls-cert {cert}: its CA: certificate "short" expired 2031-02-03T05:05:06Z`},
+			`TLS certificate {cert}: its CA: certificate "short" expired 2031-02-03T05:05:06Z`},
 		{"servers only", func(t *testing.T, f Files) { shortCA(t, f, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}) },
 			0, `certificate "a" is not for client authentication, want one for both`},
 		{"clients only", func(t *testing.T, f Files) { shortCA(t, f, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}) },
@@ -95,8 +95,8 @@ func TestBadFilesAreNamed(t *testing.T) {
 	}
 }
 
-// shortCA puts a leaf of an hour-long CA into the files, for the usages given: nil is both, none is
-// a leaf for no host. dpt certs makes nothing of the kind, so this is done by hand.
+// shortCA writes a leaf signed by a CA that is valid for one hour. Nil usages mean server and
+// client; empty usages give a leaf without hosts. Package certs cannot issue such certificates.
 func shortCA(t *testing.T, f Files, usages []x509.ExtKeyUsage) {
 	t.Helper()
 	ca, err := certs.NewCA("short", certs.Validity{From: start, Until: start.Add(time.Hour)})

@@ -21,12 +21,12 @@ func peerOf(info credentials.AuthInfo) *x509.Certificate {
 	return nil
 }
 
-// side is one program in a test.
+// side is one end of a connection.
 type side struct {
 	leaf  *certs.KeyPair
 	cas   []*certs.KeyPair
 	plain bool
-	after time.Duration // its clock, after start: certificates made for a day hold from then
+	after time.Duration // after offsets this side's clock from start.
 }
 
 func (s side) open(t *testing.T, r *LogBuffer) *Transport {
@@ -34,15 +34,15 @@ func (s side) open(t *testing.T, r *LogBuffer) *Transport {
 		return Plain(r.Logger())
 	}
 	c := newClock()
-	conf := open(t, files(t, s.leaf, s.cas...), c, r) // all is well at the start
+	conf := open(t, files(t, s.leaf, s.cas...), c, r)
 	c.advance(s.after)
 	return conf
 }
 
-func TestWhoIsRefusedAndWhatBothSidesSay(t *testing.T) {
+func TestHandshakeRejections(t *testing.T) {
 	ours, theirs := newCA(t, "ours"), newCA(t, "theirs")
 	a, b, foreign := newLeaf(t, ours, "a", start), newLeaf(t, ours, "b", start), newLeaf(t, theirs, "foreign", start)
-	// At 22 hours one has an hour left, the other ended an hour ago.
+	// After 22 hours, one certificate has an hour left and the other has expired.
 	fresh := side{leaf: newLeaf(t, ours, "fresh", start.Add(-time.Hour)), cas: []*certs.KeyPair{ours},
 		after: 22 * time.Hour}
 	old := side{leaf: newLeaf(t, ours, "old", start.Add(-3*time.Hour)), cas: []*certs.KeyPair{ours},
@@ -50,7 +50,7 @@ func TestWhoIsRefusedAndWhatBothSidesSay(t *testing.T) {
 	for _, test := range []struct {
 		name                     string
 		server, client           side
-		serverReason, clientSays string // "" where they accept each other
+		serverReason, clientSays string // Both are empty if the handshake succeeds.
 	}{
 		{"of one CA", side{leaf: a, cas: []*certs.KeyPair{ours}}, side{leaf: b, cas: []*certs.KeyPair{ours}}, "", ""},
 		{"of two CAs that both know", side{leaf: a, cas: []*certs.KeyPair{theirs, ours}},
@@ -58,21 +58,21 @@ func TestWhoIsRefusedAndWhatBothSidesSay(t *testing.T) {
 		{"no TLS at all", side{plain: true}, side{plain: true}, "", ""},
 		{"foreign client", side{leaf: a, cas: []*certs.KeyPair{ours}},
 			side{leaf: foreign, cas: []*certs.KeyPair{ours, theirs}},
-			`certificate that is not accepted here, \"foreign\": x509: certificate signed by unknown authority`,
+			`untrusted certificate, \"foreign\": x509: certificate signed by unknown authority`,
 			"refused the connection: it does not know the CA that signed this program's certificate (tls: unknown " +
 				"certificate authority)"},
 		{"foreign server", side{leaf: foreign, cas: []*certs.KeyPair{ours, theirs}},
 			side{leaf: a, cas: []*certs.KeyPair{ours}},
 			"it refused the connection: it does not accept this program's certificate or its role " +
 				"(tls: bad certificate)",
-			`has a certificate that is not accepted here, "foreign": x509: certificate signed by unknown authority`},
+			`has an untrusted certificate, "foreign": x509: certificate signed by unknown authority`},
 		{"expired client", fresh, old, `\"old\": x509: certificate has expired or is not yet valid`,
-			"refused the connection: by its clock this program's certificate has expired or is not valid yet (tls: " +
+			"refused the connection: it considers this program's certificate expired or not yet valid (tls: " +
 				"expired certificate)"},
 		{"expired server", old, fresh, "it refused the connection",
-			`certificate that is not accepted here, "old": x509: certificate has expired`},
+			`untrusted certificate, "old": x509: certificate has expired`},
 		{"plain client", side{leaf: a, cas: []*certs.KeyPair{ours}}, side{plain: true}, "it does not speak TLS",
-			"wants TLS: give --tls-cert, --tls-key and --tls-ca"},
+			"requires TLS; configure a certificate, key and CA"},
 		{"plain server", side{plain: true}, side{leaf: a, cas: []*certs.KeyPair{ours}}, "", "does not speak TLS"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -161,10 +161,10 @@ func TestClientWithoutACertificateIsRefused(t *testing.T) {
 	var log, clientLog LogBuffer
 	server := open(t, files(t, newLeaf(t, ca, "a", start), ca), newClock(), &log)
 	client := open(t, files(t, newLeaf(t, ca, "b", start), ca), newClock(), &clientLog)
-	client.source.lastValid.cert.Certificate = nil // the program itself cannot be started without
+	client.source.lastValid.cert.Certificate = nil // Open would reject a missing certificate.
 	m, refused := connect(t, server, client)
 	if m.client == nil || refused == nil ||
-		!strings.Contains(refused.Error(), "it wants a certificate and was given none (tls: certificate required)") {
+		!strings.Contains(refused.Error(), "it requires a client certificate (tls: certificate required)") {
 		t.Errorf("the client says %v", m.client)
 	}
 	if !log.Await(`reason="it presented no certificate"`) {
@@ -172,7 +172,7 @@ func TestClientWithoutACertificateIsRefused(t *testing.T) {
 	}
 }
 
-func TestNetworkFailuresAreNoRefusals(t *testing.T) {
+func TestNetworkErrorsAreNotRejections(t *testing.T) {
 	ca := newCA(t, "ca")
 	var log LogBuffer
 	conf := open(t, files(t, newLeaf(t, ca, "a", start), ca), newClock(), &log)
@@ -220,10 +220,10 @@ func TestRefusalsDoNotFloodTheLog(t *testing.T) {
 	d.warn("refused")
 	d.warn("refused")
 	if n := strings.Count(log.String(), "\n"); n != refusalBurst+1 ||
-		!strings.Contains(log.String(), "not_logged_before=990") {
+		!strings.Contains(log.String(), "suppressed=990") {
 		t.Errorf("%d lines, want one more, with the number of those not logged:\n%s", n, &log)
 	}
-	c.advance(-time.Hour) // a clock that is set back neither floods nor gives a debt
+	c.advance(-time.Hour) // A backward clock jump neither adds nor removes tokens.
 	d.warn("refused")
 	c.advance(time.Hour + refusalEvery*refusalBurst*2)
 	for range 100 {

@@ -13,9 +13,8 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// mustMeet connects the two and wants the server to show a certificate of this name, and the client
-// of that.
-func mustMeet(t *testing.T, server, client *Transport, serverName, clientName string) {
+// mustConnect performs a handshake and checks the name on each side's certificate.
+func mustConnect(t *testing.T, server, client *Transport, serverName, clientName string) {
 	t.Helper()
 	m, _ := connect(t, server, client)
 	if m.client != nil {
@@ -29,44 +28,43 @@ func mustMeet(t *testing.T, server, client *Transport, serverName, clientName st
 	}
 }
 
-func TestReplacedCertificatesAreTakenUp(t *testing.T) {
+func TestReloadsCertificates(t *testing.T) {
 	ca := newCA(t, "ca")
 	c := newClock()
 	var log LogBuffer
 	sf, cf := files(t, newLeaf(t, ca, "server-1", start), ca), files(t, newLeaf(t, ca, "client-1", start), ca)
 	server, client := open(t, sf, c, &log), open(t, cf, c, &log)
-	kept := client.Client("127.0.0.1", "test") // a configuration that is kept follows, too
-	mustMeet(t, server, client, "server-1", "client-1")
+	kept := client.Client("127.0.0.1", "test") // An existing configuration must also reload.
+	mustConnect(t, server, client, "server-1", "client-1")
 	if strings.Contains(log.String(), "read again") {
 		t.Errorf("files that did not change were read again: %s", &log)
 	}
 
 	sf.Replace(t, newLeaf(t, ca, "server-2", start), ca)
-	mustMeet(t, server, client, "server-2", "client-1")
+	mustConnect(t, server, client, "server-2", "client-1")
 	cf.Replace(t, newLeaf(t, ca, "client-2", start), ca)
-	mustMeet(t, server, client, "server-2", "client-2")
+	mustConnect(t, server, client, "server-2", "client-2")
 	if cert, err := kept.GetClientCertificate(nil); err != nil || nameOf(cert.Leaf) != "client-2" {
 		t.Errorf("a kept configuration shows %v, %v, want client-2", nameOf(cert.Leaf), err)
 	}
-	if n := strings.Count(log.String(), `msg="TLS files read again"`); n != 2 {
+	if n := strings.Count(log.String(), `msg="TLS files reloaded"`); n != 2 {
 		t.Errorf("%d lines of files read again, want 2: %s", n, &log)
 	}
 
-	// Written in place, without a new inode.
+	// Overwrite the files in place, keeping their inodes.
 	next := newLeaf(t, ca, "server-3", start)
 	for path, data := range map[string][]byte{sf.Cert: next.CertPEM, sf.Key: next.KeyPEM} {
 		if err := os.WriteFile(path, data, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.Chtimes(path, start, start); err != nil { // sets it apart whatever the file system's resolution
+		if err := os.Chtimes(path, start, start); err != nil { // Force a different modification time.
 			t.Fatal(err)
 		}
 	}
-	mustMeet(t, server, client, "server-3", "client-2")
+	mustConnect(t, server, client, "server-3", "client-2")
 }
 
-// secretVolume is a directory as the kubelet makes it of a Secret: the files are links through
-// ..data, which is a link to the folder of the Secret's present version.
+// secretVolume mimics a kubelet Secret mount, whose files are symlinks through ..data.
 type secretVolume struct {
 	dir     string
 	version int
@@ -80,7 +78,7 @@ func (v *secretVolume) files() Files {
 	}
 }
 
-// Replace replaces the Secret: all files change at once, when ..data is renamed.
+// Replace switches all files atomically by renaming ..data.
 func (v *secretVolume) Replace(t *testing.T, leaf, ca *certs.KeyPair) {
 	t.Helper()
 	must := func(err error) {
@@ -108,36 +106,36 @@ func (v *secretVolume) Replace(t *testing.T, leaf, ca *certs.KeyPair) {
 	}
 }
 
-func TestRenewedSecretIsTakenUp(t *testing.T) {
+func TestReloadsSecretVolume(t *testing.T) {
 	before, after := newCA(t, "before"), newCA(t, "after")
 	var log LogBuffer
 	volume := &secretVolume{dir: t.TempDir()}
 	volume.Replace(t, newLeaf(t, before, "a-1", start), before)
 	conf := open(t, volume.files(), newClock(), &log)
-	mustMeet(t, conf, conf, "a-1", "a-1")
+	mustConnect(t, conf, conf, "a-1", "a-1")
 	volume.Replace(t, newLeaf(t, before, "a-2", start), before)
-	mustMeet(t, conf, conf, "a-2", "a-2")
+	mustConnect(t, conf, conf, "a-2", "a-2")
 	volume.Replace(t, newLeaf(t, after, "a-3", start), after)
-	mustMeet(t, conf, conf, "a-3", "a-3")
-	if got := log.String(); strings.Contains(got, "level=ERROR") || strings.Count(got, "TLS files read again") != 2 {
+	mustConnect(t, conf, conf, "a-3", "a-3")
+	if got := log.String(); strings.Contains(got, "level=ERROR") || strings.Count(got, "TLS files reloaded") != 2 {
 		t.Errorf("want that each of two versions is read once, without an error: %s", got)
 	}
 }
 
-func TestCertificateThatEndedIsReplacedWithoutARestart(t *testing.T) {
+func TestReplacesExpiredCertificate(t *testing.T) {
 	ca := newCA(t, "ca")
 	c := newClock()
 	var log LogBuffer
 	sf, cf := files(t, newLeaf(t, ca, "server", start.Add(-time.Hour)), ca),
 		files(t, newLeaf(t, ca, "client", start), ca)
 	server, client := open(t, sf, c, &log), open(t, cf, c, &log)
-	mustMeet(t, server, client, "server", "client")
+	mustConnect(t, server, client, "server", "client")
 	c.advance(23*time.Hour + 30*time.Minute)
 	if m, _ := connect(t, server, client); m.client == nil || !strings.Contains(m.client.Error(), "has expired") {
 		t.Fatalf("expired server: %v", m.client)
 	}
 	sf.Replace(t, newLeaf(t, ca, "server-2", start), ca)
-	mustMeet(t, server, client, "server-2", "client")
+	mustConnect(t, server, client, "server-2", "client")
 }
 
 func TestBrokenFilesLeaveTheOldCertificate(t *testing.T) {
@@ -151,37 +149,37 @@ func TestBrokenFilesLeaveTheOldCertificate(t *testing.T) {
 		want    string
 		breakIt func()
 	}{
-		{"nothing of PEM", func() { testutil.WriteFile(t, f.Cert, []byte("half a fi")) }},
-		{"is not the key of", func() { testutil.WriteFile(t, f.Cert, newLeaf(t, ca, "b", start).CertPEM) }},
+		{"no PEM data", func() { testutil.WriteFile(t, f.Cert, []byte("half a fi")) }},
+		{"does not match", func() { testutil.WriteFile(t, f.Cert, newLeaf(t, ca, "b", start).CertPEM) }},
 		{"no such file", func() { testutil.RemoveFile(t, f.Key) }},
 		{"is not signed by", func() { f.Replace(t, newLeaf(t, other, "c", start), ca) }},
 		{"is not valid before", func() { f.Replace(t, newLeaf(t, ca, "early", start.Add(time.Hour)), ca) }},
 	} {
-		f.Replace(t, lastValid, ca) // so that nothing is wrong but what this case breaks
-		mustMeet(t, conf, conf, "a", "a")
+		f.Replace(t, lastValid, ca) // Start from valid files.
+		mustConnect(t, conf, conf, "a", "a")
 		log.Reset()
 		c.breakIt()
 		for range 3 {
-			mustMeet(t, conf, conf, "a", "a")
+			mustConnect(t, conf, conf, "a", "a")
 		}
 		got := log.String()
 		if strings.Count(got, "level=ERROR") != 1 || !strings.Contains(got, c.want) ||
-			!strings.Contains(got, "the certificate from before stays in use") {
+			!strings.Contains(got, "keeping the previous certificate") {
 			t.Errorf("want one error with %q, got: %s", c.want, got)
 		}
 	}
 	log.Reset()
 	f.Replace(t, newLeaf(t, ca, "d", start), ca)
-	mustMeet(t, conf, conf, "d", "d")
+	mustConnect(t, conf, conf, "d", "d")
 
-	// A certificate that was put there before its time is taken up when that comes.
+	// A certificate that is installed early is loaded once it becomes valid.
 	f.Replace(t, newLeaf(t, ca, "early", start.Add(time.Hour)), ca)
-	mustMeet(t, conf, conf, "d", "d")
+	mustConnect(t, conf, conf, "d", "d")
 	clock.advance(time.Hour)
-	mustMeet(t, conf, conf, "early", "early")
+	mustConnect(t, conf, conf, "early", "early")
 }
 
-func TestAuthorityIsReplacedWithoutARestart(t *testing.T) {
+func TestCARotation(t *testing.T) {
 	before, after := newCA(t, "before"), newCA(t, "after")
 	c := newClock()
 	var log LogBuffer
@@ -189,12 +187,11 @@ func TestAuthorityIsReplacedWithoutARestart(t *testing.T) {
 	a, b := open(t, af, c, &log), open(t, bf, c, &log)
 	both := func(aName, bName string) {
 		t.Helper()
-		mustMeet(t, a, b, aName, bName)
-		mustMeet(t, b, a, bName, aName)
+		mustConnect(t, a, b, aName, bName)
+		mustConnect(t, b, a, bName, aName)
 	}
 	both("a-1", "b-1")
-	// First everyone trusts both, then each changes its certificate, then nobody trusts the old
-	// one.
+	// Trust both CAs, rotate each certificate, and then remove the old CA.
 	trust := append(append([]byte{}, before.CertPEM...), after.CertPEM...)
 	testutil.WriteFile(t, af.CA, trust)
 	both("a-1", "b-1")
@@ -217,9 +214,8 @@ func TestAuthorityIsReplacedWithoutARestart(t *testing.T) {
 	}
 }
 
-// TestFilesChangeUnderHandshakes is for the race detector, and for the rule that a certificate goes
-// with its own key.
-func TestFilesChangeUnderHandshakes(t *testing.T) {
+// Concurrent reloads must not race or pair a certificate with the wrong key.
+func TestConcurrentReload(t *testing.T) {
 	ca := newCA(t, "ca")
 	var log LogBuffer
 	f := files(t, newLeaf(t, ca, "a", start), ca)

@@ -15,7 +15,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// echo serves a listener whose clients speak first, until the test ends.
+// echo runs an echo server on the listener until the test ends.
 func echo(t *testing.T, l net.Listener) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -66,15 +66,14 @@ func TestStreams(t *testing.T) {
 		t.Errorf("the server logs %s", &log)
 	}
 	if _, err := client.Dial(t.Context(), addr, "another"); !errors.As(err, &refused) ||
-		!strings.Contains(err.Error(), "it serves another protocol there") {
+		!strings.Contains(err.Error(), "it serves another protocol on this port") {
 		t.Errorf("another protocol: %v, want a refusal that says so", err)
 	}
 	if _, err := client.Dial(t.Context(), "localhost:1", "dpt-test"); err == nil || errors.As(err, &refused) {
 		t.Errorf("nobody there: %v, want an error that is no refusal", err)
 	}
 
-	// A name is dialed address by address, and verified as the name: that a's certificate is good
-	// for the address, too, is not enough.
+	// The dialed name is verified, even if the certificate is valid for the IP address.
 	client.dialer.Lookup = func(context.Context, string) ([]string, error) {
 		return []string{"::1", "127.0.0.1"}, nil
 	}
@@ -86,7 +85,7 @@ func TestStreams(t *testing.T) {
 	}
 	_, err = client.Dial(t.Context(), "other:"+port, "dpt-test")
 	if !errors.As(err, &refused) || !strings.Contains(err.Error(), "other:"+port+" (127.0.0.1:"+port+") has a "+
-		`certificate that is not accepted here, "a"`) || !strings.Contains(err.Error(), "not other") {
+		`untrusted certificate, "a"`) || !strings.Contains(err.Error(), "not other") {
 		t.Errorf("another name: %v, want a refusal that says so", err)
 	}
 	client.serverNames = map[Role]string{Replica: "a"}
@@ -109,7 +108,7 @@ func TestStreams(t *testing.T) {
 	}
 }
 
-// raftStream is raft's transport as the listener and dialer secure it.
+// raftStream adapts a Transport to raft.StreamLayer.
 type raftStream struct {
 	net.Listener
 	dial func(raft.ServerAddress, time.Duration) (net.Conn, error)
@@ -119,7 +118,7 @@ func (s raftStream) Dial(a raft.ServerAddress, d time.Duration) (net.Conn, error
 	return s.dial(a, d)
 }
 
-func TestRaftSpeaksOverStreams(t *testing.T) {
+func TestRaftTransport(t *testing.T) {
 	ca := newCA(t, "ca")
 	var log LogBuffer
 	conf := open(t, files(t, newLeaf(t, ca, "a", start), ca), newClock(), &log)

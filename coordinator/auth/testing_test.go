@@ -14,12 +14,9 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// Certificates come from the code behind dpt certs; the clock is the test's, so nothing waits for
-// an end.
-
 var start = time.Date(2031, 2, 3, 4, 5, 6, 0, time.UTC)
 
-// clock is set by hand. The handshake's own timeouts do not look at it.
+// clock is a fake clock for certificate validity. Handshake timeouts use real time.
 type clock struct {
 	mu sync.Mutex
 	t  time.Time
@@ -39,7 +36,7 @@ func (c *clock) advance(d time.Duration) {
 	c.t = c.t.Add(d)
 }
 
-// newCA is an authority for ten days from start.
+// newCA returns a CA that is valid for ten days from start.
 func newCA(t testing.TB, name string) *certs.KeyPair {
 	t.Helper()
 	ca, err := certs.NewCA(name, certs.ValidFor(start, 240*time.Hour))
@@ -49,7 +46,7 @@ func newCA(t testing.TB, name string) *certs.KeyPair {
 	return ca
 }
 
-// newLeaf is a certificate for loopback, for a day from the given time.
+// newLeaf returns a certificate that is valid for one day.
 func newLeaf(t testing.TB, ca *certs.KeyPair, name string, from time.Time) *certs.KeyPair {
 	t.Helper()
 	leaf, err := certs.Issue(ca, []string{name}, nil, certs.Validity{From: from, Until: from.Add(24 * time.Hour)})
@@ -69,7 +66,7 @@ func files(t testing.TB, leaf *certs.KeyPair, cas ...*certs.KeyPair) Files {
 	return f
 }
 
-// Replace replaces the files as certificate managers do: written aside and renamed.
+// Replace installs new certificate, key and CA files.
 func (f Files) Replace(t testing.TB, leaf *certs.KeyPair, cas ...*certs.KeyPair) {
 	t.Helper()
 	var trusted []byte
@@ -81,7 +78,7 @@ func (f Files) Replace(t testing.TB, leaf *certs.KeyPair, cas ...*certs.KeyPair)
 	testutil.WriteFile(t, f.Cert, leaf.CertPEM)
 }
 
-// LogBuffer keeps the lines of a logger.
+// LogBuffer captures log output.
 type LogBuffer struct{ testutil.Output }
 
 func (r *LogBuffer) Logger() *slog.Logger {
@@ -97,13 +94,12 @@ func open(t testing.TB, f Files, c *clock, r *LogBuffer) *Transport {
 	return conf
 }
 
-// handshakeResult is what came of one connection.
 type handshakeResult struct {
 	client, server       error
-	clientSaw, serverSaw *x509.Certificate // the other side's
+	clientSaw, serverSaw *x509.Certificate // These are the peer certificates.
 }
 
-// settingsFrame is a gRPC server's first word: an empty settings frame of HTTP/2.
+// settingsFrame is the empty HTTP/2 SETTINGS frame that a gRPC server sends first.
 const settingsFrame = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 
 // connect connects two sides by their gRPC credentials.

@@ -103,9 +103,6 @@ func Open(cfg Config) (*Transport, error) {
 }
 
 func openWithClock(files Files, now func() time.Time, log *slog.Logger) (*Transport, error) {
-	if now == nil {
-		now = time.Now
-	}
 	s, err := newSource(files, now, log)
 	if err != nil {
 		return nil, err

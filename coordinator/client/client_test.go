@@ -13,8 +13,7 @@ import (
 	"github.com/dptune/dpt/internal/testcoord"
 )
 
-// --coord is a name, of whose addresses only the last one answers; a proxy of the environment is
-// not asked.
+// Only the name's last address accepts connections, and proxy variables must be ignored.
 func TestResolvesNames(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
 	addr, raft := testcoord.Start(t, "a", false)
@@ -43,10 +42,9 @@ func TestResolvesNames(t *testing.T) {
 	}
 }
 
-// The leader's address is good among the replicas only, as in a cluster, and the user reaches one
-// that does not lead.
+// The client can reach only a follower, as with kubectl port-forward.
 func TestRelaysThroughFollower(t *testing.T) {
-	const inside = "127.0.0.1:1" // where nobody listens
+	const inside = "127.0.0.1:1" // This address refuses connections.
 	leader, _ := testcoord.Start(t, "a", false, func(c *coordinator.Config) { c.Replication.WorkerAddr = inside })
 	other, raft := testcoord.Start(t, "b", true, func(c *coordinator.Config) {
 		c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
@@ -70,7 +68,7 @@ func TestRelaysThroughFollower(t *testing.T) {
 	if err != nil || watched.GetJob().GetId() != list.Jobs[0].Id {
 		t.Errorf("watch: %v, %v; want an update of job %s", watched, err, list.Jobs[0].Id)
 	}
-	// What a replica may not do for a user goes to the leader itself.
+	// Membership changes are not relayed.
 	c.cfg.RetryTimeout = time.Nanosecond
 	_, err = coordpb.NewReplicasClient(c).Remove(t.Context(), &coordpb.RemoveReplica{Id: "b"})
 	if err == nil || !strings.Contains(err.Error(), inside) {

@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// A peer whose last bytes nobody has read sees the end of the connection, and no reset.
+// Closing with unread data must give the peer EOF rather than a reset.
 func TestLingering(t *testing.T) {
 	l := testutil.Listen(t)
 	ended := make(chan error, 1)

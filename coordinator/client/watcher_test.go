@@ -20,11 +20,11 @@ func running() *coordpb.JobUpdate {
 	}
 }
 
-// brokenStreams is a jobs service whose streams give updates and then an error, one after another.
+// brokenStreams serves scripted streams, all but the last of which end in an error.
 type brokenStreams struct {
 	coordpb.JobsClient
 	streams [][]*coordpb.JobUpdate
-	asked   []int64 // WatchJob.AfterStep of each
+	cursors []int64 // cursors records each request's AfterStep.
 }
 
 type brokenStream struct {
@@ -45,7 +45,7 @@ func (s *brokenStream) Recv() (*coordpb.JobUpdate, error) {
 func (c *brokenStreams) Watch(
 	_ context.Context, m *coordpb.WatchJob, _ ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[coordpb.JobUpdate], error) {
-	c.asked = append(c.asked, m.AfterStep)
+	c.cursors = append(c.cursors, m.AfterStep)
 	s := &brokenStream{rest: c.streams[0], end: errors.New("the leader is gone")}
 	if c.streams = c.streams[1:]; len(c.streams) == 0 {
 		s.end = io.EOF
@@ -53,8 +53,8 @@ func (c *brokenStreams) Watch(
 	return s, nil
 }
 
-// Steps and evaluations come once, however many leaders tell of them.
-func TestWatcherGoesOnWithTheNextLeader(t *testing.T) {
+// Steps and evaluations are not duplicated after a leader change.
+func TestWatcherResumes(t *testing.T) {
 	first, ticker := running(), running()
 	ticker.Steps = []*coordpb.JobStep{{Step: 123_457}}
 	ticker.Evaluations = append(ticker.Evaluations, &coordpb.JobEvaluation{Step: 123_457})
@@ -77,15 +77,15 @@ func TestWatcherGoesOnWithTheNextLeader(t *testing.T) {
 	if !slices.Equal(steps, []int64{123_456, 123_457}) || !slices.Equal(evaluations, []int64{120_000, 123_457}) {
 		t.Errorf("saw steps %v and evaluations %v, want each once", steps, evaluations)
 	}
-	if !slices.Equal(jobs.asked, []int64{0, 123_456}) {
-		t.Errorf("asked for the steps after %v, want after those that were seen", jobs.asked)
+	if !slices.Equal(jobs.cursors, []int64{0, 123_456}) {
+		t.Errorf("asked for the steps after %v, want after those that were seen", jobs.cursors)
 	}
 	if w.Job().GetName() != "cb-1" {
 		t.Errorf("the job is %v", w.Job())
 	}
 }
 
-// silentJobs is a jobs service whose streams tell nothing until they end with their context.
+// silentJobs serves streams that block until they are canceled.
 type silentJobs struct{ coordpb.JobsClient }
 
 type silentStream struct {
@@ -105,7 +105,7 @@ func (silentJobs) Watch(
 }
 
 func TestWatcherEndsWithItsContext(t *testing.T) {
-	for range 100 { // what wakes first is a matter of chance
+	for range 100 { // Repeat to cover both select orders.
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- (&Watcher{OnUpdate: func(*coordpb.JobUpdate) {}}).Watch(ctx, silentJobs{}) }()

@@ -96,7 +96,7 @@ func TestAuthorityIsKept(t *testing.T) {
 		testutil.ReadFile(t, dir, "a.pem")
 
 	r := request(dir, []string{"a"}, []string{"b"})
-	if _, err := Make(r); err == nil || !strings.Contains(err.Error(), "a.pem is there already, want --force") {
+	if _, err := Make(r); err == nil || !strings.Contains(err.Error(), "a.pem: file already exists") {
 		t.Errorf("second time without force: %v", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "b.pem")); err == nil {
@@ -119,7 +119,7 @@ func TestAuthorityIsKept(t *testing.T) {
 		t.Errorf("a leaf asked for longer than its CA is valid until %v, want %v", pair.Leaf.NotAfter, want)
 	}
 
-	// Where two authorities are trusted during a change, the key says which one signs.
+	// During a CA rotation, the key determines which CA signs.
 	next := t.TempDir()
 	mustMake(t, request(next, []string{"a"}))
 	testutil.WriteFile(t, filepath.Join(dir, CAFile), slices.Concat(testutil.ReadFile(t, next, CAFile), ca))
@@ -149,14 +149,14 @@ func TestMakeRefuses(t *testing.T) {
 			other := request(t.TempDir(), []string{"x"})
 			mustMake(t, other)
 			testutil.WriteFile(t, filepath.Join(r.Dir, CAKeyFile), testutil.ReadFile(t, other.Dir, CAKeyFile))
-		}, "holds no CA certificate of that key"},
+		}, "no CA certificate matches the key"},
 		{"not a key", func(t *testing.T, r *Request) {
 			testutil.WriteFile(t, filepath.Join(r.Dir, CAKeyFile), testutil.ReadFile(t, r.Dir, CAFile))
 		}, `no PEM block "PRIVATE KEY"`},
 		{"the CA's name", func(_ *testing.T, r *Request) { r.Leaves = [][]string{{"ca"}} },
-			"the file ca.pem of ca would be that of the CA too"},
+			"the file ca.pem of ca conflicts with that of the CA"},
 		{"a name twice", func(_ *testing.T, r *Request) { r.Leaves = [][]string{{"x"}, {"y"}, {"x"}} },
-			"the file x.pem of x would be that of x too"},
+			"the file x.pem of x conflicts with that of x"},
 		{"a name that is another's key file",
 			func(_ *testing.T, r *Request) { r.Leaves = [][]string{{"x"}, {"x-key"}} }, "x-key.pem of x-key"},
 		{"a bad host", func(_ *testing.T, r *Request) { r.Leaves = [][]string{{"x", "b c"}} }, `host "b c"`},

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // These are the names of the CA's files.
@@ -74,7 +76,7 @@ func Make(r Request) ([]File, error) {
 			}
 			owners[name] = hosts[0]
 			if _, err := os.Lstat(filepath.Join(r.Dir, name)); err == nil && !r.Force {
-				return nil, fmt.Errorf("%s is there already, want --force to overwrite it", filepath.Join(r.Dir, name))
+				return nil, fmt.Errorf("%s: %w", filepath.Join(r.Dir, name), fs.ErrExist)
 			} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return nil, err
 			}
@@ -127,7 +129,7 @@ func Make(r Request) ([]File, error) {
 		path := filepath.Join(r.Dir, w.name)
 		err := os.MkdirAll(filepath.Dir(path), 0o700)
 		if err == nil {
-			err = writeFile(path, w.data, w.mode)
+			err = fsutil.WriteFileAtomicMode(path, w.data, w.mode)
 		}
 		if err != nil {
 			return files, fmt.Errorf("write %s: %w", path, err)
@@ -165,29 +167,4 @@ func openCA(r Request) (ca *KeyPair, kept bool, err error) {
 			r.Dir, ca.Cert.Subject.CommonName, formatTime(ca.Cert.NotAfter))
 	}
 	return ca, true, nil
-}
-
-// writeFile replaces the file atomically. Nobody sees a part of it, and a private key is never
-// readable by others.
-func writeFile(path string, data []byte, mode fs.FileMode) (err error) {
-	f, err := os.CreateTemp(filepath.Dir(path), ".certs-*") // with mode 0600
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(f.Name()))
-		}
-	}()
-	_, err = f.Write(data)
-	if err == nil {
-		err = f.Chmod(mode)
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
 }

@@ -23,12 +23,11 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// service is a jobs service that answers by a script. What it does for real is the business of
-// TestDashboard of dpt-coord.
+// service is a scripted jobs service. The browser tests cover the real one.
 type service struct {
 	coordpb.JobsClient
 	list    *coordpb.JobList
-	streams []stream // of the next calls of Watch; then it is unavailable
+	streams []stream // Each Watch consumes one stream.
 
 	mu        sync.Mutex
 	watched   []*coordpb.WatchJob
@@ -38,11 +37,11 @@ type service struct {
 	submitted *coordpb.SubmitJob
 }
 
-// stream is what a leader tells until it is lost.
+// stream is a scripted update stream.
 type stream struct {
 	grpc.ClientStream
 	updates []*coordpb.JobUpdate
-	err     error // after them; nil waits for the watcher's end
+	err     error // err follows the updates. If it is nil, Recv blocks.
 	ctx     context.Context
 }
 
@@ -150,9 +149,8 @@ func get(t *testing.T, url string) (*http.Response, string) {
 
 const hostile = `"><img src=x onerror=alert(1)><script>alert(2)</script>`
 
-// TestHostileText: whatever others name, it is text on the page, in the first answer and in those
-// that follow.
-func TestHostileText(t *testing.T) {
+// Untrusted text is escaped in both the initial page and later fragments.
+func TestUntrustedTextIsEscaped(t *testing.T) {
 	job := &coordpb.Job{
 		Id: "1", Name: hostile, Status: "running", Step: 1, TotalSteps: 2, Reason: hostile, StateDigest: hostile,
 		Spec: []byte(`{"task":` + string(encode(hostile)) + `,"</table>":"</td>"}`),
@@ -199,7 +197,7 @@ func TestHostileText(t *testing.T) {
 	}
 }
 
-// messages are the events that a browser gets from an address.
+// messages yields the server-sent events from url.
 func messages(t *testing.T, url string) func(func(message) bool) {
 	return func(yield func(message) bool) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -235,8 +233,7 @@ func messages(t *testing.T, url string) func(func(message) bool) {
 	}
 }
 
-// TestEventsFollowTheLeader: the page goes on where a lost leader has stopped, says so meanwhile,
-// and clears the charts when another job starts.
+// The stream reports an outage, resumes on the new leader, and restarts when the job changes.
 func TestEventsFollowTheLeader(t *testing.T) {
 	lost := status.Error(codes.Unavailable, "replica a stops")
 	first := []*coordpb.JobEvaluation{{Step: 0, Split: "val"}}
@@ -250,7 +247,8 @@ func TestEventsFollowTheLeader(t *testing.T) {
 			{updates: []*coordpb.JobUpdate{
 				{Job: &coordpb.Job{Id: "1"}, Steps: stepsOf(4), Evaluations: first},
 			}, err: lost},
-			{updates: []*coordpb.JobUpdate{{Job: &coordpb.Job{Id: "2"}, Steps: stepsOf(5)}}}, // without 1 to 4
+			// Steps 1 to 4 are missing.
+			{updates: []*coordpb.JobUpdate{{Job: &coordpb.Job{Id: "2"}, Steps: stepsOf(5)}}},
 			{updates: []*coordpb.JobUpdate{{Job: &coordpb.Job{Id: "2"}, Steps: stepsOf(1, 2, 3, 4, 5)}}},
 		},
 	}
@@ -289,8 +287,7 @@ func TestEventsFollowTheLeader(t *testing.T) {
 	}
 }
 
-// TestAnswers are those of the smaller pages, and of a service that refuses.
-func TestAnswers(t *testing.T) {
+func TestEndpoints(t *testing.T) {
 	s := &service{list: &coordpb.JobList{}}
 	addr := serve(t, s)
 	for _, c := range []struct {
@@ -313,12 +310,11 @@ func TestAnswers(t *testing.T) {
 	if m := s.steps; m.Job != "a" || m.After != 2 || m.Through != 3_000_000_000 || m.Points != 9 {
 		t.Errorf("asked for %v", m)
 	}
-	if r, text := get(t, serve(t, nil)); r.StatusCode != 503 || !strings.Contains(text, "opens its log") {
+	if r, text := get(t, serve(t, nil)); r.StatusCode != 503 || !strings.Contains(text, "is starting") {
 		t.Errorf("before the coordinator has started: %s", r.Status)
 	}
 }
 
-// TestForms are those that submit and cancel jobs.
 func TestForms(t *testing.T) {
 	s := &service{list: &coordpb.JobList{}}
 	addr := serve(t, s)

@@ -24,7 +24,7 @@ var functions = template.FuncMap{
 	"duration": duration,
 	"bytes":    format.Bytes,
 	"seconds":  func(s float64) string { return duration(time.Duration(s * float64(time.Second))) },
-	"count":    func(n int, thing string) string { return format.Count(n, thing) },
+	"count":    format.Count[int],
 	"event":    jobview.Event,
 	"clock":    func(ns int64) string { return time.Unix(0, ns).Format("15:04:05") },
 	"instant":  func(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) },

@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// TestLanes draws ten seconds of a cluster whose job is over.
+// The timeline covers ten seconds of a completed job.
 func TestLanes(t *testing.T) {
 	at := func(second int64, kind, worker string) *coordpb.ClusterEvent {
 		return &coordpb.ClusterEvent{Time: second * int64(time.Second), Kind: kind, Worker: worker}
@@ -44,7 +44,7 @@ func TestLanes(t *testing.T) {
 		}
 	}
 	want := ` odd 20+20 even 50+50
-b: late 60+20 connected 10+90 joined@10 late@60 back@80
+b: suspended 60+20 connected 10+90 joined@10 suspended@60 resumed@80
 a: connected 0+40 connected 100+0 joined@0 left@40 joined@100
 old: connected 0+90 left@90`
 	if text.String() != want {

@@ -12,8 +12,8 @@ import (
 	"github.com/dptune/dpt/coordinator/sweep"
 )
 
-// run is a job of a sweep; an accuracy above 0 says that it has finished. The score, a mean of all
-// metrics, is not what tables of sweeps have.
+// run returns a sweep job, which is finished if accuracy is positive. Tables must show the
+// accuracy, not the score.
 func run(name string, accuracy float64) *coordpb.Job {
 	j := &coordpb.Job{Id: "id-" + name, Name: name, Status: "queued"}
 	if accuracy > 0 {
@@ -23,7 +23,7 @@ func run(name string, accuracy float64) *coordpb.Job {
 	return j
 }
 
-// text is what a browser shows of HTML, a space for each tag.
+// text replaces each HTML tag with a space.
 func text(html string) string {
 	var b strings.Builder
 	for part := range strings.SplitSeq(html, "<") {
@@ -40,7 +40,7 @@ func TestSweepsOfAQueue(t *testing.T) {
 	list := &coordpb.JobList{Jobs: []*coordpb.Job{
 		run("s.t5-cb-dpt-c20-b10-seed1", 80),
 		failed,
-		run("lr-0.3", 99), // no sweep's
+		run("lr-0.3", 99), // This job is not part of a sweep.
 		run("s.t5-cb-dpt-c20-b10-seed2.2", 90),
 		run("s.t5-wic-pt-c20-seed1", 0),
 		run("s.t6-cb-pt-c20-seed1", 70),
@@ -72,7 +72,7 @@ func TestSweepsOfAQueue(t *testing.T) {
 	}
 }
 
-// TestSweepOfADirectory: a directory also knows the runs that are not queued yet, and the figures.
+// A local sweep also shows unsubmitted runs and figures.
 func TestSweepOfADirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "mine")
 	grid, err := sweep.Preset("custom", []string{""})

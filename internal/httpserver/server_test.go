@@ -37,7 +37,7 @@ func open(t *testing.T, addr string, cfg Config) *Server {
 	return p
 }
 
-// send sends a request and returns the status and the text of the answer.
+// send returns the status and body of a response.
 func send(t *testing.T, c *http.Client, method, url string, change func(*http.Request)) (int, string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, url, nil)
@@ -81,9 +81,7 @@ func TestReadiness(t *testing.T) {
 	expect("/", 404, "")
 }
 
-// TestOtherWebsites: a page that the user's browser has open elsewhere can neither change anything
-// nor read under a name of its own.
-func TestOtherWebsites(t *testing.T) {
+func TestCSRFAndDNSRebinding(t *testing.T) {
 	p := open(t, "127.0.0.1:0", Config{Pprof: true})
 	c := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	for name, ca := range map[string]struct {
@@ -122,8 +120,7 @@ func TestOtherWebsites(t *testing.T) {
 	}
 }
 
-// TestAccess: who reads what, from this machine and from elsewhere. Elsewhere is an address of this
-// machine that is not loopback.
+// Remote clients are simulated with a non-loopback address of this machine.
 func TestAccess(t *testing.T) {
 	remote := outerAddress(t)
 	ca, err := certs.NewCA("ca", certs.ValidFor(time.Now(), time.Hour))
@@ -159,7 +156,7 @@ func TestAccess(t *testing.T) {
 	client := func(list ...tls.Certificate) *http.Client {
 		return &http.Client{Transport: &http.Transport{
 			DisableKeepAlives: true,
-			// The server's certificate is the business of package auth's tests.
+			// Package auth tests server verification.
 			TLSClientConfig: &tls.Config{InsecureSkipVerify: true, Certificates: list},
 		}}
 	}
@@ -168,7 +165,7 @@ func TestAccess(t *testing.T) {
 		cfg                    Config
 		scheme, host           string
 		client                 *http.Client
-		health, metrics, pages int // statuses; 0: no connection
+		health, metrics, pages int // These are status codes; 0 means a failed connection.
 	}{
 		{"loopback", Config{}, "http", "127.0.0.1", client(), 200, 200, 200},
 		{"plain, elsewhere", Config{PlainProbes: true}, "http", remote, client(), 200, 200, 403},
@@ -213,12 +210,12 @@ func outerAddress(t *testing.T) string {
 	return ""
 }
 
-// TestClose: a page that streams ends with the port, and so does a connection that says nothing.
+// Close ends both streaming responses and idle connections.
 func TestClose(t *testing.T) {
 	p := open(t, "127.0.0.1:0", Config{})
 	ended := make(chan error, 1)
 	p.Handle("/stream", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_ = http.NewResponseController(w).Flush() // the client sees it, or not
+		_ = http.NewResponseController(w).Flush()
 		<-r.Context().Done()
 		ended <- r.Context().Err()
 	}))

@@ -11,7 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// twoSteps are steps of two workers, of which the second is not committed yet.
+// twoSteps returns two steps of two workers. The second is not committed.
 func twoSteps() []*coordpb.StepTrace {
 	step := func(n, at int64) *coordpb.StepTrace {
 		workers := []*coordpb.WorkerTrace{
@@ -28,7 +28,7 @@ func twoSteps() []*coordpb.StepTrace {
 func TestChromeTrace(t *testing.T) {
 	steps := twoSteps()
 	steps[1].Committed = steps[1].Completed + 2000
-	steps[0].Committed = steps[1].Completed + 1000 // while the second one is complete already
+	steps[0].Committed = steps[1].Completed + 1000 // The commits overlap.
 	data, err := Marshal(steps)
 	if err != nil {
 		t.Fatal(err)

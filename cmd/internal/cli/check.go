@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/dustin/go-humanize/english"
 )
 
 // Check validates a flag value. Its error states the requirement, such as "want at least 1", and is
@@ -118,17 +120,11 @@ func HostPort(v string) error {
 	if err != nil {
 		return errors.New("want HOST:PORT")
 	}
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n > 65535 {
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fmt.Errorf("found port %s, want HOST:PORT with a port from 0 to 65535", quoteIfNeeded(port))
 	}
 	return nil
 }
 
 // orList formats values as "a, b or c".
-func orList(values []string) string {
-	if len(values) < 2 {
-		return strings.Join(values, "")
-	}
-	last := len(values) - 1
-	return strings.Join(values[:last], ", ") + " or " + values[last]
-}
+func orList(values []string) string { return english.WordSeries(values, "or") }

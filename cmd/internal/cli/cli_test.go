@@ -100,8 +100,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// Names that other programs of the field have for a flag bind the same variable, with underscores
-// too, and the checks name our flag.
+// Aliases accept underscores, and errors use the canonical name.
 func TestAlias(t *testing.T) {
 	for _, args := range []string{"--learning-rate 1e-3", "--learning_rate=1e-3", "--lr 1e-3"} {
 		lr := 0.3
@@ -129,7 +128,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--prompt p --bogus", "unknown flag --bogus"},
 		{"--prompt p --node 2", "unknown flag --node, did you mean --nodes?"},
 		{"--prompt p --gradient_accumulation_steps 2",
-			"unknown flag --gradient_accumulation_steps, want --steps, which is not the same"},
+			"unknown flag --gradient_accumulation_steps; want --steps, which is not the same"},
 		{"--prompt p -x", "unknown flag -x in -x"},
 		{"--prompt p ---nodes", "bad flag ---nodes, want --name or --name=value"},
 		{"--prompt p --nodes", "--nodes has no value, want N (workers to wait for, N)"},
@@ -147,7 +146,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--prompt p --warmup 1.5", "--warmup 1.5: want 0 to 1"},
 		{"--prompt p --template T5", "--template T5: want dpt or t5"},
 		{"--prompt p --log-level loud", "--log-level loud: want debug, info, warn or error"},
-		{"--prompt p --wait 5", "--wait 5: want a time such as 500ms, 30s or 5m"},
+		{"--prompt p --wait 5", "--wait 5: want a duration such as 500ms, 30s or 5m"},
 		{"--prompt p --listen nowhere", "--listen nowhere: want HOST:PORT"},
 		{"--prompt p --listen h:70000",
 			"--listen h:70000: found port 70000, want HOST:PORT with a port from 0 to 65535"},
@@ -155,10 +154,10 @@ func TestUsageErrors(t *testing.T) {
 		{"--prompt p --local=maybe", "--local maybe: want true or false"},
 		{"--prompt p --model " + file, "--model " + file + ": found a file, want a directory"},
 		{"--prompt p --data " + dir, "--data " + dir + ": found a directory, want a file"},
-		{"--prompt p --data " + dir + "/no", "--data " + dir + "/no: nothing there, want a file"},
+		{"--prompt p --data " + dir + "/no", "--data " + dir + "/no: does not exist, want a file"},
 		{"--prompt p --new " + dir, "--new " + dir + ": found a directory, want a file to write"},
 		{"--prompt p --new " + dir + "/no/f", "--new " + dir + "/no/f: directory " + dir +
-			"/no: nothing there, want a directory to write in"},
+			"/no: does not exist, want a directory to write in"},
 		{"--prompt p --new=", `--new "": want a file to write`},
 		{"--prompt p --data " + file + "/no", "--data " + file + "/no: not a directory, want a file"},
 	} {
@@ -172,7 +171,7 @@ func TestUsageErrors(t *testing.T) {
 	}
 }
 
-func TestRefusedValueIsNotStored(t *testing.T) {
+func TestInvalidValueIsNotStored(t *testing.T) {
 	s := newSettings()
 	if err := s.command().Parse([]string{"--prompt", "p", "--nodes", "-3"}); err == nil {
 		t.Fatal("--nodes -3 was accepted")
@@ -211,9 +210,8 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// The command line goes before the environment, that before the command's table in the file, and
-// that before the rest of the file.
-func TestSourcesOfFlags(t *testing.T) {
+// The precedence is: command line, environment, the command's table, top-level keys.
+func TestFlagPrecedence(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "dpt.toml")
 	write := func(text string) {
 		t.Helper()
@@ -263,7 +261,7 @@ unknown = 2
 	for text, want := range map[string]string{
 		"fourth = -1":         "--config FILE: --fourth -1: want at least 0",
 		"fourht = 1":          "--config FILE: unknown setting fourht, did you mean fourth?",
-		"fourth = 2020-01-01": "--config FILE: fourth: found a time.Time, want a text",
+		"fourth = 2020-01-01": "--config FILE: fourth: got a time.Time, want a string",
 		"\nfourth = [":        "--config FILE: line 2: ",
 		"":                    "--fourth is missing",
 		"[subb]\nfourth = 1":  "--config FILE: unknown setting subb",
@@ -338,12 +336,12 @@ func TestFirstSignalCancels(t *testing.T) {
 	if !errors.As(context.Cause(ctx), &interrupted) || interrupted.Signal != syscall.SIGTERM {
 		t.Errorf("cause %v, want Interrupted by SIGTERM", context.Cause(ctx))
 	}
-	if got := errs.String(); got != "prog: terminated: stopping; once more ends at once\n" {
+	if got := errs.String(); got != "prog: terminated: stopping; signal again to force exit\n" {
 		t.Errorf("stderr %q", got)
 	}
 }
 
-// The second signal ends the process at once. The test starts its own binary again as that process.
+// The test re-executes its own binary to observe the exit.
 func TestSecondSignalExits(t *testing.T) {
 	const role = "CLI_TEST_SIGNALS"
 	if os.Getenv(role) != "" {
@@ -355,7 +353,7 @@ func TestSecondSignalExits(t *testing.T) {
 			}
 			<-ctx.Done()
 		}
-		select {} // a program that does not stop when asked to
+		select {} // Simulate a hung shutdown.
 	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestSecondSignalExits$")
 	cmd.Env = append(os.Environ(), role+"=1")

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// testTree is a program with a command that has flags, and one that has commands of its own.
+// testTree returns a root with a leaf command and a nested parent.
 func testTree() *Command {
 	leaf := func(name, short string) *Command {
 		method, dir, file, length := "dpt", "", "", 100
@@ -35,7 +35,7 @@ func TestTree(t *testing.T) {
 	for _, test := range []struct {
 		args string
 		code int
-		want string // in the output, or in the one line on standard error
+		want string
 	}{
 		{"train --method pt", ExitDone, "prog train pt"},
 		{"coord add", ExitDone, "prog coord add dpt"},
@@ -62,8 +62,7 @@ func TestTree(t *testing.T) {
 	}
 }
 
-// A shell's question ends with a directive, a sum of bits: 0 completes names of files too, 4 does
-// not, 16 completes names of directories.
+// Each response ends with a cobra directive: 0 completes files, 4 nothing, and 16 directories.
 func TestCompletion(t *testing.T) {
 	for _, test := range []struct {
 		args []string

@@ -3,7 +3,9 @@ package clustercmd
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
+	"io/fs"
 	"strings"
 	"time"
 
@@ -52,9 +54,7 @@ func Certs() *cli.Command {
 			CAFor: time.Duration(caDays) * oneDay, LeafFor: time.Duration(days) * oneDay,
 		}
 		var nonce [4]byte
-		if _, err := rand.Read(nonce[:]); err != nil {
-			return fmt.Errorf("name the CA: %w", err)
-		}
+		rand.Read(nonce[:])
 		// The nonce distinguishes a CA from its replacement in error messages.
 		r.CAName = fmt.Sprintf("dpt CA %s %x", r.Now.UTC().Format(time.DateOnly), nonce)
 		for _, arg := range cmd.Args() {
@@ -67,6 +67,9 @@ func Certs() *cli.Command {
 			r.Leaves = append(r.Leaves, hosts)
 		}
 		files, err := certs.Make(r)
+		if errors.Is(err, fs.ErrExist) {
+			err = fmt.Errorf("%w; use --force to overwrite it", err)
+		}
 		for _, f := range files {
 			verb := "wrote"
 			if f.Kept {

@@ -31,14 +31,14 @@ func TestCerts(t *testing.T) {
 		t.Errorf("a second machine does not keep the CA:\n%s", out)
 	}
 	code, _, errs := cmdtest.Run(t, nil, "certs", "--out", dir, "b")
-	if code != 1 || !strings.Contains(errs, "b.pem is there already, want --force") {
+	if code != 1 || !strings.Contains(errs, "b.pem: file already exists; use --force") {
 		t.Errorf("again: exit %d, stderr %q", code, errs)
 	}
 	cmdtest.MustRun(t, nil, "certs", "--out", dir, "b", "--force")
 }
 
-// Each folder that --secrets makes has exactly what a Secret wants, since kubectl create secret
-// --from-file takes every file in it.
+// The directories must hold no extra files, because kubectl create secret --from-file includes them
+// all.
 func TestCertsForSecrets(t *testing.T) {
 	dir := t.TempDir()
 	hosts := []string{"certs", "--out", dir, "--secrets", "dpt-coord", "*.dpt-worker"}

@@ -71,7 +71,8 @@ func Doctor() *cli.Command {
 
 		all := []finding{{
 			machine: "this machine",
-			detail: fmt.Sprintf("dpt %s, engines %s, %s, %s of memory free", cli.Version(), strings.Join(model.Engines(), ", "),
+			detail: fmt.Sprintf("dpt %s, engines %s, %s, %s of memory free",
+				cli.Version(), strings.Join(model.Engines(), ", "),
 				format.Count(runtime.NumCPU(), "CPU"), format.Bytes(sysmem.Available())),
 		}}
 		for _, addr := range f.Addrs {
@@ -209,7 +210,7 @@ func examineLeader(list *coordpb.JobList, version string, sent, received time.Ti
 		}
 	}
 	if list.Version != version {
-		f.remedy = "install the same build here and there: this is dpt " + version
+		f.remedy = "install the same build on both machines; this one has dpt " + version
 	}
 	return f
 }
@@ -217,7 +218,7 @@ func examineLeader(list *coordpb.JobList, version string, sent, received time.Ti
 func describeClock(ahead float64, reference string) string {
 	switch {
 	case math.Abs(ahead) <= 1:
-		return "clock as " + reference
+		return "clock matches " + reference
 	case ahead > 0:
 		return fmt.Sprintf("clock %s ahead of %s", format.Duration(ahead), reference)
 	}

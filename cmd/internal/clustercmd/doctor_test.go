@@ -22,7 +22,7 @@ import (
 	"github.com/dptune/dpt/internal/testcoord"
 )
 
-func TestDoctorJudges(t *testing.T) {
+func TestDoctorFindings(t *testing.T) {
 	now := time.Now()
 	reached := func(certificateEnds time.Duration) *peer.Peer {
 		return &peer.Peer{Addr: &net.TCPAddr{}, AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{
@@ -36,18 +36,18 @@ func TestDoctorJudges(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for _, c := range []struct {
 		finding
-		want string // regular expression
+		want string // want is a regular expression.
 	}{
 		{examineReplica("h1", nil, reached(year)), "^ok +h1 +leads, TLS 1.3 until 20"},
 		{examineReplica("h1", nil, reached(time.Hour)), "^PROBLEM .*: renew its certificate"},
 		{examineReplica("h1", nil, &peer.Peer{Addr: &net.TCPAddr{}}), "^ok .*leads, without TLS"},
 		{examineReplica("h1", status.Error(codes.Unavailable, "connection refused"), &peer.Peer{}),
-			"^PROBLEM .*refused: start dpt-coord there"},
+			"^PROBLEM .*refused: start dpt-coord with"},
 		{examineReplica("h1", status.Error(codes.DeadlineExceeded, "no answer"), &peer.Peer{}), "^PROBLEM .*firewalls"},
 		{examineReplica("h1", status.Error(codes.PermissionDenied, "a worker"), reached(year)),
 			"^PROBLEM .*certificate"},
-		{examineLeader(list(0), "v1", now.Add(-time.Second), now), "^ok +leader a .*clock as this"},
-		{examineLeader(list(time.Minute), "v1", now, now), "^PROBLEM .*clock 1m00s ahead of this .*: let the machines"},
+		{examineLeader(list(0), "v1", now.Add(-time.Second), now), "^ok +leader a .*clock matches this"},
+		{examineLeader(list(time.Minute), "v1", now, now), "^PROBLEM .*clock 1m00s ahead of this .*: synchronize the clocks"},
 		{examineLeader(list(-time.Minute), "v1", now, now), "^PROBLEM .*clock 1m00s behind"},
 		{examineLeader(list(0), "v2", now, now), "^PROBLEM .*install the same build"},
 		{examineWorker(&coordpb.Worker{Id: "w", Host: "h", State: "working", Engine: "e", Version: "v1"}, "v1"),
@@ -73,25 +73,25 @@ func TestDoctorJudges(t *testing.T) {
 	}
 }
 
-func TestDoctorAsksACoordinator(t *testing.T) {
+func TestDoctorWithCoordinator(t *testing.T) {
 	work, _ := testcoord.Start(t, "a", false)
 	cmdtest.Await(t, "waiting for 1 worker", "status", "--coord", work)
-	// One side alone with TLS.
+	// Only the client uses TLS.
 	dir := t.TempDir()
 	cmdtest.MustRun(t, nil, "certs", "--out", dir, "127.0.0.1")
 	in := func(name string) string { return filepath.Join(dir, name) }
 	_, out, _ := cmdtest.Run(t, nil, "doctor", "--coord", work, "--tls-cert", in("127.0.0.1.pem"),
 		"--tls-key", in("127.0.0.1-key.pem"), "--tls-ca", in("ca.pem"))
-	if !regexp.MustCompile(`PROBLEM +`+work+` +does not speak TLS: give --tls-cert`).MatchString(out) ||
-		strings.Contains(out, "no leader") {
+	if !regexp.MustCompile(`PROBLEM +`+work+` +does not speak TLS: set --tls-cert`).MatchString(out) ||
+		strings.Contains(out, "no reachable leader") {
 		t.Errorf("with certificates for a coordinator without TLS:\n%s", out)
 	}
 
-	// Nobody listens on the second address.
+	// The second address refuses connections.
 	code, out, errs := cmdtest.Run(t, nil, "doctor", "--coord", work+",127.0.0.1:1")
 	for _, want := range []string{
 		"ok +this machine +dpt ", "ok +" + work + " +leads, without TLS", `PROBLEM +127\.0\.0\.1:1 .*refused`,
-		"leader a .*clock as this machine's", "PROBLEM +the job +does not go on: waiting for 1 worker; start one with",
+		"leader a .*clock matches this machine's", "PROBLEM +the job +is blocked: waiting for 1 worker; start one with",
 	} {
 		if !regexp.MustCompile(want).MatchString(out) {
 			t.Errorf("found no %s in\n%s", want, out)

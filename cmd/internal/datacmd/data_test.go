@@ -17,7 +17,7 @@ answer = "rating"
 labels = ["bad", "good"]
 `
 
-// reviewsFiles writes a task with its data, and returns the path of the description.
+// reviewsFiles writes a custom task with its data and returns the config's path.
 func reviewsFiles(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -38,7 +38,7 @@ func TestDataPreview(t *testing.T) {
   tokens  106 "g", 114 "o", 114 "o", 103 "d", 1 ""
 
 reviews train: 4 examples
-  source tokens  median 13, 95% up to 15, longest 20; 50.0% are cut to 14
+  source tokens  median 13, 95% up to 15, longest 20; 50.0% are truncated to 14
   target tokens  median 4, 95% up to 5, longest 5
   labels         bad 2 (50.0%), good 2 (50.0%)
   repeated       1 source is earlier in the split
@@ -56,7 +56,7 @@ reviews test: there is none
 	}
 }
 
-// TestDataConvert: converted texts are read again as they were written, in every format.
+// Every format round-trips.
 func TestDataConvert(t *testing.T) {
 	data, err := dataset.OpenDir("")
 	if err != nil {
@@ -103,12 +103,12 @@ func TestDataConvert(t *testing.T) {
 	dir := t.TempDir()
 	cmdtest.WriteFile(t, dir, "val.jsonl", `{"source": "a", "target": ["b", "c"]}`)
 	code, _, errs := cmdtest.Run(t, nil, "data", "convert", "--task", "pairs", "--data", dir, "--out", dir, "--format", "csv")
-	if code != 1 || !strings.Contains(errs, "want --format jsonl or parquet") {
+	if code != 1 || !strings.Contains(errs, "use --format jsonl or parquet") {
 		t.Errorf("several answers in CSV: exit %d, %s", code, errs)
 	}
 }
 
-// TestDataBatches: the batches are a job's, whose examples all come up once in an epoch.
+// Each example appears once per epoch.
 func TestDataBatches(t *testing.T) {
 	out := cmdtest.MustRun(t, nil, "data", "batches", "--task", reviewsFiles(t), "--batch-size", "3",
 		"--max-source-length", "9", "--count", "2")

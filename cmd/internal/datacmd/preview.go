@@ -126,7 +126,7 @@ func (f *previewFlags) formatExample(e dataset.Example, tok tokenizer.Tokenizer)
 		ids := models.Encode(tok, text.text, 0)
 		fmt.Fprintf(&b, "  %s  %s\n  tokens  %s\n", text.name, text.text, tokenList(tok, ids))
 		if truncated := len(ids) - text.limit; truncated > 0 {
-			fmt.Fprintf(&b, "  cut     %d of %d tokens: %s\n", truncated, len(ids), tok.Decode(ids[text.limit-1:]))
+			fmt.Fprintf(&b, "  truncated %d of %d tokens: %s\n", truncated, len(ids), tok.Decode(ids[text.limit-1:]))
 		}
 	}
 	b.WriteByte('\n')
@@ -185,10 +185,10 @@ func (s *summary) text(task dataset.Task) string {
 		fmt.Fprintf(&b, "  labels         %s\n", strings.Join(names, ", "))
 	}
 	if s.duplicates > 0 {
-		fmt.Fprintf(&b, "  repeated       %s earlier in the split\n", format.Count(s.duplicates, "source"))
+		fmt.Fprintf(&b, "  duplicates     %s seen earlier in the split\n", format.Count(s.duplicates, "source"))
 	}
 	if s.leaked > 0 {
-		fmt.Fprintf(&b, "  known          %s in the training split too\n", format.Count(s.leaked, "source"))
+		fmt.Fprintf(&b, "  overlap        %s also in the training split\n", format.Count(s.leaked, "source"))
 	}
 	return b.String()
 }

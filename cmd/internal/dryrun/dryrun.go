@@ -155,13 +155,13 @@ func pairsOf(examples []*coordpb.Example) []model.Pair {
 // Print writes a human-readable report.
 func (e *Estimate) Print(w io.Writer) error {
 	s := e.Spec
-	fmt.Fprintf(w, "Job:         %s, %d examples; method %s trains %d numbers for model %s\n",
+	fmt.Fprintf(w, "Job:         %s, %d examples; method %s trains %d parameters for model %s\n",
 		s.Task, s.TrainExamples, s.Method, s.Parameters, tiny.NameOf(s.Model))
-	fmt.Fprintf(w, "Steps:       %d of %d examples, %s each here: %s\n",
+	fmt.Fprintf(w, "Steps:       %d of %d examples, %s each: %s\n",
 		e.Steps, s.BatchSize, formatDuration(e.StepTime), formatDuration(e.Training()))
 	total := e.Training() + e.Evaluating()
 	if e.Evaluations > 0 {
-		fmt.Fprintf(w, "Evaluations: %d of %d examples, %s each here: %s, %.0f%% of the time\n",
+		fmt.Fprintf(w, "Evaluations: %d of %d examples, %s each: %s, %.0f%% of the time\n",
 			e.Evaluations, s.EvalExamples, formatDuration(e.EvalTime), formatDuration(e.Evaluating()),
 			100*e.Evaluating().Seconds()/max(total.Seconds(), 1e-9))
 	} else {
@@ -170,7 +170,7 @@ func (e *Estimate) Print(w io.Writer) error {
 	if e.Memory > 0 {
 		fmt.Fprintf(w, "Memory:      %d MiB for a worker\n", e.Memory>>20)
 	}
-	_, err := fmt.Fprintf(w, "In all:      %s on this machine (%s); several share the work\n", formatDuration(total), e.Engine)
+	_, err := fmt.Fprintf(w, "Total:       %s on this machine (%s)\n", formatDuration(total), e.Engine)
 	if err == nil && e.Evaluating() > e.Training() {
 		_, err = fmt.Fprintln(w, "Evaluation dominates; increase --eval-every or decrease --max-target-length")
 	}

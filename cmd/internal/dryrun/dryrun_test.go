@@ -47,7 +47,7 @@ func TestRun(t *testing.T) {
 	}
 	s.Method = job.FineTuning
 	_, err = Run(t.Context(), s, model.Options{}, 0, slog.New(slog.DiscardHandler))
-	if err == nil || !strings.Contains(err.Error(), "want a method that trains a prompt") {
+	if err == nil || !strings.Contains(err.Error(), "does not support --method ft") {
 		t.Errorf("full fine-tuning: %v", err)
 	}
 }

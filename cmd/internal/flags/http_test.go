@@ -15,8 +15,8 @@ func TestHTTPCheck(t *testing.T) {
 		{[]string{"--http", "127.0.0.1:0"}, ""},
 		{[]string{"--http", ":9090", "--http-plain"}, ""},
 		{[]string{"--http", ":9090", "--insecure"}, ""},
-		{[]string{"--http", ":9090"}, "--http :9090: reaches beyond this machine without TLS"},
-		{[]string{"--http-plain"}, "--http-plain without --http"},
+		{[]string{"--http", ":9090"}, "--http :9090: non-loopback address without TLS"},
+		{[]string{"--http-plain"}, "--http-plain requires --http"},
 	} {
 		var f HTTP
 		var security TLS

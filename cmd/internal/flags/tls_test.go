@@ -13,23 +13,23 @@ import (
 func TestTLS(t *testing.T) {
 	for _, test := range []struct {
 		args string
-		want string // in the usage error; "" is none
+		want string // want is a prefix of the usage error, or empty for success.
 	}{
 		{"", ""},
 		{"--listen 127.0.0.1:0", ""},
-		{"--listen 0.0.0.0:0", "--listen 0.0.0.0:0: reaches beyond this machine without TLS, want --tls-cert, " +
-			"--tls-key and --tls-ca (dpt certs makes them), a loopback address or --insecure"},
-		{"--listen :0", "--listen :0: reaches beyond this machine"},
+		{"--listen 0.0.0.0:0", "--listen 0.0.0.0:0: non-loopback address without TLS; set --tls-cert, --tls-key and " +
+			"--tls-ca (see dpt certs), or use a loopback address or --insecure"},
+		{"--listen :0", "--listen :0: non-loopback address"},
 		{"--listen 0.0.0.0:0 --insecure", ""},
 		{"--listen 0.0.0.0:0 --tls-cert a --tls-key b --tls-ca c", ""},
 		{"--tls-cert a",
 			"--tls-cert without --tls-key and --tls-ca, want all of --tls-cert, --tls-key and --tls-ca or none"},
 		{"--tls-key b --tls-ca c", "--tls-key and --tls-ca without --tls-cert, want all"},
 		{"--insecure --tls-ca c", "--tls-ca without --tls-cert and --tls-key, want all"},
-		{"--tls-cert a --tls-key b --tls-ca c --insecure", "--insecure and --tls-cert, want one of them"},
+		{"--tls-cert a --tls-key b --tls-ca c --insecure", "--insecure and --tls-cert are mutually exclusive"},
 		{"--tls-cert a --tls-key b --tls-ca c --tls-server-name trainer.test", ""},
 		{"--tls-cert a --tls-key b --tls-ca c --tls-server-name coordinator=c.test,worker=w.test", ""},
-		{"--tls-server-name trainer.test", "--tls-server-name without TLS, want --tls-cert, --tls-key and --tls-ca"},
+		{"--tls-server-name trainer.test", "--tls-server-name requires --tls-cert, --tls-key and --tls-ca"},
 		{"--tls-cert a --tls-key b --tls-ca c --tls-server-name c.test,worker=w.test",
 			"--tls-server-name c.test,worker=w.test: found two names for the worker, want one"},
 		{"--tls-cert a --tls-key b --tls-ca c --tls-server-name ring=w.test",
@@ -81,7 +81,7 @@ func TestTLSOpen(t *testing.T) {
 		t.Errorf("no flags: TLS %v, %v", c != nil && c.Enabled(), err)
 	}
 	f.files = auth.Files{Cert: "nowhere", Key: "nowhere", CA: "nowhere"}
-	if _, err := f.Open(nil); err == nil || !strings.Contains(err.Error(), "--tls-cert: open nowhere") {
+	if _, err := f.Open(nil); err == nil || !strings.Contains(err.Error(), "TLS certificate: open nowhere") {
 		t.Errorf("no files: %v", err)
 	}
 }

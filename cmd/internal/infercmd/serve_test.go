@@ -103,7 +103,7 @@ func TestServeWantsPrompts(t *testing.T) {
 		{"serve", "no prompt is named"},
 		{"serve --prompt x", "found no name, want NAME=PATH"},
 		{"serve --prompt a/b=x", `found the name "a/b"`},
-		{"serve --prompt-dir . --listen 0.0.0.0:0", "reaches beyond this machine without TLS"},
+		{"serve --prompt-dir . --listen 0.0.0.0:0", "non-loopback address without TLS"},
 	} {
 		if code, _, errs := cmdtest.RunExact(t, nil, strings.Fields(test.args)...); code != cli.ExitUsage ||
 			!strings.Contains(errs, test.want) {

@@ -34,7 +34,7 @@ func Dashboard() *cli.Command {
 	}
 	g := f.BindWithDir(cmd)
 	g.String(&listen, "listen", "listen on the loopback `ADDRESS`; port 0 picks a free port", cli.HostPort)
-	log.Bind(cmd.Group("Log"))
+	log.Bind(cmd.Group("Logging"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if !cli.Loopback(listen) {
 			return cmd.Usagef("--listen %s: want a loopback address such as 127.0.0.1:0", listen)
@@ -47,7 +47,9 @@ func Dashboard() *cli.Command {
 		if err != nil {
 			return fmt.Errorf("--listen %s: %w", listen, err)
 		}
-		server := httpserver.Start(l, httpserver.Config{Program: "dpt", Version: cli.Version(), Logger: log.Logger(std.Err)})
+		server := httpserver.Start(l, httpserver.Config{
+			Program: "dpt", Version: cli.Version(), Logger: log.Logger(std.Err),
+		})
 		defer server.Close()
 		key := rand.Text()
 		page.Register(func(pattern string, h http.Handler) { server.Handle(pattern, httpserver.RequireKey(key, h)) })

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/internal/testcoord"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // openDashboard runs dpt dashboard until the test ends, and returns the address that it prints.
@@ -52,8 +53,8 @@ func getPage(t *testing.T, c *http.Client, url string) (int, string) {
 	return r.StatusCode, string(text)
 }
 
-// TestDashboard: the page is for who has the printed address, and finds the replica that answers.
-// A browser can have several open.
+// The dashboard requires its key, skips unreachable replicas, and can be open several times in one
+// browser.
 func TestDashboard(t *testing.T) {
 	addr, _ := testcoord.Start(t, "a", false)
 	printed := openDashboard(t, "--coord", "127.0.0.1:1,"+addr)
@@ -69,11 +70,14 @@ func TestDashboard(t *testing.T) {
 		}
 	}
 	user := &http.Client{Jar: jar}
-	const found = `<th scope="row">a</th>` // the replica
+	const found = `<th scope="row">a</th>`
 	code, text := get(user, printed)
-	for !strings.Contains(text, found) && code == http.StatusServiceUnavailable {
-		code, text = get(user, address) // the first of --coord does not answer
-	}
+	testutil.Eventually(t, "a leader", func() bool {
+		if code == http.StatusServiceUnavailable {
+			code, text = get(user, address)
+		}
+		return code != http.StatusServiceUnavailable
+	})
 	if code != http.StatusOK || !strings.Contains(text, found) {
 		t.Errorf("the page is %d %s, want one with replica a", code, text)
 	}
@@ -85,8 +89,8 @@ func TestDashboard(t *testing.T) {
 	}
 }
 
-// TestDashboardOfFiles shows runs that are over, one beside the other.
-func TestDashboardOfFiles(t *testing.T) {
+// Completed runs can be viewed and compared without a coordinator.
+func TestDashboardOffline(t *testing.T) {
 	runs := filepath.Dir(writeRun(t, "one", 0.3, "abcd"))
 	if err := os.Rename(writeRun(t, "two", 0.1, "ab"), filepath.Join(runs, "two")); err != nil {
 		t.Fatal(err)
@@ -101,7 +105,7 @@ func TestDashboardOfFiles(t *testing.T) {
 	getPage(t, user, printed)
 	for path, want := range map[string]string{
 		"?job=one":           `<h1>one <span class="pill finished">`,
-		"?job=one&with=two":  "beside two",
+		"?job=one&with=two":  "compared with two",
 		"?job=two":           `href="/?job=two&amp;with=one">compare`,
 		"?job=three":         "found no run",
 		"steps?job=one":      `"step":[1,2,3,4]`,
@@ -114,7 +118,7 @@ func TestDashboardOfFiles(t *testing.T) {
 		}
 	}
 
-	// The page's script gets the steps and evaluations once, and the connection stays.
+	// The event stream delivers the history and stays open.
 	r, err := user.Get(address + "events?job=one")
 	if err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// writeRun writes the files of a run whose state after each step is named by a letter.
+// writeRun writes a run directory in which each letter stands for one step's state digest.
 func writeRun(t *testing.T, name string, lr float64, states string) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), name)
@@ -43,9 +43,9 @@ func TestDiff(t *testing.T) {
 		states string
 		want   string
 	}{
-		{"abcd", "the same bits in all steps that both have, up to step 4."},
-		{"ab", "the same bits in all steps that both have, up to step 2."},
-		{"abxy", "the same bits up to step 2, and differ from step 3 on."},
+		{"abcd", "bitwise identical in all common steps, up to step 4."},
+		{"ab", "bitwise identical in all common steps, up to step 2."},
+		{"abxy", "bitwise identical up to step 2, and differ from step 3 on."},
 		{"xyz", "The trainer states differ from step 1 on."},
 		{"", "no step in common"},
 	} {
@@ -62,7 +62,7 @@ func TestDiff(t *testing.T) {
 			t.Errorf("a setting that both have:\n%s", out)
 		}
 	}
-	if code, _, errs := cmdtest.Run(t, nil, "diff", a, t.TempDir()); code != 1 || !strings.Contains(errs, "found no job.json") {
+	if code, _, errs := cmdtest.Run(t, nil, "diff", a, t.TempDir()); code != 1 || !strings.Contains(errs, "no job.json") {
 		t.Errorf("no run: exit %d, %s", code, errs)
 	}
 }

@@ -17,8 +17,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// TestStatusOfFiles: dpt status --out tells of runs and sweeps by their files, when nothing runs.
-func TestStatusOfFiles(t *testing.T) {
+func TestStatusOffline(t *testing.T) {
 	runs := filepath.Dir(writeRun(t, "one", 0.3, "abcd"))
 	killed := writeRun(t, "two", 0.1, "ab")
 	file := strings.Replace(string(testutil.ReadFile(t, killed, "job.json")), `"finished"`, `"running"`, 1)
@@ -55,13 +54,13 @@ func TestStatusOfFiles(t *testing.T) {
 
 	for _, test := range []struct {
 		args string
-		want []string // regular expressions for the lines
-		not  string   // that is no part of any
+		want []string // want holds regular expressions that must match.
+		not  string   // not must be absent from the output.
 	}{
-		{filepath.Join(runs, "one"), []string{`one +finished +4/8 +2\.0s +0\.3000`}, "nothing runs"},
+		{filepath.Join(runs, "one"), []string{`one +finished +4/8 +2\.0s +0\.3000`}, "no coordinator"},
 		{filepath.Join(runs, "two"), []string{
-			`two +stopped +2/8 +1\.0s +0\.1000 .* accuracy 70\.0 at step 2`, "^nothing runs there now",
-		}, "running"},
+			`two +stopped +2/8 +1\.0s +0\.1000 .* accuracy 70\.0 at step 2`, "^no coordinator is running",
+		}, "  running"},
 		{runs, []string{`^one +finished`, `^two +stopped`}, ""},
 		{runs + " two", []string{`^two +stopped`}, "one "},
 		{table, []string{
@@ -97,12 +96,12 @@ func TestStatusOfFiles(t *testing.T) {
 		t.Errorf("logs of a run that was killed:\n%s", out)
 	}
 	for args, want := range map[string]string{
-		"status --out " + table + " 4":             `found no job "4" there`,
-		"status --out " + t.TempDir():              "found no run and no sweep",
-		"status --out " + table + " --coord h:1":   "--coord and --out, want one of them",
-		"top --out " + table:                       "nothing runs there now",
-		"logs --out " + table:                      "nothing runs there now",
-		"status --out " + filepath.Join(runs, "x"): "nothing there",
+		"status --out " + table + " 4":             `no job has the name or id "4"`,
+		"status --out " + t.TempDir():              "no run or sweep found",
+		"status --out " + table + " --coord h:1":   "--coord and --out are mutually exclusive",
+		"top --out " + table:                       "no coordinator is running",
+		"logs --out " + table:                      "no coordinator is running",
+		"status --out " + filepath.Join(runs, "x"): "does not exist",
 	} {
 		if code, _, errs := cmdtest.Run(t, nil, strings.Fields(args)...); code == 0 || !strings.Contains(errs, want) {
 			t.Errorf("dpt %s: exit %d, %s, want %s", args, code, errs, want)
@@ -110,7 +109,7 @@ func TestStatusOfFiles(t *testing.T) {
 	}
 }
 
-// TestStatusOfLocalRun: while a coordinator runs, dpt status --out asks it.
+// With --out, commands query the coordinator that writes to the directory.
 func TestStatusOfLocalRun(t *testing.T) {
 	work, _ := testcoord.Start(t, "a", false)
 	cmdtest.Await(t, "waiting for 1 worker", "status", "--coord", work)

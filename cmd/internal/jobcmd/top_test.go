@@ -33,7 +33,7 @@ func TestTopFitsTheScreen(t *testing.T) {
 	}
 	few := v
 	few.list = &coordpb.JobList{Cluster: v.list.Cluster, Jobs: v.list.Jobs[50:]}
-	if lines := few.lines(20, 1); len(lines) != 1 { // has room for none of them
+	if lines := few.lines(20, 1); len(lines) != 1 {
 		t.Errorf("%d lines, want 1", len(lines))
 	}
 	for _, size := range [][2]int{{20, 5}, {60, 10}, {80, 24}, {200, 60}} {
@@ -68,8 +68,8 @@ func TestTopFitsTheScreen(t *testing.T) {
 	}
 }
 
-// TestHostileNamesDoNotSteerTheTerminal: workers give names and reasons of their own.
-func TestHostileNamesDoNotSteerTheTerminal(t *testing.T) {
+// Names and reasons come from untrusted workers.
+func TestTerminalEscapesAreSanitized(t *testing.T) {
 	const evil = "\x1b]0;evil\a\x1b[2J\u202e"
 	j := &coordpb.Job{Id: "1", Name: evil, Status: "running", Reason: evil, Step: 1, TotalSteps: 2}
 	cluster := &coordpb.Cluster{Workers: []*coordpb.Worker{{
@@ -115,11 +115,11 @@ func TestTopKeys(t *testing.T) {
 	}
 	const usual = "up, down: choose   Enter: open   c: cancel   q: quit"
 	want := []string{
-		"0  " + usual, "0  Cancel next", "0  " + usual, // no
-		"0  Cancel next", "2 next cancelling next", // yes
-		"0  " + usual, "0  " + usual, "0  old is finished already", // below it there is none
-		"0  " + usual, "3  Esc: back   c: cancel   q: quit", // opened
-		"3  " + usual, // closed again
+		"0  " + usual, "0  Cancel next", "0  " + usual, // Decline.
+		"0  Cancel next", "2 next cancelling next", // Confirm.
+		"0  " + usual, "0  " + usual, "0  old is already finished", // The selection stops at the last job.
+		"0  " + usual, "3  Esc: back   c: cancel   q: quit", // Open the details.
+		"3  " + usual, // Close them.
 		"0  " + usual, "0  " + usual, "0  Cancel now", "1  Cancel now",
 	}
 	if !slices.Equal(did, want) {

@@ -31,7 +31,7 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	f.bindData(g)
 	g.String(&s.Task, "task", "`TASK`: "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+" (source and "+
 		"target columns), or a task config FILE.toml; a comma-separated list trains one prompt on a mixture",
-		CheckTasks)
+		f.checkTasks)
 	g.Choice(&s.Mixture, "mixture",
 		"sample multiple tasks in proportion to their sizes, or equally",
 		job.Mixtures...).DefaultText("proportional")

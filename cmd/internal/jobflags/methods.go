@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/dptune/dpt/coordinator/job"
 )
 
@@ -20,7 +22,7 @@ func methodHelp() string {
 	for _, m := range methods() {
 		parts = append(parts, m.Name+" ("+m.Summary+")")
 	}
-	return "select the method: " + enumerate(parts, "or")
+	return "select the method: " + english.WordSeries(parts, "or")
 }
 
 // bottleneckHelp describes --bottleneck and its default, which depends on the method.
@@ -48,17 +50,8 @@ func initFromDefault() string {
 	var parts []string
 	for _, from := range job.InitFroms {
 		if names := byStart[from]; names != nil {
-			parts = append(parts, from+" for "+enumerate(names, "and"))
+			parts = append(parts, from+" for "+english.WordSeries(names, "and"))
 		}
 	}
 	return strings.Join(parts, ", ")
-}
-
-// enumerate lists parts with commas and a conjunction before the last.
-func enumerate(parts []string, conjunction string) string {
-	last := len(parts) - 1
-	if last < 1 {
-		return strings.Join(parts, "")
-	}
-	return strings.Join(parts[:last], ", ") + " " + conjunction + " " + parts[last]
 }

@@ -41,7 +41,7 @@ func (f *Files) Report(file string, done, size int64) {
 	}
 	f.since = time.Now()
 	if f.line == nil {
-		f.Logger.Info("fetching", "file", file, "there", format.Bytes(done), "of", format.Bytes(size))
+		f.Logger.Info("downloading", "file", file, "done", format.Bytes(done), "total", format.Bytes(size))
 		return
 	}
 	f.line.Draw(done, size, path.Base(file), fmt.Sprintf("%s of %s", format.Bytes(done), format.Bytes(size)))

@@ -9,8 +9,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// TestOneLineOnATerminal draws a job's bar and a command's line on terminals of all usual widths,
-// with log lines between them: there is one line of each, at its end.
+// A bar occupies exactly one line at any width, even with interleaved log output.
 func TestOneLineOnATerminal(t *testing.T) {
 	t.Setenv("TERM", "xterm")
 	for _, columns := range []int{60, 80, 120, 200} {
@@ -58,8 +57,7 @@ func TestOneLineOnATerminal(t *testing.T) {
 	}
 }
 
-// TestLineAfterResize: a terminal that becomes narrower wraps the line that is there, and the next
-// one takes the place of all of it.
+// A line that wrapped after a resize is erased completely.
 func TestLineAfterResize(t *testing.T) {
 	t.Setenv("TERM", "xterm")
 	w := testutil.NewTerminal(t, 100)

@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/internal/format"
 )
 
-// running is a job in the middle of its steps.
+// running returns an update for a job in progress.
 func running() *coordpb.JobUpdate {
 	return &coordpb.JobUpdate{
 		Job: &coordpb.Job{
@@ -27,7 +27,7 @@ func running() *coordpb.JobUpdate {
 	}
 }
 
-// A line longer than the terminal would leave a line behind each time that the bar is drawn.
+// A line wider than the terminal would leave residue on every redraw.
 func TestBarFitsAnyWidth(t *testing.T) {
 	b := NewBar(io.Discard)
 	composed := func(width int) string {
@@ -49,7 +49,7 @@ func TestBarFitsAnyWidth(t *testing.T) {
 	}
 	b.apply(running(), time.Now())
 	for width, want := range map[int]struct {
-		full, free int // columns of the bar
+		full, free int
 		text       string
 	}{
 		20: {3, 8, ""},
@@ -65,8 +65,8 @@ func TestBarFitsAnyWidth(t *testing.T) {
 	}
 }
 
-// What is awaited is said in full once, above the bar, after a while in which it might have come.
-func TestBarSaysWhatIsAwaited(t *testing.T) {
+// The remedy is printed once above the bar, after a delay.
+func TestBarExplainsWaits(t *testing.T) {
 	const awaited = "waiting for 1 worker; start one with dpt-worker --coord h1:7070"
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
@@ -80,7 +80,7 @@ func TestBarSaysWhatIsAwaited(t *testing.T) {
 			b.Show(&coordpb.JobUpdate{})
 		}
 		b.Stop()
-		if n := strings.Count(out.String(), awaited+"\n"); n != 2 { // the second is the last line of the bar
+		if n := strings.Count(out.String(), awaited+"\n"); n != 2 { // The second match is the bar itself.
 			t.Errorf("said %d times, want once and at the end: %q", n, &out)
 		}
 	})

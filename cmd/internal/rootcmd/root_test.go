@@ -11,12 +11,12 @@ import (
 	"github.com/dptune/dpt/internal/testmodel"
 )
 
-func TestWrongUsage(t *testing.T) {
+func TestUsageErrors(t *testing.T) {
 	dir := t.TempDir()
 	file := cmdtest.WriteFile(t, dir, "pairs.jsonl", `{"source":"a","target":"b"}`+"\n")
 	for _, test := range []struct {
 		args string
-		want string // in the one line on standard error
+		want string
 	}{
 		{"", "dpt: no command given, want train"},
 		{"bogus", "dpt: unknown command bogus, want train"},
@@ -25,7 +25,7 @@ func TestWrongUsage(t *testing.T) {
 		{"help no", "dpt: unknown command no"},
 		{"help score eval", "dpt: unexpected argument eval"},
 		{"tokenize", "dpt tokenize: --tokenizer is missing"},
-		{"tokenize --tokenizer " + dir + "/no", "nothing there, want a file or directory or the word byte"},
+		{"tokenize --tokenizer " + dir + "/no", "does not exist, want a file or directory or the word byte"},
 		{"tokenize --tokenizer byte more", "unexpected argument more"},
 		{"tokenize --tokenizer byte --eos=2", "--eos 2: want true or false"},
 		{"score", "dpt score: --data is missing"},

@@ -11,8 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/sweep"
 )
 
-// TestSweepOfTheEmbeddedModel: without --models the paper's sizes become those of the embedded
-// model, except where flags give them.
+// Without --models, presets are scaled down unless flags override them.
 func TestSweepOfTheEmbeddedModel(t *testing.T) {
 	paper := job.DefaultSettings()
 	for _, c := range []struct {
@@ -21,8 +20,8 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 		args          []string
 		steps, every  int64
 		target        int
-		length, short int     // virtual tokens of dpt and of the short residual prompt
-		tuning        float64 // full fine-tuning's own learning rate
+		length, short int     // These are the prompt lengths of dpt and the short respt.
+		tuning        float64 // tuning is the fine-tuning learning rate.
 	}{
 		{"embedded", sweepFlags{}, nil, embeddedSteps, embeddedEvalEvery, embeddedTarget, 20, 10, embeddedFineTuningLR},
 		{"flags", sweepFlags{lengths: []string{"7"}, lrs: []string{"ft=0.5", "dpt=1"}},
@@ -65,8 +64,7 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 	}
 }
 
-// TestSweepChecksSplits: a grid whose data lacks a split is refused, and one of a user's own task
-// is taken with its data.
+// A missing split is rejected, and a custom task supplies its own data directory.
 func TestSweepChecksSplits(t *testing.T) {
 	dir := t.TempDir()
 	description := cmdtest.WriteFile(t, dir, "own.toml", "name = \"own\"\nsource = \"{a}\"\nanswer = \"b\"\n")

@@ -26,7 +26,7 @@ func TestListenForReplicas(t *testing.T) {
 		t.Errorf("a port in use: %v, log %s; want an error at once", err, &log)
 	}
 
-	// No name server has this name, and none is asked for it.
+	// This name fails to resolve without a DNS query.
 	ctx, stop := context.WithCancelCause(t.Context())
 	why := errors.New("stopped")
 	time.AfterFunc(50*time.Millisecond, func() { stop(why) })
@@ -54,8 +54,8 @@ func TestPeersByDNS(t *testing.T) {
 		{"--peers-dns coord --id -1", "", "", "", "--id -1: want STEM-N"},
 		{"--peers-dns coord:7071", "", "", "", "want a DNS name such as dpt-coord, without a port"},
 		{"--peers-dns 10.0.0.1", "", "", "", "want a DNS name"},
-		{"--peers-dns coord --peers a=b:1", "", "", "", "--peers and --peers-dns, want one of them"},
-		{"--replicas 3", "", "", "", "--replicas without --peers-dns"},
+		{"--peers-dns coord --peers a=b:1", "", "", "", "--peers and --peers-dns are mutually exclusive"},
+		{"--replicas 3", "", "", "", "--replicas requires --peers-dns"},
 	} {
 		var (
 			s   job.Settings

@@ -96,7 +96,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 			now, _ := to.Get(m.Name)
 			fmt.Fprintf(&b, "  %-16s %.2f -> %.2f", m.Name, m.Value, now)
 			if v, ok := res.Majority.Get(m.Name); ok {
-				fmt.Fprintf(&b, "  (%.2f for a constant answer)", v)
+				fmt.Fprintf(&b, "  (%.2f for the majority class)", v)
 			}
 			b.WriteByte('\n')
 		}

@@ -14,8 +14,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// The summary puts the best prompt's metrics beside those before training and those of always the
-// same answer, where there is such an answer.
+// The summary compares the best metrics with the initial ones and the majority baseline.
 func TestSummary(t *testing.T) {
 	res := &coordinator.Result{
 		Steps: 40, PromptStep: 20, Out: "out", Epochs: []fsm.EpochStat{{}},
@@ -30,7 +29,7 @@ func TestSummary(t *testing.T) {
 	if err := summarize(&text, job.DefaultSettings(), res, 90*time.Second, false); err != nil {
 		t.Fatal(err)
 	}
-	if want := "25.00 -> 87.50  (50.00 for a constant answer)\n"; !strings.Contains(text.String(), want) {
+	if want := "25.00 -> 87.50  (50.00 for the majority class)\n"; !strings.Contains(text.String(), want) {
 		t.Errorf("the summary is\n%swant %q in it", text.String(), want)
 	}
 	if err := summarize(&js, job.DefaultSettings(), res, 90*time.Second, true); err != nil {
@@ -50,7 +49,6 @@ func TestSummary(t *testing.T) {
 	}
 }
 
-// What comes next are commands that run as they are, but for the texts of a question.
 func TestNextCommands(t *testing.T) {
 	own := job.DefaultSettings()
 	own.Task, own.Data, own.TaskConfigs = "reviews", "data", []dataset.TaskConfig{{
@@ -66,19 +64,19 @@ func TestNextCommands(t *testing.T) {
 	}{
 		{own, []string{
 			"dpt eval --data data --prompt p --split val",
-			`dpt predict --prompt p --text "..." --stars "..."`,
+			`dpt predict --prompt p --text TEXT --stars TEXT`,
 			"dpt serve --prompt reviews=p",
 		}},
 		{other, []string{
 			"dpt eval --prompt p --split val",
-			`dpt predict --prompt p --premise "..." --hypothesis "..."`,
+			`dpt predict --prompt p --premise TEXT --hypothesis TEXT`,
 			"dpt serve --prompt cb=p",
 			"dpt train --task rte --init p --method dpt --prompt-length 100",
 		}},
 	} {
 		got := nextCommands(test.settings, Summary{Prompt: "p", EvalSplit: "val"})
 		for i := range got {
-			got[i] = got[i][strings.Index(got[i], "dpt "):] // without the directory of this program
+			got[i] = got[i][strings.Index(got[i], "dpt "):] // Strip the executable's directory.
 		}
 		if !slices.Equal(got, test.want) {
 			t.Errorf("task %s: found\n%s\nwant\n%s", test.settings.Task, strings.Join(got, "\n"),

@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// resolvesAfter is a resolver that knows every name after a number of failures.
+// resolvesAfter returns a resolver that succeeds after a number of failures.
 func resolvesAfter(failures int) dial.Lookup {
 	return func(_ context.Context, host string) ([]string, error) {
 		if failures--; failures >= 0 {

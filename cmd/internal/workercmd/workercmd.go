@@ -2,14 +2,17 @@
 package workercmd
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -50,20 +53,20 @@ func MainIfSubprocess() {
 
 const name = "dpt-worker"
 
+type workerFlags struct {
+	coord              []string
+	listen, advertise  string
+	id                 string
+	modelDir, cacheDir string
+	cacheGB            float64
+	security           flags.TLS
+	monitor            flags.HTTP
+	engine             device.Flags
+	log                cli.Log
+}
+
 func newCommand() *cli.Command {
-	var (
-		coord     = []string{"127.0.0.1:7070"}
-		listen    string
-		advertise string
-		id        string
-		modelDir  string
-		cacheDir  = defaultCache()
-		cacheGB   = 50.0
-		security  flags.TLS
-		monitor   flags.HTTP
-		engine    device.Flags
-		log       = cli.DefaultLog()
-	)
+	f := workerFlags{coord: []string{"127.0.0.1:7070"}, cacheDir: defaultCache(), cacheGB: 50, log: cli.DefaultLog()}
 	cmd := cli.NewCommand(name, "[flags]",
 		"Join a coordinator and compute gradients until its job finishes. Only the coordinator's address is "+
 			"required; the backbone is downloaded from it and cached if necessary. Workers can be stopped and "+
@@ -71,120 +74,117 @@ func newCommand() *cli.Command {
 	cmd.Short = "Run a training worker"
 	cmd.Engines = model.Engines()
 	g := cmd.Group("Cluster")
-	g.Strings(&coord, "coord", "connect to the coordinator replicas at `ADDRESS,...`, or to a name that resolves "+
+	g.Strings(&f.coord, "coord", "connect to the coordinator replicas at `ADDRESS,...`, or to a name that resolves "+
 		"to all of them",
 		cli.HostPort)
-	g.String(&listen, "listen", "listen for all-reduce traffic on `ADDRESS`; port 0 picks a free port", cli.HostPort).
+	g.String(&f.listen, "listen", "listen for all-reduce traffic on `ADDRESS`; port 0 picks a free port", cli.HostPort).
 		DefaultText("127.0.0.1:0, or all interfaces for a remote coordinator")
-	g.String(&advertise, "advertise", "advertise `ADDRESS` to the other workers", cli.HostPort).
+	g.String(&f.advertise, "advertise", "advertise `ADDRESS` to the other workers", cli.HostPort).
 		DefaultText("the listen address")
-	g.String(&id, "id", "identify this worker by the unique `NAME`", cli.NotEmpty).
+	g.String(&f.id, "id", "identify this worker by the unique `NAME`", cli.NotEmpty).
 		DefaultText("host name, PID and a random suffix")
-	security.Bind(cmd.Group("Security"))
-	monitor.Bind(cmd.Group("Monitoring"))
+	f.security.Bind(cmd.Group("Security"))
+	f.monitor.Bind(cmd.Group("Monitoring"))
 	g = cmd.Group("Backbone")
-	g.String(&modelDir, "model", "load the backbone from `DIR`").
+	g.String(&f.modelDir, "model", "load the backbone from `DIR`").
 		DefaultText("the coordinator's path, or a downloaded copy")
-	g.String(&cacheDir, "cache", "cache downloaded backbones in `DIR`, which workers may share", cli.NotEmpty).
+	g.String(&f.cacheDir, "cache", "cache downloaded backbones in `DIR`, which workers may share", cli.NotEmpty).
 		DefaultText("dpt/models in the user's cache directory")
-	g.Float(&cacheGB, "cache-size", "limit the cache to `GB`, evicting the least recently used models",
+	g.Float(&f.cacheGB, "cache-size", "limit the cache to `GB`, evicting the least recently used models",
 		cli.MoreThan(0.0))
-	engine.Bind(cmd.Group("Engine"))
-	log.Bind(cmd.Group("Logging"))
+	f.engine.Bind(cmd.Group("Engine"))
+	f.log.Bind(cmd.Group("Logging"))
 	cmd.Examples = []cli.Example{
 		{Text: "A worker on the coordinator's machine:", Command: name + " --coord 127.0.0.1:7070"},
 		{Text: "A worker on another machine:", Command: name + " --coord trainer:7070 " +
 			"--tls-cert w1.pem --tls-key w1-key.pem --tls-ca ca.pem"},
 	}
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		options, err := engine.Options(cmd)
+		options, err := f.engine.Options(cmd)
 		if err != nil {
 			return err
 		}
-		if id == "" {
-			if id, err = newID(); err != nil {
-				return err
-			}
-		}
-		coordLocal := true
-		for _, addr := range coord {
-			coordLocal = coordLocal && cli.Loopback(addr)
-		}
-		if listen == "" {
-			listen = "127.0.0.1:0"
-			if !coordLocal {
-				listen = ":0"
-			}
-		}
-		var addrs []flags.Address
-		for _, addr := range coord {
-			addrs = append(addrs, flags.Address{Flag: "coord", Addr: addr})
-		}
-		if err := security.Check(cmd, append(addrs, flags.Address{Flag: "listen", Addr: listen})...); err != nil {
+		if err := f.check(cmd); err != nil {
 			return err
 		}
-		if err := monitor.Check(cmd, &security); err != nil {
-			return err
-		}
-		logger := log.Logger(std.Err)
-		secure, err := security.Open(logger)
-		if err != nil {
-			return err
-		}
-		port, err := monitor.Open("dpt-worker", secure, &security, logger)
-		if err != nil {
-			return err
-		}
-		defer port.Close()
-		var observer worker.Observer
-		if port != nil {
-			w := metrics.NewWorker()
-			port.Register(w)
-			port.AddCheck("worker", w.Ready)
-			observer = w
-		}
-		listener, err := net.Listen("tcp", listen)
-		if err != nil {
-			return fmt.Errorf("--listen %s: %w", listen, err)
-		}
-		resolver := addressResolver{logger: logger}
-		if advertise == "" {
-			if advertise, err = resolver.findAddr(ctx, listener.Addr(), coord); err != nil {
-				listener.Close()
-				return err
-			}
-		}
-		if host, _, err := net.SplitHostPort(advertise); err == nil {
-			if err := secure.ForPeer(auth.Worker).CheckHost(host); err != nil {
-				listener.Close()
-				return fmt.Errorf("%w; use --advertise to set a different address", err)
-			}
-		}
-		if err := resolver.awaitName(ctx, advertise); err != nil {
-			listener.Close()
-			return err
-		}
-		err = worker.Run(ctx, worker.Config{
-			Coordinators: coord, ID: id, Listener: listener, Advertise: advertise, Model: modelDir,
-			Cache:   &download.Cache{Dir: cacheDir, Max: int64(cacheGB * 1e9), Logger: logger},
-			Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
-			Credentials: worker.Credentials{
-				Coordinator: secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false),
-				RingServer:  secure.RequireRole(auth.Worker).ServerCredentials("the ring"),
-				RingClient:  secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbour", true),
-			},
-		})
-		var stopped *cli.Interrupted
-		if errors.As(err, &stopped) {
-			return fmt.Errorf("left the job (%w); start it again to rejoin: %s --coord %s",
-				err, name, strings.Join(coord, ","))
-		}
-		if _, final := errors.AsType[*worker.PermanentError](err); final {
-			return cli.Permanent(err)
-		}
-		return err
+		return f.run(ctx, options, f.log.Logger(std.Err))
 	}
 	return cmd
+}
+
+// check chooses the default listen address and validates the network flags.
+func (f *workerFlags) check(cmd *cli.Command) error {
+	defaultListen := "127.0.0.1:0"
+	var addrs []flags.Address
+	for _, addr := range f.coord {
+		addrs = append(addrs, flags.Address{Flag: "coord", Addr: addr})
+	}
+	if slices.ContainsFunc(f.coord, func(addr string) bool { return !cli.Loopback(addr) }) {
+		defaultListen = ":0"
+	}
+	f.listen = cmp.Or(f.listen, defaultListen)
+	if err := f.security.Check(cmd, append(addrs, flags.Address{Flag: "listen", Addr: f.listen})...); err != nil {
+		return err
+	}
+	return f.monitor.Check(cmd, &f.security)
+}
+
+func (f *workerFlags) run(ctx context.Context, options model.Options, logger *slog.Logger) error {
+	secure, err := f.security.Open(logger)
+	if err != nil {
+		return err
+	}
+	port, err := f.monitor.Open("dpt-worker", secure, &f.security, logger)
+	if err != nil {
+		return err
+	}
+	defer port.Close()
+	var observer worker.Observer
+	if port != nil {
+		w := metrics.NewWorker()
+		port.Register(w)
+		port.AddCheck("worker", w.Ready)
+		observer = w
+	}
+	listener, err := net.Listen("tcp", f.listen)
+	if err != nil {
+		return fmt.Errorf("--listen %s: %w", f.listen, err)
+	}
+	defer listener.Close()
+	resolver := addressResolver{logger: logger}
+	if f.advertise == "" {
+		if f.advertise, err = resolver.findAddr(ctx, listener.Addr(), f.coord); err != nil {
+			return err
+		}
+	}
+	if host, _, err := net.SplitHostPort(f.advertise); err == nil {
+		if err := secure.ForPeer(auth.Worker).CheckHost(host); err != nil {
+			return fmt.Errorf("%w; use --advertise to set a different address", err)
+		}
+	}
+	if err := resolver.awaitName(ctx, f.advertise); err != nil {
+		return err
+	}
+	err = worker.Run(ctx, worker.Config{
+		Coordinators: f.coord, ID: cmp.Or(f.id, newID()),
+		Listener: listener, Advertise: f.advertise, Model: f.modelDir,
+		Cache:   &download.Cache{Dir: f.cacheDir, Max: int64(f.cacheGB * 1e9), Logger: logger},
+		Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
+		Credentials: worker.Credentials{
+			Coordinator: secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false),
+			RingServer:  secure.RequireRole(auth.Worker).ServerCredentials("the ring"),
+			RingClient:  secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbor", true),
+		},
+	})
+	var stopped *cli.Interrupted
+	if errors.As(err, &stopped) {
+		return fmt.Errorf("left the job (%w); start it again to rejoin: %s --coord %s",
+			err, name, strings.Join(f.coord, ","))
+	}
+	if _, permanent := errors.AsType[*worker.PermanentError](err); permanent {
+		return cli.Permanent(err)
+	}
+	return err
 }
 
 // defaultCache falls back to the temporary directory if the user has no home, as in a container.
@@ -196,14 +196,12 @@ func defaultCache() string {
 	return filepath.Join(dir, "dpt", "models")
 }
 
-func newID() (string, error) {
+func newID() string {
 	host, err := os.Hostname()
 	if err != nil {
 		host = "worker"
 	}
 	var nonce [3]byte
-	if _, err := rand.Read(nonce[:]); err != nil {
-		return "", fmt.Errorf("name this worker: %w", err)
-	}
-	return fmt.Sprintf("%s-%d-%s", host, os.Getpid(), hex.EncodeToString(nonce[:])), nil
+	rand.Read(nonce[:])
+	return fmt.Sprintf("%s-%d-%s", host, os.Getpid(), hex.EncodeToString(nonce[:]))
 }

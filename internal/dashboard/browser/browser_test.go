@@ -12,7 +12,7 @@ import (
 const (
 	hostile = `<img src=x onerror=alert(1)>`
 	step    = `Number(document.getElementById('step')?.value)`
-	// picture is a number that changes with what the loss's chart shows.
+	// picture evaluates to a hash of the loss chart.
 	picture = `(() => {
 		const c = document.querySelector('#loss canvas');
 		if (!c) return 0;
@@ -23,17 +23,16 @@ const (
 	})()`
 )
 
-// demo are the flags of make demo, which learns its task in 60 steps.
+// demo holds the flags of make demo.
 var demo = strings.Fields("--task cb --prompt-length 20 --steps 60 --eval-every 10 --max-target-length 8")
 
-// shows says that the page is about a job of a status.
+// shows returns an expression that checks the displayed job and status.
 func shows(job, status string) string {
 	return fmt.Sprintf("document.querySelector('h1').textContent === %q", job+" "+status)
 }
 
-// TestDashboard watches a queue of jobs from a replica that follows, while workers and the leader
-// die. Whatever it waits for comes sooner or later and stays, however slow the machine is: what
-// only a running job shows it looks for in one that runs as long as the test.
+// TestDashboard watches a queue from a follower while workers and the leader crash. It waits only
+// for stable conditions, so it does not depend on the machine's speed.
 func TestDashboard(t *testing.T) {
 	c := startCluster(t, "red", "green", hostile)
 	leader := c.leader(t)
@@ -44,12 +43,12 @@ func TestDashboard(t *testing.T) {
 		}
 	}
 	b := open(t, c.pages[from])
-	broken := open(t, fault(dropSteps).plant(t, c.pages[from]))
+	broken := open(t, fault(dropSteps).inject(t, c.pages[from]))
 	for _, tab := range []*tab{b, broken} {
 		tab.await("document.querySelector('#live.on')")
 	}
 
-	// A job comes and ends. The page has the numbers of its files.
+	// A finished job's page matches its output files.
 	c.submit(t, "first", append(demo, "--steps", "30", "--eval-every", "15")...)
 	b.await(shows("first", "finished") + " && window.charts.loss?.data[0].at(-1) === 30")
 	first := recordOf(t, filepath.Join(c.outs[leader], "first"))
@@ -61,12 +60,12 @@ func TestDashboard(t *testing.T) {
 		t.Error("the hostile name has become an element")
 	}
 
-	// Its best prompt answers.
+	// The prediction form works.
 	const ask = `document.querySelector('#ask form')`
-	b.insist("("+ask+".elements['field.premise'].value = 'Jane sang.', "+ask+".requestSubmit())",
+	b.retryUntil("("+ask+".elements['field.premise'].value = 'Jane sang.', "+ask+".requestSubmit())",
 		ask+"?.querySelector('output.answer')?.textContent.includes(' %')")
 
-	// Faults do not pass.
+	// The checks detect injected faults.
 	expect := func(fault, want string, problems []string) {
 		t.Helper()
 		if text := strings.Join(problems, "\n"); !strings.Contains(text, want) {
@@ -75,27 +74,27 @@ func TestDashboard(t *testing.T) {
 	}
 	broken.await(shows("first", "finished"))
 	expect("a lost event", "the chart loss draws", first.problems(broken))
-	broken.do(chromedp.Navigate(replace("tokens/s", "tokens/min").plant(t, c.pages[from]) + "?job=first"))
+	broken.do(chromedp.Navigate(replace("tokens/s", "tokens/min").inject(t, c.pages[from]) + "?job=first"))
 	broken.await("window.charts.loss")
 	expect("a wrong unit", "Speed is", first.problems(broken))
-	broken.do(chromedp.Navigate(replace("&lt;img", "<img").plant(t, c.pages[from]) + "?job=first"))
+	broken.do(chromedp.Navigate(replace("&lt;img", "<img").inject(t, c.pages[from]) + "?job=first"))
 	broken.await(hostileElement)
 
-	// The next job comes by itself, and the charts move.
+	// The page switches to the next job and updates its charts.
 	c.submit(t, "long", append(demo, "--steps", "100000", "--eval-every", "-1")...)
 	c.submit(t, "last", demo...)
 	b.await(shows("long", "running") + " && " + step + " > 2 && window.charts.loss")
 	before := eval[float64](b, picture)
 	b.await(fmt.Sprintf("%s !== %v", picture, before))
 
-	// A worker dies, and comes back.
+	// A worker crashes and rejoins.
 	const green = `document.querySelector('.lane[data-worker="green"]')`
 	c.workers["green"].kill()
 	b.await(green + "?.querySelector('.mark.left')")
 	c.workers["green"] = c.startWorker(t, "green")
 	b.await("(" + green + "?.innerHTML.match(/mark (joined|left)/g) ?? []).at(-1) === 'mark joined'")
 
-	// Keys change the page; zooming in loads the steps of that part.
+	// Keyboard shortcuts work, and zooming loads more detail.
 	b.await(step + " > 20")
 	b.do(chromedp.KeyEvent("l"), chromedp.KeyEvent("+"))
 	b.await(`document.getElementById('log').ariaPressed === 'true'`)
@@ -104,15 +103,15 @@ func TestDashboard(t *testing.T) {
 	b.do(chromedp.KeyEvent("0"))
 	b.await(`window.charts.loss.scales.x.min === 0`)
 
-	// A phone shows it all without scrolling sideways.
+	// The page fits a phone without horizontal scrolling.
 	b.do(chromedp.EmulateViewport(390, 844))
 	b.await("document.documentElement.scrollWidth <= 390")
 	b.do(chromedp.EmulateViewport(1280, 900))
 
-	// The leader dies, and the page goes on.
+	// The page survives a leader crash.
 	eval[any](b, "void (window.sameDocument = true)")
 	at := eval[float64](b, step)
-	if now := c.leader(t); now != from { // if there was no election meanwhile
+	if now := c.leader(t); now != from { // An election may have changed the leader.
 		leader = now
 	}
 	c.replicas[leader].kill()
@@ -125,15 +124,15 @@ func TestDashboard(t *testing.T) {
 	// Jobs are cancelled and submitted by the page's forms.
 	const row = `[...document.querySelectorAll('#jobs tr')].find((r) => r.textContent.includes(%q))`
 	last := fmt.Sprintf(row, "last")
-	b.insist(last+"?.querySelector('button')?.click()", last+"?.querySelector('.pill.cancelled')")
+	b.retryUntil(last+"?.querySelector('button')?.click()", last+"?.querySelector('.pill.cancelled')")
 	const fill = `(() => {
 		const form = document.querySelector('#submit form');
 		form.elements.name.value = 'more';
 		form.elements.flags.value = %q;
 		form.requestSubmit();
 	})()`
-	b.insist(fmt.Sprintf(fill, "--steps many"),
+	b.retryUntil(fmt.Sprintf(fill, "--steps many"),
 		`document.querySelector('#submit output').textContent.includes('--steps')`)
-	b.insist(fmt.Sprintf(fill, "--steps 5"), fmt.Sprintf(row, "more")+`?.querySelector('.pill.queued')`)
+	b.retryUntil(fmt.Sprintf(fill, "--steps 5"), fmt.Sprintf(row, "more")+`?.querySelector('.pill.queued')`)
 	b.mustBeQuiet()
 }

@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// record is what a job's files say.
+// record holds a job's output files.
 type record struct {
 	steps []struct {
 		Step    float64
@@ -27,11 +27,11 @@ type record struct {
 	evaluations []struct{ Step, Loss, Score, Seconds float64 }
 }
 
-// recordOf reads the files of a job once it is over.
+// recordOf waits for a job to finish and reads its files.
 func recordOf(t *testing.T, dir string) (r record) {
 	t.Helper()
 	await(t, "the files in "+dir, func() bool {
-		var job struct{ Finished bool } // true once the other files are written
+		var job struct{ Finished bool } // Finished is set after the other files are written.
 		text, err := os.ReadFile(filepath.Join(dir, "job.json"))
 		return err == nil && json.Unmarshal(text, &job) == nil && job.Finished
 	})
@@ -55,15 +55,14 @@ func readLines[T any](t *testing.T, path string, to *[]T) {
 	}
 }
 
-// problems is what is wrong with the page of a job that is over: what the charts draw must be the
-// files' very numbers, and the text beside them the last ones, with their units.
+// problems lists the differences between a finished job's page and its output files.
 func (r record) problems(b *tab) (list []string) {
 	b.settle()
 	bad := func(format string, args ...any) { list = append(list, fmt.Sprintf(format, args...)) }
 	last := r.steps[len(r.steps)-1]
 	best := r.evaluations[0]
 	seconds := 0.
-	drawn := map[string][][2]float64{} // as the files have them: steps and values
+	drawn := map[string][][2]float64{} // drawn holds the expected (step, value) pairs.
 	for _, s := range r.steps {
 		seconds += s.Seconds
 		for chart, v := range map[string]float64{"loss": s.Loss, "lr": s.LR, "norm": s.Norm, "tokens": s.Tokens} {
@@ -113,7 +112,7 @@ func (r record) problems(b *tab) (list []string) {
 	return list
 }
 
-// secondsOf reads a time such as "1 min 2 s".
+// secondsOf parses a displayed duration.
 func secondsOf(text string) (seconds float64) {
 	for _, part := range regexp.MustCompile(`([0-9.]+) (s|min|h)\b`).FindAllStringSubmatch(text, -1) {
 		n, _ := strconv.ParseFloat(part[1], 64)
@@ -122,7 +121,7 @@ func secondsOf(text string) (seconds float64) {
 	return seconds
 }
 
-// Whether the page has a worker's hostile name as text, and whether that has become an element.
+// These expressions check that a malicious worker name is rendered as text rather than markup.
 var (
 	hostileText = fmt.Sprintf("[...document.querySelectorAll('.lane > span')].some((e) => e.textContent === %q)",
 		hostile)

@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-var bin = flag.String("bin", "../../../../bin", "directory of the programs")
+var bin = flag.String("bin", "../../../bin", "directory of the programs")
 
 // process is one of the project's programs.
 type process struct {
@@ -27,7 +27,7 @@ type process struct {
 	log *logBuffer
 }
 
-// logBuffer is what a process has written to standard error.
+// logBuffer captures a process's standard error.
 type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -45,7 +45,7 @@ func (b *logBuffer) String() string {
 	return b.text.String()
 }
 
-// start starts a program of -bin, which is killed with the test.
+// start runs a program from -bin until the test ends.
 func start(t *testing.T, program string, args ...string) *process {
 	t.Helper()
 	p := &process{exec.Command(filepath.Join(*bin, program), args...), &logBuffer{}}
@@ -64,7 +64,7 @@ func start(t *testing.T, program string, args ...string) *process {
 }
 
 func (p *process) kill() {
-	_ = p.Process.Kill() // it may have ended
+	_ = p.Process.Kill()
 	_ = p.Wait()
 }
 
@@ -72,9 +72,9 @@ func (p *process) kill() {
 type cluster struct {
 	replicas map[string]*process
 	workers  map[string]*process
-	pages    map[string]string // the dashboards' addresses, by replica
-	outs     map[string]string // the output directories, by replica
-	coord    string            // addresses of all replicas, for workers and users
+	pages    map[string]string // pages holds each replica's dashboard URL.
+	outs     map[string]string // outs holds each replica's output directory.
+	coord    string            // coord is the value for --coord.
 }
 
 func startCluster(t *testing.T, workers ...string) *cluster {
@@ -126,8 +126,8 @@ func (c *cluster) startWorker(t *testing.T, id string) *process {
 	return start(t, "dpt-worker", "--coord", c.coord, "--id", id, "--threads", "1")
 }
 
-// freeAddresses are addresses of this machine on which nobody listens. Their ports are below those
-// that systems give to connections, so that none takes one before the program that is to listen.
+// freeAddresses returns unused addresses below the ephemeral port range, so that outgoing
+// connections cannot take them.
 func freeAddresses(t *testing.T, n int) (list []string) {
 	t.Helper()
 	await(t, "free ports", func() bool {
@@ -150,7 +150,7 @@ func (c *cluster) submit(t *testing.T, name string, flags ...string) {
 	await(t, "dpt submit", func() bool {
 		out, err := exec.Command(filepath.Join(*bin, "dpt"), args...).CombinedOutput()
 		if failed, ok := errors.AsType[*exec.ExitError](err); ok && failed.ExitCode() == 1 {
-			return false // in passing: the replicas elect a leader
+			return false // Retry during an election.
 		}
 		if err != nil {
 			t.Fatalf("dpt %s: %v: %s", strings.Join(args, " "), err, out)
@@ -166,7 +166,7 @@ func (c *cluster) leader(t *testing.T) (leader string) {
 		for id, page := range c.pages {
 			r, err := http.Get(page + "metrics")
 			if err != nil {
-				continue // it was killed
+				continue
 			}
 			text, _ := io.ReadAll(r.Body)
 			r.Body.Close()
@@ -180,16 +180,15 @@ func (c *cluster) leader(t *testing.T) (leader string) {
 	return leader
 }
 
-// patience is how long the test waits for anything. It is long, since the test is to fail only
-// where something never comes: on a crowded machine a single evaluation took minutes.
-const patience = 25 * time.Minute
+// hangTimeout only detects hangs. One evaluation can take minutes on a loaded machine.
+const hangTimeout = 25 * time.Minute
 
 // await waits until done.
 func await(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !done(); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(hangTimeout); !done(); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("waited %v for %s", patience, what)
+			t.Fatalf("waited %v for %s", hangTimeout, what)
 		}
 	}
 }

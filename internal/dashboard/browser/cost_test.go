@@ -21,10 +21,8 @@ import (
 
 var costPairs = flag.Int("cost", 0, "measure what watching costs, in `N` pairs of ten seconds")
 
-// TestCost measures what watching costs a coordinator that runs make demo's job: in pairs of ten
-// seconds, one without watchers and one with a dashboard open and metrics scraped every second; and
-// its memory with 50 dashboards open. It prints figures and judges nothing: they depend on what
-// else the machine does. The coordinator's own time does not, or little.
+// TestCost is a measurement tool without assertions. It compares ten-second periods of the demo job
+// with and without a dashboard and a metrics scraper, and reports memory use with 50 dashboards.
 func TestCost(t *testing.T) {
 	if *costPairs == 0 {
 		t.Skip("no -cost")
@@ -43,15 +41,15 @@ func TestCost(t *testing.T) {
 	}
 	await(t, "the first steps", func() bool { return steps() > 50 })
 
-	// measure returns the time of a step in milliseconds, and how many milliseconds of a second the
-	// coordinator computes.
+	// measure returns the step time and the coordinator's CPU time per second, both in
+	// milliseconds.
 	measure := func() (step, own float64) {
 		from, cpu, began := steps(), cpuSeconds(t, p), time.Now()
 		time.Sleep(10 * time.Second)
 		seconds := time.Since(began).Seconds()
 		return seconds * 1000 / float64(steps()-from), (cpuSeconds(t, p) - cpu) * 1000 / seconds
 	}
-	var step, own [2][]float64 // without and with watchers
+	var step, own [2][]float64 // Index 1 is with watchers.
 	var longer []float64
 	for range *costPairs {
 		for watched := range 2 {
@@ -79,7 +77,7 @@ func TestCost(t *testing.T) {
 	stop()
 }
 
-// watch opens dashboards, as browsers do but for the drawing, and scrapes metrics.
+// watch opens event streams and scrapes metrics.
 func watch(page string, dashboards int, scrape time.Duration) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var ended sync.WaitGroup

@@ -1,3 +1,3 @@
-// Package browser tests the dashboard with real programs and a real browser (make browser-test). It
-// is a module of its own, so that the browser's driver weighs on nobody else.
+// Package browser tests the dashboard in a real browser (make browser-test). It is a separate
+// module to keep the browser driver out of the main module's dependencies.
 package browser

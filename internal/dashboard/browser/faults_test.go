@@ -12,12 +12,11 @@ import (
 	"testing"
 )
 
-// fault spoils what a dashboard answers. The tests must see it: those that see none would pass
-// whatever the page shows.
-type fault func(line []byte) []byte // changes a line of an answer
+// fault corrupts a line of a response, to prove that the page checks can fail.
+type fault func(line []byte) []byte
 
-// plant serves a dashboard with a fault, and returns its address.
-func (f fault) plant(t *testing.T, page string) string {
+// inject serves a proxy that applies a fault, and returns its URL.
+func (f fault) inject(t *testing.T, page string) string {
 	t.Helper()
 	to, err := url.Parse(page)
 	if err != nil {
@@ -30,7 +29,7 @@ func (f fault) plant(t *testing.T, page string) string {
 			if strings.HasPrefix(r.Request.URL.Path, "/static/") {
 				return nil
 			}
-			r.Body = &spoiled{f, r.Body, bufio.NewReader(r.Body), nil}
+			r.Body = &faultyBody{f, r.Body, bufio.NewReader(r.Body), nil}
 			r.Header.Del("Content-Length")
 			r.ContentLength = -1
 			return nil
@@ -43,15 +42,15 @@ func (f fault) plant(t *testing.T, page string) string {
 	return server.URL
 }
 
-// spoiled is an answer with a fault.
-type spoiled struct {
+// faultyBody applies a fault to a response body.
+type faultyBody struct {
 	fault
 	io.Closer
 	from *bufio.Reader
-	rest []byte // of a line
+	rest []byte
 }
 
-func (s *spoiled) Read(p []byte) (int, error) {
+func (s *faultyBody) Read(p []byte) (int, error) {
 	for len(s.rest) == 0 {
 		line, err := s.from.ReadBytes('\n')
 		if len(line) == 0 {
@@ -64,14 +63,14 @@ func (s *spoiled) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// replace is a fault that puts one text for another, also where JSON holds it.
+// replace returns a fault that substitutes text, including its JSON-escaped form.
 func replace(old, by string) fault {
 	inJSON := strings.NewReplacer("<", `\u003c`, ">", `\u003e`, "&", `\u0026`)
 	r := strings.NewReplacer(old, by, inJSON.Replace(old), inJSON.Replace(by))
 	return func(line []byte) []byte { return []byte(r.Replace(string(line))) }
 }
 
-// dropSteps is a fault that loses the event with the first step, on each connection.
+// dropSteps drops the event that carries the first step.
 func dropSteps(line []byte) []byte {
 	if bytes.HasPrefix(line, []byte("data: ")) && bytes.Contains(line, []byte(`"steps":{"step":[1`)) {
 		return nil

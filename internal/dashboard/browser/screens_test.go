@@ -20,8 +20,7 @@ import (
 
 var screens = flag.String("screens", "", "write pictures of the page to this directory")
 
-// TestScreens makes the pictures of the documentation: two runs over one another, and a worker that
-// dies and comes back.
+// TestScreens generates the screenshots for the documentation.
 func TestScreens(t *testing.T) {
 	if *screens == "" {
 		t.Skip("no -screens to write the pictures to")
@@ -44,7 +43,7 @@ func TestScreens(t *testing.T) {
 	b.screen("dashboard-phone", "dark", 390, 844)
 }
 
-// screen writes a picture of the page in one theme and width.
+// screen takes a screenshot with the given theme and width.
 func (b *tab) screen(name, theme string, width, height int64) {
 	b.t.Helper()
 	call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
@@ -59,8 +58,7 @@ func (b *tab) screen(name, theme string, width, height int64) {
 	writeScreen(b.t, name, png)
 }
 
-// writeScreen writes a picture to -screens, with a palette of the 256 colours that it has most of:
-// a third of the size.
+// writeScreen writes an image to -screens, quantized to 256 colors to reduce its size.
 func writeScreen(t *testing.T, name string, data []byte) {
 	t.Helper()
 	full, err := png.Decode(bytes.NewReader(data))

@@ -22,10 +22,10 @@ type tab struct {
 	ctx context.Context
 
 	mu     sync.Mutex
-	errors []string // what went wrong in the page
+	errors []string
 }
 
-// keepCharts keeps what the page draws in window.charts: the uPlots, by the id of their element.
+// keepCharts exposes the uPlot instances in window.charts by element ID.
 const keepCharts = `
 	window.charts = {};
 	let real;
@@ -56,11 +56,11 @@ func open(t *testing.T, url string) *tab {
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(path),
-		chromedp.WSURLReadTimeout(patience),
+		chromedp.WSURLReadTimeout(hangTimeout),
 		chromedp.Flag("disable-component-update", true),
 	)
 	if os.Geteuid() == 0 {
-		options = append(options, chromedp.NoSandbox) // it refuses root
+		options = append(options, chromedp.NoSandbox) // The sandbox does not run as root.
 	}
 	ctx, cancel := chromedp.NewExecAllocator(context.Background(), options...)
 	t.Cleanup(cancel)
@@ -91,7 +91,8 @@ func call[P, R any](b *tab, command cdp.Command[P, R], p P) {
 	}
 }
 
-// listen takes the page's errors, and answers its questions. No text of others may ask one.
+// listen collects page errors and accepts confirmation dialogs. Any other dialog indicates script
+// injection.
 func (b *tab) listen(event any) {
 	bad := ""
 	switch e := event.(type) {
@@ -119,8 +120,7 @@ func (b *tab) listen(event any) {
 	}
 }
 
-// mustBeQuiet fails the test if something went wrong in the page. Answers that say no are not
-// wrong: 400 to flags that are, 503 while there is no leader.
+// mustBeQuiet fails on page errors, except for the expected 400 and 503 responses.
 func (b *tab) mustBeQuiet() {
 	b.t.Helper()
 	b.mu.Lock()
@@ -132,7 +132,7 @@ func (b *tab) mustBeQuiet() {
 	}
 }
 
-// eval evaluates an expression in the page, and waits for a promise that it is.
+// eval evaluates an expression in the page and awaits it if it is a promise.
 func eval[T any](b *tab, expression string) T {
 	b.t.Helper()
 	v, err := chromedp.Run(b.ctx, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
@@ -148,11 +148,10 @@ func (b *tab) await(expression string) {
 	await(b.t, expression, func() bool { return eval[bool](b, "!!("+expression+")") })
 }
 
-// insist does something until an expression is true in the page. Like a person it tries again when
-// the page says no: the replicas may elect a leader at that moment.
-func (b *tab) insist(action, expression string) {
+// retryUntil repeats an action until an expression is true, because actions fail during elections.
+func (b *tab) retryUntil(action, expression string) {
 	b.t.Helper()
-	const between = 100 // looks, of a tenth of a second
+	const between = 100 // Retry after this many 100 ms polls.
 	looks := 0
 	await(b.t, expression, func() bool {
 		if eval[bool](b, "!!("+expression+")") {
@@ -166,8 +165,7 @@ func (b *tab) insist(action, expression string) {
 	})
 }
 
-// settle waits until all that the page has been told is drawn: one frame draws, the next has it on
-// the screen.
+// settle waits two animation frames, so that pending updates are painted.
 func (b *tab) settle() {
 	b.t.Helper()
 	eval[any](b, "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(() => done(null))))")

@@ -1,16 +1,16 @@
-// The dashboard's script: it puts the parts in place that the server sends, and draws the charts.
-// All HTML comes from the server, whose templates escape it; nothing here makes HTML from data.
+// This script applies the HTML fragments that the server sends and draws the charts.
+// It never builds HTML from data; the server escapes all text.
 const $ = (id) => document.getElementById(id);
 const parameters = new URLSearchParams(location.search);
 
-// ---- parts of the page
+// ---- HTML fragments
 
 const trusted = window.trustedTypes?.createPolicy('parts', { createHTML: (text) => text })
   ?? { createHTML: (text) => text };
 
-// place changes an element's content to the HTML. What stays the same keeps its element, so that
-// focus, selection and a click that is under way survive.
-function place(element, html) {
+// patch updates an element's content. It reuses unchanged nodes to preserve focus, selection
+// and clicks in progress.
+function patch(element, html) {
   const next = document.createElement('template');
   next.innerHTML = trusted.createHTML(html);
   morph(element, next.content);
@@ -25,7 +25,7 @@ function morph(old, next) {
     }
     if (a.nodeType === Node.ELEMENT_NODE) {
       for (const { name } of [...a.attributes]) {
-        if (!b.hasAttribute(name) && name !== 'open') a.removeAttribute(name); // a person opens details
+        if (!b.hasAttribute(name) && name !== 'open') a.removeAttribute(name); // Keep <details> expanded.
       }
       for (const { name, value } of b.attributes) if (a.getAttribute(name) !== value) a.setAttribute(name, value);
       morph(a, b);
@@ -44,33 +44,33 @@ function morph(old, next) {
 // ---- data
 
 const fields = ['step', 'loss', 'lr', 'norm', 'tokens'];
-const none = () => Object.fromEntries(fields.map((f) => [f, []]));
-// A chart has no more points than a screen has columns; beyond it every second one goes.
-const mostPoints = 6000;
+const emptySteps = () => Object.fromEntries(fields.map((f) => [f, []]));
+// Above this limit, the series is downsampled by half.
+const maxPoints = 6000;
 
 let job = '';
-let steps = none(); // of the job, thinned
+let steps = emptySteps(); // This is the downsampled history.
 let evaluations = [];
-let other = null; // steps and evaluations of the job to compare with
-let zoom = null; // {min, max, steps}: a part of the steps, exactly
+let other = null; // This is the job to compare with.
+let zoom = null; // When zoomed, this is {min, max, steps}.
 
-function append(news) {
-  for (const f of fields) steps[f].push(...news[f]);
-  if (steps.step.length > mostPoints) {
+function append(batch) {
+  for (const f of fields) steps[f].push(...batch[f]);
+  if (steps.step.length > maxPoints) {
     const last = steps.step.length - 1;
     for (const f of fields) steps[f] = steps[f].filter((_, i) => i % 2 === 0 || i === last);
   }
 }
 
 async function fetchSteps(of, after, through, points) {
-  const answer = await fetch(`/steps?${new URLSearchParams({ job: of, after, through, points })}`);
-  if (!answer.ok) throw new Error(await answer.text());
-  return { ...none(), ...await answer.json() };
+  const response = await fetch(`/steps?${new URLSearchParams({ job: of, after, through, points })}`);
+  if (!response.ok) throw new Error(await response.text());
+  return { ...emptySteps(), ...await response.json() };
 }
 
 // ---- charts
 
-// smooth averages over about a fiftieth of the points, the last ones more.
+// smooth returns an exponential moving average over about 2% of the points.
 function smooth(values) {
   const keep = 1 - 1 / Math.max(1, values.length / 50);
   let sum = 0;
@@ -94,64 +94,64 @@ function format(v) {
 const of = (list, value) => [list.map((e) => e.step), list.map(value)];
 const splitsOf = (list) => [...new Set(list.map((e) => e.split))];
 
-// Each chart is a list of series: name, colour, [steps, values], and how it looks.
+// Each chart returns its series, with a name, a color, [steps, values] and style options.
 const charts = {
   loss(s) {
     const list = [
-      { name: '', colour: '--accent', data: [s.step, s.loss], faint: true },
-      { name: 'training', colour: '--accent', data: [s.step, smooth(s.loss)], width: 2 },
+      { name: '', color: '--accent', data: [s.step, s.loss], faint: true },
+      { name: 'training', color: '--accent', data: [s.step, smooth(s.loss)], width: 2 },
     ];
     for (const split of splitsOf(evaluations)) {
       const part = evaluations.filter((e) => e.split === split);
-      list.push({ name: split, colour: '--good', data: of(part, (e) => e.loss), width: 1.5, points: true });
+      list.push({ name: split, color: '--good', data: of(part, (e) => e.loss), width: 1.5, points: true });
     }
-    if (other) list.push({ name: parameters.get('with'), colour: '--other', data: [other.step, smooth(other.loss)], width: 1.5, dash: true });
+    if (other) list.push({ name: parameters.get('with'), color: '--other', data: [other.step, smooth(other.loss)], width: 1.5, dash: true });
     return list;
   },
   score() {
     const list = [];
     for (const split of splitsOf(evaluations)) {
       const part = evaluations.filter((e) => e.split === split);
-      list.push({ name: split, colour: '--good', data: of(part, (e) => e.score), width: 2, points: true });
+      list.push({ name: split, color: '--good', data: of(part, (e) => e.score), width: 2, points: true });
     }
     if (other) {
-      list.push({ name: parameters.get('with'), colour: '--other', data: of(other.evaluations, (e) => e.score), width: 1.5, dash: true, points: true });
+      list.push({ name: parameters.get('with'), color: '--other', data: of(other.evaluations, (e) => e.score), width: 1.5, dash: true, points: true });
     }
     const best = evaluations.filter((e) => e.best);
-    list.push({ name: 'best', colour: '--warn', data: of(best, (e) => e.score), star: true }); // above all others
+    list.push({ name: 'best', color: '--warn', data: of(best, (e) => e.score), star: true }); // Draw it on top.
     return list;
   },
   lr: (s) => [
-    { name: '', colour: '--violet', data: [s.step, s.lr], width: 1.5 },
-    ...(other ? [{ name: parameters.get('with'), colour: '--other', data: [other.step, other.lr], width: 1.5, dash: true }] : []),
+    { name: '', color: '--violet', data: [s.step, s.lr], width: 1.5 },
+    ...(other ? [{ name: parameters.get('with'), color: '--other', data: [other.step, other.lr], width: 1.5, dash: true }] : []),
   ],
   norm: (s) => [
-    { name: '', colour: '--warn', data: [s.step, s.norm], faint: true },
-    { name: 'mean', colour: '--warn', data: [s.step, smooth(s.norm)], width: 1.5 },
-    ...(other ? [{ name: parameters.get('with'), colour: '--other', data: [other.step, smooth(other.norm)], width: 1.5, dash: true }] : []),
+    { name: '', color: '--warn', data: [s.step, s.norm], faint: true },
+    { name: 'mean', color: '--warn', data: [s.step, smooth(s.norm)], width: 1.5 },
+    ...(other ? [{ name: parameters.get('with'), color: '--other', data: [other.step, smooth(other.norm)], width: 1.5, dash: true }] : []),
   ],
   tokens: (s) => [
-    { name: '', colour: '--teal', data: [s.step, s.tokens], faint: true },
-    { name: 'mean', colour: '--teal', data: [s.step, smooth(s.tokens)], width: 1.5 },
-    ...(other ? [{ name: parameters.get('with'), colour: '--other', data: [other.step, smooth(other.tokens)], width: 1.5, dash: true }] : []),
+    { name: '', color: '--teal', data: [s.step, s.tokens], faint: true },
+    { name: 'mean', color: '--teal', data: [s.step, smooth(s.tokens)], width: 1.5 },
+    ...(other ? [{ name: parameters.get('with'), color: '--other', data: [other.step, smooth(other.tokens)], width: 1.5, dash: true }] : []),
   ],
 };
 
 const units = { score: ' %' };
 
-// scoreRange is that of the axis for scores: a little more than there is, and never beyond 100.
+// scoreRange pads the score axis without exceeding 100.
 function scoreRange(u, min, max) {
   if (min == null) return [0, 100];
   const margin = max > min ? (max - min) / 10 : 10;
   return [min < 0 ? min - margin : Math.max(0, min - margin), Math.min(100, max + margin)];
 }
 
-let logarithmic = false; // the loss's axis
-const drawn = {}; // by name: the uPlot and what its series are
+let logarithmic = false; // This applies to the loss axis.
+const drawn = {}; // This maps chart names to their uPlot instance and series.
 
-// colour is a variable of the style sheet as the theme has it, since a canvas knows no variables.
+// color resolves a CSS variable, which a canvas cannot use directly.
 const probe = document.body.appendChild(document.createElement('i'));
-function colour(variable) {
+function color(variable) {
   probe.style.color = `var(${variable})`;
   return getComputedStyle(probe).color;
 }
@@ -161,7 +161,7 @@ function drawStar(u, index) {
   const { ctx } = u;
   const size = 7 * devicePixelRatio;
   ctx.save();
-  ctx.fillStyle = colour('--warn');
+  ctx.fillStyle = color('--warn');
   u.data[0].forEach((x, i) => {
     const y = u.data[index][i];
     if (y == null) return;
@@ -175,14 +175,14 @@ function drawStar(u, index) {
     ctx.fill();
   });
   ctx.restore();
-  return false; // no points of uPlot's own
+  return false; // Suppress uPlot's default markers.
 }
 
 function create(name, series) {
   const element = $(name);
   const axis = {
-    stroke: colour('--dim'), font: '11px system-ui, sans-serif',
-    grid: { stroke: colour('--line'), width: 1 }, ticks: { show: false },
+    stroke: color('--dim'), font: '11px system-ui, sans-serif',
+    grid: { stroke: color('--line'), width: 1 }, ticks: { show: false },
   };
   const options = {
     width: element.clientWidth,
@@ -199,13 +199,13 @@ function create(name, series) {
       bind: { dblclick: () => () => { setZoom(null); return null; } },
     },
     series: [{}, ...series.map((s, i) => ({
-      stroke: colour(s.colour),
+      stroke: color(s.color),
       alpha: s.faint ? 0.28 : 1,
       width: s.star ? 0 : s.width ?? 1,
       dash: s.dash ? [5, 4] : undefined,
       spanGaps: true,
       points: s.star ? { show: (u) => drawStar(u, i + 1) } : {
-        show: s.points ?? ((u) => u.data[0].length < 3), size: 6, fill: colour(s.colour), // a single point has no line
+        show: s.points ?? ((u) => u.data[0].length < 3), size: 6, fill: color(s.color), // A lone point has no line.
       },
     }))],
     hooks: {
@@ -220,14 +220,14 @@ function create(name, series) {
   return new uPlot(options, [[]], element);
 }
 
-// legend says the values at the cursor, or the last ones.
+// legend shows the values at the cursor, or else the latest values.
 function legend(name, index) {
   const { chart, series } = drawn[name] ?? {};
   if (!chart) return;
   const [x, ...values] = chart.data;
   const at = index ?? x.length - 1;
   const text = series.map((s, i) => {
-    if (s.star || s.name === '' && series[i + 1]?.colour === s.colour) return '';
+    if (s.star || s.name === '' && series[i + 1]?.color === s.color) return '';
     let k = at;
     while (k >= 0 && values[i][k] == null) k--;
     return k < 0 ? '' : `${s.name} ${format(values[i][k])}`.trim() + (units[name] ?? '');
@@ -235,19 +235,19 @@ function legend(name, index) {
   $(`${name}-legend`).textContent = index == null || x[at] == null ? text : `step ${x[at]}: ${text}`;
 }
 
-let due = false;
+let drawPending = false;
 function draw() {
-  if (due) return;
-  due = true;
+  if (drawPending) return;
+  drawPending = true;
   requestAnimationFrame(() => {
-    due = false;
+    drawPending = false;
     const shown = zoom?.steps ?? steps;
     $('charts').hidden = steps.step.length === 0 && evaluations.length === 0;
     if ($('charts').hidden) return;
     const last = Math.max(steps.step.at(-1) ?? 1, other?.step.at(-1) ?? 1, 2);
     for (const [name, make] of Object.entries(charts)) {
       const series = make(shown);
-      const shape = series.map((s) => s.name + s.colour).join();
+      const shape = series.map((s) => s.name + s.color).join();
       if (drawn[name]?.shape !== shape) {
         drawn[name]?.chart.destroy();
         drawn[name] = { chart: create(name, series), shape };
@@ -274,13 +274,13 @@ function redrawAll() {
 
 let zooming = 0;
 async function setZoom(to) {
-  const mine = ++zooming;
+  const request = ++zooming;
   zoom = to && { ...to, min: Math.max(0, to.min) };
   draw();
   if (!zoom) return;
   try {
     const part = await fetchSteps(job, Math.max(0, Math.floor(zoom.min) - 1), Math.ceil(zoom.max) + 1, 4000);
-    if (mine !== zooming) return;
+    if (request !== zooming) return;
     zoom.steps = part;
     draw();
   } catch (error) {
@@ -295,29 +295,29 @@ new ResizeObserver(() => {
   }
 }).observe($('charts'));
 
-// ---- what the server sends
+// ---- server-sent events
 
 function live(on, text) {
   $('live').textContent = text;
   $('live').classList.toggle('on', on);
 }
 
-function take(message) {
+function applyMessage(message) {
   if (message.first || message.job !== job) {
     if (message.job !== job) setZoom(null);
     job = message.job;
-    steps = none();
+    steps = emptySteps();
     evaluations = [];
   }
   if (message.steps) append(message.steps);
   if (message.evaluations) evaluations = message.evaluations;
-  if (message.other) other = { ...none(), ...message.other.steps, evaluations: message.other.evaluations ?? [] };
-  for (const [id, html] of Object.entries(message.parts ?? {})) place($(id), html);
+  if (message.other) other = { ...emptySteps(), ...message.other.steps, evaluations: message.other.evaluations ?? [] };
+  for (const [id, html] of Object.entries(message.parts ?? {})) patch($(id), html);
   document.title = `${$('head').querySelector('h1').firstChild.data.trim()} · dpt`;
   draw();
 }
 
-// A page that nobody sees takes no connection: browsers allow only six to a server.
+// Hidden tabs disconnect, because browsers allow only six connections per server.
 let source = null;
 function listen() {
   if (document.hidden) {
@@ -328,11 +328,11 @@ function listen() {
   if (source) return;
   source = new EventSource(`/events${location.search}`);
   source.onopen = () => live(true, 'live');
-  source.onmessage = (event) => take(JSON.parse(event.data));
+  source.onmessage = (event) => applyMessage(JSON.parse(event.data));
   source.onerror = () => {
-    const over = $('head').querySelector('.pill.finished, .pill.failed, .pill.cancelled');
-    live(false, over ? 'not connected' : 'connecting…'); // a coordinator of one job ends with it
-    if (source.readyState !== EventSource.CLOSED) return; // the browser tries again by itself
+    const ended = $('head').querySelector('.pill.finished, .pill.failed, .pill.cancelled');
+    live(false, ended ? 'not connected' : 'connecting…'); // A single-job coordinator exits with its job.
+    if (source.readyState !== EventSource.CLOSED) return; // The browser reconnects automatically.
     source = null;
     setTimeout(listen, 2000);
   };
@@ -350,7 +350,7 @@ function toggleTheme() {
   const dark = getComputedStyle(document.documentElement).colorScheme === 'dark'
     || !document.documentElement.dataset.theme && matchMedia('(prefers-color-scheme: dark)').matches;
   const theme = dark ? 'light' : 'dark';
-  try { localStorage.setItem('theme', theme); } catch { /* a browser that keeps nothing */ }
+  try { localStorage.setItem('theme', theme); } catch { /* Storage may be disabled. */ }
   setTheme(theme);
 }
 function toggleLog() {
@@ -383,25 +383,25 @@ document.addEventListener('submit', (event) => {
   if (!question || confirm(question)) send(event.target);
 });
 
-// send sends a form, and says beside it what is wrong. The page shows what has changed by itself.
+// send submits a form and shows any error. Changes arrive through the event stream.
 async function send(form) {
-  const say = (text) => { (form.querySelector('output') ?? $('live')).textContent = text; };
+  const show = (text) => { (form.querySelector('output') ?? $('live')).textContent = text; };
   try {
     const body = new URLSearchParams(new FormData(form));
-    if (form.hasAttribute('data-answer')) say('…');
-    const answer = await fetch(form.action, { method: 'POST', body, redirect: 'manual' });
+    if (form.hasAttribute('data-answer')) show('…');
+    const response = await fetch(form.action, { method: 'POST', body, redirect: 'manual' });
     if (form.hasAttribute('data-answer')) {
-      say(await answer.text());
-      form.querySelector('output').classList.toggle('answer', answer.ok);
+      show(await response.text());
+      form.querySelector('output').classList.toggle('answer', response.ok);
       return;
     }
-    if (answer.type !== 'opaqueredirect') throw new Error(await answer.text());
-    say('');
+    if (response.type !== 'opaqueredirect') throw new Error(await response.text());
+    show('');
     form.reset();
   } catch (error) {
-    say(error.message);
+    show(error.message);
   }
 }
 
-try { setTheme(localStorage.getItem('theme')); } catch { /* a browser that keeps nothing */ }
+try { setTheme(localStorage.getItem('theme')); } catch { /* Storage may be disabled. */ }
 listen();

@@ -23,48 +23,48 @@ const chaosWindow = 1
 
 var chaosIDs = []string{"a", "b", "c"}
 
-// victim is one of the cluster's processes, with what it takes to start it again.
+// victim is a restartable process in the cluster.
 type victim struct {
 	name    string
-	program string // a path
+	program string
 	args    []string
-	host    *host // nil: beside this process
+	host    *host // host is nil outside a network namespace.
 	cmd     *exec.Cmd
-	gone    chan struct{} // closed when cmd has ended
-	stopped bool          // by SIGSTOP
+	gone    chan struct{} // gone is closed when cmd exits.
+	stopped bool          // stopped is set after SIGSTOP.
 }
 
-// chaos is a cluster, the events so far, and the logs of its processes.
+// chaos is a cluster under fault injection, with its event history and logs.
 type chaos struct {
 	t         *testing.T
 	rng       *rand.Rand
-	net       *network // nil: all on this machine's loopback
+	net       *network // net is nil when all processes use loopback.
 	kinds     []event
 	steps     int
-	flags     []string         // more, for the coordinators
-	reference []byte           // the undisturbed run's prompt
-	digests   map[int64]string // the states of the undisturbed run, by step
-	dir       string           // of the round
+	flags     []string         // flags holds extra coordinator flags.
+	reference []byte           // reference is the prompt of a fault-free run.
+	digests   map[int64]string // digests holds that run's state digests by step.
+	dir       string
 	coords    map[string]*victim
 	workers   []*victim
-	turn      int // of the worker that is hurt next
+	turn      int // turn selects the next worker to disrupt.
 	did       map[string]int
 	times     map[string][]time.Duration
 
-	mu     sync.Mutex        // guards the fields below
-	leader string            // the id of the replica that leads
-	logs   map[string][]byte // the end of each process's log
-	known  committed         // the last step that is committed for certain
-	redone map[int64]int     // by generation, the most steps that a worker had begun before and does again
-	again  []int             // the values of redone in rounds that have ended
-	lost   int               // generations that started before a committed step
+	mu     sync.Mutex // mu guards the fields below.
+	leader string
+	logs   map[string][]byte // logs holds the tail of each process's log.
+	known  committed         // known is the latest step known to be committed.
+	redone map[int64]int     // redone is the maximum number of repeated steps per generation.
+	again  []int             // again collects redone from earlier rounds.
+	lost   int               // lost counts generations that rolled back a committed step.
 }
 
-// watch receives a process's standard error. It looks for lines about leaders and generations.
+// watch scans a process's log for leader and generation changes.
 type watch struct {
 	c    *chaos
 	name string
-	part []byte // of a line
+	part []byte // part is an incomplete line.
 }
 
 const keepLog = 1 << 16
@@ -90,7 +90,7 @@ func (w *watch) Write(p []byte) (int, error) {
 		err := json.Unmarshal(w.part[:end], &line)
 		w.part = w.part[end+1:]
 		if err != nil {
-			continue // not a log line
+			continue
 		}
 		switch line.Message {
 		case "this replica leads":
@@ -198,15 +198,14 @@ func (c *chaos) all() []*victim {
 	return list
 }
 
-// committed is the last committed step that a replica has written down, with its generation and
-// workers.
+// committed is a recorded step with its generation and worker count.
 type committed struct {
 	Step       int64 `json:"step"`
 	Generation int64 `json:"generation"`
 	Workers    int   `json:"workers"`
 }
 
-// lastCommitted is the latest of the steps that the replicas have written down.
+// lastCommitted returns the latest step recorded by any replica.
 func (c *chaos) lastCommitted() (best committed) {
 	for _, id := range chaosIDs {
 		if s := c.lastCommittedAt(id); s.Step > best.Step {
@@ -245,7 +244,7 @@ func (c *chaos) lastCommittedAt(id string) (last committed) {
 	return last
 }
 
-// await waits until ok holds, or until the job is over, and reports whether ok holds.
+// await waits until ok returns true or the job ends, and returns the last result.
 func (c *chaos) await(what string, ok func() bool) bool {
 	c.t.Helper()
 	for began := time.Now(); time.Since(began) < 2*time.Minute; time.Sleep(5 * time.Millisecond) {
@@ -256,7 +255,7 @@ func (c *chaos) await(what string, ok func() bool) bool {
 			return false
 		}
 	}
-	c.fatal("%s does not come", what)
+	c.fatal("timed out waiting for %s", what)
 	return false
 }
 
@@ -280,11 +279,11 @@ func (c *chaos) finished() bool {
 	return false
 }
 
-// awaitWhole waits until all workers are in the ring and every replica learns about new steps.
-func (c *chaos) awaitWhole() bool {
+// awaitHealthy waits until all workers are in the ring and all replicas are receiving steps.
+func (c *chaos) awaitHealthy() bool {
 	c.t.Helper()
 	was := c.lastCommitted()
-	return c.await("a whole cluster", func() bool {
+	return c.await("a healthy cluster", func() bool {
 		if c.lastCommitted().Workers != chaosWorkers {
 			return false
 		}
@@ -312,7 +311,7 @@ func (c *chaos) follower() *victim {
 	}
 }
 
-// worker is each worker in turn: one that fails repeatedly is left out for longer and longer.
+// worker picks workers round-robin, because repeated failures would quarantine one.
 func (c *chaos) worker() *victim {
 	c.turn++
 	return c.workers[c.turn%len(c.workers)]
@@ -320,12 +319,12 @@ func (c *chaos) worker() *victim {
 
 var portsTried atomic.Int64
 
-// freeAddr is an address that a killed process can use again: its port is below those that the
-// system gives to listeners on port 0.
+// freeAddr returns an address below the ephemeral port range, so that a restarted process can reuse
+// it.
 func freeAddr(t *testing.T) string {
 	t.Helper()
 	for range 1000 {
-		port := 10000 + (101*os.Getpid()+int(portsTried.Add(1)))%22000 // other than in a test process beside this one
+		port := 10000 + (101*os.Getpid()+int(portsTried.Add(1)))%22000 // The PID separates concurrent tests.
 		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 			l.Close()
 			return l.Addr().String()

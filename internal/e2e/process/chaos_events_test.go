@@ -7,20 +7,19 @@ import (
 	"time"
 )
 
-// event is one thing that happens to one process and the links to its host.
+// event is a fault in one process or in its host's links.
 type event struct {
 	name   string
 	victim func() *victim
 	inject func(*victim)
 	heal   func(*victim)
-	// newRing reports whether the event ends the generation: the cluster has recovered when the
-	// next generation has committed a step. After other events it has recovered when that number of
-	// steps are committed.
+	// newRing reports whether the event ends the generation. If so, recovery is the next
+	// generation's first commit; otherwise it is a fixed number of further commits.
 	newRing bool
 	steps   int64
 }
 
-// signals are the events that signals to processes make.
+// signals lists the faults that are injected with signals.
 func (c *chaos) signals() []event {
 	with := func(s syscall.Signal) func(*victim) { return func(v *victim) { c.signal(v, s) } }
 	return []event{
@@ -32,36 +31,35 @@ func (c *chaos) signals() []event {
 	}
 }
 
-// slowLink is a round trip of 160 ms, as between continents.
+// slowLink has an intercontinental round-trip time of 160 ms.
 const slowLink = 80 * time.Millisecond
 
-// partitions are what happens to links. Both ends of a cut link keep their connections and hear
-// nothing.
+// partitions lists the network faults. A cut link drops packets without closing connections.
 func (c *chaos) partitions() []event {
 	links := func(to, from bool, l link) func(*victim) {
 		return func(v *victim) { c.net.set(v.host, to, from, l) }
 	}
 	whole := links(true, true, link{})
 	cut := link{cut: true}
-	alone, deaf, dumb := links(true, true, cut), links(true, false, cut), links(false, true, cut)
+	alone, dropInbound, dropOutbound := links(true, true, cut), links(true, false, cut), links(false, true, cut)
 	slow := links(true, true, link{delay: slowLink})
 	return []event{
-		{"worker cut off", c.worker, alone, whole, true, 1},
-		{"worker hears nothing", c.worker, deaf, whole, true, 1},
-		{"worker is not heard", c.worker, dumb, whole, true, 1},
+		{"worker isolated", c.worker, alone, whole, true, 1},
+		{"worker inbound loss", c.worker, dropInbound, whole, true, 1},
+		{"worker outbound loss", c.worker, dropOutbound, whole, true, 1},
 		{fmt.Sprintf("worker behind %v", slowLink), c.worker, slow, whole, false, 5},
-		{"leader cut off", c.leads, alone, whole, true, 1},
-		{"leader hears nothing", c.leads, deaf, whole, true, 1},
-		{"leader is not heard", c.leads, dumb, whole, true, 1},
-		{"follower cut off", c.follower, alone, whole, false, 1},
-		{"follower hears nothing", c.follower, deaf, whole, false, 1},
+		{"leader isolated", c.leads, alone, whole, true, 1},
+		{"leader inbound loss", c.leads, dropInbound, whole, true, 1},
+		{"leader outbound loss", c.leads, dropOutbound, whole, true, 1},
+		{"follower isolated", c.follower, alone, whole, false, 1},
+		{"follower inbound loss", c.follower, dropInbound, whole, false, 1},
 	}
 }
 
-// calm does one event, times the recovery and makes the cluster whole again.
+// calm injects one fault, times the recovery and restores the cluster.
 func (c *chaos) calm(e event) {
 	c.t.Helper()
-	if !c.awaitWhole() {
+	if !c.awaitHealthy() {
 		return
 	}
 	v := e.victim()
@@ -78,12 +76,12 @@ func (c *chaos) calm(e event) {
 	e.heal(v)
 }
 
-// rarest is the kind of event that has happened least.
+// rarest returns the least frequently injected event.
 func (c *chaos) rarest() event {
 	return slices.MinFunc(c.kinds, func(a, b event) int { return c.did[a.name] - c.did[b.name] })
 }
 
-// heal brings a process back.
+// heal resumes or restarts a process.
 func (c *chaos) heal(v *victim) {
 	switch {
 	case v.stopped:
@@ -93,7 +91,7 @@ func (c *chaos) heal(v *victim) {
 	}
 }
 
-// healAll brings back all processes and links.
+// healAll restores all processes and links.
 func (c *chaos) healAll() {
 	for _, v := range c.all() {
 		c.heal(v)
@@ -103,27 +101,27 @@ func (c *chaos) healAll() {
 	}
 }
 
-// wound is an event that has happened, and its healing to come.
-type wound struct {
+// activeFault is an injected fault that has not been repaired.
+type activeFault struct {
 	v    *victim
 	heal func(*victim)
 	till time.Time
 }
 
-// storm hurts processes every few hundred milliseconds until the time is over or the job is: any
-// workers, and one coordinator at a time, or sometimes everything at once.
+// storm injects a fault every few hundred milliseconds until the deadline or the end of the job. It
+// targets any workers and one coordinator at a time, and occasionally all processes.
 func (c *chaos) storm(until time.Time) {
-	var wounds []wound
+	var faults []activeFault
 	for !c.finished() {
 		now := time.Now()
-		wounds = slices.DeleteFunc(wounds, func(w wound) bool {
+		faults = slices.DeleteFunc(faults, func(w activeFault) bool {
 			if now.Before(w.till) {
 				return false
 			}
 			w.heal(w.v)
 			return true
 		})
-		if now.After(until) && len(wounds) == 0 {
+		if now.After(until) && len(faults) == 0 {
 			return
 		}
 		time.Sleep(time.Duration(50+c.rng.IntN(300)) * time.Millisecond)
@@ -131,14 +129,14 @@ func (c *chaos) storm(until time.Time) {
 			continue
 		}
 		hurt := func(v *victim) bool {
-			return slices.ContainsFunc(wounds, func(w wound) bool { return w.v == v })
+			return slices.ContainsFunc(faults, func(w activeFault) bool { return w.v == v })
 		}
-		coordHurt := slices.ContainsFunc(wounds, func(w wound) bool { return c.coords[w.v.name] != nil })
+		coordHurt := slices.ContainsFunc(faults, func(w activeFault) bool { return c.coords[w.v.name] != nil })
 		if c.rng.IntN(40) == 0 && !coordHurt {
 			for _, id := range chaosIDs {
 				c.signal(c.coords[id], syscall.SIGKILL)
 				pause := time.Duration(c.rng.IntN(500)) * time.Millisecond
-				wounds = append(wounds, wound{c.coords[id], c.heal, time.Now().Add(pause)})
+				faults = append(faults, activeFault{c.coords[id], c.heal, time.Now().Add(pause)})
 			}
 			c.did["storm: all coordinators SIGKILL"]++
 			continue
@@ -151,6 +149,6 @@ func (c *chaos) storm(until time.Time) {
 		e.inject(v)
 		c.did["storm: "+e.name]++
 		pause := time.Duration(100+c.rng.IntN(2000)) * time.Millisecond
-		wounds = append(wounds, wound{v, e.heal, time.Now().Add(pause)})
+		faults = append(faults, activeFault{v, e.heal, time.Now().Add(pause)})
 	}
 }

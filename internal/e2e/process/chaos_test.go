@@ -17,14 +17,12 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// Three coordinators and four workers as processes, killed and stopped at random, their links cut
-// and slowed. Each round is a whole job; it must end with the bytes of the undisturbed run at every
-// replica, every step that any replica has ever seen committed must be that run's, no generation
-// may start before such a step, and none may do more steps again than the commit window and the one
-// in flight.
+// These tests run three coordinators and four workers under random crashes, pauses and network
+// faults. Each round is a complete job. Every replica's outputs and committed steps must match a
+// fault-free run, no committed step may be rolled back, and at most the commit window plus one step
+// may be repeated.
 //
-// A round begins calm: an event at a time, each when the cluster is whole again, from which
-// recovery is timed. It ends as a storm.
+// A round first injects isolated faults to time their recovery, and then overlapping ones.
 
 var (
 	chaosFor    = flag.Duration("chaos", 10*time.Second, "how long to disturb the cluster")
@@ -40,13 +38,11 @@ var (
 const chaosWorkers = 4
 
 func TestChaos(t *testing.T) {
-	if testing.Short() {
-		t.Skip("ten seconds of chaos: skipped with -short")
-	}
+	testutil.Extended(t)
 	t.Parallel()
 	steps := 600
 	if *chaosFor < time.Minute && *chaosEvents == 0 {
-		steps = 250 // a short run's job must not go on long after the storm
+		steps = 250 // End the job soon after the storm.
 	}
 	c := newChaos(t, steps)
 	if *chaosNet {
@@ -74,11 +70,9 @@ func TestChaos(t *testing.T) {
 	})
 }
 
-// Each kind of partition once, real processes on either side.
+// Each kind of partition is injected once between real processes.
 func TestPartitions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("half a minute of partitions: skipped with -short")
-	}
+	testutil.Extended(t)
 	t.Parallel()
 	nw := newNetwork(t, len(chaosIDs)+chaosWorkers)
 	c := newChaos(t, 300)
@@ -86,7 +80,7 @@ func TestPartitions(t *testing.T) {
 	c.rounds(func() bool { return c.did[c.rarest().name] > 0 }, nil)
 }
 
-// newChaos runs the job undisturbed.
+// newChaos records a fault-free reference run.
 func newChaos(t *testing.T, steps int) *chaos {
 	t.Helper()
 	dir := t.TempDir()
@@ -104,12 +98,12 @@ func newChaos(t *testing.T, steps int) *chaos {
 	return c
 }
 
-// rounds runs jobs until enough has happened, and prints what did. Where there is a storm each kind
-// of event comes once before it.
+// rounds runs jobs until enough faults were injected, and logs a summary. Each kind of fault occurs
+// in isolation before a storm.
 func (c *chaos) rounds(enough func() bool, storm func()) {
 	c.t.Helper()
 	dir, rounds := c.dir, 0
-	var pace []time.Duration // of steps that follow a step of the same generation
+	var pace []time.Duration
 	for !enough() && !c.t.Failed() {
 		rounds++
 		c.dir = filepath.Join(dir, fmt.Sprint("round", rounds))
@@ -118,15 +112,15 @@ func (c *chaos) rounds(enough func() bool, storm func()) {
 	}
 	slices.Sort(pace)
 	step := quantile(pace, 0.5)
-	bits := "all with the bits of the undisturbed run"
+	bits := "all bitwise identical to the reference"
 	if c.t.Failed() {
-		bits = "not all as they should be"
+		bits = "with failures"
 	}
 	c.t.Logf("%d jobs of %d steps, %s; a step takes %v (p50)\n%s%s",
 		rounds, c.steps, bits, step.Round(time.Millisecond), c.table(), c.verdict(step))
 }
 
-// round is one whole job.
+// round runs one complete job.
 func (c *chaos) round(enough func() bool, storm func()) {
 	c.t.Helper()
 	c.cluster()
@@ -135,7 +129,7 @@ func (c *chaos) round(enough func() bool, storm func()) {
 			c.signal(v, syscall.SIGKILL)
 		}
 	}()
-	c.awaitWhole()
+	c.awaitHealthy()
 	stormy := storm != nil && !*chaosCalm && *chaosEvents == 0
 	for i := 0; !enough() && !c.finished() && (!stormy || i < len(c.kinds)); i++ {
 		c.calm(c.rarest())
@@ -145,7 +139,7 @@ func (c *chaos) round(enough func() bool, storm func()) {
 	}
 	c.healAll()
 	for _, id := range chaosIDs {
-		c.mustHaveAll(id)
+		c.checkOutputs(id)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,21 +148,20 @@ func (c *chaos) round(enough func() bool, storm func()) {
 	}
 }
 
-// mustHaveAll waits for a coordinator's end and compares what it has written with the undisturbed
-// run.
-func (c *chaos) mustHaveAll(id string) {
+// checkOutputs waits for a coordinator to exit and compares its outputs with the reference.
+func (c *chaos) checkOutputs(id string) {
 	c.t.Helper()
 	v := c.coords[id]
 	select {
 	case <-v.gone:
 	case <-time.After(2 * time.Minute):
-		c.fatal("coordinator %s does not end after the job", id)
+		c.fatal("coordinator %s did not exit after the job", id)
 	}
 	if code := v.cmd.ProcessState.ExitCode(); code != 0 {
 		c.fatal("coordinator %s ended with exit code %d", id, code)
 	}
 	if !bytes.Equal(c.reference, testutil.ReadFile(c.t, c.dir, id, "prompt.safetensors")) {
-		c.t.Errorf("prompt.safetensors of replica %s differs from the undisturbed run's", id)
+		c.t.Errorf("prompt.safetensors of replica %s differs from the reference run's", id)
 	}
 	got := stepDigests(c.t, filepath.Join(c.dir, id))
 	if len(got) != c.steps {
@@ -176,7 +169,7 @@ func (c *chaos) mustHaveAll(id string) {
 	}
 	for step, d := range got {
 		if d != c.digests[step] {
-			c.t.Fatalf("replica %s: state after step %d is %s, the undisturbed run's %s", id, step, d, c.digests[step])
+			c.t.Fatalf("replica %s: state after step %d is %s, the reference run's %s", id, step, d, c.digests[step])
 		}
 	}
 }
@@ -205,7 +198,7 @@ func stepLines(t *testing.T, out string) (lines []stepLine) {
 	return lines
 }
 
-// stepDigests are the states after each step that a replica wrote down.
+// stepDigests returns a replica's recorded state digests by step.
 func stepDigests(t *testing.T, out string) map[int64]string {
 	t.Helper()
 	m := map[int64]string{}
@@ -218,7 +211,7 @@ func stepDigests(t *testing.T, out string) map[int64]string {
 	return m
 }
 
-// pace lists the times of the round's steps that followed a step of the same generation.
+// pace returns the step durations, excluding the first step of each generation.
 func (c *chaos) pace() (list []time.Duration) {
 	var generation int64
 	for _, l := range stepLines(c.t, filepath.Join(c.dir, chaosIDs[0])) {
@@ -230,7 +223,7 @@ func (c *chaos) pace() (list []time.Duration) {
 	return list
 }
 
-// quantile of sorted times.
+// quantile requires sorted input.
 func quantile(times []time.Duration, q float64) time.Duration {
 	if len(times) == 0 {
 		return 0
@@ -238,7 +231,7 @@ func quantile(times []time.Duration, q float64) time.Duration {
 	return times[min(len(times)-1, int(q*float64(len(times))))]
 }
 
-// table lists the events, how long recovery took and how many steps were done again.
+// table formats the recovery times and repeated steps per event.
 func (c *chaos) table() string {
 	var b bytes.Buffer
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
@@ -270,8 +263,7 @@ func (c *chaos) table() string {
 	return b.String()
 }
 
-// verdict compares the recovery from single faults with the promised times, beyond the time of a
-// step.
+// verdict compares single-fault recovery times, less one step, with the documented targets.
 func (c *chaos) verdict(step time.Duration) string {
 	var b bytes.Buffer
 	for _, want := range []struct {

@@ -12,11 +12,10 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 )
 
-// buildTags are those of the programs that the tests start.
+// buildTags is used to build the programs under test.
 const buildTags = "gpu"
 
-// TestGPUJob: a job on two GPUs ends with the bytes of one on one GPU, and the workers say what
-// they compute on.
+// One and two GPUs give bitwise identical results, and workers log their device.
 func TestGPUJob(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "2"})
 	var prompts [][]byte
@@ -34,10 +33,10 @@ func TestGPUJob(t *testing.T) {
 	}
 }
 
-// TestGPUMissing: a worker says which GPUs there are, and ends.
+// A worker with an invalid GPU index lists the available GPUs and exits.
 func TestGPUMissing(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "2"})
-	w := start(t, "dpt-worker", "--gpu", "3") // before it looks for a coordinator
+	w := start(t, "dpt-worker", "--gpu", "3")
 	w.mustEnd(1)
 	if want := "--gpu 3: this machine has 2 GPUs"; !strings.Contains(w.stderr.String(), want) {
 		t.Errorf("says %q, want %q", w.stderr.String(), want)

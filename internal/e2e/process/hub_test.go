@@ -20,10 +20,9 @@ import (
 	"github.com/dptune/dpt/model/hub/hubtest"
 )
 
-// TestModelsOfAHubTrain trains on a hub's model by its name, in each form that weights have there,
-// while the store cuts every file once. The same command offline starts from the cache, and asks
-// for nothing. All give the prompt that the model's directory gives.
-func TestModelsOfAHubTrain(t *testing.T) {
+// Training from the Hub matches training from a directory for every weight format, even though each
+// download is interrupted once. An offline rerun uses only the cache.
+func TestTrainFromHub(t *testing.T) {
 	t.Parallel()
 	weights, err := checkpoint.Open(filepath.Join(tinyModel, "model.safetensors"))
 	if err != nil {
@@ -68,7 +67,7 @@ func TestModelsOfAHubTrain(t *testing.T) {
 			cut := map[string]bool{}
 			h.Fault = func(w http.ResponseWriter, r *http.Request) bool {
 				if strings.Count(r.URL.Path, "/") != 1 || cut[r.URL.Path] {
-					return false // not the store, or not the first time
+					return false // Interrupt only the first download of each file.
 				}
 				cut[r.URL.Path] = true
 				data := h.Stored(r.URL.Path)
@@ -82,7 +81,7 @@ func TestModelsOfAHubTrain(t *testing.T) {
 				t.Error("the hub's model gives another prompt than its directory")
 			}
 			all, n := h.Since(0)
-			resumed := slices.DeleteFunc(slices.Clone(all), func(r string) bool { // of the store
+			resumed := slices.DeleteFunc(slices.Clone(all), func(r string) bool {
 				return strings.Contains(r, "/resolve/") || !strings.Contains(r, " bytes=")
 			})
 			if len(cut) == 0 || len(resumed) != len(cut) {
@@ -101,7 +100,7 @@ func TestModelsOfAHubTrain(t *testing.T) {
 	}
 }
 
-// safetensors returns tensors as a file.
+// safetensors encodes tensors in the safetensors format.
 func safetensors(t *testing.T, tensors []checkpoint.Tensor) []byte {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
@@ -130,8 +129,7 @@ func shardIndex(t *testing.T, shards ...[]checkpoint.Tensor) []byte {
 	return index
 }
 
-// torchSave returns float32 tensors as torch.save writes a state dictionary of views of one
-// storage.
+// torchSave encodes float32 tensors like torch.save, as views of one storage.
 func torchSave(t *testing.T, tensors []checkpoint.Tensor) []byte {
 	t.Helper()
 	var pickle, storage bytes.Buffer

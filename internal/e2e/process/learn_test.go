@@ -11,20 +11,14 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// TestPromptLearns tunes a prompt for the embedded model with two workers until it can do a task:
-// whether a speaker believes what a clause says, its opposite, or neither (CommitmentBank).
-// Pre-training has seen neither the format nor the labels nor the people named, and each label has
-// a third of the examples. A wrong gradient, optimizer, sampler or metric ends below the wanted
-// score.
-//
-// This is mostly arithmetic, so the examples are few. The first batch of seed 1 lacks a label: a
-// sampler that repeats it fails too.
+// TestPromptLearns trains the embedded model on a balanced CommitmentBank-style task whose format,
+// labels and names were not seen in pre-training. A bug in the gradient, optimizer, sampler or
+// metric leaves the accuracy below the threshold. With seed 1 the first batch lacks a label, so a
+// sampler that repeats it also fails.
 func TestPromptLearns(t *testing.T) {
-	if testing.Short() {
-		t.Skip("training on the embedded model: skipped with -short")
-	}
+	testutil.Extended(t)
 	t.Parallel()
-	const want = 98 // per cent
+	const want = 98
 	dir := t.TempDir()
 	data, out := filepath.Join(dir, "data"), filepath.Join(dir, "out")
 	if err := os.CopyFS(data, testutil.HeadSplits(mini.FS(), 512, 96, 1)); err != nil {

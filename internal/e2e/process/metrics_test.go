@@ -19,7 +19,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// httpAddrOf waits until the process says where its HTTP port is.
+// httpAddrOf waits for the process to log its HTTP address.
 func httpAddrOf(t *testing.T, p *process) string {
 	t.Helper()
 	line := regexp.MustCompile(`address=(http://\S+)`)
@@ -65,7 +65,7 @@ func allLines[T any](t *testing.T, path ...string) (list []T) {
 	return list
 }
 
-// expectOnDashboard looks up numbers on the dashboard's page and in its charts' data.
+// expectOnDashboard checks values on the dashboard page and in its chart data.
 func expectOnDashboard(t *testing.T, addr, job string, page map[string]float64, steps []outputs.StepLine) {
 	t.Helper()
 	fetch := func(path string) string {
@@ -106,8 +106,8 @@ func expectOnDashboard(t *testing.T, addr, job string, page map[string]float64, 
 	}
 }
 
-// expectAnswer asks the prompt of a job on the dashboard, and by dpt predict.
-func expectAnswer(t *testing.T, addr, out string) {
+// expectPrediction compares the dashboard's prediction with dpt predict.
+func expectPrediction(t *testing.T, addr, out string) {
 	t.Helper()
 	ask := func(job string) string {
 		r, err := http.PostForm(addr+"/ask", url.Values{
@@ -147,8 +147,7 @@ func expectAnswer(t *testing.T, addr, out string) {
 	}
 }
 
-// expectInTensorBoard looks up a run's numbers in its event file, which holds them in single
-// precision.
+// expectInTensorBoard checks a run's float32 values in its event file.
 func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, evals []outputs.EvalLine) {
 	t.Helper()
 	type point struct {
@@ -189,8 +188,7 @@ func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, eva
 	}
 }
 
-// TestMetrics: after a job, the metrics of coordinator and worker, the dashboard and TensorBoard
-// hold the files' very numbers.
+// Prometheus, the dashboard and TensorBoard all agree with the output files.
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	out := t.TempDir()
@@ -198,7 +196,7 @@ func TestMetrics(t *testing.T) {
 	coord, addr := httpAddrOf(t, c), workerAddrOf(t, c)
 	w := httpAddrOf(t, start(t, "dpt-worker", "--coord", addr, "--http", "127.0.0.1:0"))
 	job := smallJob("")
-	job = job[:len(job)-4] // without --eval-every and --out
+	job = job[:len(job)-4] // Drop --eval-every and --out.
 	start(t, "dpt", append([]string{"submit", "--coord", addr, "--name", "run", "--steps", "7",
 		"--eval-every", "3", "--eval-split", "train"}, job...)...).mustEnd(0)
 
@@ -207,8 +205,8 @@ func TestMetrics(t *testing.T) {
 	for ; samples[finished] == 0; samples = scrape(t, coord) {
 		time.Sleep(20 * time.Millisecond)
 	}
-	if !c.stderr.Await(`msg="job finished"`) { // its files are written
-		t.Fatalf("the job does not end: %s", c.stderr.String())
+	if !c.stderr.Await(`msg="job finished"`) {
+		t.Fatalf("the job did not exit: %s", c.stderr.String())
 	}
 	lines := allLines[outputs.StepLine](t, out, "run", "metrics.jsonl")
 	evals := allLines[outputs.EvalLine](t, out, "run", "eval.jsonl")
@@ -243,7 +241,7 @@ func TestMetrics(t *testing.T) {
 		"best-score":  samples["dpt_job_best_score"],
 	}, lines)
 	expectInTensorBoard(t, filepath.Join(out, "run"), lines, evals)
-	expectAnswer(t, coord, filepath.Join(out, "run"))
+	expectPrediction(t, coord, filepath.Join(out, "run"))
 	samples = scrape(t, w)
 	if samples["dpt_worker_step"] != 7 || samples["dpt_worker_step_duration_seconds_count"] != 7 {
 		t.Errorf("the worker's last step is %v of %v, want 7 of 7",

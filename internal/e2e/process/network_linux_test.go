@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openHost makes a network namespace with the loopback device and one that reaches 10.77.0.0/24,
-// which is returned. The namespace belongs to a thread, which runs what is sent to it until the
-// channel is closed, and to the processes that it starts.
+// openHost creates a network namespace and returns its device on 10.77.0.0/24. A dedicated thread
+// in the namespace runs functions from the channel until it is closed; processes that they start
+// inherit the namespace.
 func openHost(ip net.IP) (*os.File, chan<- func(), error) {
 	type made struct {
 		device *os.File
@@ -21,7 +21,7 @@ func openHost(ip net.IP) (*os.File, chan<- func(), error) {
 	}
 	result, run := make(chan made), make(chan func())
 	go func() {
-		// Never unlocked: the thread ends with this goroutine, since it is of no other use.
+		// The thread stays locked, so that it exits with this goroutine.
 		runtime.LockOSThread()
 		device, err := openNamespace(ip)
 		result <- made{device, err}

@@ -11,10 +11,8 @@ import (
 	"time"
 )
 
-// network joins hosts that are as separate as machines. Each host is a network namespace of its
-// own, and this process holds its one device. What a process sends arrives here packet by packet,
-// and is passed on at once, later, or not at all. So the kernel needs no queueing disciplines, and
-// everything disappears when this process ends in any way.
+// network is a user-space router between network namespaces that can delay or drop packets. It
+// needs no kernel queueing disciplines and leaves nothing behind when the test exits.
 type network struct {
 	hosts []*host
 
@@ -26,29 +24,28 @@ type network struct {
 type host struct {
 	net    *network
 	ip     net.IP
-	device *os.File             // reads and writes one IP packet at a time
-	run    chan<- func()        // executed by the thread that lives in the namespace
-	out    map[*host]chan frame // by receiver
+	device *os.File             // device transfers one IP packet per call.
+	run    chan<- func()        // run executes functions inside the namespace.
+	out    map[*host]chan frame // out is keyed by destination.
 }
 
-// link determines what happens to packets from one host to another. The zero value passes them on
-// at once.
+// link configures loss and delay in one direction. The zero value forwards immediately.
 type link struct {
 	cut   bool
 	delay time.Duration
 }
 
-// frame is a packet on its way.
+// frame is a packet in flight.
 type frame struct {
 	due  time.Time
 	data []byte
 }
 
 const (
-	// packetSize is the devices' largest packet.
+	// packetSize is the MTU.
 	packetSize = 9000
-	// onTheWay bounds the packets between two hosts; further ones are lost, as in any router.
-	onTheWay = 4096
+	// maxInFlight is the queue length per link. Excess packets are dropped.
+	maxInFlight = 4096
 )
 
 // newNetwork makes n hosts, 10.77.0.1 and up. It skips the test where that is not possible.
@@ -67,7 +64,7 @@ func newNetwork(t *testing.T, n int) *network {
 	var working sync.WaitGroup
 	for _, h := range nw.hosts {
 		for _, to := range nw.hosts {
-			lane := make(chan frame, onTheWay)
+			lane := make(chan frame, maxInFlight)
 			h.out[to] = lane
 			working.Go(func() { carry(lane, to.device) })
 		}
@@ -84,7 +81,7 @@ func (n *network) close() {
 	}
 }
 
-// read passes on what the host sends until its device is closed.
+// read routes the host's packets until its device is closed.
 func (h *host) read() {
 	defer func() {
 		for _, lane := range h.out {
@@ -98,7 +95,7 @@ func (h *host) read() {
 			return
 		}
 		if n < 20 || packet[0]>>4 != 4 {
-			continue // not IPv4
+			continue // Ignore non-IPv4 packets.
 		}
 		last := int(binary.BigEndian.Uint32(packet[16:20]) - binary.BigEndian.Uint32([]byte{10, 77, 0, 1}))
 		if last < 0 || last >= len(h.net.hosts) {
@@ -118,11 +115,11 @@ func (h *host) read() {
 	}
 }
 
-// carry delivers packets in their order, each when it is due.
+// carry delivers packets in order after their delay.
 func carry(lane <-chan frame, to *os.File) {
 	for f := range lane {
 		time.Sleep(time.Until(f.due))
-		_, _ = to.Write(f.data) // without effect on a host that is closed
+		_, _ = to.Write(f.data)
 	}
 }
 
@@ -133,10 +130,9 @@ func (h *host) start(cmd *exec.Cmd) error {
 	return <-result
 }
 
-// addr is an address on the host.
 func (h *host) addr(port int) string { return fmt.Sprintf("%v:%d", h.ip, port) }
 
-// set makes all links that come to h, those that go from it, or both like l.
+// set applies l to the host's inbound links, outbound links or both.
 func (n *network) set(h *host, to, from bool, l link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -2,5 +2,5 @@
 
 package process
 
-// buildTags are those of the programs that the tests start.
+// buildTags is used to build the programs under test.
 const buildTags = ""

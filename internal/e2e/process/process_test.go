@@ -24,8 +24,8 @@ import (
 // These tests run the real programs as processes and send them real signals.
 
 var (
-	programs  string // directory of the built programs
-	tinyModel string // directory of the model that they train on
+	programs  string // programs is the directory of the built executables.
+	tinyModel string // tinyModel is the directory of the test model.
 )
 
 func TestMain(m *testing.M) {
@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 		panic("go build: " + err.Error() + "\n" + string(out))
 	}
 	programs = dir
-	// No program asks a hub on the internet: theirs has no models.
+	// Use an empty fake Hub instead of the internet.
 	hub := httptest.NewServer(http.NotFoundHandler())
 	os.Setenv("HF_ENDPOINT", hub.URL)
 	os.Setenv("HF_HOME", filepath.Join(dir, "hub"))
@@ -53,7 +53,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// smallJob is a job of some hundred steps of a few milliseconds.
+// smallJob returns the flags of a job whose steps take a few milliseconds.
 func smallJob(out string, more ...string) []string {
 	return append([]string{
 		"--model", tinyModel, "--task", "cb", "--shots", "16", "--batch-size", "4",
@@ -66,7 +66,7 @@ type process struct {
 	*exec.Cmd
 	t              *testing.T
 	stdout, stderr testutil.Output
-	done           chan error // receives the error of Wait
+	done           chan error
 }
 
 // start runs a program: one of the built ones, or an absolute path.
@@ -75,7 +75,7 @@ func start(t *testing.T, program string, args ...string) *process {
 	return startIn(t, nil, program, args...)
 }
 
-// startIn is start with further variables in the environment.
+// startIn is like start with extra environment variables.
 func startIn(t *testing.T, env []string, program string, args ...string) *process {
 	t.Helper()
 	if !filepath.IsAbs(program) {
@@ -103,7 +103,7 @@ func (p *process) wait() int {
 		}
 		return p.ProcessState.ExitCode()
 	case <-time.After(2 * time.Minute):
-		p.t.Fatalf("%s does not end", p.Path)
+		p.t.Fatalf("%s did not exit", p.Path)
 	}
 	return -1
 }
@@ -127,18 +127,11 @@ func countLines(path string) int {
 // awaitLines waits until the file has n lines.
 func awaitLines(t *testing.T, path string, n int) {
 	t.Helper()
-	for range 1200 {
-		if countLines(path) >= n {
-			return
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	t.Fatalf("%s does not reach %d lines", path, n)
+	testutil.Eventually(t, fmt.Sprintf("%d lines in %s", n, path), func() bool { return countLines(path) >= n })
 }
 
-// One file serves as all three programs, under the name it is called by, and knows the version that
-// the linker gave it.
-func TestOneFileIsAllPrograms(t *testing.T) {
+// The dpt executable acts as whichever program it is named after, and reports the linked version.
+func TestMultiCallExecutable(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for _, name := range []string{"dpt", "dpt-coord", "dpt-worker"} {
@@ -152,7 +145,7 @@ func TestOneFileIsAllPrograms(t *testing.T) {
 			t.Errorf("%s --version prints %q, want %q first", name, got, want)
 		}
 	}
-	// A coordinator starts its local workers from its own file, and others join by name.
+	// Both local and external workers work with the multi-call executable.
 	alone, joined := filepath.Join(dir, "alone"), filepath.Join(dir, "joined")
 	start(t, filepath.Join(dir, "dpt-coord"), smallJob(alone, "--steps", "4", "--local")...).mustEnd(0)
 	coord := start(t, filepath.Join(dir, "dpt-coord"), smallJob(joined, "--steps", "4", "--log-format", "json",
@@ -165,13 +158,13 @@ func TestOneFileIsAllPrograms(t *testing.T) {
 	}
 }
 
-func TestInterruptedJobGoesOnToTheSameBits(t *testing.T) {
+func TestResumeIsBitwiseIdentical(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	whole, cut := filepath.Join(dir, "whole"), filepath.Join(dir, "cut")
-	undisturbed := start(t, "dpt-coord", smallJob(whole, "--steps", "60", "--local", "--nodes", "1")...)
-	undisturbed.mustEnd(0)
-	if out := undisturbed.stdout.String(); !strings.Contains(out, "training loss") ||
+	reference := start(t, "dpt-coord", smallJob(whole, "--steps", "60", "--local", "--nodes", "1")...)
+	reference.mustEnd(0)
+	if out := reference.stdout.String(); !strings.Contains(out, "training loss") ||
 		!strings.Contains(out, filepath.Join(whole, "prompt.safetensors")) {
 		t.Errorf("summary does not say the loss and where the prompt is:\n%s", out)
 	}
@@ -187,7 +180,7 @@ func TestInterruptedJobGoesOnToTheSameBits(t *testing.T) {
 		if signal == syscall.SIGKILL {
 			continue
 		}
-		if code != 1 || !strings.Contains(p.stderr.String(), "the same command goes on from there: dpt-coord ") {
+		if code != 1 || !strings.Contains(p.stderr.String(), "to resume, run: dpt-coord ") {
 			t.Errorf("%v: exit code %d, want 1 and how to go on:\n%s", signal, code, p.stderr.String())
 		}
 		checkStopped(t, cut)
@@ -198,8 +191,8 @@ func TestInterruptedJobGoesOnToTheSameBits(t *testing.T) {
 	}
 }
 
-// checkStopped checks the outputs of a job without evaluation whose coordinator was asked to stop:
-// its last prompt is there, equal to what dpt export finds in the log, and answers.
+// checkStopped verifies that an interrupted job's last prompt was written, matches the raft log and
+// can be loaded.
 func checkStopped(t *testing.T, out string) {
 	t.Helper()
 	var job outputs.JobFile
@@ -225,7 +218,7 @@ func checkStopped(t *testing.T, out string) {
 	start(t, "dpt", "predict", "--model", tinyModel, "--prompt", filepath.Join(out, "adapter")).mustEnd(0)
 }
 
-// Without --model and --data the programs train and evaluate on what they hold.
+// Training and evaluation work without --model and --data.
 func TestEverythingEmbedded(t *testing.T) {
 	t.Parallel()
 	out := t.TempDir()
@@ -244,10 +237,8 @@ func TestEverythingEmbedded(t *testing.T) {
 	}
 }
 
-func TestKilledWorkersLeaveNoTrace(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow: skipped with -short")
-	}
+func TestWorkerCrashesDoNotChangeResults(t *testing.T) {
+	testutil.Extended(t)
 	t.Parallel()
 	dir := t.TempDir()
 	whole, hurt := filepath.Join(dir, "whole"), filepath.Join(dir, "hurt")
@@ -259,12 +250,12 @@ func TestKilledWorkersLeaveNoTrace(t *testing.T) {
 	first, second := start(t, "dpt-worker", "--coord", addr, "--cpu"), start(t, "dpt-worker", "--coord", addr)
 	metrics := filepath.Join(hurt, "metrics.jsonl")
 	awaitLines(t, metrics, 5)
-	if err := first.Process.Kill(); err != nil { // it cannot tell the coordinator
+	if err := first.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	third := start(t, "dpt-worker", "--coord", addr)
 	awaitLines(t, metrics, 15)
-	if err := third.Process.Signal(syscall.SIGSTOP); err != nil { // connected, and silent
+	if err := third.Process.Signal(syscall.SIGSTOP); err != nil { // The connection stays open.
 		t.Fatal(err)
 	}
 	coord.mustEnd(0)
@@ -290,7 +281,7 @@ func workerAddrOf(t *testing.T, p *process) string {
 	return ""
 }
 
-func TestWrongUsage(t *testing.T) {
+func TestUsageErrors(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
@@ -309,26 +300,26 @@ func TestWrongUsage(t *testing.T) {
 		{"micro-batch beyond the batch", "dpt-coord", []string{"--batch-size", "4", "--micro-batch", "5"}, 2,
 			"--micro-batch: 5, want 1 to the batch size, 4"},
 		{"beyond this machine", "dpt-coord", []string{"--listen", "0.0.0.0:0"}, 2,
-			"reaches beyond this machine without TLS, want --tls-cert, --tls-key and --tls-ca (dpt certs makes " +
-				"them), a loopback address or --insecure"},
-		{"worker beyond this machine", "dpt-worker", []string{"--coord", "192.0.2.1:7070"}, 2,
-			"--coord 192.0.2.1:7070: reaches beyond this machine without TLS"},
+			"non-loopback address without TLS; set --tls-cert, --tls-key and " +
+				"--tls-ca (see dpt certs), or use a loopback address or --insecure"},
+		{"worker on a remote address", "dpt-worker", []string{"--coord", "192.0.2.1:7070"}, 2,
+			"--coord 192.0.2.1:7070: non-loopback address without TLS"},
 		{"half of TLS", "dpt-coord", []string{"--tls-cert", "a.pem"}, 2, "--tls-cert without --tls-key and --tls-ca"},
 		{"TLS and not", "dpt-worker", []string{"--tls-cert", "a", "--tls-key", "b", "--tls-ca", "c", "--insecure"}, 2,
-			"--insecure and --tls-cert, want one of them"},
+			"--insecure and --tls-cert are mutually exclusive"},
 		{"missing certificate", "dpt-coord", []string{"--tls-cert", "nowhere", "--tls-key", "b", "--tls-ca", "c"}, 1,
-			"--tls-cert: open nowhere: no such file"},
-		{"peers without id", "dpt-coord", []string{"--peers", "a=127.0.0.1:1"}, 2, "--peers without --id"},
-		{"id without peers", "dpt-coord", []string{"--id", "a"}, 2, "--id without --peers"},
+			"TLS certificate: open nowhere: no such file"},
+		{"peers without id", "dpt-coord", []string{"--peers", "a=127.0.0.1:1"}, 2, "--peers requires --id"},
+		{"id without peers", "dpt-coord", []string{"--id", "a"}, 2, "--id requires --peers"},
 		{"id not among the peers", "dpt-coord", []string{"--id", "b", "--peers", "a=127.0.0.1:1"}, 2,
 			"--id b: want one of --peers"},
 		{"peer without id", "dpt-coord", []string{"--id", "a", "--peers", "127.0.0.1:1"}, 2, "want ID=HOST:PORT"},
 		{"peer twice", "dpt-coord", []string{"--id", "a", "--peers", "a=127.0.0.1:1,b=127.0.0.1:1,c=127.0.0.1:2"}, 2,
-			"b=127.0.0.1:1 is there twice"},
+			"b=127.0.0.1:1 repeats an ID or address"},
 		{"even number of peers", "dpt-coord", []string{"--id", "a", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2"}, 2,
 			"found 2 replicas, want an odd number"},
-		{"peers beyond this machine", "dpt-coord", []string{"--id", "a", "--peers", "a=10.0.0.1:1"}, 2,
-			"--peers 10.0.0.1:1: reaches beyond this machine without TLS"},
+		{"peers on a remote address", "dpt-coord", []string{"--id", "a", "--peers", "a=10.0.0.1:1"}, 2,
+			"--peers 10.0.0.1:1: non-loopback address without TLS"},
 		{"missing data", "dpt-coord", []string{"--listen", "127.0.0.1:0", "--data", "nowhere"}, 3, "nowhere"},
 		{"missing model", "dpt-coord", []string{"--listen", "127.0.0.1:0", "--model", "nowhere"}, 3,
 			"404 Not Found for model nowhere"},
@@ -338,14 +329,14 @@ func TestWrongUsage(t *testing.T) {
 			"--eval-split test"},
 		{"GPU without CUDA", "dpt-worker", []string{"--gpu", "0"}, 1, "gpu 0: this build has no CUDA engine"},
 		{"GPUs for the workers of others", "dpt-coord", []string{"--gpus", "2"}, 2,
-			"--gpus: this program starts no workers, want --gpu N with each dpt-worker"},
+			"--gpus applies only to local workers; pass --gpu N to each dpt-worker"},
 		{"workers without a GPU", "dpt-coord", []string{"--local", "--gpus", "2", "--nodes", "3"}, 2,
 			"--gpus 2 and --nodes 3, want one worker for each GPU"},
 		{"GPUs without CUDA", "dpt-coord", []string{"--local", "--gpus", "2"}, 1,
 			"gpu 0: this build has no CUDA engine"},
 		{"local workers' type", "dpt-coord", []string{"--local", "--dtype", "f8"}, 1,
 			`dtype "f8", want auto or one of`},
-		{"both devices", "dpt-worker", []string{"--gpu", "0", "--cpu"}, 2, "want one of them or neither"},
+		{"both devices", "dpt-worker", []string{"--gpu", "0", "--cpu"}, 2, "mutually exclusive"},
 		{"no port", "dpt-worker", []string{"--coord", "localhost"}, 2, "want HOST:PORT"},
 		{"help", "dpt-coord", []string{"--help"}, 0, ""},
 		{"version", "dpt-worker", []string{"--version"}, 0, ""},

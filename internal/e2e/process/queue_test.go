@@ -17,15 +17,12 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// TestSweepSurvivesKills kills a sweep on its way, workers and coordinator with it, and stops it
-// cleanly once: the same command goes on, and every run ends with the bits of an undisturbed sweep.
+// A sweep that is resumed after SIGKILL and SIGTERM gives the same results as an uninterrupted one.
 func TestSweepSurvivesKills(t *testing.T) {
-	if testing.Short() {
-		t.Skip("two sweeps: skipped with -short")
-	}
+	testutil.Extended(t)
 	t.Parallel()
 	dir := t.TempDir()
-	data := filepath.Join(dir, "data") // a small split to evaluate on
+	data := filepath.Join(dir, "data")
 	if err := os.CopyFS(data, testutil.HeadSplits(mini.FS(), 64, 1, 1)); err != nil {
 		t.Fatal(err)
 	}
@@ -38,13 +35,13 @@ func TestSweepSurvivesKills(t *testing.T) {
 			"--max-source-length", "24", "--max-target-length", "2", "--out", out,
 		}
 	}
-	stopped := regexp.MustCompile(`stopped by signal: terminated; [3-8] of 8 runs are finished, and the same command ` +
-		`goes on from there: dpt sweep --preset custom`)
+	stopped := regexp.MustCompile(`stopped by signal: terminated; [3-8] of 8 runs are finished; ` +
+		`to resume, run: dpt sweep --preset custom`)
 	calm := start(t, "dpt", args(filepath.Join(dir, "calm"))...)
 	out := filepath.Join(dir, "sweep")
 	results := filepath.Join(out, sweep.File)
 	for i, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {
-		after := countLines(results) + 1 + i // the killed run may have finished one more
+		after := countLines(results) + 1 + i // The killed sweep may have finished another run.
 		p := start(t, "dpt", args(out)...)
 		for countLines(results) < after {
 			select {
@@ -69,7 +66,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 		t.Fatalf("%v: %s", err, p.stderr.String())
 	}
 	if err := <-calm.done; err != nil {
-		t.Fatalf("undisturbed: %v: %s", err, calm.stderr.String())
+		t.Fatalf("reference: %v: %s", err, calm.stderr.String())
 	}
 	if want := filepath.Join(out, "report.html"); strings.TrimSpace(p.stdout.String()) != want {
 		t.Errorf("printed %q, want %q", p.stdout.String(), want)
@@ -88,14 +85,14 @@ func TestSweepSurvivesKills(t *testing.T) {
 	for i, r := range got {
 		if r.Key != want[i].Key || r.StateDigest != want[i].StateDigest || r.Score != want[i].Score || r.Steps != 12 ||
 			len(r.Evaluations) != 3 {
-			t.Errorf("run %d: %+v, undisturbed %+v", i, r, want[i])
+			t.Errorf("run %d: %+v, reference %+v", i, r, want[i])
 		}
 	}
 	text, err := os.ReadFile(filepath.Join(out, "report.md"))
 	if err != nil || !strings.Contains(string(text), "8 of 8 runs are finished") {
 		t.Errorf("report (%v): %s", err, text)
 	}
-	// Again: nothing is left to do.
+	// Rerunning a finished sweep does nothing.
 	again := start(t, "dpt", args(out)...)
 	if err := <-again.done; err != nil || countLines(results) != 8 {
 		t.Errorf("the finished sweep again: %v, %d results: %s", err, countLines(results), again.stderr.String())
@@ -112,11 +109,11 @@ func recorded(dir string) bool {
 	return err == nil && bytes.Contains(data, []byte(`"finished": true`))
 }
 
-// TestServe queues jobs on a coordinator by dpt submit, and does with them all that dpt can.
-func TestServe(t *testing.T) {
+// TestQueue exercises the job commands against a coordinator's queue.
+func TestQueue(t *testing.T) {
 	t.Parallel()
 	out := t.TempDir()
-	c := start(t, "dpt-coord", "--serve", "--local", "--nodes", "1", "--listen", "127.0.0.1:0", "--out", out)
+	c := start(t, "dpt-coord", "--queue", "--local", "--workers", "1", "--listen", "127.0.0.1:0", "--out", out)
 	addr := workerAddrOf(t, c)
 	dpt := func(args ...string) (string, error) {
 		p := start(t, "dpt", append(args[:1:1], append([]string{"--coord", addr}, args[1:]...)...)...)
@@ -124,9 +121,8 @@ func TestServe(t *testing.T) {
 		return p.stdout.String() + p.stderr.String(), err
 	}
 	job := smallJob("")
-	job = job[:len(job)-2] // without --out
-	// The first job runs, or is about to, when it is cancelled; the other two wait behind it until
-	// then.
+	job = job[:len(job)-2] // Drop --out.
+	// The first job blocks the other two until it is canceled.
 	for _, j := range []struct{ name, steps string }{{"long", "1000000"}, {"unwanted", "1000000"}, {"short", "3"}} {
 		if text, err := dpt(append([]string{"submit", "--name", j.name, "--steps", j.steps}, job...)...); err != nil {
 			t.Fatalf("submit %s: %v: %s", j.name, err, text)
@@ -209,7 +205,7 @@ func TestServe(t *testing.T) {
 		t.Error("the exported prompt is not the job's prompt.safetensors")
 	}
 
-	// A server has the prompt from the coordinator, and ends well when it is asked to stop.
+	// A server loads the prompt from the coordinator and shuts down cleanly.
 	server := start(t, "dpt", "serve", "--model", tinyModel, "--follow", addr, "--listen", "127.0.0.1:0")
 	if !server.stderr.Await(`msg="prompt loaded" prompt=short`) {
 		t.Errorf("dpt serve --follow: %s", server.stderr.String())
@@ -225,7 +221,7 @@ func TestServe(t *testing.T) {
 		t.Errorf("stopped: %v: %s", err, c.stderr.String())
 	}
 	p := start(t, "dpt-coord", "--serve", "--task", "rte")
-	if err := <-p.done; err == nil || !strings.Contains(p.stderr.String(), "--serve with --task") {
+	if err := <-p.done; err == nil || !strings.Contains(p.stderr.String(), "--queue does not accept --task") {
 		t.Errorf("--serve with a job's flag: %v: %s", err, p.stderr.String())
 	}
 }

@@ -34,10 +34,9 @@ func readme(t *testing.T, heading string) (first string, commands []string) {
 	return first, commands
 }
 
-// TestReadmeFromTableToAnswers runs the commands by which README.md trains on a user's table, as
-// they are there but for fewer steps and a smaller model. The same rows as JSON lines and as
-// Parquet give the same prompt.
-func TestReadmeFromTableToAnswers(t *testing.T) {
+// This runs the README's custom data commands with fewer steps and a smaller model. CSV, JSON Lines
+// and Parquet must give the same prompt.
+func TestReadmeCustomData(t *testing.T) {
 	t.Parallel()
 	data, commands := readme(t, "From your own table to answers")
 	if data == "" || len(commands) != 4 {
@@ -64,7 +63,7 @@ func TestReadmeFromTableToAnswers(t *testing.T) {
 	}
 	shell(train).mustEnd(0)
 
-	// Other formats of the same rows.
+	// Repeat with the other formats.
 	want := testutil.ReadFile(t, dir, "runs/comments/prompt.safetensors")
 	for _, format := range []string{"jsonl", "parquet"} {
 		convertComments(t, filepath.Join(dir, "comments"), filepath.Join(dir, format), format)

@@ -37,8 +37,7 @@ func TestTLS(t *testing.T) {
 	plain, secure := filepath.Join(dir, "plain"), filepath.Join(dir, "secure")
 	start(t, "dpt-coord", smallJob(plain, "--steps", "8", "--local", "--nodes", "1")...).mustEnd(0)
 
-	// Beyond loopback without --insecure, with workers that it starts itself and passes its
-	// certificate on to.
+	// TLS permits a non-loopback address, and local workers inherit the certificate.
 	start(t, "dpt-coord", smallJob(secure, append(ours,
 		"--steps", "8", "--local", "--nodes", "2", "--listen", "0.0.0.0:0")...)...).mustEnd(0)
 	want, got := testutil.ReadFile(t, plain, "prompt.safetensors"), testutil.ReadFile(t, secure, "prompt.safetensors")
@@ -53,8 +52,8 @@ func TestTLS(t *testing.T) {
 		args []string
 		says string
 	}{
-		"foreign":     {theirs, "has a certificate that is not accepted here"},
-		"without TLS": {nil, "wants TLS: give --tls-cert, --tls-key and --tls-ca"},
+		"foreign":     {theirs, "has an untrusted certificate"},
+		"without TLS": {nil, "requires TLS; configure a certificate, key and CA"},
 	} {
 		w := start(t, "dpt-worker", append(refused.args, "--coord", addr, "--quiet")...)
 		w.mustEnd(3)

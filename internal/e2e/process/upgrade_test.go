@@ -15,8 +15,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// otherBuild builds dpt-coord, which is a worker too, with another version and, unless protocol is
-// this build's, another protocol.
+// otherBuild builds dpt-coord with the given version string and protocol number.
 func otherBuild(t *testing.T, version string, protocol int) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -69,19 +68,17 @@ func (c *chaos) awaitLog(name string, all ...string) {
 	c.t.Fatalf("%s does not say %q:\n%s", name, all, log)
 }
 
-// A newer build takes over replica by replica and worker by worker. A process with another protocol
-// is refused, and both sides log the two versions.
+// Processes are replaced one at a time by the same source built with another version string. This
+// tests restarts, not compatibility between releases. A protocol mismatch is rejected and logged by
+// both sides.
 func TestRollingUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("two more builds and half a minute of upgrades: skipped with -short")
-	}
+	testutil.Extended(t)
 	t.Parallel()
 	const newer, foreign = "v99.1.0", "v99.2.0"
 	ours, theirs := coordpb.ProtocolVersion, coordpb.ProtocolVersion+1
 	next, other := otherBuild(t, newer, ours), otherBuild(t, foreign, theirs)
 	c := newChaos(t, 200)
-	// Where one of four workers is missing the job waits, so that it does not end before the
-	// upgrade.
+	// Requiring all four workers keeps the job from finishing during the upgrade.
 	c.flags = []string{"--min-nodes", fmt.Sprint(chaosWorkers)}
 	c.dir = filepath.Join(c.dir, "upgrade")
 	c.cluster()
@@ -90,7 +87,7 @@ func TestRollingUpgrade(t *testing.T) {
 			c.signal(v, syscall.SIGKILL)
 		}
 	}()
-	if !c.awaitWhole() {
+	if !c.awaitHealthy() {
 		t.Fatal("the job ended before the upgrade")
 	}
 	stop := func(v *victim) {
@@ -106,16 +103,16 @@ func TestRollingUpgrade(t *testing.T) {
 	absent := c.workers[0]
 	stop(absent)
 	addr := absent.args[1]
-	stranger := &victim{name: "stranger", program: other,
-		args: []string{"worker", "--coord", addr, "--id", "stranger"}}
-	c.start(stranger)
-	<-stranger.gone
-	want := fmt.Sprintf("worker stranger (version %s ", foreign)
+	mismatched := &victim{name: "mismatched", program: other,
+		args: []string{"worker", "--coord", addr, "--id", "mismatched"}}
+	c.start(mismatched)
+	<-mismatched.gone
+	want := fmt.Sprintf("worker mismatched (version %s ", foreign)
 	speaks := fmt.Sprintf(") speaks protocol %d, this coordinator (version ", theirs)
-	if code := stranger.cmd.ProcessState.ExitCode(); code != 3 {
+	if code := mismatched.cmd.ProcessState.ExitCode(); code != 3 {
 		t.Errorf("the worker of another protocol ended with exit code %d, want 3", code)
 	}
-	c.awaitLog("stranger", want, speaks, fmt.Sprintf(") speaks %d", ours))
+	c.awaitLog("mismatched", want, speaks, fmt.Sprintf(") speaks %d", ours))
 	c.awaitLog(c.leads().name, "worker refused", want, speaks, fmt.Sprintf(") speaks %d", ours))
 
 	t.Log("a replica of another protocol")
@@ -132,7 +129,7 @@ func TestRollingUpgrade(t *testing.T) {
 
 	t.Log("the newer build, one after another")
 	for i, v := range c.workers {
-		if !c.awaitWhole() {
+		if !c.awaitHealthy() {
 			t.Fatal("the job ended before the upgrade")
 		}
 		hurt := []*victim{v}
@@ -140,7 +137,7 @@ func TestRollingUpgrade(t *testing.T) {
 			hurt = append(hurt, c.coords[chaosIDs[i]])
 		}
 		for _, v := range hurt {
-			_ = v.cmd.Process.Signal(syscall.SIGTERM) // at once, in the midst of a step
+			_ = v.cmd.Process.Signal(syscall.SIGTERM) // Interrupt it during a step.
 		}
 		for _, v := range hurt {
 			stop(v)
@@ -152,7 +149,7 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 	}
 	for _, id := range chaosIDs {
-		c.mustHaveAll(id)
+		c.checkOutputs(id)
 		var job struct {
 			Version string `json:"version"`
 		}

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestLinesForPeople(t *testing.T) {
+func TestLineHandler(t *testing.T) {
 	var out bytes.Buffer
 	h := newLineHandler(&out, slog.LevelInfo)
 	at := time.Date(2026, 1, 2, 3, 4, 5, 6, time.Local)
@@ -51,7 +51,6 @@ func TestLinesForPeople(t *testing.T) {
 	}
 }
 
-// Machines get numbers as numbers, and durations in seconds.
 func TestTypedFields(t *testing.T) {
 	for format, want := range map[string]string{
 		"json": `"msg":"m","took":1.5,"n":2}`,

@@ -131,7 +131,7 @@ func (d *refusalLog) warn(message string, attrs ...any) {
 	d.suppressed = 0
 	d.mu.Unlock()
 	if suppressed > 0 {
-		attrs = append(attrs, "not_logged_before", suppressed)
+		attrs = append(attrs, "suppressed", suppressed)
 	}
 	d.log.Warn(message, attrs...)
 }

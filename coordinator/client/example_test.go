@@ -1,0 +1,59 @@
+package client_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/local"
+)
+
+// This example submits a job, waits for it and downloads its outputs.
+func Example() {
+	dir, err := os.MkdirTemp("", "example")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+
+	// Start a coordinator to connect to. It would normally run elsewhere.
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		log.Fatal(err)
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, stop := context.WithCancelCause(context.Background())
+	defer stop(nil)
+	running.Go(func() {
+		_, err := local.Train(ctx, local.Config{Config: coordinator.Config{Queue: true, Listener: listener, Out: dir}})
+		stop(err)
+	})
+
+	c, err := client.New(client.Config{Addrs: []string{listener.Addr().String()}, RetryTimeout: client.RetryForever})
+	if err != nil {
+		log.Fatal(err)
+	}
+	settings := job.DefaultSettingsFor("dpt", 2)
+	settings.Task, settings.PromptLength, settings.Steps, settings.EvalEvery = "cb", 4, 2, -1
+	if _, err := c.Submit(ctx, "cb-1", settings); err != nil {
+		log.Fatal(err)
+	}
+	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: "cb-1"}, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if _, err := c.Fetch(ctx, j.Id, filepath.Join(dir, "download"), nil); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(j.Name, j.Status, "at step", j.Step)
+	// Output: cb-1 finished at step 2
+}

@@ -1,0 +1,41 @@
+package local_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/local"
+)
+
+// This example trains the embedded demo model. Set settings.Model and settings.Data for a real one.
+func ExampleTrain() {
+	dir, err := os.MkdirTemp("", "example")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+
+	settings := job.DefaultSettingsFor("dpt", 2)
+	settings.Task, settings.PromptLength, settings.Steps, settings.EvalEvery = "cb", 4, 2, -1
+	result, err := local.Train(context.Background(), local.Config{
+		Config: coordinator.Config{Settings: settings, Out: dir},
+		OnUpdate: func(u *coordpb.JobUpdate) {
+			for _, s := range u.Steps {
+				fmt.Println("step", s.Step)
+			}
+		},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("saved the prompt of step", result.PromptStep)
+	// Output:
+	// step 1
+	// step 2
+	// saved the prompt of step 2
+}

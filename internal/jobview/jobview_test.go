@@ -1,0 +1,23 @@
+package jobview
+
+import (
+	"testing"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+func TestFormatting(t *testing.T) {
+	for _, test := range [][2]string{
+		{Event(&coordpb.ClusterEvent{Kind: "started", Generation: 3, Workers: 1}),
+			"generation 3 started with 1 worker"},
+		{Event(&coordpb.ClusterEvent{Kind: "left", Worker: "w", Host: "h", Reason: "EOF"}), "worker w on h left: EOF"},
+		{Score(&coordpb.JobEvaluation{Metrics: []byte(`{"f1":80,"accuracy":87.5}`)}), "f1 80.0, accuracy 87.5"},
+		{Score(&coordpb.JobEvaluation{Score: 5}), "score 5.0"},
+		{Cluster(nil), "0 workers ready"},
+		{Cluster(&coordpb.Cluster{Workers: []*coordpb.Worker{{}}, Waiting: "loading"}), "1 worker connected; loading"},
+	} {
+		if test[0] != test[1] {
+			t.Errorf("got %q, want %q", test[0], test[1])
+		}
+	}
+}
