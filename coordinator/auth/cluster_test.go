@@ -120,10 +120,12 @@ func TestTLSDoesNotChangeResults(t *testing.T) {
 	var workers []<-chan error
 	var first context.CancelFunc
 	for i, id := range []string{"a", "b", "c"} {
-		stop, ended := r.work(auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, id, auth.Start), ca), c, &log), id, log.Logger())
+		files := auth.WriteFiles(t, auth.NewLeaf(t, ca, id, auth.Start), ca)
+		stop, ended := r.work(auth.MustOpen(t, files, c, &log), id, log.Logger())
 		if i == 0 {
 			first = stop
-			foreign := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, other, "foreign", auth.Start), other, ca), c, &log)
+			foreign := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, other, "foreign", auth.Start), other,
+				ca), c, &log)
 			await(t, r.refuses(foreign, &log, "does not know the CA that signed this program's certificate"),
 				"the refusal of a foreign worker")
 			await(t, r.refuses(auth.Plain(log.Logger()), &log, "requires TLS; configure"),

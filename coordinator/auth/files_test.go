@@ -55,7 +55,8 @@ func TestInvalidFiles(t *testing.T) {
 			testutil.WriteFile(t, f.Key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("no DER")}))
 		}, 0, "TLS key {key} does not match TLS certificate {cert}: tls: failed to parse private key"},
 		{"key under a password", func(t *testing.T, f Files) {
-			testutil.WriteFile(t, f.Key, pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}}))
+			testutil.WriteFile(t, f.Key, pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY",
+				Bytes: []byte{1}}))
 		}, 0, "TLS key {key}: found an encrypted key, want PEM with a PRIVATE KEY block without a password"},
 		{"old key under a password", func(t *testing.T, f Files) {
 			headers := map[string]string{"Proc-Type": "4,ENCRYPTED", "DEK-Info": "x"}
@@ -71,8 +72,9 @@ func TestInvalidFiles(t *testing.T) {
 				`file holds "theirs"`},
 		{"expired", func(*testing.T, Files) {}, 24*time.Hour + time.Second, `TLS certificate {cert}: certificate "a" ` +
 			`expired 2031-02-04T04:05:06Z, and this machine's clock says 2031-02-04T04:05:07Z`},
-		{"not yet valid", func(*testing.T, Files) {}, -time.Second, `TLS certificate {cert}: certificate "a" is not valid ` +
-			`before 2031-02-03T04:05:06Z, and this machine's clock says 2031-02-03T04:05:05Z`},
+		{"not yet valid", func(*testing.T, Files) {}, -time.Second,
+			`TLS certificate {cert}: certificate "a" is not valid ` +
+				`before 2031-02-03T04:05:06Z, and this machine's clock says 2031-02-03T04:05:05Z`},
 		{"expired CA", func(t *testing.T, f Files) { shortCA(t, f, nil) }, 2 * time.Hour,
 			`TLS certificate {cert}: its CA: certificate "short" expired 2031-02-03T05:05:06Z`},
 		{"servers only", func(t *testing.T, f Files) { shortCA(t, f, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}) },

@@ -206,7 +206,8 @@ func TestCARotation(t *testing.T) {
 	both("a-2", "b-2")
 
 	stale := open(t, files(t, newLeaf(t, before, "stale", start), before, after), c, &log)
-	if _, refused := connect(t, a, stale); refused == nil || !strings.Contains(refused.Error(), "does not know the CA") {
+	if _, refused := connect(t, a, stale); refused == nil ||
+		!strings.Contains(refused.Error(), "does not know the CA") {
 		t.Errorf("a certificate of the CA that went: %v", refused)
 	}
 	if strings.Contains(log.String(), "level=ERROR") {

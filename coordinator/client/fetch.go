@@ -81,7 +81,8 @@ func (c *Client) listFiles(ctx context.Context, name string) (files []*coordpb.J
 func (c *Client) fileSource(name, path string) download.Source {
 	return func(ctx context.Context, offset int64) (io.ReadCloser, error) {
 		ctx, cancel := context.WithCancel(ctx)
-		stream, err := coordpb.NewJobsClient(c).ReadFile(ctx, &coordpb.ReadJobFile{Job: name, Path: path, Offset: offset})
+		req := &coordpb.ReadJobFile{Job: name, Path: path, Offset: offset}
+		stream, err := coordpb.NewJobsClient(c).ReadFile(ctx, req)
 		if err != nil {
 			cancel()
 			return nil, err

@@ -65,8 +65,8 @@ func (c *Client) Cancel(ctx context.Context, name string) (*coordpb.Job, error) 
 	return coordpb.NewJobsClient(c).Cancel(ctx, &coordpb.CancelJob{Job: name})
 }
 
-// Watch follows a job across leader changes and returns its final state, whether it finished, failed
-// or was canceled. If onUpdate is not nil, it is called as described for [Watcher.OnUpdate].
+// Watch follows a job across leader changes and returns its final state, whether it finished,
+// failed or was canceled. If onUpdate is not nil, it is called as described for [Watcher.OnUpdate].
 // [Config.RetryTimeout] applies to each outage separately.
 func (c *Client) Watch(
 	ctx context.Context, req *coordpb.WatchJob, onUpdate func(*coordpb.JobUpdate),

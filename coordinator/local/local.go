@@ -38,9 +38,9 @@ type Config struct {
 	OnUpdate func(*coordpb.JobUpdate)
 }
 
-// Train runs a job to completion and writes its outputs to cfg.Out. If ctx is canceled, it returns a
-// *[coordinator.StoppedError], and calling it again resumes from the last committed step. The result
-// does not depend on the number of workers.
+// Train runs a job to completion and writes its outputs to cfg.Out. If ctx is canceled, it returns
+// a *[coordinator.StoppedError], and calling it again resumes from the last committed step. The
+// result does not depend on the number of workers.
 //
 // If cfg.Queue is set, Train instead runs submitted jobs until ctx is canceled.
 func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {

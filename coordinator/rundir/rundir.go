@@ -1,5 +1,6 @@
-// Package rundir reads the status of the jobs in an output directory, which may hold one run, several
-// runs or a sweep. It queries the coordinator if one is writing there, and reads the files otherwise.
+// Package rundir reads the status of the jobs in an output directory, which may hold one run,
+// several runs or a sweep. It queries the coordinator if one is writing there, and reads the files
+// otherwise.
 package rundir
 
 import (

@@ -64,7 +64,8 @@ func TestReadiness(t *testing.T) {
 	c := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	expect := func(path string, status int, text string) {
 		t.Helper()
-		if got, body := send(t, c, "GET", "http://"+p.Addr()+path, nil); got != status || !strings.Contains(body, text) {
+		if got, body := send(t, c, "GET", "http://"+p.Addr()+path, nil); got != status ||
+			!strings.Contains(body, text) {
 			t.Errorf("%s: %d %q, want %d and %q", path, got, body, status, text)
 		}
 	}

@@ -30,7 +30,8 @@ type Command struct {
 	// DynamicFlags, if set, adds flags that depend on the unparsed arguments. Its error is reported
 	// only to explain an unknown flag.
 	DynamicFlags func(args []string) error
-	// Run executes the command after its flags are validated. It must return soon after ctx is done.
+	// Run executes the command after its flags are validated. It must return soon after ctx is
+	// done.
 	Run func(ctx context.Context, std IO) error
 
 	cobra      *cobra.Command

@@ -53,7 +53,8 @@ func (c *Command) writeCommands(b *strings.Builder, width int) {
 		}
 	}
 	b.WriteString("\n")
-	writeWrapped(b, fmt.Sprintf(`Run "%s help COMMAND" for details, or "%[1]s version" for the build.`, c.Name), 0, width)
+	writeWrapped(b, fmt.Sprintf(`Run "%s help COMMAND" for details, or "%[1]s version" for the build.`, c.Name),
+		0, width)
 }
 
 func (c *Command) writeFlags(b *strings.Builder, width int) {

@@ -16,7 +16,7 @@ const (
 	ExitDone        = 0
 	ExitFailed      = 1 // A transient failure occurred; a retry may succeed.
 	ExitUsage       = 2
-	ExitPermanent       = 3   // A permanent failure occurred.
+	ExitPermanent   = 3   // A permanent failure occurred.
 	ExitInterrupted = 130 // A second signal aborted the graceful shutdown.
 )
 

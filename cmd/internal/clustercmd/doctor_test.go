@@ -47,7 +47,8 @@ func TestDoctorFindings(t *testing.T) {
 		{examineReplica("h1", status.Error(codes.PermissionDenied, "a worker"), reached(year)),
 			"^PROBLEM .*certificate"},
 		{examineLeader(list(0), "v1", now.Add(-time.Second), now), "^ok +leader a .*clock matches this"},
-		{examineLeader(list(time.Minute), "v1", now, now), "^PROBLEM .*clock 1m00s ahead of this .*: synchronize the clocks"},
+		{examineLeader(list(time.Minute), "v1", now, now),
+			"^PROBLEM .*clock 1m00s ahead of this .*: synchronize the clocks"},
 		{examineLeader(list(-time.Minute), "v1", now, now), "^PROBLEM .*clock 1m00s behind"},
 		{examineLeader(list(0), "v2", now, now), "^PROBLEM .*install the same build"},
 		{examineWorker(&coordpb.Worker{Id: "w", Host: "h", State: "working", Engine: "e", Version: "v1"}, "v1"),
@@ -67,7 +68,8 @@ func TestDoctorFindings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !regexp.MustCompile(c.want).MatchString(b.String()) || problems > 0 != strings.HasPrefix(b.String(), "PROBLEM") {
+		if !regexp.MustCompile(c.want).MatchString(b.String()) ||
+			problems > 0 != strings.HasPrefix(b.String(), "PROBLEM") {
 			t.Errorf("%d problems, found %swant %s", problems, b.String(), c.want)
 		}
 	}

@@ -27,7 +27,8 @@ func reviewsFiles(t *testing.T) string {
 }
 
 func TestDataPreview(t *testing.T) {
-	out := cmdtest.MustRun(t, nil, "data", "preview", "--task", reviewsFiles(t), "--tokenizer", "byte", "--examples", "1",
+	out := cmdtest.MustRun(t, nil, "data", "preview", "--task", reviewsFiles(t), "--tokenizer", "byte",
+		"--examples", "1",
 		"--max-source-length", "14")
 	const want = `example 0
   source  review: a long text
@@ -102,7 +103,8 @@ func TestDataConvert(t *testing.T) {
 	}
 	dir := t.TempDir()
 	cmdtest.WriteFile(t, dir, "val.jsonl", `{"source": "a", "target": ["b", "c"]}`)
-	code, _, errs := cmdtest.Run(t, nil, "data", "convert", "--task", "pairs", "--data", dir, "--out", dir, "--format", "csv")
+	code, _, errs := cmdtest.Run(t, nil, "data", "convert", "--task", "pairs", "--data", dir, "--out",
+		dir, "--format", "csv")
 	if code != 1 || !strings.Contains(errs, "use --format jsonl or parquet") {
 		t.Errorf("several answers in CSV: exit %d, %s", code, errs)
 	}

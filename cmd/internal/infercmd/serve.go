@@ -209,15 +209,15 @@ func Serve() *cli.Command {
 			}
 		}
 		server, err := httpapi.Serve(listener, httpapi.Options{
-			Library: library,
-			Batcher: batcher,
-			Preprocessor:   pipe.Preprocessor(),
-			MaxBody: int64(f.maxBody),
-			Timeout: f.timeout,
-			TLS:     tlsConfig,
-			Tokens:  tokens,
-			Metrics: metrics,
-			Logger:  logger,
+			Library:      library,
+			Batcher:      batcher,
+			Preprocessor: pipe.Preprocessor(),
+			MaxBody:      int64(f.maxBody),
+			Timeout:      f.timeout,
+			TLS:          tlsConfig,
+			Tokens:       tokens,
+			Metrics:      metrics,
+			Logger:       logger,
 
 			AuthorizeCertificate: func(c *x509.Certificate) error { return secure.Policy().Check(c, auth.User) },
 		})

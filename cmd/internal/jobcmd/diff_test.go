@@ -62,7 +62,8 @@ func TestDiff(t *testing.T) {
 			t.Errorf("a setting that both have:\n%s", out)
 		}
 	}
-	if code, _, errs := cmdtest.Run(t, nil, "diff", a, t.TempDir()); code != 1 || !strings.Contains(errs, "no job.json") {
+	if code, _, errs := cmdtest.Run(t, nil, "diff", a, t.TempDir()); code != 1 ||
+		!strings.Contains(errs, "no job.json") {
 		t.Errorf("no run: exit %d, %s", code, errs)
 	}
 }

@@ -82,7 +82,8 @@ func TestStatusOffline(t *testing.T) {
 		Run    int
 		Status string
 	}
-	if err := json.Unmarshal([]byte(cmdtest.MustRun(t, nil, "status", "--json", "--out", table, "2")), &line); err != nil {
+	asJSON := cmdtest.MustRun(t, nil, "status", "--json", "--out", table, "2")
+	if err := json.Unmarshal([]byte(asJSON), &line); err != nil {
 		t.Fatal(err)
 	}
 	if line.Run != 2 || line.Status != "finished" {

@@ -41,7 +41,8 @@ func Runner(n int, devices *Devices, security *flags.TLS, log cli.Log, stderr io
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		args := []string{
-			Command, "--coord", addr, "--quiet", "--log-format", log.For(stderr).Format, "--id", fmt.Sprint("local-", i),
+			Command, "--coord", addr, "--quiet", "--log-format", log.For(stderr).Format,
+			"--id", fmt.Sprint("local-", i),
 		}
 		return supervise(ctx, slices.Concat(args, security.Args(), devices.args(i, n)), stderr)
 	}
@@ -69,7 +70,8 @@ func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 			quickExits = 1
 		}
 		if quickExits >= maxQuickExits {
-			return fmt.Errorf("exited %d times shortly after starting, last with %w: %s", quickExits, err, output.line())
+			return fmt.Errorf("exited %d times shortly after starting, last with %w: %s",
+				quickExits, err, output.line())
 		}
 		select {
 		case <-ctx.Done():

@@ -33,10 +33,11 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 			"batch", l.spec.BatchSize, "step", l.job.Step, "steps", l.job.TotalSteps)
 	}
 	for _, e := range u.Evaluations {
-		l.Logger.Info("evaluation", "step", e.Step, "split", e.Split, "loss", round(e.Loss, 4), "metrics", jobview.Score(e),
-			"best", l.job.GetBest().GetStep() == e.Step)
+		l.Logger.Info("evaluation", "step", e.Step, "split", e.Split, "loss", round(e.Loss, 4),
+			"metrics", jobview.Score(e), "best", l.job.GetBest().GetStep() == e.Step)
 	}
-	if n := len(u.Steps); n > 0 && (now.Sub(l.lastLogged) >= lineInterval || u.Steps[n-1].Step == l.job.GetTotalSteps()) {
+	if n := len(u.Steps); n > 0 &&
+		(now.Sub(l.lastLogged) >= lineInterval || u.Steps[n-1].Step == l.job.GetTotalSteps()) {
 		l.lastLogged = now
 		s := u.Steps[n-1]
 		l.Logger.Info("step", "step", s.Step, "of", l.job.GetTotalSteps(), "epoch", s.Epoch, "loss", round(s.Loss, 4),

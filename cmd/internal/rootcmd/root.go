@@ -19,7 +19,8 @@ import (
 func New() *cli.Command {
 	cmd := cli.NewParent("dpt", "Train, evaluate and serve soft prompts for a frozen T5 model.")
 	cmd.Short = "Train, evaluate and serve soft prompts"
-	cmd.Notes = "Commands use the embedded tiny T5 unless --model is set, and the embedded dataset unless --data is set."
+	cmd.Notes = "Commands use the embedded tiny T5 unless --model is set, " +
+		"and the embedded dataset unless --data is set."
 	cmd.Examples = []cli.Example{
 		{Command: "dpt train --task cb --out runs/cb"},
 		{Command: "dpt eval --prompt runs/cb/prompt.safetensors"},

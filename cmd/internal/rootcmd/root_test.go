@@ -138,7 +138,8 @@ func TestHelp(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{{"version"}, {"--version"}, {"score", "--version"}} {
-		if out := cmdtest.MustRun(t, nil, args...); !strings.HasPrefix(out, "dpt ") || !strings.Contains(out, "engines: ") {
+		if out := cmdtest.MustRun(t, nil, args...); !strings.HasPrefix(out, "dpt ") ||
+			!strings.Contains(out, "engines: ") {
 			t.Errorf("dpt %v: %q", args, out)
 		}
 	}

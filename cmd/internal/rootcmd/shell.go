@@ -59,7 +59,8 @@ func manCommand() *cli.Command {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
-		// The page of the dpt-coord program replaces the page of "dpt coord", which has the same name.
+		// The page of the dpt-coord program replaces the page of "dpt coord", which has the same
+		// name.
 		for _, program := range programs() {
 			root := program.Cobra()
 			escapeMarkdown(root)

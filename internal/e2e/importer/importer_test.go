@@ -1,4 +1,5 @@
-// Package importer uses the public API from a separate module, which cannot import internal packages.
+// Package importer uses the public API from a separate module, which cannot import internal
+// packages.
 package importer
 
 import (

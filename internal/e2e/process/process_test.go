@@ -186,7 +186,8 @@ func TestResumeIsBitwiseIdentical(t *testing.T) {
 		checkStopped(t, cut)
 	}
 	start(t, "dpt-coord", args...).mustEnd(0)
-	if !bytes.Equal(testutil.ReadFile(t, whole, "prompt.safetensors"), testutil.ReadFile(t, cut, "prompt.safetensors")) {
+	if !bytes.Equal(testutil.ReadFile(t, whole, "prompt.safetensors"),
+		testutil.ReadFile(t, cut, "prompt.safetensors")) {
 		t.Error("prompt.safetensors of the interrupted run differs")
 	}
 }
@@ -260,7 +261,8 @@ func TestWorkerCrashesDoNotChangeResults(t *testing.T) {
 	}
 	coord.mustEnd(0)
 	second.mustEnd(0)
-	if !bytes.Equal(testutil.ReadFile(t, whole, "prompt.safetensors"), testutil.ReadFile(t, hurt, "prompt.safetensors")) {
+	if !bytes.Equal(testutil.ReadFile(t, whole, "prompt.safetensors"),
+		testutil.ReadFile(t, hurt, "prompt.safetensors")) {
 		t.Error("prompt.safetensors of the run with killed workers differs")
 	}
 }

@@ -120,8 +120,8 @@ func TestRollingUpgrade(t *testing.T) {
 	stop(replica)
 	replica.program = other
 	c.start(replica)
-	c.awaitLog(replica.name, fmt.Sprintf("the replica speaks protocol %d, this one speaks %d", ours, theirs))
-	c.awaitLog(c.leads().name, fmt.Sprintf("the replica speaks protocol %d, this one speaks %d", theirs, ours))
+	c.awaitLog(replica.name, fmt.Sprintf("the peer uses protocol %d, this replica uses %d", ours, theirs))
+	c.awaitLog(c.leads().name, fmt.Sprintf("the peer uses protocol %d, this replica uses %d", theirs, ours))
 	stop(replica)
 	replica.program = filepath.Join(programs, "dpt-coord")
 	c.start(replica)
