@@ -205,7 +205,7 @@ func TestFullDisk(t *testing.T) {
 // what it found.
 func TestDamage(t *testing.T) {
 	good, bad := []byte("good"), []byte("to be corrupt")
-	flipped, torn := bytes.Replace(bad, []byte("m"), []byte("n"), 1), bad[:5]
+	flipped, torn := bytes.Replace(bad, []byte("p"), []byte("n"), 1), bad[:5]
 	for _, c := range []struct {
 		name   string
 		data   []byte // what the file holds in place of bad
