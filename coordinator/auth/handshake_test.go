@@ -104,12 +104,12 @@ func checkMeeting(t *testing.T, server, client side, serverReason, clientSays st
 		t.Errorf("the client's refusal is %v, want %v", refused, m.client)
 	}
 	if client.plain {
-		if !strings.Contains(clientLog.String(), "wants TLS") {
-			t.Errorf("the client's log says nothing of it: %s", &clientLog)
+		if !strings.Contains(clientLog.String(), "requires TLS") {
+			t.Errorf("the client's log omits the rejection: %s", &clientLog)
 		}
 	} else if !strings.Contains(clientLog.String(),
 		`level=WARN msg="connection refused" to="the coordinator" remote=127.0.0.1:`) {
-		t.Errorf("the client's log says nothing of it: %s", &clientLog)
+		t.Errorf("the client's log omits the rejection: %s", &clientLog)
 	}
 	if server.plain {
 		return

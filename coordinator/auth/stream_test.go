@@ -84,7 +84,7 @@ func TestStreams(t *testing.T) {
 		conn.Close()
 	}
 	_, err = client.Dial(t.Context(), "other:"+port, "dpt-test")
-	if !errors.As(err, &refused) || !strings.Contains(err.Error(), "other:"+port+" (127.0.0.1:"+port+") has a "+
+	if !errors.As(err, &refused) || !strings.Contains(err.Error(), "other:"+port+" (127.0.0.1:"+port+") has an "+
 		`untrusted certificate, "a"`) || !strings.Contains(err.Error(), "not other") {
 		t.Errorf("another name: %v, want a refusal that says so", err)
 	}

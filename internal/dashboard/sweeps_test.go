@@ -49,7 +49,7 @@ func TestSweepsOfAQueue(t *testing.T) {
 	html := string(s.get(list))
 	const want = "Sweep later.t5 1 of 1 run finished Method cb pt c20 60.00 % 1 " +
 		"Sweep s.t5 2 of 3 runs finished Method cb wic dpt c20 b10 85.00 % 1 2 pt c20 3 " +
-		"Sweep s.t6 1 of 1 run finished Method cb pt c20 70.00 % 4 Each task's first"
+		"Sweep s.t6 1 of 1 run finished Method cb pt c20 70.00 % 4 Cells show"
 	if got := text(html); !strings.HasPrefix(got, want) {
 		t.Errorf("the page says %q, want %q", got, want)
 	}

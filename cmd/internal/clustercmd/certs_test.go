@@ -58,7 +58,7 @@ func TestCertsForSecrets(t *testing.T) {
 			t.Errorf("%s holds %v, want the files of a Secret alone", folder, entries)
 		}
 	}
-	if code, _, errs := cmdtest.Run(t, nil, hosts...); code != 1 || !strings.Contains(errs, "want --force") {
+	if code, _, errs := cmdtest.Run(t, nil, hosts...); code != 1 || !strings.Contains(errs, "use --force") {
 		t.Errorf("again: exit %d, stderr %q", code, errs)
 	}
 	cmdtest.MustRun(t, nil, append(hosts, "--force")...)

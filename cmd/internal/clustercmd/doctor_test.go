@@ -43,7 +43,7 @@ func TestDoctorFindings(t *testing.T) {
 		{examineReplica("h1", nil, &peer.Peer{Addr: &net.TCPAddr{}}), "^ok .*leads, without TLS"},
 		{examineReplica("h1", status.Error(codes.Unavailable, "connection refused"), &peer.Peer{}),
 			"^PROBLEM .*refused: start dpt-coord with"},
-		{examineReplica("h1", status.Error(codes.DeadlineExceeded, "no answer"), &peer.Peer{}), "^PROBLEM .*firewalls"},
+		{examineReplica("h1", status.Error(codes.DeadlineExceeded, "no answer"), &peer.Peer{}), "^PROBLEM .*firewall"},
 		{examineReplica("h1", status.Error(codes.PermissionDenied, "a worker"), reached(year)),
 			"^PROBLEM .*certificate"},
 		{examineLeader(list(0), "v1", now.Add(-time.Second), now), "^ok +leader a .*clock matches this"},

@@ -34,7 +34,7 @@ func TestDataPreview(t *testing.T) {
   source  review: a long text
   tokens  117 "r", 104 "e", 121 "v", 108 "i", 104 "e", 122 "w", 61 ":", 35 " ", 100 "a", 35 " ", 111 "l", 114 "o", ` +
 		`and 8 more
-  cut     6 of 20 tokens: g text
+  truncated 6 of 20 tokens: g text
   target  good
   tokens  106 "g", 114 "o", 114 "o", 103 "d", 1 ""
 
@@ -42,15 +42,15 @@ reviews train: 4 examples
   source tokens  median 13, 95% up to 15, longest 20; 50.0% are truncated to 14
   target tokens  median 4, 95% up to 5, longest 5
   labels         bad 2 (50.0%), good 2 (50.0%)
-  repeated       1 source is earlier in the split
+  duplicates     1 source seen earlier in the split
 
 reviews val: 2 examples
   source tokens  median 12, 95% up to 12, longest 13
   target tokens  median 4, 95% up to 4, longest 5
   labels         bad 1 (50.0%), good 1 (50.0%)
-  known          1 source is in the training split too
+  overlap        1 source also in the training split
 
-reviews test: there is none
+reviews test: not found
 `
 	if out != want {
 		t.Errorf("preview is\n%swant\n%s", out, want)

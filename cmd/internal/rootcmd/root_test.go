@@ -102,7 +102,7 @@ func TestFailures(t *testing.T) {
 		{"eval: no data", "", []string{"eval", "--task", "rte", "--data", dir}, "RTE"},
 		{"export: not a prompt", "", []string{"export", "--prompt", pairs, "--out", filepath.Join(dir, "x")}, pairs},
 		{"export: not empty", "", []string{"export", "--prompt", fits, "--out", dir},
-			"want an empty or new directory, or --force"},
+			"choose an empty or new directory, or pass --force"},
 		{"no such GPU", "", []string{"predict", "--gpu", "99"}, "gpu"},
 	} {
 		code, _, errs := cmdtest.Run(t, strings.NewReader(test.stdin), test.args...)

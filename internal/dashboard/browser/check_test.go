@@ -105,7 +105,7 @@ func (r record) problems(b *tab) (list []string) {
 		}
 	}
 	took := eval[string](b, `[...document.querySelectorAll('.steps span')]
-		.find((e) => e.textContent.endsWith(' so far'))?.textContent ?? ''`)
+		.find((e) => e.textContent.endsWith(' elapsed'))?.textContent ?? ''`)
 	if math.Abs(secondsOf(took)-seconds) > 1 {
 		bad("the time is %q, want %v s", took, seconds)
 	}
