@@ -13,8 +13,7 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// LoadReport is what loading a model took, as --json prints it: medians over the loads. Digest and
-// packing run at the same time.
+// LoadReport holds median model loading times. Hashing and packing overlap.
 type LoadReport struct {
 	Model          string  `json:"model"`
 	Engine         string  `json:"engine"`
@@ -24,12 +23,11 @@ type LoadReport struct {
 	PackingSeconds float64 `json:"packing_seconds"`
 	WholeSeconds   float64 `json:"whole_seconds"`
 	FastestSeconds float64 `json:"fastest_whole_seconds"`
-	CPUSeconds     float64 `json:"cpu_seconds,omitempty"` // of all cores together, kernel included
+	CPUSeconds     float64 `json:"cpu_seconds,omitempty"` // user and system time on all cores
 	PeakBytes      int64   `json:"peak_resident_bytes,omitempty"`
 }
 
-// MeasureLoads opens the model in dir once more than it counts: the first load fills the page
-// cache.
+// MeasureLoads times loads ≥ 1 loads of the model in dir, after one that warms the page cache.
 func MeasureLoads(ctx context.Context, dir string, loads int, options model.Options) (*LoadReport, error) {
 	r := &LoadReport{Loads: loads}
 	var mapping, digest, packing, whole, cpu []float64
@@ -65,13 +63,13 @@ func MeasureLoads(ctx context.Context, dir string, loads int, options model.Opti
 	return r, nil
 }
 
-// median is the upper median where the number of values is even.
+// median returns the upper median.
 func median(v []float64) float64 {
 	v = slices.Sorted(slices.Values(v))
 	return v[len(v)/2]
 }
 
-// text is the report as a table.
+// String formats the report as a table.
 func (r *LoadReport) String() string {
 	var b strings.Builder
 	line := func(name, format string, args ...any) {
@@ -85,14 +83,14 @@ func (r *LoadReport) String() string {
 	line("engine", "%s", r.Engine)
 	line("measured", "%s, medians; the files are in the page cache", format.Count(r.Loads, "load"))
 	seconds("mapping", r.MappingSeconds, "")
-	seconds("digest", r.DigestSeconds, ", beside packing")
+	seconds("digest", r.DigestSeconds, ", concurrent with packing")
 	seconds("packing", r.PackingSeconds, "")
 	seconds("whole", r.WholeSeconds, fmt.Sprintf("; fastest %v", duration(r.FastestSeconds)))
 	if r.CPUSeconds > 0 {
-		seconds("CPU time", r.CPUSeconds, ", of all cores together")
+		seconds("CPU time", r.CPUSeconds, ", all cores")
 	}
 	if r.PeakBytes > 0 {
-		line("peak memory", "%.0f MiB resident, the mapped files included", float64(r.PeakBytes)/(1<<20))
+		line("peak memory", "%.0f MiB resident, including mapped files", float64(r.PeakBytes)/(1<<20))
 	}
 	return b.String()
 }

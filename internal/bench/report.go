@@ -11,49 +11,49 @@ import (
 	"github.com/dptune/dpt/model/meter"
 )
 
-// Report is the result of a measurement, as --json prints it. Rates are those of the median
-// pass. Tokens are source and target tokens: padding counts where sources are padded, prompt rows
-// do not.
+// Report is the result of a step benchmark. Rates refer to the median pass. Token counts include
+// sources, targets and padding, but not the prompt.
 type Report struct {
 	Model    string   `json:"model"`
 	Engine   string   `json:"engine"`
-	Numerics string   `json:"numerics"` // what decides the bits of results
+	Numerics string   `json:"numerics"`
 	What     string   `json:"what"`
 	Without  []string `json:"without"`
 
 	Passes            int     `json:"passes"`
-	Examples          int     `json:"examples"` // of a pass
+	Examples          int     `json:"examples"` // per pass
 	Tokens            int     `json:"tokens"`
-	PromptTokens      int     `json:"prompt_tokens"` // of an example
+	PromptTokens      int     `json:"prompt_tokens"` // per example
 	PassSeconds       float64 `json:"pass_seconds"`
 	FastestSeconds    float64 `json:"fastest_pass_seconds"`
 	ExamplesPerSecond float64 `json:"examples_per_second"`
 	TokensPerSecond   float64 `json:"tokens_per_second"`
 
-	// Rates of products in GFLOP/s. Limits are of the products with frozen weights by themselves.
-	StandardGFLOPs  float64 `json:"gflops_standard"`   // as the standard algorithm counts them
-	DoneGFLOPs      float64 `json:"gflops_done"`       // of the products really made
-	LimitGFLOPs     float64 `json:"gflops_limit"`      // by the median time of each product
-	LimitShare      float64 `json:"limit_share"`       // done in the median pass, of limit
-	FastestGFLOPs   float64 `json:"gflops_fastest"`    // of the same products, by the fastest time of each
-	FastestShare    float64 `json:"fastest_share"`     // done in the fastest pass, of fastest
-	MedianOfFastest float64 `json:"median_of_fastest"` // done in the median pass, of fastest
+	// Matmul throughput is in GFLOP/s. Peak rates come from running each weight matmul in
+	// isolation.
+	StandardGFLOPs  float64 `json:"gflops_standard"`   // based on the nominal FLOP count
+	DoneGFLOPs      float64 `json:"gflops_done"`       // based on the executed FLOPs
+	LimitGFLOPs     float64 `json:"gflops_limit"`      // peak, from median times
+	LimitShare      float64 `json:"limit_share"`       // median pass / LimitGFLOPs
+	FastestGFLOPs   float64 `json:"gflops_fastest"`    // peak, from fastest times
+	FastestShare    float64 `json:"fastest_share"`     // fastest pass / FastestGFLOPs
+	MedianOfFastest float64 `json:"median_of_fastest"` // median pass / FastestGFLOPs
 
 	LoadSeconds float64 `json:"load_seconds"`
-	PeakBytes   int64   `json:"peak_resident_bytes,omitempty"` // while stepping, weights included
-	DeviceBytes int64   `json:"device_bytes,omitempty"`        // of a GPU's memory in use, by whatever
+	PeakBytes   int64   `json:"peak_resident_bytes,omitempty"` // includes the weights
+	DeviceBytes int64   `json:"device_bytes,omitempty"`        // GPU memory used by all processes
 
 	Parts   []Part     `json:"parts"`
 	Lengths [][][2]int `json:"lengths"` // source and target tokens of every example of every batch
 }
 
-// Part is the time of one kind of op in a part of the step.
+// Part is the cost of one kind of op in one phase of a step.
 type Part struct {
 	Part    string  `json:"part"`
 	Kind    string  `json:"kind"`
-	Seconds float64 `json:"seconds"` // of the mean pass
-	Share   float64 `json:"share"`   // of the pass's time
-	GFLOPs  float64 `json:"gflops"`  // a second
+	Seconds float64 `json:"seconds"` // mean per pass
+	Share   float64 `json:"share"`   // fraction of the pass
+	GFLOPs  float64 `json:"gflops"`  // GFLOP/s
 }
 
 func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report {
@@ -81,7 +81,7 @@ func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report
 	return r
 }
 
-// setParts sets the parts of passes that took so long from what the meter noted of them.
+// setParts computes the time breakdown from the meter's entries and the pass durations.
 func (r *Report) setParts(entries []meter.Entry, times []time.Duration) {
 	var total time.Duration
 	for _, t := range times {
@@ -108,7 +108,7 @@ func (r *Report) setParts(entries []meter.Entry, times []time.Duration) {
 	})
 }
 
-// setLimits sets the engine's limits in FLOPs per second, by median and by fastest times.
+// setLimits records the peak throughput, given in FLOP/s.
 func (r *Report) setLimits(median, fastest float64) {
 	r.LimitGFLOPs, r.FastestGFLOPs = median/1e9, fastest/1e9
 	if median > 0 {
@@ -118,7 +118,7 @@ func (r *Report) setLimits(median, fastest float64) {
 	}
 }
 
-// text is the report as two tables.
+// String formats the report as a summary and a time breakdown.
 func (r *Report) String() string {
 	var b strings.Builder
 	line := func(name, format string, args ...any) {
@@ -128,22 +128,22 @@ func (r *Report) String() string {
 	line("engine", "%s", r.Engine)
 	line("numerics", "%s", r.Numerics)
 	line("measured", "%s", r.What)
-	line("switched off", "%s", cmp.Or(strings.Join(r.Without, ", "), "none"))
+	line("disabled", "%s", cmp.Or(strings.Join(r.Without, ", "), "none"))
 	line("pass", "%.4g s, median of %d; fastest %.4g s", r.PassSeconds, r.Passes, r.FastestSeconds)
 	line("examples/s", "%.4g", r.ExamplesPerSecond)
-	line("tokens/s", "%.4g, prompt not counted", r.TokensPerSecond)
-	line("GFLOP/s done", "%.4g", r.DoneGFLOPs)
-	line("GFLOP/s standard", "%.4g, as the standard algorithm counts", r.StandardGFLOPs)
+	line("tokens/s", "%.4g, excluding the prompt", r.TokensPerSecond)
+	line("GFLOP/s executed", "%.4g", r.DoneGFLOPs)
+	line("GFLOP/s nominal", "%.4g, counting optimized-away work", r.StandardGFLOPs)
 	if r.LimitGFLOPs > 0 {
-		line("GEMM limit", "%.4g GFLOP/s, by the median time of each product by itself; %.4g by the fastest",
+		line("peak matmul rate", "%.4g GFLOP/s median, %.4g fastest",
 			r.LimitGFLOPs, r.FastestGFLOPs)
-		line("share of the limit", "%.1f%%, median pass of the limit by medians", 100*r.LimitShare)
-		line("share of the fastest", "%.1f%%, fastest pass of the limit by fastest times; the median pass %.1f%%",
+		line("utilization (median)", "%.1f%% of the median peak", 100*r.LimitShare)
+		line("utilization (fastest)", "%.1f%% of the fastest peak; %.1f%% for the median pass",
 			100*r.FastestShare, 100*r.MedianOfFastest)
 	}
 	line("loading", "%.3g s", r.LoadSeconds)
 	if r.PeakBytes > 0 {
-		line("peak memory", "%.0f MiB resident while stepping, weights included", float64(r.PeakBytes)/(1<<20))
+		line("peak memory", "%.0f MiB resident, including weights", float64(r.PeakBytes)/(1<<20))
 	}
 	if r.DeviceBytes > 0 {
 		line("GPU memory", "%.0f MiB in use on the GPU after the passes", float64(r.DeviceBytes)/(1<<20))

@@ -71,9 +71,8 @@ func Open(cfg Config) (b *Runner, err error) {
 	return b, nil
 }
 
-// measure runs passes over batches: first warm-up passes, then those that count. The warm-up takes
-// at least two steps. The first one finds how much memory the engine needs, and the second is the
-// first one in memory of that size.
+// Measure times repeated passes over batches. It first runs at least two warmup steps: one sizes
+// the engine's arenas, and the next faults in their pages.
 func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, error) {
 	if len(batches) == 0 {
 		return nil, errors.New("no batches to measure")
@@ -103,8 +102,8 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 	var total time.Duration
 	var peak int64
 	var isolated *meter.Isolated
-	// The limit is measured twice, in the middle of the passes and after them, so that both see the
-	// same machine.
+	// Measure the peak both midway and at the end, so that it sees the same machine load as the
+	// passes.
 	limit := min(b.cfg.Duration, 3*time.Second) / 2
 	for {
 		took, err := pass()
@@ -115,10 +114,10 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 		total += took
 		n := len(times)
 		if isolated == nil && (passes > 0 && 2*n >= passes || passes == 0 && n >= 2 && 2*total >= b.cfg.Duration) {
-			peak = usage.PeakResident() // before the memory of isolated products
+			peak = usage.PeakResident() // Exclude the memory of the isolated matmuls.
 			isolated = b.meter.Isolate()
 			if !b.cfg.SkipPeak {
-				b.cfg.Progress(0, 0, "measuring the engine's limit")
+				b.cfg.Progress(0, 0, "measuring peak throughput")
 				isolated.Run(limit)
 			}
 		}
@@ -133,7 +132,7 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 		}
 	}
 	if !b.cfg.SkipPeak {
-		b.cfg.Progress(0, 0, "measuring the engine's limit again")
+		b.cfg.Progress(0, 0, "measuring peak throughput again")
 		isolated.Run(limit)
 	}
 	report := newReport(b, batches, times)
@@ -143,7 +142,7 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 		report.setParts(b.meter.Entries(), times)
 		return report, nil
 	}
-	// An accelerator's ops show their times in a pass that waits for each.
+	// GPU ops are asynchronous, so the breakdown needs an extra synchronized pass.
 	defer b.meter.Wait(false)
 	report.DeviceBytes = b.DeviceMemory()
 	b.meter.Reset()
@@ -155,8 +154,7 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 	return report, nil
 }
 
-// step computes the gradient of every micro-batch of a batch, all in one call unless that is
-// switched off.
+// step computes the gradient of each micro-batch of a batch.
 func (b *Runner) step(pairs []model.Pair) error {
 	size := b.cfg.MicroBatch
 	if size == 0 {

@@ -2,17 +2,17 @@ package engine
 
 import "errors"
 
-// ErrOutOfMemory is why an accelerator could not compute what needs more memory than it has free.
-// It can compute less.
+// ErrOutOfMemory indicates that an accelerator ran out of memory. A smaller computation may still
+// succeed.
 var ErrOutOfMemory = errors.New("out of GPU memory")
 
-// Accelerator is an Engine on a device with memory of its own, whose ops return before the device
-// has run them. Engines that wrap another one hide this interface: ask before.
+// Accelerator is an Engine that runs ops asynchronously on a device with its own memory. Wrappers
+// hide this interface, so check for it before wrapping.
 type Accelerator interface {
 	Engine
-	// Synchronize waits for all ops so far and returns what failed since the last wait.
+	// Synchronize waits for all pending ops and returns the first error since the previous
+	// synchronization.
 	Synchronize() error
-	// Memory returns how many bytes of the device's memory are free for tensors, and how many it
-	// has.
+	// Memory returns the free and total device memory in bytes.
 	Memory() (free, total int64, err error)
 }

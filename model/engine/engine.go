@@ -1,50 +1,47 @@
 // Package engine is the contract between a transformer and the hardware that runs it.
 //
-// A model (package t5) is written once, as a sequence of the ops of Engine. An engine implements
-// them: portable in pure Go, others on vendor libraries and devices. An engine knows matrices, rows
-// and segments; it does not know T5.
+// A model (package t5) is written once in terms of the ops of [Engine]. Engines implement them in
+// pure Go or on vendor libraries and devices. An engine knows matrices, rows and segments, but not
+// T5.
 //
 // # Values
 //
-// Activations are Tensors: row-major matrices whose rows are tokens. There is no batch axis and no
-// padding: a micro-batch is one ragged matrix, all rows of its first example, then all rows of its
-// second, and so on. Only attention knows where examples begin and end, from Segments. Frozen
-// weights are Linear, Table, Gain and Bias handles: an engine lays them out once, at load, as its
-// kernels want them, and never sees a gradient for them.
+// Activations are Tensors: row-major matrices with one row per token. There is no batch axis and no
+// padding; a batch is the concatenation of its examples' rows. Only attention sees example
+// boundaries, through Segments. Weights are Linear, Table, NormWeight and Bias handles, which an
+// engine packs into its preferred layout at load time.
 //
 // # Memory
 //
-// Tensors, Views, Masks, Indexes and Segments come from a Workspace and live until it is released
-// or reset, so that a step allocates nothing when it runs again. The contents of a fresh Tensor are
-// undefined.
+// Tensors, views, Masks, Indexes and Segments come from a Workspace and are valid until it is
+// released or reset, so a repeated step does not allocate. A new Tensor has undefined contents.
 //
-// # Bits
+// # Determinism
 //
-// The rows that an op computes depend on nothing but their own inputs: not on the rows beside them,
-// not on how many there are, not on the number of threads, not on what ran before or what a
-// workspace held. Only ops whose definition sums over rows (EmbedBackward; the key and value
-// gradients of AttentionBackward and SharedAttentionBackward, within one segment) combine rows, and
-// they do it in a fixed order.
+// Each output row depends only on its own inputs. It is bitwise independent of the other rows, the
+// batch size, the thread count, earlier ops and previous workspace contents. Ops that are defined
+// as sums over rows (EmbedBackward, and the key and value gradients of attention within a segment)
+// use a fixed order.
 //
 // # Errors
 //
-// Shapes that do not fit are a mistake of the caller and panic. Failures of a device surface at the
-// next synchronization: Download and Argmax return them. A method that can fail because of a user's
-// input (no memory for the weights) returns an error.
+// A shape mismatch is a programming error and panics. Device errors are returned at the next
+// synchronization, by Download or Argmax. Methods that can fail because of user input, such as
+// weights that do not fit in memory, return an error.
 //
-// An Engine and everything made by it are used by one goroutine at a time.
+// An Engine and the values it creates are not safe for concurrent use.
 package engine
 
 import "fmt"
 
-// Precision is the purpose of a Tensor, by which an engine may choose how to store it.
+// Precision tells an engine how accurately a Tensor must be stored.
 type Precision int
 
 const (
-	// Wide tensors hold the residual stream, gradients of it, statistics and logits: float32 or
-	// better.
+	// Wide tensors are at least float32. They hold the residual stream, its gradient, statistics
+	// and logits.
 	Wide Precision = iota
-	// Narrow tensors are operands of matrix products and may be stored in 16 bits.
+	// Narrow tensors are matmul operands and may be stored in 16 bits.
 	Narrow
 )
 
@@ -95,8 +92,8 @@ func (s SegmentSpec) OffsetOf(i int) int {
 	return s.Offset[i]
 }
 
-// Check panics unless each segment has queries, keys and an offset of 0 or more. Whether the spans
-// fit their tensors is for the attention to check.
+// Check panics unless each segment has queries, keys and a non-negative offset. Attention ops check
+// the spans against their tensors.
 func (s SegmentSpec) Check() {
 	if len(s.Q) != len(s.KV) || (s.Offset != nil && len(s.Offset) != len(s.Q)) {
 		panic(fmt.Sprintf("engine: segments: %d query spans, %d key spans, %d offsets",
@@ -119,8 +116,8 @@ type Linear interface {
 // LinearSpec describes a frozen weight to Engine.NewLinear.
 type LinearSpec struct {
 	In int
-	// Weights are stacked along the output: each is row-major [its rows, In]. Query, key and value
-	// projections become one product this way. They are copied.
+	// Weights are row-major [rows, In] matrices that are copied and concatenated along the output
+	// dimension, for example to fuse the query, key and value projections.
 	Weights [][]float32
 	// SparseInput is a hint that many elements of x are zero because x comes out of a ReLU.
 	SparseInput bool
@@ -140,7 +137,7 @@ type Table interface {
 	Cols() int
 }
 
-// Gain is the frozen scale of a norm.
+// NormWeight is the elementwise scale of an RMSNorm layer.
 type Gain interface {
 	Len() int
 }
@@ -150,7 +147,7 @@ type Bias interface {
 	Heads() int
 }
 
-// Workspace hands out tensors in the manner of a stack.
+// Workspace is a stack allocator for tensors.
 type Workspace interface {
 	// Tensor returns a rows × cols matrix with undefined contents. Either may be 0.
 	Tensor(p Precision, rows, cols int) Tensor
@@ -164,11 +161,11 @@ type Workspace interface {
 	// Segments prepares spec, which is copied, for any number of attention calls. Those check the
 	// spans against their tensors.
 	Segments(spec SegmentSpec) Segments
-	// Mark notes the current state; Release(mark) takes back everything handed out since. Marks
+	// Mark records the current position. Release(mark) frees everything allocated since. Marks
 	// nest.
 	Mark() int
 	Release(mark int)
-	// Reset takes everything back and forgets all marks.
+	// Reset frees all allocations and invalidates all marks.
 	Reset()
 }
 
@@ -176,16 +173,15 @@ type Workspace interface {
 // result, named d…, and what XForward saved. Unless an op's comment says otherwise, results
 // overwrite their destination, which must not overlap a source.
 type Engine interface {
-	// Name describes the engine for logs and reports: its name, the dtype of products and further
-	// details, separated by slashes.
+	// Name describes the engine for logs: its name, matmul dtype and other details, separated by
+	// slashes.
 	Name() string
-	// Numerics identifies what decides the bits of results: engines of one build with equal
-	// Numerics that hold weights of equal shapes compute equal bits. It starts as Name does, with
-	// the engine's name and the dtype (f32, f64 or bf16). Neither the number of threads nor the ops
-	// that ran change it; new weights may, so ask once they are loaded.
+	// Numerics identifies the numerics class: within one build, engines with equal Numerics and
+	// equal weight shapes produce bitwise identical results. It starts with the engine's name and
+	// dtype (f32, f64 or bf16). It is independent of the thread count and of executed ops, but may
+	// change while weights are loaded.
 	//
-	// A wrapper around another engine returns the inner one's if it computes the same bits, and
-	// appends a mark to it if not.
+	// A wrapper returns the inner engine's value, with a suffix if it changes any result.
 	Numerics() string
 	// Close ends the engine's goroutines and frees its memory.
 	Close() error
@@ -218,9 +214,8 @@ type Engine interface {
 	// EmbedForward: dst [n,e]; row i is row ids[i] of table [v,e], or, for ids[i] < 0, row ^ids[i]
 	// of prompt [c,e] (which may be nil when no id is negative). Saves nothing.
 	EmbedForward(dst Tensor, table Table, prompt Tensor, ids Index)
-	// EmbedBackward: dprompt [c,m] += rows of dx [n,m]; in order of i, row i with ids[i] < 0 is
-	// added to row ^ids[i]. The table gets no gradient. m is free, so that any row-wise quantity
-	// can be summed over the places of a prompt row.
+	// EmbedBackward: for each i in order with ids[i] < 0, add row i of dx [n,m] to row ^ids[i] of
+	// dprompt [c,m]. The table gets no gradient. The width m is arbitrary.
 	EmbedBackward(dprompt, dx Tensor, ids Index)
 
 	// GatherRows: dst [n,m] row i = src row rows[i]. ScatterRows: dst row rows[i] = src [n,m] row
@@ -234,8 +229,8 @@ type Engine interface {
 	// AddNormForward: sum [n,e] = x + delta, then NormForward(y, r, sum, g, eps). sum may be x
 	// itself.
 	AddNormForward(sum, y, r, x, delta Tensor, g Gain, eps float64)
-	// NormBackward: dx [n,e] += gradient through the norm of dy [n,e]. dx holds the gradient of the
-	// residual branch before, of the whole sublayer's input after.
+	// NormBackward: dx [n,e] += the gradient of x, given dy [n,e]. On entry, dx holds the gradient
+	// from the residual connection.
 	NormBackward(dx, dy, x, r Tensor, g Gain)
 
 	// LinearForward: y [n,out] = x [n,in]·Wᵀ. Saves nothing: a frozen layer's backward needs
@@ -263,7 +258,8 @@ type Engine interface {
 	// within each segment out = softmax(q·kvᵀ)·kv, without bias. q, out [nq, m], kv [nk, m],
 	// lse [nq, 1] as in AttentionForward. seg is not causal. Backward needs q, kv, out and lse.
 	SharedAttentionForward(out, lse, q, kv Tensor, seg Segments)
-	// SharedAttentionBackward: dq from dout [nq, m]; dkv += the gradient of kv in both its parts.
+	// SharedAttentionBackward: dq from dout [nq, m]; dkv += the key gradient plus the value
+	// gradient.
 	SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv Tensor, seg Segments)
 
 	// ReLUForward: y = max(x, 0). y may be x. positive, unless it is nil, becomes the mask of
@@ -294,9 +290,8 @@ type Engine interface {
 	Argmax(dst []int32, logits Tensor) error
 }
 
-// Observer is an Engine that is told which part of a computation the next ops belong to, so that it
-// can measure the parts.
+// Observer is an Engine that attributes ops to named phases, for profiling.
 type Observer interface {
-	// Part names the part that begins; "" ends the last one.
+	// Part starts the named phase. An empty name ends the current one.
 	Part(name string)
 }

@@ -2,11 +2,9 @@ package engine
 
 import "fmt"
 
-// Trainer is an Engine whose weights can be trained: it also computes gradients with respect to
-// weights, and takes new values for weights that it holds. Ops that sum over rows do it in the
-// order of rows, segment after segment, whatever the number of threads. Gradients of weights are
-// Wide tensors, to which ops add. The gradient of an embedding table is EmbedBackward's of
-// complemented ids.
+// Trainer is an Engine that can compute weight gradients and update weights. Gradients are
+// accumulated into Wide tensors in row order, independently of the thread count. To compute the
+// gradient of an embedding table, call EmbedBackward with complemented IDs.
 type Trainer interface {
 	Engine
 
@@ -20,8 +18,8 @@ type Trainer interface {
 	// to hi, for the operands of AttentionBackward.
 	AttentionBiasGradient(dbias, dout, out, lse, q, k, v Tensor, seg Segments, bias Bias, heads int)
 
-	// SetLinear replaces the values of a weight by as many, stacked as in LinearSpec. A table that
-	// shares the weight's memory (TableLinear) may change with it or not: set both.
+	// SetLinear replaces a weight's values, concatenated as in LinearSpec. A weight from
+	// TableLinear may or may not share memory with its table, so update both.
 	SetLinear(w Linear, weights ...[]float32) error
 	SetTable(t Table, w []float32) error
 	SetGain(g Gain, w []float32) error
@@ -31,7 +29,7 @@ type Trainer interface {
 	DownloadFloat32(dst []float32, src Tensor) error
 }
 
-// CheckLinear checks that weights have the sizes that Trainer.SetLinear wants for w.
+// CheckLinear validates the arguments of Trainer.SetLinear.
 func CheckLinear(w Linear, weights [][]float32) error {
 	size := 0
 	for i, v := range weights {

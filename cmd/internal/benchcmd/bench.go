@@ -23,9 +23,8 @@ import (
 // New returns the "dpt bench" command.
 func New() *cli.Command {
 	cmd := cli.NewParent("dpt bench",
-		"Measures training steps (a batch's losses, and their gradient with respect to the prompt), or "+
-			"loading. Beside a step's speed it prints the engine's own limit, measured in the same run on the same "+
-			"products, and where the time went.")
+		"Benchmark training steps (forward and backward passes) or model loading. Step benchmarks also report a "+
+			"time breakdown and the engine's peak throughput on the same matmuls.")
 	cmd.Short = "Benchmark training steps and model loading"
 	cmd.Examples = []cli.Example{{Command: "dpt bench step --shape t5-base --batch 8 --source-length 256"}}
 	cmd.Add("Commands", stepCommand(), dataCommand(), loadCommand())
@@ -34,17 +33,17 @@ func New() *cli.Command {
 
 const embeddedShape = "tiny"
 
-// optimizations are the names that --without switches off.
+// optimizations lists the values of --without.
 var optimizations = []string{"ragged", "absorption", "first-layer", "shared-passes"}
 
-// benchFlags are the flags that all measurements share.
+// benchFlags holds the flags shared by the step benchmarks.
 type benchFlags struct {
 	bench.Config
 	batch   int
 	without []string
 	device  device.Flags
 	json    bool
-	line    *progress.Line // says what is measured now
+	line    *progress.Line
 }
 
 // bindModel adds the flags that come before a command's own flags.
@@ -52,13 +51,13 @@ func (f *benchFlags) bindModel(cmd *cli.Command) {
 	f.Shape, f.PromptLength, f.batch = "t5-base", 100, 8
 	g := cmd.Group("Model")
 	shapes := append(t5.Shapes(), embeddedShape)
-	g.Choice(&f.Shape, "shape", "`NAME` of an architecture, with random weights: "+strings.Join(t5.Shapes(), ", ")+
+	g.Choice(&f.Shape, "shape", "use random weights with architecture `NAME`: "+strings.Join(t5.Shapes(), ", ")+
 		"; or "+embeddedShape+", the embedded model", shapes...)
-	g.String(&f.Model, "model", "measured instead, "+models.Usage, models.Check)
-	g.Int(&f.PromptLength, "prompt-length", "virtual tokens", cli.AtLeast(1))
-	g.Int(&f.batch, "batch", "examples in a step", cli.AtLeast(1))
-	g.Int(&f.MicroBatch, "micro-batch", "examples in a micro-batch, each of which has a gradient of its own; 0 is "+
-		"the whole batch", cli.AtLeast(0))
+	g.String(&f.Model, "model", "benchmark "+models.Usage, models.Check)
+	g.Int(&f.PromptLength, "prompt-length", "set the number of virtual tokens", cli.AtLeast(1))
+	g.Int(&f.batch, "batch", "set the number of examples per step", cli.AtLeast(1))
+	g.Int(&f.MicroBatch, "micro-batch", "set the number of examples per micro-batch; 0 means the whole batch",
+		cli.AtLeast(0))
 }
 
 // bindMeasurement adds the flags that come after a command's own flags.
@@ -71,15 +70,15 @@ func (f *benchFlags) bindMeasurement(cmd *cli.Command) {
 		"encoder layer), shared-passes (compute each micro-batch separately)",
 		cli.OneOf(optimizations...))
 	g.Duration(&f.Duration, "time", "measure for `TIME`, and at least three passes", cli.MoreThan(time.Duration(0)))
-	g.Int(&f.Passes, "passes", "measure `N` passes over the batches instead; 0 goes by --time", cli.AtLeast(0))
-	g.Bool(&f.SkipPeak, "no-limit", "leave out the engine's limit, which takes longer than a few passes")
+	g.Int(&f.Passes, "passes", "measure `N` passes over the batches; 0 uses --time", cli.AtLeast(0))
+	g.Bool(&f.SkipPeak, "no-limit", "skip measuring the peak matmul throughput")
 	cmd.Group("Output").Bool(&f.json, "json", "print one JSON object rather than tables")
 }
 
-// check checks the flags together, and finds the model. Call it after Parse.
+// check validates the parsed flags and locates the model.
 func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (err error) {
 	if f.Model != "" && cmd.Changed("shape") {
-		return cmd.Usagef("--model %s and --shape %s, want one of them", f.Model, f.Shape)
+		return cmd.Usagef("--model %s and --shape %s are mutually exclusive", f.Model, f.Shape)
 	}
 	if f.Options, err = f.device.Options(cmd); err != nil {
 		return err
@@ -105,7 +104,7 @@ func (f *benchFlags) open(std cli.IO) (*bench.Runner, error) {
 	return bench.Open(cfg)
 }
 
-// randomPair is a pair of the given lengths with ids from vocab.
+// randomPair returns random token IDs with the given lengths.
 func randomPair(r *rand.Rand, source, target, vocab int) model.Pair {
 	ids := make([]int32, source+target)
 	for i := range ids {

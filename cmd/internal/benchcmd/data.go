@@ -13,7 +13,6 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// benchDataFlags are the flags of dpt bench data.
 type benchDataFlags struct {
 	benchFlags
 	tasks     []string
@@ -31,36 +30,39 @@ func dataCommand() *cli.Command {
 		tasks: dataset.Tasks(), template: string(dataset.DPT), batches: 2, maxSource: 256, maxTarget: 128, seed: 1,
 	}
 	cmd := cli.NewCommand("dpt bench data", "--data DIR --tokenizer FILE [--task TASK,...]",
-		"Measures training steps on batches of real examples, the same number from each task. Only the number of "+
-			"tokens matters, not which tokens they are.")
+		"Benchmark training steps with the sequence lengths of real examples, using the same number of batches "+
+			"from each task.")
 	cmd.Short = "Benchmark steps on real examples"
 	cmd.Examples = []cli.Example{{
 		Command: "dpt bench data --shape t5-base --data ./superglue --tokenizer spiece.model --task boolq,copa",
 	}}
 	f.bindModel(cmd)
 	g := cmd.Group("Data")
-	g.Strings(&f.tasks, "task", "take batches from `TASK,...`, of "+strings.Join(dataset.Tasks(), ", "), func(v string) error {
+	g.Strings(&f.tasks, "task", "sample batches from "+
+		"`TASK,...`: "+strings.Join(dataset.Tasks(), ", "), func(v string) error {
 		if _, err := dataset.Lookup(v); err != nil {
 			return fmt.Errorf("want one of %s", strings.Join(dataset.Tasks(), ", "))
 		}
 		return nil
 	}).DefaultText("all of them")
-	g.String(&f.data, "data", "`DIR` with a directory per task, as SuperGLUE is published", cli.ExistingDir).
+	g.String(&f.data, "data", "read data from `DIR`, with one subdirectory per task as in SuperGLUE", cli.ExistingDir).
 		DefaultText("the embedded data set")
-	g.Choice(&f.template, "template", "how examples become text", string(dataset.DPT), string(dataset.T5))
+	g.Choice(&f.template, "template", "select the template that formats examples",
+		string(dataset.DPT), string(dataset.T5))
 	models.BindTokenizer(g, &f.tokenizer).DefaultText("the model's")
-	g.Int(&f.batches, "batches", "`N` batches from each task in a pass, drawn from its training split", cli.AtLeast(1))
-	g.Uint64(&f.seed, "seed", "which examples are drawn")
+	g.Int(&f.batches, "batches", "sample `N` batches from each task's training split", cli.AtLeast(1))
+	g.Uint64(&f.seed, "seed", "seed the sampling of examples")
 	g = cmd.Group("Lengths")
-	g.Int(&f.maxSource, "source-length", "cut sources to `N` tokens, </s> included", cli.AtLeast(1))
-	g.Int(&f.maxTarget, "target-length", "cut targets to `N` tokens, </s> included", cli.AtLeast(1))
+	g.Int(&f.maxSource, "source-length", "truncate sources to `N` tokens, including </s>", cli.AtLeast(1))
+	g.Int(&f.maxTarget, "target-length", "truncate targets to `N` tokens, including </s>", cli.AtLeast(1))
 	f.bindMeasurement(cmd)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.check(ctx, cmd, std); err != nil {
 			return err
 		}
 		if f.Model == "" && f.Shape != embeddedShape && f.tokenizer == "" {
-			return cmd.Usagef("--tokenizer is missing, want --tokenizer FILE|DIR|byte, since --shape %s has none", f.Shape)
+			return cmd.Usagef("--tokenizer is missing; --shape %s has no tokenizer, so pass --tokenizer FILE|DIR|byte",
+				f.Shape)
 		}
 		tok, err := models.OpenTokenizer(f.tokenizer, f.Model)
 		if err != nil {
@@ -86,7 +88,7 @@ func dataCommand() *cli.Command {
 	return cmd
 }
 
-// load draws the batches of every task.
+// load samples the batches of every task.
 func (f *benchDataFlags) load(tok tokenizer.Tokenizer) ([][]model.Pair, error) {
 	fsys, err := dataset.OpenDir(f.data)
 	if err != nil {

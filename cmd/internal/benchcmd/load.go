@@ -16,8 +16,8 @@ func loadCommand() *cli.Command {
 	var flags device.Flags
 	loads, asJSON := 3, false
 	cmd := cli.NewCommand("dpt bench load", "--model MODEL",
-		"Measures opening a model: mapping its files, the digest of its weights, and packing them for the engine, "+
-			"which run at the same time. A first load, which does not count, brings the files into the page cache.")
+		"Benchmark model loading: mapping the files, then hashing and packing the weights concurrently. An "+
+			"unmeasured first load warms the page cache.")
 	cmd.Short = "Benchmark model loading"
 	cmd.Examples = []cli.Example{{Command: "dpt bench load --model ./t5-base --dtype bf16"}}
 	cmd.Group("Model").String(&dir, "model", models.Usage, models.Check).

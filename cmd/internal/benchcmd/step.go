@@ -13,15 +13,15 @@ func stepCommand() *cli.Command {
 	var f benchFlags
 	source, target := 256, 4
 	cmd := cli.NewCommand("dpt bench step", "[--shape NAME] [--batch N] [--source-length N]",
-		"Measures training steps on a batch of random examples of one length. It needs no files.")
+		"Benchmark training steps on random examples of a fixed length. No files are needed.")
 	cmd.Short = "Benchmark a step with fixed sequence lengths"
 	cmd.Examples = []cli.Example{{
 		Command: "dpt bench step --shape t5-base --batch 8 --source-length 256 --without absorption",
 	}}
 	f.bindModel(cmd)
 	g := cmd.Group("Lengths")
-	g.Int(&source, "source-length", "tokens of every source, prompt not counted", cli.AtLeast(1))
-	g.Int(&target, "target-length", "tokens of every target", cli.AtLeast(1))
+	g.Int(&source, "source-length", "set the source length in tokens, excluding the prompt", cli.AtLeast(1))
+	g.Int(&target, "target-length", "set the target length in tokens", cli.AtLeast(1))
 	f.bindMeasurement(cmd)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.check(ctx, cmd, std); err != nil {
@@ -37,7 +37,8 @@ func stepCommand() *cli.Command {
 		for i := range pairs {
 			pairs[i] = randomPair(r, source, target, b.VocabSize())
 		}
-		what := fmt.Sprintf("%d examples of %d source, %d prompt and %d target tokens", f.batch, source, f.PromptLength, target)
+		what := fmt.Sprintf("%d examples of %d source, %d prompt and %d target tokens",
+			f.batch, source, f.PromptLength, target)
 		return f.run(ctx, b, what, [][]model.Pair{pairs}, std.Out)
 	}
 	return cmd

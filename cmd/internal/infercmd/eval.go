@@ -17,7 +17,6 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// evalFlags are the flags of dpt eval.
 type evalFlags struct {
 	pipelineFlags
 	task        string
@@ -33,32 +32,32 @@ type evalFlags struct {
 func Eval() *cli.Command {
 	f := evalFlags{split: "val"}
 	cmd := cli.NewCommand("dpt eval", "--model DIR --prompt FILE --task TASK --data DIR [--split SPLIT]",
-		"Decodes a split greedily and prints a JSON object for each task: the task's metrics in percent, as SuperGLUE "+
-			"and the T5 code define them, and the mean token loss of the targets. A split without labels has no "+
-			"metrics: want its answers by --predictions or --submission.")
+		"Decode a split greedily and print one JSON object per task with its metrics, in percent, and the mean "+
+			"token loss. Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or "+
+			"--submission.")
 	cmd.Short = "Evaluate a prompt on a dataset split"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt eval --model ./t5-large --prompt runs/record/prompt.safetensors --task record " +
 			"--data ./superglue --split val"},
-		{Text: "Files for SuperGLUE's leaderboard:",
+		{Text: "Write files for the SuperGLUE leaderboard:",
 			Command: "dpt eval --model ./t5-large --prompt runs/cb/prompt.safetensors --task cb --data ./superglue " +
 				"--split test --submission ./submission"},
 	}
 	f.bind(cmd)
 	g := cmd.Group("Data")
-	g.String(&f.task, "task", "one of "+strings.Join(dataset.Tasks(), ", ")+", or FILE.toml that describes another, or several "+
-		"with commas: `TASK`", jobflags.CheckTasks).DefaultText("the prompt's own record")
-	g.String(&f.data, "data", "`DIR` with train, val and test files, or such a directory for each task, as SuperGLUE "+
-		"is published", cli.Existing).DefaultText("the embedded data set; the directory of FILE.toml")
-	g.Choice(&f.split, "split", "`SPLIT` to evaluate, one of train, val, validation and test",
+	g.String(&f.task, "task", "evaluate `TASK`: "+strings.Join(dataset.Tasks(), ", ")+", a task config FILE.toml, or a "+
+		"comma-separated list", jobflags.CheckTasks).DefaultText("the prompt's task")
+	g.String(&f.data, "data", "read splits from `DIR`, or from one subdirectory per task as in SuperGLUE",
+		cli.Existing).DefaultText("the embedded dataset, or the directory of FILE.toml")
+	g.Choice(&f.split, "split", "evaluate `SPLIT`: train, val, validation or test",
 		"train", "val", "validation", "test")
-	g.String(&f.template, "template", "how examples become text, `NAME`: dpt, t5, or one of the task's description").
-		DefaultText("the prompt's own record, else dpt")
-	g.Int(&f.limit, "limit", "evaluate the first `N` examples only; 0 is all", cli.AtLeast(0))
+	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config").
+		DefaultText("the prompt's template, or dpt")
+	g.Int(&f.limit, "limit", "evaluate only the first `N` examples; 0 means all", cli.AtLeast(0))
 	f.bindLengths(cmd)
 	g = cmd.Group("Output")
 	g.String(&f.predictions, "predictions",
-		"write a JSON line per example to `FILE`: id, prediction, the label that it names, and target or answers",
+		"write each example's ID, prediction, predicted label and references to `FILE` as JSON lines",
 		cli.NewFile)
 	g.String(&f.submission, "submission", "write files for SuperGLUE's leaderboard, such as CB.jsonl, to `DIR`",
 		cli.NotEmpty)
@@ -67,7 +66,7 @@ func Eval() *cli.Command {
 			return err
 		}
 		if f.task == "" && f.prompt == "" {
-			return cmd.Usagef("--task is missing, want --task TASK, one of %s", strings.Join(dataset.Tasks(), ", "))
+			return cmd.Usagef("--task is missing; choose one of %s", strings.Join(dataset.Tasks(), ", "))
 		}
 		tasks, err := f.readTasks(cmd)
 		if err != nil {
@@ -106,7 +105,7 @@ func Eval() *cli.Command {
 	return cmd
 }
 
-// report prints a split's metrics and writes its submission, as far as it has them.
+// report writes the submission file, if requested, and prints the metrics of a labeled split.
 func (f *evalFlags) report(split *dataset.Split, result pipeline.Evaluation, std cli.IO) error {
 	if f.submission != "" {
 		if err := f.writeSubmission(split, result.Outputs, std); err != nil {
@@ -131,7 +130,8 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 		return fmt.Errorf("--submission: %w", err)
 	}
 	if invalid > 0 {
-		if _, err := fmt.Fprintf(std.Err, "%s: %d of %d answers are no label, and the first label stands for them\n",
+		if _, err := fmt.Fprintf(std.Err, "%s: %d of %d predictions are not valid labels and were replaced with the "+
+			"first label\n",
 			split.Task.SubmissionFile(), invalid, len(texts)); err != nil {
 			return err
 		}
@@ -142,8 +142,8 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 	return fsutil.WriteFileAtomic(filepath.Join(f.submission, split.Task.SubmissionFile()), data)
 }
 
-// readTasks returns the tasks of --task, else those that the prompt's file describes. The template
-// is the prompt's too where no flag gives it.
+// readTasks returns the tasks to evaluate. The tasks and the template default to the prompt's
+// metadata.
 func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error) {
 	if f.prompt != "" {
 		p, err := checkpoint.ReadPrompt(f.prompt)
@@ -169,12 +169,12 @@ func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error
 		return list.List()
 	}
 	if len(tasks) == 0 {
-		return nil, cmd.Usagef("--task is missing and %s does not say which task it is for, want --task TASK", f.prompt)
+		return nil, cmd.Usagef("--task is missing and %s does not record its task; pass --task TASK", f.prompt)
 	}
 	return tasks, nil
 }
 
-// load reads each task's split and cuts it to --limit.
+// load reads each task's split and applies --limit.
 func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err error) {
 	fsys, err := dataset.OpenDir(f.data)
 	if err != nil {
@@ -186,12 +186,13 @@ func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err err
 			return nil, err
 		}
 		if !split.Labeled && f.predictions == "" && f.submission == "" {
-			return nil, fmt.Errorf("split %s of %s has no labels to compare with, want a labeled split, or "+
-				"--submission DIR (for SuperGLUE's leaderboard) or --predictions FILE for the answers alone",
+			return nil, fmt.Errorf("split %s of %s has no labels; choose a labeled split, or pass --submission DIR "+
+				"or --predictions FILE",
 				split.Name, task.Name())
 		}
 		if f.submission != "" && task.SubmissionFile() == "" {
-			return nil, fmt.Errorf("--submission: task %s is none of SuperGLUE's, want --predictions FILE", task.Name())
+			return nil, fmt.Errorf("--submission: task %s is not part of SuperGLUE; use --predictions FILE",
+				task.Name())
 		}
 		if f.limit > 0 && f.limit < len(split.Eval) {
 			first := *split
@@ -203,7 +204,7 @@ func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err err
 	return splits, nil
 }
 
-// reportLine is one JSON object: the metrics in their order, then what they were measured on.
+// reportLine encodes the metrics, loss and split details as one JSON object.
 func reportLine(metrics dataset.Metrics, loss float64, split *dataset.Split) ([]byte, error) {
 	values, err := json.Marshal(metrics)
 	if err != nil {
@@ -219,16 +220,16 @@ func reportLine(metrics dataset.Metrics, loss float64, split *dataset.Split) ([]
 	if err != nil { // JSON has no NaN
 		return nil, fmt.Errorf("loss %v, want a finite number", loss)
 	}
-	// Both are objects: {"a":1} and {"loss":2} become {"a":1,"loss":2}.
+	// Merge the two objects, preserving key order.
 	return bytes.Join([][]byte{bytes.TrimSuffix(values, []byte("}")), append(about[1:], '\n')}, []byte(",")), nil
 }
 
 // prediction is a line of --predictions.
 type prediction struct {
-	Task       string   `json:"task,omitempty"` // only where there are several
+	Task       string   `json:"task,omitempty"` // set only when evaluating several tasks
 	ID         string   `json:"id"`
 	Prediction string   `json:"prediction"`
-	Label      string   `json:"label,omitempty"` // that the prediction names, as the data have it
+	Label      string   `json:"label,omitempty"` // predicted label, spelled as in the dataset
 	Target     string   `json:"target,omitempty"`
 	Answers    []string `json:"answers,omitempty"`
 }

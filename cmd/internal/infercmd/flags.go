@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// pipelineFlags are the flags for the model that a command runs, the engine and the prompt.
+// pipelineFlags configures the pipeline of an inference command.
 type pipelineFlags struct {
 	model     string
 	tokenizer string
@@ -27,7 +27,7 @@ type pipelineFlags struct {
 func (f *pipelineFlags) bind(cmd *cli.Command) {
 	f.bindModel(cmd)
 	cmd.Group("Model").String(&f.prompt, "prompt",
-		"soft prompt: prompt.safetensors of a run, or a PEFT adapter's directory or weights, `PATH`", models.CheckPrompt)
+		"load the soft prompt from `PATH`: a prompt.safetensors file or a PEFT adapter", models.CheckPrompt)
 }
 
 // bindModel is bind without --prompt.
@@ -38,7 +38,7 @@ func (f *pipelineFlags) bindModel(cmd *cli.Command) {
 	f.device.Bind(cmd.Group("Engine"))
 }
 
-// check checks the flags together. Call it after Parse.
+// check validates the parsed flags.
 func (f *pipelineFlags) check(cmd *cli.Command) (err error) {
 	f.options, err = f.device.Options(cmd)
 	return err

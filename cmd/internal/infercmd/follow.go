@@ -12,14 +12,14 @@ import (
 	"github.com/dptune/dpt/model/serving/httpapi"
 )
 
-// followed is the prompt that dpt serve has from a coordinator.
+// followed identifies the last prompt fetched from a coordinator.
 type followed struct {
-	job  string // its id
-	name string // under which the prompt is served
+	job  string // job ID
+	name string // name in the library
 	step int64
 }
 
-// followJob serves the best prompt of the coordinator's current job, unless it is the last one.
+// followJob loads the best prompt of the coordinator's current job if it differs from last.
 func (f *serveFlags) followJob(ctx context.Context, library *httpapi.Library, last followed) (followed, error) {
 	c, err := f.Client(client.Config{})
 	if err != nil {
@@ -38,7 +38,7 @@ func (f *serveFlags) followJob(ctx context.Context, library *httpapi.Library, la
 		if resp.JobId == last.job {
 			return last, nil
 		}
-		resp, err = get(0) // another job at the same step
+		resp, err = get(0) // A different job is at the same step.
 	}
 	if err != nil {
 		return last, err
@@ -48,17 +48,17 @@ func (f *serveFlags) followJob(ctx context.Context, library *httpapi.Library, la
 		return last, err
 	}
 	next := followed{job: resp.JobId, name: resp.Name, step: resp.Step}
-	if next.name == next.job { // a job that came by no queue has no name
+	if next.name == next.job { // Unnamed jobs are served under their task name.
 		next.name = spec.Task
 	}
 	return next, library.Set(next.name, "job "+resp.Name, p)
 }
 
-// followInterval is the time between two questions for a new best prompt.
+// followInterval is the polling interval for --follow.
 const followInterval = 2 * time.Second
 
-// followJobs serves the best prompt so far of the coordinator's current job until ctx ends. A
-// prompt stays when the job ends, and when the coordinator does not answer.
+// followJobs polls the coordinator until ctx is done. Loaded prompts remain available if the job
+// ends or the coordinator is unreachable.
 func (f *serveFlags) followJobs(ctx context.Context, library *httpapi.Library, logger *slog.Logger) {
 	var last followed
 	failed := ""
@@ -68,7 +68,7 @@ func (f *serveFlags) followJobs(ctx context.Context, library *httpapi.Library, l
 		case ctx.Err() != nil:
 			return
 		case err != nil && err.Error() != failed:
-			logger.Warn("no newer prompt from the coordinator", "coordinators", f.follow, "reason", err)
+			logger.Warn("cannot fetch the latest prompt from the coordinator", "coordinators", f.follow, "reason", err)
 		case err == nil && next != last:
 			logger.Info("prompt loaded", "prompt", next.name, "from", f.follow, "step", next.step)
 		}

@@ -18,9 +18,9 @@ const readSize = 256 << 10
 
 // lineReader reads JSON lines of any length and counts them for errors.
 type lineReader struct {
-	name   string // of the input, for errors
+	name   string // input name for error messages
 	src    *bufio.Reader
-	number int    // of the line last returned, from 1
+	number int    // one-based number of the last line returned
 	buf    []byte // holds a line that is longer than src's buffer
 }
 
@@ -57,8 +57,7 @@ func (l *lineReader) next() ([]byte, error) {
 	}
 }
 
-// wouldBlock reports whether next may have to wait for input: a good moment to flush the answers so
-// far.
+// wouldBlock reports whether next may block, in which case pending output should be flushed.
 func (l *lineReader) wouldBlock() bool {
 	rest, _ := l.src.Peek(l.src.Buffered())
 	return bytes.IndexByte(rest, '\n') < 0

@@ -21,7 +21,6 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// predictFlags are the flags of dpt predict.
 type predictFlags struct {
 	pipelineFlags
 	task       string
@@ -29,23 +28,22 @@ type predictFlags struct {
 	format     string
 	showSource bool
 	search     generationFlags
-	fields     map[string]*string // of the task, each with a flag of its name
+	fields     map[string]*string // values of the per-field flags
 }
 
 // Predict returns the "dpt predict" command.
 func Predict() *cli.Command {
 	f := predictFlags{format: "jsonl", fields: map[string]*string{}}
 	cmd := cli.NewCommand("dpt predict", "--model DIR --prompt FILE [--FIELD TEXT ...] [< inputs.jsonl]",
-		"Answers what the flags ask, or each line of standard input, in the same order. A line is a JSON string, or "+
+		"Run inference on the fields given as flags, or on each line of standard input. For a JSON string or "+
 			`an object with the string "source": what the model reads, and the answer is its output as a JSON `+
-			"string. Or it is an object with the fields of the prompt's task, which is asked as in training; where "+
-			"the task has labels, the answer is an object with the most probable one and the probabilities of all.")
+			"string. An object with the task's fields is formatted as in training; if the task has labels, the "+
+			"result is the most probable label and the probability of each label.")
 	cmd.Short = "Predict labels or generate text"
-	cmd.Notes = "With --task, or a prompt that names its task, each field of the task is a flag: --premise TEXT and " +
-		"--hypothesis TEXT for cb. On a terminal the command asks for the fields one by one.\n\n" +
-		"With --format csv or tsv the first line names the fields, and the rows come back with the columns label and " +
-		"probability, or output.\n\n" +
-		"Without --prompt the model answers unprompted."
+	cmd.Notes = "Each field of the task is available as a flag, such as --premise and --hypothesis for cb. On a " +
+		"terminal, the command prompts for the fields.\n\nWith --format csv or tsv, the header names the fields. " +
+		"Rows are written back with label and probability columns, or an output column.\n\nWithout --prompt, the " +
+		"base model is used on its own."
 	cmd.Examples = []cli.Example{
 		{Command: `dpt predict --model ./t5-large --prompt runs/cb/prompt.safetensors --premise "It rains." ` +
 			`--hypothesis "It is wet."`},
@@ -54,13 +52,13 @@ func Predict() *cli.Command {
 	}
 	f.bind(cmd)
 	g := cmd.Group("Task")
-	g.String(&f.task, "task", "one of "+strings.Join(dataset.Tasks(), ", ")+", or FILE.toml that describes another: `TASK`",
-		jobflags.CheckTasks).DefaultText("the prompt's own record")
-	g.String(&f.template, "template", "how a row becomes text, `NAME`: dpt, t5, or one of the task's description").
-		DefaultText("the prompt's own record, else dpt")
+	g.String(&f.task, "task", "use `TASK`: "+strings.Join(dataset.Tasks(), ", ")+", or a task config FILE.toml",
+		jobflags.CheckTasks).DefaultText("the prompt's task")
+	g.String(&f.template, "template", "format rows with template `NAME`: dpt, t5, or one from the task config").
+		DefaultText("the prompt's template, or dpt")
 	g = cmd.Group("Input and output")
-	g.Choice(&f.format, "format", "of standard input and output", "jsonl", "csv", "tsv")
-	g.Bool(&f.showSource, "show-source", "show what the model reads, too")
+	g.Choice(&f.format, "format", "set the input and output format", "jsonl", "csv", "tsv")
+	g.Bool(&f.showSource, "show-source", "include the encoder input in the output")
 	f.bindLengths(cmd)
 	f.search.bind(cmd)
 	var schema *pipeline.Schema
@@ -102,9 +100,7 @@ func Predict() *cli.Command {
 	return cmd
 }
 
-// bindFields adds a flag for each field of the task that --task or the prompt names. It looks for
-// these in args before they are parsed. An error about them counts only if the flags are
-// well-formed.
+// bindFields adds a flag for each task field. It must find the task in args before they are parsed.
 func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Schema, error) {
 	schema, err := loadSchema(flagValue(args, "prompt"), flagValue(args, "task"), flagValue(args, "template"))
 	if err != nil {
@@ -112,16 +108,17 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 	}
 	for _, name := range schema.Fields {
 		if cmd.Has(name) || strings.ContainsAny(name, " =") || strings.HasPrefix(name, "-") {
-			continue // JSON has the field, and the terminal asks for it
+			continue // The field can still be set through JSON or interactively.
 		}
 		value := new(string)
 		f.fields[name] = value
-		cmd.Group("Fields of task "+schema.Task.Name()).String(value, name, "`TEXT` of the field").DefaultText("none")
+		cmd.Group("Fields of task "+schema.Task.Name()).String(value, name, "set this "+
+			"field to `TEXT`").DefaultText("none")
 	}
 	return schema, nil
 }
 
-// flagValue is the last value of a flag in arguments that are not parsed yet; "" if it has none.
+// flagValue returns the last value of a flag in unparsed arguments, or "".
 func flagValue(args []string, name string) (value string) {
 	for i, a := range args {
 		if a == "--" {
@@ -136,7 +133,7 @@ func flagValue(args []string, name string) (value string) {
 	return value
 }
 
-// loadSchema is how a prompt is asked for a task in a template; what is "" is the prompt's own.
+// loadSchema resolves the task and template. Empty values default to the prompt's metadata.
 func loadSchema(prompt, task, template string) (*pipeline.Schema, error) {
 	var metadata map[string]string
 	if prompt != "" && models.CheckPrompt(prompt) == nil {
@@ -155,7 +152,7 @@ func loadSchema(prompt, task, template string) (*pipeline.Schema, error) {
 	}
 	if task != "" {
 		if i := slices.IndexFunc(tasks, func(t dataset.Task) bool { return t.Name() == task }); i >= 0 {
-			tasks = tasks[i:] // as the prompt was trained
+			tasks = tasks[i:] // Prefer the task config used in training.
 		} else if list, err := jobflags.ReadTasks(task); err != nil {
 			return nil, fmt.Errorf("--task: %w", err)
 		} else if tasks, err = list.List(); err != nil {
@@ -163,7 +160,7 @@ func loadSchema(prompt, task, template string) (*pipeline.Schema, error) {
 		}
 	}
 	if len(tasks) == 0 {
-		return nil, errors.New("--template without a task, want --task, or a prompt that names its task")
+		return nil, errors.New("--template requires --task or a prompt that records its task")
 	}
 	if template != "" {
 		own = dataset.Template(template)
@@ -171,7 +168,7 @@ func loadSchema(prompt, task, template string) (*pipeline.Schema, error) {
 	return pipeline.NewSchema(tasks[0], own)
 }
 
-// givenFields are the fields that flags give; nil if there are none.
+// givenFields returns the fields set by flags, or nil.
 func (f *predictFlags) givenFields(cmd *cli.Command) map[string]string {
 	var row map[string]string
 	for name, value := range f.fields {
@@ -185,14 +182,14 @@ func (f *predictFlags) givenFields(cmd *cli.Command) map[string]string {
 	return row
 }
 
-// predictor answers questions.
+// predictor reads inputs and writes predictions in the supported formats.
 type predictor struct {
 	*pipeline.Pipeline
-	showSource bool // show them
+	showSource bool
 	out        io.Writer
 }
 
-// write writes answers as JSON, a line each.
+// write prints predictions as JSON lines.
 func (p *predictor) write(inputs []*pipeline.Input, predictions []pipeline.Prediction) error {
 	var out bytes.Buffer
 	enc := json.NewEncoder(&out)
@@ -213,7 +210,6 @@ func (p *predictor) write(inputs []*pipeline.Input, predictions []pipeline.Predi
 	return err
 }
 
-// predictRow answers one row of texts.
 func (p *predictor) predictRow(ctx context.Context, row map[string]string) error {
 	input, err := p.Row(row)
 	if err != nil {
@@ -226,8 +222,8 @@ func (p *predictor) predictRow(ctx context.Context, row map[string]string) error
 	return p.write([]*pipeline.Input{input}, predictions)
 }
 
-// predictLines answers in batches: as many lines as have arrived, up to a bound. So a file goes
-// through at full speed, and a program that writes line by line gets each answer at once.
+// predictLines batches the lines that are already available, which gives full throughput for files
+// and low latency for interactive pipes.
 func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 	var inputs []*pipeline.Input
 	tokens, pre := 0, p.Preprocessor()
@@ -256,8 +252,7 @@ func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 		input, err := pre.ParseInput(p.Schema(), line)
 		if err != nil {
 			err = in.errorf("%w", err)
-			// Answer the good lines before the bad one first. Their own errors must not count the
-			// bad one.
+			// Flush the preceding valid lines, excluding the invalid one from their line range.
 			in.number--
 			return errors.Join(flush(), err)
 		}

@@ -6,7 +6,7 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// generationFlags are the flags for how outputs are chosen.
+// generationFlags configures beam search and sampling.
 type generationFlags struct {
 	model.Search
 	earlyStopping string
@@ -15,19 +15,20 @@ type generationFlags struct {
 func (f *generationFlags) bind(cmd *cli.Command) {
 	f.Search = model.DefaultSearch()
 	f.earlyStopping = f.EarlyStopping
-	g := cmd.Group("Search, as in Transformers' generate, where the answer is a text")
-	g.Int(&f.Beams, "num-beams", "keep the `N` best beginnings of an output; 1 is greedy", cli.AtLeast(1))
-	g.Float(&f.LengthPenalty, "length-penalty", "of beams: above 0 favours long outputs, below 0 short ones")
-	g.Choice(&f.earlyStopping, "early-stopping", "whether a search ends with as many whole outputs as beams",
+	g := cmd.Group("Text generation (as in Transformers)")
+	g.Int(&f.Beams, "num-beams", "use beam search with `N` beams; 1 is greedy decoding", cli.AtLeast(1))
+	g.Float(&f.LengthPenalty, "length-penalty", "set the beam search length penalty; positive values favor "+
+		"longer outputs")
+	g.Choice(&f.earlyStopping, "early-stopping", "stop beam search once --num-beams hypotheses are finished",
 		"false", "true", "never")
-	g.Bool(&f.Sample, "do-sample", "draw each token at random")
-	g.Float(&f.Temperature, "temperature", "of draws: below 1 favours probable tokens", cli.MoreThan(0.0))
-	g.Int(&f.TopK, "top-k", "draw among the `N` most probable tokens; 0 is all", cli.AtLeast(0))
-	g.Float(&f.TopP, "top-p", "draw among the fewest tokens that together have the probability `P`")
-	g.Uint64(&f.Seed, "seed", "of draws: the same seed gives the same output to the same text; 0 draws anew each time")
+	g.Bool(&f.Sample, "do-sample", "sample tokens instead of decoding greedily")
+	g.Float(&f.Temperature, "temperature", "set the sampling temperature", cli.MoreThan(0.0))
+	g.Int(&f.TopK, "top-k", "sample from the `N` most probable tokens; 0 means all", cli.AtLeast(0))
+	g.Float(&f.TopP, "top-p", "sample from the smallest set of tokens with total probability `P`")
+	g.Uint64(&f.Seed, "seed", "seed the sampler; 0 picks a random seed for each input")
 }
 
-// search returns what the flags ask for; nil is greedy.
+// search returns the validated generation config.
 func (f *generationFlags) search(cmd *cli.Command) (pipeline.GenerationConfig, error) {
 	stop := pipeline.EarlyStopping(f.earlyStopping)
 	cfg := pipeline.GenerationConfig{
@@ -46,7 +47,7 @@ func (f *generationFlags) search(cmd *cli.Command) (pipeline.GenerationConfig, e
 	return cfg, nil
 }
 
-// ifSet is the value of a flag that has one; else nil.
+// ifSet returns value if the flag was set, and nil otherwise.
 func ifSet[T any](cmd *cli.Command, name string, value *T) *T {
 	if cmd.Changed(name) {
 		return value

@@ -10,15 +10,14 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 )
 
-// interact asks a person on a terminal for the fields of the task, or for a text, and answers,
-// until the input ends.
+// interact prompts for fields on a terminal and prints predictions until the input ends.
 func (p *predictor) interact(ctx context.Context, std cli.IO) error {
 	in := newLineReader(ctx, "standard input", std.In)
 	fields := p.Schema().Fields
 	if len(fields) == 0 {
 		fields = []string{"source"}
 	}
-	if _, err := fmt.Fprintf(std.Err, "%s. Ctrl-D ends.\n", p.about()); err != nil {
+	if _, err := fmt.Fprintf(std.Err, "%s. Press Ctrl-D to exit.\n", p.about()); err != nil {
 		return err
 	}
 	for {
@@ -38,7 +37,7 @@ func (p *predictor) interact(ctx context.Context, std cli.IO) error {
 		}
 		text, err := p.formatPrediction(ctx, row)
 		if err != nil {
-			text = "error: " + err.Error() // the next question may be a better one
+			text = "error: " + err.Error() // Errors do not end the session.
 		}
 		if _, err := fmt.Fprintf(p.out, "%s\n\n", text); err != nil {
 			return err
@@ -46,15 +45,15 @@ func (p *predictor) interact(ctx context.Context, std cli.IO) error {
 	}
 }
 
-// about says what the command asks.
+// about returns the session's banner.
 func (p *predictor) about() string {
 	if task := p.Schema().Task.Name(); task != "" {
 		return "Task " + task
 	}
-	return "The prompt names no task: the source is what the model reads"
+	return "No task is set, so the source is passed to the model unchanged"
 }
 
-// formatPrediction answers a row for a person.
+// formatPrediction runs inference on a row and formats the result for a terminal.
 func (p *predictor) formatPrediction(ctx context.Context, row map[string]string) (string, error) {
 	input, err := p.rowInput(row)
 	if err != nil {

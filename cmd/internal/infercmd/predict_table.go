@@ -13,8 +13,7 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// predictTable answers the rows of a CSV or TSV file, whose first line names the fields. It writes
-// the rows with the answers in further columns.
+// predictTable copies a CSV or TSV file with a header, appending prediction columns.
 func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string) error {
 	in, out := csv.NewReader(cli.ContextReader(ctx, r)), csv.NewWriter(p.out)
 	if format == "tsv" {
@@ -23,7 +22,7 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 	}
 	header, err := in.Read()
 	if errors.Is(err, io.EOF) {
-		return errors.New("standard input is empty, want a first line with the names of the fields")
+		return errors.New("standard input is empty, want a header line with the field names")
 	} else if err != nil {
 		return fmt.Errorf("standard input: %w", err)
 	}
@@ -38,7 +37,6 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 		return err
 	}
 
-	// A pass of rows at a time.
 	for {
 		var rows [][]string
 		var inputs []*pipeline.Input
@@ -70,8 +68,7 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 	}
 }
 
-// tableQuestion is the question of a row: of the task's fields, or without a task of the column
-// source.
+// rowInput builds an input from the task's fields, or from the "source" field if there is no task.
 func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) {
 	if p.Schema().Task == (dataset.Task{}) {
 		source, ok := fields["source"]
@@ -83,7 +80,7 @@ func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) 
 	return p.Row(fields)
 }
 
-// writeRecords writes rows with their answers.
+// writeRecords runs inference on a batch and writes its rows.
 func (p *predictor) writeRecords(ctx context.Context, out *csv.Writer, rows [][]string, inputs []*pipeline.Input) error {
 	predictions, err := p.Predict(ctx, inputs...)
 	if err != nil {

@@ -16,7 +16,6 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// scoreFlags are the flags of dpt score.
 type scoreFlags struct {
 	pipelineFlags
 	data    string
@@ -46,9 +45,11 @@ func Score() *cli.Command {
 	}}
 	f.bind(cmd)
 	g := cmd.Group("Data")
-	g.String(&f.data, "data", "`FILE` of pairs; - is standard input", dataFile).Required()
-	g.Int(&f.maxSource, "max-source-length", "cut sources to `N` tokens, </s> included; 0 does not cut", cli.AtLeast(0))
-	g.Int(&f.maxTarget, "max-target-length", "cut targets to `N` tokens, </s> included; 0 does not cut", cli.AtLeast(0))
+	g.String(&f.data, "data", "read pairs from `FILE`; - is standard input", dataFile).Required()
+	g.Int(&f.maxSource, "max-source-length", "truncate sources to `N` tokens, including </s>; 0 disables truncation",
+		cli.AtLeast(0))
+	g.Int(&f.maxTarget, "max-target-length", "truncate targets to `N` tokens, including </s>; 0 disables truncation",
+		cli.AtLeast(0))
 	g = cmd.Group("Output")
 	g.String(&f.grad, "grad", "write the gradient with respect to the prompt to `OUT`", cli.NewFile)
 	g.String(&f.logits, "logits", "write the logits to `OUT`", cli.NewFile)
@@ -58,17 +59,17 @@ func Score() *cli.Command {
 			return err
 		}
 		if f.grad != "" && f.prompt == "" {
-			return cmd.Usagef("--grad %s without --prompt, want --prompt FILE: the gradient is the prompt's", f.grad)
+			return cmd.Usagef("--grad %s requires --prompt FILE", f.grad)
 		}
 		if f.grad != "" && f.grad == f.logits {
-			return cmd.Usagef("--grad and --logits are both %s, want two files", f.grad)
+			return cmd.Usagef("--grad and --logits are both %s; use different files", f.grad)
 		}
 		if f.weights != "" && f.prompt != "" {
-			return cmd.Usagef("--weight-grad %s with --prompt %s, want no prompt: all weights are trained without one",
+			return cmd.Usagef("--weight-grad %s cannot be combined with --prompt %s",
 				f.weights, f.prompt)
 		}
 		if f.weights != "" && f.weights == f.logits {
-			return cmd.Usagef("--weight-grad and --logits are both %s, want two files", f.weights)
+			return cmd.Usagef("--weight-grad and --logits are both %s; use different files", f.weights)
 		}
 		pipe, err := f.open(ctx, pipeline.Config{}, std.Err)
 		if err != nil {
@@ -93,15 +94,14 @@ func dataFile(path string) error {
 	return cli.ExistingFile(path)
 }
 
-// One pass through the model takes pairs until it reaches one of these bounds, so that memory does
-// not grow with the file. The place of the cuts only changes the last bits of the gradient's
-// float32 sums.
+// These batch limits keep memory use independent of the input size. They affect only the rounding
+// of summed gradients.
 const (
 	maxBatchSize   = 32
 	maxBatchTokens = 4096
 )
 
-// scorer scores the pairs of a file, one pass at a time.
+// scorer processes a file of pairs in batches.
 type scorer struct {
 	*pipeline.Pipeline
 	flags *scoreFlags
@@ -161,7 +161,7 @@ func (s *scorer) run(ctx context.Context) error {
 	return s.write()
 }
 
-// read returns the pairs of the next pass; none at the end of the file.
+// read returns the next batch, which is empty at the end of the input.
 func (s *scorer) read() ([]model.Pair, error) {
 	var pairs []model.Pair
 	pre := s.Preprocessor()
@@ -197,7 +197,7 @@ func (s *scorer) read() ([]model.Pair, error) {
 	return pairs, nil
 }
 
-// pass runs the pairs through the model, prints their scores and collects what the files will hold.
+// pass scores a batch, prints its losses, and accumulates gradients and logits.
 func (s *scorer) pass(pairs []model.Pair) error {
 	var result model.Result
 	var err error
@@ -240,7 +240,7 @@ func (s *scorer) print(sum float64, tokens int) error {
 	return err
 }
 
-// write writes the files that the flags name.
+// write saves the requested logits and gradients.
 func (s *scorer) write() error {
 	if s.flags.logits != "" {
 		if err := checkpoint.Write(s.flags.logits, s.logits, nil); err != nil {

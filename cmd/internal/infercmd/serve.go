@@ -23,10 +23,9 @@ import (
 	"github.com/dptune/dpt/model/serving/httpapi"
 )
 
-// serveFlags are the flags of dpt serve.
 type serveFlags struct {
 	pipelineFlags
-	flags.Coordinator // of --follow, and the TLS files of all ports
+	flags.Coordinator // used by --follow; its TLS settings apply to all ports
 	prompts           []string
 	promptDir         string
 	follow            []string
@@ -55,35 +54,34 @@ func newServeFlags() *serveFlags {
 
 func (f *serveFlags) command() *cli.Command {
 	cmd := cli.NewCommand("dpt serve", "--model DIR --prompt NAME=PATH ... [--prompt-dir DIR] [--follow ADDRESS]",
-		"Answers over HTTP with one model and any number of prompts. Requests for different prompts are answered "+
-			"together. An answer has the bits of dpt predict.")
-	cmd.Notes = "A prompt is read again when its file changes, and a request that is under way keeps the one it " +
-		"has. In --prompt-dir, a prompt is NAME.safetensors, a PEFT adapter's directory NAME, or the output " +
-		"directory NAME of a run, whose best prompt so far is served while it trains.\n\n" +
-		"Without TLS the port is for this machine only, unless --insecure says otherwise. With TLS a client needs a " +
-		"certificate with the role user or, with --token-file, one of the tokens."
+		"Serve any number of prompts on one model over HTTP. Requests for different prompts are batched together, "+
+			"and results are bitwise identical to dpt predict.")
+	cmd.Notes = "Prompts are reloaded when their files change, without affecting requests in flight. --prompt-dir " +
+		"may contain NAME.safetensors files, PEFT adapters and run directories; a run's best prompt is served while " +
+		"it trains.\n\nWithout TLS, only loopback addresses are allowed unless --insecure is set. With TLS, clients " +
+		"need a certificate with the user role, or a token from --token-file."
 	cmd.Examples = []cli.Example{
 		{Command: "dpt serve --model ./t5-large --prompt cb=runs/cb/prompt.safetensors --prompt-dir runs"},
-		{Text: "Ask it:", Command: `curl localhost:8080/v1/classify -d '{"prompt": "cb", "inputs": ` +
+		{Text: "Send a request:", Command: `curl localhost:8080/v1/classify -d '{"prompt": "cb", "inputs": ` +
 			`[{"premise": "It rains.", "hypothesis": "It is wet."}]}'`},
 	}
 	f.bindModel(cmd)
 	g := cmd.Group("Prompts")
-	g.Strings(&f.prompts, "prompt", "serve a prompt under a name, as `NAME=PATH`: prompt.safetensors of a run, "+
-		"or a PEFT adapter's directory or weights; may be repeated", checkNamedPrompt)
-	g.String(&f.promptDir, "prompt-dir", "serve all prompts in `DIR` under their names there", cli.ExistingDir)
-	g.Strings(&f.follow, "follow", "serve the best prompt so far of the job that the coordinator at `ADDRESS,...` "+
-		"runs, under the job's name, or the task's", cli.HostPort)
+	g.Strings(&f.prompts, "prompt", "serve a prompt file or PEFT adapter, given as `NAME=PATH`; may be repeated",
+		checkNamedPrompt)
+	g.String(&f.promptDir, "prompt-dir", "serve all prompts in `DIR`, named after their files", cli.ExistingDir)
+	g.Strings(&f.follow, "follow", "serve the best prompt of the job running on the coordinator at `ADDRESS,...`, "+
+		"named after the job or its task", cli.HostPort)
 	g = cmd.Group("Server")
-	g.String(&f.listen, "listen", "`ADDRESS` to answer on; port 0 picks a free one", cli.HostPort)
-	g.String(&f.tokens, "token-file", "`FILE` with a token on each line: a client names one of them", cli.ExistingFile)
-	g.Duration(&f.timeout, "timeout", "longest time from a request to its answer", cli.AtLeast(time.Millisecond))
-	g.Duration(&f.stopGrace, "stop-grace", "time for requests that are under way when the server is asked to stop",
+	g.String(&f.listen, "listen", "listen on `ADDRESS`; port 0 picks a free port", cli.HostPort)
+	g.String(&f.tokens, "token-file", "require a bearer token from `FILE`, which lists one per line", cli.ExistingFile)
+	g.Duration(&f.timeout, "timeout", "fail requests that take longer than this", cli.AtLeast(time.Millisecond))
+	g.Duration(&f.stopGrace, "stop-grace", "wait this long for requests in flight during shutdown",
 		cli.AtLeast(time.Duration(0)))
-	g.Int(&f.maxBody, "max-request-size", "longest request in bytes", cli.AtLeast(1))
-	g.Int(&f.limits.Waiting, "max-waiting", "most inputs that wait; further ones are told to come again",
+	g.Int(&f.maxBody, "max-request-size", "limit the request body size, in bytes", cli.AtLeast(1))
+	g.Int(&f.limits.Waiting, "max-waiting", "limit the number of queued inputs; further requests get HTTP 429",
 		cli.AtLeast(1))
-	g.Int(&f.limits.Batch, "max-batch", "most inputs that are answered together", cli.AtLeast(1))
+	g.Int(&f.limits.Batch, "max-batch", "limit the number of inputs per batch", cli.AtLeast(1))
 	f.bindLengths(cmd)
 	f.http.Bind(cmd.Group("Health and metrics"))
 	f.Security.Bind(cmd.Group("Security"))
@@ -103,10 +101,9 @@ func checkNamedPrompt(v string) error {
 	return models.CheckPrompt(path)
 }
 
-// check checks the flags together.
 func (f *serveFlags) check(cmd *cli.Command) error {
 	if len(f.prompts) == 0 && f.promptDir == "" && len(f.follow) == 0 {
-		return cmd.Usagef("no prompt is named, want --prompt NAME=PATH, --prompt-dir DIR or --follow ADDRESS")
+		return cmd.Usagef("no prompt specified; pass --prompt NAME=PATH, --prompt-dir DIR or --follow ADDRESS")
 	}
 	if err := f.pipelineFlags.check(cmd); err != nil {
 		return err
@@ -121,20 +118,20 @@ func (f *serveFlags) check(cmd *cli.Command) error {
 	return f.http.Check(cmd, &f.Security)
 }
 
-// named are the prompts of --prompt: paths by name.
+// named maps the names given to --prompt to their paths.
 func (f *serveFlags) named(cmd *cli.Command) (map[string]string, error) {
 	named := map[string]string{}
 	for _, v := range f.prompts {
 		name, path, _ := strings.Cut(v, "=")
 		if named[name] != "" {
-			return nil, cmd.Usagef("--prompt: found the name %s twice, want each once", name)
+			return nil, cmd.Usagef("--prompt: the name %s is used twice; choose unique names", name)
 		}
 		named[name] = filepath.Clean(path)
 	}
 	return named, nil
 }
 
-// serveGCPercent is the garbage collector's pace in a server.
+// serveGCPercent is the server's GOGC value.
 const serveGCPercent = 20
 
 // Serve returns the "dpt serve" command.
@@ -162,13 +159,14 @@ func Serve() *cli.Command {
 			}
 		}
 
-		// The ports come first: a wrong address costs no loading, and probes see a process that loads.
+		// Listen before loading the model, so that a bad address fails fast and probes work during
+		// startup.
 		port, err := f.http.Open("dpt-serve", secure, &f.Security, logger)
 		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, port.Close()) }()
-		var state atomic.Pointer[string] // what is awaited; nil once requests are answered
+		var state atomic.Pointer[string] // the reason for not being ready, or nil
 		await := func(what string) { state.Store(&what) }
 		await("loading the model")
 		port.AddCheck("prompts", func() error {
@@ -188,8 +186,8 @@ func Serve() *cli.Command {
 			return err
 		}
 		defer pipe.Close()
-		// What reading a thousand prompts leaves behind is several times their size. Collecting it
-		// early costs little beside a pass.
+		// Loading prompts creates garbage of several times their size. Frequent collection is cheap
+		// compared with inference.
 		defer debug.SetGCPercent(debug.SetGCPercent(serveGCPercent))
 		library := httpapi.NewLibrary(pipe.Backbone(), logger)
 		files := httpapi.NewFiles(library, named, f.promptDir, logger)
@@ -228,7 +226,7 @@ func Serve() *cli.Command {
 		logger.Info("serving prompts", "address", server.URL(), "prompts", library.Len(),
 			"engine", pipe.Backbone().EngineName())
 
-		// Prompts change until the server stops.
+		// Reload prompts until the server stops.
 		watching, stopWatching := context.WithCancel(ctx)
 		var watchers sync.WaitGroup
 		defer watchers.Wait()

@@ -18,14 +18,14 @@ func Tokenize() *cli.Command {
 	var spec string
 	var eos bool
 	cmd := cli.NewCommand("dpt tokenize", "--tokenizer FILE|DIR|byte [--eos] < strings.jsonl",
-		"Reads a JSON string per line and writes a JSON array of its token ids per line, as SentencePiece and the "+
-			"fast T5 tokenizer of Transformers give them. Input may be endless; answers do not wait for its end.")
+		"Read one JSON string per line and write its token IDs as a JSON array. The IDs match SentencePiece and the "+
+			"fast T5 tokenizer in Transformers. Output is streamed.")
 	cmd.Short = "Convert text to token IDs"
 	cmd.Examples = []cli.Example{{Command: `echo '"Is this it? <extra_id_0>"' | dpt tokenize --tokenizer ` +
 		`./t5-large/spiece.model --eos`}}
 	g := cmd.Group("Tokenizer")
 	models.BindTokenizer(g, &spec).Required()
-	g.Bool(&eos, "eos", "end each line with the id of </s>")
+	g.Bool(&eos, "eos", "append the ID of </s>")
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		tok, err := models.OpenTokenizer(spec, "")
 		if err != nil {
@@ -38,7 +38,7 @@ func Tokenize() *cli.Command {
 
 func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (err error) {
 	out := bufio.NewWriterSize(w, readSize)
-	// What was answered before a bad line is the caller's.
+	// Flush earlier output even if a line is invalid.
 	defer func() { err = errors.Join(err, out.Flush()) }()
 	var text string
 	var row []byte
@@ -57,7 +57,7 @@ func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (e
 		if err := in.unmarshal(line, &text, "a JSON string"); err != nil {
 			return err
 		}
-		if bytes.Equal(bytes.TrimSpace(line), []byte("null")) { // which leaves text as it was
+		if bytes.Equal(bytes.TrimSpace(line), []byte("null")) { // Unmarshal accepts null silently.
 			return in.errorf("found null, want a JSON string")
 		}
 		row = append(row[:0], '[')

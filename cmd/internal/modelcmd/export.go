@@ -25,7 +25,6 @@ const (
 	formatPrompt = "prompt"
 )
 
-// exportFlags are the flags of dpt export.
 type exportFlags struct {
 	prompt string
 	flags.Coordinator
@@ -45,42 +44,39 @@ func Export() *cli.Command {
 	f := exportFlags{format: formatPEFT, step: int64(outputs.BestStep)}
 	cmd := cli.NewCommand("dpt export",
 		"(--prompt FILE | --coord ADDRESS | --state DIR) [--job NAME] [--step N] --out PATH",
-		"Writes a prompt as an adapter that Hugging Face PEFT loads onto the T5 it was trained with. The prompt comes "+
-			"from a file, from a coordinator while its job runs or after it, or from the data directory of a "+
-			"coordinator that does not run.")
+		"Export a prompt as an adapter for Hugging Face PEFT. The prompt can come from a file, a running "+
+			"coordinator, or the state directory of a stopped coordinator.")
 	cmd.Short = "Export a prompt as a PEFT adapter"
-	cmd.Notes = "A coordinator has the best prompt and the last one of each of the last few jobs, and those of the " +
-		"last few hundred steps of the newest. With --format prompt, --out is the file that the job itself writes as " +
-		"prompt.safetensors after the same step.\n\n" +
-		"An --out that holds files is left alone without --force. With it, the adapter's files are " +
-		"written there and other files stay."
+	cmd.Notes = "A coordinator retains the best and final prompts of recent jobs, and the last few hundred steps of " +
+		"the newest job. --format prompt writes the same prompt.safetensors as the job itself.\n\nA non-empty --out " +
+		"requires --force, which overwrites the adapter's files and keeps all others."
 	cmd.Examples = []cli.Example{{
 		Command: "dpt export --prompt runs/r1/prompt.safetensors --out adapter --base-model google-t5/t5-large",
 	}, {
-		Text:    "The best prompt so far of the job that runs:",
+		Text:    "Export the best prompt of the running job:",
 		Command: "dpt export --coord trainer:7070 --insecure --out adapter",
 	}, {
-		Text:    "The prompt after step 120 of a coordinator that has stopped:",
+		Text:    "Export step 120 from a stopped coordinator:",
 		Command: "dpt export --state runs/r1/state --step 120 --format prompt --out step120.safetensors",
 	}}
 	g := cmd.Group("Prompt")
-	g.String(&f.prompt, "prompt", "prompt `FILE` of a run, or a PEFT adapter's directory", models.CheckPrompt)
+	g.String(&f.prompt, "prompt", "read the prompt from `FILE` or from a PEFT adapter directory", models.CheckPrompt)
 	f.BindAddrs(g)
-	g.String(&f.state, "state", "data directory of a coordinator that does not run, as `DIR`: state in its --out",
+	g.String(&f.state, "state", "read the prompt from the state directory `DIR` of a stopped coordinator",
 		cli.ExistingDir)
-	g.String(&f.job, "job", "`NAME` or id of a job in the coordinator's queue", cli.NotEmpty).
-		DefaultText("the one that runs, or ran last")
-	g.Int64(&f.step, "step", "the prompt after `N` steps", cli.AtLeast[int64](0)).DefaultText("--best")
-	g.Bool(&f.best, "best", "the prompt of the best evaluation, or the last one if there is none")
+	g.String(&f.job, "job", "select the job by `NAME` or ID", cli.NotEmpty).
+		DefaultText("the current or most recent job")
+	g.Int64(&f.step, "step", "export the prompt after step `N`", cli.AtLeast[int64](0)).DefaultText("--best")
+	g.Bool(&f.best, "best", "export the best prompt, or the latest if there was no evaluation")
 	g = cmd.Group("Export")
-	g.Choice(&f.format, "format", "what to write: an adapter's directory, or prompt.safetensors",
+	g.Choice(&f.format, "format", "write a PEFT adapter directory or a prompt.safetensors file",
 		formatPEFT, formatPrompt)
-	g.String(&f.out, "out", "`PATH` to write", cli.NotEmpty).Required()
-	g.String(&f.model, "model", "that the prompt belongs to, for its numbers of layers and heads, "+models.Usage,
+	g.String(&f.out, "out", "write to `PATH`", cli.NotEmpty).Required()
+	g.String(&f.model, "model", "read the layer and head counts from "+models.Usage,
 		models.Check)
-	g.String(&f.baseModel, "base-model", "`NAME` of the model in the adapter's config, as PEFT will look it up",
-		cli.NotEmpty).DefaultText("that of --model, or the job's")
-	g.Bool(&f.force, "force", "write into a directory that is not empty, or over a file")
+	g.String(&f.baseModel, "base-model", "record `NAME` as the base model in the adapter config",
+		cli.NotEmpty).DefaultText("--model, or the job's model")
+	g.Bool(&f.force, "force", "overwrite existing files")
 	f.Security.Bind(cmd.Group("Security"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.check(cmd); err != nil {
@@ -97,7 +93,7 @@ func Export() *cli.Command {
 			return err
 		}
 		name = cmp.Or(f.baseModel, hub.NameOf(f.model), name)
-		// Without the model only the prompt's own size is known; PEFT asks the model for the rest.
+		// Without a model only d_model is known. PEFT infers the other sizes when loading.
 		config := fmt.Appendf(nil, `{"d_model": %d}`, p.Dim)
 		if f.model != "" {
 			m, err := checkpoint.OpenModel(f.model)
@@ -114,7 +110,6 @@ func Export() *cli.Command {
 	return cmd
 }
 
-// check checks the flags together.
 func (f *exportFlags) check(cmd *cli.Command) error {
 	var sources []string
 	for _, name := range []string{"prompt", "coord", "state"} {
@@ -124,22 +119,20 @@ func (f *exportFlags) check(cmd *cli.Command) error {
 	}
 	switch {
 	case len(sources) == 0:
-		return cmd.Usagef("no prompt is named, want --prompt FILE, --coord ADDRESS or --state DIR")
+		return cmd.Usagef("no prompt specified; pass --prompt FILE, --coord ADDRESS or --state DIR")
 	case len(sources) > 1:
-		return cmd.Usagef("found %s and %s, want one of them", sources[0], sources[1])
+		return cmd.Usagef("%s and %s are mutually exclusive", sources[0], sources[1])
 	case f.best && cmd.Changed("step"):
-		return cmd.Usagef("found --best and --step %d, want one of them", f.step)
+		return cmd.Usagef("--best and --step %d are mutually exclusive", f.step)
 	case f.prompt != "" && (f.job != "" || f.best || cmd.Changed("step")):
-		return cmd.Usagef("--job, --step and --best choose among a coordinator's prompts, " +
-			"want --coord or --state with them")
+		return cmd.Usagef("--job, --step and --best require --coord or --state")
 	case cmd.Changed("coord"):
 		return f.Coordinator.Check(cmd)
 	}
 	return nil
 }
 
-// read reads the prompt, the name of the model that it belongs to and what is known of its
-// training.
+// read returns the prompt, its base model's name and the facts for its model card.
 func (f *exportFlags) read(
 	ctx context.Context, std cli.IO,
 ) (p checkpoint.Prompt, baseModel string, about []checkpoint.Fact, err error) {
@@ -164,7 +157,7 @@ func (f *exportFlags) read(
 	return p, hub.NameOf(spec.Model), about, err
 }
 
-// writePrompt writes prompt.safetensors under the name of --out.
+// writePrompt writes a prompt file to --out.
 func (f *exportFlags) writePrompt(p checkpoint.Prompt) error {
 	info, err := os.Stat(f.out)
 	switch {
@@ -174,7 +167,7 @@ func (f *exportFlags) writePrompt(p checkpoint.Prompt) error {
 	case info.IsDir():
 		return fmt.Errorf("export to %s: found a directory, want the name of a file", f.out)
 	case !f.force:
-		return fmt.Errorf("export to %s: it exists, want a new file, or --force", f.out)
+		return fmt.Errorf("export to %s: the file exists; choose a new file or pass --force", f.out)
 	}
 	return checkpoint.WritePrompt(f.out, p)
 }

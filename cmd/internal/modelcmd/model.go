@@ -17,7 +17,7 @@ import (
 // New returns the "dpt model" command.
 func New() *cli.Command {
 	cmd := cli.NewParent("dpt model",
-		"Frozen models by their names on the Hugging Face hub, and as directories.")
+		"Manage base models from the Hugging Face Hub or local directories.")
 	cmd.Short = "Download, list and export base models"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt model get google-t5/t5-large"},
@@ -30,16 +30,15 @@ func New() *cli.Command {
 func getCommand() *cli.Command {
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt model get", "NAME[@REVISION]",
-		"Brings a model from the Hugging Face hub into its cache, or the files that have changed, and prints the "+
-			"directory. A transfer that breaks off goes on where it was. HF_HOME, HF_ENDPOINT, HF_TOKEN, "+
-			"HF_HUB_OFFLINE and HTTPS_PROXY count as they do for Python's huggingface_hub.")
+		"Download or update a model in the Hugging Face cache and print its directory. Interrupted downloads "+
+			"resume. HF_HOME, HF_ENDPOINT, HF_TOKEN, HF_HUB_OFFLINE and HTTPS_PROXY work as in huggingface_hub.")
 	cmd.Short = "Download a model from the Hugging Face Hub"
 	cmd.Examples = []cli.Example{{Command: "dpt model get google-t5/t5-large"}}
 	cmd.MaxArgs = 1
 	log.Bind(cmd.Group("Logging"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if len(cmd.Args()) == 0 {
-			return cmd.Usagef("no model given, want a name such as google-t5/t5-large")
+			return cmd.Usagef("no model given; pass a name such as google-t5/t5-large")
 		}
 		if _, err := hub.Parse(hub.Models, cmd.Args()[0]); err != nil {
 			return cmd.Usagef("%s", err)
@@ -56,8 +55,7 @@ func getCommand() *cli.Command {
 
 func listCommand() *cli.Command {
 	cmd := cli.NewCommand("dpt model list", "",
-		"Prints a line for each model of the Hugging Face hub on this machine, with tabs between its name and "+
-			"commit, the size of its files here, and their directory.")
+		"Print each cached model's name and commit, size and directory, separated by tabs.")
 	cmd.Short = "List cached models"
 	cmd.Examples = []cli.Example{{Command: "dpt model list"}}
 	cmd.Run = func(_ context.Context, std cli.IO) error {
@@ -82,12 +80,12 @@ func listCommand() *cli.Command {
 func exportCommand() *cli.Command {
 	var name, out string
 	cmd := cli.NewCommand("dpt model export", "--out DIR [--model MODEL]",
-		"Writes a model and its tokenizer as a directory that Transformers loads: the embedded tiny T5, so that "+
-			"prompts for it can be used from Python, or a copy of another.")
+		"Copy a model and its tokenizer to a directory that Transformers can load. By default this exports the "+
+			"embedded tiny T5, so that its prompts can be used from Python.")
 	cmd.Short = "Export a model for Transformers"
 	cmd.Examples = []cli.Example{{Command: "dpt model export --out ./tiny-t5"}}
 	g := cmd.Group("Model")
-	g.String(&out, "out", "`DIR` to write, which must be new or empty", cli.NotEmpty).Required()
+	g.String(&out, "out", "write to `DIR`, which must be new or empty", cli.NotEmpty).Required()
 	g.String(&name, "model", models.Usage, models.Check).DefaultText("the embedded tiny T5")
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		dir, err := models.Find(ctx, name, cli.DefaultLog().Logger(std.Err), std.Err)

@@ -17,17 +17,17 @@ func Push() *cli.Command {
 	message, private := "", false
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt push", "DIR OWNER/NAME[@BRANCH]",
-		"Uploads an adapter, with its model card, to the Hugging Face hub as one commit, and prints its address. DIR "+
-			"is a run's directory, of which it takes the best prompt so far, or that of an adapter or a model. The "+
-			"repository is made if there is none.")
+		"Upload an adapter and its model card to the Hugging Face Hub as one commit, and print the commit URL. DIR "+
+			"is an adapter, a model, or a run directory, whose best prompt is used. The repository is "+
+			"created if needed.")
 	cmd.Short = "Upload an adapter to the Hugging Face Hub"
 	cmd.MaxArgs = 2
-	cmd.Notes = "HF_TOKEN must be a token that may write, or a login of huggingface_hub be there; HF_ENDPOINT names " +
-		"another hub."
+	cmd.Notes = "Set HF_TOKEN to a token with write access, or log in with huggingface_hub. Set HF_ENDPOINT to use " +
+		"a different hub."
 	cmd.Examples = []cli.Example{{Command: "dpt push runs/cb me/t5-base-cb-dpt --private"}}
 	g := cmd.Group("Repository")
 	g.Bool(&private, "private", "make a new repository private")
-	g.String(&message, "message", "`TEXT` of the commit", cli.NotEmpty).DefaultText("Upload DIR with dpt")
+	g.String(&message, "message", "use `TEXT` as the commit message", cli.NotEmpty).DefaultText("Upload DIR with dpt")
 	log.Bind(cmd.Group("Logging"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if len(cmd.Args()) != 2 {
@@ -50,7 +50,8 @@ func Push() *cli.Command {
 	return cmd
 }
 
-// adapterIn is the directory to upload: dir itself, or what a run has left there.
+// adapterIn returns the directory to upload: dir itself, or the adapter or model inside a run
+// directory.
 func adapterIn(dir string) (string, error) {
 	for _, at := range []struct{ dir, file string }{
 		{dir, "adapter_config.json"},
@@ -65,6 +66,6 @@ func adapterIn(dir string) (string, error) {
 			return "", err
 		}
 	}
-	return "", fmt.Errorf("%s: found no adapter and no model, want a run's directory, or one with "+
-		"adapter_config.json or config.json; dpt export makes one", dir)
+	return "", fmt.Errorf("%s: found no adapter and no model; pass a run directory, or create an adapter "+
+		"with dpt export", dir)
 }

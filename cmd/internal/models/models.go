@@ -1,4 +1,5 @@
-// Package models is what --model takes: a directory, or a name on a Hugging Face hub.
+// Package models implements the --model and --tokenizer flags, and hub transfers with progress
+// bars.
 package models
 
 import (
@@ -17,11 +18,11 @@ import (
 	"github.com/dptune/dpt/model/hub"
 )
 
-// Usage describes the value, for help.
-const Usage = "a `MODEL`: a directory as Transformers writes it (config.json, model.safetensors, tokenizer), " +
-	"or a name on the Hugging Face hub such as google-t5/t5-small[@REVISION]"
+// Usage is the help text for a model flag. Callers prefix it with a verb.
+const Usage = "`MODEL`: a Transformers model directory, or a Hugging Face Hub name such as " +
+	"google-t5/t5-small[@REVISION]"
 
-// Check checks for a directory that exists, or a name on a hub.
+// Check accepts an existing directory or a valid hub name.
 func Check(model string) error {
 	err := cli.ExistingDir(model)
 	if err == nil || hub.IsName(model) {
@@ -30,8 +31,7 @@ func Check(model string) error {
 	return fmt.Errorf("%w or a name on a hub", err)
 }
 
-// Find returns the directory of a model, which it brings from the hub if need be; "" stays "", the
-// embedded model. Progress goes to w.
+// Find is like [hub.Locate], but reports download progress to w.
 func Find(ctx context.Context, model string, logger *slog.Logger, w io.Writer) (dir string, err error) {
 	if model == "" {
 		return "", nil
@@ -42,8 +42,7 @@ func Find(ctx context.Context, model string, logger *slog.Logger, w io.Writer) (
 	return Get(ctx, model, false, logger, w)
 }
 
-// Get returns the directory of a model on a hub. If newest is set, it asks whether the revision has
-// moved.
+// Get downloads a hub model and returns its directory. If newest is set, it checks for updates.
 func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w io.Writer) (dir string, err error) {
 	err = withClient(hub.Models, name, logger, w, func(client *hub.Client, r hub.Repo) (err error) {
 		dir, err = client.Model(ctx, r, newest)
@@ -51,15 +50,14 @@ func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w i
 	})
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
 		if !strings.Contains(name, "@") {
-			err = fmt.Errorf("%w; no directory here has the name either", err)
+			err = fmt.Errorf("%w; no local directory has that name either", err)
 		}
 		return "", cli.Permanent(err)
 	}
 	return dir, err
 }
 
-// Push writes the files of a directory to a repository of models on a hub, and returns the commit's
-// address. Progress goes to w.
+// Push uploads dir to a model repository and returns the commit URL. It reports progress to w.
 func Push(
 	ctx context.Context, name, dir, message string, private bool, logger *slog.Logger, w io.Writer,
 ) (string, error) {
@@ -69,21 +67,20 @@ func Push(
 		return err
 	})
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
-		return "", cli.Permanent(fmt.Errorf("%w; to write there, the token needs the right to", err))
+		return "", cli.Permanent(fmt.Errorf("%w; use a token with write access", err))
 	}
 	return at, err
 }
 
-// GetData brings the Parquet files of a data set on a hub into a directory; see hub.Client.Data.
+// GetData downloads a dataset's Parquet files to dir. See [hub.Client.Data].
 func GetData(ctx context.Context, name, dir string, subsets []string, logger *slog.Logger, w io.Writer) error {
 	return withClient(hub.Datasets, name, logger, w, func(client *hub.Client, r hub.Repo) (err error) {
 		return client.Data(ctx, r, dir, subsets)
 	})
 }
 
-// Pin names a model for a coordinator that may run elsewhere: by the absolute path of a directory,
-// or by its name on a hub and the commit that the revision is now, which all replicas then take. ""
-// stays "".
+// Pin converts a model reference to an absolute path or NAME@COMMIT, so that all replicas load the
+// same weights. An empty reference is returned unchanged.
 func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error) {
 	if model == "" {
 		return "", nil
@@ -104,7 +101,7 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 		return "", err
 	}
 	if err != nil {
-		logger.Warn("the hub does not say which commit this is: the coordinator will ask it",
+		logger.Warn("cannot resolve the model revision; leaving it to the coordinator",
 			"model", model, "reason", err)
 		return model, nil
 	}

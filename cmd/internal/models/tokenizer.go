@@ -14,7 +14,8 @@ const byteExtraIDs = 125
 // BindTokenizer adds --tokenizer: a file, a directory, or the word "byte".
 func BindTokenizer(g *cli.Group, spec *string) *cli.Flag {
 	return g.String(spec, "tokenizer",
-		"spiece.model or tokenizer.json, a directory with one, or the word byte for ByT5's bytes: `FILE|DIR|byte`",
+		"load the tokenizer from `FILE|DIR|byte`: spiece.model, tokenizer.json, a directory with either, or "+
+			"byte for ByT5",
 		func(path string) error {
 			if path == "byte" {
 				return nil
@@ -26,7 +27,8 @@ func BindTokenizer(g *cli.Group, spec *string) *cli.Flag {
 		})
 }
 
-// Encode returns the ids of a text with </s> last, at most max of them; max 0 is no limit.
+// Encode tokenizes text and appends </s>. If max is positive, it truncates the result to max
+// tokens.
 func Encode(tok tokenizer.Tokenizer, text string, max int) []int32 {
 	if max > 0 {
 		return tokenizer.EncodeTruncated(tok, text, max)

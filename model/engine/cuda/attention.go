@@ -65,8 +65,7 @@ func newAttention(op string, out, lse, q, k, v engine.Tensor, seg engine.Segment
 	return a
 }
 
-// spec returns the arguments that describe a to a kernel. A block of the kernel takes `rows` rows
-// of a segment; the longest segment has `longest` rows.
+// spec returns the kernel arguments, given the longest segment and the rows per thread block.
 func (a *attention) spec(longest, rows int) attentionSpec {
 	s := attentionSpec{segments: a.seg.p, tiles: int32(blocks(longest, rows))}
 	if a.bias != nil {
@@ -85,16 +84,16 @@ func (a *attention) grid(s attentionSpec) driver.Grid {
 
 // fused is a set of fused kernels, in kernels/attention.cu and attention_backward.cu.
 type fused struct {
-	name     string // end of the kernels' names
-	size     int    // bytes of an operand's element
-	width    int    // of the widest head
-	queries  int    // of a forward block
-	keys     int    // of a forward tile
-	backward int    // rows of a tile that backward's blocks walk over
+	name     string // kernel name suffix
+	size     int    // element size in bytes
+	width    int    // maximum head size
+	queries  int    // queries per forward block
+	keys     int    // keys per forward tile
+	backward int    // rows per backward tile
 }
 
-// fewQueries is how many queries the blocks of attention_few take. All kernels compute the same
-// bits, so that their choice depends on the launch.
+// fewQueries is the block size of attention_few. All variants are bitwise identical, so each launch
+// may choose freely.
 const fewQueries = 16
 
 var fusedKernels = []fused{
@@ -104,8 +103,8 @@ var fusedKernels = []fused{
 	{name: "f32_64", size: 4, width: 64, queries: 64, keys: 32, backward: 32},
 }
 
-// fused returns the kernels for a's heads and type, or nil if they are too wide. Those for bfloat16
-// want all operands to be.
+// fused selects the kernels for the head size and dtype, or returns nil if the heads are too wide.
+// The bfloat16 kernels require all operands to be bfloat16.
 func (a *attention) fused(others ...matrix) *fused {
 	size := 2
 	for _, m := range append(others, a.out, a.q, a.k, a.v) {
@@ -119,8 +118,8 @@ func (a *attention) fused(others ...matrix) *fused {
 	return nil
 }
 
-// shared returns how many bytes of shared memory a block needs that holds `held` rows of heads. In
-// float32 it also holds a product [rows,cols].
+// shared returns the shared memory in bytes for `held` head rows, plus a [rows,cols] intermediate
+// in float32.
 func (f *fused) shared(held, rows, cols int) int {
 	n := held * (f.width*f.size + 16)
 	if f.size == 4 {
@@ -221,10 +220,10 @@ func (e *Engine) AttentionBiasGradient(
 		attentionBiasSumArgs{sum, parts, a.seg.p, int32(a.seg.Len()), s.tiles})
 }
 
-// attentionGradients are those of an attention's operands, and of its result.
+// attentionGradients holds the gradients of attention's inputs and output.
 type attentionGradients struct{ dq, dk, dv, dout matrix }
 
-// head is a's h-th head alone.
+// head returns a view of head h.
 func (a attention) head(h int) attention {
 	one := attention{
 		out:   a.out.part(h, a.heads),

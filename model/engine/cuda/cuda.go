@@ -14,10 +14,10 @@ import (
 
 var _ engine.Trainer = (*Engine)(nil)
 
-// Options of New.
+// Options configures the engine.
 type Options struct {
-	GPU  int  // the n-th of the GPUs that CUDA_VISIBLE_DEVICES leaves, from 0, or AnyGPU
-	BF16 bool // Narrow tensors and the weights of products are bfloat16
+	GPU  int  // zero-based index among the visible GPUs, or AnyGPU
+	BF16 bool // store Narrow tensors and matmul weights in bfloat16
 }
 
 // Engine implements engine.Trainer on one GPU.
@@ -25,17 +25,17 @@ type Engine struct {
 	dev  *driver.Device
 	info driver.Info
 	bf16 bool
-	lt   *driver.Lt // nil: products are the engine's own
+	lt   *driver.Lt // nil if only native matmuls are used
 
-	methods map[shape]*method // of products with frozen weights
+	methods map[shape]*method // matmul plan for each weight shape
 
-	held      map[driver.Pointer]int // bytes of each block that weights and workspaces hold
-	shortages int                    // how many times there was no memory for tensors
-	staging   block                  // where Upload and Download convert
-	scratch   block                  // of the op under way
-	host      []float32              // where Download converts
+	held      map[driver.Pointer]int // sizes of the weight and workspace allocations
+	shortages int                    // number of failed tensor allocations
+	staging   block                  // device buffer for dtype conversion
+	scratch   block                  // temporary memory of the current op
+	host      []float32              // host buffer for Download
 	best      []uint64               // Argmax's candidates
-	args      *[32]uint64            // of the launch under way; apart, as cgo refuses memory with pointers in it
+	args      *[32]uint64            // kernel arguments; allocated separately to satisfy cgo's pointer rules
 }
 
 // New opens a GPU.
@@ -73,10 +73,10 @@ func open(opt Options) (*Engine, error) {
 	return e, nil
 }
 
-// Name is "cuda/bf16/NVIDIA H100 80GB HBM3/79.1 GiB/CUDA 13.0/cublasLt 13.0.2" or the like. The
-// version of CUDA is the newest that the driver supports.
+// Name returns a description such as "cuda/bf16/NVIDIA H100 80GB HBM3/79.1 GiB/CUDA 13.0/cublasLt
+// 13.0.2". The CUDA version is the newest that the driver supports.
 func (e *Engine) Name() string {
-	products := "own products"
+	products := "native"
 	if e.lt != nil {
 		products = "cublasLt " + e.lt.Version()
 	}
@@ -84,8 +84,8 @@ func (e *Engine) Name() string {
 		e.info.Driver/1000, e.info.Driver%1000/10, products)
 }
 
-// Numerics is "cuda/bf16/sm_90/0123456789abcdef/cublasLt 12.9.1/0123456789abcdef" or the like: a
-// digest of the kernels, and what identifies the bits of products.
+// Numerics returns a class such as "cuda/bf16/sm_90/0123456789abcdef/cublasLt
+// 12.9.1/0123456789abcdef", with digests of the kernels and of the matmul plans.
 func (e *Engine) Numerics() string {
 	return fmt.Sprintf("cuda/%s/sm_%d%d/%s/%s", e.dtype(), e.info.Major, e.info.Minor, kernels.Digest()[:16],
 		e.productNumerics())
@@ -98,7 +98,7 @@ func (e *Engine) dtype() string {
 	return "f32"
 }
 
-// Close frees all memory, that of tensors and weights included, and lets go of the GPU.
+// Close frees all tensors and weights, and releases the GPU.
 func (e *Engine) Close() error {
 	if e.lt != nil {
 		e.lt.Close()
@@ -127,17 +127,16 @@ func launchShared[A any](e *Engine, kernel string, grid driver.Grid, threads, sh
 	e.dev.Launch(kernel, grid, threads, shared, p, unsafe.Sizeof(args))
 }
 
-// blocks is how many blocks of size items hold n items, and 1 for none.
+// blocks returns ceil(n/size), and at least 1.
 func blocks(n, size int) int { return max((n+size-1)/size, 1) }
 
-// block is memory of the GPU that grows as needed. Its contents are lost when it does.
+// block is a growable device buffer. Growing discards its contents.
 type block struct {
 	p    driver.Pointer
 	size int
 }
 
-// reserve makes b hold at least n bytes. Ops under way may still use the old memory: the driver
-// frees it behind them.
+// reserve grows b to at least n bytes. The old memory is freed after pending ops finish.
 func (e *Engine) reserve(b *block, n int) (driver.Pointer, error) {
 	if n <= b.size {
 		return b.p, nil
@@ -154,8 +153,8 @@ func (e *Engine) reserve(b *block, n int) (driver.Pointer, error) {
 	return p, nil
 }
 
-// temporary returns n bytes for one op: the next that asks gets the same. Where there are none, the
-// op's launches do nothing, and the next Download returns the error.
+// temporary returns n bytes that are valid until its next call. If allocation fails, launches
+// become no-ops and the next Download returns the error.
 func (e *Engine) temporary(n int) driver.Pointer {
 	p, err := e.reserve(&e.scratch, n)
 	if err != nil {
@@ -164,7 +163,7 @@ func (e *Engine) temporary(n int) driver.Pointer {
 	return p
 }
 
-// alloc returns n bytes that are the engine's until free or Close.
+// alloc allocates n bytes until free or Close.
 func (e *Engine) alloc(n int) (driver.Pointer, error) {
 	p, err := e.dev.Alloc(max(n, 1))
 	if err != nil {

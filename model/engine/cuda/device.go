@@ -8,13 +8,13 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
-// AnyGPU as Options.GPU is the first GPU that has at least half of its memory free.
+// AnyGPU selects the first GPU with at least half of its memory free.
 const AnyGPU = -1
 
 // Count returns the number of GPUs. It does not open them.
 func Count() (int, error) { return driver.Count() }
 
-// Check returns an error unless the driver works and there is an n-th GPU. It does not open it.
+// Check verifies that the driver works and GPU n exists, without opening it.
 func Check(n int) error { return driver.Check(n) }
 
 // openDevice opens the GPU that Options.GPU names.
@@ -36,7 +36,7 @@ func openDevice(gpu int) (*driver.Device, error) {
 			if err = checkFree(i, dev); err == nil {
 				return dev, nil
 			}
-			_ = dev.Close() // the reason to pass over it is the one that counts
+			_ = dev.Close() // Report why the GPU was skipped instead.
 		}
 		if why == nil {
 			why = err
@@ -55,8 +55,8 @@ func checkFree(i int, dev *driver.Device) error {
 		return err
 	}
 	if free < total/2 {
-		return fmt.Errorf("GPU %d (%s) has %d of its %d MiB of memory free, want half; "+
-			"--gpu %[1]d takes it all the same", i, dev.Info().Name, free>>20, total>>20)
+		return fmt.Errorf("GPU %d (%s) has %d of its %d MiB of memory free, want half; select GPU %[1]d explicitly "+
+			"to use it anyway", i, dev.Info().Name, free>>20, total>>20)
 	}
 	return nil
 }

@@ -1,17 +1,14 @@
-// Package cuda is the engine for NVIDIA GPUs: package engine's ops as CUDA kernels of the project's
-// own (package kernels) and products of cublasLt, with float32 or bfloat16 operands and float32
-// sums.
+// Package cuda is the engine for NVIDIA GPUs. It uses custom kernels (package kernels) and
+// cuBLASLt, with float32 or bfloat16 operands and float32 accumulation.
 //
-// It is part of builds with the tag gpu (make gpu). A program built with it needs neither a GPU nor
-// a driver to start: New opens the driver, and says what is missing.
+// It requires the gpu build tag (make gpu). New loads the driver dynamically, so the binary also
+// runs on machines without one.
 //
-// Products with frozen weights are cublasLt's. Which kernel that takes depends on the number of
-// rows, and the bits of a row on the kernel. So the engine pins one algorithm for each shape of a
-// weight, and tries on the GPU, when the weight is loaded, whether it keeps a row's bits whatever
-// rows are beside it; if not, it pads or cuts the rows, or takes kernels of its own. Few rows get
-// another algorithm if the trial shows the same bits (method.go, trial.go). Products of other
-// kinds, and all where DPT_LIBCUBLASLT is none, run in the engine's kernels.
+// cuBLASLt normally chooses a kernel by batch size, which changes rounding. The engine therefore
+// pins one algorithm per weight shape and tests at load time that it is batch invariant. If it is
+// not, the engine pads or splits batches, or falls back to native kernels. Small batches use a
+// second algorithm if it is bitwise identical (plan.go, trial.go). Other matmuls always use native
+// kernels, as do all matmuls if DPT_LIBCUBLASLT is "none".
 //
-// All ops of an engine go into one stream, in order, and return before the card has run them.
-// Download and Argmax wait, and report what failed since the last one.
+// Ops run asynchronously on a single stream. Download and Argmax synchronize and report errors.
 package cuda

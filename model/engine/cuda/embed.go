@@ -37,11 +37,11 @@ func (e *Engine) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
 	chunked(e, "sum_groups", a.count, a.sum.cols, a)
 }
 
-// grouping sorts the rows of an index by the prompt's row that they name.
+// grouping groups the rows of an index by the prompt row that they reference.
 type grouping struct {
-	rows  int     // with negative ids
-	count int     // groups
-	next  []int32 // by prompt row: first how many rows name it, then where the next one of them goes
+	rows  int     // number of rows with negative IDs
+	count int     // number of groups
+	next  []int32 // counting sort state per prompt row
 }
 
 // appendTo appends the rows with negative ids, group after group and in order within each, and then

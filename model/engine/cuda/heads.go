@@ -8,7 +8,7 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// heads is a frozen weight [heads·d, in] in the type of products, a block of d rows per head.
+// heads is a weight [heads·d, in] in the matmul dtype, with d rows per head.
 type heads struct {
 	n, d int
 	w    matrix
@@ -67,8 +67,7 @@ func (e *Engine) ContractHeads(y, x engine.Tensor, w engine.Heads) {
 	}, h.n)
 }
 
-// check panics unless side has the heads side by side, [n, heads·d], and below a row for each,
-// [n·heads, in].
+// check panics unless side is [n, heads·d] and below is [n·heads, in].
 func (h *heads) check(op string, side, below matrix) {
 	side.check(op, int(side.rows), h.n*h.d)
 	below.check(op, int(side.rows)*h.n, h.In())

@@ -8,7 +8,7 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// linear is a frozen weight [out, in] in the type of products, for both directions.
+// linear is a weight [out, in] in the matmul dtype, used in both directions.
 type linear struct{ w matrix }
 
 func (l *linear) Out() int { return int(l.w.rows) }
@@ -35,7 +35,7 @@ func (e *Engine) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
 	return l, nil
 }
 
-// newLinear returns a weight without values.
+// newLinear allocates an uninitialized weight.
 func (e *Engine) newLinear(out, in int) (*linear, error) {
 	w, err := e.newWeight(out, in)
 	if err != nil {
@@ -45,8 +45,7 @@ func (e *Engine) newLinear(out, in int) (*linear, error) {
 	return l, e.prepare(l)
 }
 
-// newWeight returns memory for a weight in the type of products. Rows begin at multiples of 16
-// bytes.
+// newWeight allocates a matrix in the matmul dtype with 16-byte aligned rows.
 func (e *Engine) newWeight(rows, cols int) (matrix, error) {
 	m := matrix{rows: int32(rows), cols: int32(cols), ld: int32(cols+7) &^ 7, bf16: ofType[int32](e, 0, 1)}
 	var err error
@@ -69,7 +68,7 @@ func (e *Engine) fill(w matrix, weights [][]float32) {
 	}
 }
 
-// SetLinear replaces the values of a weight. That of TableLinear may share them with its table.
+// SetLinear implements engine.Trainer.
 func (e *Engine) SetLinear(w engine.Linear, weights ...[]float32) error {
 	l := w.(*linear)
 	if err := engine.CheckLinear(l, weights); err != nil {
@@ -79,7 +78,7 @@ func (e *Engine) SetLinear(w engine.Linear, weights ...[]float32) error {
 	return nil
 }
 
-// TableLinear returns the table as a weight. Products in float32 read the table itself.
+// TableLinear implements engine.Engine. In float32, the weight shares the table's memory.
 func (e *Engine) TableLinear(t engine.Table) (engine.Linear, error) {
 	w := t.(*table).w
 	if !e.bf16 {
@@ -110,7 +109,7 @@ func (e *Engine) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulat
 	e.multiplyFrozen(dxm, dym, l.w, false, accumulate)
 }
 
-// multiplyFrozen computes y = x·wᵀ, or x·w if w is not transposed, by the method of the shape.
+// multiplyFrozen computes y = x·wᵀ, or x·w if w is not transposed, using the plan for its shape.
 func (e *Engine) multiplyFrozen(y, x, w matrix, transposed, accumulate bool) {
 	if y.rows == 0 {
 		return

@@ -8,7 +8,7 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
-// shape is a product of rows [n,depth] with a frozen weight, to [n,cols], but for n.
+// shape identifies a matmul from [n,depth] to [n,cols] for any n.
 type shape struct {
 	cols, depth int
 	transposed  bool // the weight is [cols,depth], else [depth,cols]
@@ -22,24 +22,23 @@ func shapeOf(w matrix, transposed, bf16 bool) shape {
 	return shape{int(w.cols), int(w.rows), false, bf16}
 }
 
-// method is how the engine computes all products of a shape, so that a row's bits do not depend on
-// the number of rows: one algorithm of cublasLt, or the engine's own kernels. trial.go finds it.
+// matmulPlan is a batch-invariant way to compute a shape: a pinned cuBLASLt algorithm or the native
+// kernels. trial.go selects it.
 type method struct {
 	shape
 	own       bool
 	algorithm driver.LtAlgorithm
-	// A launch computes so many rows. Fewer are copied to memory for least.
+	// These fields bound the rows per launch. Smaller inputs are padded.
 	least, most int
-	// small is an algorithm that gives the same bits, for up to smallRows rows: with smaller tiles,
-	// they keep more of the GPU busy.
+	// small is a bitwise identical algorithm with better occupancy for up to smallRows rows.
 	small     driver.LtAlgorithm
 	smallRows int
-	digest    uint64 // of the algorithms and of the bits of their results
+	digest    uint64 // fingerprint of the algorithms and their results
 }
 
 const unlimited = int(^uint32(0) >> 1)
 
-// run launches a product by the method.
+// run launches a matmul according to a plan.
 func (e *Engine) run(m *method, y, x, w matrix, accumulate bool) error {
 	if m.own {
 		p := product{c: y, a: x, b: w, rows: y.rows, cols: y.cols, depth: x.cols}
@@ -61,9 +60,8 @@ func (e *Engine) run(m *method, y, x, w matrix, accumulate bool) error {
 	return nil
 }
 
-// launchLt multiplies by cublasLt. Operands that it does not take as they are go through memory of
-// the engine: those of another type, of too few rows, and those whose rows do not begin at
-// multiples of 16 bytes.
+// launchLt multiplies with cuBLASLt. Operands with the wrong dtype, too few rows or unaligned rows
+// are copied through scratch memory.
 func (e *Engine) launchLt(m *method, y, x, w matrix, accumulate bool) error {
 	rows, algorithm := max(y.rows, int32(m.least)), &m.algorithm
 	if int(y.rows) <= m.smallRows {
@@ -84,7 +82,7 @@ func (e *Engine) launchLt(m *method, y, x, w matrix, accumulate bool) error {
 	if size > 0 {
 		var err error
 		if memory, err = e.reserve(&e.scratch, size); err != nil {
-			return fmt.Errorf("memory for the operands of a product: %w", err)
+			return fmt.Errorf("allocate matmul operands: %w", err)
 		}
 	}
 	n := int(y.rows)
@@ -123,5 +121,5 @@ func (e *Engine) launchLt(m *method, y, x, w matrix, accumulate bool) error {
 // aligned reports whether each row begins at a multiple of 16 bytes.
 func (m matrix) aligned() bool { return m.p%16 == 0 && int(m.ld)*m.size()%16 == 0 }
 
-// bytes is the size of a matrix without gaps.
+// bytes returns the size of a contiguous copy of m.
 func (m matrix) bytes() int { return int(m.rows) * int(m.cols) * m.size() }

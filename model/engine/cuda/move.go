@@ -10,7 +10,7 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
-// dense returns the matrix of rows × cols float32 without gaps that begins at p.
+// dense returns a contiguous float32 matrix at p.
 func dense(p driver.Pointer, rows, cols int) matrix {
 	return matrix{p: p, rows: int32(rows), cols: int32(cols), ld: int32(cols)}
 }
@@ -24,7 +24,7 @@ func (e *Engine) Upload(dst engine.Tensor, src []float32) {
 	e.upload(m, src)
 }
 
-// upload copies src into dst, through memory of the GPU where dst has gaps or is bfloat16.
+// upload copies src to dst, using the staging buffer if dst is strided or bfloat16.
 func (e *Engine) upload(dst matrix, src []float32) {
 	if len(src) == 0 {
 		return

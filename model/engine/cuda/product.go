@@ -4,26 +4,26 @@ package cuda
 
 import "github.com/dptune/dpt/model/engine/cuda/internal/driver"
 
-// product is the struct Product of kernels/product.cu: c [rows,cols] = a·bᵀ, or c += a·bᵀ if
-// accumulate is 1. a is [rows,depth], or [depth,rows] where aTurned is 1; b is [cols,depth], or
-// [depth,cols] where bTurned is 1. Any matrix may have either type; bfloat16 engines round operands
-// to bfloat16. c overlaps neither operand.
+// matmul mirrors struct Matmul in kernels/matmul.cu: c [rows,cols] = a·bᵀ, or c += a·bᵀ if
+// accumulate is 1. a is [rows,depth] and b is [cols,depth], unless stored transposed. Any matrix
+// may have either dtype; bfloat16 engines round the operands. c must not overlap them.
 //
-// An element of c depends on its row of a and of b alone, and on its old value.
+// Each element of c depends only on its rows of a and b and its previous value.
 type product struct {
 	c, a, b                      matrix
-	cStep, aStep, bStep          int64 // elements from one product of a batch to the next
+	cStep, aStep, bStep          int64 // batch strides in elements
 	rows, cols, depth            int32
 	aTurned, bTurned, accumulate int32
 }
 
-// multiply computes a batch of n products of one shape with the engine's own kernels.
+// multiply computes a batch of n matmuls with the native kernels.
 func (e *Engine) multiply(p product, n int) {
 	if p.rows == 0 || p.cols == 0 || n == 0 {
 		return
 	}
 	rows, cols := int(p.rows), int(p.cols)
-	// Large tiles read less memory; small ones keep all of the GPU busy. The bits are the same.
+	// Large tiles reduce memory traffic and small tiles improve occupancy. Their results are
+	// identical.
 	large, small := blocks(rows, 128)*blocks(cols, 128), blocks(rows, 64)*blocks(cols, 64)
 	if min(rows, cols) > 64 && large*n >= e.info.Multiprocessors && e.plain(p) {
 		launchShared(e, ofType(e, "product_f32_128", "product_bf16_128"), driver.Grid{X: large, Y: n}, 256,

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	chunkCols    = 8 // neighbouring elements that a thread reads at once
+	chunkCols    = 8 // consecutive elements per vector load
 	chunkThreads = 128
-	heldCols     = 16 // most columns that a thread of a row's block holds: HELD chunks
+	heldCols     = 16 // maximum columns per thread: HELD chunks
 	maxNormCols  = heldCols * 512
 )
 
@@ -21,8 +21,8 @@ func chunked[A any](e *Engine, kernel string, rows, cols int32, args A) {
 	}
 }
 
-// heldThreads is the size of a block that holds cols columns of a row. Sums depend on it, so it may
-// depend on nothing else.
+// heldThreads returns the block size for a row of cols columns. It affects the summation order, so
+// it must depend only on cols.
 func heldThreads(cols int) int { return 32 * blocks(cols, 32*heldCols) }
 
 type normArgs struct {
@@ -73,8 +73,7 @@ func (e *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.Gain) {
 	}
 }
 
-// reluArgs are those of both directions: a mask's row of ld words is bytes bytes here, a chunk's
-// bits one byte.
+// reluArgs is used in both directions. bytes is the mask's row stride; each chunk uses one byte.
 type reluArgs struct {
 	y, x     matrix
 	positive driver.Pointer
@@ -147,7 +146,7 @@ func (m matrix) halves() (left, right matrix) {
 	return left, right
 }
 
-// gainRows is how many rows a thread sums of a gain's gradient.
+// normWeightRows is the number of rows that each thread sums in NormWeightGradient.
 const gainRows = 64
 
 type gainPartsArgs struct {

@@ -7,7 +7,7 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
-// Attention of any width, one head at a time, by way of scores in memory: see kernels/shared.cu.
+// This file implements unfused attention for any head size. See kernels/shared.cu.
 
 type sharedScoresArgs struct {
 	scores, gradients, q, k, dout, v matrix
@@ -64,14 +64,13 @@ func (e *Engine) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.T
 
 func notCausal(seg engine.Segments) engine.Segments {
 	if seg.(*segments).causal {
-		panic("cuda: shared attention: segments are causal, want all keys seen by all queries")
+		panic("cuda: shared attention does not support causal segments")
 	}
 	return seg
 }
 
-// scores returns matrices with a row for each query row of a, and a column for each key of a
-// segment, rounded up to whole tiles; their elements have the given sizes. It also returns room for
-// a float32 per row.
+// scores allocates one [queries, keys] matrix per element size, padded to whole tiles, and one
+// float32 per row.
 func (e *Engine) scores(a attention, sizes ...int) ([]matrix, driver.Pointer) {
 	rows, cols := a.seg.qEnd, blocks(a.seg.kMax, 64)*64
 	n := (4*rows + 15) &^ 15
@@ -102,7 +101,8 @@ func (e *Engine) wideForward(a attention) {
 	e.sharedProduct("shared_queries_", size, a.seg, a.seg.qMax, sharedProductArgs{y: a.out, p: p, x: a.v})
 }
 
-// wideBackward computes one head. Without g.dv, both parts of the keys' gradient are added to g.dk.
+// wideBackward computes one head. If g.dv is empty, the key and value gradients are both added to
+// g.dk.
 func (e *Engine) wideBackward(a attention, g attentionGradients) {
 	// dk and dv may have another type.
 	kernel, size := typed("shared_gradients_", a.out, a.q, a.k, a.v, g.dq, g.dout)
@@ -131,11 +131,11 @@ func (e *Engine) eachRow(kernel string, s *segments, args sharedRowsArgs) {
 	launch(e, kernel, driver.Grid{X: s.Len() * tiles}, rowThreads, args)
 }
 
-// sharedProduct launches a product whose result has spans of at most `longest` rows.
+// sharedMatmul launches a matmul whose output spans have at most `longest` rows.
 func (e *Engine) sharedProduct(kernel string, size int, s *segments, longest int, args sharedProductArgs) {
 	tiles, held := blocks(longest, 64), 4
 	if size == 4 {
-		kernel, held = kernel+"f32", 5 // one for the turned operand
+		kernel, held = kernel+"f32", 5 // One extra tile holds the transposed operand.
 	} else {
 		kernel += "bf16"
 	}

@@ -35,15 +35,15 @@ func (m matrix) at(i, j int) driver.Pointer {
 	return m.p + driver.Pointer((i*int(m.ld)+j)*m.size())
 }
 
-// sub is a part of m.
+// sub returns a view of m.
 func (m matrix) sub(row, rows, col, cols int) matrix {
 	return matrix{p: m.at(row, col), rows: int32(rows), cols: int32(cols), ld: m.ld, bf16: m.bf16}
 }
 
-// span is n rows of m from a row on.
+// span returns a view of n rows starting at row.
 func (m matrix) span(row, n int) matrix { return m.sub(row, n, 0, int(m.cols)) }
 
-// dense reports whether the rows follow one another without a gap.
+// dense reports whether m is contiguous.
 func (m matrix) dense() bool { return m.ld == m.cols || m.rows <= 1 }
 
 // mat returns the matrix of a tensor of this engine.
@@ -80,13 +80,13 @@ func (m *mask) check(op string, rows, cols int) {
 	}
 }
 
-// index is a vector of int32, here and on the GPU. Negative ones name rows of a prompt; the rows
-// that name the same one are a group.
+// index is an int32 vector with host and device copies. Negative values reference prompt rows, and
+// equal ones form a group.
 type index struct {
 	ids    []int32
 	p      driver.Pointer
-	groups int            // on the GPU as the struct Group of kernels/move.cu
-	group  driver.Pointer // the first
+	groups int            // number of groups
+	group  driver.Pointer // array of struct Group; see kernels/move.cu
 	order  driver.Pointer // rows with negative ids, group after group
 }
 
@@ -108,12 +108,12 @@ func (x *index) check(op string, n, from, to int) {
 // i of it is row q+i of its tensor and stands at position offset+i; key row j is row k+j.
 type segment struct{ q, nq, k, nk, offset int32 }
 
-// segments is a spec, here and on the GPU.
+// segments is a SegmentSpec with host and device copies.
 type segments struct {
 	all        []segment
 	p          driver.Pointer
 	causal     bool
-	qEnd, kEnd int // rows that the query and key spans need
+	qEnd, kEnd int // minimum row counts of the query and key tensors
 	qMax, kMax int // longest spans
 }
 

@@ -13,26 +13,25 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
-// cublasLt picks a kernel by the whole shape of a product, so a row's bits would depend on the rows
-// beside it. The engine therefore asks it once per shape, for typicalRows, and uses the answer for
-// every number of rows. Whether that keeps a row's bits is not documented; it is tried on the card,
-// with made operands, when a weight of a new shape is loaded.
+// cuBLASLt chooses a kernel from the full matmul shape, so a row's result would depend on the batch
+// size. The engine instead queries it once for typicalRows and pins the algorithm. Batch invariance
+// is not documented, so it is tested on synthetic operands when a new weight shape is loaded.
 const (
 	typicalRows = 8192
 	candidates  = 8
 
-	// Where an algorithm does not keep the bits of few rows, they are padded to fewRows. Where none
-	// keeps them at all, each launch has fixedRows, padded or not.
+	// If an algorithm is invariant only for larger batches, small ones are padded to fewRows. If
+	// none is invariant, every launch uses exactly fixedRows.
 	fewRows   = 128
 	fixedRows = 1024
 
-	// Up to smallRows rows, such as a batch's targets and a decoder's steps, may have an algorithm
-	// of their own, that for typicalSmallRows, if it gives the same bits.
+	// Batches of up to smallRows rows use the algorithm for typicalSmallRows if it is bitwise
+	// identical.
 	smallRows        = 512
 	typicalSmallRows = 128
 )
 
-// prepare finds the methods of a weight's products.
+// prepare selects the plans for a weight's matmuls.
 func (e *Engine) prepare(l *linear) error {
 	for _, transposed := range []bool{true, false} {
 		for _, bf16 := range []bool{false, true} {
@@ -47,14 +46,14 @@ func (e *Engine) prepare(l *linear) error {
 	return nil
 }
 
-// methodOf returns the method of a shape, and finds it the first time.
+// planFor returns the cached plan for a shape, selecting it on first use.
 func (e *Engine) methodOf(s shape) (*method, error) {
 	if m, ok := e.methods[s]; ok {
 		return m, nil
 	}
 	m, err := e.find(s)
 	if err != nil {
-		return nil, fmt.Errorf("try products of %d by %d columns: %w", s.depth, s.cols, err)
+		return nil, fmt.Errorf("test matmul algorithms for %d by %d columns: %w", s.depth, s.cols, err)
 	}
 	e.methods[s] = m
 	return m, nil
@@ -62,7 +61,7 @@ func (e *Engine) methodOf(s shape) (*method, error) {
 
 func (e *Engine) find(s shape) (*method, error) {
 	own := &method{shape: s, own: true}
-	// Rows of other sizes would not begin at multiples of 16 bytes.
+	// Other sizes would break the 16-byte row alignment.
 	if e.lt == nil || s.cols%8 != 0 || s.depth%8 != 0 {
 		return own, nil
 	}
@@ -90,7 +89,7 @@ func (e *Engine) find(s shape) (*method, error) {
 	return m, err
 }
 
-// algorithms returns cublasLt's best ones for a shape with so many rows.
+// algorithms returns cuBLASLt's candidates for a shape and row count.
 func (e *Engine) algorithms(s shape, rows int) ([]driver.LtAlgorithm, error) {
 	ld := s.cols
 	if s.transposed {
@@ -110,7 +109,7 @@ func (e *Engine) algorithms(s shape, rows int) ([]driver.LtAlgorithm, error) {
 	return found[:min(len(found), candidates)], err
 }
 
-// withSmall returns the method with an algorithm for few rows, if one gives the same bits.
+// withSmall adds a small-batch algorithm to the plan if a bitwise identical one exists.
 func (e *Engine) withSmall(m *method) (*method, error) {
 	algorithms, err := e.algorithms(m.shape, typicalSmallRows)
 	if err != nil {
@@ -128,7 +127,7 @@ func (e *Engine) withSmall(m *method) (*method, error) {
 	if len(methods) == 0 {
 		return m, nil
 	}
-	// The largest product of the trial has more rows, so that it shows both algorithms.
+	// Test with enough rows to exercise both algorithms.
 	with, err := e.firstThatHolds(m.shape, methods, 2*smallRows)
 	if with == nil && err == nil {
 		with = m
@@ -136,8 +135,8 @@ func (e *Engine) withSmall(m *method) (*method, error) {
 	return with, err
 }
 
-// firstThatHolds returns the first method that keeps the bits of rows, if any does, in trials of at
-// least so many rows.
+// firstInvariant returns the first plan that is batch invariant in a trial with at least the given
+// row count, or nil.
 func (e *Engine) firstThatHolds(s shape, methods []*method, rows int) (*method, error) {
 	t, err := e.newTrial(s, rows)
 	if err != nil {
@@ -152,27 +151,26 @@ func (e *Engine) firstThatHolds(s shape, methods []*method, rows int) (*method, 
 	return nil, nil
 }
 
-// trial runs methods for a shape on made operands.
+// trial tests plans for batch invariance on synthetic operands.
 type trial struct {
 	e       *Engine
-	rows    int // of the largest product
+	rows    int // rows of the largest matmul
 	parts   []trialPart
 	memory  driver.Pointer
-	w, x, y matrix // x and y have 8 columns more than the product
+	w, x, y matrix // x and y have 8 extra columns
 	digests driver.Pointer
 	results []uint64
 }
 
-// trialPart is a product of some of the rows. The first one that accumulates, and the first one
-// that does not, has all of them.
+// trialPart is a matmul over a subset of the rows. The first part in each accumulation mode covers
+// all rows and is the reference.
 type trialPart struct {
 	first, rows int
 	accumulate  bool
 }
 
 func (e *Engine) newTrial(s shape, rows int) (*trial, error) {
-	// All rows fill the card more than twice with tiles of 128×128, so that whatever cublasLt does
-	// with a last, partial wave shows.
+	// Use more than two waves of 128×128 tiles, to expose special handling of a partial last wave.
 	waves := 128 * blocks(5*e.info.Multiprocessors/2, blocks(s.cols, 128))
 	t := &trial{e: e, rows: max(min(waves, 4096), rows)}
 	t.parts = []trialPart{{rows: t.rows}}
@@ -187,7 +185,7 @@ func (e *Engine) newTrial(s shape, rows int) (*trial, error) {
 	}
 	t.results = make([]uint64, results)
 
-	// The weight is [cols,depth] or [depth,cols], with the gaps of a real one.
+	// The weight has the same stride as a real one.
 	t.w = matrix{rows: int32(s.cols), cols: int32(s.depth), ld: int32(s.depth), bf16: ofType[int32](e, 0, 1)}
 	if !s.transposed {
 		t.w.rows, t.w.cols, t.w.ld = int32(s.depth), int32(s.cols), int32(s.cols)
@@ -215,8 +213,8 @@ func (e *Engine) newTrial(s shape, rows int) (*trial, error) {
 	for _, p := range []*driver.Pointer{&t.w.p, &t.x.p, &t.y.p, &t.digests} {
 		*p += t.memory
 	}
-	// The second half of each sum takes the first one back, so that nothing but the errors of
-	// rounding is left. They show the order of summation, in bfloat16 results too.
+	// The two halves of each sum cancel, leaving only rounding error, which reveals the summation
+	// order even in bfloat16.
 	w := trialOperandArgs{m: t.w, cols: int32(s.depth), turns: 1, scale: 1, seed: 1}
 	if !s.transposed {
 		w.rows, w.cols = w.cols, 0
@@ -225,11 +223,11 @@ func (e *Engine) newTrial(s shape, rows int) (*trial, error) {
 	return t, nil
 }
 
-// holds reports whether a row's bits are the same in all parts, and sets the method's digest.
+// invariant reports whether each row is bitwise identical in all parts, and sets the plan's digest.
 func (t *trial) holds(m *method) (bool, error) {
 	at := 0
 	for i, p := range t.parts {
-		// Every other part lies elsewhere in memory.
+		// Vary the operand addresses between parts.
 		x := t.x.sub(0, p.rows, 8*(i%2), m.depth)
 		y := t.y.sub(0, p.rows, 8*(i%2), m.cols)
 		t.make(trialOperandArgs{m: x, first: int32(p.first), cols: int32(m.depth), scale: 1, seed: 2})
@@ -238,7 +236,7 @@ func (t *trial) holds(m *method) (bool, error) {
 		if errors.Is(err, driver.ErrOutOfMemory) {
 			return false, err
 		}
-		if err != nil { // cublasLt refuses the algorithm for this number of rows
+		if err != nil { // The algorithm does not support this row count.
 			return false, t.e.dev.Synchronize()
 		}
 		launch(t.e, "digest_rows", driver.Grid{X: blocks(p.rows, 4)}, 128,
@@ -248,7 +246,7 @@ func (t *trial) holds(m *method) (bool, error) {
 	if err := t.e.dev.Download(unsafe.Pointer(&t.results[0]), t.digests, 8*len(t.results)); err != nil {
 		return false, err
 	}
-	var all []uint64 // of the last part that had all rows
+	var all []uint64 // row digests of the reference part
 	at = 0
 	for _, p := range t.parts {
 		got := t.results[at : at+p.rows]
@@ -283,13 +281,12 @@ type digestArgs struct {
 	m       matrix
 }
 
-// productNumerics identifies the bits of products: "own products", or "cublasLt 12.9.1" with a
-// digest of the methods of all weights.
+// matmulNumerics returns "native", or the cuBLASLt version with a digest of all plans.
 func (e *Engine) productNumerics() string {
 	if e.lt == nil {
-		return "own products"
+		return "native"
 	}
-	var sum uint64 // whatever the order of loading
+	var sum uint64 // A sum is independent of the loading order.
 	for _, m := range e.methods {
 		sum += m.digest
 	}

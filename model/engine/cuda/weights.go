@@ -9,8 +9,7 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
-// What no product reads stays in float32: tables feed the residual stream, gains and biases are
-// small.
+// Embedding tables, norm weights and biases are not matmul operands and stay in float32.
 
 // table is an embedding table.
 type table struct{ w matrix }
@@ -40,7 +39,6 @@ func (e *Engine) keep(w []float32) (driver.Pointer, error) {
 	return p, nil
 }
 
-// gain is the scale of a norm.
 type gain struct{ w matrix }
 
 func (g *gain) Len() int { return int(g.w.cols) }
@@ -84,7 +82,7 @@ func (e *Engine) SetTable(t engine.Table, w []float32) error {
 	return e.set("table", m.p, int(m.rows)*int(m.cols), w)
 }
 
-// SetGain replaces the values of a gain.
+// SetNormWeight implements engine.Trainer.
 func (e *Engine) SetGain(g engine.Gain, w []float32) error {
 	return e.set("gain", g.(*gain).w.p, g.Len(), w)
 }

@@ -16,20 +16,18 @@ const (
 	chunkBytes = 1 << 20
 )
 
-// workspace is an arena: chunks of the GPU's memory, handed out front to back. Reset replaces
-// several chunks by one that holds more than was ever handed out at once, so that a step that ran
-// before never allocates again.
+// workspace is a bump allocator for device memory. Reset merges its chunks into one that exceeds
+// the peak usage, so a repeated step does not allocate.
 //
-// Where the GPU has no memory left, tensors have no address, and the engine's ops do nothing until
-// the next Download or Argmax, which returns the error. The next Reset of each workspace then gives
-// its memory back, so that a smaller step finds room wherever it needs it.
+// After an allocation fails, ops are no-ops until Download or Argmax returns the error. Every
+// workspace then frees its memory at its next Reset, so that a smaller step can succeed.
 type workspace struct {
 	e       *Engine
 	chunks  []block
 	chunk   int // chunk in use
-	used    int // bytes handed out of it
-	live    int // bytes handed out of all
-	most    int // the largest live so far
+	used    int // bytes allocated from that chunk
+	live    int // total bytes allocated
+	most    int // maximum of live
 	seen    int // Engine.shortages at the latest Reset
 	tensors pile.Pile[tensor]
 	masks   pile.Pile[mask]
@@ -42,7 +40,7 @@ type workspace struct {
 
 type mark struct{ chunk, used, live, tensors, masks, indexes, segs int }
 
-// NewWorkspace returns an empty workspace. Its memory is the engine's until Close.
+// NewWorkspace returns an empty workspace, whose memory is freed by Close.
 func (e *Engine) NewWorkspace() engine.Workspace { return &workspace{e: e} }
 
 func (w *workspace) Tensor(p engine.Precision, rows, cols int) engine.Tensor {
@@ -59,7 +57,7 @@ func (w *workspace) Tensor(p engine.Precision, rows, cols int) engine.Tensor {
 	return t
 }
 
-// take hands out n bytes at an aligned address, or none and lets the next Download fail.
+// take allocates n aligned bytes. A failure is reported by the next Download.
 func (w *workspace) take(n int) driver.Pointer {
 	size := (max(n, 1) + alignment - 1) &^ (alignment - 1)
 	for w.chunk < len(w.chunks) && w.used+size > w.chunks[w.chunk].size {
@@ -174,7 +172,7 @@ func (w *workspace) Reset() {
 	case short:
 		w.seen, w.most = w.e.shortages, 0
 	case len(w.chunks) == 0 && w.most > 0:
-		// Room for a slightly larger step. Without it, the next tensor asks for its own chunk.
+		// Leave headroom for a slightly larger step. If this fails, take allocates on demand.
 		_ = w.grow(w.most + w.most/8)
 	}
 	w.chunk, w.used, w.live, w.marks = 0, 0, 0, w.marks[:0]

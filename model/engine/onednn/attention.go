@@ -71,7 +71,7 @@ func (e *Engine) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.T
 
 func notCausal(seg engine.Segments) engine.Segments {
 	if seg.(*segments).causal {
-		panic("onednn: shared attention: segments are causal, want all keys seen by all queries")
+		panic("onednn: shared attention does not support causal segments")
 	}
 	return seg
 }

@@ -1,16 +1,15 @@
-// Attention; part of kernels_impl.h.
+// Attention kernels, included by kernels_impl.h.
 //
-// One part is one head of one segment. Queries run in blocks; a block's scores exist in float32.
-// Keys and values are packed once, each panel just before the first block needs it.
+// A part is one head of one segment. Queries are processed in blocks with float32 scores. Keys and
+// values are packed once, lazily, one panel at a time.
 
-// QF and QB are the queries in a block of forward and backward, WIDE those of a head so wide that
-// packing costs more than scores that do not stay in cache. Each is a multiple of 2 and of every
-// MR.
+// QF and QB are the query block sizes for forward and backward. WIDE is used for heads so wide that
+// packing costs more than cache misses on scores. Each is a multiple of 2 and of every MR.
 #define QF 24
 #define QB 48
 #define WIDE 96
 
-// arena hands out scratch memory; with a NULL base it only counts.
+// arena allocates scratch memory. With a NULL base, it only computes the size.
 typedef struct {
 	char *base;
 	size_t used;
@@ -24,16 +23,16 @@ INLINE void *take(arena *s, size_t bytes) {
 
 // attn_memory is the scratch memory of a part.
 typedef struct {
-	long block;           // queries in one
-	long ld;              // of scores
-	int once;             // there is only one block: panels of keys and values share one place
-	float *ext;           // bias by distance, from queries-1 below key 0 up
+	long block;           // queries per block
+	long ld;              // row stride of the scores
+	int once;             // set for a single block, where key and value panels share a buffer
+	float *ext;           // bias per distance, starting at -(queries-1)
 	uint32_t *kt, *vt;    // panels: columns are keys
-	uint32_t *kp;         // panels: rows are keys, in forward those of v
+	uint32_t *kp;         // panels with one row per key; holds v in the forward pass
 	uint32_t *q, *dout;   // words [block, depth]
 	uint32_t *qp, *doutp; // a panel: rows are queries of the block
 	float *s, *ds;        // [block, ld]
-	uint16_t *sh;         // bfloat16, in forward of s, in backward of ds
+	uint16_t *sh;         // bfloat16 copy of s (forward) or ds (backward)
 	uint32_t *st, *dst;   // s and ds in pairs of queries [block/2, ld]
 	float *o;             // [block, columns]
 	float *dk, *dv;       // [keys, columns]
@@ -44,7 +43,7 @@ static size_t attn_layout(attn_memory *x, void *base, const dpt_attn *a, long nq
 	long paired = PAIRED(a), keys = UP(nk, VL), cols = UP(a->d, VL), depth = paired ? a->d / 2 : a->d, steps = paired ? (nk + 1) / 2 : nk;
 	long block = x->block = a->d > 4 * NR ? WIDE : a->backward ? QB : QF;
 	x->once = nq <= block;
-	// Rows an odd number of vectors apart do not compete for the same places in cache.
+	// A stride of an odd number of vectors avoids cache set conflicts.
 	x->ld = keys + (keys / VL % 2 ? 0 : VL);
 	x->ext = take(&s, a->bias ? 4 * (nq + keys + VL) : 0);
 	x->kt = take(&s, 4 * depth * (x->once ? NR : keys));
@@ -69,15 +68,15 @@ static size_t attn_layout(attn_memory *x, void *base, const dpt_attn *a, long nq
 }
 
 static size_t attention_scratch(const dpt_attn *a, long queries, long keys) {
-	// A segment of one block may need more than one of several blocks: its panel is NR wide even if
-	// there are fewer keys or columns.
+	// A single-block segment may need more memory than a longer one, because its panel is always NR
+	// wide.
 	attn_memory x = {0};
 	size_t several = attn_layout(&x, NULL, a, queries, keys);
 	size_t one = attn_layout(&x, NULL, a, least(queries, x.block), keys);
 	return several > one ? several : one;
 }
 
-// exp_score is eˣ as expv has it, within 2e-7, or 3e-6 where the result becomes bfloat16.
+// exp_score approximates eˣ like expv, within 2e-7, or 3e-6 for bfloat16 results.
 INLINE vf exp_score(vf x, const int paired) {
 	const float round = 1.5f * (1 << 23) + 127, ln2Hi = 0.693359375f, ln2Lo = -2.12194440054690583e-4f, log2e = 1.44269504088896340736f;
 	x = maxv(splat(-87.3f), x);
@@ -99,8 +98,7 @@ INLINE vf exp_score(vf x, const int paired) {
 	return (p * r + 1) * scale;
 }
 
-// across joins the lanes of each of the vectors v[0], v[1] … into a lane of the result, in FOLD's
-// order; those from the n-th on are 0.
+// across reduces vector v[i] into lane i of the result, in FOLD's order. Lanes from n on are 0.
 INLINE vf across(const vf *v, long n, const int max) {
 	vu t[VL];
 	UNROLL
@@ -114,7 +112,7 @@ INLINE vf across(const vf *v, long n, const int max) {
 	return (vf)t[0];
 }
 
-// top's lanes hold the maximum of n scores and their biases.
+// top returns the lanewise maximum of n biased scores.
 INLINE vf top(const float *s, const float *ext, long n) {
 	vf most = splat(-INFINITY);
 	long full = n / VL * VL;
@@ -130,9 +128,8 @@ INLINE vf top(const float *s, const float *ext, long n) {
 	return most;
 }
 
-// softmax_forward turns a row of scores, n of them visible, into the exponentials of their
-// differences to `top`, in bfloat16 at h when paired, and 0 from n up to keys. The lanes of the
-// result sum to the sum of the exponentials.
+// softmax_forward replaces the n unmasked scores of a row with exp(score - top) and zeroes the
+// rest. If paired, it writes bfloat16 to h. It returns lanewise partial sums.
 INLINE vf softmax_forward(float *s, uint16_t *h, const float *ext, float top, long n, long keys, const int paired, const int biased) {
 	vf sum = {0};
 	long j = 0;
@@ -169,7 +166,7 @@ INLINE void probability(vf *p, vf *g, const float *s, const float *ds, const flo
 	if (biased) v += loadf(ext, j, VL);
 	v = exp_score(v - lse, paired);
 	vf w = v * (loadf(ds, j, VL) - d);
-	if (__builtin_expect(n - j < VL, 0)) { // also where s holds padding
+	if (__builtin_expect(n - j < VL, 0)) { // This also masks padding.
 		v = blend(lanes(n - j), v, splat(0));
 		w = blend(lanes(n - j), w, splat(0));
 	}
@@ -177,15 +174,15 @@ INLINE void probability(vf *p, vf *g, const float *s, const float *ds, const flo
 	*g = w;
 }
 
-// attn_row holds what softmax_backward needs of a query.
+// attn_row holds the per-query inputs of softmax_backward.
 typedef struct {
 	const float *ext;
 	float lse, d; // d is dout·out
-	long seen;    // keys
+	long seen;    // number of unmasked keys
 } attn_row;
 
-// softmax_backward turns a row of scores into probabilities and ds, the gradient of these, into
-// that of the scores.
+// softmax_backward converts scores s to probabilities, and probability gradients ds to score
+// gradients.
 INLINE void softmax_backward(float *s, float *ds, attn_row r, long keys, const int biased) {
 	for (long j = 0; j < keys; j += VL) {
 		vf p, g;
@@ -196,8 +193,8 @@ INLINE void softmax_backward(float *s, float *ds, attn_row r, long keys, const i
 }
 
 #if HAVE_DPBF16
-// softmax_backward_pair is softmax_backward on two rows, ld apart, in bfloat16: the scores'
-// gradients in dh, row by row, and both results in pairs of the two rows, in st and dst.
+// softmax_backward_pair is softmax_backward for two rows in bfloat16. It writes score gradients
+// row-major to dh, and both results interleaved to st and dst.
 INLINE void softmax_backward_pair(const float *s, const float *ds, long ld, uint16_t *dh, uint32_t *st, uint32_t *dst, attn_row r0, attn_row r1, long keys, const int biased) {
 	static const uint16_t order[32] = {0, 16, 1, 17, 2, 18, 3, 19, 4, 20, 5, 21, 6, 22, 7, 23, 8, 24, 9, 25, 10, 26, 11, 27, 12, 28, 13, 29, 14, 30, 15, 31};
 	__m512i interleave = _mm512_loadu_si512(order);
@@ -228,15 +225,15 @@ static void spread(float *ext, const dpt_attn *a, long h, long below, long n) {
 
 // attn_block is a block of a part's queries.
 typedef struct {
-	long first, rows; // from the segment's first on
-	long n, np;       // keys that some of its queries see, and these in whole vectors
-	long seen[WIDE];  // keys that each sees
+	long first, rows; // relative to the segment
+	long n, np;       // unmasked keys, and that count rounded up to whole vectors
+	long seen[WIDE];  // unmasked keys per query
 	float *lse[WIDE];
 } attn_block;
 
 INLINE const float *bias_row(const attn_memory *x, long nq, long i) { return x->ext ? x->ext + (nq - 1 - i) : NULL; }
 
-// block_forward turns a block's scores into exponentials, and fills sums with theirs.
+// block_forward exponentiates a block's scores and writes the row sums to sums.
 INLINE void block_forward(const attn_memory *x, const attn_block *b, long nq, float *sums, const int paired, const int biased) {
 	float tops[WIDE];
 	vf v[WIDE];
@@ -254,8 +251,7 @@ INLINE void block_forward(const attn_memory *x, const attn_block *b, long nq, fl
 	}
 }
 
-// block_backward turns a block's scores and their gradients into the operands of backward's three
-// products.
+// block_backward prepares the operands of the three backward matmuls.
 INLINE void block_backward(const dpt_attn *a, const attn_memory *x, const attn_block *b, long q0, long nq, long col, const int paired, const int biased) {
 	attn_row rows[WIDE + 1];
 	vf v[WIDE];
@@ -271,7 +267,7 @@ INLINE void block_backward(const dpt_attn *a, const attn_memory *x, const attn_b
 	long ld = x->ld;
 #if HAVE_DPBF16
 	if (paired) {
-		rows[b->rows] = rows[b->rows - 1]; // an odd last row is paired with one that sees nothing
+		rows[b->rows] = rows[b->rows - 1]; // Pair an odd last row with a fully masked one.
 		rows[b->rows].seen = 0;
 		for (long r = 0; r < b->rows; r += 2)
 			softmax_backward_pair(x->s + r * ld, x->ds + r * ld, ld, x->sh + r * ld, x->st + r / 2 * ld, x->dst + r / 2 * ld, rows[r], rows[r + 1], b->np, biased);
@@ -300,16 +296,17 @@ static void attention(const dpt_attn *a, long part, void *scratch) {
 	attn_layout(&x, scratch, a, nq, nk);
 	long keys = UP(nk, VL), cols = UP(d, VL), depth = paired ? d / 2 : d, steps = paired ? (nk + 1) / 2 : nk, ld = x.ld;
 	if (!a->bias) x.ext = NULL;
-	if (a->bias) spread(x.ext, a, h, offset + nq - 1, nq - 1 + keys); // query i's distances go from -(offset+i) up
+	// The distances of query i start at -(offset+i).
+	if (a->bias) spread(x.ext, a, h, offset + nq - 1, nq - 1 + keys);
 
 	prefetch_block(a, q0, nq, 0, x.block, col);
-	if (backward && a->causal) { // keys that a block does not see have sums of nothing so far
+	if (backward && a->causal) { // Zero the accumulators, because early blocks skip masked keys.
 		memset(x.dk, 0, 4 * keys * cols);
 		memset(x.dv, 0, 4 * keys * cols);
 	}
-	long packed = 0; // keys
+	long packed = 0; // number of keys packed so far
 	for (long i = 0; i < nq; i += x.block) {
-		attn_block b; // its arrays are long, and mostly not needed
+		attn_block b; // Left uninitialized because its arrays are large.
 		b.first = i, b.rows = least(nq - i, x.block), b.n = nk;
 		long pos = offset + i;
 		if (a->causal) b.n = least(nk, pos + b.rows);

@@ -29,16 +29,16 @@ import (
 	"unsafe"
 )
 
-// panelCols is the number of columns in a panel of weights for the kernels' own product.
+// panelCols returns the width of a weight panel for the native matmul.
 func (e *Engine) panelCols() int { return int(e.kernels.panel) }
 
-// ownProducts reports whether the kernels' product is faster than the library's: if the CPU has the
-// vectors, but no units for products of matrices, which only the library uses.
+// useNative reports whether the native matmul is faster than oneDNN's, which is the case on CPUs
+// with wide vectors but without AMX.
 func ownProducts(k *C.dpt_kernels, dt dtype) bool {
 	return C.dpt_has_product(k, C.int(dt)) != 0 && (dt == f32 || C.dpt_matrix_units() == 0)
 }
 
-// panelLayout is the layout of weights [k, n] for the kernels' product.
+// panelLayout returns the native layout of a weight [k, n].
 func (e *Engine) panelLayout(k, n int) *C.dpt_layout {
 	dt := e.source()
 	v := 4 / dt.size()
@@ -52,13 +52,13 @@ func (e *Engine) panelLayout(k, n int) *C.dpt_layout {
 	}
 }
 
-// panelBytes is the size of a panel of weights k deep.
+// panelBytes returns the size of a panel with k rows.
 func (e *Engine) panelBytes(k int) int { return e.paddedRow(k) * e.panelCols() }
 
-// paddedRow is the size of k numbers as the product reads them: whole words.
+// paddedRow returns the size of k elements in bytes, rounded up to whole words.
 func (e *Engine) paddedRow(k int) int { return (k*e.source().size() + 3) / 4 * 4 }
 
-// newPanels lays out a weight for the kernels' product, in memory of its own.
+// newPanels allocates a weight in the native layout.
 func (e *Engine) newPanels(k, n int) (*packed, error) {
 	p := &packed{k: k, n: n, width: n, layout: e.panelLayout(k, n)}
 	m := e.hold(p.panels() * e.panelBytes(k))
@@ -69,55 +69,50 @@ func (e *Engine) newPanels(k, n int) (*packed, error) {
 	return p, nil
 }
 
-// panels is the number of p's panels.
 func (p *packed) panels() int { return (p.n + int(p.layout.nb) - 1) / int(p.layout.nb) }
 
-// panelTask computes y = x·w or y += x·w by the kernels' product, for each weight of a group: a
-// chunk of rows with a strip of panels at a time. If w is a transpose without memory of its own,
-// its panels are turned first: all of them, or, if there is only one chunk of rows, each just
-// before it is used.
+// panelTask computes y = x·w or y += x·w with the native matmul for each weight in a group. A part
+// is a chunk of rows times a strip of panels. If w is a lazy transpose, its panels are transposed
+// up front, or just in time if there is a single chunk.
 type panelTask struct {
 	e            *Engine
-	x, y         tensor // of the group's first weight
-	xStep, yStep int    // columns from there to the next one's
+	x, y         tensor // operands for the first weight
+	xStep, yStep int    // column offset between consecutive weights
 	w            []*packed
 	add          C.int
 
-	copied         bool // the product cannot read x in place: it goes through scratch memory
-	large, larges  int  // rows of the first chunks, and their number; the others have smallRows
+	copied         bool // x must be converted in scratch memory
+	large, larges  int  // size and count of the leading chunks; the rest have smallRows
 	chunks         int
-	panels, strips int // panels of a strip, and the number of strips
-	from, to       int // panels that are ready: all, or those turned now
+	panels, strips int // panels per strip, and number of strips
+	from, to       int // range of available panels
 	phase          phase
 
-	turned    unsafe.Pointer // panels from `from` on, of each weight of the group, if they are turned first
-	perWeight int            // bytes of a weight's turned panels
-	xOffset   int            // of a copied x in a worker's scratch memory
+	turned    unsafe.Pointer // buffer of panels transposed up front
+	perWeight int            // size of one weight's transposed panels, in bytes
+	xOffset   int            // offset of the converted x in scratch memory
 }
 
-// phase is what a panelTask's parts do.
+// phase selects the operation of a panelTask.
 type phase int
 
 const (
 	multiplyPanels     phase = iota // multiply with panels that are ready
-	turnPanels                      // turn panels into t.turned
-	turnMultiplyPanels              // turn each panel into scratch memory and multiply with it
+	turnPanels                      // transpose panels into the shared buffer
+	turnMultiplyPanels              // transpose each panel into scratch memory, then multiply
 )
 
 const (
-	// Rows of most chunks, and of the last ones, so that no worker waits long for another: both are
-	// whole tiles.
+	// Chunk sizes are multiples of the tile height. The last chunks are small, for load balancing.
 	largeRows = 96
 	smallRows = 24
-	fewRows   = 192 // up to here, one chunk holds all rows
-	// maxTurned is about how many numbers of a transpose are turned at a time.
+	fewRows   = 192 // largest input that uses a single chunk
+	// maxTransposed is the approximate number of elements transposed at a time.
 	maxTurned = 1 << 22
 )
 
-// multiplyOwn runs t by the kernels' product. It sets e and the fields that follow from the
-// operands.
+// multiplyNative fills in the derived fields of t and runs it.
 func (e *Engine) multiplyOwn(t panelTask, accumulate bool) {
-	// Chunks, strips and scratch memory.
 	w, rows := t.w[0], t.x.rows
 	dt := e.source()
 	t.e = e
@@ -135,7 +130,7 @@ func (e *Engine) multiplyOwn(t panelTask, accumulate bool) {
 	}
 	e.reserve(scratch)
 
-	// One pass, if the panels are ready or each is turned where it is used.
+	// A single phase suffices if panels need no up-front transposition.
 	task := &e.panel
 	if w.source == nil || t.chunks == 1 {
 		if w.source != nil {
@@ -147,7 +142,7 @@ func (e *Engine) multiplyOwn(t panelTask, accumulate bool) {
 		return
 	}
 
-	// Else alternate: turn some panels, then multiply all rows with them.
+	// Otherwise, alternate between transposing some panels and multiplying by them.
 	bytes := e.panelBytes(w.k)
 	step := max(1, min(t.to, maxTurned/(w.k*e.panelCols()*len(t.w))))
 	t.perWeight = step * bytes
@@ -164,7 +159,7 @@ func (e *Engine) multiplyOwn(t panelTask, accumulate bool) {
 	*task = panelTask{}
 }
 
-// plan cuts the rows into chunks and, if these are too few for the workers, the panels into strips.
+// plan splits the rows into chunks, and the panels into strips if more parallelism is needed.
 func (t *panelTask) plan() {
 	rows, panels, workers := t.x.rows, t.to-t.from, t.e.pool.Workers()
 	t.large, t.larges, t.chunks = rows, 1, 1
@@ -222,8 +217,7 @@ func (t *panelTask) Do(part, worker int) {
 	t.multiply(x, row, member, first, last, weights)
 }
 
-// multiply computes the rows of x with panels [first, last) of a group's member, which are at
-// weights.
+// multiply multiplies x by panels [first, last) of a group member, stored at weights.
 func (t *panelTask) multiply(x tensor, row, member, first, last int, weights unsafe.Pointer) {
 	w, cols := t.w[member], t.e.panelCols()
 	col := first * cols
@@ -232,14 +226,14 @@ func (t *panelTask) multiply(x tensor, row, member, first, last int, weights uns
 		C.long(min(w.n, last*cols)-col))
 }
 
-// turn writes panel i of a member, a transpose, to memory.
+// transpose writes panel i of a lazily transposed member to memory.
 func (t *panelTask) turn(member, i int, memory unsafe.Pointer) {
 	w, cols := t.w[member], t.e.panelCols()
 	C.dpt_turn_panel(t.e.kernels, w.source.layout, w.source.memories[0], C.long(i*cols),
 		C.long(min(cols, w.n-i*cols)), memory)
 }
 
-// copy copies x to memory in the form that the product reads.
+// copy converts x to the matmul's input format.
 func (t *panelTask) copy(x tensor, memory unsafe.Pointer) tensor {
 	dt := t.e.source()
 	v := 4 / dt.size()
@@ -251,10 +245,9 @@ func (t *panelTask) copy(x tensor, memory unsafe.Pointer) tensor {
 	return y
 }
 
-// probeOwn adds the results of the kernels' product of fixed operands to the engine's probes. The
-// operands are of the kind that probe uses for the library.
+// probeNative adds a fingerprint of the native matmul to the Numerics digest. See probe.
 func (e *Engine) probeOwn() {
-	const k, rows = 640, 7 // deeper than a block of the product
+	const k, rows = 640, 7 // k spans several summation blocks.
 	dt, n := e.source(), e.panelCols()
 	w, x, y := e.alloc(e.panelBytes(k)), e.alloc(rows*k*dt.size()), e.alloc(4*rows*n)
 	defer e.free(w)
@@ -285,7 +278,7 @@ func (e *Engine) place(i, j int) int {
 	return i/v*e.panelCols()*v + j*v + i%v
 }
 
-// put sets number i at p, which has the products' type, to v.
+// put stores v as element i of p, in the matmul dtype.
 func (e *Engine) put(p unsafe.Pointer, i int, v float32) {
 	if e.bf16 {
 		unsafe.Slice((*uint16)(p), i+1)[i] = toBF16(v)

@@ -1,28 +1,28 @@
-// Products with packed weights; part of kernels_impl.h.
+// Native matmul with packed weights, included by kernels_impl.h.
 //
-// Weights lie in panels of PANEL columns (see dpt_layout). A tile of TALL rows and one panel has
-// its sums in registers, each in one accumulator, and goes along the depth in order, in blocks of
-// BLOCK steps. The sums of a GROUP of them are added up, and then those of all groups: an element's
-// bits depend on nothing but its row and its column. (In float32 one sum of a vocabulary's 32,128
-// products would be 4e-6 off.) That keeps two vector units busy but for the tile's ends: per step
-// along the depth 24 multiplications take 4 loads of weights and 6 of rows with AVX-512, 12 take 2
-// and 6 with AVX2.
+// Weights are stored in panels of PANEL columns (see dpt_layout). A tile of TALL rows by one panel
+// accumulates in registers. The reduction is hierarchical for accuracy: BLOCK steps per block,
+// GROUP blocks per group, then all groups. (A naive float32 sum of 32,128 terms has a relative
+// error of 4e-6.) Each element depends only on its row and column.
+//
+// Each step issues 24 FMAs for 10 loads with AVX-512, and 12 for 8 with AVX2, which keeps two
+// vector units busy.
 
 #if defined(__x86_64__) && VL >= 8
 
 #define TALL 6
-#define VECTORS (VL == 16 ? 4 : 2) // vectors of a panel
+#define VECTORS (VL == 16 ? 4 : 2) // vectors per panel row
 #define PANEL (VECTORS * VL)
 #define BLOCK 128
 #define GROUP (16 * BLOCK)
 
-// everywhere fills a vector with the word at p.
+// broadcast_word fills a vector with the word at p.
 INLINE vf everywhere(const char *p) {
 	int word;
 	memcpy(&word, p, 4);
 #if VL == 16
 	vf a = (vf)_mm512_set1_epi32(word);
-	__asm__("" : "+v"(a)); // one load for all multiplications, not one each
+	__asm__("" : "+v"(a)); // Force a single load that all FMAs share.
 #else
 	vf a = (vf)_mm256_set1_epi32(word);
 #endif
@@ -69,7 +69,7 @@ INLINE void frozen_store(const int M, vf s[TALL][VECTORS], const dpt_mat *y, lon
 // frozen_tile multiplies M rows of x, of `depth` words and `step` bytes apart, with the panel at w.
 INLINE void frozen_tile(const int M, const int paired, long depth, const char *x, long step, const float *w, const dpt_mat *y, long n, int add) {
 	vf s[TALL][VECTORS];
-	float blocks[TALL][PANEL] = {0}, groups[TALL][PANEL] = {0}; // sums of those before, blocks within the group
+	float blocks[TALL][PANEL] = {0}, groups[TALL][PANEL] = {0}; // partial sums of completed blocks and groups
 	for (long k = 0;;) {
 		long start = k, end = least(k + BLOCK, depth);
 		UNROLL
@@ -113,7 +113,7 @@ INLINE void frozen_tile(const int M, const int paired, long depth, const char *x
 		frozen_tile(M, paired, depth, x, step, w, y, n, add);                                                                   \
 	}
 
-// FROZEN defines a product of `rows` rows, from row `from` on, and `cols` columns.
+// FROZEN defines a matmul over `rows` rows starting at `from`, and `cols` columns.
 #define FROZEN(name, paired)                                                                                              \
 	FROZEN_TILE(name##_1, 1, paired)                                                                                  \
 	FROZEN_TILE(name##_2, 2, paired)                                                                                  \

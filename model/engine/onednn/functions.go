@@ -24,7 +24,7 @@ import "C"
 
 import "unsafe"
 
-// exp, log and tanh are the kernels' functions, for tests of their accuracy.
+// exp, log and tanh expose the vectorized math functions to tests.
 func (e *Engine) exp(y, x []float32) {
 	C.dpt_exp(e.kernels, floats(y), floats(x), C.long(len(x)))
 }
@@ -37,8 +37,7 @@ func (e *Engine) tanh(y, x []float32) {
 	C.dpt_tanh(e.kernels, floats(y), floats(x), C.long(len(x)))
 }
 
-// attentionScratch is the scratch memory of float32 attention over segments of at most that many
-// queries and keys, for tests of its size.
+// attentionScratch exposes the scratch size of float32 attention to tests.
 func (e *Engine) attentionScratch(d int, backward bool, queries, keys int) int {
 	var back C.int
 	if backward {

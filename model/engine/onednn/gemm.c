@@ -40,7 +40,7 @@ struct dpt_gemm {
 	dnnl_primitive_desc_t pd;
 	dnnl_primitive_t primitive;
 	md_ref weights, scratchpad; // owned by pd
-	int dt; // of the weights
+	int dt; // weight dtype
 	struct worker {
 		dnnl_memory_t x, y, scratch;
 	} *workers;
@@ -59,7 +59,7 @@ static int fail(const char *what, dnnl_status_t s) {
 	return 1;
 }
 
-// TRY notes the reason and goes to `out` when a call fails.
+// TRY records the error and jumps to `out` if a call fails.
 #define TRY(call)                                        \
 	do {                                             \
 		dnnl_status_t s_ = (call);               \
@@ -78,8 +78,7 @@ const char *dpt_dnnl_version(void) {
 	return s;
 }
 
-// one_thread keeps OpenMP from spreading the calling thread's work over others. The setting belongs
-// to the thread; other threads keep theirs.
+// one_thread disables OpenMP parallelism for the calling thread only.
 static void one_thread(void) {
 	static void (*set)(int);
 	static int looked;
@@ -128,8 +127,7 @@ void dpt_dnnl_close(dpt_dnnl *d) {
 	free(d);
 }
 
-// matmul creates the primitive descriptor; w is NULL for the library's own choice or, with plain,
-// rows after one another.
+// matmul creates the primitive descriptor. If w is NULL, oneDNN chooses the weight layout.
 static dnnl_status_t matmul(dpt_dnnl *d, dnnl_primitive_desc_t *pd, long m, long k, long n, dnnl_data_type_t src, dnnl_data_type_t dst, md_ref w) {
 	dnnl_primitive_attr_t attr = NULL;
 	dnnl_status_t s = dnnl_primitive_attr_create(&attr);
@@ -226,7 +224,7 @@ int dpt_gemm_layout(const dpt_gemm *g, dpt_layout *l) {
 	int inner = md->format_desc.blocking.inner_nblks;
 #endif
 	*l = (dpt_layout){.k = d[0], .n = d[1], .kpad = p[0], .nb = p[1], .v = 1, .dt = g->dt};
-	if (inner == 0) return s[1] == 1 && s[0] == d[1]; // plain
+	if (inner == 0) return s[1] == 1 && s[0] == d[1]; // row-major
 	// Blocks of columns that contain blocks of rows, which may contain runs of rows.
 	if (inner > 3 || inner < 2 || i[0] != 0 || i[1] != 1 || (inner == 3 && i[2] != 0)) return 0;
 	l->nb = b[1];

@@ -1,5 +1,4 @@
-// A thin layer over oneDNN's C API, the same for versions 2 and 3: matrix products of one fixed
-// shape on packed weights.
+// This header wraps oneDNN 2 and 3 for fixed-shape matmuls with packed weights.
 
 #ifndef DPT_GEMM_H
 #define DPT_GEMM_H
@@ -13,18 +12,17 @@ typedef struct dpt_dnnl dpt_dnnl;
 typedef struct dpt_gemm dpt_gemm;
 typedef struct dpt_packed dpt_packed;
 
-// dpt_layout describes packed weights b[k,n] of type dt: element (i, j) is number (j/nb)*kpad*nb +
-// (i/v)*nb*v + (j%nb)*v + i%v. Numbers for j beyond n or i beyond k are zero.
+// dpt_layout describes packed weights b[k,n] of type dt. Element (i, j) is at index (j/nb)*kpad*nb
+// + (i/v)*nb*v + (j%nb)*v + i%v. Padding is zero.
 typedef struct {
 	long k, n, kpad, nb, v;
 	int dt;
 } dpt_layout;
 
-// Functions return NULL or nonzero on failure and leave the reason in dpt_dnnl_error, of which each
-// thread has its own.
+// On failure, functions return NULL or nonzero and set the thread-local dpt_dnnl_error.
 const char *dpt_dnnl_error(void);
 
-// dpt_dnnl_version is the version of the library that runs, such as "2.6.3".
+// dpt_dnnl_version returns the runtime library version, such as "2.6.3".
 const char *dpt_dnnl_version(void);
 
 // dpt_dnnl_open returns an engine for `workers` concurrent callers; oneDNN works for each on the
@@ -32,10 +30,9 @@ const char *dpt_dnnl_version(void);
 dpt_dnnl *dpt_dnnl_open(int workers);
 void dpt_dnnl_close(dpt_dnnl *d);
 
-// dpt_gemm_new prepares y[m,n] = x[m,k]·b[k,n]. x and y are dense and row-major. b is packed as
-// for `like`, unless that is NULL; else it is row-major with plain, and without packed in the
-// library's choice of layout. x and b are of type src, y of type dst; products are summed in
-// float32.
+// dpt_gemm_new prepares y[m,n] = x[m,k]·b[k,n] with contiguous row-major x and y. b uses the layout
+// of `like`, or oneDNN's preferred layout if that is NULL. x and b have type src, y has type dst,
+// and accumulation is in float32.
 dpt_gemm *dpt_gemm_new(dpt_dnnl *d, long m, long k, long n, int src, int dst, const dpt_gemm *like);
 void dpt_gemm_free(dpt_gemm *g);
 // dpt_gemm_info names the library's implementation.
@@ -54,8 +51,7 @@ int dpt_gemm_run(dpt_gemm *g, int worker, const void *x, const dpt_packed *b, vo
 dpt_packed *dpt_pack(const dpt_gemm *g, int worker, const float *w, long rs, long cs, void *memory);
 // dpt_repack replaces the values of weights that dpt_pack made for g or one like it.
 int dpt_repack(dpt_packed *p, const dpt_gemm *g, int worker, const float *w, long rs, long cs);
-// dpt_packed_at makes a handle for b packed for g at memory, whatever its contents; dpt_packed_move
-// points it at other memory.
+// dpt_packed_at creates a handle for packed weights at memory. dpt_packed_move changes its address.
 dpt_packed *dpt_packed_at(const dpt_gemm *g, void *memory);
 int dpt_packed_move(dpt_packed *p, void *memory);
 void dpt_packed_free(dpt_packed *p);

@@ -50,12 +50,12 @@ func (e *Engine) ContractHeads(y, x engine.Tensor, w engine.Heads) {
 	e.multiplyGroup(linearTask{x: wide, xStep: mat(x).ld, y: narrow, yStep: h.d, w: h.contract})
 }
 
-// operands are the first head's parts of the tensor with heads side by side, [n, d], and of the one
-// with a row per head, [n, in].
+// operands returns the first head's views: [n, d] of the concatenated-heads tensor and [n, in] of
+// the row-per-head tensor.
 func (h *heads) operands(op string, side, rows *tensor) (narrow, wide tensor) {
 	n := side.rows
-	check(op, "the tensor of heads side by side", side, n, h.Heads()*h.d)
-	check(op, "the tensor of a row per head", rows, n*h.Heads(), h.in)
+	check(op, "the concatenated-heads tensor", side, n, h.Heads()*h.d)
+	check(op, "the row-per-head tensor", rows, n*h.Heads(), h.in)
 	narrow = tensor{rows: n, cols: h.d, ld: side.ld, dt: side.dt, p: side.p}
 	wide = tensor{rows: n, cols: h.in, ld: h.Heads() * rows.ld, dt: rows.dt, p: rows.p}
 	return narrow, wide

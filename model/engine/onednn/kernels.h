@@ -1,5 +1,5 @@
-// Everything that is not a matrix product with frozen weights: row-wise ops and attention. Each
-// instruction set has its own table of the same functions, compiled from kernels_impl.h.
+// This header declares the native kernels. Each instruction set has its own function table,
+// compiled from kernels_impl.h.
 
 #ifndef DPT_KERNELS_H
 #define DPT_KERNELS_H
@@ -9,15 +9,14 @@
 
 #include "gemm.h" // DPT_F32, DPT_BF16, dpt_layout
 
-// dpt_mat is a matrix whose element (i, j) is the (i*ld + j)-th of p, of type dt.
+// dpt_mat is a matrix of type dt with element (i, j) at p[i*ld + j].
 typedef struct {
 	void *p;
 	long ld;
 	int dt;
 } dpt_mat;
 
-// dpt_bits is a matrix of bits whose row i is the ld bytes from p + i*ld on, the first column in
-// the lowest bit of the first byte.
+// dpt_bits is a bit matrix with a row stride of ld bytes, least significant bit first.
 typedef struct {
 	uint8_t *p;
 	long ld;
@@ -52,7 +51,7 @@ typedef struct {
 	long cols;
 	dpt_mat y, y2, x, x2;
 	dpt_mat r; // [rows, 1], float32
-	dpt_bits bits; // p is NULL where there are none
+	dpt_bits bits; // optional; p may be NULL
 	const float *gain;
 	const int32_t *ids;
 	int32_t *out;
@@ -73,7 +72,7 @@ typedef struct {
 	long heads, d;
 	const float *bias;
 	long lo, hi;
-	const long *segments; // five numbers each: first query, queries, first key, keys, offset
+	const long *segments; // per segment: first query, queries, first key, keys, offset
 	int causal, backward;
 	int shared; // backward adds the gradients of both k and v to dk
 } dpt_attn;
@@ -91,9 +90,8 @@ typedef struct {
 	long n;
 } dpt_gain_gradient;
 
-// dpt_product is y = or += x·w for weights w [k,·] packed in panels, one after another
-// (dpt_layout's nb is the kernels' panel). x is of the weights' type; in bfloat16 an odd number of columns
-// is followed by one of zeros. Sums are float32, whatever y is.
+// dpt_matmul describes y = x·w or y += x·w for weights w [k,·] packed in consecutive panels. x has
+// the weights' type; bfloat16 rows are zero-padded to an even length. Accumulation is in float32.
 typedef struct {
 	dpt_mat y, x;
 	const void *w;
@@ -117,29 +115,28 @@ typedef struct {
 	void (*gain_gradient)(const dpt_gain_gradient *a, long from, long to);
 	void (*bias_gradient)(const dpt_attn *a, long head, long segments, void *scratch);
 	size_t (*bias_gradient_scratch)(const dpt_attn *a, long queries, long keys);
-	// Columns [first, last) of weights, first a multiple of the layout's nb, last too or n: column
-	// j is the to->k numbers from w + j*ld on. Padding becomes zero.
+	// pack packs columns [first, last), where column j starts at w + j*ld, and zeroes the padding.
+	// Both bounds must be multiples of nb, except that last may be n.
 	void (*pack)(const dpt_layout *to, void *dst, const float *w, long ld, long first, long last);
-	// Transposed, without padding: element (at+i, j) of dst becomes (i0+j, j0+i) of src, for `rows`
-	// i and all columns j of dst. The types are the same.
+	// This function sets dst(at+i, j) = src(i0+j, j0+i) for i < rows and all j. It leaves padding
+	// untouched, and the dtypes must match.
 	void (*turn)(const dpt_layout *from, const void *src, long i0, long j0, long rows, const dpt_layout *to, void *dst, long at);
-	// Products of `rows` rows and `cols` columns by the weights' type, NULL if the library's are
-	// faster. A row's bits do not depend on the number of rows.
+	// The native matmuls are indexed by weight dtype, and NULL where oneDNN is faster. Results are
+	// independent of the row count.
 	void (*product[2])(const dpt_product *p, long rows, long cols);
-	long panel; // columns of its weights' panels
+	long panel; // panel width in columns
 	// For tests: y = exp(x), log(x), tanh(x).
 	void (*exp)(float *y, const float *x, long n);
 	void (*log)(float *y, const float *x, long n);
 	void (*tanh)(float *y, const float *x, long n);
 } dpt_kernels;
 
-// dpt_kernels_count is how many instruction sets of this build the CPU has; dpt_kernels_get returns
-// the i-th, best first.
+// dpt_kernels_count returns the number of supported instruction sets. dpt_kernels_get returns the
+// i-th, fastest first.
 int dpt_kernels_count(void);
 const dpt_kernels *dpt_kernels_get(int i);
 
-// dpt_matrix_units reports whether the CPU has units for products of bfloat16 matrices (AMX), which
-// the library uses.
+// dpt_matrix_units reports whether the CPU supports AMX, which only oneDNN uses.
 int dpt_matrix_units(void);
 
 #endif

@@ -14,7 +14,7 @@
 #define TABLE dpt_kernels_avx2
 #define NAME "avx2"
 #define VL 8 // floats in a vector
-#define MR 6 // rows of a product that fit in registers, two vectors wide
+#define MR 6 // microkernel height, at a width of two vectors
 #include "kernels_impl.h"
 
 #include "target_end.h"

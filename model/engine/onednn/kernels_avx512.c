@@ -14,7 +14,7 @@
 #define TABLE dpt_kernels_avx512
 #define NAME "avx512"
 #define VL 16 // floats in a vector
-#define MR 12 // rows of a product that fit in registers, two vectors wide
+#define MR 12 // microkernel height, at a width of two vectors
 #include "kernels_impl.h"
 
 #include "target_end.h"

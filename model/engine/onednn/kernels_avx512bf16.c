@@ -14,8 +14,8 @@
 #define TABLE dpt_kernels_avx512bf16
 #define NAME "avx512bf16"
 #define VL 16 // floats in a vector
-#define MR 12 // rows of a product that fit in registers, two vectors wide
-#define HAVE_DPBF16 1 // sums of products of bfloat16 pairs in hardware
+#define MR 12 // microkernel height, at a width of two vectors
+#define HAVE_DPBF16 1 // hardware bfloat16 dot products
 #include "kernels_impl.h"
 
 #include "target_end.h"

@@ -5,7 +5,7 @@
 #include <math.h>
 #include <string.h>
 
-// Vectors of four floats: what every x86-64 and arm64 has.
+// The fallback uses four-float vectors, which every x86-64 and arm64 CPU supports.
 #define TABLE dpt_kernels_generic
 #define NAME "generic"
 #define VL 4

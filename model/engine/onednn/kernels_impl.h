@@ -1,6 +1,5 @@
-// The kernels, for vectors of VL floats. Vectors are the compiler's own (GCC and Clang), which
-// every CPU has in some width. A row whose length is no multiple of VL ends in a vector that is
-// filled up.
+// These kernels are generic over the vector length VL, using GCC and Clang vector extensions. The
+// last vector of a row is padded.
 
 #if defined(__clang__)
 #pragma clang fp contract(fast)
@@ -52,11 +51,11 @@ INLINE vh to_bf16(vf x) {
 	return __builtin_convertvector((rounded & ~nan) | (0x7fc0 & nan), vh);
 }
 
-// What lies in memory need not be aligned.
+// These types allow unaligned access.
 typedef vf vf_mem __attribute__((aligned(1), may_alias));
 typedef vh vh_mem __attribute__((aligned(1), may_alias));
 
-// load_some and store_some move the m < VL elements from p on; the other lanes are 0.
+// load_some and store_some access m < VL elements at p. Unused lanes are 0.
 #if defined(__x86_64__) && VL == 16
 #define FIRST(m) ((1u << (m)) - 1)
 INLINE vf load_some(const float *p, long m) { return (vf)_mm512_maskz_loadu_ps(FIRST(m), p); }
@@ -79,7 +78,7 @@ INLINE vh load_some_h(const uint16_t *p, long m) {
 INLINE void store_some_h(uint16_t *p, long m, vh v) { memcpy(p, &v, 2 * m); }
 #endif
 
-// load reads the m ≤ VL elements from the j-th on; the other lanes are 0.
+// load reads m ≤ VL elements starting at index j. Unused lanes are 0.
 INLINE vf loadf(const float *p, long j, long m) {
 	if (__builtin_expect(m == VL, 1)) return *(const vf_mem *)(p + j);
 	return load_some(p + j, m);
@@ -124,10 +123,10 @@ INLINE void store(row r, long j, long m, vf v) {
 		storeh(r.p, j, m, v);
 }
 
-// EACH runs its body for the columns [0, n), m from the j-th on at a time.
+// EACH iterates over columns [0, n) in vectors, with start j and length m.
 #define EACH(n) for (long j = 0, m; m = (n) - j < VL ? (n) - j : VL, j < (n); j += VL)
 
-// SHUFFLE takes lane f(j, s) of a and b, one after the other, as its lane j.
+// SHUFFLE sets lane j to lane f(j, s) of the concatenation of a and b.
 #if VL == 4
 #define LANES(f, s) f(0, s), f(1, s), f(2, s), f(3, s)
 #elif VL == 8
@@ -143,7 +142,7 @@ INLINE void store(row r, long j, long m, vf v) {
 
 #define ACROSS(j, s) ((j) ^ (s))
 
-// FOLD joins all lanes of v by join, halves of them at a time.
+// FOLD reduces the lanes of v with `join`, as a binary tree.
 #if VL == 4
 #define FOLD(v, join) v = join(v, SHUFFLE(vf, v, v, ACROSS, 2)), v = join(v, SHUFFLE(vf, v, v, ACROSS, 1))
 #elif VL == 8
@@ -172,8 +171,7 @@ INLINE vi lanes(long m) {
 	return v < (int32_t)m;
 }
 
-// expv is eˣ within 2 units in the last place, for x in [-87.3, 88.3]; what lies outside is taken
-// for the nearer end. NaN stays NaN.
+// expv computes eˣ within 2 ULP, clamping x to [-87.3, 88.3]. It propagates NaN.
 INLINE vf expv(vf x) {
 	// x = n·ln 2 + r with |r| ≤ ln 2 / 2. Adding 2²³·1.5 rounds to an integer in the low
 	// bits, and 127 more makes them 2ⁿ's exponent. ln2Hi has few enough bits that n·ln2Hi is
@@ -233,7 +231,7 @@ static void test_tanh(float *y, const float *x, long n) { EACH(n) storef(y, j, m
 #include "train_impl.h"
 #include "pack_impl.h"
 #if defined(__GNUC__) && !defined(__clang__)
-// GCC does not see that sums of blocks are kept before they are added.
+// GCC cannot prove that block sums are stored before they are read.
 #pragma GCC diagnostic ignored "-Wmaybe-uninitialized"
 #endif
 #include "frozen_impl.h"

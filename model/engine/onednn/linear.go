@@ -13,23 +13,21 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// linearTask computes y = x·w or y += x·w by the library's product, a block of rows with a part
-// of w at a time, for each weight of a group. If w is a transpose without memory of its own, a
-// worker packs a part of it, a panel, into scratch memory and multiplies a chunk of blocks with it.
-// Operands that the product cannot use in place (another type, rows apart, too few rows) are copied
-// through scratch memory.
+// linearTask computes y = x·w or y += x·w with oneDNN for each weight in a group, one row block and
+// weight part at a time. A lazy transpose is packed into scratch memory panel by panel. Operands
+// with the wrong dtype, stride or row count are copied through scratch memory.
 type linearTask struct {
 	e            *Engine
-	x, y         tensor // of the group's first weight
-	xStep, yStep int    // columns from there to the next one's
+	x, y         tensor // operands for the first weight
+	xStep, yStep int    // column offset between consecutive weights
 	w            []*packed
 	accumulate   bool
-	dst          dtype // of products
+	dst          dtype // output dtype
 
-	products [2]*product // for all parts of w but the last, and for the last
+	products [2]*product // for full-width parts and for the last part
 	counts   [len(blockRows)]int
 	blocks   int
-	chunks   int // of blocks: each is multiplied with a panel at a time
+	chunks   int // number of groups of row blocks
 
 	xOffset, yOffset, panelOffset int // in a worker's scratch memory
 }
@@ -50,7 +48,7 @@ func (e *Engine) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulat
 	e.multiplyGroup(linearTask{x: *dym, y: *dxm, w: l.backward, accumulate: accumulate})
 }
 
-// multiplyGroup runs t. It sets e and the fields that follow from the operands.
+// multiplyGroup fills in the derived fields of t and runs it.
 func (e *Engine) multiplyGroup(t linearTask) {
 	if t.x.rows == 0 {
 		return
@@ -65,7 +63,7 @@ func (e *Engine) multiplyGroup(t linearTask) {
 		t.dst = f32
 	}
 
-	// The products for the parts of w.
+	// Look up the primitives for the parts of w.
 	scratch := 0
 	for i, part := range [2]int{0, w.count() - 1} {
 		p, err := e.partProduct(w, part, t.dst)
@@ -115,8 +113,8 @@ func (e *Engine) fail(err error) {
 
 func align(n int) int { return (n + alignment - 1) &^ (alignment - 1) }
 
-// plan cuts the rows into blocks: three quarters into the largest, then as many smaller ones as all
-// workers can share evenly, the rest small, so that none waits long for another.
+// plan splits the rows into blocks of decreasing size for load balancing. Three quarters of the
+// rows use the largest size.
 func (t *linearTask) plan() {
 	t.counts, t.blocks = [len(blockRows)]int{}, 0
 	rows := t.x.rows
@@ -149,7 +147,7 @@ func (t *linearTask) plan() {
 	t.chunks = min(t.blocks, max(1, t.x.rows/chunkRows))
 }
 
-// direct reports whether the product reads and writes whole blocks in place.
+// direct reports whether whole blocks need no copies.
 func (t *linearTask) direct() bool {
 	w := t.w[0]
 	return t.x.dt == t.products[0].key.src && t.x.ld == w.k &&
@@ -159,7 +157,7 @@ func (t *linearTask) direct() bool {
 // chunkRows is about how many rows are multiplied with a panel at a time.
 const chunkRows = 512
 
-// has reports whether there are products of the i-th block size.
+// has reports whether block size i is available.
 func (t *linearTask) has(i int) bool {
 	return t.products[0].gemms[i] != nil && t.products[1].gemms[i] != nil
 }
@@ -185,7 +183,7 @@ func (t *linearTask) Do(part, worker int) {
 		t.multiply(b, member, part, t.w[member].parts[part], worker)
 		return
 	}
-	// Parts are numbered so that workers in step each keep one panel for all of its chunks.
+	// This numbering lets each worker reuse one panel across its chunks.
 	panels := len(t.w) * w.count()
 	first := part / (t.e.pool.Workers() * t.chunks) * t.e.pool.Workers()
 	abreast := min(t.e.pool.Workers(), panels-first)
@@ -198,7 +196,7 @@ func (t *linearTask) Do(part, worker int) {
 		memory := unsafe.Add(t.e.scratch[worker].p, t.panelOffset)
 		t.e.turnInto(memory, t.w[member], part, p)
 		if C.dpt_packed_move(handle, memory) != 0 {
-			t.e.fail(errors.New("oneDNN refuses a panel of weights"))
+			t.e.fail(errors.New("oneDNN rejected a weight panel"))
 			return
 		}
 		t.e.panels[worker] = panel
@@ -208,7 +206,7 @@ func (t *linearTask) Do(part, worker int) {
 	}
 }
 
-// product is the one for part i of the weights.
+// matmul returns the primitive for part i of the weights.
 func (t *linearTask) product(i int) *product {
 	if i == t.w[0].count()-1 {
 		return t.products[1]
@@ -216,7 +214,7 @@ func (t *linearTask) product(i int) *product {
 	return t.products[0]
 }
 
-// multiply computes block b of rows with b's part of a group's member.
+// multiply multiplies row block b by one part of a group member.
 func (t *linearTask) multiply(b, member, part int, weights *C.dpt_packed, worker int) {
 	first, size := t.block(b)
 	w := t.w[member]

@@ -13,7 +13,7 @@ static size_t whole(size_t n) { return (n + HUGE - 1) / HUGE * HUGE; }
 
 void *dpt_alloc(size_t n) {
 	if (n < HUGE) return aligned_alloc(64, (n + 63) / 64 * 64 + 64);
-	// More than that is mapped, and what lies outside of whole huge pages given back.
+	// Map extra memory, then unmap the ends to align to huge pages.
 	size_t size = whole(n);
 	char *p = mmap(NULL, size + HUGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
 	if (p == MAP_FAILED) return NULL;

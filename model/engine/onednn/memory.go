@@ -7,7 +7,7 @@ import "C"
 
 import "unsafe"
 
-// alloc returns n bytes that free or Close gives back, or nil if there is no memory.
+// alloc allocates n bytes until free or Close. It returns nil if memory is exhausted.
 func (e *Engine) alloc(n int) unsafe.Pointer {
 	n = max(n, 1)
 	p := C.dpt_alloc(C.size_t(n))
@@ -17,8 +17,7 @@ func (e *Engine) alloc(n int) unsafe.Pointer {
 	return p
 }
 
-// Memory is what the engine holds outside of Go's heap: weights, workspaces and its threads'
-// scratch memory.
+// Memory reports the engine's allocations outside the Go heap.
 func (e *Engine) Memory() (blocks, bytes int) {
 	for _, n := range e.memory {
 		bytes += n
@@ -37,8 +36,7 @@ func (e *Engine) free(p unsafe.Pointer) {
 	delete(e.memory, p)
 }
 
-// slabBytes is the size of the blocks from which hold hands out memory. If each weight had a block
-// of its own, its last huge page would on average be half empty.
+// slabBytes is the slab size of hold. Sharing slabs avoids wasting half a huge page per weight.
 const slabBytes = 1 << 25
 
 // hold returns n bytes, 64-byte aligned, that stay until Close, or nil if there is no memory.

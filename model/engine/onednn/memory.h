@@ -1,15 +1,14 @@
-// Memory outside of Go's heap: the kernels keep pointers into it, and Go's collector never looks at
-// it.
+// This allocator is outside the Go heap, so kernels may retain its pointers.
 
 #ifndef DPT_MEMORY_H
 #define DPT_MEMORY_H
 
 #include <stddef.h>
 
-// dpt_alloc returns n bytes, 64-byte aligned, or NULL. Large blocks are the system's own, in huge
-// pages where it has them, so that what is freed is not resident any more.
+// dpt_alloc returns n bytes aligned to 64, or NULL. Large blocks use mmap with huge pages, so
+// freeing them returns memory to the OS.
 void *dpt_alloc(size_t n);
-// dpt_free takes back the n bytes at p, which may be NULL.
+// dpt_free frees the n bytes at p, which may be NULL.
 void dpt_free(void *p, size_t n);
 
 #endif

@@ -50,7 +50,7 @@ func (e *Engine) Download(dst []float64, src engine.Tensor) error {
 	return download(e, "Download", dst, src)
 }
 
-// download copies src into dst in either of Go's precisions.
+// download copies src into a float32 or float64 slice.
 func download[F float32 | float64](e *Engine, op string, dst []F, src engine.Tensor) error {
 	m := mat(src)
 	if len(dst) != m.rows*m.cols {
@@ -71,7 +71,7 @@ func download[F float32 | float64](e *Engine, op string, dst []F, src engine.Ten
 	return e.takeError()
 }
 
-// takeError returns the first failure since it was last called, and forgets it.
+// takeError returns and clears the pending error.
 func (e *Engine) takeError() error {
 	err := e.err
 	e.err = nil

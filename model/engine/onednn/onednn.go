@@ -24,15 +24,14 @@ import (
 	"github.com/dptune/dpt/model/engine/internal/pool"
 )
 
-// Options of New.
+// Options configures the engine.
 type Options struct {
 	Threads int  // 0 or less means one per CPU that Go may use; results do not depend on it
 	BF16    bool // bfloat16 mode
 
-	// kernels is the index of the kernels' instruction set among those that the CPU has, best
-	// first; tests try all.
+	// kernels selects among the supported instruction sets, fastest first. Only tests set it.
 	kernels int
-	library bool // the library's products even where the kernels' are better, for tests
+	library bool // forces oneDNN matmuls, for tests
 }
 
 // Engine implements engine.Engine.
@@ -40,23 +39,23 @@ type Engine struct {
 	lib     *C.dpt_dnnl
 	kernels *C.dpt_kernels
 	bf16    bool
-	own     bool // products with frozen weights are the kernels', not the library's
-	widened bool // in bfloat16 mode: the library multiplies float32, since it lacks the other on this CPU
+	own     bool // use the native matmul instead of oneDNN
+	widened bool // oneDNN lacks bfloat16 on this CPU, so operands are widened to float32
 	pool    *pool.Pool
 	scratch []scratch // per worker
-	turned  scratch   // for the turned panels of a panelTask
-	panels  []int     // per worker: which panel its scratch memory holds while a linearTask runs
+	turned  scratch   // shared buffer of a panelTask
+	panels  []int     // the panel cached in each worker's scratch memory
 
 	products map[productKey]*product
-	probes   hash.Hash64            // over the results of products of fixed operands: see probe
+	probes   hash.Hash64            // fingerprint of matmul rounding; see probe
 	memory   map[unsafe.Pointer]int // bytes of each block
-	slab     chunk                  // the rest of the block from which hold hands out memory
+	slab     chunk                  // unused remainder of the current slab
 	packed   []*C.dpt_packed
 
 	errMu sync.Mutex
-	err   error // the first failure of a product, until it is reported
+	err   error // first unreported matmul error
 
-	// One of each task, so that running an op allocates nothing.
+	// Tasks are reused so that ops do not allocate.
 	linear linearTask
 	panel  panelTask
 	attn   attentionTask
@@ -66,7 +65,7 @@ type Engine struct {
 	weight   weightGradientTask
 	gainGrad gainGradientTask
 	biasGrad biasGradientTask
-	stacked  []float32 // memory of SetLinear
+	stacked  []float32 // buffer for SetLinear
 }
 
 var _ engine.Engine = (*Engine)(nil)
@@ -108,10 +107,9 @@ func open(opt Options) (*Engine, error) {
 	return e, nil
 }
 
-// call runs f, which calls the library, on one thread, and returns the library's error if f returns
-// false.
+// call runs f on a locked OS thread and returns oneDNN's error if f returns false.
 func call(f func() bool) error {
-	runtime.LockOSThread() // the error message is the thread's
+	runtime.LockOSThread() // The error message is thread-local.
 	defer runtime.UnlockOSThread()
 	if !f() {
 		return errors.New(C.GoString(C.dpt_dnnl_error()))
@@ -122,23 +120,22 @@ func call(f func() bool) error {
 // version is the version of the library that this process has loaded.
 func version() string { return C.GoString(C.dpt_dnnl_version()) }
 
-// Name is "onednn 2.6.3/bf16/avx2/2 threads" or the like, and
-// "onednn own products/bf16/avx512bf16/2 threads" if the library multiplies nothing.
+// Name returns a description such as "onednn 2.6.3/bf16/avx2/2 threads". With native matmuls,
+// "native" replaces the version.
 func (e *Engine) Name() string {
 	return fmt.Sprintf("onednn %s/%s/%s/%v", e.multiplier(), e.dtype(), e.isa(), e.pool)
 }
 
-// multiplier names what multiplies with frozen weights.
+// multiplier names the matmul implementation.
 func (e *Engine) multiplier() string {
 	if e.own {
-		return "own products"
+		return "native"
 	}
 	return version()
 }
 
-// Numerics is "onednn 2.6.3/bf16/avx2/0123456789abcdef" or the like. The last part is a digest of
-// the results of products of fixed operands, which show the order of summation; the library's
-// product has results for the shape of each weight.
+// Numerics returns a class such as "onednn 2.6.3/bf16/avx2/0123456789abcdef". The last part is a
+// digest of probe matmuls that reveal the summation order.
 func (e *Engine) Numerics() string {
 	return fmt.Sprintf("onednn %s/%s/%s/%016x", e.multiplier(), e.dtype(), e.isa(), e.probes.Sum64())
 }
@@ -153,7 +150,7 @@ func (e *Engine) dtype() string {
 // kernelsName is the name of the kernels' instruction set.
 func (e *Engine) kernelsName() string { return C.GoString(e.kernels.name) }
 
-// isa is kernelsName as far as it matters: bfloat16 instructions do nothing in float32 mode.
+// isa is like kernelsName, but ignores bfloat16 support in float32 mode.
 func (e *Engine) isa() string {
 	name := e.kernelsName()
 	if !e.bf16 {
@@ -190,7 +187,7 @@ type scratch struct {
 	size int
 }
 
-// reserve grows every worker's scratch memory to n bytes. No task is running.
+// reserve grows every worker's scratch memory to n bytes. No task may be running.
 func (e *Engine) reserve(n int) {
 	if e.scratch[0].size >= n {
 		return
@@ -200,29 +197,27 @@ func (e *Engine) reserve(n int) {
 		C.dpt_free(e.scratch[i].p, C.size_t(e.scratch[i].size))
 		e.scratch[i] = scratch{C.dpt_alloc(C.size_t(n)), n}
 		if e.scratch[i].p == nil {
-			panic(fmt.Sprintf("onednn: out of memory: no %d bytes for a thread's scratch memory", n))
+			panic(fmt.Sprintf("onednn: out of memory allocating %d bytes of scratch space", n))
 		}
 	}
 }
 
-// reserveTurned grows the memory for turned panels to n bytes.
+// reserveTransposed grows the buffer for transposed panels to n bytes.
 func (e *Engine) reserveTurned(n int) unsafe.Pointer {
 	if e.turned.size < n {
 		C.dpt_free(e.turned.p, C.size_t(e.turned.size))
 		e.turned = scratch{C.dpt_alloc(C.size_t(n)), n}
 		if e.turned.p == nil {
-			panic(fmt.Sprintf("onednn: out of memory: no %d bytes for turned weights", n))
+			panic(fmt.Sprintf("onednn: out of memory allocating %d bytes for transposed weights", n))
 		}
 	}
 	return e.turned.p
 }
 
-// serialWork is the number of floating-point operations below which waking a worker costs more than
-// it brings.
+// serialWork is the FLOP count below which parallelism does not pay off.
 const serialWork = 1 << 19
 
-// run spreads the parts of t over the workers, or runs them here if the whole work is too small for
-// that.
+// run executes t on the pool, or inline if the work is too small to parallelize.
 func (e *Engine) run(parts, work int, t pool.Task) {
 	if work >= serialWork {
 		e.pool.Run(parts, t)
@@ -233,7 +228,7 @@ func (e *Engine) run(parts, work int, t pool.Task) {
 	}
 }
 
-// dtype is how numbers are stored.
+// dtype is an element type.
 type dtype int
 
 const (
@@ -248,8 +243,8 @@ func (d dtype) size() int {
 	return 4
 }
 
-// tensor is a matrix whose element (i, j) is number i*ld + j from p on. Rows lie densely unless it
-// is a view.
+// tensor is a matrix with element (i, j) at index i*ld + j of p. It is contiguous unless it is a
+// view.
 type tensor struct {
 	rows, cols, ld int
 	dt             dtype

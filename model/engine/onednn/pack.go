@@ -21,24 +21,23 @@ import (
 	"unsafe"
 )
 
-// packed is a weight [k, n] in the layout of products. A large one is cut along n into parts that
-// run in parallel and stay in cache. One with a source has no memory of its own: its parts are
-// packed from the source, the transposed weight, whenever they are used.
+// packed is a weight [k, n] in a matmul layout. Large weights are split along n into cache-sized
+// parts. If source is set, it is a lazy transpose whose parts are packed on each use.
 type packed struct {
 	k, n     int
 	width    int // columns of all parts but the last
 	parts    []*C.dpt_packed
 	memories []unsafe.Pointer
 	source   *packed
-	layout   *C.dpt_layout // for the kernels' product: one part, or none with a source; else nil
+	layout   *C.dpt_layout // native layout; nil with oneDNN
 }
 
 const (
-	wholeElems = 1 << 23 // weights up to here are one part
+	wholeElems = 1 << 23 // largest weight that is not split
 	partElems  = 1 << 22
 )
 
-// newPacked lays out a weight in memory of its own; fill fills it.
+// newPacked allocates an uninitialized weight.
 func (e *Engine) newPacked(k, n int) (*packed, error) {
 	if e.own {
 		return e.newPanels(k, n)
@@ -78,18 +77,16 @@ func (e *Engine) packedAt(p *product, m unsafe.Pointer) (*C.dpt_packed, error) {
 	return h, nil
 }
 
-// Panels of a weight that is packed when it is used have enough columns to make a product efficient
-// and, if possible, few enough to stay in a core's cache. Only a panel of 64 columns may exceed
-// maxPanel.
+// Panels of a lazy transpose should be wide enough for an efficient matmul and small enough to stay
+// in cache. Only a 64-column panel may exceed maxPanel.
 const (
 	panelMin   = 128
 	panelElems = 3 << 17
-	minPanels  = 6        // of a weight, so that few rows still keep several workers busy
+	minPanels  = 6        // per weight, for parallelism on small batches
 	maxPanel   = 12 << 20 // bytes
 )
 
-// transposed is source's transpose, to be packed when it is used, or nil if the library does not
-// tell the layouts.
+// transposed returns a lazy transpose of source, or nil if oneDNN's layout is opaque.
 func (e *Engine) transposed(source *packed) (*packed, error) {
 	if e.own {
 		return &packed{
@@ -139,13 +136,13 @@ func (p *packed) cols(i int) (first, width int) {
 	return i * p.width, min(p.width, p.n-i*p.width)
 }
 
-// partProduct is the product with part i of p, with results of type dst.
+// partMatmul returns the primitive for part i of p with output type dst.
 func (e *Engine) partProduct(p *packed, i int, dst dtype) (*product, error) {
 	_, n := p.cols(i)
 	return e.product(productKey{p.k, n, e.source(), dst})
 }
 
-// layout is the layout of part i of p; nil if only the library knows it.
+// layout returns the layout of part i of p, or nil if it is opaque.
 func (e *Engine) layout(p *packed, i int) (*C.dpt_layout, error) {
 	if p.layout != nil {
 		return p.layout, nil
@@ -157,7 +154,7 @@ func (e *Engine) layout(p *packed, i int) (*C.dpt_layout, error) {
 	return pr.layout, nil
 }
 
-// turnInto packs part i of p, a transpose, into memory for the product pr.
+// transposeInto packs part i of the lazy transpose p into memory, in the layout of pr.
 func (e *Engine) turnInto(memory unsafe.Pointer, p *packed, i int, pr *product) {
 	to := pr.layout
 	first, _ := p.cols(i)
@@ -190,8 +187,8 @@ func (e *Engine) pack(w []float32, out, in int) (*linear, error) {
 	return l, e.fill(l, w)
 }
 
-// fillTask packs pieces of w [·, in] into weights that have memory. A piece is some columns if the
-// layout is known, else a whole part.
+// fillTask packs w [·, in] in parallel. A piece is a column range if the layout is known, and a
+// whole part otherwise.
 type fillTask struct {
 	e      *Engine
 	w      []float32
@@ -200,7 +197,7 @@ type fillTask struct {
 	errs   []error // per piece
 }
 
-// piece is columns [first, last) of a part of a weight, whose column 0 is the weight's column at.
+// piece is columns [first, last) of the part that starts at column `at` of a weight.
 type piece struct {
 	to              *packed
 	part            int
@@ -211,7 +208,7 @@ type piece struct {
 // pieceCols is a multiple of every layout's blocks.
 const pieceCols = 192
 
-// fill gives l the values w [out, in].
+// fill packs w [out, in] into l.
 func (e *Engine) fill(l *linear, w []float32) error {
 	t := &fillTask{e: e, w: w, in: l.in}
 	for i, p := range [2]*packed{l.forward[0], l.backward[0]} {
@@ -259,7 +256,7 @@ func (t *fillTask) Do(i, worker int) {
 	t.errs[i] = t.e.reorder(p.to.parts[p.part], pr, worker, t.w[from:], rs, cs)
 }
 
-// reorder packs by the library: element (i, j) is w[i*rs + j*cs].
+// reorder packs with oneDNN. Element (i, j) is w[i*rs + j*cs].
 func (e *Engine) reorder(to *C.dpt_packed, p *product, worker int, w []float32, rs, cs int) error {
 	return call(func() bool {
 		return C.dpt_repack(to, p.gemms[base], C.int(worker), (*C.float)(unsafe.Pointer(&w[0])), C.long(rs),

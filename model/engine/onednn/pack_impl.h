@@ -1,4 +1,4 @@
-// Weights into and between the layouts of products; part of kernels_impl.h.
+// Weight packing and transposition, included by kernels_impl.h.
 
 INLINE size_t place(const dpt_layout *l, long i, long j) {
 	return (size_t)(j / l->nb) * l->kpad * l->nb + i / l->v * l->nb * l->v + j % l->nb * l->v + i % l->v;
@@ -53,8 +53,8 @@ INLINE void transpose64(__m512i r[8]) {
 	}
 }
 
-// pack_tile packs rows w + j*ld, of TILE·v numbers, as columns: dst is where the first one's first
-// number goes, whose neighbours follow; runs of rows are step bytes apart.
+// pack_tile packs TILE·v elements of each row w + j*ld as columns of dst, whose row groups are step
+// bytes apart.
 INLINE void pack_tile(char *dst, size_t step, const float *w, long ld, int dt) {
 	__m512i r[16];
 	for (int j = 0; j < 16; j++) {
@@ -69,8 +69,8 @@ INLINE void pack_tile(char *dst, size_t step, const float *w, long ld, int dt) {
 	for (int i = 0; i < 16; i++) _mm512_storeu_si512(dst + i * step, r[i]);
 }
 
-// turn_tile transposes TILE × TILE numbers at src, whose runs of rows are from bytes apart, to
-// dst, where they are to bytes apart.
+// turn_tile transposes a TILE × TILE block. `from` and `to` are the row group strides of src and
+// dst in bytes.
 INLINE void turn_tile(char *dst, size_t to, const char *src, size_t from, int dt) {
 	__m512i r[16];
 	if (dt == DPT_F32) {
@@ -108,7 +108,7 @@ static void pack(const dpt_layout *to, void *dst, const float *w, long ld, long 
 		for (long j = first; j < end; j++)
 			for (long i = 0; i < to->kpad; i++) put(to, dst, i, j, 0);
 	}
-	long i0 = 0, j0 = first; // up to here columns j0 and their rows i0 are done by tiles
+	long i0 = 0, j0 = first; // extent covered by whole tiles
 #ifdef FAST_TILES
 	if (tiled(to)) {
 		long deep = TILE * to->v;
@@ -125,7 +125,7 @@ static void pack(const dpt_layout *to, void *dst, const float *w, long ld, long 
 
 static void turn(const dpt_layout *from, const void *src, long i0, long j0, long rows, const dpt_layout *to, void *dst, long at) {
 	size_t size = bytes(from);
-	long done = 0, columns = 0; // by tiles
+	long done = 0, columns = 0; // extent covered by whole tiles
 #ifdef FAST_TILES
 	if (tiled(from) && tiled(to) && i0 % TILE == 0 && j0 % TILE == 0 && at % TILE == 0) {
 		done = rows / TILE * TILE;

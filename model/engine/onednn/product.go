@@ -11,31 +11,31 @@ import (
 	"unsafe"
 )
 
-// blockRows are the numbers of rows that products are made for, in falling order. All rows can run
-// in blocks of the base size; larger ones stream weights through the caches less often.
+// blockRows lists the row counts of oneDNN primitives in descending order. The base size is always
+// available; larger sizes reduce memory traffic.
 var blockRows = [...]int{256, 64, 16, 4}
 
 const base = 1
 
-// productKey names products x[·,k]·w[k,n].
+// matmulKey identifies a matmul x[·,k]·w[k,n].
 type productKey struct {
 	k, n     int
 	src, dst dtype
 }
 
-// cGEMM is the library's product for one number of rows.
+// cGEMM is a oneDNN primitive for one row count.
 type cGEMM = C.dpt_gemm
 
-// product multiplies blocks of rows with packed weights of one shape.
+// matmul holds the primitives for one weight shape.
 type product struct {
 	key     productKey
-	gemms   [len(blockRows)]*cGEMM // by index of blockRows; nil if that many rows would give other bits
+	gemms   [len(blockRows)]*cGEMM // indexed like blockRows; nil if that size rounds differently
 	scratch int                    // bytes
-	layout  *C.dpt_layout          // of packed weights; nil if only the library knows it, or lays them out
-	panels  []*C.dpt_packed        // per worker: the handle of the panel that it packs; made by newHandles
+	layout  *C.dpt_layout          // packed weight layout; nil if it is opaque
+	panels  []*C.dpt_packed        // per-worker panel handles; see newHandles
 }
 
-// source is the type of products' operands.
+// source returns the dtype of matmul operands.
 func (e *Engine) source() dtype {
 	if e.bf16 && !e.widened {
 		return bf16
@@ -43,7 +43,7 @@ func (e *Engine) source() dtype {
 	return f32
 }
 
-// hasBF16 reports whether the library multiplies bfloat16 on this CPU. It wants AVX-512 for that.
+// hasBF16 reports whether oneDNN supports bfloat16 on this CPU, which requires AVX-512.
 func (e *Engine) hasBF16() bool {
 	g, err := e.newGEMM(productKey{64, 64, bf16, f32}, blockRows[base], nil)
 	if err != nil {
@@ -53,8 +53,8 @@ func (e *Engine) hasBF16() bool {
 	return true
 }
 
-// product returns the product for a key, made when it is first asked for. All products of equal
-// shape use the weights' layout of the one whose result is float32.
+// matmul returns the cached primitives for key, creating them on first use. All output dtypes share
+// the weight layout of the float32 variant.
 func (e *Engine) product(key productKey) (*product, error) {
 	if p := e.products[key]; p != nil {
 		return p, nil
@@ -74,12 +74,12 @@ func (e *Engine) product(key productKey) (*product, error) {
 	if p.gemms[base], err = e.newGEMM(key, blockRows[base], like); err != nil {
 		return nil, err
 	}
-	e.products[key] = p // Close frees its gemms from here on
+	e.products[key] = p // Close now owns the primitives.
 	for i, rows := range blockRows {
 		if i == base {
 			continue
 		}
-		// If the library has no such product for this layout, blocks of other sizes serve.
+		// Skip block sizes that oneDNN does not support for this layout.
 		if p.gemms[i], err = e.newGEMM(key, rows, p.gemms[base]); err != nil {
 			p.gemms[i] = nil
 		}
@@ -99,7 +99,7 @@ func (e *Engine) product(key productKey) (*product, error) {
 	return p, nil
 }
 
-// size of packed weights in bytes.
+// size returns the packed weight size in bytes.
 func (p *product) size() int { return int(C.dpt_gemm_packed_size(p.gemms[base])) }
 
 func (e *Engine) newGEMM(key productKey, rows int, like *C.dpt_gemm) (*C.dpt_gemm, error) {
@@ -109,14 +109,14 @@ func (e *Engine) newGEMM(key productKey, rows int, like *C.dpt_gemm) (*C.dpt_gem
 		return g != nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("product [%d,%d]·[%d,%d]: %w", rows, key.k, key.k, key.n, err)
+		return nil, fmt.Errorf("matmul [%d,%d]·[%d,%d]: %w", rows, key.k, key.k, key.n, err)
 	}
 	return g, nil
 }
 
-// probe drops the block sizes whose results differ in any bit from the base's, and adds a base
-// block's results to the engine's probes. With its operands each sum is 0 in exact arithmetic: the
-// results are rounding errors alone, which show the order of summation even in bfloat16.
+// probe discards block sizes that are not bitwise identical to the base size, and adds the base
+// result to the Numerics digest. Its sums cancel in exact arithmetic, so the results are pure
+// rounding error and reveal the summation order even in bfloat16.
 func (e *Engine) probe(p *product) error {
 	k, n, rows := p.key.k, p.key.n, blockRows[0]
 	w, weights := e.alloc(4*k*n), e.alloc(p.size())
@@ -125,7 +125,7 @@ func (e *Engine) probe(p *product) error {
 	e.reserve(p.scratch)
 	for _, m := range []unsafe.Pointer{w, weights, x, y} {
 		if m == nil {
-			return fmt.Errorf("product of %d×%d weights: no memory for its test", k, n)
+			return fmt.Errorf("out of memory while probing a %d×%d matmul", k, n)
 		}
 		defer e.free(m)
 	}
@@ -198,7 +198,7 @@ func (e *Engine) probe(p *product) error {
 	return nil
 }
 
-// multiply runs g on the calling goroutine as worker, with the front of its scratch memory.
+// multiply runs g on the calling goroutine, using the worker's scratch memory.
 func (e *Engine) multiply(g *C.dpt_gemm, worker int, x unsafe.Pointer, w *C.dpt_packed, y unsafe.Pointer) error {
 	if C.dpt_gemm_run(g, C.int(worker), x, w, y, e.scratch[worker].p) == 0 {
 		return nil
@@ -206,9 +206,8 @@ func (e *Engine) multiply(g *C.dpt_gemm, worker int, x unsafe.Pointer, w *C.dpt_
 	return fmt.Errorf("oneDNN failed to run %s", C.GoString(C.dpt_gemm_info(g)))
 }
 
-// noise is a small generator of numbers that bfloat16 holds exactly, of magnitudes up to 2^15. The
-// magnitudes differ by powers of 2, so that sums of their products round in float32: numbers of one
-// magnitude have few enough bits for every order of summation to be exact.
+// noise generates values that are exact in bfloat16. Their magnitudes vary up to 2^15, because
+// float32 sums of similar magnitudes would be exact in any order.
 type noise uint64
 
 func (r *noise) next() float32 {

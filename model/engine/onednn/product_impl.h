@@ -1,18 +1,15 @@
-// Products of small matrices and the packing of their operands, for attention; part of
-// kernels_impl.h.
+// Small matmuls and operand packing for attention, included by kernels_impl.h.
 //
-// The right side of a product is packed in panels of NR columns; a last panel is VL wide where that
-// is enough. Products run in microkernels of at most MR rows and one panel. An element is summed
-// along the depth in order, in one accumulator, so its bits depend on nothing but its row and
-// column.
+// The right operand is packed in panels of NR columns, or VL for a narrow last panel. Microkernels
+// cover at most MR rows and one panel. Each element is reduced sequentially in one accumulator, so
+// it depends only on its row and column.
 //
-// With HAVE_DPBF16 and tensors in bfloat16, products are of bfloat16 pairs: everything is the same
-// on 32-bit words that hold two neighbours along the depth. Otherwise bfloat16 operands become
-// float32 as they are packed.
+// With HAVE_DPBF16, bfloat16 operands are processed as 32-bit pairs that are adjacent in the
+// reduction dimension. Otherwise they are widened to float32 during packing.
 
 #define NR (2 * VL)
 
-// UNROLL unrolls a loop whole, so that its array lives in registers.
+// UNROLL fully unrolls a loop, so that arrays stay in registers.
 #if defined(__clang__)
 #define UNROLL _Pragma("clang loop unroll(full)")
 #else
@@ -23,8 +20,8 @@
 
 INLINE long least(long a, long b) { return a < b ? a : b; }
 
-// micro adds to, or sets, c [M, N vectors]: the products of M rows of a, whose element (i, k) is
-// a[i*rs + k*cs], with a panel b [depth, ldb].
+// micro_f32 sets or accumulates c [M, N vectors] = a·b, where a(i, k) = a[i*rs + k*cs] and b is a
+// panel [depth, ldb].
 INLINE void micro_f32(const int M, const int N, long depth, const float *a, long rs, long cs, const float *b, long ldb, float *c, long ldc, int add) {
 	vf s[MR][2];
 	UNROLL
@@ -73,7 +70,7 @@ INLINE void micro_pair(const int M, const int N, long depth, const uint32_t *a, 
 #define PAIRED(a) 0
 #endif
 
-// A product with one panel: c [m, N vectors] = or += a·b.
+// This macro defines a single-panel matmul that sets or accumulates c [m, N vectors].
 #define PRODUCT(name, N, T, micro)                                                                                                            \
 	static void name(long m, long depth, const T *a, long rs, long cs, const T *b, long ldb, float *c, long ldc, int add) {                \
 		long i = 0;                                                                                                                    \
@@ -102,8 +99,8 @@ INLINE void multiply(int paired, long m, long n, long depth, const void *a, long
 	(n > VL ? product_f32_2 : product_f32_1)(m, depth, a, rs, cs, b, ldb, c, ldc, add);
 }
 
-// prefetch brings one head's part of rows [from, to) nearer. Rows lie far apart, where no CPU
-// expects the next.
+// prefetch prefetches one head of rows [from, to). The stride is too large for the hardware
+// prefetcher.
 INLINE void prefetch(const dpt_mat *m, long from, long to, long col, long d) {
 	for (long i = from; i < to; i++) {
 		const char *p = at(m, i, col).p;
@@ -128,7 +125,7 @@ static void pack_rows(uint32_t *dst, long depth, const dpt_mat *m, long first, l
 	}
 }
 
-// transpose turns VL vectors, the rows of a square matrix, into its columns.
+// transpose transposes a VL × VL matrix in place.
 INLINE void transpose(vu t[VL]) {
 #define LOW(j, s) ((j) & (s) ? VL + ((j) ^ (s)) : (j))
 #define HIGH(j, s) ((j) & (s) ? VL + (j) : (j) | (s))

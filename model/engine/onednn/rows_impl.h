@@ -47,7 +47,7 @@ static void norm_backward(const dpt_rows *a, long i) {
 	EACH(n) store(dx, j, m, load(dx, j, m) + (r * (loadf(a->gain, j, m) * load(dy, j, m)) - c * load(x, j, m)));
 }
 
-// store_positive sets the bits of the columns from the j-th on, a multiple of VL, to where v > 0.
+// store_positive stores the mask v > 0 at column j, which must be a multiple of VL.
 INLINE void store_positive(uint8_t *bits, long j, vf v) {
 #if defined(__x86_64__) && VL == 16
 	uint16_t b = _mm512_cmp_ps_mask((__m512)v, _mm512_setzero_ps(), _CMP_GT_OQ);
@@ -119,7 +119,7 @@ static void gated_gelu_backward(const dpt_rows *a, long i) {
 	}
 }
 
-// sigmoidv is 1 / (1 + e⁻ˣ); below −88.3 it stays at expv's end, about 5e-39.
+// sigmoidv computes 1 / (1 + e⁻ˣ). It saturates at about 5e-39 below −88.3.
 INLINE vf sigmoidv(vf x) { return 1 / (1 + expv(-x)); }
 
 // y = silu(x[:cols]) ∘ x[cols:].
@@ -161,7 +161,7 @@ static void cross_entropy(const dpt_rows *a, long i) {
 	row x = at(&a->x, i, 0), y = at(&a->y, i, 0);
 	float top = maximum(x, a->cols);
 	double sum = 0;
-	for (long b = 0; b < a->cols; b += 64 * VL) { // in pieces, so that float32 sums stay short
+	for (long b = 0; b < a->cols; b += 64 * VL) { // Sum in blocks to limit rounding error.
 		long n = a->cols - b < 64 * VL ? a->cols - b : 64 * VL;
 		row part = at(&a->x, i, b);
 		vf s = {0};
@@ -190,7 +190,7 @@ INLINE void copy(row y, row x, long n) {
 static int32_t argmax(row x, long n) {
 	long best = 0;
 	float top = element(x, 0);
-	for (long b = 0; b < n; b += VL) { // a vector that holds nothing new is passed over whole
+	for (long b = 0; b < n; b += VL) { // Skip vectors that cannot change the maximum.
 		long m = n - b < VL ? n - b : VL;
 		vf v = blend(lanes(m), load(x, b, m), splat(-INFINITY));
 		vi news = (v > top) | (v != v);
@@ -245,7 +245,7 @@ static void rows(const dpt_rows *a, long from, long to) {
 	}
 }
 
-// Sums are kept in float32, whatever dprompt is.
+// embed_backward accumulates in float32 for every dtype of dprompt.
 static void embed_backward(const dpt_embed_backward *a, long from, long to, void *scratch) {
 	float *sum = scratch;
 	long n = to - from;

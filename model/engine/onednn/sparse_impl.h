@@ -1,27 +1,26 @@
-// Products of rows that are mostly zeros with packed weights; part of frozen_impl.h.
+// Matmul of sparse rows with packed weights, included by native_impl.h.
 //
-// Behind the ReLU of a trained T5 some 95% of the numbers are 0. Rows of float32 that have few others
-// are multiplied with these alone. Whether a row is, and the order of its sums, depend on nothing but
-// the row.
+// About 95% of the ReLU outputs of a trained T5 are zero, so sparse float32 rows are converted to
+// lists of nonzeros. That choice and the summation order depend only on the row.
 //
-// Few steps along the depth touch little of a panel each, and no CPU expects which. So a part of a
-// panel, of SPAN steps, serves all listed rows while it is near, and the next one is fetched whole.
+// The resulting weight accesses are irregular. Each span of SPAN weight rows is therefore applied
+// to all sparse rows while it is cached, and the next span is prefetched.
 
-#define LISTED 16384   // numbers that are listed at a time
-#define LISTED_ROWS 96 // whose these are, at most
-#define LISTED_SHARE 8 // a row is listed if at most one in so many of its numbers is not 0
+#define LISTED 16384   // maximum nonzeros per batch
+#define LISTED_ROWS 96 // maximum rows per batch
+#define LISTED_SHARE 8 // a row is sparse if at most 1/LISTED_SHARE of it is nonzero
 #define SPAN 1024
-#define SPANS 64 // of the deepest rows that are listed
-#define CHAINS 4 // sums of an element, which keep the vector units busy
+#define SPANS 64 // maximum spans per row
+#define CHAINS 4 // independent accumulators per element, to hide FMA latency
 
-// nonzero is a number of a row, and its place.
+// nonzero is an element of a sparse row with its index.
 typedef struct {
 	uint32_t at;
 	float x;
 } nonzero;
 
-// list_row lists the numbers of a row that are not 0, of which ends[i] are in its first i+1 spans. It
-// returns how many there are; -1 as soon as they are too many, or more than there is room for.
+// list_row collects the nonzeros of a row and sets ends[i] to the count in its first i+1 spans. It
+// returns the total, or -1 if the row is too dense or the list is full.
 static long list_row(nonzero *list, long room, int ends[SPANS], const float *x, long depth) {
 	if (depth > SPAN * SPANS) return -1;
 	long n = 0;
@@ -43,7 +42,7 @@ static long list_row(nonzero *list, long room, int ends[SPANS], const float *x, 
 	return n;
 }
 
-// add_listed adds the products of n listed numbers with the panel at w to the row's sums.
+// add_listed accumulates n nonzeros times the panel at w into sums.
 INLINE void add_listed(float sums[PANEL], const nonzero *list, long n, const float *w) {
 	vf s[CHAINS][VECTORS];
 	UNROLL
@@ -66,12 +65,12 @@ INLINE void add_listed(float sums[PANEL], const nonzero *list, long n, const flo
 	for (int j = 0; j < VECTORS; j++) storef(sums, j * VL, VL, (s[0][j] + s[1][j]) + (s[2][j] + s[3][j]));
 }
 
-// fetch brings a part of the bytes from p on nearer: the i-th of n.
+// fetch prefetches the i-th of n slices of the memory at p.
 INLINE void fetch(const float *p, long bytes, long i, long n) {
 	for (long line = i * bytes / 64 / n; line < (i + 1) * bytes / 64 / n; line++) __builtin_prefetch((const char *)p + 64 * line, 0, 2);
 }
 
-// sparse_f32 multiplies n rows, from row `from` on. Row i's numbers are listed from start[i] on.
+// sparse_f32 multiplies n rows starting at `from`. The nonzeros of row i begin at start[i].
 static void sparse_f32(const dpt_product *p, long from, long n, long cols, const nonzero *list, const long *start, int ends[][SPANS]) {
 	const float *w = p->w;
 	for (long j = 0; j < cols; j += PANEL, w += p->k * PANEL) {
@@ -96,7 +95,7 @@ static void sparse_f32(const dpt_product *p, long from, long n, long cols, const
 	}
 }
 
-// product_f32 multiplies rows that can be listed by sparse_f32, and runs of others by dense_f32.
+// matmul_f32 dispatches each row to sparse_f32 or dense_f32.
 static void product_f32(const dpt_product *p, long rows, long cols) {
 	nonzero list[LISTED];
 	int ends[LISTED_ROWS][SPANS];

@@ -1,13 +1,13 @@
-// Gradients of weights; part of kernels_impl.h. Sums are float32, rows in order. In bfloat16 mode
-// operands of weight_gradient are rounded to that where the instruction set multiplies such pairs.
+// Weight gradient kernels, included by kernels_impl.h. They accumulate in float32 in row order. In
+// bfloat16 mode, weight_gradient rounds its operands if the CPU has bfloat16 dot products.
 
-#define WG_ROWS 96   // of dw in a part: a multiple of every MR
-#define WG_DEPTH 256 // rows of x and dy at a time: a panel of x stays in the first cache
+#define WG_ROWS 96   // rows of dw per part; a multiple of every MR
+#define WG_DEPTH 256 // rows of x and dy per block, so that a panel of x fits in L1
 
 static size_t weight_gradient_scratch(void) { return 4 * (WG_DEPTH * WG_ROWS + WG_DEPTH * 2 * VL + WG_ROWS * 2 * VL); }
 
-// wg_micro adds to c [M, 2·VL]: the products of M columns of a, whose element (k, i) is
-// a[k*WG_ROWS + i], with a panel b [depth, 2·VL].
+// wg_micro accumulates c [M, 2·VL] += aᵀ·b, where a(k, i) = a[k*WG_ROWS + i] and b is a panel
+// [depth, 2·VL].
 INLINE void wg_micro(const int M, long depth, const float *a, const float *b, float *c, long ldc) {
 	vf s[MR][2];
 	UNROLL
@@ -33,8 +33,7 @@ INLINE void wg_micro(const int M, long depth, const float *a, const float *b, fl
 }
 
 #if HAVE_DPBF16
-// wg_micro_pair is wg_micro on pairs of bfloat16 that are neighbours along the depth, which it
-// counts in pairs.
+// wg_micro_pair is wg_micro for bfloat16 pairs. depth counts pairs.
 INLINE void wg_micro_pair(const int M, long depth, const uint32_t *a, const uint32_t *b, float *c, long ldc) {
 	__m512 s[MR][2];
 	UNROLL
@@ -70,8 +69,8 @@ INLINE vu half(row r, long j, long m) {
 	return __builtin_convertvector(v, vu);
 }
 
-// wg_pairs joins rows k and k+1 of m, n columns from col on, into words; of a row at or beyond
-// `rows` nothing is taken.
+// wg_pairs interleaves n columns of rows k and k+1 of m, starting at col. Out-of-range rows are not
+// read.
 INLINE void wg_pairs(uint32_t *dst, const dpt_mat *m, long k, long rows, long col, long n) {
 	row a = at(m, k, col), b = at(m, k + 1 < rows ? k + 1 : k, col);
 	for (long j = 0; j < n; j += VL) {
@@ -121,7 +120,7 @@ static void weight_gradient(const dpt_weight_gradient *a, long part, void *scrat
 		wg_pack(dy, WG_ROWS, &a->dy, k0, depth, first, rows, paired);
 		for (long j0 = 0; j0 < a->in; j0 += 2 * VL) {
 			long w = a->in - j0 < 2 * VL ? a->in - j0 : 2 * VL;
-			if (w <= VL) // the panel's second half has no part in the result, but is computed
+			if (w <= VL) // The second half of the panel is computed but unused.
 				memset(x, 0, 4 * WG_DEPTH * 2 * VL);
 			wg_pack(x, 2 * VL, &a->x, k0, depth, j0, w, paired);
 			float *c = (float *)at(&a->dw, first, j0).p;
@@ -180,9 +179,8 @@ static size_t bias_gradient_scratch(const dpt_attn *a, long queries, long keys) 
 	return bg_layout(&x, NULL, a, queries, keys);
 }
 
-// bias_gradient adds head h's gradient to a->dq, which is [heads, hi-lo+1] here: the gradient of
-// the scores, as attention has it, by distance. Each row sums the many distances beyond the ends
-// first, so that float32 sums stay short.
+// bias_gradient sums the score gradients of head h by distance into a->dq, here [heads, hi-lo+1].
+// Clamped distances are summed per row first, to limit rounding error.
 static void bias_gradient(const dpt_attn *a, long h, long segments, void *scratch) {
 	long d = a->d, col = h * d;
 	float *sum = at(&a->dq, h, 0).p;
@@ -213,7 +211,7 @@ static void bias_gradient(const dpt_attn *a, long h, long segments, void *scratc
 				EACH(d) dot += load(o, j, m) * load(dout, j, m);
 				float lse = ((float *)a->lse.p)[(q0 + i + r) * a->lse.ld + h], *g = x.ds + r * keys;
 				softmax_backward(x.s + r * keys, g, (attn_row){x.ext + (nq - 1 - i - r), lse, sumv(dot), seen}, np, 1);
-				// Key j's distance is j - (pos+r): those from `low` to `high` have a value each.
+				// Key j has distance j - (pos+r). Keys from `low` to `high` are not clamped.
 				long low = a->lo + pos + r + 1, high = a->hi + pos + r - 1;
 				low = low < 0 ? 0 : low > seen ? seen : low;
 				high = high + 1 < low ? low : high + 1 > seen ? seen : high + 1;

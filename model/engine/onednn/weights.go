@@ -9,11 +9,11 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// linear is a weight packed for forward and for backward; the latter may have no memory of its own.
+// linear is a weight packed for both directions. The backward copy may be a lazy transpose.
 type linear struct {
 	out, in  int
-	forward  []*packed // one: [in, out]
-	backward []*packed // one: [out, in]
+	forward  []*packed // a single [in, out] weight
+	backward []*packed // a single [out, in] weight
 }
 
 func (l *linear) Out() int { return l.out }
@@ -70,7 +70,7 @@ func (e *Engine) NewTable(rows, cols int, w []float32) (engine.Table, error) {
 func (e *Engine) keep(w []float32) (unsafe.Pointer, error) {
 	p := e.hold(4 * len(w))
 	if p == nil {
-		return nil, fmt.Errorf("no memory for %d numbers", len(w))
+		return nil, fmt.Errorf("no memory for %d elements", len(w))
 	}
 	copy(unsafe.Slice((*float32)(p), len(w)), w)
 	return p, nil
@@ -82,7 +82,6 @@ func (e *Engine) TableLinear(t engine.Table) (engine.Linear, error) {
 	return e.pack(unsafe.Slice((*float32)(w.p), w.rows*w.cols), w.rows, w.cols)
 }
 
-// gain is the scale of a norm.
 type gain struct {
 	n int
 	p unsafe.Pointer

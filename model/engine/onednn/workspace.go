@@ -18,16 +18,15 @@ const (
 	chunkBytes = 1 << 18
 )
 
-// workspace is an arena: chunks of memory, handed out front to back. Reset replaces several chunks
-// by one that holds more than was ever handed out at once, so that a step that ran before never
-// allocates again.
+// workspace is a bump allocator. Reset merges its chunks into one that exceeds the peak usage, so a
+// repeated step does not allocate.
 type workspace struct {
 	e       *Engine
 	chunks  []chunk
 	chunk   int // chunk in use
-	used    int // bytes handed out of it
-	live    int // bytes handed out of all
-	most    int // the largest live so far
+	used    int // bytes allocated from that chunk
+	live    int // total bytes allocated
+	most    int // maximum of live
 	tensors pile.Pile[tensor]
 	masks   pile.Pile[mask]
 	indexes pile.Pile[index]
@@ -42,7 +41,7 @@ type chunk struct {
 
 type mark struct{ chunk, used, live, tensors, masks, indexes, segs int }
 
-// NewWorkspace returns an empty workspace. Its memory is the engine's until Close.
+// NewWorkspace returns an empty workspace, whose memory is freed by Close.
 func (e *Engine) NewWorkspace() engine.Workspace { return &workspace{e: e} }
 
 func (w *workspace) Tensor(p engine.Precision, rows, cols int) engine.Tensor {
@@ -58,7 +57,7 @@ func (w *workspace) Tensor(p engine.Precision, rows, cols int) engine.Tensor {
 	return t
 }
 
-// take hands out n bytes at an aligned address.
+// take allocates n aligned bytes.
 func (w *workspace) take(n int) unsafe.Pointer {
 	size := (n + alignment - 1) &^ (alignment - 1)
 	for w.chunk < len(w.chunks) && w.used+size > w.chunks[w.chunk].size {
@@ -78,7 +77,7 @@ func (w *workspace) take(n int) unsafe.Pointer {
 func (e *Engine) newChunk(size int) chunk {
 	c := chunk{e.alloc(size), size}
 	if c.p == nil {
-		panic(fmt.Sprintf("onednn: out of memory: no %d bytes for tensors", size))
+		panic(fmt.Sprintf("onednn: out of memory allocating %d bytes for tensors", size))
 	}
 	return c
 }
@@ -94,7 +93,7 @@ func (w *workspace) View(t engine.Tensor, row, rows, col, cols int) engine.Tenso
 	return v
 }
 
-// mask is a matrix of bits; a row is whole bytes, as many as the widest kernels write at a time.
+// mask is a bit matrix whose rows are padded to the widest vector store.
 type mask struct {
 	rows, cols, ld int // ld in bytes
 	p              unsafe.Pointer
@@ -119,7 +118,7 @@ func (w *workspace) Mask(rows, cols int) engine.Mask {
 	return m
 }
 
-// index is a vector of int32, in Go's memory and in the kernels'.
+// index is an int32 vector with copies in Go and C memory.
 type index struct {
 	ids []int32
 	p   *C.int32_t
@@ -135,13 +134,13 @@ func (w *workspace) Index(ids []int32) engine.Index {
 	return x
 }
 
-// segments is a spec as the kernels read it.
+// segments is a SegmentSpec in the kernels' format.
 type segments struct {
 	n          int
-	p          *C.long // five numbers each: see dpt_attn
+	p          *C.long // five values per segment; see dpt_attn
 	causal     bool
-	work       int // Σ queries × keys, to judge cost
-	qEnd, kEnd int // rows that the query and key spans need
+	work       int // cost estimate: Σ queries × keys
+	qEnd, kEnd int // minimum row counts of the query and key tensors
 	qMax, kMax int // longest spans
 }
 
@@ -180,7 +179,7 @@ func (w *workspace) Reset() {
 		for _, c := range w.chunks {
 			w.e.free(c.p)
 		}
-		w.chunks = append(w.chunks[:0], w.e.newChunk(w.most+w.most/8)) // room for a slightly larger step
+		w.chunks = append(w.chunks[:0], w.e.newChunk(w.most+w.most/8)) // Leave headroom for a slightly larger step.
 	}
 	w.chunk, w.used, w.live, w.marks = 0, 0, 0, w.marks[:0]
 	w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used = 0, 0, 0, 0

@@ -54,8 +54,7 @@ func (e *Engine[F]) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg en
 	e.AttentionForward(out, lse, q, kv, kv, notCausal(seg), nil, 1)
 }
 
-// SharedAttentionBackward implements engine.Engine. Both parts of the gradient are added to the
-// same rows.
+// SharedAttentionBackward implements engine.Engine.
 func (e *Engine[F]) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.Tensor, seg engine.Segments) {
 	t := attentionTask[F]{
 		backward: true, accumulate: true,
@@ -70,7 +69,7 @@ func (e *Engine[F]) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engin
 
 func notCausal(seg engine.Segments) engine.Segments {
 	if seg.(*segments).spec.Causal {
-		panic("portable: shared attention: segments are causal, want all keys seen by all queries")
+		panic("portable: shared attention does not support causal segments")
 	}
 	return seg
 }
@@ -109,7 +108,7 @@ func (t *attentionTask[F]) Do(part, worker int) {
 	for i := 0; i < q.Len; i += blockRows {
 		b := queryBlock{first: q.Start + i, rows: min(blockRows, q.Len-i), pos: pos + i, kv: kv, head: h}
 		if t.seg.spec.Causal {
-			b.kv.Len = min(kv.Len, b.pos+b.rows) // later keys are seen by no query of this block
+			b.kv.Len = min(kv.Len, b.pos+b.rows) // Later keys are masked for the whole block.
 		}
 		if t.backward {
 			t.blockBackward(b, worker)
@@ -131,10 +130,10 @@ func (t *attentionTask[F]) head(m *matrix[F], i, h int) []F {
 	return m.data[i*m.ld+h*t.d : i*m.ld+(h+1)*t.d]
 }
 
-// from is m's data from head h of row i on.
+// from returns the data of m starting at head h of row i.
 func (t *attentionTask[F]) from(m *matrix[F], i, h int) []F { return m.data[i*m.ld+h*t.d:] }
 
-// visible is how many keys query r of block b sees.
+// visible returns the number of unmasked keys for query r of block b.
 func (t *attentionTask[F]) visible(b queryBlock, r int) int {
 	if t.seg.spec.Causal {
 		return min(b.kv.Len, b.pos+r+1)
@@ -142,8 +141,8 @@ func (t *attentionTask[F]) visible(b queryBlock, r int) int {
 	return b.kv.Len
 }
 
-// products sets s [b.rows, b.kv.Len] with row length ld to x·yᵀ, x the block's query rows, y its
-// key rows. pack is room for the key rows.
+// matmul sets s [b.rows, b.kv.Len], with stride ld, to x·yᵀ for the block's query and key rows.
+// pack is scratch space for the keys.
 func (t *attentionTask[F]) products(b queryBlock, s []F, ld int, x, y *matrix[F], pack []F) {
 	clear(s)
 	keys, keysLD := t.from(y, b.kv.Start, b.head), y.ld

@@ -7,18 +7,17 @@ import (
 	"gonum.org/v1/gonum/blas/gonum"
 )
 
-// Block sizes. gonum multiplies serially, without goroutines or allocation and in one fixed order
-// per element, as long as the result has fewer than four of its 64×64 blocks: at most 64 rows by
-// 192 columns. Within that limit these sizes were the fastest at T5-Small's shapes (about 19
-// GFLOP/s a core; one call for the whole product gives 12).
+// Gonum multiplies serially, without allocation and in a fixed order, if the result is at most
+// 64×192. Within that limit, these block sizes were the fastest at T5-Small's shapes (about 19
+// GFLOP/s per core, versus 12 unblocked).
 const (
 	blockRows   = 64
 	dotCols     = 64  // columns of a block when B is transposed (dot products)
 	axpyCols    = 192 // columns of a block when B is not (scaled row sums)
 	axpyDepth   = 64  // rows of B that stay in cache during a block
 	serialFlops = 1 << 18
-	// sumDepth is how many scaled rows are summed by themselves, and sumBlocks how many such sums,
-	// before they join the result. In float32 one sum of a vocabulary's 32,128 is 2e-6 off.
+	// Long reductions are summed hierarchically: sumDepth terms per block and sumBlocks blocks per
+	// group. A naive float32 sum over 32,128 vocabulary entries has a relative error of 2e-6.
 	sumDepth  = 128
 	sumBlocks = 16
 )
@@ -37,13 +36,13 @@ func gemmBlock[F Float](ta, tb blas.Transpose, m, n, k int, a []F, lda int, b []
 	impl.Dgemm(ta, tb, m, n, k, 1, as[float64](a), lda, as[float64](b), ldb, 1, as[float64](c), ldc)
 }
 
-// as reinterprets x, whose elements are T already, for code chosen by their size.
+// as reinterprets x as []T. F and T must be the same type.
 func as[T, F Float](x []F) []T {
 	return unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(x))), len(x))
 }
 
-// gemm adds op(A)·op(B) to C on the calling goroutine, block by block. An element's bits depend
-// only on its row of op(A), its column of op(B) and what C held.
+// gemm adds op(A)·op(B) to C on the calling goroutine. Each element depends only on its row of
+// op(A), its column of op(B) and its previous value.
 func gemm[F Float](ta, tb blas.Transpose, m, n, k int, a []F, lda int, b []F, ldb int, c []F, ldc int) {
 	cols := axpyCols
 	if tb == blas.Trans {
@@ -104,7 +103,7 @@ func (t *gemmTask[F]) Do(part, worker int) {
 		return
 	}
 
-	// Sum block by block, and these sums sumBlocks at a time.
+	// Sum within blocks, then within groups of sumBlocks blocks.
 	scratch := t.e.scratchFor(worker, 2*m*n)
 	block, sum := scratch[:m*n], scratch[m*n:]
 	for l, blocks := 0, 0; l < t.k; l += sumDepth {
@@ -131,7 +130,7 @@ func (t *gemmTask[F]) addRows(m, n, k int, a, b, c []F, ldc int) {
 	}
 }
 
-// addTo adds x to y, which is as long.
+// addTo adds x to y elementwise.
 func addTo[F Float](y, x []F) {
 	if unsafe.Sizeof(F(0)) == 4 {
 		impl.Saxpy(len(x), 1, as[float32](x), 1, as[float32](y), 1)

@@ -49,8 +49,8 @@ func (e *Engine[F]) ContractHeads(y, x engine.Tensor, w engine.Heads) {
 
 func (e *Engine[F]) perHead(op string, t headsTask[F]) {
 	n := t.narrow.rows
-	check(op, "the tensor of heads side by side", &t.narrow, n, t.w.heads*t.w.d)
-	check(op, "the tensor of a row per head", &t.wide, n*t.w.heads, t.w.w.cols)
+	check(op, "the concatenated-heads tensor", &t.narrow, n, t.w.heads*t.w.d)
+	check(op, "the row-per-head tensor", &t.wide, n*t.w.heads, t.w.w.cols)
 	t.blocks = (n + blockRows - 1) / blockRows
 	e.heads = t
 	e.run(t.blocks*t.w.heads, 2*n*len(t.w.w.data), &e.heads)

@@ -5,8 +5,8 @@ import (
 	"unsafe"
 )
 
-// maximum returns the maximum of x, which is not empty. It ignores a NaN anywhere but in front; the
-// exponentials that follow keep it.
+// maximum returns the maximum of the non-empty x. It may skip NaNs, which the subsequent
+// exponentials propagate.
 func maximum[F Float](x []F) F {
 	m := x[0]
 	for _, v := range x[1:] {
@@ -70,7 +70,7 @@ func exp32(x float32) float32 {
 		if x > 88.72284 {
 			return float32(math.Inf(1))
 		}
-		return float32(math.Exp(float64(x))) // the last octave, and NaN
+		return float32(math.Exp(float64(x))) // near overflow, or NaN
 	}
 	// x = n·ln 2 + r with |r| ≤ ln 2 / 2. Adding 2²³·1.5 rounds to an integer in the low
 	// bits.
@@ -92,8 +92,7 @@ const (
 	geluCubic = 0.044715
 )
 
-// tanh is computed from exp. Its error near 0 is absolute; gelu adds 1 to the result, so that the
-// error does not show.
+// tanh is computed from exp. Its relative error near 0 does not matter, because gelu adds 1 to it.
 func tanh[F Float](x F) F {
 	if unsafe.Sizeof(x) == 4 {
 		v := float32(x)

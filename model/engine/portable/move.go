@@ -21,7 +21,7 @@ func (e *Engine[F]) Download(dst []float64, src engine.Tensor) error {
 	return nil
 }
 
-// download copies m into dst in either of Go's precisions.
+// download copies m into a float32 or float64 slice.
 func download[F Float, T float32 | float64](m *matrix[F], op string, dst []T) {
 	if len(dst) != m.rows*m.cols {
 		panic(fmt.Sprintf("portable: %s: %d elements from %d×%d", op, len(dst), m.rows, m.cols))

@@ -1,6 +1,5 @@
-// Package portable is the reference engine: pure Go with gonum's matrix products. It runs wherever
-// Go does, and other engines are tested against it. Models run on it in float32; tests use float64
-// to check gradients by finite differences.
+// Package portable is the reference engine, written in pure Go with gonum's matmul. Other engines
+// are tested against it. Models use float32; tests use float64 for finite-difference checks.
 package portable
 
 import (
@@ -12,15 +11,15 @@ import (
 	"github.com/dptune/dpt/model/engine/internal/pool"
 )
 
-// Float is the type of an engine's numbers.
+// Float is an engine's element type.
 type Float interface{ float32 | float64 }
 
-// Engine implements engine.Engine in F. Narrow and Wide tensors are the same to it.
+// Engine implements engine.Engine. It stores both Narrow and Wide tensors as F.
 type Engine[F Float] struct {
 	pool    *pool.Pool
 	scratch [][]F // per worker, grown on demand
 
-	// One of each task, so that running an op allocates nothing.
+	// Tasks are reused so that ops do not allocate.
 	gemm  gemmTask[F]
 	heads headsTask[F]
 	attn  attentionTask[F]
@@ -43,13 +42,13 @@ func New[F Float](threads int) *Engine[F] {
 	return &Engine[F]{pool: pool.New(threads), scratch: make([][]F, threads)}
 }
 
-// Name is "portable/float32/2 threads" or the like.
+// Name returns a description such as "portable/float32/2 threads".
 func (e *Engine[F]) Name() string {
 	return fmt.Sprintf("portable/float%d/%v", 8*unsafe.Sizeof(F(0)), e.pool)
 }
 
-// Numerics is "portable/f32/amd64" or the like: sums depend on the type and on what the compiler
-// fuses, by architecture.
+// Numerics returns a class such as "portable/f32/amd64". The architecture matters because it
+// determines whether the compiler fuses multiply-adds.
 func (e *Engine[F]) Numerics() string {
 	return fmt.Sprintf("portable/f%d/%s", 8*unsafe.Sizeof(F(0)), runtime.GOARCH)
 }
@@ -60,8 +59,7 @@ func (e *Engine[F]) Close() error {
 	return nil
 }
 
-// run spreads the parts of t over the workers, or runs them here if the whole work is too small for
-// that.
+// run executes t on the pool, or inline if the work is too small to parallelize.
 func (e *Engine[F]) run(parts, flops int, t pool.Task) {
 	if flops >= serialFlops {
 		e.pool.Run(parts, t)
@@ -80,10 +78,9 @@ func (e *Engine[F]) scratchFor(worker, n int) []F {
 	return e.scratch[worker][:n]
 }
 
-// alignment in bytes of every tensor's and weight's first element. gonum's dot products peel off
-// elements up to a 16-byte boundary of their right operand, so their bits depend on its address. A
-// right operand is therefore a weight, all of whose rows are aligned, or is copied to an aligned
-// place.
+// alignment is the byte alignment of tensors and weights. The rounding of gonum's dot product
+// depends on the 16-byte alignment of its right operand, so that operand is always an aligned
+// weight or an aligned copy.
 const alignment = 64
 
 // isAligned reports whether x starts at a 16-byte boundary.

@@ -38,7 +38,7 @@ type rowsTask[F Float] struct {
 	x, x2    matrix[F] // sources
 	gain     []F
 	ids      []int32
-	mask     *mask // nil if the caller wants none
+	mask     *mask // optional
 	eps      float64
 	s        F
 }
@@ -196,7 +196,7 @@ func (t *rowsTask[F]) relu(i int) {
 		}
 	}
 	for j, v := range x {
-		if v <= 0 { // not v > 0: a NaN must stay
+		if v <= 0 { // This comparison preserves NaN.
 			v = 0
 		}
 		y[j] = v

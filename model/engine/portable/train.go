@@ -133,8 +133,7 @@ func (t *biasGradientTask[F]) block(b queryBlock, worker int) {
 		for j, o := range t.head(&t.out, b.first+r, b.head) {
 			dot += float64(o) * float64(dout[j])
 		}
-		// Many distances lie beyond the ends. Each row sums its own first, so that float32 sums
-		// stay short.
+		// Sum the many clamped distances per row first, to limit float32 rounding error.
 		var low, high F
 		for j, v := range row {
 			switch d, g := j-pos, v*(ds[r*ld+j]-F(dot)); {

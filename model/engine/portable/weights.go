@@ -8,11 +8,10 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// linear is a weight in one of two orientations. Each serves forward and backward, one of them by
-// dot products (an operand is transposed), the other by scaled row sums. Row sums skip zeros of the
-// left operand. So a weight behind a ReLU is stored transposed, and its row sums run in forward,
-// over the sparse activations; the row sums of other weights run in backward, where the gradient in
-// front of a ReLU is sparse.
+// linear is a weight stored in one of two orientations. One direction of the layer uses dot
+// products and the other uses axpy, which skips zero inputs. A weight that follows a ReLU is stored
+// transposed, so that axpy runs on the sparse forward activations. Other weights use axpy in the
+// backward pass, where ReLU makes the gradient sparse.
 type linear[F Float] struct {
 	out, in    int
 	transposed bool
@@ -120,7 +119,6 @@ func (e *Engine[F]) TableLinear(t engine.Table) (engine.Linear, error) {
 	return &linear[F]{out: tb.w.rows, in: tb.w.cols, w: tb.w}, nil
 }
 
-// gain is the scale of a norm.
 type gain[F Float] struct{ w []F }
 
 func (g *gain[F]) Len() int { return len(g.w) }

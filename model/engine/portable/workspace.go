@@ -10,13 +10,12 @@ import (
 
 const chunkElems = 1 << 16
 
-// workspace is an arena: chunks of numbers, handed out front to back and kept, so that a step that
-// ran before finds room without allocating. A new chunk is at least a quarter of all before it, so
-// that there are few; its unused part costs only address space.
+// workspace is a bump allocator that retains its chunks, so a repeated step does not allocate. Each
+// new chunk adds at least 25% to the capacity.
 type workspace[F Float] struct {
 	chunks  [][]F
 	chunk   int // chunk in use
-	used    int // elements handed out of it
+	used    int // elements allocated from that chunk
 	mats    pile.Pile[matrix[F]]
 	masks   pile.Pile[mask]
 	indexes pile.Pile[index]
@@ -39,7 +38,7 @@ func (w *workspace[F]) Tensor(_ engine.Precision, rows, cols int) engine.Tensor 
 	return m
 }
 
-// take hands out n elements at an aligned address.
+// take allocates n aligned elements.
 func (w *workspace[F]) take(n int) []F {
 	size := (n + 15) &^ 15
 	for w.chunk < len(w.chunks) && w.used+size > len(w.chunks[w.chunk]) {
@@ -72,7 +71,7 @@ func (w *workspace[F]) View(t engine.Tensor, row, rows, col, cols int) engine.Te
 	return m
 }
 
-// mask is a matrix of bits; a row is whole words.
+// mask is a bit matrix with word-aligned rows.
 type mask struct {
 	rows, cols int
 	words      []uint64
@@ -114,8 +113,8 @@ func (w *workspace[F]) Index(ids []int32) engine.Index {
 // segments keeps a copy of its spec.
 type segments struct {
 	spec engine.SegmentSpec
-	work int // Σ queries × keys, to judge cost
-	qEnd int // rows that the query and key spans need
+	work int // cost estimate: Σ queries × keys
+	qEnd int // minimum row count of the query tensor
 	kEnd int
 }
 

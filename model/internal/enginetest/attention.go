@@ -25,12 +25,12 @@ func randomAttention(r *rand.Rand, self, causal, biased bool, lengths []int) att
 	c.bias = random(r, c.heads*(c.hi-c.lo+1))
 	c.spec.Causal = causal
 	for _, n := range lengths {
-		c.nk += r.IntN(3) // rows of no segment
+		c.nk += r.IntN(3) // rows outside any segment
 		kv := engine.Span{Start: c.nk, Len: n}
 		q, offset := kv, 0
 		if !self {
 			q = engine.Span{Start: c.nq + r.IntN(3), Len: 1 + r.IntN(70)}
-			if causal { // new queries behind a cache
+			if causal { // Simulate decoding with a KV cache.
 				q.Len = min(q.Len, n)
 				offset = n - q.Len
 			}
@@ -45,7 +45,7 @@ func randomAttention(r *rand.Rand, self, causal, biased bool, lengths []int) att
 	return c
 }
 
-// segment is the case of one of c's segments alone, in fresh tensors.
+// segment returns a copy of c that contains only segment i.
 func (c attentionCase) segment(i int) attentionCase {
 	s, inner := c, c.heads*c.d
 	q, kv := c.spec.Q[i], c.spec.KV[i]

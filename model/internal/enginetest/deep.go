@@ -8,12 +8,9 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// Deep checks that products stay accurate where sums are as long as a vocabulary: the gradient
-// through T5's output projection adds up 32,128 products, of which one float32 sum is 2e-6 to 4e-6
-// off.
-//
-// bfloat16 holds the operands exactly, so an engine that multiplies in it is held to the same
-// bound.
+// Deep checks the accuracy of long reductions. The gradient through T5's output projection sums
+// 32,128 terms, for which naive float32 summation has a relative error of 2e-6 to 4e-6. The
+// operands are exact in bfloat16, so the same bound applies to both dtypes.
 func Deep(t *testing.T, open func(threads int) engine.Engine) {
 	const in, out, rows, bound = 96, 32128, 70, 1e-6
 	r := rand.New(rand.NewPCG(1, 2))
@@ -37,7 +34,7 @@ func Deep(t *testing.T, open func(threads int) engine.Engine) {
 	got, want := run(s.engine(t, 2)), run(reference(t))
 	for i := range want {
 		if off := distance(got[i], want[i]); !(off <= bound) {
-			t.Errorf("%s: the gradient through %d outputs is %.1e off float64, want %.0e at most",
+			t.Errorf("%s: the gradient through %d outputs has relative error %.1e, want at most %.0e",
 				[]string{"overwritten", "accumulated"}[i], out, off, bound)
 		}
 	}

@@ -1,6 +1,6 @@
-// Package enginetest is the conformance suite of package engine: it checks every op of an engine on
-// random ragged shapes against the float64 reference, and the contract's promises about bits,
-// memory and Numerics.
+// Package enginetest is the conformance suite for engines. It tests every op against the float64
+// reference on random ragged shapes, and checks the contract's determinism, memory and Numerics
+// guarantees.
 package enginetest
 
 import (
@@ -14,8 +14,8 @@ import (
 	"github.com/dptune/dpt/model/engine/portable"
 )
 
-// Tolerance is how far a result may lie from the reference, relative to the largest magnitude in
-// the reference result or to 1, the size of the operands.
+// Tolerance is the maximum error, relative to the larger of 1 and the reference result's largest
+// magnitude.
 type Tolerance float64
 
 // Run checks the engine that open returns, which it closes.
@@ -49,14 +49,14 @@ func (s *suite) engine(t *testing.T, threads int) engine.Engine {
 	return e
 }
 
-// reference returns the engine whose results are compared with.
+// reference returns the float64 reference engine.
 func reference(t *testing.T) engine.Engine {
 	e := portable.New[float64](1)
 	t.Cleanup(func() { e.Close() })
 	return e
 }
 
-// random returns n normal numbers as float32, which every engine takes without rounding.
+// random returns n normal samples.
 func random(r *rand.Rand, n int) []float32 {
 	x := make([]float32, n)
 	for i := range x {
@@ -90,12 +90,11 @@ func upload(e engine.Engine, ws engine.Workspace, p engine.Precision, data []flo
 	return x
 }
 
-// place is where a test's operands lie in memory; results may not depend on it. With the zero place
-// each operand is a fresh tensor. With another it is a view into the middle of a larger tensor,
-// which a small one before it shifts.
+// placement is the offset of operands inside a larger, shifted tensor. It must not affect results.
+// The zero value allocates each operand separately.
 type place struct{ row, col int }
 
-// upload makes a tensor of data at p, among NaNs.
+// upload stores data at the placement, surrounded by NaNs.
 func (at place) upload(
 	e engine.Engine,
 	ws engine.Workspace,
@@ -116,10 +115,10 @@ func (at place) upload(
 	return x
 }
 
-// places are tried beside the zero place.
+// placements lists the nonzero placements to test.
 var places = []place{{row: 1, col: 1}, {row: 2, col: 3}, {row: 5, col: 6}}
 
-// dirty fills the memory that the next tensors of ws will get with NaNs.
+// dirty fills the free memory of ws with NaNs.
 func dirty(e engine.Engine, ws engine.Workspace) {
 	nan := make([]float32, 1<<16)
 	for i := range nan {
@@ -132,7 +131,7 @@ func dirty(e engine.Engine, ws engine.Workspace) {
 	ws.Release(mark)
 }
 
-// compare reports where got is further from want than the tolerance.
+// compare checks that got is within the tolerance of want.
 func (s *suite) compare(t *testing.T, what string, got, want []float64) {
 	t.Helper()
 	scale := 1.0
@@ -147,15 +146,14 @@ func (s *suite) compare(t *testing.T, what string, got, want []float64) {
 	}
 }
 
-// sameBits reports where got differs from want at all.
+// checkIdentical checks that got and want are bitwise identical.
 func sameBits(t *testing.T, what string, got, want []float64) {
 	t.Helper()
 	if !slices.EqualFunc(got, want, func(a, b float64) bool { return math.Float64bits(a) == math.Float64bits(b) }) {
-		t.Errorf("%s: bits differ", what)
+		t.Errorf("%s: not bitwise identical", what)
 	}
 }
 
-// must returns v; a test's constructor has valid arguments.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(fmt.Sprintf("enginetest: %v", err))

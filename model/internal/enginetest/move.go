@@ -87,8 +87,7 @@ func (s *suite) argmax(t *testing.T) {
 	}
 }
 
-// workspace checks that tensors keep their contents while others come and go, and that views share
-// memory.
+// workspace checks that allocations do not corrupt live tensors and that views share memory.
 func (s *suite) workspace(t *testing.T) {
 	e := s.engine(t, 1)
 	ws := e.NewWorkspace()
@@ -104,7 +103,7 @@ func (s *suite) workspace(t *testing.T) {
 		other := ws.Tensor(engine.Wide, 500, 1000)
 		e.Zero(other)
 		if got := download(t, e, big); got[0] == 0 || got[len(got)-1] == 0 {
-			t.Error("a tensor lost its contents to one made later")
+			t.Error("a later allocation overwrote a tensor")
 		}
 		ws.Release(mark)
 		more := upload(e, ws, engine.Wide, random(r, 400*1000), 400, 1000)
@@ -115,7 +114,7 @@ func (s *suite) workspace(t *testing.T) {
 		}
 		for i, v := range download(t, e, kept) {
 			if v != float64(a[i]) {
-				t.Fatalf("element %d is %g after others came and went, want %g", i, v, a[i])
+				t.Fatalf("element %d is %g after other allocations, want %g", i, v, a[i])
 			}
 		}
 		ws.Reset()

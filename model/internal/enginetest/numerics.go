@@ -10,7 +10,7 @@ import (
 	"github.com/dptune/dpt/model/engine/portable"
 )
 
-// numericsRows is the number of rows of the ops by which the checks of Numerics compare bits.
+// numericsRows is the operand height in the Numerics checks.
 const numericsRows = 33
 
 // numerics checks that Numerics names the engine and the dtype, and that neither threads nor ops
@@ -24,7 +24,7 @@ func (s *suite) numerics(t *testing.T) {
 		t.Errorf("numerics %q of engine %q, want the engine's name before the first slash", after, one.Name())
 	}
 	if !slices.Contains([]string{"f32", "f64", "bf16"}, dtype) {
-		t.Errorf("numerics %q, want a dtype, f32, f64 or bf16, behind the engine's name", after)
+		t.Errorf("numerics %q, want f32, f64 or bf16 after the engine's name", after)
 	}
 	if afterMany != after {
 		t.Errorf("numerics %q with 3 threads, %q with 1", afterMany, after)
@@ -41,9 +41,8 @@ func (s *suite) numerics(t *testing.T) {
 	}
 }
 
-// Wrapper checks the Numerics of the engine that wrap returns: it equals the inner engine's exactly
-// if the results of ops are equal, and has the inner engine's name and dtype in any case. Wrapper
-// closes the engines.
+// Wrapper checks that a wrapping engine reports the inner engine's Numerics if and only if its
+// results are identical, and always keeps the name and dtype.
 func Wrapper(t *testing.T, wrap func(engine.Trainer) engine.Engine) {
 	inner, wrapped := portable.New[float32](1), wrap(portable.New[float32](1))
 	defer inner.Close()
@@ -52,7 +51,7 @@ func Wrapper(t *testing.T, wrap func(engine.Trainer) engine.Engine) {
 	got, numerics := runRowOps(t, wrapped)
 	same := slices.EqualFunc(got, want, func(a, b []float64) bool { return slices.Equal(a, b) })
 	if same != (numerics == innerNumerics) {
-		t.Errorf("equal bits: %v, but numerics %q around %q", same, numerics, innerNumerics)
+		t.Errorf("identical results: %v, but numerics %q wraps %q", same, numerics, innerNumerics)
 	}
 	name, dtype := cutNumerics(numerics)
 	if innerName, innerDType := cutNumerics(innerNumerics); name != innerName || dtype != innerDType {

@@ -14,8 +14,7 @@ type rowOp struct {
 	name  string
 	in    []operand
 	limit int // bound of the ids, if the op takes any
-	// make builds the op's weights, from r, and returns the op; it is given the operands and
-	// returns its results.
+	// make creates random weights and returns the op.
 	make func(e engine.Engine, r *rand.Rand) op
 }
 
@@ -81,7 +80,7 @@ func rowOps(r *rand.Rand) []rowOp {
 		{name: "GatedGELU", in: []operand{narrow(2 * f), narrow(f)}, make: func(e engine.Engine, r *rand.Rand) op {
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy := in[0], in[1]
-				e.Scale(x, 3) // into tanh's flat ends
+				e.Scale(x, 3) // Reach the saturated range of tanh.
 				y, dx := ws.Tensor(engine.Narrow, x.Rows(), f), ws.Tensor(engine.Narrow, x.Rows(), 2*f)
 				e.GatedGELUForward(y, x)
 				e.GatedGELUBackward(dx, dy, x)
@@ -91,7 +90,7 @@ func rowOps(r *rand.Rand) []rowOp {
 		{name: "GatedSiLU", in: []operand{narrow(2 * f), narrow(f)}, make: func(e engine.Engine, r *rand.Rand) op {
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy := in[0], in[1]
-				e.Scale(x, 3) // into the sigmoid's flat ends
+				e.Scale(x, 3) // Reach the saturated range of the sigmoid.
 				y, dx := ws.Tensor(engine.Narrow, x.Rows(), f), ws.Tensor(engine.Narrow, x.Rows(), 2*f)
 				e.GatedSiLUForward(y, x)
 				e.GatedSiLUBackward(dx, dy, x)
@@ -212,7 +211,7 @@ func (s *suite) rowOps(t *testing.T) {
 	}
 }
 
-// operands draws the op's operands for n rows.
+// operands generates random operands for n rows.
 func (o rowOp) operands(r *rand.Rand, n int) (in [][]float32, ids []int32) {
 	for _, x := range o.in {
 		in = append(in, random(r, n*x.group*x.cols))

@@ -15,27 +15,27 @@ type sharedCase struct {
 	spec        engine.SegmentSpec
 	nq, nk      int
 	q, kv, dout []float32
-	dkv         []float32 // what the gradient is added to
+	dkv         []float32 // initial value of the accumulated gradient
 }
 
 func randomShared(r *rand.Rand, queries, keys []int) sharedCase {
 	c := sharedCase{cols: 1 + r.IntN(90)}
 	for i, n := range queries {
-		c.nq, c.nk = c.nq+r.IntN(3), c.nk+r.IntN(3) // rows of no segment
+		c.nq, c.nk = c.nq+r.IntN(3), c.nk+r.IntN(3) // rows outside any segment
 		c.spec.Q = append(c.spec.Q, engine.Span{Start: c.nq, Len: n})
 		c.spec.KV = append(c.spec.KV, engine.Span{Start: c.nk, Len: keys[i]})
 		c.nq, c.nk = c.nq+n, c.nk+keys[i]
 	}
 	c.q, c.dout = random(r, c.nq*c.cols), random(r, c.nq*c.cols)
 	c.kv, c.dkv = random(r, c.nk*c.cols), random(r, c.nk*c.cols)
-	for i := range c.q { // scores, and their gradients, of size 1
+	for i := range c.q { // Scale scores and their gradients to about 1.
 		c.q[i] /= float32(math.Sqrt(float64(c.cols)))
 		c.dout[i] /= float32(math.Sqrt(float64(c.cols)))
 	}
 	return c
 }
 
-// segment is the case of one of c's segments alone.
+// segment returns a copy of c that contains only segment i.
 func (c sharedCase) segment(i int) sharedCase {
 	q, kv := c.spec.Q[i], c.spec.KV[i]
 	part := func(x []float32, s engine.Span) []float32 { return x[s.Start*c.cols : (s.Start+s.Len)*c.cols] }

@@ -9,8 +9,8 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// training checks the gradients of weights, and that weights with replaced values compute the same
-// bits as weights made with those values.
+// training checks weight gradients, and that an updated weight is equivalent to a newly created
+// one.
 func (s *suite) training(t *testing.T) {
 	ref := reference(t).(engine.Trainer)
 	one, many := s.engine(t, 1).(engine.Trainer), s.engine(t, 3).(engine.Trainer)
@@ -20,7 +20,7 @@ func (s *suite) training(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/%d", c.name, n), func(t *testing.T) {
 				want, got, got3 := c.run(t, ref, place{}), c.run(t, one, place{}), c.run(t, many, place{})
 				loose := *s
-				loose.tol *= 4 // an element sums hundreds of rounded terms, whose errors in one row have one sign
+				loose.tol *= 4 // Each element sums hundreds of terms with correlated rounding errors.
 				loose.compare(t, c.name, got, want)
 				sameBits(t, c.name+" with 3 threads", got3, got)
 				for _, at := range places {
@@ -38,11 +38,11 @@ func (s *suite) training(t *testing.T) {
 		sameBits(t, "results of replaced weights", first.results(t, one), second.results(t, one))
 		s.compare(t, "results of replaced weights", first.results(t, one), want.results(t, ref))
 		if err := one.SetLinear(first.linear, make([]float32, 7)); err == nil {
-			t.Error("SetLinear took too few values")
+			t.Error("SetLinear accepted too few values")
 		}
 		if one.SetTable(first.table, make([]float32, 7)) == nil || one.SetGain(first.gain, nil) == nil ||
 			one.SetBias(first.bias, make([]float32, 1)) == nil {
-			t.Error("a table, gain or bias took too few values")
+			t.Error("a table, norm weight or bias accepted too few values")
 		}
 	})
 }

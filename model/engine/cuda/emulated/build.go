@@ -27,15 +27,15 @@ import (
 //go:embed block cuda cublaslt
 var sources embed.FS
 
-// Flags of all files. The vector instructions are those of any amd64 processor since 2013.
+// flags apply to all files. They assume an amd64 processor from 2013 or later.
 var flags = []string{
 	"-std=c++17", "-O3", "-fPIC", "-fvisibility=hidden", "-fno-math-errno", "-fno-trapping-math", "-pthread",
 }
 
-// Flags of the kernels, which must round as a card does.
+// kernelFlags make the kernels round like a GPU.
 var kernelFlags = []string{"-ffp-contract=off", "-Wno-unknown-pragmas", "-include", "cuda/language.h", "-Ikernels"}
 
-// Flags of the kernels with the checks of cuda/check.cc.
+// checkFlags enable the instrumentation for cuda/check.cc.
 var checkFlags = []string{
 	"-DEMULATED_CHECK", "-O1", "-g1", "-fsanitize=thread",
 	"-fsanitize=bounds,alignment,object-size,shift,integer-divide-by-zero,signed-integer-overflow",
@@ -49,8 +49,7 @@ func haveCompiler() bool {
 	return err == nil
 }
 
-// Build compiles both libraries, unless the user's cache has them. Several processes may call it at
-// once.
+// Build compiles both libraries unless they are cached. It is safe to call from several processes.
 func Build() (Libraries, error) {
 	if os.Getenv(Check) == "1" {
 		return checked()
@@ -77,8 +76,7 @@ func build(check bool, extra ...string) (Libraries, error) {
 	return l, nil
 }
 
-// builder compiles in a folder that has all sources. What it makes lies in the cache, under the
-// digest of all that went into it.
+// builder compiles in a temporary directory and caches outputs by a digest of their inputs.
 type builder struct {
 	cache, work string
 	kernelFlags []string
@@ -87,7 +85,7 @@ type builder struct {
 
 func newBuilder(check bool) (*builder, error) {
 	if runtime.GOOS != "linux" {
-		return nil, fmt.Errorf("it runs on Linux only, found %s", runtime.GOOS)
+		return nil, fmt.Errorf("only Linux is supported, found %s", runtime.GOOS)
 	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -121,7 +119,7 @@ func newBuilder(check bool) (*builder, error) {
 
 func (b *builder) close() { os.RemoveAll(b.work) }
 
-// clean removes what was not used for a month.
+// clean removes cache entries that have been unused for a month.
 func (b *builder) clean() {
 	entries, _ := os.ReadDir(b.cache)
 	for _, entry := range entries {
@@ -131,7 +129,7 @@ func (b *builder) clean() {
 	}
 }
 
-// unpack writes the files of a tree into a folder of the work folder.
+// unpack copies tree into a subdirectory of the work directory.
 func (b *builder) unpack(tree fs.FS, dir string) error {
 	return fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
 		to := filepath.Join(b.work, dir, name)
@@ -147,8 +145,8 @@ func (b *builder) unpack(tree fs.FS, dir string) error {
 }
 
 func (b *builder) build(extra []string) (l Libraries, err error) {
-	// The kernels' threads find each other through the first library, the products find the stream
-	// through the second.
+	// libcuda depends on libemulated for thread state, and libcublasLt depends on libcuda for the
+	// stream.
 	block, err := b.library("libemulated.so", b.files("block/*.cc"))
 	if err != nil {
 		return l, err
@@ -164,12 +162,12 @@ func (b *builder) build(extra []string) (l Libraries, err error) {
 func (b *builder) files(pattern string) []string {
 	names, err := filepath.Glob(filepath.Join(b.work, pattern))
 	if err != nil {
-		panic(err) // of the pattern
+		panic(err) // The pattern is constant.
 	}
 	return names
 }
 
-// library links the files with other libraries, which it finds where they are now.
+// library links files into a shared library that references its dependencies by path.
 func (b *builder) library(name string, files []string, others ...string) (string, error) {
 	objects, err := b.objects(files)
 	if err != nil {
@@ -208,8 +206,7 @@ func (b *builder) objects(files []string) ([]string, error) {
 	return objects, group.Wait()
 }
 
-// make returns the file of that name in the cache that was made from the content, and makes it if
-// it is not there. Of several processes that want it, one makes it. It appears whole or not at all.
+// make returns the cached output for content, building it atomically under a file lock if needed.
 func (b *builder) make(name string, content []byte, write func(to string) error) (string, error) {
 	digest := sha256.Sum256(slices.Concat(b.common, []byte(name), content))
 	dir := filepath.Join(b.cache, fmt.Sprintf("%x", digest[:12]))
@@ -222,7 +219,7 @@ func (b *builder) make(name string, content []byte, write func(to string) error)
 		return "", fmt.Errorf("lock %s: %w", lock.Path(), err)
 	}
 	defer lock.Close()
-	if _, err := os.Stat(file); err == nil { // made while this one waited
+	if _, err := os.Stat(file); err == nil { // Another process built it.
 		return file, nil
 	}
 	temporary, err := os.MkdirTemp(b.work, "made")

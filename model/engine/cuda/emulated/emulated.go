@@ -1,21 +1,19 @@
-// Package emulated runs the CUDA engine on machines without a GPU, for tests: it builds a
-// libcuda.so.1 and a libcublasLt that compute on the CPU.
+// Package emulated builds CPU implementations of libcuda.so.1 and libcublasLt for testing the CUDA
+// engine without a GPU.
 //
-// The kernels are those of package kernels, compiled by g++ with the threads of a block as fibers,
-// so barriers, shuffles and tensor-core products work as on a card. Work of a stream runs as late
-// as the driver's API allows. The emulated card reports what a real one hides or makes undefined:
+// It compiles the real kernel sources with g++ and runs a block's threads as fibers, so barriers,
+// shuffles and tensor core instructions keep their semantics. Stream work runs as late as the API
+// allows, and new memory is filled with NaN. The emulator detects:
 //
-//   - threads that wait for each other forever, or call a warp function with a wrong mask;
-//   - accesses beyond an allocation's last page, and to freed memory;
-//   - arguments whose size is not that of the kernel's struct;
+//   - deadlocks and invalid warp masks;
+//   - accesses to freed memory or beyond an allocation's last page;
+//   - kernel arguments of the wrong size;
 //   - a wrong or missing context.
 //
-// With DPT_EMULATED_CHECK=1 it looks at each access of a kernel to memory. It names the lines of
-// threads that race, and of accesses that are misaligned or beyond an allocation or an array. That
-// takes many times as long.
+// DPT_EMULATED_CHECK=1 instruments every memory access, at a large slowdown, and reports the source
+// lines of data races and of misaligned or out-of-bounds accesses.
 //
-// Memory starts as NaN. What it cannot show: speed, the rounding of tensor cores, and which
-// algorithm cublasLt chooses.
+// It does not model performance, tensor core rounding or cuBLASLt's heuristics.
 package emulated
 
 import (
@@ -23,39 +21,39 @@ import (
 	"testing"
 )
 
-// Libraries are the files that stand in for NVIDIA's.
+// Libraries holds the paths of the emulated libraries.
 type Libraries struct {
 	CUDA     string // libcuda.so.1
 	CublasLt string // libcublasLt.so.13
 }
 
-// Setting is a variable of the environment that changes the emulated card. Its value is a number.
+// Setting is a numeric environment variable that configures the emulated GPU.
 type Setting struct{ Name, Value string }
 
-// What Setting.Name may be.
+// Setting names, with their defaults.
 const (
 	Devices    = "DPT_EMULATED_DEVICES"    // number of GPUs: 1
 	Memory     = "DPT_EMULATED_MEMORY"     // bytes of each: 4 GiB
 	Capability = "DPT_EMULATED_CAPABILITY" // compute capability: 90 for 9.0
 	Driver     = "DPT_EMULATED_DRIVER"     // version of the driver's API: 13000 for 13.0
 	Init       = "DPT_EMULATED_INIT"       // result of cuInit: 0
-	Exclusive  = "DPT_EMULATED_EXCLUSIVE"  // 1: another process has the GPU for itself
-	Seed       = "DPT_EMULATED_SEED"       // of the order in which threads run; 0: their own order
-	Threads    = "DPT_EMULATED_THREADS"    // of the host, on which blocks run: all processors
-	Check      = "DPT_EMULATED_CHECK"      // 1: look at each access of a kernel to memory
-	Unstable   = "DPT_EMULATED_UNSTABLE"   // n: cublasLt's first n algorithms change a row's bits
-	// Instability is how they do: 0, up to 100 rows have other bits than more; 1, each number of
-	// rows has its own; 2, a row's place among them decides.
+	Exclusive  = "DPT_EMULATED_EXCLUSIVE"  // 1 simulates another process holding the GPU exclusively
+	Seed       = "DPT_EMULATED_SEED"       // seeds the thread schedule; 0 runs threads in index order
+	Threads    = "DPT_EMULATED_THREADS"    // host threads: one per CPU
+	Check      = "DPT_EMULATED_CHECK"      // 1 checks every memory access
+	Unstable   = "DPT_EMULATED_UNSTABLE"   // n makes the first n cuBLASLt algorithms depend on the batch
+	// Instability selects what unstable algorithms depend on: 0, whether there are over 100 rows;
+	// 1, the exact row count; 2, the row's position.
 	Instability = "DPT_EMULATED_INSTABILITY"
 )
 
-// Use has the test run on the emulated card, or on a real one where DPT_TEST_GPU=1 asks for that.
-// Tests that need a setting skip on a real card. All tests skip where there is no C++ compiler.
+// Use runs the test on the emulated GPU, or on a real one if DPT_TEST_GPU=1. It skips the test if
+// settings are requested on a real GPU, or if there is no C++ compiler.
 func Use(t testing.TB, settings ...Setting) {
 	t.Helper()
 	if os.Getenv("DPT_TEST_GPU") == "1" {
 		if len(settings) > 0 {
-			t.Skip("DPT_TEST_GPU=1: a real GPU does not play this")
+			t.Skip("DPT_TEST_GPU=1: this test requires the emulated GPU")
 		}
 		return
 	}

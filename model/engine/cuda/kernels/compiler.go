@@ -6,25 +6,23 @@ import (
 	"io/fs"
 )
 
-// Compiler is the Python package with the compiler of the images. Another version may make other
-// bits.
+// Compiler pins the NVRTC package. Other versions may produce different results.
 const Compiler = "nvidia-cuda-nvrtc-cu12==12.9.86"
 
-// Options returns the compiler's options. Products and sums are rounded one by one, as the CPU does
-// it, where the source does not say fmaf.
+// Options returns the compiler flags. Multiply-adds are fused only where the source calls fmaf.
 func Options() []string { return []string{"--std=c++17", "--fmad=false"} }
 
-// Architectures are the GPUs that get images of their own: A100; RTX 30 and A10; RTX 40 and L4;
-// H100 and H200; B200; RTX 50.
+// Architectures returns the compute capabilities with precompiled cubins: A100; RTX 30 and A10; RTX
+// 40 and L4; H100 and H200; B200; RTX 50.
 func Architectures() [][2]int { return [][2]int{{8, 0}, {8, 6}, {8, 9}, {9, 0}, {10, 0}, {12, 0}} }
 
-// SourcesDigest is what Digest returns when the images belong to the sources.
+// SourcesDigest hashes the current sources. It equals Digest if the images are up to date.
 func SourcesDigest() string {
 	h := sha256.New()
 	fmt.Fprintln(h, Compiler, Options(), Architectures(), PTX)
 	names, err := fs.Glob(Sources, "*")
 	if err != nil {
-		panic(err) // of the pattern
+		panic(err) // The pattern is constant.
 	}
 	for _, name := range names {
 		text, err := fs.ReadFile(Sources, name)

@@ -1,6 +1,5 @@
-// Package kernels holds what runs on the GPU: the CUDA C++ sources, and the images that
-// `make kernels` makes of them. Images are committed, so that a build needs no compiler of
-// NVIDIA's, and so that the bits of results do not depend on a user's.
+// Package kernels embeds the CUDA sources and the images that `make kernels` builds from them. The
+// images are committed, so builds need no NVIDIA compiler and results do not depend on its version.
 package kernels
 
 import (
@@ -28,15 +27,14 @@ var digest string
 // Digest identifies the sources that the images were compiled from, with compiler and options.
 func Digest() string { return strings.TrimSpace(digest) }
 
-// PTX is the name of the image that the driver compiles for GPUs that have none of their own.
+// PTX is the name of the fallback image, which the driver JIT-compiles.
 const PTX = "compute_80.ptx"
 
 // Cubin is the name of the image for GPUs of one compute capability.
 func Cubin(major, minor int) string { return fmt.Sprintf("sm_%d%d.cubin", major, minor) }
 
-// Image returns the kernels for a GPU of that compute capability: its cubin, or that of an earlier
-// GPU of the same generation, which runs on it too. Others get PTX, which the driver compiles for
-// minutes the first time.
+// Image returns the newest compatible cubin for a compute capability, or else PTX, whose first JIT
+// compilation takes minutes.
 func Image(major, minor int) ([]byte, error) {
 	name := PTX
 	for _, a := range Architectures() {
@@ -51,7 +49,7 @@ func Image(major, minor int) ([]byte, error) {
 	return Unpack(packed)
 }
 
-// Unpack returns what Pack packed.
+// Unpack decompresses an image.
 func Unpack(packed []byte) ([]byte, error) {
 	r, err := gzip.NewReader(bytes.NewReader(packed))
 	if err != nil {
@@ -68,7 +66,7 @@ func Unpack(packed []byte) ([]byte, error) {
 func Files() []string {
 	names, err := fs.Glob(Sources, "*.cu")
 	if err != nil {
-		panic(err) // of the pattern
+		panic(err) // The pattern is constant.
 	}
 	return names
 }

@@ -1,14 +1,12 @@
-// Matrix products of the project's own: those that cublasLt is not for (one small product per head,
-// sums over rows, odd shapes) and, where its bits depend on the number of rows, all.
+// Native matmuls, used for per-head matmuls, weight gradients, unaligned shapes, and wherever
+// cuBLASLt is not batch invariant.
 //
-// An element of a result is a sum over `depth` in a fixed order: 16 at a time in a tensor core for
-// bfloat16, one by one for float32. It depends on the element's own row of a and b alone, and on
-// no choice of tiles, alignment or launch.
+// Each element is reduced over `depth` in a fixed order: 16 terms at a time on tensor cores for
+// bfloat16, and sequentially for float32. It is independent of tiling, alignment and launch size.
 #include "common.cuh"
 
-// Product: c [rows,cols] = a·bᵀ for a [rows,depth] and b [cols,depth], or c += a·bᵀ. An operand that
-// is turned is stored as its transpose, [depth,rows] or [depth,cols]. gridDim.y products of one shape
-// are computed, each so many elements behind the last one in each matrix.
+// Product describes c [rows,cols] = a·bᵀ or c += a·bᵀ for a [rows,depth] and b [cols,depth]. Either
+// operand may be stored transposed. gridDim.y is the size of a strided batch.
 //
 // Dynamic shared memory holds two tiles of each operand.
 struct Product {
@@ -18,24 +16,24 @@ struct Product {
 	int a_turned, b_turned, accumulate;
 };
 
-// moved is m from an element on, with so many rows and columns.
+// moved returns a rows × cols view of m that starts at element `first`.
 static __device__ inline Matrix moved(const Matrix &m, int64_t first, int rows, int cols) {
 	return {(char *)m.p + first * (m.bf16 ? 2 : 4), rows, cols, m.ld, m.bf16};
 }
 
-// product_operand is an operand of a block, n rows of it from one on.
+// product_operand returns a block's n rows of an operand.
 static __device__ inline Matrix product_operand(const Matrix &m, int64_t step, int row, int n, int depth, int turned) {
 	int64_t first = blockIdx.y * step + (turned ? row : (int64_t)row * m.ld);
 	return turned ? moved(m, first, depth, n) : moved(m, first, n, depth);
 }
 
-// ProductPart is a block's share: operands and result begin with its first elements.
+// ProductPart holds a block's views of the operands and the result.
 struct ProductPart {
 	Matrix c, a, b;
 };
 
 static __device__ inline ProductPart product_part(const Product &p, int tile) {
-	// Blocks that run together share operands in the cache: they go down 8 tiles, then to the right.
+	// Blocks are ordered in bands of 8 tiles to improve cache reuse.
 	const int band = 8;
 	int down = (p.rows + tile - 1) / tile, right = (p.cols + tile - 1) / tile;
 	int first = blockIdx.x / (band * right) * band, i = blockIdx.x % (band * right);
@@ -48,7 +46,7 @@ static __device__ inline ProductPart product_part(const Product &p, int tile) {
 		product_operand(p.b, p.b_step, col, cols, p.depth, p.b_turned)};
 }
 
-// product_store writes two neighbours of c.
+// product_store writes two adjacent elements of c.
 static __device__ inline void product_store(const Matrix &c, int row, int col, float x, float y, int accumulate) {
 	if (row >= c.rows || col >= c.cols) return;
 	bool both = col + 1 < c.cols;
@@ -69,27 +67,27 @@ static __device__ inline void product_store(const Matrix &c, int row, int col, f
 	if (both) store(c, row, col + 1, y);
 }
 
-// plain reports whether m has chunks of 8 elements of the type only, at multiples of 16 bytes.
+// plain reports whether m has the given dtype and consists of aligned 8-element chunks.
 static __device__ inline bool plain(const Matrix &m, int bf16) {
 	return m.bf16 == bf16 && m.cols % 8 == 0 && m.ld % 8 == 0 && aligned16(m.p);
 }
 
 // ---- bfloat16, in tensor cores
 
-// Halves is an operand's tile in shared memory, 32 elements along depth: [TILE][32], or
-// [32][TILE] where it is turned, as in the matrix. The gaps behind rows spread them over the banks.
+// Halves is a bfloat16 tile in shared memory: [TILE][32], or [32][TILE] if transposed. Rows are
+// padded to avoid bank conflicts.
 template <int TILE> struct Halves {
 	enum { PITCH = 32 + 8, TURNED_PITCH = TILE + 8 };
 	uint16_t at[TILE * PITCH];
 };
 
-// fetch_halves starts to copy a tile from `depth` on, zeros outside of m. There are 2·TILE threads.
-// Tiles of plain operands come in the background, until await_copies.
+// fetch_halves starts copying a zero-padded tile at `depth`, using 2·TILE threads. Copies of plain
+// operands are asynchronous.
 template <int TILE, bool PLAIN>
 static __device__ inline void fetch_halves(Halves<TILE> &tile, const Matrix &m, int turned, int depth) {
 #pragma unroll
 	for (int i = 0; i < 2; i++) {
-		int chunk = threadIdx.x + i * 2 * TILE; // of 8 neighbours
+		int chunk = threadIdx.x + i * 2 * TILE; // 8 elements each
 		int row = turned ? chunk / (TILE / 8) : chunk / 4, col = turned ? chunk % (TILE / 8) * 8 : chunk % 4 * 8;
 		uint16_t *to = tile.at + row * (turned ? tile.TURNED_PITCH : tile.PITCH) + col;
 		row += turned ? depth : 0, col += turned ? 0 : depth;
@@ -127,8 +125,7 @@ static __device__ inline void multiply_bf16(const Product &p, const ProductPart 
 #pragma unroll
 			for (int e = 0; e < 4; e++) sum[i][j][e] = 0;
 
-	// Matrix n of a fragment lies `low` behind the first along one direction, `high` along the other.
-	// Its rows are along depth where the operand is turned.
+	// `low` and `high` are the offsets of a fragment's matrix in the two dimensions.
 	int r = lane % 8, low = lane / 8 % 2 * 8, high = lane / 16 * 8;
 	int a_row = row + low + (p.a_turned ? 0 : r), a_depth = high + (p.a_turned ? r : 0);
 	int b_row = col + high + (p.b_turned ? 0 : r), b_depth = low + (p.b_turned ? r : 0);
@@ -137,7 +134,7 @@ static __device__ inline void multiply_bf16(const Product &p, const ProductPart 
 	fetch_halves<TILE, PLAIN>(bs[0], part.b, p.b_turned, 0);
 	for (int k = 0, now = 0; k < p.depth; k += 32, now ^= 1) {
 		await_copies();
-		__syncthreads(); // the tiles are there, and nobody reads the last ones any more
+		__syncthreads(); // The tiles have arrived, and the previous ones are no longer in use.
 		if (k + 32 < p.depth) {
 			fetch_halves<TILE, PLAIN>(as[now ^ 1], part.a, p.a_turned, k + 32);
 			fetch_halves<TILE, PLAIN>(bs[now ^ 1], part.b, p.b_turned, k + 32);
@@ -174,13 +171,12 @@ template <int TILE> static __device__ inline void product_bf16(const Product &p)
 	else multiply_bf16<TILE, false>(p, part, as, bs);
 }
 
-KERNEL(product_bf16_128, Product, 256) { product_bf16<128>(a); } // of plain operands
+KERNEL(product_bf16_128, Product, 256) { product_bf16<128>(a); } // requires plain operands
 KERNEL(product_bf16_64, Product, 128) { product_bf16<64>(a); }
 
 // ---- float32
 
-// Floats is an operand's tile in shared memory, 16 elements along depth. Rows of the operand are
-// neighbours.
+// Floats is a float32 tile in shared memory, stored depth-major with a depth of 16.
 template <int TILE> struct Floats {
 	float at[16][TILE + 4];
 };
@@ -214,8 +210,8 @@ static __device__ inline void put_floats(Floats<TILE> &tile, const float *v, int
 	}
 }
 
-// multiply_f32 computes a tile with 2·TILE threads, 8 rows of TILE/16 elements each: fours of
-// neighbours that are 64 columns apart.
+// multiply_f32 computes a tile with 2·TILE threads. Each has 8 rows of TILE/16 elements, in groups
+// of four that are 64 columns apart.
 template <int TILE, bool PLAIN>
 static __device__ inline void multiply_f32(const Product &p, const ProductPart &part, Floats<TILE> *as,
 	Floats<TILE> *bs) {
@@ -267,5 +263,5 @@ template <int TILE> static __device__ inline void product_f32(const Product &p) 
 	else multiply_f32<TILE, false>(p, part, as, bs);
 }
 
-KERNEL(product_f32_128, Product, 256) { product_f32<128>(a); } // of plain operands
+KERNEL(product_f32_128, Product, 256) { product_f32<128>(a); } // requires plain operands
 KERNEL(product_f32_64, Product, 128) { product_f32<64>(a); }

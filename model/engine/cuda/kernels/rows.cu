@@ -6,7 +6,7 @@ struct Norm {
 	float eps;
 };
 
-// norm_row finishes a row of which the block holds x. L is the gain's layout.
+// norm_row normalizes a row that the block holds in x. L is the weight's layout.
 template <Layout L>
 static __device__ inline void norm_row(const Matrix &y, const Matrix &r, const float (*x)[8], const Matrix &gain, float eps) {
 	float g[HELD][8], squares = 0;
@@ -100,7 +100,7 @@ KERNEL(norm_backward, NormBackward, 512) {
 struct ReLU {
 	Matrix y, x;
 	uint8_t *positive; // or null
-	int bytes;         // of a row of it
+	int bytes;         // row stride of the mask
 };
 
 // relu: y = max(x, 0), and NaN for NaN. A chunk's bits of x > 0 are one byte.
@@ -134,7 +134,7 @@ KERNEL(relu_backward, ReLUBackward, 256) {
 	store8(a.dx, c.row, c.col, x);
 }
 
-// GELU is the tanh form of it. value returns gelu(x), and in slope its derivative.
+// GELU is the tanh approximation. value also stores the derivative in slope.
 struct GELU {
 	static __device__ inline float value(float x, float &slope) {
 		const float scale = 0.7978845608f, cubic = 0.044715f; // scale is √(2/π)
@@ -205,7 +205,7 @@ KERNEL(gated_silu_backward, GatedBackward, 256) { gated_backward<SiLU>(a); }
 
 struct GainParts {
 	Matrix parts, dy, x, r;
-	int rows; // of x to a row of parts
+	int rows; // rows of x per partial sum
 };
 
 template <Layout X, Layout DY> static __device__ inline void gain_parts(const GainParts &a) {

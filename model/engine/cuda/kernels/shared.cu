@@ -1,15 +1,15 @@
-// Attention of any width, by way of scores in memory: the shared attention of a few queries as wide
-// as the model, and heads that are too wide for the fused kernels.
+// Unfused attention with scores in global memory, for shared attention and for heads that are too
+// wide for the fused kernels.
 //
-// Query row i has row i of scores, probabilities and their gradients; the keys of its segment are
-// columns from 0 on, and zeros fill the last tile of 64. Blocks are 4 warps with a tile [64,64] of
-// the result: part blockIdx.x % tiles of the rows of segment blockIdx.x / tiles, part blockIdx.y of
-// the columns. Sums run over all of a segment in a fixed order.
+// Scores, probabilities and their gradients have one row per query and one column per key of its
+// segment, zero-padded to a multiple of 64. A block of 4 warps computes a [64,64] tile: row tile
+// blockIdx.x % tiles of segment blockIdx.x / tiles, column tile blockIdx.y. Reductions use a fixed
+// order.
 #include "attention.cuh"
 
 static __device__ inline int whole_tiles(int n) { return (n + 63) / 64 * 64; }
 
-// put_tile writes a warp's rows of a tile to m, from its row on and below `exist`.
+// put_tile writes a warp's rows of a tile to m, skipping rows at or beyond `exist`.
 static __device__ inline void put_tile(const Matrix &m, int row, int exist, int col, const float (&c)[8][4]) {
 	int g = threadIdx.x % 32 / 4, t = threadIdx.x % 4;
 #pragma unroll
@@ -24,12 +24,12 @@ static __device__ inline void put_tile(const Matrix &m, int row, int exist, int 
 	}
 }
 
-// SharedScores: the scores q·kᵀ with bias, float32. With dout, it is P that becomes scores, and dS
-// `gradients`, both of T, from lse and the row sums D of dout∘out.
+// SharedScores computes the float32 scores q·kᵀ + bias. If dout is set, it instead writes P to
+// `scores` and dS to `gradients`, as T, using lse and the row sums of dout∘out.
 struct SharedScores {
 	Matrix scores, gradients, q, k, dout, v;
 	const float *lse, *sums;
-	int64_t lse_step; // from one row's to the next
+	int64_t lse_step; // row stride of lse
 	AttentionSpec spec;
 };
 
@@ -169,7 +169,7 @@ template <class T, bool TURNED> static __device__ inline void shared_product(con
 	float c[1][8][4] = {};
 	for (int step = 0; step < all; step++) {
 		await_copies();
-		__syncthreads(); // this pair is there, and nobody reads the other
+		__syncthreads(); // This buffer has arrived, and the other is no longer in use.
 		if (step + 1 < all) fetch(step + 1, shared + (step + 1) % 2 * 2 * SIZE);
 		const T *tile = shared + step % 2 * 2 * SIZE;
 		Left<T, 64> left[1];

@@ -1,8 +1,8 @@
-// The engine's trials of cublasLt's algorithms: made operands, and digests of results. A warp takes a
-// row.
+// These kernels generate operands and hash results for the batch invariance tests, with one warp
+// per row.
 #include "common.cuh"
 
-// mixed spreads the bits of x over all of the result (the finalizer of SplitMix64).
+// mixed is the SplitMix64 finalizer.
 static __device__ inline uint64_t mixed(uint64_t x) {
 	x = (x ^ x >> 30) * 0xbf58476d1ce4e5b9ull;
 	x = (x ^ x >> 27) * 0x94d049bb133111ebull;
@@ -11,14 +11,15 @@ static __device__ inline uint64_t mixed(uint64_t x) {
 
 struct TrialOperand {
 	Matrix m;
-	int first;      // row of the endless matrix that m begins with
-	int rows, cols; // if not 0, its second half of these mirrors the first
-	int turns;      // 1: with the other sign
+	int first;      // index of m's first row in the random sequence
+	int rows, cols; // if nonzero, the second half of this dimension mirrors the first
+	int turns;      // 1 negates the mirrored half
 	float scale;
 	uint32_t seed;
 };
 
-// trial_operand: m [n,d] = rows of an endless matrix of random numbers, 2⁻⁶ to 2⁶ times the scale.
+// trial_operand fills m [n,d] with reproducible random values of magnitude 2⁻⁶ to 2⁶ times the
+// scale.
 KERNEL(trial_operand, TrialOperand, 128) {
 	int i = blockIdx.x * 4 + threadIdx.x / 32, row = a.first + i;
 	if (i >= a.m.rows) return;

@@ -1,11 +1,10 @@
-// Package pile recycles the headers that workspaces hand out, so that a step that runs again does
-// not allocate them again.
+// Package stack recycles tensor headers, so that a repeated step does not allocate.
 package pile
 
-// Pile hands out items in the manner of a stack. Pointers into it stay valid as it grows.
+// Stack is a stack allocator whose pointers remain valid as it grows.
 type Pile[T any] struct {
 	items []*T
-	Used  int // items handed out; lower it to take back the latest
+	Used  int // number of live items; decrease it to free the newest
 }
 
 // Next returns an item with undefined contents.

@@ -1,5 +1,4 @@
-// Package pool runs parts of work on a fixed set of goroutines, for the engines that compute on
-// CPUs.
+// Package pool is the worker pool of the CPU engines.
 package pool
 
 import (
@@ -8,18 +7,17 @@ import (
 	"sync/atomic"
 )
 
-// Task is work cut into independent parts. Do runs part i; worker, a number below the pool's size,
-// is no other running part's, so that it can choose scratch memory.
+// Task is work divided into independent parts. Do runs part i. The worker index is unique among
+// concurrent calls, so it can select scratch memory.
 type Task interface {
 	Do(i, worker int)
 }
 
-// Pool runs the parts of one task at a time on a fixed set of goroutines, the caller's among them.
-// Which worker runs which part is a race, so parts must not depend on it. Running allocates
-// nothing.
+// Pool runs one task at a time on a fixed set of goroutines, including the caller's, without
+// allocating. Parts are assigned dynamically, so results must not depend on the worker.
 type Pool struct {
 	workers int
-	wake    chan int // carries a worker's number
+	wake    chan int // carries a worker index
 	task    Task
 	parts   int64
 	next    atomic.Int64
@@ -41,7 +39,7 @@ func New(workers int) *Pool {
 	return p
 }
 
-// Workers is the number of goroutines that run parts, the caller of Run among them.
+// Workers returns the pool size, including the caller of Run.
 func (p *Pool) Workers() int { return p.workers }
 
 // String is "1 thread", "2 threads" and so on.

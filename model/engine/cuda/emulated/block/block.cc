@@ -1,4 +1,4 @@
-// A library of its own: see threads.h.
+// This variable needs a separate shared library; see threads.h.
 #include "../cuda/threads.h"
 
 namespace emulated {

@@ -1,10 +1,8 @@
-// The emulated cublasLt: its calls and constants as NVIDIA's cublasLt.h has them, as far as a caller needs
-// them who pins an algorithm. Products run on the emulated card's stream.
+// This file emulates the subset of cuBLASLt that is needed to pin an algorithm.
 //
-// There are three algorithms, which add in different orders. Two want what fast ones want: operands and
-// leading dimensions of a multiple of 16 bytes. DPT_EMULATED_UNSTABLE=n makes the first n of them add in
-// an order that depends on the number of columns, as many real ones do. DPT_EMULATED_INSTABILITY says how:
-// 0, up to 100 columns have another order than more; 1, each number has its own; 2, so has each half.
+// Its three algorithms sum in different orders, and two require 16-byte alignment.
+// DPT_EMULATED_UNSTABLE=n makes the order of the first n depend on the column count, as in many
+// real algorithms. See Instability in emulated.go.
 #include "product.h"
 #include <cstdlib>
 #include <cstring>
@@ -46,7 +44,7 @@ struct Heuristic {
 };
 static_assert(sizeof(Heuristic) == 96);
 
-// Order is how an algorithm adds: k in so many parts, and in more for the first columns.
+// Order is an algorithm's split-K factor, which may be larger for the first columns.
 struct Order {
 	int parts;
 	size_t first;
@@ -178,7 +176,7 @@ API Status cublasLtMatmulAlgoGetHeuristic(void *, const Desc *d, const Layout *a
 	auto add = [&](uint64_t id, uint32_t tile) {
 		if (takes(id, *a, *b, *c, *o) && *found < wanted) results[(*found)++] = {{id, {0, tile}}, 0, success, 1, {}};
 	};
-	if (o->cols <= 128) // another order, and then other tiles in the order of the first
+	if (o->cols <= 128) // Small shapes prefer a different order, then the default order with different tiles.
 		for (uint64_t id = aligned_algorithms; id > 0; id--) add(id, 1);
 	for (uint64_t id = 1; id <= algorithms; id++) add(id, 0);
 	return *found ? success : not_supported;

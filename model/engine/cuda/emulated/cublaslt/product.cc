@@ -27,8 +27,8 @@ uint16_t to_bf16(float f) {
 
 float element(const void *p, bool bf16, size_t i) { return bf16 ? from_bf16(((const uint16_t *)p)[i]) : ((const float *)p)[i]; }
 
-// pack writes rows first to first+W of x, of which there are `rows`, as k groups of W neighbours. Rows
-// beyond the last are 0.
+// pack stores rows [first, first+W) of x as k groups of W elements, padding with zeros beyond
+// `rows`.
 template <size_t W, class T, class Convert>
 void pack(float *to, const T *x, int64_t row, int64_t col, size_t first, size_t rows, size_t k, Convert convert) {
 	size_t w = std::min(W, rows - first);
@@ -38,7 +38,7 @@ void pack(float *to, const T *x, int64_t row, int64_t col, size_t first, size_t 
 		for (size_t q = 0; q < k; q++)
 			for (size_t i = 0; i < w; i++) to[q * W + i] = convert(x[q * col + i]);
 	} else {
-		for (size_t q0 = 0; q0 < k; q0 += 16) // so few columns at a time that `to` stays in the cache
+		for (size_t q0 = 0; q0 < k; q0 += 16) // Blocking keeps `to` in cache.
 			for (size_t i = 0; i < w; i++)
 				for (size_t q = q0; q < std::min(q0 + 16, k); q++) to[q * W + i] = convert(x[i * row + q * col]);
 	}

@@ -1,4 +1,4 @@
-// Matrix products in float32 on the CPU.
+// This header declares a float32 CPU matmul.
 #pragma once
 #include <cstddef>
 #include <cstdint>
@@ -10,9 +10,9 @@ struct Operand {
 	bool bf16, transposed;
 };
 
-// product sets d [m,n], column-major, to alpha·a·b + beta·c, for a [m,k] and b [k,n].
+// This function sets column-major d [m,n] to alpha·a·b + beta·c for a [m,k] and b [k,n].
 //
-// An element's bits depend on its row of a and column of b alone: k is cut into `parts`, each is summed
-// in order, and then the sums are.
+// k is split into `parts` ranges that are summed sequentially, so each element depends only on its
+// row of a and column of b.
 void product(size_t m, size_t n, size_t k, int parts, float alpha, Operand a, Operand b, float beta, Operand c, void *d,
     int64_t ldd, bool bf16);

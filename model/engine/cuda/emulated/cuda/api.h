@@ -1,8 +1,7 @@
-// The emulated driver API. Files of it: device.cc (cards and what is played), context.cc, memory.cc,
-// stream.cc (what runs later), module.cc (kernels).
+// This header declares the internals of the emulated driver API.
 //
-// Launches, copies and fills of all streams run in the order of the calls, as late as the API allows:
-// when somebody waits. So a source that is reused too early shows each time.
+// Work on all streams runs in call order, and only when the host synchronizes. Reusing a source
+// buffer too early therefore fails deterministically.
 #pragma once
 #include <cstddef>
 #include <cstdint>
@@ -37,12 +36,12 @@ typedef uint64_t DevicePointer;
 
 namespace emulated {
 
-// Context is a card's state in this process. All of it is guarded by `lock`.
+// Context is the per-process state of a device, guarded by `lock`.
 struct Context {
 	int device;
-	int users = 0; // of a primary context
-	Result broken = success; // a failure of a kernel stays
-	std::string failure;     // what cuGetErrorString says about it
+	int users = 0; // reference count of a primary context
+	Result broken = success; // sticky kernel error
+	std::string failure;     // message for cuGetErrorString
 	std::map<DevicePointer, size_t> memory;
 	size_t used = 0;
 };
@@ -52,32 +51,32 @@ struct Stream {
 	unsigned flags;
 };
 
-// lock is held by every call, and while the card works.
+// lock is held during every API call and while queued work runs.
 extern std::recursive_mutex lock;
 typedef std::lock_guard<std::recursive_mutex> Locked;
 
-// played is a number that the environment sets: DPT_EMULATED_<name>.
+// played returns the value of the environment variable DPT_EMULATED_<name>.
 long played(const char *name, long otherwise);
 
 // current is the calling thread's context.
 extern thread_local Context *current;
 
-// usable is success if the calling thread has a context that works. Calls that need one begin with it.
+// usable checks that the calling thread has a valid context.
 Result usable();
 
-// refuse sets what cuGetErrorString says about the result, until the next call of usable.
+// refuse returns r and sets its cuGetErrorString message until the next call to usable.
 Result refuse(Result r, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 // inside reports whether n bytes at p are allocated in any context.
 bool inside(DevicePointer p, size_t n);
-// on_card reports whether an address is one that the card's memory has or had.
+// on_card reports whether p is or was device memory.
 bool on_card(const void *p);
-// describe says what lies at an address.
+// describe identifies the allocation at p for error messages.
 std::string describe(const void *p);
 void release_memory(Context &c);
 
-// later queues work for the current context, which throws a Failure. finish does all of it and returns
-// the context's state.
+// later enqueues work, which may throw a Failure. finish drains the queue and returns the context's
+// status.
 Result later(Stream *s, std::function<void()> work);
 Result finish();
 

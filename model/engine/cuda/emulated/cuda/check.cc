@@ -1,9 +1,9 @@
-// What the compiler calls before each access to memory, and where an index or a shift is out of range, if
-// the kernels are built with the checks of package emulated. The names are those of its thread and
-// undefined-behaviour sanitizers; their own libraries are not used.
+// This file implements the ThreadSanitizer and UBSan hooks for instrumented kernels, replacing the
+// sanitizer runtimes.
 //
-// Two threads race if both access a byte, one of them writes, and no __syncthreads is between; for lanes
-// of a warp __syncwarp is enough, but a shuffle is not. Blocks of a launch are never ordered.
+// Two threads race if they access the same byte, at least one writes, and no __syncthreads
+// separates them. Within a warp, __syncwarp also orders accesses, but a shuffle does not. Blocks of
+// a launch are never ordered.
 #include "api.h"
 #include "threads.h"
 #include <cstdio>
@@ -20,17 +20,17 @@ struct Access {
 	uint64_t launch; // 0: none
 	size_t block;
 	unsigned barriers, synchronizations;
-	int warp, thread; // several: of one block, since the last barrier
+	int warp, thread; // `several` if multiple threads accessed it since the last barrier
 	void *code;
 };
 constexpr int several = -1;
 
-// line_of returns file:line of an address of the code, as far as the tools of the compiler tell.
+// line_of resolves a code address to file:line with addr2line, if possible.
 std::string line_of(void *code) {
 	Dl_info library;
 	char command[600], line[300] = "unknown line";
 	if (!dladdr(code, &library)) return line;
-	// One byte less: the call, not what comes after it.
+	// Subtract one to get the call rather than the return address.
 	snprintf(command, sizeof command, "addr2line -s -e '%s' %#zx 2>/dev/null", library.dli_fname,
 	    (char *)code - (char *)library.dli_fbase - 1);
 	if (FILE *out = popen(command, "r")) {
@@ -52,7 +52,7 @@ Byte &byte_at(uintptr_t a) {
 	static uintptr_t last;
 	static Page *found;
 	static uint64_t launch;
-	if (launch != block.launch) { // what earlier ones did is of no interest
+	if (launch != block.launch) { // Earlier launches cannot race with this one.
 		launch = block.launch;
 		if (pages->size() > 4096) pages->clear(), found = nullptr;
 	}
@@ -64,7 +64,7 @@ Byte &byte_at(uintptr_t a) {
 	return (*found)[a % page];
 }
 
-// together reports whether nothing orders what another thread did before with what one does now.
+// together reports whether two accesses are unordered.
 bool together(const Access &before, const Access &now, bool shared) {
 	if (before.launch != now.launch) return false;
 	if (before.block != now.block) return !shared;
@@ -86,7 +86,7 @@ void access(const void *p, size_t n, size_t alignment, bool writes, void *code) 
 	// Most accesses are to the thread's own stack, above this function's frame.
 	if (!t || size_t((char *)p - (char *)__builtin_frame_address(0)) < 16 << 10) return;
 	bool shared = in_shared(p);
-	if (!shared && !on_card(p)) return; // of the thread alone, or of the emulator
+	if (!shared && !on_card(p)) return; // thread-private or emulator memory
 	if ((uintptr_t)p % alignment) fail(("accesses a misaligned address (" + line_of(code) + ")").c_str());
 	if (!shared && !inside((DevicePointer)p, n))
 		fail(("touches " + describe(p) + " (" + line_of(code) + ")").c_str());

@@ -1,4 +1,4 @@
-// Contexts: one primary a card, and those that cuCtxCreate makes.
+// This file implements primary contexts and cuCtxCreate.
 #include "api.h"
 #include <vector>
 

@@ -1,4 +1,4 @@
-// Cards, and the situations that the environment plays: see package emulated for the settings.
+// This file implements device queries and simulated failures. Package emulated lists the settings.
 #include "api.h"
 #include <cstdarg>
 #include <cstdio>
@@ -41,7 +41,7 @@ static const std::map<int, const char *> texts{
 };
 
 static Result explained;
-static char explanation[1000]; // of that result; empty if there is none
+static char explanation[1000]; // optional message for that result
 
 Result refuse(Result r, const char *format, ...) {
 	int n = snprintf(explanation, sizeof explanation, "%s: ", texts.at(r));
@@ -117,16 +117,16 @@ API Result cuDeviceTotalMem_v2(size_t *bytes, int device) {
 API Result cuDeviceGetAttribute(int *value, int attribute, int device) {
 	if (device < 0 || device >= count()) return invalid_device;
 	int capability = played("CAPABILITY", 90);
-	// By the numbers of CUdevice_attribute.
+	// Keys are CUdevice_attribute values.
 	const std::map<int, int> values{
-	    {1, 1024},                        // threads a block
-	    {2, 1024}, {3, 1024}, {4, 64},    // threads a block, each way
-	    {5, 0x7fffffff}, {6, 65535}, {7, 65535}, // blocks a grid, each way
-	    {8, 48 << 10}, {97, 227 << 10},   // shared memory a block: usual, and most
-	    {10, 32},                         // lanes a warp
+	    {1, 1024},                        // threads per block
+	    {2, 1024}, {3, 1024}, {4, 64},    // maximum block dimensions
+	    {5, 0x7fffffff}, {6, 65535}, {7, 65535}, // maximum grid dimensions
+	    {8, 48 << 10}, {97, 227 << 10},   // shared memory per block: default and opt-in
+	    {10, 32},                         // warp size
 	    {16, 4},                          // multiprocessors
 	    {20, (int)played("EXCLUSIVE", 0) ? 3 : 0}, // compute mode
-	    {33, device + 1}, {34, 0}, {50, 0}, // place on the bus
+	    {33, device + 1}, {34, 0}, {50, 0}, // PCI address
 	    {41, 1},                          // unified addresses
 	    {75, capability / 10}, {76, capability % 10},
 	};

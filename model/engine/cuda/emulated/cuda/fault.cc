@@ -5,7 +5,7 @@
 
 namespace emulated {
 
-static __thread sigjmp_buf *back; // where the thread goes on after a fault; nullptr: the fault is not ours
+static __thread sigjmp_buf *back; // recovery point; nullptr outside emulated code
 static __thread void *touched;
 static struct sigaction before;
 
@@ -19,14 +19,14 @@ static void on_fault(int signal, siginfo_t *info, void *context) {
 	} else if (before.sa_handler != SIG_IGN && before.sa_handler != SIG_DFL) {
 		before.sa_handler(signal);
 	} else {
-		sigaction(SIGSEGV, &before, nullptr); // the access fails again, and ends the process
+		sigaction(SIGSEGV, &before, nullptr); // The access faults again and terminates the process.
 	}
 }
 
 static bool install() {
 	struct sigaction ours {};
 	ours.sa_sigaction = on_fault;
-	// Go wants its handlers on a stack of their own. NODEFER: ours does not return.
+	// Go requires SA_ONSTACK. SA_NODEFER is needed because the handler does not return.
 	ours.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_NODEFER;
 	return sigaction(SIGSEGV, &ours, &before) == 0;
 }

@@ -1,4 +1,4 @@
-// Kernels announce themselves here as the library is loaded.
+// Kernels register themselves when the library is loaded.
 #pragma once
 #include "threads.h"
 #include <cstring>
@@ -8,8 +8,8 @@ namespace emulated {
 struct Kernel {
 	const char *name;
 	size_t args;          // bytes of its argument
-	unsigned threads;     // the most a block may have
-	void (*run)(const void *args); // one thread of it
+	unsigned threads;     // maximum block size
+	void (*run)(const void *args); // runs one thread
 	Kernel *next;
 
 	static inline Kernel *first;
@@ -28,7 +28,7 @@ struct Kernel {
 // threads_of is the first of __launch_bounds__' arguments.
 constexpr unsigned threads_of(unsigned threads, unsigned = 0) { return threads; }
 
-// launch runs all blocks, and throws the Failure of one.
+// launch runs all blocks and rethrows a Failure.
 void launch(const Kernel &k, dim3 grid, dim3 size, size_t shared, const void *args);
 
 // multiply_tiles is c += a·b on a warp's tiles.

@@ -1,5 +1,5 @@
-// CUDA C++ as far as the kernels use it, for a C++ compiler: it stands in front of each of them.
-// What a card does in one instruction for a whole warp is done here when its last lane arrives.
+// This header is force-included in each kernel and implements the required subset of CUDA C++. A
+// warp-wide instruction executes when its last lane arrives.
 #pragma once
 #include "kernel.h"
 #include "threads.h"
@@ -134,7 +134,7 @@ static inline void load_matrices(uint32_t *r, const void *row, bool turned = fal
 }
 static inline void load_turned(uint32_t *r, const void *row) { load_matrices(r, row, true); }
 
-// Copies happen as late as they may: a thread that reads without waiting reads what was there.
+// Copies are deferred as long as possible, so a thread that does not wait reads stale data.
 static inline void copy_later(void *shared, const void *from, size_t size, bool exist) {
 	if (((uintptr_t)shared | (exist ? (uintptr_t)from : 0)) % size)
 		emulated::fail("copies to shared memory from or to an address that is not a multiple of the size");
@@ -144,7 +144,7 @@ static inline void copy16(void *shared, const void *from, bool exist) { copy_lat
 static inline void copy4(void *shared, const void *from) { copy_later(shared, from, 4, true); }
 static inline void await_copies() {
 	auto &copies = emulated::block.current->copies;
-	for (auto &c : copies) // by assignments, which the checks see
+	for (auto &c : copies) // Use assignments so that the race detector sees them.
 		if (c.size == 16) *(uint4 *)c.to = c.from ? *(const uint4 *)c.from : uint4{};
 		else *(uint32_t *)c.to = *(const uint32_t *)c.from;
 	copies.clear();

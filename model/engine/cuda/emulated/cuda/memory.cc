@@ -1,5 +1,5 @@
-// Memory. Every allocation ends near a page that nobody may touch, and begins as NaN. Addresses are not
-// used again, so that a kernel that uses freed memory fails.
+// Each allocation is filled with NaN and followed by a guard page. Addresses are never reused, so a
+// use after free faults.
 #include "api.h"
 #include <algorithm>
 #include <cstdlib>
@@ -18,10 +18,10 @@ constexpr size_t pattern_size = 16 << 20;
 
 // pages_of returns the pages of an allocation, the last of which is its guard.
 static size_t pages_of(size_t n) { return (n + page - 1) / page * page + page; }
-// where returns how far the allocation begins behind its first page.
+// where returns the allocation's offset in its first page.
 static size_t where(size_t n) { return (pages_of(n) - page - n) / alignment * alignment; }
 
-// Range holds addresses that the card took from the process. Those from `unused` on were never given out.
+// Range is reserved address space. Addresses from `unused` on have never been allocated.
 struct Range {
 	char *first, *unused, *end;
 };
@@ -30,7 +30,7 @@ static std::vector<Range> &ranges() {
 	return *r;
 }
 
-// reserve returns n addresses that no allocation had, which nobody may touch yet, or nullptr.
+// reserve returns n bytes of fresh, inaccessible address space, or nullptr.
 static char *reserve(size_t n) {
 	auto &all = ranges();
 	if (all.empty() || n > size_t(all.back().end - all.back().unused)) {
@@ -42,7 +42,7 @@ static char *reserve(size_t n) {
 	return std::exchange(all.back().unused, all.back().unused + n);
 }
 
-// fill_undefined makes p read as NaN. Large allocations share pages until somebody writes to them.
+// fill_undefined fills p with NaN. Large allocations use copy-on-write pages.
 static bool fill_undefined(char *p, size_t n) {
 	static int pattern = -1;
 	if (n < pattern_size) {
@@ -190,7 +190,7 @@ Result checked(DevicePointer p, size_t n) {
 	return inside(p, n) ? success : refuse(invalid_value, "%zu bytes at %s", n, describe((void *)p).c_str());
 }
 
-// copy is asynchronous for pinned memory only, as on a card.
+// As on a real GPU, copy is asynchronous only for pinned memory.
 Result copy(Stream *s, void *to, const void *from, size_t n, const void *host) {
 	Result r = later(s, [=] { memcpy(to, from, n); });
 	return r || !host || holds(pinned(), (DevicePointer)host, n) ? r : finish();

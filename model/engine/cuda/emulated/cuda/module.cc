@@ -1,5 +1,5 @@
-// Modules and their kernels. The kernels are those that the library was built with; an image is checked,
-// but not run.
+// This file implements modules. Images are validated, but the kernels that run are compiled into
+// this library.
 #include "api.h"
 #include "kernel.h"
 #include <cstring>
@@ -24,7 +24,7 @@ constexpr unsigned usual_shared = 48 << 10, most_shared = 227 << 10;
 static int capability_of(const char *image) {
 	constexpr uint16_t cuda = 190; // EM_CUDA
 	if (!memcmp(image, "\177ELF", 4) && *(const uint16_t *)(image + 18) == cuda)
-		return (uint8_t)image[image[7] == 0x41 ? 49 : 48]; // of the flags; the byte depends on the ABI
+		return (uint8_t)image[image[7] == 0x41 ? 49 : 48]; // The position in e_flags depends on the ABI.
 	return strnlen(image, 4096) && strstr(image, ".version") && strstr(image, ".entry") ? 0 : -1;
 }
 

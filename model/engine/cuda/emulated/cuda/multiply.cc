@@ -2,7 +2,7 @@
 
 namespace emulated {
 
-typedef uint32_t pairs __attribute__((vector_size(32))); // of bfloat16
+typedef uint32_t pairs __attribute__((vector_size(32))); // bfloat16 pairs
 typedef float row __attribute__((vector_size(32)));
 
 static row first(pairs p) { return (row)(p << 16); }

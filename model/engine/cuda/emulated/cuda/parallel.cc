@@ -23,7 +23,7 @@ struct Job {
 struct Pool {
 	std::mutex lock;
 	std::condition_variable wanted, left;
-	Job *job = nullptr; // that wants help
+	Job *job = nullptr; // the active job
 	int threads = 0;
 };
 Pool &pool() {
@@ -63,7 +63,7 @@ void help() {
 } // namespace
 
 void emulated_parallel(size_t n, const std::function<void(size_t)> &run) {
-	// Waking others costs some microseconds, so short work is done alone.
+	// Waking workers takes microseconds, so short jobs run inline.
 	auto until = std::chrono::steady_clock::now() + std::chrono::microseconds(30);
 	Job j;
 	j.run = &run;

@@ -1,4 +1,4 @@
-// The processors of the machine, for the blocks of a launch and the tiles of a product.
+// This thread pool runs kernel blocks and matmul tiles.
 #pragma once
 #include <cstddef>
 #include <functional>

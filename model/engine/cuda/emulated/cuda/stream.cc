@@ -1,4 +1,4 @@
-// Streams and events, and the one queue behind them.
+// This file implements streams and events on a single queue.
 #include "api.h"
 #include "fault.h"
 #include <cstdlib>
@@ -21,7 +21,7 @@ std::deque<Work> &queue() {
 	return *q;
 }
 
-constexpr size_t longest = 1024; // then the caller waits, as on a card
+constexpr size_t longest = 1024; // A full queue blocks the caller, as on a real GPU.
 
 void run_all() {
 	while (!queue().empty()) {
@@ -128,7 +128,7 @@ API Result cuEventDestroy_v2(Event *e) {
 	return success;
 }
 
-// Of the emulated cublasLt: work on a stream that is no kernel.
+// emulated_later lets the emulated cuBLASLt enqueue work on a stream.
 API int emulated_later(void *stream, void (*run)(void *), void *data) {
 	Locked l(lock);
 	if (Result r = usable()) return r;

@@ -1,6 +1,5 @@
-// switch_stack keeps the caller's registers on its stack, whose pointer goes to *save, and returns on
-// the stack `load`, which an earlier call saved or new_stack made. It jumps rather than returns: the
-// processor predicts returns by the calls of one stack.
+// switch_stack pushes the caller's registers, stores its stack pointer in *save, and resumes the
+// stack `load`. It jumps instead of returning, to avoid return address mispredictions.
 #pragma once
 
 extern "C" void emulated_switch_stack(void **save, void *load);
@@ -29,8 +28,8 @@ emulated_switch_stack:
 	popq %rcx
 	jmp *%rcx
 )");
-// saved_words are those above the stack pointer, one of them the address to go on at. A function starts
-// with its stack `entered` words off a multiple of 16 bytes.
+// A saved frame has saved_words words, with the resume address at return_word. On function entry,
+// the stack is `entered` words off 16-byte alignment.
 constexpr int saved_words = 7, return_word = 6, entered = 1;
 #elif defined(__aarch64__)
 asm(R"(

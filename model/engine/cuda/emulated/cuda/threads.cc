@@ -13,7 +13,7 @@
 #include <utility>
 #include <vector>
 
-// The __shared__ variables of kernels that are built with checks; there are none without.
+// These symbols delimit the __shared__ variables in instrumented builds.
 extern "C" __attribute__((weak, visibility("hidden"))) char __start_emulated_shared, __stop_emulated_shared;
 
 namespace emulated {
@@ -25,8 +25,7 @@ bool in_shared(const void *p) {
 }
 
 constexpr unsigned most_threads = 1024;
-// Stacks lie an odd number of cache lines apart, so that the same place of all of them does not fall
-// into one set of the cache.
+// Stacks are an odd number of cache lines apart, to avoid cache set conflicts.
 constexpr size_t stack_size = (64 << 10) + 9 * 64;
 
 // Runner runs blocks on one thread of the host.
@@ -36,14 +35,14 @@ struct Runner {
 
 	Thread threads[most_threads];
 	Warp warps[most_threads / 32];
-	unsigned count, started;      // threads of the block, and how many of them have begun
-	unsigned order[most_threads]; // in which they begin
+	unsigned count, started;      // total and started threads of the block
+	unsigned order[most_threads]; // start order
 
 	char *stacks;
 	unsigned stacks_used;
-	std::vector<char *> idle; // ends of used stacks that no thread is on
-	char *stack;              // the end of the one that begins
-	void *host;               // where run_block waits
+	std::vector<char *> idle; // tops of reusable stacks
+	char *stack;              // top of the stack being started
+	void *host;               // saved stack pointer of run_block
 
 	bool permuted;
 	std::minstd_rand random;
@@ -67,7 +66,7 @@ struct Launch {
 	size_t shared;
 	const void *args;
 	uint64_t number;
-	long seed; // of permuted orders; 0: threads begin in their own
+	long seed; // seeds the start order; 0 uses index order
 };
 
 Thread *next_unstarted(Runner &r) {
@@ -98,8 +97,8 @@ void end_thread() {
 	if (--block.alive == block.at_barrier) open_barrier();
 }
 
-// run_threads is what happens on each stack: threads run one after the other until one is ready that
-// has a stack of its own, or nobody is left.
+// run_threads is the fiber entry point. It runs new threads until a suspended one is ready or none
+// remain.
 void run_threads() {
 	Runner &r = *block.runner;
 	char *stack = r.stack;

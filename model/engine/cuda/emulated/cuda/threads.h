@@ -1,6 +1,5 @@
-// The threads of a block, as fibers of one thread of the host. A thread runs until it has to wait
-// for others; then another one of its block goes on. Threads that never wait run one after the other
-// on one stack.
+// The threads of a block are fibers on one host thread. Each runs until it blocks, and threads that
+// never block share a stack.
 #pragma once
 #include <cstddef>
 #include <cstdint>
@@ -16,7 +15,7 @@ namespace emulated {
 struct Warp;
 struct Runner;
 
-// Copy is one to shared memory that its thread has not waited for. Without `from` it writes zeros.
+// Copy is a pending asynchronous copy to shared memory. A null `from` writes zeros.
 struct Copy {
 	void *to;
 	const void *from;
@@ -24,7 +23,7 @@ struct Copy {
 };
 
 struct Thread {
-	void *stack_pointer; // where it waits
+	void *stack_pointer; // saved while suspended
 	Thread *next;        // in a List
 	Warp *warp;
 	dim3 index;
@@ -55,7 +54,7 @@ struct List {
 	}
 };
 
-// Operation is what the lanes of a warp meet for.
+// Operation is a warp-wide collective.
 enum Operation : uint32_t { synchronize, shuffle, vote, multiply, load, turn };
 
 // Meeting is a group of lanes that wait for each other.
@@ -71,7 +70,7 @@ struct alignas(64) Warp {
 	unsigned synchronizations;
 	int meetings;
 	Meeting meeting[32];
-	// What lanes bring to a meeting and take from it.
+	// These arrays hold the inputs and outputs of collectives.
 	alignas(32) uint64_t value[32];
 	alignas(32) uint64_t result[32];
 	int from[32];
@@ -80,30 +79,30 @@ struct alignas(64) Warp {
 	alignas(32) float c[2][32][2];
 };
 
-// Block is what the host's thread runs at the moment.
+// Block is the thread block that a host thread is running.
 struct Block {
-	Runner *runner; // of the host's thread
+	Runner *runner;
 	const char *kernel;
 	Thread *current; // nullptr while no kernel runs
 	dim3 index, size, grid;
 	uint64_t launch;
-	size_t number; // of the block in its grid
+	size_t number; // index in the grid
 	char *dynamic_shared;
 	size_t dynamic_size;
-	List ready;   // threads that may go on
+	List ready;   // runnable threads
 	List barrier; // threads at __syncthreads
 	unsigned at_barrier, alive;
-	unsigned barriers; // that all threads have passed
+	unsigned barriers; // number of completed barriers
 };
 
-// One instruction reaches it, which is what threadIdx costs. That needs room that a running program keeps
-// for few such variables, so it has a library of its own, without the kernels' shared memory.
+// The initial-exec TLS model makes threadIdx a single load. Static TLS space is scarce, so this
+// variable has its own library, separate from the kernels' shared memory.
 extern __thread Block block __attribute__((tls_model("initial-exec"), visibility("default")));
 
 // in_shared reports whether an address is in the block's shared memory, as far as that is known.
 bool in_shared(const void *p);
 
-// pause lets another thread go on until something appends the current one to the ready ones.
+// pause suspends the current thread until it is added to the ready list.
 void pause();
 
 // where names the kernel and the current thread, for messages.
@@ -112,7 +111,7 @@ std::string where();
 // fail ends the block, and the launch, with a message about the current thread.
 [[noreturn]] void fail(const char *what);
 
-// meet brings the lanes of mask together. The last one runs `all` for them before anyone goes on.
+// meet synchronizes the lanes in mask. The last to arrive runs `all` before any lane continues.
 template <class All> static inline void meet(uint32_t mask, Operation operation, All all) {
 	Thread *me = block.current;
 	Warp *w = me->warp;

@@ -1,8 +1,8 @@
 //go:build cgo && linux
 
-// Compile makes the images of the CUDA kernels: for each architecture a cubin, and PTX for others.
-// It fetches NVIDIA's run-time compiler as a Python package; no toolkit and no GPU have to be
-// there. Equal sources give equal images. It prints what each kernel needs of a GPU.
+// Compile builds the CUDA kernel images reproducibly: a cubin per architecture and a PTX fallback.
+// It downloads NVRTC from PyPI, so it needs no toolkit or GPU. It prints each kernel's resource
+// usage.
 package main
 
 import (
@@ -23,8 +23,8 @@ import (
 )
 
 func main() {
-	dir := flag.String("o", "model/engine/cuda/kernels/images", "`folder` of the images")
-	cache := flag.String("compiler", "bin/cuda/nvrtc", "`folder` for the compiler")
+	dir := flag.String("o", "model/engine/cuda/kernels/images", "write the images to `dir`")
+	cache := flag.String("compiler", "bin/cuda/nvrtc", "cache the compiler in `dir`")
 	flag.Parse()
 	if err := run(*dir, *cache); err != nil {
 		fmt.Fprintln(os.Stderr, "compile:", err)
@@ -61,12 +61,12 @@ func run(dir, cache string) error {
 	return os.WriteFile(filepath.Join(dir, "sources.sha256"), []byte(kernels.SourcesDigest()+"\n"), 0o666)
 }
 
-// openCompiler opens the compiler in the folder, and fetches it first if it is not there.
+// openCompiler loads NVRTC from dir, downloading it if needed.
 func openCompiler(dir string) (*compiler, error) {
 	dir = filepath.Join(dir, strings.ReplaceAll(kernels.Compiler, "==", "-"))
 	library := filepath.Join(dir, "libnvrtc.so.12")
 	if _, err := os.Stat(library); err != nil {
-		// The library itself and its built-in functions, but not the variants for old systems.
+		// Extract the library and its builtins, but not the legacy variants.
 		if err := wheel.Unpack(kernels.Compiler, `nvidia/cuda_nvrtc/lib/libnvrtc[.\-][bs]*`, dir); err != nil {
 			return nil, err
 		}
@@ -93,8 +93,8 @@ func sources() map[string]string {
 	return all
 }
 
-// write packs the image, unless the file already holds it: another version of Go may pack it into
-// other bytes.
+// write compresses an image. It skips unchanged images, because gzip output can differ between Go
+// versions.
 func write(name string, image []byte) error {
 	if packed, err := os.ReadFile(name); err == nil {
 		if old, err := kernels.Unpack(packed); err == nil && bytes.Equal(old, image) {

@@ -24,7 +24,7 @@ const char *nvrtc_open(nvrtc *n, const char *library) {
 	return NULL;
 }
 
-// text allocates what a pair of functions returns: its size, and itself.
+// text fetches a buffer through NVRTC's size and get functions.
 static int text(program p, int (*size)(program, size_t *), int (*get)(program, char *), char **to, size_t *n) {
 	int r = size(p, n);
 	if (r)

@@ -15,7 +15,7 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/kernels"
 )
 
-// compiler is NVIDIA's run-time compiler, NVRTC. Several goroutines may compile.
+// compiler wraps NVRTC. It is safe for concurrent use.
 type compiler struct{ functions C.nvrtc }
 
 func open(library string) (*compiler, error) {
@@ -23,7 +23,7 @@ func open(library string) (*compiler, error) {
 	defer C.free(unsafe.Pointer(name))
 	c := new(compiler)
 	if reason := C.nvrtc_open(&c.functions, name); reason != nil {
-		return nil, fmt.Errorf("open the compiler of kernels: %s", C.GoString(reason))
+		return nil, fmt.Errorf("load NVRTC: %s", C.GoString(reason))
 	}
 	return c, nil
 }

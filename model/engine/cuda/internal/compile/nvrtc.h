@@ -1,4 +1,4 @@
-// The part of NVRTC that makes images, in two calls.
+// This header wraps the parts of NVRTC that are needed to build images.
 #ifndef DPT_NVRTC_H
 #define DPT_NVRTC_H
 
@@ -15,7 +15,7 @@ typedef struct {
 	int (*cubin_size)(program, size_t *), (*cubin)(program, char *);
 } nvrtc;
 
-// Both are allocated.
+// The caller frees the image and the log.
 typedef struct {
 	char *log, *image;
 	size_t size;

@@ -18,8 +18,8 @@ var (
 	sharedPart = regexp.MustCompile(`(\d+) bytes smem`)
 )
 
-// printUsage prints a table of what the kernels use on each architecture: registers a thread, bytes
-// of them that spill into memory, and bytes of static shared memory.
+// printUsage prints each kernel's registers per thread, spill bytes and static shared memory for
+// each architecture.
 func printUsage(w io.Writer, targets, logs []string) {
 	cells := map[string][]string{} // by kernel, then target
 	for i, log := range logs {

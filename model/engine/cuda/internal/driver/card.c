@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
-// Of libcuda.a: a slot for each function, and their names, each ended by a zero, in the same order.
+// libcuda.a defines a slot per function and a matching list of NUL-terminated names.
 extern void *cuda_slots[];
 extern const char cuda_names[];
 
@@ -59,7 +59,7 @@ int card_share(card *c, void *function, int bytes) {
 	return r ? r : cuFuncSetAttribute(function, CU_FUNC_ATTRIBUTE_MAX_DYNAMIC_SHARED_SIZE_BYTES, bytes);
 }
 
-// advance turns to the next segment and waits until its last copies have been made.
+// advance moves to the next ring segment and waits for its pending copies.
 static CUresult advance(card *c) {
 	CUresult r = cuEventRecord(c->copied[c->segment], c->stream);
 	if (r)
@@ -81,7 +81,7 @@ int card_upload(card *c, uint64_t to, const char *from, size_t n) {
 		to += part;
 		from += part;
 		n -= part;
-		c->used += (part + 255) & ~(size_t)255; // copies start at the bounds that the card reads best
+		c->used += (part + 255) & ~(size_t)255; // Align copies to 256 bytes.
 	}
 	return r;
 }
@@ -90,7 +90,7 @@ int card_download(card *c, char *to, uint64_t from, size_t n) {
 	CUresult r = cuCtxSetCurrent(c->context);
 	if (!r)
 		r = cuMemcpyDtoHAsync(to, from, n, c->stream);
-	CUresult s = cuStreamSynchronize(c->stream); // in any case: `to` may be reused after the return
+	CUresult s = cuStreamSynchronize(c->stream); // Always wait, because the caller may reuse `to`.
 	return r ? r : s;
 }
 

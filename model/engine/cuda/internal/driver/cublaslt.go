@@ -10,9 +10,9 @@ import (
 	"unsafe"
 )
 
-// openCublasLt opens NVIDIA's library of matrix products, for dlsym, and returns the file that it
-// took: DPT_LIBCUBLASLT, or the newest that the driver runs on the system's path, in a CUDA
-// toolkit, or among a Python's packages, where PyTorch brings it along.
+// openCublasLt loads cuBLASLt and returns its handle and path. It uses DPT_LIBCUBLASLT if set, and
+// otherwise the newest compatible version from the system path, a CUDA toolkit or Python's
+// site-packages.
 func openCublasLt(driver int) (library unsafe.Pointer, name string, _ error) {
 	if name := os.Getenv("DPT_LIBCUBLASLT"); name != "" {
 		library, _, err := openLibrary(name)
@@ -23,15 +23,13 @@ func openCublasLt(driver int) (library unsafe.Pointer, name string, _ error) {
 	}
 	library, name, err := openLibrary(cublasLtNames(driver)...)
 	if err != nil {
-		return nil, "", fmt.Errorf("found no cublasLt, NVIDIA's library of matrix products (%w): "+
-			"run pip install nvidia-cublas-cu12, or name the file in DPT_LIBCUBLASLT; "+
-			"DPT_LIBCUBLASLT=none computes without it, more slowly", err)
+		return nil, "", fmt.Errorf("found no cublasLt (%w): run pip install nvidia-cublas-cu12, or set "+
+			"DPT_LIBCUBLASLT to its path; DPT_LIBCUBLASLT=none uses slower native kernels", err)
 	}
 	return library, name, nil
 }
 
-// cublasLtNames returns the files to try for a driver of that version, the best first. The system
-// searches for a name without a folder.
+// cublasLtNames returns the candidate libraries for a driver version, in order of preference.
 func cublasLtNames(driver int) []string {
 	versions := []string{"libcublasLt.so.12"}
 	if driver >= 13000 {
@@ -48,7 +46,7 @@ func cublasLtNames(driver int) []string {
 	return names
 }
 
-// libraryFolders returns patterns of the folders where NVIDIA's libraries lie beside the system's.
+// libraryFolders returns glob patterns for non-system directories that may hold NVIDIA libraries.
 func libraryFolders() []string {
 	var dirs []string
 	for _, toolkit := range []string{os.Getenv("CUDA_HOME"), "/usr/local/cuda", "/usr/local/cuda-*", "/opt/cuda"} {
@@ -57,8 +55,8 @@ func libraryFolders() []string {
 		}
 	}
 
-	// A Python's packages lie below its prefix: that of the environment, of the python3 on PATH, of
-	// the user, and of the system.
+	// Search the prefixes of the active Python environment, python3 on PATH, the user and the
+	// system.
 	home, _ := os.UserHomeDir()
 	prefixes := []string{os.Getenv("VIRTUAL_ENV"), os.Getenv("CONDA_PREFIX")}
 	if python, err := exec.LookPath("python3"); err == nil {

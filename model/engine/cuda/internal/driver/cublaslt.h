@@ -1,5 +1,5 @@
-// What the engine uses of NVIDIA's cublasLt.h, declared here so that a build needs neither the
-// header nor the library. lt_test.go compares it with the header.
+// This header declares the required subset of NVIDIA's cublasLt.h, so that builds do not depend on
+// it. lt_test.go checks it against the original.
 #ifndef DPT_CUBLASLT_H
 #define DPT_CUBLASLT_H
 
@@ -33,7 +33,7 @@ typedef struct {
 	int reserved[4];
 } lt_result; // cublasLtMatmulHeuristicResult_t
 
-// The functions, by name without cublasLt in front. All pointers to descriptors are void *.
+// Function names omit the cublasLt prefix, and descriptors are void pointers.
 #define LT_FUNCTIONS(F) \
 	F(int, Create, (void **handle)) \
 	F(int, Destroy, (void *handle)) \

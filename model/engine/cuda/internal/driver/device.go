@@ -19,12 +19,11 @@ import (
 	"gorgonia.org/cu"
 )
 
-// Device is an open GPU. Its operations may be called from any goroutine.
+// Device is an open GPU. It is safe for concurrent use.
 //
-// Launches, copies and fills run one after the other, in the order of their calls, while the caller
-// goes on. The first failure of one is kept: later ones do nothing, and the next Download or
-// Synchronize returns it. That clears it, unless the card's context is broken: then every Download
-// and Synchronize returns it until Close.
+// Launches, copies and fills run asynchronously in call order. After one fails, later ones are
+// no-ops until Download or Synchronize returns and clears the error. An error that corrupts the
+// context persists until Close.
 type Device struct {
 	device  cu.Device
 	info    Info
@@ -44,15 +43,15 @@ type Device struct {
 // Info describes a GPU.
 type Info struct {
 	Name            string // NVIDIA H100 80GB HBM3
-	UUID            string // GPU-8f0c…, as nvidia-smi -L has it
+	UUID            string // as printed by nvidia-smi -L
 	PCI             string // address on the bus: 0000:3b:00.0
 	Multiprocessors int
 	Major, Minor    int   // compute capability
-	Memory          int64 // bytes, free or not
+	Memory          int64 // total bytes
 	Driver          int   // the newest CUDA that the driver supports, 13000 for 13.0
 }
 
-// Count returns the number of GPUs: those of CUDA_VISIBLE_DEVICES where that is set.
+// Count returns the number of visible GPUs.
 func Count() (int, error) {
 	connection.Lock()
 	defer connection.Unlock()
@@ -70,15 +69,15 @@ func count() (int, error) {
 	return n, nil
 }
 
-// Check returns an error unless the driver works and there is an index-th GPU, from 0, of those
-// that Count counts. It does not open the GPU.
+// Check verifies that the driver works and the GPU with the zero-based index exists, without
+// opening it.
 func Check(index int) error {
 	connection.Lock()
 	defer connection.Unlock()
 	return find(index)
 }
 
-// find is Check with the connection locked.
+// find implements Check. The caller must hold the connection lock.
 func find(index int) error {
 	if err := connect(); err != nil {
 		return err
@@ -129,27 +128,27 @@ func missingError(index, n int) error {
 		gpus = "GPU"
 	}
 	if visible, set := os.LookupEnv("CUDA_VISIBLE_DEVICES"); set {
-		return fmt.Errorf("--gpu %d: this machine has %d %s in CUDA_VISIBLE_DEVICES=%s; the first is 0",
+		return fmt.Errorf("GPU %d: this machine has %d %s in CUDA_VISIBLE_DEVICES=%s; the first is 0",
 			index, n, gpus, visible)
 	}
-	return fmt.Errorf("--gpu %d: this machine has %d %s; the first is 0", index, n, gpus)
+	return fmt.Errorf("GPU %d: this machine has %d %s; the first is 0", index, n, gpus)
 }
 
-// occupiedError says why the card gives this process no context.
+// occupiedError explains why a context could not be created.
 func (d *Device) occupiedError(index int, err error) error {
 	mode, _ := d.device.Attribute(cu.ComputeMode)
 	switch {
 	case mode == C.CU_COMPUTEMODE_PROHIBITED:
-		return fmt.Errorf("GPU %d (%s) is closed to all processes (%w): open it with nvidia-smi -i %s -c DEFAULT",
+		return fmt.Errorf("GPU %d (%s) is in prohibited compute mode (%w): run nvidia-smi -i %s -c DEFAULT",
 			index, d.info.Name, err, d.info.UUID)
 	case mode == C.CU_COMPUTEMODE_EXCLUSIVE_PROCESS || errors.Is(err, result(C.CUDA_ERROR_DEVICE_UNAVAILABLE)):
-		return fmt.Errorf("GPU %d (%s) is in exclusive mode and another process has it (%w): end that process, "+
-			"or share the card with nvidia-smi -i %s -c DEFAULT", index, d.info.Name, err, d.info.UUID)
+		return fmt.Errorf("GPU %d (%s) is in exclusive mode and another process has it (%w): stop that process, or "+
+			"run nvidia-smi -i %s -c DEFAULT", index, d.info.Name, err, d.info.UUID)
 	case errors.Is(err, result(C.CUDA_ERROR_OUT_OF_MEMORY)):
 		return fmt.Errorf("GPU %d (%s): %w: other processes hold all of it; nvidia-smi lists them",
 			index, d.info.Name, ErrOutOfMemory)
 	default:
-		return fmt.Errorf("GPU %d (%s) gives this process no context: %w", index, d.info.Name, err)
+		return fmt.Errorf("create a context on GPU %d (%s): %w", index, d.info.Name, err)
 	}
 }
 
@@ -196,7 +195,7 @@ func (d *Device) prepare() error {
 // handle returns the C pointer that is the only field of cu's types.
 func handle(x any) unsafe.Pointer { return reflect.ValueOf(x).Field(0).UnsafePointer() }
 
-// do calls f with the card's context as that of the thread, which package cu wants.
+// do calls f with the device's context current, as package cu requires.
 func (d *Device) do(f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -209,14 +208,14 @@ func (d *Device) do(f func() error) error {
 // Info describes the GPU.
 func (d *Device) Info() Info { return d.info }
 
-// Close waits for what was launched and gives back the context and all memory that Alloc took.
+// Close waits for pending work, frees all allocations and releases the context.
 func (d *Device) Close() error {
 	connection.Lock()
 	defer connection.Unlock()
 	return d.close()
 }
 
-// close is Close with the connection locked.
+// close implements Close. The caller must hold the connection lock.
 func (d *Device) close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,10 +1,10 @@
-// Package driver is an NVIDIA GPU as the CUDA engine sees it: memory, one stream of launches and
-// copies, and one kept error. It is built with -tags gpu.
+// Package driver wraps the CUDA driver API: device memory, a single stream and deferred errors. It
+// requires the gpu build tag.
 //
-// Devices, the primary context, memory, modules and the stream come from gorgonia.org/cu. What that
-// package lacks (a launch in one call, pinned memory, function attributes) is in card.c.
+// It builds on gorgonia.org/cu. gpu.c adds single-call launches, pinned memory and function
+// attributes.
 //
-// The program links with a libcuda.a of our own (../toolkit), which has no driver in it. Open loads
-// the real library by name, so a program runs on machines without one, and a test can name an
-// emulated driver in DPT_LIBCUDA.
+// Programs link against a stub libcuda.a (see ../toolkit) and Open loads the real driver at run
+// time, so they also start on machines without one. Tests select an emulated driver with
+// DPT_LIBCUDA.
 package driver

@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// ErrOutOfMemory is why Alloc fails when the card has too little free memory.
+// ErrOutOfMemory indicates that the GPU has too little free memory.
 var ErrOutOfMemory = engine.ErrOutOfMemory
 
 // result is a CUresult other than CUDA_SUCCESS.
@@ -26,13 +26,13 @@ func (r result) Error() string {
 	return fmt.Sprintf("CUDA error %d", int(r))
 }
 
-// Is makes the driver's shortage an ErrOutOfMemory wherever it shows: a launch, too, may need
-// memory, for a kernel that is loaded when it first runs.
+// Is maps CUDA_ERROR_OUT_OF_MEMORY to ErrOutOfMemory. Launches can also return it, because kernels
+// are loaded lazily.
 func (r result) Is(target error) bool {
 	return r == C.CUDA_ERROR_OUT_OF_MEMORY && target == ErrOutOfMemory
 }
 
-// check returns the error of a call to card.c.
+// check converts a CUresult to an error.
 func check(r C.int) error {
 	if r == C.CUDA_SUCCESS {
 		return nil
@@ -40,8 +40,7 @@ func check(r C.int) error {
 	return result(r)
 }
 
-// known gives an error of package cu, whose type has no name outside of it, the number and the text
-// of the driver.
+// known converts the unexported error type of package cu to a result.
 func known(err error) error {
 	if v := reflect.ValueOf(err); v.Kind() == reflect.Int {
 		return result(v.Int())

@@ -14,16 +14,16 @@ import (
 	"gorgonia.org/cu"
 )
 
-// Grid is the number of a launch's blocks in each direction; 0 means 1.
+// Grid holds the grid dimensions of a launch. Zero means 1.
 type Grid struct{ X, Y, Z int }
 
 // kernel is a function of the loaded modules.
 type kernel struct {
 	function unsafe.Pointer // CUfunction
-	shared   int            // the most bytes of dynamic shared memory that it may have so far
+	shared   int            // current dynamic shared memory limit in bytes
 }
 
-// Load adds the kernels of an image: a cubin for this card, or PTX, which the driver compiles.
+// Load loads a cubin or PTX image.
 func (d *Device) Load(image []byte) error {
 	var m cu.Module
 	err := d.do(func() (err error) {
@@ -39,8 +39,8 @@ func (d *Device) Load(image []byte) error {
 	return nil
 }
 
-// Launch runs a kernel that takes one struct by value: the size bytes at args, which may be reused
-// at once. A block has so many threads, in one direction, and bytes of dynamic shared memory.
+// Launch enqueues a kernel with one-dimensional blocks and `shared` bytes of dynamic shared memory.
+// Its single argument is the size bytes at args, which may be reused immediately.
 func (d *Device) Launch(name string, grid Grid, threads, shared int, args unsafe.Pointer, size uintptr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -59,7 +59,7 @@ func (d *Device) Launch(name string, grid Grid, threads, shared int, args unsafe
 	}
 }
 
-// kernel returns the kernel of that name, ready for so many bytes of dynamic shared memory.
+// kernel looks up a kernel and raises its shared memory limit if needed.
 func (d *Device) kernel(name string, shared int) (*kernel, error) {
 	k := d.kernels[name]
 	if k == nil {
@@ -90,7 +90,7 @@ func (d *Device) kernel(name string, shared int) (*kernel, error) {
 	return k, nil
 }
 
-// Synchronize waits for all launches and copies, and returns the kept error.
+// Synchronize waits for pending work and returns the deferred error.
 func (d *Device) Synchronize() error {
 	broken := d.do(d.stream.Synchronize)
 	d.mu.Lock()
@@ -106,7 +106,7 @@ func (d *Device) Synchronize() error {
 	return err
 }
 
-// Fail keeps a failure as if a launch had made it.
+// Fail records a deferred error.
 func (d *Device) Fail(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -115,7 +115,7 @@ func (d *Device) Fail(err error) {
 	}
 }
 
-// Err returns the kept error and does not clear it.
+// Err returns the deferred error without clearing it.
 func (d *Device) Err() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

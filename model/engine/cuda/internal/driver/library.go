@@ -19,13 +19,13 @@ import (
 	"gorgonia.org/cu"
 )
 
-// The oldest driver that runs the kernels and cublasLt 12: CUDA 12.0, which came with driver 525.
+// oldestDriver is CUDA 12.0 (driver 525), the minimum for the kernels and cuBLASLt 12.
 const oldestDriver = 12000
 
 const loadingVariable = "CUDA_MODULE_LOADING"
 
-// openLibrary opens the first of the shared libraries that is there. A name without a slash is
-// searched for as the system does it. The error is that of the first name.
+// openLibrary loads the first available library with dlopen. If none loads, it returns the first
+// error.
 func openLibrary(names ...string) (library unsafe.Pointer, name string, _ error) {
 	var first error
 	for _, name := range names {
@@ -41,14 +41,14 @@ func openLibrary(names ...string) (library unsafe.Pointer, name string, _ error)
 	return nil, "", first
 }
 
-// connection is the driver's library that package cu calls.
+// connection is the loaded driver library.
 var connection struct {
 	sync.Mutex
 	library unsafe.Pointer
-	devices int // open ones
+	devices int // number of open devices
 }
 
-// connect opens the driver and starts it. The connection is locked.
+// connect loads and initializes the driver. The caller must hold the connection lock.
 func connect() error {
 	names := []string{"libcuda.so.1", "/usr/lib/wsl/lib/libcuda.so.1"}
 	if name := os.Getenv("DPT_LIBCUDA"); name != "" {
@@ -63,8 +63,8 @@ func connect() error {
 		if connection.devices > 0 {
 			return fmt.Errorf("driver %s: another one is in use: close its GPUs first", name)
 		}
-		// Drivers before CUDA 12.2 load all of cublasLt's kernels, hundreds of megabytes, if nobody
-		// says otherwise.
+		// Drivers before CUDA 12.2 eagerly load hundreds of megabytes of cuBLASLt kernels by
+		// default.
 		if _, set := os.LookupEnv(loadingVariable); !set {
 			if err := os.Setenv(loadingVariable, "LAZY"); err != nil {
 				return err
@@ -83,7 +83,7 @@ func connect() error {
 	return nil
 }
 
-// startError says what cuInit's result means to a user.
+// startError converts a cuInit result to an actionable error.
 func startError(r result) error {
 	switch r {
 	case C.CUDA_ERROR_NO_DEVICE:
@@ -99,8 +99,8 @@ func startError(r result) error {
 		return fmt.Errorf("the NVIDIA driver is not ready (%w): start nvidia-fabricmanager, "+
 			"which machines with NVSwitch need", r)
 	case C.CUDA_ERROR_STUB_LIBRARY:
-		return fmt.Errorf("libcuda.so.1 is a toolkit's stub (%w), want the NVIDIA driver's: "+
-			"take the toolkit's folder stubs out of LD_LIBRARY_PATH", r)
+		return fmt.Errorf("libcuda.so.1 is a toolkit's stub (%w); remove the toolkit's stubs directory from "+
+			"LD_LIBRARY_PATH", r)
 	default:
 		return fmt.Errorf("the NVIDIA driver does not start (%w): see whether nvidia-smi works, "+
 			"and load the kernel module nvidia_uvm or restart the machine", r)

@@ -9,7 +9,7 @@
 
 struct lt {
 	void *handle;
-	void *plain, *transposed; // descriptions of products, for w as it is and transposed
+	void *plain, *transposed; // matmul descriptors for each orientation of w
 #define FIELD(result, name, parameters) result(*name) parameters;
 	LT_FUNCTIONS(FIELD)
 };
@@ -56,8 +56,7 @@ size_t lt_version(lt *l) { return l->GetVersion(); }
 
 const char *lt_reason(lt *l, int status) { return l->GetStatusString(status); }
 
-// cublasLt's matrices are column-major, so each of ours is its own transpose there, and the product
-// is yᵀ = wᵀ·xᵀ.
+// cuBLASLt is column-major, so row-major y = x·w is computed as yᵀ = wᵀ·xᵀ.
 typedef struct {
 	void *desc, *w, *x, *y;
 } layouts;

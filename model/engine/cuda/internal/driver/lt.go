@@ -13,31 +13,30 @@ import (
 	"unsafe"
 )
 
-// Lt is cublasLt, NVIDIA's library of matrix products, on one GPU.
+// Lt is a cuBLASLt handle for one GPU.
 type Lt struct {
 	d       *Device
 	lt      *C.lt
 	version string
 }
 
-// LtProduct is y [Rows,Cols] = x [Rows,Depth]·w for row-major matrices, or y += x·w. w is
-// [Depth,Cols], or [Cols,Depth] where it is Transposed. Sums are float32.
+// LtMatmul describes row-major y [Rows,Cols] = x [Rows,Depth]·w or y += x·w, with float32
+// accumulation. w is [Depth,Cols], or [Cols,Depth] if Transposed.
 //
-// Rows begin at multiples of 16 bytes; YLd, XLd and WLd are their distances in elements.
+// Rows must be 16-byte aligned. YLd, XLd and WLd are strides in elements.
 type LtProduct struct {
 	Rows, Cols, Depth int
 	YLd, XLd, WLd     int
 	Transposed        bool
 	BF16              bool // x and w are bfloat16, else float32
-	YBF16             bool // y is
+	YBF16             bool // y is bfloat16
 	Accumulate        bool
 }
 
-// LtAlgorithm is a kernel of cublasLt and its settings: the same bytes mean the same to one version
-// of the library.
+// LtAlgorithm is an opaque algorithm descriptor, valid for one version of cuBLASLt.
 type LtAlgorithm [64]byte
 
-// noLibrary is the value of DPT_LIBCUBLASLT that makes do without the library.
+// noLibrary is the value of DPT_LIBCUBLASLT that disables cuBLASLt.
 const noLibrary = "none"
 
 // Lt opens cublasLt: the library that DPT_LIBCUBLASLT names, or else the newest that is installed
@@ -61,18 +60,18 @@ func (d *Device) Lt() (*Lt, error) {
 	return &Lt{d: d, lt: lt, version: fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100)}, nil
 }
 
-// Version is "12.9.1" or the like.
+// Version returns a version such as "12.9.1".
 func (l *Lt) Version() string { return l.version }
 
-// Close forgets the library's state on the GPU. The device is still open.
+// Close destroys the handle. It must be called before the device is closed.
 func (l *Lt) Close() {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
 	C.lt_close(&l.d.card, l.lt)
 }
 
-// Algorithms returns the algorithms that the library expects to be fastest for a product, the best
-// first. They use no workspace and sum each element in one go.
+// Algorithms returns the heuristically fastest algorithms that use neither a workspace nor split-K,
+// best first.
 func (l *Lt) Algorithms(p LtProduct) ([]LtAlgorithm, error) {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
@@ -86,8 +85,8 @@ func (l *Lt) Algorithms(p LtProduct) ([]LtAlgorithm, error) {
 	return found[:count], nil
 }
 
-// Multiply launches a product by one of the Algorithms of the same product with any number of rows.
-// It returns an error if the algorithm does not take this one.
+// Multiply launches a matmul with an algorithm that may have been selected for a different row
+// count. It fails if the algorithm does not support p.
 func (l *Lt) Multiply(p LtProduct, a *LtAlgorithm, y, x, w Pointer) error {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
@@ -104,7 +103,7 @@ func (l *Lt) Multiply(p LtProduct, a *LtAlgorithm, y, x, w Pointer) error {
 }
 
 func (l *Lt) error(p LtProduct, status C.int) error {
-	return fmt.Errorf("cublasLt %s refuses a product of %d×%d and %d×%d: status %d (%s)",
+	return fmt.Errorf("cublasLt %s rejected a matmul of %d×%d and %d×%d: status %d (%s)",
 		l.version, p.Rows, p.Depth, p.Depth, p.Cols, int(status), C.GoString(C.lt_reason(l.lt, status)))
 }
 

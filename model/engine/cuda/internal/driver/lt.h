@@ -1,12 +1,11 @@
-// Products by cublasLt, each operation in one call from Go. A function that returns an int returns
-// a cublasStatus_t.
+// This header wraps cuBLASLt with one cgo call per operation. An int result is a cublasStatus_t.
 #ifndef DPT_LT_H
 #define DPT_LT_H
 
 #include "card.h"
 #include "cublaslt.h"
 
-// lt is an open cublasLt on one card.
+// lt is a cuBLASLt handle for one GPU.
 typedef struct lt lt;
 
 // lt_product is y [rows,cols] = x [rows,depth]·w for row-major matrices. w is [depth,cols], or
@@ -16,11 +15,11 @@ typedef struct {
 	int64_t y_ld, x_ld, w_ld;
 	int transposed;
 	int bf16;        // x and w are bfloat16, else float32
-	int y_bf16;      // y is
+	int y_bf16;      // y is bfloat16
 	int accumulate;  // y += x·w
 } lt_product;
 
-// lt_open starts the library on the card. It returns nil and writes the reason if it fails.
+// lt_open creates a handle. On failure it returns NULL and writes the reason.
 lt *lt_open(card *c, void *library, char *reason, size_t size);
 void lt_close(card *c, lt *l);
 size_t lt_version(lt *l);
@@ -28,14 +27,13 @@ size_t lt_version(lt *l);
 // lt_reason is the library's text for a status.
 const char *lt_reason(lt *l, int status);
 
-// lt_algorithms writes the algorithms that the library finds best for a product, the best first, and
-// their number, at most LT_MOST. They sum each element in one go, need no workspace, and take matrices whose rows
-// begin at multiples of 16 bytes.
+// lt_algorithms returns at most LT_MOST algorithms, best first. They use neither a workspace nor
+// split-K, and require 16-byte aligned rows.
 enum { LT_MOST = 16 };
 int lt_algorithms(card *c, lt *l, const lt_product *p, lt_algorithm *found, int most, int *count);
 
-// lt_multiply launches a product by an algorithm, which may come from a product of another number of
-// rows.
+// lt_multiply launches a matmul with an algorithm that may have been selected for a different row
+// count.
 int lt_multiply(card *c, lt *l, const lt_product *p, const lt_algorithm *algorithm, uint64_t y, uint64_t x,
 	uint64_t w);
 

@@ -18,13 +18,13 @@ import (
 	"gorgonia.org/cu"
 )
 
-// ringBytes is how far uploads run ahead of the card.
+// ringBytes is the maximum size of pending uploads.
 const ringBytes = C.RING_SEGMENTS * C.RING_SEGMENT
 
-// Pointer is an address in the card's memory.
+// Pointer is a device address.
 type Pointer uint64
 
-// Free returns the bytes of the card's memory that no process holds, and all that it has.
+// Free returns the free and total device memory in bytes.
 func (d *Device) Free() (free, total int64, err error) {
 	err = d.do(func() (err error) {
 		free, total, err = cu.MemInfo()
@@ -36,8 +36,7 @@ func (d *Device) Free() (free, total int64, err error) {
 	return free, total, nil
 }
 
-// Alloc returns n bytes of the card's memory, aligned to 256, with undefined content. The error
-// wraps ErrOutOfMemory if the card has too few.
+// Alloc allocates n uninitialized bytes, aligned to 256. The error may wrap ErrOutOfMemory.
 func (d *Device) Alloc(n int) (Pointer, error) {
 	var p cu.DevicePtr
 	err := d.do(func() (err error) {
@@ -58,7 +57,7 @@ func (d *Device) Alloc(n int) (Pointer, error) {
 	return Pointer(p), nil
 }
 
-// size writes a number of bytes for people.
+// size formats a byte count in binary units, to match nvidia-smi.
 func size(n int64) string {
 	if n < 1<<30 {
 		return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
@@ -66,7 +65,7 @@ func size(n int64) string {
 	return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
 }
 
-// Release gives back what Alloc returned, after the launches that may use it. Pointer 0 is nothing.
+// Release frees an allocation after pending launches finish. Releasing 0 is a no-op.
 func (d *Device) Release(p Pointer) {
 	if p == 0 {
 		return
@@ -98,7 +97,7 @@ func (d *Device) Fill(p Pointer, value byte, n int) {
 	}
 }
 
-// Copy copies n bytes within the card's memory. The two ranges do not overlap.
+// Copy copies n bytes between non-overlapping device ranges.
 func (d *Device) Copy(dst, src Pointer, n int) {
 	if n == 0 || d.Err() != nil {
 		return
@@ -111,8 +110,8 @@ func (d *Device) Copy(dst, src Pointer, n int) {
 	}
 }
 
-// Upload copies n bytes to the card. src may be reused at once: it goes through pinned memory,
-// 32 MiB ahead of the card.
+// Upload enqueues a copy of n bytes to the device through pinned memory. src may be reused
+// immediately.
 func (d *Device) Upload(dst Pointer, src unsafe.Pointer, n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -124,8 +123,8 @@ func (d *Device) Upload(dst Pointer, src unsafe.Pointer, n int) {
 	}
 }
 
-// Download waits for all launches and copies n bytes from the card. If one of them failed it
-// returns the kept error and copies nothing.
+// Download waits for pending work and copies n bytes from the device, or returns the deferred
+// error.
 func (d *Device) Download(dst unsafe.Pointer, src Pointer, n int) error {
 	if d.Err() != nil {
 		return d.Synchronize()
@@ -134,7 +133,7 @@ func (d *Device) Download(dst unsafe.Pointer, src Pointer, n int) error {
 	if failed == nil {
 		return nil
 	}
-	if err := d.Synchronize(); err != nil { // an earlier launch is to blame
+	if err := d.Synchronize(); err != nil { // An earlier launch failed.
 		return err
 	}
 	return fmt.Errorf("copy %d bytes from the GPU: %w", n, failed)

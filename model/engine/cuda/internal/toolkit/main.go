@@ -1,12 +1,10 @@
-// Toolkit brings together what a build with the tag gpu needs: NVIDIA's cuda.h, from a CUDA 12
-// toolkit of this machine or else from its Python package, and libcuda.a, which opens the driver
-// when the program runs. No toolkit, driver or card has to be there. It writes
+// Toolkit prepares a build with the gpu tag without requiring a CUDA toolkit, driver or GPU. It
+// takes cuda.h from a local CUDA 12 toolkit or from PyPI, and builds a stub libcuda.a that loads
+// the driver at run time. It updates these files:
 //
 //	bin/cuda/include/cuda.h
 //	bin/cuda/lib/libcuda.a
-//	bin/cuda/env              the environment of go build, vet and test: `. bin/cuda/env`
-//
-// and does nothing where they are up to date.
+//	bin/cuda/env    source this file before go build, vet or test
 package main
 
 import (
@@ -27,7 +25,7 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/toolkit/wheel"
 )
 
-// The package that has cuda.h, and the digest of that file in it.
+// These constants pin the package that provides cuda.h and the header's digest.
 const (
 	runtimePackage = "nvidia-cuda-runtime-cu12==12.9.79"
 	headerPattern  = "nvidia/cuda_runtime/include/cuda.h"
@@ -38,10 +36,10 @@ const (
 var trampolines []byte
 
 func main() {
-	dir := flag.String("o", filepath.Join("bin", "cuda"), "`folder` to write to")
+	dir := flag.String("o", filepath.Join("bin", "cuda"), "write the files to `dir`")
 	flag.Parse()
 	if err := run(*dir); err != nil {
-		os.Remove(filepath.Join(*dir, "env")) // it promises that the rest is there
+		os.Remove(filepath.Join(*dir, "env")) // Its presence indicates a complete setup.
 		fmt.Fprintln(os.Stderr, "toolkit:", err)
 		os.Exit(1)
 	}
@@ -57,8 +55,8 @@ func run(dir string) error {
 		return err
 	}
 	if strings.ContainsAny(dir, " \t\n'\"$\\`") {
-		return fmt.Errorf("folder %q: found a space or quote in its name, which cgo's flags cannot carry: "+
-			"build in another folder", dir)
+		return fmt.Errorf("directory %q has a space or quote in its name, which cgo flags do not support; build in "+
+			"another directory", dir)
 	}
 	if err := header(filepath.Join(dir, "include")); err != nil {
 		return err
@@ -107,7 +105,7 @@ func usable(name string) bool {
 	return err == nil && cudaVersion.Match(text)
 }
 
-// library builds libcuda.a in dir. What it was made from lies beside it.
+// library builds libcuda.a in dir and keeps its source to detect changes.
 func library(dir string) error {
 	out, err := exec.Command("go", "env", "CC").Output()
 	if err != nil {
@@ -146,8 +144,7 @@ func library(dir string) error {
 	return write(source, text)
 }
 
-// environment writes the shell variables with which cgo finds both. Ours come first, before a
-// toolkit and a driver that the machine may have.
+// environment writes cgo variables that give these files precedence over an installed toolkit.
 func environment(dir string) error {
 	return write(filepath.Join(dir, "env"), fmt.Appendf(nil, `export CGO_CFLAGS="-I%s ${CGO_CFLAGS--g -O2}"
 export CGO_LDFLAGS="-L%s ${CGO_LDFLAGS--g -O2}"

@@ -1,5 +1,5 @@
-// Package wheel brings files of NVIDIA's Python packages onto a machine. pip finds them, so its own
-// configuration decides where they come from. Nothing is installed.
+// Package wheel extracts files from Python wheels without installing them. It downloads with pip
+// and respects its configuration.
 package wheel
 
 import (
@@ -55,7 +55,7 @@ func Unpack(requirement, pattern, dir string) error {
 	return nil
 }
 
-// download has pip write one wheel into dir.
+// download fetches one wheel into dir with pip.
 func download(requirement, dir string) error {
 	python := os.Getenv("PYTHON")
 	if python == "" {
@@ -77,7 +77,7 @@ func download(requirement, dir string) error {
 	return nil
 }
 
-// write copies f to name, which appears whole or not at all.
+// write extracts f atomically.
 func write(f *zip.File, name string) (err error) {
 	if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
 		return err
