@@ -67,7 +67,7 @@ func TestGPUOrCPU(t *testing.T) {
 		{Options{Device: GPU(0)}, "cuda/f32/"},
 		{Options{Engine: "cuda", DType: bf16}, "cuda/bf16/"},
 		{Options{Engine: "portable"}, "portable/"},
-		{Options{Device: GPU(1)}, "--gpu 1: this machine has 1 GPU"},
+		{Options{Device: GPU(1)}, "GPU 1: this machine has 1 GPU"},
 		{Options{Device: CPU, Engine: "cuda"}, "engine cuda on device cpu"},
 		{Options{Device: GPU(0), Engine: "portable"}, "engine portable on device gpu 0"},
 	} {

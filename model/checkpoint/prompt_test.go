@@ -98,12 +98,12 @@ func bf16(v []float32) []byte {
 func TestWritePromptRefuses(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "p.safetensors")
 	for want, change := range map[string]func(*Prompt){
-		"tensor prompt: 6 numbers, want 8": func(p *Prompt) { p.Length = 4 },
-		"tensor A: 2 numbers, want 4":      func(p *Prompt) { p.Factors[0].Shape = []int{2, 2} },
-		"tensor A: factors must be sorted":    func(p *Prompt) { slices.Reverse(p.Factors) },
-		"tensor prompt: want factors":      func(p *Prompt) { p.Factors[1].Name = "prompt" },
-		"want both positive":               func(p *Prompt) { p.Dim = 0 },
-		"number 0 is NaN":                  func(p *Prompt) { p.Factors[1].Data[0] = float32(math.NaN()) },
+		"tensor prompt: 6 elements, want 8": func(p *Prompt) { p.Length = 4 },
+		"tensor A: 2 elements, want 4":      func(p *Prompt) { p.Factors[0].Shape = []int{2, 2} },
+		"tensor A: factors must be sorted":  func(p *Prompt) { slices.Reverse(p.Factors) },
+		"tensor prompt: factors must be":    func(p *Prompt) { p.Factors[1].Name = "prompt" },
+		"want both positive":                func(p *Prompt) { p.Dim = 0 },
+		"element 0 is NaN":                  func(p *Prompt) { p.Factors[1].Data[0] = float32(math.NaN()) },
 	} {
 		p := dpt()
 		change(&p)

@@ -138,7 +138,7 @@ type Table interface {
 }
 
 // NormWeight is the elementwise scale of an RMSNorm layer.
-type Gain interface {
+type NormWeight interface {
 	Len() int
 }
 
@@ -197,7 +197,7 @@ type Engine interface {
 	// TableLinear returns the table as the weight of an output projection, y = x·tableᵀ. The
 	// memory is shared if the engine can do so.
 	TableLinear(t Table) (Linear, error)
-	NewGain(w []float32) (Gain, error)
+	NewNormWeight(w []float32) (NormWeight, error)
 	// NewBias copies a bias table: values[h*(hi-lo+1) + d-lo] is added to head h's scores at
 	// distance d in [lo, hi]. Distances outside use the nearest end. lo ≤ 0 ≤ hi.
 	NewBias(heads, lo, hi int, values []float32) (Bias, error)
@@ -225,13 +225,13 @@ type Engine interface {
 
 	// NormForward: y [n,e] = x·r ∘ g with r [n,1] = 1/sqrt(mean(x²)+eps), T5's RMS norm.
 	// Backward needs x and r.
-	NormForward(y, r, x Tensor, g Gain, eps float64)
+	NormForward(y, r, x Tensor, g NormWeight, eps float64)
 	// AddNormForward: sum [n,e] = x + delta, then NormForward(y, r, sum, g, eps). sum may be x
 	// itself.
-	AddNormForward(sum, y, r, x, delta Tensor, g Gain, eps float64)
+	AddNormForward(sum, y, r, x, delta Tensor, g NormWeight, eps float64)
 	// NormBackward: dx [n,e] += the gradient of x, given dy [n,e]. On entry, dx holds the gradient
 	// from the residual connection.
-	NormBackward(dx, dy, x, r Tensor, g Gain)
+	NormBackward(dx, dy, x, r Tensor, g NormWeight)
 
 	// LinearForward: y [n,out] = x [n,in]·Wᵀ. Saves nothing: a frozen layer's backward needs
 	// only its weight.

@@ -11,9 +11,9 @@ type Trainer interface {
 	// LinearWeightGradient: dw [out,in] += dyᵀ·x for dy [n,out] and x [n,in], the gradient and
 	// the input of LinearForward with a weight [out,in].
 	LinearWeightGradient(dw, dy, x Tensor)
-	// NormGainGradient: dg [1,e] += Σ over rows of dy∘x·r, for NormForward's x [n,e] and r
+	// NormWeightGradient: dg [1,e] += Σ over rows of dy∘x·r, for NormForward's x [n,e] and r
 	// [n,1] and the gradient dy [n,e] of its result.
-	NormGainGradient(dg, dy, x, r Tensor)
+	NormWeightGradient(dg, dy, x, r Tensor)
 	// AttentionBiasGradient: dbias [heads, hi-lo+1] += the gradient of bias, whose distances are lo
 	// to hi, for the operands of AttentionBackward.
 	AttentionBiasGradient(dbias, dout, out, lse, q, k, v Tensor, seg Segments, bias Bias, heads int)
@@ -22,7 +22,7 @@ type Trainer interface {
 	// TableLinear may or may not share memory with its table, so update both.
 	SetLinear(w Linear, weights ...[]float32) error
 	SetTable(t Table, w []float32) error
-	SetGain(g Gain, w []float32) error
+	SetNormWeight(g NormWeight, w []float32) error
 	SetBias(b Bias, values []float32) error
 
 	// DownloadFloat32 is Download to float32.

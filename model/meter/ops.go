@@ -57,19 +57,19 @@ func (m *Engine) ScatterRows(dst, src engine.Tensor, rows engine.Index) {
 	m.record(Other, 0, began)
 }
 
-func (m *Engine) NormForward(y, r, x engine.Tensor, g engine.Gain, eps float64) {
+func (m *Engine) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
 	began := time.Now()
 	m.Engine.NormForward(y, r, x, g, eps)
 	m.record(Other, 0, began)
 }
 
-func (m *Engine) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.Gain, eps float64) {
+func (m *Engine) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
 	began := time.Now()
 	m.Engine.AddNormForward(sum, y, r, x, delta, g, eps)
 	m.record(Other, 0, began)
 }
 
-func (m *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.Gain) {
+func (m *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 	began := time.Now()
 	m.Engine.NormBackward(dx, dy, x, r, g)
 	m.record(Other, 0, began)

@@ -19,9 +19,9 @@ func (m *Engine) LinearWeightGradient(dw, dy, x engine.Tensor) {
 	m.record(Linear, 2*float64(dy.Rows())*float64(dw.Rows())*float64(dw.Cols()), began)
 }
 
-func (m *Engine) NormGainGradient(dg, dy, x, r engine.Tensor) {
+func (m *Engine) NormWeightGradient(dg, dy, x, r engine.Tensor) {
 	began := time.Now()
-	m.trainer().NormGainGradient(dg, dy, x, r)
+	m.trainer().NormWeightGradient(dg, dy, x, r)
 	m.record(Other, 0, began)
 }
 
@@ -42,7 +42,9 @@ func (m *Engine) SetLinear(w engine.Linear, weights ...[]float32) error {
 
 func (m *Engine) SetTable(t engine.Table, w []float32) error { return m.trainer().SetTable(t, w) }
 
-func (m *Engine) SetGain(g engine.Gain, w []float32) error { return m.trainer().SetGain(g, w) }
+func (m *Engine) SetNormWeight(g engine.NormWeight, w []float32) error {
+	return m.trainer().SetNormWeight(g, w)
+}
 
 func (m *Engine) SetBias(b engine.Bias, values []float32) error {
 	return m.trainer().SetBias(b, values)

@@ -244,9 +244,9 @@ func TestMethodsRefuse(t *testing.T) {
 		}
 	}
 	for want, s := range map[string]Initializer{
-		"want one positive":             {Seed: 1},
-		"uniform range is ±0.5, want one":     {Std: 1, Uniform: 0.5},
-		"standard deviation NaN":        {Std: math.NaN()},
+		"want one positive":                  {Seed: 1},
+		"uniform range is ±0.5, want one":    {Std: 1, Uniform: 0.5},
+		"standard deviation is NaN":          {Std: math.NaN()},
 		"initial embeddings have 3 elements": {Std: 1, Rows: make([]float32, 3)},
 	} {
 		if _, err := (Config{Method: "pt", Dim: 2, Length: 2}).Init(s); err == nil ||

@@ -31,7 +31,7 @@ func (w randomWeights) Float32(name string, shape ...int) ([]float32, error) {
 	scale, shift := 1/math.Sqrt(float64(shape[len(shape)-1])), 0.0
 	switch {
 	case len(shape) == 1:
-		scale, shift = 0.1, 1 // a norm's gain
+		scale, shift = 0.1, 1 // a norm's normWeight
 	case name == "shared.weight":
 		scale = 1
 	}

@@ -46,5 +46,5 @@ func (shapesOnly) NewLinear(engine.LinearSpec) (engine.Linear, error)    { retur
 func (shapesOnly) NewHeads(int, int, []float32) (engine.Heads, error)    { return nil, nil }
 func (shapesOnly) NewTable(int, int, []float32) (engine.Table, error)    { return nil, nil }
 func (shapesOnly) TableLinear(engine.Table) (engine.Linear, error)       { return nil, nil }
-func (shapesOnly) NewGain([]float32) (engine.Gain, error)                { return nil, nil }
+func (shapesOnly) NewNormWeight([]float32) (engine.NormWeight, error)    { return nil, nil }
 func (shapesOnly) NewBias(int, int, int, []float32) (engine.Bias, error) { return nil, nil }

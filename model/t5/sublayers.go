@@ -37,7 +37,7 @@ func (l *sublayers) norm(ws engine.Workspace, s stream, w rmsNorm, next projecti
 // normBackward adds the gradient of the norm's input to dx, given the gradient dy of its output.
 func (l *sublayers) normBackward(dx, dy engine.Tensor, s normSaved, w rmsNorm) {
 	if w.grad != nil {
-		l.trainer.NormGainGradient(w.grad, dy, s.x, s.r)
+		l.trainer.NormWeightGradient(w.grad, dy, s.x, s.r)
 	}
 	l.eng.NormBackward(dx, dy, s.x, s.r, w.weight)
 }

@@ -17,7 +17,7 @@ type Weights interface {
 
 // rmsNorm is the weight [d_model] of an RMSNorm layer.
 type rmsNorm struct {
-	weight engine.Gain
+	weight engine.NormWeight
 	grad   engine.Tensor // [1, d_model] gradient accumulator; nil if the weight is frozen
 }
 
@@ -84,7 +84,7 @@ func (l *loader) norm(name string) rmsNorm {
 	if l.err != nil {
 		return rmsNorm{}
 	}
-	g, err := l.eng.NewGain(w)
+	g, err := l.eng.NewNormWeight(w)
 	l.keep(name, err)
 	return rmsNorm{weight: g}
 }

@@ -67,7 +67,7 @@ func TestBenchStep(t *testing.T) {
 	text := cmdtest.MustRun(t, nil, "bench", "step", "--shape", "tiny", "--batch", "1", "--source-length", "5",
 		"--passes", "1", "--time", "5ms")
 	for _, want := range []string{
-		"examples/s", "share of the limit", "share of the fastest", "encoder backward",
+		"examples/s", "utilization (median)", "utilization (fastest)", "encoder backward",
 		"disabled               none",
 	} {
 		if !strings.Contains(text, want) {
@@ -125,7 +125,7 @@ func TestBenchUsage(t *testing.T) {
 		"":                                 "no command given, want step, data, load or help",
 		"fast":                             "unknown command fast, want step, data, load or help",
 		"step --shape t5-xxl":              "--shape t5-xxl: want t5-small",
-		"step --model . --shape tiny":      "--model . and --shape tiny, want one of them",
+		"step --model . --shape tiny":      "--model . and --shape tiny are mutually exclusive",
 		"step --without speed":             "want ragged, absorption, first-layer or shared-passes",
 		"step --micro-batch -1":            "--micro-batch -1: want at least 0",
 		"step --batch 0":                   "--batch 0: want at least 1",

@@ -20,7 +20,7 @@ func loadCommand() *cli.Command {
 			"unmeasured first load warms the page cache.")
 	cmd.Short = "Benchmark model loading"
 	cmd.Examples = []cli.Example{{Command: "dpt bench load --model ./t5-base --dtype bf16"}}
-	cmd.Group("Model").String(&dir, "model", models.Usage, models.Check).
+	cmd.Group("Model").String(&dir, "model", "load "+models.Usage, models.Check).
 		DefaultText("the embedded model")
 	flags.Bind(cmd.Group("Engine"))
 	cmd.Group("Measurement").Int(&loads, "loads", "load `N` times", cli.AtLeast(1))

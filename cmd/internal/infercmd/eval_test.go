@@ -111,7 +111,7 @@ labels = [{data = "good", target = "copy"}, "bad"]
 		t.Errorf("predictions %+v", lines)
 	}
 	code, _, errs := cmdtest.Run(t, nil, "eval", "--task", description, "--split", "test", "--submission", dir)
-	if code != 1 || !strings.Contains(errs, "reviews is none of SuperGLUE's") {
+	if code != 1 || !strings.Contains(errs, "reviews is not part of SuperGLUE") {
 		t.Errorf("exit %d: %s; want a refusal of the submission", code, errs)
 	}
 	cmdtest.MustRun(t, nil, "eval", "--task", description, "--split", "test", "--max-target-length", "2",

@@ -33,7 +33,7 @@ func (f *pipelineFlags) bind(cmd *cli.Command) {
 // bindModel is bind without --prompt.
 func (f *pipelineFlags) bindModel(cmd *cli.Command) {
 	g := cmd.Group("Model")
-	g.String(&f.model, "model", models.Usage, models.Check).DefaultText("the embedded tiny T5")
+	g.String(&f.model, "model", "load "+models.Usage, models.Check).DefaultText("the embedded tiny T5")
 	models.BindTokenizer(g, &f.tokenizer).DefaultText("the model's")
 	f.device.Bind(cmd.Group("Engine"))
 }

@@ -36,7 +36,7 @@ func Predict() *cli.Command {
 	f := predictFlags{format: "jsonl", fields: map[string]*string{}}
 	cmd := cli.NewCommand("dpt predict", "--model DIR --prompt FILE [--FIELD TEXT ...] [< inputs.jsonl]",
 		"Run inference on the fields given as flags, or on each line of standard input. For a JSON string or "+
-			`an object with the string "source": what the model reads, and the answer is its output as a JSON `+
+			`an object with the string "source", the result is the generated text as a JSON `+
 			"string. An object with the task's fields is formatted as in training; if the task has labels, the "+
 			"result is the most probable label and the probability of each label.")
 	cmd.Short = "Predict labels or generate text"

@@ -73,7 +73,7 @@ func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) 
 	if p.Schema().Task == (dataset.Task{}) {
 		source, ok := fields["source"]
 		if !ok {
-			return nil, errors.New(`found no column "source", want it, or --task for the columns of a task`)
+			return nil, errors.New(`found no column "source"; add it, or pass --task to use a task's columns`)
 		}
 		return p.Text(source), nil
 	}

@@ -28,17 +28,13 @@ type scoreFlags struct {
 func Score() *cli.Command {
 	var f scoreFlags
 	cmd := cli.NewCommand("dpt score", "--model DIR --data pairs.jsonl [--prompt FILE] [--grad OUT] [--logits OUT]",
-		`Reads a JSON object {"source", "target"} from each line and prints {"loss", "tokens"} for it: the mean `+
-			`token loss of its target, </s> included, as Transformers gives it for that pair alone, and the number `+
-			`of target tokens. The last line is the same for all pairs together: the mean over all target tokens.`)
+		`Read {"source", "target"} objects as JSON lines and print {"loss", "tokens"} for each: the mean token loss, `+
+			`as in Transformers, and the target length including </s>. A final line covers all target tokens.`)
 	cmd.Short = "Compute losses, logits and gradients of source-target pairs"
-	cmd.Notes = `--grad writes the gradient of the last line's loss as safetensors: "prompt" [c, e], a row per ` +
-		`virtual token, and for every tensor that the prompt is made of a tensor with a d before its name, such as ` +
-		`"dA" [e, b] and "dB" [b, c] of a decomposed prompt. All are float32.` + "\n\n" +
-		`--weight-grad writes the same gradient with respect to all weights of the model, a tensor under each ` +
-		`weight's name. There is no --prompt then.` + "\n\n" +
-		`--logits writes "logits.0", "logits.1", ... [target tokens, vocabulary], float32: a tensor per line of the ` +
-		`data, counted from 0.`
+	cmd.Notes = `All outputs are float32 safetensors. --grad writes the gradient of the overall loss: "prompt" ` +
+		`[c, e] and one tensor per trained factor, such as "dA" [e, b] and "dB" [b, c]. --weight-grad writes one ` +
+		`tensor per model weight and cannot be used with --prompt. --logits writes "logits.0", "logits.1", ... ` +
+		`[target tokens, vocabulary], one per input line.`
 	cmd.Examples = []cli.Example{{
 		Command: "dpt score --model ./t5-large --data pairs.jsonl --prompt runs/r1/prompt.safetensors " +
 			"--grad grad.safetensors",

@@ -100,10 +100,10 @@ func TestServeAnswersAsPredict(t *testing.T) {
 
 func TestServeWantsPrompts(t *testing.T) {
 	for _, test := range []struct{ args, want string }{
-		{"serve", "no prompt is named"},
+		{"serve", "no prompt specified"},
 		{"serve --prompt x", "found no name, want NAME=PATH"},
-		{"serve --prompt a/b=x", `found the name "a/b"`},
 		{"serve --prompt-dir . --listen 0.0.0.0:0", "non-loopback address without TLS"},
+		{"serve --prompt a/b=x", `invalid prompt name "a/b"`},
 	} {
 		if code, _, errs := cmdtest.RunExact(t, nil, strings.Fields(test.args)...); code != cli.ExitUsage ||
 			!strings.Contains(errs, test.want) {

@@ -50,7 +50,7 @@ func TestExport(t *testing.T) {
 		t.Error("a prompt exported as it is has other bytes")
 	}
 	if code, _, errs := cmdtest.Run(t, nil, "export", "--prompt", file, "--format", "prompt", "--out", again); code != 1 ||
-		!strings.Contains(errs, "want a new file, or --force") {
+		!strings.Contains(errs, "choose a new file or pass --force") {
 		t.Errorf("over a file: exit %d, stderr %q, want 1", code, errs)
 	}
 
@@ -65,10 +65,10 @@ func TestExportWantsOneSource(t *testing.T) {
 		args []string
 		want string
 	}{
-		{nil, "want --prompt FILE, --coord ADDRESS or --state DIR"},
+		{nil, "pass --prompt FILE, --coord ADDRESS or --state DIR"},
 		{[]string{"--prompt", file, "--state", "."}, "found --prompt and --state, want one of them"},
-		{[]string{"--state", ".", "--best", "--step", "3"}, "found --best and --step 3"},
-		{[]string{"--prompt", file, "--job", "j"}, "want --coord or --state with them"},
+		{[]string{"--state", ".", "--best", "--step", "3"}, "--best and --step 3"},
+		{[]string{"--prompt", file, "--job", "j"}, "require --coord or --state"},
 	} {
 		code, _, errs := cmdtest.Run(t, nil, append([]string{"export", "--out", "x"}, test.args...)...)
 		if code != cli.ExitUsage || !strings.Contains(errs, test.want) {

@@ -86,7 +86,7 @@ func exportCommand() *cli.Command {
 	cmd.Examples = []cli.Example{{Command: "dpt model export --out ./tiny-t5"}}
 	g := cmd.Group("Model")
 	g.String(&out, "out", "write to `DIR`, which must be new or empty", cli.NotEmpty).Required()
-	g.String(&name, "model", models.Usage, models.Check).DefaultText("the embedded tiny T5")
+	g.String(&name, "model", "load "+models.Usage, models.Check).DefaultText("the embedded tiny T5")
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		dir, err := models.Find(ctx, name, cli.DefaultLog().Logger(std.Err), std.Err)
 		if err != nil {

@@ -43,7 +43,7 @@ func TestPush(t *testing.T) {
 
 	t.Setenv("HF_TOKEN", "another")
 	for args, want := range map[string]string{
-		"push " + run + " o/n":           "the token needs the right to",
+		"push " + run + " o/n":           "use a token with write access",
 		"push " + t.TempDir() + " o/n":   "found no adapter and no model",
 		"push " + run:                    "want a directory and the name of a repository",
 		"push " + run + " not/a/name/of": "invalid hub name",

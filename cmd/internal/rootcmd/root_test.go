@@ -46,7 +46,7 @@ func TestUsageErrors(t *testing.T) {
 		{"predict --max-target-length 0", "--max-target-length 0: want at least 1"},
 		{"predict --prompt " + dir, "found a directory, want a file"},
 		{"predict --promt x", "unknown flag --promt, did you mean --prompt?"},
-		{"export --out x", "dpt export: no prompt is named"},
+		{"export --out x", "dpt export: no prompt specified"},
 		{"certs a", "dpt certs: --out is missing"},
 		{"certs --out x", "dpt certs: no host given"},
 		{"certs --out x a b,c:7", `host "c:7" in b,c:7: found a port, want a DNS name or an IP address`},
@@ -112,7 +112,7 @@ func TestFailures(t *testing.T) {
 		}
 	}
 	code, _, errs := cmdtest.Run(t, nil, "eval", "--prompt", cmdtest.WritePrompt(t, dir, "notask.safetensors", noTask))
-	if code != cli.ExitUsage || !strings.Contains(errs, "does not say which task") {
+	if code != cli.ExitUsage || !strings.Contains(errs, "does not record its task") {
 		t.Errorf("eval with a prompt of no task: exit %d, stderr %q", code, errs)
 	}
 }

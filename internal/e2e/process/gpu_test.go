@@ -38,7 +38,7 @@ func TestGPUMissing(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "2"})
 	w := start(t, "dpt-worker", "--gpu", "3")
 	w.mustEnd(1)
-	if want := "--gpu 3: this machine has 2 GPUs"; !strings.Contains(w.stderr.String(), want) {
+	if want := "GPU 3: this machine has 2 GPUs"; !strings.Contains(w.stderr.String(), want) {
 		t.Errorf("says %q, want %q", w.stderr.String(), want)
 	}
 }

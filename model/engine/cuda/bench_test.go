@@ -33,12 +33,12 @@ func BenchmarkLinear(b *testing.B) {
 		wm := w.(*linear).w
 		for _, direction := range []string{"forward", "backward"} {
 			forward := direction == "forward"
-			found, err := e.methodOf(shapeOf(wm, forward, true))
+			found, err := e.planFor(shapeOf(wm, forward, true))
 			if err != nil {
 				b.Fatal(err)
 			}
 			for _, n := range rows {
-				for _, m := range []*method{found, {shape: found.shape, own: true}} {
+				for _, m := range []*matmulPlan{found, {shape: found.shape, own: true}} {
 					from, to := mat(x).span(0, n), mat(y).span(0, n)
 					if !forward {
 						from, to = to, from
@@ -52,7 +52,7 @@ func BenchmarkLinear(b *testing.B) {
 }
 
 // text describes the method.
-func (m *method) text() string {
+func (m *matmulPlan) text() string {
 	switch {
 	case m.own:
 		return "own kernels"
@@ -65,7 +65,7 @@ func (m *method) text() string {
 	}
 }
 
-func benchMethod(b *testing.B, e *Engine, m *method, y, x, w matrix) {
+func benchMethod(b *testing.B, e *Engine, m *matmulPlan, y, x, w matrix) {
 	multiply := func(n int) {
 		for range n {
 			if err := e.run(m, y, x, w, false); err != nil {

@@ -27,15 +27,15 @@ type Engine struct {
 	bf16 bool
 	lt   *driver.Lt // nil if only native matmuls are used
 
-	methods map[shape]*method // matmul plan for each weight shape
+	plans map[shape]*matmulPlan // matmul plan for each weight shape
 
-	held      map[driver.Pointer]int // sizes of the weight and workspace allocations
-	shortages int                    // number of failed tensor allocations
-	staging   block                  // device buffer for dtype conversion
-	scratch   block                  // temporary memory of the current op
-	host      []float32              // host buffer for Download
-	best      []uint64               // Argmax's candidates
-	args      *[32]uint64            // kernel arguments; allocated separately to satisfy cgo's pointer rules
+	held          map[driver.Pointer]int // sizes of the weight and workspace allocations
+	allocFailures int                    // number of failed tensor allocations
+	staging       block                  // device buffer for dtype conversion
+	scratch       block                  // temporary memory of the current op
+	host          []float32              // host buffer for Download
+	best          []uint64               // Argmax's candidates
+	args          *[32]uint64            // kernel arguments; allocated separately to satisfy cgo's pointer rules
 }
 
 // New opens a GPU.
@@ -53,12 +53,12 @@ func open(opt Options) (*Engine, error) {
 		return nil, err
 	}
 	e := &Engine{
-		dev:     dev,
-		info:    dev.Info(),
-		bf16:    opt.BF16,
-		methods: map[shape]*method{},
-		held:    map[driver.Pointer]int{},
-		args:    new([32]uint64),
+		dev:   dev,
+		info:  dev.Info(),
+		bf16:  opt.BF16,
+		plans: map[shape]*matmulPlan{},
+		held:  map[driver.Pointer]int{},
+		args:  new([32]uint64),
 	}
 	image, err := kernels.Image(e.info.Major, e.info.Minor)
 	if err == nil {
@@ -76,19 +76,19 @@ func open(opt Options) (*Engine, error) {
 // Name returns a description such as "cuda/bf16/NVIDIA H100 80GB HBM3/79.1 GiB/CUDA 13.0/cublasLt
 // 13.0.2". The CUDA version is the newest that the driver supports.
 func (e *Engine) Name() string {
-	products := "native"
+	matmuls := "native"
 	if e.lt != nil {
-		products = "cublasLt " + e.lt.Version()
+		matmuls = "cublasLt " + e.lt.Version()
 	}
 	return fmt.Sprintf("cuda/%s/%s/%.1f GiB/CUDA %d.%d/%s", e.dtype(), e.info.Name, float64(e.info.Memory)/(1<<30),
-		e.info.Driver/1000, e.info.Driver%1000/10, products)
+		e.info.Driver/1000, e.info.Driver%1000/10, matmuls)
 }
 
 // Numerics returns a class such as "cuda/bf16/sm_90/0123456789abcdef/cublasLt
 // 12.9.1/0123456789abcdef", with digests of the kernels and of the matmul plans.
 func (e *Engine) Numerics() string {
 	return fmt.Sprintf("cuda/%s/sm_%d%d/%s/%s", e.dtype(), e.info.Major, e.info.Minor, kernels.Digest()[:16],
-		e.productNumerics())
+		e.matmulNumerics())
 }
 
 func (e *Engine) dtype() string {

@@ -48,7 +48,7 @@ func mustOpen(t testing.TB, opt Options) *Engine {
 	return e
 }
 
-// eachType runs f with an engine for each type of products.
+// eachType runs f with an engine for each type of matmuls.
 func eachType(t *testing.T, f func(t *testing.T, e *Engine)) {
 	for _, b := range []bool{false, true} {
 		e := mustOpen(t, Options{BF16: b})

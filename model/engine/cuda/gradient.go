@@ -10,15 +10,15 @@ func (e *Engine) LinearWeightGradient(dw, dy, x engine.Tensor) {
 	dwm, dym, xm := mat(dw), mat(dy), mat(x)
 	dwm.check("LinearWeightGradient", int(dym.cols), int(xm.cols))
 	xm.check("LinearWeightGradient", int(dym.rows), int(xm.cols))
-	e.multiply(product{
-		c:          dwm,
-		a:          dym,
-		b:          xm,
-		rows:       dwm.rows,
-		cols:       dwm.cols,
-		depth:      dym.rows,
-		aTurned:    1,
-		bTurned:    1,
-		accumulate: 1,
+	e.multiply(matmul{
+		c:           dwm,
+		a:           dym,
+		b:           xm,
+		rows:        dwm.rows,
+		cols:        dwm.cols,
+		depth:       dym.rows,
+		aTransposed: 1,
+		bTransposed: 1,
+		accumulate:  1,
 	}, 1)
 }

@@ -36,17 +36,17 @@ func (e *Engine) NewHeads(n, in int, w []float32) (engine.Heads, error) {
 func (e *Engine) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
 	h, ym, xm := w.(*heads), mat(y), mat(x)
 	h.check("ExpandHeads", xm, ym)
-	e.multiply(product{
-		c:       h.first(ym),
-		a:       xm,
-		b:       h.w,
-		cStep:   int64(ym.ld),
-		aStep:   int64(h.d),
-		bStep:   int64(h.d) * int64(h.w.ld),
-		rows:    xm.rows,
-		cols:    h.w.cols,
-		depth:   int32(h.d),
-		bTurned: 1,
+	e.multiply(matmul{
+		c:           h.first(ym),
+		a:           xm,
+		b:           h.w,
+		cStep:       int64(ym.ld),
+		aStep:       int64(h.d),
+		bStep:       int64(h.d) * int64(h.w.ld),
+		rows:        xm.rows,
+		cols:        h.w.cols,
+		depth:       int32(h.d),
+		bTransposed: 1,
 	}, h.n)
 }
 
@@ -54,7 +54,7 @@ func (e *Engine) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
 func (e *Engine) ContractHeads(y, x engine.Tensor, w engine.Heads) {
 	h, ym, xm := w.(*heads), mat(y), mat(x)
 	h.check("ContractHeads", ym, xm)
-	e.multiply(product{
+	e.multiply(matmul{
 		c:     ym,
 		a:     h.first(xm),
 		b:     h.w,

@@ -114,7 +114,7 @@ func (e *Engine) multiplyFrozen(y, x, w matrix, transposed, accumulate bool) {
 	if y.rows == 0 {
 		return
 	}
-	m, err := e.methodOf(shapeOf(w, transposed, y.bf16 == 1))
+	m, err := e.planFor(shapeOf(w, transposed, y.bf16 == 1))
 	if err == nil {
 		err = e.run(m, y, x, w, accumulate)
 	}

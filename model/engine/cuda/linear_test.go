@@ -11,33 +11,33 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// products is what a test computes with a weight [out,in]: forward in both precisions, and backward
+// matmuls is what a test computes with a weight [out,in]: forward in both precisions, and backward
 // in both, the wide one accumulated.
-type products struct {
+type matmuls struct {
 	out, in int
 	w       engine.Linear
 	x, dy   []float32
 	dx      []float32 // what the gradient is added to
 }
 
-func newProducts(
+func newMatmuls(
 	t *testing.T,
 	e *Engine,
 	r *rand.Rand,
 	rows, out, in int,
 	values func(*rand.Rand, int) []float32,
-) products {
+) matmuls {
 	t.Helper()
 	w, err := e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{values(r, in), values(r, (out-1)*in)}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return products{out, in, w, values(r, rows*in), values(r, rows*out), values(r, rows*in)}
+	return matmuls{out, in, w, values(r, rows*in), values(r, rows*out), values(r, rows*in)}
 }
 
 // run computes n rows from the first on, with operands that begin so many columns into their
 // memory.
-func (p *products) run(t *testing.T, e *Engine, first, n, shift int) [][]float32 {
+func (p *matmuls) run(t *testing.T, e *Engine, first, n, shift int) [][]float32 {
 	t.Helper()
 	ws := e.NewWorkspace()
 	tensor := func(precision engine.Precision, cols int, values []float32) engine.Tensor {
@@ -58,7 +58,7 @@ func (p *products) run(t *testing.T, e *Engine, first, n, shift int) [][]float32
 }
 
 // checkRows checks that each row has the same bits whatever is computed with it.
-func (p *products) checkRows(t *testing.T, e *Engine, rows int) {
+func (p *matmuls) checkRows(t *testing.T, e *Engine, rows int) {
 	t.Helper()
 	cols := []int{p.out, p.out, p.in, p.in}
 	all := p.run(t, e, 0, rows, 0)
@@ -72,14 +72,14 @@ func (p *products) checkRows(t *testing.T, e *Engine, rows int) {
 	}
 }
 
-// TestLinear: products with a weight are exact where float32 is, and a row's bits do not depend on
+// TestLinear: matmuls with a weight are exact where float32 is, and a row's bits do not depend on
 // the others.
 func TestLinear(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		for _, s := range [][2]int{{192, 64}, {64, 264}, {33, 70}} {
 			const rows = 300
 			r := rand.New(rand.NewPCG(1, 2))
-			p := newProducts(t, e, r, rows, s[0], s[1], normal)
+			p := newMatmuls(t, e, r, rows, s[0], s[1], normal)
 			p.checkRows(t, e, rows)
 
 			weights := integers(r, s[0]*s[1])
@@ -116,7 +116,7 @@ func TestLinear(t *testing.T) {
 	})
 }
 
-// TestRowsOfT5: rows keep their bits in products as large as those of T5-Large, on a GPU. The
+// TestRowsOfT5: rows keep their bits in matmuls as large as those of T5-Large, on a GPU. The
 // emulated one computes smaller ones.
 func TestRowsOfT5(t *testing.T) {
 	shapes, rows := [][2]int{{96, 32}}, 700
@@ -125,19 +125,19 @@ func TestRowsOfT5(t *testing.T) {
 	}
 	eachType(t, func(t *testing.T, e *Engine) {
 		for _, s := range shapes {
-			p := newProducts(t, e, rand.New(rand.NewPCG(1, 2)), rows, s[0], s[1], normal)
+			p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), rows, s[0], s[1], normal)
 			p.checkRows(t, e, rows)
 		}
 	})
 }
 
-// TestProductsAgain: products that ran before allocate neither Go's memory nor the GPU's, also
+// TestProductsAgain: matmuls that ran before allocate neither Go's memory nor the GPU's, also
 // where their operands are copied.
 func TestProductsAgain(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		const rows, out, in = 50, 64, 72
 		r, ws := rand.New(rand.NewPCG(1, 2)), e.NewWorkspace()
-		p := newProducts(t, e, r, rows, out, in, normal)
+		p := newMatmuls(t, e, r, rows, out, in, normal)
 		heads, err := e.NewHeads(4, in, normal(r, out*in))
 		if err != nil {
 			t.Fatal(err)
@@ -155,10 +155,10 @@ func TestProductsAgain(t *testing.T) {
 		step()
 		held := len(e.held)
 		if n := testing.AllocsPerRun(5, step); n > 0 {
-			t.Errorf("products allocate %v times", n)
+			t.Errorf("matmuls allocate %v times", n)
 		}
 		if len(e.held) != held {
-			t.Errorf("products take %d more blocks of the GPU's memory", len(e.held)-held)
+			t.Errorf("matmuls take %d more blocks of the GPU's memory", len(e.held)-held)
 		}
 		if err := e.dev.Synchronize(); err != nil {
 			t.Error(err)

@@ -26,13 +26,13 @@ func chunked[A any](e *Engine, kernel string, rows, cols int32, args A) {
 func heldThreads(cols int) int { return 32 * blocks(cols, 32*heldCols) }
 
 type normArgs struct {
-	y, r, x, gain matrix
-	eps           float32
+	y, r, x, normWeight matrix
+	eps                 float32
 }
 
 // NormForward implements engine.Engine.
-func (e *Engine) NormForward(y, r, x engine.Tensor, g engine.Gain, eps float64) {
-	a := normArgs{mat(y), mat(r), mat(x), g.(*gain).w, float32(eps)}
+func (e *Engine) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
+	a := normArgs{mat(y), mat(r), mat(x), g.(*normWeight).w, float32(eps)}
 	checkNorm("NormForward", a.y, a.r, a.x, g)
 	if a.x.rows > 0 {
 		launch(e, "norm_forward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
@@ -40,13 +40,13 @@ func (e *Engine) NormForward(y, r, x engine.Tensor, g engine.Gain, eps float64) 
 }
 
 type addNormArgs struct {
-	sum, y, r, x, delta, gain matrix
-	eps                       float32
+	sum, y, r, x, delta, normWeight matrix
+	eps                             float32
 }
 
 // AddNormForward implements engine.Engine.
-func (e *Engine) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.Gain, eps float64) {
-	a := addNormArgs{mat(sum), mat(y), mat(r), mat(x), mat(delta), g.(*gain).w, float32(eps)}
+func (e *Engine) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
+	a := addNormArgs{mat(sum), mat(y), mat(r), mat(x), mat(delta), g.(*normWeight).w, float32(eps)}
 	checkNorm("AddNormForward", a.y, a.r, a.x, g)
 	a.sum.check("AddNormForward", x.Rows(), x.Cols())
 	a.delta.check("AddNormForward", x.Rows(), x.Cols())
@@ -55,17 +55,17 @@ func (e *Engine) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.Gain
 	}
 }
 
-func checkNorm(op string, y, r, x matrix, g engine.Gain) {
+func checkNorm(op string, y, r, x matrix, g engine.NormWeight) {
 	x.check(op, int(x.rows), g.Len())
 	y.check(op, int(x.rows), int(x.cols))
 	r.check(op, int(x.rows), 1)
 }
 
-type normBackwardArgs struct{ dx, dy, x, r, gain matrix }
+type normBackwardArgs struct{ dx, dy, x, r, normWeight matrix }
 
 // NormBackward implements engine.Engine.
-func (e *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.Gain) {
-	a := normBackwardArgs{mat(dx), mat(dy), mat(x), mat(r), g.(*gain).w}
+func (e *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
+	a := normBackwardArgs{mat(dx), mat(dy), mat(x), mat(r), g.(*normWeight).w}
 	checkNorm("NormBackward", a.dx, a.r, a.x, g)
 	a.dy.check("NormBackward", x.Rows(), x.Cols())
 	if a.x.rows > 0 {
@@ -147,27 +147,27 @@ func (m matrix) halves() (left, right matrix) {
 }
 
 // normWeightRows is the number of rows that each thread sums in NormWeightGradient.
-const gainRows = 64
+const normWeightRows = 64
 
-type gainPartsArgs struct {
+type normWeightPartsArgs struct {
 	parts, dy, x, r matrix
 	rows            int32
 }
 
 type addPartsArgs struct{ sum, parts matrix }
 
-// NormGainGradient implements engine.Trainer. Rows are summed in order, gainRows at a time, and
+// NormWeightGradient implements engine.Trainer. Rows are summed in order, normWeightRows at a time, and
 // then the sums.
-func (e *Engine) NormGainGradient(dg, dy, x, r engine.Tensor) {
-	sum, a := mat(dg), gainPartsArgs{dy: mat(dy), x: mat(x), r: mat(r), rows: gainRows}
-	sum.check("NormGainGradient", 1, x.Cols())
-	a.dy.check("NormGainGradient", x.Rows(), x.Cols())
-	a.r.check("NormGainGradient", x.Rows(), 1)
+func (e *Engine) NormWeightGradient(dg, dy, x, r engine.Tensor) {
+	sum, a := mat(dg), normWeightPartsArgs{dy: mat(dy), x: mat(x), r: mat(r), rows: normWeightRows}
+	sum.check("NormWeightGradient", 1, x.Cols())
+	a.dy.check("NormWeightGradient", x.Rows(), x.Cols())
+	a.r.check("NormWeightGradient", x.Rows(), 1)
 	if x.Rows() == 0 || x.Cols() == 0 {
 		return
 	}
-	parts := blocks(x.Rows(), gainRows)
+	parts := blocks(x.Rows(), normWeightRows)
 	a.parts = dense(e.temporary(4*parts*x.Cols()), parts, x.Cols())
-	chunked(e, "gain_parts", a.parts.rows, a.parts.cols, a)
+	chunked(e, "norm_weight_parts", a.parts.rows, a.parts.cols, a)
 	launch(e, "add_parts", driver.Grid{X: blocks(x.Cols(), chunkThreads)}, chunkThreads, addPartsArgs{sum, a.parts})
 }

@@ -26,7 +26,7 @@ func download(t *testing.T, e *Engine, x engine.Tensor) []float32 {
 func TestLayouts(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		const n, cols = 5, 1104 // a row takes more than one warp, and halves of it are whole chunks
-		gain, err := e.NewGain(normal(rand.New(rand.NewPCG(1, 1)), cols))
+		normWeight, err := e.NewNormWeight(normal(rand.New(rand.NewPCG(1, 1)), cols))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -41,11 +41,11 @@ func TestLayouts(t *testing.T) {
 				x, delta, dx, rs := tensor(engine.Wide, n, cols), tensor(p, n, cols), tensor(engine.Wide, n, cols),
 					tensor(engine.Wide, n, 1)
 				sum, y, dg := tensor(engine.Wide, n, cols), tensor(p, n, cols), tensor(engine.Wide, 1, cols)
-				e.NormForward(y, rs, x, gain, 1e-6)
+				e.NormForward(y, rs, x, normWeight, 1e-6)
 				out = append(out, download(t, e, y), download(t, e, rs))
-				e.AddNormForward(sum, y, rs, x, delta, gain, 1e-6)
-				e.NormBackward(dx, delta, sum, rs, gain)
-				e.NormGainGradient(dg, delta, sum, rs)
+				e.AddNormForward(sum, y, rs, x, delta, normWeight, 1e-6)
+				e.NormBackward(dx, delta, sum, rs, normWeight)
+				e.NormWeightGradient(dg, delta, sum, rs)
 				prompt := tensor(engine.Wide, 2, cols)
 				e.EmbedBackward(prompt, delta, ws.Index([]int32{-1, -2, -1, 7, -1}))
 				for _, x := range []engine.Tensor{sum, y, rs, dx, dg, prompt} {
@@ -162,14 +162,14 @@ func TestEmbedBackwardOrder(t *testing.T) {
 	}
 }
 
-// TestGainTooLong: a norm that no block can hold is refused when its gain is made.
-func TestGainTooLong(t *testing.T) {
+// TestNormWeightTooLong: a norm that no block can hold is refused when its normWeight is made.
+func TestNormWeightTooLong(t *testing.T) {
 	e := mustOpen(t, Options{})
-	want := fmt.Sprintf("gain: %d elements, want at most %d for a norm on a GPU", maxNormCols+1, maxNormCols)
-	if _, err := e.NewGain(make([]float32, maxNormCols+1)); err == nil || err.Error() != want {
+	want := fmt.Sprintf("norm weight: %d elements, want at most %d for a norm on a GPU", maxNormCols+1, maxNormCols)
+	if _, err := e.NewNormWeight(make([]float32, maxNormCols+1)); err == nil || err.Error() != want {
 		t.Errorf("error %v, want %s", err, want)
 	}
-	longest, err := e.NewGain(slices.Repeat([]float32{2}, maxNormCols))
+	longest, err := e.NewNormWeight(slices.Repeat([]float32{2}, maxNormCols))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestSteadyState(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		const n, cols = 20, 70
 		r, ws := rand.New(rand.NewPCG(1, 2)), e.NewWorkspace()
-		gain, err := e.NewGain(normal(r, cols))
+		normWeight, err := e.NewNormWeight(normal(r, cols))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -208,14 +208,14 @@ func TestSteadyState(t *testing.T) {
 			r, loss := ws.Tensor(engine.Wide, n, 1), ws.Tensor(engine.Wide, n, 1)
 			e.Upload(prompt, data)
 			e.EmbedForward(x, table, prompt, index)
-			e.NormForward(y, r, x, gain, 1e-6)
+			e.NormForward(y, r, x, normWeight, 1e-6)
 			e.ReLUForward(y, y, positive)
 			e.ReLUBackward(y, y, positive)
-			e.AddNormForward(x, dy, r, x, y, gain, 1e-6)
+			e.AddNormForward(x, dy, r, x, y, normWeight, 1e-6)
 			e.CrossEntropyForward(loss, r, x, ws.Index(best))
 			e.CrossEntropyBackward(dx, x, r, ws.Index(best))
-			e.NormBackward(dx, dy, x, r, gain)
-			e.NormGainGradient(ws.View(prompt, 0, 1, 0, cols), dy, x, r)
+			e.NormBackward(dx, dy, x, r, normWeight)
+			e.NormWeightGradient(ws.View(prompt, 0, 1, 0, cols), dy, x, r)
 			e.EmbedBackward(prompt, dx, index)
 			if err := e.Argmax(best, x); err != nil {
 				t.Fatal(err)

@@ -22,7 +22,7 @@ type sharedRowsArgs struct {
 	tiles          int32
 }
 
-type sharedProductArgs struct {
+type sharedMatmulArgs struct {
 	y, p, x, p2, x2   matrix
 	segments          driver.Pointer
 	tiles, accumulate int32
@@ -98,7 +98,7 @@ func (e *Engine) wideForward(a attention) {
 	grid := driver.Grid{X: a.seg.Len() * int(s.tiles), Y: blocks(a.seg.kMax, 64)}
 	launchShared(e, kernel, grid, 128, tiles64(4, size), sharedScoresArgs{scores: scores, q: a.q, k: a.k, spec: s})
 	e.eachRow("shared_softmax", a.seg, sharedRowsArgs{x: scores, y: p, lse: a.lse})
-	e.sharedProduct("shared_queries_", size, a.seg, a.seg.qMax, sharedProductArgs{y: a.out, p: p, x: a.v})
+	e.sharedMatmul("shared_queries_", size, a.seg, a.seg.qMax, sharedMatmulArgs{y: a.out, p: p, x: a.v})
 }
 
 // wideBackward computes one head. If g.dv is empty, the key and value gradients are both added to
@@ -114,14 +114,14 @@ func (e *Engine) wideBackward(a attention, g attentionGradients) {
 	launchShared(e, kernel, grid, 128, tiles64(4, size), sharedScoresArgs{
 		p, ds, a.q, a.k, g.dout, a.v, a.lse.p, sums, int64(a.lse.ld), s,
 	})
-	e.sharedProduct("shared_queries_", size, a.seg, a.seg.qMax, sharedProductArgs{y: g.dq, p: ds, x: a.k})
+	e.sharedMatmul("shared_queries_", size, a.seg, a.seg.qMax, sharedMatmulArgs{y: g.dq, p: ds, x: a.k})
 	if g.dv.cols == 0 {
-		e.sharedProduct("shared_keys_", size, a.seg, a.seg.kMax,
-			sharedProductArgs{y: g.dk, p: ds, x: a.q, p2: p, x2: g.dout, accumulate: 1})
+		e.sharedMatmul("shared_keys_", size, a.seg, a.seg.kMax,
+			sharedMatmulArgs{y: g.dk, p: ds, x: a.q, p2: p, x2: g.dout, accumulate: 1})
 		return
 	}
-	e.sharedProduct("shared_keys_", size, a.seg, a.seg.kMax, sharedProductArgs{y: g.dk, p: ds, x: a.q})
-	e.sharedProduct("shared_keys_", size, a.seg, a.seg.kMax, sharedProductArgs{y: g.dv, p: p, x: g.dout})
+	e.sharedMatmul("shared_keys_", size, a.seg, a.seg.kMax, sharedMatmulArgs{y: g.dk, p: ds, x: a.q})
+	e.sharedMatmul("shared_keys_", size, a.seg, a.seg.kMax, sharedMatmulArgs{y: g.dv, p: p, x: g.dout})
 }
 
 // eachRow launches a kernel with a warp for each query row of the segments.
@@ -132,7 +132,7 @@ func (e *Engine) eachRow(kernel string, s *segments, args sharedRowsArgs) {
 }
 
 // sharedMatmul launches a matmul whose output spans have at most `longest` rows.
-func (e *Engine) sharedProduct(kernel string, size int, s *segments, longest int, args sharedProductArgs) {
+func (e *Engine) sharedMatmul(kernel string, size int, s *segments, longest int, args sharedMatmulArgs) {
 	tiles, held := blocks(longest, 64), 4
 	if size == 4 {
 		kernel, held = kernel+"f32", 5 // One extra tile holds the transposed operand.

@@ -38,7 +38,7 @@ func (e *Engine) prepare(l *linear) error {
 			if bf16 && !e.bf16 {
 				continue
 			}
-			if _, err := e.methodOf(shapeOf(l.w, transposed, bf16)); err != nil {
+			if _, err := e.planFor(shapeOf(l.w, transposed, bf16)); err != nil {
 				return fmt.Errorf("linear: %w", err)
 			}
 		}
@@ -47,20 +47,20 @@ func (e *Engine) prepare(l *linear) error {
 }
 
 // planFor returns the cached plan for a shape, selecting it on first use.
-func (e *Engine) methodOf(s shape) (*method, error) {
-	if m, ok := e.methods[s]; ok {
+func (e *Engine) planFor(s shape) (*matmulPlan, error) {
+	if m, ok := e.plans[s]; ok {
 		return m, nil
 	}
 	m, err := e.find(s)
 	if err != nil {
 		return nil, fmt.Errorf("test matmul algorithms for %d by %d columns: %w", s.depth, s.cols, err)
 	}
-	e.methods[s] = m
+	e.plans[s] = m
 	return m, nil
 }
 
-func (e *Engine) find(s shape) (*method, error) {
-	own := &method{shape: s, own: true}
+func (e *Engine) find(s shape) (*matmulPlan, error) {
+	own := &matmulPlan{shape: s, own: true}
 	// Other sizes would break the 16-byte row alignment.
 	if e.lt == nil || s.cols%8 != 0 || s.depth%8 != 0 {
 		return own, nil
@@ -69,21 +69,21 @@ func (e *Engine) find(s shape) (*method, error) {
 	if err != nil {
 		return nil, err
 	}
-	var unlimitedRows, limitedRows []*method
+	var unlimitedRows, limitedRows []*matmulPlan
 	for _, a := range algorithms {
 		unlimitedRows = append(unlimitedRows,
-			&method{shape: s, algorithm: a, least: 1, most: unlimited},
-			&method{shape: s, algorithm: a, least: fewRows, most: unlimited})
-		limitedRows = append(limitedRows, &method{shape: s, algorithm: a, least: fixedRows, most: fixedRows})
+			&matmulPlan{shape: s, algorithm: a, least: 1, most: unlimited},
+			&matmulPlan{shape: s, algorithm: a, least: fewRows, most: unlimited})
+		limitedRows = append(limitedRows, &matmulPlan{shape: s, algorithm: a, least: fixedRows, most: fixedRows})
 	}
-	m, err := e.firstThatHolds(s, unlimitedRows, 256)
+	m, err := e.firstInvariant(s, unlimitedRows, 256)
 	if err != nil {
 		return nil, err
 	}
 	if m != nil {
 		return e.withSmall(m)
 	}
-	if m, err = e.firstThatHolds(s, limitedRows, 2*fixedRows); m == nil && err == nil {
+	if m, err = e.firstInvariant(s, limitedRows, 2*fixedRows); m == nil && err == nil {
 		m = own
 	}
 	return m, err
@@ -95,7 +95,7 @@ func (e *Engine) algorithms(s shape, rows int) ([]driver.LtAlgorithm, error) {
 	if s.transposed {
 		ld = s.depth
 	}
-	found, err := e.lt.Algorithms(driver.LtProduct{
+	found, err := e.lt.Algorithms(driver.LtMatmul{
 		Rows:       rows,
 		Cols:       s.cols,
 		Depth:      s.depth,
@@ -110,25 +110,25 @@ func (e *Engine) algorithms(s shape, rows int) ([]driver.LtAlgorithm, error) {
 }
 
 // withSmall adds a small-batch algorithm to the plan if a bitwise identical one exists.
-func (e *Engine) withSmall(m *method) (*method, error) {
+func (e *Engine) withSmall(m *matmulPlan) (*matmulPlan, error) {
 	algorithms, err := e.algorithms(m.shape, typicalSmallRows)
 	if err != nil {
 		return nil, err
 	}
-	var methods []*method
+	var plans []*matmulPlan
 	for _, a := range algorithms {
 		if a == m.algorithm { // the next ones are expected to be slower
 			break
 		}
 		with := *m
 		with.small, with.smallRows = a, smallRows
-		methods = append(methods, &with)
+		plans = append(plans, &with)
 	}
-	if len(methods) == 0 {
+	if len(plans) == 0 {
 		return m, nil
 	}
 	// Test with enough rows to exercise both algorithms.
-	with, err := e.firstThatHolds(m.shape, methods, 2*smallRows)
+	with, err := e.firstInvariant(m.shape, plans, 2*smallRows)
 	if with == nil && err == nil {
 		with = m
 	}
@@ -137,14 +137,14 @@ func (e *Engine) withSmall(m *method) (*method, error) {
 
 // firstInvariant returns the first plan that is batch invariant in a trial with at least the given
 // row count, or nil.
-func (e *Engine) firstThatHolds(s shape, methods []*method, rows int) (*method, error) {
+func (e *Engine) firstInvariant(s shape, plans []*matmulPlan, rows int) (*matmulPlan, error) {
 	t, err := e.newTrial(s, rows)
 	if err != nil {
 		return nil, err
 	}
 	defer e.free(t.memory)
-	for _, m := range methods {
-		if ok, err := t.holds(m); ok || err != nil {
+	for _, m := range plans {
+		if ok, err := t.invariant(m); ok || err != nil {
 			return m, err
 		}
 	}
@@ -215,7 +215,7 @@ func (e *Engine) newTrial(s shape, rows int) (*trial, error) {
 	}
 	// The two halves of each sum cancel, leaving only rounding error, which reveals the summation
 	// order even in bfloat16.
-	w := trialOperandArgs{m: t.w, cols: int32(s.depth), turns: 1, scale: 1, seed: 1}
+	w := trialOperandArgs{m: t.w, cols: int32(s.depth), negate: 1, scale: 1, seed: 1}
 	if !s.transposed {
 		w.rows, w.cols = w.cols, 0
 	}
@@ -224,7 +224,7 @@ func (e *Engine) newTrial(s shape, rows int) (*trial, error) {
 }
 
 // invariant reports whether each row is bitwise identical in all parts, and sets the plan's digest.
-func (t *trial) holds(m *method) (bool, error) {
+func (t *trial) invariant(m *matmulPlan) (bool, error) {
 	at := 0
 	for i, p := range t.parts {
 		// Vary the operand addresses between parts.
@@ -266,10 +266,10 @@ func (t *trial) holds(m *method) (bool, error) {
 }
 
 type trialOperandArgs struct {
-	m                        matrix
-	first, rows, cols, turns int32
-	scale                    float32
-	seed                     uint32
+	m                         matrix
+	first, rows, cols, negate int32
+	scale                     float32
+	seed                      uint32
 }
 
 func (t *trial) make(a trialOperandArgs) {
@@ -282,12 +282,12 @@ type digestArgs struct {
 }
 
 // matmulNumerics returns "native", or the cuBLASLt version with a digest of all plans.
-func (e *Engine) productNumerics() string {
+func (e *Engine) matmulNumerics() string {
 	if e.lt == nil {
 		return "native"
 	}
 	var sum uint64 // A sum is independent of the loading order.
-	for _, m := range e.methods {
+	for _, m := range e.plans {
 		sum += m.digest
 	}
 	return fmt.Sprintf("cublasLt %s/%016x", e.lt.Version(), sum)

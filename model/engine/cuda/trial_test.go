@@ -19,22 +19,22 @@ func TestMethods(t *testing.T) {
 		name        string
 		unstable    string // algorithms, and how
 		instability string
-		want        method
+		want        matmulPlan
 	}{
-		{"all keep the bits", "0", "0", method{least: 1, most: unlimited, smallRows: smallRows}},
-		{"the first has other bits for few rows", "1", "0", method{least: fewRows, most: unlimited}},
-		{"the first two have bits of their own for each number of rows", "2", "1", method{least: 1, most: unlimited}},
-		{"all have bits of their own for each number of rows", "3", "1", method{least: fixedRows, most: fixedRows}},
-		{"all have other bits in each half of the rows", "3", "2", method{own: true}},
+		{"all keep the bits", "0", "0", matmulPlan{least: 1, most: unlimited, smallRows: smallRows}},
+		{"the first has other bits for few rows", "1", "0", matmulPlan{least: fewRows, most: unlimited}},
+		{"the first two have bits of their own for each number of rows", "2", "1", matmulPlan{least: 1, most: unlimited}},
+		{"all have bits of their own for each number of rows", "3", "1", matmulPlan{least: fixedRows, most: fixedRows}},
+		{"all have other bits in each half of the rows", "3", "2", matmulPlan{own: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			emulated.Use(t, emulated.Setting{Name: emulated.Unstable, Value: c.unstable},
 				emulated.Setting{Name: emulated.Instability, Value: c.instability})
 			for _, bf16 := range []bool{false, true} {
 				e := mustOpen(t, Options{BF16: bf16})
-				p := newProducts(t, e, rand.New(rand.NewPCG(1, 2)), rows, 64, 264, normal)
+				p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), rows, 64, 264, normal)
 				p.checkRows(t, e, rows)
-				for _, m := range e.methods {
+				for _, m := range e.plans {
 					if m.least != c.want.least || m.most != c.want.most || m.own != c.want.own ||
 						m.smallRows != c.want.smallRows {
 						t.Errorf("%+v: found %d to %d rows a launch, own kernels %v, another algorithm up to %d rows, "+
@@ -60,10 +60,10 @@ func TestWithoutCublasLt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := newProducts(t, e, rand.New(rand.NewPCG(1, 2)), 300, 64, 264, normal)
+		p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), 300, 64, 264, normal)
 		p.checkRows(t, e, 300)
-		if !strings.HasSuffix(e.Numerics(), "/own products") {
-			t.Errorf("numerics %q, want own products at the end", e.Numerics())
+		if !strings.HasSuffix(e.Numerics(), "/native") {
+			t.Errorf("numerics %q, want native at the end", e.Numerics())
 		}
 		if err := e.Close(); err != nil {
 			t.Error(err)

@@ -39,20 +39,20 @@ func (e *Engine) keep(w []float32) (driver.Pointer, error) {
 	return p, nil
 }
 
-type gain struct{ w matrix }
+type normWeight struct{ w matrix }
 
-func (g *gain) Len() int { return int(g.w.cols) }
+func (g *normWeight) Len() int { return int(g.w.cols) }
 
-// NewGain copies the scale of a norm.
-func (e *Engine) NewGain(w []float32) (engine.Gain, error) {
+// NewNormWeight copies the scale of a norm.
+func (e *Engine) NewNormWeight(w []float32) (engine.NormWeight, error) {
 	if len(w) > maxNormCols {
-		return nil, fmt.Errorf("gain: %d elements, want at most %d for a norm on a GPU", len(w), maxNormCols)
+		return nil, fmt.Errorf("norm weight: %d elements, want at most %d for a norm on a GPU", len(w), maxNormCols)
 	}
 	p, err := e.keep(w)
 	if err != nil {
-		return nil, fmt.Errorf("gain: %w", err)
+		return nil, fmt.Errorf("norm weight: %w", err)
 	}
-	return &gain{dense(p, 1, len(w))}, nil
+	return &normWeight{dense(p, 1, len(w))}, nil
 }
 
 // bias holds, per head, one value for each distance lo..hi.
@@ -83,8 +83,8 @@ func (e *Engine) SetTable(t engine.Table, w []float32) error {
 }
 
 // SetNormWeight implements engine.Trainer.
-func (e *Engine) SetGain(g engine.Gain, w []float32) error {
-	return e.set("gain", g.(*gain).w.p, g.Len(), w)
+func (e *Engine) SetNormWeight(g engine.NormWeight, w []float32) error {
+	return e.set("norm weight", g.(*normWeight).w.p, g.Len(), w)
 }
 
 // SetBias replaces the values of a bias.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
-	"github.com/dptune/dpt/model/engine/internal/pile"
+	"github.com/dptune/dpt/model/engine/internal/stack"
 )
 
 const (
@@ -29,10 +29,10 @@ type workspace struct {
 	live    int // total bytes allocated
 	most    int // maximum of live
 	seen    int // Engine.shortages at the latest Reset
-	tensors pile.Pile[tensor]
-	masks   pile.Pile[mask]
-	indexes pile.Pile[index]
-	segs    pile.Pile[segments]
+	tensors stack.Stack[tensor]
+	masks   stack.Stack[mask]
+	indexes stack.Stack[index]
+	segs    stack.Stack[segments]
 	marks   []mark
 	groups  grouping
 	upload  []int32
@@ -72,7 +72,7 @@ func (w *workspace) take(n int) driver.Pointer {
 		if err := w.grow(max(size, all/4, chunkBytes)); err != nil {
 			if err = w.grow(size); err != nil {
 				w.e.dev.Fail(fmt.Errorf("memory for tensors: %w", err))
-				w.e.shortages++
+				w.e.allocFailures++
 				return 0
 			}
 		}
@@ -161,7 +161,7 @@ func (w *workspace) Release(m int) {
 }
 
 func (w *workspace) Reset() {
-	short := w.seen != w.e.shortages
+	short := w.seen != w.e.allocFailures
 	if short || len(w.chunks) > 1 {
 		for _, c := range w.chunks {
 			w.e.free(c.p)
@@ -170,7 +170,7 @@ func (w *workspace) Reset() {
 	}
 	switch {
 	case short:
-		w.seen, w.most = w.e.shortages, 0
+		w.seen, w.most = w.e.allocFailures, 0
 	case len(w.chunks) == 0 && w.most > 0:
 		// Leave headroom for a slightly larger step. If this fails, take allocates on demand.
 		_ = w.grow(w.most + w.most/8)

@@ -26,7 +26,7 @@ const (
 	benchRows     = benchExamples * benchLength
 )
 
-// bench alternates op with plain, a call that does the same number of products and nothing else,
+// bench alternates op with plain, a call that does the same number of matmuls and nothing else,
 // and reports op's speed and its share of plain's.
 func bench(b *testing.B, name string, flops float64, op, plain func()) {
 	b.Run(name, func(b *testing.B) {
@@ -47,18 +47,18 @@ func bench(b *testing.B, name string, flops float64, op, plain func()) {
 	})
 }
 
-// plainTask multiplies the same 64 rows again and again: the fastest that products can be.
+// plainTask multiplies the same 64 rows again and again: the fastest that matmuls can be.
 type plainTask struct {
 	e    *Engine
-	p    *product // the library's
+	p    *matmul // the library's
 	w    *packed
 	x, y []*tensor
 }
 
 func (t *plainTask) Do(_, worker int) {
 	if t.w.layout != nil {
-		own := panelTask{e: t.e, w: []*packed{t.w}, y: *t.y[worker]}
-		own.multiply(*t.x[worker], 0, 0, 0, t.w.panels(), t.w.memories[0])
+		native := panelTask{e: t.e, w: []*packed{t.w}, y: *t.y[worker]}
+		native.multiply(*t.x[worker], 0, 0, 0, t.w.panels(), t.w.memories[0])
 		return
 	}
 	if err := t.e.multiply(t.p.gemms[base], worker, t.x[worker].p, t.w.parts[0], t.y[worker].p); err != nil {
@@ -66,15 +66,15 @@ func (t *plainTask) Do(_, worker int) {
 	}
 }
 
-// plain returns a call that does about as many operations as flops by products [64,in]·[in,out].
+// plain returns a call that does about as many operations as flops by matmuls [64,in]·[in,out].
 func plain(e *Engine, ws engine.Workspace, in, out int, flops float64) func() {
 	l := must(e.NewLinear(engine.LinearSpec{
 		In:      in,
 		Weights: [][]float32{normal(rand.New(rand.NewPCG(1, 2)), in*out)},
 	})).(*linear)
 	t := &plainTask{e: e, w: l.forward[0]}
-	if !e.own {
-		t.p = must(e.product(productKey{in, out, e.source(), f32}))
+	if !e.native {
+		t.p = must(e.matmul(matmulKey{in, out, e.source(), f32}))
 	}
 	for range e.pool.Workers() {
 		x := ws.Tensor(engine.Narrow, blockRows[base], in).(*tensor)

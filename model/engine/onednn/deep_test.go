@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/model/internal/enginetest"
 )
 
-// TestDeep tries the products that users get in float32, and the kernels' own in bfloat16: the
+// TestDeep tries the matmuls that users get in float32, and the kernels' own in bfloat16: the
 // library adds up bfloat16 in its own way.
 func TestDeep(t *testing.T) {
 	deep := func(opt Options) func(t *testing.T) {

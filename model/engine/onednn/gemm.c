@@ -161,7 +161,7 @@ dpt_gemm *dpt_gemm_new(dpt_dnnl *d, long m, long k, long n, int src, int dst, co
 	dpt_gemm *g = calloc(1, sizeof *g);
 	if (!g || !(g->workers = calloc(d->workers, sizeof *g->workers))) {
 		free(g);
-		fail("product", dnnl_out_of_memory);
+		fail("matmul", dnnl_out_of_memory);
 		return NULL;
 	}
 	g->d = d;

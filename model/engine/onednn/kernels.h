@@ -52,7 +52,7 @@ typedef struct {
 	dpt_mat y, y2, x, x2;
 	dpt_mat r; // [rows, 1], float32
 	dpt_bits bits; // optional; p may be NULL
-	const float *gain;
+	const float *weight;
 	const int32_t *ids;
 	int32_t *out;
 	double eps, s;
@@ -84,11 +84,11 @@ typedef struct {
 	int bf16; // operands may be rounded to bfloat16
 } dpt_weight_gradient;
 
-// dpt_gain_gradient is dg [1,·] += Σ dy∘x·r over n rows; dg and r are float32.
+// dpt_norm_weight_gradient is dg [1,·] += Σ dy∘x·r over n rows; dg and r are float32.
 typedef struct {
 	dpt_mat dg, dy, x, r;
 	long n;
-} dpt_gain_gradient;
+} dpt_norm_weight_gradient;
 
 // dpt_matmul describes y = x·w or y += x·w for weights w [k,·] packed in consecutive panels. x has
 // the weights' type; bfloat16 rows are zero-padded to an even length. Accumulation is in float32.
@@ -97,7 +97,7 @@ typedef struct {
 	const void *w;
 	long k;
 	int add;
-} dpt_product;
+} dpt_matmul;
 
 typedef struct {
 	const char *name;
@@ -112,7 +112,7 @@ typedef struct {
 	// of dw.
 	void (*weight_gradient)(const dpt_weight_gradient *a, long part, void *scratch);
 	size_t (*weight_gradient_scratch)(void);
-	void (*gain_gradient)(const dpt_gain_gradient *a, long from, long to);
+	void (*norm_weight_gradient)(const dpt_norm_weight_gradient *a, long from, long to);
 	void (*bias_gradient)(const dpt_attn *a, long head, long segments, void *scratch);
 	size_t (*bias_gradient_scratch)(const dpt_attn *a, long queries, long keys);
 	// pack packs columns [first, last), where column j starts at w + j*ld, and zeroes the padding.
@@ -120,10 +120,10 @@ typedef struct {
 	void (*pack)(const dpt_layout *to, void *dst, const float *w, long ld, long first, long last);
 	// This function sets dst(at+i, j) = src(i0+j, j0+i) for i < rows and all j. It leaves padding
 	// untouched, and the dtypes must match.
-	void (*turn)(const dpt_layout *from, const void *src, long i0, long j0, long rows, const dpt_layout *to, void *dst, long at);
+	void (*transpose_packed)(const dpt_layout *from, const void *src, long i0, long j0, long rows, const dpt_layout *to, void *dst, long at);
 	// The native matmuls are indexed by weight dtype, and NULL where oneDNN is faster. Results are
 	// independent of the row count.
-	void (*product[2])(const dpt_product *p, long rows, long cols);
+	void (*matmul[2])(const dpt_matmul *p, long rows, long cols);
 	long panel; // panel width in columns
 	// For tests: y = exp(x), log(x), tanh(x).
 	void (*exp)(float *y, const float *x, long n);

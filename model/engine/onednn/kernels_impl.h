@@ -226,7 +226,7 @@ static void test_log(float *y, const float *x, long n) { EACH(n) storef(y, j, m,
 static void test_tanh(float *y, const float *x, long n) { EACH(n) storef(y, j, m, tanhv(loadf(x, j, m))); }
 
 #include "rows_impl.h"
-#include "product_impl.h"
+#include "matmul_impl.h"
 #include "attention_impl.h"
 #include "train_impl.h"
 #include "pack_impl.h"
@@ -234,7 +234,7 @@ static void test_tanh(float *y, const float *x, long n) { EACH(n) storef(y, j, m
 // GCC cannot prove that block sums are stored before they are read.
 #pragma GCC diagnostic ignored "-Wmaybe-uninitialized"
 #endif
-#include "frozen_impl.h"
+#include "native_impl.h"
 
 const dpt_kernels TABLE = {
 	.name = NAME,
@@ -244,12 +244,12 @@ const dpt_kernels TABLE = {
 	.attention_scratch = attention_scratch,
 	.weight_gradient = weight_gradient,
 	.weight_gradient_scratch = weight_gradient_scratch,
-	.gain_gradient = gain_gradient,
+	.norm_weight_gradient = norm_weight_gradient,
 	.bias_gradient = bias_gradient,
 	.bias_gradient_scratch = bias_gradient_scratch,
 	.pack = pack,
-	.turn = turn,
-	.product = PRODUCTS,
+	.transpose_packed = transpose_packed,
+	.matmul = MATMULS,
 	.panel = PANEL,
 	.exp = test_exp,
 	.log = test_log,

@@ -24,10 +24,10 @@ type linearTask struct {
 	accumulate   bool
 	dst          dtype // output dtype
 
-	products [2]*product // for full-width parts and for the last part
-	counts   [len(blockRows)]int
-	blocks   int
-	chunks   int // number of groups of row blocks
+	matmuls [2]*matmul // for full-width parts and for the last part
+	counts  [len(blockRows)]int
+	blocks  int
+	chunks  int // number of groups of row blocks
 
 	xOffset, yOffset, panelOffset int // in a worker's scratch memory
 }
@@ -55,7 +55,7 @@ func (e *Engine) multiplyGroup(t linearTask) {
 	}
 	w := t.w[0]
 	if w.layout != nil {
-		e.multiplyOwn(panelTask{x: t.x, y: t.y, xStep: t.xStep, yStep: t.yStep, w: t.w}, t.accumulate)
+		e.multiplyNative(panelTask{x: t.x, y: t.y, xStep: t.xStep, yStep: t.yStep, w: t.w}, t.accumulate)
 		return
 	}
 	t.e, t.dst = e, t.y.dt
@@ -66,7 +66,7 @@ func (e *Engine) multiplyGroup(t linearTask) {
 	// Look up the primitives for the parts of w.
 	scratch := 0
 	for i, part := range [2]int{0, w.count() - 1} {
-		p, err := e.partProduct(w, part, t.dst)
+		p, err := e.partMatmul(w, part, t.dst)
 		if err != nil {
 			e.fail(err)
 			return
@@ -77,7 +77,7 @@ func (e *Engine) multiplyGroup(t linearTask) {
 				return
 			}
 		}
-		t.products[i] = p
+		t.matmuls[i] = p
 		scratch = max(scratch, p.scratch)
 	}
 
@@ -90,7 +90,7 @@ func (e *Engine) multiplyGroup(t linearTask) {
 	size := t.panelOffset
 	parts := t.blocks * w.count() * len(t.w)
 	if w.source != nil {
-		size += t.products[0].size()
+		size += t.matmuls[0].size()
 		parts = t.chunks * w.count() * len(t.w)
 		for i := range e.panels {
 			e.panels[i] = -1
@@ -150,7 +150,7 @@ func (t *linearTask) plan() {
 // direct reports whether whole blocks need no copies.
 func (t *linearTask) direct() bool {
 	w := t.w[0]
-	return t.x.dt == t.products[0].key.src && t.x.ld == w.k &&
+	return t.x.dt == t.matmuls[0].key.src && t.x.ld == w.k &&
 		t.y.dt == t.dst && !t.accumulate && t.y.ld == w.width
 }
 
@@ -159,7 +159,7 @@ const chunkRows = 512
 
 // has reports whether block size i is available.
 func (t *linearTask) has(i int) bool {
-	return t.products[0].gemms[i] != nil && t.products[1].gemms[i] != nil
+	return t.matmuls[0].gemms[i] != nil && t.matmuls[1].gemms[i] != nil
 }
 
 // block returns the first row of block b and the index of its size.
@@ -190,11 +190,11 @@ func (t *linearTask) Do(part, worker int) {
 	part -= first * t.chunks
 	panel, chunk := first+part%abreast, part/abreast
 	member, part := panel/w.count(), panel%w.count()
-	p := t.product(part)
+	p := t.matmul(part)
 	handle := p.panels[worker]
 	if t.e.panels[worker] != panel {
 		memory := unsafe.Add(t.e.scratch[worker].p, t.panelOffset)
-		t.e.turnInto(memory, t.w[member], part, p)
+		t.e.transposeInto(memory, t.w[member], part, p)
 		if C.dpt_packed_move(handle, memory) != 0 {
 			t.e.fail(errors.New("oneDNN rejected a weight panel"))
 			return
@@ -207,11 +207,11 @@ func (t *linearTask) Do(part, worker int) {
 }
 
 // matmul returns the primitive for part i of the weights.
-func (t *linearTask) product(i int) *product {
+func (t *linearTask) matmul(i int) *matmul {
 	if i == t.w[0].count()-1 {
-		return t.products[1]
+		return t.matmuls[1]
 	}
-	return t.products[0]
+	return t.matmuls[0]
 }
 
 // multiply multiplies row block b by one part of a group member.
@@ -221,7 +221,7 @@ func (t *linearTask) multiply(b, member, part int, weights *C.dpt_packed, worker
 	col, width := w.cols(part)
 	rows := min(blockRows[size], t.x.rows-first)
 	full := rows == blockRows[size]
-	p := t.product(part)
+	p := t.matmul(part)
 	scratch := t.e.scratch[worker].p
 
 	x := t.x.at(first, member*t.xStep)

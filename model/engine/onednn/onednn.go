@@ -36,21 +36,21 @@ type Options struct {
 
 // Engine implements engine.Engine.
 type Engine struct {
-	lib     *C.dpt_dnnl
-	kernels *C.dpt_kernels
-	bf16    bool
-	own     bool // use the native matmul instead of oneDNN
-	widened bool // oneDNN lacks bfloat16 on this CPU, so operands are widened to float32
-	pool    *pool.Pool
-	scratch []scratch // per worker
-	turned  scratch   // shared buffer of a panelTask
-	panels  []int     // the panel cached in each worker's scratch memory
+	lib          *C.dpt_dnnl
+	kernels      *C.dpt_kernels
+	bf16         bool
+	native       bool // use the native matmul instead of oneDNN
+	widened      bool // oneDNN lacks bfloat16 on this CPU, so operands are widened to float32
+	pool         *pool.Pool
+	scratch      []scratch // per worker
+	transposeBuf scratch   // shared buffer of a panelTask
+	panels       []int     // the panel cached in each worker's scratch memory
 
-	products map[productKey]*product
-	probes   hash.Hash64            // fingerprint of matmul rounding; see probe
-	memory   map[unsafe.Pointer]int // bytes of each block
-	slab     chunk                  // unused remainder of the current slab
-	packed   []*C.dpt_packed
+	matmuls map[matmulKey]*matmul
+	probes  hash.Hash64            // fingerprint of matmul rounding; see probe
+	memory  map[unsafe.Pointer]int // bytes of each block
+	slab    chunk                  // unused remainder of the current slab
+	packed  []*C.dpt_packed
 
 	errMu sync.Mutex
 	err   error // first unreported matmul error
@@ -62,10 +62,10 @@ type Engine struct {
 	rows   rowsTask
 	embed  embedBackwardTask
 
-	weight   weightGradientTask
-	gainGrad gainGradientTask
-	biasGrad biasGradientTask
-	stacked  []float32 // buffer for SetLinear
+	weight         weightGradientTask
+	normWeightGrad normWeightGradientTask
+	biasGrad       biasGradientTask
+	stacked        []float32 // buffer for SetLinear
 }
 
 var _ engine.Engine = (*Engine)(nil)
@@ -89,20 +89,20 @@ func open(opt Options) (*Engine, error) {
 		return nil, err
 	}
 	e := &Engine{
-		lib:      lib,
-		kernels:  C.dpt_kernels_get(C.int(opt.kernels)),
-		bf16:     opt.BF16,
-		pool:     pool.New(threads),
-		scratch:  make([]scratch, threads),
-		panels:   make([]int, threads),
-		products: map[productKey]*product{},
-		probes:   fnv.New64a(),
-		memory:   map[unsafe.Pointer]int{},
+		lib:     lib,
+		kernels: C.dpt_kernels_get(C.int(opt.kernels)),
+		bf16:    opt.BF16,
+		pool:    pool.New(threads),
+		scratch: make([]scratch, threads),
+		panels:  make([]int, threads),
+		matmuls: map[matmulKey]*matmul{},
+		probes:  fnv.New64a(),
+		memory:  map[unsafe.Pointer]int{},
 	}
-	e.own = !opt.library && ownProducts(e.kernels, e.source())
-	e.widened = e.bf16 && !e.own && !e.hasBF16()
-	if e.own {
-		e.probeOwn()
+	e.native = !opt.library && useNative(e.kernels, e.source())
+	e.widened = e.bf16 && !e.native && !e.hasBF16()
+	if e.native {
+		e.probeNative()
 	}
 	return e, nil
 }
@@ -128,7 +128,7 @@ func (e *Engine) Name() string {
 
 // multiplier names the matmul implementation.
 func (e *Engine) multiplier() string {
-	if e.own {
+	if e.native {
 		return "native"
 	}
 	return version()
@@ -165,7 +165,7 @@ func (e *Engine) Close() error {
 	for _, p := range e.packed {
 		C.dpt_packed_free(p)
 	}
-	for _, p := range e.products {
+	for _, p := range e.matmuls {
 		for _, g := range p.gemms {
 			C.dpt_gemm_free(g)
 		}
@@ -173,11 +173,11 @@ func (e *Engine) Close() error {
 	for p, n := range e.memory {
 		C.dpt_free(p, C.size_t(n))
 	}
-	for _, s := range append(e.scratch, e.turned) {
+	for _, s := range append(e.scratch, e.transposeBuf) {
 		C.dpt_free(s.p, C.size_t(s.size))
 	}
 	C.dpt_dnnl_close(e.lib)
-	e.packed, e.products, e.memory, e.scratch = nil, nil, nil, nil
+	e.packed, e.matmuls, e.memory, e.scratch = nil, nil, nil, nil
 	return nil
 }
 
@@ -203,15 +203,15 @@ func (e *Engine) reserve(n int) {
 }
 
 // reserveTransposed grows the buffer for transposed panels to n bytes.
-func (e *Engine) reserveTurned(n int) unsafe.Pointer {
-	if e.turned.size < n {
-		C.dpt_free(e.turned.p, C.size_t(e.turned.size))
-		e.turned = scratch{C.dpt_alloc(C.size_t(n)), n}
-		if e.turned.p == nil {
+func (e *Engine) reserveTransposed(n int) unsafe.Pointer {
+	if e.transposeBuf.size < n {
+		C.dpt_free(e.transposeBuf.p, C.size_t(e.transposeBuf.size))
+		e.transposeBuf = scratch{C.dpt_alloc(C.size_t(n)), n}
+		if e.transposeBuf.p == nil {
 			panic(fmt.Sprintf("onednn: out of memory allocating %d bytes for transposed weights", n))
 		}
 	}
-	return e.turned.p
+	return e.transposeBuf.p
 }
 
 // serialWork is the FLOP count below which parallelism does not pay off.

@@ -24,7 +24,7 @@ func mustOpen(t testing.TB, opt Options) *Engine {
 }
 
 // With rounding to 8 bits, by u = 2⁻⁹ at most, a score of attention in the suite (d ≤ 20
-// products of two normal numbers) is wrong by sqrt(d)·sqrt(2/3)·u = 7e-3 in the mean, and the
+// matmuls of two normal numbers) is wrong by sqrt(d)·sqrt(2/3)·u = 7e-3 in the mean, and the
 // probabilities, relatively, by as much. What is summed from them with random signs is wrong by the
 // same share of its own mean size. Among some thousand elements the worst error is 4 to 5 times the
 // mean one, 3.5e-2, and the largest result, against which the suite measures, at least twice the
@@ -35,7 +35,7 @@ const (
 )
 
 // eachMode runs f on every instruction set that this CPU has, in both precisions, with the
-// library's products and, where there are some, with the kernels'.
+// library's matmuls and, where there are some, with the kernels'.
 func eachMode(t *testing.T, f func(t *testing.T, opt Options, tol enginetest.Tolerance)) {
 	for i := range kernelSets() {
 		for _, b := range []bool{false, true} {
@@ -44,9 +44,9 @@ func eachMode(t *testing.T, f func(t *testing.T, opt Options, tol enginetest.Tol
 				tol = tolBF16
 			}
 			e := mustOpen(t, opt)
-			name, own := e.kernelsName()+"/"+e.dtype(), e.own
+			name, native := e.kernelsName()+"/"+e.dtype(), e.native
 			e.Close()
-			if own {
+			if native {
 				t.Run(name+"/own", func(t *testing.T) { f(t, opt, tol) })
 			}
 			opt.library = true
@@ -195,12 +195,12 @@ func TestAttentionScratch(t *testing.T) {
 		defer e.Close()
 		for _, d := range []int{4, 16, 24, 64, 256} {
 			for _, backward := range []bool{false, true} {
-				for _, most := range []struct{ queries, keys int }{{100, 3}, {100, 16}, {100, 40}, {1000, 500}} {
-					want := e.attentionScratch(d, backward, most.queries, most.keys)
-					for queries := 1; queries <= most.queries; queries++ {
-						if got := e.attentionScratch(d, backward, queries, most.keys); got > want {
+				for _, peak := range []struct{ queries, keys int }{{100, 3}, {100, 16}, {100, 40}, {1000, 500}} {
+					want := e.attentionScratch(d, backward, peak.queries, peak.keys)
+					for queries := 1; queries <= peak.queries; queries++ {
+						if got := e.attentionScratch(d, backward, queries, peak.keys); got > want {
 							t.Fatalf("%s: %d keys of %d columns, backward %v: %d queries take %d bytes, %d queries %d",
-								e.kernelsName(), most.keys, d, backward, queries, got, most.queries, want)
+								e.kernelsName(), peak.keys, d, backward, queries, got, peak.queries, want)
 						}
 					}
 				}
@@ -235,22 +235,22 @@ func TestBlockSizes(t *testing.T) {
 				if e.widened {
 					dst = f32
 				}
-				product := e.products[productKey{s.in, s.out, e.source(), dst}]
-				keep := product.gemms
-				product.gemms = [len(blockRows)]*cGEMM{base: keep[base]}
+				matmul := e.matmuls[matmulKey{s.in, s.out, e.source(), dst}]
+				keep := matmul.gemms
+				matmul.gemms = [len(blockRows)]*cGEMM{base: keep[base]}
 				if !slices.Equal(small, run()) {
 					t.Errorf("%s: %d rows of %d×%d: other bits in blocks of the base size alone",
 						e.dtype(), s.rows, s.out, s.in)
 				}
-				product.gemms = keep
+				matmul.gemms = keep
 			}
 		}
 		e.Close()
 	}
 }
 
-// TestNoiseRounds checks that a sum of products of noise shows its order, so that probe can tell
-// products apart that sum in different orders.
+// TestNoiseRounds checks that a sum of matmuls of noise shows its order, so that probe can tell
+// matmuls apart that sum in different orders.
 func TestNoiseRounds(t *testing.T) {
 	for _, depth := range []int{64, 100, 768} {
 		r := noise(1)
@@ -336,13 +336,13 @@ func TestSteadyState(t *testing.T) {
 	}
 	step()
 	step()
-	memory, products := len(e.memory), len(e.products)
+	memory, matmuls := len(e.memory), len(e.matmuls)
 	if n := testing.AllocsPerRun(5, step); n > 0 {
 		t.Errorf("a step allocates %v times", n)
 	}
-	if len(e.memory) != memory || len(e.products) != products {
-		t.Errorf("a step takes %d more blocks of memory and makes %d more products",
-			len(e.memory)-memory, len(e.products)-products)
+	if len(e.memory) != memory || len(e.matmuls) != matmuls {
+		t.Errorf("a step takes %d more blocks of memory and makes %d more matmuls",
+			len(e.memory)-memory, len(e.matmuls)-matmuls)
 	}
 }
 

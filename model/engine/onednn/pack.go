@@ -9,9 +9,9 @@ package onednn
 //	k->pack(to, dst, w, ld, first, last);
 // }
 //
-// static void dpt_turn_run(const dpt_kernels *k, const dpt_layout *from, const void *src,
+// static void dpt_transpose_run(const dpt_kernels *k, const dpt_layout *from, const void *src,
 //		long i0, long j0, long rows, const dpt_layout *to, void *dst, long at) {
-//	k->turn(from, src, i0, j0, rows, to, dst, at);
+//	k->transpose_packed(from, src, i0, j0, rows, to, dst, at);
 // }
 import "C"
 
@@ -39,7 +39,7 @@ const (
 
 // newPacked allocates an uninitialized weight.
 func (e *Engine) newPacked(k, n int) (*packed, error) {
-	if e.own {
+	if e.native {
 		return e.newPanels(k, n)
 	}
 	p := &packed{k: k, n: n, width: n}
@@ -47,7 +47,7 @@ func (e *Engine) newPacked(k, n int) (*packed, error) {
 		p.width = min(n, max(64, partElems/k&^63))
 	}
 	for i := range p.count() {
-		pr, err := e.partProduct(p, i, f32)
+		pr, err := e.partMatmul(p, i, f32)
 		if err != nil {
 			return nil, err
 		}
@@ -65,7 +65,7 @@ func (e *Engine) newPacked(k, n int) (*packed, error) {
 }
 
 // packedAt makes the library's handle for weights at m.
-func (e *Engine) packedAt(p *product, m unsafe.Pointer) (*C.dpt_packed, error) {
+func (e *Engine) packedAt(p *matmul, m unsafe.Pointer) (*C.dpt_packed, error) {
 	var h *C.dpt_packed
 	if err := call(func() bool {
 		h = C.dpt_packed_at(p.gemms[base], m)
@@ -88,7 +88,7 @@ const (
 
 // transposed returns a lazy transpose of source, or nil if oneDNN's layout is opaque.
 func (e *Engine) transposed(source *packed) (*packed, error) {
-	if e.own {
+	if e.native {
 		return &packed{
 			k:      source.n,
 			n:      source.k,
@@ -103,12 +103,12 @@ func (e *Engine) transposed(source *packed) (*packed, error) {
 		p.width -= 64
 	}
 	for i := range source.count() {
-		if pr, err := e.partProduct(source, i, f32); err != nil || pr.layout == nil {
+		if pr, err := e.partMatmul(source, i, f32); err != nil || pr.layout == nil {
 			return nil, err
 		}
 	}
 	for _, i := range [2]int{0, p.count() - 1} {
-		pr, err := e.partProduct(p, i, f32)
+		pr, err := e.partMatmul(p, i, f32)
 		if err != nil || pr.layout == nil {
 			return nil, err
 		}
@@ -117,7 +117,7 @@ func (e *Engine) transposed(source *packed) (*packed, error) {
 }
 
 // newHandles makes handles for each worker's panels.
-func (e *Engine) newHandles(p *product) error {
+func (e *Engine) newHandles(p *matmul) error {
 	for len(p.panels) < e.pool.Workers() {
 		h, err := e.packedAt(p, nil)
 		if err != nil {
@@ -137,9 +137,9 @@ func (p *packed) cols(i int) (first, width int) {
 }
 
 // partMatmul returns the primitive for part i of p with output type dst.
-func (e *Engine) partProduct(p *packed, i int, dst dtype) (*product, error) {
+func (e *Engine) partMatmul(p *packed, i int, dst dtype) (*matmul, error) {
 	_, n := p.cols(i)
-	return e.product(productKey{p.k, n, e.source(), dst})
+	return e.matmul(matmulKey{p.k, n, e.source(), dst})
 }
 
 // layout returns the layout of part i of p, or nil if it is opaque.
@@ -147,7 +147,7 @@ func (e *Engine) layout(p *packed, i int) (*C.dpt_layout, error) {
 	if p.layout != nil {
 		return p.layout, nil
 	}
-	pr, err := e.partProduct(p, i, f32)
+	pr, err := e.partMatmul(p, i, f32)
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func (e *Engine) layout(p *packed, i int) (*C.dpt_layout, error) {
 }
 
 // transposeInto packs part i of the lazy transpose p into memory, in the layout of pr.
-func (e *Engine) turnInto(memory unsafe.Pointer, p *packed, i int, pr *product) {
+func (e *Engine) transposeInto(memory unsafe.Pointer, p *packed, i int, pr *matmul) {
 	to := pr.layout
 	first, _ := p.cols(i)
 	if to.kpad != to.k || to.n%to.nb != 0 {
@@ -163,8 +163,8 @@ func (e *Engine) turnInto(memory unsafe.Pointer, p *packed, i int, pr *product) 
 	}
 	for j := range p.source.count() {
 		at, rows := p.source.cols(j)
-		from := e.products[productKey{p.source.k, rows, e.source(), f32}].layout
-		C.dpt_turn_run(e.kernels, from, p.source.memories[j], C.long(first), 0, C.long(rows), to, memory, C.long(at))
+		from := e.matmuls[matmulKey{p.source.k, rows, e.source(), f32}].layout
+		C.dpt_transpose_run(e.kernels, from, p.source.memories[j], C.long(first), 0, C.long(rows), to, memory, C.long(at))
 	}
 }
 
@@ -252,12 +252,12 @@ func (t *fillTask) Do(i, worker int) {
 		return
 	}
 	_, n := p.to.cols(p.part)
-	pr := t.e.products[productKey{p.to.k, n, t.e.source(), f32}]
+	pr := t.e.matmuls[matmulKey{p.to.k, n, t.e.source(), f32}]
 	t.errs[i] = t.e.reorder(p.to.parts[p.part], pr, worker, t.w[from:], rs, cs)
 }
 
 // reorder packs with oneDNN. Element (i, j) is w[i*rs + j*cs].
-func (e *Engine) reorder(to *C.dpt_packed, p *product, worker int, w []float32, rs, cs int) error {
+func (e *Engine) reorder(to *C.dpt_packed, p *matmul, worker int, w []float32, rs, cs int) error {
 	return call(func() bool {
 		return C.dpt_repack(to, p.gemms[base], C.int(worker), (*C.float)(unsafe.Pointer(&w[0])), C.long(rs),
 			C.long(cs)) == 0

@@ -69,9 +69,9 @@ INLINE void pack_tile(char *dst, size_t step, const float *w, long ld, int dt) {
 	for (int i = 0; i < 16; i++) _mm512_storeu_si512(dst + i * step, r[i]);
 }
 
-// turn_tile transposes a TILE × TILE block. `from` and `to` are the row group strides of src and
+// transpose_tile transposes a TILE × TILE block. `from` and `to` are the row group strides of src and
 // dst in bytes.
-INLINE void turn_tile(char *dst, size_t to, const char *src, size_t from, int dt) {
+INLINE void transpose_tile(char *dst, size_t to, const char *src, size_t from, int dt) {
 	__m512i r[16];
 	if (dt == DPT_F32) {
 		for (int i = 0; i < 16; i++) r[i] = _mm512_loadu_si512(src + i * from);
@@ -99,7 +99,7 @@ static void put(const dpt_layout *l, void *dst, long i, long j, float f) {
 		storeh((uint16_t *)dst, (long)at, 1, splat(f));
 }
 
-// tiled reports whether pack_tile and turn_tile fit a layout.
+// tiled reports whether pack_tile and transpose_tile fit a layout.
 INLINE int tiled(const dpt_layout *l) { return l->nb % TILE == 0 && l->v == (l->dt == DPT_F32 ? 1 : 2); }
 
 static void pack(const dpt_layout *to, void *dst, const float *w, long ld, long first, long last) {
@@ -123,7 +123,7 @@ static void pack(const dpt_layout *to, void *dst, const float *w, long ld, long 
 		for (long i = j < j0 ? i0 : 0; i < to->k; i++) put(to, dst, i, j, w[j * ld + i]);
 }
 
-static void turn(const dpt_layout *from, const void *src, long i0, long j0, long rows, const dpt_layout *to, void *dst, long at) {
+static void transpose_packed(const dpt_layout *from, const void *src, long i0, long j0, long rows, const dpt_layout *to, void *dst, long at) {
 	size_t size = bytes(from);
 	long done = 0, columns = 0; // extent covered by whole tiles
 #ifdef FAST_TILES
@@ -133,7 +133,7 @@ static void turn(const dpt_layout *from, const void *src, long i0, long j0, long
 		size_t step = from->nb * from->v * size, step2 = to->nb * to->v * size;
 		for (long i = 0; i < done; i += TILE)
 			for (long j = 0; j < columns; j += TILE)
-				turn_tile((char *)dst + place(to, at + i, j) * size, step2, (const char *)src + place(from, i0 + j, j0 + i) * size, step, from->dt);
+				transpose_tile((char *)dst + place(to, at + i, j) * size, step2, (const char *)src + place(from, i0 + j, j0 + i) * size, step, from->dt);
 	}
 #endif
 	for (long i = 0; i < rows; i++)

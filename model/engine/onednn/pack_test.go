@@ -13,7 +13,7 @@ import (
 )
 
 // reordered is w packed for p by the library: element (i, j) is w[i*rs + j*cs].
-func reordered(t *testing.T, e *Engine, p *product, w []float32, rs, cs int) []byte {
+func reordered(t *testing.T, e *Engine, p *matmul, w []float32, rs, cs int) []byte {
 	t.Helper()
 	m := e.alloc(p.size())
 	if err := e.reorder(must(e.packedAt(p, m)), p, 0, w, rs, cs); err != nil {
@@ -39,7 +39,7 @@ func TestPacking(t *testing.T) {
 				defer e.Close()
 				w := normal(rand.New(rand.NewPCG(3, 4)), out*in)
 				l := must(e.pack(w, out, in))
-				forward := must(e.partProduct(l.forward[0], 0, f32))
+				forward := must(e.partMatmul(l.forward[0], 0, f32))
 				if forward.layout == nil {
 					t.Skip("the library keeps its layout to itself")
 				}
@@ -48,20 +48,20 @@ func TestPacking(t *testing.T) {
 				if !bytes.Equal(got, want) {
 					t.Error("packed weights differ from the library's")
 				}
-				turned := l.backward[0]
-				if turned.source == nil {
+				transposeBuf := l.backward[0]
+				if transposeBuf.source == nil {
 					t.Fatal("the weight is packed twice, though its layout is known")
 				}
-				for i := range turned.count() {
-					pr := must(e.partProduct(turned, i, f32))
-					first, _ := turned.cols(i)
+				for i := range transposeBuf.count() {
+					pr := must(e.partMatmul(transposeBuf, i, f32))
+					first, _ := transposeBuf.cols(i)
 					want := reordered(t, e, pr, w[first:], in, 1)
 					m := e.alloc(len(want))
 					got := unsafe.Slice((*byte)(m), len(want))
 					for j := range got {
 						got[j] = 0xff
 					}
-					e.turnInto(m, turned, i, pr)
+					e.transposeInto(m, transposeBuf, i, pr)
 					if !bytes.Equal(got, want) {
 						t.Errorf("panel %d differs from the library's", i)
 					}

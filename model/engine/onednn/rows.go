@@ -50,58 +50,58 @@ func (e *Engine) copyRows(op C.int, y, x C.dpt_mat, rows, cols int) {
 }
 
 // NormForward implements engine.Engine.
-func (e *Engine) NormForward(y, r, x engine.Tensor, g engine.Gain, eps float64) {
-	ym, rm, xm, gm := mat(y), mat(r), mat(x), g.(*gain)
+func (e *Engine) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
+	ym, rm, xm, gm := mat(y), mat(r), mat(x), g.(*normWeight)
 	checkNorm("NormForward", ym, rm, xm, gm)
 	e.each(xm.rows, 2*xm.cols, C.dpt_rows{
-		op:   C.DPT_NORM,
-		cols: C.long(gm.n),
-		y:    ym.mat(),
-		r:    rm.mat(),
-		x:    xm.mat(),
-		gain: (*C.float)(gm.p),
-		eps:  C.double(eps),
+		op:         C.DPT_NORM,
+		cols:       C.long(gm.n),
+		y:          ym.mat(),
+		r:          rm.mat(),
+		x:          xm.mat(),
+		normWeight: (*C.float)(gm.p),
+		eps:        C.double(eps),
 	})
 }
 
 // AddNormForward implements engine.Engine.
-func (e *Engine) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.Gain, eps float64) {
-	sm, ym, rm, xm, dm, gm := mat(sum), mat(y), mat(r), mat(x), mat(delta), g.(*gain)
+func (e *Engine) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
+	sm, ym, rm, xm, dm, gm := mat(sum), mat(y), mat(r), mat(x), mat(delta), g.(*normWeight)
 	checkNorm("AddNormForward", ym, rm, xm, gm)
 	check("AddNormForward", "sum", sm, xm.rows, xm.cols)
 	check("AddNormForward", "delta", dm, xm.rows, xm.cols)
 	e.each(xm.rows, 3*xm.cols, C.dpt_rows{
-		op:   C.DPT_ADD_NORM,
-		cols: C.long(gm.n),
-		y2:   sm.mat(),
-		y:    ym.mat(),
-		r:    rm.mat(),
-		x:    xm.mat(),
-		x2:   dm.mat(),
-		gain: (*C.float)(gm.p),
-		eps:  C.double(eps),
+		op:         C.DPT_ADD_NORM,
+		cols:       C.long(gm.n),
+		y2:         sm.mat(),
+		y:          ym.mat(),
+		r:          rm.mat(),
+		x:          xm.mat(),
+		x2:         dm.mat(),
+		normWeight: (*C.float)(gm.p),
+		eps:        C.double(eps),
 	})
 }
 
-func checkNorm(op string, y, r, x *tensor, g *gain) {
+func checkNorm(op string, y, r, x *tensor, g *normWeight) {
 	check(op, "x", x, x.rows, g.n)
 	check(op, "y", y, x.rows, x.cols)
 	checkWide(op, "r", r, x.rows, 1)
 }
 
 // NormBackward implements engine.Engine.
-func (e *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.Gain) {
-	dxm, dym, xm, rm, gm := mat(dx), mat(dy), mat(x), mat(r), g.(*gain)
+func (e *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
+	dxm, dym, xm, rm, gm := mat(dx), mat(dy), mat(x), mat(r), g.(*normWeight)
 	checkNorm("NormBackward", dxm, rm, xm, gm)
 	check("NormBackward", "dy", dym, xm.rows, xm.cols)
 	e.each(xm.rows, 4*xm.cols, C.dpt_rows{
-		op:   C.DPT_NORM_BACKWARD,
-		cols: C.long(gm.n),
-		y:    dxm.mat(),
-		x2:   dym.mat(),
-		x:    xm.mat(),
-		r:    rm.mat(),
-		gain: (*C.float)(gm.p),
+		op:         C.DPT_NORM_BACKWARD,
+		cols:       C.long(gm.n),
+		y:          dxm.mat(),
+		x2:         dym.mat(),
+		x:          xm.mat(),
+		r:          rm.mat(),
+		normWeight: (*C.float)(gm.p),
 	})
 }
 

@@ -18,7 +18,7 @@ static void norm_row(const dpt_rows *a, long i, row x) {
 	float r = (float)(1 / sqrt((double)sumv((s0 + s1) + (s2 + s3)) / n + a->eps));
 	((float *)a->r.p)[i * a->r.ld] = r;
 	row y = at(&a->y, i, 0);
-	EACH(n) store(y, j, m, load(x, j, m) * r * loadf(a->gain, j, m));
+	EACH(n) store(y, j, m, load(x, j, m) * r * loadf(a->weight, j, m));
 }
 
 // y2 = x + x2, then y = norm(y2).
@@ -36,15 +36,15 @@ static void norm_backward(const dpt_rows *a, long i) {
 	vf s0 = {0}, s1 = {0};
 	long j = 0;
 	for (; j + 2 * VL <= n; j += 2 * VL) {
-		s0 += load(x, j, VL) * (loadf(a->gain, j, VL) * load(dy, j, VL));
-		s1 += load(x, j + VL, VL) * (loadf(a->gain, j + VL, VL) * load(dy, j + VL, VL));
+		s0 += load(x, j, VL) * (loadf(a->weight, j, VL) * load(dy, j, VL));
+		s1 += load(x, j + VL, VL) * (loadf(a->weight, j + VL, VL) * load(dy, j + VL, VL));
 	}
 	for (; j < n; j += VL) {
 		long m = n - j < VL ? n - j : VL;
-		s0 += load(x, j, m) * (loadf(a->gain, j, m) * load(dy, j, m));
+		s0 += load(x, j, m) * (loadf(a->weight, j, m) * load(dy, j, m));
 	}
 	float c = (float)((double)sumv(s0 + s1) / n * r * r * r);
-	EACH(n) store(dx, j, m, load(dx, j, m) + (r * (loadf(a->gain, j, m) * load(dy, j, m)) - c * load(x, j, m)));
+	EACH(n) store(dx, j, m, load(dx, j, m) + (r * (loadf(a->weight, j, m) * load(dy, j, m)) - c * load(x, j, m)));
 }
 
 // store_positive stores the mask v > 0 at column j, which must be a multiple of VL.

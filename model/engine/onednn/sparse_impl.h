@@ -71,7 +71,7 @@ INLINE void fetch(const float *p, long bytes, long i, long n) {
 }
 
 // sparse_f32 multiplies n rows starting at `from`. The nonzeros of row i begin at start[i].
-static void sparse_f32(const dpt_product *p, long from, long n, long cols, const nonzero *list, const long *start, int ends[][SPANS]) {
+static void sparse_f32(const dpt_matmul *p, long from, long n, long cols, const nonzero *list, const long *start, int ends[][SPANS]) {
 	const float *w = p->w;
 	for (long j = 0; j < cols; j += PANEL, w += p->k * PANEL) {
 		float sums[LISTED_ROWS][PANEL];
@@ -96,7 +96,7 @@ static void sparse_f32(const dpt_product *p, long from, long n, long cols, const
 }
 
 // matmul_f32 dispatches each row to sparse_f32 or dense_f32.
-static void product_f32(const dpt_product *p, long rows, long cols) {
+static void matmul_f32(const dpt_matmul *p, long rows, long cols) {
 	nonzero list[LISTED];
 	int ends[LISTED_ROWS][SPANS];
 	long start[LISTED_ROWS + 1] = {0};

@@ -13,9 +13,9 @@ package onednn
 //	return k->weight_gradient_scratch();
 // }
 //
-// static void dpt_gain_gradient_run(const dpt_kernels *k, const dpt_gain_gradient *a,
+// static void dpt_norm_weight_gradient_run(const dpt_kernels *k, const dpt_norm_weight_gradient *a,
 //		long from, long to) {
-//	k->gain_gradient(a, from, to);
+//	k->norm_weight_gradient(a, from, to);
 // }
 //
 // static void dpt_bias_gradient_run(const dpt_kernels *k, const dpt_attn *a, long head,
@@ -73,29 +73,29 @@ func (t *weightGradientTask) Do(part, worker int) {
 	C.dpt_weight_gradient_run(t.e.kernels, &t.args, C.long(part), t.e.scratch[worker].p)
 }
 
-// gainGradientTask sums embedCols columns per part.
-type gainGradientTask struct {
+// normWeightGradientTask sums embedCols columns per part.
+type normWeightGradientTask struct {
 	e    *Engine
 	cols int
-	args C.dpt_gain_gradient
+	args C.dpt_norm_weight_gradient
 }
 
-// NormGainGradient implements engine.Trainer.
-func (e *Engine) NormGainGradient(dg, dy, x, r engine.Tensor) {
+// NormWeightGradient implements engine.Trainer.
+func (e *Engine) NormWeightGradient(dg, dy, x, r engine.Tensor) {
 	dgm, dym, xm, rm := mat(dg), mat(dy), mat(x), mat(r)
-	checkWide("NormGainGradient", "dg", dgm, 1, xm.cols)
-	check("NormGainGradient", "dy", dym, xm.rows, xm.cols)
-	checkWide("NormGainGradient", "r", rm, xm.rows, 1)
-	t := &e.gainGrad
+	checkWide("NormWeightGradient", "dg", dgm, 1, xm.cols)
+	check("NormWeightGradient", "dy", dym, xm.rows, xm.cols)
+	checkWide("NormWeightGradient", "r", rm, xm.rows, 1)
+	t := &e.normWeightGrad
 	t.e, t.cols = e, xm.cols
-	t.args = C.dpt_gain_gradient{dg: dgm.mat(), dy: dym.mat(), x: xm.mat(), r: rm.mat(), n: C.long(xm.rows)}
+	t.args = C.dpt_norm_weight_gradient{dg: dgm.mat(), dy: dym.mat(), x: xm.mat(), r: rm.mat(), n: C.long(xm.rows)}
 	e.run((xm.cols+embedCols-1)/embedCols, 3*xm.rows*xm.cols, t)
-	t.args = C.dpt_gain_gradient{}
+	t.args = C.dpt_norm_weight_gradient{}
 }
 
-func (t *gainGradientTask) Do(part, _ int) {
+func (t *normWeightGradientTask) Do(part, _ int) {
 	from := part * embedCols
-	C.dpt_gain_gradient_run(t.e.kernels, &t.args, C.long(from), C.long(min(t.cols, from+embedCols)))
+	C.dpt_norm_weight_gradient_run(t.e.kernels, &t.args, C.long(from), C.long(min(t.cols, from+embedCols)))
 }
 
 // biasGradientTask sums one head's gradient per part.
@@ -181,10 +181,10 @@ func (e *Engine) SetTable(t engine.Table, w []float32) error {
 	return setFloats("table", m.p, m.rows*m.cols, w)
 }
 
-// SetGain implements engine.Trainer.
-func (e *Engine) SetGain(g engine.Gain, w []float32) error {
-	gm := g.(*gain)
-	return setFloats("gain", gm.p, gm.n, w)
+// SetNormWeight implements engine.Trainer.
+func (e *Engine) SetNormWeight(g engine.NormWeight, w []float32) error {
+	gm := g.(*normWeight)
+	return setFloats("norm weight", gm.p, gm.n, w)
 }
 
 // SetBias implements engine.Trainer.

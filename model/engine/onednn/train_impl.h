@@ -142,7 +142,7 @@ static void weight_gradient(const dpt_weight_gradient *a, long part, void *scrat
 }
 
 // dg += Σ dy∘x·r, for columns [from, to), at most 64 of them.
-static void gain_gradient(const dpt_gain_gradient *a, long from, long to) {
+static void norm_weight_gradient(const dpt_norm_weight_gradient *a, long from, long to) {
 	long n = to - from;
 	float sum[64 + VL] = {0};
 	copy((row){sum, DPT_F32}, at(&a->dg, 0, from), n);

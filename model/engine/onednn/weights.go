@@ -82,20 +82,20 @@ func (e *Engine) TableLinear(t engine.Table) (engine.Linear, error) {
 	return e.pack(unsafe.Slice((*float32)(w.p), w.rows*w.cols), w.rows, w.cols)
 }
 
-type gain struct {
+type normWeight struct {
 	n int
 	p unsafe.Pointer
 }
 
-func (g *gain) Len() int { return g.n }
+func (g *normWeight) Len() int { return g.n }
 
-// NewGain copies the scale of a norm.
-func (e *Engine) NewGain(w []float32) (engine.Gain, error) {
+// NewNormWeight copies the scale of a norm.
+func (e *Engine) NewNormWeight(w []float32) (engine.NormWeight, error) {
 	p, err := e.keep(w)
 	if err != nil {
-		return nil, fmt.Errorf("gain: %w", err)
+		return nil, fmt.Errorf("norm weight: %w", err)
 	}
-	return &gain{len(w), p}, nil
+	return &normWeight{len(w), p}, nil
 }
 
 // bias holds, per head, one value for each distance lo..hi.

@@ -10,7 +10,7 @@ import (
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/engine/internal/pile"
+	"github.com/dptune/dpt/model/engine/internal/stack"
 )
 
 const (
@@ -26,11 +26,11 @@ type workspace struct {
 	chunk   int // chunk in use
 	used    int // bytes allocated from that chunk
 	live    int // total bytes allocated
-	most    int // maximum of live
-	tensors pile.Pile[tensor]
-	masks   pile.Pile[mask]
-	indexes pile.Pile[index]
-	segs    pile.Pile[segments]
+	peak    int // maximum of live
+	tensors stack.Stack[tensor]
+	masks   stack.Stack[mask]
+	indexes stack.Stack[index]
+	segs    stack.Stack[segments]
 	marks   []mark
 }
 
@@ -70,7 +70,7 @@ func (w *workspace) take(n int) unsafe.Pointer {
 	p := unsafe.Add(w.chunks[w.chunk].p, w.used)
 	w.used += size
 	w.live += size
-	w.most = max(w.most, w.live)
+	w.peak = max(w.peak, w.live)
 	return p
 }
 
@@ -179,7 +179,7 @@ func (w *workspace) Reset() {
 		for _, c := range w.chunks {
 			w.e.free(c.p)
 		}
-		w.chunks = append(w.chunks[:0], w.e.newChunk(w.most+w.most/8)) // Leave headroom for a slightly larger step.
+		w.chunks = append(w.chunks[:0], w.e.newChunk(w.peak+w.peak/8)) // Leave headroom for a slightly larger step.
 	}
 	w.chunk, w.used, w.live, w.marks = 0, 0, 0, w.marks[:0]
 	w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used = 0, 0, 0, 0

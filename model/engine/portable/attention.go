@@ -143,7 +143,7 @@ func (t *attentionTask[F]) visible(b queryBlock, r int) int {
 
 // matmul sets s [b.rows, b.kv.Len], with stride ld, to x·yᵀ for the block's query and key rows.
 // pack is scratch space for the keys.
-func (t *attentionTask[F]) products(b queryBlock, s []F, ld int, x, y *matrix[F], pack []F) {
+func (t *attentionTask[F]) matmul(b queryBlock, s []F, ld int, x, y *matrix[F], pack []F) {
 	clear(s)
 	keys, keysLD := t.from(y, b.kv.Start, b.head), y.ld
 	if !isAligned(keys) {
@@ -161,7 +161,7 @@ func (t *attentionTask[F]) blockForward(b queryBlock, worker int) {
 	size := b.rows * ld
 	s := t.e.scratchFor(worker, size+b.kv.Len*padded(t.d))
 	s, pack := s[:size], s[size:]
-	t.products(b, s, ld, &t.q, &t.k, pack)
+	t.matmul(b, s, ld, &t.q, &t.k, pack)
 	for r := range b.rows {
 		n := t.visible(b, r)
 		row := s[r*ld : r*ld+b.kv.Len]
@@ -187,8 +187,8 @@ func (t *attentionTask[F]) blockBackward(b queryBlock, worker int) {
 	size := b.rows * ld
 	s := t.e.scratchFor(worker, 2*size+b.kv.Len*padded(t.d))
 	p, ds, pack := s[:size], s[size:2*size], s[2*size:]
-	t.products(b, p, ld, &t.q, &t.k, pack)
-	t.products(b, ds, ld, &t.dout, &t.v, pack)
+	t.matmul(b, p, ld, &t.q, &t.k, pack)
+	t.matmul(b, ds, ld, &t.dout, &t.v, pack)
 	for r := range b.rows {
 		n := t.visible(b, r)
 		prow, dsrow := p[r*ld:r*ld+b.kv.Len], ds[r*ld:r*ld+b.kv.Len]

@@ -64,12 +64,12 @@ func BenchmarkAttention(b *testing.B) {
 			spans = append(spans, engine.Span{Start: i * n, Len: n})
 		}
 		seg := ws.Segments(engine.SegmentSpec{Q: spans, KV: spans})
-		run := func(name string, products float64, op func()) {
+		run := func(name string, matmul float64, op func()) {
 			b.Run(fmt.Sprintf("%s/threads=%d", name, threads), func(b *testing.B) {
 				for b.Loop() {
 					op()
 				}
-				b.ReportMetric(products*2*examples*n*n*float64(inner)*float64(b.N)/b.Elapsed().Seconds()/1e9, "GFLOP/s")
+				b.ReportMetric(matmul*2*examples*n*n*float64(inner)*float64(b.N)/b.Elapsed().Seconds()/1e9, "GFLOP/s")
 			})
 		}
 		out := ws.Tensor(engine.Narrow, rows, inner)

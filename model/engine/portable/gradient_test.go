@@ -57,7 +57,7 @@ func gradientCases() []gradientCase {
 	cases := []gradientCase{
 		{"Norm", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
 			x, y, rs := normal(e, ws, r, 5, 7), ws.Tensor(engine.Wide, 5, 7), ws.Tensor(engine.Wide, 5, 1)
-			g := must(e.NewGain(normal32(r, 7)))
+			g := must(e.NewNormWeight(normal32(r, 7)))
 			return differentiable{[]engine.Tensor{x}, func() engine.Tensor {
 				e.NormForward(y, rs, x, g, 1e-2)
 				return y
@@ -74,7 +74,7 @@ func gradientCases() []gradientCase {
 			x, delta, rs := normal(e, ws, r, 5, 7), normal(e, ws, r, 5, 7), ws.Tensor(engine.Wide, 5, 1)
 			both := ws.Tensor(engine.Wide, 5, 14)
 			y, sum := ws.View(both, 0, 5, 0, 7), ws.View(both, 0, 5, 7, 7)
-			g := must(e.NewGain(normal32(r, 7)))
+			g := must(e.NewNormWeight(normal32(r, 7)))
 			return differentiable{[]engine.Tensor{x, delta}, func() engine.Tensor {
 				e.AddNormForward(sum, y, rs, x, delta, g, 1e-6)
 				return both
@@ -350,7 +350,7 @@ func TestOpsDoNotAllocate(t *testing.T) {
 	e := New[float32](2)
 	defer e.Close()
 	w := must(e.NewLinear(engine.LinearSpec{In: 256, Weights: [][]float32{make([]float32, 256*256)}}))
-	g := must(e.NewGain(make([]float32, 256)))
+	g := must(e.NewNormWeight(make([]float32, 256)))
 	ws := e.NewWorkspace()
 	spans := []engine.Span{{Start: 0, Len: 100}, {Start: 100, Len: 28}}
 	step := func() {

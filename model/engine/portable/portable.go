@@ -26,9 +26,9 @@ type Engine[F Float] struct {
 	rows  rowsTask[F]
 	embed embedBackwardTask[F]
 
-	weight   weightGradientTask[F]
-	gainGrad gainGradientTask[F]
-	biasGrad biasGradientTask[F]
+	weight         weightGradientTask[F]
+	normWeightGrad normWeightGradientTask[F]
+	biasGrad       biasGradientTask[F]
 }
 
 var _ engine.Engine = (*Engine[float32])(nil)

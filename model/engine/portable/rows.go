@@ -32,15 +32,15 @@ const (
 // rowsTask runs a row-wise op on blockRows rows per part. Each op has a method of its own, which
 // uses some of the operands.
 type rowsTask[F Float] struct {
-	op       rowOp
-	rows     int
-	y, y2, r matrix[F] // destinations
-	x, x2    matrix[F] // sources
-	gain     []F
-	ids      []int32
-	mask     *mask // optional
-	eps      float64
-	s        F
+	op         rowOp
+	rows       int
+	y, y2, r   matrix[F] // destinations
+	x, x2      matrix[F] // sources
+	normWeight []F
+	ids        []int32
+	mask       *mask // optional
+	eps        float64
+	s          F
 }
 
 // each runs t over rows rows, at about cost scalar operations each.
@@ -93,23 +93,23 @@ func (t *rowsTask[F]) Do(part, _ int) {
 }
 
 // NormForward implements engine.Engine.
-func (e *Engine[F]) NormForward(y, r, x engine.Tensor, g engine.Gain, eps float64) {
-	t := rowsTask[F]{op: opNorm, y: *mat[F](y), r: *mat[F](r), x: *mat[F](x), gain: g.(*gain[F]).w, eps: eps}
+func (e *Engine[F]) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
+	t := rowsTask[F]{op: opNorm, y: *mat[F](y), r: *mat[F](r), x: *mat[F](x), normWeight: g.(*normWeight[F]).w, eps: eps}
 	t.checkNorm("NormForward")
 	e.each(t.x.rows, 2*t.x.cols, t)
 }
 
 // AddNormForward implements engine.Engine.
-func (e *Engine[F]) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.Gain, eps float64) {
+func (e *Engine[F]) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
 	t := rowsTask[F]{
-		op:   opAddNorm,
-		y2:   *mat[F](sum),
-		y:    *mat[F](y),
-		r:    *mat[F](r),
-		x:    *mat[F](x),
-		x2:   *mat[F](delta),
-		gain: g.(*gain[F]).w,
-		eps:  eps,
+		op:         opAddNorm,
+		y2:         *mat[F](sum),
+		y:          *mat[F](y),
+		r:          *mat[F](r),
+		x:          *mat[F](x),
+		x2:         *mat[F](delta),
+		normWeight: g.(*normWeight[F]).w,
+		eps:        eps,
 	}
 	t.checkNorm("AddNormForward")
 	check("AddNormForward", "sum", &t.y2, t.x.rows, t.x.cols)
@@ -118,7 +118,7 @@ func (e *Engine[F]) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.G
 }
 
 func (t *rowsTask[F]) checkNorm(op string) {
-	check(op, "x", &t.x, t.x.rows, len(t.gain))
+	check(op, "x", &t.x, t.x.rows, len(t.normWeight))
 	check(op, "y", &t.y, t.x.rows, t.x.cols)
 	check(op, "r", &t.r, t.x.rows, 1)
 }
@@ -140,19 +140,19 @@ func (t *rowsTask[F]) norm(i int, x []F) {
 	t.r.data[i*t.r.ld] = r
 	y := t.y.row(i)
 	for j, v := range x {
-		y[j] = v * r * t.gain[j]
+		y[j] = v * r * t.normWeight[j]
 	}
 }
 
 // NormBackward implements engine.Engine.
-func (e *Engine[F]) NormBackward(dx, dy, x, r engine.Tensor, g engine.Gain) {
+func (e *Engine[F]) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 	t := rowsTask[F]{
-		op:   opNormBackward,
-		y:    *mat[F](dx),
-		x2:   *mat[F](dy),
-		x:    *mat[F](x),
-		r:    *mat[F](r),
-		gain: g.(*gain[F]).w,
+		op:         opNormBackward,
+		y:          *mat[F](dx),
+		x2:         *mat[F](dy),
+		x:          *mat[F](x),
+		r:          *mat[F](r),
+		normWeight: g.(*normWeight[F]).w,
 	}
 	t.checkNorm("NormBackward")
 	check("NormBackward", "dy", &t.x2, t.x.rows, t.x.cols)
@@ -165,11 +165,11 @@ func (t *rowsTask[F]) normBackward(i int) {
 	r := t.r.data[i*t.r.ld]
 	var dot float64
 	for j, v := range x {
-		dot += float64(v) * float64(t.gain[j]*dy[j])
+		dot += float64(v) * float64(t.normWeight[j]*dy[j])
 	}
 	c := F(dot / float64(len(x)) * float64(r) * float64(r) * float64(r))
 	for j, v := range x {
-		dx[j] += r*t.gain[j]*dy[j] - c*v
+		dx[j] += r*t.normWeight[j]*dy[j] - c*v
 	}
 }
 

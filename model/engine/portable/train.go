@@ -39,21 +39,21 @@ func (t *weightGradientTask[F]) Do(part, _ int) {
 	}
 }
 
-// gainGradientTask sums a block of columns per part.
-type gainGradientTask[F Float] struct{ dg, dy, x, r matrix[F] }
+// normWeightGradientTask sums a block of columns per part.
+type normWeightGradientTask[F Float] struct{ dg, dy, x, r matrix[F] }
 
-// NormGainGradient implements engine.Trainer.
-func (e *Engine[F]) NormGainGradient(dg, dy, x, r engine.Tensor) {
-	t := gainGradientTask[F]{dg: *mat[F](dg), dy: *mat[F](dy), x: *mat[F](x), r: *mat[F](r)}
-	check("NormGainGradient", "dg", &t.dg, 1, t.x.cols)
-	check("NormGainGradient", "dy", &t.dy, t.x.rows, t.x.cols)
-	check("NormGainGradient", "r", &t.r, t.x.rows, 1)
-	e.gainGrad = t
-	e.run((t.x.cols+embedCols-1)/embedCols, 3*t.x.rows*t.x.cols, &e.gainGrad)
-	e.gainGrad = gainGradientTask[F]{}
+// NormWeightGradient implements engine.Trainer.
+func (e *Engine[F]) NormWeightGradient(dg, dy, x, r engine.Tensor) {
+	t := normWeightGradientTask[F]{dg: *mat[F](dg), dy: *mat[F](dy), x: *mat[F](x), r: *mat[F](r)}
+	check("NormWeightGradient", "dg", &t.dg, 1, t.x.cols)
+	check("NormWeightGradient", "dy", &t.dy, t.x.rows, t.x.cols)
+	check("NormWeightGradient", "r", &t.r, t.x.rows, 1)
+	e.normWeightGrad = t
+	e.run((t.x.cols+embedCols-1)/embedCols, 3*t.x.rows*t.x.cols, &e.normWeightGrad)
+	e.normWeightGrad = normWeightGradientTask[F]{}
 }
 
-func (t *gainGradientTask[F]) Do(part, _ int) {
+func (t *normWeightGradientTask[F]) Do(part, _ int) {
 	from, to := part*embedCols, min((part+1)*embedCols, t.x.cols)
 	sum := t.dg.row(0)[from:to]
 	for i := range t.x.rows {
@@ -120,8 +120,8 @@ func (t *biasGradientTask[F]) block(b queryBlock, worker int) {
 	size := b.rows * ld
 	s := t.e.scratchFor(worker, 2*size+b.kv.Len*padded(t.d))
 	p, ds, pack := s[:size], s[size:2*size], s[2*size:]
-	t.products(b, p, ld, &t.q, &t.k, pack)
-	t.products(b, ds, ld, &t.dout, &t.v, pack)
+	t.matmul(b, p, ld, &t.q, &t.k, pack)
+	t.matmul(b, ds, ld, &t.dout, &t.v, pack)
 	sum := t.dbias.row(b.head)
 	for r := range b.rows {
 		n, pos := t.visible(b, r), b.pos+r
@@ -170,8 +170,10 @@ func (e *Engine[F]) SetTable(t engine.Table, w []float32) error {
 	return nil
 }
 
-// SetGain implements engine.Trainer.
-func (e *Engine[F]) SetGain(g engine.Gain, w []float32) error { return set("gain", g.(*gain[F]).w, w) }
+// SetNormWeight implements engine.Trainer.
+func (e *Engine[F]) SetNormWeight(g engine.NormWeight, w []float32) error {
+	return set("norm weight", g.(*normWeight[F]).w, w)
+}
 
 // SetBias implements engine.Trainer.
 func (e *Engine[F]) SetBias(b engine.Bias, values []float32) error {

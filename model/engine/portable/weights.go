@@ -9,7 +9,7 @@ import (
 )
 
 // linear is a weight stored in one of two orientations. One direction of the layer uses dot
-// products and the other uses axpy, which skips zero inputs. A weight that follows a ReLU is stored
+// matmuls and the other uses axpy, which skips zero inputs. A weight that follows a ReLU is stored
 // transposed, so that axpy runs on the sparse forward activations. Other weights use axpy in the
 // backward pass, where ReLU makes the gradient sparse.
 type linear[F Float] struct {
@@ -119,13 +119,13 @@ func (e *Engine[F]) TableLinear(t engine.Table) (engine.Linear, error) {
 	return &linear[F]{out: tb.w.rows, in: tb.w.cols, w: tb.w}, nil
 }
 
-type gain[F Float] struct{ w []F }
+type normWeight[F Float] struct{ w []F }
 
-func (g *gain[F]) Len() int { return len(g.w) }
+func (g *normWeight[F]) Len() int { return len(g.w) }
 
-// NewGain copies the scale of a norm.
-func (e *Engine[F]) NewGain(w []float32) (engine.Gain, error) {
-	g := &gain[F]{w: make([]F, len(w))}
+// NewNormWeight copies the scale of a norm.
+func (e *Engine[F]) NewNormWeight(w []float32) (engine.NormWeight, error) {
+	g := &normWeight[F]{w: make([]F, len(w))}
 	for i, v := range w {
 		g.w[i] = F(v)
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/engine/internal/pile"
+	"github.com/dptune/dpt/model/engine/internal/stack"
 )
 
 const chunkElems = 1 << 16
@@ -16,10 +16,10 @@ type workspace[F Float] struct {
 	chunks  [][]F
 	chunk   int // chunk in use
 	used    int // elements allocated from that chunk
-	mats    pile.Pile[matrix[F]]
-	masks   pile.Pile[mask]
-	indexes pile.Pile[index]
-	segs    pile.Pile[segments]
+	mats    stack.Stack[matrix[F]]
+	masks   stack.Stack[mask]
+	indexes stack.Stack[index]
+	segs    stack.Stack[segments]
 	marks   []mark
 }
 

@@ -62,7 +62,7 @@ func (c attentionCase) segment(i int) attentionCase {
 }
 
 // run returns out, lse, dq, dkv; rows outside segments are zero.
-func (c attentionCase) run(t *testing.T, e engine.Engine, at place) [][]float64 {
+func (c attentionCase) run(t *testing.T, e engine.Engine, at placement) [][]float64 {
 	t.Helper()
 	ws := e.NewWorkspace()
 	dirty(e, ws)
@@ -97,25 +97,25 @@ func (s *suite) attention(t *testing.T) {
 		lengths := [][]int{{1}, {1, 70, 3, 1, 129, 64}, {200, 2}, {65, 63, 1}}[seed/4]
 		t.Run(fmt.Sprintf("self=%v/causal=%v/biased=%v/%v", self, causal, biased, lengths), func(t *testing.T) {
 			c := randomAttention(rand.New(rand.NewPCG(seed, 3)), self, causal, biased, lengths)
-			want, got, got3 := c.run(t, ref, place{}), c.run(t, eng, place{}), c.run(t, many, place{})
+			want, got, got3 := c.run(t, ref, placement{}), c.run(t, eng, placement{}), c.run(t, many, placement{})
 			for i, name := range names {
 				s.compare(t, name, got[i], want[i])
-				sameBits(t, name+" with 3 threads", got3[i], got[i])
+				checkIdentical(t, name+" with 3 threads", got3[i], got[i])
 			}
-			for _, at := range places {
+			for _, at := range placements {
 				for i, x := range c.run(t, many, at) {
-					sameBits(t, fmt.Sprintf("%s with operands at %+v", names[i], at), x, got[i])
+					checkIdentical(t, fmt.Sprintf("%s with operands at %+v", names[i], at), x, got[i])
 				}
 			}
 			for i := range lengths {
 				alone := c.segment(i)
-				for j, part := range alone.run(t, many, place{}) {
+				for j, part := range alone.run(t, many, placement{}) {
 					rows, start := alone.nq, c.spec.Q[i].Start
 					if names[j] == "dkv" {
 						rows, start = alone.nk, c.spec.KV[i].Start
 					}
 					cols := len(part) / rows
-					sameBits(t, fmt.Sprintf("%s of segment %d alone", names[j], i), part,
+					checkIdentical(t, fmt.Sprintf("%s of segment %d alone", names[j], i), part,
 						got[j][start*cols:(start+rows)*cols])
 				}
 			}

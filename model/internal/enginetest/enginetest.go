@@ -92,17 +92,17 @@ func upload(e engine.Engine, ws engine.Workspace, p engine.Precision, data []flo
 
 // placement is the offset of operands inside a larger, shifted tensor. It must not affect results.
 // The zero value allocates each operand separately.
-type place struct{ row, col int }
+type placement struct{ row, col int }
 
 // upload stores data at the placement, surrounded by NaNs.
-func (at place) upload(
+func (at placement) upload(
 	e engine.Engine,
 	ws engine.Workspace,
 	p engine.Precision,
 	data []float32,
 	rows, cols int,
 ) engine.Tensor {
-	if at == (place{}) {
+	if at == (placement{}) {
 		return upload(e, ws, p, data, rows, cols)
 	}
 	around := make([]float32, (rows+at.row+1)*(cols+at.col+1))
@@ -116,7 +116,7 @@ func (at place) upload(
 }
 
 // placements lists the nonzero placements to test.
-var places = []place{{row: 1, col: 1}, {row: 2, col: 3}, {row: 5, col: 6}}
+var placements = []placement{{row: 1, col: 1}, {row: 2, col: 3}, {row: 5, col: 6}}
 
 // dirty fills the free memory of ws with NaNs.
 func dirty(e engine.Engine, ws engine.Workspace) {
@@ -147,7 +147,7 @@ func (s *suite) compare(t *testing.T, what string, got, want []float64) {
 }
 
 // checkIdentical checks that got and want are bitwise identical.
-func sameBits(t *testing.T, what string, got, want []float64) {
+func checkIdentical(t *testing.T, what string, got, want []float64) {
 	t.Helper()
 	if !slices.EqualFunc(got, want, func(a, b float64) bool { return math.Float64bits(a) == math.Float64bits(b) }) {
 		t.Errorf("%s: not bitwise identical", what)

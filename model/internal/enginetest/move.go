@@ -62,7 +62,7 @@ func (s *suite) move(t *testing.T) {
 	want, got, got3 := run(ref), run(eng), run(many)
 	for i := range want {
 		s.compare(t, "result", got[i], want[i])
-		sameBits(t, "result with 3 threads", got3[i], got[i])
+		checkIdentical(t, "result with 3 threads", got3[i], got[i])
 	}
 }
 

@@ -34,7 +34,7 @@ func (s *suite) numerics(t *testing.T) {
 	}
 	again, _ := runRowOps(t, one)
 	for i := range first {
-		sameBits(t, "a result of equal numerics", again[i], first[i])
+		checkIdentical(t, "a result of equal numerics", again[i], first[i])
 	}
 	if got := one.Numerics(); got != after {
 		t.Errorf("numerics %q after the same ops on the same weights again, %q before", got, after)
@@ -66,7 +66,7 @@ func runRowOps(t *testing.T, e engine.Engine) (results [][]float64, numerics str
 	const seed = 4
 	for _, o := range rowOps(rand.New(rand.NewPCG(seed, 0))) {
 		in, ids := o.operands(rand.New(rand.NewPCG(seed, 1)), numericsRows)
-		results = append(results, o.run(t, e, place{}, seed, in, ids, 0, numericsRows)...)
+		results = append(results, o.run(t, e, placement{}, seed, in, ids, 0, numericsRows)...)
 	}
 	return results, e.Numerics()
 }

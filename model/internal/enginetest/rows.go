@@ -36,7 +36,7 @@ func rowOps(r *rand.Rand) []rowOp {
 	out := stack[0] + stack[1] + stack[2]
 	ops := []rowOp{
 		{name: "Norm", in: []operand{wide(d), wide(d), wide(d)}, make: func(e engine.Engine, r *rand.Rand) op {
-			g := must(e.NewGain(random(r, d)))
+			g := must(e.NewNormWeight(random(r, d)))
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy, dx := in[0], in[1], in[2]
 				n := x.Rows()
@@ -47,7 +47,7 @@ func rowOps(r *rand.Rand) []rowOp {
 			}
 		}},
 		{name: "AddNorm", in: []operand{wide(d), wide(d)}, make: func(e engine.Engine, r *rand.Rand) op {
-			g := must(e.NewGain(random(r, d)))
+			g := must(e.NewNormWeight(random(r, d)))
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				n := in[0].Rows()
 				sum, y, rs := ws.Tensor(engine.Wide, n, d), ws.Tensor(engine.Narrow, n, d), ws.Tensor(engine.Wide, n, 1)
@@ -185,24 +185,24 @@ func (s *suite) rowOps(t *testing.T) {
 				r := rand.New(rand.NewPCG(seed, 1))
 				in, ids := o.operands(r, n)
 				run := func(e engine.Engine, from, rows int) [][]float64 {
-					return o.run(t, e, place{}, seed, in, ids, from, rows)
+					return o.run(t, e, placement{}, seed, in, ids, from, rows)
 				}
 				want, got, got3 := run(ref, 0, n), run(eng, 0, n), run(many, 0, n)
 				for i := range want {
 					what := fmt.Sprintf("result %d of %d rows", i, n)
 					s.compare(t, what, got[i], want[i])
-					sameBits(t, what+" with 3 threads", got3[i], got[i])
+					checkIdentical(t, what+" with 3 threads", got3[i], got[i])
 				}
-				for _, at := range places {
+				for _, at := range placements {
 					for i, x := range o.run(t, many, at, seed, in, ids, 0, n) {
-						sameBits(t, fmt.Sprintf("result %d with operands at %+v", i, at), x, got[i])
+						checkIdentical(t, fmt.Sprintf("result %d with operands at %+v", i, at), x, got[i])
 					}
 				}
 				for _, part := range [][2]int{{0, 1}, {n - 1, 1}, {n / 2, 1}, {n / 3, (n + 2) / 3}} {
 					some := run(many, part[0], part[1])
 					for i := range some {
 						cols := len(got[i]) / n
-						sameBits(t, fmt.Sprintf("result %d, rows %d+%d of %d alone", i, part[0], part[1], n),
+						checkIdentical(t, fmt.Sprintf("result %d, rows %d+%d of %d alone", i, part[0], part[1], n),
 							some[i], got[i][part[0]*cols:(part[0]+part[1])*cols])
 					}
 				}
@@ -226,7 +226,7 @@ func (o rowOp) operands(r *rand.Rand, n int) (in [][]float32, ids []int32) {
 func (o rowOp) run(
 	t *testing.T,
 	e engine.Engine,
-	at place,
+	at placement,
 	seed uint64,
 	data [][]float32,
 	ids []int32,

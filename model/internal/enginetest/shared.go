@@ -52,7 +52,7 @@ func (c sharedCase) segment(i int) sharedCase {
 }
 
 // run returns out, lse, dq and dkv. Rows outside segments are zero; those of dkv are unchanged.
-func (c sharedCase) run(t *testing.T, e engine.Engine, at place) [][]float64 {
+func (c sharedCase) run(t *testing.T, e engine.Engine, at placement) [][]float64 {
 	t.Helper()
 	ws := e.NewWorkspace()
 	dirty(e, ws)
@@ -79,25 +79,25 @@ func (s *suite) sharedAttention(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(lengths), func(t *testing.T) {
 			c := randomShared(rand.New(rand.NewPCG(uint64(seed), 4)), lengths[0], lengths[1])
-			want, got, got3 := c.run(t, ref, place{}), c.run(t, eng, place{}), c.run(t, many, place{})
+			want, got, got3 := c.run(t, ref, placement{}), c.run(t, eng, placement{}), c.run(t, many, placement{})
 			for i, name := range names {
 				s.compare(t, name, got[i], want[i])
-				sameBits(t, name+" with 3 threads", got3[i], got[i])
+				checkIdentical(t, name+" with 3 threads", got3[i], got[i])
 			}
-			for _, at := range places {
+			for _, at := range placements {
 				for i, x := range c.run(t, many, at) {
-					sameBits(t, fmt.Sprintf("%s with operands at %+v", names[i], at), x, got[i])
+					checkIdentical(t, fmt.Sprintf("%s with operands at %+v", names[i], at), x, got[i])
 				}
 			}
 			for i := range c.spec.Q {
 				alone := c.segment(i)
-				for j, part := range alone.run(t, many, place{}) {
+				for j, part := range alone.run(t, many, placement{}) {
 					rows, start := alone.nq, c.spec.Q[i].Start
 					if names[j] == "dkv" {
 						rows, start = alone.nk, c.spec.KV[i].Start
 					}
 					cols := len(part) / rows
-					sameBits(t, fmt.Sprintf("%s of segment %d alone", names[j], i), part,
+					checkIdentical(t, fmt.Sprintf("%s of segment %d alone", names[j], i), part,
 						got[j][start*cols:(start+rows)*cols])
 				}
 			}

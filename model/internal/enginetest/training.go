@@ -18,13 +18,13 @@ func (s *suite) training(t *testing.T) {
 		n := []int{1, 65, 17, 300, 600, 2}[seed]
 		for _, c := range weightGradients(rand.New(rand.NewPCG(seed, 20)), n) {
 			t.Run(fmt.Sprintf("%s/%d", c.name, n), func(t *testing.T) {
-				want, got, got3 := c.run(t, ref, place{}), c.run(t, one, place{}), c.run(t, many, place{})
+				want, got, got3 := c.run(t, ref, placement{}), c.run(t, one, placement{}), c.run(t, many, placement{})
 				loose := *s
 				loose.tol *= 4 // Each element sums hundreds of terms with correlated rounding errors.
 				loose.compare(t, c.name, got, want)
-				sameBits(t, c.name+" with 3 threads", got3, got)
-				for _, at := range places {
-					sameBits(t, fmt.Sprintf("%s with operands at %+v", c.name, at), c.run(t, many, at), got)
+				checkIdentical(t, c.name+" with 3 threads", got3, got)
+				for _, at := range placements {
+					checkIdentical(t, fmt.Sprintf("%s with operands at %+v", c.name, at), c.run(t, many, at), got)
 				}
 			})
 		}
@@ -35,12 +35,12 @@ func (s *suite) training(t *testing.T) {
 			t.Fatal("different weights give equal results")
 		}
 		first.set(t, one, 2)
-		sameBits(t, "results of replaced weights", first.results(t, one), second.results(t, one))
+		checkIdentical(t, "results of replaced weights", first.results(t, one), second.results(t, one))
 		s.compare(t, "results of replaced weights", first.results(t, one), want.results(t, ref))
 		if err := one.SetLinear(first.linear, make([]float32, 7)); err == nil {
 			t.Error("SetLinear accepted too few values")
 		}
-		if one.SetTable(first.table, make([]float32, 7)) == nil || one.SetGain(first.gain, nil) == nil ||
+		if one.SetTable(first.table, make([]float32, 7)) == nil || one.SetNormWeight(first.normWeight, nil) == nil ||
 			one.SetBias(first.bias, make([]float32, 1)) == nil {
 			t.Error("a table, norm weight or bias accepted too few values")
 		}
@@ -50,7 +50,7 @@ func (s *suite) training(t *testing.T) {
 // weightGradient is an op that adds to the gradient of a weight; run calls it twice.
 type weightGradient struct {
 	name string
-	run  func(t *testing.T, e engine.Trainer, at place) []float64
+	run  func(t *testing.T, e engine.Trainer, at placement) []float64
 }
 
 func weightGradients(r *rand.Rand, n int) []weightGradient {
@@ -70,7 +70,7 @@ func weightGradients(r *rand.Rand, n int) []weightGradient {
 		return all
 	}
 	cases := []weightGradient{
-		{"LinearWeightGradient", func(t *testing.T, e engine.Trainer, at place) []float64 {
+		{"LinearWeightGradient", func(t *testing.T, e engine.Trainer, at placement) []float64 {
 			ws := e.NewWorkspace()
 			dirty(e, ws)
 			dw := at.upload(e, ws, engine.Wide, sum, out, in)
@@ -79,22 +79,22 @@ func weightGradients(r *rand.Rand, n int) []weightGradient {
 			e.LinearWeightGradient(dw, at.upload(e, ws, engine.Wide, dy, n, out), xt)
 			return download32(t, e, dw)
 		}},
-		{"NormGainGradient", func(t *testing.T, e engine.Trainer, at place) []float64 {
+		{"NormWeightGradient", func(t *testing.T, e engine.Trainer, at placement) []float64 {
 			ws := e.NewWorkspace()
 			dirty(e, ws)
 			dg := at.upload(e, ws, engine.Wide, sum[:in], 1, in)
 			xt := at.upload(e, ws, engine.Wide, x, n, in)
 			rt := at.upload(e, ws, engine.Wide, rs, n, 1)
 			dyt := at.upload(e, ws, engine.Wide, dyn, n, in)
-			e.NormGainGradient(dg, dyt, xt, rt)
-			e.NormGainGradient(dg, dyt, xt, rt)
+			e.NormWeightGradient(dg, dyt, xt, rt)
+			e.NormWeightGradient(dg, dyt, xt, rt)
 			return download32(t, e, dg)
 		}},
 	}
 	longest := min(n, 300)
 	for _, causal := range []bool{false, true} {
 		c := randomAttention(r, true, causal, true, []int{1 + longest/3, 1, 1 + longest/2})
-		run := func(t *testing.T, e engine.Trainer, at place) []float64 {
+		run := func(t *testing.T, e engine.Trainer, at placement) []float64 {
 			ws := e.NewWorkspace()
 			dirty(e, ws)
 			inner, span := c.heads*c.d, c.hi-c.lo+1
@@ -121,7 +121,7 @@ func weightGradients(r *rand.Rand, n int) []weightGradient {
 type weights struct {
 	linear, sparse, head engine.Linear
 	table                engine.Table
-	gain                 engine.Gain
+	normWeight           engine.NormWeight
 	bias                 engine.Bias
 }
 
@@ -131,7 +131,7 @@ const (
 )
 
 // weightValues returns the values of each weight for a seed.
-func weightValues(seed uint64) (a, b, c, table, gain, bias []float32) {
+func weightValues(seed uint64) (a, b, c, table, normWeight, bias []float32) {
 	r := rand.New(rand.NewPCG(seed, 30))
 	a, b, c = random(r, weightsIn*30), random(r, weightsIn*40), random(r, weightsIn*weightsOut)
 	return a, b, c, random(r, weightsRows*weightsIn), random(r, weightsIn), random(r, 2*(weightsHi-weightsLo+1))
@@ -139,13 +139,13 @@ func weightValues(seed uint64) (a, b, c, table, gain, bias []float32) {
 
 func newWeights(t *testing.T, e engine.Trainer, seed uint64) weights {
 	t.Helper()
-	a, b, c, table, gain, bias := weightValues(seed)
+	a, b, c, table, normWeight, bias := weightValues(seed)
 	w := weights{
-		linear: must(e.NewLinear(engine.LinearSpec{In: weightsIn, Weights: [][]float32{a, b}})),
-		sparse: must(e.NewLinear(engine.LinearSpec{In: weightsIn, Weights: [][]float32{c}, SparseInput: true})),
-		table:  must(e.NewTable(weightsRows, weightsIn, table)),
-		gain:   must(e.NewGain(gain)),
-		bias:   must(e.NewBias(2, weightsLo, weightsHi, bias)),
+		linear:     must(e.NewLinear(engine.LinearSpec{In: weightsIn, Weights: [][]float32{a, b}})),
+		sparse:     must(e.NewLinear(engine.LinearSpec{In: weightsIn, Weights: [][]float32{c}, SparseInput: true})),
+		table:      must(e.NewTable(weightsRows, weightsIn, table)),
+		normWeight: must(e.NewNormWeight(normWeight)),
+		bias:       must(e.NewBias(2, weightsLo, weightsHi, bias)),
 	}
 	w.head = must(e.TableLinear(w.table))
 	return w
@@ -153,13 +153,13 @@ func newWeights(t *testing.T, e engine.Trainer, seed uint64) weights {
 
 func (w weights) set(t *testing.T, e engine.Trainer, seed uint64) {
 	t.Helper()
-	a, b, c, table, gain, bias := weightValues(seed)
+	a, b, c, table, normWeight, bias := weightValues(seed)
 	for _, err := range []error{
 		e.SetLinear(w.linear, a, b),
 		e.SetLinear(w.sparse, c),
 		e.SetTable(w.table, table),
 		e.SetLinear(w.head, table),
-		e.SetGain(w.gain, gain),
+		e.SetNormWeight(w.normWeight, normWeight),
 		e.SetBias(w.bias, bias),
 	} {
 		if err != nil {
@@ -177,7 +177,7 @@ func (w weights) results(t *testing.T, e engine.Trainer) []float64 {
 	x := ws.Tensor(engine.Wide, n, weightsIn)
 	e.EmbedForward(x, w.table, nil, ws.Index(randomIDs(r, n, weightsRows)))
 	y, rs := ws.Tensor(engine.Narrow, n, weightsIn), ws.Tensor(engine.Wide, n, 1)
-	e.NormForward(y, rs, x, w.gain, 1e-6)
+	e.NormForward(y, rs, x, w.normWeight, 1e-6)
 	all := download(t, e, y)
 	for _, l := range []engine.Linear{w.linear, w.sparse, w.head} {
 		z, back := ws.Tensor(engine.Wide, n, l.Out()), ws.Tensor(engine.Wide, n, weightsIn)

@@ -237,7 +237,7 @@ func TestBadRequests(t *testing.T) {
 		{"v1/classify", "\x00\xff{", 400, "want a JSON object"},
 		{"v1/classify", `{} {}`, 400, "unexpected data after the JSON object"},
 		{"v1/classify", `{"promt":"cb"}`, 400, `unknown field \"promt\"`},
-		{"v1/classify", `{"inputs":["a"]}`, 400, "no prompt is named"},
+		{"v1/classify", `{"inputs":["a"]}`, 400, "no prompt specified"},
 		{"v1/classify", `{"prompt":"no","inputs":["a"]}`, 404, "unknown prompt no"},
 		{"v1/classify", `{"prompt":"cb"}`, 400, "no inputs"},
 		{"v1/classify", `{"prompt":"cb","inputs":[{"premise":"a"}]}`, 400, "hypothesis"},

@@ -16,7 +16,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// probe is the program of testdata/probe.cc with the card that has the planted kernels too.
+// probe is the program of testdata/probe.cc with the GPU that has the faulty kernels too.
 type probe struct{ program, cuda string }
 
 var (
@@ -32,14 +32,14 @@ var (
 		}
 		return program, nil
 	})
-	planted = [2]func() (Libraries, error){
-		sync.OnceValues(func() (Libraries, error) { return build(false, plantedKernels()) }),
-		sync.OnceValues(func() (Libraries, error) { return build(true, plantedKernels()) }),
+	faulty = [2]func() (Libraries, error){
+		sync.OnceValues(func() (Libraries, error) { return build(false, faultyKernels()) }),
+		sync.OnceValues(func() (Libraries, error) { return build(true, faultyKernels()) }),
 	}
 )
 
-func plantedKernels() string {
-	name, _ := filepath.Abs("testdata/planted.cu")
+func faultyKernels() string {
+	name, _ := filepath.Abs("testdata/faulty.cu")
 	return name
 }
 
@@ -68,7 +68,7 @@ func newProbe(t *testing.T, check bool) probe {
 		which = 1
 		t.Setenv(Check, "1")
 	}
-	l, err := planted[which]()
+	l, err := faulty[which]()
 	if err != nil {
 		t.Fatal(err)
 	}

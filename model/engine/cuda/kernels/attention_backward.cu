@@ -152,17 +152,17 @@ template <class T, int D, int QUERIES> static __device__ inline void attention_k
 		await_copies();
 		__syncthreads(); // dout has arrived, and the biases and log-sum-exps are no longer in use.
 		if (at + QUERIES < s.nq) load_queries(at + QUERIES, now ^ 1);
-		Left<T, QUERIES> turned[1];
-		turned[0].take(p[0], room);
-		multiply(dv, turned, douts, PITCH);
+		Left<T, QUERIES> transposed[1];
+		transposed[0].take(p[0], room);
+		multiply(dv, transposed, douts, PITCH);
 		left[0].load(values + own * PITCH, PITCH);
 		multiply_rows(dp, left, douts, PITCH);
 #pragma unroll
 		for (int n = 0; n < QUERIES / 8; n++)
 #pragma unroll
 			for (int i = 0; i < 4; i++) p[0][n][i] *= dp[0][n][i] - sums[n * 8 + t * 2 + i % 2];
-		turned[0].take(p[0], room);
-		multiply(dk, turned, tile, PITCH);
+		transposed[0].take(p[0], room);
+		multiply(dk, transposed, tile, PITCH);
 	}
 	await_copies();
 	__syncthreads(); // If the keys were fully masked, their copy may still be pending.

@@ -13,7 +13,7 @@
 #pragma once
 
 #ifdef __CUDACC__
-#include "card.cuh"
+#include "intrinsics.cuh"
 #endif
 #include "math.cuh"
 

@@ -140,20 +140,20 @@ KERNEL(shared_sums, SharedRows, 128) {
 	if (threadIdx.x % 32 == 0) a.sums[row] = sum;
 }
 
-// SharedProduct: y [queries,…] = p·x, or, with `turned`, y [keys,…] = pᵀ·x + p2ᵀ·x2, added to y
+// SharedMatmul: y [queries,…] = p·x, or, with `transposed`, y [keys,…] = pᵀ·x + p2ᵀ·x2, added to y
 // with accumulate. p holds probabilities or gradients of scores; p2 may be empty.
-struct SharedProduct {
+struct SharedMatmul {
 	Matrix y, p, x, p2, x2;
 	const Segment *segments;
 	int tiles, accumulate;
 };
 
-template <class T, bool TURNED> static __device__ inline void shared_product(const SharedProduct &a) {
+template <class T, bool TRANSPOSED> static __device__ inline void shared_matmul(const SharedMatmul &a) {
 	const int PITCH = pitch<T>(64), SIZE = 64 * PITCH;
 	DYNAMIC_SHARED(T, shared);
 	Segment s = a.segments[blockIdx.x / a.tiles];
 	int first = blockIdx.x % a.tiles * 64, col = blockIdx.y * 64, own = threadIdx.x / 32 * 16;
-	int from = TURNED ? s.k : s.q, exist = (TURNED ? s.nk : s.nq) - first, depth = TURNED ? s.nq : s.nk;
+	int from = TRANSPOSED ? s.k : s.q, exist = (TRANSPOSED ? s.nk : s.nq) - first, depth = TRANSPOSED ? s.nq : s.nk;
 	if (exist <= 0) return;
 	int cols = min(a.y.cols - col, 64), steps = (depth + 63) / 64, all = a.p2.p ? 2 * steps : steps;
 	T *room = shared + 4 * SIZE + own * PITCH;
@@ -161,9 +161,9 @@ template <class T, bool TURNED> static __device__ inline void shared_product(con
 		bool second = step >= steps;
 		int at = (second ? step - steps : step) * 64;
 		const Matrix &p = second ? a.p2 : a.p, &x = second ? a.x2 : a.x;
-		if (TURNED) load_tile<T, 64, 64, 128>(to, columns(p, first, 64), s.q + at, s.nq - at);
+		if (TRANSPOSED) load_tile<T, 64, 64, 128>(to, columns(p, first, 64), s.q + at, s.nq - at);
 		else load_tile<T, 64, 64, 128>(to, columns(p, at, 64), s.q + first, exist);
-		load_tile<T, 64, 64, 128>(to + SIZE, columns(x, col, cols), (TURNED ? s.q : s.k) + at, depth - at);
+		load_tile<T, 64, 64, 128>(to + SIZE, columns(x, col, cols), (TRANSPOSED ? s.q : s.k) + at, depth - at);
 	};
 	fetch(0, shared);
 	float c[1][8][4] = {};
@@ -173,12 +173,12 @@ template <class T, bool TURNED> static __device__ inline void shared_product(con
 		if (step + 1 < all) fetch(step + 1, shared + (step + 1) % 2 * 2 * SIZE);
 		const T *tile = shared + step % 2 * 2 * SIZE;
 		Left<T, 64> left[1];
-		if (TURNED) left[0].load_turned(tile + own, PITCH, room);
+		if (TRANSPOSED) left[0].load_transposed(tile + own, PITCH, room);
 		else left[0].load(tile + own * PITCH, PITCH);
 		multiply(c, left, tile + SIZE, PITCH);
 	}
 	Matrix y = columns(a.y, col, cols);
-	if (TURNED) {
+	if (TRANSPOSED) {
 		int g = threadIdx.x % 32 / 4, t = threadIdx.x % 4;
 #pragma unroll
 		for (int n = 0; n < 8; n++)
@@ -197,7 +197,7 @@ template <class T, bool TURNED> static __device__ inline void shared_product(con
 	store_rows<T, 64>(y, from + first + own, exist - own, shared + own * PITCH);
 }
 
-KERNEL(shared_queries_bf16, SharedProduct, 128) { shared_product<uint16_t, false>(a); }
-KERNEL(shared_queries_f32, SharedProduct, 128) { shared_product<float, false>(a); }
-KERNEL(shared_keys_bf16, SharedProduct, 128) { shared_product<uint16_t, true>(a); }
-KERNEL(shared_keys_f32, SharedProduct, 128) { shared_product<float, true>(a); }
+KERNEL(shared_queries_bf16, SharedMatmul, 128) { shared_matmul<uint16_t, false>(a); }
+KERNEL(shared_queries_f32, SharedMatmul, 128) { shared_matmul<float, false>(a); }
+KERNEL(shared_keys_bf16, SharedMatmul, 128) { shared_matmul<uint16_t, true>(a); }
+KERNEL(shared_keys_f32, SharedMatmul, 128) { shared_matmul<float, true>(a); }

@@ -101,12 +101,12 @@ template <int K> struct Left<uint16_t, K> {
 		for (int k = 0; k < K / 16; k++) load_matrices(a[k], rows + k * 16);
 	}
 
-	// load_turned loads 16 columns of a tile [K,…] as rows. Only float32 uses `room`.
-	__device__ void load_turned(const uint16_t *columns, int pitch, uint16_t *room) {
+	// load_transposed loads 16 columns of a tile [K,…] as rows. Only float32 uses `room`.
+	__device__ void load_transposed(const uint16_t *columns, int pitch, uint16_t *room) {
 		int lane = threadIdx.x % 32;
 		columns += (lane / 16 * 8 + lane % 8) * pitch + lane / 8 % 2 * 8;
 #pragma unroll
-		for (int k = 0; k < K / 16; k++) ::load_turned(a[k], columns + k * 16 * pitch);
+		for (int k = 0; k < K / 16; k++) ::load_transposed(a[k], columns + k * 16 * pitch);
 	}
 
 	// take uses the result of an earlier matmul as the operand.
@@ -128,7 +128,7 @@ template <int K> struct Left<float, K> {
 	__device__ void load(const float *rows, int pitch) { this->rows = rows, this->pitch = pitch; }
 
 	// `room` is per-warp scratch space of 16 × (K+4) elements.
-	__device__ void load_turned(const float *columns, int pitch, float *room) {
+	__device__ void load_transposed(const float *columns, int pitch, float *room) {
 		__syncwarp(); // Other lanes may still be reading the buffer.
 		for (int i = threadIdx.x % 32; i < 16 * K; i += 32)
 			room[i % 16 * (K + 4) + i / 16] = columns[i / 16 * pitch + i % 16];
@@ -175,7 +175,7 @@ static __device__ inline void multiply(
 #pragma unroll
 		for (int n = 0; n < N; n += 2) {
 			uint32_t f[4];
-			load_turned(f, b + k * 16 * pitch + n * 8);
+			load_transposed(f, b + k * 16 * pitch + n * 8);
 #pragma unroll
 			for (int m = 0; m < M; m++) {
 				mma16816(c[m][n], a[m].a[k], f);

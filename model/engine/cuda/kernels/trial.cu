@@ -13,7 +13,7 @@ struct TrialOperand {
 	Matrix m;
 	int first;      // index of m's first row in the random sequence
 	int rows, cols; // if nonzero, the second half of this dimension mirrors the first
-	int turns;      // 1 negates the mirrored half
+	int negate;      // 1 negates the mirrored half
 	float scale;
 	uint32_t seed;
 };
@@ -32,7 +32,7 @@ KERNEL(trial_operand, TrialOperand, 128) {
 		uint32_t power = 121 + (uint32_t)(bits >> 32) % 12;
 		float x = __uint_as_float(power << 23 | ((uint32_t)bits & 0x7fffffu)) * a.scale;
 		bool negative = bits >> 63;
-		if (a.turns && (below || right)) negative = !negative;
+		if (a.negate && (below || right)) negative = !negative;
 		store(a.m, i, j, negative ? -x : x);
 	}
 }

@@ -3,7 +3,7 @@
 // Its three algorithms sum in different orders, and two require 16-byte alignment.
 // DPT_EMULATED_UNSTABLE=n makes the order of the first n depend on the column count, as in many
 // real algorithms. See Instability in emulated.go.
-#include "product.h"
+#include "matmul.h"
 #include <cstdlib>
 #include <cstring>
 
@@ -203,7 +203,7 @@ API Status cublasLtMatmul(void *, const Desc *desc, const float *alpha, const vo
 			return x;
 		};
 		auto columns = [&](size_t begin, size_t end, int parts) {
-			product(w->m, end - begin, w->k, parts, w->alpha, w->a, from(w->b, begin), w->beta, from(w->c, begin),
+			matmul(w->m, end - begin, w->k, parts, w->alpha, w->a, from(w->b, begin), w->beta, from(w->c, begin),
 			    (char *)w->d + begin * w->ldd * (w->bf16 ? 2 : 4), w->ldd, w->bf16);
 		};
 		if (w->order.first) columns(0, w->order.first, w->order.parts + 1);

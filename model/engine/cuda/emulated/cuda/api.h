@@ -55,8 +55,8 @@ struct Stream {
 extern std::recursive_mutex lock;
 typedef std::lock_guard<std::recursive_mutex> Locked;
 
-// played returns the value of the environment variable DPT_EMULATED_<name>.
-long played(const char *name, long otherwise);
+// setting returns the value of the environment variable DPT_EMULATED_<name>.
+long setting(const char *name, long otherwise);
 
 // current is the calling thread's context.
 extern thread_local Context *current;
@@ -69,8 +69,8 @@ Result refuse(Result r, const char *format, ...) __attribute__((format(printf, 2
 
 // inside reports whether n bytes at p are allocated in any context.
 bool inside(DevicePointer p, size_t n);
-// on_card reports whether p is or was device memory.
-bool on_card(const void *p);
+// on_device reports whether p is or was device memory.
+bool on_device(const void *p);
 // describe identifies the allocation at p for error messages.
 std::string describe(const void *p);
 void release_memory(Context &c);

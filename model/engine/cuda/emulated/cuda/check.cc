@@ -86,7 +86,7 @@ void access(const void *p, size_t n, size_t alignment, bool writes, void *code) 
 	// Most accesses are to the thread's own stack, above this function's frame.
 	if (!t || size_t((char *)p - (char *)__builtin_frame_address(0)) < 16 << 10) return;
 	bool shared = in_shared(p);
-	if (!shared && !on_card(p)) return; // thread-private or emulator memory
+	if (!shared && !on_device(p)) return; // thread-private or emulator memory
 	if ((uintptr_t)p % alignment) fail(("accesses a misaligned address (" + line_of(code) + ")").c_str());
 	if (!shared && !inside((DevicePointer)p, n))
 		fail(("touches " + describe(p) + " (" + line_of(code) + ")").c_str());
@@ -150,5 +150,5 @@ UNDEFINED(shift_out_of_bounds, "shifts by more bits than there are")
 UNDEFINED(divrem_overflow, "divides by zero")
 UNDEFINED(add_overflow, "adds integers whose sum overflows")
 UNDEFINED(sub_overflow, "subtracts integers whose difference overflows")
-UNDEFINED(mul_overflow, "multiplies integers whose product overflows")
+UNDEFINED(mul_overflow, "multiplies integers whose matmul overflows")
 UNDEFINED(negate_overflow, "negates the smallest integer")

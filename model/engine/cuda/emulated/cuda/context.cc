@@ -20,8 +20,8 @@ static std::map<int, Context> &primary() {
 API Result cuDevicePrimaryCtxRetain(Context **c, int device) {
 	Locked l(lock);
 	int devices = 0;
-	if (played("EXCLUSIVE", 0)) return device_unavailable;
-	if (!played("MEMORY", 1)) return out_of_memory;
+	if (setting("EXCLUSIVE", 0)) return device_unavailable;
+	if (!setting("MEMORY", 1)) return out_of_memory;
 	if (Result r = cuDeviceGetCount(&devices)) return r;
 	if (device < 0 || device >= devices) return invalid_device;
 	*c = &primary()[device];

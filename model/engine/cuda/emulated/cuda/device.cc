@@ -11,7 +11,7 @@ namespace emulated {
 
 std::recursive_mutex lock;
 
-long played(const char *name, long otherwise) {
+long setting(const char *name, long otherwise) {
 	char variable[64];
 	snprintf(variable, sizeof variable, "DPT_EMULATED_%s", name);
 	const char *value = getenv(variable);
@@ -61,11 +61,11 @@ Result usable() {
 } // namespace emulated
 
 static bool started;
-static int count() { return played("DEVICES", 1); }
+static int count() { return setting("DEVICES", 1); }
 
 API Result cuInit(unsigned) {
 	Locked l(lock);
-	if (long r = played("INIT", count() ? 0 : 100)) return (Result)r;
+	if (long r = setting("INIT", count() ? 0 : 100)) return (Result)r;
 	started = true;
 	return success;
 }
@@ -78,7 +78,7 @@ API Result cuGetErrorString(int r, const char **text) {
 }
 
 API Result cuDriverGetVersion(int *v) {
-	*v = played("DRIVER", 13000);
+	*v = setting("DRIVER", 13000);
 	return success;
 }
 
@@ -110,13 +110,13 @@ API Result cuDeviceGetUuid(unsigned char *id, int device) {
 
 API Result cuDeviceTotalMem_v2(size_t *bytes, int device) {
 	if (device < 0 || device >= count()) return invalid_device;
-	*bytes = played("MEMORY", 4l << 30);
+	*bytes = setting("MEMORY", 4l << 30);
 	return success;
 }
 
 API Result cuDeviceGetAttribute(int *value, int attribute, int device) {
 	if (device < 0 || device >= count()) return invalid_device;
-	int capability = played("CAPABILITY", 90);
+	int capability = setting("CAPABILITY", 90);
 	// Keys are CUdevice_attribute values.
 	const std::map<int, int> values{
 	    {1, 1024},                        // threads per block
@@ -125,7 +125,7 @@ API Result cuDeviceGetAttribute(int *value, int attribute, int device) {
 	    {8, 48 << 10}, {97, 227 << 10},   // shared memory per block: default and opt-in
 	    {10, 32},                         // warp size
 	    {16, 4},                          // multiprocessors
-	    {20, (int)played("EXCLUSIVE", 0) ? 3 : 0}, // compute mode
+	    {20, (int)setting("EXCLUSIVE", 0) ? 3 : 0}, // compute mode
 	    {33, device + 1}, {34, 0}, {50, 0}, // PCI address
 	    {41, 1},                          // unified addresses
 	    {75, capability / 10}, {76, capability % 10},

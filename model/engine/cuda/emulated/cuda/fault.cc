@@ -36,7 +36,7 @@ void catch_fault(const std::function<void()> &run) {
 	sigjmp_buf here, *volatile outer = back;
 	if (installed && sigsetjmp(here, 0)) {
 		back = outer;
-		std::string who = block.current ? where() : "a copy or product";
+		std::string who = block.current ? where() : "a copy or matmul";
 		block.current = nullptr;
 		throw Failure{illegal_address, who + " touches " + describe(touched)};
 	}

@@ -103,7 +103,7 @@ static inline uint32_t __ballot_sync(uint32_t mask, int yes) {
 static inline int __any_sync(uint32_t mask, int yes) { return __ballot_sync(mask, yes) != 0; }
 static inline int __all_sync(uint32_t mask, int yes) { return __ballot_sync(mask, yes) == mask; }
 
-// mma16816 is described in card.cuh.
+// mma16816 is described in intrinsics.cuh.
 static inline void mma16816(float *d, const uint32_t *a, const uint32_t *b) {
 	emulated::Thread *me = emulated::block.current;
 	emulated::Warp *w = me->warp;
@@ -115,24 +115,24 @@ static inline void mma16816(float *d, const uint32_t *a, const uint32_t *b) {
 	for (int i = 0; i < 4; i++) d[i] = w->c[i / 2][l][i % 2];
 }
 
-// load_matrices and load_turned are described in card.cuh, as are the copies.
-static inline void load_matrices(uint32_t *r, const void *row, bool turned = false) {
+// load_matrices and load_transposed are described in intrinsics.cuh, as are the copies.
+static inline void load_matrices(uint32_t *r, const void *row, bool transposed = false) {
 	emulated::Thread *me = emulated::block.current;
 	emulated::Warp *w = me->warp;
 	if ((uintptr_t)row % 16) emulated::fail("loads a row of a matrix that does not begin at a multiple of 16 bytes");
 	w->value[me->lane] = (uintptr_t)row;
-	emulated::meet(0xffffffff, turned ? emulated::turn : emulated::load, [turned](emulated::Warp &w) {
+	emulated::meet(0xffffffff, transposed ? emulated::transpose : emulated::load, [transposed](emulated::Warp &w) {
 		for (int l = 0; l < 32; l++)
 			for (int m = 0; m < 4; m++) {
 				auto at = [&](int i, int j) { return ((const uint16_t *)w.value[m * 8 + i])[j]; };
 				int g = l / 4, t = l % 4 * 2;
-				w.loaded[l][m] = turned ? at(t, g) | (uint32_t)at(t + 1, g) << 16
+				w.loaded[l][m] = transposed ? at(t, g) | (uint32_t)at(t + 1, g) << 16
 				                        : at(g, t) | (uint32_t)at(g, t + 1) << 16;
 			}
 	});
 	memcpy(r, w->loaded[me->lane], 16);
 }
-static inline void load_turned(uint32_t *r, const void *row) { load_matrices(r, row, true); }
+static inline void load_transposed(uint32_t *r, const void *row) { load_matrices(r, row, true); }
 
 // Copies are deferred as long as possible, so a thread that does not wait reads stale data.
 static inline void copy_later(void *shared, const void *from, size_t size, bool exist) {

@@ -87,7 +87,7 @@ static bool holds(std::map<DevicePointer, size_t> &m, DevicePointer p, size_t n)
 
 bool inside(DevicePointer p, size_t n) { return holds(allocations(), p, n); }
 
-bool on_card(const void *p) {
+bool on_device(const void *p) {
 	for (const Range &r : ranges())
 		if ((char *)p >= r.first && (char *)p < r.end) return true;
 	return false;
@@ -97,8 +97,8 @@ std::string describe(const void *p) {
 	char text[200];
 	DevicePointer a = (DevicePointer)p;
 	auto i = holder(allocations(), a);
-	if (!on_card(p)) {
-		snprintf(text, sizeof text, "%p, which is not memory of the card", p);
+	if (!on_device(p)) {
+		snprintf(text, sizeof text, "%p, which is not memory of the gpu", p);
 	} else if (i == allocations().end() || a >= i->first + pages_of(i->second)) {
 		snprintf(text, sizeof text, "%p, memory that is free", p);
 	} else {
@@ -127,7 +127,7 @@ API Result cuMemAlloc_v2(DevicePointer *p, size_t n) {
 	Locked l(lock);
 	if (Result r = usable()) return r;
 	if (!n) return invalid_value;
-	if (current->used + n > (size_t)played("MEMORY", 4l << 30)) return out_of_memory;
+	if (current->used + n > (size_t)setting("MEMORY", 4l << 30)) return out_of_memory;
 	char *first = reserve(pages_of(n));
 	if (!first || !fill_undefined(first, pages_of(n) - page)) return out_of_memory;
 	*p = (DevicePointer)(first + where(n));
@@ -151,7 +151,7 @@ API Result cuMemFree_v2(DevicePointer p) {
 API Result cuMemGetInfo_v2(size_t *free, size_t *total) {
 	Locked l(lock);
 	if (Result r = usable()) return r;
-	*total = played("MEMORY", 4l << 30);
+	*total = setting("MEMORY", 4l << 30);
 	*free = *total - std::min(*total, current->used);
 	return success;
 }

@@ -31,10 +31,10 @@ static int capability_of(const char *image) {
 API Result cuModuleLoadData(Module **m, const char *image) {
 	Locked l(lock);
 	if (Result r = usable()) return r;
-	int has = played("CAPABILITY", 90), wants = capability_of(image);
+	int has = setting("CAPABILITY", 90), wants = capability_of(image);
 	if (wants < 0) return refuse(invalid_image, "found neither a cubin nor PTX");
 	if (wants && (wants / 10 != has / 10 || wants > has))
-		return refuse(no_binary_for_gpu, "found a cubin for sm_%d, the card is sm_%d", wants, has);
+		return refuse(no_binary_for_gpu, "found a cubin for sm_%d, the gpu is sm_%d", wants, has);
 	*m = new Module{current, {}};
 	return success;
 }
@@ -70,7 +70,7 @@ API Result cuFuncSetAttribute(Function *f, int attribute, int value) {
 	Locked l(lock);
 	if (attribute != 8) return success; // MAX_DYNAMIC_SHARED_SIZE_BYTES
 	if (value < 0 || (unsigned)value > most_shared)
-		return refuse(invalid_value, "kernel %s asks for %d bytes of shared memory, the card has %u",
+		return refuse(invalid_value, "kernel %s asks for %d bytes of shared memory, the gpu has %u",
 		    f->kernel->name, value, most_shared);
 	f->most_shared = value;
 	return success;

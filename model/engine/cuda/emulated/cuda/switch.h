@@ -67,7 +67,7 @@ emulated_switch_stack:
 )");
 constexpr int saved_words = 20, return_word = 11, entered = 0;
 #else
-#error "the emulated card runs on amd64 and arm64"
+#error "the emulated gpu runs on amd64 and arm64"
 #endif
 
 // new_stack prepares a stack that ends at top for a first switch to it, which calls entry.

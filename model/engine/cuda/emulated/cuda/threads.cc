@@ -214,7 +214,7 @@ void fail(const char *what) {
 void launch(const Kernel &k, dim3 grid, dim3 size, size_t shared, const void *args) {
 	static std::atomic<uint64_t> launches;
 	static __thread uint64_t prepared;
-	Launch l{k, grid, size, shared, args, ++launches, played("SEED", 0)};
+	Launch l{k, grid, size, shared, args, ++launches, setting("SEED", 0)};
 	size_t n = (size_t)grid.x * grid.y * grid.z;
 	emulated_parallel(n, [&](size_t i) {
 		if (prepared != l.number) prepare(l), prepared = l.number;

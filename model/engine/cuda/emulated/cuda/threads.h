@@ -55,10 +55,10 @@ struct List {
 };
 
 // Operation is a warp-wide collective.
-enum Operation : uint32_t { synchronize, shuffle, vote, multiply, load, turn };
+enum Operation : uint32_t { synchronize, shuffle, vote, multiply, load, transpose };
 
-// Meeting is a group of lanes that wait for each other.
-struct Meeting {
+// Rendezvous is a group of lanes that wait for each other.
+struct Rendezvous {
 	uint32_t mask;
 	Operation operation;
 	uint32_t arrived;
@@ -69,7 +69,7 @@ struct alignas(64) Warp {
 	uint32_t ended; // lanes that have returned, and those that the block does not have
 	unsigned synchronizations;
 	int meetings;
-	Meeting meeting[32];
+	Rendezvous meeting[32];
 	// These arrays hold the inputs and outputs of collectives.
 	alignas(32) uint64_t value[32];
 	alignas(32) uint64_t result[32];
@@ -117,7 +117,7 @@ template <class All> static inline void meet(uint32_t mask, Operation operation,
 	Warp *w = me->warp;
 	if (!(mask >> me->lane & 1)) fail("calls a warp function without being in its mask");
 	if (mask & w->ended) fail("waits for a lane that has ended");
-	Meeting *m = w->meeting, *end = m + w->meetings;
+	Rendezvous *m = w->meeting, *end = m + w->meetings;
 	while (m < end && (m->mask != mask || m->operation != operation)) m++;
 	if (m == end) {
 		w->meetings++;

@@ -2,7 +2,7 @@
 //
 //	probe LIBCUDA KERNEL BLOCKS THREADS SHARED N
 //
-// runs a planted kernel on N floats and those of standard input, and writes the N floats. Or it does what
+// runs a faulty kernel on N floats and those of standard input, and writes the N floats. Or it does what
 // a name without the other arguments says. What fails is written to standard error.
 #include <cstdint>
 #include <cstdio>

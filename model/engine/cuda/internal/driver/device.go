@@ -3,7 +3,7 @@
 package driver
 
 // #include <cuda.h>
-// #include "card.h"
+// #include "gpu.h"
 import "C"
 
 import (
@@ -31,7 +31,7 @@ type Device struct {
 	stream  cu.Stream
 
 	mu      sync.Mutex // guards what follows
-	card    C.card
+	gpu     C.gpu
 	memory  map[Pointer]int // the bytes of each allocation
 	modules []cu.Module
 	kernels map[string]*kernel
@@ -188,7 +188,7 @@ func (d *Device) prepare() error {
 		if d.stream, err = cu.MakeStream(cu.NonBlocking); err != nil {
 			return err
 		}
-		return check(C.card_open(&d.card, handle(d.context), handle(d.stream)))
+		return check(C.gpu_open(&d.gpu, handle(d.context), handle(d.stream)))
 	})
 }
 
@@ -225,7 +225,7 @@ func (d *Device) close() error {
 	d.closed = true
 	connection.devices--
 	err := d.do(func() error {
-		C.card_close(&d.card)
+		C.gpu_close(&d.gpu)
 		var failed []error
 		for p := range d.memory {
 			failed = append(failed, cu.MemFree(cu.DevicePtr(p)))

@@ -87,7 +87,7 @@ func TestInfo(t *testing.T) {
 		t.Errorf("PCI address %q", info.PCI)
 	}
 	if free, total, err := d.Free(); err != nil || free <= 0 || free > total || total > info.Memory {
-		t.Errorf("%d bytes free of %d, of a card of %d: %v", free, total, info.Memory, err)
+		t.Errorf("%d bytes free of %d, of a gpu of %d: %v", free, total, info.Memory, err)
 	}
 }
 
@@ -146,7 +146,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// Goroutines move between threads, and several may use the card.
+// Goroutines move between threads, and several may use the GPU.
 func TestGoroutines(t *testing.T) {
 	d := open(t)
 	var group sync.WaitGroup
@@ -196,7 +196,7 @@ func TestOutOfMemory(t *testing.T) {
 		t.Errorf("download: found %v, want the first failure", got)
 	}
 
-	// Then the card works again.
+	// Then the GPU works again.
 	if got, err := download(d, p, 1); err != nil || got[0] != 1 {
 		t.Errorf("found %v (%v), want 1", got, err)
 	}
@@ -244,7 +244,7 @@ func TestSharedMemory(t *testing.T) {
 }
 
 // A kernel that touches foreign memory breaks the context: each wait says so, until Close. Then the
-// card can be opened again.
+// GPU can be opened again.
 func TestBrokenContext(t *testing.T) {
 	d := open(t, emulated.Setting{Name: emulated.Devices, Value: "1"})
 	p := alloc(t, d, 8)
@@ -309,9 +309,9 @@ func TestOpenErrors(t *testing.T) {
 		{0, emulated.Init, "803", `different versions \(CUDA error 803 .*restart the machine`},
 		{0, emulated.Init, "999", `does not start \(CUDA error 999 .*nvidia-smi`},
 		{0, emulated.Driver, "11040", `^found an NVIDIA driver for CUDA 11.4, want 12.0 or later`},
-		{3, emulated.Devices, "2", `^--gpu 3: this machine has 2 GPUs; the first is 0$`},
-		{1, emulated.Devices, "1", `^--gpu 1: this machine has 1 GPU; the first is 0$`},
-		{-1, emulated.Devices, "1", `^--gpu -1: this machine has 1 GPU`},
+		{3, emulated.Devices, "2", `^GPU 3: this machine has 2 GPUs; the first is 0$`},
+		{1, emulated.Devices, "1", `^GPU 1: this machine has 1 GPU; the first is 0$`},
+		{-1, emulated.Devices, "1", `^GPU -1: this machine has 1 GPU`},
 		{0, emulated.Capability, "75", `^GPU 0 \(.*\) has compute capability 7.5, want 8.0 or later`},
 		{0, emulated.Exclusive, "1", `^GPU 0 \(.*\) is in exclusive mode and another process has it \(CUDA error 46`},
 		{0, emulated.Memory, "0", `^GPU 0 \(.*\): out of GPU memory: other processes hold all of it`},

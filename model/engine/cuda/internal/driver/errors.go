@@ -3,7 +3,7 @@
 package driver
 
 // #include <cuda.h>
-// #include "card.h"
+// #include "gpu.h"
 import "C"
 
 import (
@@ -20,7 +20,7 @@ var ErrOutOfMemory = engine.ErrOutOfMemory
 type result int
 
 func (r result) Error() string {
-	if text := C.card_reason(C.int(r)); text != nil {
+	if text := C.gpu_reason(C.int(r)); text != nil {
 		return fmt.Sprintf("CUDA error %d (%s)", int(r), C.GoString(text))
 	}
 	return fmt.Sprintf("CUDA error %d", int(r))

@@ -2,9 +2,9 @@
 
 package driver
 
-// #cgo noescape card_launch
-// #cgo nocallback card_launch
-// #include "card.h"
+// #cgo noescape gpu_launch
+// #cgo nocallback gpu_launch
+// #include "gpu.h"
 import "C"
 
 import (
@@ -50,7 +50,7 @@ func (d *Device) Launch(name string, grid Grid, threads, shared int, args unsafe
 	k, err := d.kernel(name, shared)
 	if err == nil {
 		d.last = name
-		err = check(C.card_launch(&d.card, k.function, C.uint(max(grid.X, 1)), C.uint(max(grid.Y, 1)),
+		err = check(C.gpu_launch(&d.gpu, k.function, C.uint(max(grid.X, 1)), C.uint(max(grid.Y, 1)),
 			C.uint(max(grid.Z, 1)), C.uint(threads), C.uint(shared), (*C.char)(args), C.size_t(size)))
 	}
 	if err != nil {
@@ -82,7 +82,7 @@ func (d *Device) kernel(name string, shared int) (*kernel, error) {
 		d.kernels[name] = k
 	}
 	if shared > k.shared {
-		if err := check(C.card_share(&d.card, k.function, C.int(shared))); err != nil {
+		if err := check(C.gpu_share(&d.gpu, k.function, C.int(shared))); err != nil {
 			return nil, err
 		}
 		k.shared = shared

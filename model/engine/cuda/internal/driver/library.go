@@ -5,7 +5,7 @@ package driver
 // #cgo LDFLAGS: -lcuda -ldl
 // #include <stdlib.h>
 // #include <cuda.h>
-// #include "card.h"
+// #include "gpu.h"
 import "C"
 
 import (
@@ -31,7 +31,7 @@ func openLibrary(names ...string) (library unsafe.Pointer, name string, _ error)
 	for _, name := range names {
 		cname := C.CString(name)
 		var reason [512]C.char
-		library := C.card_library(cname, &reason[0], C.size_t(len(reason)))
+		library := C.gpu_library(cname, &reason[0], C.size_t(len(reason)))
 		C.free(unsafe.Pointer(cname))
 		if library != nil {
 			return library, name, nil
@@ -70,7 +70,7 @@ func connect() error {
 				return err
 			}
 		}
-		C.card_connect(library)
+		C.gpu_connect(library)
 		connection.library = library
 	}
 	if r := C.cuInit(0); r != C.CUDA_SUCCESS {

@@ -30,7 +30,7 @@ static const char *start(lt *l, void *library) {
 	return status ? l->GetStatusString(status) : NULL;
 }
 
-lt *lt_open(card *c, void *library, char *reason, size_t size) {
+lt *lt_open(gpu *c, void *library, char *reason, size_t size) {
 	lt *l = calloc(1, sizeof *l);
 	const char *failure = !l ? "no memory" : cuCtxSetCurrent(c->context) ? "no context" : start(l, library);
 	if (!failure)
@@ -41,7 +41,7 @@ lt *lt_open(card *c, void *library, char *reason, size_t size) {
 	return NULL;
 }
 
-void lt_close(card *c, lt *l) {
+void lt_close(gpu *c, lt *l) {
 	cuCtxSetCurrent(c->context);
 	if (l->transposed)
 		l->MatmulDescDestroy(l->transposed);
@@ -61,7 +61,7 @@ typedef struct {
 	void *desc, *w, *x, *y;
 } layouts;
 
-static int describe(lt *l, const lt_product *p, layouts *o) {
+static int describe(lt *l, const lt_matmul *p, layouts *o) {
 	int type = p->bf16 ? LT_R_16BF : LT_R_32F;
 	*o = (layouts){.desc = p->transposed ? l->transposed : l->plain};
 	int status = l->MatrixLayoutCreate(&o->w, type, p->transposed ? p->depth : p->cols,
@@ -95,7 +95,7 @@ static int prefer(lt *l, void **preference) {
 	return status;
 }
 
-int lt_algorithms(card *c, lt *l, const lt_product *p, lt_algorithm *found, int most, int *count) {
+int lt_algorithms(gpu *c, lt *l, const lt_matmul *p, lt_algorithm *found, int most, int *count) {
 	layouts o;
 	void *preference = NULL;
 	lt_result results[LT_MOST];
@@ -117,7 +117,7 @@ int lt_algorithms(card *c, lt *l, const lt_product *p, lt_algorithm *found, int 
 	return status;
 }
 
-int lt_multiply(card *c, lt *l, const lt_product *p, const lt_algorithm *algorithm, uint64_t y, uint64_t x,
+int lt_multiply(gpu *c, lt *l, const lt_matmul *p, const lt_algorithm *algorithm, uint64_t y, uint64_t x,
 	uint64_t w) {
 	layouts o;
 	float one = 1, beta = p->accumulate;

@@ -24,7 +24,7 @@ type Lt struct {
 // accumulation. w is [Depth,Cols], or [Cols,Depth] if Transposed.
 //
 // Rows must be 16-byte aligned. YLd, XLd and WLd are strides in elements.
-type LtProduct struct {
+type LtMatmul struct {
 	Rows, Cols, Depth int
 	YLd, XLd, WLd     int
 	Transposed        bool
@@ -52,7 +52,7 @@ func (d *Device) Lt() (*Lt, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var reason [512]C.char
-	lt := C.lt_open(&d.card, library, &reason[0], C.size_t(len(reason)))
+	lt := C.lt_open(&d.gpu, library, &reason[0], C.size_t(len(reason)))
 	if lt == nil {
 		return nil, fmt.Errorf("start %s on %s: %s", name, d.info.Name, C.GoString(&reason[0]))
 	}
@@ -67,18 +67,18 @@ func (l *Lt) Version() string { return l.version }
 func (l *Lt) Close() {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
-	C.lt_close(&l.d.card, l.lt)
+	C.lt_close(&l.d.gpu, l.lt)
 }
 
 // Algorithms returns the heuristically fastest algorithms that use neither a workspace nor split-K,
 // best first.
-func (l *Lt) Algorithms(p LtProduct) ([]LtAlgorithm, error) {
+func (l *Lt) Algorithms(p LtMatmul) ([]LtAlgorithm, error) {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
 	var found [C.LT_MOST]LtAlgorithm
 	var count C.int
 	c := p.c()
-	status := C.lt_algorithms(&l.d.card, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(&found)), C.LT_MOST, &count)
+	status := C.lt_algorithms(&l.d.gpu, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(&found)), C.LT_MOST, &count)
 	if status != 0 && status != C.LT_NOT_SUPPORTED {
 		return nil, l.error(p, status)
 	}
@@ -87,14 +87,14 @@ func (l *Lt) Algorithms(p LtProduct) ([]LtAlgorithm, error) {
 
 // Multiply launches a matmul with an algorithm that may have been selected for a different row
 // count. It fails if the algorithm does not support p.
-func (l *Lt) Multiply(p LtProduct, a *LtAlgorithm, y, x, w Pointer) error {
+func (l *Lt) Multiply(p LtMatmul, a *LtAlgorithm, y, x, w Pointer) error {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
 	if l.d.err != nil {
 		return nil
 	}
 	c := p.c()
-	status := C.lt_multiply(&l.d.card, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(a)),
+	status := C.lt_multiply(&l.d.gpu, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(a)),
 		C.uint64_t(y), C.uint64_t(x), C.uint64_t(w))
 	if status != 0 {
 		return l.error(p, status)
@@ -102,19 +102,19 @@ func (l *Lt) Multiply(p LtProduct, a *LtAlgorithm, y, x, w Pointer) error {
 	return nil
 }
 
-func (l *Lt) error(p LtProduct, status C.int) error {
+func (l *Lt) error(p LtMatmul, status C.int) error {
 	return fmt.Errorf("cublasLt %s rejected a matmul of %d×%d and %d×%d: status %d (%s)",
 		l.version, p.Rows, p.Depth, p.Depth, p.Cols, int(status), C.GoString(C.lt_reason(l.lt, status)))
 }
 
-func (p LtProduct) c() C.lt_product {
+func (p LtMatmul) c() C.lt_matmul {
 	flag := func(b bool) C.int {
 		if b {
 			return 1
 		}
 		return 0
 	}
-	return C.lt_product{
+	return C.lt_matmul{
 		rows:       C.int64_t(p.Rows),
 		cols:       C.int64_t(p.Cols),
 		depth:      C.int64_t(p.Depth),

@@ -2,13 +2,13 @@
 #ifndef DPT_LT_H
 #define DPT_LT_H
 
-#include "card.h"
+#include "gpu.h"
 #include "cublaslt.h"
 
 // lt is a cuBLASLt handle for one GPU.
 typedef struct lt lt;
 
-// lt_product is y [rows,cols] = x [rows,depth]·w for row-major matrices. w is [depth,cols], or
+// lt_matmul is y [rows,cols] = x [rows,depth]·w for row-major matrices. w is [depth,cols], or
 // [cols,depth] if it is transposed. ld counts elements.
 typedef struct {
 	int64_t rows, cols, depth;
@@ -17,11 +17,11 @@ typedef struct {
 	int bf16;        // x and w are bfloat16, else float32
 	int y_bf16;      // y is bfloat16
 	int accumulate;  // y += x·w
-} lt_product;
+} lt_matmul;
 
 // lt_open creates a handle. On failure it returns NULL and writes the reason.
-lt *lt_open(card *c, void *library, char *reason, size_t size);
-void lt_close(card *c, lt *l);
+lt *lt_open(gpu *c, void *library, char *reason, size_t size);
+void lt_close(gpu *c, lt *l);
 size_t lt_version(lt *l);
 
 // lt_reason is the library's text for a status.
@@ -30,11 +30,11 @@ const char *lt_reason(lt *l, int status);
 // lt_algorithms returns at most LT_MOST algorithms, best first. They use neither a workspace nor
 // split-K, and require 16-byte aligned rows.
 enum { LT_MOST = 16 };
-int lt_algorithms(card *c, lt *l, const lt_product *p, lt_algorithm *found, int most, int *count);
+int lt_algorithms(gpu *c, lt *l, const lt_matmul *p, lt_algorithm *found, int most, int *count);
 
 // lt_multiply launches a matmul with an algorithm that may have been selected for a different row
 // count.
-int lt_multiply(card *c, lt *l, const lt_product *p, const lt_algorithm *algorithm, uint64_t y, uint64_t x,
+int lt_multiply(gpu *c, lt *l, const lt_matmul *p, const lt_algorithm *algorithm, uint64_t y, uint64_t x,
 	uint64_t w);
 
 #endif

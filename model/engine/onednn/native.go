@@ -4,23 +4,23 @@ package onednn
 
 // #include "kernels.h"
 //
-// static void dpt_product_run(const dpt_kernels *k, int dt, dpt_mat y, dpt_mat x,
+// static void dpt_matmul_run(const dpt_kernels *k, int dt, dpt_mat y, dpt_mat x,
 //		const void *w, long depth, int add, long rows, long cols) {
-//	dpt_product a = {.y = y, .x = x, .w = w, .k = depth, .add = add};
-//	k->product[dt](&a, rows, cols);
+//	dpt_matmul a = {.y = y, .x = x, .w = w, .k = depth, .add = add};
+//	k->matmul[dt](&a, rows, cols);
 // }
 //
-// static void dpt_turn_panel(const dpt_kernels *k, const dpt_layout *from, const void *src,
+// static void dpt_transpose_panel(const dpt_kernels *k, const dpt_layout *from, const void *src,
 //		long first, long width, void *dst) {
 //	dpt_layout to = {.k = from->n, .n = width, .nb = from->nb, .v = from->v, .dt = from->dt};
 //	to.kpad = (to.k + to.v - 1) / to.v * to.v;
 //	size_t size = (size_t)to.kpad * to.nb * (to.dt == DPT_F32 ? 4 : 2);
 //	if (to.kpad != to.k || width != to.nb) __builtin_memset(dst, 0, size);
-//	k->turn(from, src, first, 0, to.k, &to, dst, 0);
+//	k->transpose_packed(from, src, first, 0, to.k, &to, dst, 0);
 // }
 //
-// static int dpt_has_product(const dpt_kernels *k, int dt) {
-//	return k->product[dt] != NULL;
+// static int dpt_has_matmul(const dpt_kernels *k, int dt) {
+//	return k->matmul[dt] != NULL;
 // }
 import "C"
 
@@ -34,8 +34,8 @@ func (e *Engine) panelCols() int { return int(e.kernels.panel) }
 
 // useNative reports whether the native matmul is faster than oneDNN's, which is the case on CPUs
 // with wide vectors but without AMX.
-func ownProducts(k *C.dpt_kernels, dt dtype) bool {
-	return C.dpt_has_product(k, C.int(dt)) != 0 && (dt == f32 || C.dpt_matrix_units() == 0)
+func useNative(k *C.dpt_kernels, dt dtype) bool {
+	return C.dpt_has_matmul(k, C.int(dt)) != 0 && (dt == f32 || C.dpt_matrix_units() == 0)
 }
 
 // panelLayout returns the native layout of a weight [k, n].
@@ -88,18 +88,18 @@ type panelTask struct {
 	from, to       int // range of available panels
 	phase          phase
 
-	turned    unsafe.Pointer // buffer of panels transposed up front
-	perWeight int            // size of one weight's transposed panels, in bytes
-	xOffset   int            // offset of the converted x in scratch memory
+	transposeBuf unsafe.Pointer // buffer of panels transposed up front
+	perWeight    int            // size of one weight's transposed panels, in bytes
+	xOffset      int            // offset of the converted x in scratch memory
 }
 
 // phase selects the operation of a panelTask.
 type phase int
 
 const (
-	multiplyPanels     phase = iota // multiply with panels that are ready
-	turnPanels                      // transpose panels into the shared buffer
-	turnMultiplyPanels              // transpose each panel into scratch memory, then multiply
+	multiplyPanels          phase = iota // multiply with panels that are ready
+	transposePanels                      // transpose panels into the shared buffer
+	transposeMultiplyPanels              // transpose each panel into scratch memory, then multiply
 )
 
 const (
@@ -108,11 +108,11 @@ const (
 	smallRows = 24
 	fewRows   = 192 // largest input that uses a single chunk
 	// maxTransposed is the approximate number of elements transposed at a time.
-	maxTurned = 1 << 22
+	maxTransposed = 1 << 22
 )
 
 // multiplyNative fills in the derived fields of t and runs it.
-func (e *Engine) multiplyOwn(t panelTask, accumulate bool) {
+func (e *Engine) multiplyNative(t panelTask, accumulate bool) {
 	w, rows := t.w[0], t.x.rows
 	dt := e.source()
 	t.e = e
@@ -134,7 +134,7 @@ func (e *Engine) multiplyOwn(t panelTask, accumulate bool) {
 	task := &e.panel
 	if w.source == nil || t.chunks == 1 {
 		if w.source != nil {
-			t.phase = turnMultiplyPanels
+			t.phase = transposeMultiplyPanels
 		}
 		*task = t
 		e.run(t.chunks*t.strips*len(t.w), work, task)
@@ -144,13 +144,13 @@ func (e *Engine) multiplyOwn(t panelTask, accumulate bool) {
 
 	// Otherwise, alternate between transposing some panels and multiplying by them.
 	bytes := e.panelBytes(w.k)
-	step := max(1, min(t.to, maxTurned/(w.k*e.panelCols()*len(t.w))))
+	step := max(1, min(t.to, maxTransposed/(w.k*e.panelCols()*len(t.w))))
 	t.perWeight = step * bytes
-	t.turned = e.reserveTurned(t.perWeight * len(t.w))
+	t.transposeBuf = e.reserveTransposed(t.perWeight * len(t.w))
 	for all := t.to; t.from < all; t.from += step {
 		t.to = min(all, t.from+step)
 		t.strips = (t.to - t.from + t.panels - 1) / t.panels
-		t.phase = turnPanels
+		t.phase = transposePanels
 		*task = t
 		e.run((t.to-t.from)*len(t.w), work, task)
 		task.phase = multiplyPanels
@@ -186,10 +186,10 @@ func (t *panelTask) chunk(i int) (first, rows int) {
 func (t *panelTask) Do(part, worker int) {
 	w := t.w[0]
 	bytes := t.e.panelBytes(w.k)
-	if t.phase == turnPanels {
+	if t.phase == transposePanels {
 		panel := t.from + part%(t.to-t.from)
 		member := part / (t.to - t.from)
-		t.turn(member, panel, unsafe.Add(t.turned, member*t.perWeight+(panel-t.from)*bytes))
+		t.transpose(member, panel, unsafe.Add(t.transposeBuf, member*t.perWeight+(panel-t.from)*bytes))
 		return
 	}
 	strip := part % t.strips
@@ -203,16 +203,16 @@ func (t *panelTask) Do(part, worker int) {
 	}
 	first := t.from + strip*t.panels
 	last := min(t.to, first+t.panels)
-	if t.phase == turnMultiplyPanels {
+	if t.phase == transposeMultiplyPanels {
 		for panel := first; panel < last; panel++ {
-			t.turn(member, panel, scratch)
+			t.transpose(member, panel, scratch)
 			t.multiply(x, row, member, panel, panel+1, scratch)
 		}
 		return
 	}
-	weights := unsafe.Add(t.turned, member*t.perWeight+(first-t.from)*bytes)
-	if own := t.w[member]; own.source == nil {
-		weights = unsafe.Add(own.memories[0], first*bytes)
+	weights := unsafe.Add(t.transposeBuf, member*t.perWeight+(first-t.from)*bytes)
+	if native := t.w[member]; native.source == nil {
+		weights = unsafe.Add(native.memories[0], first*bytes)
 	}
 	t.multiply(x, row, member, first, last, weights)
 }
@@ -222,14 +222,14 @@ func (t *panelTask) multiply(x tensor, row, member, first, last int, weights uns
 	w, cols := t.w[member], t.e.panelCols()
 	col := first * cols
 	y := C.dpt_mat{p: t.y.at(row, member*t.yStep+col), ld: C.long(t.y.ld), dt: C.int(t.y.dt)}
-	C.dpt_product_run(t.e.kernels, C.int(x.dt), y, x.mat(), weights, C.long(w.k), t.add, C.long(x.rows),
+	C.dpt_matmul_run(t.e.kernels, C.int(x.dt), y, x.mat(), weights, C.long(w.k), t.add, C.long(x.rows),
 		C.long(min(w.n, last*cols)-col))
 }
 
 // transpose writes panel i of a lazily transposed member to memory.
-func (t *panelTask) turn(member, i int, memory unsafe.Pointer) {
+func (t *panelTask) transpose(member, i int, memory unsafe.Pointer) {
 	w, cols := t.w[member], t.e.panelCols()
-	C.dpt_turn_panel(t.e.kernels, w.source.layout, w.source.memories[0], C.long(i*cols),
+	C.dpt_transpose_panel(t.e.kernels, w.source.layout, w.source.memories[0], C.long(i*cols),
 		C.long(min(cols, w.n-i*cols)), memory)
 }
 
@@ -246,7 +246,7 @@ func (t *panelTask) copy(x tensor, memory unsafe.Pointer) tensor {
 }
 
 // probeNative adds a fingerprint of the native matmul to the Numerics digest. See probe.
-func (e *Engine) probeOwn() {
+func (e *Engine) probeNative() {
 	const k, rows = 640, 7 // k spans several summation blocks.
 	dt, n := e.source(), e.panelCols()
 	w, x, y := e.alloc(e.panelBytes(k)), e.alloc(rows*k*dt.size()), e.alloc(4*rows*n)
@@ -257,8 +257,8 @@ func (e *Engine) probeOwn() {
 	for i := range k / 2 {
 		for j := range n {
 			v := r.next()
-			e.put(w, e.place(i, j), v)
-			e.put(w, e.place(i+k/2, j), v)
+			e.put(w, e.panelIndex(i, j), v)
+			e.put(w, e.panelIndex(i+k/2, j), v)
 		}
 		for j := range rows {
 			v := r.next()
@@ -266,14 +266,14 @@ func (e *Engine) probeOwn() {
 			e.put(x, j*k+i+k/2, -v)
 		}
 	}
-	C.dpt_product_run(e.kernels, C.int(dt), C.dpt_mat{p: y, ld: C.long(n), dt: C.DPT_F32},
+	C.dpt_matmul_run(e.kernels, C.int(dt), C.dpt_mat{p: y, ld: C.long(n), dt: C.DPT_F32},
 		C.dpt_mat{p: x, ld: k, dt: C.int(dt)}, w, k, 0, rows, C.long(n))
 	e.probes.Write([]byte("panels"))
 	e.probes.Write(unsafe.Slice((*byte)(y), 4*rows*n))
 }
 
-// place is the index of element (i, j) in a panel.
-func (e *Engine) place(i, j int) int {
+// panelIndex is the index of element (i, j) in a panel.
+func (e *Engine) panelIndex(i, j int) int {
 	v := 4 / e.source().size()
 	return i/v*e.panelCols()*v + j*v + i%v
 }

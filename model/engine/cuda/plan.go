@@ -24,7 +24,7 @@ func shapeOf(w matrix, transposed, bf16 bool) shape {
 
 // matmulPlan is a batch-invariant way to compute a shape: a pinned cuBLASLt algorithm or the native
 // kernels. trial.go selects it.
-type method struct {
+type matmulPlan struct {
 	shape
 	own       bool
 	algorithm driver.LtAlgorithm
@@ -39,11 +39,11 @@ type method struct {
 const unlimited = int(^uint32(0) >> 1)
 
 // run launches a matmul according to a plan.
-func (e *Engine) run(m *method, y, x, w matrix, accumulate bool) error {
+func (e *Engine) run(m *matmulPlan, y, x, w matrix, accumulate bool) error {
 	if m.own {
-		p := product{c: y, a: x, b: w, rows: y.rows, cols: y.cols, depth: x.cols}
+		p := matmul{c: y, a: x, b: w, rows: y.rows, cols: y.cols, depth: x.cols}
 		if !m.transposed {
-			p.bTurned = 1
+			p.bTransposed = 1
 		}
 		if accumulate {
 			p.accumulate = 1
@@ -62,7 +62,7 @@ func (e *Engine) run(m *method, y, x, w matrix, accumulate bool) error {
 
 // launchLt multiplies with cuBLASLt. Operands with the wrong dtype, too few rows or unaligned rows
 // are copied through scratch memory.
-func (e *Engine) launchLt(m *method, y, x, w matrix, accumulate bool) error {
+func (e *Engine) launchLt(m *matmulPlan, y, x, w matrix, accumulate bool) error {
 	rows, algorithm := max(y.rows, int32(m.least)), &m.algorithm
 	if int(y.rows) <= m.smallRows {
 		rows, algorithm = y.rows, &m.small
@@ -100,7 +100,7 @@ func (e *Engine) launchLt(m *method, y, x, w matrix, accumulate bool) error {
 	} else {
 		from = x
 	}
-	err := e.lt.Multiply(driver.LtProduct{
+	err := e.lt.Multiply(driver.LtMatmul{
 		Rows:       int(rows),
 		Cols:       m.cols,
 		Depth:      m.depth,

@@ -9,15 +9,15 @@ import "github.com/dptune/dpt/model/engine/cuda/internal/driver"
 // may have either dtype; bfloat16 engines round the operands. c must not overlap them.
 //
 // Each element of c depends only on its rows of a and b and its previous value.
-type product struct {
-	c, a, b                      matrix
-	cStep, aStep, bStep          int64 // batch strides in elements
-	rows, cols, depth            int32
-	aTurned, bTurned, accumulate int32
+type matmul struct {
+	c, a, b                              matrix
+	cStep, aStep, bStep                  int64 // batch strides in elements
+	rows, cols, depth                    int32
+	aTransposed, bTransposed, accumulate int32
 }
 
 // multiply computes a batch of n matmuls with the native kernels.
-func (e *Engine) multiply(p product, n int) {
+func (e *Engine) multiply(p matmul, n int) {
 	if p.rows == 0 || p.cols == 0 || n == 0 {
 		return
 	}
@@ -26,24 +26,24 @@ func (e *Engine) multiply(p product, n int) {
 	// identical.
 	large, small := blocks(rows, 128)*blocks(cols, 128), blocks(rows, 64)*blocks(cols, 64)
 	if min(rows, cols) > 64 && large*n >= e.info.Multiprocessors && e.plain(p) {
-		launchShared(e, ofType(e, "product_f32_128", "product_bf16_128"), driver.Grid{X: large, Y: n}, 256,
+		launchShared(e, ofType(e, "matmul_f32_128", "matmul_bf16_128"), driver.Grid{X: large, Y: n}, 256,
 			ofType(e, 4*16*(128+4)*4, 4*128*(32+8)*2), p)
 		return
 	}
-	launchShared(e, ofType(e, "product_f32_64", "product_bf16_64"), driver.Grid{X: small, Y: n}, 128,
+	launchShared(e, ofType(e, "matmul_f32_64", "matmul_bf16_64"), driver.Grid{X: small, Y: n}, 128,
 		ofType(e, 4*16*(64+4)*4, 4*64*(32+8)*2), p)
 }
 
 // plain reports whether the kernels can read both operands in whole chunks of 16 bytes.
-func (e *Engine) plain(p product) bool {
+func (e *Engine) plain(p matmul) bool {
 	whole := func(m matrix, step int64, cols int32) bool {
 		return m.bf16 == ofType[int32](e, 0, 1) && m.p%16 == 0 && m.ld%8 == 0 && step%8 == 0 && cols%8 == 0
 	}
 	aCols, bCols := p.depth, p.depth
-	if p.aTurned == 1 {
+	if p.aTransposed == 1 {
 		aCols = p.rows
 	}
-	if p.bTurned == 1 {
+	if p.bTransposed == 1 {
 		bCols = p.cols
 	}
 	return whole(p.a, p.aStep, aCols) && whole(p.b, p.bStep, bCols)

@@ -17,7 +17,7 @@
 #define GROUP (16 * BLOCK)
 
 // broadcast_word fills a vector with the word at p.
-INLINE vf everywhere(const char *p) {
+INLINE vf broadcast_word(const char *p) {
 	int word;
 	memcpy(&word, p, 4);
 #if VL == 16
@@ -29,8 +29,8 @@ INLINE vf everywhere(const char *p) {
 	return a;
 }
 
-// frozen_add adds the sums of M rows at t.
-INLINE void frozen_add(const int M, vf s[TALL][VECTORS], float t[TALL][PANEL]) {
+// dense_add adds the sums of M rows at t.
+INLINE void dense_add(const int M, vf s[TALL][VECTORS], float t[TALL][PANEL]) {
 	UNROLL
 	for (int i = 0; i < M; i++) {
 		UNROLL
@@ -38,8 +38,8 @@ INLINE void frozen_add(const int M, vf s[TALL][VECTORS], float t[TALL][PANEL]) {
 	}
 }
 
-// frozen_keep stores the sums of M rows at t.
-INLINE void frozen_keep(const int M, vf s[TALL][VECTORS], float t[TALL][PANEL]) {
+// dense_keep stores the sums of M rows at t.
+INLINE void dense_keep(const int M, vf s[TALL][VECTORS], float t[TALL][PANEL]) {
 	UNROLL
 	for (int i = 0; i < M; i++) {
 		UNROLL
@@ -47,8 +47,8 @@ INLINE void frozen_keep(const int M, vf s[TALL][VECTORS], float t[TALL][PANEL]) 
 	}
 }
 
-// frozen_store writes, or adds, M rows of sums, n columns of them.
-INLINE void frozen_store(const int M, vf s[TALL][VECTORS], const dpt_mat *y, long n, int add) {
+// dense_store writes, or adds, M rows of sums, n columns of them.
+INLINE void dense_store(const int M, vf s[TALL][VECTORS], const dpt_mat *y, long n, int add) {
 	if (n == PANEL) {
 		UNROLL
 		for (int i = 0; i < M; i++) {
@@ -59,15 +59,15 @@ INLINE void frozen_store(const int M, vf s[TALL][VECTORS], const dpt_mat *y, lon
 		return;
 	}
 	float t[TALL][PANEL];
-	frozen_keep(M, s, t);
+	dense_keep(M, s, t);
 	for (int i = 0; i < M; i++) {
 		row out = at(y, i, 0);
 		EACH(n) store(out, j, m, add ? load(out, j, m) + loadf(t[i], j, m) : loadf(t[i], j, m));
 	}
 }
 
-// frozen_tile multiplies M rows of x, of `depth` words and `step` bytes apart, with the panel at w.
-INLINE void frozen_tile(const int M, const int paired, long depth, const char *x, long step, const float *w, const dpt_mat *y, long n, int add) {
+// dense_tile multiplies M rows of x, of `depth` words and `step` bytes apart, with the panel at w.
+INLINE void dense_tile(const int M, const int paired, long depth, const char *x, long step, const float *w, const dpt_mat *y, long n, int add) {
 	vf s[TALL][VECTORS];
 	float blocks[TALL][PANEL] = {0}, groups[TALL][PANEL] = {0}; // partial sums of completed blocks and groups
 	for (long k = 0;;) {
@@ -83,7 +83,7 @@ INLINE void frozen_tile(const int M, const int paired, long depth, const char *x
 			for (int j = 0; j < VECTORS; j++) b[j] = loadf(w, j * VL, VL);
 			UNROLL
 			for (int i = 0; i < M; i++) {
-				vf a = everywhere(x + i * step);
+				vf a = broadcast_word(x + i * step);
 				UNROLL
 				for (int j = 0; j < VECTORS; j++) {
 #if HAVE_DPBF16
@@ -96,32 +96,32 @@ INLINE void frozen_tile(const int M, const int paired, long depth, const char *x
 				}
 			}
 		}
-		if (start % GROUP) frozen_add(M, s, blocks);
+		if (start % GROUP) dense_add(M, s, blocks);
 		if (k < depth && k % GROUP) {
-			frozen_keep(M, s, blocks);
+			dense_keep(M, s, blocks);
 			continue;
 		}
-		if (start >= GROUP) frozen_add(M, s, groups);
+		if (start >= GROUP) dense_add(M, s, groups);
 		if (k == depth) break;
-		frozen_keep(M, s, groups);
+		dense_keep(M, s, groups);
 	}
-	frozen_store(M, s, y, n, add);
+	dense_store(M, s, y, n, add);
 }
 
 #define FROZEN_TILE(name, M, paired)                                                                                                   \
 	static __attribute__((noinline)) void name(long depth, const char *x, long step, const float *w, const dpt_mat *y, long n, int add) { \
-		frozen_tile(M, paired, depth, x, step, w, y, n, add);                                                                   \
+		dense_tile(M, paired, depth, x, step, w, y, n, add);                                                                   \
 	}
 
-// FROZEN defines a matmul over `rows` rows starting at `from`, and `cols` columns.
-#define FROZEN(name, paired)                                                                                              \
+// DENSE_MATMUL defines a matmul over `rows` rows starting at `from`, and `cols` columns.
+#define DENSE_MATMUL(name, paired)                                                                                              \
 	FROZEN_TILE(name##_1, 1, paired)                                                                                  \
 	FROZEN_TILE(name##_2, 2, paired)                                                                                  \
 	FROZEN_TILE(name##_3, 3, paired)                                                                                  \
 	FROZEN_TILE(name##_4, 4, paired)                                                                                  \
 	FROZEN_TILE(name##_5, 5, paired)                                                                                  \
 	FROZEN_TILE(name##_6, 6, paired)                                                                                  \
-	static void name(const dpt_product *p, long from, long rows, long cols) {                                         \
+	static void name(const dpt_matmul *p, long from, long rows, long cols) {                                         \
 		static void (*const tiles[])(long, const char *, long, const float *, const dpt_mat *, long, int) = {     \
 			NULL, name##_1, name##_2, name##_3, name##_4, name##_5, name##_6};                                \
 		long step = p->x.ld * (paired ? 2 : 4), depth = paired ? (p->k + 1) / 2 : p->k;                           \
@@ -134,17 +134,17 @@ INLINE void frozen_tile(const int M, const int paired, long depth, const char *x
 			}                                                                                                 \
 	}
 
-FROZEN(dense_f32, 0)
+DENSE_MATMUL(dense_f32, 0)
 #include "sparse_impl.h"
 #if HAVE_DPBF16
-FROZEN(dense_bf16, 1)
-static void product_bf16(const dpt_product *p, long rows, long cols) { dense_bf16(p, 0, rows, cols); }
-#define PRODUCTS {product_f32, product_bf16}
+DENSE_MATMUL(dense_bf16, 1)
+static void matmul_bf16(const dpt_matmul *p, long rows, long cols) { dense_bf16(p, 0, rows, cols); }
+#define MATMULS {matmul_f32, matmul_bf16}
 #else
-#define PRODUCTS {product_f32}
+#define MATMULS {matmul_f32}
 #endif
 
 #else
 #define PANEL 0
-#define PRODUCTS {0}
+#define MATMULS {0}
 #endif

@@ -14,5 +14,5 @@ struct Operand {
 //
 // k is split into `parts` ranges that are summed sequentially, so each element depends only on its
 // row of a and column of b.
-void product(size_t m, size_t n, size_t k, int parts, float alpha, Operand a, Operand b, float beta, Operand c, void *d,
+void matmul(size_t m, size_t n, size_t k, int parts, float alpha, Operand a, Operand b, float beta, Operand c, void *d,
     int64_t ldd, bool bf16);

@@ -5,15 +5,15 @@
 // bfloat16, and sequentially for float32. It is independent of tiling, alignment and launch size.
 #include "common.cuh"
 
-// Product describes c [rows,cols] = a·bᵀ or c += a·bᵀ for a [rows,depth] and b [cols,depth]. Either
+// Matmul describes c [rows,cols] = a·bᵀ or c += a·bᵀ for a [rows,depth] and b [cols,depth]. Either
 // operand may be stored transposed. gridDim.y is the size of a strided batch.
 //
 // Dynamic shared memory holds two tiles of each operand.
-struct Product {
+struct Matmul {
 	Matrix c, a, b;
 	int64_t c_step, a_step, b_step;
 	int rows, cols, depth;
-	int a_turned, b_turned, accumulate;
+	int a_transposed, b_transposed, accumulate;
 };
 
 // moved returns a rows × cols view of m that starts at element `first`.
@@ -21,18 +21,18 @@ static __device__ inline Matrix moved(const Matrix &m, int64_t first, int rows, 
 	return {(char *)m.p + first * (m.bf16 ? 2 : 4), rows, cols, m.ld, m.bf16};
 }
 
-// product_operand returns a block's n rows of an operand.
-static __device__ inline Matrix product_operand(const Matrix &m, int64_t step, int row, int n, int depth, int turned) {
-	int64_t first = blockIdx.y * step + (turned ? row : (int64_t)row * m.ld);
-	return turned ? moved(m, first, depth, n) : moved(m, first, n, depth);
+// matmul_operand returns a block's n rows of an operand.
+static __device__ inline Matrix matmul_operand(const Matrix &m, int64_t step, int row, int n, int depth, int transposed) {
+	int64_t first = blockIdx.y * step + (transposed ? row : (int64_t)row * m.ld);
+	return transposed ? moved(m, first, depth, n) : moved(m, first, n, depth);
 }
 
-// ProductPart holds a block's views of the operands and the result.
-struct ProductPart {
+// MatmulPart holds a block's views of the operands and the result.
+struct MatmulPart {
 	Matrix c, a, b;
 };
 
-static __device__ inline ProductPart product_part(const Product &p, int tile) {
+static __device__ inline MatmulPart matmul_part(const Matmul &p, int tile) {
 	// Blocks are ordered in bands of 8 tiles to improve cache reuse.
 	const int band = 8;
 	int down = (p.rows + tile - 1) / tile, right = (p.cols + tile - 1) / tile;
@@ -42,12 +42,12 @@ static __device__ inline ProductPart product_part(const Product &p, int tile) {
 	int rows = min(p.rows - row, tile), cols = min(p.cols - col, tile);
 	return {
 		moved(p.c, blockIdx.y * p.c_step + (int64_t)row * p.c.ld + col, rows, cols),
-		product_operand(p.a, p.a_step, row, rows, p.depth, p.a_turned),
-		product_operand(p.b, p.b_step, col, cols, p.depth, p.b_turned)};
+		matmul_operand(p.a, p.a_step, row, rows, p.depth, p.a_transposed),
+		matmul_operand(p.b, p.b_step, col, cols, p.depth, p.b_transposed)};
 }
 
-// product_store writes two adjacent elements of c.
-static __device__ inline void product_store(const Matrix &c, int row, int col, float x, float y, int accumulate) {
+// matmul_store writes two adjacent elements of c.
+static __device__ inline void matmul_store(const Matrix &c, int row, int col, float x, float y, int accumulate) {
 	if (row >= c.rows || col >= c.cols) return;
 	bool both = col + 1 < c.cols;
 	if (accumulate) {
@@ -77,20 +77,20 @@ static __device__ inline bool plain(const Matrix &m, int bf16) {
 // Halves is a bfloat16 tile in shared memory: [TILE][32], or [32][TILE] if transposed. Rows are
 // padded to avoid bank conflicts.
 template <int TILE> struct Halves {
-	enum { PITCH = 32 + 8, TURNED_PITCH = TILE + 8 };
+	enum { PITCH = 32 + 8, TRANSPOSED_PITCH = TILE + 8 };
 	uint16_t at[TILE * PITCH];
 };
 
 // fetch_halves starts copying a zero-padded tile at `depth`, using 2·TILE threads. Copies of plain
 // operands are asynchronous.
 template <int TILE, bool PLAIN>
-static __device__ inline void fetch_halves(Halves<TILE> &tile, const Matrix &m, int turned, int depth) {
+static __device__ inline void fetch_halves(Halves<TILE> &tile, const Matrix &m, int transposed, int depth) {
 #pragma unroll
 	for (int i = 0; i < 2; i++) {
 		int chunk = threadIdx.x + i * 2 * TILE; // 8 elements each
-		int row = turned ? chunk / (TILE / 8) : chunk / 4, col = turned ? chunk % (TILE / 8) * 8 : chunk % 4 * 8;
-		uint16_t *to = tile.at + row * (turned ? tile.TURNED_PITCH : tile.PITCH) + col;
-		row += turned ? depth : 0, col += turned ? 0 : depth;
+		int row = transposed ? chunk / (TILE / 8) : chunk / 4, col = transposed ? chunk % (TILE / 8) * 8 : chunk % 4 * 8;
+		uint16_t *to = tile.at + row * (transposed ? tile.TRANSPOSED_PITCH : tile.PITCH) + col;
+		row += transposed ? depth : 0, col += transposed ? 0 : depth;
 		if (PLAIN) {
 			copy16(to, (const uint16_t *)m.p + (size_t)row * m.ld + col, row < m.rows && col < m.cols);
 		} else {
@@ -102,16 +102,16 @@ static __device__ inline void fetch_halves(Halves<TILE> &tile, const Matrix &m, 
 }
 
 // fragment loads four 8×8 matrices of a tile for mma16816. The lane's row of them begins at
-// (row, depth); of a turned tile, its row along depth.
+// (row, depth); of a transposed tile, its row along depth.
 template <int TILE>
-static __device__ inline void fragment(uint32_t *r, const Halves<TILE> &tile, int turned, int row, int depth) {
-	if (turned) load_turned(r, tile.at + depth * tile.TURNED_PITCH + row);
+static __device__ inline void fragment(uint32_t *r, const Halves<TILE> &tile, int transposed, int row, int depth) {
+	if (transposed) load_transposed(r, tile.at + depth * tile.TRANSPOSED_PITCH + row);
 	else load_matrices(r, tile.at + row * tile.PITCH + depth);
 }
 
 // multiply_bf16 computes a tile with 2·TILE threads. Warps share it in two rows, 32 columns each.
 template <int TILE, bool PLAIN>
-static __device__ inline void multiply_bf16(const Product &p, const ProductPart &part, Halves<TILE> *as,
+static __device__ inline void multiply_bf16(const Matmul &p, const MatmulPart &part, Halves<TILE> *as,
 	Halves<TILE> *bs) {
 	int warp = threadIdx.x / 32, lane = threadIdx.x % 32;
 	int row = warp % 2 * (TILE / 2), col = warp / 2 * 32;
@@ -127,25 +127,25 @@ static __device__ inline void multiply_bf16(const Product &p, const ProductPart 
 
 	// `low` and `high` are the offsets of a fragment's matrix in the two dimensions.
 	int r = lane % 8, low = lane / 8 % 2 * 8, high = lane / 16 * 8;
-	int a_row = row + low + (p.a_turned ? 0 : r), a_depth = high + (p.a_turned ? r : 0);
-	int b_row = col + high + (p.b_turned ? 0 : r), b_depth = low + (p.b_turned ? r : 0);
+	int a_row = row + low + (p.a_transposed ? 0 : r), a_depth = high + (p.a_transposed ? r : 0);
+	int b_row = col + high + (p.b_transposed ? 0 : r), b_depth = low + (p.b_transposed ? r : 0);
 
-	fetch_halves<TILE, PLAIN>(as[0], part.a, p.a_turned, 0);
-	fetch_halves<TILE, PLAIN>(bs[0], part.b, p.b_turned, 0);
+	fetch_halves<TILE, PLAIN>(as[0], part.a, p.a_transposed, 0);
+	fetch_halves<TILE, PLAIN>(bs[0], part.b, p.b_transposed, 0);
 	for (int k = 0, now = 0; k < p.depth; k += 32, now ^= 1) {
 		await_copies();
 		__syncthreads(); // The tiles have arrived, and the previous ones are no longer in use.
 		if (k + 32 < p.depth) {
-			fetch_halves<TILE, PLAIN>(as[now ^ 1], part.a, p.a_turned, k + 32);
-			fetch_halves<TILE, PLAIN>(bs[now ^ 1], part.b, p.b_turned, k + 32);
+			fetch_halves<TILE, PLAIN>(as[now ^ 1], part.a, p.a_transposed, k + 32);
+			fetch_halves<TILE, PLAIN>(bs[now ^ 1], part.b, p.b_transposed, k + 32);
 		}
 #pragma unroll
 		for (int step = 0; step < 32; step += 16) {
 			uint32_t a[DOWN][4], b[2][4];
 #pragma unroll
-			for (int i = 0; i < DOWN; i++) fragment(a[i], as[now], p.a_turned, a_row + i * 16, a_depth + step);
+			for (int i = 0; i < DOWN; i++) fragment(a[i], as[now], p.a_transposed, a_row + i * 16, a_depth + step);
 #pragma unroll
-			for (int j = 0; j < 2; j++) fragment(b[j], bs[now], p.b_turned, b_row + j * 16, b_depth + step);
+			for (int j = 0; j < 2; j++) fragment(b[j], bs[now], p.b_transposed, b_row + j * 16, b_depth + step);
 #pragma unroll
 			for (int i = 0; i < DOWN; i++)
 #pragma unroll
@@ -159,20 +159,20 @@ static __device__ inline void multiply_bf16(const Product &p, const ProductPart 
 		for (int j = 0; j < 4; j++)
 #pragma unroll
 			for (int e = 0; e < 2; e++)
-				product_store(part.c, row + i * 16 + lane / 4 + e * 8, col + j * 8 + lane % 4 * 2, sum[i][j][2 * e],
+				matmul_store(part.c, row + i * 16 + lane / 4 + e * 8, col + j * 8 + lane % 4 * 2, sum[i][j][2 * e],
 					sum[i][j][2 * e + 1], p.accumulate);
 }
 
-template <int TILE> static __device__ inline void product_bf16(const Product &p) {
+template <int TILE> static __device__ inline void matmul_bf16(const Matmul &p) {
 	DYNAMIC_SHARED(Halves<TILE>, as);
 	Halves<TILE> *bs = as + 2;
-	ProductPart part = product_part(p, TILE);
+	MatmulPart part = matmul_part(p, TILE);
 	if (TILE == 128 || (plain(part.a, 1) && plain(part.b, 1))) multiply_bf16<TILE, true>(p, part, as, bs);
 	else multiply_bf16<TILE, false>(p, part, as, bs);
 }
 
-KERNEL(product_bf16_128, Product, 256) { product_bf16<128>(a); } // requires plain operands
-KERNEL(product_bf16_64, Product, 128) { product_bf16<64>(a); }
+KERNEL(matmul_bf16_128, Matmul, 256) { matmul_bf16<128>(a); } // requires plain operands
+KERNEL(matmul_bf16_64, Matmul, 128) { matmul_bf16<64>(a); }
 
 // ---- float32
 
@@ -184,9 +184,9 @@ template <int TILE> struct Floats {
 // fetch_floats reads a thread's 8 elements of an operand's next tile; put_floats puts them into shared
 // memory.
 template <int TILE, bool PLAIN>
-static __device__ inline void fetch_floats(float *v, const Matrix &m, int turned, int depth) {
+static __device__ inline void fetch_floats(float *v, const Matrix &m, int transposed, int depth) {
 	int t = threadIdx.x;
-	int row = turned ? depth + t % 16 : t % TILE, col = turned ? t / 16 * 8 : depth + t / TILE * 8;
+	int row = transposed ? depth + t % 16 : t % TILE, col = transposed ? t / 16 * 8 : depth + t / TILE * 8;
 	if (PLAIN) {
 		float4 low = {0, 0, 0, 0}, high = {0, 0, 0, 0};
 		if (row < m.rows && col < m.cols) {
@@ -201,11 +201,11 @@ static __device__ inline void fetch_floats(float *v, const Matrix &m, int turned
 }
 
 template <int TILE>
-static __device__ inline void put_floats(Floats<TILE> &tile, const float *v, int turned) {
+static __device__ inline void put_floats(Floats<TILE> &tile, const float *v, int transposed) {
 	int t = threadIdx.x;
 #pragma unroll
 	for (int i = 0; i < 8; i++) {
-		if (turned) tile.at[t % 16][t / 16 * 8 + i] = v[i];
+		if (transposed) tile.at[t % 16][t / 16 * 8 + i] = v[i];
 		else tile.at[t / TILE * 8 + i][t % TILE] = v[i];
 	}
 }
@@ -213,7 +213,7 @@ static __device__ inline void put_floats(Floats<TILE> &tile, const float *v, int
 // multiply_f32 computes a tile with 2·TILE threads. Each has 8 rows of TILE/16 elements, in groups
 // of four that are 64 columns apart.
 template <int TILE, bool PLAIN>
-static __device__ inline void multiply_f32(const Product &p, const ProductPart &part, Floats<TILE> *as,
+static __device__ inline void multiply_f32(const Matmul &p, const MatmulPart &part, Floats<TILE> *as,
 	Floats<TILE> *bs) {
 	int row = threadIdx.x / 16 * 8, col = threadIdx.x % 16 * 4;
 
@@ -225,15 +225,15 @@ static __device__ inline void multiply_f32(const Product &p, const ProductPart &
 		for (int j = 0; j < ACROSS; j++) sum[i][j] = 0;
 
 	float av[8], bv[8];
-	fetch_floats<TILE, PLAIN>(av, part.a, p.a_turned, 0);
-	fetch_floats<TILE, PLAIN>(bv, part.b, p.b_turned, 0);
+	fetch_floats<TILE, PLAIN>(av, part.a, p.a_transposed, 0);
+	fetch_floats<TILE, PLAIN>(bv, part.b, p.b_transposed, 0);
 	for (int k = 0, now = 0; k < p.depth; k += 16, now ^= 1) {
-		put_floats<TILE>(as[now], av, p.a_turned);
-		put_floats<TILE>(bs[now], bv, p.b_turned);
+		put_floats<TILE>(as[now], av, p.a_transposed);
+		put_floats<TILE>(bs[now], bv, p.b_transposed);
 		__syncthreads();
 		if (k + 16 < p.depth) {
-			fetch_floats<TILE, PLAIN>(av, part.a, p.a_turned, k + 16);
-			fetch_floats<TILE, PLAIN>(bv, part.b, p.b_turned, k + 16);
+			fetch_floats<TILE, PLAIN>(av, part.a, p.a_transposed, k + 16);
+			fetch_floats<TILE, PLAIN>(bv, part.b, p.b_transposed, k + 16);
 		}
 #pragma unroll
 		for (int l = 0; l < 16; l++) {
@@ -252,16 +252,16 @@ static __device__ inline void multiply_f32(const Product &p, const ProductPart &
 	for (int i = 0; i < 8; i++)
 #pragma unroll
 		for (int j = 0; j < ACROSS; j += 2)
-			product_store(part.c, row + i, col + j / 4 * 64 + j % 4, sum[i][j], sum[i][j + 1], p.accumulate);
+			matmul_store(part.c, row + i, col + j / 4 * 64 + j % 4, sum[i][j], sum[i][j + 1], p.accumulate);
 }
 
-template <int TILE> static __device__ inline void product_f32(const Product &p) {
+template <int TILE> static __device__ inline void matmul_f32(const Matmul &p) {
 	DYNAMIC_SHARED(Floats<TILE>, as);
 	Floats<TILE> *bs = as + 2;
-	ProductPart part = product_part(p, TILE);
+	MatmulPart part = matmul_part(p, TILE);
 	if (TILE == 128 || (plain(part.a, 0) && plain(part.b, 0))) multiply_f32<TILE, true>(p, part, as, bs);
 	else multiply_f32<TILE, false>(p, part, as, bs);
 }
 
-KERNEL(product_f32_128, Product, 256) { product_f32<128>(a); } // requires plain operands
-KERNEL(product_f32_64, Product, 128) { product_f32<64>(a); }
+KERNEL(matmul_f32_128, Matmul, 256) { matmul_f32<128>(a); } // requires plain operands
+KERNEL(matmul_f32_64, Matmul, 128) { matmul_f32<64>(a); }

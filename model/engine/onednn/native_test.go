@@ -14,12 +14,12 @@ import (
 	"github.com/dptune/dpt/model/internal/enginetest"
 )
 
-// eachOwn runs f in each mode that uses the kernels' products.
+// eachOwn runs f in each mode that uses the kernels' matmuls.
 func eachOwn(t *testing.T, f func(t *testing.T, opt Options)) {
 	ran := false
 	eachMode(t, func(t *testing.T, opt Options, _ enginetest.Tolerance) {
 		if opt.library {
-			t.Skip("the products are the library's")
+			t.Skip("the matmuls are the library's")
 		}
 		ran = true
 		f(t, opt)
@@ -36,13 +36,13 @@ func panelsOf(e *Engine, w []float32, k, n, rs, cs int) []byte {
 	for j := range n {
 		panel := unsafe.Pointer(&out[j/panelCols*size])
 		for i := range k {
-			e.put(panel, e.place(i, j%panelCols), w[i*rs+j*cs])
+			e.put(panel, e.panelIndex(i, j%panelCols), w[i*rs+j*cs])
 		}
 	}
 	return out
 }
 
-// TestPanels: weights are packed, and turned, into the panels that the product reads.
+// TestPanels: weights are packed, and transposed, into the panels that the matmul reads.
 func TestPanels(t *testing.T) {
 	eachOwn(t, func(t *testing.T, opt Options) {
 		for _, s := range [][2]int{{1, 1}, {16, 16}, {64, 96}, {192, 256}, {70, 130}, {33, 200}, {400, 17}} {
@@ -58,14 +58,14 @@ func TestPanels(t *testing.T) {
 			size := e.panelBytes(out)
 			m := e.alloc(size)
 			got := unsafe.Slice((*byte)(m), size)
-			turn := panelTask{e: e, w: l.backward}
+			transpose := panelTask{e: e, w: l.backward}
 			for i := range l.backward[0].panels() {
 				for j := range got {
 					got[j] = 0xff
 				}
-				turn.turn(0, i, m)
+				transpose.transpose(0, i, m)
 				if !bytes.Equal(got, want[i*size:(i+1)*size]) {
-					t.Errorf("%d×%d: turned panel %d differs", out, in, i)
+					t.Errorf("%d×%d: transposed panel %d differs", out, in, i)
 				}
 			}
 			e.Close()
@@ -74,13 +74,13 @@ func TestPanels(t *testing.T) {
 }
 
 // TestPanelRows: a row's bits depend neither on the number of rows, and so on the tile, chunk and
-// strip in which it is computed, nor on how the weight is turned, nor on the number of threads.
+// strip in which it is computed, nor on how the weight is transposed, nor on the number of threads.
 func TestPanelRows(t *testing.T) {
 	const rows = 421
 	eachOwn(t, func(t *testing.T, opt Options) {
 		for _, s := range [][2]int{
 			{130, 96}, {33, 65}, {640, 512}, {20000, 256},
-		} { // the last one's transpose is turned in two parts
+		} { // the last one's transpose is transposed in two parts
 			r := rand.New(rand.NewPCG(1, 2))
 			w, x, dy := normal(r, s[0]*s[1]), normal(r, rows*s[1]), normal(r, rows*s[0])
 			run := func(threads, first, n int) (y, dx []float64) {
@@ -119,7 +119,7 @@ func TestPanelRows(t *testing.T) {
 	})
 }
 
-// TestSparseRows: rows of mostly zeros, for which the product has a way of its own, are right, and
+// TestSparseRows: rows of mostly zeros, for which the matmul has a way of its own, are right, and
 // their bits are the same beside rows like them and beside others.
 func TestSparseRows(t *testing.T) {
 	const rows, out = 70, 75
@@ -169,7 +169,7 @@ func TestSparseRows(t *testing.T) {
 	})
 }
 
-// TestOwnNumerics: an engine with the kernels' products has other Numerics than one with the
+// TestOwnNumerics: an engine with the kernels' matmuls has other Numerics than one with the
 // library's.
 func TestOwnNumerics(t *testing.T) {
 	eachOwn(t, func(t *testing.T, opt Options) {

@@ -18,7 +18,7 @@ var blockRows = [...]int{256, 64, 16, 4}
 const base = 1
 
 // matmulKey identifies a matmul x[·,k]·w[k,n].
-type productKey struct {
+type matmulKey struct {
 	k, n     int
 	src, dst dtype
 }
@@ -27,8 +27,8 @@ type productKey struct {
 type cGEMM = C.dpt_gemm
 
 // matmul holds the primitives for one weight shape.
-type product struct {
-	key     productKey
+type matmul struct {
+	key     matmulKey
 	gemms   [len(blockRows)]*cGEMM // indexed like blockRows; nil if that size rounds differently
 	scratch int                    // bytes
 	layout  *C.dpt_layout          // packed weight layout; nil if it is opaque
@@ -45,7 +45,7 @@ func (e *Engine) source() dtype {
 
 // hasBF16 reports whether oneDNN supports bfloat16 on this CPU, which requires AVX-512.
 func (e *Engine) hasBF16() bool {
-	g, err := e.newGEMM(productKey{64, 64, bf16, f32}, blockRows[base], nil)
+	g, err := e.newGEMM(matmulKey{64, 64, bf16, f32}, blockRows[base], nil)
 	if err != nil {
 		return false
 	}
@@ -55,26 +55,26 @@ func (e *Engine) hasBF16() bool {
 
 // matmul returns the cached primitives for key, creating them on first use. All output dtypes share
 // the weight layout of the float32 variant.
-func (e *Engine) product(key productKey) (*product, error) {
-	if p := e.products[key]; p != nil {
+func (e *Engine) matmul(key matmulKey) (*matmul, error) {
+	if p := e.matmuls[key]; p != nil {
 		return p, nil
 	}
 	var like *C.dpt_gemm
 	if key.dst != f32 {
 		wide := key
 		wide.dst = f32
-		p, err := e.product(wide)
+		p, err := e.matmul(wide)
 		if err != nil {
 			return nil, err
 		}
 		like = p.gemms[base]
 	}
-	p := &product{key: key}
+	p := &matmul{key: key}
 	var err error
 	if p.gemms[base], err = e.newGEMM(key, blockRows[base], like); err != nil {
 		return nil, err
 	}
-	e.products[key] = p // Close now owns the primitives.
+	e.matmuls[key] = p // Close now owns the primitives.
 	for i, rows := range blockRows {
 		if i == base {
 			continue
@@ -100,9 +100,9 @@ func (e *Engine) product(key productKey) (*product, error) {
 }
 
 // size returns the packed weight size in bytes.
-func (p *product) size() int { return int(C.dpt_gemm_packed_size(p.gemms[base])) }
+func (p *matmul) size() int { return int(C.dpt_gemm_packed_size(p.gemms[base])) }
 
-func (e *Engine) newGEMM(key productKey, rows int, like *C.dpt_gemm) (*C.dpt_gemm, error) {
+func (e *Engine) newGEMM(key matmulKey, rows int, like *C.dpt_gemm) (*C.dpt_gemm, error) {
 	var g *C.dpt_gemm
 	err := call(func() bool {
 		g = C.dpt_gemm_new(e.lib, C.long(rows), C.long(key.k), C.long(key.n), C.int(key.src), C.int(key.dst), like)
@@ -117,7 +117,7 @@ func (e *Engine) newGEMM(key productKey, rows int, like *C.dpt_gemm) (*C.dpt_gem
 // probe discards block sizes that are not bitwise identical to the base size, and adds the base
 // result to the Numerics digest. Its sums cancel in exact arithmetic, so the results are pure
 // rounding error and reveal the summation order even in bfloat16.
-func (e *Engine) probe(p *product) error {
+func (e *Engine) probe(p *matmul) error {
 	k, n, rows := p.key.k, p.key.n, blockRows[0]
 	w, weights := e.alloc(4*k*n), e.alloc(p.size())
 	x := e.alloc(rows * k * p.key.src.size())

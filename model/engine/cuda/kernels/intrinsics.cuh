@@ -47,14 +47,14 @@ static __device__ inline void mma16816(float *d, const uint32_t *a, const uint32
 
 // load_matrices gives a warp four 8×8 matrices of bfloat16 in shared memory, as mma16816 wants
 // them. Lane 8m+r names row r of matrix m, of 16 bytes at a multiple of 16; lane 4g+t gets in r[m]
-// elements 2t and 2t+1 of row g. load_turned gives the transposes: of column g.
+// elements 2t and 2t+1 of row g. load_transposed gives the transposes: of column g.
 static __device__ inline void load_matrices(uint32_t *r, const void *row) {
 	asm volatile("ldmatrix.sync.aligned.m8n8.x4.shared.b16 {%0,%1,%2,%3}, [%4];"
 	             : "=r"(r[0]), "=r"(r[1]), "=r"(r[2]), "=r"(r[3])
 	             : "r"((uint32_t)__cvta_generic_to_shared(row))
 	             : "memory");
 }
-static __device__ inline void load_turned(uint32_t *r, const void *row) {
+static __device__ inline void load_transposed(uint32_t *r, const void *row) {
 	asm volatile("ldmatrix.sync.aligned.m8n8.x4.trans.shared.b16 {%0,%1,%2,%3}, [%4];"
 	             : "=r"(r[0]), "=r"(r[1]), "=r"(r[2]), "=r"(r[3])
 	             : "r"((uint32_t)__cvta_generic_to_shared(row))

@@ -71,18 +71,18 @@ INLINE void micro_pair(const int M, const int N, long depth, const uint32_t *a, 
 #endif
 
 // This macro defines a single-panel matmul that sets or accumulates c [m, N vectors].
-#define PRODUCT(name, N, T, micro)                                                                                                            \
+#define MATMUL(name, N, T, micro)                                                                                                            \
 	static void name(long m, long depth, const T *a, long rs, long cs, const T *b, long ldb, float *c, long ldc, int add) {                \
 		long i = 0;                                                                                                                    \
 		for (; i + MR <= m; i += MR) micro(MR, N, depth, a + i * rs, rs, cs, b, ldb, c + i * ldc, ldc, add);                           \
 		for (; i + 4 <= m; i += 4) micro(4, N, depth, a + i * rs, rs, cs, b, ldb, c + i * ldc, ldc, add);                              \
 		for (; i < m; i++) micro(1, N, depth, a + i * rs, rs, cs, b, ldb, c + i * ldc, ldc, add);                                      \
 	}
-PRODUCT(product_f32_1, 1, float, micro_f32)
-PRODUCT(product_f32_2, 2, float, micro_f32)
+MATMUL(matmul_f32_1, 1, float, micro_f32)
+MATMUL(matmul_f32_2, 2, float, micro_f32)
 #if HAVE_DPBF16
-PRODUCT(product_pair_1, 1, uint32_t, micro_pair)
-PRODUCT(product_pair_2, 2, uint32_t, micro_pair)
+MATMUL(matmul_pair_1, 1, uint32_t, micro_pair)
+MATMUL(matmul_pair_2, 2, uint32_t, micro_pair)
 #endif
 
 // multiply: c [m, n], n a multiple of VL and at most NR, = or += a·b on float32 or, when paired,
@@ -90,13 +90,13 @@ PRODUCT(product_pair_2, 2, uint32_t, micro_pair)
 INLINE void multiply(int paired, long m, long n, long depth, const void *a, long rs, long cs, const void *b, long ldb, float *c, long ldc, int add) {
 #if HAVE_DPBF16
 	if (paired) {
-		(n > VL ? product_pair_2 : product_pair_1)(m, depth, a, rs, cs, b, ldb, c, ldc, add);
+		(n > VL ? matmul_pair_2 : matmul_pair_1)(m, depth, a, rs, cs, b, ldb, c, ldc, add);
 		return;
 	}
 #else
 	(void)paired;
 #endif
-	(n > VL ? product_f32_2 : product_f32_1)(m, depth, a, rs, cs, b, ldb, c, ldc, add);
+	(n > VL ? matmul_f32_2 : matmul_f32_1)(m, depth, a, rs, cs, b, ldb, c, ldc, add);
 }
 
 // prefetch prefetches one head of rows [from, to). The stride is too large for the hardware

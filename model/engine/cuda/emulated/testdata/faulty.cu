@@ -1,4 +1,4 @@
-// Kernels with a fault each, and right ones beside them, for the tests of the emulated card.
+// Kernels with a fault each, and right ones beside them, for the tests of the emulated GPU.
 #include "common.cuh"
 
 struct Planted {

@@ -1,4 +1,4 @@
-#include "product.h"
+#include "matmul.h"
 #include <algorithm>
 #include <cstring>
 #include <functional>
@@ -50,7 +50,7 @@ template <size_t W> void pack(float *to, Operand x, size_t first, size_t rows, s
 	else pack<W>(to, (const float *)x.p, row, col, first, rows, k, [](float f) { return f; });
 }
 
-// tile adds up the products of k groups of a and b.
+// tile adds up the matmuls of k groups of a and b.
 void tile(vector (&sum)[wide][2], const float *a, const float *b, size_t k) {
 	vector s[wide][2] = {};
 	for (size_t q = 0; q < k; q++, a += tall, b += wide) {
@@ -70,7 +70,7 @@ std::unique_ptr<float[], Aligned> buffer(size_t n) {
 
 } // namespace
 
-void product(size_t m, size_t n, size_t k, int parts, float alpha, Operand a, Operand b, float beta, Operand c, void *d,
+void matmul(size_t m, size_t n, size_t k, int parts, float alpha, Operand a, Operand b, float beta, Operand c, void *d,
     int64_t ldd, bool bf16) {
 	size_t columns = (n + wide - 1) / wide, rows = (m + tall - 1) / tall, part = (k + parts - 1) / parts;
 	auto bs = buffer(columns * wide * k);

@@ -1,6 +1,6 @@
 //go:build gpu && cgo
 
-#include "card.h"
+#include "gpu.h"
 
 #include <cuda.h>
 #include <dlfcn.h>
@@ -11,7 +11,7 @@
 extern void *cuda_slots[];
 extern const char cuda_names[];
 
-void *card_library(const char *name, char *reason, size_t size) {
+void *gpu_library(const char *name, char *reason, size_t size) {
 	void *library = dlopen(name, RTLD_NOW | RTLD_LOCAL);
 	if (!library)
 		snprintf(reason, size, "%s", dlerror());
@@ -20,7 +20,7 @@ void *card_library(const char *name, char *reason, size_t size) {
 
 static int missing(void) { return CUDA_ERROR_NOT_SUPPORTED; }
 
-int card_connect(void *library) {
+int gpu_connect(void *library) {
 	void **slot = cuda_slots;
 	for (const char *name = cuda_names; *name; name += strlen(name) + 1) {
 		void *function = dlsym(library, name);
@@ -29,12 +29,12 @@ int card_connect(void *library) {
 	return cuInit(0);
 }
 
-const char *card_reason(int result) {
+const char *gpu_reason(int result) {
 	const char *text = NULL;
 	return cuGetErrorString(result, &text) == CUDA_SUCCESS ? text : NULL;
 }
 
-int card_open(card *c, void *context, void *stream) {
+int gpu_open(gpu *c, void *context, void *stream) {
 	c->context = context;
 	c->stream = stream;
 	for (int i = 0; i < RING_SEGMENTS; i++) {
@@ -45,7 +45,7 @@ int card_open(card *c, void *context, void *stream) {
 	return cuMemHostAlloc((void **)&c->ring, (size_t)RING_SEGMENTS * RING_SEGMENT, 0);
 }
 
-int card_launch(card *c, void *function, unsigned x, unsigned y, unsigned z, unsigned threads, unsigned shared,
+int gpu_launch(gpu *c, void *function, unsigned x, unsigned y, unsigned z, unsigned threads, unsigned shared,
 	const char *args, size_t size) {
 	CUresult r = cuCtxSetCurrent(c->context);
 	void *extra[] = {
@@ -54,13 +54,13 @@ int card_launch(card *c, void *function, unsigned x, unsigned y, unsigned z, uns
 	return r ? r : cuLaunchKernel(function, x, y, z, threads, 1, 1, shared, c->stream, NULL, extra);
 }
 
-int card_share(card *c, void *function, int bytes) {
+int gpu_share(gpu *c, void *function, int bytes) {
 	CUresult r = cuCtxSetCurrent(c->context);
 	return r ? r : cuFuncSetAttribute(function, CU_FUNC_ATTRIBUTE_MAX_DYNAMIC_SHARED_SIZE_BYTES, bytes);
 }
 
 // advance moves to the next ring segment and waits for its pending copies.
-static CUresult advance(card *c) {
+static CUresult advance(gpu *c) {
 	CUresult r = cuEventRecord(c->copied[c->segment], c->stream);
 	if (r)
 		return r;
@@ -69,7 +69,7 @@ static CUresult advance(card *c) {
 	return cuEventSynchronize(c->copied[c->segment]);
 }
 
-int card_upload(card *c, uint64_t to, const char *from, size_t n) {
+int gpu_upload(gpu *c, uint64_t to, const char *from, size_t n) {
 	CUresult r = cuCtxSetCurrent(c->context);
 	while (!r && n > 0) {
 		if (c->used == RING_SEGMENT && (r = advance(c)))
@@ -86,7 +86,7 @@ int card_upload(card *c, uint64_t to, const char *from, size_t n) {
 	return r;
 }
 
-int card_download(card *c, char *to, uint64_t from, size_t n) {
+int gpu_download(gpu *c, char *to, uint64_t from, size_t n) {
 	CUresult r = cuCtxSetCurrent(c->context);
 	if (!r)
 		r = cuMemcpyDtoHAsync(to, from, n, c->stream);
@@ -94,7 +94,7 @@ int card_download(card *c, char *to, uint64_t from, size_t n) {
 	return r ? r : s;
 }
 
-void card_close(card *c) {
+void gpu_close(gpu *c) {
 	if (cuCtxSetCurrent(c->context))
 		return;
 	cuStreamSynchronize(c->stream);

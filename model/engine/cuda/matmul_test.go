@@ -11,7 +11,7 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// integers returns numbers from -8 to 8. Sums of their products are exact in float32, in any order.
+// integers returns numbers from -8 to 8. Sums of their matmuls are exact in float32, in any order.
 func integers(r *rand.Rand, n int) []float32 {
 	x := make([]float32, n)
 	for i := range x {
@@ -26,11 +26,11 @@ func roundBF16(x float32) float32 {
 	return math.Float32frombits((u + 0x7fff + u>>16&1) &^ 0xffff)
 }
 
-// operand is an operand of a product as it is stored, and as the product reads it.
+// operand is an operand of a matmul as it is stored, and as the matmul reads it.
 type operand struct {
-	tensor engine.Tensor
-	at     func(row, depth int) float32
-	turned int32
+	tensor     engine.Tensor
+	at         func(row, depth int) float32
+	transposed int32
 }
 
 func newOperand(
@@ -39,9 +39,9 @@ func newOperand(
 	p engine.Precision,
 	r *rand.Rand,
 	rows, depth, shift int,
-	turned bool,
+	transposed bool,
 ) operand {
-	if turned {
+	if transposed {
 		o := newOperand(e, ws, p, r, depth, rows, shift, false)
 		at := o.at
 		return operand{o.tensor, func(i, l int) float32 { return at(l, i) }, 1}
@@ -52,19 +52,19 @@ func newOperand(
 	return operand{x, func(i, l int) float32 { return values[i*depth+l] }, 0}
 }
 
-// TestProduct: the engine's own products are exact, however their operands are stored.
-func TestProduct(t *testing.T) {
+// TestMatmul: native matmuls are exact, however their operands are stored.
+func TestMatmul(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		r := rand.New(rand.NewPCG(1, 2))
 		e.info.Multiprocessors = 1 // large tiles wherever they can be
 		for _, s := range [][3]int{{1, 1, 1}, {64, 64, 32}, {65, 70, 33}, {130, 9, 100}, {130, 200, 72}, {3, 5, 0}} {
 			rows, cols, depth := s[0], s[1], s[2]
 			for i := range 16 {
-				aTurned, bTurned, accumulate, shift := i&1 != 0, i&2 != 0, i&4 != 0, i&8/8*3
+				aTransposed, bTransposed, accumulate, shift := i&1 != 0, i&2 != 0, i&4 != 0, i&8/8*3
 				ws := e.NewWorkspace()
 				p := engine.Precision(i / 4 % 2)
-				a := newOperand(e, ws, engine.Narrow, r, rows, depth, shift, aTurned)
-				b := newOperand(e, ws, p, r, cols, depth, shift, bTurned)
+				a := newOperand(e, ws, engine.Narrow, r, rows, depth, shift, aTransposed)
+				b := newOperand(e, ws, p, r, cols, depth, shift, bTransposed)
 				c := newOperand(e, ws, engine.Wide, r, rows, cols, shift, false)
 				want := make([]float32, rows*cols)
 				for i := range want {
@@ -75,22 +75,22 @@ func TestProduct(t *testing.T) {
 						want[i] += a.at(i/cols, l) * b.at(i%cols, l)
 					}
 				}
-				args := product{
-					c:       mat(c.tensor),
-					a:       mat(a.tensor),
-					b:       mat(b.tensor),
-					rows:    int32(rows),
-					cols:    int32(cols),
-					depth:   int32(depth),
-					aTurned: a.turned,
-					bTurned: b.turned,
+				args := matmul{
+					c:           mat(c.tensor),
+					a:           mat(a.tensor),
+					b:           mat(b.tensor),
+					rows:        int32(rows),
+					cols:        int32(cols),
+					depth:       int32(depth),
+					aTransposed: a.transposed,
+					bTransposed: b.transposed,
 				}
 				if accumulate {
 					args.accumulate = 1
 				}
 				e.multiply(args, 1)
 				if !slices.Equal(download(t, e, c.tensor), want) {
-					t.Errorf("%v: product %d is wrong", s, i)
+					t.Errorf("%v: matmul %d is wrong", s, i)
 				}
 			}
 		}
