@@ -10,10 +10,9 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// TestGradientAccuracy: at T5-Small's shape the prompt's gradient, which goes through a vocabulary
-// of 32,128, is less than 1e-6 off the one in float64, as PyTorch's is. If a single float32 summed
-// over the vocabulary, it would be 4.5e-6. Engine onednn sums longer in one accumulator than
-// portable, and comes close to 1e-6; how close depends on the width of the CPU's vectors.
+// TestGradientAccuracy checks that the prompt gradient at T5-Small's shape is within 1e-6 of
+// float64, like PyTorch's. Naive float32 summation over the vocabulary would give 4.5e-6. The
+// onednn engine comes close to the bound, depending on the vector width.
 func TestGradientAccuracy(t *testing.T) {
 	testutil.Extended(t)
 	cfg, err := t5.Shape("t5-small")
@@ -29,8 +28,7 @@ func TestGradientAccuracy(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// A ReLU's derivative jumps at 0, where float32 cannot tell the side: take the first pair that
-	// keeps away from it.
+	// ReLU's derivative is discontinuous at 0, so use the first pair whose activations avoid it.
 	var pairs []Pair
 	var want []float64
 	for id := int32(100); reference.nearest < 3e-6; id++ {
@@ -70,7 +68,7 @@ func TestGradientAccuracy(t *testing.T) {
 	}
 }
 
-// kinks notes how near to 0 the inputs of ReLUs come.
+// kinks records the smallest magnitude of any ReLU input.
 type kinks struct {
 	engine.Engine
 	nearest float64

@@ -9,8 +9,8 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// The embedded model answers a text of its small world, and a step against the gradient makes a
-// soft prompt better.
+// This example generates text with the embedded model and improves a soft prompt with one gradient
+// step.
 func Example() {
 	backbone, err := model.OpenFS(tiny.FS(), tiny.Name, model.Options{Threads: 1})
 	if err != nil {
@@ -56,7 +56,7 @@ func Example() {
 	// lower loss: true
 }
 
-// A worker is admitted to a job only if it computes the bits of the others.
+// Workers can join a job only if their Numerics match.
 func ExampleBackbone_Numerics() {
 	backbone, err := model.OpenFS(tiny.FS(), tiny.Name, model.Options{Engine: "portable", Threads: 3})
 	if err != nil {

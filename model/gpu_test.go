@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 )
 
-// TestGPUBits: on a GPU, micro-batches have the same bits in one pass, in several, and alone.
+// On a GPU, micro-batch results are independent of how they are grouped into passes.
 func TestGPUBits(t *testing.T) {
 	emulated.Use(t)
 	for _, dtype := range DTypes() {
@@ -20,13 +20,13 @@ func TestGPUBits(t *testing.T) {
 	}
 }
 
-// TestGPUMemory: a batch that does not fit into a GPU's memory is computed in passes that do, with
-// the same bits; what can never fit is an error that says so.
+// TestGPUMemory checks that an oversized batch is split without changing results, and that an
+// oversized example is an error.
 func TestGPUMemory(t *testing.T) {
 	const most = 1 << 40
 	compute := func(t *testing.T, memory int) (Result, []float32) {
 		emulated.Use(t, emulated.Setting{Name: emulated.Memory, Value: fmt.Sprint(memory << 20)})
-		// Without the bound that follows from the free memory, so that the GPU runs out of it.
+		// Lift the automatic limit so that the GPU runs out of memory.
 		b := openWith(t, goldenDir, Options{Device: GPU(0), MaxMemory: most})
 		res, grad, err := b.LossGrad(randomPrompt(5, b.Dim()), randomPairs(24, b.VocabSize()))
 		if err != nil {
@@ -61,7 +61,7 @@ func TestGPUOrCPU(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "1"})
 	for _, c := range []struct {
 		opt  Options
-		want string // begins the engine's name, or is in the error
+		want string // prefix of the engine name, or substring of the error
 	}{
 		{Options{}, "cuda/f32/Emulated GPU"},
 		{Options{Device: GPU(0)}, "cuda/f32/"},
@@ -98,7 +98,8 @@ func TestGPUOrCPU(t *testing.T) {
 	})
 }
 
-// TestGPUNearCPU: a GPU's bfloat16 gradient points where the CPU's float32 one does.
+// TestGPUNearCPU compares the direction of the GPU's bfloat16 gradient with the CPU's float32
+// gradient.
 func TestGPUNearCPU(t *testing.T) {
 	emulated.Use(t)
 	gradient := func(o Options) (float64, []float32) {

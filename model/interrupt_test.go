@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A call ends at the layer before which it is interrupted, and leaves no trace in the next one.
+// An interrupted call stops at the next layer and does not affect later calls.
 func TestInterruptedCalls(t *testing.T) {
 	for _, name := range Engines() {
 		o := Options{Device: CPU, Engine: name, Threads: 2}

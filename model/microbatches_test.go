@@ -12,9 +12,8 @@ import (
 	"github.com/dptune/dpt/model/meter"
 )
 
-// TestMicroBatchesTogether: on every engine of the build and in every dtype, micro-batches in one
-// call have the losses and gradients that they have alone, also where a pass begins in the middle
-// of one.
+// TestMicroBatchesTogether checks, for every engine and dtype, that combining micro-batches changes
+// no result, even if a pass boundary splits one.
 func TestMicroBatchesTogether(t *testing.T) {
 	wraps := map[string]func(engine.Engine) engine.Engine{
 		"":        nil,

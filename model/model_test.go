@@ -38,7 +38,7 @@ func openWith(t *testing.T, dir string, opt Options) *Backbone {
 	return b
 }
 
-// randomPairs are pairs of many lengths, 1 among them.
+// randomPairs returns pairs of varied lengths, including 1.
 func randomPairs(n, vocab int) []Pair {
 	r := rand.New(rand.NewPCG(1, 2))
 	ids := func(n int) []int32 {
@@ -64,9 +64,8 @@ func randomPrompt(rows, dim int) []float32 {
 	return p
 }
 
-// TestBitsDoNotDependOnNeighbours: a pair's loss and output are the same bits alone, in a batch,
-// after other batches and with other threads.
-func TestBitsDoNotDependOnNeighbours(t *testing.T) {
+// A pair's loss and output must be independent of its batch, earlier calls and the thread count.
+func TestBatchInvariance(t *testing.T) {
 	for _, dir := range goldenDirs {
 		t.Run(filepath.Base(dir), func(t *testing.T) { checkNeighbours(t, open(t, dir, 1), open(t, dir, 3)) })
 	}
@@ -122,7 +121,7 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 			t.Errorf("source %d: generated %v alone, %v in the batch", i, g[0], gen[i])
 		}
 	}
-	// In reverse order every pair has another place and other neighbours.
+	// Reversing the batch changes every pair's position.
 	reversed := slices.Clone(pairs)
 	slices.Reverse(reversed)
 	back, err := three.Score(prompt, reversed)
@@ -149,9 +148,8 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 	}
 }
 
-// TestBitsDoNotDependOnMemory: however little memory there is, losses, gradient and outputs are the
-// same.
-func TestBitsDoNotDependOnMemory(t *testing.T) {
+// Results must be independent of the memory limit.
+func TestMemoryLimitInvariance(t *testing.T) {
 	for _, dir := range goldenDirs {
 		whole := open(t, dir, 2)
 		pairs, prompt := randomPairs(20, whole.VocabSize()), randomPrompt(9, whole.Dim())
@@ -378,7 +376,11 @@ func TestSteadyStateMemory(t *testing.T) {
 
 // TestEmbeddedModel: the default model opens, and a gradient step on its prompt lowers the loss.
 func TestEmbeddedModel(t *testing.T) {
-	b := open(t, "", 2)
+	b, err := OpenFS(tiny.FS(), tiny.Name, Options{Threads: 2})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
 	if b.Name() != tiny.Name || b.Digest() == [32]byte{} || b.EngineName() == "" {
 		t.Errorf("embedded model: name %q, digest %x, engine %q", b.Name(), b.Digest(), b.EngineName())
 	}

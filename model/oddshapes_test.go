@@ -56,9 +56,8 @@ func writeRandom(t *testing.T, cfg t5.Config) string {
 	return dir
 }
 
-// TestOddShapes: whatever the sizes are, every engine decodes the tokens of the largest
-// teacher-forced logits, before and after it projects the encoder's output, and computes the
-// losses and the gradient that the portable engine computes.
+// TestOddShapes checks, for every engine, that greedy decoding follows the teacher-forced logits
+// and that losses and gradients match the portable engine.
 func TestOddShapes(t *testing.T) {
 	const maxNew = 24
 	for i, s := range oddShapes {

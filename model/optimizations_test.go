@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestSavings: switching a saving off changes losses and gradients only by rounding.
-func TestSavings(t *testing.T) {
+// Disabling an optimization must change only rounding.
+func TestOptimizations(t *testing.T) {
 	pairs := randomPairs(6, 100)
 	pairs[2].Target = append(slices.Clone(pairs[2].Target), 5, 6, 7, 8, 9)
 	var prompt []float32
@@ -49,8 +49,7 @@ func TestSavings(t *testing.T) {
 // holder is an engine that reports the memory that it holds.
 type holder interface{ Memory() (blocks, bytes int) }
 
-// TestSteadyStateStep: a step that ran before on the best engine of the build takes no memory, of
-// the engine or of Go, but for its results.
+// TestSteadyStateStep checks that a repeated step allocates no Go or engine memory.
 func TestSteadyStateStep(t *testing.T) {
 	for _, dtype := range DTypes() {
 		o := Options{DType: dtype, Threads: 2, MaxMemory: 1 << 20}

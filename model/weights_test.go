@@ -48,7 +48,7 @@ func TestWeights(t *testing.T) {
 		t.Errorf("a gradient in used memory (the same: %v) differs from that in new (%v)", &same[0] == &used[0], err)
 	}
 	near("own weights", res.Loss, frozen.Loss)
-	// A step against the gradient, in place: the vector is the same slice, its values are not.
+	// Update the weights in place, to check that changes to the same slice are detected.
 	for i, g := range grad {
 		own[i] -= 1e-4 * g
 	}

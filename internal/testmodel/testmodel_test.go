@@ -9,10 +9,10 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// digest is the model's digest when the tests that run on it were written.
+// digest pins the model that other tests depend on.
 const digest = "78ed97e3a0c6adbd268460d02ece4ab084c1033fc802361a41008d41b16f25e2"
 
-// TestDir: the model is the same to the last bit on every platform, and its files fit together.
+// TestDir checks that the model is consistent and bitwise identical on every platform.
 func TestDir(t *testing.T) {
 	dir := Dir(t)
 	m, err := checkpoint.OpenModel(dir)

@@ -13,8 +13,7 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// TestDiskFull writes in a process whose files may not exceed 64 KiB: as on a
-// full disk, the kernel takes a part and then refuses.
+// TestDiskFull simulates a partial write with a 64 KiB file size limit.
 func TestDiskFull(t *testing.T) {
 	if dir := os.Getenv("CHECKPOINT_TEST_DISKFULL"); dir != "" {
 		signal.Ignore(syscall.SIGXFSZ)

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// dpt returns a prompt of 3 tokens of 2 numbers with bottleneck 1.
+// dpt returns a 3×2 prompt with bottleneck 1.
 func dpt() Prompt {
 	return Prompt{
 		Length: 3, Dim: 2,
@@ -22,7 +22,7 @@ func dpt() Prompt {
 	}
 }
 
-func TestPromptReadsBack(t *testing.T) {
+func TestPromptRoundTrip(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "prompt.safetensors")
 	plain := dpt()
 	plain.Factors = nil
@@ -85,7 +85,7 @@ func TestReadPromptForms(t *testing.T) {
 	}
 }
 
-// bf16 cuts float32s, which must be representable, to bfloat16.
+// bf16 converts exactly representable values to bfloat16.
 func bf16(v []float32) []byte {
 	full := F32("", nil, v).Data
 	var out []byte
@@ -173,7 +173,7 @@ func TestExportPEFT(t *testing.T) {
 		}
 	}
 
-	// Without a base model's name PEFT wants null: it takes an empty one for a name on the Hub.
+	// An unknown base model must be null, because PEFT would look up an empty name on the hub.
 	if err := ExportPEFT(dir, p, "", []byte(`{"d_model": 2}`)); err != nil {
 		t.Fatal(err)
 	}

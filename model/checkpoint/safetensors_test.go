@@ -127,7 +127,7 @@ func TestParseAccepts(t *testing.T) {
 	}
 }
 
-func TestWriteReadsBack(t *testing.T) {
+func TestWriteRoundTrip(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "w.safetensors")
 	big := make([]float32, 3*mapMinFloats)
@@ -285,7 +285,7 @@ func FuzzParse(f *testing.F) {
 			}
 			tensors = append(tensors, ten)
 		}
-		// What was accepted can be written, and reads back the same.
+		// Accepted input must round-trip.
 		out, err := encode(tensors, file.Metadata())
 		if err != nil {
 			t.Fatal(err)

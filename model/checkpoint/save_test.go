@@ -34,7 +34,7 @@ func TestWriteModel(t *testing.T) {
 	data := []float32{1, 2, 3, 4, 5, 6}
 	tensors := []Tensor{F32("w", []int{2, 3}, data), BF16("v", []int{6}, data)}
 	tokenizer := map[string][]byte{"tokenizer_config.json": []byte("{}")}
-	for range 2 { // the second time over the files of the first
+	for range 2 { // The second write overwrites the first.
 		if err := WriteModel(dir, []byte(`{"model_type":"t5"}`), tensors, tokenizer); err != nil {
 			t.Fatal(err)
 		}

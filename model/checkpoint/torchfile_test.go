@@ -13,8 +13,8 @@ import (
 // torchDir holds files that PyTorch and PEFT wrote: see model/parity/README.md.
 var torchDir = filepath.Join("..", "parity", "testdata", "torch")
 
-// TestTorchFile: a state dictionary of torch.save has the tensors that safetensors has, whatever
-// their strides are, and of several names of a tensor one.
+// TestTorchFile checks that a state dict matches its safetensors equivalent, including strided and
+// aliased tensors.
 func TestTorchFile(t *testing.T) {
 	want, err := Open(filepath.Join(torchDir, "state.safetensors"))
 	if err != nil {
@@ -43,8 +43,7 @@ func TestTorchFile(t *testing.T) {
 	}
 }
 
-// TestTorchModel: a model directory's pickle and its shards are the model that safetensors are,
-// with the same digest.
+// TestTorchModel checks that pickled, sharded and safetensors checkpoints have the same digest.
 func TestTorchModel(t *testing.T) {
 	read := func(name string) []byte {
 		data, err := os.ReadFile(filepath.Join(torchDir, name))
@@ -136,8 +135,7 @@ func TestTorchFileRefuses(t *testing.T) {
 	}
 }
 
-// TestLegacyFile: a file of before PyTorch 1.6 that is cut anywhere, or whose parts disagree, is
-// refused.
+// TestLegacyFile checks that truncated or inconsistent pre-1.6 files are rejected.
 func TestLegacyFile(t *testing.T) {
 	data, err := os.ReadFile(filepath.Join(torchDir, "legacy.bin"))
 	if err != nil {
@@ -246,8 +244,8 @@ func readAll(t *testing.T, f *File, size int) {
 	}
 }
 
-// TestTorchAdapter reads an adapter as PEFT wrote it before safetensors: by its directory or its
-// file, of its rows those of the encoder. Another method's adapter is called that.
+// TestTorchAdapter reads the encoder rows of a pickled PEFT adapter, and rejects other adapter
+// types.
 func TestTorchAdapter(t *testing.T) {
 	dir := filepath.Join(torchDir, "two-submodules")
 	for _, path := range []string{dir, filepath.Join(dir, "adapter_model.bin")} {

@@ -31,8 +31,7 @@ func clientOf(t *testing.T, h *hubtest.Hub) *Client {
 
 func weights(seed byte) []byte { return bytes.Repeat([]byte{seed, 1, 2, 3}, 50_000) }
 
-// A model in each form arrives as it is, comes from the cache the next time, and follows its branch
-// only if asked to.
+// Every checkpoint format is downloaded intact, cached, and updated only on request.
 func TestModel(t *testing.T) {
 	index := []byte(`{"weight_map": {"a": "model-1.safetensors", "b": "model-2.safetensors"}}`)
 	other := map[string][]byte{"config.json": []byte("{}"), "spiece.model": weights(9), "README.md": []byte("hi")}
@@ -49,7 +48,7 @@ func TestModel(t *testing.T) {
 			files := maps.Clone(other)
 			maps.Copy(files, want)
 			if name == "safetensors" {
-				files["pytorch_model.bin"], files["tf_model.h5"] = weights(3), weights(4) // not wanted
+				files["pytorch_model.bin"], files["tf_model.h5"] = weights(3), weights(4) // must not be downloaded
 			}
 			h := hubtest.New(t, files)
 			c := clientOf(t, h)
@@ -79,7 +78,7 @@ func TestModel(t *testing.T) {
 				t.Errorf("the repository's directory leads to %s (%v), want %s", found, err, dir)
 			}
 
-			// Nothing is asked again, unless for the newest; then only what has changed comes.
+			// Cached files need no requests, and an update downloads only changed files.
 			_, before := h.Since(0)
 			if again, err := c.Model(t.Context(), r, false); err != nil || again != dir {
 				t.Errorf("the second time: %s (%v), want %s", again, err, dir)
@@ -110,7 +109,7 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// What a network, a store and a hub do wrong delays a model or refuses it with the reason.
+// Network and server faults cause a retry or a descriptive error.
 func TestFaults(t *testing.T) {
 	files := map[string][]byte{
 		"config.json":       []byte("{}"),
@@ -142,13 +141,13 @@ func TestFaults(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		fault hubtest.Fault
-		token string // that the hub wants
-		want  string // in the error; "" is none
+		token string // required by the hub
+		want  string // substring of the error; empty for success
 	}{
 		"busy":      {fault: times(3, response(http.StatusTooManyRequests, "Retry-After", "0"))},
 		"down":      {fault: times(4, response(http.StatusBadGateway))},
 		"too busy":  {fault: times(99, response(http.StatusTooManyRequests)), want: "429 Too Many Requests for model"},
-		"private":   {token: "secret", want: "401 Unauthorized for model o/n (Repository not found): there is"},
+		"private":   {token: "secret", want: "401 Unauthorized for model o/n (Repository not found): the repository"},
 		"gated":     {fault: times(99, response(http.StatusForbidden)), want: "accept its terms"},
 		"not there": {fault: times(99, response(http.StatusNotFound)), want: "404 Not Found"},
 		"no hub":    {fault: times(99, response(http.StatusOK)), want: "EOF"},
@@ -182,7 +181,7 @@ func TestFaults(t *testing.T) {
 		"too many": {fault: onStore(func(w http.ResponseWriter, _ *http.Request) bool {
 			_, _ = io.Copy(w, io.LimitReader(endless{}, 1<<30))
 			return true
-		}), want: "bytes and more, want 200000"},
+		}), want: "bytes, want 200000"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := hubtest.New(t, files)
@@ -255,7 +254,7 @@ func TestData(t *testing.T) {
 	if err := c.Data(t.Context(), r, dir, []string{"wic"}); err == nil || !strings.Contains(err.Error(), "cb, rte") {
 		t.Errorf("a subset that is not there: %v, want the names of those that are", err)
 	}
-	// Without a hub, what an earlier time has brought completely is enough.
+	// A complete earlier download works offline.
 	c.Offline = true
 	if err := c.Data(t.Context(), r, dir, []string{"cb"}); err != nil {
 		t.Errorf("offline, with all files there: %v", err)
@@ -270,7 +269,7 @@ func TestData(t *testing.T) {
 		t.Errorf("offline, with a file that is gone: %v, want %v", err, errOffline)
 	}
 
-	// The branch that the hub makes, and one configuration.
+	// Download one subset from the Parquet conversion branch.
 	got := partsOf([]string{
 		"default/train/0000.parquet",
 		"default/train/0001.parquet",

@@ -13,8 +13,8 @@ import (
 	"github.com/dptune/dpt/model/hub/hubtest"
 )
 
-// TestPush: files of all kinds come to a new repository in one commit, through faults, and a second
-// push brings nothing to the store again.
+// TestPush checks that a push survives transient faults, and that a second push uploads no LFS
+// objects.
 func TestPush(t *testing.T) {
 	dir := t.TempDir()
 	files := map[string]string{
@@ -78,7 +78,7 @@ func TestPush(t *testing.T) {
 		t.Errorf("the second push uploads again: %v", requests)
 	}
 
-	// A token that may make no repository can write to one that is there.
+	// A token that cannot create repositories can still write to an existing one.
 	h.DenyCreate = true
 	if _, err := c.Push(t.Context(), repo, dir, "third", false); err != nil {
 		t.Error(err)

@@ -15,7 +15,7 @@ func TestConformance(t *testing.T) {
 	enginetest.Run(t, func(threads int) engine.Engine { return meter.New(portable.New[float32](threads)) }, 2e-6)
 }
 
-// TestNumerics: measuring changes neither bits nor Numerics.
+// Profiling must change neither results nor Numerics.
 func TestNumerics(t *testing.T) {
 	enginetest.Wrapper(t, func(e engine.Trainer) engine.Engine { return meter.New(e) })
 }

@@ -74,8 +74,8 @@ func TestAdamWGoldens(t *testing.T) {
 					name      string
 					got, want []float32
 				}{{"params", s.Params, step.Params}, {"m", s.M, step.M}, {"v", s.V, step.V}} {
-					// Relative to a number's own size, or to the usual size where
-					// steps of that size have cancelled.
+					// The error is relative to the value, or to the typical step size where steps
+					// have canceled.
 					usual := GlobalNorm(p.want) / math.Sqrt(float64(len(p.want)))
 					for j := range p.want {
 						r := math.Abs(float64(p.got[j])-float64(p.want[j])) / max(math.Abs(float64(p.want[j])), usual)
@@ -190,9 +190,8 @@ func TestUpdateRefuses(t *testing.T) {
 	}
 }
 
-// TestUpdateBits pins the bits of a training run, which must depend neither on
-// the architecture nor on the Go version.
-func TestUpdateBits(t *testing.T) {
+// This test pins the exact result of a training run on all architectures and Go versions.
+func TestUpdateDeterminism(t *testing.T) {
 	s := NewState([]float32{0.1, -0.2, 0.3, 0, 5})
 	a := NewAdamW(0.3, 1e-5)
 	for i := range 1000 {

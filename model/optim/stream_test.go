@@ -10,7 +10,7 @@ import (
 	"testing/iotest"
 )
 
-// largest is a buffer that notes the largest piece written to it.
+// largest is a buffer that records its largest write.
 type largest struct {
 	bytes.Buffer
 	chunk int
@@ -21,7 +21,7 @@ func (l *largest) Write(p []byte) (int, error) {
 	return l.Buffer.Write(p)
 }
 
-// numbered is a state in which every number differs.
+// numbered returns a state with distinct values.
 func numbered(n int) *State {
 	s := NewState(make([]float32, n))
 	s.Step = int64(n)
@@ -31,9 +31,8 @@ func numbered(n int) *State {
 	return s
 }
 
-// TestStateInPieces: a state written and read piece by piece is the same as at once, wherever the
-// pieces end.
-func TestStateInPieces(t *testing.T) {
+// Streaming a state must match encoding it at once, for any chunk boundary.
+func TestStateStreaming(t *testing.T) {
 	const chunk = chunkSize / 4
 	for _, n := range []int{0, 1, 2, chunk/3 - 3, chunk / 3, chunk - 7, chunk - 1, chunk, chunk + 1, 3*chunk + 5} {
 		s := numbered(n)
@@ -64,7 +63,7 @@ func TestStateInPieces(t *testing.T) {
 	}
 }
 
-func TestStateInPiecesRefuses(t *testing.T) {
+func TestStateStreamingErrors(t *testing.T) {
 	s := numbered(3)
 	data, err := s.MarshalBinary()
 	if err != nil {
@@ -76,12 +75,12 @@ func TestStateInPiecesRefuses(t *testing.T) {
 		return d
 	}
 	for want, bad := range map[string][]byte{
-		"truncated: want 28 bytes, got 0":              nil,
+		"truncated: want 28 bytes, got 0":           nil,
 		`starts with "XPTSTATE"`:                    change(0, 'X'),
 		"version 2, want 1":                         change(8, 2),
 		"state at step -1":                          change(12, 255, 255, 255, 255, 255, 255, 255, 255),
 		"4 parameters, want 3":                      change(20, 4),
-		"truncated: want 12 bytes, got 11":             data[:len(data)-1],
+		"truncated: want 12 bytes, got 11":          data[:len(data)-1],
 		"parameter 1 is +Inf, want a finite number": change(32, 0, 0, 0x80, 0x7f),
 		"first moment 2 is":                         change(48, 0, 0, 0xc0, 0x7f),
 		"second moment 0 is -3, want 0 or more":     change(52, 0, 0, 0x40, 0xc0),
@@ -106,7 +105,7 @@ type failing struct{ err error }
 
 func (f failing) Write([]byte) (int, error) { return 0, f.err }
 
-// FuzzRead: any input is accepted or refused piece by piece exactly as it is as a whole.
+// FuzzRead checks that Read and UnmarshalBinary accept the same inputs.
 func FuzzRead(f *testing.F) {
 	for _, n := range []int{0, 1, 3} {
 		data, err := numbered(n).MarshalBinary()
@@ -122,7 +121,7 @@ func FuzzRead(f *testing.F) {
 		s := NewState(make([]float32, n))
 		err := s.Read(bytes.NewReader(data))
 		if wantErr == nil && len(whole.Params) != int(n) {
-			wantErr = io.ErrUnexpectedEOF // another state than the one asked for
+			wantErr = io.ErrUnexpectedEOF // The parameter count differs.
 		}
 		if (err == nil) != (wantErr == nil) {
 			t.Fatalf("%x for %d parameters: %v in pieces, %v as a whole", data, n, err, wantErr)

@@ -1,8 +1,9 @@
-"""Measures what committing every step costs, and what a step with many workers costs the leader, and writes their section of BENCHMARKS.md.
+"""Benchmarks per-step commits and the leader's cost with many workers, and updates
+BENCHMARKS.md.
 
     python bench_commit.py [--steps 300] [--go go]
 
-Run it by hand on a machine that does nothing else, with TMPDIR on the disk to measure.
+Run it on an idle machine, with TMPDIR on the disk to be measured.
 """
 
 import argparse

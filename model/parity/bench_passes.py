@@ -1,9 +1,9 @@
-"""Measures what it is worth to compute several micro-batches in one pass, and what a cluster of one worker adds to a pass, and writes their sections of
-BENCHMARKS.md.
+"""Benchmarks sharing a pass between micro-batches and the overhead of a one-worker job, and
+updates BENCHMARKS.md.
 
     python bench_passes.py --dpt ../../bin --data DIR --tokenizer FILE [--rounds 5] [--model DIR]
 
-Run it by hand on a machine that does nothing else. --model is a checkpoint of T5-Base; with it the steps of a job are compared with the passes in them.
+Run it on an idle machine. The overhead measurement needs --model, a T5-Base checkpoint.
 """
 
 import argparse
@@ -70,7 +70,7 @@ def passes(args, shapes, rates, engine):
 
 
 def steps(args):
-    """Writes the section about what a job adds to a pass."""
+    """Writes the section on job overhead."""
     rounds = [cluster(args) for _ in range(args.rounds)]
     pairs = [pair for pairs, _ in rounds for pair in pairs]
     step, its_pass = (statistics.median(column) for column in zip(*pairs))
@@ -100,8 +100,9 @@ def bench(args, shape, task, shared):
 
 
 def cluster(args):
-    """Seconds of steps as the leader sees them, each with those of the pass in it as the worker does: a busy machine slows both.
-    And those of a pass over the same batch by dpt bench, half of them before the job and half after it."""
+    """Returns the leader's step times paired with the worker's compute times, and dpt bench
+    times for the same batch from before and after the job.
+    """
     pairs = []
     with tempfile.TemporaryDirectory() as work:
         data = pathlib.Path(work, "RTE")

@@ -1,12 +1,11 @@
-"""Measures training steps of dpt and of PyTorch with Transformers' T5, in alternation, and writes its section of
-BENCHMARKS.md.
+"""Benchmarks training steps of dpt and Transformers' T5 alternately, and updates BENCHMARKS.md.
 
     python bench_peer.py --dpt ../../dpt [--shape t5-base] [--rounds 3] [--data DIR --tokenizer FILE]
 
-Run it by hand on a machine that does nothing else; BENCHMARKS.md says with which command it was made. A round runs every setting once, each
-in a process of its own; the table gives the median over rounds. Both programs do the same step: the gradient of a frozen T5's loss with respect to a
-decomposed soft prompt of 100 tokens, no dropout, no optimizer. dpt says how long the examples of its batches are; PyTorch gets the same lengths
-with random ids, since what the ids are plays no part. Weights are random on both sides.
+Run it on an idle machine. Each round runs every setting in a separate process, and the table
+reports medians. Both programs compute the gradient of a frozen, randomly initialized T5 with
+respect to a decomposed 100-token prompt, without dropout or an optimizer. PyTorch uses random
+IDs with the sequence lengths that dpt reports.
 
 PyTorch's settings: float32; bfloat16 by autocast; bfloat16 weights. Attention is T5's in Transformers, eager or through
 scaled_dot_product_attention. Sources are padded to 256, as the paper's code does, or to the longest of their batch.
@@ -90,7 +89,7 @@ def ours():
 
 
 def alternate(args, what, settings):
-    """Runs every setting once a round and adds the medians to it."""
+    """Runs each setting once per round and stores its medians."""
     runs = [[] for _ in settings]
     for r in range(args.rounds):
         lengths = None
@@ -110,7 +109,7 @@ def alternate(args, what, settings):
                 setting[key] = statistics.median(values)
         setting["engine"] = results[0].get("engine", "")
         setting["versions"] = results[0].get("versions", {})
-    # A pass's FLOPs as the standard algorithm counts them are the same for all.
+    # The nominal FLOP count is the same for all settings.
     per_example = settings[0]["gflops_standard"] / settings[0]["examples_per_second"]
     for setting in settings:
         setting["gflops_standard"] = per_example * setting["examples_per_second"]
@@ -133,7 +132,7 @@ def run_torch(args, setting, lengths):
 
 
 def measure(job):
-    """One setting of PyTorch, in a process of its own."""
+    """Measures one PyTorch setting in a separate process."""
     import torch
     import transformers
 
@@ -164,7 +163,7 @@ def measure(job):
             step(*batch)
         return time.perf_counter() - began
 
-    pathlib.Path("/proc/self/clear_refs").write_text("5")  # forget the peak so far
+    pathlib.Path("/proc/self/clear_refs").write_text("5")  # Reset the peak.
     for _ in range(0, 2, len(batches)):
         run()
     seconds = statistics.median(run() for _ in range(job["passes"]))
@@ -224,7 +223,7 @@ def table(settings):
 
 
 def shown(argv):
-    """The arguments without the directories of the machine."""
+    """Returns the arguments without machine-specific paths."""
     return [pathlib.Path(a).name if "/" in a else a for a in argv]
 
 

@@ -1,11 +1,11 @@
-"""Measures dpt serve beside a small server around PEFT, and writes its section of BENCHMARKS.md.
+"""Benchmarks dpt serve against a minimal PEFT server, and updates BENCHMARKS.md.
 
     python bench_serve.py --dpt ../../bin/dpt --model DIR [--answers 2,8,32] [--clients 16] [--requests 96] [--rounds 3]
 
-The same clients ask both servers, in alternation, each time for another of many prompts: for the greedy answer to a text of
-the same length, cut after so many tokens. PEFT cannot mix prompts in a batch, so its server has all adapters loaded, switches
-to that of each request, and calls generate. Both have the same weights, prompts and threads, and float32. After each
-measurement both answer the same questions, and the report says how many answers are equal.
+The same clients alternate between the servers, requesting length-limited greedy output with a
+different prompt each time. PEFT cannot mix prompts in a batch, so its server switches adapters
+per request. Both use the same float32 weights, prompts and thread count. The report also counts
+identical outputs.
 
     python bench_serve.py peft MODEL ADAPTERS THREADS     is the server around PEFT
 """
@@ -138,7 +138,7 @@ def serve_peft(model, adapters, threads):
 
 
 def measure(args, command, tokens):
-    """Requests per second of a server, its processor time for each, and its answers to some questions."""
+    """Returns a server's requests per second, CPU time per request and sample outputs."""
     server = subprocess.Popen(command, stderr=subprocess.DEVNULL)
     try:
         await_server(server)
@@ -146,7 +146,7 @@ def measure(args, command, tokens):
         with concurrent.futures.ThreadPoolExecutor(args.clients) as pool:
             list(pool.map(Client.ask, clients))
             began, used = time.monotonic(), processor_time(server)
-            left = iter(range(args.requests))  # whoever is free takes the next
+            left = iter(range(args.requests))  # shared work queue
             list(pool.map(lambda c: [c.ask() for _ in left], clients))
             took, used = time.monotonic() - began, processor_time(server) - used
         some = Client(args, tokens, -1)
@@ -189,7 +189,7 @@ class Client:
 
 
 def processor_time(process):
-    """Seconds that a process has computed so far."""
+    """Returns the CPU time of a process in seconds."""
     fields = pathlib.Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 

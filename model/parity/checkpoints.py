@@ -9,12 +9,13 @@ from transformers import T5Config, T5ForConditionalGeneration
 
 
 def write(directory, generator, max_shard_size="5GB", cross=1, echo=0.3, loud=(1,), **fields):
-    """A model whose logits are of order one and whose every weight matters, the norms and the position biases too.
+    """Creates a model with logits of order one, in which every weight affects the output.
 
-    fields are T5Config's; tie_word_embeddings tells v1.0 (true) from v1.1 (false). cross amplifies what the decoder
-    takes from the encoder: averaged over a long source it is little, and greedy outputs would not depend on the source. echo is how large a tied embedding is beside what the
-    layers add: the larger, the more the output repeats the token that was put in. loud are tokens that the model likes to say: </s>, so that
-    greedy decoding stops early now and then."""
+    fields are T5Config arguments; tie_word_embeddings selects v1.0 (true) or v1.1 (false). cross
+    scales cross-attention so that greedy outputs depend on the source. echo scales a tied
+    embedding; larger values make the model repeat its input. loud lists tokens to favor, such as
+    </s> so that decoding sometimes stops early.
+    """
     transformers.utils.logging.disable_progress_bar()
     directory = pathlib.Path(directory)
     config = T5Config(decoder_start_token_id=0, **fields)

@@ -1,4 +1,4 @@
-"""The checks of run.py. Each takes a Bench and reports what it measured; none depends on another's having run."""
+"""The independent checks of run.py. Each takes a Bench and reports its measurements."""
 
 import functools
 import json
@@ -16,10 +16,10 @@ import superglue
 
 LOGITS, LOSS, GRADIENT, TRAJECTORY = 1e-4, 1e-5, 1e-4, 1e-3
 
-# A ReLU's derivative jumps at 0. Among the 39 million inputs of ReLUs of the batch below a few lie nearer to 0 than float32 is
-# exact (5e-7 here), and each that falls on the other side changes the gradient of its row by a percent: PyTorch's own
-# gradients in float32 and float64 differ so. Hence the bound for a whole batch of v1.0, and the bound of GRADIENT
-# where no input of a ReLU is nearer to 0 than CLEAR.
+# ReLU's derivative is discontinuous at 0. A few of the batch's 39 million ReLU inputs are within
+# float32 error (5e-7) of 0, and each sign flip changes a row's gradient by about 1%, even between
+# PyTorch's float32 and float64. A whole v1.0 batch therefore has a looser bound. GRADIENT applies
+# if all inputs are at least CLEAR from 0.
 KINKS, CLEAR = 5e-3, 3e-6
 
 SMALL = dict(cross=4, echo=0.05, vocab_size=32128, d_model=512, d_kv=64, num_heads=8, num_layers=6, num_decoder_layers=6)
@@ -28,12 +28,12 @@ MODELS = {
     "v1.0 in shards": dict(SMALL, d_ff=2048, feed_forward_proj="relu", tie_word_embeddings=True, max_shard_size="50MB"),
     "v1.1": dict(SMALL, d_ff=1024, num_heads=6, num_layers=8, num_decoder_layers=8, feed_forward_proj="gated-gelu",
                  tie_word_embeddings=False),
-    # The vocabulary of T5 on a body that trains in seconds, for what needs many runs. It likes to say "1", a label, too.
+    # A small, fast model with T5's vocabulary, biased toward the label "1".
     "quick": dict(loud=(1, 209), cross=4, echo=0.05, vocab_size=32128, d_model=64, d_kv=16, num_heads=4, d_ff=128, num_layers=2, num_decoder_layers=2,
                   feed_forward_proj="relu", tie_word_embeddings=True),
 }
 
-# What the paper trains with, but for the number of steps.
+# The paper's hyperparameters, except for the step count.
 SETTINGS = dict(lr=0.3, weight_decay=1e-5, warmup=0.1, max_norm=1.0)
 
 HARD = [
@@ -49,7 +49,7 @@ SPECIAL = [
 
 
 class Bench:
-    """What the checks share: the programs, the report, the data, and models made when first asked for."""
+    """Shared state of the checks: programs, report, data and lazily created models."""
 
     def __init__(self, programs, report, work, data, tokenizer):
         self.programs, self.report, self.work, self.data, self.tokenizer = programs, report, work, data, tokenizer
@@ -81,12 +81,12 @@ class Bench:
         """A prompt file of a method for a model, as the program reads and writes it, and the prompt in PyTorch."""
         soft = reference.start(method, MODELS[name]["d_model"], length, bottleneck, std, torch.Generator().manual_seed(seed))
         path = self.work / f"{method}-{name.replace(' ', '-')}-{length}-{std}-{seed}.safetensors"
-        # "prompt" of pt is what is trained; of the others it is what they make.
+        # "prompt" is a trained tensor for pt and a derived one for the other methods.
         save_file({**soft.state_dict(), "prompt": soft().detach().contiguous()}, path)
         return path, soft
 
     def ids(self, text, limit=None):
-        """Token ids as SentencePiece gives them, with </s>, cut as Transformers cuts."""
+        """Returns SentencePiece token IDs with </s>, truncated as in Transformers."""
         ids = self.pieces.encode(text)
         return (ids if limit is None else ids[: limit - 1]) + [1]
 
@@ -94,14 +94,14 @@ class Bench:
         return self.ids(example.source, max_source), self.ids(example.target, max_target)
 
     def examples(self):
-        """A handful of different kinds: short and long sources, one token and several to generate."""
+        """Returns a few examples with varied source and target lengths."""
         chosen = []
         for task, count in (("rte", 2), ("copa", 1), ("record", 1), ("wsc", 1), ("multirc", 1)):
             chosen += superglue.train(self.data, task)[:count]
         return chosen
 
     def replay(self, name, task, metrics, soft, max_source, max_target):
-        """The steps that metrics.jsonl tells of, done by PyTorch from a prompt, which it leaves trained."""
+        """Replays the steps of metrics.jsonl in PyTorch, training the prompt in place."""
         known = superglue.by_id(self.data, task)
         batches = [[self.pair(known[i], max_source, max_target) for i in line["examples"]] for line in metrics]
         return list(reference.train(self.reference(name), soft, batches, len(metrics), **SETTINGS))
@@ -161,7 +161,7 @@ def _gradients(bench, what, got, want, bound):
 
 
 def _clear_gradients(bench, examples, wanted=3):
-    """v1.0's gradients where no input of a ReLU is near 0: single short pairs behind the prompts of the first fitting seeds."""
+    """Checks v1.0 gradients on short pairs and seeds that keep all ReLU inputs away from 0."""
     exact = reference.load(bench.model("v1.0"), torch.float64)
     for example in sorted(examples, key=lambda e: len(e.source))[:wanted]:
         pair = bench.pair(example)
@@ -226,7 +226,7 @@ class _trained:
         return self
 
     def take(self, grads):
-        """One step by somebody else's gradient."""
+        """Takes one step with an externally computed gradient."""
         for n, p in self.weights.items():
             p.grad = grads[n].clone()
         self._update()

@@ -1,11 +1,11 @@
-"""Compares the batches of a task of one's own with those of Hugging Face's datasets and Transformers, on the same files.
+"""Compares the batches of a custom task with those of Hugging Face datasets and Transformers.
 
     pip install datasets==5.2.0 transformers==5.23.0 sentencepiece==0.2.3
     python data.py --dpt ../../bin/dpt --tokenizer DIR
 
-It writes reviews with three labels as CSV, JSON lines and Parquet by datasets' own writers, reads each with load_dataset, makes texts of the rows
-by Python's format, tokenizes and pads them with tokenizer.json in DIR (T5's), and wants the ids of `dpt data batches`, of every example of
-three epochs. The order of the examples is the program's; each must come up once in an epoch. Exit status 0 says that all agree.
+It writes a three-class dataset as CSV, JSON lines and Parquet, then loads, formats and tokenizes
+each with T5's tokenizer.json in DIR. The IDs must match `dpt data batches` for three epochs,
+with each example appearing once per epoch. The exit status is 0 on success.
 """
 
 import argparse

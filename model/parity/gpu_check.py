@@ -1,11 +1,12 @@
-"""Checks the CUDA engine on a GPU and measures it beside Transformers, in at most four minutes, and writes one report.
+"""Tests the CUDA engine on a real GPU, benchmarks it against Transformers, and writes a report
+within four minutes.
 
     make gpu-check                          # builds bin/gpu-check and runs it here
     python3 gpu_check.py [--out report.md]  # in a copy of bin/gpu-check, on a machine without Go
 
-In this order: the engine's tests on the card; products by each weight's shape, with the method that the engine chose; training steps of dpt; the
-kernels under compute-sanitizer; the same products and steps by PyTorch and Transformers' T5; and at last whether results keep their bits. What is
-missing (compute-sanitizer, PyTorch, Transformers) is left out, and the report says so. Exits with 1 if a check failed.
+It runs the engine's tests, matmul and step benchmarks, compute-sanitizer, the PyTorch benchmarks
+and a determinism check, in that order. Missing tools are skipped and noted in the report. The
+exit status is 1 if a check fails.
 """
 
 import argparse
@@ -26,7 +27,7 @@ SHAPES = {  # the published config.json files
     "t5-v1_1-small": dict(d_model=512, d_ff=1024, num_heads=6, num_layers=8),
 }
 PROMPT, SOURCE, TARGET = 100, 256, 4
-FOR_BITS = 30  # seconds that are kept for the last check
+FOR_BITS = 30  # seconds reserved for the last check
 PRODUCT = re.compile(r"^BenchmarkLinear/(\w+),_(\d+)_to_(\d+)/(\d+)_rows/(\S+?)(?:-\d+)?\s+\d+\s+([\d.]+) ns/op\s+([\d.e+-]+) TFLOP/s", re.M)
 
 
@@ -61,9 +62,9 @@ class Check:
         self.began = time.time()
         self.failed = False
         self.reserve = FOR_BITS
-        self.rows = []  # that products were measured with
+        self.rows = []  # used in the matmul benchmarks
         args.out.write_text("")
-        # Tests take the real card in place of the emulated one. This Python's packages may have cublasLt, though it need not be the first on the path.
+        # Use the real GPU, and allow cuBLASLt from this Python's site-packages.
         self.env = dict(os.environ, PATH=f"{pathlib.Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}")
         self.env.setdefault("DPT_TEST_GPU", "1")
         self.env.setdefault("CUDA_VISIBLE_DEVICES", str(args.gpu))
@@ -77,7 +78,7 @@ class Check:
             f.write(text + "\n")
 
     def run(self, command, seconds, env=(), **more):
-        """Returns the exit code, or None if there was no time, and the output so far."""
+        """Returns the exit code (None on timeout) and the output."""
         seconds = min(seconds, self.left())
         if seconds < 5:
             return None, "no time left"
@@ -124,7 +125,7 @@ class Check:
         self.test("the engine's tests", "cuda.test", 70)
 
     def products(self):
-        """Which method products chose for each shape of weight, and how fast it is."""
+        """Reports the selected matmul plan and its speed for each weight shape."""
         self.say("\n## Products\n\nBy the weights of T5-Large in bfloat16, forward and backward, with the engine's method and its own kernels.\n")
         code, out = self.run([HERE / "cuda.test", "-test.run", "^$", "-test.bench", "Linear", "-test.benchtime", "30x"], 40, cwd=HERE)
         found = PRODUCT.findall(out)
@@ -170,7 +171,7 @@ class Check:
             self.say("- compute-sanitizer is not installed: neither is checked")
             return
         for kind in ("memcheck", "racecheck"):
-            # Without cublasLt, so that all products run in the project's kernels, and no other ones are checked.
+            # Disable cuBLASLt so that only native kernels are checked.
             code, out = self.run([tool, "--tool", kind, "--report-api-errors", "no", "--error-exitcode", "9", HERE / "cuda.test",
                                   "-test.run", "TestAttentionWidths|TestLayouts|TestProduct$|TestLinear|TestLargeVocabulary"], 20,
                                  env={"DPT_LIBCUBLASLT": "none"}, cwd=HERE)
@@ -178,7 +179,9 @@ class Check:
             self.result(f"compute-sanitizer, {kind}{': ' + summary[-1].strip('= ') if summary else ''}", code, out)
 
     def peers(self):
-        """PyTorch's products and Transformers' steps, in one process, the ones that compile last. What is done when the time ends counts."""
+        """Runs the PyTorch benchmarks in one process, compiled variants last, and keeps partial
+        results on timeout.
+        """
         self.say("\n## PyTorch and Transformers\n")
         shapes = list(self.tflop)
         steps = [(s, a, False) for s in shapes for a in ("sdpa", "eager")] + [(s, "sdpa", True) for s in shapes]

@@ -1,5 +1,5 @@
-"""Writes testdata/torch and testdata/variants: checkpoints in forms that users have beside v10 and v11, and what
-Transformers and PEFT compute with them. See README.md.
+"""Writes testdata/torch and testdata/variants: other checkpoint formats and architectures, with
+reference results. See README.md.
 
     python make_checkpoint_goldens.py [--out testdata]
 """

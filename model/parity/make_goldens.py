@@ -1,6 +1,6 @@
 """Writes testdata: what Transformers and PyTorch compute for two tiny T5s. See README.md.
 
-    python make_goldens.py [--out testdata] [--data ../../../shared/data/fewglue]
+    python make_goldens.py [--out testdata] [--data $DPT_TEST_DATA/fewglue]
 
 --data is a directory with RTE/train.jsonl in SuperGLUE's format; without it the trajectory on real examples is
 left as it is.
@@ -9,6 +9,7 @@ left as it is.
 import argparse
 import copy
 import json
+import os
 import pathlib
 import shutil
 
@@ -25,7 +26,7 @@ GREEDY_LIMIT = 12
 SOURCES = [1, 2, 9, 23, 40]
 TARGETS = [1, 3, 7, 2, 20]
 
-# The seeds are chosen so that greedy decoding says something other than one token over and over.
+# These seeds avoid degenerate greedy outputs that repeat one token.
 SHAPES = {
     "v10": dict(seed=50, feed_forward_proj="relu", d_ff=48, tie_word_embeddings=True),
     "v11": dict(seed=11, feed_forward_proj="gated-gelu", d_ff=64, tie_word_embeddings=False),
@@ -80,7 +81,7 @@ def goldens(directory, shape, seed):
         outputs, margin = reference.greedy(model, p, sources, GREEDY_LIMIT)
         assert margin > 1e-3, f"{directory.name} {name}: greedy decided by {margin}; choose another seed"
         expected[name] = {"loss": loss, "losses": losses, "tokens": TARGETS, "greedy": outputs}
-        # Padding must not matter, or the goldens would say something about padding.
+        # The goldens must be independent of padding.
         for i, pair in enumerate(pairs):
             alone, _, rows, _ = reference.score(model, p, [pair])
             assert (rows[0] - logits[i]).abs().max() < 2e-5
@@ -139,11 +140,11 @@ def trajectory(out, name, model, seed, std, max_norm, texts, extra, method="dpt"
     if method == "svd":
         print(f"trajectory {name}: {(final['Sigma'] > 0).sum().item()} of {final['Sigma'].numel()} entries of Sigma stay positive")
     assert 0 < sum(s[2] > max_norm for s in steps) < STEPS, "clipping must bite, but not always"
-    # A trajectory that float32 itself cannot follow would say nothing at a bound of 1e-3.
+    # The 1e-3 bound is meaningful only if float32 itself tracks float64.
     assert drift < 1e-4, f"trajectory {name} drifts by {drift}; choose another seed"
     out.mkdir(exist_ok=True)
     tensors = {f"{k}.initial": v for k, v in initial.state_dict().items()} | {f"{k}.final": v for k, v in final.items()}
-    if method != "dpt":  # whose gradients testdata/v10 and v11 hold
+    if method != "dpt":  # Its gradients are in testdata/v10 and v11.
         tensors |= {f"{k}.gradient": v for k, v in gradient.items()}
     save_file({k: v.contiguous() for k, v in tensors.items()}, out / f"{name}.safetensors")
     write_json(out / f"{name}.json", {
@@ -162,7 +163,7 @@ def trajectory(out, name, model, seed, std, max_norm, texts, extra, method="dpt"
 
 
 def invented(count, seed):
-    """Small texts in the manner of RTE, from a seed; some not ASCII, some longer than the source may be."""
+    """Generates RTE-like texts, including non-ASCII and overlong ones."""
     generator = torch.Generator().manual_seed(seed)
 
     def pick(words):
@@ -180,7 +181,7 @@ def invented(count, seed):
 
 
 def write_json(path, value):
-    """One top-level key a line, so that a change shows where it is."""
+    """Writes one top-level key per line, for readable diffs."""
     rows = [f"  {json.dumps(k)}: {json.dumps(v)}" for k, v in value.items()]
     path.write_text("{\n" + ",\n".join(rows) + "\n}\n")
 
@@ -189,7 +190,7 @@ def main():
     here = pathlib.Path(__file__).resolve().parent
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--out", type=pathlib.Path, default=here / "testdata")
-    parser.add_argument("--data", type=pathlib.Path, default=here.parents[1].parent / "shared/data/fewglue")
+    parser.add_argument("--data", type=pathlib.Path, default=pathlib.Path(os.environ.get("DPT_TEST_DATA", "data")) / "fewglue")
     args = parser.parse_args()
     torch.set_num_threads(1)
     torch.use_deterministic_algorithms(True)

@@ -1,9 +1,9 @@
-"""Writes testdata/*/search.json: what Transformers' generate finds with beams for the models and batches of make_goldens.py,
-and what its warpers leave of some logits to draw from.
+"""Writes testdata/*/search.json: Transformers' beam search outputs and sampling distributions
+for the models of make_goldens.py.
 
     python make_search_goldens.py
 
-An output whose choice float32 cannot tell is left out: one that changes in float64.
+Outputs that differ between float32 and float64 are omitted.
 """
 
 import json
@@ -67,7 +67,7 @@ def beams(directory, dtype, pairs, prompt, search):
 
 
 def probabilities(logits, temperature, top_k, top_p):
-    """By token, 0 for those that are never drawn."""
+    """Returns the sampling probability of each token."""
     scores = torch.tensor([logits], dtype=torch.float64)
     scores = logits_process.TemperatureLogitsWarper(temperature)(None, scores)
     if top_k:

@@ -1,6 +1,5 @@
-"""Fifty odd checkpoints of the T5 family, made by Transformers from one seed: what users may have beside the published
-ones. `run.py --only odd` holds the programs to what Transformers computes with them, or to a sentence that names what
-is not supported.
+"""Generates fifty unusual T5-family checkpoints from one seed. `run.py --only odd` checks that
+each either matches Transformers or is rejected with a specific error.
 """
 
 import json
@@ -21,7 +20,7 @@ FAMILIES = {
     "umt5": (UMT5Config, UMT5ForConditionalGeneration),
 }
 DTYPES = {"f32": torch.float32, "f16": torch.float16, "bf16": torch.bfloat16, "f64": torch.float64}
-# Of what a drawn checkpoint is made. Each value is drawn about equally often.
+# Randomized checkpoint properties, sampled about uniformly.
 CHOICES = {
     "family": ["t5", "t5", "mt5", "umt5"],
     "feed_forward_proj": ["relu", "gated-gelu", "gated-silu"],
@@ -42,7 +41,7 @@ DRAWN = 30
 BASE = dict(family="t5", feed_forward_proj="relu", d_model=16, d_kv=4, num_heads=3, d_ff=20, num_layers=2, num_decoder_layers=2,
             relative_attention_num_buckets=8, relative_attention_max_distance=16, layer_norm_epsilon=1e-6, tied=True,
             dtype="f32", files="safetensors")
-# Single odd things on one plain model. "refused" is a part of the sentence that must name it.
+# Single deviations from a plain model. "refused" is a substring of the expected error.
 SINGLE = {
     "two eos tokens": dict(config={"eos_token_id": [1, 7]}),
     "another start token": dict(config={"decoder_start_token_id": 5}),
@@ -76,7 +75,7 @@ LIMIT, LENGTH = 12, 3
 
 
 def variants():
-    """The checkpoints by name: drawn ones, whose names list what was drawn, and single oddities."""
+    """Returns the randomized checkpoints and the single deviations by name."""
     draw = random.Random(13)
     found = {}
     columns = {key: [] for key in CHOICES}
@@ -90,7 +89,7 @@ def variants():
 
 
 def write(directory, seed, tokenizer, fields):
-    """One checkpoint, as save_pretrained writes it and then as `fields` says."""
+    """Saves a checkpoint and modifies it according to `fields`."""
     shutil.rmtree(directory, ignore_errors=True)
     words = "tokens" in fields
     config_class, model_class = FAMILIES[fields["family"]]
@@ -111,7 +110,7 @@ def write(directory, seed, tokenizer, fields):
                 p.copy_(noise * p.shape[1] ** -0.5)
     model.to(DTYPES[fields["dtype"]]).save_pretrained(directory)
 
-    # The tensors, in the files and under the names that are asked for.
+    # Write the tensors in the requested format.
     tensors = load_file(directory / "model.safetensors")
     (directory / "model.safetensors").unlink()
     if not fields["tied"]:
@@ -181,14 +180,14 @@ def load(directory, fields):
 
 
 def check(bench):
-    """fifty odd checkpoints of the T5 family: Transformers' losses, gradients and greedy outputs, or a sentence that says why not"""
+    """fifty unusual checkpoints match Transformers or are rejected with a specific error"""
     transformers.utils.logging.set_verbosity_error()
     transformers.utils.logging.disable_progress_bar()
     for number, (name, fields) in enumerate(variants().items()):
         directory = bench.work / "models" / "odd" / f"{number:02d}"
         try:
             _check(bench, name, fields, number, directory)
-        except Exception as e:  # the others still count
+        except Exception as e:  # Continue with the others.
             bench.report.line(False, f"odd, {name}", f"{type(e).__name__}: {str(e)[-300:]}")
 
 
@@ -204,7 +203,7 @@ def _check(bench, name, fields, number, directory):
         bench.report.line(False, f"odd, {name}", f"taken, want it refused by {fields['refused']!r}")
         return
 
-    # Weights whose greedy outputs do not hang on rounding.
+    # Choose weights whose greedy outputs do not depend on rounding.
     for seed in range(number, number + 1000, 100):
         write(directory, seed, bench.tokenizer, fields)
         model, tokenizer = load(directory, fields)

@@ -82,7 +82,7 @@ class Programs:
 
 
 def stop(process):
-    """Ends a process, gently at first."""
+    """Terminates a process, and kills it if necessary."""
     if process.poll() is None:
         process.terminate()
     with contextlib.suppress(subprocess.TimeoutExpired):

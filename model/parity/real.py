@@ -1,11 +1,10 @@
-"""Trains a prompt for a T5 of the hub with the built programs, and again with PyTorch, in float64 and
-in float32. See README.md.
+"""Trains a prompt for a hub model with dpt, and with PyTorch in float64 and float32. See
+README.md.
 
     python real.py [--model google-t5/t5-small] [--task copa] [--steps 13]
 
-Prints the loss of each step. With a trained model and the paper's learning rate, rounding decides how
-a prompt learns after a few steps, so that two computations in float32 part. Float64 tells which of
-them is nearer to the truth.
+Prints the loss of each step. With a pretrained model and the paper's learning rate, float32 runs
+diverge after a few steps because of rounding. The float64 run shows which is more accurate.
 """
 
 import argparse
@@ -42,8 +41,8 @@ def main():
     parser.add_argument("--task", default="copa")
     parser.add_argument("--steps", type=int, default=13)
     parser.add_argument("--bin", type=pathlib.Path, default=run.HERE.parents[1] / "bin")
-    parser.add_argument("--data", type=pathlib.Path, default=run.SHARED / "fewglue")
-    parser.add_argument("--tokenizer", type=pathlib.Path, default=run.SHARED / "t5-tokenizer")
+    parser.add_argument("--data", type=pathlib.Path, default=run.DATA / "fewglue")
+    parser.add_argument("--tokenizer", type=pathlib.Path, default=run.DATA / "t5-tokenizer")
     args = parser.parse_args()
     files = ["config.json", "generation_config.json", "model.safetensors", "spiece.model", "tokenizer*.json"]
     directory = pathlib.Path(huggingface_hub.snapshot_download(args.model, allow_patterns=files))

@@ -1,7 +1,6 @@
-"""The reference computation: a frozen T5 of Transformers with a soft prompt in front of it.
+"""The reference implementation: a frozen Transformers T5 with a soft prompt.
 
-Everything here is PyTorch and Transformers used as their documentation says, so that what it computes
-is what the field computes. Nothing in it knows the Go program.
+It uses only documented PyTorch and Transformers behavior and is independent of the Go code.
 
 Shapes: e = d_model, c = prompt length, b = bottleneck. A is [e, b], B is [b, c], the prompt is
 (A·B)^T, [c, e], a row a virtual token. A pair is (source ids, target ids), each ending with </s>.
@@ -103,7 +102,7 @@ def prompt_gradient(model, prompt, pairs):
 
 
 def kink_distance(model, prompt, pairs):
-    """How near to 0 the nearest input of a ReLU is."""
+    """Returns the smallest magnitude of any ReLU input."""
     nearest = []
 
     def look(_module, _inputs, output):
@@ -219,7 +218,7 @@ class RankProbe(torch.nn.Module):
 
 
 def start(method, e, length, bottleneck, std, generator):
-    """A fresh prompt of a method: every number drawn, none left at 0 or 1, so that each shows a mistake."""
+    """Returns a prompt with all parameters random, so that no 0 or 1 hides a bug."""
 
     def draw(*shape):
         return std * torch.randn(*shape, generator=generator)

@@ -1,12 +1,13 @@
-"""Holds the built programs to Transformers and PyTorch at T5-Small's full shape. See README.md.
+"""Tests the binaries against Transformers and PyTorch at T5-Small's full shape. See README.md.
 
     make parity PYTHON=venv/bin/python
     python run.py --bin ../../bin [--only score,train] [--work DIR]
 
-Prints a line per check, with what was measured and its bound. Exits 0 if all hold, 1 if one does not.
+Prints each measurement and its tolerance. The exit status is 1 if any check fails.
 """
 
 import argparse
+import os
 import pathlib
 import sys
 import tempfile
@@ -18,11 +19,11 @@ import checks
 from programs import Programs
 
 HERE = pathlib.Path(__file__).resolve().parent
-SHARED = HERE.parents[1].parent / "shared" / "data"
+DATA = pathlib.Path(os.environ.get("DPT_TEST_DATA", "data"))
 
 
 class Report:
-    """Prints the outcome of each measurement and remembers whether all held."""
+    """Prints each measurement and records whether all passed."""
 
     def __init__(self):
         self.measured = self.failed = 0
@@ -33,10 +34,10 @@ class Report:
         print(f"{'ok  ' if good else 'FAIL'} {what:<62} {detail}", flush=True)
 
     def within(self, what, measured, bound):
-        self.line(measured <= bound, what, f"{measured:.2e} (bound {bound:.0e})")  # a NaN is not within
+        self.line(measured <= bound, what, f"{measured:.2e} (bound {bound:.0e})")  # NaN fails.
 
     def equal(self, what, wrong, total):
-        """wrong of total things are not as they should be."""
+        """Reports that `wrong` of `total` items differ."""
         self.line(wrong == 0 and total > 0, what, f"{total - wrong} of {total} equal (bound: all)")
 
     def note(self, text):
@@ -46,8 +47,8 @@ class Report:
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--bin", type=pathlib.Path, default=HERE.parents[1] / "bin", help="directory of dpt, dpt-coord, dpt-worker")
-    parser.add_argument("--data", type=pathlib.Path, default=SHARED / "fewglue", help="SuperGLUE's files, TASK/train.jsonl")
-    parser.add_argument("--tokenizer", type=pathlib.Path, default=SHARED / "t5-tokenizer", help="directory of T5's spiece.model and tokenizer.json")
+    parser.add_argument("--data", type=pathlib.Path, default=DATA / "fewglue", help="SuperGLUE's files, TASK/train.jsonl")
+    parser.add_argument("--tokenizer", type=pathlib.Path, default=DATA / "t5-tokenizer", help="directory of T5's spiece.model and tokenizer.json")
     parser.add_argument("--work", type=pathlib.Path, help="keep models and runs here (default: a temporary directory)")
     parser.add_argument("--only", help=f"some of the checks: {','.join(checks.ALL)}")
     parser.add_argument("--threads", type=int, default=1, help="CPU threads of PyTorch and of each worker")

@@ -13,7 +13,7 @@ type searches struct {
 	MaxNewTokens int `json:"max_new_tokens"`
 	Beams        []struct {
 		Search  settings
-		Outputs [][]int32 // nil where rounding decides
+		Outputs [][]int32 // nil if the output depends on rounding
 	}
 	Logits []float64
 	Draws  []struct {
@@ -32,8 +32,7 @@ type settings struct {
 	TopP          float64 `json:"top_p"`
 }
 
-// TestBeams compares the outputs of beam search with those of Transformers' generate, all of a
-// model in one call, beside greedy ones.
+// TestBeams compares beam search with Transformers, batched together with greedy queries.
 func TestBeams(t *testing.T) {
 	for _, name := range tiny {
 		t.Run(name, func(t *testing.T) {
@@ -91,9 +90,8 @@ func TestBeams(t *testing.T) {
 	}
 }
 
-// TestDraws compares what temperature, top_k and top_p leave to draw from with Transformers'
-// warpers.
-func TestDraws(t *testing.T) {
+// The sampling distribution must match Transformers' logits warpers.
+func TestSamplingDistribution(t *testing.T) {
 	var want searches
 	readJSON(t, "v10/search.json", &want)
 	for _, draw := range want.Draws {

@@ -1,4 +1,4 @@
-"""BENCHMARKS.md is made of sections, each written by the run that measured it, between two marks that name it."""
+"""Updates the marker-delimited sections of BENCHMARKS.md."""
 
 import pathlib
 
@@ -23,7 +23,7 @@ def write(name, text, path=FILE):
 
 
 def cpu():
-    """The processor's name, as a section says it."""
+    """Returns the CPU model name."""
     for line in open("/proc/cpuinfo"):
         if line.startswith("model name"):
             return line.split(":", 1)[1].strip()

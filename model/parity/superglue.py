@@ -23,7 +23,9 @@ DIRECTORIES = {
 
 @dataclass(frozen=True)
 class Example:
-    """One training example. where is its place in the file: the line's idx and, behind slashes, those of its parts."""
+    """One training example. `where` is the line's idx followed by those of its parts, separated
+    by slashes.
+    """
 
     where: str
     source: str
@@ -170,7 +172,7 @@ READERS = {
 
 
 def byte_pair(source, target, max_source, max_target):
-    """The byte-level ids (ByT5: a byte plus 3) of a pair, each cut so that </s> is still its last."""
+    """Returns the ByT5 IDs (byte + 3) of a pair, truncated with </s> preserved."""
 
     def ids(text, limit):
         return [b + 3 for b in text.encode("utf-8")][: limit - 1] + [1]

@@ -35,9 +35,8 @@ type trajectory struct {
 	}
 }
 
-// TestTrajectoryInvented follows PyTorch for 20 steps of each method on text that the golden
-// carries.
-func TestTrajectoryInvented(t *testing.T) {
+// This test compares 20 steps of each method with PyTorch on synthetic text.
+func TestTrajectorySynthetic(t *testing.T) {
 	for name, method := range map[string]string{
 		"invented":       "dpt",
 		"invented-pt":    "pt",
@@ -59,8 +58,7 @@ func TestTrajectoryInvented(t *testing.T) {
 	}
 }
 
-// TestTrajectoryRTE follows PyTorch for 20 steps on real examples, read and written out by the
-// package dataset.
+// TestTrajectoryRTE compares 20 steps with PyTorch on real examples loaded by package dataset.
 func TestTrajectoryRTE(t *testing.T) {
 	var want trajectory
 	readJSON(t, "trajectory/rte.json", &want)

@@ -51,7 +51,7 @@ func Example() {
 	// the first virtual token is [1.00 1.00 1.00 1.00]
 }
 
-// What the registry knows of residual prompt tuning, with a prompt of 100 tokens for T5-Small.
+// This example looks up residual prompt tuning and sizes a 100-token prompt for T5-Small.
 func ExampleLookup() {
 	m, err := prompt.Lookup(prompt.ResPT)
 	if err != nil {

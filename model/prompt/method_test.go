@@ -43,8 +43,8 @@ func TestRegistry(t *testing.T) {
 	}
 }
 
-// TestStarts: a method starts from rows exactly if it lists starts that give rows.
-func TestStarts(t *testing.T) {
+// A method accepts initial embeddings if and only if it lists an initialization that provides them.
+func TestInits(t *testing.T) {
 	for _, m := range Methods() {
 		cfg := Config{Method: m.Name, Dim: 8, Length: 3, Bottleneck: DefaultBottleneck(m.Name, 8, 3)}
 		_, err := cfg.Init(Initializer{Std: 1, Rows: make([]float32, 24)})

@@ -34,7 +34,7 @@ func named(cfg Config, params []float32) map[string][]float64 {
 	return out
 }
 
-// byHand computes number j of virtual token i from the definitions in the papers.
+// byHand computes element j of virtual token i from the papers' definitions.
 func byHand(cfg Config, p map[string][]float64, i, j int) float64 {
 	e, c, b := cfg.Dim, cfg.Length, cfg.Bottleneck
 	switch cfg.Method {
@@ -178,7 +178,7 @@ func TestProbeHasNoGradientBelowZero(t *testing.T) {
 	}
 }
 
-func TestMethodsSameBits(t *testing.T) {
+func TestMethodsDeterminism(t *testing.T) {
 	for _, cfg := range []Config{
 		{Method: "pt", Dim: 64, Length: 20}, {Method: "respt", Dim: 64, Length: 20, Bottleneck: 40},
 		{Method: "svd", Dim: 64, Length: 20, Bottleneck: 20},
@@ -281,7 +281,7 @@ func TestDetect(t *testing.T) {
 	}
 }
 
-// TestInitUniform pins the uniform start and checks its range.
+// TestInitUniform pins the uniform initialization and checks its range.
 func TestInitUniform(t *testing.T) {
 	params, err := dpt(64, 10, 100).Init(Initializer{Seed: 1, Uniform: 0.5})
 	if err != nil {
@@ -337,7 +337,7 @@ func TestInitProbeIsPositive(t *testing.T) {
 	}
 }
 
-// TestInitFactors: dpt starts from the product nearest to given rows.
+// TestInitFactors checks that dpt is initialized with the best low-rank approximation.
 func TestInitFactors(t *testing.T) {
 	const e, c = 12, 7
 	low := dpt(e, 3, c)
@@ -352,7 +352,7 @@ func TestInitFactors(t *testing.T) {
 		name string
 		cfg  Config
 		rows []float32
-		want float64 // distance of the nearest product
+		want float64 // error of the best approximation
 	}{
 		{"of lower rank", dpt(e, 5, c), exact, 0},
 		{"of the rank", low, exact, 0},
@@ -376,7 +376,7 @@ func TestInitFactors(t *testing.T) {
 		if math.Abs(math.Sqrt(sum)-tc.want) > 1e-5 {
 			t.Errorf("%s: the product is %v away, want %v", tc.name, math.Sqrt(sum), tc.want)
 		}
-		// Every number of A has a gradient: each inner dimension of B has numbers.
+		// Every row of B must be nonzero, so that all of A receives a gradient.
 		for k := range tc.cfg.Bottleneck {
 			if row := params[e*tc.cfg.Bottleneck+k*c:][:c]; slices.Max(row) == 0 && slices.Min(row) == 0 {
 				t.Errorf("%s: row %d of B is zero", tc.name, k)

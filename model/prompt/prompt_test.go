@@ -21,8 +21,7 @@ var sizes = []Config{
 	dpt(64, 10, 20), dpt(130, 10, 100),
 }
 
-// bumpy is a loss with a curved surface: the sum of w·sin(x) + x²/2 over the c×e
-// prompt, with another weight w for each number.
+// bumpy is the nonlinear loss Σ w·sin(x) + x²/2, with a different w per element.
 func bumpy(x []float32) (float64, []float32, error) {
 	loss, grad := 0.0, make([]float32, len(x))
 	for i, v := range x {
@@ -33,7 +32,7 @@ func bumpy(x []float32) (float64, []float32, error) {
 	return loss, grad, nil
 }
 
-// initial is a Gaussian start.
+// initial returns Gaussian parameters.
 func initial(cfg Config, seed uint64, std float64) []float32 {
 	params, err := cfg.Init(Initializer{Seed: seed, Std: std})
 	if err != nil {
@@ -153,9 +152,9 @@ func TestGradientByDifferences(t *testing.T) {
 	}
 }
 
-// TestSameBits runs the same gradient in fresh graphs, after other work, in
+// TestDeterminism runs the same gradient in fresh graphs, after other work, in
 // parallel and with other numbers of threads.
-func TestSameBits(t *testing.T) {
+func TestDeterminism(t *testing.T) {
 	cfg := dpt(130, 10, 100)
 	params := initial(cfg, 5, 0.1)
 	_, want, err := newGraph(t, cfg).Gradient(params, bumpy)
@@ -285,7 +284,7 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// TestInit pins the start of a seed; every trained prompt depends on it.
+// TestInit pins the initialization for a seed. Every trained prompt depends on it.
 func TestInit(t *testing.T) {
 	cfg := dpt(3, 2, 4)
 	got := initial(cfg, 42, 0.02)

@@ -35,9 +35,8 @@ func benchPrompts(b *testing.B, n, dim int) []*Prompt {
 	return list
 }
 
-// BenchmarkMixedPass answers 64 queries in a pass, in turn for one prompt and for 64: each has 60
-// tokens and three labels of two. It reports the fastest pass of both, since a busy machine slows
-// others.
+// BenchmarkMixedPass compares a batch of 64 queries for one prompt with one for 64 prompts. Each
+// query has 60 tokens and three labels. It reports the fastest pass to reduce noise.
 func BenchmarkMixedPass(b *testing.B) {
 	backbone, err := model.OpenRandom(*benchShape, 1, model.Options{})
 	if err != nil {
@@ -46,7 +45,7 @@ func BenchmarkMixedPass(b *testing.B) {
 	defer backbone.Close()
 	const queries = 64
 	prompts := benchPrompts(b, queries, backbone.Dim())
-	batcher := &Batcher{backend: backbone} // not by Ask, so that all are in one pass
+	batcher := &Batcher{backend: backbone} // Bypass the queue to force a single batch.
 	pass := func(different int) time.Duration {
 		batch := make([]*pending, queries)
 		for i := range batch {

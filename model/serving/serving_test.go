@@ -50,7 +50,7 @@ func files(t *testing.T, n int) []checkpoint.Prompt {
 	return list
 }
 
-func TestPromptKeepsItsBits(t *testing.T) {
+func TestPromptIsLossless(t *testing.T) {
 	for i, file := range files(t, 4) {
 		p, err := NewPrompt(file)
 		if err != nil {
@@ -66,7 +66,7 @@ func TestPromptKeepsItsBits(t *testing.T) {
 		if i > 0 {
 			continue
 		}
-		// Embeddings that another machine has rounded otherwise stay as they are.
+		// Embeddings that were rounded differently elsewhere are preserved.
 		file.Embeddings = slices.Clone(file.Embeddings)
 		file.Embeddings[5] = math.Nextafter32(file.Embeddings[5], 9)
 		if p, err = NewPrompt(file); err != nil {
@@ -78,8 +78,7 @@ func TestPromptKeepsItsBits(t *testing.T) {
 	}
 }
 
-// TestCache: embeddings are kept within a bound, those used last the longest, and no longer than
-// their prompts.
+// TestCache checks the size limit, LRU eviction and weak keys.
 func TestCache(t *testing.T) {
 	c := prompt.Config{Method: "dpt", Dim: 4096, Length: 256, Bottleneck: 1}
 	var cache cache
@@ -114,7 +113,7 @@ func TestCache(t *testing.T) {
 	runtime.KeepAlive(kept)
 }
 
-// TestConcurrentQueries: whoever asks at the same time gets the bits of asking alone.
+// Concurrent queries must be bitwise identical to sequential ones.
 func TestConcurrentQueries(t *testing.T) {
 	backbone := open(t)
 	list := files(t, 5)
@@ -190,9 +189,8 @@ func (slow) Infer(_ [][]float32, queries []model.Query) ([]model.Reply, error) {
 	return make([]model.Reply, len(queries)), nil
 }
 
-// TestClientsThatAskAgain share passes, though the first of them is back before the others. One
-// that comes later waits for no one.
-func TestClientsThatAskAgain(t *testing.T) {
+// Clients that resubmit promptly share batches, and a later client is not delayed.
+func TestBatchDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sizes []int
 		b := New(slow{}, Limits{}, func(p Batch) { sizes = append(sizes, p.Queries) })
@@ -220,7 +218,7 @@ func TestClientsThatAskAgain(t *testing.T) {
 	})
 }
 
-// gate is a backbone whose passes wait until they may go on.
+// gate is a backend that blocks until it is released.
 type gate struct {
 	Backend
 	begun, goOn chan struct{}
@@ -232,8 +230,7 @@ func (g *gate) Infer(prompts [][]float32, queries []model.Query) ([]model.Reply,
 	return g.Backend.Infer(prompts, queries)
 }
 
-// TestLimits: more than may wait are refused, those whose client has left are dropped, and a query
-// that fails fails alone.
+// TestLimits checks queue overflow, cancellation and failure isolation.
 func TestLimits(t *testing.T) {
 	g := &gate{open(t), make(chan struct{}), make(chan struct{})}
 	sizes := make(chan int, 9)
@@ -252,7 +249,7 @@ func TestLimits(t *testing.T) {
 		}
 	}
 	ask(t.Context(), good)
-	<-g.begun // the first pass is under way: whatever comes now waits
+	<-g.begun // The first batch is running, so new queries are queued.
 
 	if _, err := b.Infer(t.Context(), good, good, good, good); !errors.Is(err, ErrBusy) {
 		t.Errorf("4 queries where 3 may wait: %v", err)
@@ -273,7 +270,7 @@ func TestLimits(t *testing.T) {
 		t.Errorf("first query: %v", err)
 	}
 
-	// Together they fail, then each is asked alone.
+	// The batch fails, and its queries are retried individually.
 	for range 3 {
 		<-g.begun
 		g.goOn <- struct{}{}

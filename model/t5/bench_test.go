@@ -31,7 +31,7 @@ func (w randomWeights) Float32(name string, shape ...int) ([]float32, error) {
 	scale, shift := 1/math.Sqrt(float64(shape[len(shape)-1])), 0.0
 	switch {
 	case len(shape) == 1:
-		scale, shift = 0.1, 1 // a norm's normWeight
+		scale, shift = 0.1, 1 // norm weight
 	case name == "shared.weight":
 		scale = 1
 	}
@@ -55,7 +55,7 @@ func benchPairs(n, vocab int) []Pair {
 	return pairs
 }
 
-// BenchmarkT5SmallLossGrad is a gradient of 4 examples behind a prompt of 100 at T5-Small's shape.
+// BenchmarkT5SmallLossGrad measures 4 examples with a 100-token prompt at T5-Small's shape.
 func BenchmarkT5SmallLossGrad(b *testing.B) {
 	run := func(gated bool, variant string, opt Options) {
 		cfg, err := Shape("t5-small")

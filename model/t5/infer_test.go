@@ -7,9 +7,8 @@ import (
 	"testing"
 )
 
-// TestAnswer: queries behind several prompts get together what Generate and Score give each alone,
-// to the bit, wherever passes begin.
-func TestAnswer(t *testing.T) {
+// A mixed-prompt batch must be bitwise identical to Generate and Score, for any pass boundaries.
+func TestInfer(t *testing.T) {
 	for variant, opt := range variants {
 		for _, gated := range []bool{false, true} {
 			t.Run(fmt.Sprintf("gated=%v/%s", gated, variant), func(t *testing.T) { checkAnswer(t, gated, opt) })
@@ -40,7 +39,7 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 		queries := make([]Query, r.IntN(9))
 		for i := range queries {
 			q := Query{Prompt: r.IntN(len(prompts)), Source: ids(1 + r.IntN(9)), MaxNew: r.IntN(7)}
-			length := 1 + r.IntN(12) // of all its targets: then absorption is the same as of each alone
+			length := 1 + r.IntN(12) // Equal target lengths make the absorption choice match Score.
 			for range r.IntN(4) {
 				q.Targets = append(q.Targets, ids(length))
 			}
@@ -81,7 +80,7 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 	}
 }
 
-func TestAnswerRefusesWhatIsWrong(t *testing.T) {
+func TestInferErrors(t *testing.T) {
 	cfg := oddConfig(false)
 	m := newModel[float32](t, cfg, randomWeights{}, Options{})
 	prompts := [][]float32{make([]float32, cfg.DModel)}

@@ -9,8 +9,8 @@ import (
 	"github.com/dptune/dpt/model/meter"
 )
 
-// TestMemoryEstimates: calls take at most the estimated memory, and not much less when it counts,
-// with and without absorption.
+// TestMemoryEstimates checks that the estimates are tight upper bounds, with and without
+// absorption.
 func TestMemoryEstimates(t *testing.T) {
 	const c, maxNew = 20, 12
 	for _, gated := range []bool{false, true} {

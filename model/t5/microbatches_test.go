@@ -9,8 +9,7 @@ import (
 	"github.com/dptune/dpt/model/engine/portable"
 )
 
-// TestMicroBatchesTogether: several micro-batches in one call give each the bits that it has alone,
-// wherever passes begin.
+// Combining micro-batches must not change results, for any pass boundaries.
 func TestMicroBatchesTogether(t *testing.T) {
 	for variant, opt := range variants {
 		for _, gated := range []bool{false, true} {
@@ -36,7 +35,7 @@ func checkMicroBatches[F portable.Float](t *testing.T, gated bool, opt Options) 
 		}
 		pairs, sizes := randomMicroBatches(r, cfg.VocabSize)
 
-		// One by one. Gradients are added to what was there.
+		// Compute each separately. Gradients accumulate into existing values.
 		losses, grads := make([]float64, len(pairs)), make([]float64, len(sizes)*len(prompt))
 		for i := range grads {
 			grads[i] = float64(i)
@@ -57,7 +56,7 @@ func checkMicroBatches[F portable.Float](t *testing.T, gated bool, opt Options) 
 		if passes := 1 + round%3; passes > 1 && opt.MaxElems == 0 {
 			all := 0
 			for _, p := range pairs {
-				all += alone.pairElems(len(prompt)/cfg.DModel, p, true)
+				all += alone.plan.pairElems(len(prompt)/cfg.DModel, p, true)
 			}
 			opt := opt
 			opt.MaxElems = max(all/passes, 1)
@@ -76,8 +75,7 @@ func checkMicroBatches[F portable.Float](t *testing.T, gated bool, opt Options) 
 	}
 }
 
-// randomMicroBatches are pairs of many lengths, and how many are in each micro-batch: none, at
-// times.
+// randomMicroBatches returns random pairs and micro-batch sizes, some of which are zero.
 func randomMicroBatches(r *rand.Rand, vocab int) (pairs []Pair, sizes []int) {
 	ids := func(n int) []int32 {
 		x := make([]int32, n)

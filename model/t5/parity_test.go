@@ -81,8 +81,7 @@ func (g golden) tensor(t *testing.T, name string) []float32 {
 	return data
 }
 
-// variants are ways to compute that all give the same results but for rounding. A bound of 1 makes
-// every example a pass of its own.
+// variants lists options that may change only rounding. A limit of 1 forces one pass per example.
 var variants = map[string]Options{
 	"": {}, "no absorption": {NoAbsorption: true}, "no first layer": {NoFirstLayer: true}, "one by one": {MaxElems: 1},
 }

@@ -268,7 +268,7 @@ func (w tableWeights) Float32(name string, shape ...int) ([]float32, error) {
 	return w.randomWeights.Float32(name, shape...)
 }
 
-// TestTables: a second table is taken if it is the same, and refused by name if it is not.
+// TestTables checks that a duplicate embedding table is accepted only if it is identical.
 func TestTables(t *testing.T) {
 	eng := portable.New[float32](1)
 	defer eng.Close()

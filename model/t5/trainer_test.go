@@ -81,9 +81,8 @@ func TestWeightGradientsAgainstFiniteDifferences(t *testing.T) {
 	}
 }
 
-// TestTrainerBits: losses are the Model's, and gradients depend neither on threads nor on earlier
-// calls.
-func TestTrainerBits(t *testing.T) {
+// The trainer's losses must match the model's, and its gradients must be deterministic.
+func TestTrainerDeterminism(t *testing.T) {
 	cfg := oddConfig(true)
 	w := randomWeights{lmHead: true}
 	pairs := oddPairs()

@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// maxBytes is what the embedded model may add to the program.
+// maxBytes limits the size of the embedded model.
 const maxBytes = 6_000_000
 
 // TestProvenance checks that provenance.json describes the embedded files.

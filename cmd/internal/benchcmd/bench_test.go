@@ -82,7 +82,7 @@ func TestBenchData(t *testing.T) {
 	if len(r.Lengths) != 6 || r.Examples != 12 {
 		t.Fatalf("3 batches of 2 examples from each of 2 tasks are reported as %v", r.Lengths)
 	}
-	again := benchJSON(t, append(args, "--max-memory", "1")...) // in parts
+	again := benchJSON(t, append(args, "--max-memory", "1")...) // forces several passes
 	padded := benchJSON(t, append(args, "--without", "ragged")...)
 	short := false
 	for i, batch := range r.Lengths {

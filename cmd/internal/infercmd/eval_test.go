@@ -47,7 +47,7 @@ func TestEval(t *testing.T) {
 	}
 }
 
-// Task and template come from the prompt's file where they are not given.
+// The task and template default to the prompt's metadata.
 func TestEvalTakesTaskFromPrompt(t *testing.T) {
 	p := cmdtest.WritePrompt(t, t.TempDir(), "prompt.safetensors", cmdtest.NewPrompt(t))
 	out := cmdtest.MustRun(t, nil, "eval", "--prompt", p, "--limit", "2", "--max-target-length", "2", "--split", "train")
@@ -90,8 +90,8 @@ func TestEvalRefusesUnlabeled(t *testing.T) {
 	}
 }
 
-// A task of one's own is evaluated by its description; answers carry the labels of the data.
-func TestEvalOwnTask(t *testing.T) {
+// A custom task is evaluated from its task config, and predictions use the dataset's labels.
+func TestEvalCustomTask(t *testing.T) {
 	dir := t.TempDir()
 	description := cmdtest.WriteFile(t, dir, "reviews.toml", `
 name = "reviews"

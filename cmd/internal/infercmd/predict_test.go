@@ -51,8 +51,7 @@ func TestPredictKeepsOrder(t *testing.T) {
 	}
 }
 
-// TestPredictRows: a row by flags, as JSON and as CSV has one answer, that of the most probable
-// label.
+// TestPredictRows checks that flags, JSON and CSV all yield the most probable label.
 func TestPredictRows(t *testing.T) {
 	dir := t.TempDir()
 	p := cmdtest.WritePrompt(t, dir, "cb.safetensors", newTaskPrompt(t, "cb"))
@@ -82,7 +81,7 @@ func TestPredictRows(t *testing.T) {
 		t.Errorf("as CSV:\n%s", table)
 	}
 
-	// Another task than the prompt's, and what the model reads.
+	// Override the prompt's task and show the encoder input.
 	shown := cmdtest.MustRun(t, nil, "predict", "--prompt", p, "--task", "wic", "--template", "t5", "--show-source",
 		"--sentence1", "a", "--sentence2", "b", "--word", "c")
 	if !strings.HasPrefix(shown, `{"source":"wic sentence1: a sentence2: b word: c","answer":{"label":`) {

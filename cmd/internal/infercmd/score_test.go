@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// manyPairs are more than one pass takes.
+// manyPairs spans more than one batch.
 func manyPairs(n int) string {
 	var b strings.Builder
 	for i := range n {
@@ -46,7 +46,7 @@ func TestScore(t *testing.T) {
 		if last := scores[n]; last.Tokens != tokens || !cmdtest.Near(last.Loss, sum/float64(tokens), 1e-12) {
 			t.Errorf("last line %+v, want loss %v over %d tokens", last, sum/float64(tokens), tokens)
 		}
-		// A pair's loss does not depend on its neighbours.
+		// A pair's loss is independent of its batch.
 		lines := slices.Collect(strings.Lines(text))
 		out := cmdtest.MustRun(t, strings.NewReader(lines[n-1]), append([]string{"score", "--data", "-"}, with...)...)
 		alone := cmdtest.JSONLines[score](t, out)
@@ -56,7 +56,7 @@ func TestScore(t *testing.T) {
 	}
 }
 
-func TestScoreCutsLengths(t *testing.T) {
+func TestScoreTruncates(t *testing.T) {
 	pair := `{"source":"a long source","target":"a long target"}` + "\n" + `{"source":"a l","target":"a l"}`
 	scores := cmdtest.JSONLines[score](t, cmdtest.MustRun(t, strings.NewReader(pair), "score", "--data", "-",
 		"--max-source-length", "4", "--max-target-length", "4"))
@@ -90,7 +90,7 @@ func TestScoreLogits(t *testing.T) {
 	}
 }
 
-// The gradients are the printed loss's: they agree with its central difference along a direction.
+// The gradients must match central differences of the printed loss.
 func TestScoreGradient(t *testing.T) {
 	dir := t.TempDir()
 	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", manyPairs(maxBatchSize+1))
@@ -101,16 +101,15 @@ func TestScoreGradient(t *testing.T) {
 		scores := cmdtest.JSONLines[score](t, out)
 		return scores[len(scores)-1].Loss
 	}
-	// slope checks the gradient along itself: the slope there is its squared norm, the largest that
-	// there is.
+	// slope checks that the directional derivative along the gradient equals its squared norm.
 	slope := func(what string, grad, from []float32, at func(params []float32) checkpoint.Prompt) {
 		t.Helper()
 		var norm2 float64
 		for _, v := range grad {
 			norm2 += float64(v) * float64(v)
 		}
-		// A step that changes the loss by about 2e-2: far above float32's noise, far below its
-		// curvature.
+		// This step changes the loss by about 2e-2, which is well above rounding noise but still
+		// linear.
 		h := 1e-2 / norm2
 		up, down := make([]float32, len(grad)), make([]float32, len(grad))
 		for i, v := range grad {

@@ -31,8 +31,8 @@ func newTaskPrompt(t *testing.T, name string) checkpoint.Prompt {
 	return p
 }
 
-// TestServeAnswersAsPredict: the outputs of a server have the bytes of dpt predict's lines.
-func TestServeAnswersAsPredict(t *testing.T) {
+// The server's outputs must be byte-identical to those of dpt predict.
+func TestServeMatchesPredict(t *testing.T) {
 	dir := t.TempDir()
 	cb := cmdtest.WritePrompt(t, dir, "cb.safetensors", newTaskPrompt(t, "cb"))
 	cmdtest.WritePrompt(t, dir, "copa.safetensors", cmdtest.NewPrompt(t))
@@ -98,7 +98,7 @@ func TestServeAnswersAsPredict(t *testing.T) {
 	}
 }
 
-func TestServeWantsPrompts(t *testing.T) {
+func TestServeRequiresPrompts(t *testing.T) {
 	for _, test := range []struct{ args, want string }{
 		{"serve", "no prompt specified"},
 		{"serve --prompt x", "found no name, want NAME=PATH"},

@@ -39,15 +39,15 @@ func TestTokenize(t *testing.T) {
 	}
 }
 
-// What was answered before a bad line comes out.
-func TestTokenizeAnswersBeforeABadLine(t *testing.T) {
+// Output for the lines before an invalid one is flushed.
+func TestTokenizeFlushesOnError(t *testing.T) {
 	code, out, errs := cmdtest.Run(t, strings.NewReader("\"a\"\nx\n\"b\"\n"), "tokenize", "--tokenizer", "byte")
 	if code != 1 || out != "[100]\n" || !strings.Contains(errs, "line 2") {
 		t.Errorf("exit %d, stdout %q, stderr %q", code, out, errs)
 	}
 }
 
-// Endless input is answered line by line, and an interrupt ends the wait for more.
+// Input is processed as a stream, and an interrupt ends a blocked read.
 func TestTokenizeStreams(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	inReader, in := io.Pipe()
@@ -86,7 +86,7 @@ func FuzzLines(f *testing.F) {
 	f.Add("\"a\"\n{\"source\":\"b\"}\r\n\n", 3)
 	f.Add("no newline", 1)
 	f.Fuzz(func(t *testing.T, text string, size int) {
-		// Whatever the sizes of the reads, the lines are the text's.
+		// Line splitting is independent of read sizes.
 		in := newLineReader(t.Context(), "test", &dribble{text: text, size: max(1, size%64)})
 		want := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 		if text == "" {

@@ -59,14 +59,14 @@ func TestExport(t *testing.T) {
 	cmdtest.MustRun(t, nil, "predict", "--prompt", out)
 }
 
-func TestExportWantsOneSource(t *testing.T) {
+func TestExportRequiresOneSource(t *testing.T) {
 	file := cmdtest.WritePrompt(t, t.TempDir(), "prompt.safetensors", cmdtest.NewPrompt(t))
 	for _, test := range []struct {
 		args []string
 		want string
 	}{
 		{nil, "pass --prompt FILE, --coord ADDRESS or --state DIR"},
-		{[]string{"--prompt", file, "--state", "."}, "found --prompt and --state, want one of them"},
+		{[]string{"--prompt", file, "--state", "."}, "--prompt and --state are mutually exclusive"},
 		{[]string{"--state", ".", "--best", "--step", "3"}, "--best and --step 3"},
 		{[]string{"--prompt", file, "--job", "j"}, "require --coord or --state"},
 	} {
@@ -76,7 +76,7 @@ func TestExportWantsOneSource(t *testing.T) {
 		}
 	}
 	code, _, errs := cmdtest.Run(t, nil, "export", "--out", "x", "--state", t.TempDir())
-	if code != cli.ExitFailed || !strings.Contains(errs, "found no log, want OUT/state") {
+	if code != cli.ExitFailed || !strings.Contains(errs, "found no raft log") {
 		t.Errorf("a directory without a log: exit %d, %s", code, errs)
 	}
 }

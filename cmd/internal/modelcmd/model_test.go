@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// A model goes from a directory to a hub and from there, by its name, into every command.
+// A model that is uploaded to a hub can be used by name in every command.
 func TestModelsByName(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "tiny-t5")
 	cmdtest.MustRun(t, nil, "model", "export", "--out", dir)
@@ -57,7 +57,7 @@ func TestModelsByName(t *testing.T) {
 		cmdtest.MustRun(t, nil, append(args, "--model", "o/n")...)
 	}
 
-	// Without a hub the cache does, also by the repository's directory.
+	// The cache works offline, including through the repository's cache directory.
 	t.Setenv("HF_HUB_OFFLINE", "1")
 	for _, model := range []string{"o/n", snapshot, filepath.Dir(filepath.Dir(snapshot))} {
 		if got := cmdtest.MustRun(t, strings.NewReader(question), "predict", "--model", model); got != want {

@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/model/hub/hubtest"
 )
 
-// TestPush uploads what dpt export has made, by the directory of a run.
+// TestPush uploads an exported adapter from a run directory.
 func TestPush(t *testing.T) {
 	run := t.TempDir()
 	prompt := cmdtest.WritePrompt(t, run, "prompt.safetensors", cmdtest.NewPrompt(t))

@@ -73,7 +73,7 @@ func (c *headsCase) run(t *testing.T, e engine.Trainer) [][]float64 {
 	return all
 }
 
-// checkClose compares by the root of the mean square, of the errors and of want.
+// checkClose compares by relative RMS error.
 func checkClose(t *testing.T, what string, got, want []float64, tol float64) {
 	t.Helper()
 	var squares, errors float64
@@ -114,8 +114,7 @@ func TestAttentionWidths(t *testing.T) {
 	})
 }
 
-// TestAttentionOfOneQuery checks that a query of a cached decoding, which small blocks compute,
-// gets the bits that it has among all queries of a target, and that blocks of all sizes agree.
+// Cached decoding must be bitwise identical to teacher forcing for every block size.
 func TestAttentionOfOneQuery(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		for _, d := range []int{7, 32, 64, 128, 144} {
@@ -157,7 +156,7 @@ func TestAttentionOfOneQuery(t *testing.T) {
 	})
 }
 
-// TestAttentionNaN checks that a key that is not a number is not overlooked.
+// TestAttentionNaN checks that a NaN key propagates.
 func TestAttentionNaN(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		c := newHeadsCase("", 1, 32, false, 200)
@@ -170,8 +169,7 @@ func TestAttentionNaN(t *testing.T) {
 	})
 }
 
-// TestAttentionOrders runs the kernels with their threads in other orders: barriers are where they
-// are needed.
+// TestAttentionOrders permutes the thread schedule to detect missing barriers.
 func TestAttentionOrders(t *testing.T) {
 	c := newHeadsCase("", 2, 64, true, 90, 20)
 	var first [2][][]float64

@@ -11,9 +11,8 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// BenchmarkLinear multiplies by the weights of T5-Large, forward and backward, as many rows as a
-// step's encoder has and as few as its decoder, by the method that the trials find and by the
-// engine's own kernels. The names tell the methods.
+// BenchmarkLinear measures T5-Large's matmuls at encoder and decoder batch sizes, with the selected
+// plan and with the native kernels.
 func BenchmarkLinear(b *testing.B) {
 	rows, smaller := []int{64, 8}, 16 // enough to see it run on the emulated GPU
 	if os.Getenv("DPT_TEST_GPU") == "1" {
@@ -51,7 +50,7 @@ func BenchmarkLinear(b *testing.B) {
 	}
 }
 
-// text describes the method.
+// text describes the plan.
 func (m *matmulPlan) text() string {
 	switch {
 	case m.own:
@@ -77,7 +76,7 @@ func benchMethod(b *testing.B, e *Engine, m *matmulPlan, y, x, w matrix) {
 		}
 	}
 	multiply(1)
-	// Not b.Loop, which stops the clock before the GPU has done what was launched.
+	// b.Loop would stop the timer before the GPU finishes.
 	b.ResetTimer()
 	multiply(b.N)
 	flop := 2 * float64(y.rows) * float64(m.cols) * float64(m.depth) * float64(b.N)

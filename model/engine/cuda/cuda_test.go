@@ -48,7 +48,7 @@ func mustOpen(t testing.TB, opt Options) *Engine {
 	return e
 }
 
-// eachType runs f with an engine for each type of matmuls.
+// eachType runs f with an engine of each dtype.
 func eachType(t *testing.T, f func(t *testing.T, e *Engine)) {
 	for _, b := range []bool{false, true} {
 		e := mustOpen(t, Options{BF16: b})

@@ -11,13 +11,13 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// matmuls is what a test computes with a weight [out,in]: forward in both precisions, and backward
-// in both, the wide one accumulated.
+// matmuls runs a weight [out,in] forward and backward in both precisions. The wide backward
+// accumulates.
 type matmuls struct {
 	out, in int
 	w       engine.Linear
 	x, dy   []float32
-	dx      []float32 // what the gradient is added to
+	dx      []float32 // initial value of the gradient
 }
 
 func newMatmuls(
@@ -35,8 +35,7 @@ func newMatmuls(
 	return matmuls{out, in, w, values(r, rows*in), values(r, rows*out), values(r, rows*in)}
 }
 
-// run computes n rows from the first on, with operands that begin so many columns into their
-// memory.
+// run computes a range of rows with operands at a column offset.
 func (p *matmuls) run(t *testing.T, e *Engine, first, n, shift int) [][]float32 {
 	t.Helper()
 	ws := e.NewWorkspace()
@@ -57,7 +56,7 @@ func (p *matmuls) run(t *testing.T, e *Engine, first, n, shift int) [][]float32 
 	return [][]float32{download(t, e, wide), download(t, e, narrow), download(t, e, dwide), download(t, e, dnarrow)}
 }
 
-// checkRows checks that each row has the same bits whatever is computed with it.
+// checkRows checks batch invariance.
 func (p *matmuls) checkRows(t *testing.T, e *Engine, rows int) {
 	t.Helper()
 	cols := []int{p.out, p.out, p.in, p.in}
@@ -72,8 +71,7 @@ func (p *matmuls) checkRows(t *testing.T, e *Engine, rows int) {
 	}
 }
 
-// TestLinear: matmuls with a weight are exact where float32 is, and a row's bits do not depend on
-// the others.
+// TestLinear checks exactness on small integers, and batch invariance.
 func TestLinear(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		for _, s := range [][2]int{{192, 64}, {64, 264}, {33, 70}} {
@@ -116,8 +114,7 @@ func TestLinear(t *testing.T) {
 	})
 }
 
-// TestRowsOfT5: rows keep their bits in matmuls as large as those of T5-Large, on a GPU. The
-// emulated one computes smaller ones.
+// TestRowsOfT5 checks batch invariance at T5-Large's shapes, or smaller ones on the emulator.
 func TestRowsOfT5(t *testing.T) {
 	shapes, rows := [][2]int{{96, 32}}, 700
 	if os.Getenv("DPT_TEST_GPU") == "1" {
@@ -131,9 +128,8 @@ func TestRowsOfT5(t *testing.T) {
 	})
 }
 
-// TestProductsAgain: matmuls that ran before allocate neither Go's memory nor the GPU's, also
-// where their operands are copied.
-func TestProductsAgain(t *testing.T) {
+// Repeated matmuls must not allocate host or device memory, even if operands are copied.
+func TestMatmulDoesNotAllocate(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		const rows, out, in = 50, 64, 72
 		r, ws := rand.New(rand.NewPCG(1, 2)), e.NewWorkspace()

@@ -11,7 +11,7 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// integers returns numbers from -8 to 8. Sums of their matmuls are exact in float32, in any order.
+// integers returns values from -8 to 8, whose dot products are exact in float32.
 func integers(r *rand.Rand, n int) []float32 {
 	x := make([]float32, n)
 	for i := range x {
@@ -20,7 +20,7 @@ func integers(r *rand.Rand, n int) []float32 {
 	return x
 }
 
-// roundBF16 is the bfloat16 next to x, which is finite.
+// roundBF16 rounds a finite x to bfloat16.
 func roundBF16(x float32) float32 {
 	u := math.Float32bits(x)
 	return math.Float32frombits((u + 0x7fff + u>>16&1) &^ 0xffff)

@@ -21,8 +21,7 @@ func download(t *testing.T, e *Engine, x engine.Tensor) []float32 {
 	return out
 }
 
-// TestLayouts: rows that lie in whole chunks of 16 bytes, which the kernels read in another way,
-// have the same bits as rows that do not.
+// TestLayouts checks that the aligned and unaligned code paths are bitwise identical.
 func TestLayouts(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		const n, cols = 5, 1104 // a row takes more than one warp, and halves of it are whole chunks
@@ -142,7 +141,7 @@ func TestEmbedBackwardOrder(t *testing.T) {
 	for i := range ids {
 		ids[i] = int32(r.IntN(2*prompt) - prompt)
 		if ids[i] == ^2 {
-			ids[i] = 0 // a prompt row that nobody names
+			ids[i] = 0 // an unreferenced prompt row
 		}
 	}
 	x, want := normal(r, n*cols), normal(r, prompt*cols)
@@ -162,7 +161,7 @@ func TestEmbedBackwardOrder(t *testing.T) {
 	}
 }
 
-// TestNormWeightTooLong: a norm that no block can hold is refused when its normWeight is made.
+// A norm weight that is too wide for a thread block is rejected at load time.
 func TestNormWeightTooLong(t *testing.T) {
 	e := mustOpen(t, Options{})
 	want := fmt.Sprintf("norm weight: %d elements, want at most %d for a norm on a GPU", maxNormCols+1, maxNormCols)
@@ -183,7 +182,7 @@ func TestNormWeightTooLong(t *testing.T) {
 	}
 }
 
-// TestSteadyState: ops that ran before allocate neither Go's memory nor the GPU's.
+// TestSteadyState checks that repeated ops allocate no host or device memory.
 func TestSteadyState(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		const n, cols = 20, 70

@@ -10,14 +10,14 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 )
 
-// TestMethods: whatever cublasLt's algorithms do to the bits of rows, the engine finds a way to
-// multiply that keeps them, and Numerics tells the ways apart.
+// The engine must find a batch-invariant plan for every kind of unstable algorithm, and Numerics
+// must distinguish the plans.
 func TestMethods(t *testing.T) {
 	const rows = 300
 	seen := map[string]string{}
 	for _, c := range []struct {
 		name        string
-		unstable    string // algorithms, and how
+		unstable    string // number of unstable algorithms, and their mode
 		instability string
 		want        matmulPlan
 	}{
@@ -51,7 +51,7 @@ func TestMethods(t *testing.T) {
 	}
 }
 
-// TestWithoutCublasLt: the engine computes with its own kernels if the user asks for it.
+// Disabling cuBLASLt selects the native kernels.
 func TestWithoutCublasLt(t *testing.T) {
 	emulated.Use(t)
 	t.Setenv("DPT_LIBCUBLASLT", "none")
@@ -71,7 +71,7 @@ func TestWithoutCublasLt(t *testing.T) {
 	}
 }
 
-// TestMissingCublasLt: the engine does not open without the library if nobody asks for that.
+// A missing cuBLASLt is an error unless it was explicitly disabled.
 func TestMissingCublasLt(t *testing.T) {
 	emulated.Use(t)
 	t.Setenv("DPT_LIBCUBLASLT", "/nowhere/libcublasLt.so.13")

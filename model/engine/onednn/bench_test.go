@@ -26,8 +26,7 @@ const (
 	benchRows     = benchExamples * benchLength
 )
 
-// bench alternates op with plain, a call that does the same number of matmuls and nothing else,
-// and reports op's speed and its share of plain's.
+// bench interleaves op with a pure matmul baseline of equal FLOPs and reports their relative speed.
 func bench(b *testing.B, name string, flops float64, op, plain func()) {
 	b.Run(name, func(b *testing.B) {
 		op()
@@ -47,10 +46,10 @@ func bench(b *testing.B, name string, flops float64, op, plain func()) {
 	})
 }
 
-// plainTask multiplies the same 64 rows again and again: the fastest that matmuls can be.
+// plainTask repeatedly multiplies the same 64 rows to reach peak throughput.
 type plainTask struct {
 	e    *Engine
-	p    *matmul // the library's
+	p    *matmul // oneDNN primitive
 	w    *packed
 	x, y []*tensor
 }
@@ -123,8 +122,8 @@ func BenchmarkLinear(b *testing.B) {
 	}
 }
 
-// BenchmarkReLUOutput is the layer behind a ReLU at T5-Base's shape. In a trained T5 some 5% of its
-// inputs are not 0.
+// BenchmarkReLUOutput measures the layer after a ReLU at T5-Base's shape, where about 5% of inputs
+// are nonzero.
 func BenchmarkReLUOutput(b *testing.B) {
 	e := mustOpen(b, Options{})
 	defer e.Close()

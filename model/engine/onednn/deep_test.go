@@ -9,8 +9,8 @@ import (
 	"github.com/dptune/dpt/model/internal/enginetest"
 )
 
-// TestDeep tries the matmuls that users get in float32, and the kernels' own in bfloat16: the
-// library adds up bfloat16 in its own way.
+// TestDeep covers the default float32 matmul and the native bfloat16 one. oneDNN's bfloat16
+// summation order is not under the engine's control.
 func TestDeep(t *testing.T) {
 	deep := func(opt Options) func(t *testing.T) {
 		return func(t *testing.T) {
@@ -21,5 +21,5 @@ func TestDeep(t *testing.T) {
 		}
 	}
 	t.Run("f32", deep(Options{}))
-	eachOwn(t, func(t *testing.T, opt Options) { deep(opt)(t) })
+	eachNative(t, func(t *testing.T, opt Options) { deep(opt)(t) })
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/dptune/dpt/model/internal/enginetest"
 )
 
-// eachOwn runs f in each mode that uses the kernels' matmuls.
-func eachOwn(t *testing.T, f func(t *testing.T, opt Options)) {
+// eachNative runs f in each mode that uses native matmuls.
+func eachNative(t *testing.T, f func(t *testing.T, opt Options)) {
 	ran := false
 	eachMode(t, func(t *testing.T, opt Options, _ enginetest.Tolerance) {
 		if opt.library {
@@ -44,7 +44,7 @@ func panelsOf(e *Engine, w []float32, k, n, rs, cs int) []byte {
 
 // TestPanels: weights are packed, and transposed, into the panels that the matmul reads.
 func TestPanels(t *testing.T) {
-	eachOwn(t, func(t *testing.T, opt Options) {
+	eachNative(t, func(t *testing.T, opt Options) {
 		for _, s := range [][2]int{{1, 1}, {16, 16}, {64, 96}, {192, 256}, {70, 130}, {33, 200}, {400, 17}} {
 			out, in := s[0], s[1]
 			e := mustOpen(t, opt)
@@ -73,14 +73,14 @@ func TestPanels(t *testing.T) {
 	})
 }
 
-// TestPanelRows: a row's bits depend neither on the number of rows, and so on the tile, chunk and
-// strip in which it is computed, nor on how the weight is transposed, nor on the number of threads.
+// TestPanelRows checks that results are independent of the batch size, the transposition strategy
+// and the thread count.
 func TestPanelRows(t *testing.T) {
 	const rows = 421
-	eachOwn(t, func(t *testing.T, opt Options) {
+	eachNative(t, func(t *testing.T, opt Options) {
 		for _, s := range [][2]int{
 			{130, 96}, {33, 65}, {640, 512}, {20000, 256},
-		} { // the last one's transpose is transposed in two parts
+		} { // The last shape is transposed in two parts.
 			r := rand.New(rand.NewPCG(1, 2))
 			w, x, dy := normal(r, s[0]*s[1]), normal(r, rows*s[1]), normal(r, rows*s[0])
 			run := func(threads, first, n int) (y, dx []float64) {
@@ -119,11 +119,10 @@ func TestPanelRows(t *testing.T) {
 	})
 }
 
-// TestSparseRows: rows of mostly zeros, for which the matmul has a way of its own, are right, and
-// their bits are the same beside rows like them and beside others.
+// TestSparseRows checks that the sparse path is correct and batch invariant.
 func TestSparseRows(t *testing.T) {
 	const rows, out = 70, 75
-	eachOwn(t, func(t *testing.T, opt Options) {
+	eachNative(t, func(t *testing.T, opt Options) {
 		for _, in := range []int{1, 64, 130, 700, 40000} {
 			r := rand.New(rand.NewPCG(1, 2))
 			e := mustOpen(t, opt)
@@ -169,10 +168,9 @@ func TestSparseRows(t *testing.T) {
 	})
 }
 
-// TestOwnNumerics: an engine with the kernels' matmuls has other Numerics than one with the
-// library's.
-func TestOwnNumerics(t *testing.T) {
-	eachOwn(t, func(t *testing.T, opt Options) {
+// Native and oneDNN matmuls must have different Numerics.
+func TestNativeNumerics(t *testing.T) {
+	eachNative(t, func(t *testing.T, opt Options) {
 		weights := [][]float32{normal(rand.New(rand.NewPCG(1, 2)), 96*64)}
 		var seen []string
 		for _, opt.library = range []bool{false, true} {

@@ -23,19 +23,16 @@ func mustOpen(t testing.TB, opt Options) *Engine {
 	return e
 }
 
-// With rounding to 8 bits, by u = 2⁻⁹ at most, a score of attention in the suite (d ≤ 20
-// matmuls of two normal numbers) is wrong by sqrt(d)·sqrt(2/3)·u = 7e-3 in the mean, and the
-// probabilities, relatively, by as much. What is summed from them with random signs is wrong by the
-// same share of its own mean size. Among some thousand elements the worst error is 4 to 5 times the
-// mean one, 3.5e-2, and the largest result, against which the suite measures, at least twice the
-// mean one: 2e-2. Other ops round their operands and results only, and stay below.
+// With bfloat16's unit roundoff u = 2⁻⁹, an attention score in the suite (d ≤ 20 terms) has a mean
+// error of sqrt(2d/3)·u = 7e-3, which carries over to the probabilities and outputs. The worst of a
+// few thousand elements is 4 to 5 times that, and the suite divides by the largest result, which is
+// at least twice the mean. That gives 2e-2. Other ops have smaller errors.
 const (
 	tolF32  enginetest.Tolerance = 1e-5
 	tolBF16 enginetest.Tolerance = 2e-2
 )
 
-// eachMode runs f on every instruction set that this CPU has, in both precisions, with the
-// library's matmuls and, where there are some, with the kernels'.
+// eachMode runs f for every supported instruction set, dtype and matmul implementation.
 func eachMode(t *testing.T, f func(t *testing.T, opt Options, tol enginetest.Tolerance)) {
 	for i := range kernelSets() {
 		for _, b := range []bool{false, true} {
@@ -187,8 +184,7 @@ func TestFunctions(t *testing.T) {
 	}
 }
 
-// TestAttentionScratch: scratch memory for segments of at most a number of queries and keys
-// suffices for those of fewer.
+// TestAttentionScratch checks that the scratch size also covers shorter segments.
 func TestAttentionScratch(t *testing.T) {
 	for i := range kernelSets() {
 		e := mustOpen(t, Options{Threads: 1, kernels: i})
@@ -209,7 +205,7 @@ func TestAttentionScratch(t *testing.T) {
 	}
 }
 
-// TestBlockSizes: rows have the same bits in small or large blocks as in those of the base size.
+// TestBlockSizes checks that all block sizes are bitwise identical.
 func TestBlockSizes(t *testing.T) {
 	for _, b := range []bool{false, true} {
 		e := mustOpen(t, Options{Threads: 2, BF16: b, library: true})
@@ -249,8 +245,7 @@ func TestBlockSizes(t *testing.T) {
 	}
 }
 
-// TestNoiseRounds checks that a sum of matmuls of noise shows its order, so that probe can tell
-// matmuls apart that sum in different orders.
+// TestNoiseRounds checks that the probe's operands reveal the summation order.
 func TestNoiseRounds(t *testing.T) {
 	for _, depth := range []int{64, 100, 768} {
 		r := noise(1)
@@ -269,8 +264,8 @@ func TestNoiseRounds(t *testing.T) {
 	}
 }
 
-// TestCutWeights: a weight cut into parts gives what a whole one does.
-func TestCutWeights(t *testing.T) {
+// Splitting a weight into parts must not change results.
+func TestSplitWeights(t *testing.T) {
 	e, ref := mustOpen(t, Options{Threads: 2}), portable.New[float64](2)
 	defer e.Close()
 	defer ref.Close()
@@ -311,7 +306,7 @@ func TestCutWeights(t *testing.T) {
 	}
 }
 
-// TestSteadyState: an op that ran before allocates neither Go's memory nor the engine's.
+// TestSteadyState checks that a repeated op does not allocate.
 func TestSteadyState(t *testing.T) {
 	e := mustOpen(t, Options{Threads: 2, BF16: true})
 	defer e.Close()
@@ -346,7 +341,7 @@ func TestSteadyState(t *testing.T) {
 	}
 }
 
-// TestNumerics: engines have different Numerics exactly if they compute different bits.
+// TestNumerics checks that Numerics differ if and only if results differ.
 func TestNumerics(t *testing.T) {
 	seen := map[string]string{}
 	weights := normal(rand.New(rand.NewPCG(1, 2)), 96*64)

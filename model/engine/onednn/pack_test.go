@@ -22,8 +22,7 @@ func reordered(t *testing.T, e *Engine, p *matmul, w []float32, rs, cs int) []by
 	return unsafe.Slice((*byte)(m), p.size())
 }
 
-// TestPacking: the kernels pack weights, and turn them, into the bytes that the library's own
-// reorder makes of them.
+// TestPacking compares native packing and transposition with oneDNN's reorder.
 func TestPacking(t *testing.T) {
 	eachMode(t, func(t *testing.T, opt Options, _ enginetest.Tolerance) {
 		if !opt.library {

@@ -69,8 +69,7 @@ func gradientCases() []gradientCase {
 			}}
 		}},
 		{"AddNorm with residual", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-			// The result is [norm(x+delta), x+delta] side by side: the branch and the residual
-			// stream beside it.
+			// The result concatenates norm(x+delta) and x+delta.
 			x, delta, rs := normal(e, ws, r, 5, 7), normal(e, ws, r, 5, 7), ws.Tensor(engine.Wide, 5, 1)
 			both := ws.Tensor(engine.Wide, 5, 14)
 			y, sum := ws.View(both, 0, 5, 0, 7), ws.View(both, 0, 5, 7, 7)

@@ -100,7 +100,7 @@ func serve(t *testing.T, change func(*Options)) *fixture {
 	return &fixture{s, t, b}
 }
 
-// send sends a request and returns its status and the answer.
+// send returns the status and body of a request's response.
 func (f *fixture) send(method, path, body string, header ...string) (int, string) {
 	f.t.Helper()
 	r, err := http.NewRequestWithContext(f.t.Context(), method, f.URL()+path, strings.NewReader(body))
@@ -135,7 +135,7 @@ func (f *fixture) mustAsk(path, body string, into any) {
 
 const cbRow = `{"premise":"It rains.","hypothesis":"It is wet."}`
 
-func TestAnswers(t *testing.T) {
+func TestEndpoints(t *testing.T) {
 	f := serve(t, nil)
 	file := newPrompt(t, 1, "cb")
 	for name, p := range map[string]checkpoint.Prompt{
@@ -146,7 +146,7 @@ func TestAnswers(t *testing.T) {
 		}
 	}
 
-	// Labels: the probabilities are those of the labels' texts behind the source of the task.
+	// Label probabilities must follow from the losses of the label texts.
 	var classified struct {
 		Outputs []struct {
 			Label         string
@@ -211,7 +211,7 @@ func TestAnswers(t *testing.T) {
 		t.Errorf("completed %+v, want %q", completed, want)
 	}
 
-	// What there is.
+	// List the prompts.
 	code, text := f.send("GET", "v1/models", "")
 	if code != 200 || strings.Count(text, `"id"`) != 3 || !strings.Contains(text, `"fields":["premise","hypothesis"]`) {
 		t.Errorf("models: %d %s", code, text)
@@ -248,8 +248,8 @@ func TestBadRequests(t *testing.T) {
 		{"v1/score", `{"prompt":"cb","inputs":["a"]}`, 400, "no targets"},
 		{"v1/completions", `{"model":"cb","prompt":"a","temperature":-1}`, 400, "temperature is -1, want more than 0"},
 		{"v1/generate", `{"prompt":"cb","inputs":["a"],"top_k":3}`, 400, "require do_sample"},
-		{"v1/generate", `{"prompt":"cb","inputs":["a"],"early_stopping":true}`, 400, "for beams"},
-		{"v1/generate", `{"prompt":"cb","inputs":["a"],"num_beams":2,"do_sample":true}`, 400, "want one of them"},
+		{"v1/generate", `{"prompt":"cb","inputs":["a"],"early_stopping":true}`, 400, "require num_beams"},
+		{"v1/generate", `{"prompt":"cb","inputs":["a"],"num_beams":2,"do_sample":true}`, 400, "use either sampling"},
 		{"v1/generate", `{"prompt":"cb","inputs":["a"],"num_beams":65}`, 400, "want 1 to 64"},
 		{"v1/completions", `{"model":"cb","prompt":7}`, 400, "must be a string or a list of strings"},
 		{"v1/generate", `{"prompt":"cb","inputs":["` + strings.Repeat("a", 5000) + `"]}`, 413, "than 4096 bytes"},
@@ -293,8 +293,7 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestFiles: prompts come, change and go with their files, and a file that cannot be used changes
-// nothing.
+// TestFiles checks that prompts follow their files and that an invalid file is ignored.
 func TestFiles(t *testing.T) {
 	f := serve(t, nil)
 	dir := t.TempDir()
@@ -352,7 +351,7 @@ func TestFiles(t *testing.T) {
 	if err := files.Poll(); err != nil {
 		t.Fatal(err)
 	}
-	expect("adapter", "b", "run") // b is named by a flag, and stays
+	expect("adapter", "b", "run") // Explicitly named prompts are kept.
 	bad := map[string]string{"x": filepath.Join(dir, "bad.safetensors")}
 	if err := NewFiles(f.Library, bad, "", f.Logger).Load(); err == nil {
 		t.Error("a named prompt that cannot be read is no error")

@@ -18,13 +18,12 @@ import (
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
-// rough is how long TestRoughClients goes on; by default each client asks three times.
-var rough = flag.Duration("rough", 0, "how long rough clients ask (0: three times each)")
+// stress is the duration of the stress test. By default each client sends three requests.
+var stress = flag.Duration("stress", 0, "how long stress clients ask (0: three times each)")
 
-// TestRoughClients: while prompts are swapped, and other clients vanish, send garbage or too much,
-// every proper request gets the answer of one of the prompts that had its name. With -rough the
-// memory is watched too.
-func TestRoughClients(t *testing.T) {
+// Valid requests must succeed while prompts are replaced and other clients disconnect or send
+// invalid data. With a duration, memory growth is checked too.
+func TestStress(t *testing.T) {
 	f := serve(t, nil)
 	versions := []checkpoint.Prompt{newPrompt(t, 1, "cb"), newPrompt(t, 2, "cb")}
 	wanted := map[string]bool{}
@@ -54,7 +53,7 @@ func TestRoughClients(t *testing.T) {
 		}
 	})
 	var proper atomic.Int64
-	end := time.Now().Add(*rough)
+	end := time.Now().Add(*stress)
 	for i := range 32 {
 		clients.Go(func() {
 			r := rand.New(rand.NewPCG(uint64(i), 5))
@@ -73,7 +72,7 @@ func TestRoughClients(t *testing.T) {
 			}
 		})
 	}
-	if *rough > 0 {
+	if *stress > 0 {
 		watchMemory(t, &proper, end)
 	}
 	clients.Wait()
@@ -104,7 +103,7 @@ func watchMemory(t *testing.T, proper *atomic.Int64, end time.Time) {
 	}
 }
 
-// disconnect asks, and leaves before the answer.
+// disconnect sends a request and closes the connection before the response.
 func disconnect(t *testing.T, f *fixture, body string, after time.Duration) {
 	ctx, leave := context.WithTimeout(t.Context(), after)
 	defer leave()
@@ -118,7 +117,7 @@ func disconnect(t *testing.T, f *fixture, body string, after time.Duration) {
 	}
 }
 
-// sendGarbage sends what is no request, a body that never ends, or one that is too large.
+// sendGarbage sends a malformed, unterminated or oversized request.
 func sendGarbage(t *testing.T, f *fixture, r *rand.Rand) {
 	c, err := net.Dial("tcp", f.Addr())
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// probe is the program of testdata/probe.cc with the GPU that has the faulty kernels too.
+// probe runs testdata/probe.cc on an emulator that includes the faulty kernels.
 type probe struct{ program, cuda string }
 
 var (
@@ -75,7 +75,7 @@ func newProbe(t *testing.T, check bool) probe {
 	return probe{program, l.CUDA}
 }
 
-// run returns what the probe wrote as floats, and what it said about a failure.
+// run returns the probe's output and error message.
 func (p probe) run(t *testing.T, input []float32, args ...any) ([]float32, string) {
 	t.Helper()
 	words := []string{p.cuda}
@@ -191,7 +191,7 @@ func TestFaultsOfCalls(t *testing.T) {
 	}
 }
 
-// A copy from pinned memory happens as late as it may.
+// A copy from pinned memory is deferred as long as possible.
 func TestAsynchronousCopy(t *testing.T) {
 	got, failure := newProbe(t, false).run(t, nil, "source reused early")
 	if failure != "" || !slices.Equal(got, []float32{2}) {

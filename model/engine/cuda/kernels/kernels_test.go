@@ -20,8 +20,7 @@ func TestImage(t *testing.T) {
 		if !bytes.HasPrefix(image, []byte("\x7fELF")) {
 			t.Fatalf("compute capability %d.%d: found no cubin", a[0], a[1])
 		}
-		// The flags of the ELF header name the architecture: in the lowest byte, or in the next one
-		// where the byte of the ABI says so.
+		// The architecture is in the first or second byte of the ELF flags, depending on the ABI.
 		flags := image[48:]
 		if image[7] == 0x41 {
 			flags = flags[1:]

@@ -1,4 +1,4 @@
-// Kernels with a fault each, and right ones beside them, for the tests of the emulated GPU.
+// These correct and deliberately faulty kernels test the emulated GPU.
 #include "common.cuh"
 
 struct Planted {

@@ -125,7 +125,7 @@ func TestLargeUpload(t *testing.T) {
 	}
 }
 
-// Everything happens in the order of the calls, whatever waits.
+// Operations execute in call order.
 func TestOrder(t *testing.T) {
 	d := open(t)
 	const n = 1000
@@ -185,7 +185,7 @@ func TestOutOfMemory(t *testing.T) {
 		t.Fatalf("found %v", err)
 	}
 
-	// An op that got no memory says so, and the ops after it do nothing until somebody waits.
+	// After a failed allocation, ops are no-ops until the next synchronization.
 	upload(d, p, []float32{1})
 	d.Fail(err)
 	d.Fail(errors.New("a later failure"))
@@ -243,8 +243,7 @@ func TestSharedMemory(t *testing.T) {
 	}
 }
 
-// A kernel that touches foreign memory breaks the context: each wait says so, until Close. Then the
-// GPU can be opened again.
+// An invalid memory access causes a sticky error until the GPU is reopened.
 func TestBrokenContext(t *testing.T) {
 	d := open(t, emulated.Setting{Name: emulated.Devices, Value: "1"})
 	p := alloc(t, d, 8)
@@ -269,7 +268,7 @@ func TestBrokenContext(t *testing.T) {
 
 func TestClose(t *testing.T) {
 	d := open(t)
-	const size = 64 << 20 // far more than a context's own needs, which change too
+	const size = 64 << 20 // far larger than the context's own, variable, usage
 	alloc(t, d, size/4)
 	free, _, err := d.Free()
 	if err != nil {
@@ -291,7 +290,7 @@ func TestClose(t *testing.T) {
 }
 
 func TestOpenErrors(t *testing.T) {
-	t.Setenv("CUDA_VISIBLE_DEVICES", "") // and back after the test
+	t.Setenv("CUDA_VISIBLE_DEVICES", "") // restored after the test
 	os.Unsetenv("CUDA_VISIBLE_DEVICES")
 	empty := filepath.Join(t.TempDir(), "libcuda.so.1")
 	if err := os.WriteFile(empty, nil, 0o666); err != nil {
@@ -353,7 +352,7 @@ func TestOpenCublasLt(t *testing.T) {
 	}
 }
 
-// The library is found among the packages of a Python, as pip puts it there, and in a toolkit.
+// The library is found in site-packages and in a toolkit.
 func TestCublasLtNames(t *testing.T) {
 	python, toolkit := t.TempDir(), t.TempDir()
 	t.Setenv("VIRTUAL_ENV", python)

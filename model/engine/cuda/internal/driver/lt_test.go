@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// cublasltCheck compiles if cublaslt.h says of cublasLt what NVIDIA's header says.
+// cublasltCheck compiles only if cublaslt.h agrees with NVIDIA's header.
 const cublasltCheck = `
 #include <cublasLt.h>
 #include <type_traits>

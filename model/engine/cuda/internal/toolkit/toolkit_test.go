@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// A program starts with the library alone: cuInit succeeds, and the driver's other functions say
-// that there is none.
+// With only the stub library, cuInit succeeds and all other functions report a missing driver.
 func TestLibrary(t *testing.T) {
 	if _, err := exec.LookPath("gcc"); err != nil {
 		t.Skip("found no gcc, want one to build libcuda.a with")
