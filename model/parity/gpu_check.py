@@ -126,7 +126,7 @@ class Check:
 
     def products(self):
         """Reports the selected matmul plan and its speed for each weight shape."""
-        self.say("\n## Products\n\nBy the weights of T5-Large in bfloat16, forward and backward, with the engine's method and its own kernels.\n")
+        self.say("\n## Matmuls\n\nT5-Large weights in bfloat16, forward and backward, with the selected plan and the native kernels.\n")
         code, out = self.run([HERE / "cuda.test", "-test.run", "^$", "-test.bench", "Linear", "-test.benchtime", "30x"], 40, cwd=HERE)
         found = PRODUCT.findall(out)
         self.rows = [[int(rows), int(depth), int(cols)] for _, depth, cols, rows, method, _, _ in found if method != "own_kernels"]
@@ -173,7 +173,7 @@ class Check:
         for kind in ("memcheck", "racecheck"):
             # Disable cuBLASLt so that only native kernels are checked.
             code, out = self.run([tool, "--tool", kind, "--report-api-errors", "no", "--error-exitcode", "9", HERE / "cuda.test",
-                                  "-test.run", "TestAttentionWidths|TestLayouts|TestProduct$|TestLinear|TestLargeVocabulary"], 20,
+                                  "-test.run", "TestAttentionWidths|TestLayouts|TestMatmul$|TestLinear|TestLargeVocabulary"], 20,
                                  env={"DPT_LIBCUBLASLT": "none"}, cwd=HERE)
             summary = re.findall(r"=+ (?:ERROR|RACECHECK) SUMMARY.*", out)
             self.result(f"compute-sanitizer, {kind}{': ' + summary[-1].strip('= ') if summary else ''}", code, out)
@@ -209,7 +209,7 @@ class Check:
     def bits(self):
         self.reserve = 0
         self.say("\n## Equal bits\n")
-        self.test("rows of products as large as T5-Large's keep their bits, whatever is beside them", "cuda.test", 20, "-test.run", "TestRowsOfT5")
+        self.test("T5-Large's matmuls are batch invariant", "cuda.test", 20, "-test.run", "TestRowsOfT5")
         self.test("micro-batches have the same bits in one pass, in several, and alone; models agree with the CPU", "model.test", 20,
                   "-test.run", "TestGPUBits|TestGPUNearCPU", folder=HERE / "model")
 

@@ -14,6 +14,7 @@ import (
 	"weak"
 
 	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/prompt"
@@ -244,9 +245,7 @@ func TestLimits(t *testing.T) {
 		}()
 	}
 	await := func(waiting int) {
-		for b.Waiting() < waiting {
-			time.Sleep(time.Millisecond)
-		}
+		testutil.Eventually(t, "queued queries", func() bool { return b.Waiting() >= waiting })
 	}
 	ask(t.Context(), good)
 	<-g.begun // The first batch is running, so new queries are queued.

@@ -6,7 +6,9 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/t5"
 )
 
 // TestScoreWeightGrad: there is a tensor for every weight. The gradient is that of the mean loss,
@@ -26,14 +28,15 @@ func TestScoreWeightGrad(t *testing.T) {
 		return f
 	}
 	a, b := read(once), read(twice)
-	w, err := openWeights(cmdtest.ModelDir)
+	cfg, err := t5.ParseConfig(testutil.ReadFile(t, cmdtest.ModelDir, "config.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(a.Names()) != len(w.params) {
-		t.Errorf("%d gradients, want one for each of %d weights", len(a.Names()), len(w.params))
+	params := cfg.Parameters(true)
+	if len(a.Names()) != len(params) {
+		t.Errorf("%d gradients, want one for each of %d weights", len(a.Names()), len(params))
 	}
-	for _, p := range w.params {
+	for _, p := range params {
 		var values [2][]float32
 		for i, f := range []*checkpoint.File{a, b} {
 			tensor, err := f.Tensor(p.Name)
@@ -55,7 +58,8 @@ func TestScoreWeightGrad(t *testing.T) {
 		}
 	}
 	for _, bad := range [][]string{
-		{"--prompt", cmdtest.WritePrompt(t, dir, "p.safetensors", cmdtest.NewPrompt(t))}, {"--logits", filepath.Join(dir, "x")},
+		{"--prompt", cmdtest.WritePrompt(t, dir, "p.safetensors", cmdtest.NewPrompt(t))},
+		{"--logits", filepath.Join(dir, "x")},
 	} {
 		args := append([]string{"score", "--data", once, "--weight-grad", filepath.Join(dir, "x")}, bad...)
 		if code, _, _ := cmdtest.Run(t, nil, args...); code != 2 {
