@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	partCols    = 4096 // PART_COLS of kernels/logits.cu
+	partCols    = 4096 // PART_COLS of kernels/classes.cu
 	rowThreads  = 128  // block size of kernels with one warp per row
 	rowsOfBlock = rowThreads / 32
 )
@@ -84,7 +84,7 @@ func (e *Engine) Argmax(dst []int32, logits engine.Tensor) error {
 		return err
 	}
 	for i := range dst {
-		var best uint64 // encoded as by rank_of in kernels/logits.cu
+		var best uint64 // encoded as by rank_of in kernels/classes.cu
 		for _, b := range e.best[i*parts : (i+1)*parts] {
 			best = max(best, b)
 		}

@@ -4,7 +4,7 @@ package cuda
 
 import "github.com/dptune/dpt/model/engine/cuda/internal/driver"
 
-// matmul mirrors struct Matmul in kernels/matmul.cu: c [rows,cols] = a·bᵀ, or c += a·bᵀ if
+// matmul mirrors struct Product in kernels/product.cu: c [rows,cols] = a·bᵀ, or c += a·bᵀ if
 // accumulate is 1. a is [rows,depth] and b is [cols,depth], unless stored transposed. Any matrix
 // may have either dtype; bfloat16 engines round the operands. c must not overlap them.
 //
@@ -26,11 +26,11 @@ func (e *Engine) multiply(p matmul, n int) {
 	// identical.
 	large, small := blocks(rows, 128)*blocks(cols, 128), blocks(rows, 64)*blocks(cols, 64)
 	if min(rows, cols) > 64 && large*n >= e.info.Multiprocessors && e.plain(p) {
-		launchShared(e, ofType(e, "matmul_f32_128", "matmul_bf16_128"), driver.Grid{X: large, Y: n}, 256,
+		launchShared(e, ofType(e, "product_f32_128", "product_bf16_128"), driver.Grid{X: large, Y: n}, 256,
 			ofType(e, 4*16*(128+4)*4, 4*128*(32+8)*2), p)
 		return
 	}
-	launchShared(e, ofType(e, "matmul_f32_64", "matmul_bf16_64"), driver.Grid{X: small, Y: n}, 128,
+	launchShared(e, ofType(e, "product_f32_64", "product_bf16_64"), driver.Grid{X: small, Y: n}, 128,
 		ofType(e, 4*16*(64+4)*4, 4*64*(32+8)*2), p)
 }
 

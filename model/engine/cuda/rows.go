@@ -168,6 +168,6 @@ func (e *Engine) NormWeightGradient(dg, dy, x, r engine.Tensor) {
 	}
 	parts := blocks(x.Rows(), normWeightRows)
 	a.parts = dense(e.temporary(4*parts*x.Cols()), parts, x.Cols())
-	chunked(e, "norm_weight_parts", a.parts.rows, a.parts.cols, a)
+	chunked(e, "gain_parts", a.parts.rows, a.parts.cols, a)
 	launch(e, "add_parts", driver.Grid{X: blocks(x.Cols(), chunkThreads)}, chunkThreads, addPartsArgs{sum, a.parts})
 }

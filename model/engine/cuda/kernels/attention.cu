@@ -1,9 +1,10 @@
-// Fused attention, which materializes scores for one query tile and key tile at a time.
+// Fused attention: the scores of a tile of queries exist for one tile of keys at a time.
 //
-// Key tiles are aligned to the start of the segment, each row has its own running maximum and sum,
-// and a fully masked tile changes neither. A row's result is therefore independent of the other
-// queries. All kernels for one dtype and head size use the same KEYS, so cached decoding and
-// teacher forcing are bitwise identical.
+// A row's result depends on its query and the keys that it sees: keys come in tiles from the
+// segment's first on, each row has its own maximum and sum, and a tile of which it sees nothing
+// changes neither. So any number of queries may share a block. That one query of a cached decoding
+// and all queries of a loss get the same bits, whatever kernel takes them, is a matter of the
+// tiles' widths: all kernels of one type and width have the same KEYS.
 #include "attention.cuh"
 
 #define GROWTH 5.0f
@@ -48,7 +49,7 @@ static __device__ inline void attention_forward(const AttentionForward &a) {
 		for (int n = 0; n < D / 8; n++) out[m][n][0] = out[m][n][1] = out[m][n][2] = out[m][n][3] = 0;
 	}
 	for (int at = 0; at < end; at += KEYS) {
-		// The keys have arrived, and the previous values are no longer in use.
+		// The keys are there, and nobody reads the last values any more.
 		load_tile<T, KEYS, D, THREADS>(values, v, s.k + at, end - at);
 		float p[M][KEYS / 8][4];
 #pragma unroll
@@ -72,7 +73,8 @@ static __device__ inline void attention_forward(const AttentionForward &a) {
 #pragma unroll
 						for (int m = 0; m < M; m++) p[m][n][i] = p[m][n][i + 2] = MASKED;
 		}
-		// Online softmax rescales a row only when its maximum grows by at least GROWTH.
+		// A row's sums are relative to its maximum so far, or to a lower score that is less than
+		// GROWTH away: then they need not change.
 		float next[M][2];
 		bool grown = false;
 #pragma unroll
@@ -110,7 +112,7 @@ static __device__ inline void attention_forward(const AttentionForward &a) {
 					for (int j = 2 * i; j < 2 * i + 2; j++) sum[m][i] += p[m][n][j] = base.exp(p[m][n][j]);
 			}
 		await_copies();
-		__syncthreads(); // The values have arrived, and the keys are no longer in use.
+		__syncthreads(); // the values are there, and nobody reads the keys any more
 		if (at + KEYS < end) {
 			load_tile<T, KEYS, D, THREADS>(keys, k, s.k + at + KEYS, end - at - KEYS);
 			load_bias<ROWS + KEYS, THREADS>(bias, a.spec, blockIdx.y, at + KEYS + 1 - ROWS - position);
@@ -144,7 +146,7 @@ static __device__ inline void attention_forward(const AttentionForward &a) {
 	}
 }
 
-// Blocks have 128 or 64 queries, or 16 for decoding.
+// 128 or 64 queries a block, and 16 for the few of decoding.
 KERNEL(attention_forward_bf16_32, AttentionForward, 128) { attention_forward<uint16_t, 32, 64, 2, 4>(a); }
 KERNEL(attention_forward_bf16_64, AttentionForward, 128) { attention_forward<uint16_t, 64, 64, 2, 4>(a); }
 KERNEL(attention_forward_bf16_128, AttentionForward, 128) { attention_forward<uint16_t, 128, 64, 1, 4>(a); }

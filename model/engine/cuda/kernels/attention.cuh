@@ -1,4 +1,4 @@
-// This header holds the definitions shared by the attention kernels.
+// What the kernels of attention share: the spec, the bias by distance, and the exponential.
 #pragma once
 #include "tile.cuh"
 
@@ -11,7 +11,7 @@ struct AttentionSpec {
 	int lo, hi, causal, tiles;
 };
 
-// MASKED is the score of a masked key. It is finite so that subtraction does not produce NaN.
+// MASKED is the score of a key that is not seen. Unlike −∞ it has differences.
 #define MASKED (-1e30f)
 
 // head_of is the part of m that belongs to this block's head.
@@ -20,8 +20,8 @@ static __device__ inline Matrix head_of(const Matrix &m) {
 	return columns(m, blockIdx.y * d, d);
 }
 
-// load_bias starts copying a head's biases for N distances from `first`, with the causal mask
-// applied.
+// load_bias begins to copy a head's biases of N distances from `first` on, with MASKED where a
+// causal attention does not look.
 template <int N, int THREADS>
 static __device__ inline void load_bias(float *to, const AttentionSpec &a, int head, int first) {
 	const float *bias = a.bias + (int64_t)head * (a.hi - a.lo + 1) - a.lo;
@@ -36,8 +36,9 @@ static __device__ inline void load_bias(float *to, const AttentionSpec &a, int h
 
 #define LOG2E 1.44269504f
 
-// Base is the value subtracted from a row's scores: its maximum or log-sum-exp. The bfloat16
-// variant uses the hardware exponential, because a polynomial would dominate the per-score cost.
+// Base is what a row's scores are taken relative to: its maximum or the log of its sum. Its two
+// forms differ in the exponential. That for bfloat16 operands is the card's own: with a polynomial
+// it would take more instructions than all else that happens to a score, tensor cores aside.
 template <class T> struct Base;
 
 template <> struct Base<float> {
@@ -51,15 +52,15 @@ template <> struct Base<uint16_t> {
 	float x;
 	__device__ Base(float x) : x(x * LOG2E) {}
 	__device__ float exp(float score) const { return exp2_fast(fmaf(score, LOG2E, -x)); }
-	// shrink returns exactly 1 if its arguments are equal.
+	// shrink is exactly 1 for equal ones.
 	static __device__ float shrink(float from, float to) { return exp2_fast((from - to) * LOG2E); }
 };
 
-// ABSENT is the log-sum-exp of padding rows. It makes all their probabilities 0.
+// ABSENT is the log of a sum that makes all probabilities 0: that of rows that do not exist.
 #define ABSENT 1e30f
 
-// row_sums writes the row sums of dout∘out to shared memory and, optionally, to `sums`. It uses two
-// threads per row. Padding rows get 0.
+// row_sums writes the sums over dout∘out in each row to shared memory, and to `sums` if there is
+// one. Two threads take a row; those that do not exist have 0.
 static __device__ inline void row_sums(
     float *to, const Matrix &sums, const Matrix &dout, const Matrix &out, int first, int exist) {
 	int row = threadIdx.x / 2;

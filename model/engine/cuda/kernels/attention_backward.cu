@@ -42,7 +42,7 @@ template <class T, int D, int KEYS> static __device__ inline void attention_quer
 	Base<T> base[2] = {logs[0], logs[1]};
 	for (int at = 0; at < end; at += KEYS) {
 		await_copies();
-		__syncthreads(); // The values have arrived, and the previous keys are no longer in use.
+		__syncthreads(); // the values are there, and nobody reads the last keys any more
 		load_tile<T, KEYS, D, THREADS>(keys, k, s.k + at, end - at);
 		load_bias<ROWS + KEYS, THREADS>(bias, a.spec, blockIdx.y, at + 1 - ROWS - position);
 		float dp[1][KEYS / 8][4] = {}, p[1][KEYS / 8][4];
@@ -50,7 +50,7 @@ template <class T, int D, int KEYS> static __device__ inline void attention_quer
 		left[0].load(douts + own * PITCH, PITCH);
 		multiply_rows(dp, left, values, PITCH);
 		await_copies();
-		__syncthreads(); // The keys have arrived, and the values are no longer in use.
+		__syncthreads(); // the keys are there, and nobody reads the values any more
 		if (at + KEYS < end) load_tile<T, KEYS, D, THREADS>(values, v, s.k + at + KEYS, end - at - KEYS);
 #pragma unroll
 		for (int n = 0; n < KEYS / 8; n++)
@@ -88,7 +88,7 @@ struct AttentionKeys {
 	AttentionSpec spec;
 };
 
-// load_column starts copying the first column of m, padding with `absent`.
+// load_column begins to copy so many rows of m's first column, and writes `absent` behind them.
 template <int N>
 static __device__ inline void load_column(float *to, const Matrix &m, int first, int exist, float absent) {
 	int i = threadIdx.x;
@@ -113,7 +113,7 @@ template <class T, int D, int QUERIES> static __device__ inline void attention_k
 	int own = warp * 16;
 	Matrix q = head_of(a.q), dout = head_of(a.dout), lse = head_of(a.lse), d = head_of(a.sums);
 	room += own * pitch<T>(QUERIES);
-	// Scores are transposed here, with one row per key.
+	// Scores are turned here: a row is a key's.
 	const float *near = bias + QUERIES - 1 + own + g - 2 * t;
 
 	// The first queries that see one of the keys; skipping the others changes no sum.
@@ -129,7 +129,7 @@ template <class T, int D, int QUERIES> static __device__ inline void attention_k
 	float dk[1][D / 8][4] = {}, dv[1][D / 8][4] = {};
 	for (; at < s.nq; at += QUERIES, now ^= 1) {
 		await_copies();
-		__syncthreads(); // The queries have arrived, and the previous dout is no longer in use.
+		__syncthreads(); // the queries are there, and nobody reads the last dout any more
 		load_tile<T, QUERIES, D, THREADS>(douts, dout, s.q + at, s.nq - at);
 		load_column<QUERIES>(sums, d, s.q + at, s.nq - at, 0);
 		const T *tile = queries + now * QUERIES * PITCH;
@@ -150,22 +150,22 @@ template <class T, int D, int QUERIES> static __device__ inline void attention_k
 				p[0][n][j + 2] = base.exp(p[0][n][j + 2]);
 			}
 		await_copies();
-		__syncthreads(); // dout has arrived, and the biases and log-sum-exps are no longer in use.
+		__syncthreads(); // dout is there, and nobody reads the biases and logs any more
 		if (at + QUERIES < s.nq) load_queries(at + QUERIES, now ^ 1);
-		Left<T, QUERIES> transposed[1];
-		transposed[0].take(p[0], room);
-		multiply(dv, transposed, douts, PITCH);
+		Left<T, QUERIES> turned[1];
+		turned[0].take(p[0], room);
+		multiply(dv, turned, douts, PITCH);
 		left[0].load(values + own * PITCH, PITCH);
 		multiply_rows(dp, left, douts, PITCH);
 #pragma unroll
 		for (int n = 0; n < QUERIES / 8; n++)
 #pragma unroll
 			for (int i = 0; i < 4; i++) p[0][n][i] *= dp[0][n][i] - sums[n * 8 + t * 2 + i % 2];
-		transposed[0].take(p[0], room);
-		multiply(dk, transposed, tile, PITCH);
+		turned[0].take(p[0], room);
+		multiply(dk, turned, tile, PITCH);
 	}
 	await_copies();
-	__syncthreads(); // If the keys were fully masked, their copy may still be pending.
+	__syncthreads(); // where no query sees the keys, they may still be on their way
 	put_rows(keys + own * PITCH, PITCH, dk[0]);
 	put_rows(values + own * PITCH, PITCH, dv[0]);
 	__syncwarp();

@@ -1,5 +1,6 @@
-// The bias gradient is dS (see attention_backward.cu) summed by relative position. Each block
-// reduces 64 queries of one head, and a second kernel sums the blocks in order.
+// The gradient of the bias by distance: dS, see attention_backward.cu, summed over all queries and
+// keys that are so far apart. Each block sums its 64 queries of one head, and a second kernel sums
+// the blocks in order.
 #include "attention.cuh"
 
 // AttentionBias: block (x, head) writes hi−lo+1 sums to row x·heads + head of parts.
@@ -10,7 +11,7 @@ struct AttentionBias {
 
 template <class T> static __device__ inline void attention_bias(const AttentionBias &a) {
 	DYNAMIC_SHARED(T, shared);
-	float *ds = (float *)shared; // [64,65]; reuses the matmul tiles
+	float *ds = (float *)shared; // [64,65], between the products
 	__shared__ float bias[128], sums[64], diagonal[128];
 	Segment s = a.spec.segments[blockIdx.x / a.spec.tiles];
 	int first = blockIdx.x % a.spec.tiles * 64, row = s.q + first, exist = s.nq - first, span = a.parts.cols;
@@ -56,7 +57,7 @@ template <class T> static __device__ inline void attention_bias(const AttentionB
 		__syncthreads();
 		int low = max(min(nearest, a.spec.hi), a.spec.lo), high = max(min(nearest + 126, a.spec.hi), a.spec.lo);
 		if (low + i <= high) {
-			// The first and last entries also collect the clamped distances.
+			// The ends have all distances beyond them.
 			int distance = low + i, from = distance == a.spec.lo ? 0 : max(distance - nearest, 0);
 			int to = distance == a.spec.hi ? 126 : min(distance - nearest, 126);
 			for (sum = 0; from <= to; from++) sum += diagonal[from];

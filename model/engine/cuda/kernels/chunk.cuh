@@ -1,12 +1,14 @@
-// This header distributes a matrix over threads in chunks of 8 consecutive columns.
+// Two ways to share a matrix among threads, in chunks of 8 neighbouring columns.
 #pragma once
 
 #include "common.cuh"
 
-// EACH is a fully unrolled loop. Arrays stay in registers only if all indexes are constant.
+// EACH is a loop of n turns, a constant, written out: an array stays in registers only if all its
+// indexes are known.
 #define EACH(i, n) _Pragma("unroll") for (int i = 0; i < n; i++)
 
-// Chunk is the position of a thread's chunk in an elementwise kernel.
+// Chunk is where a thread works that takes one chunk of a matrix. Kernels that treat elements alone
+// run this way: many threads, whatever the shape.
 struct Chunk {
 	int row, col;
 	bool exists;
@@ -18,7 +20,8 @@ static __device__ inline Chunk chunk_of(int rows, int cols) {
 	return {(int)row, (int)(i - row * each) * 8, row < (uint32_t)rows};
 }
 
-// Layout is compile-time knowledge about a matrix. A known layout lets a thread's loads overlap.
+// Layout is what a kernel may know about a matrix when it is compiled. Where it knows, all loads of
+// a thread are under way at once; where it does not, each ends before the next begins.
 enum Layout {
 	ANY,
 	FLOATS, // float32 in whole chunks at multiples of 16 bytes
@@ -64,7 +67,7 @@ static __device__ inline float block_sum(float x) {
 	__syncthreads();
 	x = warps[0];
 	for (int i = 1; i < blockDim.x / 32; i++) x += warps[i];
-	__syncthreads(); // The next reduction reuses the buffer.
+	__syncthreads(); // the next sum writes there
 	return x;
 }
 

@@ -1,19 +1,20 @@
-// This header defines kernel arguments, matrices and warp reductions.
+// What all kernels share: their argument, matrices, and reductions over a warp.
 //
-// Kernels are compiled both by NVRTC and, with language.h, by a host compiler for the emulator.
-// Only intrinsics.cuh contains PTX.
+// A kernel is written once for two compilers: NVRTC makes the images for cards, and a C++ compiler
+// makes the emulated card of package emulated, which has language.h in front of each file. Only
+// card.cuh knows a card's own instructions.
 //
-// A kernel takes one struct, named `a`, which the Go code mirrors field by field:
+// A kernel takes one struct by value, which the Go side repeats field by field; inside, it is `a`:
 //
 //	struct Scale { Matrix y; float by; };
-//	KERNEL(scale, Scale, 128) { ... a.y ... threadIdx.x ... } // at most 128 threads per block
+//	KERNEL(scale, Scale, 128) { ... a.y ... threadIdx.x ... } // at most 128 threads a block
 //
-// With FMA contraction disabled and the functions of math.cuh, GPU and CPU results are bitwise
-// identical. Call fmaf explicitly where fusion is intended.
+// Without contraction of a·b + c, and with the functions of math.cuh, card and CPU compute the same
+// bits. Write fmaf where one rounding is meant.
 #pragma once
 
 #ifdef __CUDACC__
-#include "intrinsics.cuh"
+#include "card.cuh"
 #endif
 #include "math.cuh"
 
@@ -46,8 +47,8 @@ static __device__ inline void store(const Matrix &m, int row, int col, float v) 
 
 static __device__ inline bool aligned16(const void *p) { return ((size_t)p & 15) == 0; }
 
-// load8 reads up to 8 consecutive elements and zeroes those beyond `count`. It uses 16-byte loads
-// if p is aligned.
+// load8 reads 8 neighbours, of which `count` exist; the others are 0. It reads 16 bytes at a time
+// where p allows.
 static __device__ inline void load8(float *v, const float *p, int count) {
 	if (count >= 8 && aligned16(p)) {
 		float4 lo = ((const float4 *)p)[0], hi = ((const float4 *)p)[1];
@@ -70,7 +71,7 @@ static __device__ inline void load8(float *v, const uint16_t *p, int count) {
 	for (int i = 0; i < 8; i++) v[i] = i < count ? from_bf16(p[i]) : 0;
 }
 
-// store8 writes min(count, 8) consecutive elements.
+// store8 writes the first `count` of 8 neighbours, all of them if count is larger.
 static __device__ inline void store8(float *p, const float *v, int count) {
 	if (count >= 8 && aligned16(p)) {
 		((float4 *)p)[0] = {v[0], v[1], v[2], v[3]};
@@ -92,7 +93,7 @@ static __device__ inline void store8(uint16_t *p, const float *v, int count) {
 		if (i < count) p[i] = to_bf16(v[i]);
 }
 
-// This overload reads up to `count` elements of a row, starting at col.
+// The elements of a row from col on, of which `count` exist.
 static __device__ inline void load8(float *v, const Matrix &m, int row, int col, int count) {
 	size_t i = (size_t)row * m.ld + col;
 	if (m.bf16) load8(v, (const uint16_t *)m.p + i, count);
@@ -105,7 +106,7 @@ static __device__ inline void store8(const Matrix &m, int row, int col, const fl
 	else store8((float *)m.p + i, v, count);
 }
 
-// This overload stops at the end of the row.
+// The same up to the end of the row.
 static __device__ inline void load8(float *v, const Matrix &m, int row, int col) {
 	load8(v, m, row, col, m.cols - col);
 }
@@ -114,7 +115,8 @@ static __device__ inline void store8(const Matrix &m, int row, int col, const fl
 	store8(m, row, col, v, m.cols - col);
 }
 
-// warp_sum is a butterfly reduction that gives every lane a bitwise identical sum.
+// warp_sum returns to each lane the sum over all 32, added in a fixed tree: neighbours 16 apart
+// first, then 8, 4, 2 and 1. All lanes get the same bits.
 static __device__ inline float warp_sum(float x) {
 #pragma unroll
 	for (int apart = 16; apart > 0; apart >>= 1) x += __shfl_xor_sync(FULL_WARP, x, apart);

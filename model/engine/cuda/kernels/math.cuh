@@ -1,5 +1,6 @@
-// These functions use only IEEE float32 arithmetic in a fixed order, so GPU and CPU results are
-// bitwise identical. They use minimax polynomials, and error bounds are in ULP.
+// Functions made of additions, multiplications, divisions and square roots in IEEE float32 alone, in
+// a fixed order: card and CPU compute the same bits. The errors named are in units in the last place;
+// the polynomials are those of least relative error.
 #pragma once
 
 static __device__ inline float from_bf16(uint16_t b) { return __uint_as_float((uint32_t)b << 16); }

@@ -2,15 +2,15 @@
 #include "chunk.cuh"
 
 struct Norm {
-	Matrix y, r, x, weight;
+	Matrix y, r, x, gain;
 	float eps;
 };
 
-// norm_row normalizes a row that the block holds in x. L is the weight's layout.
+// norm_row finishes a row of which the block holds x. L is the gain's layout.
 template <Layout L>
-static __device__ inline void norm_row(const Matrix &y, const Matrix &r, const float (*x)[8], const Matrix &weight, float eps) {
+static __device__ inline void norm_row(const Matrix &y, const Matrix &r, const float (*x)[8], const Matrix &gain, float eps) {
 	float g[HELD][8], squares = 0;
-	EACH(i, HELD) load8<L>(g[i], weight, 0, held_col(i));
+	EACH(i, HELD) load8<L>(g[i], gain, 0, held_col(i));
 	EACH(i, HELD)
 		EACH(j, 8) squares = fmaf(x[i][j], x[i][j], squares);
 	float scale = rsqrt32(block_sum(squares) / y.cols + eps);
@@ -24,17 +24,17 @@ static __device__ inline void norm_row(const Matrix &y, const Matrix &r, const f
 template <Layout X> static __device__ inline void norm_forward(const Norm &a) {
 	float x[HELD][8];
 	EACH(i, HELD) load8<X>(x[i], a.x, blockIdx.x, held_col(i));
-	norm_row<X>(a.y, a.r, x, a.weight, a.eps);
+	norm_row<X>(a.y, a.r, x, a.gain, a.eps);
 }
 
-// norm_forward: y [n,m] = x·r ∘ weight with r [n,1] = 1/√(mean(x²) + eps).
+// norm_forward: y [n,m] = x·r ∘ gain with r [n,1] = 1/√(mean(x²) + eps).
 KERNEL(norm_forward, Norm, 512) {
-	if (layout(a.x) == FLOATS && layout(a.weight) == FLOATS) norm_forward<FLOATS>(a);
+	if (layout(a.x) == FLOATS && layout(a.gain) == FLOATS) norm_forward<FLOATS>(a);
 	else norm_forward<ANY>(a);
 }
 
 struct AddNorm {
-	Matrix sum, y, r, x, delta, weight;
+	Matrix sum, y, r, x, delta, gain;
 	float eps;
 };
 
@@ -51,12 +51,12 @@ template <Layout X, Layout Delta> static __device__ inline void add_norm_forward
 		}
 		store8(a.sum, blockIdx.x, held_col(i), x[i]);
 	}
-	norm_row<X>(a.y, a.r, x, a.weight, a.eps);
+	norm_row<X>(a.y, a.r, x, a.gain, a.eps);
 }
 
 // add_norm_forward: sum [n,m] = x + delta, and its norm.
 KERNEL(add_norm_forward, AddNorm, 512) {
-	bool x = layout(a.x) == FLOATS && layout(a.weight) == FLOATS;
+	bool x = layout(a.x) == FLOATS && layout(a.gain) == FLOATS;
 	Layout delta = layout(a.delta);
 	if (x && delta == FLOATS) add_norm_forward<FLOATS, FLOATS>(a);
 	else if (x && delta == HALVES) add_norm_forward<FLOATS, HALVES>(a);
@@ -64,20 +64,20 @@ KERNEL(add_norm_forward, AddNorm, 512) {
 }
 
 struct NormBackward {
-	Matrix dx, dy, x, r, weight;
+	Matrix dx, dy, x, r, gain;
 };
 
 template <Layout X, Layout DY> static __device__ inline void norm_backward(const NormBackward &a) {
-	float x[HELD][8], dy[HELD][8], dx[HELD][8], weight[HELD][8], r = load(a.r, blockIdx.x, 0), dot = 0;
+	float x[HELD][8], dy[HELD][8], dx[HELD][8], gain[HELD][8], r = load(a.r, blockIdx.x, 0), dot = 0;
 	EACH(i, HELD) {
 		load8<X>(x[i], a.x, blockIdx.x, held_col(i));
 		load8<DY>(dy[i], a.dy, blockIdx.x, held_col(i));
 		load8<X>(dx[i], a.dx, blockIdx.x, held_col(i));
-		load8<X>(weight[i], a.weight, 0, held_col(i));
+		load8<X>(gain[i], a.gain, 0, held_col(i));
 	}
 	EACH(i, HELD) {
 		EACH(j, 8) {
-			dy[i][j] *= weight[i][j];
+			dy[i][j] *= gain[i][j];
 			dot = fmaf(x[i][j], dy[i][j], dot);
 		}
 	}
@@ -88,9 +88,9 @@ template <Layout X, Layout DY> static __device__ inline void norm_backward(const
 	}
 }
 
-// norm_backward: dx [n,m] += r·(weight∘dy) − x·r³·mean(x∘weight∘dy).
+// norm_backward: dx [n,m] += r·(gain∘dy) − x·r³·mean(x∘gain∘dy).
 KERNEL(norm_backward, NormBackward, 512) {
-	bool x = layout(a.x) == FLOATS && layout(a.dx) == FLOATS && layout(a.weight) == FLOATS;
+	bool x = layout(a.x) == FLOATS && layout(a.dx) == FLOATS && layout(a.gain) == FLOATS;
 	Layout dy = layout(a.dy);
 	if (x && dy == FLOATS) norm_backward<FLOATS, FLOATS>(a);
 	else if (x && dy == HALVES) norm_backward<FLOATS, HALVES>(a);
@@ -100,7 +100,7 @@ KERNEL(norm_backward, NormBackward, 512) {
 struct ReLU {
 	Matrix y, x;
 	uint8_t *positive; // or null
-	int bytes;         // row stride of the mask
+	int bytes;         // of a row of it
 };
 
 // relu: y = max(x, 0), and NaN for NaN. A chunk's bits of x > 0 are one byte.
@@ -134,7 +134,7 @@ KERNEL(relu_backward, ReLUBackward, 256) {
 	store8(a.dx, c.row, c.col, x);
 }
 
-// GELU is the tanh approximation. value also stores the derivative in slope.
+// GELU is the tanh form of it. value returns gelu(x), and in slope its derivative.
 struct GELU {
 	static __device__ inline float value(float x, float &slope) {
 		const float scale = 0.7978845608f, cubic = 0.044715f; // scale is √(2/π)
@@ -203,12 +203,12 @@ template <class F> static __device__ inline void gated_backward(const GatedBackw
 KERNEL(gated_gelu_backward, GatedBackward, 256) { gated_backward<GELU>(a); }
 KERNEL(gated_silu_backward, GatedBackward, 256) { gated_backward<SiLU>(a); }
 
-struct NormWeightParts {
+struct GainParts {
 	Matrix parts, dy, x, r;
-	int rows; // rows of x per partial sum
+	int rows; // of x to a row of parts
 };
 
-template <Layout X, Layout DY> static __device__ inline void norm_weight_parts(const NormWeightParts &a) {
+template <Layout X, Layout DY> static __device__ inline void gain_parts(const GainParts &a) {
 	Chunk c = chunk_of(a.parts.rows, a.parts.cols);
 	if (!c.exists) return;
 	float sum[8] = {0, 0, 0, 0, 0, 0, 0, 0};
@@ -223,12 +223,12 @@ template <Layout X, Layout DY> static __device__ inline void norm_weight_parts(c
 	store8(a.parts, c.row, c.col, sum);
 }
 
-// norm_weight_parts: row p of parts is the sum of dy∘x·r over the p-th rows of x, in order.
-KERNEL(norm_weight_parts, NormWeightParts, 128) {
+// gain_parts: row p of parts is the sum of dy∘x·r over the p-th rows of x, in order.
+KERNEL(gain_parts, GainParts, 128) {
 	Layout x = layout(a.x), dy = layout(a.dy);
-	if (x == FLOATS && dy == FLOATS) norm_weight_parts<FLOATS, FLOATS>(a);
-	else if (x == FLOATS && dy == HALVES) norm_weight_parts<FLOATS, HALVES>(a);
-	else norm_weight_parts<ANY, ANY>(a);
+	if (x == FLOATS && dy == FLOATS) gain_parts<FLOATS, FLOATS>(a);
+	else if (x == FLOATS && dy == HALVES) gain_parts<FLOATS, HALVES>(a);
+	else gain_parts<ANY, ANY>(a);
 }
 
 struct AddParts {

@@ -1,15 +1,15 @@
-// Unfused attention with scores in global memory, for shared attention and for heads that are too
-// wide for the fused kernels.
+// Attention of any width, by way of scores in memory: the shared attention of a few queries as wide
+// as the model, and heads that are too wide for the fused kernels.
 //
-// Scores, probabilities and their gradients have one row per query and one column per key of its
-// segment, zero-padded to a multiple of 64. A block of 4 warps computes a [64,64] tile: row tile
-// blockIdx.x % tiles of segment blockIdx.x / tiles, column tile blockIdx.y. Reductions use a fixed
-// order.
+// Query row i has row i of scores, probabilities and their gradients; the keys of its segment are
+// columns from 0 on, and zeros fill the last tile of 64. Blocks are 4 warps with a tile [64,64] of
+// the result: part blockIdx.x % tiles of the rows of segment blockIdx.x / tiles, part blockIdx.y of
+// the columns. Sums run over all of a segment in a fixed order.
 #include "attention.cuh"
 
 static __device__ inline int whole_tiles(int n) { return (n + 63) / 64 * 64; }
 
-// put_tile writes a warp's rows of a tile to m, skipping rows at or beyond `exist`.
+// put_tile writes a warp's rows of a tile to m, from its row on and below `exist`.
 static __device__ inline void put_tile(const Matrix &m, int row, int exist, int col, const float (&c)[8][4]) {
 	int g = threadIdx.x % 32 / 4, t = threadIdx.x % 4;
 #pragma unroll
@@ -24,12 +24,12 @@ static __device__ inline void put_tile(const Matrix &m, int row, int exist, int 
 	}
 }
 
-// SharedScores computes the float32 scores q·kᵀ + bias. If dout is set, it instead writes P to
-// `scores` and dS to `gradients`, as T, using lse and the row sums of dout∘out.
+// SharedScores: the scores q·kᵀ with bias, float32. With dout, it is P that becomes scores, and dS
+// `gradients`, both of T, from lse and the row sums D of dout∘out.
 struct SharedScores {
 	Matrix scores, gradients, q, k, dout, v;
 	const float *lse, *sums;
-	int64_t lse_step; // row stride of lse
+	int64_t lse_step; // from one row's to the next
 	AttentionSpec spec;
 };
 
@@ -140,20 +140,20 @@ KERNEL(shared_sums, SharedRows, 128) {
 	if (threadIdx.x % 32 == 0) a.sums[row] = sum;
 }
 
-// SharedMatmul: y [queries,…] = p·x, or, with `transposed`, y [keys,…] = pᵀ·x + p2ᵀ·x2, added to y
+// SharedProduct: y [queries,…] = p·x, or, with `turned`, y [keys,…] = pᵀ·x + p2ᵀ·x2, added to y
 // with accumulate. p holds probabilities or gradients of scores; p2 may be empty.
-struct SharedMatmul {
+struct SharedProduct {
 	Matrix y, p, x, p2, x2;
 	const Segment *segments;
 	int tiles, accumulate;
 };
 
-template <class T, bool TRANSPOSED> static __device__ inline void shared_matmul(const SharedMatmul &a) {
+template <class T, bool TURNED> static __device__ inline void shared_product(const SharedProduct &a) {
 	const int PITCH = pitch<T>(64), SIZE = 64 * PITCH;
 	DYNAMIC_SHARED(T, shared);
 	Segment s = a.segments[blockIdx.x / a.tiles];
 	int first = blockIdx.x % a.tiles * 64, col = blockIdx.y * 64, own = threadIdx.x / 32 * 16;
-	int from = TRANSPOSED ? s.k : s.q, exist = (TRANSPOSED ? s.nk : s.nq) - first, depth = TRANSPOSED ? s.nq : s.nk;
+	int from = TURNED ? s.k : s.q, exist = (TURNED ? s.nk : s.nq) - first, depth = TURNED ? s.nq : s.nk;
 	if (exist <= 0) return;
 	int cols = min(a.y.cols - col, 64), steps = (depth + 63) / 64, all = a.p2.p ? 2 * steps : steps;
 	T *room = shared + 4 * SIZE + own * PITCH;
@@ -161,24 +161,24 @@ template <class T, bool TRANSPOSED> static __device__ inline void shared_matmul(
 		bool second = step >= steps;
 		int at = (second ? step - steps : step) * 64;
 		const Matrix &p = second ? a.p2 : a.p, &x = second ? a.x2 : a.x;
-		if (TRANSPOSED) load_tile<T, 64, 64, 128>(to, columns(p, first, 64), s.q + at, s.nq - at);
+		if (TURNED) load_tile<T, 64, 64, 128>(to, columns(p, first, 64), s.q + at, s.nq - at);
 		else load_tile<T, 64, 64, 128>(to, columns(p, at, 64), s.q + first, exist);
-		load_tile<T, 64, 64, 128>(to + SIZE, columns(x, col, cols), (TRANSPOSED ? s.q : s.k) + at, depth - at);
+		load_tile<T, 64, 64, 128>(to + SIZE, columns(x, col, cols), (TURNED ? s.q : s.k) + at, depth - at);
 	};
 	fetch(0, shared);
 	float c[1][8][4] = {};
 	for (int step = 0; step < all; step++) {
 		await_copies();
-		__syncthreads(); // This buffer has arrived, and the other is no longer in use.
+		__syncthreads(); // this pair is there, and nobody reads the other
 		if (step + 1 < all) fetch(step + 1, shared + (step + 1) % 2 * 2 * SIZE);
 		const T *tile = shared + step % 2 * 2 * SIZE;
 		Left<T, 64> left[1];
-		if (TRANSPOSED) left[0].load_transposed(tile + own, PITCH, room);
+		if (TURNED) left[0].load_turned(tile + own, PITCH, room);
 		else left[0].load(tile + own * PITCH, PITCH);
 		multiply(c, left, tile + SIZE, PITCH);
 	}
 	Matrix y = columns(a.y, col, cols);
-	if (TRANSPOSED) {
+	if (TURNED) {
 		int g = threadIdx.x % 32 / 4, t = threadIdx.x % 4;
 #pragma unroll
 		for (int n = 0; n < 8; n++)
@@ -197,7 +197,7 @@ template <class T, bool TRANSPOSED> static __device__ inline void shared_matmul(
 	store_rows<T, 64>(y, from + first + own, exist - own, shared + own * PITCH);
 }
 
-KERNEL(shared_queries_bf16, SharedMatmul, 128) { shared_matmul<uint16_t, false>(a); }
-KERNEL(shared_queries_f32, SharedMatmul, 128) { shared_matmul<float, false>(a); }
-KERNEL(shared_keys_bf16, SharedMatmul, 128) { shared_matmul<uint16_t, true>(a); }
-KERNEL(shared_keys_f32, SharedMatmul, 128) { shared_matmul<float, true>(a); }
+KERNEL(shared_queries_bf16, SharedProduct, 128) { shared_product<uint16_t, false>(a); }
+KERNEL(shared_queries_f32, SharedProduct, 128) { shared_product<float, false>(a); }
+KERNEL(shared_keys_bf16, SharedProduct, 128) { shared_product<uint16_t, true>(a); }
+KERNEL(shared_keys_f32, SharedProduct, 128) { shared_product<float, true>(a); }

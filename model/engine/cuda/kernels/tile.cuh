@@ -1,14 +1,17 @@
-// This header implements shared memory tiles and warp-level matmuls.
+// Tiles: blocks of matrices in shared memory, and products of them by a warp.
 //
-// T is uint16_t for bfloat16 on tensor cores, or float for sequential fmaf. Accumulation is in
-// float32 and in a fixed order, so a row's result is independent of the rest of its tile.
+// T is the element type of both operands: uint16_t for bfloat16, which tensor cores multiply, 16
+// products at a time, or float, with one fmaf after the other. Sums are float32, and each is of one
+// row of the left operand with one of the right one's, in order: a row's bits do not depend on the
+// others of its tile.
 #pragma once
 #include "common.cuh"
 
-// pitch returns a tile's row stride in elements, padded by 16 bytes to avoid bank conflicts.
+// pitch is the length of a tile's rows in elements. The 16 bytes more than the columns need spread
+// the rows over the banks of shared memory.
 template <class T> static __device__ constexpr int pitch(int cols) { return cols + 16 / (int)sizeof(T); }
 
-// columns returns a view of cols columns starting at `first`.
+// columns is m's part of so many columns from `first` on.
 static __device__ inline Matrix columns(const Matrix &m, int first, int cols) {
 	return {(char *)m.p + (int64_t)first * (m.bf16 ? 2 : 4), m.rows, cols, m.ld, m.bf16};
 }
@@ -23,8 +26,8 @@ static __device__ inline void set(uint16_t *to, float x) { *to = to_bf16(x); }
 static __device__ inline float value(float x) { return x; }
 static __device__ inline float value(uint16_t x) { return from_bf16(x); }
 
-// load_tile starts copying rows of m from `first` into a zero-padded tile [ROWS,COLS]. The tile is
-// valid after await_copies and a barrier.
+// load_tile begins to copy rows of m, from `first` on, to a tile [ROWS,COLS]. What lies beyond
+// `exist` rows or m's columns becomes 0. The tile is there after await_copies and a barrier.
 template <class T, int ROWS, int COLS, int THREADS>
 static __device__ inline void load_tile(T *tile, const Matrix &m, int first, int exist) {
 	const int EACH = 16 / sizeof(T), ACROSS = COLS / EACH, DOWN = THREADS / ACROSS;
@@ -49,7 +52,8 @@ static __device__ inline void load_tile(T *tile, const Matrix &m, int first, int
 	}
 }
 
-// store_rows copies a warp's 16 tile rows to m at row `first`, skipping padding rows.
+// store_rows copies a warp's 16 rows of a tile […,COLS] to m, from row `first` on, as far as they
+// exist.
 template <class T, int COLS>
 static __device__ inline void store_rows(const Matrix &m, int first, int exist, const T *rows) {
 	const int EACH = 16 / sizeof(T), ACROSS = COLS / EACH;
@@ -87,7 +91,7 @@ template <int N> static __device__ inline void put_rows(float *rows, int pitch, 
 	}
 }
 
-// Left is the left operand [16,K] of a warp-level matmul.
+// Left is the left operand [16,K] of a warp's products.
 template <class T, int K> struct Left;
 
 template <int K> struct Left<uint16_t, K> {
@@ -101,15 +105,15 @@ template <int K> struct Left<uint16_t, K> {
 		for (int k = 0; k < K / 16; k++) load_matrices(a[k], rows + k * 16);
 	}
 
-	// load_transposed loads 16 columns of a tile [K,…] as rows. Only float32 uses `room`.
-	__device__ void load_transposed(const uint16_t *columns, int pitch, uint16_t *room) {
+	// load_turned takes 16 columns of a tile [K,…], which become rows. `room` is for float32.
+	__device__ void load_turned(const uint16_t *columns, int pitch, uint16_t *room) {
 		int lane = threadIdx.x % 32;
 		columns += (lane / 16 * 8 + lane % 8) * pitch + lane / 8 % 2 * 8;
 #pragma unroll
-		for (int k = 0; k < K / 16; k++) ::load_transposed(a[k], columns + k * 16 * pitch);
+		for (int k = 0; k < K / 16; k++) ::load_turned(a[k], columns + k * 16 * pitch);
 	}
 
-	// take uses the result of an earlier matmul as the operand.
+	// take makes an earlier product the operand.
 	__device__ void take(const float (&c)[K / 8][4], uint16_t *room) {
 #pragma unroll
 		for (int k = 0; k < K / 16; k++)
@@ -127,9 +131,9 @@ template <int K> struct Left<float, K> {
 
 	__device__ void load(const float *rows, int pitch) { this->rows = rows, this->pitch = pitch; }
 
-	// `room` is per-warp scratch space of 16 × (K+4) elements.
-	__device__ void load_transposed(const float *columns, int pitch, float *room) {
-		__syncwarp(); // Other lanes may still be reading the buffer.
+	// `room` is the warp's, 16 rows of K+4.
+	__device__ void load_turned(const float *columns, int pitch, float *room) {
+		__syncwarp(); // others may still read what is there
 		for (int i = threadIdx.x % 32; i < 16 * K; i += 32)
 			room[i % 16 * (K + 4) + i / 16] = columns[i / 16 * pitch + i % 16];
 		__syncwarp();
@@ -175,7 +179,7 @@ static __device__ inline void multiply(
 #pragma unroll
 		for (int n = 0; n < N; n += 2) {
 			uint32_t f[4];
-			load_transposed(f, b + k * 16 * pitch + n * 8);
+			load_turned(f, b + k * 16 * pitch + n * 8);
 #pragma unroll
 			for (int m = 0; m < M; m++) {
 				mma16816(c[m][n], a[m].a[k], f);
@@ -184,7 +188,7 @@ static __device__ inline void multiply(
 		}
 }
 
-// add_products sequentially adds the four terms of x·y to c.
+// add_products adds x·y of four neighbours along K to c, one after the other.
 static __device__ inline float add_products(float c, float4 x, float4 y) {
 	return fmaf(x.w, y.w, fmaf(x.z, y.z, fmaf(x.y, y.y, fmaf(x.x, y.x, c))));
 }
@@ -230,14 +234,15 @@ static __device__ inline void multiply(
 		}
 }
 
-// Rows is a range of rows of a matrix.
+// Rows are some of a matrix.
 struct Rows {
 	Matrix m;
 	int first, exist;
 };
 
-// add_tile adds x·yᵀ to a warp's 16 rows of c [64,64]. All 4 warps must call it. `shared` holds 4
-// tiles [64,64] and needs a barrier before reuse.
+// add_tile adds x·yᵀ to a warp's 16 rows of c [64,64], for rows of x and of y that exist from
+// `first` ones on, over all of their columns. 4 warps call it; `shared` holds 4 tiles [64,64]. A
+// barrier is due before it is used again.
 template <class T>
 static __device__ inline void add_tile(float (&c)[1][8][4], T *shared, const Rows &x, const Rows &y) {
 	const int PITCH = pitch<T>(64), SIZE = 64 * PITCH;
@@ -249,7 +254,7 @@ static __device__ inline void add_tile(float (&c)[1][8][4], T *shared, const Row
 	fetch(0, shared);
 	for (int col = 0, now = 0; col < x.m.cols; col += 64, now ^= 1) {
 		await_copies();
-		__syncthreads(); // This buffer has arrived, and the other is no longer in use.
+		__syncthreads(); // this pair is there, and nobody reads the other
 		if (col + 64 < x.m.cols) fetch(col + 64, shared + (now ^ 1) * 2 * SIZE);
 		const T *tile = shared + now * 2 * SIZE;
 		Left<T, 64> left[1];

@@ -1,8 +1,8 @@
-// These kernels generate operands and hash results for the batch invariance tests, with one warp
-// per row.
+// The engine's trials of cublasLt's algorithms: made operands, and digests of results. A warp takes a
+// row.
 #include "common.cuh"
 
-// mixed is the SplitMix64 finalizer.
+// mixed spreads the bits of x over all of the result (the finalizer of SplitMix64).
 static __device__ inline uint64_t mixed(uint64_t x) {
 	x = (x ^ x >> 30) * 0xbf58476d1ce4e5b9ull;
 	x = (x ^ x >> 27) * 0x94d049bb133111ebull;
@@ -11,15 +11,14 @@ static __device__ inline uint64_t mixed(uint64_t x) {
 
 struct TrialOperand {
 	Matrix m;
-	int first;      // index of m's first row in the random sequence
-	int rows, cols; // if nonzero, the second half of this dimension mirrors the first
-	int negate;      // 1 negates the mirrored half
+	int first;      // row of the endless matrix that m begins with
+	int rows, cols; // if not 0, its second half of these mirrors the first
+	int turns;      // 1: with the other sign
 	float scale;
 	uint32_t seed;
 };
 
-// trial_operand fills m [n,d] with reproducible random values of magnitude 2⁻⁶ to 2⁶ times the
-// scale.
+// trial_operand: m [n,d] = rows of an endless matrix of random numbers, 2⁻⁶ to 2⁶ times the scale.
 KERNEL(trial_operand, TrialOperand, 128) {
 	int i = blockIdx.x * 4 + threadIdx.x / 32, row = a.first + i;
 	if (i >= a.m.rows) return;
@@ -32,7 +31,7 @@ KERNEL(trial_operand, TrialOperand, 128) {
 		uint32_t power = 121 + (uint32_t)(bits >> 32) % 12;
 		float x = __uint_as_float(power << 23 | ((uint32_t)bits & 0x7fffffu)) * a.scale;
 		bool negative = bits >> 63;
-		if (a.negate && (below || right)) negative = !negative;
+		if (a.turns && (below || right)) negative = !negative;
 		store(a.m, i, j, negative ? -x : x);
 	}
 }

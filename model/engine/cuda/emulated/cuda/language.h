@@ -103,7 +103,7 @@ static inline uint32_t __ballot_sync(uint32_t mask, int yes) {
 static inline int __any_sync(uint32_t mask, int yes) { return __ballot_sync(mask, yes) != 0; }
 static inline int __all_sync(uint32_t mask, int yes) { return __ballot_sync(mask, yes) == mask; }
 
-// mma16816 is described in intrinsics.cuh.
+// mma16816 is described in card.cuh.
 static inline void mma16816(float *d, const uint32_t *a, const uint32_t *b) {
 	emulated::Thread *me = emulated::block.current;
 	emulated::Warp *w = me->warp;
@@ -115,7 +115,7 @@ static inline void mma16816(float *d, const uint32_t *a, const uint32_t *b) {
 	for (int i = 0; i < 4; i++) d[i] = w->c[i / 2][l][i % 2];
 }
 
-// load_matrices and load_transposed are described in intrinsics.cuh, as are the copies.
+// load_matrices and load_turned are described in card.cuh, as are the copies.
 static inline void load_matrices(uint32_t *r, const void *row, bool transposed = false) {
 	emulated::Thread *me = emulated::block.current;
 	emulated::Warp *w = me->warp;
@@ -132,7 +132,7 @@ static inline void load_matrices(uint32_t *r, const void *row, bool transposed =
 	});
 	memcpy(r, w->loaded[me->lane], 16);
 }
-static inline void load_transposed(uint32_t *r, const void *row) { load_matrices(r, row, true); }
+static inline void load_turned(uint32_t *r, const void *row) { load_matrices(r, row, true); }
 
 // Copies are deferred as long as possible, so a thread that does not wait reads stale data.
 static inline void copy_later(void *shared, const void *from, size_t size, bool exist) {

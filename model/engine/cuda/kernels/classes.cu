@@ -1,5 +1,5 @@
-// Cross-entropy and argmax over large vocabularies. Each block handles 4,096 columns of a row,
-// which keeps occupancy high for small batches. The split depends only on the column count.
+// Cross-entropy and argmax over large vocabularies. A row is cut into parts of 4,096 columns, each
+// a block's, so that few rows keep a card busy. The cuts depend on the number of columns alone.
 #include "chunk.cuh"
 
 #define PART_COLS 4096
@@ -51,7 +51,7 @@ KERNEL(cross_entropy, CrossEntropy, 128) {
 	sum = log32(warp_sum(sum));
 	if (lane) return;
 	store(a.lse, row, 0, top + sum);
-	// Subtracting nearby values is exact, which keeps small losses accurate.
+	// The difference of near numbers is exact, so that a small loss is as precise as a large one.
 	store(a.loss, row, 0, top - load(a.logits, row, a.targets[row]) + sum);
 }
 
