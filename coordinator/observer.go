@@ -13,7 +13,8 @@ import (
 // Observer is a set of callbacks that report the activity of a replica. Any of them may be nil.
 // They may be called concurrently and must not block.
 type Observer struct {
-	// Opened is called once the raft log is open. state is safe for concurrent use until Run returns.
+	// Opened is called once the raft log is open. state is safe for concurrent use until Run
+	// returns.
 	Opened func(state func() ReplicaState)
 	// JobStarted is called when a job starts or resumes, with the number of committed steps.
 	JobStarted func(spec job.Spec, step ids.Step)

@@ -20,16 +20,15 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
-// fakeBlobs is a coordinator's blob service as a worker sees it. Fetch streams the pieces, then
-// failure; Store keeps what comes and answers.
+// fakeBlobs is a scripted Blobs client.
 type fakeBlobs struct {
-	fetch   [][]byte // the pieces
-	failure error    // after the pieces; nil is their end
-	fetched int      // counts calls of Fetch
+	fetch   [][]byte
+	failure error // Returned after the chunks; nil means EOF.
+	fetched int   // counts calls of Fetch
 
-	head     *coordpb.BlobHeader // of the last Store
-	stored   []byte              // by the last Store
-	response error               // to Store
+	head     *coordpb.BlobHeader
+	stored   []byte
+	response error
 }
 
 func (d *fakeBlobs) Fetch(ctx context.Context, _ *coordpb.FetchBlob, _ ...grpc.CallOption) (
@@ -46,7 +45,6 @@ func (d *fakeBlobs) Store(ctx context.Context, _ ...grpc.CallOption) (
 	return &fakeStore{blobs: d}, nil
 }
 
-// fakeFetch is the stream of a Fetch.
 type fakeFetch struct {
 	grpc.ClientStream
 	ctx     context.Context
@@ -68,7 +66,6 @@ func (g *fakeFetch) Recv() (*coordpb.BlobChunk, error) {
 	return &coordpb.BlobChunk{Data: p}, nil
 }
 
-// fakeStore is the stream of a Store.
 type fakeStore struct {
 	grpc.ClientStream
 	blobs *fakeBlobs
@@ -76,7 +73,7 @@ type fakeStore struct {
 
 func (t *fakeStore) Send(m *coordpb.StoreBlob) error {
 	if t.blobs.response != nil {
-		return io.EOF // as gRPC does: the reason is in the answer
+		return io.EOF // Like gRPC, return the cause from CloseAndRecv.
 	}
 	if h := m.GetHead(); h != nil {
 		t.blobs.head = h
@@ -152,8 +149,7 @@ func TestFetchOnlyWhatIsMissing(t *testing.T) {
 	}
 }
 
-// After a transfer of anything but the state, the trainer does not take what it holds for a state,
-// and can fetch it again.
+// After a failed transfer, the trainer treats its state as invalid and can download it again.
 func TestFetchRefuses(t *testing.T) {
 	data, b := stateAfter(5, 4)
 	_, other := stateAfter(6, 4)
@@ -208,7 +204,7 @@ func TestStoreSendsTheState(t *testing.T) {
 	for code, kind := range map[codes.Code]error{
 		codes.Aborted:         errUnreportable,
 		codes.Unavailable:     errTransfer,
-		codes.InvalidArgument: nil, // neither
+		codes.InvalidArgument: nil,
 	} {
 		err := tr.storeState(t.Context(), &fakeBlobs{response: status.Error(code, "the reason")}, 3)
 		if err == nil || !strings.Contains(err.Error(), "the reason") {
@@ -222,7 +218,7 @@ func TestStoreSendsTheState(t *testing.T) {
 	}
 }
 
-// FuzzFetch transfers any bytes in pieces of any size: the result is the state that was asked for,
+// FuzzFetch transfers any bytes in chunks of any size: the result is the state that was asked for,
 // or an error and no state.
 func FuzzFetch(f *testing.F) {
 	const n = 5

@@ -15,18 +15,18 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// notingObjective is an objective of one parameter that notes how many micro-batches its calls
+// recordingObjective is an objective of one parameter that notes how many micro-batches its calls
 // have. A pair takes a millisecond. Its loss is its source's first token, and one of token 13
 // fails.
-type notingObjective struct {
+type recordingObjective struct {
 	fakeObjective
 	shares bool
 	calls  []int
 }
 
-func (o *notingObjective) sharesPasses() bool { return o.shares }
+func (o *recordingObjective) sharesPasses() bool { return o.shares }
 
-func (o *notingObjective) lossGrads(_ []float32, microBatches [][]model.Pair, _ []float32) ([]*contribution, error) {
+func (o *recordingObjective) lossGrads(_ []float32, microBatches [][]model.Pair, _ []float32) ([]*contribution, error) {
 	o.calls = append(o.calls, len(microBatches))
 	var list []*contribution
 	for _, pairs := range microBatches {
@@ -60,7 +60,7 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 		name   string
 		shares bool
 		tokens []int32
-		cached []int // of the shard
+		cached []int
 		calls  []int
 		bad    string
 	}{
@@ -73,7 +73,7 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				o := &notingObjective{fakeObjective: 1, shares: c.shares}
+				o := &recordingObjective{fakeObjective: 1, shares: c.shares}
 				tr := newTestTrainer(1)
 				tr.objective, tr.acc, tr.grad = o, allreduce.NewAccumulator(3), make([]float32, 1)
 				p := planOf(c.tokens...)
@@ -117,7 +117,7 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 }
 
 func TestCallSize(t *testing.T) {
-	p := planOf(slices.Repeat([]int32{1}, maxCallRows)...) // of 2 rows each
+	p := planOf(slices.Repeat([]int32{1}, maxCallRows)...)
 	tr := newTestTrainer(1)
 	for _, c := range []struct {
 		microBatches int
@@ -132,11 +132,11 @@ func TestCallSize(t *testing.T) {
 	}
 }
 
-// Before it computes for long, a worker says what it begins with: it is to get that again if the
-// step is done again.
-func TestWorkerSaysWhatItBegins(t *testing.T) {
+// A worker reports in-progress micro-batches before a long call, so that a retry assigns them to it
+// again.
+func TestProgressPrecedesLongCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &notingObjective{fakeObjective: 1, shares: true}
+		o := &recordingObjective{fakeObjective: 1, shares: true}
 		tr := newTestTrainer(1)
 		tr.objective, tr.acc, tr.grad = o, allreduce.NewAccumulator(3), make([]float32, 1)
 		for _, c := range []struct {

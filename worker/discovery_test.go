@@ -18,7 +18,7 @@ func TestDiscoveryOrder(t *testing.T) {
 	no := errors.New("refused")
 	silent := fmt.Errorf("%w: stopped", errUnresponsive)
 	type round struct {
-		answers []error // to each question; nil takes the worker and is the round's last
+		answers []error // The result of each attempt; nil ends the round.
 		asked   []string
 	}
 	for name, rounds := range map[string][]round{

@@ -33,8 +33,7 @@ type scriptedStream struct {
 
 var errScriptOver = errors.New("the script is over")
 
-// Recv is called by the session's goroutine. The stream ends when the work that the script asked
-// for is done, has failed, or takes long.
+// Recv returns the next scripted message, and ends the stream once the requested work is done.
 func (s *scriptedStream) Recv() (*coordpb.CoordinatorMessage, error) {
 	if len(s.lines) > 0 {
 		m := s.lines[0]
@@ -61,12 +60,11 @@ func (s *scriptedStream) Send(m *coordpb.WorkerMessage) error {
 
 func (s *scriptedStream) CloseSend() error { return nil }
 
-// FuzzCoordinatorMessages has a coordinator send any messages, in any order. The session ends with
-// an error that names the reason, or well after a Finish, and never with a panic; no goroutine goes
-// on afterwards, and the memory used is in proportion to the messages.
+// FuzzCoordinatorMessages sends a worker arbitrary messages. The session must end with an error or
+// after Finish, without a panic, a goroutine leak or excessive allocation.
 //
-// The first byte is how many messages of a good beginning (welcome, generation, plan) come first.
-// Then comes each message after its length.
+// The first byte selects a valid prefix (welcome, generation, plan). Length-prefixed messages
+// follow.
 func FuzzCoordinatorMessages(f *testing.F) {
 	backbone, err := model.Open(testmodel.Dir(f), model.Options{Threads: 1})
 	if err != nil {
@@ -293,7 +291,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 			t.Error("the session ended without a reason")
 		}
 		if n := s.session.unfinished.Load(); n != 0 {
-			t.Errorf("%d generations go on after the session", n)
+			t.Errorf("%d generations outlive the session", n)
 		}
 		if used := after.TotalAlloc - before.TotalAlloc; used > 256<<20+uint64(size)<<16 {
 			t.Errorf("%d bytes of messages took %d bytes of memory", size, used)

@@ -14,12 +14,12 @@ func TestHeartbeatsOf(t *testing.T) {
 	for _, tt := range []struct {
 		intervalMs, timeoutMs int64
 		interval, timeout     time.Duration
-		want                  string // in the error
+		want                  string // A substring of the expected error.
 	}{
 		{1000, 7000, time.Second, 7 * time.Second, ""},
 		{1000, 1001, time.Second, 1001 * time.Millisecond, ""},
 		{hour, 5 * hour, time.Hour, 5 * time.Hour, ""},
-		{400, 0, 400 * time.Millisecond, 2 * time.Second, ""}, // an older coordinator
+		{400, 0, 400 * time.Millisecond, 2 * time.Second, ""},
 		{0, 0, time.Second, 5 * time.Second, ""},
 		{-1, 0, time.Second, 5 * time.Second, ""},
 		{0, 2000, time.Second, 2 * time.Second, ""},

@@ -120,8 +120,8 @@ type worker struct {
 	seeking, warned time.Time
 }
 
-// PermanentError reports a failure that a restart would not fix: the coordinator rejected the worker,
-// the job failed, or this machine cannot run it.
+// PermanentError reports a failure that a restart would not fix: the coordinator rejected the
+// worker, the job failed, or this machine cannot run it.
 type PermanentError struct{ Err error }
 
 func (e *PermanentError) Error() string { return e.Err.Error() }

@@ -25,7 +25,7 @@ func open(t *testing.T, dir string) *Store {
 
 func blobOf(data []byte) ids.Blob { return ids.Blob{Digest: ids.Sum(data), Size: int64(len(data))} }
 
-// put writes data as the blob b, in pieces, and returns the first error.
+// put writes data in chunks and returns the first error.
 func put(s *Store, b ids.Blob, data []byte) error {
 	w, err := s.Create(b)
 	if err != nil {
@@ -62,7 +62,7 @@ func files(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-func TestBlobsStay(t *testing.T) {
+func TestPersistence(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "blobs")
 	s := open(t, dir)
 	if s.Any() || len(files(t, dir)) > 0 {
@@ -73,7 +73,7 @@ func TestBlobsStay(t *testing.T) {
 		if s.Has(b.Digest) {
 			t.Errorf("the store has %q before it was written", data)
 		}
-		for range 2 { // to store it again does no harm
+		for range 2 { // Storing is idempotent.
 			if err := put(s, b, data); err != nil {
 				t.Fatal(err)
 			}
@@ -107,7 +107,7 @@ func TestBlobsStay(t *testing.T) {
 	}
 }
 
-// Bytes that are not those of the announced blob leave nothing, and do not touch the other blobs.
+// A write with the wrong content leaves no file and does not affect other blobs.
 func TestWrongBytesLeaveNothing(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
@@ -120,7 +120,7 @@ func TestWrongBytesLeaveNothing(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		data []byte
-		want string // part of the error
+		want string // A substring of the expected error.
 	}{
 		{"torn", data[:10], "ends after 10 bytes, want 18"},
 		{"empty", nil, "ends after 0 bytes, want 18"},
@@ -201,16 +201,15 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// A reader notices damage, and a store that is opened again sets the corrupt blob aside and logs
-// what it found.
-func TestDamage(t *testing.T) {
+// Reads detect corruption, and reopening the store sets the corrupt blob aside.
+func TestCorruption(t *testing.T) {
 	good, bad := []byte("good"), []byte("to be corrupt")
 	flipped, torn := bytes.Replace(bad, []byte("p"), []byte("n"), 1), bad[:5]
 	for _, c := range []struct {
 		name   string
 		data   []byte // what the file holds in place of bad
-		read   string // part of the error of reading it
-		logged string // part of what the store that is opened again logs
+		read   string // A substring of the expected error.
+		logged string // A substring of the log after reopening.
 	}{
 		{"flipped", flipped, "has digest", "of 13 bytes has digest " + ids.Sum(flipped).Short()},
 		{"torn", torn, "has 5 bytes, want 13", "of 5 bytes has digest " + ids.Sum(torn).Short()},

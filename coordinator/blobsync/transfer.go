@@ -30,7 +30,9 @@ func (s *Sync) fetch(ctx context.Context, addr string, b ids.Blob) (err error) {
 	began := time.Now()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	idle := time.AfterFunc(s.opts.IdleTimeout, func() { cancel(fmt.Errorf("no data received for %v", s.opts.IdleTimeout)) })
+	idle := time.AfterFunc(s.opts.IdleTimeout, func() {
+		cancel(fmt.Errorf("no data received for %v", s.opts.IdleTimeout))
+	})
 	defer idle.Stop()
 	conn, err := s.opts.Dial(addr)
 	if err != nil {

@@ -27,13 +27,13 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// testReplica is a replica that is alone, leads a job whose states are blobs, and serves them.
+// testReplica is a single-node leader that serves a job's blobs.
 type testReplica struct {
 	node   *replica.Node
 	sync   *Sync
-	dir    string              // of the blobs
-	client coordpb.BlobsClient // of its services
-	addr   string              // of its services
+	dir    string
+	client coordpb.BlobsClient
+	addr   string
 }
 
 // dial connects to services without TLS.
@@ -87,7 +87,7 @@ func newTestReplica(t *testing.T) *testReplica {
 	return r
 }
 
-// store sends a head, unless it is nil, and pieces, and returns the answer.
+// store uploads an optional header and the chunks.
 func (r *testReplica) store(head *coordpb.BlobHeader, chunks ...[]byte) error {
 	stream, err := r.client.Store(context.Background())
 	if err != nil {
@@ -126,8 +126,8 @@ func (r *testReplica) fetch(digest ids.Digest) ([]byte, error) {
 	}
 }
 
-// goesOn fails the test if the replica has ended.
-func (r *testReplica) goesOn(t *testing.T) {
+// requireRunning fails the test if the replica has stopped.
+func (r *testReplica) requireRunning(t *testing.T) {
 	t.Helper()
 	select {
 	case err := <-r.node.Broken():
@@ -155,11 +155,11 @@ func (r *testReplica) endsWith(t *testing.T, wants ...string) {
 			}
 		}
 	default:
-		t.Errorf("the replica goes on, want it to end with an error with %q", wants)
+		t.Errorf("the replica continues, want it to end with an error with %q", wants)
 	}
 }
 
-// put stores a state as a worker whom a plan has asked for it.
+// put performs an expected upload.
 func (r *testReplica) put(t *testing.T, step int64, data []byte) ids.Blob {
 	t.Helper()
 	b := blobOf(data)
@@ -186,7 +186,7 @@ func (r *testReplica) commit(t *testing.T, step int64, b ids.Blob) {
 	}}})
 }
 
-// waitUntilBusy waits until an upload is under way, or is not any more.
+// waitUntilBusy waits for an upload to start or end.
 func (r *testReplica) waitUntilBusy(u Upload, want bool) {
 	for {
 		r.sync.mu.Lock()
@@ -217,8 +217,7 @@ func headOf(step int64, b ids.Blob) *coordpb.BlobHeader {
 	return &coordpb.BlobHeader{WorkerId: "w", Generation: 1, Step: step, Digest: b.Digest[:], Size: b.Size}
 }
 
-// TestStoreRefuses: what a worker stores is taken if it was asked for and is what its head
-// announces. Anything else is refused, with what was found, and leaves nothing behind.
+// Unexpected or mismatched uploads are rejected and leave no files.
 func TestStoreRefuses(t *testing.T) {
 	r := newTestReplica(t)
 	data := stateOf(1, 3*coordpb.ChunkSize/2)
@@ -278,11 +277,10 @@ func TestStoreRefuses(t *testing.T) {
 	if err := r.store(headOf(1, b), halves...); err != nil {
 		t.Errorf("the right state after all that: error %v", err)
 	}
-	r.goesOn(t)
+	r.requireRunning(t)
 }
 
-// TestStore: an upload may be repeated after it broke off or after its answer was lost, but there
-// is one at a time, and one state after a step.
+// An upload can be retried, but not run concurrently or with different content.
 func TestStore(t *testing.T) {
 	r := newTestReplica(t)
 	data := stateOf(1, 3*coordpb.ChunkSize/2)
@@ -291,7 +289,7 @@ func TestStore(t *testing.T) {
 	r.sync.ExpectUpload(u, b.Size)
 	halves := [][]byte{data[:coordpb.ChunkSize], data[coordpb.ChunkSize:]}
 
-	// One stream sends its head and breaks off later; another comes meanwhile.
+	// Start a second stream while the first is still open.
 	ctx, breakOff := context.WithCancel(context.Background())
 	stream, err := r.client.Store(ctx)
 	if err != nil {
@@ -321,10 +319,10 @@ func TestStore(t *testing.T) {
 	if r.sync.LastTransfer("w").IsZero() || !r.sync.LastTransfer("x").IsZero() {
 		t.Error("w sent pieces and has no transfer, or x sent none and has one")
 	}
-	r.goesOn(t)
+	r.requireRunning(t)
 }
 
-// TestSweep: a stored state stays while it may be committed, and goes when it cannot be any more.
+// An uploaded state is retained exactly as long as it can still be committed.
 func TestSweep(t *testing.T) {
 	r := newTestReplica(t)
 	put := func(step int64) ids.Blob {
@@ -359,9 +357,8 @@ func TestSweep(t *testing.T) {
 	left("in the next generation,", two)
 }
 
-// TestFetchDiscardsADamagedBlob: a damaged blob is not sent as if it were whole, and is gone
-// afterwards. If it is lost for good, a replica that is alone ends.
-func TestFetchDiscardsADamagedBlob(t *testing.T) {
+// A corrupt blob is discarded instead of served. A single replica that needs it then stops.
+func TestFetchDiscardsCorruptBlob(t *testing.T) {
 	r := newTestReplica(t)
 	data := stateOf(1, 1000)
 	b := r.put(t, 1, data)
@@ -374,23 +371,22 @@ func TestFetchDiscardsADamagedBlob(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := r.fetch(b.Digest)
-	refused(t, "a damaged blob", err, codes.Unavailable, "want "+b.Digest.Short())
+	refused(t, "a corrupt blob", err, codes.Unavailable, "want "+b.Digest.Short())
 	if r.sync.Has(b) {
-		t.Error("the damaged blob is still here")
+		t.Error("the corrupt blob is still here")
 	}
 
-	// While this replica of a queue has not loaded the job, the blob may be its initial state.
+	// Until the job is loaded, the blob might be its initial state.
 	r.sync.round(t.Context())
 	r.sync.opts.LoadedJob = func() *job.Job { return &job.Job{ID: "another"} }
 	r.sync.round(t.Context())
-	r.goesOn(t)
+	r.requireRunning(t)
 	r.sync.opts.LoadedJob = func() *job.Job { return &job.Job{ID: "job"} }
 	r.sync.round(t.Context())
 	r.endsWith(t, b.Digest.String(), r.dir)
 }
 
-// TestStoreOnAFullDisk: a disk that takes no more ends the replica before it has acknowledged
-// anything. The other replicas have copies of their own.
+// A full disk stops the replica before it acknowledges the upload.
 func TestStoreOnAFullDisk(t *testing.T) {
 	r := newTestReplica(t)
 	data := stateOf(1, 100)
@@ -406,8 +402,7 @@ func TestStoreOnAFullDisk(t *testing.T) {
 	r.endsWith(t, r.dir)
 }
 
-// TestFetchFromAReplica: a replica fetches a blob from another, and refuses one that differs from
-// what it asked for.
+// A replica verifies the blobs that it downloads from another.
 func TestFetchFromAReplica(t *testing.T) {
 	from, to := newTestReplica(t), newTestReplica(t)
 	b := from.put(t, 1, stateOf(1, 3*coordpb.ChunkSize/2))
@@ -431,5 +426,5 @@ func TestFetchFromAReplica(t *testing.T) {
 	if err := to.sync.fetch(t.Context(), from.addr, b); err != nil || !to.sync.Has(b) {
 		t.Errorf("error %v, want the blob", err)
 	}
-	to.goesOn(t)
+	to.requireRunning(t)
 }

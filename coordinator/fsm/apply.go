@@ -19,15 +19,15 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 	// These entries are valid whether or not a job runs.
 	switch b := e.Body.(type) {
 	case *fsmpb.Entry_CoordinatorJoined:
-		return e, m.joinCoordinator(b.CoordinatorJoined)
+		return e, joinCoordinator(m, b.CoordinatorJoined)
 	case *fsmpb.Entry_JobQueued:
-		return e, m.enqueueJob(b.JobQueued)
+		return e, enqueueJob(m, b.JobQueued)
 	case *fsmpb.Entry_JobCancelled:
-		return e, m.cancelJob(b.JobCancelled)
+		return e, cancelJob(m, b.JobCancelled)
 	case *fsmpb.Entry_JobPrioritized:
-		return e, m.prioritizeJob(b.JobPrioritized)
+		return e, prioritizeJob(m, b.JobPrioritized)
 	case *fsmpb.Entry_JobStarted:
-		return e, m.startJob(b.JobStarted)
+		return e, startJob(m, b.JobStarted)
 	}
 	// All other entries require a running job.
 	switch {
@@ -40,17 +40,17 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 	}
 	switch b := e.Body.(type) {
 	case *fsmpb.Entry_GenerationStarted:
-		err = m.startGeneration(b.GenerationStarted)
+		err = startGeneration(m, b.GenerationStarted)
 	case *fsmpb.Entry_StateOffered:
-		err = m.offerState(b.StateOffered)
+		err = offerState(m, b.StateOffered)
 	case *fsmpb.Entry_StepCommitted:
-		err = m.commitStep(b.StepCommitted)
+		err = commitStep(m, b.StepCommitted)
 	case *fsmpb.Entry_EvaluationCommitted:
-		err = m.commitEvaluation(b.EvaluationCommitted)
+		err = commitEvaluation(m, b.EvaluationCommitted)
 	case *fsmpb.Entry_JobFinished:
-		err = m.finishJob(b.JobFinished)
+		err = finishJob(m, b.JobFinished)
 	case *fsmpb.Entry_JobFailed:
-		err = m.failJob(b.JobFailed)
+		err = failJob(m, b.JobFailed)
 	default:
 		err = fmt.Errorf("log entry of %d bytes: unknown kind of entry; was it written by a newer version?", len(data))
 	}
@@ -58,7 +58,7 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 }
 
 // joinCoordinator adds a replica or replaces its address.
-func (m *Machine) joinCoordinator(e *fsmpb.CoordinatorJoined) error {
+func joinCoordinator(m *Machine, e *fsmpb.CoordinatorJoined) error {
 	_, known := m.replicas[e.Id]
 	switch {
 	case e.Id == "" || e.WorkerAddr == "":
@@ -74,7 +74,7 @@ func (m *Machine) joinCoordinator(e *fsmpb.CoordinatorJoined) error {
 }
 
 // startJob starts the first job in the queue.
-func (m *Machine) startJob(e *fsmpb.JobStarted) error {
+func startJob(m *Machine, e *fsmpb.JobStarted) error {
 	switch {
 	case e.JobId == "":
 		return reject("job without an id")
@@ -87,7 +87,7 @@ func (m *Machine) startJob(e *fsmpb.JobStarted) error {
 	if err != nil {
 		return err
 	}
-	if err := m.dequeueJob(e.JobId); err != nil {
+	if err := dequeueJob(m, e.JobId); err != nil {
 		return err
 	}
 	m.job = &fsmpb.JobStarted{
@@ -102,7 +102,7 @@ func (m *Machine) startJob(e *fsmpb.JobStarted) error {
 }
 
 // startGeneration replaces the ring and withdraws any offer, because its step will be recomputed.
-func (m *Machine) startGeneration(e *fsmpb.GenerationStarted) error {
+func startGeneration(m *Machine, e *fsmpb.GenerationStarted) error {
 	switch {
 	case m.job == nil:
 		return reject("generation %d before any job", e.Generation)
@@ -129,7 +129,7 @@ func (m *Machine) startGeneration(e *fsmpb.GenerationStarted) error {
 }
 
 // offerState records an offer of the current generation; there is at most one at a time.
-func (m *Machine) offerState(e *fsmpb.StateOffered) error {
+func offerState(m *Machine, e *fsmpb.StateOffered) error {
 	d, err := ids.DigestOf(e.Digest)
 	switch {
 	case m.job == nil:
@@ -151,7 +151,7 @@ func (m *Machine) offerState(e *fsmpb.StateOffered) error {
 
 // commitStep atomically commits a step and the earlier steps batched with it. Only the last step
 // carries a state.
-func (m *Machine) commitStep(e *fsmpb.StepCommitted) error {
+func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 	if m.job == nil {
 		return reject("step %d before any job", e.Step)
 	}
@@ -194,7 +194,7 @@ func (m *Machine) commitStep(e *fsmpb.StepCommitted) error {
 	// Nothing fails from here on.
 	for i, s := range all {
 		m.history = chainHistory(m.history, ids.Step(s.Step), batches[i], states[i])
-		m.addRecord(recordOf(s))
+		addRecord(m, recordOf(s))
 		epoch := int((s.Step - 1) / m.job.StepsPerEpoch)
 		for len(m.epochs) <= epoch {
 			m.epochs = append(m.epochs, EpochStat{})
@@ -209,7 +209,7 @@ func (m *Machine) commitStep(e *fsmpb.StepCommitted) error {
 
 // addRecord appends a record and retains the last recentSteps. Slices returned by Recent remain
 // valid.
-func (m *Machine) addRecord(r StepRecord) {
+func addRecord(m *Machine, r StepRecord) {
 	if len(m.recent) == recentSteps {
 		m.recent = m.recent[1:]
 	}
@@ -217,7 +217,7 @@ func (m *Machine) addRecord(r StepRecord) {
 }
 
 // commitEvaluation records the evaluation of the committed state, which may become the best one.
-func (m *Machine) commitEvaluation(e *fsmpb.EvaluationCommitted) error {
+func commitEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
 	switch {
 	case m.job == nil:
 		return reject("evaluation before any job")
@@ -238,7 +238,7 @@ func (m *Machine) commitEvaluation(e *fsmpb.EvaluationCommitted) error {
 }
 
 // finishJob ends the job after its last step, or earlier once its patience is exhausted.
-func (m *Machine) finishJob(e *fsmpb.JobFinished) error {
+func finishJob(m *Machine, e *fsmpb.JobFinished) error {
 	switch {
 	case m.job == nil:
 		return reject("finish before any job")
@@ -253,7 +253,7 @@ func (m *Machine) finishJob(e *fsmpb.JobFinished) error {
 }
 
 // failJob ends the job without a result.
-func (m *Machine) failJob(e *fsmpb.JobFailed) error {
+func failJob(m *Machine, e *fsmpb.JobFailed) error {
 	switch {
 	case m.job == nil:
 		return reject("failure before any job")

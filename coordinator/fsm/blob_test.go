@@ -38,14 +38,14 @@ func TestBlobs(t *testing.T) {
 	mustApply(t, m, evaluation(2, 30), offer(1, 3))
 	mustKeep(blob(2), blob(3))
 
-	// Nobody can commit what the generation before has offered.
+	// An offer from the previous generation can no longer be committed.
 	mustApply(t, m, generation(2, 2, "a"))
 	mustKeep(blob(2))
 	if m.Offered() != nil {
 		t.Errorf("%+v is offered after its generation", m.Offered())
 	}
 
-	// A small state is no blob, even if the states before it are.
+	// An inline state may follow blob states.
 	mustApply(t, m, step(2, 3))
 	mustKeep(blob(2))
 	mustApply(t, m, withBlob(step(2, 4)))
@@ -82,7 +82,7 @@ func TestBlobRejections(t *testing.T) {
 		name   string
 		before []*fsmpb.Entry
 		entry  *fsmpb.Entry
-		want   string // part of the rejection
+		want   string // A substring of the expected error.
 	}{
 		{"offer before the job", nil, offer(0, 1), "before any job"},
 		{"offer of another generation", running, offer(2, 2), "generation 2 offered, current is 1"},
@@ -116,9 +116,10 @@ func TestBlobRejections(t *testing.T) {
 
 func TestRestoreRefusesBlobs(t *testing.T) {
 	m := New()
-	mustApply(t, m, queued("job"), withBlob(job(4, 2)), generation(1, 0, "a"), evaluation(0, 1), withBlob(step(1, 1)), offer(1, 2))
+	mustApply(t, m, queued("job"), withBlob(job(4, 2)), generation(1, 0, "a"), evaluation(0, 1),
+		withBlob(step(1, 1)), offer(1, 2))
 	for _, c := range []struct {
-		want   string // part of the error
+		want   string // A substring of the expected error.
 		change func(*fsmpb.Snapshot)
 	}{
 		{"best state, a blob of -1 bytes: want at least 1", func(s *fsmpb.Snapshot) { s.BestSize = -1 }},

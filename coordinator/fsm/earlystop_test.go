@@ -37,7 +37,8 @@ func TestStale(t *testing.T) {
 
 func TestEarlyStop(t *testing.T) {
 	m := New()
-	mustApply(t, m, queued("job"), impatient(10, 2), generation(1, 0, "w"), evaluation(0, 30), step(1, 1), evaluation(1, 20))
+	mustApply(t, m, queued("job"), impatient(10, 2), generation(1, 0, "w"), evaluation(0, 30), step(1, 1),
+		evaluation(1, 20))
 	mustReject(t, m, "stop with patience left", finishEarly(),
 		"1 evaluations in a row without an improvement with a patience of 2")
 	mustApply(t, m, step(1, 2))
@@ -66,7 +67,7 @@ func TestEarlyStop(t *testing.T) {
 	mustReject(t, m, "a second end", finishEarly(), "finished")
 }
 
-// TestNoEarlyStop: a job has no patience, or exhausts it at its last step.
+// Early stopping is disabled, or triggers only at the last step.
 func TestNoEarlyStop(t *testing.T) {
 	for _, c := range []struct {
 		name     string

@@ -20,7 +20,7 @@ func blob(t int64) ids.Blob {
 	return ids.Blob{Digest: ids.Sum(stateAfter(t)), Size: int64(len(stateAfter(t)))}
 }
 
-// job starts a job without a queue.
+// job starts the queued job named "job".
 func job(total, perEpoch int64) *fsmpb.Entry {
 	d := ids.Sum(stateAfter(0))
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: &fsmpb.JobStarted{
@@ -33,7 +33,7 @@ func job(total, perEpoch int64) *fsmpb.Entry {
 	}}}
 }
 
-// impatient starts a job that ends after a number of evaluations without an improvement.
+// impatient starts a job with early stopping.
 func impatient(total, patience int64) *fsmpb.Entry {
 	return edit(job(total, 2), (*fsmpb.Entry).GetJobStarted, func(e *fsmpb.JobStarted) { e.Patience = patience })
 }

@@ -61,7 +61,7 @@ func TestRejectionsChangeNothing(t *testing.T) {
 		name   string
 		before []*fsmpb.Entry
 		entry  *fsmpb.Entry
-		want   string // part of the rejection
+		want   string // A substring of the expected error.
 	}{
 		{"second job", running, job(3, 2), "already started"},
 		{"job without id", nil, editJob(job(3, 2), func(j *fsmpb.JobStarted) { j.JobId = "" }), "without an id"},
@@ -72,7 +72,7 @@ func TestRejectionsChangeNothing(t *testing.T) {
 		{"generation before the job", nil, generation(1, 0, "a"), "before any job"},
 		{"generation skipped", running, generation(3, 1, "a"), "generation 3 after generation 1"},
 		{"generation resumes in the past", running, generation(2, 0, "a"), "resumes at step 0, committed is 1"},
-		{"generation of nobody", running, generation(2, 1), "without members"},
+		{"empty generation", running, generation(2, 1), "without members"},
 		{"generation with a member twice", running, generation(2, 1, "a", "a"), "repeated"},
 		{"generation with other numerics", otherNumerics, withNumerics(generation(3, 0, "a"), "y/f32"),
 			`computes with "y/f32", the job with "x/f32"`},
@@ -115,7 +115,7 @@ func TestRejectionsChangeNothing(t *testing.T) {
 	}
 }
 
-// An entry that cannot be read is no rejection: the replica must stop.
+// An unreadable entry is a fatal error, not a rejection.
 func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 	good := encode(t, step(1, 2))
 	flipped := bytes.Clone(good)
@@ -125,7 +125,7 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		data []byte
-		want string // part of the error
+		want string // A substring of the expected error.
 	}{
 		{"flipped", flipped, "corrupted"},
 		{"cut", good[:len(good)-1], "corrupted"},
@@ -150,7 +150,7 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 	}
 }
 
-func TestStepsTogetherAreStepsOneByOne(t *testing.T) {
+func TestBatchedStepsMatchSingleSteps(t *testing.T) {
 	one, three := New(), New()
 	mustApply(t, one, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1), step(1, 2), step(1, 3))
 	mustApply(t, three, queued("job"), job(4, 2), generation(1, 0, "a"), steps(step(1, 3), step(1, 1), step(1, 2)))
@@ -180,7 +180,7 @@ func TestSnapshotRestoresEverything(t *testing.T) {
 	mustApply(t, m, rest...)
 	mustApply(t, r, rest...)
 	if !bytes.Equal(snapshot(t, m), snapshot(t, r)) || m.History() != r.History() {
-		t.Error("the restored machine goes on differently")
+		t.Error("the restored machine continues differently")
 	}
 }
 
@@ -207,7 +207,7 @@ func TestRestoreRefuses(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		data []byte
-		want string // part of the error
+		want string // A substring of the expected error.
 	}{
 		{"truncated", good[:len(good)-3], "snapshot of"},
 		{"newer version", edited(t, m, func(s *fsmpb.Snapshot) { s.Version = 99 }), "version 99, this build reads 1"},
@@ -239,7 +239,7 @@ func TestHistoryTellsBatchesApart(t *testing.T) {
 	}
 }
 
-func TestFailedJobTakesNothingMore(t *testing.T) {
+func TestFailedJobRejectsEntries(t *testing.T) {
 	m := New()
 	mustReject(t, m, "failure before any job", failure(1, "why"), "before any job")
 	mustApply(t, m, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1))
@@ -262,14 +262,15 @@ func TestFailedJobTakesNothingMore(t *testing.T) {
 	if f := restored(t, m).Failure(); f == nil || *f != *m.Failure() {
 		t.Errorf("restored: failure %v, want %v", f, m.Failure())
 	}
-	mustApply(t, m, coordinatorJoined("b", "b:1")) // replicas still come and go
+	mustApply(t, m, coordinatorJoined("b", "b:1")) // Membership changes are still accepted.
 }
 
 // FuzzApply feeds arbitrary bytes to a running machine: it never panics, and an error changes
 // nothing.
 func FuzzApply(f *testing.F) {
 	for _, e := range []*fsmpb.Entry{
-		queued("job"), job(3, 2), generation(2, 1, "a"), step(1, 2), evaluation(1, 3), finish(), failure(2, "why"), offer(1, 2),
+		queued("job"), job(3, 2), generation(2, 1, "a"), step(1, 2), evaluation(1, 3), finish(),
+		failure(2, "why"), offer(1, 2),
 		withBlob(step(1, 2)),
 	} {
 		data, err := proto.Marshal(e)
@@ -282,7 +283,7 @@ func FuzzApply(f *testing.F) {
 		m := New()
 		mustApply(t, m, queued("job"), job(3, 2), generation(1, 0, "a", "b"), step(1, 1))
 		before := snapshot(t, m)
-		for _, entry := range [][]byte{data, seal(data)} { // as it is, and past the checksum
+		for _, entry := range [][]byte{data, seal(data)} { // Try it both raw and with a valid checksum.
 			if _, err := m.Apply(entry); err != nil && !bytes.Equal(before, snapshot(t, m)) {
 				t.Errorf("error %v changed the machine", err)
 			}

@@ -91,20 +91,20 @@ func (m *Machine) Status() Status {
 }
 
 // isNameTaken reports whether any known job has the ID or the name.
-func (m *Machine) isNameTaken(id, name string) bool {
+func isNameTaken(m *Machine, id, name string) bool {
 	taken := func(q Queued) bool { return q.ID == id || q.Name == name }
 	takenByEnded := func(e *Ended) bool { return taken(e.Queued) }
 	return taken(m.request) || slices.ContainsFunc(m.queue, taken) || slices.ContainsFunc(m.ended, takenByEnded)
 }
 
 // enqueueJob adds a job to the end of the queue.
-func (m *Machine) enqueueJob(e *fsmpb.JobQueued) error {
+func enqueueJob(m *Machine, e *fsmpb.JobQueued) error {
 	switch {
 	case e.JobId == "" || len(e.JobId) > maxNameLength || e.Name == "" || len(e.Name) > maxNameLength:
 		return reject("job %q of id %q, want names of 1 to %d bytes", e.Name, e.JobId, maxNameLength)
 	case len(e.Request) == 0 || len(e.Request) > maxRequest:
 		return reject("job %q with settings of %d bytes, want 1 to %d", e.Name, len(e.Request), maxRequest)
-	case m.isNameTaken(e.JobId, e.Name):
+	case isNameTaken(m, e.JobId, e.Name):
 		return reject("job %q with id %s: a job with that name or id already exists", e.Name, e.JobId)
 	case len(m.queue) == maxQueued:
 		return reject("job %q: the queue is full (%d jobs)", e.Name, maxQueued)
@@ -115,7 +115,7 @@ func (m *Machine) enqueueJob(e *fsmpb.JobQueued) error {
 
 // cancelJob cancels a queued or running job. If the entry has a reason, the queued job fails
 // instead.
-func (m *Machine) cancelJob(e *fsmpb.JobCancelled) error {
+func cancelJob(m *Machine, e *fsmpb.JobCancelled) error {
 	if len(e.Reason) > MaxFailureLength {
 		return reject("cancel job %s with a reason of %d bytes, want at most %d",
 			e.JobId, len(e.Reason), MaxFailureLength)
@@ -127,7 +127,7 @@ func (m *Machine) cancelJob(e *fsmpb.JobCancelled) error {
 		if e.Reason != "" {
 			ended.Status = Failed
 		}
-		m.addEnded(ended)
+		addEnded(m, ended)
 		return nil
 	}
 	switch {
@@ -142,7 +142,7 @@ func (m *Machine) cancelJob(e *fsmpb.JobCancelled) error {
 }
 
 // prioritizeJob moves a job to the front of the queue.
-func (m *Machine) prioritizeJob(e *fsmpb.JobPrioritized) error {
+func prioritizeJob(m *Machine, e *fsmpb.JobPrioritized) error {
 	i := slices.IndexFunc(m.queue, func(q Queued) bool { return q.ID == e.JobId })
 	if i < 0 {
 		return reject("prioritize job %s: no such job is queued", e.JobId)
@@ -171,12 +171,12 @@ func (m *Machine) archiveJob() {
 	archive := *m
 	archive.queue, archive.ended, archive.replicas = nil, nil, nil
 	e.archive = &archive
-	m.addEnded(e)
+	addEnded(m, e)
 }
 
 // addEnded appends an ended job and enforces keptEnded and keptArchives. Slices returned by Ended
 // remain valid.
-func (m *Machine) addEnded(e *Ended) {
+func addEnded(m *Machine, e *Ended) {
 	m.ended = append(m.ended[max(0, len(m.ended)+1-keptEnded):len(m.ended):len(m.ended)], e)
 	kept := 0
 	for i := len(m.ended) - 1; i >= 0; i-- {
@@ -195,7 +195,7 @@ func (m *Machine) addEnded(e *Ended) {
 
 // dequeueJob resets the per-job state for the first job in the queue. Generation numbers keep
 // increasing across jobs.
-func (m *Machine) dequeueJob(jobID string) error {
+func dequeueJob(m *Machine, jobID string) error {
 	switch {
 	case m.job != nil && !m.Over():
 		return reject("job %s is already started", m.job.JobId)

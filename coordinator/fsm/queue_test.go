@@ -35,7 +35,7 @@ func TestQueue(t *testing.T) {
 	}
 	mustApply(t, m, prioritized("a"), prioritized("a"))
 	mustReject(t, m, "not the first", started("b", 1), "job id-a is next")
-	mustReject(t, m, "a job that nobody queued", started("x", 1), "job id-a is next")
+	mustReject(t, m, "a job that is not queued", started("x", 1), "job id-a is next")
 	mustApply(t, m, started("a", 1))
 	mustReject(t, m, "a second job beside the first", started("b", 1), "already started")
 	mustReject(t, m, "put the running job first", prioritized("a"), "no such job is queued")
@@ -49,7 +49,7 @@ func TestQueue(t *testing.T) {
 	mustReject(t, m, "cancel a finished job", cancelled("a", ""), "it is finished")
 	digest := m.StateDigest()
 
-	// The next job starts from nothing, but its generations go on from the last one's.
+	// The next job starts from scratch, but generation numbers keep increasing.
 	mustApply(t, m, cancelled("c", ""), started("b", 1))
 	if m.Step() != 0 || m.Numerics() != "" || len(m.Epochs()) != 0 || m.Over() {
 		t.Errorf("job b starts at step %d with %d epochs, over: %v", m.Step(), len(m.Epochs()), m.Over())
@@ -85,7 +85,7 @@ func TestQueue(t *testing.T) {
 	}
 }
 
-func TestArchivesAreKeptOfTheLastJobs(t *testing.T) {
+func TestArchiveRetention(t *testing.T) {
 	m := New()
 	const jobs = keptArchives + 3
 	for i := range jobs {
@@ -114,7 +114,7 @@ func TestQueueBounds(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		job  *fsmpb.JobQueued
-		want string // part of the rejection
+		want string // A substring of the expected error.
 	}{
 		{"no id", &fsmpb.JobQueued{Name: "a", Request: []byte("{}")}, "want names of 1 to 256 bytes"},
 		{"no name", &fsmpb.JobQueued{JobId: "a", Request: []byte("{}")}, "want names of 1 to 256 bytes"},
@@ -127,7 +127,7 @@ func TestQueueBounds(t *testing.T) {
 		mustReject(t, m, c.name, &fsmpb.Entry{Body: &fsmpb.Entry_JobQueued{JobQueued: c.job}}, c.want)
 	}
 
-	// One job is queued by an entry, all others come by a snapshot, which is much faster.
+	// Fill the queue from a snapshot, which is much faster than applying entries.
 	almostFull := edited(t, m, func(s *fsmpb.Snapshot) {
 		for i := range maxQueued - 1 {
 			s.Queue = append(s.Queue, queued(fmt.Sprint(i)).GetJobQueued())
@@ -145,8 +145,7 @@ func TestQueueBounds(t *testing.T) {
 
 }
 
-// A user's call may come between the leader's choice of a job and its start, also of the very first
-// one, which must not pass for the job of a coordinator without a queue.
+// A client call may be committed between the leader's choice of a job and its start.
 func TestStartAfterUsersCall(t *testing.T) {
 	for name, before := range map[string][]*fsmpb.Entry{
 		"cancelled":            {queued("a"), cancelled("a", "")},

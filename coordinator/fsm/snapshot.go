@@ -143,7 +143,7 @@ func (m *Machine) Restore(data []byte) error {
 		}
 	}
 	if s.Offered != nil {
-		if err := n.offerState(s.Offered); err != nil {
+		if err := offerState(n, s.Offered); err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
 		}
 	}
@@ -154,15 +154,15 @@ func (m *Machine) Restore(data []byte) error {
 		n.epochs = append(n.epochs, EpochStat{LossSum: e.LossSum, Tokens: e.Tokens})
 	}
 	for _, r := range s.Recent[max(0, len(s.Recent)-recentSteps):] {
-		n.addRecord(recordOf(r))
+		addRecord(n, recordOf(r))
 	}
 	for _, c := range s.Coordinators {
-		if err := n.joinCoordinator(c); err != nil {
+		if err := joinCoordinator(n, c); err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
 		}
 	}
 	if s.Failed != nil {
-		if err := n.failJob(s.Failed); err != nil {
+		if err := failJob(n, s.Failed); err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
 		}
 	}

@@ -5,7 +5,8 @@ import (
 	"sync"
 )
 
-// fifoSemaphore is a counting semaphore that serves waiters in arrival order and reports their position.
+// fifoSemaphore is a counting semaphore that serves waiters in arrival order and reports their
+// position.
 type fifoSemaphore struct {
 	mu      sync.Mutex
 	free    int

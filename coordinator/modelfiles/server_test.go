@@ -20,7 +20,7 @@ import (
 	"github.com/dptune/dpt/internal/testmodel"
 )
 
-// reader is a worker's end of a stream. It takes a message when somebody receives from it.
+// reader is the client end of an unbuffered stream.
 type reader struct {
 	grpc.ServerStream
 	ctx    context.Context
@@ -30,7 +30,7 @@ type reader struct {
 func (r *reader) Context() context.Context { return r.ctx }
 
 func (r *reader) Send(m *coordpb.ModelChunk) error {
-	// The message is on its way when Send returns, so the caller may use its memory again.
+	// Copy the message, because the caller may reuse it after Send.
 	m = &coordpb.ModelChunk{Data: bytes.Clone(m.Data), Ahead: m.Ahead}
 	select {
 	case r.pieces <- m:
@@ -114,8 +114,7 @@ func TestOtherFilesAreRefused(t *testing.T) {
 	}
 }
 
-// The number of workers that fetch at the same time is bounded. A worker that reads nothing does
-// not keep the others out.
+// Concurrent downloads are limited, and a stalled one does not block the others.
 func TestWorkersWaitForTheirTurn(t *testing.T) {
 	s, j := serve(t)
 	ask := &coordpb.FetchModel{Digest: j.ModelDigest[:], Name: "model.safetensors"}
@@ -137,7 +136,7 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 			t.Errorf("a worker gets %d bytes with %d ahead, want to wait with %d", len(m.Data), m.Ahead, i+1)
 		}
 	}
-	// The first reads to the end: the next in the line has its turn.
+	// Finishing the first download starts the next queued one.
 	for range streams[0].pieces {
 	}
 	for m := range streams[Streams].pieces {
@@ -153,7 +152,7 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 		}
 	}
 
-	// Now all turns are free again. Those who have them read one piece and no more.
+	// Fill all slots with downloads that stall after one chunk.
 	s.turnTimeout = time.Millisecond
 	ctx = t.Context()
 	for range Streams {

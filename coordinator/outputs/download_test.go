@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// A user may put --out where other files lie: those are nobody's business.
+// Unrelated files in the output directory are never served.
 func TestOnlyOutputsAreListedAndOpened(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{

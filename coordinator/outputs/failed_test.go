@@ -8,7 +8,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-func TestFailedErrorSaysWhatIsKept(t *testing.T) {
+func TestFailedErrorListsCommittedSteps(t *testing.T) {
 	for committed, want := range []string{
 		"or state directory",
 		"or state directory (step 1 of 9 is committed and kept in d)",

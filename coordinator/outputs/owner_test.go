@@ -11,20 +11,20 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// An output directory has one writer at a time and belongs to one job: another one is refused and
-// changes nothing, unless it is asked to write over what is there. What a killed process has left
-// half written goes.
+// An output directory has one writer and one job. Another job is rejected unless it overwrites, and
+// stale temporary files are removed.
 func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 	j := jobtest.Load(t, func(*job.Settings) {})
 	o := &Options{Dir: t.TempDir()}
 	files := map[string]string{
-		"metrics.jsonl":                          `{"step":1,"loss":1}` + "\n",
-		"eval.jsonl":                             "{}\n",
-		"prompt.safetensors":                     "prompt",
-		"adapter/adapter_model.safetensors":      "adapter",
-		"job.json":                               `{"job_id":"a","status":"finished","step":1,"settings":{"task":"cb"}}`,
-		"notes.tmp":                              "the user's own",
-		".prompt.safetensors1234567890123456789": "half written",
+		"metrics.jsonl":                     `{"step":1,"loss":1}` + "\n",
+		"eval.jsonl":                        "{}\n",
+		"prompt.safetensors":                "prompt",
+		"adapter/adapter_model.safetensors": "adapter",
+		"job.json":                          `{"job_id":"a","status":"finished","step":1,"settings":{"task":"cb"}}`,
+
+		"notes.tmp":                                      "the user's own",
+		".prompt.safetensors1234567890123456789":         "half written",
 		"adapter/.adapter_config.json123456789012345678": "half written",
 	}
 	for name, text := range files {

@@ -75,8 +75,8 @@ func (e *FailedError) Error() string {
 		e.Step, e.Total, e.Reason, CommittedSuffix(e.Committed, e.Total, e.StateDir))
 }
 
-// CommittedSuffix returns a parenthesized suffix for errors that says which steps are committed, or ""
-// if none are.
+// CommittedSuffix returns a parenthesized suffix for errors that says which steps are committed, or
+// "" if none are.
 func CommittedSuffix(committed, total ids.Step, stateDir string) string {
 	switch committed {
 	case 0:

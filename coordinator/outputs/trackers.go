@@ -51,8 +51,8 @@ func openTrackers(dir string, spec job.Spec) (*trackers, error) {
 
 func (t *trackers) close() error { return t.events.Close() }
 
-// resetIfAhead resets the trackers if the event file has steps beyond the committed one, which must come
-// from another log. If it returns true, the caller must replay all lines.
+// resetIfAhead resets the trackers if the event file has steps beyond the committed one, which must
+// come from another log. If it returns true, the caller must replay all lines.
 func (t *trackers) resetIfAhead(committed int64) (bool, error) {
 	if max(t.events.Last(stepTag), t.events.Last(evalTag)) <= committed {
 		return false, nil

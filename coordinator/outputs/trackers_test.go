@@ -14,8 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs/tensorboard"
 )
 
-// seen are the values in an output directory's event file, by tag and step. A second value of the
-// same is an error.
+// seen returns the values in the event file by tag and step, and fails on duplicates.
 func seen(t *testing.T, dir string) map[string]map[int64]float64 {
 	t.Helper()
 	values := map[string]map[int64]float64{}
@@ -36,8 +35,8 @@ func seen(t *testing.T, dir string) map[string]map[int64]float64 {
 	return values
 }
 
-// The trackers' files hold what metrics.jsonl and eval.jsonl hold, once each, however often the
-// process starts again and whatever the log has forgotten.
+// The tracker files contain each step and evaluation exactly once, across restarts and log
+// truncation.
 func TestTrackersFollowTheLog(t *testing.T) {
 	j := jobtest.Load(t, func(s *job.Settings) { s.Steps = 8 })
 	dir := t.TempDir()
@@ -49,7 +48,7 @@ func TestTrackersFollowTheLog(t *testing.T) {
 	}
 	for _, run := range []struct {
 		committed   ids.Step // when the process starts
-		to          ids.Step // that it reaches
+		to          ids.Step // The last step that it writes.
 		evaluations int
 	}{{0, 3, 2}, {3, 5, 3}, {2, 4, 2}, {4, 6, 3}} {
 		w, err := openWriter(&Options{Dir: dir}, j, "job", run.committed)

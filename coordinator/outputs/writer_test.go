@@ -12,8 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// TestMetricsFileFollowsTheLog: whatever an earlier process has left in metrics.jsonl, its steps
-// grow, none is beyond the log, and the last ones that the log holds are there.
+// metrics.jsonl is repaired to match the log, whatever state an earlier process left it in.
 func TestMetricsFileFollowsTheLog(t *testing.T) {
 	j := jobtest.Load(t, func(*job.Settings) {})
 	var recs []fsm.StepRecord

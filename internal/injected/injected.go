@@ -9,8 +9,8 @@ package injected
 type Bug string
 
 const (
-	// SkipDigestComparison commits the first report of a step without comparing state digests, while one
-	// worker corrupts its parameters.
+	// SkipDigestComparison commits the first report of a step without comparing state digests,
+	// while one worker corrupts its parameters.
 	SkipDigestComparison Bug = "SkipDigestComparison"
 	// AcceptStaleReport counts a report from an ended generation toward the current one.
 	AcceptStaleReport Bug = "AcceptStaleReport"

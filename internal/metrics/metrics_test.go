@@ -19,7 +19,7 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// filled are collectors that have all metrics there can be.
+// filled returns collectors in which every metric has a value.
 func filled() (*Coordinator, *Worker) {
 	c := NewCoordinator()
 	c.Opened(func() coordinator.ReplicaState {
@@ -40,7 +40,7 @@ func filled() (*Coordinator, *Worker) {
 	return c, w
 }
 
-// TestConventions holds all metrics to Prometheus' conventions, and docs/metrics.md to the metrics.
+// TestConventions checks the metrics against Prometheus conventions and docs/metrics.md.
 func TestConventions(t *testing.T) {
 	r := prometheus.NewPedanticRegistry()
 	c, w := filled()
@@ -56,7 +56,7 @@ func TestConventions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"dpt_build_info"} // package httpserver's
+	want := []string{"dpt_build_info"}
 	for _, f := range families {
 		want = append(want, f.GetName())
 	}
@@ -74,7 +74,7 @@ func TestConventions(t *testing.T) {
 		t.Errorf("docs/metrics.md lists\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 
-	// Grafana's dashboard and the alerts ask for nothing else.
+	// The Grafana dashboard and the alerts use only these metrics.
 	for _, name := range []string{"dpt.json", "alerts.yaml"} {
 		text, err := os.ReadFile(filepath.Join("../../deploy/components/monitoring", name))
 		if err != nil {
@@ -93,7 +93,7 @@ func TestConventions(t *testing.T) {
 	}
 }
 
-// TestReady: neither is ready before it has said so.
+// Collectors start out not ready.
 func TestReady(t *testing.T) {
 	if c, w := NewCoordinator(), NewWorker(); c.Ready() == nil || w.Ready() == nil {
 		t.Error("ready from the start")

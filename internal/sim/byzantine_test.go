@@ -8,9 +8,9 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// TestBadMembers plays each kind of bad member beside three honest workers, without other faults.
-// The run ends like the undisturbed one, and none costs as much as the step timeout.
-func TestBadMembers(t *testing.T) {
+// Each kind of Byzantine worker runs alongside three correct ones. The result must match the
+// reference run, and recovery must not need the step timeout.
+func TestByzantineWorkers(t *testing.T) {
 	seeds := uint64(6)
 	if !testutil.IsExtended() || raceEnabled {
 		seeds = 2

@@ -27,10 +27,9 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// The tests play each seed in a process of its own, a child, at most one per core at a time and
-// each on one thread. The child's program has a Go runtime that draws from the seed: see command
-// replay. Where that program cannot be built, and under the race detector, a child is this program
-// and plays many seeds; its goroutines take turns too, but in an order that Go draws for itself.
+// Seeds run in single-threaded child processes, one per core. In extended tests, each child runs
+// one seed on the deterministic runtime of command replay. Otherwise, a child is this binary and
+// runs many seeds with nondeterministic scheduling.
 
 // outcome is what a child reports about a seed.
 type outcome struct {
@@ -50,19 +49,19 @@ type outcome struct {
 // seedRange is the seeds from, from+stride, … below to.
 type seedRange struct{ from, to, stride uint64 }
 
-// A child's environment is the same in each run but for the values of these variables, and it works
-// in a directory of its own: whatever differs from run to run would lie differently on the heap.
+// Children have a fixed environment apart from these variables, because any difference would change
+// the heap layout.
 const (
 	childSpan      = "SIM_CHILD_SPAN"   // from:to:stride
-	childBug       = "DPT_INJECTED_BUG" // a planted bug
-	childRuntime   = "SIM_RUNTIME"      // the runtime draws from the seed from its start
+	childBug       = "DPT_INJECTED_BUG" // The injected bug, if any.
+	childRuntime   = "SIM_RUNTIME"      // Enables the deterministic runtime.
 	logVariable    = "SIM_LOG"          // 1: the trace has all log lines of all processes too
 	referencesFile = "references.json"
-	dataName       = "data" // of the data set's directory, beside the child's
+	dataName       = "data"
 )
 
-// testProgram returns the path of the program that plays seeds, which it builds, and whether that
-// replays them exactly.
+// testProgram returns the binary that runs seeds and whether it is deterministic. It panics if the
+// runtime patches no longer apply.
 var testProgram = sync.OnceValues(func() (path string, replays bool) {
 	self, err := os.Executable()
 	if err != nil {
@@ -79,7 +78,7 @@ var testProgram = sync.OnceValues(func() (path string, replays bool) {
 	return built, true
 })
 
-// replayCommand returns the command that plays a seed again.
+// replayCommand returns the command that reproduces a seed.
 func replayCommand(seed uint64, bug string) string {
 	_, replays := testProgram()
 	switch {
@@ -155,7 +154,7 @@ func runPlan(t *testing.T, plan Plan, options Options) (rep *Report) {
 		options.Scratch = scratchDir()
 	}
 	options.Data = dataDir()
-	cryptotest.SetGlobalRandom(t, plan.Seed) // it names jobs
+	cryptotest.SetGlobalRandom(t, plan.Seed) // Job IDs come from crypto/rand.
 	synctest.Test(t, func(t *testing.T) {
 		var err error
 		if rep, err = Run(plan, options); err != nil {
@@ -168,8 +167,7 @@ func runPlan(t *testing.T, plan Plan, options Options) (rep *Report) {
 // madeReferences keeps what references returns. The tests run one after another.
 var madeReferences References
 
-// references returns the reference runs of all jobs: the only one, without and with evaluations,
-// and those of queues.
+// references returns the reference results of all standalone and queued jobs.
 func references(t *testing.T) References {
 	t.Helper()
 	if madeReferences != nil {
@@ -201,12 +199,12 @@ func envNumber(t *testing.T, name string, otherwise uint64) uint64 {
 	return n
 }
 
-// TestChild plays the seeds that its environment names and prints a line about each. It is skipped
+// TestChild runs the seeds that its environment names and prints a line about each. It is skipped
 // unless another test starts it as a child.
 func TestChild(t *testing.T) {
 	var s seedRange
 	if os.Getenv(childSpan) == "" {
-		t.Skip("plays seeds for other tests")
+		t.Skip("runs seeds for other tests")
 	}
 	if _, err := fmt.Sscanf(os.Getenv(childSpan), "%d:%d:%d", &s.from, &s.to, &s.stride); err != nil {
 		t.Fatal(err)
@@ -249,9 +247,9 @@ const seedTimeout = 3 * time.Minute
 
 // childRunner runs the children of one test.
 type childRunner struct {
-	bug        string       // planted in every child; "" is none
-	references []byte       // the reference runs, as the children read them
-	count      atomic.Int64 // of children so far
+	bug        string // The injected bug, if any.
+	references []byte // the reference runs, as the children read them
+	count      atomic.Int64
 }
 
 func newChildRunner(t *testing.T, bug string) *childRunner {
@@ -269,7 +267,7 @@ func newChildRunner(t *testing.T, bug string) *childRunner {
 	return &childRunner{bug: bug, references: data}
 }
 
-// run plays seeds in a child and passes each outcome to tell. It stops early if tell returns false.
+// run runs seeds in a child and passes each outcome to tell. It stops early if tell returns false.
 func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (more bool)) error {
 	exe, replays := testProgram()
 	dir := filepath.Join(scratchDir(), fmt.Sprintf("%09d", g.count.Add(1)))
@@ -305,7 +303,7 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 		return err
 	}
 
-	// A goroutine that spins stops the child's clocks. The signal has it print where.
+	// A spinning goroutine stops the fake clock. The signal makes the child dump its stacks.
 	watchdog := time.AfterFunc(seedTimeout, func() { _ = cmd.Process.Signal(syscall.SIGQUIT) })
 	defer watchdog.Stop()
 
@@ -331,7 +329,7 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 		}
 		if !tell(o) {
 			_ = cmd.Process.Kill()
-			_ = cmd.Wait() // killed
+			_ = cmd.Wait()
 			return nil
 		}
 	}
@@ -347,7 +345,7 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 		}
 		tell(outcome{
 			Seed:       seed,
-			Violations: []string{fmt.Sprintf("the program that plays it ended: %v", err)},
+			Violations: []string{fmt.Sprintf("the program that runs it ended: %v", err)},
 			Trace:      append(rest, head(stderr.String())),
 		})
 		return nil
@@ -355,7 +353,7 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 	return lines.Err()
 }
 
-// head returns as much of a crash's output, from its beginning, as a person can read.
+// head truncates a crash log.
 func head(text string) string {
 	const most = 16 << 10
 	if len(text) > most {
@@ -364,8 +362,8 @@ func head(text string) string {
 	return text
 }
 
-// seedRanges cuts seeds into what one child plays each: all of them, or, where seeds replay
-// exactly, a single one, because the seeds before it leave their traces in caches and pools.
+// seedRanges divides the seeds among children. For exact replay each child gets one seed, because
+// earlier seeds would affect caches and pools.
 func seedRanges(from, to, stride uint64) (list []seedRange) {
 	if _, replays := testProgram(); !replays {
 		return []seedRange{{from, to, stride}}
@@ -376,7 +374,7 @@ func seedRanges(from, to, stride uint64) (list []seedRange) {
 	return list
 }
 
-// runSeeds plays n seeds on all cores and passes each outcome to tell, one at a time. It stops
+// runSeeds runs n seeds on all cores and passes each outcome to tell, one at a time. It stops
 // early if tell returns false.
 func (g *childRunner) runSeeds(t *testing.T, from, n uint64, tell func(outcome) (more bool)) {
 	t.Helper()

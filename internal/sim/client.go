@@ -35,8 +35,8 @@ func (c *client) close() {
 	}
 }
 
-// tryReplicas tries the replicas in round-robin order until one responds. It returns false if the run
-// ends first.
+// tryReplicas tries the replicas in round-robin order until one responds. It returns false if the
+// run ends first.
 func (c *client) tryReplicas(first int, request func(context.Context, *grpc.ClientConn) (answered bool)) bool {
 	replicas := c.world.plan.coordinators()
 	for more := true; more; more = c.world.sleep(callPause) {

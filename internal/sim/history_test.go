@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 )
 
-// TestHistory holds the model of the queue to calls that follow each other.
+// TestHistory checks the queue model against sequential histories.
 func TestHistory(t *testing.T) {
 	type answered struct {
 		call  Call

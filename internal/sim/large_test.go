@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// TestRingOf64 has 64 members in a generation: two lose the connection between them, one crashes,
-// the leader crashes, one hangs, and the job ends with the reference run's bits. While some are
-// away, the ring has sizes that are no powers of two, too.
+// TestRingOf64 runs 64 workers through a disconnect, a crash, a failover and a hang. It also covers
+// ring sizes that are not powers of two.
 func TestRingOf64(t *testing.T) {
 	const ms = time.Millisecond
 	workers := 64
@@ -17,7 +16,7 @@ func TestRingOf64(t *testing.T) {
 		workers = 19 // under the detector a run takes ten times as long
 	}
 	plan := Plan{Seed: 64, Replicas: 3, Workers: workers, CommitEvery: 1, CommitWindow: 1, Faults: []Fault{
-		{At: 750 * ms, For: 300 * ms, Kind: Disconnect, Host: "w1", Other: "w10"}, // ranks 0 and 1,
+		{At: 750 * ms, For: 300 * ms, Kind: Disconnect, Host: "w1", Other: "w10"},
 		{At: 1150 * ms, For: 400 * ms, Kind: Crash, Host: "w17"},
 		{At: 1500 * ms, For: 700 * ms, Kind: Crash, Host: Leader}, // back before the job can end
 		{At: 2850 * ms, For: 2000 * ms, Kind: Hang, Host: "w5"},

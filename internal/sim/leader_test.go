@@ -9,12 +9,11 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// TestWorkOutlivesTheLeader: when the leader dies in the middle of a step, the workers go on with
-// the call of the model that they are in, tell the next leader what they have, and compute nothing
+// After a failover in the middle of a step, workers finish their model calls and compute nothing
 // twice.
 func TestWorkOutlivesTheLeader(t *testing.T) {
 	for _, window := range []int{0, 1} {
-		var computed atomic.Int64 // micro-batches
+		var computed atomic.Int64
 		plan := Plan{Seed: 1, Replicas: 3, Workers: 3, CommitEvery: 1, CommitWindow: window, Faults: []Fault{
 			{At: 3 * time.Second, For: 20 * time.Second, Kind: Crash, Host: Leader},
 		}}

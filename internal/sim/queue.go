@@ -80,8 +80,8 @@ func (p *Plan) addUsers(r *rand.Rand) {
 	}
 }
 
-// ReferenceQueuePlans returns fault-free plans that cover every combination of job name, settings and
-// data.
+// ReferenceQueuePlans returns fault-free plans that cover every combination of job name, settings
+// and data.
 func ReferenceQueuePlans() (plans []Plan) {
 	for _, rival := range []bool{false, true} {
 		p := ReferencePlan(false)
@@ -204,9 +204,8 @@ func (c Call) send(ctx context.Context, to coordpb.JobsClient, o grpc.CallOption
 	return nil, err
 }
 
-// checkEnded checks a job that is over. It may fail only for its own files, or for a replica that
-// has crashed twice while loading the job. Of a finished job, each replica that has its files
-// writes the outputs of the reference run.
+// checkEnded verifies an ended job. It may fail only because of its files or repeated crashes
+// during loading. If it finished, every replica with intact files must have the reference outputs.
 func (w *world) checkEnded(j *coordpb.Job) {
 	switch fsm.Status(j.Status) {
 	case fsm.Failed:

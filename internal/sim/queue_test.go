@@ -31,8 +31,8 @@ func TestCallsAsJobStarts(t *testing.T) {
 	}
 }
 
-// TestFlawOnOneReplica spoils the files of one job on each replica in turn, for good. The other
-// jobs finish, and every replica writes their outputs.
+// TestFlawOnOneReplica permanently breaks one job's files on each replica in turn. The other jobs
+// must finish and be recorded everywhere.
 func TestFlawOnOneReplica(t *testing.T) {
 	for _, kind := range []FlawKind{Missing, Different, Blocking} {
 		for _, host := range []string{"c1", "c2"} {

@@ -8,7 +8,7 @@ import _ "unsafe" // for linkname
 // replay.
 const replaysExactly = true
 
-// seedRuntime makes the runtime draw from seed on.
+// seedRuntime reseeds the patched runtime.
 //
 //go:linkname seedRuntime runtime.simulate
 func seedRuntime(seed uint64)

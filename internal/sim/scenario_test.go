@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// TestScenarios plays scripts that are written by hand, each under several seeds, which vary the
+// TestScenarios runs scripts that are written by hand, each under several seeds, which vary the
 // latencies and how long computing takes.
 func TestScenarios(t *testing.T) {
 	seeds := uint64(5)
@@ -103,7 +103,7 @@ func TestFailingFirstWrites(t *testing.T) {
 	}
 }
 
-// mustPass plays a plan, and ends the test with the trace if the checker finds anything.
+// mustPass runs a plan, and ends the test with the trace if the checker finds anything.
 func mustPass(t *testing.T, plan Plan) *Report {
 	t.Helper()
 	rep := runPlan(t, plan, Options{References: references(t)})

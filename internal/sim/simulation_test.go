@@ -15,8 +15,8 @@ import (
 // progressEvery is how often TestSimulation logs how far it is.
 const progressEvery = 30 * time.Second
 
-// TestSimulation plays 1,000 seeds, or SIM_SEEDS seeds from SIM_FROM, with the planted bug SIM_BUG
-// if it is set. If there is one seed only, the test prints its trace.
+// TestSimulation runs 36 seeds, or 1,000 in extended tests. SIM_SEEDS and SIM_FROM select other
+// seeds, and SIM_BUG injects a bug. For a single seed, it prints the trace.
 func TestSimulation(t *testing.T) {
 	usual := uint64(1000)
 	if !testutil.IsExtended() || raceEnabled {
@@ -52,9 +52,9 @@ func TestSimulation(t *testing.T) {
 		return true
 	})
 	if uint64(seeds) != n {
-		t.Errorf("%d seeds were played, want %d", seeds, n)
+		t.Errorf("%d seeds were run, want %d", seeds, n)
 	}
-	t.Logf("%d seeds in %v: %.0f s of simulated time, %d steps committed, %d done again, "+
+	t.Logf("%d seeds in %v: %.0f s of simulated time, %d steps committed, %d repeated, "+
 		"at most %d after one failure, %d calls of queues, %d processes started, crashes at crash points: %v",
 		seeds, time.Since(began).Round(time.Millisecond), took, commits, redone, most, calls, processes, crashed)
 	if n >= 1000 {
@@ -66,7 +66,7 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// TestReplay plays 10 seeds, or SIM_REPLAYS, twice, and compares the traces: the same events at the
+// TestReplay runs 10 seeds, or SIM_REPLAYS, twice, and compares the traces: the same events at the
 // same nanosecond.
 func TestReplay(t *testing.T) {
 	testutil.Extended(t)
@@ -88,9 +88,9 @@ func TestReplay(t *testing.T) {
 		for i < min(len(a), len(b)) && a[i] == b[i] {
 			i++
 		}
-		t.Errorf("seed %d played differently after %d of %d events: %q and then %q",
+		t.Errorf("seed %d run differently after %d of %d events: %q and then %q",
 			o.Seed, i, len(a), a[i:min(i+1, len(a))], b[i:min(i+1, len(b))])
 		return true
 	})
-	t.Logf("%d of %d seeds played the same way twice", int(n)-differ, n)
+	t.Logf("%d of %d seeds run the same way twice", int(n)-differ, n)
 }

@@ -13,14 +13,11 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// These tests measure, on the fake clock, how long steps take with workers of unequal speeds. A
-// gradient takes its rows times the worker's time for a row, and all else (plans, the ring,
-// commits, the network's latencies) takes its simulated time.
+// These tests measure step times on the fake clock, with workers of unequal speed.
 //
-// The result is compared with two ideals. The divisible ideal is all rows over the sum of the
-// speeds. If a batch has few micro-batches, no deal of whole ones comes near it: eight equal ones
-// on speeds 3, 3, 3, 1 need at least the time of 1/3·3, which is 80% of it. The other ideal is the
-// best deal of whole micro-batches, found by trying all.
+// They compare against two bounds. The divisible ideal is the total work over the total speed,
+// which few micro-batches cannot approach: eight equal ones on speeds 3, 3, 3 and 1 reach only 80%
+// of it. The other bound is the optimal assignment of whole micro-batches.
 
 // rowTime is how long a worker of full speed computes a row: 100 to 200 ms for a micro-batch of two
 // examples.
@@ -31,13 +28,13 @@ const warmUp = 8
 
 // workload is a job and the speeds of its workers.
 type workload struct {
-	batch, micro int     // examples in a batch and in a micro-batch
-	epochs       int     // of two steps each
-	slowBy       []int   // for each worker, the factor by which it is slower than full speed
-	faults       []Fault // besides
+	batch, micro int   // examples in a batch and in a micro-batch
+	epochs       int   // of two steps each
+	slowBy       []int // for each worker, the factor by which it is slower than full speed
+	faults       []Fault
 }
 
-// runPlan plays the job and returns its settings and its steps.
+// runPlan runs the job and returns its settings and its steps.
 func (s workload) runPlan(t *testing.T) (job.Settings, []fsm.StepRecord) {
 	t.Helper()
 	plan := Plan{Seed: 1, Replicas: 1, Workers: len(s.slowBy), CommitEvery: 1, CommitWindow: 1, Faults: s.faults}
@@ -93,7 +90,7 @@ func (s workload) ideals(
 	return divisible, whole
 }
 
-// best returns the time of the best deal of whole micro-batches, by branch and bound.
+// best returns the optimal makespan, by branch and bound.
 func best(costs []int, speeds []float64) float64 {
 	slices.SortFunc(costs, func(a, b int) int { return b - a })
 	var total, sum float64
@@ -105,8 +102,8 @@ func best(costs []int, speeds []float64) float64 {
 	}
 	least, tried := math.Inf(1), 0
 	loads := make([]float64, len(speeds))
-	var deal func(i int, end float64)
-	deal = func(i int, end float64) {
+	var search func(i int, end float64)
+	search = func(i int, end float64) {
 		if tried++; end >= least || tried > 1<<20 || least <= total/sum*1.01 {
 			return
 		}
@@ -116,15 +113,14 @@ func best(costs []int, speeds []float64) float64 {
 		}
 		for r := range loads {
 			loads[r] += float64(costs[i])
-			deal(i+1, max(end, loads[r]/speeds[r]))
+			search(i+1, max(end, loads[r]/speeds[r]))
 			loads[r] -= float64(costs[i])
 		}
 	}
-	deal(0, 0)
+	search(0, 0)
 	return least
 }
 
-// seconds returns how long steps took.
 func seconds(steps []fsm.StepRecord) (sum float64) {
 	for _, r := range steps {
 		sum += r.Seconds
@@ -136,12 +132,12 @@ func TestThroughputWithASlowWorker(t *testing.T) {
 	if raceEnabled {
 		t.Skip("long jobs without faults: other tests play the same code under the race detector")
 	}
-	for _, s := range []workload{ // of 16 epochs
+	for _, s := range []workload{
 		{batch: 16, micro: 1, slowBy: []int{1, 1, 1, 3}},
 		{batch: 32, micro: 2, slowBy: []int{1, 1, 1, 3}},
 		{batch: 16, micro: 2, slowBy: []int{1, 1, 1, 3}}, // the programs' defaults
 		{batch: 16, micro: 2, slowBy: []int{1, 1, 1, 1}},
-		{batch: 16, micro: 2, slowBy: []int{1, 1, 1, 12}}, // better off without its work
+		{batch: 16, micro: 2, slowBy: []int{1, 1, 1, 12}}, // The slow worker is best left idle.
 	} {
 		name := fmt.Sprintf("batch %d in micro-batches of %d, slow by %v", s.batch, s.micro, s.slowBy)
 		t.Run(name, func(t *testing.T) {
@@ -150,10 +146,10 @@ func TestThroughputWithASlowWorker(t *testing.T) {
 			steps = steps[warmUp:]
 			divisible, whole := s.ideals(t, settings, steps)
 			took := seconds(steps)
-			t.Logf("%d steps in %.2f s: %.1f%% of the divisible ideal, %.1f%% of the best deal",
+			t.Logf("%d steps in %.2f s: %.1f%% of the divisible ideal, %.1f%% of the optimal assignment",
 				len(steps), took, 100*divisible/took, 100*whole/took)
 			if whole/took < 0.85 {
-				t.Errorf("%.1f%% of the best deal, want at least 85%%", 100*whole/took)
+				t.Errorf("%.1f%% of the optimal assignment, want at least 85%%", 100*whole/took)
 			}
 			if s.batch/s.micro >= 16 && divisible/took < 0.85 {
 				t.Errorf("%.1f%% of the divisible ideal, want at least 85%%", 100*divisible/took)

@@ -114,8 +114,8 @@ func (w *world) runScript() {
 	w.checkEnd(winner)
 }
 
-// runScheduler runs scheduled tasks until the queue is drained, the deadline passes or a coordinator
-// finishes the standalone job, in which case it returns that process.
+// runScheduler runs scheduled tasks until the queue is drained, the deadline passes or a
+// coordinator finishes the standalone job, in which case it returns that process.
 func (w *world) runScheduler() (winner *process) {
 	deadline := w.plan.end() + finishTimeout
 	for w.now() < deadline {
@@ -285,7 +285,8 @@ func (w *world) checkLog(p *process, level slog.Level, message, text string) {
 	if w.Log && !p.dead {
 		w.recordLocked("    %v %v %s", p, level, text)
 	}
-	if message == "worker evicted" && !strings.Contains(text, "worker="+byzantineHost+" ") && !p.dead && !w.shuttingDown {
+	if message == "worker evicted" && !strings.Contains(text, "worker="+byzantineHost+" ") && !p.dead &&
+		!w.shuttingDown {
 		w.violationLocked("%v: %s", p, text)
 	}
 }

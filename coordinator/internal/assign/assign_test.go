@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-// assign deals micro-batches of which nothing is known but what they cost.
+// assign solves a problem that has only costs and speeds.
 func assign(costs []int, speeds []float64) ([][]int, error) {
 	shards, _, err := Work{Costs: costs, Speeds: speeds}.Assign()
 	return shards, err
 }
 
-// bestEnd is when the last rank ends in the best deal of all, found by trying every one.
+// bestEnd returns the optimal makespan by exhaustive search.
 func bestEnd(costs []int, speeds []float64) float64 {
 	lowerBound := math.Inf(1)
 	loads := make([]float64, len(speeds))
@@ -48,7 +48,7 @@ func lastEnd(costs []int, speeds []float64, shards [][]int) (end float64) {
 	return end
 }
 
-func TestDeal(t *testing.T) {
+func TestAssign(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		costs  []int
@@ -77,9 +77,8 @@ func TestDeal(t *testing.T) {
 	}
 }
 
-// Every micro-batch goes to exactly one rank, and no rank ends later than the slowest must: greedy
-// dealing is within the longest micro-batch of the mean.
-func TestDealsAllAndEvenly(t *testing.T) {
+// Each micro-batch is assigned once, and the makespan is within one micro-batch of the mean.
+func TestAssignIsCompleteAndBalanced(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		costs := make([]int, r.IntN(40))
@@ -105,7 +104,7 @@ func TestDealsAllAndEvenly(t *testing.T) {
 			load := 0
 			for _, i := range shard {
 				if seen[i] {
-					t.Fatalf("micro-batch %d is dealt twice", i)
+					t.Fatalf("micro-batch %d is assigned twice", i)
 				}
 				seen[i] = true
 				load += costs[i]
@@ -116,15 +115,14 @@ func TestDealsAllAndEvenly(t *testing.T) {
 		}
 		for i, ok := range seen {
 			if !ok {
-				t.Fatalf("micro-batch %d is not dealt", i)
+				t.Fatalf("micro-batch %d is not assigned", i)
 			}
 		}
 	}
 }
 
-// On deals small enough to try them all, ours is within a tenth of the best one, and on the whole
-// within a hundredth.
-func TestDealIsNearTheBest(t *testing.T) {
+// On small problems, the makespan is within 10% of optimal, and within 1% on average.
+func TestAssignIsNearOptimal(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	var ours, best float64
 	for range 300 {
@@ -143,15 +141,16 @@ func TestDealIsNearTheBest(t *testing.T) {
 		got, want := lastEnd(costs, speeds, shards), bestEnd(costs, speeds)
 		ours, best = ours+got, best+want
 		if got > want*1.1 {
-			t.Errorf("costs %v, speeds %v: %v ends at %v, the best deal at %v", costs, speeds, shards, got, want)
+			t.Errorf("costs %v, speeds %v: %v ends at %v, the optimal assignment at %v",
+				costs, speeds, shards, got, want)
 		}
 	}
 	if ours > 1.01*best {
-		t.Errorf("deals end at %v in all, the best ones at %v", ours, best)
+		t.Errorf("total makespan %v, optimum %v", ours, best)
 	}
 }
 
-func TestDealKeepsAuditsApartAndWhatIsHeld(t *testing.T) {
+func TestAssignRespectsConstraints(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 500 {
 		n := 1 + r.IntN(6)
@@ -206,7 +205,7 @@ func TestDealKeepsAuditsApartAndWhatIsHeld(t *testing.T) {
 			a, audited := second[i]
 			switch {
 			case !ok:
-				t.Errorf("micro-batch %d is not dealt", i)
+				t.Errorf("micro-batch %d is not assigned", i)
 			case audited && a == rank:
 				t.Errorf("rank %d audits micro-batch %d of its own", a, i)
 			case i == no && (rank < 2 || audited && a < 2):
@@ -222,8 +221,8 @@ func TestDealKeepsAuditsApartAndWhatIsHeld(t *testing.T) {
 	}
 }
 
-// What a rank has begun takes its time, so it gets less of the rest.
-func TestDealWeighsWhatIsBegun(t *testing.T) {
+// In-progress work counts toward a rank's load.
+func TestAssignCountsWorkInProgress(t *testing.T) {
 	for _, c := range []struct {
 		costs      []int
 		inProgress map[int]int
@@ -236,7 +235,7 @@ func TestDealWeighsWhatIsBegun(t *testing.T) {
 		w := Work{Costs: c.costs, Speeds: []float64{1, 1}, InProgress: c.inProgress}
 		shards, _, err := w.Assign()
 		if err != nil || c.want != nil && !reflect.DeepEqual(shards, c.want) || len(shards[0]) != len(shards[1]) {
-			t.Errorf("%v with %v begun is dealt as %v, %v; want %v", c.costs, c.inProgress, shards, err, c.want)
+			t.Errorf("%v with %v begun is assigned as %v, %v; want %v", c.costs, c.inProgress, shards, err, c.want)
 		}
 	}
 }
@@ -247,9 +246,9 @@ func TestIdleRankIsMeasured(t *testing.T) {
 	if want := [][]int{nil, nil, {1}}; err != nil || len(shards[2]) > 0 || !reflect.DeepEqual(audits, want) {
 		t.Errorf("shards %v, audits %v, %v; want the slow rank to audit the shorter one", shards, audits, err)
 	}
-	nobody := Work{Costs: []int{1}, Speeds: []float64{1}, Excluded: func(int, int) bool { return true }}
-	if _, _, err := nobody.Assign(); err == nil {
-		t.Error("a micro-batch that nobody may have is dealt")
+	impossible := Work{Costs: []int{1}, Speeds: []float64{1}, Excluded: func(int, int) bool { return true }}
+	if _, _, err := impossible.Assign(); err == nil {
+		t.Error("a micro-batch that is excluded from all ranks is assigned")
 	}
 }
 

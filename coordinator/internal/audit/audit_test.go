@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(jobtest.Main(m)) }
 
-func TestAuditedIsAPureShare(t *testing.T) {
+func TestSampled(t *testing.T) {
 	const steps, micros = 400, 8
 	for _, fraction := range []float64{0, 0.05, 0.5, 1} {
 		n, differ := 0, 0
@@ -69,7 +69,7 @@ func TestVerdict(t *testing.T) {
 			for i, claim := range k.Claims {
 				w := &tracker.Worker{ID: string(rune('a' + i))}
 				d.Add(w, claim)
-				d.Add(w, claim) // twice counts once
+				d.Add(w, claim) // The call is idempotent.
 			}
 			if winner, decided := d.Verdict(); decided != k.decided || winner != k.winner {
 				t.Errorf("%v, %v; want %v, %v", winner, decided, k.winner, k.decided)

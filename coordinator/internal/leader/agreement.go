@@ -18,7 +18,8 @@ func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 	for rank := range reports.reports {
 		votes[reports.outcome(rank)]++
 	}
-	if _, fails := votes[stepOutcome{fails: true}]; len(votes) == 1 && !fails || injected.Enabled(injected.SkipDigestComparison) {
+	_, fails := votes[stepOutcome{fails: true}]
+	if len(votes) == 1 && !fails || injected.Enabled(injected.SkipDigestComparison) {
 		return true
 	}
 	for winner, n := range votes {

@@ -15,9 +15,8 @@ import (
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
-// BenchmarkCommit times the commit of a step with T5-Large'w trainer state, from proposal to
-// proposal, on replicas in one process that talk over loopback and share a disk. This is the latency
-// that --commit-window hides.
+// BenchmarkCommit measures the commit latency of T5-Large's trainer state, with replicas that share
+// a process and a disk. The commit window hides this latency.
 func BenchmarkCommit(b *testing.B) {
 	const stateSize = t5LargeState + 64
 	for _, replicas := range []int{1, 3} {
@@ -36,11 +35,9 @@ func BenchmarkCommit(b *testing.B) {
 	}
 }
 
-// BenchmarkStepsWithCommit measures what committing every step costs training: three replicas on
-// one disk, four workers whose gradients take 300 ms of the clock and no processor, T5-Large'w
-// trainer state, --commit-window 1. overhead-% is the part of a step in which no gradient is
-// computed: planning, reports and waiting for commits. p50-ms and p99-ms are a commit'w latency,
-// from proposal to proposal.
+// BenchmarkStepsWithCommit measures the cost of committing every step, with three replicas, four
+// workers that sleep 300 ms per gradient, T5-Large's trainer state and a commit window of 1.
+// overhead-% is the time not spent on gradients. p50-ms and p99-ms are commit latencies.
 func BenchmarkStepsWithCommit(b *testing.B) {
 	const gradient = 300 * time.Millisecond
 	j := fleetJob(b, 4)
@@ -66,8 +63,7 @@ func BenchmarkStepsWithCommit(b *testing.B) {
 	reportLatency(b, f.commits)
 }
 
-// nextPlans returns the next plan of every rank. What the log applies meanwhile goes into the
-// Leader.
+// nextPlans returns the next plan of every rank, applying proposals while it waits.
 func (f *fleet) nextPlans() []*coordpb.Plan {
 	plans := make([]*coordpb.Plan, len(f.sessions))
 	for rank, w := range f.sessions {
@@ -133,15 +129,12 @@ func benchNodes(b *testing.B, replicas, stateSize int) *replica.Node {
 	return <-leads
 }
 
-// BenchmarkWorkers measures what a step costs the leader by the number of workers, with a
-// micro-batch of one example of about 100 tokens for each and T5-Large'w trainer state: planning,
-// dealing, a plan for each worker, their reports, comparing digests, and the commit to a log on
-// disk. All of that is the Leader'w own code; only the network is missing (see fleet).
+// BenchmarkWorkers measures the leader's cost per step as the number of workers grows, with one
+// 100-token example per worker and T5-Large's trainer state. It covers everything except the
+// network.
 //
-// cpu-ms is the processor time of a step, with the log'w part and the garbage collector'w. wire-ms
-// is that of encoding the plans, which the sessions' goroutines do at the same time. heap-MB is the
-// memory in use after the last step, with everything that the workers' sessions hold here except
-// gRPC'w buffers.
+// cpu-ms is the CPU time per step, including the log and garbage collection. wire-ms is the time to
+// encode the plans. heap-MB is the live heap after the last step, excluding gRPC buffers.
 func BenchmarkWorkers(b *testing.B) {
 	for _, workers := range []int{125, 250, 500, 1000, 2000} {
 		b.Run(fmt.Sprint(workers), func(b *testing.B) { benchWorkers(b, workers) })
@@ -153,7 +146,7 @@ func benchWorkers(b *testing.B, workers int) {
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	f := newFleet(b, workers)
-	f.runStep() // plans are made ahead, so the first step is not like the others
+	f.runStep() // Warm up, because plans are sent ahead.
 	var wire time.Duration
 	began := processTime(b)
 	for b.Loop() {

@@ -14,9 +14,8 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
-// One of three workers reports something else than the others of what all know alike: it is
-// expelled and Name, and the step is the others'.
-func TestMinorityReportIsExpelled(t *testing.T) {
+// A worker whose report differs from the other two is evicted, and nothing is committed.
+func TestMinorityIsEvicted(t *testing.T) {
 	for name, lie := range map[string]func(r *coordpb.Report){
 		"state":         func(r *coordpb.Report) { r.StateDigest = make([]byte, len(ids.Digest{})) },
 		"loss":          func(r *coordpb.Report) { r.LossSum = math.Nextafter(r.LossSum, 2) },
@@ -47,8 +46,8 @@ func TestMinorityReportIsExpelled(t *testing.T) {
 	}
 }
 
-// Claims that an example cannot be computed count only from workers that were pending for it.
-func TestStrangersClaimsDoNotCount(t *testing.T) {
+// Fatal failure reports count only from workers that were assigned the micro-batch.
+func TestUnassignedClaimsAreRejected(t *testing.T) {
 	const workers = 3
 	f := newFleet(t, workers)
 	claim := func(w *tracker.Worker, step ids.Step, micro int, generation uint64) {
@@ -66,13 +65,14 @@ func TestStrangersClaimsDoNotCount(t *testing.T) {
 		claim(f.sessions[i], f.step+100, 0, 1<<40)
 		claim(f.sessions[i], f.step, 0, uint64(generation))
 	}
-	// A worker of the generation knows of its own share only.
+	// A member may report only on its own shard.
 	w := f.sessions[0]
 	others := f.leader.run.gen.steps[f.step].assigned[1][0]
 	claim(w, f.step, others, uint64(generation))
 	claim(w, f.step, math.MaxInt32-1, uint64(generation))
-	if f.leader.run.gen == nil || f.leader.run.gen.number != generation || len(f.leader.run.disputes) > 0 || f.leader.failed != nil || f.leader.run.failing {
-		t.Errorf("claims of strangers have ended generation %d, or opened dispute %v", generation, f.leader.run.disputes)
+	if f.leader.run.gen == nil || f.leader.run.gen.number != generation || len(f.leader.run.disputes) > 0 ||
+		f.leader.failed != nil || f.leader.run.failing {
+		t.Errorf("unassigned claims have ended generation %d, or opened dispute %v", generation, f.leader.run.disputes)
 	}
 	for _, err := range f.ended {
 		if !strings.Contains(err.Error(), "which it was not asked for") {
@@ -84,8 +84,8 @@ func TestStrangersClaimsDoNotCount(t *testing.T) {
 	}
 }
 
-// A worker that computes two micro-batches wrongly is expelled, though they are found one after the
-// other: workers keep what they have computed, so neither can wait until the other is settled.
+// A worker with two incorrect micro-batches is evicted even if they are detected in different
+// rounds. Contributions are cached, so the disputes must be resolved concurrently.
 func TestTwoDisputesAtOnce(t *testing.T) {
 	const workers = 4
 	j := fleetJob(t, workers)
@@ -125,7 +125,7 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 		t.Fatalf("sessions ended with %v, want that of %s to", f.ended, faulty)
 	}
 
-	// The others go on with the same step, whatever else the liar has claimed.
+	// The remaining workers repeat the step.
 	f.leader.run.notBefore = time.Time{}
 	f.leader.react(Event{tick: true})
 	f.leader.react(Event{proposal: <-f.proposal})
@@ -150,7 +150,7 @@ func (f *fleet) nextPlan(w *tracker.Worker) *coordpb.Plan {
 
 func compareIndexes(a, b *coordpb.MicroBatch) int { return cmp.Compare(a.Index, b.Index) }
 
-// What a worker says goes into logs, and to other workers, in part only.
+// Strings from workers are truncated before they are logged or forwarded.
 func TestWorkersTextIsBounded(t *testing.T) {
 	f := newFleet(t, 2)
 	long := strings.Repeat("A\n", 1<<20)

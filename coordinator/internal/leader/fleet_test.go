@@ -32,25 +32,24 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(jobtest.Main(m)) }
 
-// t5LargeParams is the number of parameters of T5-Large'w prompt, A and B, and t5LargeState the
-// size of its trainer state in bytes: the parameters and both moments.
+// t5LargeParams is the parameter count of T5-Large's prompt, and t5LargeState the size of its
+// trainer state in bytes.
 const (
 	t5LargeParams = 11240
 	t5LargeState  = 3 * 4 * t5LargeParams
 )
 
-// fleet is a Leader and workers without a network between them: a test puts the workers'
-// messages into the Leader, and takes the Leader'w messages out of the sessions. The test'w
-// goroutine stands in for the Leader'w.
+// fleet drives a Leader with fake workers and no network. The test goroutine acts as the event
+// loop.
 type fleet struct {
 	t            testing.TB
 	leader       *Leader
-	sessions     []*tracker.Worker // by rank
+	sessions     []*tracker.Worker
 	proposal     chan *proposal
-	stopped      chan struct{} // closed when nothing waits for the log any more
-	once         sync.Once     // of stop
-	manualProbes bool          // The test responds to probes itself.
-	ended        []error       // why sessions were closed
+	stopped      chan struct{} // Closed when waitForLog returns.
+	once         sync.Once
+	manualProbes bool    // The test responds to probes itself.
+	ended        []error // why sessions were closed
 
 	// commits are the times from a step's proposal until it is applied, filled by the goroutine
 	// that waits for the log. Read them after stop.
@@ -58,8 +57,8 @@ type fleet struct {
 
 	// Workers report the state that they have started from, so that they need not compute.
 	state  []byte
-	digest ids.Digest // of state
-	step   ids.Step   // the step that is reported next
+	digest ids.Digest
+	step   ids.Step // the step that is reported next
 }
 
 // newFleet starts a job on a new replica with the given number of workers.
@@ -69,8 +68,7 @@ func newFleet(t testing.TB, workers int) *fleet {
 	return startFleet(t, j, fleetNode(t, j), workers)
 }
 
-// fleetJob is a job with a micro-batch of one example for every worker, T5-Large's trainer state,
-// and steps without end.
+// fleetJob returns an endless job with one example per worker and T5-Large's trainer state.
 func fleetJob(t testing.TB, workers int) *job.Job {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(1, uint64(workers)))
@@ -89,7 +87,7 @@ func fleetJob(t testing.TB, workers int) *job.Job {
 	return j
 }
 
-// fleetNode is a replica that is alone, leads, and has the job in its log.
+// fleetNode returns a single-node leader on which the job has started.
 func fleetNode(t testing.TB, j *job.Job) *replica.Node {
 	t.Helper()
 	n := replicatest.OpenLeader(t, t.TempDir())
@@ -111,8 +109,7 @@ func commitFleetJob(t testing.TB, j *job.Job, n *replica.Node) {
 	replicatest.Commit(t, n, entry.JobQueued(j.ID, j.ID, []byte("{}")), started)
 }
 
-// startFleet makes a Leader of the job on a replica that leads, and workers for a generation,
-// which have been sent the plan of the next step.
+// startFleet starts a generation whose workers have received their first plan.
 func startFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
 	t.Helper()
 	f := emptyFleet(t, j, n, workers)
@@ -131,7 +128,6 @@ func startFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
 	return f
 }
 
-// emptyFleet is a Leader that waits for a number of workers.
 func emptyFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
 	t.Helper()
 	f := &fleet{
@@ -147,9 +143,10 @@ func emptyFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
 	return f
 }
 
-// ready is what a worker of the given numerics says when it has loaded the job'w model.
+// ready returns a Ready message with the given numerics.
 func (f *fleet) ready(numerics string) *coordpb.Ready {
-	return &coordpb.Ready{JobId: f.leader.run.jobID, ModelDigest: f.leader.run.job.ModelDigest[:], Numerics: numerics, Engine: "e"}
+	run := f.leader.run
+	return &coordpb.Ready{JobId: run.jobID, ModelDigest: run.job.ModelDigest[:], Numerics: numerics, Engine: "e"}
 }
 
 func fleetLeader(t testing.TB, j *job.Job, n *replica.Node, workers int) *Leader {
@@ -211,7 +208,7 @@ func (f *fleet) connect(i int, ready *coordpb.Ready) {
 	}
 }
 
-// waitForLog waits for the Leader'w proposals in their order, as a term does.
+// waitForLog resolves proposals in order, as Leader.Run does.
 func (f *fleet) waitForLog() {
 	defer close(f.stopped)
 	for a := range f.leader.proposals {
@@ -230,7 +227,6 @@ func (f *fleet) stop() {
 	f.once.Do(func() { close(f.leader.proposals); <-f.stopped })
 }
 
-// send puts a message of a worker into the Leader.
 func (f *fleet) send(w *tracker.Worker, m *coordpb.WorkerMessage) {
 	f.leader.react(Event{Worker: w, Message: m})
 }
@@ -240,7 +236,6 @@ func (f *fleet) sendReport(w *tracker.Worker, p *coordpb.Plan) {
 	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: f.report(p)}})
 }
 
-// report is a worker'w report after a plan.
 func (f *fleet) report(p *coordpb.Plan) *coordpb.Report {
 	r := &coordpb.Report{
 		Generation:  p.Generation,
@@ -261,7 +256,7 @@ func (f *fleet) report(p *coordpb.Plan) *coordpb.Report {
 	return r
 }
 
-// react puts what the log applies next into the Leader.
+// react delivers the next applied proposal to the leader.
 func (f *fleet) react() {
 	f.t.Helper()
 	f.leader.react(Event{proposal: <-f.proposal})
@@ -272,7 +267,7 @@ func (f *fleet) react() {
 func (f *fleet) check() {
 	f.t.Helper()
 	if f.leader.failed != nil || f.leader.deposed != nil || len(f.ended) > 0 {
-		f.t.Fatalf("the controller ends: %v, %v, or sessions: %v", f.leader.failed, f.leader.deposed, f.ended)
+		f.t.Fatalf("the leader stopped: %v, %v, or sessions: %v", f.leader.failed, f.leader.deposed, f.ended)
 	}
 }
 
@@ -297,7 +292,7 @@ func (f *fleet) runStep() (encoding time.Duration) {
 	}
 	slices.Sort(done)
 	if n := len(f.leader.run.job.Plan(f.step).Micro); len(slices.Compact(done)) != n {
-		f.t.Fatalf("step %d: %d different micro-batches were dealt, want %d", f.step, len(done), n)
+		f.t.Fatalf("step %d: %d different micro-batches were assigned, want %d", f.step, len(done), n)
 	}
 	f.react()
 	f.step++
@@ -311,7 +306,6 @@ func (f *fleet) runStep() (encoding time.Duration) {
 	return processTime(f.t) - began
 }
 
-// processTime is the processor time that this process has taken.
 func processTime(t testing.TB) time.Duration {
 	t.Helper()
 	var u syscall.Rusage
@@ -321,8 +315,7 @@ func processTime(t testing.TB) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// TestFleetSteps keeps the fleet honest: every worker gets its share, each step is committed, and
-// workers that leave are forgotten.
+// Every micro-batch is assigned, every step is committed, and departed workers are removed.
 func TestFleetSteps(t *testing.T) {
 	const workers, steps = 40, 3
 	f := newFleet(t, workers)
@@ -339,8 +332,10 @@ func TestFleetSteps(t *testing.T) {
 	}
 	gone := f.sessions[17]
 	f.leader.react(Event{Worker: gone, Left: errors.New("it is gone")})
-	if f.leader.run.gen != nil || slices.Contains(f.leader.workers.Ready(), gone) || len(f.leader.workers.Ready()) != workers-1 {
-		t.Errorf("%d workers are ready after one has left, and the generation is %v", len(f.leader.workers.Ready()), f.leader.run.gen)
+	if f.leader.run.gen != nil || slices.Contains(f.leader.workers.Ready(), gone) ||
+		len(f.leader.workers.Ready()) != workers-1 {
+		t.Errorf("%d workers are ready after one has left, and the generation is %v",
+			len(f.leader.workers.Ready()), f.leader.run.gen)
 	}
 }
 

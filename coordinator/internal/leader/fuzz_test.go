@@ -11,9 +11,9 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 )
 
-// FuzzWorkerMessage has one of three workers send any message in the middle of a step: it causes no
-// panic, the other sessions stay, and so does the job. A generation or step of 1 stands for the
-// current one, so that hostile messages get past the check for stale ones.
+// FuzzWorkerMessage checks that no message from one worker causes a panic or ends another session
+// or the job. A generation or step of 1 is replaced by the current one, to pass the staleness
+// check.
 func FuzzWorkerMessage(f *testing.F) {
 	for _, m := range seedMessages() {
 		b, err := proto.Marshal(m)

@@ -9,9 +9,8 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
-// Where all have computed a step and nobody reports it, the members of the ring say whom they wait
-// for, and the one that is waitReason first rests.
-func TestStalledRingNamesWhoSendsNothing(t *testing.T) {
+// In a hung all-reduce, the worker that blocks the earliest hop is quarantined.
+func TestStallDiagnosis(t *testing.T) {
 	f := newFleet(t, 4)
 	for _, w := range f.sessions {
 		f.send(w, progress((<-w.Outbox).GetPlan()))
@@ -47,7 +46,7 @@ func TestStalledRingNamesWhoSendsNothing(t *testing.T) {
 	}
 	answer(1, -1, 0)
 	if f.leader.run.gen.checkStall(now); f.leader.run.gen != nil || len(f.leader.run.failures) != 1 {
-		t.Fatalf("generation %v goes on, with the complaints %v", f.leader.run.gen, f.leader.run.failures)
+		t.Fatalf("generation %v continues, with the failure reports %v", f.leader.run.gen, f.leader.run.failures)
 	}
 	if k := f.leader.run.failures[0]; k.Reporter != f.sessions[2] || k.Peer != f.sessions[1] {
 		t.Errorf("%v complains about %v, want the third about the second", k.Reporter, k.Peer)
@@ -56,17 +55,18 @@ func TestStalledRingNamesWhoSendsNothing(t *testing.T) {
 	f.leader.workers.Reject(f.sessions[1], "")
 	f.leader.workers.Admit(f.sessions[1])
 	f.leader.workers.RecordProbe(f.sessions[2], f.sessions[1].Addr, "")
-	f.leader.run.recordFailure(f.sessions[0], g, &coordpb.Failure{PeerId: f.sessions[3].ID, Propagated: true}) // Ignored.
+	// A propagated failure must not count against either worker.
+	f.leader.run.recordFailure(f.sessions[0], g, &coordpb.Failure{PeerId: f.sessions[3].ID, Propagated: true})
 	f.leader.workers.QuarantineSuspects(f.leader.run.failures, false)
 	for i, w := range f.sessions {
 		if rests := w.State(now) != tracker.Ready; rests != (i == 1) {
-			t.Errorf("worker %d rests: %v", i, rests)
+			t.Errorf("worker %d is quarantined: %v", i, rests)
 		}
 	}
 }
 
-// A worker whose report does not come may wait for another one: it is pending before it stands down.
-func TestLateReportIsAskedAbout(t *testing.T) {
+// A worker with a late report is queried before it is suspended, because a peer may be blocking it.
+func TestLateReportTriggersStallQuery(t *testing.T) {
 	f := newFleet(t, 3)
 	for i, w := range f.sessions {
 		if p := (<-w.Outbox).GetPlan(); i < 2 {
@@ -78,7 +78,7 @@ func TestLateReportIsAskedAbout(t *testing.T) {
 	late, now := f.sessions[2], time.Now().Add(time.Minute)
 	f.leader.run.gen.checkStragglers(now)
 	if f.leader.run.gen.checkStall(now); isSuspended(late) || f.leader.run.gen.steps[1].stall == nil {
-		t.Fatal("it stands down, or is not asked")
+		t.Fatal("it is suspended, or is not asked")
 	}
 	for _, c := range []struct {
 		answers bool
@@ -90,19 +90,19 @@ func TestLateReportIsAskedAbout(t *testing.T) {
 			f.send(late, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
 		}
 		if f.leader.run.gen.checkStragglers(c.at); isSuspended(late) != c.want {
-			t.Errorf("it has answered: %v; it stands down: %v", c.answers, isSuspended(late))
+			t.Errorf("it has answered: %v; it is suspended: %v", c.answers, isSuspended(late))
 		}
 	}
 }
 
-// What a worker says of its speed counts as far as the leader'w clock bears it out.
+// Self-reported speeds are limited by the leader's own measurements.
 func TestClaimsAboutSpeed(t *testing.T) {
-	// Hours, so that the time that the test takes is nothing.
+	// Durations are in hours, so the test's own run time is negligible.
 	const hour = int64(time.Hour)
 	for name, c := range map[string]struct {
 		ago      time.Duration // when the worker was sent the plan
-		cost, ns int64         // what it says
-		want     float64       // rows an hour
+		cost, ns int64         // The reported values.
+		want     float64       // Tokens per hour.
 	}{
 		"honest":                    {2 * time.Hour, 100, hour * 3 / 2, 100 / 1.5},
 		"honest, with a few cached": {2 * time.Hour, 50, hour * 3 / 2, 50 / 1.5},

@@ -197,7 +197,8 @@ func (g *generation) onReport(w *tracker.Worker, r *coordpb.Report) {
 			w, r.Step, r.Generation)
 		return
 	}
-	if t, first := g.oldestStep(); t < ids.Step(r.Step) && first.reports[rank] == nil && !injected.Enabled(injected.AcceptReportOutOfOrder) {
+	t, first := g.oldestStep()
+	if t < ids.Step(r.Step) && first.reports[rank] == nil && !injected.Enabled(injected.AcceptReportOutOfOrder) {
 		w.Close(codes.InvalidArgument, "%s reports step %d before step %d", w, r.Step, t)
 		return
 	}

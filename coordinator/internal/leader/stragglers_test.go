@@ -10,13 +10,13 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
-// Of two workers one has done its part and waits for the other. Where no fewer than two are to
-// train, that helps only if a third one is there, or if the other does not compute any more.
-func TestStragglerIsLeftBehindIfEnoughRemain(t *testing.T) {
+// With a minimum of two workers, a straggler is suspended only if a spare is available or it has
+// stopped computing.
+func TestStragglerSuspension(t *testing.T) {
 	for name, c := range map[string]struct {
 		reported     bool // the first worker has reported the step, so the second has computed it too
 		spareWorkers bool // a third worker is ready
-		want         bool // the second stands down
+		want         bool // The second worker is suspended.
 	}{
 		"too few remain":          {false, false, false},
 		"a third worker is ready": {false, true, true},
@@ -39,14 +39,13 @@ func TestStragglerIsLeftBehindIfEnoughRemain(t *testing.T) {
 			f.leader.run.gen.checkStall(now)
 			f.leader.run.gen.checkStragglers(now.Add(2 * tracker.ProbeTimeout))
 			if f.leader.run.gen != nil == c.want || isSuspended(slow) != c.want || isSuspended(fast) {
-				t.Errorf("generation %v, the slow worker stands down: %v, the fast one: %v; want %v and false",
+				t.Errorf("generation %v, the slow worker is suspended: %v, the fast one: %v; want %v and false",
 					f.leader.run.gen, isSuspended(slow), isSuspended(fast), c.want)
 			}
 		})
 	}
 }
 
-// progress says that a worker has computed all that a plan asks for.
 func progress(p *coordpb.Plan) *coordpb.WorkerMessage {
 	return &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: &coordpb.Progress{
 		Generation: p.Generation,
@@ -55,8 +54,8 @@ func progress(p *coordpb.Plan) *coordpb.WorkerMessage {
 	}}}
 }
 
-// What workers have started when another one is lost stays with them, and they get the rest too.
-func TestBegunMicroBatchesStayWhereTheyAre(t *testing.T) {
+// In-progress micro-batches stay with their workers after a generation change.
+func TestInProgressWorkIsNotReassigned(t *testing.T) {
 	f := newFleet(t, 4)
 	started := map[int32]*tracker.Worker{}
 	for _, w := range f.sessions[1:] {
@@ -88,23 +87,24 @@ func TestBegunMicroBatchesStayWhereTheyAre(t *testing.T) {
 		}
 	}
 	if len(started) != 3 || assigned != 4 {
-		t.Errorf("%d micro-batches were begun and %d are dealt again, want 3 and 4", len(started), assigned)
+		t.Errorf("%d micro-batches were begun and %d are assigned again, want 3 and 4", len(started), assigned)
 	}
 }
 
-// A new leader believes workers about the steps that may be under way, and reads no endless list.
-func TestHeldContributions(t *testing.T) {
+// A new leader accepts a bounded number of cache entries, and only for steps that can be in flight.
+func TestCachedContributions(t *testing.T) {
 	j := fleetJob(t, 4)
+	type list = []*coordpb.CachedContribution
 	held := func(step int64, micro int32) *coordpb.CachedContribution {
 		return &coordpb.CachedContribution{Step: step, MicroBatch: micro}
 	}
 	for name, c := range map[string]struct {
-		list []*coordpb.CachedContribution
-		want int // micro-batches that the leader takes for held
+		list list
+		want int // The number of accepted entries.
 	}{
-		"of steps under way": {[]*coordpb.CachedContribution{held(1, 0), held(1, 3), held(2, 1)}, 3},
-		"of others":          {[]*coordpb.CachedContribution{held(0, 0), held(-1, 0), held(1<<30, 0), held(1, 4), held(1, -1)}, 0},
-		"after too many":     {append(slices.Repeat([]*coordpb.CachedContribution{held(0, 0)}, maxCached), held(1, 0)), 0},
+		"of steps under way": {list{held(1, 0), held(1, 3), held(2, 1)}, 3},
+		"of others":          {list{held(0, 0), held(-1, 0), held(1<<30, 0), held(1, 4), held(1, -1)}, 0},
+		"after too many":     {append(slices.Repeat(list{held(0, 0)}, maxCached), held(1, 0)), 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := emptyFleet(t, j, fleetNode(t, j), 4)

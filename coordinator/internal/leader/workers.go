@@ -114,7 +114,8 @@ func (l *Leader) onLeft(w *tracker.Worker, reason error) {
 func (jr *jobRun) drop(w *tracker.Worker, reason error) {
 	jr.workers.Remove(w)
 	if w.IsReady() {
-		jr.logger.Warn("worker left", "worker", w.ID, "host", w.Host, "reason", reason, "ready", len(jr.workers.Ready()))
+		jr.logger.Warn("worker left", "worker", w.ID, "host", w.Host, "reason", reason, "ready",
+			len(jr.workers.Ready()))
 		jr.emit("left", w, reason.Error())
 	} else {
 		jr.logger.Debug("session ended before the worker was ready", "worker", w.ID, "reason", reason)

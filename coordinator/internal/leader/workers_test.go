@@ -13,11 +13,11 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
-// A worker takes part once another one reaches its ring address, and rests if nobody does.
-func TestWorkerThatNobodyReachesRests(t *testing.T) {
+// A worker joins once any peer reaches it, and is quarantined if none does.
+func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 	f := newFleet(t, 2)
 	for _, w := range f.sessions {
-		for len(w.Outbox) > 0 { // plans
+		for len(w.Outbox) > 0 {
 			<-w.Outbox
 		}
 	}
@@ -42,12 +42,12 @@ func TestWorkerThatNobodyReachesRests(t *testing.T) {
 			t.Fatalf("%s is asked %v, want a probe of %s", w, m, bad.Addr)
 		}
 		if f.leader.run.gen.regroup || bad.State(time.Now()) != tracker.Probing {
-			t.Error("the worker takes part, or rests, before all have answered")
+			t.Error("the worker takes part, or is quarantined, before all have answered")
 		}
 		answer(w, bad, "connection refused")
 	}
 	if f.leader.run.gen.regroup || bad.State(time.Now()) != tracker.Unreachable {
-		t.Errorf("nobody reaches the worker, and it takes part: %+v", bad.State(time.Now()))
+		t.Errorf("an unreachable worker is eligible: %+v", bad.State(time.Now()))
 	}
 	if m := <-bad.Outbox; m.GetWelcome() == nil {
 		t.Errorf("first message %v, want a welcome", m)
@@ -58,20 +58,21 @@ func TestWorkerThatNobodyReachesRests(t *testing.T) {
 
 	good := newcomer(3)
 	answer(f.sessions[0], good, "connection refused")
-	answer(bad, good, "") // it is asked too
-	if !f.leader.run.gen.regroup || !slices.Contains(f.leader.run.available(), good) || slices.Contains(f.leader.run.available(), bad) {
+	answer(bad, good, "") // Unreachable workers also act as probers.
+	if !f.leader.run.gen.regroup || !slices.Contains(f.leader.run.available(), good) ||
+		slices.Contains(f.leader.run.available(), bad) {
 		t.Errorf("one worker reaches the new one; available are %v", namesOf(f.leader.run.available()))
 	}
 	f.check()
 }
 
-// A worker that keeps back the report of a step cannot have the next one committed in its place.
+// A worker cannot skip the report of a step.
 func TestReportsComeInOrder(t *testing.T) {
 	f := newFleet(t, 3)
 	f.leader.cfg.MinNodes = 2
 	for _, w := range f.sessions {
 		first := (<-w.Outbox).GetPlan()
-		second := (<-w.Outbox).GetPlan() // the commit window's
+		second := (<-w.Outbox).GetPlan()
 		if w != f.sessions[1] {
 			f.sendReport(w, first)
 		}
@@ -85,15 +86,15 @@ func TestReportsComeInOrder(t *testing.T) {
 	}
 }
 
-// One worker of other numerics keeps nobody out, even if it is there first.
-func TestFirstEnoughWorkersDecideOnNumerics(t *testing.T) {
+// A worker with different numerics does not block the others, even if it connects first.
+func TestFirstGenerationFixesNumerics(t *testing.T) {
 	j := fleetJob(t, 2)
 	f := emptyFleet(t, j, fleetNode(t, j), 2)
 	f.connect(0, f.ready("other"))
 	f.connect(1, f.ready("right"))
-	f.check() // nobody is refused yet
+	f.check() // No worker is rejected yet.
 	newer := f.sessions[1]
-	<-newer.Outbox // the welcome
+	<-newer.Outbox
 	text := (<-newer.Outbox).GetNotice().GetText()
 	if !strings.Contains(text, `"right"`) || !strings.Contains(text, `worker-00000 with "other"`) {
 		t.Errorf("the second worker is told %q, want both numerics", text)
@@ -103,7 +104,7 @@ func TestFirstEnoughWorkersDecideOnNumerics(t *testing.T) {
 	}
 
 	f.connect(2, f.ready("right"))
-	f.connect(3, f.ready("late")) // while the generation is on its way to the log
+	f.connect(3, f.ready("late")) // The generation is not yet committed.
 	f.leader.react(Event{proposal: <-f.proposal})
 	if f.leader.run.gen == nil || !slices.Equal(f.leader.run.gen.ranks, f.sessions[1:3]) {
 		t.Errorf("the generation is %+v, want workers 1 and 2", f.leader.run.gen)
@@ -122,8 +123,8 @@ func TestFirstEnoughWorkersDecideOnNumerics(t *testing.T) {
 	}
 }
 
-// A queue'w job does not wait for ever for workers that will never fit together.
-func TestQueuedJobFailsIfItsWorkersDoNotFitTogether(t *testing.T) {
+// A queued job fails instead of waiting forever for compatible workers.
+func TestQueuedJobFailsOnMixedNumerics(t *testing.T) {
 	j := fleetJob(t, 2)
 	f := emptyFleet(t, j, fleetNode(t, j), 2)
 	f.leader.cfg.Queue = true
@@ -142,7 +143,7 @@ func TestQueuedJobFailsIfItsWorkersDoNotFitTogether(t *testing.T) {
 	}
 }
 
-func TestLeaderWithoutWorkersSaysSo(t *testing.T) {
+func TestMissingWorkersWarning(t *testing.T) {
 	j := fleetJob(t, 1)
 	c := fleetLeader(t, j, fleetNode(t, j), 1)
 	c.cfg.WorkerAddr = "trainer:7070"

@@ -18,22 +18,22 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/leader"
 )
 
-// 64 clients send 16 MiB each in messages that never end, 1 GiB in all. What the server keeps ref
-// it is measured when nothing moves any more.
+// 64 unauthenticated clients each send 16 MiB of incomplete messages. The server's memory is
+// measured once all are blocked.
 func TestUnfinishedMessagesCostLittle(t *testing.T) {
 	const (
 		clients = 64
 		calls   = 16
 		message = 1 << 20
-		// Each may cost 64 KiB. Its own end of the connection and the race detector add to them.
+		// The budget is 64 KiB per client, plus the client's own end and race detector overhead.
 		limit = 96 << 10
 	)
 	methods := []string{
-		coordpb.Coordinator_Session_FullMethodName, // a stream of messages
+		coordpb.Coordinator_Session_FullMethodName, // Client streaming.
 		coordpb.Blobs_Store_FullMethodName,
-		coordpb.Blobs_Fetch_FullMethodName, // a request with a stream of answers
+		coordpb.Blobs_Fetch_FullMethodName, // Server streaming.
 		coordpb.Models_Fetch_FullMethodName,
-		coordpb.Jobs_Submit_FullMethodName, // a request with an answer
+		coordpb.Jobs_Submit_FullMethodName, // Unary.
 	}
 	for _, frame := range []int{1, 1025, 16384} {
 		synctest.Test(t, func(t *testing.T) {
@@ -59,9 +59,9 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 			}
 			synctest.Wait()
 			each := (memoryInUse() - before) / clients
-			t.Logf("frames of %d bytes: a stranger costs %d bytes", frame, each)
+			t.Logf("frames of %d bytes: a pending connection costs %d bytes", frame, each)
 			if each > limit {
-				t.Errorf("frames of %d bytes: a stranger costs %d bytes, want at most %d", frame, each, limit)
+				t.Errorf("frames of %d bytes: a pending connection costs %d bytes, want at most %d", frame, each, limit)
 			}
 			srv.Stop()
 			sending.Wait()
@@ -75,7 +75,7 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 // memoryInUse is what the heap and the stacks hold, in bytes.
 func memoryInUse() int64 {
 	runtime.GC()
-	runtime.GC() // what sync.Pool keeps goes with the second
+	runtime.GC() // The second collection empties sync.Pool.
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc + m.StackInuse)
@@ -114,14 +114,14 @@ const (
 
 var zeros [16384]byte
 
-// sendUnfinished makes gRPC calls ref a method and sends a message without its last byte on each, in
-// frames ref a size, as fast as the server's windows allow. It returns when the connection breaks.
+// sendUnfinished opens several calls and sends all but the last byte of a message on each,
+// respecting flow control. It returns when the connection is closed.
 func sendUnfinished(c net.Conn, method string, calls, message, frame int) {
 	defer c.Close()
 	var mu sync.Mutex
 	changed := sync.NewCond(&mu)
 	broken := false
-	windows := make([]int, calls+1) // of the connection, and of each call
+	windows := make([]int, calls+1) // The connection's window, then each call's.
 	for i := range windows {
 		windows[i] = http2Window
 	}

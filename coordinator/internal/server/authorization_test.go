@@ -8,7 +8,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-func TestEveryCallWantsARole(t *testing.T) {
+func TestEveryMethodRequiresRole(t *testing.T) {
 	for _, Server := range []grpc.ServiceDesc{
 		coordpb.Coordinator_ServiceDesc,
 		coordpb.Replicas_ServiceDesc,
@@ -26,7 +26,7 @@ func TestEveryCallWantsARole(t *testing.T) {
 		}
 		for _, name := range names {
 			if method := "/" + Server.ServiceName + "/" + name; len(requiredRoles[method]) == 0 {
-				t.Errorf("%s wants no role: nobody can call it under TLS", method)
+				t.Errorf("%s has no required role, so it cannot be called with TLS", method)
 			}
 		}
 	}

@@ -29,7 +29,7 @@ func (w slowWatcher) Send(*coordpb.JobUpdate) error {
 	}
 }
 
-func TestWatcherThatDoesNotReadIsCutOff(t *testing.T) {
+func TestStalledWatcherIsDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, end := context.WithCancel(t.Context())
 		if err := sendWithTimeout(slowWatcher{ctx: ctx, took: sendTimeout - 1}, nil); err != nil {

@@ -25,8 +25,7 @@ func TestCacheKeepsEventsInOrder(t *testing.T) {
 	}
 }
 
-// TestCacheKeepsEachStepOnce: a step that a generation has abandoned is computed again, and only
-// the second time counts.
+// The trace of a repeated step replaces that of the abandoned attempt.
 func TestCacheKeepsEachStepOnce(t *testing.T) {
 	var c Cache
 	for i := range maxTraces + 10 {
@@ -43,7 +42,7 @@ func TestCacheKeepsEachStepOnce(t *testing.T) {
 		t.Fatalf("%d steps, and one that is not committed is at %d", len(c.traces), last.Committed)
 	}
 	for i, s := range c.traces[:maxTraces-1] {
-		want := int64(i + 11) // the last job's step has taken the place of one
+		want := int64(i + 11) // The second job's trace has evicted one.
 		committed := want < maxTraces+8
 		if s.Step != want || (s.Committed > 0) != committed || (s.Generation == 2) != !committed {
 			t.Errorf("%v, want step %d, committed %v", s, want, committed)

@@ -23,7 +23,7 @@ func namesOf(list []*Worker) (names []string) {
 	return names
 }
 
-func TestRosterRefusesASecondIDAndASecondAddress(t *testing.T) {
+func TestConflict(t *testing.T) {
 	tr := New(slog.New(slog.DiscardHandler))
 	a, b := testWorker("a", "h1", "h1:1"), testWorker("b", "h2", "h2:1")
 	tr.Add(a)
@@ -32,7 +32,7 @@ func TestRosterRefusesASecondIDAndASecondAddress(t *testing.T) {
 		name string
 		w    *Worker
 		same *Worker
-		want string // in the error; "" is none
+		want string // A substring of the expected error.
 	}{
 		{"new", testWorker("c", "h3", "h3:1"), nil, ""},
 		{"the same process again", testWorker("a", "h1", "h1:1"), a, ""},
@@ -48,7 +48,7 @@ func TestRosterRefusesASecondIDAndASecondAddress(t *testing.T) {
 	}
 }
 
-func TestRosterKeepsTheReadyInOrder(t *testing.T) {
+func TestReadyIsSorted(t *testing.T) {
 	tr := New(slog.New(slog.DiscardHandler))
 	workers := map[string]*Worker{}
 	for _, id := range []string{"d", "a", "c", "b"} {
@@ -60,9 +60,9 @@ func TestRosterKeepsTheReadyInOrder(t *testing.T) {
 		t.Errorf("ready are %v, want a to d", got)
 	}
 	tr.Remove(workers["b"])
-	tr.Remove(workers["b"]) // twice is once
+	tr.Remove(workers["b"]) // The call is idempotent.
 	again := testWorker("a", "h", "h:a")
-	tr.Remove(again) // not the session that a has
+	tr.Remove(again) // This is not the current session of a.
 	if got := namesOf(tr.ready); !slices.Equal(got, []string{"a", "c", "d"}) || !tr.Has(workers["a"]) || tr.Has(again) {
 		t.Errorf("ready are %v, want a, c and d", got)
 	}
@@ -73,7 +73,7 @@ func TestRosterKeepsTheReadyInOrder(t *testing.T) {
 	}
 }
 
-func TestRosterLetsTheRestingInWhereTooFewAreLeft(t *testing.T) {
+func TestAvailableFallsBackToQuarantined(t *testing.T) {
 	tr := New(slog.New(slog.DiscardHandler))
 	now := time.Unix(1000, 0)
 	for id, change := range map[string]func(*Worker){
@@ -103,7 +103,7 @@ func TestRosterLetsTheRestingInWhereTooFewAreLeft(t *testing.T) {
 	}
 }
 
-func TestRosterKnowsTheSilent(t *testing.T) {
+func TestSilent(t *testing.T) {
 	tr := New(slog.New(slog.DiscardHandler))
 	for id, heard := range map[string]int64{"a": 10, "b": 30, "c": 20} {
 		w := testWorker(id, "h", "h:"+id)
@@ -115,7 +115,7 @@ func TestRosterKnowsTheSilent(t *testing.T) {
 	}
 }
 
-func TestPaceFollowsAChangeAndNotAnOutlier(t *testing.T) {
+func TestThroughputDampsOutliers(t *testing.T) {
 	var p Throughput
 	for range 5 {
 		p.Measure(300, time.Second)
@@ -145,8 +145,8 @@ func TestPaceFollowsAChangeAndNotAnOutlier(t *testing.T) {
 	}
 }
 
-// Workers that end soon after they have joined are let in ever later, whatever their ids.
-func TestMachineWhoseWorkersCrashIsLetInLater(t *testing.T) {
+// Workers from a crash-looping host are quarantined, regardless of their IDs.
+func TestCrashLoopQuarantine(t *testing.T) {
 	tr := New(slog.New(slog.DiscardHandler))
 	var quarantined []bool
 	for i := range 4 {
@@ -162,19 +162,19 @@ func TestMachineWhoseWorkersCrashIsLetInLater(t *testing.T) {
 	}
 	other := testWorker("other", "h", "10.0.0.2:1")
 	if tr.Admit(other); !other.quarantinedUntil.IsZero() {
-		t.Error("a worker of another machine rests")
+		t.Error("a worker of another machine is quarantined")
 	}
 	if backoff(1) != minQuarantine || backoff(2) != 2*minQuarantine || backoff(1000) != maxQuarantine {
-		t.Errorf("rests of %v, %v and %v", backoff(1), backoff(2), backoff(1000))
+		t.Errorf("backoffs of %v, %v and %v", backoff(1), backoff(2), backoff(1000))
 	}
 }
 
-// Whoever breaks one ring after the other quarantined, and the others go on.
-func TestWhoeverBreaksRingsRests(t *testing.T) {
-	type failure struct{ Reporter, Peer int } // about -1 names nobody
+// Only the worker that repeatedly breaks the ring is quarantined.
+func TestQuarantineSuspects(t *testing.T) {
+	type failure struct{ Reporter, Peer int } // Peer is -1 if no neighbor is named.
 	for name, c := range map[string]struct {
-		rings [][]failure // complaints about each
-		want  int         // who rests
+		rings [][]failure // The reports from each failed ring.
+		want  int         // The worker to be quarantined.
 	}{
 		"two name it":                   {[][]failure{{{0, 1}, {2, 1}}}, 1},
 		"two name it, and it names one": {[][]failure{{{1, 0}, {0, 1}, {2, 1}}}, 1},
@@ -183,7 +183,7 @@ func TestWhoeverBreaksRingsRests(t *testing.T) {
 		"one after the other names it":  {[][]failure{{{3, 0}}, {{2, 0}}}, 0},
 		"of two that fail, the newer":   {[][]failure{{{1, 2}}}, 2},
 		"of two that fail, again":       {[][]failure{{{2, 1}}}, 2},
-		"it names nobody that is there": {[][]failure{{{1, 99}}}, 1},
+		"unknown peer":                  {[][]failure{{{1, 99}}}, 1},
 		"one that has left explains it": {[][]failure{{{1, 4}, {4, 1}}}, -1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -213,7 +213,7 @@ func TestWhoeverBreaksRingsRests(t *testing.T) {
 			}
 			for i, w := range ranks {
 				if quarantined := w.quarantinedUntil.After(start); quarantined != (i == c.want) {
-					t.Errorf("worker %d rests: %v", i, quarantined)
+					t.Errorf("worker %d is quarantined: %v", i, quarantined)
 				}
 			}
 		})

@@ -71,10 +71,10 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// A file is good up to its first damaged byte, wherever that is.
-func TestDamagedFile(t *testing.T) {
+// A file is readable up to its first corrupt byte.
+func TestCorruptFile(t *testing.T) {
 	whole := golden(t)
-	ends := []int{0} // of the records
+	ends := []int{0}
 	for i := 0; i < len(whole); {
 		i += 16 + int(whole[i])
 		ends = append(ends, i)
@@ -87,12 +87,12 @@ func TestDamagedFile(t *testing.T) {
 		flipped := bytes.Clone(whole)
 		flipped[at] ^= 0x10
 		if _, size := readAll(t, flipped); size != want {
-			t.Errorf("damaged at %d: %d good bytes, want %d", at, size, want)
+			t.Errorf("corrupt at %d: %d good bytes, want %d", at, size, want)
 		}
 	}
 }
 
-func TestFileGoesOn(t *testing.T) {
+func TestReopenAppends(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "tensorboard")
 	for start := int64(0); start < 30; start += 10 {
 		f, err := Open(dir)
@@ -110,7 +110,7 @@ func TestFileGoesOn(t *testing.T) {
 		if err := f.Close(); err != nil {
 			t.Fatal(err)
 		}
-		// What a killed process leaves.
+		// Simulate a torn write.
 		raw, err := os.OpenFile(filepath.Join(dir, FileName), os.O_APPEND|os.O_WRONLY, 0)
 		if err != nil {
 			t.Fatal(err)

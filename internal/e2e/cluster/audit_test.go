@@ -21,12 +21,11 @@ func withAudit(share float64) func(*coordinator.Config) {
 	return func(c *coordinator.Config) { c.Audit = share }
 }
 
-// A worker that computes wrongly makes all others apply its wrong sum, so that their states agree.
-// Only an audit finds it.
-func TestAuditFindsTheWorkerThatComputesWrongly(t *testing.T) {
+// A wrong gradient enters every worker's sum, so the states agree and only an audit can detect it.
+func TestAuditDetectsWrongGradient(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	always := func(_ []float32, _ []model.Pair, _ *model.Result, grad []float32) { grad[0]++ }
 	for name, c := range map[string]struct {
 		share float64
@@ -72,7 +71,7 @@ func TestAuditFindsTheWorkerThatComputesWrongly(t *testing.T) {
 			mustFail(t, "the bad worker", <-bad, "worker bad (", "this machine computes differently", "micro-batch ")
 			text := <-told // on a slow machine it may leave and join between the two
 			if _, after, _ := strings.Cut(text, " disputed"); !strings.Contains(after, " evicted") {
-				t.Errorf("who looks on is told %q of the bad worker, want that it was disputed and evicted", text)
+				t.Errorf("the watcher received %q of the bad worker, want that it was disputed and evicted", text)
 			}
 		})
 	}
@@ -94,18 +93,17 @@ func (b *lyingEvaluation) Evaluate(prompt []float32, pairs []model.Pair, maxNew 
 	return outputs, res, err
 }
 
-// A worker that lies in evaluations would choose the best prompt. One that lies within reason is
-// found by an audit, another one without: it is named, and the best prompt is the undisturbed
-// run's.
-func TestLyingEvaluatorIsExpelled(t *testing.T) {
+// A worker that falsifies evaluations is evicted, by an audit if its outputs are plausible and by
+// validation otherwise. The best prompt matches the reference run.
+func TestFalseEvaluationIsDetected(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
 	s.EvalEvery, s.EvalFirst, s.Epochs = 2, true, 1
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	for name, c := range map[string]struct {
 		audit float64
 		alter func(outputs [][]int32, res *model.Result)
-		want  string // in the reason
+		want  string // A substring of the expected error.
 	}{
 		"audited": {1, func(outputs [][]int32, res *model.Result) {
 			outputs[len(outputs)-1], res.Losses[0] = []int32{7}, res.Losses[0]/2
@@ -149,7 +147,7 @@ func once(alter alteration) alteration {
 	}
 }
 
-func TestAuditOfTwoCannotSayWhoIsRight(t *testing.T) {
+func TestAuditTieStopsJob(t *testing.T) {
 	c := startCoordinatorWith(t, settings(), 2, t.TempDir(), "", withAudit(1))
 	_, good := c.startWorker("good", nil)
 	_, bad := c.startWorker("bad", alteringResults(
@@ -159,7 +157,7 @@ func TestAuditOfTwoCannotSayWhoIsRight(t *testing.T) {
 		"worker good (", "worker bad (", "no other worker is available to break the tie", "micro-batch ")
 	var failed *coordinator.FailedError
 	if errors.As(o.err, &failed) {
-		t.Error("the job is given up for good, though its data may be right")
+		t.Error("the job failed permanently, although its data may be valid")
 	}
 	for name, ended := range map[string]<-chan error{"good": good, "bad": bad} {
 		mustFail(t, name, <-ended, "no other worker is available to break the tie")
@@ -167,9 +165,9 @@ func TestAuditOfTwoCannotSayWhoIsRight(t *testing.T) {
 }
 
 // An audit changes nothing if all workers compute correctly.
-func TestAuditLeavesNoTrace(t *testing.T) {
+func TestAuditPreservesResult(t *testing.T) {
 	s := settings()
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	for _, n := range []int{1, 2, 5} { // there are four micro-batches
 		c := startCoordinatorWith(t, s, n, t.TempDir(), "", withAudit(0.7))
 		c.startWorkers(n, nil)
@@ -179,9 +177,9 @@ func TestAuditLeavesNoTrace(t *testing.T) {
 }
 
 // A single worker's claim that an example cannot be computed does not end the job.
-func TestWorkerThatFailsAloneIsExpelled(t *testing.T) {
+func TestUnconfirmedFailureEvictsWorker(t *testing.T) {
 	s := settings()
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	c := startCoordinator(t, s, 3, t.TempDir(), "")
 	c.startWorker("x", nil)
 	c.startWorker("y", nil)
@@ -197,22 +195,22 @@ func TestWorkerThatFailsAloneIsExpelled(t *testing.T) {
 func TestWorkersWithoutWork(t *testing.T) {
 	s := settings()
 	s.MicroBatch = 2
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	c := startCoordinator(t, s, 5, t.TempDir(), "")
 	c.startWorkers(5, nil)
 	c.finish()
 	c.mustEqual(prompt, job)
 }
 
-// A worker that hangs in a gradient while its heartbeats go on does not stop the job: the others
-// take over its micro-batches, compute nothing twice, and it comes back when it answers.
-func TestStuckWorkerStandsDown(t *testing.T) {
+// A worker that hangs but still sends heartbeats is suspended. The others take over without
+// repeating work, and it rejoins when it responds.
+func TestStuckWorkerIsSuspended(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
 	s.Epochs = 10
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	var stuck atomic.Bool
-	hangs, goOn := make(chan struct{}), make(chan struct{})
+	hangs, release := make(chan struct{}), make(chan struct{})
 	type call struct {
 		prompt float32
 		source string
@@ -232,21 +230,21 @@ func TestStuckWorkerStandsDown(t *testing.T) {
 		if calls++; calls == 8 && stuck.CompareAndSwap(false, true) {
 			inFlight = prompt[0]
 			close(hangs)
-			<-goOn
+			<-release
 		}
 	}))
 	<-hangs
 	c.awaitLog("straggler suspended")
-	c.awaitStep(15) // without it
-	close(goOn)
+	c.awaitStep(15)
+	close(release)
 	c.awaitLog("worker resumed")
-	c.awaitLog("generation started") // with it, unless the job has ended first
+	c.awaitLog("generation started") // The worker rejoins, unless the job has ended.
 	c.finish()
 	c.mustEqual(prompt, job)
 	close(seen)
 	times := map[call]int{}
 	for x := range seen {
-		// In other steps a worker without work may be measured by what another computes too.
+		// In other steps, an idle worker may duplicate work to measure its speed.
 		if times[x]++; times[x] > 1 && x.prompt == inFlight {
 			t.Errorf("an example of the step in flight is computed twice")
 		}
@@ -264,35 +262,35 @@ func bytesOf(ids []int32) (b []byte) {
 	return b
 }
 
-// blockingEvaluation is a backbone whose evaluations wait until goOn is closed.
+// blockingEvaluation is a backbone whose evaluations wait until release is closed.
 type blockingEvaluation struct {
 	worker.Backbone
-	goOn chan struct{}
+	release chan struct{}
 }
 
 func (b *blockingEvaluation) Evaluate(
 	prompt []float32, pairs []model.Pair, maxNew int,
 ) ([][]int32, model.Result, error) {
-	<-b.goOn
+	<-b.release
 	return b.Backbone.Evaluate(prompt, pairs, maxNew)
 }
 
 // A worker that hangs in an evaluation delays neither the evaluation nor the step after it.
-func TestWorkerStuckInAnEvaluationStandsDown(t *testing.T) {
+func TestWorkerStuckInEvaluationIsSuspended(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
 	s.EvalEvery, s.EvalFirst, s.Epochs = 100, true, 1
-	prompt, job := undisturbed(t, s)
-	goOn := make(chan struct{})
+	prompt, job := reference(t, s)
+	release := make(chan struct{})
 	c := startCoordinator(t, s, 2, t.TempDir(), "")
 	c.startWorker("x", nil)
 	c.startWorker("stuck", withBackbone(func(b worker.Backbone) worker.Backbone {
-		return &blockingEvaluation{b, goOn}
+		return &blockingEvaluation{b, release}
 	}))
 	c.awaitLog("evaluation chunk is late; also assigning it to another worker")
 	c.awaitLog("straggler suspended")
 	c.awaitStep(2)
-	close(goOn)
+	close(release)
 	c.finish()
 	c.mustEqual(prompt, job)
 }

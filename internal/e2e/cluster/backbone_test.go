@@ -26,8 +26,7 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// elsewhere makes a worker one of another machine: the coordinator's model is not there. dir is the
-// cache of that machine.
+// elsewhere simulates a machine that lacks the coordinator's model and has its cache in dir.
 func elsewhere(coordinatorsModel, dir string) func(*worker.Config) {
 	return func(c *worker.Config) {
 		c.Cache = &download.Cache{Dir: dir, Max: 1 << 30, Logger: c.Logger}
@@ -40,7 +39,7 @@ func elsewhere(coordinatorsModel, dir string) func(*worker.Config) {
 	}
 }
 
-// cutConn breaks off once some bytes have come.
+// cutConn fails after receiving a number of bytes.
 type cutConn struct {
 	net.Conn
 	left *atomic.Int64
@@ -54,15 +53,15 @@ func (c cutConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Workers that know the coordinator's address alone train to the same bits: two that share a cache,
-// one whose connection breaks off while the model comes, and one whose copy is damaged.
+// Workers that download the model produce identical results, with a shared cache, an interrupted
+// download or a corrupt cached copy.
 func TestWorkersGetTheModelFromTheCoordinator(t *testing.T) {
 	alone := startCoordinator(t, settings(), 1, t.TempDir(), "")
 	alone.startWorker("alone", nil)
 	want := alone.finish()
 
 	c := startCoordinator(t, settings(), 4, t.TempDir(), "")
-	shared, own, damaged := t.TempDir(), t.TempDir(), t.TempDir()
+	shared, own, corrupt := t.TempDir(), t.TempDir(), t.TempDir()
 	c.startWorker("a", elsewhere(tinyModel, shared))
 	c.startWorker("b", elsewhere(tinyModel, shared))
 	c.startWorker("cut", func(cfg *worker.Config) {
@@ -78,7 +77,7 @@ func TestWorkersGetTheModelFromTheCoordinator(t *testing.T) {
 		}
 	})
 	digest := digestOf(t, tinyModel)
-	spoiled := &download.Cache{Dir: damaged, Max: 1 << 30, Logger: slog.New(slog.DiscardHandler)}
+	spoiled := &download.Cache{Dir: corrupt, Max: 1 << 30, Logger: slog.New(slog.DiscardHandler)}
 	entry, err := spoiled.Open(t.Context(), digest, func(dir string, _ func(int64) error) error {
 		return errors.Join(os.CopyFS(dir, os.DirFS(tinyModel)), spoil(dir))
 	})
@@ -86,12 +85,12 @@ func TestWorkersGetTheModelFromTheCoordinator(t *testing.T) {
 		t.Fatal(err)
 	}
 	entry.Close()
-	c.startWorker("damaged", elsewhere(tinyModel, damaged))
+	c.startWorker("corrupt", elsewhere(tinyModel, corrupt))
 
 	if got := c.finish(); got.StateDigest != want.StateDigest {
 		t.Errorf("state %s, want %s as with the model at hand", got.StateDigest, want.StateDigest)
 	}
-	for _, dir := range []string{shared, own, damaged} {
+	for _, dir := range []string{shared, own, corrupt} {
 		for _, name := range []string{"config.json", "model.safetensors", "tokenizer_config.json"} {
 			got, err := os.ReadFile(filepath.Join(dir, digest, name))
 			original, err2 := os.ReadFile(filepath.Join(tinyModel, name))
@@ -103,7 +102,6 @@ func TestWorkersGetTheModelFromTheCoordinator(t *testing.T) {
 	}
 }
 
-// digestOf returns the digest of a model, by which a cache knows it.
 func digestOf(t *testing.T, dir string) string {
 	t.Helper()
 	m, err := checkpoint.OpenModel(dir)
@@ -129,9 +127,8 @@ func spoil(dir string) error {
 	return os.WriteFile(path, data, 0o600)
 }
 
-// Bytes that are not those of the job's model, and a cache without room, end the worker with the
-// reason.
-func TestModelsThatDoNotCome(t *testing.T) {
+// A digest mismatch or a full cache stops the worker with a clear error.
+func TestModelDownloadFailures(t *testing.T) {
 	s := settings()
 	s.Model = testmodel.Dir(t)
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
@@ -159,7 +156,7 @@ type liar struct {
 	coordpb.UnimplementedCoordinatorServer
 	coordpb.UnimplementedModelsServer
 	files []*coordpb.ModelFile
-	give  []byte // of the weights, again and again
+	give  []byte // Sent repeatedly as the weights.
 	end   bool   // once only
 }
 
@@ -194,8 +191,8 @@ func (l *liar) Fetch(_ *coordpb.FetchModel, stream grpc.ServerStreamingServer[co
 	}
 }
 
-// A coordinator that lies ends the worker with the reason, and leaves nothing outside its cache.
-func TestLiesAboutModels(t *testing.T) {
+// A malicious coordinator cannot make a worker write outside its cache.
+func TestMaliciousModelServer(t *testing.T) {
 	weights := func(name string, size int64) []*coordpb.ModelFile {
 		return []*coordpb.ModelFile{{Name: name, Size: size}}
 	}
@@ -228,20 +225,19 @@ func TestLiesAboutModels(t *testing.T) {
 	}
 }
 
-// endOf returns what a worker ends with.
 func endOf(t *testing.T, ended <-chan error) error {
 	t.Helper()
 	select {
 	case err := <-ended:
 		return err
 	case <-time.After(2 * time.Minute):
-		t.Fatal("the worker goes on")
+		t.Fatal("the worker continues")
 		return nil
 	}
 }
 
 // The end of the job ends a worker that still waits for the model.
-func TestJobEndsWhileTheModelComes(t *testing.T) {
+func TestJobEndsDuringModelDownload(t *testing.T) {
 	c := startCoordinator(t, settings(), 1, t.TempDir(), "")
 	cache := t.TempDir()
 	other, err := download.Lock(t.Context(), filepath.Join(cache, digestOf(t, tinyModel)+".lock"), false, nil)

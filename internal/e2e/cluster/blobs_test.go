@@ -18,8 +18,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// Large trainer states travel and are kept as blobs, which the log only names. These tests count
-// every state as large.
+// These tests store every trainer state as a blob.
 
 // statesAsBlobs makes every trainer state a blob.
 func statesAsBlobs(cfg *coordinator.Config) { cfg.Storage.Inline = 1 }
@@ -37,13 +36,12 @@ func blobsOf(t *testing.T, out string) (names []string) {
 	return names
 }
 
-// Workers that come and go and a coordinator that is started again do not change the bits: they are
-// those of the reference run, whose states go through the log.
-func TestLargeStatesLeaveNoTrace(t *testing.T) {
+// With worker churn and a coordinator restart, blob states give the same result as inline states.
+func TestLargeStatesPreserveResult(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
 	s.Epochs, s.EvalEvery = 5, 4
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	out := t.TempDir()
 	c := startCoordinatorWith(t, s, 2, out, "", statesAsBlobs)
 	stop, lost := c.startWorker("lost", nil)
@@ -75,7 +73,7 @@ func TestLargeStatesLeaveNoTrace(t *testing.T) {
 		t.Errorf("files %v are left, want the last state, %s, and the best one", names, got.StateDigest)
 	}
 
-	t.Run("a damaged blob is named", func(t *testing.T) {
+	t.Run("a corrupt blob is named", func(t *testing.T) {
 		half := t.TempDir()
 		c := startCoordinatorWith(t, s, 1, half, "", statesAsBlobs)
 		c.startWorker("a", nil)
@@ -120,12 +118,11 @@ func TestLargeStatesLeaveNoTrace(t *testing.T) {
 	})
 }
 
-// Leaders are lost in the middle of the job, one replica loses its trainer states, and all replicas
-// end with the bits of the reference run.
+// All replicas match the reference run after failovers and the loss of one replica's blobs.
 func TestLargeStatesSurviveLeaders(t *testing.T) {
 	testutil.Extended(t)
 	s := longJob()
-	prompt, job := longUndisturbed(t)
+	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.change = statesAsBlobs
 	c.startWorkers(3, nil)
@@ -149,10 +146,9 @@ func TestLargeStatesSurviveLeaders(t *testing.T) {
 	c.finish(prompt, job, "a", "b", "c")
 }
 
-// A queue whose states are all large is stopped in the middle of a job: its jobs end with the bits
-// that they have alone, and only the blobs of their results are left.
+// A queue with blob states survives a restart, and only the blobs of the results remain.
 func TestQueueOfLargeStates(t *testing.T) {
-	prompt, alone := undisturbed(t, settings())
+	prompt, alone := reference(t, settings())
 	out := t.TempDir()
 	start := func(addr string) *cluster {
 		t.Helper()

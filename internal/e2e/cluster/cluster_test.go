@@ -45,13 +45,13 @@ func settings() job.Settings {
 // cluster is a coordinator of one replica and its workers.
 type cluster struct {
 	t      *testing.T
-	out    string             // the coordinator's output directory
-	addr   string             // of the coordinator
+	out    string // the coordinator's output directory
+	addr   string
 	stop   context.CancelFunc // stops the coordinator
-	result chan outcome       // of the coordinator
-	wg     sync.WaitGroup     // counts coordinator and workers
-	steps  chan ids.Step      // committed steps as they come
-	logged chan string        // the coordinator's log messages
+	result chan outcome
+	wg     sync.WaitGroup // counts coordinator and workers
+	steps  chan ids.Step  // committed steps as they come
+	logged chan string    // the coordinator's log messages
 }
 
 // outcome is what coordinator.Run returned.
@@ -265,7 +265,7 @@ func readFile(t *testing.T, parts ...string) []byte {
 }
 
 // reference runs a job with one worker and returns its prompt and its job.json.
-func undisturbed(t *testing.T, s job.Settings) (prompt []byte, job outputs.JobFile) {
+func reference(t *testing.T, s job.Settings) (prompt []byte, job outputs.JobFile) {
 	t.Helper()
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
 	_, ended := c.startWorker("alone", nil)
@@ -284,7 +284,7 @@ func readJob(t *testing.T, out string) (f outputs.JobFile) {
 	return f
 }
 
-// mustEqual fails the test unless the job has finished with the reference run's bits.
+// mustEqual fails the test unless the result is bitwise identical to the reference run.
 func (c *cluster) mustEqual(prompt []byte, job outputs.JobFile) {
 	c.t.Helper()
 	got, err := joboutputs.Read(c.out)
@@ -304,10 +304,10 @@ func (c *cluster) mustEqual(prompt []byte, job outputs.JobFile) {
 	}
 }
 
-func TestSameBitsForAnyNumberOfWorkers(t *testing.T) {
+func TestResultIsIndependentOfWorldSize(t *testing.T) {
 	s := settings()
 	s.EvalEvery = 0
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	if job.PromptStep == 0 && job.BestScore == 0 && job.Settings.EvalExamples == 0 {
 		t.Error("nothing was evaluated")
 	}
@@ -361,8 +361,7 @@ func (b *callCounter) LossGrads(prompt []float32, microBatches [][]model.Pair) (
 	return results, grads, nil
 }
 
-// A worker computes several micro-batches of its shard in one call. The job's bits are those of one
-// by one, whatever the shards' sizes are.
+// Batching micro-batches in one call gives bitwise identical results for any shard size.
 func TestMicroBatchesOfAShardShareCalls(t *testing.T) {
 	s := settings()
 	s.Shots, s.BatchSize, s.MicroBatch = 27, 9, 2 // five micro-batches, the last of one example
@@ -386,10 +385,10 @@ func TestMicroBatchesOfAShardShareCalls(t *testing.T) {
 	}
 }
 
-func TestWorkerLossLeavesNoTrace(t *testing.T) {
+func TestWorkerLossPreservesResult(t *testing.T) {
 	s := settings()
 	s.Epochs = 4
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	c := startCoordinator(t, s, 2, t.TempDir(), "")
 	stop, lost := c.startWorker("lost", nil)
 	c.startWorker("stays", nil)
@@ -404,11 +403,11 @@ func TestWorkerLossLeavesNoTrace(t *testing.T) {
 	c.mustEqual(prompt, job)
 }
 
-func TestCoordinatorRestartGoesOn(t *testing.T) {
+func TestCoordinatorRestartResumes(t *testing.T) {
 	s := settings()
 	s.Epochs = 4
 	s.EvalEvery = 5
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	out := t.TempDir()
 	c := startCoordinator(t, s, 2, out, "")
 	c.startWorker("a", nil)
@@ -426,7 +425,7 @@ func TestCoordinatorRestartGoesOn(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(out, "metrics.jsonl"), lines, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	next := startCoordinator(t, s, 2, out, c.addr) // the workers find it by themselves
+	next := startCoordinator(t, s, 2, out, c.addr) // The workers reconnect automatically.
 	next.finish()
 	next.t = t
 	next.mustEqual(prompt, job)
@@ -449,15 +448,15 @@ func TestCoordinatorRestartGoesOn(t *testing.T) {
 	})
 }
 
-func TestWorkersThatDoNotFitAreRefused(t *testing.T) {
+func TestIncompatibleWorkersAreRejected(t *testing.T) {
 	c := startCoordinator(t, settings(), 2, t.TempDir(), "")
 	var addr string
 	_, ended := c.startWorker("a", func(w *worker.Config) { addr = w.Listener.Addr().String() })
 	c.awaitLog("worker joined")
 	other := otherModel(t)
-	_, refused := c.startWorker("stranger", func(w *worker.Config) { w.Model = other })
+	_, refused := c.startWorker("mismatched", func(w *worker.Config) { w.Model = other })
 	err := <-refused
-	if !contains(err, "stranger", other) || strings.Count(err.Error(), "digest") != 2 {
+	if !contains(err, "mismatched", other) || strings.Count(err.Error(), "digest") != 2 {
 		t.Errorf("worker with another model: %v; want an error that names both models and digests", err)
 	}
 	_, twice := c.startWorker("a", nil)

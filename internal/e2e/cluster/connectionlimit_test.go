@@ -5,11 +5,10 @@ import (
 	"testing"
 )
 
-// More silent connections than there are places keep no worker out, and do not disturb those that
-// have joined.
-func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
+// Idle connections beyond the pending limit affect neither new nor existing workers.
+func TestIdleConnectionsDoNotBlockWorkers(t *testing.T) {
 	s := settings()
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	c := startCoordinator(t, s, 2, t.TempDir(), "")
 	c.startWorker("a", nil)
 	c.awaitLog("worker joined")

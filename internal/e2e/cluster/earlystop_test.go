@@ -39,12 +39,11 @@ func earlyStopSettings(t *testing.T) job.Settings {
 	return s
 }
 
-// A job whose patience runs out ends with the same bits however it ran: on one worker, on two, with
-// a stop of the coordinator in between, and with replicas whose leader is killed.
+// Early stopping gives identical results across worker counts, restarts and failovers.
 func TestEarlyStop(t *testing.T) {
 	testutil.Extended(t)
 	s := earlyStopSettings(t)
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	if job.Status != "finished" || job.StoppedEarly == "" || job.Step >= job.Settings.Steps ||
 		job.Step != job.PromptStep+2*int64(s.Patience) {
 		t.Fatalf("job ended %s at step %d of %d with the best prompt of step %d (%s), "+
@@ -72,7 +71,7 @@ func TestEarlyStop(t *testing.T) {
 		c := startCoordinator(t, s, 2, out, "")
 		c.startWorker("a", nil)
 		c.startWorker("b", nil)
-		c.awaitStep(ids.Step(job.PromptStep + 3)) // when some of its patience is used up
+		c.awaitStep(ids.Step(job.PromptStep + 3)) // Some evaluations have already failed to improve.
 		c.stop()
 		var stopped *coordinator.StoppedError
 		if o := <-c.result; !errors.As(o.err, &stopped) {

@@ -91,7 +91,7 @@ func TestFailedJobStaysFailed(t *testing.T) {
 	if !errors.As(o.err, &failed) || failed.Step != 2 || failed.Committed > 1 {
 		t.Fatalf("coordinator ends with %v, want a FailedError at step 2", o.err)
 	}
-	mustFail(t, "the coordinator", o.err, "example "+id, "the same data would fail again", "--data-dir")
+	mustFail(t, "the coordinator", o.err, "example "+id, "the same data would fail again", "state directory")
 	for i, e := range ended {
 		mustFail(t, fmt.Sprint("worker ", i), <-e, "the job failed at step 2: ", "example "+id)
 	}

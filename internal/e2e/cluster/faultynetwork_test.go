@@ -13,7 +13,7 @@ import (
 type faultyNetwork struct {
 	names map[string]string // host names by address; constant once connections are made
 
-	mu    sync.Mutex                   // guards what follows
+	mu    sync.Mutex
 	cut   map[string]bool              // hosts that are cut off
 	conns map[*trackedConn]connEndings // open connections
 }

@@ -15,7 +15,7 @@ var (
 	smallData string // directory of the embedded data with fewer examples, above all to evaluate on
 )
 
-// TestMain sets a proxy that nobody serves: no connection may use it.
+// TestMain sets an unreachable proxy, to verify that no connection uses it.
 func TestMain(m *testing.M) {
 	os.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
 	os.Unsetenv("NO_PROXY")

@@ -80,7 +80,7 @@ func TestMethodsTrain(t *testing.T) {
 			s.Init, s.Steps = filepath.Join(one, "final.safetensors"), 1
 			next, err := job.Load(s, testLogger(t, "job", nil))
 			if err != nil || fmt.Sprint(next.Initial.Params) != fmt.Sprint(params) {
-				t.Errorf("the next job does not go on from the file (%v)", err)
+				t.Errorf("the next job does not start from the file (%v)", err)
 			}
 		})
 	}

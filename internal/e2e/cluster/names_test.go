@@ -20,7 +20,6 @@ func (n names) lookup(_ context.Context, host string) ([]string, error) {
 	return n[host], nil
 }
 
-// portOf is the port of HOST:PORT.
 func portOf(t *testing.T, addr string) string {
 	t.Helper()
 	_, port, err := net.SplitHostPort(addr)
@@ -30,7 +29,7 @@ func portOf(t *testing.T, addr string) string {
 	return port
 }
 
-// The coordinator and the ring neighbours are known by names, of whose addresses only the last one
+// The coordinator and the ring neighbors are known by names, of whose addresses only the last one
 // answers.
 func TestNamesOfSeveralAddresses(t *testing.T) {
 	c := startCoordinator(t, settings(), 2, t.TempDir(), "")
@@ -71,11 +70,10 @@ func TestNameThatResolvesLater(t *testing.T) {
 	}
 }
 
-// Replicas that do not answer make the first round of questions long; the worker says why it waits
-// before that ends.
-func TestSilentReplicasAreSaidInTime(t *testing.T) {
+// With unresponsive replicas, the worker logs a warning before its first round of attempts ends.
+func TestEarlyWarningForUnresponsiveReplicas(t *testing.T) {
 	silent := func() string {
-		l := listen(t, "127.0.0.1:0") // the kernel accepts, nobody answers
+		l := listen(t, "127.0.0.1:0") // Connections are accepted but never served.
 		t.Cleanup(func() { l.Close() })
 		return l.Addr().String()
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// A worker that would compute other bits is told so, and is refused when the job begins without it.
+// A worker with different numerics is warned, and then rejected when the job starts.
 func TestWorkerOfOtherNumericsIsRefused(t *testing.T) {
 	c := startCoordinatorWith(t, settings(), 2, t.TempDir(), "", func(cfg *coordinator.Config) {
 		cfg.HeartbeatTimeout = 2 * time.Minute // the session below sends no heartbeats

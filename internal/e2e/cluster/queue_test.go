@@ -60,7 +60,7 @@ func (c *cluster) submit(name string, s job.Settings) {
 		c.t.Fatal(err)
 	}
 	jobs := c.jobs()
-	for range 2 { // as a client does that received no answer
+	for range 2 { // Retry, as a client would after a lost response.
 		if err := retryWhileUnavailable(func() error {
 			_, err := jobs.Submit(context.Background(), &coordpb.SubmitJob{Name: name, Settings: request})
 			return err
@@ -120,9 +120,8 @@ func (c *cluster) await(name, want string) *coordpb.Job {
 	}
 }
 
-// TestQueue runs jobs one after another on the same workers: some finish, some are refused, one is
-// cancelled, and one goes on after the coordinator was stopped in the middle of it. Each ends with
-// the bits that it has alone.
+// TestQueue covers jobs that finish, are rejected, are canceled or resume after a restart. Each
+// result is identical to that of a standalone run.
 func TestQueue(t *testing.T) {
 	alone := startCoordinator(t, settings(), 2, t.TempDir(), "")
 	alone.startWorker("a", nil)
@@ -170,7 +169,7 @@ func TestQueue(t *testing.T) {
 	c2 := startQueue(t, 2, out, c.addr)
 	before := c2.await("long", "running").Step
 	if before < 3 {
-		t.Errorf("job goes on at step %d, want at least 3", before)
+		t.Errorf("job continues at step %d, want at least 3", before)
 	}
 	testutil.Eventually(t, "three more steps", func() bool { return c2.await("long", "running").Step >= before+3 })
 	if _, err := c2.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "long"}); err != nil {
@@ -250,9 +249,8 @@ func TestSubmitRefuses(t *testing.T) {
 	}
 }
 
-// TestQueuedJobFailsAlone: a model that no worker has, and files that block, vanish or lie in the
-// way of outputs end their job with a sentence, and neither the coordinator nor the other jobs,
-// also after a restart. Finished jobs need neither their data nor their outputs again.
+// A missing model or unusable files fail only the affected job, even after a restart. Finished jobs
+// need neither their data nor their outputs again.
 func TestQueuedJobFailsAlone(t *testing.T) {
 	out, dir := t.TempDir(), t.TempDir()
 	copyOfData := func(name string) job.Settings {
@@ -321,7 +319,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	}
 	c.await("blocked", "finished")
 	c.await("done", "finished")
-	// The outputs of one job after the other are written.
+	// Outputs are written in job order.
 	c.await("long", "running")
 	testutil.Eventually(t, "the job's metrics file", func() bool {
 		_, err := os.Stat(filepath.Join(out, "long", "metrics.jsonl"))

@@ -21,7 +21,7 @@ import (
 func TestReplicasAllHoldTheResult(t *testing.T) {
 	s := settings()
 	s.Epochs = 8
-	prompt, job := undisturbed(t, s)
+	prompt, job := reference(t, s)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.startWorkers(4, nil)
 	c.start("a", "b", "c")
@@ -41,14 +41,14 @@ func TestReplicasAllHoldTheResult(t *testing.T) {
 		c.t = t
 		c.start("b", "a")
 		awaitFile(t, filepath.Join(c.members["b"].out, "prompt.safetensors"))
-		c.start("c") // otherwise the others stay up for it
+		c.start("c") // Otherwise the others would wait for it.
 		c.finish(prompt, job, "b")
 	})
 }
 
-func TestLeaderLossLeavesNoTrace(t *testing.T) {
+func TestFailoverPreservesResult(t *testing.T) {
 	s := longJob()
-	prompt, job := longUndisturbed(t)
+	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.startWorkers(4, nil)
 	c.start("a", "b", "c")
@@ -62,7 +62,7 @@ func TestLeaderLossLeavesNoTrace(t *testing.T) {
 		c.kill(id)
 		last = id
 		next := c.leads(id)
-		c.awaitStep(next, at+2) // the others go on without it
+		c.awaitStep(next, at+2) // The majority continues.
 		c.start(id)             // and it comes back with what it had on disk
 	}
 	c.finish(prompt, job, "a", "b", "c")
@@ -70,7 +70,7 @@ func TestLeaderLossLeavesNoTrace(t *testing.T) {
 
 func TestCleanStopHandsOver(t *testing.T) {
 	s := longJob()
-	prompt, job := longUndisturbed(t)
+	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.startWorkers(2, nil)
 	c.start("a", "b", "c")
@@ -90,7 +90,7 @@ func TestCleanStopHandsOver(t *testing.T) {
 func TestMinorityMakesNoProgress(t *testing.T) {
 	testutil.Extended(t)
 	s := longJob()
-	prompt, job := longUndisturbed(t)
+	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.startWorkers(2, nil)
 	c.start("a", "b", "c")
@@ -100,7 +100,7 @@ func TestMinorityMakesNoProgress(t *testing.T) {
 	c.raftNetwork.setCut(old, true) // partition the leader, which its workers still reach
 	drain(c.members[old].steps)
 	next := c.leads(old)
-	c.awaitStep(next, 20) // the majority goes on
+	c.awaitStep(next, 20) // The majority continues.
 	if steps := drain(c.members[old].steps); len(steps) > 3 {
 		t.Errorf("the leader that was cut off went on to step %d", steps[len(steps)-1])
 	}
@@ -133,7 +133,7 @@ func TestMinorityMakesNoProgress(t *testing.T) {
 func TestAllReplicasRestart(t *testing.T) {
 	testutil.Extended(t)
 	s := longJob()
-	prompt, job := longUndisturbed(t)
+	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.startWorkers(2, nil)
 	c.start("a", "b", "c")
@@ -156,7 +156,7 @@ func TestAllReplicasRestart(t *testing.T) {
 func TestCommitEveryFewSteps(t *testing.T) {
 	testutil.Extended(t)
 	s := longJob()
-	prompt, job := longUndisturbed(t)
+	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.change = func(cfg *coordinator.Config) { cfg.CommitEvery = 7 }
 	c.startWorkers(3, nil)
@@ -169,10 +169,10 @@ func TestCommitEveryFewSteps(t *testing.T) {
 	c.finish(prompt, job, "a", "b", "c")
 }
 
-func TestReplicasComeAndGo(t *testing.T) {
+func TestMembershipChanges(t *testing.T) {
 	testutil.Extended(t)
 	s := longJob()
-	prompt, job := longUndisturbed(t)
+	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	d := c.reserve("d")
 	d.join = true
@@ -192,14 +192,14 @@ func TestReplicasComeAndGo(t *testing.T) {
 	list = c.askLeader(func(ctx context.Context, r coordpb.ReplicasClient) (*coordpb.ReplicaList, error) {
 		list, err := r.Remove(ctx, &coordpb.RemoveReplica{Id: gone})
 		if status.Code(err) == codes.NotFound { // removed at a request whose answer was lost
-			return add(ctx, r) // which changes nothing, and answers with the list
+			return add(ctx, r) // This is a no-op that returns the members.
 		}
 		return list, err
 	})
 	if len(list.Replicas) != 3 {
 		t.Errorf("replicas after the removal: %v, want 3", list.Replicas)
 	}
-	if list.Leader != gone { // it was deposed before; nobody may have told it that it is removed
+	if list.Leader != gone { // It was deposed first and may never learn of its removal.
 		c.members[gone].stop()
 	}
 	if o := c.ended(gone); list.Leader == gone && !contains(o.err, "was removed") {
@@ -216,7 +216,7 @@ func TestReplicasComeAndGo(t *testing.T) {
 
 func TestReplicaWithOtherSettingsIsRefused(t *testing.T) {
 	s := longJob()
-	prompt, job := longUndisturbed(t)
+	prompt, job := longReference(t)
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.startWorkers(2, nil)
 	c.start("a", "b", "c")

@@ -28,12 +28,10 @@ import (
 // workers. The tests cut connections, stop replicas and start them again.
 
 const (
-	// electionTimeout is longer than a busy machine makes a goroutine wait. A leader that cannot
-	// reach the others for that long steps down, and with one after another doing so no step is
-	// committed.
+	// electionTimeout exceeds the scheduling delays of a busy machine, to avoid repeated elections.
 	electionTimeout = time.Second
-	// patience bounds the wait for anything that happens however slow the machine is.
-	patience = 5 * time.Minute
+	// hangTimeout turns a hang into a failure.
+	hangTimeout = 5 * time.Minute
 )
 
 // replicaSet is a replicated coordinator and its workers.
@@ -45,22 +43,22 @@ type replicaSet struct {
 	workerNetwork *faultyNetwork            // from workers
 	dir           string                    // holds the replicas' output directories
 	peers         []replica.Peer
-	members       map[string]*member // by id
-	wg            sync.WaitGroup     // counts the running replicas
+	members       map[string]*member
+	wg            sync.WaitGroup // counts the running replicas
 
 	mu     sync.Mutex
 	leader string // the id of the last replica that began to lead; guarded by mu
 }
 
-// member is what stays of a replica when its process ends, and how to reach the process.
+// member is a replica's persistent identity and its current process.
 type member struct {
 	id, out    string
 	workerAddr string
 	raftAddr   string
 	join       bool               // it joins a coordinator that runs already
 	stop       context.CancelFunc // stops the process
-	result     chan outcome       // of the process
-	steps      chan ids.Step      // committed steps as the process learns of them
+	result     chan outcome
+	steps      chan ids.Step // committed steps as the process learns of them
 	state      atomic.Pointer[func() coordinator.ReplicaState]
 }
 
@@ -107,7 +105,8 @@ var portsTried atomic.Int64
 func freeAddr(t *testing.T) string {
 	t.Helper()
 	for range 1000 {
-		port := 10000 + (101*os.Getpid()+int(portsTried.Add(1)))%22000 // other than in a test process beside this one
+		// Avoid the ports of concurrent test processes.
+		port := 10000 + (101*os.Getpid()+int(portsTried.Add(1)))%22000
 		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 			l.Close()
 			return l.Addr().String()
@@ -137,7 +136,7 @@ func noLeaks(t *testing.T) {
 type leaderWatcher struct {
 	slog.Handler
 	set *replicaSet
-	id  string // of the replica that logs
+	id  string
 }
 
 func (h *leaderWatcher) Handle(ctx context.Context, r slog.Record) error {
@@ -156,7 +155,7 @@ func (h *leaderWatcher) WithAttrs(as []slog.Attr) slog.Handler {
 // leads waits until a replica leads that is not the given one, and returns its id.
 func (c *replicaSet) leads(not string) string {
 	c.t.Helper()
-	for range patience / (25 * time.Millisecond) {
+	for range hangTimeout / (25 * time.Millisecond) {
 		c.mu.Lock()
 		id := c.leader
 		c.mu.Unlock()
@@ -233,7 +232,7 @@ func (c *replicaSet) ended(id string) outcome {
 	select {
 	case o := <-c.members[id].result:
 		return o
-	case <-time.After(patience):
+	case <-time.After(hangTimeout):
 		c.t.Fatalf("replica %s does not end", id)
 	}
 	return outcome{}
@@ -242,7 +241,7 @@ func (c *replicaSet) ended(id string) outcome {
 // awaitStep waits until a replica learns of a step, or of a later one.
 func (c *replicaSet) awaitStep(id string, want ids.Step) {
 	c.t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(hangTimeout)
 	for {
 		select {
 		case s := <-c.members[id].steps:
@@ -299,10 +298,10 @@ var longOnce struct {
 	job    outputs.JobFile
 }
 
-// longUndisturbed is undisturbed for longJob, which runs once.
-func longUndisturbed(t *testing.T) ([]byte, outputs.JobFile) {
+// longReference returns the cached reference result of longJob.
+func longReference(t *testing.T) ([]byte, outputs.JobFile) {
 	t.Helper()
-	longOnce.Do(func() { longOnce.prompt, longOnce.job = undisturbed(t, longJob()) })
+	longOnce.Do(func() { longOnce.prompt, longOnce.job = reference(t, longJob()) })
 	if longOnce.prompt == nil {
 		t.Fatal("the reference run has failed")
 	}

@@ -68,14 +68,14 @@ func decodeLines[T any](t *testing.T, parts ...string) (list []T) {
 	return list
 }
 
-// TestWatcherIsToldWhatTheFilesSay looks on at a job from before its first worker to its end.
-func TestWatcherIsToldWhatTheFilesSay(t *testing.T) {
+// A watcher that follows a whole job receives exactly what the output files contain.
+func TestWatchMatchesOutputFiles(t *testing.T) {
 	s := settings()
 	s.Epochs, s.EvalEvery, s.EvalFirst = 4, 6, true
 	c := startCoordinator(t, s, 2, t.TempDir(), "")
 	var waiting, working, spec string
 
-	// The workers dawdle until the watcher has seen them, or the job might end between two looks.
+	// Delay the workers until the watcher has seen them, or the job might end between two updates.
 	seen, markSeen := context.WithCancel(t.Context())
 	defer markSeen()
 	dawdle := func(point string) {
@@ -179,7 +179,7 @@ func mustJSON(t *testing.T, v any) string {
 	return string(data)
 }
 
-// TestWatchersOfAQueue look on at jobs that wait, run, are cancelled or are not there.
+// Watchers can follow queued, running and canceled jobs, and get an error for unknown ones.
 func TestWatchersOfAQueue(t *testing.T) {
 	c := startQueue(t, 1, t.TempDir(), "")
 	long := settings()
@@ -192,7 +192,7 @@ func TestWatchersOfAQueue(t *testing.T) {
 	}
 	jobs := c.jobs()
 
-	// Many look on at once; each sees the whole job.
+	// Each concurrent watcher sees the whole job.
 	const watchers, most = 50, 50 << 20
 	before := memoryInUse()
 	var looking, watching sync.WaitGroup
@@ -234,7 +234,7 @@ func TestWatchersOfAQueue(t *testing.T) {
 				t.Errorf("a file of a job that runs: %v, want %v", err, codes.Aborted)
 			}
 			for _, name := range []string{"waits", "long"} {
-				// The second time it is over.
+				// The second watch starts after the job has ended.
 				_, _ = jobs.Cancel(context.Background(), &coordpb.CancelJob{Job: name})
 			}
 		}
@@ -321,8 +321,7 @@ func memoryInUse() uint64 {
 	return m.HeapInuse + m.StackInuse
 }
 
-// TestEveryReplicaShowsTheJob looks on from within the processes of three replicas, of which one
-// leads.
+// The in-process client works on the leader and on followers.
 func TestEveryReplicaShowsTheJob(t *testing.T) {
 	s := settings()
 	s.Epochs = 8
@@ -353,7 +352,7 @@ func TestEveryReplicaShowsTheJob(t *testing.T) {
 					}
 					return err
 				})
-				// A replica that has the outputs may go before the leader says that it has them.
+				// A follower may exit before the leader's stream is complete.
 				if job == nil || step < 1 || !errors.Is(err, io.EOF) && status.Code(err) != codes.Canceled {
 					t.Errorf("replica %s shows %d steps of job %v, and then %v", id, step, job, err)
 				}

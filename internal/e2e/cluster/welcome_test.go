@@ -39,9 +39,8 @@ func openSession(t *testing.T, addr string) (
 	return stream, first
 }
 
-// The coordinator's first answer names the interval of heartbeats and the silence after which a
-// worker gives up, with a job and without one.
-func TestFirstAnswerNamesTheHeartbeats(t *testing.T) {
+// Both Welcome and Idle carry the heartbeat interval and timeout.
+func TestFirstResponseHasHeartbeatSettings(t *testing.T) {
 	job := startCoordinator(t, settings(), 1, t.TempDir(), "")
 	_, m := openSession(t, job.addr)
 	if w := m.GetWelcome(); w.GetHeartbeatIntervalMs() != 1000 || w.GetHeartbeatTimeoutMs() != 5000 {

@@ -16,14 +16,15 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// howNotWhat are the fields in a run's outputs that tell how it went: how long it took, which ring
-// did it, and the random id of the job. All else is the result.
-var howNotWhat = []string{
+// volatileFields lists the output fields that vary between runs: timings, ring details and the job
+// ID.
+var volatileFields = []string{
 	"seconds", "tokens_per_s", "generation", "workers", "job_id", "eval_runtime", "eval_samples_per_second",
 }
 
-// resultFiles returns the files of an output directory by name, without what howNotWhat names. The
-// log is left out, and TensorBoard's file, which repeats metrics.jsonl with the times of all lines.
+// resultFiles returns the files of an output directory by name, without what volatileFields names.
+// The log is left out, and TensorBoard's file, which repeats metrics.jsonl with the times of all
+// lines.
 func resultFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
@@ -41,7 +42,7 @@ func resultFiles(t *testing.T, dir string) map[string]string {
 		name := strings.TrimPrefix(path, dir+"/")
 		switch filepath.Ext(name) {
 		case ".json", ".jsonl":
-			if data, err = withoutHow(data); err != nil {
+			if data, err = withoutVolatile(data); err != nil {
 				return err
 			}
 		}
@@ -54,10 +55,10 @@ func resultFiles(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-// withoutHow drops the fields that howNotWhat names from a sequence of JSON objects.
-func withoutHow(data []byte) (rest []byte, err error) {
+// withoutVolatile drops the fields that volatileFields names from a sequence of JSON objects.
+func withoutVolatile(data []byte) (rest []byte, err error) {
 	d := json.NewDecoder(bytes.NewReader(data))
-	d.UseNumber() // every digit counts
+	d.UseNumber() // Compare numbers exactly.
 	for d.More() {
 		var object map[string]any
 		if err := d.Decode(&object); err != nil {
@@ -76,7 +77,7 @@ func withoutHow(data []byte) (rest []byte, err error) {
 func dropHow(value any) {
 	switch v := value.(type) {
 	case map[string]any:
-		for _, name := range howNotWhat {
+		for _, name := range volatileFields {
 			delete(v, name)
 		}
 		for _, inner := range v {
@@ -91,7 +92,7 @@ func dropHow(value any) {
 
 // One worker of four lies, and all micro-batches are audited: every file of the result is the
 // reference run's, and the liar is named.
-func TestLiarLeavesNoTrace(t *testing.T) {
+func TestByzantineWorkerIsEvicted(t *testing.T) {
 	s := settings()
 	s.EvalEvery, s.EvalFirst = 2, true
 	alone := startCoordinator(t, s, 1, t.TempDir(), "")
@@ -119,7 +120,7 @@ func TestLiarLeavesNoTrace(t *testing.T) {
 	}
 	type lie struct {
 		liar, others func(*worker.Config)
-		named        string // in the reason
+		named        string // A substring of the expected error.
 	}
 	lies := map[string]lie{
 		"gradients": {
