@@ -46,16 +46,6 @@ func (s *Sync) read(b ids.Blob, f func(io.Reader) error) error {
 	return err
 }
 
-// State returns an encoded trainer state: the content of b, or inline if b is zero.
-func (s *Sync) State(inline []byte, b ids.Blob) (state []byte, err error) {
-	if b.Size == 0 {
-		return inline, nil
-	}
-	var buf bytes.Buffer
-	err = s.read(b, func(r io.Reader) error { _, err := buf.ReadFrom(r); return err })
-	return buf.Bytes(), err
-}
-
 // Params decodes the n parameters of the trainer state in b, or in inline if b is zero.
 func (s *Sync) Params(inline []byte, b ids.Blob, n int) (params []float32, err error) {
 	if b.Size == 0 {

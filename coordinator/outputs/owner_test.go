@@ -48,7 +48,7 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 	}
 
 	_, err := openWriter(o, j, "b", 1)
-	if err == nil || !strings.Contains(err.Error(), "(a of cb, finished at step 1)") {
+	if err == nil || !strings.Contains(err.Error(), "(a, task cb, finished at step 1)") {
 		t.Errorf("another job: %v, want that the first one is named", err)
 	}
 	expect("another job", func(string) bool { return true })

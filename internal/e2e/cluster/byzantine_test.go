@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
 )
@@ -93,6 +94,7 @@ func dropHow(value any) {
 // One worker of four lies, and all micro-batches are audited: every file of the result is the
 // reference run's, and the liar is named.
 func TestByzantineWorkerIsEvicted(t *testing.T) {
+	testutil.Extended(t)
 	s := settings()
 	s.EvalEvery, s.EvalFirst = 2, true
 	alone := startCoordinator(t, s, 1, t.TempDir(), "")

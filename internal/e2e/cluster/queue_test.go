@@ -244,7 +244,7 @@ func TestSubmitRefuses(t *testing.T) {
 	if err := retryWhileUnavailable(func() error {
 		_, err := single.jobs().Submit(context.Background(), &coordpb.SubmitJob{Name: "x", Settings: good})
 		return err
-	}); status.Code(err) != codes.FailedPrecondition || !contains(err, "--serve") {
+	}); status.Code(err) != codes.FailedPrecondition || !contains(err, "queue mode") {
 		t.Errorf("submitted to a coordinator of one job: %v", err)
 	}
 }
@@ -298,7 +298,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	if err := retryWhileUnavailable(func() error {
 		_, err := c.jobs().Submit(t.Context(), &coordpb.SubmitJob{Name: "State", Settings: request})
 		return err
-	}); status.Code(err) != codes.InvalidArgument || !contains(err, "the coordinator's log") {
+	}); status.Code(err) != codes.InvalidArgument || !contains(err, "reserved for the state directory") {
 		t.Errorf("a job with the name of the log's directory: %v", err)
 	}
 	c.submit("absent", absent)
