@@ -22,7 +22,8 @@ import (
 // filled returns collectors in which every metric has a value.
 func filled() (*Coordinator, *Worker) {
 	c := NewCoordinator()
-	c.Opened(func() coordinator.ReplicaState {
+	o := c.Observer()
+	o.Opened(func() coordinator.ReplicaState {
 		return coordinator.ReplicaState{
 			ID: "a", Leader: "a", Leads: true, Replicas: []replica.Member{{ID: "a"}, {ID: "b", Lag: 3}},
 			Job: "<job>", Step: 7, TotalSteps: 9,
@@ -31,9 +32,9 @@ func filled() (*Coordinator, *Worker) {
 			Best:       &fsm.Best{Step: 3, Score: 99.6},
 		}
 	})
-	c.Start(job.Spec{}, 0, 9)
-	c.Step(fsm.StepRecord{Step: 7, Seconds: .5}, 1, 1234.5)
-	c.Committed(time.Millisecond)
+	o.JobStarted(job.Spec{}, 0)
+	o.Step(fsm.StepRecord{Step: 7, Seconds: .5}, 1234.5)
+	o.Committed(time.Millisecond)
 	w := NewWorker()
 	w.Joined(true)
 	w.Step(worker.StepStats{Step: 7, Generation: 2, Sent: 10, Received: 20})
