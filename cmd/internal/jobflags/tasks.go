@@ -90,7 +90,7 @@ func CheckTasks(list string) error {
 func (f *Flags) checkTasks(list string) error {
 	err := CheckTasks(list)
 	if _, quotesFile := errors.AsType[*redact.ContentsError](err); quotesFile && f.cmd.CommandLineOnly {
-		return errors.New(redact.Message(err))
+		return errors.New("invalid task config; run dpt data preview on it for details")
 	}
 	return err
 }
