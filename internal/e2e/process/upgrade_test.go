@@ -42,7 +42,7 @@ func otherBuild(t *testing.T, version string, protocol int) string {
 		testutil.WriteFile(t, overlay, list)
 		args = append(args, "-overlay", overlay)
 	}
-	if out, err := exec.Command("go", append(args, ".")...).CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", append(args, "../../../cmd/dpt-coord")...).CombinedOutput(); err != nil {
 		t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)
 	}
 	return path
