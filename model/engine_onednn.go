@@ -11,7 +11,8 @@ import (
 const withoutONEDNN = ""
 
 func onednnEngines() []builtin {
-	return []builtin{{name: "onednn", dtypes: []string{f32, bf16}, open: func(o Options, dtype string) (engine.Engine, error) {
-		return onednn.New(onednn.Options{Threads: o.Threads, BF16: dtype == bf16})
-	}}}
+	return []builtin{{name: "onednn", dtypes: []string{f32, bf16},
+		open: func(o Options, dtype string) (engine.Engine, error) {
+			return onednn.New(onednn.Options{Threads: o.Threads, BF16: dtype == bf16})
+		}}}
 }

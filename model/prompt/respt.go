@@ -65,7 +65,8 @@ func residualTensors(c Config) []Tensor {
 // row of ones.
 func buildResidual(c Config, trained gorgonia.Nodes) (p *gorgonia.Node, err error) {
 	b := &builder{}
-	down, downBias, up, upBias, normWeight, normBias := trained[1], trained[2], trained[3], trained[4], trained[5], trained[6]
+	down, downBias, up, upBias := trained[1], trained[2], trained[3], trained[4]
+	normWeight, normBias := trained[5], trained[6]
 	all := ones(1, c.Length)
 	mean := filled(1, c.Dim, 1/float32(c.Dim)) // mean·X is the mean of each column
 	spread := ones(c.Dim, 1)                   // spread·row repeats a row e times

@@ -85,7 +85,9 @@ func (m *Model) Check(prompt []float32, pairs []Pair) error { return m.cfg.check
 
 // begin releases the tensors of the previous pass.
 func (m *Model) begin() {
-	for _, ws := range []engine.Workspace{m.batch, m.layers[0], m.layers[1], m.ops.tmp, m.ops.pending, m.grads, m.cache} {
+	for _, ws := range []engine.Workspace{
+		m.batch, m.layers[0], m.layers[1], m.ops.tmp, m.ops.pending, m.grads, m.cache,
+	} {
 		ws.Reset()
 	}
 }

@@ -71,7 +71,9 @@ func (m *Model) loss(prompt []float32, pairs []Pair, losses, grad []float64, mic
 	in := m.prompt(prompt, microBatches)
 	m.host.arrange(in.rows, pairs)
 	for lo, hi := 0, 0; lo < len(pairs); lo = hi {
-		hi = m.plan.passEnd(lo, len(pairs), func(i int) int { return m.plan.pairElems(in.rows, m.host.pairs[i], train) })
+		hi = m.plan.passEnd(lo, len(pairs), func(i int) int {
+			return m.plan.pairElems(in.rows, m.host.pairs[i], train)
+		})
 		if err := m.lossPass(in, lo, hi, losses, train); err != nil {
 			return err
 		}
@@ -161,7 +163,9 @@ func (m *Model) Logits(prompt []float32, pairs []Pair) (_ [][]float32, err error
 	m.host.arrange(in.rows, pairs)
 	out := make([][]float32, len(pairs))
 	for lo, hi := 0, 0; lo < len(pairs); lo = hi {
-		hi = m.plan.passEnd(lo, len(pairs), func(i int) int { return m.plan.pairElems(in.rows, m.host.pairs[i], false) })
+		hi = m.plan.passEnd(lo, len(pairs), func(i int) int {
+			return m.plan.pairElems(in.rows, m.host.pairs[i], false)
+		})
 		m.begin()
 		run := m.host.pairs[lo:hi]
 		_, _, _, logits := m.forward(in, run, false)

@@ -91,7 +91,9 @@ func (m *Model) search(enc engine.Tensor, spans []engine.Span, queries []Query, 
 	maxNew := 0
 	for i, at := range order {
 		q := queries[at]
-		s := &searchState{Search: q.Search, place: at, limit: q.MaxNew, first: len(rows), running: make([]hypothesis, 1)}
+		s := &searchState{
+			Search: q.Search, place: at, limit: q.MaxNew, first: len(rows), running: make([]hypothesis, 1),
+		}
 		if s.Sample {
 			s.random = rand.New(rand.NewPCG(s.Seed, 0))
 		}

@@ -62,7 +62,8 @@ func (t *Trainer) unfreeze(v *vector) {
 		p.grad = t.slot(v, name, p.weight.Out(), p.weight.In(), set)
 	}
 	norm := func(n *rmsNorm, name string) {
-		n.grad = t.slot(v, name, 1, cfg.DModel, func(values []float32) error { return t.eng.SetNormWeight(n.weight, values) })
+		set := func(values []float32) error { return t.eng.SetNormWeight(n.weight, values) }
+		n.grad = t.slot(v, name, 1, cfg.DModel, set)
 	}
 	var biasGrad engine.Tensor // Layers without their own bias share the most recent one.
 	self := func(w *selfAttention, prefix string, bidirectional bool) {

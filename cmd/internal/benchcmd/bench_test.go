@@ -14,7 +14,8 @@ import (
 func benchJSON(t *testing.T, args ...string) bench.Report {
 	t.Helper()
 	args = append([]string{"bench"}, args...)
-	out := cmdtest.MustRun(t, nil, append(args, "--model", cmdtest.ModelDir, "--prompt-length", "4", "--cpu", "--threads", "2",
+	out := cmdtest.MustRun(t, nil, append(args, "--model", cmdtest.ModelDir, "--prompt-length", "4", "--cpu",
+		"--threads", "2",
 		"--passes", "2", "--time", "5ms", "--json")...)
 	var r bench.Report
 	if err := json.Unmarshal([]byte(out), &r); err != nil {
@@ -45,8 +46,8 @@ func TestBenchStep(t *testing.T) {
 		share += p.Share
 		parts[p.Part] = true
 	}
-	if !cmdtest.Near(share, 1, 1e-9) || !parts["encoder forward"] || !parts["encoder backward"] || !parts["decoder backward"] ||
-		!parts["loss"] {
+	if !cmdtest.Near(share, 1, 1e-9) || !parts["encoder forward"] || !parts["encoder backward"] ||
+		!parts["decoder backward"] || !parts["loss"] {
 		t.Errorf("parts %+v are %v of the time, want all of it", r.Parts, share)
 	}
 	all := r.DoneGFLOPs * r.PassSeconds

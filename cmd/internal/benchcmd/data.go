@@ -121,7 +121,9 @@ func (f *benchDataFlags) load(tok tokenizer.Tokenizer) ([][]model.Pair, error) {
 }
 
 func (f *benchDataFlags) pair(tok tokenizer.Tokenizer, e dataset.Example) model.Pair {
-	p := model.Pair{Source: models.Encode(tok, e.Source, f.maxSource), Target: models.Encode(tok, e.Target, f.maxTarget)}
+	p := model.Pair{
+		Source: models.Encode(tok, e.Source, f.maxSource), Target: models.Encode(tok, e.Target, f.maxTarget),
+	}
 	for f.padded() && len(p.Source) < f.maxSource {
 		p.Source = append(p.Source, tok.PadID())
 	}

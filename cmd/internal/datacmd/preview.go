@@ -36,7 +36,7 @@ func previewCommand() *cli.Command {
 	cmd.Examples = []cli.Example{{Command: "dpt data preview --task reviews/reviews.toml --model ./t5-base"}}
 	f.bind(cmd)
 	g := cmd.Group("Model")
-	g.String(&f.model, "model", "whose tokenizer is used, "+models.Usage, models.Check).
+	g.String(&f.model, "model", "use the tokenizer of "+models.Usage, models.Check).
 		DefaultText("the embedded tiny T5")
 	models.BindTokenizer(g, &f.tokenizer).DefaultText("the model's")
 	g = cmd.Group("Examples")

@@ -45,7 +45,8 @@ func Eval() *cli.Command {
 	}
 	f.bind(cmd)
 	g := cmd.Group("Data")
-	g.String(&f.task, "task", "evaluate `TASK`: "+strings.Join(dataset.Tasks(), ", ")+", a task config FILE.toml, or a "+
+	g.String(&f.task, "task", "evaluate `TASK`: "+strings.Join(dataset.Tasks(), ", ")+
+		", a task config FILE.toml, or a "+
 		"comma-separated list", jobflags.CheckTasks).DefaultText("the prompt's task")
 	g.String(&f.data, "data", "read splits from `DIR`, or from one subdirectory per task as in SuperGLUE",
 		cli.Existing).DefaultText("the embedded dataset, or the directory of FILE.toml")

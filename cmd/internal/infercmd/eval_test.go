@@ -50,7 +50,8 @@ func TestEval(t *testing.T) {
 // The task and template default to the prompt's metadata.
 func TestEvalTakesTaskFromPrompt(t *testing.T) {
 	p := cmdtest.WritePrompt(t, t.TempDir(), "prompt.safetensors", cmdtest.NewPrompt(t))
-	out := cmdtest.MustRun(t, nil, "eval", "--prompt", p, "--limit", "2", "--max-target-length", "2", "--split", "train")
+	out := cmdtest.MustRun(t, nil, "eval", "--prompt", p, "--limit", "2", "--max-target-length", "2", "--split",
+		"train")
 	if !strings.Contains(out, `"task":"copa","split":"train","template":"t5","examples":2`) {
 		t.Errorf("report %s, want COPA's train split in the t5 template", out)
 	}
@@ -62,7 +63,8 @@ func TestEvalSeveralTasks(t *testing.T) {
 	p.Metadata["task"] = "copa,cb"
 	dir := t.TempDir()
 	predictions := filepath.Join(dir, "p.jsonl")
-	out := cmdtest.MustRun(t, nil, "eval", "--prompt", cmdtest.WritePrompt(t, dir, "prompt.safetensors", p), "--limit", "2",
+	out := cmdtest.MustRun(t, nil, "eval", "--prompt", cmdtest.WritePrompt(t, dir, "prompt.safetensors", p),
+		"--limit", "2",
 		"--max-target-length", "2", "--predictions", predictions)
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	if len(lines) != 2 || !strings.Contains(lines[0], `"task":"copa"`) || !strings.Contains(lines[1], `"task":"cb"`) ||
@@ -102,7 +104,8 @@ labels = [{data = "good", target = "copy"}, "bad"]
 	cmdtest.WriteFile(t, dir, "val.csv", "text,rating\nfine,good\nbroken,bad\n")
 	cmdtest.WriteFile(t, dir, "test.csv", "text\nfine\n")
 	predictions := filepath.Join(dir, "answers.jsonl")
-	out := cmdtest.MustRun(t, nil, "eval", "--task", description, "--max-target-length", "2", "--predictions", predictions)
+	out := cmdtest.MustRun(t, nil, "eval", "--task", description, "--max-target-length", "2", "--predictions",
+		predictions)
 	if !strings.Contains(out, `"accuracy":`) || !strings.Contains(out, `"task":"reviews","split":"val"`) {
 		t.Errorf("report %s, want the accuracy of reviews", out)
 	}

@@ -81,7 +81,9 @@ func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) 
 }
 
 // writeRecords runs inference on a batch and writes its rows.
-func (p *predictor) writeRecords(ctx context.Context, out *csv.Writer, rows [][]string, inputs []*pipeline.Input) error {
+func (p *predictor) writeRecords(
+	ctx context.Context, out *csv.Writer, rows [][]string, inputs []*pipeline.Input,
+) error {
 	predictions, err := p.Predict(ctx, inputs...)
 	if err != nil {
 		return err

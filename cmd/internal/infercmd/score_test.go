@@ -30,7 +30,8 @@ func TestScore(t *testing.T) {
 	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", text)
 	p := cmdtest.WritePrompt(t, dir, "prompt.safetensors", cmdtest.NewPrompt(t))
 	for _, with := range [][]string{nil, {"--prompt", p}} {
-		scores := cmdtest.JSONLines[score](t, cmdtest.MustRun(t, nil, append([]string{"score", "--data", data}, with...)...))
+		scores := cmdtest.JSONLines[score](t, cmdtest.MustRun(t, nil, append([]string{"score", "--data", data},
+			with...)...))
 		if len(scores) != n+1 {
 			t.Fatalf("%d lines, want %d", len(scores), n+1)
 		}

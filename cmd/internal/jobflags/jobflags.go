@@ -27,7 +27,8 @@ type Flags struct {
 func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	f := &Flags{cmd: cmd, settings: s, hasTask: true}
 	g := f.group("Job")
-	g.String(&s.Model, "model", models.Usage).DefaultText("an embedded tiny T5").Alias("model-name-or-path")
+	g.String(&s.Model, "model", "train on "+models.Usage).
+		DefaultText("an embedded tiny T5").Alias("model-name-or-path")
 	f.bindData(g)
 	g.String(&s.Task, "task", "`TASK`: "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+" (source and "+
 		"target columns), or a task config FILE.toml; a comma-separated list trains one prompt on a mixture",

@@ -49,7 +49,8 @@ func TestExport(t *testing.T) {
 	if !bytes.Equal(testutil.ReadFile(t, again), testutil.ReadFile(t, file)) {
 		t.Error("a prompt exported as it is has other bytes")
 	}
-	if code, _, errs := cmdtest.Run(t, nil, "export", "--prompt", file, "--format", "prompt", "--out", again); code != 1 ||
+	if code, _, errs := cmdtest.Run(t, nil, "export", "--prompt", file, "--format", "prompt", "--out",
+		again); code != 1 ||
 		!strings.Contains(errs, "choose a new file or pass --force") {
 		t.Errorf("over a file: exit %d, stderr %q, want 1", code, errs)
 	}

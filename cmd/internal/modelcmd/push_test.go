@@ -16,7 +16,8 @@ import (
 func TestPush(t *testing.T) {
 	run := t.TempDir()
 	prompt := cmdtest.WritePrompt(t, run, "prompt.safetensors", cmdtest.NewPrompt(t))
-	cmdtest.MustRun(t, nil, "export", "--prompt", prompt, "--model", cmdtest.ModelDir, "--out", filepath.Join(run, "adapter"))
+	cmdtest.MustRun(t, nil, "export", "--prompt", prompt, "--model", cmdtest.ModelDir, "--out",
+		filepath.Join(run, "adapter"))
 	h := hubtest.New(t, nil)
 	h.Token = "mine"
 	t.Setenv("HF_ENDPOINT", h.URL)

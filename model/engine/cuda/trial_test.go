@@ -23,8 +23,8 @@ func TestMethods(t *testing.T) {
 	}{
 		{"all keep the bits", "0", "0", matmulPlan{least: 1, most: unlimited, smallRows: smallRows}},
 		{"the first has other bits for few rows", "1", "0", matmulPlan{least: fewRows, most: unlimited}},
-		{"the first two have bits of their own for each number of rows", "2", "1", matmulPlan{least: 1, most: unlimited}},
-		{"all have bits of their own for each number of rows", "3", "1", matmulPlan{least: fixedRows, most: fixedRows}},
+		{"the first two depend on the row count", "2", "1", matmulPlan{least: 1, most: unlimited}},
+		{"all depend on the row count", "3", "1", matmulPlan{least: fixedRows, most: fixedRows}},
 		{"all have other bits in each half of the rows", "3", "2", matmulPlan{own: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -164,7 +164,8 @@ func (e *Engine) transposeInto(memory unsafe.Pointer, p *packed, i int, pr *matm
 	for j := range p.source.count() {
 		at, rows := p.source.cols(j)
 		from := e.matmuls[matmulKey{p.source.k, rows, e.source(), f32}].layout
-		C.dpt_transpose_run(e.kernels, from, p.source.memories[j], C.long(first), 0, C.long(rows), to, memory, C.long(at))
+		C.dpt_transpose_run(e.kernels, from, p.source.memories[j], C.long(first), 0, C.long(rows), to, memory,
+			C.long(at))
 	}
 }
 

@@ -94,7 +94,9 @@ func (t *rowsTask[F]) Do(part, _ int) {
 
 // NormForward implements engine.Engine.
 func (e *Engine[F]) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
-	t := rowsTask[F]{op: opNorm, y: *mat[F](y), r: *mat[F](r), x: *mat[F](x), normWeight: g.(*normWeight[F]).w, eps: eps}
+	t := rowsTask[F]{
+		op: opNorm, y: *mat[F](y), r: *mat[F](r), x: *mat[F](x), normWeight: g.(*normWeight[F]).w, eps: eps,
+	}
 	t.checkNorm("NormForward")
 	e.each(t.x.rows, 2*t.x.cols, t)
 }

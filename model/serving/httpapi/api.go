@@ -69,7 +69,7 @@ func writeJSON(w http.ResponseWriter, code int, body any) {
 	if err := enc.Encode(body); err != nil {
 		code = http.StatusInternalServerError
 		b.Reset()
-		b.WriteString(`{"error":{"message":"the response contains a non-finite value","type":"server_error","code":500}}` + "\n")
+		b.WriteString(`{"error":{"message":"non-finite value in response","type":"server_error","code":500}}` + "\n")
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)

@@ -102,7 +102,9 @@ func (c *completion) search() (*model.Search, error) {
 		return nil, nil
 	}
 	sample, all := true, 0
-	s := pipeline.GenerationConfig{DoSample: &sample, Temperature: c.Temperature, TopK: &all, TopP: c.TopP, Seed: c.Seed}
+	s := pipeline.GenerationConfig{
+		DoSample: &sample, Temperature: c.Temperature, TopK: &all, TopP: c.TopP, Seed: c.Seed,
+	}
 	search, err := s.Search()
 	if err != nil {
 		return nil, badRequest("%v", err)

@@ -59,7 +59,7 @@ cuda_names:
 
 	function cuInit, succeed
 
-// What gorgonia.org/cu refers to.
+// Functions used by gorgonia.org/cu.
 	function cuArray3DCreate_v2
 	function cuArray3DGetDescriptor_v2
 	function cuArrayCreate_v2
@@ -219,7 +219,7 @@ cuda_names:
 	function cuTexRefSetMipmapLevelBias
 	function cuTexRefSetMipmapLevelClamp
 
-// What package driver refers to besides.
+// Additional functions used by package driver.
 	function cuFuncSetAttribute
 	function cuGetErrorString
 	function cuMemHostAlloc
