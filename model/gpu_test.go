@@ -92,7 +92,7 @@ func TestGPUOrCPU(t *testing.T) {
 		}
 		defer b.Close()
 		name := b.EngineName()
-		if strings.HasPrefix(name, "cuda") || !strings.Contains(name, "(auto: since engine cuda: ") {
+		if strings.HasPrefix(name, "cuda") || !strings.Contains(name, "(auto: fallback after engine cuda: ") {
 			t.Errorf("engine %q, want one for CPUs and why", name)
 		}
 	})

@@ -51,7 +51,7 @@ SINGLE = {
     "the table as lm_head too": dict(copies=["lm_head.weight"]),
     "an unused cross-attention bias": dict(extra={"decoder.block.0.layer.1.EncDecAttention.relative_attention_bias.weight": (8, 3)}),
     "an encoder's own table": dict(extra={"encoder.embed_tokens.weight": (384, 16)}, refused="differ"),
-    "a tensor left over": dict(extra={"encoder.adapter.weight": (3, 3)}, refused="left over"),
+    "a tensor left over": dict(extra={"encoder.adapter.weight": (3, 3)}, refused="unexpected"),
     "GELU without a gate": dict(feed_forward_proj="gelu", refused="feed_forward_proj"),
     "a gated ReLU": dict(feed_forward_proj="gated-relu", refused="feed_forward_proj"),
     "no_repeat_ngram_size": dict(generation={"no_repeat_ngram_size": 2}, refused="no_repeat_ngram_size"),

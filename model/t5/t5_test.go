@@ -296,8 +296,8 @@ func TestCheckNames(t *testing.T) {
 		t.Error(err)
 	}
 	for want, extra := range map[string][]string{
-		"tensor encoder.block.2.layer.0.layer_norm.weight is left over": {"encoder.block.2.layer.0.layer_norm.weight"},
-		"tensor a.SCB and 2 others are left over":                       {"a.SCB", "b", "c"},
+		"tensor encoder.block.2.layer.0.layer_norm.weight is unexpected": {"encoder.block.2.layer.0.layer_norm.weight"},
+		"tensor a.SCB and 2 others are unexpected":                       {"a.SCB", "b", "c"},
 	} {
 		if err := CheckNames(cfg, slices.Concat(names, extra)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want %q", err, want)
