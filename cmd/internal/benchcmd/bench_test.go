@@ -134,7 +134,7 @@ func TestBenchUsage(t *testing.T) {
 		"data --shape tiny --task squad":   "want one of boolq",
 		"data --shape tiny --time -1s":     "want more than 0s",
 		"load --loads 0":                   "--loads 0: want at least 1",
-		"load --model ./nowhere":           "--model ./nowhere: nothing there",
+		"load --model ./nowhere":           "--model ./nowhere: does not exist",
 		"step --max-memory -1":             "--max-memory -1: want",
 		"step --cpu --gpu 1 --shape tiny":  "--gpu 1 and --cpu",
 		"step --shape tiny --tokenizer ab": "unknown flag --tokenizer",

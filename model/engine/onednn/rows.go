@@ -54,13 +54,13 @@ func (e *Engine) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps flo
 	ym, rm, xm, gm := mat(y), mat(r), mat(x), g.(*normWeight)
 	checkNorm("NormForward", ym, rm, xm, gm)
 	e.each(xm.rows, 2*xm.cols, C.dpt_rows{
-		op:         C.DPT_NORM,
-		cols:       C.long(gm.n),
-		y:          ym.mat(),
-		r:          rm.mat(),
-		x:          xm.mat(),
-		normWeight: (*C.float)(gm.p),
-		eps:        C.double(eps),
+		op:     C.DPT_NORM,
+		cols:   C.long(gm.n),
+		y:      ym.mat(),
+		r:      rm.mat(),
+		x:      xm.mat(),
+		weight: (*C.float)(gm.p),
+		eps:    C.double(eps),
 	})
 }
 
@@ -71,15 +71,15 @@ func (e *Engine) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.Norm
 	check("AddNormForward", "sum", sm, xm.rows, xm.cols)
 	check("AddNormForward", "delta", dm, xm.rows, xm.cols)
 	e.each(xm.rows, 3*xm.cols, C.dpt_rows{
-		op:         C.DPT_ADD_NORM,
-		cols:       C.long(gm.n),
-		y2:         sm.mat(),
-		y:          ym.mat(),
-		r:          rm.mat(),
-		x:          xm.mat(),
-		x2:         dm.mat(),
-		normWeight: (*C.float)(gm.p),
-		eps:        C.double(eps),
+		op:     C.DPT_ADD_NORM,
+		cols:   C.long(gm.n),
+		y2:     sm.mat(),
+		y:      ym.mat(),
+		r:      rm.mat(),
+		x:      xm.mat(),
+		x2:     dm.mat(),
+		weight: (*C.float)(gm.p),
+		eps:    C.double(eps),
 	})
 }
 
@@ -95,13 +95,13 @@ func (e *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 	checkNorm("NormBackward", dxm, rm, xm, gm)
 	check("NormBackward", "dy", dym, xm.rows, xm.cols)
 	e.each(xm.rows, 4*xm.cols, C.dpt_rows{
-		op:         C.DPT_NORM_BACKWARD,
-		cols:       C.long(gm.n),
-		y:          dxm.mat(),
-		x2:         dym.mat(),
-		x:          xm.mat(),
-		r:          rm.mat(),
-		normWeight: (*C.float)(gm.p),
+		op:     C.DPT_NORM_BACKWARD,
+		cols:   C.long(gm.n),
+		y:      dxm.mat(),
+		x2:     dym.mat(),
+		x:      xm.mat(),
+		r:      rm.mat(),
+		weight: (*C.float)(gm.p),
 	})
 }
 
