@@ -197,9 +197,12 @@ type Result struct {
 	Epochs      []fsm.EpochStat
 	Evaluations []fsm.Evaluation
 	Seconds     float64 // Total time of committed steps and evaluations, across restarts.
-	// Majority holds the majority-class baseline on the evaluation split. It is nil for multi-task
-	// jobs and for ReCoRD.
+	// Majority holds the majority-class baseline on the evaluation split, for classification tasks.
 	Majority dataset.Metrics
+	// Untuned is the evaluation of the model without an adapter, or nil.
+	Untuned *fsm.Evaluation
+	// Spec holds the resolved settings.
+	Spec job.Spec
 	// PromptStep is the step that prompt.safetensors was taken from.
 	PromptStep  ids.Step
 	Out         string

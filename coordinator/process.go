@@ -328,16 +328,12 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 		return &Result{Out: p.cfg.Out}, err
 	}
 	res := &Result{Out: p.cfg.Out, AlreadyDone: !p.standalone.ran}
-	if len(p.standalone.job.EvalSplits) == 1 {
-		majority, merr := p.standalone.job.EvalSplits[0].Majority()
-		err = errors.Join(err, merr)
-		res.Majority = majority
-	}
+	res.Spec, res.Majority = p.standalone.job.Spec, p.standalone.job.Majority
 	s := p.node.Status()
 	p.node.View(func(m *fsm.Machine) {
 		res.Steps = m.Step()
 		res.Epochs = m.Epochs()
-		res.Evaluations = m.Evaluations()
+		res.Evaluations, res.Untuned = m.Evaluations(), m.Untuned()
 		res.Seconds = m.Seconds()
 		res.StateDigest = m.StateDigest()
 		res.StoppedEarly = m.StoppedEarly()

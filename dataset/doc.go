@@ -30,10 +30,9 @@
 //
 // # SuperGLUE preprocessing
 //
-// The [DPT] template follows the DPT reference implementation (data_utils.py), and the [T5]
-// template follows T5's super_glue_*_v102 tasks. Their quirks are preserved because published
-// scores depend on them. For example, the DPT template omits whether COPA asks for a cause or an
-// effect.
+// The [Paper] template follows the DPT reference implementation at publication, [DPT] its later
+// commits, and [T5] T5's super_glue_*_v102 tasks. Their quirks are preserved because published
+// scores depend on them. For example, only T5 tells whether COPA asks for a cause or an effect.
 //
 //   - ReCoRD: Answers and entities are deduplicated and sorted, and highlights are joined as in T5.
 //     Each answer is a training example. Evaluation compares one prediction with all answers.

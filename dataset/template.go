@@ -4,9 +4,12 @@ package dataset
 type Template string
 
 const (
-	// DPT is the default template. For SuperGLUE it is the format of the DPT reference
-	// implementation, with class indices as targets.
+	// DPT is the default template. For SuperGLUE it follows later commits of the DPT reference
+	// implementation, which dropped the task prefixes. The targets are class indices.
 	DPT Template = "dpt"
+	// Paper is the SuperGLUE format of the DPT reference implementation at publication (commit
+	// 7611fc3): DPT with task prefixes, and with GLUE's format for RTE.
+	Paper Template = "paper"
 	// T5 is the format of T5's super_glue_*_v102 tasks, with label words as targets.
 	T5 Template = "t5"
 )

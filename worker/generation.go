@@ -197,7 +197,7 @@ func (g *generation) takeChunks(m *coordpb.CoordinatorMessage) (
 	}
 	for {
 		e := m.GetEvaluate()
-		if e == nil || e.Step != first.Step || e.MaxNewTokens != first.MaxNewTokens {
+		if e == nil || e.Step != first.Step || e.Untuned != first.Untuned || e.MaxNewTokens != first.MaxNewTokens {
 			return chunks, m
 		}
 		chunks = append(chunks, e)

@@ -44,6 +44,8 @@ type objective interface {
 	sharesPasses() bool
 	// evaluate decodes each pair's source greedily, up to maxNew tokens, and scores its target.
 	evaluate(params []float32, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error)
+	// evaluateUntuned is like evaluate for the original model. params are those of step 0.
+	evaluateUntuned(params []float32, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error)
 }
 
 // newObjective returns the objective for spec, after checking that the backbone is compatible.
@@ -133,6 +135,10 @@ func (p *promptTuning) evaluate(
 	return p.backbone.Evaluate(rows, pairs, maxNew)
 }
 
+func (p *promptTuning) evaluateUntuned(_ []float32, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error) {
+	return p.backbone.Evaluate(nil, pairs, maxNew)
+}
+
 // fullFineTuning trains the backbone's own weights, without a prompt.
 type fullFineTuning struct{ backbone trainableBackbone }
 
@@ -160,4 +166,10 @@ func (w fullFineTuning) evaluate(
 	params []float32, pairs []model.Pair, maxNew int,
 ) ([][]int32, model.Result, error) {
 	return w.backbone.WeightsEvaluate(params, pairs, maxNew)
+}
+
+func (w fullFineTuning) evaluateUntuned(
+	params []float32, pairs []model.Pair, maxNew int,
+) ([][]int32, model.Result, error) {
+	return w.evaluate(params, pairs, maxNew)
 }

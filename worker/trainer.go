@@ -225,7 +225,11 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 	for _, e := range chunks {
 		pairs = append(pairs, pairsOf(e.Examples)...)
 	}
-	outputs, score, err := t.objective.evaluate(t.state.Params, pairs, int(first.MaxNewTokens))
+	evaluate := t.objective.evaluate
+	if first.Untuned {
+		evaluate = t.objective.evaluateUntuned
+	}
+	outputs, score, err := evaluate(t.state.Params, pairs, int(first.MaxNewTokens))
 	if err != nil {
 		return nil, fmt.Errorf("evaluate step %d: %w", first.Step, err)
 	}
@@ -233,7 +237,7 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 	// Split the outputs by chunk.
 	replies, next := make([]*coordpb.WorkerMessage, len(chunks)), 0
 	for i, e := range chunks {
-		r := &coordpb.EvaluationReport{Generation: e.Generation, Step: e.Step, Chunk: e.Chunk}
+		r := &coordpb.EvaluationReport{Generation: e.Generation, Step: e.Step, Chunk: e.Chunk, Untuned: e.Untuned}
 		for range e.Examples {
 			r.Outputs = append(r.Outputs, &coordpb.Output{
 				Tokens:     outputs[next],

@@ -42,7 +42,8 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	settings := job.DefaultSettingsFor("dpt", 2)
+	settings := job.DefaultSettings()
+	settings.BatchSize = 2
 	settings.Task, settings.PromptLength, settings.Steps, settings.EvalEvery = "cb", 4, 2, -1
 	if _, err := c.Submit(ctx, "cb-1", settings); err != nil {
 		log.Fatal(err)

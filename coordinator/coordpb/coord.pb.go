@@ -2073,6 +2073,7 @@ type Evaluate struct {
 	Chunk         int32                  `protobuf:"varint,3,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	MaxNewTokens  int32                  `protobuf:"varint,4,opt,name=max_new_tokens,json=maxNewTokens,proto3" json:"max_new_tokens,omitempty"`
 	Examples      []*Example             `protobuf:"bytes,5,rep,name=examples,proto3" json:"examples,omitempty"` // No loss is computed for an empty target.
+	Untuned       bool                   `protobuf:"varint,6,opt,name=untuned,proto3" json:"untuned,omitempty"`  // Evaluate the model without the adapter. Valid only at step 0.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2142,12 +2143,20 @@ func (x *Evaluate) GetExamples() []*Example {
 	return nil
 }
 
+func (x *Evaluate) GetUntuned() bool {
+	if x != nil {
+		return x.Untuned
+	}
+	return false
+}
+
 type EvaluationReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	Step          int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
 	Chunk         int32                  `protobuf:"varint,3,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Outputs       []*Output              `protobuf:"bytes,4,rep,name=outputs,proto3" json:"outputs,omitempty"` // Aligned with Evaluate.examples.
+	Outputs       []*Output              `protobuf:"bytes,4,rep,name=outputs,proto3" json:"outputs,omitempty"`  // Aligned with Evaluate.examples.
+	Untuned       bool                   `protobuf:"varint,5,opt,name=untuned,proto3" json:"untuned,omitempty"` // Copied from Evaluate.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2208,6 +2217,13 @@ func (x *EvaluationReport) GetOutputs() []*Output {
 		return x.Outputs
 	}
 	return nil
+}
+
+func (x *EvaluationReport) GetUntuned() bool {
+	if x != nil {
+		return x.Untuned
+	}
+	return false
 }
 
 type Output struct {
@@ -2738,7 +2754,7 @@ const file_coord_proto_rawDesc = "" +
 	"generation\x12\x1f\n" +
 	"\vgradient_ns\x18\x02 \x01(\x03R\n" +
 	"gradientNs\x12#\n" +
-	"\rgradient_cost\x18\x03 \x01(\x03R\fgradientCost\"\xad\x01\n" +
+	"\rgradient_cost\x18\x03 \x01(\x03R\fgradientCost\"\xc7\x01\n" +
 	"\bEvaluate\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2746,14 +2762,16 @@ const file_coord_proto_rawDesc = "" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05chunk\x18\x03 \x01(\x05R\x05chunk\x12$\n" +
 	"\x0emax_new_tokens\x18\x04 \x01(\x05R\fmaxNewTokens\x121\n" +
-	"\bexamples\x18\x05 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\x8c\x01\n" +
+	"\bexamples\x18\x05 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\x12\x18\n" +
+	"\auntuned\x18\x06 \x01(\bR\auntuned\"\xa6\x01\n" +
 	"\x10EvaluationReport\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05chunk\x18\x03 \x01(\x05R\x05chunk\x12.\n" +
-	"\aoutputs\x18\x04 \x03(\v2\x14.dpt.coord.v1.OutputR\aoutputs\"\\\n" +
+	"\aoutputs\x18\x04 \x03(\v2\x14.dpt.coord.v1.OutputR\aoutputs\x12\x18\n" +
+	"\auntuned\x18\x05 \x01(\bR\auntuned\"\\\n" +
 	"\x06Output\x12\x16\n" +
 	"\x06tokens\x18\x01 \x03(\x05R\x06tokens\x12\x19\n" +
 	"\bloss_sum\x18\x02 \x01(\x01R\alossSum\x12\x1f\n" +

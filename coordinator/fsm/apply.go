@@ -223,14 +223,20 @@ func commitEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
 		return reject("evaluation before any job")
 	case ids.Step(e.Step) != m.step:
 		return reject("evaluation of step %d, committed is %d", e.Step, m.step)
+	case e.Untuned && (m.untuned != nil || m.step > 0):
+		return reject("unexpected untuned baseline at step %d", e.Step)
 	case m.Evaluated(m.step):
 		return reject("step %d is already evaluated", e.Step)
 	case !finite(e.Score) || !finite(e.Loss):
 		return reject("evaluation of step %d has score %v and loss %v", e.Step, e.Score, e.Loss)
 	}
 	v := evaluationOf(e)
-	m.evaluations = append(m.evaluations, v)
 	m.seconds += v.Seconds
+	if v.Untuned {
+		m.untuned = &v
+		return nil
+	}
+	m.evaluations = append(m.evaluations, v)
 	if m.best.BeatenBy(v) {
 		m.best = &Best{Step: m.step, Score: v.Score, Loss: v.Loss, State: m.state, Blob: m.Blob()}
 	}

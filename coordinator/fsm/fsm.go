@@ -81,6 +81,7 @@ type Machine struct {
 	offer *Offer
 
 	// Written by EvaluationCommitted.
+	untuned     *Evaluation
 	evaluations []Evaluation
 	best        *Best   // Nil before the first evaluation.
 	seconds     float64 // Total evaluation time, plus step time from StepCommitted.
@@ -194,6 +195,9 @@ func (m *Machine) Finished() bool { return m.finished }
 
 // Failure returns the job's permanent failure, or nil.
 func (m *Machine) Failure() *Failure { return m.failure }
+
+// Untuned returns the evaluation of the model without an adapter, or nil.
+func (m *Machine) Untuned() *Evaluation { return m.untuned }
 
 // Evaluated reports whether the state after step has been evaluated.
 func (m *Machine) Evaluated(step ids.Step) bool {

@@ -60,6 +60,9 @@ func (m *Machine) Snapshot() ([]byte, error) {
 			Size:       o.Size,
 		}
 	}
+	if m.untuned != nil {
+		s.Untuned = m.untuned.Proto()
+	}
 	for _, e := range m.evaluations {
 		s.Evaluations = append(s.Evaluations, e.Proto())
 	}
@@ -147,6 +150,9 @@ func (m *Machine) Restore(data []byte) error {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
 		}
 	}
+	if s.Untuned != nil {
+		n.untuned = new(evaluationOf(s.Untuned))
+	}
 	for _, e := range s.Evaluations {
 		n.evaluations = append(n.evaluations, evaluationOf(e))
 	}
@@ -194,6 +200,7 @@ func (e Evaluation) Proto() *fsmpb.EvaluationCommitted {
 		Examples: e.Examples,
 		Seconds:  e.Seconds,
 		Probe:    e.Probe,
+		Untuned:  e.Untuned,
 	}
 }
 
@@ -207,6 +214,7 @@ func evaluationOf(e *fsmpb.EvaluationCommitted) Evaluation {
 		Examples: e.Examples,
 		Seconds:  e.Seconds,
 		Probe:    e.Probe,
+		Untuned:  e.Untuned,
 	}
 }
 

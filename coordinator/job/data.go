@@ -87,19 +87,9 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 		if err != nil {
 			return nil, redact.Contents(fmt.Sprintf("split train of %s in %s", task.Name(), s.Data), err)
 		}
-		eval, err := loadEval(fsys, task, train.Template, s, logger)
-		if err != nil {
-			return nil, err
-		}
 		if s.Shots > 0 {
 			if train, err = train.KShot(s.Shots, s.Seed); err != nil {
 				return nil, err
-			}
-		}
-		if eval != nil {
-			j.EvalSplits = append(j.EvalSplits, eval)
-			for _, e := range eval.Eval {
-				j.Eval = append(j.Eval, named(e, task, len(tasks)))
 			}
 		}
 		t.parts, names = append(t.parts, train), append(names, task.Name())
@@ -107,6 +97,22 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 		digests = append(digests, train.Digest)
 	}
 	t.name, t.digest = strings.Join(names, ","), digestOf(digests)
+
+	if j.Eval, err = j.loadEvalSet(fsys, t.template, s, logger); err != nil {
+		return nil, err
+	}
+	if j.Majority, err = j.Eval.majority(); err != nil {
+		return nil, err
+	}
+	if s.EvalUntuned && j.Eval.Len() > 0 {
+		// Published checkpoints know T5's format, so any other template would understate the baseline.
+		j.Untuned = j.Eval
+		if t.template != dataset.T5 && allHaveTemplate(tasks, dataset.T5) {
+			if j.Untuned, err = j.loadEvalSet(fsys, dataset.T5, s, logger); err != nil {
+				return nil, err
+			}
+		}
+	}
 
 	// The mixture defaults apply only to multi-task jobs.
 	if len(tasks) > 1 {

@@ -40,8 +40,8 @@ func TestMixtureTrainsOnAllTasks(t *testing.T) {
 // TestMixtureIsEvaluatedOnAllTasks: the score of a mixture is the mean of its tasks' scores.
 func TestMixtureIsEvaluatedOnAllTasks(t *testing.T) {
 	j := jobtest.Load(t, func(s *job.Settings) { s.Task = "cb,rte" })
-	cb, rte := j.EvalSplits[0], j.EvalSplits[1]
-	firstRTE := j.EvalExamples(len(cb.Eval), len(cb.Eval)+1)[0].Id
+	cb, rte := j.Eval.Splits[0], j.Eval.Splits[1]
+	firstRTE := j.Eval.Examples(len(cb.Eval), len(cb.Eval)+1)[0].Id
 	if n := j.Spec.EvalExamples; n != len(cb.Eval)+len(rte.Eval) {
 		t.Errorf("evaluates %d examples, want %d of cb and %d of rte", n, len(cb.Eval), len(rte.Eval))
 	}
@@ -50,13 +50,13 @@ func TestMixtureIsEvaluatedOnAllTasks(t *testing.T) {
 	}
 
 	// Predict a constant for CB and the correct labels for RTE.
-	texts := make([]string, len(j.Eval))
+	texts := make([]string, j.Eval.Len())
 	for i, e := range j.Eval {
 		if texts[i] = "0"; i >= len(cb.Eval) {
 			texts[i] = e.Target
 		}
 	}
-	metrics, score, err := j.Score(texts)
+	metrics, score, err := j.Eval.Score(texts)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"slices"
+	"strings"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -63,43 +65,127 @@ func (j *Job) EvalDue(step ids.Step) bool {
 	return t%every == 0 || t == j.Spec.Steps
 }
 
-// EvalExamples returns the tokenized evaluation examples in [from, to). The caller must not modify
-// them.
-func (j *Job) EvalExamples(from, to int) []*coordpb.Example {
+// These values of Settings.MetricForBest apply to every task.
+const (
+	metricMean  = "mean"  // The mean of a task's metrics is its SuperGLUE score.
+	metricFirst = "first" // The paper selects by a task's first metric.
+)
+
+// EvalSet holds the evaluation examples of a job's tasks in one template. It is not safe for
+// concurrent use, except for Len and Score.
+type EvalSet struct {
+	Splits []*dataset.Split // Splits has one entry per task.
+
+	job      *Job
+	examples []dataset.Example
+	tokens   []*coordpb.Example // tokens caches the tokenized examples.
+}
+
+// loadEvalSet reads the evaluation splits of the job's tasks. The set is empty without evaluation.
+func (j *Job) loadEvalSet(fsys fs.FS, tmpl dataset.Template, s *Settings, logger *slog.Logger) (*EvalSet, error) {
+	set := &EvalSet{job: j}
+	for _, task := range j.Tasks {
+		valid := append(task.Metrics(), metricFirst, metricMean)
+		if s.MetricForBest != "" && !slices.Contains(valid, s.MetricForBest) {
+			want := fmt.Sprintf("one of %s for task %s", strings.Join(valid, ", "), task)
+			return nil, &SettingError{Flag: "metric-for-best", Found: s.MetricForBest, Want: want}
+		}
+		split, err := loadEval(fsys, task, tmpl, s, logger)
+		if err != nil {
+			return nil, err
+		}
+		if split != nil {
+			set.Splits = append(set.Splits, split)
+			for _, e := range split.Eval {
+				set.examples = append(set.examples, named(e, task, len(j.Tasks)))
+			}
+		}
+	}
+	set.tokens = make([]*coordpb.Example, len(set.examples))
+	return set, nil
+}
+
+// Len returns the number of examples.
+func (s *EvalSet) Len() int { return len(s.examples) }
+
+// Examples returns the tokenized examples in [from, to). The caller must not modify them.
+func (s *EvalSet) Examples(from, to int) []*coordpb.Example {
+	j := s.job
 	for i := from; i < to; i++ {
-		if j.evalTokens[i] == nil {
-			e := j.Eval[i]
-			j.evalTokens[i] = &coordpb.Example{
+		if s.tokens[i] == nil {
+			e := s.examples[i]
+			s.tokens[i] = &coordpb.Example{
 				Id:     e.ID,
 				Source: tokenizer.EncodeTruncated(j.Tokenizer, e.Source, j.Spec.MaxSourceLength),
 				Target: tokenizer.EncodeTruncated(j.Tokenizer, e.Target, j.Spec.MaxTargetLength),
 			}
 		}
 	}
-	return j.evalTokens[from:to]
+	return s.tokens[from:to]
 }
 
-// Score takes one prediction per example of Eval and returns the metrics and the score that selects
-// the best state. In a multi-task job, metric names are prefixed with the task, as in
-// "rte.accuracy", and the score is the mean over tasks.
-func (j *Job) Score(texts []string) (dataset.Metrics, float64, error) {
-	if len(j.EvalSplits) == 1 {
-		metrics, err := j.EvalSplits[0].Score(texts)
-		return metrics, metrics.Primary(), err
+// MaxNewTokens returns the decoding limit. If every task has labels, it is one more than the longest
+// label, because a longer output cannot be a label.
+func (s *EvalSet) MaxNewTokens() int {
+	limit, longest := s.job.Spec.MaxTargetLength, 0
+	for _, split := range s.Splits {
+		labels := split.Task.Labels(split.Template)
+		if labels == nil {
+			return limit
+		}
+		for _, label := range labels {
+			longest = max(longest, len(s.job.Tokenizer.Encode(label)))
+		}
 	}
-	var all dataset.Metrics
-	var sum float64
-	for _, split := range j.EvalSplits {
+	return min(limit, longest+1)
+}
+
+// Score takes one prediction per example and returns the metrics and the score that selects the
+// best state. In a multi-task job, metric names are prefixed with the task, as in "rte.accuracy",
+// and the score is the mean over tasks.
+func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err error) {
+	for _, split := range s.Splits {
 		n := len(split.Eval)
 		metrics, err := split.Score(texts[:n])
 		if err != nil {
 			return nil, 0, err
 		}
 		texts = texts[n:]
-		for _, m := range metrics {
-			all = append(all, dataset.Metric{Name: split.Task.Name() + "." + m.Name, Value: m.Value})
-		}
-		sum += metrics.Primary()
+		all = append(all, s.qualify(split, metrics)...)
+		score += s.selectionScore(metrics)
 	}
-	return all, sum / float64(len(j.EvalSplits)), nil
+	return all, score / float64(len(s.Splits)), nil
+}
+
+// majority returns the majority-class baseline of each classification task, named as in Score.
+func (s *EvalSet) majority() (all dataset.Metrics, err error) {
+	for _, split := range s.Splits {
+		metrics, err := split.Majority()
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, s.qualify(split, metrics)...)
+	}
+	return all, nil
+}
+
+func (s *EvalSet) selectionScore(metrics dataset.Metrics) float64 {
+	name := s.job.Spec.MetricForBest
+	if name == metricFirst {
+		return metrics[0].Value
+	}
+	if value, ok := metrics.Get(name); ok {
+		return value
+	}
+	return metrics.Primary()
+}
+
+func (s *EvalSet) qualify(split *dataset.Split, metrics dataset.Metrics) dataset.Metrics {
+	metrics = slices.Clone(metrics)
+	for i := range metrics {
+		if len(s.Splits) > 1 {
+			metrics[i].Name = split.Task.Name() + "." + metrics[i].Name
+		}
+	}
+	return metrics
 }

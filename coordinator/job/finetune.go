@@ -7,10 +7,6 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// FineTuningLR is the default learning rate of full fine-tuning, which diverges at the rates used
-// for prompts.
-const FineTuningLR = 1e-4
-
 // FineTunes reports whether the job trains all weights.
 func (s Spec) FineTunes() bool { return s.Method == FineTuning }
 

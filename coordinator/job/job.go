@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -16,8 +15,7 @@ import (
 // Job holds the resolved settings, data, tokenizer and initial state of a training job. Only the
 // coordinator reads the data; workers receive tokenized examples.
 //
-// The exported fields are immutable after loading. Plan is safe for concurrent use, but
-// EvalExamples is not.
+// The exported fields are immutable after loading. Plan is safe for concurrent use.
 type Job struct {
 	ID          string // A resumed job keeps the ID in the raft log.
 	Spec        Spec
@@ -27,13 +25,13 @@ type Job struct {
 	Layout      []t5.Parameter // Layout is set only for full fine-tuning.
 	Tokenizer   tokenizer.Tokenizer
 	Tasks       []dataset.Task
-	EvalSplits  []*dataset.Split  // EvalSplits has one split per task, or none.
-	Eval        []dataset.Example // Eval concatenates the examples of EvalSplits.
-	Initial     *optim.State      // Initial is the trainer state at step 0.
-	InitialBlob ids.Blob          // InitialBlob is the digest and size of Initial.
+	Eval        *EvalSet        // Eval is empty without evaluation.
+	Majority    dataset.Metrics // Majority is the majority-class baseline on Eval.
+	Untuned     *EvalSet        // Untuned is the input of the untuned baseline, or nil.
+	Initial     *optim.State    // Initial is the trainer state at step 0.
+	InitialBlob ids.Blob        // InitialBlob is the digest and size of Initial.
 
 	vocabulary int
-	evalTokens []*coordpb.Example // evalTokens caches the tokenized Eval.
 
 	mu      sync.Mutex
 	planner *planner               // planner is guarded by mu.

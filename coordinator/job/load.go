@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"path/filepath"
 
-	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/redact"
@@ -112,6 +111,9 @@ func resolveSpec(s Settings, train *training, stepsPerEpoch int64) Spec {
 	total := s.Steps
 	if total == 0 {
 		total = stepsPerEpoch * int64(s.Epochs)
+		if s.StepLimit > 0 {
+			total = min(total, s.StepLimit)
+		}
 	}
 	adam := optim.NewAdamW(s.LR, s.WeightDecay)
 	return Spec{
@@ -145,21 +147,28 @@ func resolveSpec(s Settings, train *training, stepsPerEpoch int64) Spec {
 		EvalEvery:       s.EvalEvery,
 		EvalFirst:       s.EvalFirst,
 		Patience:        s.Patience,
+		MetricForBest:   s.MetricForBest,
 	}
 }
 
 // specifyEvaluation sets the evaluation fields of the spec. Without an evaluation split, it
 // disables evaluation.
 func (j *Job) specifyEvaluation(s Settings) error {
-	j.evalTokens = make([]*coordpb.Example, len(j.Eval))
-	if len(j.EvalSplits) > 0 {
-		j.Spec.EvalSplit = j.EvalSplits[0].Name
-		j.Spec.EvalExamples = len(j.Eval)
+	if j.Untuned != nil {
+		j.Spec.UntunedTemplate = string(j.Untuned.Splits[0].Template)
+	}
+	if len(j.Eval.Splits) > 0 {
+		j.Spec.EvalSplit = j.Eval.Splits[0].Name
+		j.Spec.EvalExamples = j.Eval.Len()
 		var digests []ids.Digest
-		for _, s := range j.EvalSplits {
+		for _, s := range j.Eval.Splits {
 			digests = append(digests, s.Digest)
 		}
 		j.Spec.EvalDigest = digestOf(digests).String()
+		if s.EvalEvery == 0 && s.EvalCount > 0 {
+			n := max(1, min(s.EvalCount, j.Spec.Steps*int64(s.BatchSize)/int64(j.Eval.Len())))
+			j.Spec.EvalEvery = (j.Spec.Steps + n - 1) / n
+		}
 		return nil
 	}
 	if s.Patience > 0 {

@@ -26,18 +26,22 @@ type Settings struct {
 	Mixture      string // Mixture is one of Mixtures. It defaults to proportional.
 	MixtureLimit int    // MixtureLimit caps task sizes in a proportional mixture. It defaults to 2^18.
 
-	Method       string  // Method is one of MethodNames.
-	PromptLength int     // PromptLength is the number of virtual tokens, c in the paper.
-	Bottleneck   int     // Bottleneck is b in the paper. Zero selects the method's default.
-	Init         string  // Init is a prompt file to initialize from.
-	InitText     string  // InitText is a text whose token embeddings initialize the prompt.
-	InitFrom     string  // InitFrom is one of InitFroms. Empty selects the method's default.
-	InitStd      float64 // InitStd is the standard deviation of Gaussian initialization.
+	Method string // Method is one of MethodNames.
+	// PromptLength is the number of virtual tokens, c in the paper.
+	PromptLength int    `toml:"prompt-length"`
+	Bottleneck   int    // Bottleneck is b in the paper. Zero selects the method's default.
+	Init         string // Init is a prompt file to initialize from.
+	InitText     string // InitText is a text whose token embeddings initialize the prompt.
+	// InitFrom is one of InitFroms. Empty selects the method's default.
+	InitFrom string  `toml:"init-from"`
+	InitStd  float64 // InitStd is the standard deviation of Gaussian initialization.
 
-	Epochs      int
-	Steps       int64   // Steps overrides Epochs if it is positive.
-	BatchSize   int     // BatchSize is the global batch size across all workers.
-	MicroBatch  int     // MicroBatch is the number of examples in a unit of work.
+	Epochs int
+	Steps  int64 // Steps overrides Epochs if it is positive.
+	// BatchSize is the global batch size across all workers.
+	BatchSize int `toml:"batch-size"`
+	// MicroBatch is the number of examples in a unit of work.
+	MicroBatch  int     `toml:"micro-batch"`
 	LR          float64 // LR is the peak learning rate.
 	Warmup      float64 // Warmup is a fraction of all steps, or a step count if greater than 1.
 	WeightDecay float64
@@ -47,17 +51,30 @@ type Settings struct {
 	MaxTargetLength int // MaxTargetLength is in tokens, including </s>.
 	Seed            uint64
 	EvalEvery       int64 // EvalEvery is in steps. Zero evaluates every epoch, and -1 never.
-	EvalFirst       bool  // EvalFirst also evaluates before the first step.
+	// EvalFirst also evaluates before the first step.
+	EvalFirst bool `toml:"eval-first"`
 	// Patience stops the job after this many consecutive evaluations without improvement. Zero
 	// disables early stopping.
 	Patience int `json:",omitempty"`
+	// MetricForBest selects the best state: a metric's name, "first" or "mean" (the default).
+	MetricForBest string `json:",omitempty" toml:"metric-for-best"`
+	// EvalUntuned also evaluates the model without an adapter, as a baseline.
+	EvalUntuned bool `json:",omitempty" toml:"eval-untuned"`
+
+	// Recipe names the defaults that ApplyRecipe applies. It has no other effect.
+	Recipe string `json:",omitempty"`
+	// StepLimit, if positive, caps the number of steps that Epochs implies.
+	StepLimit int64 `json:",omitempty" toml:"step-limit"`
+	// EvalCount, if positive and EvalEvery is zero, spaces up to this many evaluations evenly. There
+	// are fewer if they would process more examples than training does.
+	EvalCount int64 `json:",omitempty" toml:"eval-count"`
 }
 
 // maxLength is the limit that workers enforce on sequence lengths, in tokens.
 const maxLength = 1 << 16
 
-// DefaultSettings returns the settings of the paper (section 4.2), supplemented by those of its
-// reference implementation.
+// DefaultSettings returns the hyperparameters of the paper (section 4.2). Call ApplyRecipe after
+// choosing the model, data, task and method to get the same defaults as the command line.
 func DefaultSettings() Settings {
 	return Settings{
 		Task:            "rte",
@@ -77,17 +94,6 @@ func DefaultSettings() Settings {
 		Seed:            42,
 		EvalFirst:       true,
 	}
-}
-
-// DefaultSettingsFor returns the defaults for a method and a batch size. Full fine-tuning uses
-// FineTuningLR, and the micro-batch never exceeds the batch.
-func DefaultSettingsFor(method string, batchSize int) Settings {
-	s := DefaultSettings()
-	s.Method, s.BatchSize, s.MicroBatch = method, batchSize, min(s.MicroBatch, batchSize)
-	if method == FineTuning {
-		s.LR = FineTuningLR
-	}
-	return s
 }
 
 // SettingError reports an invalid setting.

@@ -54,8 +54,11 @@ type Spec struct {
 	EvalEvery       int64   `json:"eval_every"`
 	EvalFirst       bool    `json:"eval_first"`
 	// Patience does not affect the learning rate schedule, which always spans Steps.
-	Patience    int         `json:"patience,omitempty"`
-	TaskConfigs TaskConfigs `json:"task_descriptions,omitempty"`
+	Patience      int    `json:"patience,omitempty"`
+	MetricForBest string `json:"metric_for_best,omitempty"`
+	// UntunedTemplate is the template of the untuned baseline, or empty if there is none.
+	UntunedTemplate string      `json:"untuned_template,omitempty"`
+	TaskConfigs     TaskConfigs `json:"task_descriptions,omitempty"`
 }
 
 // Canonical returns the canonical JSON encoding of the spec.

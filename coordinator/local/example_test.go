@@ -20,7 +20,8 @@ func ExampleTrain() {
 	}
 	defer os.RemoveAll(dir)
 
-	settings := job.DefaultSettingsFor("dpt", 2)
+	settings := job.DefaultSettings()
+	settings.BatchSize = 2
 	settings.Task, settings.PromptLength, settings.Steps, settings.EvalEvery = "cb", 4, 2, -1
 	result, err := local.Train(context.Background(), local.Config{
 		Config: coordinator.Config{Settings: settings, Out: dir},

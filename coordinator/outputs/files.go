@@ -5,6 +5,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
 )
 
 // StepLine is a line of metrics.jsonl.
@@ -54,6 +55,9 @@ type JobFile struct {
 	HistoryDigest string   `json:"history_digest"`
 	PromptStep    int64    `json:"prompt_step"`          // The step of prompt.safetensors.
 	BestScore     float64  `json:"best_score,omitempty"` // The evaluation score at PromptStep.
+	// Majority and Untuned are the metrics of the two baselines on the evaluation split.
+	Majority dataset.Metrics `json:"majority,omitempty"`
+	Untuned  json.RawMessage `json:"untuned,omitempty"`
 	// Flags holds the resolved flags of the coordinator that wrote the file.
 	Flags map[string]string `json:"flags,omitempty"`
 }

@@ -206,6 +206,10 @@ func (w *writer) writeJobFile(m *fsm.Machine, version string, flags map[string]s
 	if best.evaluation != nil {
 		f.BestScore = best.evaluation.Score
 	}
+	f.Majority = w.job.Majority
+	if e := m.Untuned(); e != nil {
+		f.Untuned = e.Metrics
+	}
 	if stopping && !m.Over() {
 		f.Status = Stopped
 	}

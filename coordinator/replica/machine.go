@@ -53,6 +53,7 @@ type Status struct {
 	Step            ids.Step     // Step is the last committed step.
 	TotalSteps      ids.Step
 	Evaluated       bool           // Evaluated is set if the state at Step has been evaluated.
+	HasUntuned      bool           // HasUntuned is set once the untuned baseline is committed.
 	Exhausted       bool           // Exhausted is set if early stopping has triggered.
 	Generation      ids.Generation // Generation is the latest generation of any job.
 	Workers         int            // Workers is the size of that generation.
@@ -76,6 +77,7 @@ func (n *Node) Status() (s Status) {
 			Step:            m.Step(),
 			TotalSteps:      m.TotalSteps(),
 			Evaluated:       m.Evaluated(m.Step()),
+			HasUntuned:      m.Untuned() != nil,
 			Exhausted:       m.Exhausted(),
 			Generation:      generation,
 			Workers:         len(members),

@@ -228,12 +228,12 @@ func (g Grid) settings(run Run) job.Settings {
 		s.PromptLength = run.PromptLength
 	}
 	s.Bottleneck = run.Bottleneck
-	switch {
-	case run.LR > 0:
-		s.LR = run.LR
-	case s.Method == job.FineTuning && s.LR == job.DefaultSettings().LR:
-		s.LR = job.FineTuningLR // The default rate for prompts is too high.
-	}
+	// The shared settings are already resolved, except for those that depend on the method. An
+	// invalid task is reported when the job is submitted.
+	customLR := s.LR != job.DefaultSettings().LR
+	s.InitFrom = ""
+	_ = s.ApplyRecipe(func(name string) bool { return name != "init-from" && (name != "lr" || customLR) })
+	s.LR = cmp.Or(run.LR, s.LR)
 	if n := g.Halving.share(run.Rung); s.Steps > 0 {
 		s.Steps /= n
 	} else {

@@ -92,7 +92,7 @@ func (b *backbone) Evaluate(
 	}
 	out := make([][]int32, len(pairs))
 	for k, p := range pairs {
-		if (prompt[0] < 0) == (target(p)(0) < 0) && len(p.Target) > 0 {
+		if (len(prompt) > 0 && prompt[0] < 0) == (target(p)(0) < 0) && len(p.Target) > 0 {
 			out[k] = p.Target[:min(len(p.Target)-1, maxNew)]
 		}
 	}

@@ -298,7 +298,7 @@ func (p *Plan) settings() job.Settings {
 	s.PromptLength, s.Bottleneck, s.Shots, s.Epochs, s.BatchSize, s.MicroBatch = 2, 1, 11, 3, 4, 1
 	s.MaxSourceLength, s.MaxTargetLength, s.EvalEvery = 24, 4, -1
 	if p.Evaluate {
-		s.EvalEvery, s.EvalFirst = 4, false
+		s.EvalEvery, s.EvalFirst, s.EvalUntuned = 4, false, true
 	}
 	return s
 }

@@ -63,10 +63,13 @@ func Run(
 	if e.StepTime, err = measureSteps(ctx, j, b, p.Embeddings, measure); err != nil {
 		return nil, err
 	}
-	for step := ids.Step(0); step <= ids.Step(e.Steps) && len(j.Eval) > 0; step++ {
+	for step := ids.Step(0); step <= ids.Step(e.Steps) && j.Eval.Len() > 0; step++ {
 		if j.EvalDue(step) {
 			e.Evaluations++
 		}
+	}
+	if j.Untuned != nil {
+		e.Evaluations++
 	}
 	if e.Evaluations > 0 {
 		if e.EvalTime, err = measureEvaluation(ctx, j, b, p.Embeddings, measure); err != nil {
@@ -120,7 +123,7 @@ func measureEvaluation(
 	const chunk = 16
 	var elapsed time.Duration
 	done := 0
-	chunks := (len(j.Eval) + chunk - 1) / chunk
+	chunks := (j.Eval.Len() + chunk - 1) / chunk
 	for i, at := range shuffled(chunks) {
 		if i > 0 && elapsed >= measure {
 			break
@@ -129,16 +132,16 @@ func measureEvaluation(
 			return 0, context.Cause(ctx)
 		}
 		from := at * chunk
-		to := min(from+chunk, len(j.Eval))
+		to := min(from+chunk, j.Eval.Len())
 		start := time.Now()
-		_, _, err := b.Evaluate(prompt, pairsOf(j.EvalExamples(from, to)), j.Spec.MaxTargetLength)
+		_, _, err := b.Evaluate(prompt, pairsOf(j.Eval.Examples(from, to)), j.Eval.MaxNewTokens())
 		if err != nil {
 			return 0, fmt.Errorf("evaluation: %w", err)
 		}
 		elapsed += time.Since(start)
 		done += to - from
 	}
-	return elapsed * time.Duration(len(j.Eval)) / time.Duration(done), nil
+	return elapsed * time.Duration(j.Eval.Len()) / time.Duration(done), nil
 }
 
 // shuffled returns a fixed permutation of [0, n), so that sorted data does not bias the sample.

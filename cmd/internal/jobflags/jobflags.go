@@ -81,13 +81,16 @@ func (f *Flags) bindData(g *cli.Group) {
 	g.String(&s.Data, "data", "read the train, val and test splits (JSON Lines, CSV or Parquet) from `DIR` or its "+
 		"per-task subdirectories").
 		DefaultText("the embedded dataset, or the directory of FILE.toml")
-	g.String(&s.Template, "template", "format examples with template `NAME`: dpt (as in the paper), t5, or one from "+
+	g.String(&s.Template, "template", "format examples with template `NAME`: dpt, paper, t5, or one from "+
 		"the task config", cli.NotEmpty)
 }
 
 func (f *Flags) bindTraining() {
 	s := f.settings
 	g := f.group("Training")
+	g.Choice(&s.Recipe, "recipe", "override the defaults shown here with the authors' protocol (paper) or a "+
+		"small budget (fast); explicit flags take precedence", job.Recipes...).
+		DefaultText("paper for SuperGLUE, fast for other tasks, demo for the embedded model or data")
 	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs")
 	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs",
 		cli.AtLeast(int64(0))).Alias("max-steps")
@@ -116,6 +119,8 @@ func (f *Flags) bindTraining() {
 		cli.AtLeast(int64(-1))).Alias("eval-steps")
 	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best prompt on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
+	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
+		"(the task's first metric) or mean", cli.NotEmpty).DefaultText("the recipe's").Alias("metric-for-best-model")
 	g.Bool(&s.EvalFirst, "eval-first", "also evaluate before the first step")
 	g.Int(&s.Patience, "patience", "stop after `N` consecutive evaluations without improvement; 0 disables early "+
 		"stopping; does not change the learning rate schedule", cli.AtLeast(0))
@@ -126,12 +131,8 @@ func (f *Flags) Check() error {
 	if err := f.readTasks(); err != nil {
 		return err
 	}
-	defaults := job.DefaultSettingsFor(f.settings.Method, f.settings.BatchSize)
-	if !f.cmd.Changed("micro-batch") {
-		f.settings.MicroBatch = defaults.MicroBatch
-	}
-	if !f.cmd.Changed("lr") {
-		f.settings.LR = defaults.LR
+	if err := f.settings.ApplyRecipe(f.cmd.Changed); err != nil {
+		return f.cmd.Usagef("%s", err)
 	}
 	var bad *job.SettingError
 	if err := f.settings.Validate(); errors.As(err, &bad) {

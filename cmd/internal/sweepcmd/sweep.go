@@ -1,6 +1,7 @@
 package sweepcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -107,6 +108,8 @@ func (f *sweepFlags) prepare(
 ) (grid sweep.Grid, err error) {
 	if f.models == nil {
 		embeddedSettings(cmd, s)
+	} else if s.Data != "" {
+		s.Recipe = cmp.Or(s.Recipe, "paper")
 	}
 	if err := shared.Check(); err != nil {
 		return grid, err
@@ -227,7 +230,7 @@ func drawSweep(line *progress.Line, p sweep.Progress) {
 const (
 	embeddedSteps, embeddedEvalEvery = 50, 25
 	embeddedTarget                   = 8
-	embeddedFineTuningLR             = 10 * job.FineTuningLR // Short runs need a higher learning rate.
+	embeddedFineTuningLR             = 1e-3 // Short runs need a higher learning rate.
 )
 
 var embeddedNote = fmt.Sprintf("On the embedded model, prompt lengths of 20 or more are divided by five, and the "+

@@ -3,7 +3,6 @@ package traincmd
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
@@ -26,12 +24,14 @@ import (
 type Summary struct {
 	Steps           int64           `json:"steps"`
 	StoppedEarly    string          `json:"stopped_early,omitempty"`
-	TrainLossBefore float64         `json:"train_loss_first_epoch"`
+	TrainLossBefore float64         `json:"train_loss_first_epoch,omitempty"` // This is omitted for a single epoch.
 	TrainLossAfter  float64         `json:"train_loss_last_epoch"`
 	EvalSplit       string          `json:"eval_split,omitempty"`
 	EvalBefore      json.RawMessage `json:"eval_before,omitempty"`
 	EvalAfter       json.RawMessage `json:"eval_after,omitempty"`
 	EvalMajority    dataset.Metrics `json:"eval_majority,omitempty"`
+	EvalUntuned     json.RawMessage `json:"eval_untuned,omitempty"`
+	EvalFinal       json.RawMessage `json:"eval_final,omitempty"`
 	PromptStep      int64           `json:"prompt_step"`
 	Prompt          string          `json:"prompt,omitempty"`
 	Adapter         string          `json:"adapter,omitempty"`
@@ -45,30 +45,32 @@ type Summary struct {
 func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed time.Duration, asJSON bool) error {
 	first, last := res.Epochs[0], res.Epochs[len(res.Epochs)-1]
 	sum := Summary{
-		Steps:           int64(res.Steps),
-		StoppedEarly:    res.StoppedEarly,
-		TrainLossBefore: first.Mean(),
-		TrainLossAfter:  last.Mean(),
-		PromptStep:      int64(res.PromptStep),
-		Prompt:          filepath.Join(res.Out, "prompt.safetensors"),
-		Adapter:         filepath.Join(res.Out, "adapter"),
-		StateDigest:     res.StateDigest.String(),
-		Seconds:         elapsed.Seconds(),
+		Steps:          int64(res.Steps),
+		StoppedEarly:   res.StoppedEarly,
+		TrainLossAfter: last.Mean(),
+		PromptStep:     int64(res.PromptStep),
+		Prompt:         filepath.Join(res.Out, "prompt.safetensors"),
+		Adapter:        filepath.Join(res.Out, "adapter"),
+		StateDigest:    res.StateDigest.String(),
+		Seconds:        elapsed.Seconds(),
 	}
-	what := "prompt"
+	if len(res.Epochs) > 1 {
+		sum.TrainLossBefore = first.Mean()
+	}
 	if s.Method == job.FineTuning {
-		what, sum.Prompt, sum.Adapter, sum.Model = "model", "", "", filepath.Join(res.Out, "model")
+		sum.Prompt, sum.Adapter, sum.Model = "", "", filepath.Join(res.Out, "model")
 	}
-	var before, after *fsm.Evaluation
-	if n := len(res.Evaluations); n > 0 {
-		before = &res.Evaluations[0]
-		for i := range res.Evaluations {
-			if res.Evaluations[i].Step == res.PromptStep {
-				after = &res.Evaluations[i]
-			}
+	for _, e := range res.Evaluations {
+		if e.Step == 0 {
+			sum.EvalBefore = e.Metrics
 		}
-		sum.EvalSplit, sum.EvalMajority = before.Split, res.Majority
-		sum.EvalBefore, sum.EvalAfter = before.Metrics, after.Metrics
+		if e.Step == res.PromptStep {
+			sum.EvalAfter = e.Metrics
+		}
+		sum.EvalSplit, sum.EvalFinal, sum.EvalMajority = e.Split, e.Metrics, res.Majority
+	}
+	if res.Untuned != nil {
+		sum.EvalUntuned = res.Untuned.Metrics
 	}
 	if asJSON {
 		return json.NewEncoder(w).Encode(sum)
@@ -83,23 +85,13 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	}
 	fmt.Fprintf(&b, "Done: step %d, epoch %d.\n",
 		res.Steps, len(res.Epochs))
-	fmt.Fprintf(&b, "  training loss    %.4f in the first epoch, %.4f in the last\n", first.Mean(), last.Mean())
-	if before != nil {
-		fmt.Fprintf(&b, "On the %d examples of %s, before training and with the best %s (step %d):\n",
-			before.Examples, before.Split, what, res.PromptStep)
-		fmt.Fprintf(&b, "  loss             %.4f -> %.4f\n", before.Loss, after.Loss)
-		var from, to dataset.Metrics
-		if err := errors.Join(json.Unmarshal(before.Metrics, &from), json.Unmarshal(after.Metrics, &to)); err != nil {
-			return fmt.Errorf("read the committed metrics: %w", err)
-		}
-		for _, m := range from {
-			now, _ := to.Get(m.Name)
-			fmt.Fprintf(&b, "  %-16s %.2f -> %.2f", m.Name, m.Value, now)
-			if v, ok := res.Majority.Get(m.Name); ok {
-				fmt.Fprintf(&b, "  (%.2f for the majority class)", v)
-			}
-			b.WriteByte('\n')
-		}
+	if len(res.Epochs) > 1 {
+		fmt.Fprintf(&b, "Mean training loss: %.4f in the first epoch, %.4f in the last.\n", first.Mean(), last.Mean())
+	} else {
+		fmt.Fprintf(&b, "Mean training loss: %.4f.\n", last.Mean())
+	}
+	if err := writeScores(&b, res); err != nil {
+		return err
 	}
 	fmt.Fprintf(&b, "Time:    %s\n", describeTime(res, elapsed))
 	if sum.Model != "" {
@@ -118,8 +110,12 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 
 // describeTime breaks down the job's duration into training, evaluation and overhead.
 func describeTime(res *coordinator.Result, elapsed time.Duration) string {
+	all := res.Evaluations
+	if res.Untuned != nil {
+		all = append(slices.Clone(all), *res.Untuned)
+	}
 	var evaluations float64
-	for _, e := range res.Evaluations {
+	for _, e := range all {
 		evaluations += e.Seconds
 	}
 	steps := res.Seconds - evaluations
@@ -136,7 +132,7 @@ func describeTime(res *coordinator.Result, elapsed time.Duration) string {
 	}
 	if len(res.Evaluations) > 0 {
 		text += fmt.Sprintf(", %s in %s", format.Duration(evaluations),
-			format.Count(len(res.Evaluations), "evaluation"))
+			format.Count(len(all), "evaluation"))
 	}
 	rest := elapsed.Seconds() - res.Seconds
 	if rest < 0 { // The job was resumed.

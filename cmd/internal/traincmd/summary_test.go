@@ -29,7 +29,8 @@ func TestSummary(t *testing.T) {
 	if err := summarize(&text, job.DefaultSettings(), res, 90*time.Second, false); err != nil {
 		t.Fatal(err)
 	}
-	if want := "25.00 -> 87.50  (50.00 for the majority class)\n"; !strings.Contains(text.String(), want) {
+	if want := "majority class 50.00 initial (step 0) 25.00 2.0000 best (step 20) 87.50 1.0000 " +
+		"final (step 40) 75.00 1.5000 Time:"; !strings.Contains(oneLine(text.String()), want) {
 		t.Errorf("the summary is\n%swant %q in it", text.String(), want)
 	}
 	if err := summarize(&js, job.DefaultSettings(), res, 90*time.Second, true); err != nil {
@@ -39,15 +40,26 @@ func TestSummary(t *testing.T) {
 	if !strings.Contains(js.String(), want) {
 		t.Errorf("as JSON it is %s, want %s in it", js.String(), want)
 	}
-	res.Majority = nil
+	// Without an evaluation at step 0, no score is presented as the initial one.
+	res.Majority, res.Evaluations = nil, res.Evaluations[1:]
+	res.Untuned = &fsm.Evaluation{Loss: 3, Metrics: json.RawMessage(`{"accuracy":90}`)}
+	res.Spec = job.Spec{Template: "paper", UntunedTemplate: "t5"}
 	text.Reset()
 	if err := summarize(&text, job.DefaultSettings(), res, 90*time.Second, false); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(text.String(), "25.00 -> 87.50\n") {
-		t.Errorf("without such an answer the summary is\n%s", text.String())
+	for _, want := range []string{
+		"Mean training loss: 0.0000. Scores",
+		"accuracy loss untuned model (template t5) 90.00 3.0000 best (step 20) 87.50",
+		"Warning: the best accuracy does not beat the untuned model",
+	} {
+		if !strings.Contains(oneLine(text.String()), want) {
+			t.Errorf("the summary is\n%swant %q in it", text.String(), want)
+		}
 	}
 }
+
+func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 func TestNextCommands(t *testing.T) {
 	own := job.DefaultSettings()

@@ -852,6 +852,7 @@ type EvaluationCommitted struct {
 	Examples      int64                  `protobuf:"varint,6,opt,name=examples,proto3" json:"examples,omitempty"`
 	Seconds       float64                `protobuf:"fixed64,7,opt,name=seconds,proto3" json:"seconds,omitempty"` // Wall time, as the leader measured it.
 	Probe         []byte                 `protobuf:"bytes,8,opt,name=probe,proto3" json:"probe,omitempty"`       // JSON object with the counts of the rank probe; method svd only
+	Untuned       bool                   `protobuf:"varint,9,opt,name=untuned,proto3" json:"untuned,omitempty"`  // This is the baseline without the adapter, which cannot become the best state.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -940,6 +941,13 @@ func (x *EvaluationCommitted) GetProbe() []byte {
 		return x.Probe
 	}
 	return nil
+}
+
+func (x *EvaluationCommitted) GetUntuned() bool {
+	if x != nil {
+		return x.Untuned
+	}
+	return false
 }
 
 // JobFinished ends a job after its last step or by early stopping.
@@ -1297,6 +1305,7 @@ type Snapshot struct {
 	BestDigest      []byte                 `protobuf:"bytes,28,opt,name=best_digest,json=bestDigest,proto3" json:"best_digest,omitempty"`
 	BestSize        int64                  `protobuf:"varint,29,opt,name=best_size,json=bestSize,proto3" json:"best_size,omitempty"`
 	Offered         *StateOffered          `protobuf:"bytes,30,opt,name=offered,proto3" json:"offered,omitempty"` // The pending offer, if any.
+	Untuned         *EvaluationCommitted   `protobuf:"bytes,31,opt,name=untuned,proto3" json:"untuned,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1541,6 +1550,13 @@ func (x *Snapshot) GetOffered() *StateOffered {
 	return nil
 }
 
+func (x *Snapshot) GetUntuned() *EvaluationCommitted {
+	if x != nil {
+		return x.Untuned
+	}
+	return nil
+}
+
 var File_fsm_proto protoreflect.FileDescriptor
 
 const file_fsm_proto_rawDesc = "" +
@@ -1620,7 +1636,7 @@ const file_fsm_proto_rawDesc = "" +
 	"generation\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12\x12\n" +
-	"\x04size\x18\x04 \x01(\x03R\x04size\"\xcf\x01\n" +
+	"\x04size\x18\x04 \x01(\x03R\x04size\"\xe9\x01\n" +
 	"\x13EvaluationCommitted\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05split\x18\x02 \x01(\tR\x05split\x12\x12\n" +
@@ -1629,7 +1645,8 @@ const file_fsm_proto_rawDesc = "" +
 	"\x05score\x18\x05 \x01(\x01R\x05score\x12\x1a\n" +
 	"\bexamples\x18\x06 \x01(\x03R\bexamples\x12\x18\n" +
 	"\aseconds\x18\a \x01(\x01R\aseconds\x12\x14\n" +
-	"\x05probe\x18\b \x01(\fR\x05probe\"2\n" +
+	"\x05probe\x18\b \x01(\fR\x05probe\x12\x18\n" +
+	"\auntuned\x18\t \x01(\bR\auntuned\"2\n" +
 	"\vJobFinished\x12#\n" +
 	"\rstopped_early\x18\x01 \x01(\bR\fstoppedEarly\"5\n" +
 	"\tJobFailed\x12\x12\n" +
@@ -1654,7 +1671,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\fstate_digest\x18\b \x01(\fR\vstateDigest\x12\x18\n" +
 	"\aseconds\x18\t \x01(\x01R\aseconds\x12A\n" +
 	"\vevaluations\x18\n" +
-	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\"\xf0\b\n" +
+	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\"\xab\t\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12(\n" +
 	"\x03job\x18\x02 \x01(\v2\x16.dpt.fsm.v1.JobStartedR\x03job\x12\x1e\n" +
@@ -1692,7 +1709,8 @@ const file_fsm_proto_rawDesc = "" +
 	"\vbest_digest\x18\x1c \x01(\fR\n" +
 	"bestDigest\x12\x1b\n" +
 	"\tbest_size\x18\x1d \x01(\x03R\bbestSize\x122\n" +
-	"\aoffered\x18\x1e \x01(\v2\x18.dpt.fsm.v1.StateOfferedR\aofferedB-Z+github.com/dptune/dpt/coordinator/fsm/fsmpbb\x06proto3"
+	"\aoffered\x18\x1e \x01(\v2\x18.dpt.fsm.v1.StateOfferedR\aoffered\x129\n" +
+	"\auntuned\x18\x1f \x01(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\auntunedB-Z+github.com/dptune/dpt/coordinator/fsm/fsmpbb\x06proto3"
 
 var (
 	file_fsm_proto_rawDescOnce sync.Once
@@ -1752,11 +1770,12 @@ var file_fsm_proto_depIdxs = []int32{
 	2,  // 23: dpt.fsm.v1.Snapshot.queue:type_name -> dpt.fsm.v1.JobQueued
 	14, // 24: dpt.fsm.v1.Snapshot.ended:type_name -> dpt.fsm.v1.JobEnded
 	8,  // 25: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	9,  // 26: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_fsm_proto_init() }

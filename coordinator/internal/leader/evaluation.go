@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -37,6 +38,8 @@ type evaluation struct {
 	*term
 	run *jobRun
 
+	set     *job.EvalSet
+	untuned bool // The baseline is evaluated without the adapter.
 	step    ids.Step
 	started time.Time
 	chunks  []evalChunk
@@ -73,12 +76,18 @@ func (h *evalChunk) holder(w *tracker.Worker) int {
 	return slices.IndexFunc(h.holders, func(o chunkHolder) bool { return o.Worker == w })
 }
 
-func newEvaluation(jr *jobRun, step ids.Step) *evaluation {
-	examples := len(jr.job.Eval)
+func newEvaluation(jr *jobRun, step ids.Step, untuned bool) *evaluation {
+	set := jr.job.Eval
+	if untuned {
+		set = jr.job.Untuned
+	}
+	examples := set.Len()
 	n := (examples + evalChunkSize - 1) / evalChunkSize
 	e := &evaluation{
 		term:     jr.term,
 		run:      jr,
+		set:      set,
+		untuned:  untuned,
 		step:     step,
 		started:  time.Now(),
 		chunks:   make([]evalChunk, n),
@@ -182,14 +191,15 @@ func (e *evaluation) sendChunk(w *tracker.Worker, chunk int) {
 		Generation:   uint64(e.run.gen.number),
 		Step:         int64(e.step),
 		Chunk:        int32(chunk),
-		MaxNewTokens: int32(e.run.job.Spec.MaxTargetLength),
-		Examples:     e.run.job.EvalExamples(from, to),
+		MaxNewTokens: int32(e.set.MaxNewTokens()),
+		Untuned:      e.untuned,
+		Examples:     e.set.Examples(from, to),
 	}))
 }
 
 // onEvaluation validates and records a worker's result for a chunk.
 func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport) {
-	if ids.Step(r.Step) != e.step {
+	if ids.Step(r.Step) != e.step || r.Untuned != e.untuned {
 		return
 	}
 	chunk := int(r.Chunk)
@@ -203,7 +213,7 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 	since := h.holders[at].since
 	h.holders = slices.Delete(h.holders, at, at+1)
 	from, to := e.bounds(chunk)
-	if err := audit.CheckOutputs(e.run.job, e.run.job.EvalExamples(from, to), r.Outputs); err != nil {
+	if err := audit.CheckOutputs(e.run.job, e.set.Examples(from, to), r.Outputs); err != nil {
 		e.run.evict(w, "%s returns evaluation chunk %d of step %d with %v", w, chunk, r.Step, err)
 		return
 	}
@@ -239,7 +249,7 @@ func (e *evaluation) proposeEvaluation() {
 		loss /= float64(tokens)
 	}
 	split := e.run.job.Spec.EvalSplit
-	metrics, score, err := e.run.job.Score(texts)
+	metrics, score, err := e.set.Score(texts)
 	if err != nil {
 		e.run.failJob(e.step, fmt.Sprintf("evaluate step %d on %s: %v", e.step, split, err))
 		return
@@ -251,6 +261,7 @@ func (e *evaluation) proposeEvaluation() {
 	}
 	result := fsm.Evaluation{
 		Step:     e.step,
+		Untuned:  e.untuned,
 		Split:    split,
 		Loss:     loss,
 		Metrics:  data,
@@ -258,7 +269,7 @@ func (e *evaluation) proposeEvaluation() {
 		Examples: int64(len(e.outputs)),
 		Seconds:  time.Since(e.started).Seconds(),
 	}
-	if e.run.job.Spec.Prompt().Probed() {
+	if e.run.job.Spec.Prompt().Probed() && !e.untuned {
 		if result.Probe, err = e.probe(); err != nil {
 			e.run.fail("evaluate step %d on %s: %w", e.step, split, err)
 			return

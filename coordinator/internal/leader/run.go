@@ -67,7 +67,8 @@ func (jr *jobRun) advance() {
 		jr.gen.commitOffer()
 	}
 	s := jr.node.Status()
-	evalDue := jr.job.EvalDue(s.Step) && !s.Evaluated
+	untunedDue := jr.job.Untuned != nil && s.Step == 0 && !s.HasUntuned
+	evalDue := untunedDue || jr.job.EvalDue(s.Step) && !s.Evaluated
 	if (s.Step == s.TotalSteps || s.Exhausted) && !evalDue {
 		if !jr.finishing && jr.inFlight == 0 {
 			jr.finishing = true
@@ -94,7 +95,7 @@ func (jr *jobRun) advance() {
 	if evalDue {
 		if jr.gen.planned == s.Step && !jr.gen.regroup {
 			if jr.eval == nil {
-				jr.eval = newEvaluation(jr, s.Step)
+				jr.eval = newEvaluation(jr, s.Step, untunedDue)
 			}
 			jr.eval.evaluate()
 		}

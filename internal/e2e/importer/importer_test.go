@@ -37,7 +37,8 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	settings := job.DefaultSettingsFor("dpt", 2)
+	settings := job.DefaultSettings()
+	settings.BatchSize = 2
 	settings.Task, settings.PromptLength, settings.Steps, settings.EvalEvery = "cb", 4, 2, -1
 	if _, err := c.Submit(ctx, "cb-1", settings); err != nil {
 		t.Fatal(err)

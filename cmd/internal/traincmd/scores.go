@@ -1,0 +1,94 @@
+package traincmd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"text/tabwriter"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/dataset"
+)
+
+// scoreRow is a row of the summary's table.
+type scoreRow struct {
+	name    string
+	metrics dataset.Metrics
+	loss    string
+}
+
+// writeScores prints the initial, best and final evaluations below the baselines, and warns if the
+// best one does not beat them.
+func writeScores(w io.Writer, res *coordinator.Result) (err error) {
+	if len(res.Evaluations) == 0 {
+		return nil
+	}
+	rowOf := func(name string, e fsm.Evaluation) scoreRow {
+		row := scoreRow{name: name, loss: fmt.Sprintf("%.4f", e.Loss)}
+		err = errors.Join(err, json.Unmarshal(e.Metrics, &row.metrics))
+		return row
+	}
+	var baselines, trained []scoreRow
+	if res.Majority != nil {
+		baselines = append(baselines, scoreRow{name: "majority class", metrics: res.Majority})
+	}
+	if res.Untuned != nil {
+		name := "untuned model"
+		if res.Spec.UntunedTemplate != res.Spec.Template {
+			name += " (template " + res.Spec.UntunedTemplate + ")"
+		}
+		baselines = append(baselines, rowOf(name, *res.Untuned))
+	}
+	var best scoreRow
+	for _, e := range res.Evaluations {
+		switch e.Step {
+		case res.PromptStep:
+			best = rowOf(fmt.Sprintf("best (step %d)", e.Step), e)
+			trained = append(trained, best)
+		case 0:
+			trained = append(trained, rowOf("initial (step 0)", e))
+		case res.Steps:
+			trained = append(trained, rowOf(fmt.Sprintf("final (step %d)", e.Step), e))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("read the committed metrics: %w", err)
+	}
+
+	fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Evaluations[0].Examples, res.Evaluations[0].Split)
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	for _, m := range best.metrics {
+		fmt.Fprint(table, "\t", m.Name)
+	}
+	fmt.Fprintln(table, "\tloss")
+	for _, row := range slices.Concat(baselines, trained) {
+		fmt.Fprint(table, "  ", row.name, "\t")
+		for _, m := range best.metrics {
+			if v, ok := row.metrics.Get(m.Name); ok {
+				fmt.Fprintf(table, "%.2f", v)
+			}
+			fmt.Fprint(table, "\t")
+		}
+		fmt.Fprintln(table, row.loss)
+	}
+	if err := table.Flush(); err != nil {
+		return err
+	}
+	warnIfNoGain(w, best.metrics, baselines, res.Spec.MetricForBest)
+	return nil
+}
+
+// warnIfNoGain compares the named metric, or the first one if there is no such metric.
+func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, metric string) {
+	m := best[max(0, slices.IndexFunc(best, func(m dataset.Metric) bool { return m.Name == metric }))]
+	for _, b := range baselines {
+		if v, ok := b.metrics.Get(m.Name); ok && m.Value <= v {
+			fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
+			fmt.Fprintln(w, "Try more --steps, another --lr or --method, or a larger --model.")
+			return
+		}
+	}
+}

@@ -1,0 +1,76 @@
+package job_test
+
+import (
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+func TestEveryRecipeIsValid(t *testing.T) {
+	for _, recipe := range job.Recipes {
+		for _, method := range job.MethodNames() {
+			s := job.DefaultSettings()
+			s.Recipe, s.Method = recipe, method
+			if err := s.ApplyRecipe(nil); err != nil {
+				t.Errorf("%s, %s: %v", recipe, method, err)
+			} else if err := s.Validate(); err != nil {
+				t.Errorf("%s, %s: %v", recipe, method, err)
+			} else if method == job.FineTuning && s.LR != 1e-4 {
+				t.Errorf("%s: got a fine-tuning rate of %v, want 1e-4", recipe, s.LR)
+			}
+		}
+	}
+}
+
+func TestRecipeSelection(t *testing.T) {
+	for _, c := range []struct{ model, task, explicit, want string }{
+		{"", "cb", "", "demo dpt "},
+		{"t5", "cb,rte", "", "paper paper uniform"},
+		{"t5", "cb", "template", "paper dpt uniform"},
+		{"t5", "cb", "init-text", "paper paper "},
+		{"t5", "pairs", "init-from", "fast dpt "},
+	} {
+		s := job.DefaultSettings()
+		s.Model, s.Task, s.Data = c.model, c.task, "data"
+		err := s.ApplyRecipe(func(name string) bool { return name == c.explicit })
+		if got := s.Recipe + " " + s.Template + " " + s.InitFrom; err != nil || got != c.want {
+			t.Errorf("%+v: got %q (%v)", c, got, err)
+		}
+	}
+}
+
+func TestPaperRecipe(t *testing.T) {
+	s := job.DefaultSettings()
+	s.Recipe, s.Task = "paper", "cb"
+	if err := s.ApplyRecipe(nil); err != nil {
+		t.Fatal(err)
+	}
+	s.StepLimit, s.EvalCount = 40, 4
+	for metric, want := range map[string]string{s.MetricForBest: "accuracy", "f1_macro": "f1_macro"} {
+		s.MetricForBest = metric
+		j, err := job.Load(s, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for set, prefix := range map[*job.EvalSet]string{j.Eval: "superglue-cb premise: ", j.Untuned: "cb hypothesis: "} {
+			if got := j.Tokenizer.Decode(set.Examples(0, 1)[0].Source); !strings.HasPrefix(got, prefix) {
+				t.Errorf("got source %q, want the prefix %q", got, prefix)
+			}
+		}
+		metrics, score, err := j.Eval.Score(slices.Repeat([]string{"0"}, j.Eval.Len()))
+		if v, _ := metrics.Get(want); err != nil || score != v {
+			t.Errorf("%s: got score %v from %v (%v), want %s", metric, score, metrics, err, want)
+		}
+		// 640 training examples allow only two evaluations of 256.
+		if j.Spec.Steps != 40 || j.Spec.EvalEvery != 20 {
+			t.Errorf("got %d steps and an interval of %d, want 40 and 20", j.Spec.Steps, j.Spec.EvalEvery)
+		}
+	}
+	s.MetricForBest = "bleu"
+	if _, err := job.Load(s, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "f1_macro") {
+		t.Errorf("got %v, want an error that lists the task's metrics", err)
+	}
+}
