@@ -27,12 +27,16 @@ type Lines struct {
 // Show implements Display.
 func (l *Lines) Show(u *coordpb.JobUpdate) {
 	now := time.Now()
-	if l.apply(u, now) {
+	first := l.apply(u, now)
+	if first {
 		l.Logger.Info("job", "job", l.job.Name, "task", l.spec.Task, "model", tiny.NameOf(l.spec.Model),
 			"method", l.spec.Method, "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
 			"batch", l.spec.BatchSize, "step", l.job.Step, "steps", l.job.TotalSteps)
 	}
 	for _, e := range u.Evaluations {
+		if first && e.Step < l.job.Step {
+			continue // The first update of a resumed job carries its whole history.
+		}
 		l.Logger.Info("evaluation", "step", e.Step, "split", e.Split, "loss", round(e.Loss, 4),
 			"metrics", jobview.Score(e), "best", l.job.GetBest().GetStep() == e.Step)
 	}
