@@ -90,6 +90,7 @@ type Result struct {
 type Backbone struct {
 	name    string
 	digest  [32]byte
+numerics string // fixed after loading, because LoRA factors add weight shapes to the engine
 	loading Loading
 	why     string // see newEngine
 	eng     engine.Engine
@@ -228,6 +229,7 @@ func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbo
 		eng.Close()
 		return nil, err
 	}
+b.numerics = eng.Numerics()
 	return b, nil
 }
 
@@ -249,7 +251,7 @@ func (b *Backbone) EngineName() string { return b.eng.Name() + b.why }
 
 // Numerics identifies the numerics class. In identical builds, backbones with equal Digest and
 // Numerics produce bitwise identical results.
-func (b *Backbone) Numerics() string { return b.eng.Numerics() }
+func (b *Backbone) Numerics() string { return b.numerics }
 
 // Digest identifies the architecture and weights, regardless of sharding.
 func (b *Backbone) Digest() [32]byte { return b.digest }

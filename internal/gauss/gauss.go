@@ -45,7 +45,7 @@ func (s *Source) next() float64 {
 		if r >= 1 || r == 0 {
 			continue
 		}
-		f := math.Sqrt(float64(-2*ln(r)) / r)
+		f := math.Sqrt(float64(-2*Log(r)) / r)
 		s.spare, s.have = float64(v*f), true
 		return float64(u * f)
 	}
@@ -56,9 +56,9 @@ func (s *Source) uniform() float64 {
 	return float64(float64(s.rng.Uint64()>>11)*(1.0/(1<<52))) - 1
 }
 
-// ln returns the natural logarithm of a positive x, to a few units in the last
+// Log returns the natural logarithm of a positive x, to a few units in the last
 // place: with x = 2^e·f and f near 1, ln f = 2·artanh((f-1)/(f+1)).
-func ln(x float64) float64 {
+func Log(x float64) float64 {
 	f, e := math.Frexp(x)
 	if f < math.Sqrt2/2 {
 		f, e = 2*f, e-1

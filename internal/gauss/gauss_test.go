@@ -7,12 +7,12 @@ import (
 
 func TestLn(t *testing.T) {
 	for x := 1e-300; x < 1e300; x *= 1.37 {
-		if got, want := ln(x), math.Log(x); math.Abs(got-want) > 4e-16*max(math.Abs(want), 0.5) {
-			t.Errorf("ln(%g) = %v, want %v", x, got, want)
+		if got, want := Log(x), math.Log(x); math.Abs(got-want) > 4e-16*max(math.Abs(want), 0.5) {
+			t.Errorf("Log(%g) = %v, want %v", x, got, want)
 		}
 	}
-	if got := ln(1); got != 0 {
-		t.Errorf("ln(1) = %v", got)
+	if got := Log(1); got != 0 {
+		t.Errorf("Log(1) = %v", got)
 	}
 }
 

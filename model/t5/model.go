@@ -21,7 +21,8 @@
 //
 // With frozen weights, the backward pass needs no inputs of linear layers and computes only the
 // prompt gradient. [Trainer] attaches gradient accumulators to the weights and runs the same code
-// for full fine-tuning.
+// for full fine-tuning. [Model.AdapterLossGrad] does the same for LoRA factors, and can replace the
+// decoder with a classification head.
 package t5
 
 import (
@@ -42,6 +43,7 @@ type Model struct {
 	ops  sublayers
 	plan planner
 	host batchBuilder
+lora loraState
 
 	embed       engine.Table
 	embedGrad   engine.Tensor // [vocab, d_model] gradient accumulator; nil if the table is frozen
@@ -122,6 +124,7 @@ func New(eng engine.Engine, cfg Config, w Weights, opt Options) (*Model, error) 
 	if l.err != nil {
 		return nil, l.err
 	}
+m.lora = loraState{modules: indexModules(m), base: opt}
 	return m, nil
 }
 

@@ -1,6 +1,9 @@
 package t5
 
-import "github.com/dptune/dpt/model/engine"
+import (
+"github.com/dptune/dpt/model/adapter"
+"github.com/dptune/dpt/model/engine"
+)
 
 // projection is a linear layer without bias. Training, scoring and decoding all apply projections
 // through the functions in this file. The only exception is absorbed cross-attention, which reads
@@ -8,10 +11,21 @@ import "github.com/dptune/dpt/model/engine"
 type projection struct {
 	weight engine.Linear // [out, in]
 	grad   engine.Tensor // [out, in] gradient accumulator; nil if the weight is frozen
+lora []*lowRank // at most one per fused module
+}
+
+// lowRank adds x·aᵀ·b to the output columns of a projection that start at col. B is stored
+// transposed because only Engine.LinearBackward can accumulate into its result.
+type lowRank struct {
+col int
+a engine.Linear // [rank, in]: A
+b engine.Linear // [rank, out]: (alpha/rank)·Bᵀ
+da, db engine.Tensor // gradient accumulators; nil if the factors are frozen
+source *adapter.LoRA // the adapter whose values a and b hold
 }
 
 // trainable reports whether the backward pass needs the projection's input.
-func (w projection) trainable() bool { return w.grad != nil }
+func (w projection) trainable() bool { return w.grad != nil || len(w.lora) > 0 && w.lora[0].da != nil }
 
 // inputSpace returns the workspace in which to allocate the input of w: ws if the backward pass
 // needs that input, and scratch memory otherwise.
@@ -26,7 +40,17 @@ func (l *sublayers) inputSpace(ws engine.Workspace, w projection) engine.Workspa
 func (l *sublayers) linear(ws engine.Workspace, p engine.Precision, x engine.Tensor, w projection) engine.Tensor {
 	y := ws.Tensor(p, x.Rows(), w.weight.Out())
 	l.eng.LinearForward(y, x, w.weight)
+for _, r := range w.lora {
+l.eng.LinearBackward(l.tmp.View(y, 0, y.Rows(), r.col, r.b.In()), l.down(x, r.a), r.b, true)
+}
 	return y
+}
+
+// down returns x·factorᵀ [n, rank] in scratch memory.
+func (l *sublayers) down(x engine.Tensor, factor engine.Linear) engine.Tensor {
+h := l.tmp.Tensor(engine.Narrow, x.Rows(), factor.Out())
+l.eng.LinearForward(h, x, factor)
+return h
 }
 
 // linearBackward is like linearBackwardInto, but returns dx in scratch memory.
@@ -37,10 +61,19 @@ func (l *sublayers) linearBackward(p engine.Precision, dy, x engine.Tensor, w pr
 }
 
 // linearBackwardInto sets dx to dy·w, or adds dy·w to it if accumulate is set. If w is trainable,
-// it also adds dyᵀ·x to the weight gradient; otherwise the forward input x is not read.
+// it also accumulates the weight or LoRA gradients; otherwise the forward input x is not read.
 func (l *sublayers) linearBackwardInto(dx, dy, x engine.Tensor, w projection, accumulate bool) {
-	if w.trainable() {
+	if w.grad != nil {
 		l.trainer.LinearWeightGradient(w.grad, dy, x)
 	}
 	l.eng.LinearBackward(dx, dy, w.weight, accumulate)
+for _, r := range w.lora {
+dout := l.tmp.View(dy, 0, dy.Rows(), r.col, r.b.In())
+dh := l.down(dout, r.b)
+l.eng.LinearBackward(dx, dh, r.a, true)
+if r.da != nil {
+l.trainer.LinearWeightGradient(r.da, dh, x)
+l.trainer.LinearWeightGradient(r.db, l.down(x, r.a), dout)
+}
+}
 }

@@ -74,7 +74,7 @@ func (c Config) checkQueries(prompts [][]float32, queries []Query) error {
 		if q.MaxNew < 0 {
 			return fmt.Errorf("query %d: %d new tokens, want 0 or more", i, q.MaxNew)
 		}
-		if err := c.checkIDs("source", q.Source); err != nil {
+		if err := cmp.Or(c.checkIDs("source", q.Source), q.Head.CheckDim(c.DModel)); err != nil {
 			return fmt.Errorf("query %d: %w", i, err)
 		}
 		if q.Search != nil {

@@ -1,0 +1,204 @@
+package adapter
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/dptune/dpt/internal/gauss"
+)
+
+// Head is a linear classifier. Its input, the features, is the mean encoder output over the source
+// tokens, including </s> and excluding the prompt.
+//
+// Products are converted explicitly to prevent fused multiply-add, which varies by platform.
+type Head struct {
+	Weight []float32 // row-major [classes, d_model]
+	Bias   []float32 // [classes]
+	// MultiLabel selects one sigmoid per class instead of a softmax.
+	MultiLabel bool
+	// ClassWeights, if set, scales the training loss of each class: the weight of PyTorch's
+	// cross_entropy, or the pos_weight of binary_cross_entropy_with_logits.
+	ClassWeights []float64
+}
+
+// Validate checks the shapes and that all values are finite. A nil head is valid.
+func (h *Head) Validate(dim int) error {
+	if h == nil {
+		return nil
+	}
+	return cmp.Or(checkTensor("head.bias", h.Bias, len(h.Bias)), checkTensor("head.weight", h.Weight, len(h.Bias)*dim))
+}
+
+// CheckDim checks that the head, which may be nil, takes dim features.
+func (h *Head) CheckDim(dim int) error {
+	if h != nil && (len(h.Bias) == 0 || len(h.Weight) != len(h.Bias)*dim) {
+		return fmt.Errorf("head has %d weights for %d classes, want %d per class", len(h.Weight), len(h.Bias), dim)
+	}
+	return nil
+}
+
+// CheckClasses checks that classes is a valid target or prediction.
+func (h *Head) CheckClasses(classes []int32) error {
+	return (&HeadConfig{Classes: len(h.Bias), MultiLabel: h.MultiLabel}).CheckClasses(classes)
+}
+
+func (h *Head) logits(features []float64) []float64 {
+	logits := make([]float64, len(h.Bias))
+	for c, bias := range h.Bias {
+		sum := float64(bias)
+		for j, w := range h.Weight[c*len(features):][:len(features)] {
+			sum += float64(float64(w) * features[j])
+		}
+		logits[c] = sum
+	}
+	return logits
+}
+
+// Losses returns -log p for each class, in nats.
+func (h *Head) Losses(features []float64) []float64 {
+	losses := h.logits(features)
+	norm := logSumExp(losses...)
+	for c, z := range losses {
+		if losses[c] = norm - z; h.MultiLabel {
+			losses[c] = logSumExp(0, -z)
+		}
+	}
+	return losses
+}
+
+// Predict converts the result of Losses to the most probable class or, for a multi-label head, to
+// all classes with a probability above one half.
+func (h *Head) Predict(losses []float64) (classes []int32) {
+	if !h.MultiLabel {
+		return []int32{int32(slices.Index(losses, slices.Min(losses)))}
+	}
+	for c, loss := range losses {
+		if loss < math.Ln2 {
+			classes = append(classes, int32(c))
+		}
+	}
+	return classes
+}
+
+// Loss returns an example's unweighted cross-entropy, summed over the classes if multi-label.
+func (h *Head) Loss(features []float64, target []int32) float64 {
+	loss, _ := h.crossEntropy(features, target, nil)
+	return loss
+}
+
+// crossEntropy returns the loss and its gradient with respect to the logits.
+func (h *Head) crossEntropy(features []float64, target []int32, weights []float64) (loss float64, dz []float64) {
+	dz = h.logits(features)
+	if !h.MultiLabel {
+		norm, w := logSumExp(dz...), classWeight(weights, int(target[0]))
+		loss = w * (norm - dz[target[0]])
+		for c, z := range dz {
+			dz[c] = w * exp(z-norm)
+		}
+		dz[target[0]] -= w
+		return loss, dz
+	}
+	for c, z := range dz {
+		sign, w := 1.0, 1.0
+		if slices.Contains(target, int32(c)) {
+			sign, w, z = -1, classWeight(weights, c), -z
+		}
+		softplus := logSumExp(0, z)
+		loss += float64(w * softplus)
+		dz[c] = sign * w * exp(z-softplus)
+	}
+	return loss, dz
+}
+
+func classWeight(weights []float64, class int) float64 {
+	if weights == nil {
+		return 1
+	}
+	return weights[class]
+}
+
+// Backward returns an example's weighted loss and the gradient of its features. It adds the gradient
+// of Weight, followed by that of Bias, to grad.
+func (h *Head) Backward(features []float64, target []int32, grad []float64) (loss float64, dfeatures []float64) {
+	loss, dz := h.crossEntropy(features, target, h.ClassWeights)
+	d := len(features)
+	dfeatures = make([]float64, d)
+	for c, g := range dz {
+		w, dw := h.Weight[c*d:][:d], grad[c*d:][:d]
+		for j, x := range features {
+			dw[j] += float64(g * x)
+			dfeatures[j] += float64(g * float64(w[j]))
+		}
+		grad[len(h.Weight)+c] += g
+	}
+	return loss, dfeatures
+}
+
+func logSumExp(z ...float64) float64 {
+	top, sum := slices.Max(z), 0.0
+	for _, v := range z {
+		sum += exp(v - top)
+	}
+	return top + gauss.Log(sum)
+}
+
+// exp returns eˣ for x ≤ 0. Unlike math.Exp, it does not depend on the CPU. It flushes results
+// below 1e-20 to zero, which keeps slow subnormal numbers out of the backward pass.
+func exp(x float64) float64 {
+	if x < -46 {
+		return 0
+	}
+	k := math.Round(x / math.Ln2)
+	r, sum := x-float64(k*math.Ln2), 1.0
+	for n := 14.0; n > 0; n-- {
+		sum = 1 + sum*r/n
+	}
+	return math.Ldexp(sum, int(k))
+}
+
+// HeadConfig describes a head and how it is trained. The flat parameters are the weight and then the
+// bias. A nil config has no parameters.
+type HeadConfig struct {
+	Classes      int       `json:"classes"`
+	Dim          int       `json:"d_model"`
+	MultiLabel   bool      `json:"multi_label,omitempty"`
+	ClassWeights []float64 `json:"class_weights,omitempty"`
+	// LR is the peak learning rate of the bias. That of the weight is LR/FeatureScale.
+	LR float64 `json:"lr"`
+	// FeatureScale is the RMS of the encoder's final norm weight, which varies widely between models.
+	FeatureScale float64 `json:"feature_scale"`
+	// FitExamples, if positive, replaces the first step with Fit on about this many examples.
+	FitExamples int `json:"fit_examples,omitempty"`
+}
+
+// Size returns the number of parameters.
+func (c *HeadConfig) Size() int {
+	if c == nil {
+		return 0
+	}
+	return c.Classes * (c.Dim + 1)
+}
+
+// View returns a head that shares the first Size elements of params.
+func (c *HeadConfig) View(params []float32) *Head {
+	if c == nil {
+		return nil
+	}
+	n := c.Classes * c.Dim
+	return &Head{Weight: params[:n], Bias: params[n:c.Size()], MultiLabel: c.MultiLabel, ClassWeights: c.ClassWeights}
+}
+
+// CheckClasses checks that classes is a valid target or prediction.
+func (c *HeadConfig) CheckClasses(classes []int32) error {
+	if !c.MultiLabel && len(classes) != 1 {
+		return fmt.Errorf("%d classes, want 1", len(classes))
+	}
+	for i, class := range classes {
+		if class < 0 || int(class) >= c.Classes || i > 0 && class <= classes[i-1] {
+			return fmt.Errorf("class %d, want ascending classes from 0 to %d", class, c.Classes-1)
+		}
+	}
+	return nil
+}

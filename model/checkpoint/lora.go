@@ -1,0 +1,179 @@
+package checkpoint
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/dptune/dpt/model/adapter"
+)
+
+// LoRA tensors have PEFT's names in every file.
+const (
+	loraPrefix = "base_model.model."
+	loraA      = ".lora_A.weight"
+	loraB      = ".lora_B.weight"
+	headWeight = "head.weight"
+	headBias   = "head.bias"
+
+	keyAlpha       = "lora_alpha"
+	keyProblemType = "problem_type" // as in a Transformers config
+	multiLabel     = "multi_label_classification"
+)
+
+// Weights returns the tensors that a model needs to apply the adapter.
+func (p Prompt) Weights() adapter.Weights {
+	return adapter.Weights{Prompt: p.Embeddings, LoRA: p.LoRA, Head: p.Head}
+}
+
+// Tensors returns the embeddings under the given name, the LoRA factors and the head, in the order
+// of a gradient.
+func (p Prompt) Tensors(embeddings string) (tensors []Factor) {
+	if p.Length > 0 {
+		tensors = append(tensors, Factor{embeddings, []int{p.Length, p.Dim}, p.Embeddings})
+	}
+	if l := p.LoRA; l != nil {
+		for _, m := range l.Modules {
+			tensors = append(tensors,
+				Factor{loraPrefix + m.Name + loraA, []int{l.Rank, m.In}, m.A},
+				Factor{loraPrefix + m.Name + loraB, []int{m.Out, l.Rank}, m.B})
+		}
+	}
+	if h := p.Head; h != nil {
+		n := len(h.Bias)
+		tensors = append(tensors, Factor{headWeight, []int{n, p.Dim}, h.Weight}, Factor{headBias, []int{n}, h.Bias})
+	}
+	return tensors
+}
+
+// write writes tensors with p's metadata, extra, and the settings of the LoRA and the head.
+func (p Prompt) write(path string, tensors []Factor, extra map[string]string) error {
+	metadata := p.withMetadata(extra)
+	if p.LoRA != nil {
+		metadata[keyAlpha] = fmt.Sprint(p.LoRA.Alpha)
+	}
+	if p.Head != nil && p.Head.MultiLabel {
+		metadata[keyProblemType] = multiLabel
+	}
+	var list []Tensor
+	for _, t := range tensors {
+		list = append(list, F32(t.Name, t.Shape, t.Data))
+	}
+	return Write(path, list, metadata)
+}
+
+// readParts reads the LoRA and the head, if any, and returns the names of the other tensors. config
+// may be nil.
+func (p *Prompt) readParts(f *File, config *peftConfig) (rest []string, err error) {
+	for _, name := range slices.Sorted(slices.Values(f.names)) {
+		switch {
+		case name == headWeight:
+			err = p.readHead(f)
+		case strings.HasSuffix(name, loraA):
+			err = p.readModule(f, strings.TrimSuffix(name, loraA))
+		case name == headBias && f.Has(headWeight):
+		case strings.HasSuffix(name, loraB) && f.Has(strings.TrimSuffix(name, loraB)+loraA):
+		default:
+			rest = append(rest, name)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	switch isLoRA := config != nil && config.PEFTType == peftLoRA; {
+	case isLoRA && len(rest) > 0:
+		err = fmt.Errorf("tensor %s is not supported in a LoRA adapter; merge the adapter with PEFT instead", rest[0])
+	case p.LoRA == nil:
+	case isLoRA:
+		p.LoRA.Alpha = config.alpha
+	default:
+		if p.LoRA.Alpha, err = strconv.ParseFloat(p.Metadata[keyAlpha], 64); err != nil {
+			err = fmt.Errorf("%s is unknown; pass the adapter's directory with its %s", keyAlpha, adapterConfig)
+		}
+	}
+	return rest, err
+}
+
+func (p *Prompt) readHead(f *File) error {
+	w, err := readFactor(f, headWeight)
+	b, errBias := readFactor(f, headBias)
+	if err := cmp.Or(err, errBias, w.wantMatrix()); err != nil {
+		return err
+	}
+	p.Dim = w.Shape[1]
+	p.Head = &adapter.Head{Weight: w.Data, Bias: b.Data, MultiLabel: p.Metadata[keyProblemType] == multiLabel}
+	return nil
+}
+
+func (p *Prompt) readModule(f *File, name string) error {
+	a, errA := readFactor(f, name+loraA)
+	b, errB := readFactor(f, name+loraB)
+	if err := cmp.Or(errA, errB, a.wantMatrix(), b.wantMatrix()); err != nil {
+		return err
+	}
+	p.LoRA = cmp.Or(p.LoRA, &adapter.LoRA{Rank: a.Shape[0]})
+	m := adapter.Module{Name: strings.TrimPrefix(name, loraPrefix), Out: b.Shape[0], In: a.Shape[1]}
+	m.A, m.B = a.Data, b.Data
+	p.LoRA.Modules = append(p.LoRA.Modules, m)
+	if p.Dim = m.In; strings.HasSuffix(name, ".o") || strings.HasSuffix(name, ".wo") {
+		p.Dim = m.Out
+	}
+	return nil
+}
+
+const peftLoRA = "LORA"
+
+// loraConfig returns the adapter_config.json of a LoRA. It lists modules by their full names, which
+// describes any subset of the layers.
+func (p Prompt) loraConfig(base, revision *string) map[string]any {
+	var targets []string
+	for _, m := range p.LoRA.Modules {
+		targets = append(targets, m.Name)
+	}
+	slices.Sort(targets)
+	task := "SEQ_2_SEQ_LM"
+	if p.Head != nil {
+		task = "FEATURE_EXTRACTION"
+	}
+	return map[string]any{
+		"peft_type": peftLoRA, "task_type": task, "base_model_name_or_path": base, "revision": revision,
+		"r": p.LoRA.Rank, keyAlpha: p.LoRA.Alpha, "target_modules": targets,
+		"lora_dropout": 0, "bias": "none", "inference_mode": true,
+	}
+}
+
+// parseLoRAConfig parses an adapter_config.json, and rejects variants that compute anything other than
+// W + scale·B·A with the original W.
+func parseLoRAConfig(data []byte) (*peftConfig, error) {
+	var all map[string]any
+	c := struct {
+		R              float64
+		Alpha          float64 `json:"lora_alpha"`
+		RankStabilized bool    `json:"use_rslora"`
+	}{R: 8, Alpha: 8} // These are PEFT's defaults.
+	if err := errors.Join(json.Unmarshal(data, &all), json.Unmarshal(data, &c)); err != nil {
+		return nil, fmt.Errorf("%s: %w", adapterConfig, err)
+	}
+	for _, key := range []string{
+		"use_dora", "use_qalora", "lora_bias", "rank_pattern", "alpha_pattern", "modules_to_save", "layer_replication",
+		"alora_invocation_tokens", "init_lora_weights",
+	} {
+		allowed := []string{"<nil>", "false", "map[]", "[]"}
+		if key == "init_lora_weights" { // Others, such as PiSSA, also modify W.
+			allowed = append(allowed, "true", "gaussian", "eva", "orthogonal")
+		}
+		if !slices.Contains(allowed, fmt.Sprint(all[key])) {
+			return nil, fmt.Errorf("%s: %s = %v is not supported; merge the adapter with PEFT instead",
+				adapterConfig, key, all[key])
+		}
+	}
+	if c.RankStabilized {
+		c.Alpha *= math.Sqrt(c.R)
+	}
+	return &peftConfig{PEFTType: peftLoRA, alpha: c.Alpha}, nil
+}
