@@ -33,6 +33,8 @@ type TaskConfig struct {
 	Answer string `toml:"answer" json:"answer,omitempty"`
 	// Labels lists the classes in index order. It is empty for free-text tasks.
 	Labels []Label `toml:"labels" json:"labels,omitempty"`
+	// MultiLabel allows any number of labels per row, as a list or a comma-separated string.
+	MultiLabel bool `toml:"multi_label" json:"multi_label,omitempty"`
 	// Metrics lists the metrics that Score computes (see MetricNames). Tables show the first.
 	Metrics []string `toml:"metrics" json:"metrics,omitempty"`
 	// ID names the field that identifies a row. The default is the zero-based row number.

@@ -88,14 +88,14 @@ type Result struct {
 // A prompt is a row-major c×Dim matrix with one row per virtual token, and is prepended to the
 // source. It may be empty. Results depend only on the arguments and on [Backbone.Numerics].
 type Backbone struct {
-	name    string
-	digest  [32]byte
-numerics string // fixed after loading, because LoRA factors add weight shapes to the engine
-	loading Loading
-	why     string // see newEngine
-	eng     engine.Engine
-	device  engine.Accelerator // the unwrapped engine; nil on a CPU
-	t5      *t5.Model
+	name     string
+	digest   [32]byte
+	numerics string // fixed after loading, because LoRA factors add weight shapes to the engine
+	loading  Loading
+	why      string // see newEngine
+	eng      engine.Engine
+	device   engine.Accelerator // the unwrapped engine; nil on a CPU
+	t5       *t5.Model
 
 	// LossGrads reuses these buffers.
 	pairs []Pair
@@ -229,7 +229,7 @@ func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbo
 		eng.Close()
 		return nil, err
 	}
-b.numerics = eng.Numerics()
+	b.numerics = eng.Numerics()
 	return b, nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
@@ -150,7 +151,8 @@ func (a *adapterTuning) evaluateUntuned(_ []float32, pairs []model.Pair, maxNew 
 
 // fitting returns the objective if the next step fits its head in closed form, and otherwise nil.
 func (t *trainer) fitting() *adapterTuning {
-	if a, ok := t.objective.(*adapterTuning); ok && t.state.Step == 0 && a.conf.Head != nil && a.conf.Head.FitExamples > 0 {
+	a, ok := t.objective.(*adapterTuning)
+	if ok && t.state.Step == 0 && a.conf.Head != nil && a.conf.Head.FitExamples > 0 {
 		return a
 	}
 	return nil

@@ -29,12 +29,19 @@ const progressInterval = 100 * time.Millisecond
 // gradient adds the shard's gradient, loss and token count to the accumulator, and then computes
 // the audited micro-batches. The sums are exact, so the result does not depend on the assignment.
 func (t *trainer) gradient(ctx context.Context, io stepIO, p *coordpb.Plan, r *coordpb.Report) error {
+	n := len(t.grad)
+	if a := t.fitting(); a != nil {
+		n = a.conf.Head.StatisticsSize()
+	}
+	if t.summed != n {
+		t.acc, t.summed = allreduce.NewAccumulator(n+2), n
+	}
 	t.acc.Reset()
 	t.work = gradientWork{}
 	limit := allreduce.Limit(int(p.MicroBatches))
 	reported := time.Now()
 	work := slices.Concat(p.Shard, p.Audit)
-	single := !t.objective.sharesPasses()
+	single := !t.objective.sharesPasses() || t.fitting() != nil
 	for done := 0; done < len(work); {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -77,7 +84,7 @@ func (t *trainer) add(
 	c *contribution, mb *coordpb.MicroBatch, summed bool, limit float64, p *coordpb.Plan, r *coordpb.Report,
 ) error {
 	if summed {
-		n := len(t.grad)
+		n := t.summed
 		err := t.acc.Add(0, c.grad, limit)
 		if err == nil {
 			err = t.acc.AddFloat64(n, c.loss, limit)
@@ -169,6 +176,9 @@ func (t *trainer) cost(examples []*coordpb.Example) (rows int64) {
 
 // lossGrads computes contributions, one of which may use spareGrad's memory.
 func (t *trainer) lossGrads(microBatches ...[]model.Pair) ([]*contribution, error) {
+	if a := t.fitting(); a != nil {
+		return a.statistics(t.state.Params, microBatches)
+	}
 	into := t.spareGrad
 	t.spareGrad = nil
 	return t.objective.lossGrads(t.state.Params, microBatches, into)

@@ -60,6 +60,13 @@ func newObjective(b Backbone, spec *coordpb.TrainSpec) (objective, error) {
 		}
 		return fullFineTuning{f}, nil
 	}
+	if len(spec.Adapter) > 0 {
+		return newAdapterTuning(b, spec)
+	}
+	return newPromptTuning(b, spec)
+}
+
+func newPromptTuning(b Backbone, spec *coordpb.TrainSpec) (*promptTuning, error) {
 	conf := prompt.Config{
 		Method:     spec.Method,
 		Dim:        int(spec.Dim),

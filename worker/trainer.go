@@ -34,6 +34,7 @@ type trainer struct {
 	work          gradientWork           // The work done in the current step.
 	resumedAfter  int64                  // The committed step from which the generation resumes.
 	acc           *allreduce.Accumulator // The gradient, then the loss sum and the token count.
+	summed        int                    // The number of elements in acc before the loss sum.
 	grad          []float32              // The mean gradient.
 	spareGrad     []float32              // A gradient buffer available for reuse.
 	speed         float64                // Tokens per second in the latest model call.
@@ -80,13 +81,16 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 		stepTimeout:   time.Duration(w.StepTimeoutMs) * time.Millisecond,
 		contributions: owner.contributions.forJob(w.JobId),
 	}
+	if a, ok := what.(*adapterTuning); ok {
+		t.adam.Groups = a.groups()
+	}
 	if before := owner.trainer; before != nil && before.jobID == t.jobID && len(before.grad) == n {
 		// This is a reconnect to the same job, so reuse the state and the buffers.
 		t.state, t.digest = before.state, before.digest
-		t.acc, t.grad, t.spareGrad = before.acc, before.grad, before.spareGrad
+		t.acc, t.summed, t.grad, t.spareGrad = before.acc, before.summed, before.grad, before.spareGrad
 	} else {
 		owner.trainer = nil
-		t.acc, t.grad = allreduce.NewAccumulator(n+2), make([]float32, n)
+		t.acc, t.summed, t.grad = allreduce.NewAccumulator(n+2), n, make([]float32, n)
 	}
 	owner.trainer = t
 	return t, nil
@@ -192,7 +196,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 // update turns the reduced sums into the mean gradient, clips it and applies AdamW. Every worker
 // does the same arithmetic on the same integers.
 func (t *trainer) update(r *coordpb.Report) error {
-	n := len(t.grad)
+	n := t.summed
 	tokens, err := t.acc.Int(n + 1)
 	if err != nil {
 		return fmt.Errorf("token count: %w", err)
@@ -200,10 +204,14 @@ func (t *trainer) update(r *coordpb.Report) error {
 	if tokens < 1 {
 		return fmt.Errorf("global batch of %d target tokens, want at least 1", tokens)
 	}
+	r.LossSum, r.Tokens = t.acc.Float64(n), tokens
+	if a := t.fitting(); a != nil {
+		a.fit(&t.state, t.acc)
+		return nil
+	}
 	for i := range t.grad {
 		t.grad[i] = float32(t.acc.Float64(i) / float64(tokens))
 	}
-	r.LossSum, r.Tokens = t.acc.Float64(n), tokens
 	r.GradNorm = optim.ClipGlobalNorm(t.grad, t.maxNorm)
 	factor := t.schedule.Factor(t.state.Step)
 	r.LearningRate = t.adam.LR * factor

@@ -35,6 +35,8 @@ type training struct {
 	digest   ids.Digest
 	mixture  string // mixture is empty for a single task.
 	limit    int    // limit is set only for a proportional mixture.
+
+	linearHead bool // linearHead makes the targets class indices.
 }
 
 // ParseTasks resolves a comma-separated list such as "rte,cb". Each name refers to one of configs
@@ -79,7 +81,7 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 	}
 	j.Tasks = tasks
 
-	t := &training{}
+	t := &training{linearHead: s.linearHead(tasks)}
 	var digests []ids.Digest
 	var names []string
 	for _, task := range tasks {
@@ -104,11 +106,18 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 	if j.Majority, err = j.Eval.majority(); err != nil {
 		return nil, err
 	}
-	if s.EvalUntuned && j.Eval.Len() > 0 {
+	j.Eval.linearHead = t.linearHead
+	// The untuned model needs the decoder. With many labels, that costs more than training a head.
+	affordable := !t.linearHead || len(tasks[0].LabelNames()) <= fewLabels && !tasks[0].MultiLabel()
+	if s.EvalUntuned && j.Eval.Len() > 0 && affordable {
 		// Published checkpoints know T5's format, so any other template would understate the baseline.
 		j.Untuned = j.Eval
-		if t.template != dataset.T5 && allHaveTemplate(tasks, dataset.T5) {
-			if j.Untuned, err = j.loadEvalSet(fsys, dataset.T5, s, logger); err != nil {
+		template := t.template
+		if allHaveTemplate(tasks, dataset.T5) {
+			template = dataset.T5
+		}
+		if template != t.template || t.linearHead {
+			if j.Untuned, err = j.loadEvalSet(fsys, template, s, logger); err != nil {
 				return nil, err
 			}
 		}

@@ -76,9 +76,10 @@ const (
 type EvalSet struct {
 	Splits []*dataset.Split // Splits has one entry per task.
 
-	job      *Job
-	examples []dataset.Example
-	tokens   []*coordpb.Example // tokens caches the tokenized examples.
+	job        *Job
+	linearHead bool // linearHead makes the targets and outputs class indices.
+	examples   []dataset.Example
+	tokens     []*coordpb.Example // tokens caches the tokenized examples.
 }
 
 // loadEvalSet reads the evaluation splits of the job's tasks. The set is empty without evaluation.
@@ -119,9 +120,20 @@ func (s *EvalSet) Examples(from, to int) []*coordpb.Example {
 				Source: tokenizer.EncodeTruncated(j.Tokenizer, e.Source, j.Spec.MaxSourceLength),
 				Target: tokenizer.EncodeTruncated(j.Tokenizer, e.Target, j.Spec.MaxTargetLength),
 			}
+			if s.linearHead {
+				s.tokens[i].Target = j.Tasks[0].Classes(s.Splits[0].Template, e)
+			}
 		}
 	}
 	return s.tokens[from:to]
+}
+
+// Decode converts a worker's valid output to a prediction for Score.
+func (s *EvalSet) Decode(output []int32) string {
+	if s.linearHead {
+		return s.job.Tasks[0].ClassText(s.Splits[0].Template, output)
+	}
+	return s.job.Tokenizer.Decode(output)
 }
 
 // MaxNewTokens returns the decoding limit. If every task has labels, it is one more than the longest

@@ -10,23 +10,23 @@ import (
 // FineTunes reports whether the job trains all weights.
 func (s Spec) FineTunes() bool { return s.Method == FineTuning }
 
-// validateFineTuning rejects the settings that do not apply to full fine-tuning.
-func (s Settings) validateFineTuning() error {
+// validateNoPrompt rejects the prompt settings for a method that has no prompt.
+func (s Settings) validateNoPrompt() error {
 	for _, r := range []struct{ flag, found string }{
 		{"init", s.Init},
 		{"init-text", s.InitText},
 		{"init-from", s.InitFrom},
 	} {
-		if r.found != "" {
+		if r.found != "" && (r.flag != "init" || s.Method == FineTuning) {
 			return &SettingError{
 				Flag:  r.flag,
 				Found: r.found,
-				Want:  "none with method ft, which starts from the model's weights",
+				Want:  "none with method " + s.Method + ", which starts from the model's weights",
 			}
 		}
 	}
 	if s.Bottleneck > 0 {
-		return &SettingError{Flag: "bottleneck", Found: fmt.Sprint(s.Bottleneck), Want: "none with method ft"}
+		return &SettingError{Flag: "bottleneck", Found: fmt.Sprint(s.Bottleneck), Want: "none with method " + s.Method}
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func (s Settings) validateInit() error {
 		return &SettingError{Flag: "method", Found: s.Method, Want: "one of " + strings.Join(MethodNames(), ", ")}
 	}
 	if method.Prompt == nil {
-		return s.validateFineTuning()
+		return s.validateNoPrompt()
 	}
 	if s.Bottleneck > 0 && method.Prompt.Bottleneck == nil {
 		return &SettingError{
@@ -83,13 +83,13 @@ func (m Method) initFroms() []string {
 	})
 }
 
-// initFrom returns the resolved initialization, which is "model" for full fine-tuning.
+// initFrom returns the resolved initialization, which is "model" if there is no prompt.
 func (s Settings) initFrom() string {
 	method, err := LookupMethod(s.Method)
 	switch {
 	case err != nil:
 		return ""
-	case method.Prompt == nil:
+	case method.Prompt == nil && s.Init == "":
 		return "model"
 	case s.Init != "":
 		return prompt.InitFile
@@ -126,6 +126,15 @@ func (j *Job) parameters(s Settings, m *checkpoint.Model) ([]float32, error) {
 		params, err := j.allWeights(m)
 		return params, redact.Contents("model "+tiny.NameOf(s.Model), err)
 	}
+	if n := j.Spec.Adapter().Size(); n > 0 {
+		if err := checkStateMemory(int64(n)); err != nil {
+			return nil, err
+		}
+	}
+	rest, err := j.initialAdapter(s)
+	if err != nil || !s.hasPrompt() {
+		return rest, redact.Contents("initial prompt "+s.Init, err)
+	}
 	conf := j.Spec.Prompt()
 	if err := conf.Validate(); err != nil {
 		return nil, err
@@ -133,7 +142,8 @@ func (j *Job) parameters(s Settings, m *checkpoint.Model) ([]float32, error) {
 	if err := checkStateMemory(int64(conf.Size())); err != nil {
 		return nil, err
 	}
-	return j.initialPrompt(s, conf, m)
+	params, err := j.initialPrompt(s, conf, m)
+	return append(params, rest...), err
 }
 
 // checkMemory is sysmem.Check; a test replaces it.

@@ -22,7 +22,7 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
-	if s.Method == FineTuning {
+	if !s.hasPrompt() {
 		s.PromptLength = 0
 	}
 
@@ -56,7 +56,10 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 	if err := job.specifyEvaluation(s); err != nil {
 		return nil, err
 	}
-	if s.Bottleneck == 0 && !job.Spec.FineTunes() {
+	if err := job.specifyAdapter(s, train, config, m); err != nil {
+		return nil, err
+	}
+	if s.Bottleneck == 0 {
 		job.Spec.Bottleneck = prompt.DefaultBottleneck(s.Method, config.DModel, s.PromptLength)
 	}
 	return job, job.initialize(s, m)

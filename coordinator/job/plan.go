@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"log/slog"
+	"slices"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -20,6 +21,9 @@ type planner struct {
 	maxSource    int // All lengths are in tokens.
 	maxTarget    int
 	promptLength int
+
+	classes     func(dataset.Example) []int32 // classes is nil without a linear head.
+	fitExamples int                           // See adapter.HeadConfig.FitExamples.
 }
 
 func newPlanner(s Settings, train *training, tok tokenizer.Tokenizer) (*planner, error) {
@@ -27,7 +31,13 @@ func newPlanner(s Settings, train *training, tok tokenizer.Tokenizer) (*planner,
 	if err != nil {
 		return nil, err
 	}
+	var classes func(dataset.Example) []int32
+	if train.linearHead {
+		classes = train.classes
+	}
 	return &planner{
+		classes:      classes,
+		fitExamples:  s.fitExamples(train),
 		example:      train.example,
 		tokenizer:    tok,
 		sampler:      sampler,
@@ -78,6 +88,9 @@ type StepPlan struct {
 // plan builds the plan of step t, counted from 1.
 func (p *planner) plan(t ids.Step) *StepPlan {
 	epoch, groups := p.sampler.Step(int64(t) - 1)
+	if t == 1 && p.fitExamples > 0 {
+		groups = p.fitBatch(groups)
+	}
 	plan := &StepPlan{Epoch: epoch + 1}
 	h := sha256.New()
 	var digested []byte // This buffers the input of h.
@@ -93,6 +106,9 @@ func (p *planner) plan(t ids.Step) *StepPlan {
 				Id:     e.ID,
 				Source: tokenizer.EncodeTruncated(p.tokenizer, e.Source, p.maxSource),
 				Target: tokenizer.EncodeTruncated(p.tokenizer, e.Target, p.maxTarget),
+			}
+			if p.classes != nil {
+				x.Target = p.classes(e)
 			}
 			mb.Examples = append(mb.Examples, x)
 			rows := len(x.Source) + len(x.Target)
@@ -117,6 +133,21 @@ func (p *planner) plan(t ids.Step) *StepPlan {
 	h.Write(digested)
 	plan.Digest = ids.Digest(h.Sum(nil))
 	return plan
+}
+
+// fitMicroBatch is the micro-batch size for fitting the head. It amortizes the cost of summing the
+// statistics, whose size is quadratic in d_model.
+const fitMicroBatch = 32
+
+// fitBatch extends the first batch to the examples to which the head is fitted. It takes them from
+// the end of the epoch, so that the following steps train on examples that the head has not seen.
+func (p *planner) fitBatch(first [][]int) [][]int {
+	examples := slices.Concat(first...)
+	for t := p.sampler.StepsPerEpoch() - 1; t > 0 && len(examples) < p.fitExamples; t-- {
+		_, groups := p.sampler.Step(t)
+		examples = append(examples, slices.Concat(groups...)...)
+	}
+	return slices.Collect(slices.Chunk(examples, fitMicroBatch))
 }
 
 // IDs returns the example IDs in batch order.

@@ -23,6 +23,10 @@ var recipeFiles embed.FS
 type recipe struct {
 	Defaults map[string]any
 	Method   map[string]map[string]any // Method overrides Defaults for one method.
+	// Custom applies next, to tasks other than SuperGLUE.
+	Custom map[string]any
+	// Linear applies last if the head is linear: first its table "all", then that of the method.
+	Linear map[string]map[string]any
 }
 
 // supersededBy lists the explicit settings that disable a recipe's value for another setting.
@@ -56,6 +60,16 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	}
 	values := r.Defaults
 	maps.Copy(values, r.Method[s.Method])
+	if !allHaveTemplate(tasks, dataset.Paper) {
+		maps.Copy(values, r.Custom)
+	}
+	if head, ok := values["head"].(string); ok && !explicit("head") {
+		s.Head = head
+	}
+	if s.linearHead(tasks) {
+		maps.Copy(values, r.Linear["all"])
+		maps.Copy(values, r.Linear[s.Method])
+	}
 	maps.DeleteFunc(values, func(name string, _ any) bool {
 		return explicit(name) || slices.ContainsFunc(supersededBy[name], explicit)
 	})

@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -35,6 +36,18 @@ type Settings struct {
 	// InitFrom is one of InitFroms. Empty selects the method's default.
 	InitFrom string  `toml:"init-from"`
 	InitStd  float64 // InitStd is the standard deviation of Gaussian initialization.
+
+	// LoRARank and LoRAAlpha are PEFT's r and lora_alpha. They default to 8 and to the rank.
+	LoRARank  int     `json:",omitempty" toml:"lora-r"`
+	LoRAAlpha float64 `json:",omitempty" toml:"lora-alpha"`
+	// LoRATargets is a comma-separated list of module names, or "all-linear". It defaults to "q,v".
+	LoRATargets string `json:",omitempty" toml:"target-modules"`
+	// Head is one of Heads. Empty selects HeadLM unless the method or the task needs HeadLinear.
+	Head string `json:",omitempty"`
+	// HeadLR is the peak learning rate of a linear head. It defaults to 0.005, or to LR for HeadOnly.
+	HeadLR float64 `json:",omitempty" toml:"head-lr"`
+	// ClassWeights is one of ClassWeightings. It defaults to "none".
+	ClassWeights string `json:",omitempty" toml:"class-weights"`
 
 	Epochs int
 	Steps  int64 // Steps overrides Epochs if it is positive.
@@ -109,16 +122,10 @@ func (e *SettingError) Error() string {
 
 // Validate checks ranges. It returns the first violation, a *SettingError.
 func (s Settings) Validate() error {
-	type rule struct {
-		ok    bool
-		flag  string
-		found any
-		want  string
-	}
 	several := strings.Contains(s.Task, ",")
-	for _, r := range []rule{
+	err := firstViolation([]rule{
 		{
-			s.PromptLength <= 1<<16 && (s.PromptLength >= 1 || s.Method == FineTuning),
+			s.PromptLength <= 1<<16 && (s.PromptLength >= 1 || !s.hasPrompt()),
 			"prompt-length", s.PromptLength, "1 to 65536",
 		},
 		{
@@ -167,12 +174,25 @@ func (s Settings) Validate() error {
 			"mixture", s.Mixture, "several tasks, such as rte,cb",
 		},
 		{s.MixtureLimit >= 0, "mixture-limit", s.MixtureLimit, "at least 0"},
-	} {
+	})
+	return cmp.Or(err, s.validateInit(), s.validateAdapter())
+}
+
+// rule is a condition on a setting, with the parts of its SettingError.
+type rule struct {
+	ok    bool
+	flag  string
+	found any
+	want  string
+}
+
+func firstViolation(rules []rule) error {
+	for _, r := range rules {
 		if !r.ok {
 			return &SettingError{Flag: r.flag, Found: fmt.Sprint(r.found), Want: r.want}
 		}
 	}
-	return s.validateInit()
+	return nil
 }
 
 func isFinite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -30,7 +31,7 @@ type Spec struct {
 	Shots           int     `json:"shots"`
 	Method          string  `json:"method"`
 	Dim             int     `json:"d_model"`
-	PromptLength    int     `json:"prompt_length"` // PromptLength is 0 for full fine-tuning.
+	PromptLength    int     `json:"prompt_length"` // PromptLength is 0 if there is no prompt.
 	Bottleneck      int     `json:"bottleneck"`
 	Parameters      int     `json:"trainable_parameters"`
 	InitFrom        string  `json:"init_from"` // InitFrom is one of InitFroms, "text", "file" or "model".
@@ -59,11 +60,16 @@ type Spec struct {
 	// UntunedTemplate is the template of the untuned baseline, or empty if there is none.
 	UntunedTemplate string      `json:"untuned_template,omitempty"`
 	TaskConfigs     TaskConfigs `json:"task_descriptions,omitempty"`
+
+	LoRA *adapter.LoRAConfig `json:"lora,omitempty"`
+	Head *adapter.HeadConfig `json:"head,omitempty"` // Head is nil if the decoder makes predictions.
 }
 
 // Canonical returns the canonical JSON encoding of the spec.
-func (s Spec) Canonical() []byte {
-	b, err := json.Marshal(s)
+func (s Spec) Canonical() []byte { return mustMarshal(s) }
+
+func mustMarshal(v any) []byte {
+	b, err := json.Marshal(v)
 	if err != nil {
 		panic(fmt.Sprintf("job: marshal spec: %v", err))
 	}
@@ -77,7 +83,12 @@ func (s Spec) Prompt() prompt.Config {
 
 // TrainSpec returns the part of the spec that workers need.
 func (s Spec) TrainSpec() *coordpb.TrainSpec {
+	var parts []byte
+	if s.LoRA != nil || s.Head != nil {
+		parts = mustMarshal(s.Adapter())
+	}
 	return &coordpb.TrainSpec{
+		Adapter:      parts,
 		Method:       s.Method,
 		Dim:          int32(s.Dim),
 		Length:       int32(s.PromptLength),
@@ -106,7 +117,10 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 	var diffs []string
 	h, w := reflect.ValueOf(have), reflect.ValueOf(want)
 	for i := range h.NumField() {
-		if a, b := h.Field(i).Interface(), w.Field(i).Interface(); a != b {
+		if a, b := h.Field(i).Interface(), w.Field(i).Interface(); !reflect.DeepEqual(a, b) {
+			if h.Field(i).Kind() == reflect.Pointer {
+				a, b = string(mustMarshal(a)), string(mustMarshal(b))
+			}
 			name, _, _ := strings.Cut(h.Type().Field(i).Tag.Get("json"), ",")
 			diffs = append(diffs, fmt.Sprintf("%s is %v, want %v", name, a, b))
 		}

@@ -7,7 +7,7 @@ import "github.com/dptune/dpt/model/optim"
 const InlineState = 16 << 20
 
 const (
-	// statePerStep limits the average bytes per step that full fine-tuning writes to the log.
+	// statePerStep limits the average bytes per step that a job without a prompt logs.
 	// Larger states are committed less often.
 	statePerStep = 2 << 20
 	// blobPerStep is the corresponding limit for blobs, which every replica must write and which
@@ -28,7 +28,7 @@ func (s Spec) CommitInterval(every int64, inline int) int64 {
 	switch {
 	case s.NeedsBlobs(inline):
 		perStep = blobPerStep
-	case !s.FineTunes():
+	case s.PromptLength > 0:
 		return every
 	}
 	return max(every, (state+perStep-1)/perStep)

@@ -156,7 +156,7 @@ func About(spec job.Spec, evaluation *fsm.Evaluation) ([]checkpoint.Fact, error)
 
 // prompt reads the prompt out of a trainer state.
 func (w *writer) prompt(r result) (checkpoint.Prompt, error) {
-	params, err := w.blobs.Params(r.state, r.blob, w.job.Spec.Prompt().Size())
+	params, err := w.blobs.Params(r.state, r.blob, w.job.Spec.Parameters)
 	if err != nil {
 		return checkpoint.Prompt{}, err
 	}
@@ -166,7 +166,7 @@ func (w *writer) prompt(r result) (checkpoint.Prompt, error) {
 // PromptFile returns the content of prompt.safetensors for the given parameters. It is
 // deterministic, so clients and replicas produce identical files.
 func PromptFile(spec job.Spec, step ids.Step, params []float32) (checkpoint.Prompt, error) {
-	if want := spec.Prompt().Size(); len(params) != want {
+	if want := spec.Parameters; len(params) != want {
 		return checkpoint.Prompt{}, fmt.Errorf("trainer state has %d parameters, want the prompt's %d",
 			len(params), want)
 	}
@@ -179,7 +179,7 @@ func PromptFile(spec job.Spec, step ids.Step, params []float32) (checkpoint.Prom
 	metadata["model_digest"] = spec.ModelDigest
 	metadata["step"] = fmt.Sprint(step)
 	metadata["seed"] = fmt.Sprint(spec.Seed)
-	return spec.Prompt().File(params, metadata)
+	return spec.File(params, metadata)
 }
 
 // writeModel writes a fine-tuned model as a directory that Transformers loads, with the tokenizer's

@@ -20,10 +20,10 @@ const (
 	adapterTorch   = "adapter_model.bin" // used by PEFT before 0.7
 )
 
-// adapter is the adapter_config.json of Hugging Face PEFT's prompt tuning.
+// peftConfig is the adapter_config.json of Hugging Face PEFT's prompt tuning.
 // NumTransformerSubmodules is 1: the prompt goes before the encoder's input and
 // the decoder has none. Its default for SEQ_2_SEQ_LM is 2.
-type adapter struct {
+type peftConfig struct {
 	AutoMapping              *string `json:"auto_mapping"`
 	BaseModel                *string `json:"base_model_name_or_path"` // nil if unknown
 	InferenceMode            bool    `json:"inference_mode"`
@@ -38,9 +38,11 @@ type adapter struct {
 	TaskType                 string  `json:"task_type"`
 	TokenDim                 int     `json:"token_dim"`
 	Tokenizer                *string `json:"tokenizer_name_or_path"`
+
+	alpha float64 // effective lora_alpha; set only for LoRA
 }
 
-// ExportPEFT writes p to dir as a prompt-tuning adapter for PeftModel.from_pretrained, creating dir
+// ExportPEFT writes p to dir as an adapter for PeftModel.from_pretrained, creating dir
 // if needed. baseModel is the base model's name (NAME@COMMIT for a hub model) and may be empty.
 // config is its config.json, which supplies the layer and head counts. The model card lists about
 // and the prompt's metadata. adapter_config.json is written after the weights, so PEFT never sees
@@ -72,7 +74,7 @@ func ExportPEFT(dir string, p Prompt, baseModel string, config []byte, about ...
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
-	if err := enc.Encode(adapter{
+	var settings any = peftConfig{
 		BaseModel:                base,
 		InferenceMode:            true,
 		NumAttentionHeads:        model.NumHeads,
@@ -84,26 +86,35 @@ func ExportPEFT(dir string, p Prompt, baseModel string, config []byte, about ...
 		Revision:                 revision,
 		TaskType:                 "SEQ_2_SEQ_LM",
 		TokenDim:                 p.Dim,
-	}); err != nil {
+	}
+	if p.LoRA != nil {
+		settings = p.loraConfig(base, revision)
+	}
+	if p.LoRA != nil && p.Length > 0 {
+		return fmt.Errorf("export adapter %s: PEFT cannot combine a prompt with LoRA", dir)
+	}
+	if err := enc.Encode(settings); err != nil {
 		return fmt.Errorf("export adapter %s: %w", dir, err)
 	}
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return fmt.Errorf("export adapter %s: %w", dir, fsutil.StripPath(err))
 	}
-	weights := F32(tensorPEFT, []int{p.Length, p.Dim}, p.Embeddings)
-	if err := Write(filepath.Join(dir, adapterWeights), []Tensor{weights},
-		p.withMetadata(map[string]string{"format": "pt"})); err != nil {
+	format := map[string]string{"format": "pt"}
+	if err := p.write(filepath.Join(dir, adapterWeights), p.Tensors(tensorPEFT), format); err != nil {
 		return err
 	}
 	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), card(p, baseModel, about)); err != nil {
 		return err
 	}
+	if p.Length == 0 && p.LoRA == nil { // PEFT has no method for a head alone.
+		return os.RemoveAll(filepath.Join(dir, adapterConfig))
+	}
 	return fsutil.WriteFileAtomic(filepath.Join(dir, adapterConfig), buf.Bytes())
 }
 
 // readAdapterConfig reads adapter_config.json from dir, or returns nil if it is missing. It rejects
-// methods other than prompt tuning.
-func readAdapterConfig(dir string) (*adapter, error) {
+// methods other than prompt tuning and LoRA.
+func readAdapterConfig(dir string) (*peftConfig, error) {
 	data, err := fsutil.ReadFile(filepath.Join(dir, adapterConfig))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -114,7 +125,7 @@ func readAdapterConfig(dir string) (*adapter, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", adapterConfig, fsutil.StripPath(err))
 	}
-	var a adapter
+	var a peftConfig
 	// Check the method first, because other methods may use different field types.
 	var method struct {
 		PEFTType string `json:"peft_type"`
@@ -122,9 +133,12 @@ func readAdapterConfig(dir string) (*adapter, error) {
 	if err := json.Unmarshal(data, &method); err != nil {
 		return nil, fmt.Errorf("%s: %w", adapterConfig, err)
 	}
+	if method.PEFTType == peftLoRA {
+		return parseLoRAConfig(data)
+	}
 	if method.PEFTType != "PROMPT_TUNING" {
-		return nil, fmt.Errorf("%s: peft_type %q, want %q; other adapter types are not supported",
-			adapterConfig, method.PEFTType, "PROMPT_TUNING")
+		return nil, fmt.Errorf("%s: peft_type %q, want %q or %q; other adapter types are not supported",
+			adapterConfig, method.PEFTType, "PROMPT_TUNING", peftLoRA)
 	}
 	if err := json.Unmarshal(data, &a); err != nil {
 		return nil, fmt.Errorf("%s: %w", adapterConfig, err)
@@ -135,7 +149,7 @@ func readAdapterConfig(dir string) (*adapter, error) {
 // encoderRows drops the unused decoder rows that PEFT stores in prompt_embeddings by default. Only
 // adapter_config.json records whether they are present. Without it, the prompt is accepted only if
 // ExportPEFT wrote it or its row count is odd.
-func (p *Prompt) encoderRows(a *adapter) error {
+func (p *Prompt) encoderRows(a *peftConfig) error {
 	if a == nil {
 		if p.Length%2 == 0 && p.Metadata["model_digest"] == "" {
 			return fmt.Errorf("%s is missing; add it to specify whether the %d rows of %s include decoder rows",

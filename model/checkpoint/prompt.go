@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // Names of the tensors in prompt.safetensors, and of the prompt in an adapter
@@ -20,13 +22,15 @@ const (
 	tensorPEFT   = "prompt_embeddings"
 )
 
-// Prompt is a soft prompt of Length (c) embeddings of size Dim (e), with the trained tensors from
-// which they were computed, if any.
+// Prompt is an adapter for a model whose d_model is Dim (e). It has at least one of three parts: a
+// soft prompt of Length (c) embeddings, LoRA factors and a classification head.
 type Prompt struct {
 	Length     int
 	Dim        int
 	Embeddings []float32         // c×e, row-major: row i is virtual token i
 	Factors    []Factor          // sorted by name; nil if the embeddings themselves were trained
+	LoRA       *adapter.LoRA     // optional
+	Head       *adapter.Head     // optional
 	Metadata   map[string]string // free-form, as in a safetensors file
 }
 
@@ -50,7 +54,10 @@ func (p Prompt) Factor(name string) (Factor, bool) {
 
 // Validate checks that the sizes are consistent and all values are finite.
 func (p Prompt) Validate() error {
-	if p.Length <= 0 || p.Dim <= 0 {
+	if err := errors.Join(p.LoRA.Validate(), p.Head.Validate(p.Dim)); err != nil {
+		return err
+	}
+	if p.Length < 0 || p.Length == 0 && p.LoRA == nil && p.Head == nil || p.Dim <= 0 {
 		return fmt.Errorf("prompt of length %d and dimension %d, want both positive", p.Length, p.Dim)
 	}
 	for _, t := range append([]Factor{{tensorPrompt, []int{p.Length, p.Dim}, p.Embeddings}}, p.Factors...) {
@@ -83,18 +90,14 @@ func WritePrompt(path string, p Prompt) error {
 	if err := p.Validate(); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	tensors := []Tensor{F32(tensorPrompt, []int{p.Length, p.Dim}, p.Embeddings)}
-	for _, t := range p.Factors {
-		tensors = append(tensors, F32(t.Name, t.Shape, t.Data))
-	}
-	return Write(path, tensors, p.Metadata)
+	return p.write(path, append(p.Tensors(tensorPrompt), p.Factors...), nil)
 }
 
 // ReadPrompt reads a file written by WritePrompt. It also accepts a file with only "prompt", a file
-// with only "A" and "B", and a PEFT prompt-tuning adapter given as its directory or weights file.
+// with only "A" and "B", and a PEFT prompt-tuning or LoRA adapter (its directory or weights file).
 // Tensors may be F32, F16, BF16 or F64.
 func ReadPrompt(path string) (Prompt, error) {
-	var config *adapter
+	var config *peftConfig
 	if dir, ok := adapterDir(path); ok {
 		var err error
 		if config, err = readAdapterConfig(dir); err != nil {
@@ -110,7 +113,7 @@ func ReadPrompt(path string) (Prompt, error) {
 	if err != nil {
 		return Prompt{}, err
 	}
-	p, err := readPrompt(f)
+	p, err := readPrompt(f, config)
 	if err == nil && f.Has(tensorPEFT) {
 		err = p.encoderRows(config)
 	}
@@ -155,8 +158,12 @@ func adapterFile(dir string) (string, error) {
 		dir, adapterWeights, adapterTorch)
 }
 
-func readPrompt(f *File) (Prompt, error) {
+func readPrompt(f *File, config *peftConfig) (Prompt, error) {
 	p := Prompt{Metadata: f.Metadata()}
+	names, err := p.readParts(f, config)
+	if err != nil || len(names) == 0 && len(f.names) > 0 {
+		return p, err
+	}
 	rows := tensorPrompt
 	if f.Has(tensorPEFT) {
 		rows = tensorPEFT
@@ -186,7 +193,7 @@ func readPrompt(f *File) (Prompt, error) {
 	}
 
 	// Every other tensor is a factor.
-	for _, name := range f.names {
+	for _, name := range names {
 		if name == tensorPrompt {
 			continue
 		}

@@ -16,6 +16,14 @@ type AdamW struct {
 	Beta1, Beta2 float64
 	Eps          float64
 	WeightDecay  float64
+	// Groups override LR for the trailing parameters. They are sorted by From.
+	Groups []Group
+}
+
+// Group is a parameter group, which extends from the index From to the next group.
+type Group struct {
+	From int
+	LR   float64
 }
 
 // NewAdamW returns an AdamW with torch's betas (0.9, 0.999) and epsilon 1e-8.
@@ -66,8 +74,25 @@ func (a AdamW) Update(s *State, grad []float32, factor float64) error {
 		}
 	}
 
+	groups := append(append(make([]Group, 0, 4), Group{0, a.LR}), a.Groups...)
+	groups = append(groups, Group{From: len(grad)})
+	for i, g := range groups[1:] {
+		if g.From < groups[i].From || !(g.LR >= 0 && g.LR < math.Inf(1)) {
+			return fmt.Errorf("AdamW: invalid groups %v for %d parameters", a.Groups, len(grad))
+		}
+	}
+
 	s.Step++
-	lr := float64(a.LR * factor)
+	for i, next := range groups[1:] {
+		if err := a.updateGroup(s, grad[:next.From], groups[i].From, float64(groups[i].LR*factor)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// updateGroup updates the parameters [from, len(grad)).
+func (a AdamW) updateGroup(s *State, grad []float32, from int, lr float64) error {
 	correction1 := 1 - power(a.Beta1, s.Step)
 	correction2 := 1 - power(a.Beta2, s.Step)
 	// PyTorch computes these scalars in float64 and rounds them when applying them to a tensor.
@@ -79,7 +104,8 @@ func (a AdamW) Update(s *State, grad []float32, factor float64) error {
 	eps := float32(a.Eps)
 
 	params, m, v := s.Params, s.M[:len(grad)], s.V[:len(grad)]
-	for i, g := range grad {
+	for i := from; i < len(grad); i++ {
+		g := grad[i]
 		m[i] += float32(weight1 * (g - m[i]))
 		v[i] = float32(beta2*v[i]) + float32(float32(weight2*g)*g)
 		denom := float32(float32(math.Sqrt(float64(v[i])))/root2) + eps

@@ -1,8 +1,10 @@
 package t5
 
 import (
+	"cmp"
 	"slices"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -14,14 +16,16 @@ type Query struct {
 	MaxNew  int       // maximum number of tokens to generate
 	Search  *Search   // nil selects greedy decoding
 
-LoRA *adapter.LoRA // optional
-Head *adapter.Head // if set, classifies the source; Targets and MaxNew are ignored
+	LoRA *adapter.LoRA // optional
+	Head *adapter.Head // if set, classifies the source; Targets and MaxNew are ignored
 }
 
 // Reply is the result of a Query.
 type Reply struct {
 	Losses []float64 // summed token cross-entropy of each target, or -log p of each class of a head
 	Output []int32   // generated tokens, without the end-of-sequence token
+
+	Features []float64 // input [d_model] of the head, if any
 }
 
 // Infer runs a batch of queries that may use different prompts, encoding each source once. Each
@@ -32,43 +36,43 @@ func (m *Model) Infer(prompts [][]float32, queries []Query) (_ []Reply, err erro
 		return nil, err
 	}
 	replies := make([]Reply, len(queries))
-queries = slices.Clone(queries)
-var loras []*adapter.LoRA
-for i, q := range queries {
-if q.Head != nil {
-queries[i].Targets, queries[i].MaxNew = nil, 0
-}
-if !slices.Contains(loras, q.LoRA) {
-loras = append(loras, q.LoRA)
-}
-}
-defer func(before *adapter.LoRA) { err = cmp.Or(err, m.SetLoRA(before)) }(m.lora.current)
-for _, l := range loras {
-if err := m.inferWith(l, prompts, queries, replies); err != nil {
-return nil, err
-}
-}
-m.part("")
-return replies, nil
+	queries = slices.Clone(queries)
+	var loras []*adapter.LoRA
+	for i, q := range queries {
+		if q.Head != nil {
+			queries[i].Targets, queries[i].MaxNew = nil, 0
+		}
+		if !slices.Contains(loras, q.LoRA) {
+			loras = append(loras, q.LoRA)
+		}
+	}
+	defer func(before *adapter.LoRA) { err = cmp.Or(err, m.SetLoRA(before)) }(m.lora.current)
+	for _, l := range loras {
+		if err := m.inferWith(l, prompts, queries, replies); err != nil {
+			return nil, err
+		}
+	}
+	m.part("")
+	return replies, nil
 }
 
 // inferWith runs the queries whose LoRA is l.
 func (m *Model) inferWith(l *adapter.LoRA, prompts [][]float32, queries []Query, replies []Reply) error {
-if err := m.SetLoRA(l); err != nil {
-return err
-}
-order := m.plan.arrangeQueries(prompts, queries)
-order = slices.DeleteFunc(order, func(i int) bool { return queries[i].LoRA != l })
+	if err := m.SetLoRA(l); err != nil {
+		return err
+	}
+	order := m.plan.arrangeQueries(prompts, queries)
+	order = slices.DeleteFunc(order, func(i int) bool { return queries[i].LoRA != l })
 	size := func(i int) int {
 		return m.plan.queryElems(len(prompts[queries[order[i]].Prompt])/m.cfg.DModel, queries[order[i]])
 	}
 	for lo, hi := 0, 0; lo < len(order); lo = hi {
 		hi = m.plan.passEnd(lo, len(order), size)
 		if err := m.inferPass(prompts, queries, order[lo:hi], replies); err != nil {
-return err
-}
-}
-return nil
+			return err
+		}
+	}
+	return nil
 }
 
 // inferPass runs the queries whose indices are in order.
@@ -84,12 +88,12 @@ func (m *Model) inferPass(prompts [][]float32, queries []Query, order []int, rep
 	var limits, place, searches []int
 	for i, at := range order {
 		switch n := queries[at].MaxNew; {
-case queries[at].Head != nil:
-features, err := m.pool(enc, spans[i], len(queries[at].Source))
-if err != nil {
-return err
-}
-replies[at].Losses = queries[at].Head.Losses(features)
+		case queries[at].Head != nil:
+			features, err := m.pool(enc, spans[i], len(queries[at].Source))
+			if err != nil {
+				return err
+			}
+			replies[at] = Reply{Losses: queries[at].Head.Losses(features), Features: features}
 		case n == 0:
 		case queries[at].Search != nil:
 			searched, searches = append(searched, spans[i]), append(searches, at)

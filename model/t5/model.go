@@ -43,7 +43,7 @@ type Model struct {
 	ops  sublayers
 	plan planner
 	host batchBuilder
-lora loraState
+	lora loraState
 
 	embed       engine.Table
 	embedGrad   engine.Tensor // [vocab, d_model] gradient accumulator; nil if the table is frozen
@@ -124,7 +124,7 @@ func New(eng engine.Engine, cfg Config, w Weights, opt Options) (*Model, error) 
 	if l.err != nil {
 		return nil, l.err
 	}
-m.lora = loraState{modules: indexModules(m), base: opt}
+	m.lora = loraState{modules: indexModules(m), base: opt}
 	return m, nil
 }
 

@@ -1,8 +1,8 @@
 package t5
 
 import (
-"github.com/dptune/dpt/model/adapter"
-"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine"
 )
 
 // projection is a linear layer without bias. Training, scoring and decoding all apply projections
@@ -11,17 +11,17 @@ import (
 type projection struct {
 	weight engine.Linear // [out, in]
 	grad   engine.Tensor // [out, in] gradient accumulator; nil if the weight is frozen
-lora []*lowRank // at most one per fused module
+	lora   []*lowRank    // at most one per fused module
 }
 
 // lowRank adds x·aᵀ·b to the output columns of a projection that start at col. B is stored
 // transposed because only Engine.LinearBackward can accumulate into its result.
 type lowRank struct {
-col int
-a engine.Linear // [rank, in]: A
-b engine.Linear // [rank, out]: (alpha/rank)·Bᵀ
-da, db engine.Tensor // gradient accumulators; nil if the factors are frozen
-source *adapter.LoRA // the adapter whose values a and b hold
+	col    int
+	a      engine.Linear // [rank, in]: A
+	b      engine.Linear // [rank, out]: (alpha/rank)·Bᵀ
+	da, db engine.Tensor // gradient accumulators; nil if the factors are frozen
+	source *adapter.LoRA // the adapter whose values a and b hold
 }
 
 // trainable reports whether the backward pass needs the projection's input.
@@ -40,17 +40,17 @@ func (l *sublayers) inputSpace(ws engine.Workspace, w projection) engine.Workspa
 func (l *sublayers) linear(ws engine.Workspace, p engine.Precision, x engine.Tensor, w projection) engine.Tensor {
 	y := ws.Tensor(p, x.Rows(), w.weight.Out())
 	l.eng.LinearForward(y, x, w.weight)
-for _, r := range w.lora {
-l.eng.LinearBackward(l.tmp.View(y, 0, y.Rows(), r.col, r.b.In()), l.down(x, r.a), r.b, true)
-}
+	for _, r := range w.lora {
+		l.eng.LinearBackward(l.tmp.View(y, 0, y.Rows(), r.col, r.b.In()), l.down(x, r.a), r.b, true)
+	}
 	return y
 }
 
 // down returns x·factorᵀ [n, rank] in scratch memory.
 func (l *sublayers) down(x engine.Tensor, factor engine.Linear) engine.Tensor {
-h := l.tmp.Tensor(engine.Narrow, x.Rows(), factor.Out())
-l.eng.LinearForward(h, x, factor)
-return h
+	h := l.tmp.Tensor(engine.Narrow, x.Rows(), factor.Out())
+	l.eng.LinearForward(h, x, factor)
+	return h
 }
 
 // linearBackward is like linearBackwardInto, but returns dx in scratch memory.
@@ -67,13 +67,13 @@ func (l *sublayers) linearBackwardInto(dx, dy, x engine.Tensor, w projection, ac
 		l.trainer.LinearWeightGradient(w.grad, dy, x)
 	}
 	l.eng.LinearBackward(dx, dy, w.weight, accumulate)
-for _, r := range w.lora {
-dout := l.tmp.View(dy, 0, dy.Rows(), r.col, r.b.In())
-dh := l.down(dout, r.b)
-l.eng.LinearBackward(dx, dh, r.a, true)
-if r.da != nil {
-l.trainer.LinearWeightGradient(r.da, dh, x)
-l.trainer.LinearWeightGradient(r.db, l.down(x, r.a), dout)
-}
-}
+	for _, r := range w.lora {
+		dout := l.tmp.View(dy, 0, dy.Rows(), r.col, r.b.In())
+		dh := l.down(dout, r.b)
+		l.eng.LinearBackward(dx, dh, r.a, true)
+		if r.da != nil {
+			l.trainer.LinearWeightGradient(r.da, dh, x)
+			l.trainer.LinearWeightGradient(r.db, l.down(x, r.a), dout)
+		}
+	}
 }

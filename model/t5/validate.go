@@ -1,6 +1,9 @@
 package t5
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+)
 
 func (c Config) check(prompt []float32, pairs []Pair, noTarget bool) error {
 	if err := c.checkPrompt(prompt); err != nil {

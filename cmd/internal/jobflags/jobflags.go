@@ -56,7 +56,22 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", cli.MoreThan(0.0))
 	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
 		cli.NotEmpty).DefaultText("--init-from")
-	g.String(&s.Init, "init", "initialize from the prompt in `FILE`").DefaultText("--init-from")
+	g.String(&s.Init, "init", "initialize from the adapter in `FILE`").DefaultText("--init-from")
+
+	g = f.group("LoRA")
+	g.Int(&s.LoRARank, "lora-r", "set the rank of the updates", cli.AtLeast(1)).
+		DefaultText("the recipe's, or 8").Alias("lora-rank")
+	g.Float(&s.LoRAAlpha, "lora-alpha", "scale the updates by this value divided by the rank", cli.MoreThan(0.0)).
+		DefaultText("the rank")
+	g.String(&s.LoRATargets, "target-modules", "adapt the comma-separated `MODULES` (q, k, v, o, wi, wi_0, wi_1, wo) "+
+		"or all-linear", cli.NotEmpty).DefaultText("the recipe's, or q,v").Alias("lora-target-modules")
+
+	g = f.group("Head")
+	g.Choice(&s.Head, "head", "predict with a classifier on the encoder output (linear) or with the decoder (lm)",
+		job.Heads...).DefaultText("auto with --recipe fast, otherwise lm")
+	g.Float(&s.HeadLR, "head-lr", "set the peak learning rate of a linear head", cli.MoreThan(0.0)).DefaultText("0.005")
+	g.Choice(&s.ClassWeights, "class-weights", "weight the loss of a linear head by inverse class frequency (balanced)",
+		job.ClassWeightings...).DefaultText("none")
 	f.bindTraining()
 	return f
 }
@@ -97,7 +112,7 @@ func (f *Flags) bindTraining() {
 	g.Int(&s.BatchSize, "batch-size", "set the global batch size across all workers", cli.Between(1, 1<<16))
 	g.Int(&s.MicroBatch, "micro-batch", "assign work in units of `N` examples, at most --batch-size",
 		cli.AtLeast(1))
-	g.Float(&s.LR, "lr", "set the peak learning rate; --method ft defaults to 0.0001", cli.AtLeast(0.0)).
+	g.Float(&s.LR, "lr", "set the peak learning rate; the recipe adjusts it to the method", cli.AtLeast(0.0)).
 		Alias("learning-rate")
 	g.Float(&s.Warmup, "warmup", "warm up for this fraction of the steps, or this many steps if above 1; the rate "+
 		"then decays linearly to 0", cli.AtLeast(0.0)).Alias("warmup-ratio")

@@ -59,6 +59,22 @@ func CheckOutputs(j *job.Job, examples []*coordpb.Example, outputs []*coordpb.Ou
 	return nil
 }
 
+// CheckClasses is like CheckOutputs for the outputs of the job's linear head.
+func CheckClasses(j *job.Job, examples []*coordpb.Example, outputs []*coordpb.Output) error {
+	if len(outputs) != len(examples) {
+		return fmt.Errorf("%d outputs, want %d", len(outputs), len(examples))
+	}
+	for _, o := range outputs {
+		if o.LossTokens != 1 || !(math.Abs(o.LossSum) <= math.MaxFloat32) {
+			return fmt.Errorf("a loss of %v over %d examples, want a finite float32 for one", o.LossSum, o.LossTokens)
+		}
+		if err := j.Spec.Head.CheckClasses(o.Tokens); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // OutputsDigest returns a hash of the exact tokens and losses.
 func OutputsDigest(outputs []*coordpb.Output) ids.Digest {
 	h := sha256.New()

@@ -213,7 +213,11 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 	since := h.holders[at].since
 	h.holders = slices.Delete(h.holders, at, at+1)
 	from, to := e.bounds(chunk)
-	if err := audit.CheckOutputs(e.run.job, e.set.Examples(from, to), r.Outputs); err != nil {
+	check := audit.CheckOutputs
+	if e.run.job.Spec.Head != nil && !e.untuned {
+		check = audit.CheckClasses
+	}
+	if err := check(e.run.job, e.set.Examples(from, to), r.Outputs); err != nil {
 		e.run.evict(w, "%s returns evaluation chunk %d of step %d with %v", w, chunk, r.Step, err)
 		return
 	}
@@ -241,7 +245,7 @@ func (e *evaluation) proposeEvaluation() {
 	var loss float64
 	var tokens int64
 	for i, o := range e.outputs {
-		texts[i] = e.run.job.Tokenizer.Decode(o.Tokens)
+		texts[i] = e.set.Decode(o.Tokens)
 		loss += o.LossSum
 		tokens += o.LossTokens
 	}
@@ -285,6 +289,7 @@ func (e *evaluation) probe() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	params, _, _ = e.run.job.Spec.Adapter().Split(params)
 	p, err := prompt.ProbeOf(e.run.job.Spec.Prompt(), params)
 	if err != nil {
 		return nil, err

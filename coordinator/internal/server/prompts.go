@@ -49,7 +49,7 @@ func JobPrompt(
 		return nil, status.Errorf(codes.FailedPrecondition, "job %s trains all weights and has no prompt; use the "+
 			"model in its output directory", t.Name)
 	}
-	n := spec.Prompt().Size()
+	n := spec.Parameters
 	if n > maxPromptParameters {
 		return nil, status.Errorf(codes.FailedPrecondition, "the prompt of job %s has %d parameters, over the "+
 			"transfer limit of %d; use the file in its output directory", t.Name, n, maxPromptParameters)
