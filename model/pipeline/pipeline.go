@@ -153,8 +153,11 @@ func CheckPrompt(b *model.Backbone, name string, prompt checkpoint.Prompt, logge
 			name, prompt.Dim, b.Dim(), b.Name())
 	}
 	schema, err := SchemaFromMetadata(prompt.Metadata, "")
-	if err = cmp.Or(err, prompt.Validate()); err != nil {
+	if err = cmp.Or(err, prompt.Validate(), b.CheckLoRA(prompt.LoRA)); err != nil {
 		return nil, fmt.Errorf("prompt %s: %w", name, err)
+	}
+	if h := prompt.Head; h != nil && len(h.Bias) != len(schema.Labels) {
+		return nil, fmt.Errorf("prompt %s: head has %d classes, want its task's %d", name, len(h.Bias), len(schema.Labels))
 	}
 	digest := b.Digest()
 	trained, loaded := prompt.Metadata["model_digest"], hex.EncodeToString(digest[:])
@@ -198,8 +201,12 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 		}
 		queries := make([]model.Query, len(batch))
 		for i, in := range batch {
+			if p.prompt.Head != nil {
+				in.Classify(p.schema)
+			}
 			q := in.Query(nil)
 			queries[i] = model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
+			queries[i].LoRA, queries[i].Head = p.prompt.LoRA, p.prompt.Head
 		}
 		replies, err := p.backbone.Infer([][]float32{p.prompt.Embeddings}, queries)
 		if err != nil {
@@ -222,7 +229,10 @@ type Evaluation struct {
 // Evaluate decodes the examples of a split greedily, as validation during training does, and
 // computes the task's metrics. Cancellation takes effect between batches.
 func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evaluation, err error) {
-	tokens := 0
+	tokens, decode := 0, p.pre.Tokenizer.Decode
+	if p.prompt.Head != nil {
+		decode = func(classes []int32) string { return split.Task.ClassText(split.Template, classes) }
+	}
 	for batch := range slices.Chunk(split.Eval, batchSize) {
 		if ctx.Err() != nil {
 			return Evaluation{}, context.Cause(ctx)
@@ -233,13 +243,17 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 				Source: p.pre.Encode(example.Source, p.pre.MaxSource),
 				Target: p.pre.Encode(example.Target, p.pre.MaxTarget),
 			}
+			if p.prompt.Head != nil {
+				example.Label = max(example.Label, 0) // The loss of an unlabeled split is not used.
+				pairs[i].Target = split.Task.Classes(split.Template, example)
+			}
 		}
-		outputs, result, err := p.backbone.Evaluate(p.prompt.Embeddings, pairs, p.pre.MaxTarget)
+		outputs, result, err := p.backbone.AdapterEvaluate(p.prompt.Weights(), pairs, p.pre.MaxTarget)
 		if err != nil {
 			return Evaluation{}, fmt.Errorf("examples %s to %s: %w", batch[0].ID, batch[len(batch)-1].ID, err)
 		}
 		for _, ids := range outputs {
-			e.Outputs = append(e.Outputs, p.pre.Tokenizer.Decode(ids))
+			e.Outputs = append(e.Outputs, decode(ids))
 		}
 		e.Loss += result.Loss
 		tokens += result.Tokens

@@ -3,12 +3,40 @@ package pipeline
 import (
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/t5"
 )
+
+// Target encodes a target for scoring: as at most limit tokens or, if the adapter has a head, as class
+// indices.
+func (p *Pipeline) Target(text string, limit int) ([]int32, error) {
+	if p.prompt.Head == nil {
+		return p.pre.Encode(text, limit), nil
+	}
+	task, template := p.schema.Task, p.schema.Template
+	classes := task.Classes(template, dataset.Example{Target: text, Label: slices.Index(task.Labels(template), text)})
+	if p.prompt.Head.CheckClasses(classes) != nil || task.ClassText(template, classes) != text {
+		return nil, fmt.Errorf("target %q, want one of the labels %q", text, task.Labels(template))
+	}
+	return classes, nil
+}
+
+// Logits returns the vocabulary logits of each pair; see [model.Backbone.Logits].
+func (p *Pipeline) Logits(pairs []model.Pair) (logits [][]float32, err error) {
+	if p.prompt.Head != nil {
+		return nil, errors.New("an adapter with a linear head has no token logits; use its class probabilities")
+	}
+	err = p.backbone.WithLoRA(p.prompt.LoRA, func() (err error) {
+		logits, err = p.backbone.Logits(p.prompt.Embeddings, pairs)
+		return err
+	})
+	return logits, err
+}
 
 // Gradient accumulates the gradient of the mean token loss over any number of batches.
 type Gradient struct {
@@ -19,12 +47,19 @@ type Gradient struct {
 }
 
 // PromptGradient returns an accumulator for the soft prompt. Its tensors are "prompt" [c, e] and,
-// for each trained factor such as A, a tensor "dA" of the same shape.
+// for each trained factor such as A, a tensor "dA" of the same shape. Gradients of LoRA factors
+// and of a head have the names of their tensors.
 func (p *Pipeline) PromptGradient() *Gradient {
-	file := p.prompt
+	file, size := p.prompt, 0
+	for _, t := range file.Tensors("prompt") {
+		size += len(t.Data)
+	}
 	return &Gradient{
-		sum: make([]float64, len(file.Embeddings)),
+		sum: make([]float64, size),
 		lossGrad: func(pairs []model.Pair) (model.Result, []float32, error) {
+			if file.LoRA != nil || file.Head != nil {
+				return p.backbone.AdapterLossGrad(file.Weights(), pairs, nil)
+			}
 			return p.backbone.LossGrad(file.Embeddings, pairs)
 		},
 		split: func(mean []float32) ([]checkpoint.Tensor, error) { return factorGradients(file, mean) },
@@ -82,7 +117,12 @@ func (g *Gradient) Tensors() ([]checkpoint.Tensor, error) {
 // factorGradients backpropagates the gradient of the embeddings to the prompt's factors, using the
 // same graph as training.
 func factorGradients(p checkpoint.Prompt, grad []float32) ([]checkpoint.Tensor, error) {
-	tensors := []checkpoint.Tensor{checkpoint.F32("prompt", []int{p.Length, p.Dim}, grad)}
+	var tensors []checkpoint.Tensor
+	rest := grad
+	for _, t := range p.Tensors("prompt") {
+		tensors, rest = append(tensors, checkpoint.F32(t.Name, t.Shape, rest[:len(t.Data)])), rest[len(t.Data):]
+	}
+	grad = grad[:len(p.Embeddings)]
 	cfg, params, ok := prompt.FromFile(p)
 	if !ok || len(p.Factors) == 0 {
 		return tensors, nil

@@ -263,6 +263,9 @@ func (b *Batcher) execute(batch []*pending) (prompts int) {
 			MaxNew:  p.MaxNew,
 			Search:  p.Search,
 		})
+		if q := &queries[len(queries)-1]; p.Prompt != nil {
+			q.LoRA, q.Head = p.Prompt.lora, p.Prompt.head
+		}
 	}
 	replies, err := b.backend.Infer(rows, queries)
 	for i, p := range asked {

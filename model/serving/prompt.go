@@ -5,6 +5,7 @@ import (
 	"slices"
 	"weak"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -16,14 +17,16 @@ type Prompt struct {
 	config      prompt.Config
 	params      []float32 // trained parameters; nil if rows holds the embeddings
 	rows        []float32
+	lora        *adapter.LoRA
+	head        *adapter.Head
 }
 
-// NewPrompt validates and copies a prompt.
+// NewPrompt validates and copies a prompt. It shares the LoRA and the head, which must not change.
 func NewPrompt(file checkpoint.Prompt) (*Prompt, error) {
 	if err := file.Validate(); err != nil {
 		return nil, err
 	}
-	p := &Prompt{length: file.Length, dim: file.Dim}
+	p := &Prompt{length: file.Length, dim: file.Dim, lora: file.LoRA, head: file.Head}
 	if config, params, ok := prompt.FromFile(file); ok && len(params) < len(file.Embeddings) {
 		// The stored embeddings are authoritative, so use the factors only if they reproduce them
 		// exactly.

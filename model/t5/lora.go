@@ -65,17 +65,17 @@ type loraState struct {
 // indexModules lists the modules to which LoRA can be attached.
 func indexModules(m *Model) map[string]*module {
 	modules := map[string]*module{}
-	add := func(p *projection, prefix string, names ...string) {
-		out := p.weight.Out() / len(names)
+	d, inner := m.cfg.DModel, m.cfg.inner()
+	add := func(p *projection, out, in int, prefix string, names ...string) {
 		for i, name := range names {
-			modules[prefix+name] = &module{p, i * out, out, p.weight.In(), map[int]*lowRank{}}
+			modules[prefix+name] = &module{p, i * out, out, in, map[int]*lowRank{}}
 		}
 	}
 	block := func(self *selfAttention, ff *feedForward, prefix, ffLayer string) {
-		add(&self.qkv, prefix+"0.SelfAttention.", "q", "k", "v")
-		add(&self.o, prefix+"0.SelfAttention.", "o")
-		add(&ff.wi, prefix+ffLayer+".DenseReluDense.", m.cfg.inputModules()...)
-		add(&ff.wo, prefix+ffLayer+".DenseReluDense.", "wo")
+		add(&self.qkv, inner, d, prefix+"0.SelfAttention.", "q", "k", "v")
+		add(&self.o, d, inner, prefix+"0.SelfAttention.", "o")
+		add(&ff.wi, m.cfg.DFF, d, prefix+ffLayer+".DenseReluDense.", m.cfg.inputModules()...)
+		add(&ff.wo, d, m.cfg.DFF, prefix+ffLayer+".DenseReluDense.", "wo")
 	}
 	for i := range m.encoder {
 		block(&m.encoder[i].self, &m.encoder[i].ff, fmt.Sprintf("encoder.block.%d.layer.", i), "1")
@@ -83,9 +83,9 @@ func indexModules(m *Model) map[string]*module {
 	for i := range m.decoder {
 		w, prefix := &m.decoder[i], fmt.Sprintf("decoder.block.%d.layer.", i)
 		block(&w.self, &w.ff, prefix, "2")
-		add(&w.cross.q, prefix+"1.EncDecAttention.", "q")
-		add(&w.cross.kv, prefix+"1.EncDecAttention.", "k", "v")
-		add(&w.cross.o, prefix+"1.EncDecAttention.", "o")
+		add(&w.cross.q, inner, d, prefix+"1.EncDecAttention.", "q")
+		add(&w.cross.kv, inner, d, prefix+"1.EncDecAttention.", "k", "v")
+		add(&w.cross.o, d, inner, prefix+"1.EncDecAttention.", "o")
 	}
 	return modules
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/internal/usage"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -55,12 +56,12 @@ func Run(
 		return nil, err
 	}
 	defer b.Close()
-	p, err := j.Spec.Prompt().File(j.Initial.Params, nil)
+	p, err := j.Spec.File(j.Initial.Params, nil)
 	if err != nil {
 		return nil, err
 	}
 	e := &Estimate{Spec: j.Spec, Engine: b.EngineName(), Steps: j.Spec.Steps}
-	if e.StepTime, err = measureSteps(ctx, j, b, p.Embeddings, measure); err != nil {
+	if e.StepTime, err = measureSteps(ctx, j, b, p.Weights(), measure); err != nil {
 		return nil, err
 	}
 	for step := ids.Step(0); step <= ids.Step(e.Steps) && j.Eval.Len() > 0; step++ {
@@ -72,7 +73,7 @@ func Run(
 		e.Evaluations++
 	}
 	if e.Evaluations > 0 {
-		if e.EvalTime, err = measureEvaluation(ctx, j, b, p.Embeddings, measure); err != nil {
+		if e.EvalTime, err = measureEvaluation(ctx, j, b, p.Weights(), measure); err != nil {
 			return nil, err
 		}
 	}
@@ -83,14 +84,18 @@ func Run(
 // measureSteps returns the mean step time. It times a sample of steps and extrapolates by token
 // count.
 func measureSteps(
-	ctx context.Context, j *job.Job, b *model.Backbone, prompt []float32, measure time.Duration,
+	ctx context.Context, j *job.Job, b *model.Backbone, w adapter.Weights, measure time.Duration,
 ) (time.Duration, error) {
 	const sample = 64
 	n := min(sample, j.Spec.Steps)
 	var all, measured int
 	var elapsed time.Duration
 	for i, at := range shuffled(int(n)) {
-		p := j.Plan(ids.Step(1 + int64(at)*j.Spec.Steps/n))
+		step := ids.Step(1 + int64(at)*j.Spec.Steps/n)
+		if j.Spec.Head != nil {
+			step = max(step, 2) // Step 1 fits the head, which is estimated below.
+		}
+		p := j.Plan(step)
 		cost := 0
 		for _, c := range p.Costs {
 			cost += c
@@ -107,18 +112,34 @@ func measureSteps(
 			pairs[k] = pairsOf(mb.Examples)
 		}
 		start := time.Now()
-		if _, _, err := b.LossGrads(prompt, pairs); err != nil {
+		if err := lossGrads(b, w, pairs); err != nil {
 			return 0, fmt.Errorf("training step: %w", err)
 		}
 		elapsed += time.Since(start)
 		measured += cost
 	}
-	return time.Duration(float64(elapsed) / float64(measured) * float64(all) / float64(n)), nil
+	mean := float64(elapsed) / float64(measured) * float64(all) / float64(n)
+	if h := j.Spec.Head; h != nil { // Fitting needs only forward passes, which cost about half as much.
+		mean *= 1 + float64(h.FitExamples)/float64(2*j.Spec.BatchSize)/float64(j.Spec.Steps)
+	}
+	return time.Duration(mean), nil
+}
+
+// lossGrads computes the gradients of a step as a worker does.
+func lossGrads(b *model.Backbone, w adapter.Weights, microBatches [][]model.Pair) (err error) {
+	if w.LoRA == nil && w.Head == nil {
+		_, _, err = b.LossGrads(w.Prompt, microBatches)
+		return err
+	}
+	for i := 0; i < len(microBatches) && err == nil; i++ {
+		_, _, err = b.AdapterLossGrad(w, microBatches[i], nil)
+	}
+	return err
 }
 
 // measureEvaluation times a sample of the evaluation split and extrapolates to all of it.
 func measureEvaluation(
-	ctx context.Context, j *job.Job, b *model.Backbone, prompt []float32, measure time.Duration,
+	ctx context.Context, j *job.Job, b *model.Backbone, w adapter.Weights, measure time.Duration,
 ) (time.Duration, error) {
 	const chunk = 16
 	var elapsed time.Duration
@@ -134,7 +155,7 @@ func measureEvaluation(
 		from := at * chunk
 		to := min(from+chunk, j.Eval.Len())
 		start := time.Now()
-		_, _, err := b.Evaluate(prompt, pairsOf(j.Eval.Examples(from, to)), j.Eval.MaxNewTokens())
+		_, _, err := b.AdapterEvaluate(w, pairsOf(j.Eval.Examples(from, to)), j.Eval.MaxNewTokens())
 		if err != nil {
 			return 0, fmt.Errorf("evaluation: %w", err)
 		}

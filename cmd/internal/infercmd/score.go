@@ -183,9 +183,9 @@ func (s *scorer) read() ([]model.Pair, error) {
 			}
 			return nil, s.in.errorf("no %q, want %s", missing, want)
 		}
-		pair := model.Pair{
-			Source: pre.Encode(*text.Source, s.flags.maxSource),
-			Target: pre.Encode(*text.Target, s.flags.maxTarget),
+		pair := model.Pair{Source: pre.Encode(*text.Source, s.flags.maxSource)}
+		if pair.Target, err = s.Target(*text.Target, s.flags.maxTarget); err != nil {
+			return nil, s.in.errorf("%v", err)
 		}
 		pairs = append(pairs, pair)
 		tokens += s.Prompt().Length + len(pair.Source) + len(pair.Target)
@@ -200,7 +200,7 @@ func (s *scorer) pass(pairs []model.Pair) error {
 	if s.grad != nil {
 		result, err = s.grad.Add(pairs)
 	} else {
-		result, err = s.Backbone().Score(s.Prompt().Embeddings, pairs)
+		_, result, err = s.Backbone().AdapterEvaluate(s.Prompt().Weights(), pairs, 0)
 	}
 	if err != nil {
 		return err
@@ -215,7 +215,7 @@ func (s *scorer) pass(pairs []model.Pair) error {
 	if s.flags.logits == "" {
 		return nil
 	}
-	logits, err := s.Backbone().Logits(s.Prompt().Embeddings, pairs)
+	logits, err := s.Logits(pairs)
 	if err != nil {
 		return err
 	}
