@@ -161,6 +161,9 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 		if len(d.Labels) > 0 {
 			d.Metrics = []string{"accuracy", "f1_macro"}
 		}
+		if d.MultiLabel {
+			d.Metrics = []string{"f1_micro", "f1_macro", "accuracy"}
+		}
 	}
 	for name := range d.Files {
 		if _, err := resolveSplit(name); err != nil {
@@ -222,7 +225,7 @@ func compile(d TaskConfig) (*spec, error) {
 		if err != nil {
 			return nil, fmt.Errorf("source of template %s: %w", name, err)
 		}
-		if err := checkTargets(w.Targets, len(d.Labels)); err != nil {
+		if err := errors.Join(checkTargets(w.Targets, len(d.Labels)), checkMultiLabel(d, w.Targets)); err != nil {
 			return nil, fmt.Errorf("template %s: %w", name, err)
 		}
 		s.templates[name] = &compiledTemplate{source, w.Targets}

@@ -25,6 +25,7 @@ const (
 	classes       // The task has labels, or rules that derive a class.
 	twoClasses
 	freeText
+	labelSets // The task is multi-label.
 )
 
 // metricTable holds the supported metrics. f1 and em have one variant for classification and one
@@ -32,8 +33,12 @@ const (
 var metricTable = map[string][]metric{
 	"accuracy": {{heading: "Acc.", needs: classes, compute: func(s *Split, p []string) float64 {
 		return s.accuracy(s.classesOf(p))
-	}}},
-	"f1_macro": {{heading: "F1", needs: classes, compute: macroF1}},
+	}}, {heading: "Acc.", needs: labelSets, compute: subsetAccuracy}},
+	"f1_macro": {
+		{heading: "F1", needs: classes, compute: macroF1},
+		{heading: "F1", needs: labelSets, compute: macroF1},
+	},
+	"f1_micro": {{heading: "F1", needs: labelSets, compute: microF1}},
 	"f1": {
 		{heading: "F1", needs: twoClasses, compute: func(s *Split, p []string) float64 {
 			return s.f1(s.classesOf(p), 1)
@@ -66,6 +71,9 @@ func lookupMetric(name string, s *spec) (metric, error) {
 			m.needs == classes && s.classifies() ||
 			m.needs == twoClasses && labels == 2 ||
 			m.needs == freeText && labels == 0
+		if s.MultiLabel {
+			fits = m.needs == labelSets
+		}
 		if fits {
 			m.name = name
 			return m, nil
@@ -80,13 +88,12 @@ func lookupMetric(name string, s *spec) (metric, error) {
 // macroF1 returns the unweighted mean of the per-class F1. An invalid prediction counts only as a
 // false negative.
 func macroF1(s *Split, predictions []string) float64 {
-	classes := s.classesOf(predictions)
+	classes := s.classReports(predictions)
 	var sum float64
-	n := len(s.Task.spec.TaskConfig.Labels)
-	for c := range n {
-		sum += s.f1(classes, c)
+	for _, c := range classes {
+		sum += c.F1
 	}
-	return sum / float64(n)
+	return sum / float64(len(classes))
 }
 
 // answerF1 is MultiRC's F1 of the true answers over all answers of all questions. An invalid

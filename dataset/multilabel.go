@@ -1,6 +1,9 @@
 package dataset
 
 import (
+	"encoding/json"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -37,4 +40,71 @@ func (s *spec) classSet(tmpl Template, text string) (classes []int32) {
 		}
 	}
 	return classes
+}
+
+// checkMultiLabel checks that a set of targets can be joined and split without ambiguity.
+func checkMultiLabel(d TaskConfig, targets []string) error {
+	if d.MultiLabel && (len(targets) == 0 || d.Rules != "") {
+		return errors.New("multi_label needs labels and no rules")
+	}
+	for _, t := range targets {
+		if d.MultiLabel && strings.Contains(t, ",") {
+			return fmt.Errorf("target %s of a multi-label task contains a comma; give the label another target", clip(t))
+		}
+	}
+	return nil
+}
+
+// addMultiLabelExample adds e with the labels of a row: a JSON list, or a string that holds such a
+// list or comma-separated labels. An empty one means that no label applies.
+func (b *builder) addMultiLabelExample(o object, e Example) {
+	field := b.spec.Answer
+	raw, labeled := o.find(field)
+	labeled = labeled && string(raw) != "null"
+	b.checkLabel(o, field, labeled, "a list of labels")
+	var items []json.RawMessage
+	if labeled && json.Unmarshal(raw, &items) != nil {
+		if text := o.plain(field); text != "" && json.Unmarshal([]byte(text), &items) != nil {
+			for part := range strings.SplitSeq(text, ",") {
+				items = append(items, must(json.Marshal(strings.TrimSpace(part))))
+			}
+		}
+	}
+	var classes []int32
+	for _, item := range items {
+		o.fields = map[string]json.RawMessage{field: item}
+		class := int32(o.class(field, b.spec.TaskConfig.Labels))
+		if class < 0 || slices.Contains(classes, class) {
+			o.fail("field %q lists %s, want distinct labels", o.name(field), describe(item))
+		}
+		classes = append(classes, class)
+	}
+	if !o.ok() {
+		return
+	}
+	slices.Sort(classes)
+	e.Target, e.Label = Task{b.spec}.ClassText(b.template, classes), -1
+	if b.eval = append(b.eval, e); labeled {
+		b.train = append(b.train, e)
+	}
+}
+
+// subsetAccuracy returns the percentage of examples whose set of labels is predicted exactly.
+func subsetAccuracy(s *Split, predictions []string) float64 {
+	right := 0
+	for i, e := range s.Eval {
+		if slices.Equal(s.predictedClasses(e, predictions[i]), s.Task.Classes(s.Template, e)) {
+			right++
+		}
+	}
+	return percent(right, len(predictions))
+}
+
+// microF1 returns the F1 of the pooled counts of all classes.
+func microF1(s *Split, predictions []string) float64 {
+	var hits, total int
+	for _, c := range s.classReports(predictions) {
+		hits, total = hits+c.hits, total+c.predicted+c.Support
+	}
+	return percent(2*hits, max(total, 1))
 }

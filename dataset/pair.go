@@ -20,6 +20,10 @@ func parseRow(b *builder, o object) {
 		b.eval = append(b.eval, Example{Source: source, Label: -1})
 		return
 	}
+	if s.MultiLabel {
+		b.addMultiLabelExample(o, Example{ID: b.id(id), Source: source})
+		return
+	}
 	if len(s.TaskConfig.Labels) > 0 {
 		class := o.class(s.Answer, s.TaskConfig.Labels)
 		b.checkLabel(o, s.Answer, class >= 0, wantLabel(s.TaskConfig.Labels))

@@ -451,6 +451,7 @@ type JobEvaluation struct {
 	Probe         []byte                 `protobuf:"bytes,6,opt,name=probe,proto3" json:"probe,omitempty"`     // JSON object with the counts of the rank probe; method svd only
 	Examples      int64                  `protobuf:"varint,7,opt,name=examples,proto3" json:"examples,omitempty"`
 	Seconds       float64                `protobuf:"fixed64,8,opt,name=seconds,proto3" json:"seconds,omitempty"`
+	Report        []byte                 `protobuf:"bytes,9,opt,name=report,proto3" json:"report,omitempty"` // A dataset.Report as JSON; only for the best evaluation.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -539,6 +540,13 @@ func (x *JobEvaluation) GetSeconds() float64 {
 		return x.Seconds
 	}
 	return 0
+}
+
+func (x *JobEvaluation) GetReport() []byte {
+	if x != nil {
+		return x.Report
+	}
+	return nil
 }
 
 type WatchJob struct {
@@ -1823,7 +1831,7 @@ const file_jobs_proto_rawDesc = "" +
 	" \x03(\v2\x1b.dpt.coord.v1.JobEvaluationR\vevaluations\x12/\n" +
 	"\x04best\x18\v \x01(\v2\x1b.dpt.coord.v1.JobEvaluationR\x04best\x12)\n" +
 	"\x04last\x18\f \x01(\v2\x15.dpt.coord.v1.JobStepR\x04last\x12!\n" +
-	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\"\xc9\x01\n" +
+	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\"\xe1\x01\n" +
 	"\rJobEvaluation\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05split\x18\x02 \x01(\tR\x05split\x12\x12\n" +
@@ -1832,7 +1840,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\ametrics\x18\x05 \x01(\fR\ametrics\x12\x14\n" +
 	"\x05probe\x18\x06 \x01(\fR\x05probe\x12\x1a\n" +
 	"\bexamples\x18\a \x01(\x03R\bexamples\x12\x18\n" +
-	"\aseconds\x18\b \x01(\x01R\aseconds\"\x97\x01\n" +
+	"\aseconds\x18\b \x01(\x01R\aseconds\x12\x16\n" +
+	"\x06report\x18\t \x01(\fR\x06report\"\x97\x01\n" +
 	"\bWatchJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1d\n" +
 	"\n" +

@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -236,10 +237,16 @@ func commitEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
 		m.untuned = &v
 		return nil
 	}
-	m.evaluations = append(m.evaluations, v)
 	if m.best.BeatenBy(v) {
 		m.best = &Best{Step: m.step, Score: v.Score, Loss: v.Loss, State: m.state, Blob: m.Blob()}
+		m.evaluations = slices.Clone(m.evaluations) // Readers may still hold the old list.
+		for i := range m.evaluations {
+			m.evaluations[i].Report = nil
+		}
+	} else {
+		v.Report = nil
 	}
+	m.evaluations = append(m.evaluations, v)
 	return nil
 }
 

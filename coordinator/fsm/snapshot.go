@@ -200,6 +200,7 @@ func (e Evaluation) Proto() *fsmpb.EvaluationCommitted {
 		Examples: e.Examples,
 		Seconds:  e.Seconds,
 		Probe:    e.Probe,
+		Report:   e.Report,
 		Untuned:  e.Untuned,
 	}
 }
@@ -214,6 +215,7 @@ func evaluationOf(e *fsmpb.EvaluationCommitted) Evaluation {
 		Examples: e.Examples,
 		Seconds:  e.Seconds,
 		Probe:    e.Probe,
+		Report:   e.Report,
 		Untuned:  e.Untuned,
 	}
 }

@@ -25,6 +25,7 @@ type Evaluation struct {
 	Examples int64
 	Seconds  float64 // Wall time, as the leader measured it.
 	Probe    []byte  // JSON object with the counts of the rank probe; method svd only.
+	Report   []byte  // A dataset.Report as JSON; only for the best evaluation.
 	Untuned  bool    // The model was evaluated without its adapter.
 }
 

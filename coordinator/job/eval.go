@@ -169,6 +169,23 @@ func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err
 	return all, score / float64(len(s.Splits)), nil
 }
 
+// reportedClasses bounds the size of a report, which is stored in the log.
+const reportedClasses = 100
+
+// Report returns the dataset.Report of predictions that Score accepts, as JSON. It returns nil for a
+// multi-task job. Sample predictions, which quote the data, are included only if samples is set.
+func (s *EvalSet) Report(texts []string, samples bool) []byte {
+	if len(s.Splits) != 1 {
+		return nil
+	}
+	r := s.Splits[0].Report(texts)
+	r.Classes = r.Classes[:min(len(r.Classes), reportedClasses)]
+	if !samples {
+		r.Samples = nil
+	}
+	return mustMarshal(r)
+}
+
 // majority returns the majority-class baseline of each classification task, named as in Score.
 func (s *EvalSet) majority() (all dataset.Metrics, err error) {
 	for _, split := range s.Splits {

@@ -198,8 +198,8 @@ func TestStartRefuses(t *testing.T) {
 		want   string
 	}{
 		{
-			func(s *job.Settings) { s.Method = "lora" },
-			"--method: lora, want one of " + strings.Join(job.MethodNames(), ", "),
+			func(s *job.Settings) { s.Method = "prefix" },
+			"--method: prefix, want one of " + strings.Join(job.MethodNames(), ", "),
 		},
 		{
 			func(s *job.Settings) { s.Method, s.Bottleneck = "pt", 4 },

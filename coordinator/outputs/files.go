@@ -34,6 +34,8 @@ type EvalLine struct {
 	Seconds  float64         `json:"seconds"`
 	// Probe holds the counts of method svd's rank probe: see prompt.Probe.
 	Probe json.RawMessage `json:"probe,omitempty"`
+	// Report is a dataset.Report. Only the best evaluation has one.
+	Report json.RawMessage `json:"report,omitempty"`
 	// Stale counts the evaluations since the best one. Only jobs with early stopping have it.
 	Stale int `json:"without_improvement,omitempty"`
 }

@@ -73,6 +73,7 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 			Score:    l.Score,
 			Metrics:  l.Metrics,
 			Probe:    l.Probe,
+			Report:   l.Report,
 			Examples: l.Examples,
 			Seconds:  l.Seconds,
 		}

@@ -164,6 +164,7 @@ func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 			Metrics:  e.Metrics,
 			Seconds:  e.Seconds,
 			Probe:    e.Probe,
+			Report:   e.Report,
 		}
 		if w.job.Spec.Patience > 0 {
 			l.Stale = fsm.Stale(all[:i+1])

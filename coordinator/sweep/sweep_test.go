@@ -63,7 +63,7 @@ func TestRestrictMethods(t *testing.T) {
 	if len(g.Prompts) != 3 {
 		t.Errorf("preset length restricted to respt has %v, want its three lengths", g.Prompts)
 	}
-	if err := g.RestrictMethods([]string{"lora"}); err == nil || !strings.Contains(err.Error(), "respt-10") {
+	if err := g.RestrictMethods([]string{"prefix"}); err == nil || !strings.Contains(err.Error(), "respt-10") {
 		t.Errorf("unknown method: error %v, want the names", err)
 	}
 }

@@ -72,6 +72,8 @@ type evaluation struct {
 	Loss  float64 `json:"loss"`
 	Score float64 `json:"score"`
 	Best  bool    `json:"best"`
+
+	Metrics map[string]float64 `json:"metrics,omitempty"` // Metrics is set if there are several.
 }
 
 // encode marshals values that came from JSON and therefore cannot be NaN or infinite.

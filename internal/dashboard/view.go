@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/jobview"
 )
 
@@ -141,8 +142,21 @@ func pointsOf(list []*coordpb.JobEvaluation, best *coordpb.JobEvaluation) []eval
 			Score: e.Score,
 			Best:  best != nil && e.Step == best.Step && e.Split == best.Split,
 		}
+		var metrics map[string]float64
+		if json.Unmarshal(e.Metrics, &metrics) == nil && len(metrics) > 1 {
+			points[i].Metrics = metrics
+		}
 	}
 	return points
+}
+
+// Report returns the report of the best evaluation, or nil if it has none.
+func (v *view) Report() *dataset.Report {
+	var r dataset.Report
+	if json.Unmarshal(v.Job.GetBest().GetReport(), &r) != nil || len(r.Classes)+len(r.Samples) == 0 {
+		return nil
+	}
+	return &r
 }
 
 // Title returns the job's display name.

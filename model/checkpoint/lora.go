@@ -161,7 +161,8 @@ func parseLoRAConfig(data []byte) (*peftConfig, error) {
 	}
 	for _, key := range []string{
 		"use_dora", "use_qalora", "lora_bias", "rank_pattern", "alpha_pattern", "modules_to_save", "layer_replication",
-		"alora_invocation_tokens", "init_lora_weights",
+		"alora_invocation_tokens", "use_bdlora", "arrow_config", "kasa_config", "target_parameters",
+		"init_lora_weights",
 	} {
 		allowed := []string{"<nil>", "false", "map[]", "[]"}
 		if key == "init_lora_weights" { // Others, such as PiSSA, also modify W.

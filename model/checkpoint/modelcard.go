@@ -35,8 +35,7 @@ func card(p Prompt, baseModel string, about []Fact) []byte {
 	if task := p.Metadata["task"]; task != "" {
 		title += " for " + cell(task)
 	}
-	fmt.Fprintf(&b, "# %s\n\n%d virtual tokens of dimension %d, for the encoder of a frozen T5.\n\n",
-		title, p.Length, p.Dim)
+	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen T5.\n\n", title, p.describe())
 	b.WriteString("| | |\n|---|---|\n")
 	for _, f := range metadataFacts {
 		if v := p.Metadata[f.Name]; v != "" {
@@ -51,6 +50,11 @@ func card(p Prompt, baseModel string, about []Fact) []byte {
 		base = baseModel
 	}
 	quoted, _ := json.Marshal(base) // a JSON string is a Python string
+	if p.Head != nil {
+		fmt.Fprintf(&b, "\n## How to use it\n\nReplace ADAPTER with this directory:\n\n```python\n%s```\n",
+			headSnippet(p, string(quoted)))
+		return []byte(b.String())
+	}
 	fmt.Fprintf(&b, `
 ## How to use it
 

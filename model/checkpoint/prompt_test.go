@@ -194,8 +194,8 @@ func TestImportPEFT(t *testing.T) {
 	for _, c := range []struct{ name, config, err string }{
 		{"default", `{"peft_type": "PROMPT_TUNING", "num_virtual_tokens": 3, "num_transformer_submodules": 2,
 			"token_dim": 2, "modules_to_save": null}`, ""},
-		{"other method", `{"peft_type": "LORA", "r": 8}`,
-			`adapter_config.json: peft_type "LORA", want "PROMPT_TUNING"`},
+		{"other method", `{"peft_type": "IA3", "r": 8}`,
+			`adapter_config.json: peft_type "IA3", want "PROMPT_TUNING"`},
 		{"other length", `{"peft_type": "PROMPT_TUNING", "num_virtual_tokens": 5}`,
 			"num_virtual_tokens 5, want a divisor of the 6 rows of prompt_embeddings"},
 		{"no length", `{"peft_type": "PROMPT_TUNING"}`, "num_virtual_tokens 0, want"},

@@ -258,9 +258,9 @@ func TestTorchAdapter(t *testing.T) {
 	}
 	lora := filepath.Join(torchDir, "lora")
 	for _, path := range []string{lora, filepath.Join(lora, "adapter_model.bin")} {
-		_, err := ReadPrompt(path)
-		if err == nil || !strings.Contains(err.Error(), `peft_type "LORA", want "PROMPT_TUNING"`) {
-			t.Errorf("%s: error %v", path, err)
+		p, err := ReadPrompt(path)
+		if err != nil || p.Dim != 8 || p.LoRA.Rank != 2 || p.LoRA.Alpha != 8 {
+			t.Errorf("%s: got %+v, %v; want a LoRA of rank 2 and alpha 8", path, p, err)
 		}
 	}
 	if _, err := ReadPrompt(t.TempDir()); err == nil ||

@@ -43,11 +43,15 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		baselines = append(baselines, rowOf(name, *res.Untuned))
 	}
 	var best scoreRow
+	var report dataset.Report
 	for _, e := range res.Evaluations {
 		switch e.Step {
 		case res.PromptStep:
 			best = rowOf(fmt.Sprintf("best (step %d)", e.Step), e)
 			trained = append(trained, best)
+			if len(e.Report) > 0 {
+				err = errors.Join(err, json.Unmarshal(e.Report, &report))
+			}
 		case 0:
 			trained = append(trained, rowOf("initial (step 0)", e))
 		case res.Steps:
@@ -77,8 +81,24 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 	if err := table.Flush(); err != nil {
 		return err
 	}
+	writeWeaknesses(w, report)
 	warnIfNoGain(w, best.metrics, baselines, res.Spec.MetricForBest)
 	return nil
+}
+
+// writeWeaknesses prints the start of the report for a task with more than two classes.
+func writeWeaknesses(w io.Writer, r dataset.Report) {
+	const shown = 3
+	if len(r.Classes) < shown {
+		return
+	}
+	fmt.Fprintln(w, "Weakest classes and most frequent confusions (see eval.jsonl for the full report):")
+	for _, c := range r.Classes[:shown] {
+		fmt.Fprintf(w, "  %q: precision %.1f, recall %.1f, support %d\n", c.Label, c.Precision, c.Recall, c.Support)
+	}
+	for _, c := range r.Confusions[:min(shown, len(r.Confusions))] {
+		fmt.Fprintf(w, "  %q predicted as %q: %d\n", c.Label, c.Predicted, c.Count)
+	}
 }
 
 // warnIfNoGain compares the named metric, or the first one if there is no such metric.
@@ -87,7 +107,7 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, metri
 	for _, b := range baselines {
 		if v, ok := b.metrics.Get(m.Name); ok && m.Value <= v {
 			fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
-			fmt.Fprintln(w, "Try more --steps, another --lr or --method, or a larger --model.")
+			fmt.Fprintln(w, "Try more --steps, another --lr or --head, --method lora, or a larger --model.")
 			return
 		}
 	}

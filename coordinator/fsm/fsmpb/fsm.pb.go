@@ -853,6 +853,7 @@ type EvaluationCommitted struct {
 	Seconds       float64                `protobuf:"fixed64,7,opt,name=seconds,proto3" json:"seconds,omitempty"` // Wall time, as the leader measured it.
 	Probe         []byte                 `protobuf:"bytes,8,opt,name=probe,proto3" json:"probe,omitempty"`       // JSON object with the counts of the rank probe; method svd only
 	Untuned       bool                   `protobuf:"varint,9,opt,name=untuned,proto3" json:"untuned,omitempty"`  // This is the baseline without the adapter, which cannot become the best state.
+	Report        []byte                 `protobuf:"bytes,10,opt,name=report,proto3" json:"report,omitempty"`    // A dataset.Report as JSON. It is retained only for the best evaluation.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -948,6 +949,13 @@ func (x *EvaluationCommitted) GetUntuned() bool {
 		return x.Untuned
 	}
 	return false
+}
+
+func (x *EvaluationCommitted) GetReport() []byte {
+	if x != nil {
+		return x.Report
+	}
+	return nil
 }
 
 // JobFinished ends a job after its last step or by early stopping.
@@ -1636,7 +1644,7 @@ const file_fsm_proto_rawDesc = "" +
 	"generation\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12\x12\n" +
-	"\x04size\x18\x04 \x01(\x03R\x04size\"\xe9\x01\n" +
+	"\x04size\x18\x04 \x01(\x03R\x04size\"\x81\x02\n" +
 	"\x13EvaluationCommitted\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05split\x18\x02 \x01(\tR\x05split\x12\x12\n" +
@@ -1646,7 +1654,9 @@ const file_fsm_proto_rawDesc = "" +
 	"\bexamples\x18\x06 \x01(\x03R\bexamples\x12\x18\n" +
 	"\aseconds\x18\a \x01(\x01R\aseconds\x12\x14\n" +
 	"\x05probe\x18\b \x01(\fR\x05probe\x12\x18\n" +
-	"\auntuned\x18\t \x01(\bR\auntuned\"2\n" +
+	"\auntuned\x18\t \x01(\bR\auntuned\x12\x16\n" +
+	"\x06report\x18\n" +
+	" \x01(\fR\x06report\"2\n" +
 	"\vJobFinished\x12#\n" +
 	"\rstopped_early\x18\x01 \x01(\bR\fstoppedEarly\"5\n" +
 	"\tJobFailed\x12\x12\n" +

@@ -273,6 +273,10 @@ func (e *evaluation) proposeEvaluation() {
 		Examples: int64(len(e.outputs)),
 		Seconds:  time.Since(e.started).Seconds(),
 	}
+	if !e.untuned {
+		// Clients choose the files of queued jobs, so samples would let them read the coordinator's files.
+		result.Report = e.set.Report(texts, !e.cfg.Queue)
+	}
 	if e.run.job.Spec.Prompt().Probed() && !e.untuned {
 		if result.Probe, err = e.probe(); err != nil {
 			e.run.fail("evaluate step %d on %s: %w", e.step, split, err)

@@ -273,6 +273,7 @@ func protoEvaluation(e *fsm.Evaluation) *coordpb.JobEvaluation {
 		Score:    e.Score,
 		Metrics:  e.Metrics,
 		Probe:    e.Probe,
+		Report:   e.Report,
 		Examples: e.Examples,
 		Seconds:  e.Seconds,
 	}

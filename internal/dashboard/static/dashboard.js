@@ -113,6 +113,10 @@ const charts = {
     for (const split of splitsOf(evaluations)) {
       const part = evaluations.filter((e) => e.split === split);
       list.push({ name: split, color: '--good', data: of(part, (e) => e.score), width: 2, points: true });
+      Object.keys(part[0].metrics ?? {}).forEach((name, i) => {
+        const color = ['--accent', '--violet', '--teal', '--bad'][i % 4];
+        list.push({ name, color, data: of(part, (e) => e.metrics?.[name]), width: 1, dash: i >= 4 });
+      });
     }
     if (other) {
       list.push({ name: parameters.get('with'), color: '--other', data: of(other.evaluations, (e) => e.score), width: 1.5, dash: true, points: true });

@@ -1,0 +1,52 @@
+package job_test
+
+import (
+	"log/slog"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+func TestInvalidAdapterSettings(t *testing.T) {
+	for want, edit := range map[string]func(*job.Settings){
+		"lm with method ft":     func(s *job.Settings) { s.Head, s.Method = job.HeadLinear, job.FineTuning },
+		"lm for several tasks":  func(s *job.Settings) { s.Head, s.Task = job.HeadLinear, "cb,rte" },
+		"generates text":        func(s *job.Settings) { s.Method, s.Task = job.HeadOnly, "record" },
+		"trains nothing else":   func(s *job.Settings) { s.Method, s.Head = job.HeadOnly, job.HeadLM },
+		"without a linear head": func(s *job.Settings) { s.ClassWeights = "balanced" },
+		"the method is lora":    func(s *job.Settings) { s.LoRARank = 4 },
+		`module "q_proj"`:       func(s *job.Settings) { s.Method, s.LoRATargets = job.LoRA, "q_proj" },
+	} {
+		s := job.DefaultSettings()
+		edit(&s)
+		if _, err := job.Load(s, slog.Default()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestHeadIsFittedOnDistinctExamplesWithBalancedWeights(t *testing.T) {
+	s := job.DefaultSettings()
+	s.Task, s.Shots, s.Head, s.ClassWeights = "cb", 50, job.HeadLinear, "balanced"
+	j, err := job.Load(s, slog.Default())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if ids := slices.Compact(slices.Sorted(slices.Values(j.Plan(1).IDs()))); len(ids) != s.Shots {
+		t.Errorf("step 1 has %d distinct examples, want %d", len(ids), s.Shots)
+	}
+	var totals [3]float64
+	for _, mb := range j.Plan(1).Micro {
+		for _, e := range mb.Examples {
+			totals[e.Target[0]] += j.Spec.Head.ClassWeights[e.Target[0]]
+		}
+	}
+	for class, got := range totals {
+		if want := float64(s.Shots) / 3; math.Abs(got-want) > 1e-9 {
+			t.Errorf("class %d has a total weight of %v, want %v", class, got, want)
+		}
+	}
+}

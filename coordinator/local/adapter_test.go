@@ -1,0 +1,98 @@
+package local
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+// topicSettings returns the fast recipe for a task whose validation words do not occur in training.
+func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Settings {
+	t.Helper()
+	s := job.DefaultSettings()
+	s.Data, s.Task, s.Recipe, s.Method, s.Head = t.TempDir(), "topic", "fast", method, head
+	task := dataset.TaskConfig{Name: s.Task, Source: "{text}", Answer: "label", MultiLabel: multiLabel}
+	var rows [2][]byte
+	for class, words := range []string{
+		"dog cat horse cow sheep tiger rabbit monkey elephant goat wolf deer",
+		"France Spain Japan Brazil Canada Egypt India Italy Germany Mexico Sweden Kenya",
+		"red blue green yellow purple pink brown black white gray violet beige",
+	} {
+		task.Labels = append(task.Labels, dataset.Label{Data: fmt.Sprint(class)})
+		for i, word := range strings.Fields(words) {
+			rows[i/8] = fmt.Appendf(rows[i/8], `{"text": %q, "label": %d}`+"\n", word, class)
+		}
+	}
+	testutil.WriteFile(t, filepath.Join(s.Data, "train.jsonl"), rows[0])
+	testutil.WriteFile(t, filepath.Join(s.Data, "val.jsonl"), rows[1])
+	s.TaskConfigs = []dataset.TaskConfig{task}
+	if err := s.ApplyRecipe(func(name string) bool { return name == "head" }); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
+	for name, s := range map[string]job.Settings{
+		"dpt and head":     topicSettings(t, "dpt", job.HeadAuto, false),
+		"lora":             topicSettings(t, job.LoRA, job.HeadLM, false),
+		"multi-label lora": topicSettings(t, job.LoRA, job.HeadAuto, true),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s.BatchSize, s.MicroBatch, s.Steps = 6, 2, 12
+			train := func(out string, workers int, interrupt bool) {
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				_, err := Train(ctx, Config{
+					Config: coordinator.Config{
+						Settings: s, Out: out, Nodes: workers, Logger: slog.New(slog.DiscardHandler),
+					},
+					OnUpdate: func(u *coordpb.JobUpdate) {
+						if interrupt && len(u.Steps) > 0 {
+							cancel()
+						}
+					},
+				})
+				if err != nil && !errors.As(err, new(*coordinator.StoppedError)) {
+					t.Fatal(err)
+				}
+			}
+			one, several := t.TempDir(), t.TempDir()
+			train(one, 1, false)
+			train(several, 3, true)
+			train(several, 2, false)
+			const file = "final.safetensors"
+			if !bytes.Equal(testutil.ReadFile(t, one, file), testutil.ReadFile(t, several, file)) {
+				t.Error("the adapters differ")
+			}
+		})
+	}
+}
+
+func TestPublishedCheckpointLearns(t *testing.T) {
+	testutil.Extended(t)
+	for _, method := range []string{"dpt", job.LoRA} {
+		s := topicSettings(t, method, job.HeadAuto, false)
+		s.Model = "google/flan-t5-small"
+		res, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		first, last := res.Evaluations[0], res.Evaluations[len(res.Evaluations)-1]
+		if last.Score < 80 || last.Loss >= first.Loss {
+			t.Errorf("%s: got a score of %.1f and losses from %v to %v, want at least 80 and a decrease",
+				method, last.Score, first.Loss, last.Loss)
+		}
+	}
+}

@@ -1,0 +1,228 @@
+#!/usr/bin/env python3
+"""Reproduces README.md in this directory.
+
+Usage: reproduce.py DPT DATA WORK [EXPERIMENT...]
+
+DPT is the binary, built with -tags onednn. DATA holds the published files in banking77/,
+poem-sentiment/ and disfl-qa/. WORK receives the runs. Each experiment writes EXPERIMENT.json next
+to this script. The baselines need torch, transformers, peft and scikit-learn, and the plot needs
+matplotlib.
+"""
+
+import collections
+import csv
+import json
+import os
+import pathlib
+import random
+import re
+import shutil
+import string
+import subprocess
+import sys
+import time
+
+MODEL = "google/flan-t5-small"
+HERE = pathlib.Path(__file__).resolve().parent
+os.environ["OMP_NUM_THREADS"] = "1"
+
+# Each run is a data set, training flags, and whether to score the test split.
+RUNS = {
+    "banking77-dpt": ("banking77", "", True),
+    "banking77-lora": ("banking77", "--method lora", True),
+    "banking77-head": ("banking77", "--method head", True),
+    "poem-dpt": ("poem", "", True),
+    "disfl-dpt": ("disfl", "--steps 60 --eval-every 60", False),
+    "disfl-lora": ("disfl", "--method lora --steps 30 --eval-every -1", False),
+}
+
+
+def read(name):
+    """Returns the splits of a data set as lists of (text, answer)."""
+    files = {"train": "train", "val": "dev", "test": "test"}
+    if name == "banking77":
+        train, test = (list(csv.reader(open(DATA / name / f"{s}.csv")))[1:] for s in ("train", "test"))
+        random.Random(0).shuffle(train)
+        return {"train": train[1000:], "val": train[:1000], "test": test}
+    if name == "poem":
+        words = {"-1": "negative", "0": "neutral", "1": "positive", "2": "mixed"}
+        rows = {s: [line.rstrip("\n").split("\t") for line in open(DATA / f"poem-sentiment/{f}.tsv")]
+                for s, f in files.items()}
+        return {s: [(text, words[label]) for _, text, label in r] for s, r in rows.items()}
+    rows = {s: json.load(open(DATA / f"disfl-qa/{f}.json")).values() for s, f in files.items()}
+    splits = {s: [(e["disfluent"], e["original"]) for e in r] for s, r in rows.items()}
+    return splits | {"val": splits["val"][:200]}
+
+
+def prepare(name):
+    """Writes the splits that all systems share, and returns the task config."""
+    splits, root = read(name), WORK / name
+    root.mkdir(parents=True, exist_ok=True)
+    for split, rows in splits.items():
+        (root / f"{split}.jsonl").write_text("".join(json.dumps({"text": x, "answer": y}) + "\n" for x, y in rows))
+    labels = [] if name == "disfl" else sorted({y for _, y in splits["train"]})
+    config = f'name = "{name}"\nsource = "{{text}}"\nanswer = "answer"\nlabels = {json.dumps(labels)}\n'
+    (root / "task.toml").write_text(config)
+    return root / "task.toml"
+
+
+def dpt(verb, *args, stdin=None):
+    """Runs a command on one thread, and returns its output and CPU seconds."""
+    before = sum(os.times()[2:4])
+    command = [DPT, verb, "--model", MODEL, "--threads", "1", *map(str, args)]
+    out = subprocess.run(command, input=stdin, stdout=subprocess.PIPE, text=True, check=True).stdout
+    return out, round(sum(os.times()[2:4]) - before, 1)
+
+
+def lines(path):
+    return [json.loads(line) for line in open(path)]
+
+
+def train(name):
+    data, flags, test = RUNS[name]
+    task, out = prepare(data), WORK / "runs" / name
+    shutil.rmtree(out, ignore_errors=True)
+    summary, seconds = dpt("train", "--task", task, "--out", out, *flags.split())
+    print(summary, flush=True)
+    result = {"flags": flags, "cpu_seconds": seconds, "steps": len(lines(out / "metrics.jsonl"))}
+    if (out / "eval.jsonl").exists():
+        result["validation"] = [{"step": e["step"], **e["metrics"]} for e in lines(out / "eval.jsonl")]
+    if test:
+        scores, _ = dpt("eval", "--prompt", out / "prompt.safetensors", "--data", task.parent, "--split", "test")
+        result["test"] = {k: v for k, v in json.loads(scores).items() if isinstance(v, (int, float))}
+    return result
+
+
+def class_scores(predictions, rows, labels):
+    from sklearn.metrics import accuracy_score, f1_score
+    answers = [y for _, y in rows]
+    f1 = f1_score(answers, predictions, labels=labels, average="macro", zero_division=0)
+    return {"accuracy": 100 * accuracy_score(answers, predictions), "f1_macro": 100 * f1}
+
+
+def text_scores(predictions, rows):
+    """Returns SQuAD's exact match and token F1."""
+    def words(text):
+        return re.sub(r"\b(a|an|the)\b", " ", text.lower().translate(str.maketrans("", "", string.punctuation))).split()
+    pairs = [(words(p), words(y)) for p, (_, y) in zip(predictions, rows, strict=True)]
+    f1 = sum(2 * (collections.Counter(p) & collections.Counter(y)).total() / (len(p) + len(y)) for p, y in pairs)
+    return {"em": 100 * sum(p == y for p, y in pairs) / len(pairs), "f1": 100 * f1 / len(pairs)}
+
+
+def score(rows, *flags):
+    """Returns the output of dpt score: one object per row, then the total."""
+    out, _ = dpt("score", *flags, stdin="".join(json.dumps({"source": x, "target": y}) + "\n" for x, y in rows))
+    return [json.loads(line) for line in out.splitlines()]
+
+
+def baselines():
+    from sklearn.feature_extraction.text import TfidfVectorizer
+    from sklearn.pipeline import make_pipeline
+    from sklearn.svm import LinearSVC
+    result = {}
+    for name in ("banking77", "poem"):
+        splits = read(name)
+        labels = sorted({y for _, y in splits["train"]})
+        for weights in (None, "balanced"):
+            start = time.process_time()
+            svm = make_pipeline(TfidfVectorizer(ngram_range=(1, 2), sublinear_tf=True),
+                                LinearSVC(class_weight=weights, random_state=0)).fit(*zip(*splits["train"]))
+            result[f"{name}-svm-{weights or 'unweighted'}"] = {"cpu_seconds": round(time.process_time() - start, 1)} | {
+                s: class_scores(svm.predict([x for x, _ in splits[s]]), splits[s], labels) for s in ("val", "test")}
+    instruction = 'Is the sentiment of this verse negative, neutral, positive or mixed? "{}"'
+    scores = score([(instruction.format(x), y) for x, _ in splits["test"] for y in labels])
+    losses = iter(s["loss"] * s["tokens"] for s in scores)
+    ranked = [min((next(losses), y) for y in labels)[1] for _ in splits["test"]]
+    result["poem-untuned"] = {"instruction": instruction, "test": class_scores(ranked, splits["test"], labels)}
+    rows = read("disfl")["val"]
+    return result | {"disfl-copy": {"val": text_scores([x for x, _ in rows], rows)}}
+
+
+def gradient_error(adapter, rows, loss, tensors):
+    """Compares dpt score --grad with the float64 gradients of loss, by relative L2 error."""
+    import torch
+    from safetensors.torch import load_file
+    total = score(rows, "--prompt", adapter, "--grad", WORK / "grad.safetensors")[-1]
+    ours = load_file(WORK / "grad.safetensors")
+    theirs = torch.autograd.grad(loss, [tensors[name] for name in ours])
+    errors = torch.stack([(a - b).norm() for a, b in zip(ours.values(), theirs)])
+    norms = torch.stack([b.norm() for b in theirs])
+    return {"loss": abs(total["loss"] / loss.item() - 1), "gradient": (errors.norm() / norms.norm()).item(),
+            "worst_tensor": (errors / norms).max().item()}
+
+
+def to_float64(model):
+    """Converts a model, including the norms that Transformers computes in float32, and returns its LoRA factors."""
+    for m in model.double().eval().modules():
+        if type(m).__name__ == "T5LayerNorm":
+            m.forward = lambda x, m=m: m.weight * x * (x.square().mean(-1, keepdim=True) + m.variance_epsilon).rsqrt()
+    return {n.replace(".default", ""): p.requires_grad_() for n, p in model.named_parameters() if "lora_" in n}
+
+
+def parity():
+    """Runs the model cards' code, and compares its predictions and gradients with ours."""
+    import torch
+    result = {}
+    for name in ("poem-dpt", "banking77-lora"):
+        adapter, rows, card = WORK / "export" / name, read(RUNS[name][0])["val"][:32], {}
+        subprocess.run([DPT, "export", "--prompt", WORK / "runs" / name / "prompt.safetensors", "--base-model", MODEL,
+                        "--out", adapter, "--force"], check=True)
+        code = re.search(r"```python\n(.*?)```", (adapter / "README.md").read_text(), re.S)[1]
+        exec(code.replace("ADAPTER", str(adapter)), card)
+        out, _ = dpt("predict", "--prompt", adapter, stdin="".join(json.dumps({"text": x}) + "\n" for x, _ in rows))
+        same = sum(json.loads(line)["label"] == card["predict"](text=x) for line, (x, _) in zip(out.splitlines(), rows))
+        card["tensors"] = {n: t.double().requires_grad_() for n, t in card["tensors"].items()}
+        tensors = card["tensors"] | to_float64(card["model"]) | {"prompt": card["tensors"].get("prompt_embeddings")}
+        loss = -sum(card["logits"](x).log_softmax(0)[card["labels"].index(y)] for x, y in rows[:8]) / 8
+        result[name] = {"equal_predictions": same, "of": len(rows)} | gradient_error(adapter, rows[:8], loss, tensors)
+    return result
+
+
+def disfl_peft():
+    """Trains PEFT's LoRA with the settings and batches of disfl-lora, and exchanges the adapters."""
+    import peft
+    import torch
+    import transformers
+    torch.manual_seed(42)
+    splits, ours, theirs = read("disfl"), WORK / "runs/disfl-lora", WORK / "runs/disfl-peft"
+    tokenizer = transformers.AutoTokenizer.from_pretrained(MODEL)
+
+    def loss(model, rows):
+        batch = tokenizer([x for x, _ in rows], text_target=[y for _, y in rows], padding=True, return_tensors="pt")
+        batch["labels"][batch["labels"] == 0] = -100
+        return model(**batch, use_cache=False).loss
+
+    def base():
+        return transformers.AutoModelForSeq2SeqLM.from_pretrained(MODEL, dropout_rate=0.0)
+
+    model = peft.get_peft_model(base(), peft.LoraConfig(task_type="SEQ_2_SEQ_LM", r=8, target_modules=["q", "v"]))
+    params = [p for p in model.parameters() if p.requires_grad]
+    optimizer = torch.optim.AdamW(params, weight_decay=1e-5)
+    start = time.process_time()
+    for step in lines(ours / "metrics.jsonl"):
+        optimizer.zero_grad()
+        loss(model, [splits["train"][int(i)] for i in step["examples"]]).backward()
+        torch.nn.utils.clip_grad_norm_(params, 1)
+        optimizer.param_groups[0]["lr"] = step["lr"]
+        optimizer.step()
+    result = {"cpu_seconds": round(time.process_time() - start, 1)}
+    print(result, flush=True)
+    model.save_pretrained(theirs)
+    for name, adapter in (("peft", theirs), ("ours", ours / "adapter")):
+        scores = json.loads(dpt("eval", "--prompt", adapter, "--task", prepare("disfl"), "--split", "val")[0])
+        model, rows = peft.PeftModel.from_pretrained(base(), adapter), splits["val"][:4]
+        tensors = to_float64(model)
+        result[name] = {"val": {k: scores[k] for k in ("em", "f1", "loss")},
+                        "error": gradient_error(adapter, rows, loss(model, rows), tensors)}
+    return result
+
+
+OTHERS = {"baselines": baselines, "parity": parity, "disfl-peft": disfl_peft}
+
+if __name__ == "__main__":
+    if len(sys.argv) < 4:
+        sys.exit(__doc__)
+    DPT, DATA, WORK = (pathlib.Path(p).resolve() for p in sys.argv[1:4])
+    for experiment in sys.argv[4:] or [*RUNS, *OTHERS]:
+        if result := train(experiment) if experiment in RUNS else OTHERS[experiment]():
+            (HERE / f"{experiment}.json").write_text(json.dumps(result, indent=1) + "\n")

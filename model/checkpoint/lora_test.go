@@ -1,0 +1,46 @@
+package checkpoint
+
+import (
+	"errors"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/model/adapter"
+)
+
+func TestAdapterPartsRoundTrip(t *testing.T) {
+	lora := &adapter.LoRA{Rank: 1, Alpha: 2.5, Modules: []adapter.Module{
+		{Name: "encoder.block.0.layer.0.SelfAttention.o", Out: 2, In: 3, A: []float32{1, 2, 3}, B: []float32{4, 5}},
+	}}
+	head := &adapter.Head{Weight: []float32{1, 2, 3, 4}, Bias: []float32{5, 6}, MultiLabel: true}
+	for _, want := range []Prompt{
+		{Dim: 2, LoRA: lora}, {Dim: 2, Head: head}, {Dim: 2, LoRA: lora, Head: head},
+		{Dim: 2, Length: 1, Embeddings: []float32{7, 8}, Head: head},
+	} {
+		dir, file := t.TempDir(), filepath.Join(t.TempDir(), "prompt.safetensors")
+		if err := errors.Join(WritePrompt(file, want), ExportPEFT(dir, want, "", []byte(`{"d_model":2}`))); err != nil {
+			t.Fatal(err)
+		}
+		for _, path := range []string{file, dir} {
+			got, err := ReadPrompt(path)
+			if got.Metadata = nil; err != nil || !reflect.DeepEqual(got, want) {
+				t.Errorf("%s in %s: got %+v, %v", want.describe(), path, got, err)
+			}
+		}
+	}
+}
+
+func TestLoRAVariants(t *testing.T) {
+	if c, err := parseLoRAConfig([]byte(`{"r": 4, "lora_alpha": 3, "use_rslora": true}`)); err != nil || c.alpha != 6 {
+		t.Errorf("rsLoRA: got %+v, %v; want alpha 6", c, err)
+	}
+	for _, config := range []string{
+		`{"use_dora": true}`, `{"alpha_pattern": {"q": 2}}`, `{"init_lora_weights": "pissa"}`,
+	} {
+		if _, err := parseLoRAConfig([]byte(config)); err == nil || !strings.Contains(err.Error(), "not supported") {
+			t.Errorf("%s: got %v, want it rejected", config, err)
+		}
+	}
+}

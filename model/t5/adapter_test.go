@@ -1,0 +1,119 @@
+package t5
+
+import (
+	"math"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/dptune/dpt/internal/gauss"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine/portable"
+)
+
+// adapted returns a float64 model and the config of a LoRA on all of its layers.
+func adapted(t *testing.T, gated bool) (*Model, *adapter.LoRAConfig) {
+	t.Helper()
+	eng := portable.New[float64](1)
+	t.Cleanup(func() { eng.Close() })
+	m, err := New(eng, oddConfig(gated), randomWeights{}, Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	lora, err := m.cfg.LoRA(2, 4, []string{AllLinear}, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m, lora
+}
+
+func randomParams(seed uint64, n int) []float32 {
+	params := make([]float32, n)
+	gauss.New(seed, "test").Fill(params, 0.1)
+	return params
+}
+
+func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
+	for name, c := range map[string]struct {
+		gated, lora, head, multi bool
+		rows                     int
+	}{
+		"lora":                  {lora: true},
+		"gated lora":            {lora: true, gated: true},
+		"head":                  {head: true},
+		"prompt and head":       {head: true, rows: 2},
+		"all with multi labels": {lora: true, gated: true, head: true, multi: true, rows: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m, lora := adapted(t, c.gated)
+			pairs, d := oddPairs(), m.cfg.DModel
+			var conf adapter.Config
+			if c.lora {
+				conf.LoRA = lora
+			}
+			if c.head {
+				lora.DecoderLayers = 0
+				conf.Head = &adapter.HeadConfig{Classes: 3, Dim: d, MultiLabel: c.multi}
+				conf.Head.ClassWeights = []float64{2, 1, 0.5}
+				for i := range pairs {
+					if pairs[i].Target = []int32{int32(i % 3)}; c.multi {
+						pairs[i].Target = []int32{0, 2}[:i%3]
+					}
+				}
+			}
+			params := randomParams(1, c.rows*d+conf.Size())
+			run := func() (sum float64, grad []float32) {
+				var w adapter.Weights
+				w.Prompt, w.LoRA, w.Head = conf.Split(params)
+				losses := make([]float64, len(pairs))
+				grad, err := m.AdapterLossGrad(w, pairs, losses, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				for _, l := range losses {
+					sum += l
+				}
+				return sum, grad
+			}
+			_, grad := run()
+			for i := len(params) - 1; i >= 0; i -= 1 + len(params)/100 {
+				v := params[i]
+				hi, lo := v+1e-6, v-1e-6
+				params[i] = hi
+				up, _ := run()
+				params[i] = lo
+				down, _ := run()
+				params[i] = v
+				want := (up - down) / (float64(hi) - float64(lo))
+				if !(math.Abs(float64(grad[i])-want) < 2e-6*max(1, math.Abs(want))) {
+					t.Errorf("parameter %d: got %v, want %v", i, grad[i], want)
+				}
+			}
+		})
+	}
+}
+
+func TestQueriesWithDifferentAdaptersAreIndependent(t *testing.T) {
+	m, lora := adapted(t, true)
+	a, b := lora.View(randomParams(1, lora.Size())), lora.View(randomParams(2, lora.Size()))
+	conf := &adapter.HeadConfig{Classes: 3, Dim: m.cfg.DModel}
+	head, p := conf.View(randomParams(3, conf.Size())), oddPairs()[0]
+	queries := []Query{{LoRA: a}, {}, {LoRA: b}, {LoRA: a, Head: head}, {Head: head}}
+	for i := range queries {
+		queries[i].Source, queries[i].Targets, queries[i].MaxNew = p.Source, [][]int32{p.Target}, 3
+	}
+	together, err := m.Infer([][]float32{nil}, queries)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, got := range together {
+		fresh, _ := adapted(t, true)
+		want, err := fresh.Infer([][]float32{nil}, queries[i:i+1])
+		if err != nil || !reflect.DeepEqual(got, want[0]) {
+			t.Errorf("query %d: got %v, want %v (%v)", i, got, want, err)
+		}
+		if i > 0 && slices.Equal(got.Losses, together[i-1].Losses) {
+			t.Errorf("queries %d and %d have equal losses despite different adapters", i-1, i)
+		}
+	}
+}
