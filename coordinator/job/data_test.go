@@ -45,13 +45,13 @@ func TestMixtureIsEvaluatedOnAllTasks(t *testing.T) {
 	if n := j.Spec.EvalExamples; n != len(cb.Eval)+len(rte.Eval) {
 		t.Errorf("evaluates %d examples, want %d of cb and %d of rte", n, len(cb.Eval), len(rte.Eval))
 	}
-	if !strings.HasPrefix(j.Eval[0].ID, "cb:") || firstRTE != "rte:"+rte.Eval[0].ID {
-		t.Errorf("evaluates from %s, and rte from %s", j.Eval[0].ID, firstRTE)
+	if !strings.HasPrefix(j.Eval.All()[0].ID, "cb:") || firstRTE != "rte:"+rte.Eval[0].ID {
+		t.Errorf("evaluates from %s, and rte from %s", j.Eval.All()[0].ID, firstRTE)
 	}
 
 	// Predict a constant for CB and the correct labels for RTE.
 	texts := make([]string, j.Eval.Len())
-	for i, e := range j.Eval {
+	for i, e := range j.Eval.All() {
 		if texts[i] = "0"; i >= len(cb.Eval) {
 			texts[i] = e.Target
 		}
@@ -79,7 +79,8 @@ func TestMixtureIsEvaluatedOnAllTasks(t *testing.T) {
 func TestMixtureSettings(t *testing.T) {
 	two := jobtest.Load(t, func(s *job.Settings) { s.Task = "cb,rte" })
 	one := jobtest.Load(t, func(s *job.Settings) { s.Task = "rte" })
-	if one.Spec.Mixture != "" || one.Spec.TrainDigest == two.Spec.TrainDigest || strings.Contains(one.Eval[0].ID, ":") {
+	if one.Spec.Mixture != "" || one.Spec.TrainDigest == two.Spec.TrainDigest ||
+		strings.Contains(one.Eval.All()[0].ID, ":") {
 		t.Error("a single task is taken for a mixture")
 	}
 	equal := jobtest.Load(t, func(s *job.Settings) { s.Task, s.Mixture = "cb,rte", "equal" })
@@ -129,7 +130,7 @@ func TestDefaultsDoNotTruncate(t *testing.T) {
 					template, n, limit, flag, text)
 			}
 		}
-		for _, examples := range [][]dataset.Example{j.TrainExamples(), j.Eval} {
+		for _, examples := range [][]dataset.Example{j.TrainExamples(), j.Eval.All()} {
 			for _, e := range examples {
 				fits(e.Source, "max-source-length", s.MaxSourceLength)
 				fits(e.Target, "max-target-length", s.MaxTargetLength)

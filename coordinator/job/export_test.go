@@ -16,6 +16,9 @@ func (j *Job) TrainExamples() (all []dataset.Example) {
 	return all
 }
 
+// All returns the examples before tokenization.
+func (s *EvalSet) All() []dataset.Example { return s.examples }
+
 // Labels returns the labels used for initialization.
 func (j *Job) Labels() ([]string, error) { return j.labels() }
 

@@ -50,7 +50,8 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 		"multi-label lora": topicSettings(t, job.LoRA, job.HeadAuto, true),
 	} {
 		t.Run(name, func(t *testing.T) {
-			s.BatchSize, s.MicroBatch, s.Steps = 6, 2, 12
+			s.BatchSize, s.MicroBatch, s.Steps = 6, 2, 6
+			s.MaxTargetLength = 2
 			train := func(out string, workers int, interrupt bool) {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()

@@ -251,6 +251,9 @@ func secondsLeft(m *fsm.Machine) float64 {
 	if len(recent) == 0 {
 		return 0
 	}
+	if len(recent) > 1 && recent[0].Step == 1 {
+		recent = recent[1:] // Step 1 is much longer if it fits a head.
+	}
 	var steps, evaluations float64
 	for _, r := range recent {
 		steps += r.Seconds

@@ -33,7 +33,7 @@ RUNS = {
     "banking77-head": ("banking77", "--method head", True),
     "poem-dpt": ("poem", "", True),
     "disfl-dpt": ("disfl", "--steps 60 --eval-every 60", False),
-    "disfl-lora": ("disfl", "--method lora --steps 30 --eval-every -1", False),
+    "disfl-lora": ("disfl", "--method lora --steps 30 --eval-every -1 --micro-batch 16", False),
 }
 
 
@@ -198,10 +198,12 @@ def disfl_peft():
     model = peft.get_peft_model(base(), peft.LoraConfig(task_type="SEQ_2_SEQ_LM", r=8, target_modules=["q", "v"]))
     params = [p for p in model.parameters() if p.requires_grad]
     optimizer = torch.optim.AdamW(params, weight_decay=1e-5)
+    plan = subprocess.check_output([DPT, "data", "batches", "--task", prepare("disfl"), "--count", "30"])
+    examples = [json.loads(line) for line in plan.splitlines()]
     start = time.process_time()
     for step in lines(ours / "metrics.jsonl"):
         optimizer.zero_grad()
-        loss(model, [splits["train"][int(i)] for i in step["examples"]]).backward()
+        loss(model, [splits["train"][int(e["id"])] for e in examples if e["step"] == step["step"]]).backward()
         torch.nn.utils.clip_grad_norm_(params, 1)
         optimizer.param_groups[0]["lr"] = step["lr"]
         optimizer.step()

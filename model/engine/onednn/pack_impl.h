@@ -105,7 +105,10 @@ INLINE int tiled(const dpt_layout *l) { return l->nb % TILE == 0 && l->v == (l->
 static void pack(const dpt_layout *to, void *dst, const float *w, long ld, long first, long last) {
 	long end = last == to->n ? (last + to->nb - 1) / to->nb * to->nb : last; // with padding
 	if (to->kpad != to->k || end != last) {
-		for (long j = first; j < end; j++)
+		// Whole panels are contiguous. They are mostly padding for LoRA factors, which change every step.
+		long whole = first % to->nb ? 0 : (end - first) / to->nb * to->nb;
+		memset((char *)dst + place(to, 0, first) * bytes(to), 0, whole * to->kpad * bytes(to));
+		for (long j = first + whole; j < end; j++)
 			for (long i = 0; i < to->kpad; i++) put(to, dst, i, j, 0);
 	}
 	long i0 = 0, j0 = first; // extent covered by whole tiles
