@@ -38,7 +38,7 @@ func TestLoRAMatchesPortableEngineAndLeavesNoState(t *testing.T) {
 		}
 		return grad
 	}
-	got, want := gradient(Options{Threads: 1}), gradient(Options{Engine: "portable", DType: "f64"})
+	got, want := gradient(Options{Threads: 1}), gradient(Options{Engine: "portable"})
 	if !slices.Equal(got, gradient(Options{Threads: 3, MaxMemory: 1})) {
 		t.Error("the gradient depends on the threads or the memory limit")
 	}

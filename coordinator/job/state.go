@@ -1,6 +1,11 @@
 package job
 
-import "github.com/dptune/dpt/model/optim"
+import (
+	"slices"
+
+	"github.com/dptune/dpt/model/optim"
+	"github.com/dptune/dpt/model/prompt"
+)
 
 // InlineState is the size limit, in bytes, of a trainer state stored in a log entry or message.
 // Larger states are stored as blobs.
@@ -28,7 +33,7 @@ func (s Spec) CommitInterval(every int64, inline int) int64 {
 	switch {
 	case s.NeedsBlobs(inline):
 		perStep = blobPerStep
-	case s.PromptLength > 0:
+	case slices.Contains(prompt.Names(), s.Method):
 		return every
 	}
 	return max(every, (state+perStep-1)/perStep)
