@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -15,6 +17,8 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/pipeline"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // topicSettings returns the fast recipe for a task whose validation words do not occur in training.
@@ -52,10 +56,10 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s.BatchSize, s.MicroBatch, s.Steps = 6, 2, 6
 			s.MaxTargetLength = 2
-			train := func(out string, workers int, interrupt bool) {
+			train := func(out string, workers int, interrupt bool) *coordinator.Result {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				_, err := Train(ctx, Config{
+				res, err := Train(ctx, Config{
 					Config: coordinator.Config{
 						Settings: s, Out: out, Nodes: workers, Logger: slog.New(slog.DiscardHandler),
 					},
@@ -68,16 +72,45 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 				if err != nil && !errors.As(err, new(*coordinator.StoppedError)) {
 					t.Fatal(err)
 				}
+				return res
 			}
 			one, several := t.TempDir(), t.TempDir()
-			train(one, 1, false)
+			res := train(one, 1, false)
 			train(several, 3, true)
 			train(several, 2, false)
 			const file = "final.safetensors"
 			if !bytes.Equal(testutil.ReadFile(t, one, file), testutil.ReadFile(t, several, file)) {
 				t.Error("the adapters differ")
 			}
+			checkInference(t, s, filepath.Join(one, file), res.Evaluations[len(res.Evaluations)-1].Loss)
 		})
+	}
+}
+
+// checkInference checks that a saved adapter reproduces the validation loss, and that a head's
+// predictions equal its evaluation outputs.
+func checkInference(t *testing.T, s job.Settings, path string, loss float64) {
+	t.Helper()
+	p, err := pipeline.Open(t.Context(), pipeline.Config{
+		Model: "tiny", ModelFS: tiny.FS(), Prompt: path, MaxTargetLength: s.MaxTargetLength,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	split, err := dataset.Load(os.DirFS(s.Data), p.Schema().Task, "val", dataset.DPT)
+	if err != nil {
+		t.Fatal(err)
+	}
+	e, err := p.Evaluate(t.Context(), split)
+	if err != nil || math.Abs(e.Loss-loss) > 1e-9 {
+		t.Fatalf("got a loss of %v (%v), want %v", e.Loss, err, loss)
+	}
+	for i := 0; i < len(split.Eval) && p.Prompt().Head != nil; i++ {
+		got, err := p.Predict(t.Context(), p.Text(split.Eval[i].Source))
+		if err != nil || got[0].Label != e.Outputs[i] {
+			t.Errorf("example %d: got %v (%v), want %q", i, got, err, e.Outputs[i])
+		}
 	}
 }
 

@@ -25,13 +25,21 @@ var metadataFacts = []Fact{
 // card renders a model card that describes the prompt and how to load it.
 func card(p Prompt, baseModel string, about []Fact) []byte {
 	var b strings.Builder
-	b.WriteString("---\nlibrary_name: peft\npipeline_tag: text2text-generation\n")
+	pipeline, tag, title := "text2text-generation", "prompt-tuning", "Soft prompt"
+	if p.Head != nil {
+		pipeline = "text-classification"
+	}
+	if p.LoRA != nil {
+		tag, title = "lora", "LoRA"
+	} else if p.Length == 0 {
+		tag, title = "linear-probe", "Linear probe"
+	}
+	fmt.Fprintf(&b, "---\nlibrary_name: peft\npipeline_tag: %s\n", pipeline)
 	if baseModel != "" {
 		name, _ := json.Marshal(baseModel) // a JSON string is a YAML string
 		fmt.Fprintf(&b, "base_model: %s\n", name)
 	}
-	b.WriteString("tags:\n- prompt-tuning\n- t5\n---\n\n")
-	title := "Soft prompt"
+	fmt.Fprintf(&b, "tags:\n- %s\n- t5\n---\n\n", tag)
 	if task := p.Metadata["task"]; task != "" {
 		title += " for " + cell(task)
 	}

@@ -28,6 +28,8 @@ type Input struct {
 	pre     *Preprocessor
 	ids     []int32
 	targets [][]int32
+
+	multiLabel bool
 }
 
 // ParseInput parses a JSON string, an object with a "source" string, or an object with the schema's
@@ -131,7 +133,7 @@ func (in *Input) Generate() { in.Labels, in.targets = nil, nil }
 
 // Classify switches the input to classification. The schema must have labels.
 func (in *Input) Classify(schema *Schema) {
-	in.Labels, in.targets = schema.Labels, nil
+	in.Labels, in.targets, in.multiLabel = schema.Labels, nil, schema.Task.MultiLabel()
 	for _, t := range schema.targets {
 		in.targets = append(in.targets, in.pre.Encode(t, 0))
 	}
@@ -152,7 +154,9 @@ func (in *Input) Tokens() int { return len(in.ids) }
 // Query returns the input as a request for a [serving.Batcher]. The prompt may be nil.
 func (in *Input) Query(p *serving.Prompt) serving.Query {
 	query := serving.Query{Prompt: p, Source: in.ids, Targets: in.targets}
-	if in.Labels == nil {
+	if p.HasHead() {
+		query.Targets = nil
+	} else if in.Labels == nil {
 		query.MaxNew, query.Search = in.pre.MaxTarget, in.pre.Search
 		if s := query.Search; s != nil && s.Sample && s.Seed == 0 {
 			seeded := *s

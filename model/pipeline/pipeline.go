@@ -110,11 +110,26 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	} else if cfg.Prompt != "" {
 		err = p.SetPrompt(cfg.Prompt, prompt)
 	}
+	if err == nil && cfg.Schema != nil {
+		err = p.checkHead(cfg.Schema.Task)
+	}
 	if err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
 	p.schema = cmp.Or(cfg.Schema, p.schema)
 	return p, nil
+}
+
+// checkHead checks that the adapter's head, or its absence, suits a task.
+func (p *Pipeline) checkHead(task dataset.Task) error {
+	switch head := p.prompt.Head; {
+	case head == nil && task.MultiLabel():
+		return fmt.Errorf("multi-label task %s needs an adapter with a linear head", task)
+	case head != nil && (head.MultiLabel != task.MultiLabel() || !slices.Equal(task.LabelNames(), p.schema.Labels)):
+		return fmt.Errorf("the adapter's head does not predict the labels of task %s; use its own task, %s",
+			task, p.schema.Task)
+	}
+	return nil
 }
 
 func (cfg Config) openTokenizer() (tokenizer.Tokenizer, error) {
@@ -229,6 +244,9 @@ type Evaluation struct {
 // Evaluate decodes the examples of a split greedily, as validation during training does, and
 // computes the task's metrics. Cancellation takes effect between batches.
 func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evaluation, err error) {
+	if err := p.checkHead(split.Task); err != nil {
+		return e, err
+	}
 	tokens, decode := 0, p.pre.Tokenizer.Decode
 	if p.prompt.Head != nil {
 		decode = func(classes []int32) string { return split.Task.ClassText(split.Template, classes) }

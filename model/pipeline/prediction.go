@@ -5,27 +5,33 @@ import (
 	"encoding/json"
 	"errors"
 	"math"
+	"strings"
 
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // Prediction is either generated text or a label with class probabilities.
 type Prediction struct {
-	Text          string // empty for classification
-	Label         string
+	Text          string        // empty for classification
+	Label         string        // comma-separated for a multi-label task
+	Labels        []string      // non-nil only for a multi-label task
 	Probabilities []Probability // in class order; nil for generation
 }
 
 // Probability is the predicted probability of a label.
 type Probability struct {
 	Label string
-	Value float64 // normalized over all labels
+	Value float64 // normalized over all labels, unless the task is multi-label
 }
 
 // Prediction decodes the model's reply to the input's query.
 func (in *Input) Prediction(r model.Reply) Prediction {
 	if in.Labels == nil {
 		return Prediction{Text: in.pre.Tokenizer.Decode(r.Output)}
+	}
+	if in.multiLabel {
+		return in.labelSet(r.Losses)
 	}
 	// Compute softmax(-loss), subtracting the smallest loss for numerical stability.
 	best := 0
@@ -47,8 +53,28 @@ func (in *Input) Prediction(r model.Reply) Prediction {
 	return pred
 }
 
-// Probability returns the probability of the predicted label.
+// labelSet predicts every label whose probability exceeds one half.
+func (in *Input) labelSet(losses []float64) Prediction {
+	pred := Prediction{Labels: []string{}}
+	for i, loss := range losses {
+		pred.Probabilities = append(pred.Probabilities, Probability{in.Labels[i], math.Exp(-loss)})
+	}
+	for _, class := range (&adapter.Head{MultiLabel: true}).Predict(losses) {
+		pred.Labels = append(pred.Labels, in.Labels[class])
+	}
+	pred.Label = strings.Join(pred.Labels, ", ")
+	return pred
+}
+
+// Probability returns the probability of the predicted label or set of labels.
 func (pred Prediction) Probability() float64 {
+	if pred.Labels != nil {
+		joint := 1.0
+		for _, p := range pred.Probabilities {
+			joint *= max(p.Value, 1-p.Value)
+		}
+		return joint
+	}
 	for _, p := range pred.Probabilities {
 		if p.Label == pred.Label {
 			return p.Value
@@ -74,6 +100,10 @@ func (pred Prediction) MarshalJSON() ([]byte, error) {
 	}
 	b.WriteString(`{"label":`)
 	errs := []error{put(pred.Label)}
+	if pred.Labels != nil {
+		b.WriteString(`,"labels":`)
+		errs = append(errs, put(pred.Labels))
+	}
 	b.WriteString(`,"probabilities":{`)
 	for i, p := range pred.Probabilities {
 		if i > 0 {

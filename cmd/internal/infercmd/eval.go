@@ -25,6 +25,7 @@ type evalFlags struct {
 	template    string
 	limit       int
 	predictions string
+	analyze     bool
 	submission  string
 }
 
@@ -60,6 +61,7 @@ func Eval() *cli.Command {
 	g.String(&f.predictions, "predictions",
 		"write each example's ID, prediction, predicted label and references to `FILE` as JSON lines",
 		cli.NewFile)
+	g.Bool(&f.analyze, "report", "add per-class precision and recall, frequent confusions and sample predictions")
 	g.String(&f.submission, "submission", "write files for SuperGLUE's leaderboard, such as CB.jsonl, to `DIR`",
 		cli.NotEmpty)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
@@ -116,7 +118,11 @@ func (f *evalFlags) report(split *dataset.Split, result pipeline.Evaluation, std
 	if !split.Labeled {
 		return nil
 	}
-	line, err := reportLine(result.Metrics, result.Loss, split)
+	var report *dataset.Report
+	if f.analyze {
+		report = split.Report(result.Outputs)
+	}
+	line, err := reportLine(result.Metrics, result.Loss, split, report)
 	if err != nil {
 		return err
 	}
@@ -206,7 +212,7 @@ func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err err
 }
 
 // reportLine encodes the metrics, loss and split details as one JSON object.
-func reportLine(metrics dataset.Metrics, loss float64, split *dataset.Split) ([]byte, error) {
+func reportLine(metrics dataset.Metrics, loss float64, split *dataset.Split, report *dataset.Report) ([]byte, error) {
 	values, err := json.Marshal(metrics)
 	if err != nil {
 		return nil, err
@@ -217,7 +223,8 @@ func reportLine(metrics dataset.Metrics, loss float64, split *dataset.Split) ([]
 		Split    string  `json:"split"`
 		Template string  `json:"template"`
 		Examples int     `json:"examples"`
-	}{loss, split.Task.Name(), split.Name, string(split.Template), len(split.Eval)})
+		*dataset.Report
+	}{loss, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), report})
 	if err != nil { // JSON has no NaN
 		return nil, fmt.Errorf("loss %v, want a finite number", loss)
 	}

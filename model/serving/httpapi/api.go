@@ -150,9 +150,20 @@ func (s *Server) respond(
 	return nil
 }
 
+// checkDecoder rejects an adapter that cannot generate or score text.
+func (p *Prompt) checkDecoder() error {
+	if p.HasHead() {
+		return badRequest("prompt %s has a linear head and no text output; use /v1/classify", p.Name)
+	}
+	return nil
+}
+
 func (s *Server) generate(w http.ResponseWriter, r *http.Request) error {
 	req, p, _, list, err := s.parseRequest(r)
 	if err != nil {
+		return err
+	}
+	if err := p.checkDecoder(); err != nil {
 		return err
 	}
 	for _, q := range list {
@@ -178,6 +189,9 @@ func (s *Server) classify(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	req, p, _, list, err := s.parseRequest(r)
 	if err != nil {
+		return err
+	}
+	if err := p.checkDecoder(); err != nil {
 		return err
 	}
 	if len(req.Targets) == 0 {

@@ -154,6 +154,9 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 		pre.MaxTarget = min(pre.MaxTarget, *c.MaxTokens)
 	}
 
+	if err := p.checkDecoder(); err != nil {
+		return err
+	}
 	if pre.Search, err = c.search(); err != nil {
 		return err
 	}
