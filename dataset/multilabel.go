@@ -49,7 +49,7 @@ func checkMultiLabel(d TaskConfig, targets []string) error {
 	}
 	for _, t := range targets {
 		if d.MultiLabel && strings.Contains(t, ",") {
-			return fmt.Errorf("target %s of a multi-label task contains a comma; give the label another target", clip(t))
+			return fmt.Errorf("multi-label target %s contains a comma; give the label another target", clip(t))
 		}
 	}
 	return nil

@@ -111,7 +111,8 @@ func (s *Split) classReports(predictions []string) []ClassReport {
 	}
 	for i := range list {
 		c := &list[i]
-		c.Label, c.Precision, c.Recall = names[i], percent(c.hits, max(c.predicted, 1)), percent(c.hits, max(c.Support, 1))
+		c.Label = names[i]
+		c.Precision, c.Recall = percent(c.hits, max(c.predicted, 1)), percent(c.hits, max(c.Support, 1))
 		c.F1 = percent(2*c.hits, max(c.predicted+c.Support, 1))
 	}
 	return list

@@ -12,7 +12,8 @@ import (
 func splitWithLabels(t *testing.T, multi bool, labels ...string) (*Split, error) {
 	t.Helper()
 	task, err := NewTask(TaskConfig{
-		Name: "t", Source: "{x}", Answer: "y", MultiLabel: multi, Labels: []Label{{Data: "a"}, {Data: "b"}, {Data: "c"}},
+		Name: "t", Source: "{x}", Answer: "y", MultiLabel: multi,
+		Labels: []Label{{Data: "a"}, {Data: "b"}, {Data: "c"}},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -130,3 +130,10 @@ func TestGPUNearCPU(t *testing.T) {
 		}
 	}
 }
+
+func TestGPULoRA(t *testing.T) {
+	emulated.Use(t)
+	for _, dtype := range DTypes() {
+		t.Run(dtype, func(t *testing.T) { checkLoRA(t, Options{Device: GPU(0), DType: dtype}) })
+	}
+}

@@ -164,9 +164,9 @@ func (t *training) classes(e dataset.Example) []int32 { return t.parts[0].Task.C
 // initialAdapter returns the initial parameters of the LoRA and the head. A head in Settings.Init is
 // used only if it has the job's labels.
 func (j *Job) initialAdapter(s Settings) (params []float32, err error) {
-	var saved checkpoint.Prompt
+	var saved checkpoint.Adapter
 	if s.Init != "" {
-		if saved, err = checkpoint.ReadPrompt(s.Init); err != nil {
+		if saved, err = checkpoint.ReadAdapter(s.Init); err != nil {
 			return nil, err
 		}
 	}
@@ -197,7 +197,7 @@ func (j *Job) initialAdapter(s Settings) (params []float32, err error) {
 func (s Spec) Adapter() adapter.Config { return adapter.Config{LoRA: s.LoRA, Head: s.Head} }
 
 // File converts trainable parameters to an adapter. It does not support full fine-tuning.
-func (s Spec) File(params []float32, metadata map[string]string) (file checkpoint.Prompt, err error) {
+func (s Spec) File(params []float32, metadata map[string]string) (file checkpoint.Adapter, err error) {
 	if err := s.Adapter().Validate(s.Dim); err != nil {
 		return file, err
 	}

@@ -159,7 +159,7 @@ func TestStartFromFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		files[method] = filepath.Join(dir, method)
-		if err := checkpoint.WritePrompt(files[method], p); err != nil {
+		if err := checkpoint.WriteAdapter(files[method], p); err != nil {
 			t.Fatal(err)
 		}
 		again := params(t, func(s *job.Settings) { s.Method, s.Init = method, files[method] })
@@ -167,7 +167,7 @@ func TestStartFromFile(t *testing.T) {
 			t.Errorf("%s does not continue its own file", method)
 		}
 	}
-	p, err := checkpoint.ReadPrompt(files["dpt"])
+	p, err := checkpoint.ReadAdapter(files["dpt"])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,7 +190,7 @@ func TestStartRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := checkpoint.WritePrompt(file, p); err != nil {
+	if err := checkpoint.WriteAdapter(file, p); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {

@@ -38,8 +38,8 @@ const rteLine = `{"premise":"a","hypothesis":"b","label":"entailment","idx":1}`
 func TestLoadRefuses(t *testing.T) {
 	malformed := jobtest.RTE(t, rteLine, `{"premise":7}`)
 	init := filepath.Join(t.TempDir(), "init.safetensors")
-	misshapen := checkpoint.Prompt{Length: 2, Dim: 3, Embeddings: make([]float32, 6)}
-	if err := checkpoint.WritePrompt(init, misshapen); err != nil {
+	misshapen := checkpoint.Adapter{Length: 2, Dim: 3, Embeddings: make([]float32, 6)}
+	if err := checkpoint.WriteAdapter(init, misshapen); err != nil {
 		t.Fatal(err)
 	}
 	half := func(b []byte) []byte { return b[:len(b)/2] }

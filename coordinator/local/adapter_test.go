@@ -54,6 +54,9 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 		"multi-label lora": topicSettings(t, job.LoRA, job.HeadAuto, true),
 	} {
 		t.Run(name, func(t *testing.T) {
+			if s.Method == job.LoRA {
+				testutil.Extended(t)
+			}
 			s.BatchSize, s.MicroBatch, s.Steps = 6, 2, 6
 			s.MaxTargetLength = 2
 			train := func(out string, workers int, interrupt bool) *coordinator.Result {

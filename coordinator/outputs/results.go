@@ -106,7 +106,7 @@ func (w *writer) writeResults(best, last result) error {
 	if err != nil {
 		return err
 	}
-	if err := checkpoint.WritePrompt(filepath.Join(w.dir, "final.safetensors"), final); err != nil {
+	if err := checkpoint.WriteAdapter(filepath.Join(w.dir, "final.safetensors"), final); err != nil {
 		return err
 	}
 	return w.writePrompt(best)
@@ -118,7 +118,7 @@ func (w *writer) writePrompt(best result) error {
 	if err != nil {
 		return err
 	}
-	if err := checkpoint.WritePrompt(filepath.Join(w.dir, "prompt.safetensors"), p); err != nil {
+	if err := checkpoint.WriteAdapter(filepath.Join(w.dir, "prompt.safetensors"), p); err != nil {
 		return err
 	}
 	about, err := About(w.job.Spec, best.evaluation)
@@ -155,24 +155,24 @@ func About(spec job.Spec, evaluation *fsm.Evaluation) ([]checkpoint.Fact, error)
 }
 
 // prompt reads the prompt out of a trainer state.
-func (w *writer) prompt(r result) (checkpoint.Prompt, error) {
+func (w *writer) prompt(r result) (checkpoint.Adapter, error) {
 	params, err := w.blobs.Params(r.state, r.blob, w.job.Spec.Parameters)
 	if err != nil {
-		return checkpoint.Prompt{}, err
+		return checkpoint.Adapter{}, err
 	}
 	return PromptFile(w.job.Spec, r.step, params)
 }
 
 // PromptFile returns the content of prompt.safetensors for the given parameters. It is
 // deterministic, so clients and replicas produce identical files.
-func PromptFile(spec job.Spec, step ids.Step, params []float32) (checkpoint.Prompt, error) {
+func PromptFile(spec job.Spec, step ids.Step, params []float32) (checkpoint.Adapter, error) {
 	if want := spec.Parameters; len(params) != want {
-		return checkpoint.Prompt{}, fmt.Errorf("trainer state has %d parameters, want the prompt's %d",
+		return checkpoint.Adapter{}, fmt.Errorf("trainer state has %d parameters, want the prompt's %d",
 			len(params), want)
 	}
 	tasks, err := spec.Tasks()
 	if err != nil {
-		return checkpoint.Prompt{}, err
+		return checkpoint.Adapter{}, err
 	}
 	metadata := dataset.DescribeTasks(tasks, dataset.Template(spec.Template))
 	metadata["method"] = spec.Method

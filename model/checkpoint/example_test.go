@@ -41,7 +41,7 @@ func ExampleWrite() {
 }
 
 // A prompt file may hold A and B alone; the prompt is their product, a row per virtual token.
-func ExampleReadPrompt() {
+func ExampleReadAdapter() {
 	dir, err := os.MkdirTemp("", "checkpoint")
 	if err != nil {
 		log.Fatal(err)
@@ -54,7 +54,7 @@ func ExampleReadPrompt() {
 		log.Fatal(err)
 	}
 
-	prompt, err := checkpoint.ReadPrompt(path)
+	prompt, err := checkpoint.ReadAdapter(path)
 	if err != nil {
 		log.Fatal(err)
 	}

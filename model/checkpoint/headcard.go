@@ -6,7 +6,7 @@ import (
 )
 
 // describe lists the parts of the adapter for its model card.
-func (p Prompt) describe() string {
+func (p Adapter) describe() string {
 	var parts []string
 	if p.Length > 0 {
 		parts = append(parts, fmt.Sprintf("%d virtual tokens of dimension %d", p.Length, p.Dim))
@@ -22,7 +22,7 @@ func (p Prompt) describe() string {
 
 // headSnippet returns Python code that defines predict(**fields) for an adapter with a head, which
 // PEFT cannot apply by itself. base holds the Python arguments of from_pretrained.
-func headSnippet(p Prompt, base string) string {
+func headSnippet(p Adapter, base string) string {
 	var imports, lora, prompt string
 	if p.LoRA != nil {
 		imports, lora = "from peft import PeftModel\n", "model = PeftModel.from_pretrained(model, \"ADAPTER\")\n"

@@ -27,13 +27,13 @@ const (
 )
 
 // Weights returns the tensors that a model needs to apply the adapter.
-func (p Prompt) Weights() adapter.Weights {
+func (p Adapter) Weights() adapter.Weights {
 	return adapter.Weights{Prompt: p.Embeddings, LoRA: p.LoRA, Head: p.Head}
 }
 
 // Tensors returns the embeddings under the given name, the LoRA factors and the head, in the order
 // of a gradient.
-func (p Prompt) Tensors(embeddings string) (tensors []Factor) {
+func (p Adapter) Tensors(embeddings string) (tensors []Factor) {
 	if p.Length > 0 {
 		tensors = append(tensors, Factor{embeddings, []int{p.Length, p.Dim}, p.Embeddings})
 	}
@@ -52,7 +52,7 @@ func (p Prompt) Tensors(embeddings string) (tensors []Factor) {
 }
 
 // write writes tensors with p's metadata, extra, and the settings of the LoRA and the head.
-func (p Prompt) write(path string, tensors []Factor, extra map[string]string) error {
+func (p Adapter) write(path string, tensors []Factor, extra map[string]string) error {
 	metadata := p.withMetadata(extra)
 	if p.LoRA != nil {
 		metadata[keyAlpha] = fmt.Sprint(p.LoRA.Alpha)
@@ -69,7 +69,7 @@ func (p Prompt) write(path string, tensors []Factor, extra map[string]string) er
 
 // readParts reads the LoRA and the head, if any, and returns the names of the other tensors. config
 // may be nil.
-func (p *Prompt) readParts(f *File, config *peftConfig) (rest []string, err error) {
+func (p *Adapter) readParts(f *File, config *peftConfig) (rest []string, err error) {
 	for _, name := range slices.Sorted(slices.Values(f.names)) {
 		switch {
 		case name == headWeight:
@@ -99,7 +99,7 @@ func (p *Prompt) readParts(f *File, config *peftConfig) (rest []string, err erro
 	return rest, err
 }
 
-func (p *Prompt) readHead(f *File) error {
+func (p *Adapter) readHead(f *File) error {
 	w, err := readFactor(f, headWeight)
 	b, errBias := readFactor(f, headBias)
 	if err := cmp.Or(err, errBias, w.wantMatrix()); err != nil {
@@ -110,7 +110,7 @@ func (p *Prompt) readHead(f *File) error {
 	return nil
 }
 
-func (p *Prompt) readModule(f *File, name string) error {
+func (p *Adapter) readModule(f *File, name string) error {
 	a, errA := readFactor(f, name+loraA)
 	b, errB := readFactor(f, name+loraB)
 	if err := cmp.Or(errA, errB, a.wantMatrix(), b.wantMatrix()); err != nil {
@@ -130,7 +130,7 @@ const peftLoRA = "LORA"
 
 // loraConfig returns the adapter_config.json of a LoRA. It lists modules by their full names, which
 // describes any subset of the layers.
-func (p Prompt) loraConfig(base, revision *string) map[string]any {
+func (p Adapter) loraConfig(base, revision *string) map[string]any {
 	var targets []string
 	for _, m := range p.LoRA.Modules {
 		targets = append(targets, m.Name)

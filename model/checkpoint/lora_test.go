@@ -15,16 +15,17 @@ func TestAdapterPartsRoundTrip(t *testing.T) {
 		{Name: "encoder.block.0.layer.0.SelfAttention.o", Out: 2, In: 3, A: []float32{1, 2, 3}, B: []float32{4, 5}},
 	}}
 	head := &adapter.Head{Weight: []float32{1, 2, 3, 4}, Bias: []float32{5, 6}, MultiLabel: true}
-	for _, want := range []Prompt{
+	for _, want := range []Adapter{
 		{Dim: 2, LoRA: lora}, {Dim: 2, Head: head}, {Dim: 2, LoRA: lora, Head: head},
 		{Dim: 2, Length: 1, Embeddings: []float32{7, 8}, Head: head},
 	} {
 		dir, file := t.TempDir(), filepath.Join(t.TempDir(), "prompt.safetensors")
-		if err := errors.Join(WritePrompt(file, want), ExportPEFT(dir, want, "", []byte(`{"d_model":2}`))); err != nil {
+		err := errors.Join(WriteAdapter(file, want), ExportPEFT(dir, want, "", []byte(`{"d_model":2}`)))
+		if err != nil {
 			t.Fatal(err)
 		}
 		for _, path := range []string{file, dir} {
-			got, err := ReadPrompt(path)
+			got, err := ReadAdapter(path)
 			if got.Metadata = nil; err != nil || !reflect.DeepEqual(got, want) {
 				t.Errorf("%s in %s: got %+v, %v", want.describe(), path, got, err)
 			}

@@ -23,7 +23,7 @@ var metadataFacts = []Fact{
 }
 
 // card renders a model card that describes the prompt and how to load it.
-func card(p Prompt, baseModel string, about []Fact) []byte {
+func card(p Adapter, baseModel string, about []Fact) []byte {
 	var b strings.Builder
 	pipeline, tag, title := "text2text-generation", "prompt-tuning", "Soft prompt"
 	if p.Head != nil {

@@ -47,7 +47,7 @@ type peftConfig struct {
 // config is its config.json, which supplies the layer and head counts. The model card lists about
 // and the prompt's metadata. adapter_config.json is written after the weights, so PEFT never sees
 // an incomplete adapter.
-func ExportPEFT(dir string, p Prompt, baseModel string, config []byte, about ...Fact) error {
+func ExportPEFT(dir string, p Adapter, baseModel string, config []byte, about ...Fact) error {
 	if err := p.Validate(); err != nil {
 		return fmt.Errorf("export adapter %s: %w", dir, err)
 	}
@@ -149,7 +149,7 @@ func readAdapterConfig(dir string) (*peftConfig, error) {
 // encoderRows drops the unused decoder rows that PEFT stores in prompt_embeddings by default. Only
 // adapter_config.json records whether they are present. Without it, the prompt is accepted only if
 // ExportPEFT wrote it or its row count is odd.
-func (p *Prompt) encoderRows(a *peftConfig) error {
+func (p *Adapter) encoderRows(a *peftConfig) error {
 	if a == nil {
 		if p.Length%2 == 0 && p.Metadata["model_digest"] == "" {
 			return fmt.Errorf("%s is missing; add it to specify whether the %d rows of %s include decoder rows",

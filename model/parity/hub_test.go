@@ -48,7 +48,7 @@ func checkPublished(t *testing.T, want hubGolden) {
 	}
 	defer p.Close()
 	b, pre := p.Backbone(), p.Preprocessor()
-	prompt := checkpoint.Prompt{Length: want.PromptLength, Dim: b.Dim()}
+	prompt := checkpoint.Adapter{Length: want.PromptLength, Dim: b.Dim()}
 	for i := range prompt.Length * prompt.Dim {
 		prompt.Embeddings = append(prompt.Embeddings, float32(i*37%101-50)/8)
 	}

@@ -59,7 +59,7 @@ type Config struct {
 type Pipeline struct {
 	backbone *model.Backbone
 	pre      Preprocessor
-	prompt   checkpoint.Prompt
+	prompt   checkpoint.Adapter
 	schema   *Schema
 	logger   *slog.Logger
 }
@@ -79,9 +79,9 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	if err != nil {
 		return nil, err
 	}
-	var prompt checkpoint.Prompt
+	var prompt checkpoint.Adapter
 	if cfg.Prompt != "" {
-		if prompt, err = checkpoint.ReadPrompt(cfg.Prompt); err != nil {
+		if prompt, err = checkpoint.ReadAdapter(cfg.Prompt); err != nil {
 			return nil, err
 		}
 	}
@@ -151,7 +151,7 @@ func (cfg Config) openBackbone() (*model.Backbone, error) {
 
 // SetPrompt replaces the soft prompt, and the schema with the one in its metadata, without
 // reloading the model. The name identifies the prompt in messages.
-func (p *Pipeline) SetPrompt(name string, prompt checkpoint.Prompt) error {
+func (p *Pipeline) SetPrompt(name string, prompt checkpoint.Adapter) error {
 	schema, err := CheckPrompt(p.backbone, name, prompt, p.logger)
 	if err != nil {
 		return err
@@ -162,7 +162,7 @@ func (p *Pipeline) SetPrompt(name string, prompt checkpoint.Prompt) error {
 
 // CheckPrompt verifies that a prompt is valid for a model and returns the schema of its first task.
 // A prompt that was trained on different weights can still run, so that only logs a warning.
-func CheckPrompt(b *model.Backbone, name string, prompt checkpoint.Prompt, logger *slog.Logger) (*Schema, error) {
+func CheckPrompt(b *model.Backbone, name string, prompt checkpoint.Adapter, logger *slog.Logger) (*Schema, error) {
 	if prompt.Dim != b.Dim() {
 		return nil, fmt.Errorf("prompt %s: embedding size is %d, want %d, the d_model of model %s",
 			name, prompt.Dim, b.Dim(), b.Name())
@@ -172,7 +172,8 @@ func CheckPrompt(b *model.Backbone, name string, prompt checkpoint.Prompt, logge
 		return nil, fmt.Errorf("prompt %s: %w", name, err)
 	}
 	if h := prompt.Head; h != nil && len(h.Bias) != len(schema.Labels) {
-		return nil, fmt.Errorf("prompt %s: head has %d classes, want its task's %d", name, len(h.Bias), len(schema.Labels))
+		return nil, fmt.Errorf("prompt %s: head has %d classes, want its task's %d",
+			name, len(h.Bias), len(schema.Labels))
 	}
 	digest := b.Digest()
 	trained, loaded := prompt.Metadata["model_digest"], hex.EncodeToString(digest[:])
@@ -189,7 +190,7 @@ func (p *Pipeline) Backbone() *model.Backbone { return p.backbone }
 func (p *Pipeline) Preprocessor() Preprocessor { return p.pre }
 
 // Prompt returns the soft prompt, or the zero value if there is none. Callers must not modify it.
-func (p *Pipeline) Prompt() checkpoint.Prompt { return p.prompt }
+func (p *Pipeline) Prompt() checkpoint.Adapter { return p.prompt }
 
 // Schema returns the input fields and labels of the pipeline's task.
 func (p *Pipeline) Schema() *Schema { return p.schema }

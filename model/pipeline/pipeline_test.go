@@ -64,11 +64,11 @@ func TestSetPrompt(t *testing.T) {
 	if _, err := p.Row(row); err == nil {
 		t.Error("Row succeeded without a task")
 	}
-	if err := p.SetPrompt("p", checkpoint.Prompt{Length: 1, Dim: 1, Embeddings: []float32{0}}); err == nil {
+	if err := p.SetPrompt("p", checkpoint.Adapter{Length: 1, Dim: 1, Embeddings: []float32{0}}); err == nil {
 		t.Error("a prompt with the wrong embedding size was accepted")
 	}
 	dim := p.Backbone().Dim()
-	err := p.SetPrompt("p", checkpoint.Prompt{
+	err := p.SetPrompt("p", checkpoint.Adapter{
 		Length: 1, Dim: dim, Embeddings: make([]float32, dim),
 		Metadata: map[string]string{dataset.TaskKey: "cb", "model_digest": "00"},
 	})

@@ -116,7 +116,7 @@ func (g *Gradient) Tensors() ([]checkpoint.Tensor, error) {
 
 // factorGradients backpropagates the gradient of the embeddings to the prompt's factors, using the
 // same graph as training.
-func factorGradients(p checkpoint.Prompt, grad []float32) ([]checkpoint.Tensor, error) {
+func factorGradients(p checkpoint.Adapter, grad []float32) ([]checkpoint.Tensor, error) {
 	var tensors []checkpoint.Tensor
 	rest := grad
 	for _, t := range p.Tensors("prompt") {

@@ -86,11 +86,11 @@ func ExampleConfig_Continue() {
 	}
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "prompt.safetensors")
-	if err := checkpoint.WritePrompt(path, file); err != nil {
+	if err := checkpoint.WriteAdapter(path, file); err != nil {
 		log.Fatal(err)
 	}
 
-	read, err := checkpoint.ReadPrompt(path)
+	read, err := checkpoint.ReadAdapter(path)
 	if err != nil {
 		log.Fatal(err)
 	}

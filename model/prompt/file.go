@@ -13,12 +13,12 @@ import (
 const rowsTensor = "prompt"
 
 // File converts params to a saveable prompt that holds both the embeddings and the trained tensors.
-func (c Config) File(params []float32, metadata map[string]string) (checkpoint.Prompt, error) {
+func (c Config) File(params []float32, metadata map[string]string) (checkpoint.Adapter, error) {
 	rows, err := Embeddings(c, params)
 	if err != nil {
-		return checkpoint.Prompt{}, err
+		return checkpoint.Adapter{}, err
 	}
-	p := checkpoint.Prompt{Length: c.Length, Dim: c.Dim, Embeddings: rows, Metadata: metadata}
+	p := checkpoint.Adapter{Length: c.Length, Dim: c.Dim, Embeddings: rows, Metadata: metadata}
 	for _, t := range c.Tensors() {
 		if t.Name != rowsTensor {
 			data := params[t.Offset : t.Offset+t.Size()]
@@ -32,7 +32,7 @@ func (c Config) File(params []float32, metadata map[string]string) (checkpoint.P
 // FromFile finds the method whose tensors a prompt file holds, and returns its
 // configuration and parameters. A file with embeddings alone is "pt". It returns
 // false if no method has the file's factors.
-func FromFile(p checkpoint.Prompt) (c Config, params []float32, ok bool) {
+func FromFile(p checkpoint.Adapter) (c Config, params []float32, ok bool) {
 	shapes := map[string][]int{}
 	for _, f := range p.Factors {
 		shapes[f.Name] = f.Shape
@@ -55,7 +55,7 @@ func FromFile(p checkpoint.Prompt) (c Config, params []float32, ok bool) {
 
 // InitFromFile returns initial parameters from a saved prompt. If its method and sizes match c, its
 // parameters are used unchanged. Otherwise its embeddings are passed to Init.
-func (c Config) InitFromFile(p checkpoint.Prompt, s Initializer) ([]float32, error) {
+func (c Config) InitFromFile(p checkpoint.Adapter, s Initializer) ([]float32, error) {
 	if p.Dim != c.Dim || p.Length != c.Length {
 		return nil, fmt.Errorf("prompt is [%d %d], want [%d %d] (prompt length, d_model)",
 			p.Length, p.Dim, c.Length, c.Dim)

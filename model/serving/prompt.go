@@ -22,7 +22,7 @@ type Prompt struct {
 }
 
 // NewPrompt validates and copies a prompt. It shares the LoRA and the head, which must not change.
-func NewPrompt(file checkpoint.Prompt) (*Prompt, error) {
+func NewPrompt(file checkpoint.Adapter) (*Prompt, error) {
 	if err := file.Validate(); err != nil {
 		return nil, err
 	}

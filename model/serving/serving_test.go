@@ -31,9 +31,9 @@ func open(t *testing.T) *model.Backbone {
 }
 
 // files are prompt files of several methods.
-func files(t *testing.T, n int) []checkpoint.Prompt {
+func files(t *testing.T, n int) []checkpoint.Adapter {
 	t.Helper()
-	list := make([]checkpoint.Prompt, n)
+	list := make([]checkpoint.Adapter, n)
 	for i := range list {
 		method := []string{"dpt", "pt"}[i%2]
 		c := prompt.Config{Method: method, Dim: testmodel.DModel, Length: 3 + i%3}
@@ -120,7 +120,7 @@ func TestConcurrentQueries(t *testing.T) {
 	list := files(t, 5)
 	type question struct {
 		Query
-		file checkpoint.Prompt
+		file checkpoint.Adapter
 	}
 	r := rand.New(rand.NewPCG(1, 2))
 	ids := func(n int) []int32 {

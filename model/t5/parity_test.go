@@ -56,7 +56,7 @@ func openGolden(t *testing.T, version string) golden {
 	}
 	g.maxNew = batch.Max
 	readJSON(t, filepath.Join(g.dir, "expected.json"), &g.want)
-	p, err := checkpoint.ReadPrompt(filepath.Join(g.dir, "prompt.safetensors"))
+	p, err := checkpoint.ReadAdapter(filepath.Join(g.dir, "prompt.safetensors"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -74,12 +74,12 @@ func WriteFile(t *testing.T, dir, name, text string) string {
 }
 
 // NewPrompt returns a small, deterministic DPT prompt for the model in ModelDir.
-func NewPrompt(t *testing.T) checkpoint.Prompt {
+func NewPrompt(t *testing.T) checkpoint.Adapter {
 	t.Helper()
 	return NewPromptWithDim(t, testmodel.DModel)
 }
 
-func NewPromptWithDim(t *testing.T, dim int) checkpoint.Prompt {
+func NewPromptWithDim(t *testing.T, dim int) checkpoint.Adapter {
 	t.Helper()
 	cfg := prompt.Config{Method: "dpt", Dim: dim, Length: 5, Bottleneck: 3}
 	params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 0.7})
@@ -89,7 +89,7 @@ func NewPromptWithDim(t *testing.T, dim int) checkpoint.Prompt {
 	return PromptFromParams(t, cfg, params)
 }
 
-func PromptFromParams(t *testing.T, cfg prompt.Config, params []float32) checkpoint.Prompt {
+func PromptFromParams(t *testing.T, cfg prompt.Config, params []float32) checkpoint.Adapter {
 	t.Helper()
 	p, err := cfg.File(params, map[string]string{"task": "copa", "template": "t5"})
 	if err != nil {
@@ -98,10 +98,10 @@ func PromptFromParams(t *testing.T, cfg prompt.Config, params []float32) checkpo
 	return p
 }
 
-func WritePrompt(t *testing.T, dir, name string, p checkpoint.Prompt) string {
+func WritePrompt(t *testing.T, dir, name string, p checkpoint.Adapter) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
-	if err := checkpoint.WritePrompt(path, p); err != nil {
+	if err := checkpoint.WriteAdapter(path, p); err != nil {
 		t.Fatal(err)
 	}
 	return path

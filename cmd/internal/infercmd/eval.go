@@ -153,7 +153,7 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 // metadata.
 func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error) {
 	if f.prompt != "" {
-		p, err := checkpoint.ReadPrompt(f.prompt)
+		p, err := checkpoint.ReadAdapter(f.prompt)
 		if err != nil {
 			return nil, err
 		}

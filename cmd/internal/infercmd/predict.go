@@ -137,7 +137,7 @@ func flagValue(args []string, name string) (value string) {
 func loadSchema(prompt, task, template string) (*pipeline.Schema, error) {
 	var metadata map[string]string
 	if prompt != "" && models.CheckPrompt(prompt) == nil {
-		p, err := checkpoint.ReadPrompt(prompt)
+		p, err := checkpoint.ReadAdapter(prompt)
 		if err != nil {
 			return nil, err
 		}

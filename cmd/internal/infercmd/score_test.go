@@ -96,14 +96,14 @@ func TestScoreGradient(t *testing.T) {
 	dir := t.TempDir()
 	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", manyPairs(maxBatchSize+1))
 	const dim = testmodel.DModel
-	loss := func(p checkpoint.Prompt, more ...string) float64 {
+	loss := func(p checkpoint.Adapter, more ...string) float64 {
 		path := cmdtest.WritePrompt(t, dir, "p.safetensors", p)
 		out := cmdtest.MustRun(t, nil, append([]string{"score", "--data", data, "--prompt", path}, more...)...)
 		scores := cmdtest.JSONLines[score](t, out)
 		return scores[len(scores)-1].Loss
 	}
 	// slope checks that the directional derivative along the gradient equals its squared norm.
-	slope := func(what string, grad, from []float32, at func(params []float32) checkpoint.Prompt) {
+	slope := func(what string, grad, from []float32, at func(params []float32) checkpoint.Adapter) {
 		t.Helper()
 		var norm2 float64
 		for _, v := range grad {
@@ -148,12 +148,12 @@ func TestScoreGradient(t *testing.T) {
 				t.Fatalf("%s: %s has shape %v, want %v", cfg.Method, w.Name, got.Shape, w.Shape)
 			}
 		}
-		slope(cfg.Method+", prompt", grad["prompt"].Data, p.Embeddings, func(rows []float32) checkpoint.Prompt {
-			return checkpoint.Prompt{Length: p.Length, Dim: p.Dim, Embeddings: rows}
+		slope(cfg.Method+", prompt", grad["prompt"].Data, p.Embeddings, func(rows []float32) checkpoint.Adapter {
+			return checkpoint.Adapter{Length: p.Length, Dim: p.Dim, Embeddings: rows}
 		})
 		if len(all) > 0 {
 			slope(cfg.Method+", all that is trained", all, params,
-				func(params []float32) checkpoint.Prompt { return cmdtest.PromptFromParams(t, cfg, params) })
+				func(params []float32) checkpoint.Adapter { return cmdtest.PromptFromParams(t, cfg, params) })
 		}
 	}
 }

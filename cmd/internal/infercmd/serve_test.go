@@ -20,7 +20,7 @@ import (
 )
 
 // newTaskPrompt is newPrompt for a task.
-func newTaskPrompt(t *testing.T, name string) checkpoint.Prompt {
+func newTaskPrompt(t *testing.T, name string) checkpoint.Adapter {
 	t.Helper()
 	task, err := dataset.Lookup(name)
 	if err != nil {

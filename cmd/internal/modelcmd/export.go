@@ -135,9 +135,9 @@ func (f *exportFlags) check(cmd *cli.Command) error {
 // read returns the prompt, its base model's name and the facts for its model card.
 func (f *exportFlags) read(
 	ctx context.Context, std cli.IO,
-) (p checkpoint.Prompt, baseModel string, about []checkpoint.Fact, err error) {
+) (p checkpoint.Adapter, baseModel string, about []checkpoint.Fact, err error) {
 	if f.prompt != "" {
-		p, err = checkpoint.ReadPrompt(f.prompt)
+		p, err = checkpoint.ReadAdapter(f.prompt)
 		return p, "", nil, err
 	}
 	var answer *coordpb.JobPrompt
@@ -158,7 +158,7 @@ func (f *exportFlags) read(
 }
 
 // writePrompt writes a prompt file to --out.
-func (f *exportFlags) writePrompt(p checkpoint.Prompt) error {
+func (f *exportFlags) writePrompt(p checkpoint.Adapter) error {
 	info, err := os.Stat(f.out)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -169,7 +169,7 @@ func (f *exportFlags) writePrompt(p checkpoint.Prompt) error {
 	case !f.force:
 		return fmt.Errorf("export to %s: the file exists; choose a new file or pass --force", f.out)
 	}
-	return checkpoint.WritePrompt(f.out, p)
+	return checkpoint.WriteAdapter(f.out, p)
 }
 
 // writeDir creates --out atomically. With --force, a non-empty directory is updated in place.

@@ -82,7 +82,7 @@ func TestExportRequiresOneSource(t *testing.T) {
 	}
 }
 
-func checkAdapter(t *testing.T, dir string, p checkpoint.Prompt, base string) {
+func checkAdapter(t *testing.T, dir string, p checkpoint.Adapter, base string) {
 	t.Helper()
 	data := testutil.ReadFile(t, dir, "adapter_config.json")
 	var config struct {
@@ -97,7 +97,7 @@ func checkAdapter(t *testing.T, dir string, p checkpoint.Prompt, base string) {
 	if config.Base != base || config.Type != "PROMPT_TUNING" || config.Tokens != p.Length || config.Dim != p.Dim {
 		t.Errorf("adapter_config.json: %+v", config)
 	}
-	got, err := checkpoint.ReadPrompt(filepath.Join(dir, "adapter_model.safetensors"))
+	got, err := checkpoint.ReadAdapter(filepath.Join(dir, "adapter_model.safetensors"))
 	if err != nil {
 		t.Fatal(err)
 	}

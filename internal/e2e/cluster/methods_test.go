@@ -38,7 +38,7 @@ func TestMethodsTrain(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p, err := checkpoint.ReadPrompt(filepath.Join(one, "final.safetensors"))
+			p, err := checkpoint.ReadAdapter(filepath.Join(one, "final.safetensors"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -55,7 +55,7 @@ func TestMethodsTrain(t *testing.T) {
 					t.Errorf("%s is as it was before training", part.Name)
 				}
 			}
-			adapter, err := checkpoint.ReadPrompt(filepath.Join(one, "adapter"))
+			adapter, err := checkpoint.ReadAdapter(filepath.Join(one, "adapter"))
 			if err != nil || adapter.Length != s.PromptLength {
 				t.Errorf("adapter: %v", err)
 			}

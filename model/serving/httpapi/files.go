@@ -168,7 +168,7 @@ func (f *Files) read(name, path string) error {
 	if filepath.Base(file) == "prompt.safetensors" {
 		from = file
 	}
-	p, err := checkpoint.ReadPrompt(from)
+	p, err := checkpoint.ReadAdapter(from)
 	if err != nil {
 		return err
 	}

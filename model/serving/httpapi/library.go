@@ -79,7 +79,7 @@ func CheckName(name string) error {
 }
 
 // Set adds or replaces a prompt. Requests in flight keep using the previous version.
-func (l *Library) Set(name, from string, file checkpoint.Prompt) error {
+func (l *Library) Set(name, from string, file checkpoint.Adapter) error {
 	if err := CheckName(name); err != nil {
 		return err
 	}

@@ -31,7 +31,7 @@ var modelDir string
 func TestMain(m *testing.M) { os.Exit(testmodel.Main(m, &modelDir)) }
 
 // newPrompt is a prompt for the tasks, drawn from a seed.
-func newPrompt(t *testing.T, seed uint64, tasks ...string) checkpoint.Prompt {
+func newPrompt(t *testing.T, seed uint64, tasks ...string) checkpoint.Adapter {
 	t.Helper()
 	c := prompt.Config{Method: "dpt", Dim: testmodel.DModel, Length: 5, Bottleneck: 3}
 	params, err := c.Init(prompt.Initializer{Seed: seed, Std: 0.7})
@@ -138,7 +138,7 @@ const cbRow = `{"premise":"It rains.","hypothesis":"It is wet."}`
 func TestEndpoints(t *testing.T) {
 	f := serve(t, nil)
 	file := newPrompt(t, 1, "cb")
-	for name, p := range map[string]checkpoint.Prompt{
+	for name, p := range map[string]checkpoint.Adapter{
 		"one": file, "two": newPrompt(t, 2, "cb", "rte"), "free": newPrompt(t, 3),
 	} {
 		if err := f.Library.Set(name, "test", p); err != nil {
@@ -223,7 +223,7 @@ func TestEndpoints(t *testing.T) {
 
 func TestBadRequests(t *testing.T) {
 	f := serve(t, nil)
-	for name, p := range map[string]checkpoint.Prompt{"cb": newPrompt(t, 1, "cb", "rte"), "free": newPrompt(t, 3)} {
+	for name, p := range map[string]checkpoint.Adapter{"cb": newPrompt(t, 1, "cb", "rte"), "free": newPrompt(t, 3)} {
 		if err := f.Library.Set(name, "test", p); err != nil {
 			t.Fatal(err)
 		}
@@ -297,12 +297,12 @@ func TestTokens(t *testing.T) {
 func TestFiles(t *testing.T) {
 	f := serve(t, nil)
 	dir := t.TempDir()
-	write := func(name string, p checkpoint.Prompt) {
+	write := func(name string, p checkpoint.Adapter) {
 		t.Helper()
 		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := checkpoint.WritePrompt(filepath.Join(dir, name), p); err != nil {
+		if err := checkpoint.WriteAdapter(filepath.Join(dir, name), p); err != nil {
 			t.Fatal(err)
 		}
 	}

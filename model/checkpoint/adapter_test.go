@@ -13,8 +13,8 @@ import (
 )
 
 // dpt returns a 3×2 prompt with bottleneck 1.
-func dpt() Prompt {
-	return Prompt{
+func dpt() Adapter {
+	return Adapter{
 		Length: 3, Dim: 2,
 		Factors:    []Factor{{"A", []int{2, 1}, []float32{2, 3}}, {"B", []int{1, 3}, []float32{1, 10, 100}}},
 		Embeddings: []float32{2, 3, 20, 30, 200, 300},
@@ -28,11 +28,11 @@ func TestPromptRoundTrip(t *testing.T) {
 	plain.Factors = nil
 	other := plain
 	other.Factors = []Factor{{"mlp.bias", []int{4}, []float32{1, 2, 3, 4}}, {"table", []int{1, 2}, []float32{5, 6}}}
-	for _, want := range []Prompt{dpt(), plain, other} {
-		if err := WritePrompt(path, want); err != nil {
+	for _, want := range []Adapter{dpt(), plain, other} {
+		if err := WriteAdapter(path, want); err != nil {
 			t.Fatal(err)
 		}
-		got, err := ReadPrompt(path)
+		got, err := ReadAdapter(path)
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("read %+v, want %+v (%v)", got, want, err)
 		}
@@ -70,7 +70,7 @@ func TestReadPromptForms(t *testing.T) {
 			if err := Write(path, c.tensors, nil); err != nil {
 				t.Fatal(err)
 			}
-			p, err := ReadPrompt(path)
+			p, err := ReadAdapter(path)
 			if c.err != "" {
 				if err == nil || !strings.Contains(err.Error(), c.err) ||
 					!strings.HasPrefix(err.Error(), "read "+path+": ") {
@@ -98,17 +98,17 @@ func bf16(v []float32) []byte {
 
 func TestWritePromptRefuses(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "p.safetensors")
-	for want, change := range map[string]func(*Prompt){
-		"tensor prompt: 6 elements, want 8": func(p *Prompt) { p.Length = 4 },
-		"tensor A: 2 elements, want 4":      func(p *Prompt) { p.Factors[0].Shape = []int{2, 2} },
-		"tensor A: factors must be sorted":  func(p *Prompt) { slices.Reverse(p.Factors) },
-		"tensor prompt: factors must be":    func(p *Prompt) { p.Factors[1].Name = "prompt" },
-		"want both positive":                func(p *Prompt) { p.Dim = 0 },
-		"element 0 is NaN":                  func(p *Prompt) { p.Factors[1].Data[0] = float32(math.NaN()) },
+	for want, change := range map[string]func(*Adapter){
+		"tensor prompt: 6 elements, want 8": func(p *Adapter) { p.Length = 4 },
+		"tensor A: 2 elements, want 4":      func(p *Adapter) { p.Factors[0].Shape = []int{2, 2} },
+		"tensor A: factors must be sorted":  func(p *Adapter) { slices.Reverse(p.Factors) },
+		"tensor prompt: factors must be":    func(p *Adapter) { p.Factors[1].Name = "prompt" },
+		"want both positive":                func(p *Adapter) { p.Dim = 0 },
+		"element 0 is NaN":                  func(p *Adapter) { p.Factors[1].Data[0] = float32(math.NaN()) },
 	} {
 		p := dpt()
 		change(&p)
-		if err := WritePrompt(path, p); err == nil || !strings.Contains(err.Error(), want) {
+		if err := WriteAdapter(path, p); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want one with %q", err, want)
 		}
 	}
@@ -150,7 +150,7 @@ func TestExportPEFT(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("configuration %v, want %v", got, want)
 	}
-	back, err := ReadPrompt(filepath.Join(dir, "adapter_model.safetensors"))
+	back, err := ReadAdapter(filepath.Join(dir, "adapter_model.safetensors"))
 	if err != nil || !slices.Equal(back.Embeddings, p.Embeddings) || back.Length != 3 ||
 		back.Metadata["format"] != "pt" {
 		t.Errorf("read back %+v (%v)", back, err)
@@ -212,7 +212,7 @@ func TestImportPEFT(t *testing.T) {
 				"adapter_config.json":       []byte(c.config),
 			})
 			for _, path := range []string{dir, filepath.Join(dir, "adapter_model.safetensors")} {
-				p, err := ReadPrompt(path)
+				p, err := ReadAdapter(path)
 				if c.err != "" {
 					if err == nil || !strings.Contains(err.Error(), c.err) {
 						t.Errorf("error %v, want one with %q", err, c.err)

@@ -22,9 +22,9 @@ const (
 	tensorPEFT   = "prompt_embeddings"
 )
 
-// Prompt is an adapter for a model whose d_model is Dim (e). It has at least one of three parts: a
+// Adapter adapts a frozen model whose d_model is Dim (e). It has at least one of three parts: a
 // soft prompt of Length (c) embeddings, LoRA factors and a classification head.
-type Prompt struct {
+type Adapter struct {
 	Length     int
 	Dim        int
 	Embeddings []float32         // c×e, row-major: row i is virtual token i
@@ -43,7 +43,7 @@ type Factor struct {
 }
 
 // Factor returns the named factor.
-func (p Prompt) Factor(name string) (Factor, bool) {
+func (p Adapter) Factor(name string) (Factor, bool) {
 	for _, f := range p.Factors {
 		if f.Name == name {
 			return f, true
@@ -53,7 +53,7 @@ func (p Prompt) Factor(name string) (Factor, bool) {
 }
 
 // Validate checks that the sizes are consistent and all values are finite.
-func (p Prompt) Validate() error {
+func (p Adapter) Validate() error {
 	if err := errors.Join(p.LoRA.Validate(), p.Head.Validate(p.Dim)); err != nil {
 		return err
 	}
@@ -84,36 +84,36 @@ func (p Prompt) Validate() error {
 	return nil
 }
 
-// WritePrompt writes p to path as safetensors, atomically: "prompt" [c,e] and
+// WriteAdapter writes p to path as safetensors, atomically: "prompt" [c,e] and
 // the factors under their names.
-func WritePrompt(path string, p Prompt) error {
+func WriteAdapter(path string, p Adapter) error {
 	if err := p.Validate(); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	return p.write(path, append(p.Tensors(tensorPrompt), p.Factors...), nil)
 }
 
-// ReadPrompt reads a file written by WritePrompt. It also accepts a file with only "prompt", a file
+// ReadAdapter reads a file written by WriteAdapter. It also accepts a file with only "prompt", a file
 // with only "A" and "B", and a PEFT prompt-tuning or LoRA adapter (its directory or weights file).
 // Tensors may be F32, F16, BF16 or F64.
-func ReadPrompt(path string) (Prompt, error) {
+func ReadAdapter(path string) (Adapter, error) {
 	var config *peftConfig
 	if dir, ok := adapterDir(path); ok {
 		var err error
 		if config, err = readAdapterConfig(dir); err != nil {
-			return Prompt{}, fmt.Errorf("read %s: %w", path, err)
+			return Adapter{}, fmt.Errorf("read %s: %w", path, err)
 		}
 		if dir == path {
 			if path, err = adapterFile(dir); err != nil {
-				return Prompt{}, err
+				return Adapter{}, err
 			}
 		}
 	}
 	f, err := Open(path)
 	if err != nil {
-		return Prompt{}, err
+		return Adapter{}, err
 	}
-	p, err := readPrompt(f, config)
+	p, err := readAdapter(f, config)
 	if err == nil && f.Has(tensorPEFT) {
 		err = p.encoderRows(config)
 	}
@@ -121,7 +121,7 @@ func ReadPrompt(path string) (Prompt, error) {
 		err = p.Validate()
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
-		return Prompt{}, fmt.Errorf("read %s: %w", path, err)
+		return Adapter{}, fmt.Errorf("read %s: %w", path, err)
 	}
 	return p, nil
 }
@@ -158,8 +158,8 @@ func adapterFile(dir string) (string, error) {
 		dir, adapterWeights, adapterTorch)
 }
 
-func readPrompt(f *File, config *peftConfig) (Prompt, error) {
-	p := Prompt{Metadata: f.Metadata()}
+func readAdapter(f *File, config *peftConfig) (Adapter, error) {
+	p := Adapter{Metadata: f.Metadata()}
 	names, err := p.readParts(f, config)
 	if err != nil || len(names) == 0 && len(f.names) > 0 {
 		return p, err
@@ -262,7 +262,7 @@ func product(a, b []float32, e, k, c int) []float32 {
 }
 
 // withMetadata returns a copy of p's metadata with extra added.
-func (p Prompt) withMetadata(extra map[string]string) map[string]string {
+func (p Adapter) withMetadata(extra map[string]string) map[string]string {
 	m := maps.Clone(p.Metadata)
 	if m == nil {
 		m = make(map[string]string)
