@@ -121,6 +121,9 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 				return nil, err
 			}
 		}
+		if t.linearHead && template != dataset.T5 {
+			j.Untuned.instruct(tasks[0].Labels(template))
+		}
 	}
 
 	// The mixture defaults apply only to multi-task jobs.

@@ -106,6 +106,15 @@ func (j *Job) loadEvalSet(fsys fs.FS, tmpl dataset.Template, s *Settings, logger
 	return set, nil
 }
 
+// instruct prefixes each source with the labels. A head's input is usually bare text, from which the
+// untuned model could not infer the task.
+func (s *EvalSet) instruct(labels []string) {
+	for i := range s.examples {
+		e := &s.examples[i]
+		e.Source = "Is the following text " + strings.Join(labels, " or ") + "? " + e.Source
+	}
+}
+
 // Len returns the number of examples.
 func (s *EvalSet) Len() int { return len(s.examples) }
 

@@ -30,7 +30,8 @@ os.environ["OMP_NUM_THREADS"] = "1"
 RUNS = {
     "banking77-dpt": ("banking77", "", True),
     "banking77-lora": ("banking77", "--method lora", True),
-    "banking77-head": ("banking77", "--method head", True),
+    "banking77-dpt-300": ("banking77", "--steps 300 --eval-every 150", False),
+    "banking77-head-300": ("banking77", "--method head --steps 300 --eval-every 150", False),
     "poem-dpt": ("poem", "", True),
     "disfl-dpt": ("disfl", "--steps 60 --eval-every 60", False),
     "disfl-lora": ("disfl", "--method lora --steps 30 --eval-every -1 --micro-batch 16", False),
@@ -219,7 +220,23 @@ def disfl_peft():
     return result
 
 
-OTHERS = {"baselines": baselines, "parity": parity, "disfl-peft": disfl_peft}
+def plot():
+    """Draws validation accuracy against CPU time, which is apportioned to evaluations by step."""
+    import matplotlib.pyplot as plt
+    plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "0"})
+    _, ax = plt.subplots(figsize=(7, 3.5), layout="tight")
+    for path in sorted(HERE.glob("banking77-*.json")):
+        run = json.loads(path.read_text())
+        minutes = [run["cpu_seconds"] / 60 * e["step"] / run["steps"] for e in run["validation"]]
+        ax.plot(minutes, [e["accuracy"] for e in run["validation"]], "o-", label=run["flags"] or "no flags (DPT)")
+    svm = json.loads((HERE / "baselines.json").read_text())["banking77-svm-unweighted"]
+    ax.axhline(svm["val"]["accuracy"], color="gray", linestyle="--", label="TF-IDF + SVM")
+    ax.set(title="Banking77", xlabel="CPU minutes (prorated by step)", ylabel="validation accuracy (%)", xlim=0)
+    ax.legend()
+    plt.savefig(HERE / "banking77.svg", metadata={"Date": None})
+
+
+OTHERS = {"baselines": baselines, "parity": parity, "disfl-peft": disfl_peft, "plot": plot}
 
 if __name__ == "__main__":
     if len(sys.argv) < 4:
