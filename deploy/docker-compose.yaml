@@ -21,7 +21,6 @@ services:
       - --out=/var/lib/dpt/runs
       - --data-dir=/var/lib/dpt/state
       - --http=0.0.0.0:9090
-      - --http-plain
     environment:
       HF_HOME: /var/lib/dpt/hub
     ports:

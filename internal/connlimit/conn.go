@@ -99,7 +99,7 @@ func (c *Conn) expire() {
 // Read implements net.Conn. A pending connection that has used its allowance blocks until it is
 // admitted.
 func (c *Conn) Read(p []byte) (int, error) {
-	admitted := c.isAdmitted()
+	admitted := c.listener.fair || c.isAdmitted()
 	if !admitted && c.allowance <= 0 {
 		select {
 		case <-c.admitted:

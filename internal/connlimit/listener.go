@@ -5,6 +5,7 @@ package connlimit
 
 import (
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -29,6 +30,7 @@ type Options struct {
 type Listener struct {
 	net.Listener
 	options Options
+	fair    bool // fair disables the read allowance; see Fair.
 
 	mu        sync.Mutex // mu guards the fields below.
 	pending   map[*Conn]struct{}
@@ -39,6 +41,14 @@ type Listener struct {
 // Listen wraps l with the given limits.
 func Listen(l net.Listener, o Options) *Listener {
 	return &Listener{Listener: l, options: o, pending: map[*Conn]struct{}{}}
+}
+
+// Fair limits l to n connections for a protocol that has no handshake and enforces its own deadlines,
+// such as HTTP. At the limit, it evicts a connection from the origin that has the most.
+func Fair(l net.Listener, n int, logger *slog.Logger) net.Listener {
+	limited := Listen(l, Options{MaxPending: n, HandshakeTimeout: math.MaxInt64, Logger: logger})
+	limited.fair = true
+	return limited
 }
 
 // Accept implements net.Listener. The connection is a *Conn.
@@ -88,7 +98,7 @@ func (l *Listener) Close() error {
 	l.closed = true
 	var silent []*Conn
 	for c := range l.pending {
-		if !c.called {
+		if !c.called && !l.fair {
 			silent = append(silent, c)
 		}
 	}

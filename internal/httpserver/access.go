@@ -2,13 +2,11 @@ package httpserver
 
 import (
 	"crypto/subtle"
-	"fmt"
 	"net"
 	"net/http"
-	"os"
-	"strings"
 
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/httpguard"
 )
 
 // access enforces the rules in the package documentation.
@@ -17,20 +15,6 @@ type access struct {
 	plain    bool
 	insecure bool
 	host     string
-}
-
-// withHeaders disables MIME sniffing, caching, framing and scripts. Handlers may override the
-// headers.
-func withHeaders(h http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		header := w.Header()
-		header.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
-		header.Set("X-Frame-Options", "DENY")
-		header.Set("X-Content-Type-Options", "nosniff")
-		header.Set("Referrer-Policy", "no-referrer")
-		header.Set("Cache-Control", "no-store")
-		h.ServeHTTP(w, r)
-	})
 }
 
 // forProbes protects the health and metrics endpoints, which accept any valid certificate.
@@ -46,7 +30,7 @@ func (a access) forProbes(h http.Handler) http.Handler {
 
 // forUsers applies the same authorization as the jobs service.
 func (a access) forUsers(h http.Handler) http.Handler {
-	return guard(a.host, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return httpguard.CheckHost(a.host, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.TLS != nil: // The handshake verified the certificate.
 			if err := a.secure.Policy().Check(r.TLS.PeerCertificates[0], auth.User); err != nil {
@@ -56,7 +40,7 @@ func (a access) forUsers(h http.Handler) http.Handler {
 		case a.secure.Enabled():
 			forbid(w, "use HTTPS with a client certificate that has the user role")
 			return
-		case !a.insecure && !fromLoopback(r):
+		case (a.plain || !a.insecure) && !fromLoopback(r): // A port that is open for probes grants nothing else.
 			forbid(w, "remote access requires TLS; enable it or connect through a tunnel")
 			return
 		}
@@ -71,34 +55,6 @@ func fromLoopback(r *http.Request) bool {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	ip := net.ParseIP(host)
 	return err == nil && ip != nil && ip.IsLoopback()
-}
-
-// guard protects against cross-site request forgery and DNS rebinding.
-func guard(host string, h http.Handler) http.Handler {
-	h = http.NewCrossOriginProtection().Handler(h)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.TLS == nil && !trustedHost(r.Host, host) {
-			http.Error(w, fmt.Sprintf("got host %q, want localhost or this server's IP address", r.Host),
-				http.StatusMisdirectedRequest)
-			return
-		}
-		h.ServeHTTP(w, r)
-	})
-}
-
-// trustedHost reports whether a Host header cannot belong to a third-party site: it is an IP
-// address, a single-label name, a .localhost name, this machine's name or the listen host.
-func trustedHost(hostport, listening string) bool {
-	host := hostport
-	if h, _, err := net.SplitHostPort(hostport); err == nil {
-		host = h
-	}
-	host = strings.ToLower(strings.TrimSuffix(strings.Trim(host, "[]"), "."))
-	if host == "" || net.ParseIP(host) != nil || !strings.Contains(host, ".") || strings.HasSuffix(host, ".localhost") {
-		return host != ""
-	}
-	own, err := os.Hostname()
-	return strings.EqualFold(host, listening) || err == nil && strings.EqualFold(host, own)
 }
 
 // RequireKey admits only browsers that have opened a URL with ?key=key, and stores the key in a

@@ -1,7 +1,6 @@
 // Package httpserver serves a process's monitoring endpoints and web pages.
 //
-// ↵       /healthz       200 while the process is alive
-//
+//	/healthz       200 while the process is alive
 //	/readyz        200 if all checks pass, otherwise 503 with the reasons
 //	/metrics       Prometheus metrics
 //	/debug/pprof/  Go profiles, if enabled
@@ -13,5 +12,5 @@
 //
 // HTTP and HTTPS share one port. Health checks and metrics are open to loopback clients, to any
 // valid certificate and, with [Config.PlainProbes], to all clients. Other pages require the user
-// role if TLS is enabled, and otherwise a loopback client or [Config.Insecure].
+// role if TLS is enabled, and otherwise a loopback client or [Config.Insecure] without PlainProbes.
 package httpserver

@@ -17,18 +17,18 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"golang.org/x/net/netutil"
 
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/connlimit"
 	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/httpguard"
 )
 
 const (
 	// maxConnections reserves file descriptors for training traffic.
 	maxConnections = 1024
-	// headerTimeout bounds the wait for a request's header, and for the first byte of a connection.
-	headerTimeout = 10 * time.Second
-	idleTimeout   = 2 * time.Minute
+	// handlerTimeout allows for a prediction that must load its model first.
+	handlerTimeout = 5 * time.Minute
 	// closeGrace is how long Close waits for in-flight requests.
 	closeGrace = time.Second
 	// maxScrapes limits concurrent scrapes.
@@ -62,7 +62,7 @@ type Config struct {
 	Host             string // Host is an additional name to accept in the Host header.
 	TLS              *auth.Transport
 	PlainProbes      bool // PlainProbes serves probes and metrics to remote clients without TLS.
-	Insecure         bool // Insecure serves everything to remote clients if TLS is disabled.
+	Insecure         bool // Insecure serves everything to remote clients unless TLS or PlainProbes is set.
 	Pprof            bool // Pprof enables /debug/pprof.
 	Logger           *slog.Logger
 }
@@ -82,14 +82,8 @@ func Start(l net.Listener, cfg Config) *Server {
 		registry:       prometheus.NewRegistry(),
 		cancelRequests: cancelRequests,
 	}
-	p.server = &http.Server{
-		Handler:           withHeaders(p.mux),
-		ReadHeaderTimeout: headerTimeout,
-		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    64 << 10,
-		BaseContext:       func(net.Listener) context.Context { return ctx },
-		ErrorLog:          slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
-	}
+	p.server = httpguard.NewServer(p.mux, handlerTimeout, logger)
+	p.server.BaseContext = func(net.Listener) context.Context { return ctx }
 	p.mux.Handle("GET /healthz", a.forProbes(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintln(w, "ok")
 	})))
@@ -109,7 +103,7 @@ func Start(l net.Listener, cfg Config) *Server {
 
 // start serves HTTP and, if TLS is enabled, HTTPS on the same port.
 func (p *Server) start() {
-	l := netutil.LimitListener(p.listener, maxConnections)
+	l := connlimit.Fair(p.listener, maxConnections, p.logger)
 	serve := func(l net.Listener) {
 		p.serving.Go(func() {
 			if err := p.server.Serve(l); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {

@@ -1,12 +1,15 @@
 package httpserver
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -172,6 +175,7 @@ func TestAccess(t *testing.T) {
 		{"plain, elsewhere", Config{PlainProbes: true}, "http", remote, client(), 200, 200, 403},
 		{"plain, here", Config{PlainProbes: true}, "http", "127.0.0.1", client(), 200, 200, 200},
 		{"insecure", Config{Insecure: true}, "http", remote, client(), 200, 200, 200},
+		{"insecure probes", Config{Insecure: true, PlainProbes: true}, "http", remote, client(), 200, 200, 403},
 		{"TLS, plain text", withTLS, "http", remote, client(), 403, 403, 403},
 		{"TLS, plain text, here", withTLS, "http", "127.0.0.1", client(), 200, 200, 403},
 		{"TLS, plain probes", Config{TLS: secure, PlainProbes: true}, "http", remote, client(), 200, 200, 403},
@@ -239,4 +243,43 @@ func TestClose(t *testing.T) {
 	if err := (*Server)(nil).Close(); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestStalledRequestsDoNotBlockProbes(t *testing.T) {
+	p := open(t, "127.0.0.1:0", Config{})
+	for range maxConnections + 8 {
+		c, err := net.Dial("tcp", p.Addr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		fmt.Fprint(c, "GET /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n")
+	}
+	if code, text := send(t, &http.Client{Timeout: 20 * time.Second}, "GET", p.URL()+"healthz", nil); code != 200 {
+		t.Errorf("got %d %q, want 200", code, text)
+	}
+}
+
+// No request from a remote client may reach a page on a port that is open for probes.
+func FuzzProbeAccess(f *testing.F) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		f.Fatal(err)
+	}
+	p := Start(l, Config{Insecure: true, PlainProbes: true})
+	defer p.Close()
+	p.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
+	f.Add("POST /jobs/cancel HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-For: 127.0.0.1\r\n\r\n")
+	f.Add("GET /metrics/%2e%2e/ HTTP/1.1\r\nHost: [::1]\r\n\r\n")
+	f.Fuzz(func(t *testing.T, raw string) {
+		r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(raw)))
+		if err != nil {
+			return
+		}
+		r.RemoteAddr = "192.0.2.1:1234"
+		w := httptest.NewRecorder()
+		if p.server.Handler.ServeHTTP(w, r); w.Code == http.StatusTeapot {
+			t.Error("the request reached a page")
+		}
+	})
 }

@@ -6,6 +6,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/dptune/dpt/internal/httpguard"
 )
 
 // recordTypeHandshake is the first byte of a TLS connection; no HTTP request begins with it.
@@ -43,7 +45,7 @@ func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 			pending.Store(conn, nil)
 			wg.Go(func() {
 				first := &peekedConn{Conn: conn, r: bufio.NewReaderSize(conn, 16)}
-				_ = conn.SetReadDeadline(time.Now().Add(headerTimeout))
+				_ = conn.SetReadDeadline(time.Now().Add(httpguard.HeaderTimeout))
 				b, err := first.r.Peek(1)
 				pending.Delete(conn)
 				if err != nil {

@@ -180,10 +180,8 @@ func (c *Client) send(
 		req.Header[k] = v
 	}
 	req.Header.Set("User-Agent", "dpt")
-	if c.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+c.Token) // net/http drops it on cross-host redirects.
-	}
 	client := *c.HTTP
+	client.Transport = tokenTransport{c}
 	if method == http.MethodHead {
 		client.CheckRedirect = withinHub
 	}
@@ -198,6 +196,23 @@ func (c *Client) send(
 		return nil, err
 	}
 	return nil, c.statusError(resp, r)
+}
+
+// tokenTransport adds the token to requests for the hub's scheme, host and port. It sees every
+// redirect, whereas net/http would forward the header to other ports and to subdomains.
+type tokenTransport struct{ *Client }
+
+func (t tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if hub, err := url.Parse(t.Endpoint); err == nil && t.Token != "" && origin(hub) == origin(r.URL) {
+		r = r.Clone(r.Context())
+		r.Header.Set("Authorization", "Bearer "+t.Token)
+	}
+	return cmp.Or(t.HTTP.Transport, http.DefaultTransport).RoundTrip(r)
+}
+
+func origin(u *url.URL) [3]string {
+	port := cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
+	return [3]string{u.Scheme, strings.ToLower(u.Hostname()), port}
 }
 
 // withinHub follows relative redirects, which indicate a renamed repository. It does not follow

@@ -22,7 +22,7 @@ type HTTP struct {
 func (f *HTTP) Bind(g *cli.Group) {
 	g.String(&f.addr, "http", "serve /healthz, /readyz, /metrics and a coordinator's dashboard on `ADDRESS`; port 0 "+
 		"picks a free port", cli.HostPort).DefaultText("none")
-	g.Bool(&f.plain, "http-plain", "serve health checks and metrics to remote clients without TLS")
+	g.Bool(&f.plain, "http-plain", "serve only health checks and metrics to remote clients without TLS")
 	g.Bool(&f.pprof, "http-pprof", "serve Go profiles at /debug/pprof")
 }
 

@@ -15,8 +15,8 @@ import (
 )
 
 // Members implements coordpb.ReplicasServer.
-func (srv *Server) Members(context.Context, *coordpb.ListReplicas) (*coordpb.ReplicaList, error) {
-	return srv.changeMembers(func([]replica.Member) (func() error, error) { return nil, nil })
+func (srv *Server) Members(ctx context.Context, _ *coordpb.ListReplicas) (*coordpb.ReplicaList, error) {
+	return srv.changeMembers(ctx, func([]replica.Member) (func() error, error) { return nil, nil })
 }
 
 // Add implements coordpb.ReplicasServer.
@@ -27,7 +27,7 @@ func (srv *Server) Add(ctx context.Context, m *coordpb.AddReplica) (*coordpb.Rep
 		return nil, status.Errorf(codes.InvalidArgument,
 			"replica %q at %q, want a name and an address of at most %d bytes", r.GetId(), r.GetAddr(), limit)
 	}
-	return srv.changeMembers(func(members []replica.Member) (change func() error, err error) {
+	return srv.changeMembers(ctx, func(members []replica.Member) (change func() error, err error) {
 		for _, o := range members {
 			if o.ID == r.Id && o.Addr == r.Addr {
 				return nil, nil
@@ -43,7 +43,7 @@ func (srv *Server) Add(ctx context.Context, m *coordpb.AddReplica) (*coordpb.Rep
 
 // Remove implements coordpb.ReplicasServer.
 func (srv *Server) Remove(ctx context.Context, m *coordpb.RemoveReplica) (*coordpb.ReplicaList, error) {
-	return srv.changeMembers(func(members []replica.Member) (change func() error, err error) {
+	return srv.changeMembers(ctx, func(members []replica.Member) (change func() error, err error) {
 		for _, o := range members {
 			if o.ID != m.GetId() {
 				continue
@@ -59,13 +59,15 @@ func (srv *Server) Remove(ctx context.Context, m *coordpb.RemoveReplica) (*coord
 }
 
 // changeMembers applies the change that plan returns, if any, and lists the resulting members.
-func (srv *Server) changeMembers(plan func([]replica.Member) (func() error, error)) (*coordpb.ReplicaList, error) {
+func (srv *Server) changeMembers(
+	ctx context.Context, plan func([]replica.Member) (func() error, error),
+) (*coordpb.ReplicaList, error) {
 	if srv.node.Alone() {
 		return nil, status.Error(codes.FailedPrecondition,
 			"this coordinator runs without replication, which must be configured at its first start")
 	}
-	if !srv.node.IsLeader() {
-		return nil, srv.redirect()
+	if err := srv.requireLeader(ctx, false); err != nil {
+		return nil, err
 	}
 	members, err := srv.node.Members()
 	if err != nil {

@@ -4,10 +4,13 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"os"
 	"strings"
 	"sync"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // Tokens is a set of bearer tokens that is reloaded when its file changes. It is safe for
@@ -18,6 +21,7 @@ type Tokens struct {
 	mu     sync.Mutex
 	info   os.FileInfo // file state at the last load
 	hashes [][sha256.Size]byte
+	failed bool // failed is set while the file is unusable.
 }
 
 // ReadTokens reads a file with a token on each line; a line that starts with # is a comment.
@@ -26,7 +30,7 @@ func ReadTokens(path string) (*Tokens, error) {
 	return t, t.refresh()
 }
 
-// refresh reloads the file if it changed. On error, the previous tokens remain valid.
+// refresh reloads the file if it changed.
 func (t *Tokens) refresh() error {
 	info, err := os.Stat(t.path)
 	if err != nil {
@@ -35,7 +39,7 @@ func (t *Tokens) refresh() error {
 	if t.info != nil && sameFile(t.info, info) {
 		return nil
 	}
-	data, err := os.ReadFile(t.path)
+	data, err := fsutil.ReadFile(t.path)
 	if err != nil {
 		return fmt.Errorf("tokens: %w", err)
 	}
@@ -58,11 +62,18 @@ func (t *Tokens) refresh() error {
 	return nil
 }
 
-// has reports whether token is valid, using a constant-time comparison.
-func (t *Tokens) has(token string) bool {
+// has reports whether token is valid, using a constant-time comparison. No token is valid while
+// the file is missing or malformed.
+func (t *Tokens) has(token string, logger *slog.Logger) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	_ = t.refresh() // Keep the previous tokens on error.
+	err := t.refresh()
+	if err != nil && !t.failed {
+		logger.Error("token file is unusable; rejecting all tokens", "reason", err)
+	}
+	if t.failed = err != nil; t.failed {
+		return false
+	}
 	hash, found := sha256.Sum256([]byte(token)), 0
 	for _, h := range t.hashes {
 		found |= subtle.ConstantTimeCompare(h[:], hash[:])
@@ -83,7 +94,7 @@ func (s *Server) authorize(r *http.Request) error {
 		return nil
 	}
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	if !ok || !s.Tokens.has(strings.TrimSpace(token)) {
+	if !ok || !s.Tokens.has(strings.TrimSpace(token), s.Logger) {
 		return &statusError{http.StatusUnauthorized,
 			"missing or invalid token; send the header Authorization: Bearer TOKEN"}
 	}

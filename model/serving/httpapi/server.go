@@ -13,25 +13,19 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/netutil"
-
+	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/httpguard"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 )
 
-const (
-	maxConnections = 4096
-	readTimeout    = 30 * time.Second
-	// writeGrace is the time allowed for sending a response.
-	writeGrace  = 30 * time.Second
-	idleTimeout = 2 * time.Minute
-)
+const maxConnections = 4096
 
 // Options configures a Server.
 type Options struct {
-	Library *Library
-	Batcher *serving.Batcher
-	Preprocessor   pipeline.Preprocessor
+	Library      *Library
+	Batcher      *serving.Batcher
+	Preprocessor pipeline.Preprocessor
 	// MaxBody is the maximum request size in bytes. The default is 1 MiB.
 	MaxBody int64
 	// Timeout limits the processing time of a request. The default is one minute.
@@ -66,16 +60,12 @@ func Serve(l net.Listener, o Options) (*Server, error) {
 	o.MaxBody, o.Timeout = cmp.Or(o.MaxBody, 1<<20), cmp.Or(o.Timeout, time.Minute)
 	o.Metrics, o.Logger = cmp.Or(o.Metrics, NewMetrics()), cmp.Or(o.Logger, slog.Default())
 	s := &Server{Options: o, listener: l, failed: make(chan error, 1)}
-	s.http = &http.Server{
-		Handler:           s.handler(),
-		ReadHeaderTimeout: readTimeout,
-		ReadTimeout:       readTimeout,
-		WriteTimeout:      o.Timeout + writeGrace,
-		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    64 << 10,
-		ErrorLog:          slog.NewLogLogger(o.Logger.Handler(), slog.LevelDebug),
+	h := s.handler()
+	if tcp, ok := l.Addr().(*net.TCPAddr); ok && tcp.IP.IsLoopback() && o.Tokens == nil {
+		h = httpguard.CheckHost("", h) // The address is the only access control.
 	}
-	l = netutil.LimitListener(l, maxConnections)
+	s.http = httpguard.NewServer(h, o.Timeout, o.Logger)
+	l = connlimit.Fair(l, maxConnections, o.Logger)
 	if o.TLS != nil {
 		l = tls.NewListener(l, o.TLS)
 	}
@@ -135,20 +125,7 @@ func (s *Server) handler() http.Handler {
 		mux.Handle("GET /"+name, servePage(name))
 	}
 	mux.Handle("GET /{$}", servePage("page.html"))
-	return withHeaders(http.NewCrossOriginProtection().Handler(mux))
-}
-
-// withHeaders adds headers that disable MIME sniffing, caching, framing and third-party scripts.
-func withHeaders(h http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		header := w.Header()
-		header.Set("Content-Security-Policy",
-			"default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; frame-ancestors 'none'")
-		header.Set("X-Content-Type-Options", "nosniff")
-		header.Set("Referrer-Policy", "no-referrer")
-		header.Set("Cache-Control", "no-store")
-		h.ServeHTTP(w, r)
-	})
+	return mux
 }
 
 // endpoint wraps f with authorization, request limits, JSON errors and metrics.

@@ -1,0 +1,43 @@
+package hub
+
+import (
+	"io"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+type transportFunc func(*http.Request) *http.Response
+
+func (f transportFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r), nil }
+
+// Whatever the hub returns, the token stays at its origin and file names stay in the repository.
+func FuzzResponses(f *testing.F) {
+	list := `{"sha":"` + strings.Repeat("a", 40) + `","siblings":[{"rfilename":"../x"}]}`
+	for _, to := range []string{"/moved", "http://hub.test/", "https://hub.test:8443/", "https://cdn.hub.test/"} {
+		f.Add(to, list)
+	}
+	home := regexp.MustCompile(`(?i)^https://hub\.test(:|:443)?$`)
+	f.Fuzz(func(t *testing.T, location, body string) {
+		c := &Client{Endpoint: "https://hub.test", Token: "secret", Pause: 1, Logger: slog.New(slog.DiscardHandler)}
+		c.HTTP = &http.Client{Transport: transportFunc(func(r *http.Request) *http.Response {
+			sent := r.Header.Get("Authorization") == "Bearer secret"
+			if sent != home.MatchString(r.URL.Scheme+"://"+r.URL.Host) {
+				t.Errorf("%s: token sent: %v", r.URL, sent)
+			}
+			if r.Response == nil {
+				return &http.Response{StatusCode: 302, Header: http.Header{"Location": {location}}, Body: http.NoBody}
+			}
+			return &http.Response{StatusCode: 200, Body: io.NopCloser(strings.NewReader(body))}
+		})}
+		_, files, _ := c.Files(t.Context(), Repo{Kind: Models, Name: "org/t5"})
+		for _, name := range files {
+			if !filepath.IsLocal(name) {
+				t.Errorf("file %q is outside the repository", name)
+			}
+		}
+	})
+}

@@ -1,0 +1,25 @@
+package httpapi
+
+import (
+	"log/slog"
+	"path/filepath"
+	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+func TestTokenFileFailsClosed(t *testing.T) {
+	const token = "0123456789abcdef"
+	path, logger := filepath.Join(t.TempDir(), "tokens"), slog.New(slog.DiscardHandler)
+	tokens := &Tokens{path: path}
+	for _, content := range []string{"", "# " + token, "short"} {
+		testutil.WriteFile(t, path, []byte(token))
+		if !tokens.has(token, logger) {
+			t.Error("a listed token is rejected")
+		}
+		testutil.WriteFile(t, path, []byte(content))
+		if tokens.has(token, logger) {
+			t.Errorf("a revoked token is accepted with the file %q", content)
+		}
+	}
+}
