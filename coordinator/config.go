@@ -51,8 +51,11 @@ type Config struct {
 
 	// Out is the output directory.
 	Out string
-	// Overwrite allows a job to replace another job's outputs.
+	// Overwrite allows a job to replace another job's outputs. A standalone job without replication
+	// also discards the log of a job that has ended or has other settings.
 	Overwrite bool
+	// Resume continues a standalone job that has failed, or extends one if Settings has more steps.
+	Resume bool
 	// StateDir holds the raft log, snapshots and large trainer states. It defaults to Out/state.
 	StateDir string
 	// Replication configures the raft peers. If it is nil, this is the only replica.
@@ -125,6 +128,8 @@ func (c *Config) setDefaults() error {
 	case c.HeartbeatTimeout < 5*time.Millisecond || c.StepTimeout < time.Millisecond:
 		return fmt.Errorf("got heartbeat timeout %v and step timeout %v, want at least 5ms and 1ms",
 			c.HeartbeatTimeout, c.StepTimeout)
+	case c.Resume && (c.Queue || c.Overwrite || c.Replication != nil):
+		return errors.New("resume cannot be combined with queue mode, overwrite or replication")
 	case c.CommitWindow < 0:
 		return fmt.Errorf("got a commit window of %d steps, want at least 0", c.CommitWindow)
 	case !(c.Audit >= 0 && c.Audit <= 1):

@@ -47,7 +47,12 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = p.run(ctx)
+	if cfg.Resume {
+		err = p.resume(ctx)
+	}
+	if err == nil {
+		err = p.run(ctx)
+	}
 	if cerr := p.node.Close(); cerr != nil && err == nil {
 		err = fmt.Errorf("close the raft log in %s: %w", cfg.StateDir, cerr)
 	}
@@ -100,6 +105,11 @@ func open(cfg *Config) (*process, error) {
 		j, err := job.Load(cfg.Settings, cfg.Logger)
 		if err != nil {
 			return nil, &LoadError{err}
+		}
+		if cfg.Overwrite && cfg.Replication == nil {
+			if err := startOver(cfg, j); err != nil {
+				return nil, err
+			}
 		}
 		p.standalone = &standaloneJob{job: j, newID: j.ID, recording: make(chan struct{})}
 		p.jobs = p.standalone

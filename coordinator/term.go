@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/job"
@@ -41,6 +42,10 @@ func (p *process) runTerm(ctx context.Context) error {
 	var running *job.Job
 	if p.standalone != nil {
 		if n.Status().Over {
+			var queued bool
+			if n.View(func(m *fsm.Machine) { queued = len(m.Queue()) > 0 }); queued {
+				return errors.New("an attempt to resume the job was interrupted; enable resume again")
+			}
 			return nil
 		}
 		if err := p.standalone.submit(ctx, n, cfg.Storage.inline()); err != nil {

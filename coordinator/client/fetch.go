@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/download"
 )
 
@@ -71,6 +72,8 @@ func (c *Client) listFiles(ctx context.Context, name string) (files []*coordpb.J
 				return err
 			case !fs.ValidPath(file.Path) || !filepath.IsLocal(filepath.FromSlash(file.Path)):
 				return status.Errorf(codes.InvalidArgument, "file %q is outside the job's directory", file.Path)
+			case !job.IsOutput(file.Path):
+				return status.Errorf(codes.InvalidArgument, "file %q is not a job output", file.Path)
 			}
 			files = append(files, file)
 		}

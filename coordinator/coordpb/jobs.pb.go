@@ -1793,6 +1793,66 @@ func (x *ClusterEvent) GetWorkers() int32 {
 	return 0
 }
 
+type ResumeJob struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Job           string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`        // A name or an ID.
+	Steps         int64                  `protobuf:"varint,2,opt,name=steps,proto3" json:"steps,omitempty"`   // If positive, the new total number of steps.
+	Epochs        int32                  `protobuf:"varint,3,opt,name=epochs,proto3" json:"epochs,omitempty"` // If positive, the new total number of epochs.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeJob) Reset() {
+	*x = ResumeJob{}
+	mi := &file_jobs_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeJob) ProtoMessage() {}
+
+func (x *ResumeJob) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeJob.ProtoReflect.Descriptor instead.
+func (*ResumeJob) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ResumeJob) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
+}
+
+func (x *ResumeJob) GetSteps() int64 {
+	if x != nil {
+		return x.Steps
+	}
+	return 0
+}
+
+func (x *ResumeJob) GetEpochs() int32 {
+	if x != nil {
+		return x.Epochs
+	}
+	return 0
+}
+
 var File_jobs_proto protoreflect.FileDescriptor
 
 const file_jobs_proto_rawDesc = "" +
@@ -1951,13 +2011,18 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06worker\x18\x06 \x01(\tR\x06worker\x12\x12\n" +
 	"\x04host\x18\a \x01(\tR\x04host\x12\x16\n" +
 	"\x06reason\x18\b \x01(\tR\x06reason\x12\x18\n" +
-	"\aworkers\x18\t \x01(\x05R\aworkers2\x97\x04\n" +
+	"\aworkers\x18\t \x01(\x05R\aworkers\"K\n" +
+	"\tResumeJob\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\tR\x03job\x12\x14\n" +
+	"\x05steps\x18\x02 \x01(\x03R\x05steps\x12\x16\n" +
+	"\x06epochs\x18\x03 \x01(\x05R\x06epochs2\xcd\x04\n" +
 	"\x04Jobs\x124\n" +
 	"\x06Submit\x12\x17.dpt.coord.v1.SubmitJob\x1a\x11.dpt.coord.v1.Job\x125\n" +
 	"\x04List\x12\x16.dpt.coord.v1.ListJobs\x1a\x15.dpt.coord.v1.JobList\x124\n" +
 	"\x06Cancel\x12\x17.dpt.coord.v1.CancelJob\x1a\x11.dpt.coord.v1.Job\x12<\n" +
 	"\n" +
-	"Prioritize\x12\x1b.dpt.coord.v1.PrioritizeJob\x1a\x11.dpt.coord.v1.Job\x12:\n" +
+	"Prioritize\x12\x1b.dpt.coord.v1.PrioritizeJob\x1a\x11.dpt.coord.v1.Job\x124\n" +
+	"\x06Resume\x12\x17.dpt.coord.v1.ResumeJob\x1a\x11.dpt.coord.v1.Job\x12:\n" +
 	"\x05Watch\x12\x16.dpt.coord.v1.WatchJob\x1a\x17.dpt.coord.v1.JobUpdate0\x01\x128\n" +
 	"\x05Steps\x12\x17.dpt.coord.v1.ListSteps\x1a\x16.dpt.coord.v1.StepList\x12;\n" +
 	"\x05Trace\x12\x18.dpt.coord.v1.TraceSteps\x1a\x18.dpt.coord.v1.StepTraces\x129\n" +
@@ -1976,7 +2041,7 @@ func file_jobs_proto_rawDescGZIP() []byte {
 	return file_jobs_proto_rawDescData
 }
 
-var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_jobs_proto_goTypes = []any{
 	(*SubmitJob)(nil),          // 0: dpt.coord.v1.SubmitJob
 	(*ListJobs)(nil),           // 1: dpt.coord.v1.ListJobs
@@ -2002,6 +2067,7 @@ var file_jobs_proto_goTypes = []any{
 	(*EvaluationProgress)(nil), // 21: dpt.coord.v1.EvaluationProgress
 	(*Worker)(nil),             // 22: dpt.coord.v1.Worker
 	(*ClusterEvent)(nil),       // 23: dpt.coord.v1.ClusterEvent
+	(*ResumeJob)(nil),          // 24: dpt.coord.v1.ResumeJob
 }
 var file_jobs_proto_depIdxs = []int32{
 	5,  // 0: dpt.coord.v1.JobList.jobs:type_name -> dpt.coord.v1.Job
@@ -2023,22 +2089,24 @@ var file_jobs_proto_depIdxs = []int32{
 	1,  // 16: dpt.coord.v1.Jobs.List:input_type -> dpt.coord.v1.ListJobs
 	2,  // 17: dpt.coord.v1.Jobs.Cancel:input_type -> dpt.coord.v1.CancelJob
 	3,  // 18: dpt.coord.v1.Jobs.Prioritize:input_type -> dpt.coord.v1.PrioritizeJob
-	7,  // 19: dpt.coord.v1.Jobs.Watch:input_type -> dpt.coord.v1.WatchJob
-	10, // 20: dpt.coord.v1.Jobs.Steps:input_type -> dpt.coord.v1.ListSteps
-	12, // 21: dpt.coord.v1.Jobs.Trace:input_type -> dpt.coord.v1.TraceSteps
-	16, // 22: dpt.coord.v1.Jobs.Files:input_type -> dpt.coord.v1.ListFiles
-	18, // 23: dpt.coord.v1.Jobs.ReadFile:input_type -> dpt.coord.v1.ReadJobFile
-	5,  // 24: dpt.coord.v1.Jobs.Submit:output_type -> dpt.coord.v1.Job
-	4,  // 25: dpt.coord.v1.Jobs.List:output_type -> dpt.coord.v1.JobList
-	5,  // 26: dpt.coord.v1.Jobs.Cancel:output_type -> dpt.coord.v1.Job
-	5,  // 27: dpt.coord.v1.Jobs.Prioritize:output_type -> dpt.coord.v1.Job
-	8,  // 28: dpt.coord.v1.Jobs.Watch:output_type -> dpt.coord.v1.JobUpdate
-	11, // 29: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
-	13, // 30: dpt.coord.v1.Jobs.Trace:output_type -> dpt.coord.v1.StepTraces
-	17, // 31: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
-	19, // 32: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
-	24, // [24:33] is the sub-list for method output_type
-	15, // [15:24] is the sub-list for method input_type
+	24, // 19: dpt.coord.v1.Jobs.Resume:input_type -> dpt.coord.v1.ResumeJob
+	7,  // 20: dpt.coord.v1.Jobs.Watch:input_type -> dpt.coord.v1.WatchJob
+	10, // 21: dpt.coord.v1.Jobs.Steps:input_type -> dpt.coord.v1.ListSteps
+	12, // 22: dpt.coord.v1.Jobs.Trace:input_type -> dpt.coord.v1.TraceSteps
+	16, // 23: dpt.coord.v1.Jobs.Files:input_type -> dpt.coord.v1.ListFiles
+	18, // 24: dpt.coord.v1.Jobs.ReadFile:input_type -> dpt.coord.v1.ReadJobFile
+	5,  // 25: dpt.coord.v1.Jobs.Submit:output_type -> dpt.coord.v1.Job
+	4,  // 26: dpt.coord.v1.Jobs.List:output_type -> dpt.coord.v1.JobList
+	5,  // 27: dpt.coord.v1.Jobs.Cancel:output_type -> dpt.coord.v1.Job
+	5,  // 28: dpt.coord.v1.Jobs.Prioritize:output_type -> dpt.coord.v1.Job
+	5,  // 29: dpt.coord.v1.Jobs.Resume:output_type -> dpt.coord.v1.Job
+	8,  // 30: dpt.coord.v1.Jobs.Watch:output_type -> dpt.coord.v1.JobUpdate
+	11, // 31: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
+	13, // 32: dpt.coord.v1.Jobs.Trace:output_type -> dpt.coord.v1.StepTraces
+	17, // 33: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
+	19, // 34: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
+	25, // [25:35] is the sub-list for method output_type
+	15, // [15:25] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
 	15, // [15:15] is the sub-list for extension extendee
 	0,  // [0:15] is the sub-list for field type_name
@@ -2055,7 +2123,7 @@ func file_jobs_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_jobs_proto_rawDesc), len(file_jobs_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

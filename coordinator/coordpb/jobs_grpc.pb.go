@@ -25,6 +25,7 @@ const (
 	Jobs_List_FullMethodName       = "/dpt.coord.v1.Jobs/List"
 	Jobs_Cancel_FullMethodName     = "/dpt.coord.v1.Jobs/Cancel"
 	Jobs_Prioritize_FullMethodName = "/dpt.coord.v1.Jobs/Prioritize"
+	Jobs_Resume_FullMethodName     = "/dpt.coord.v1.Jobs/Resume"
 	Jobs_Watch_FullMethodName      = "/dpt.coord.v1.Jobs/Watch"
 	Jobs_Steps_FullMethodName      = "/dpt.coord.v1.Jobs/Steps"
 	Jobs_Trace_FullMethodName      = "/dpt.coord.v1.Jobs/Trace"
@@ -48,6 +49,8 @@ type JobsClient interface {
 	Cancel(ctx context.Context, in *CancelJob, opts ...grpc.CallOption) (*Job, error)
 	// Prioritize moves a queued job to the front.
 	Prioritize(ctx context.Context, in *PrioritizeJob, opts ...grpc.CallOption) (*Job, error)
+	// Resume queues an ended job again, to continue from its committed state under a new ID.
+	Resume(ctx context.Context, in *ResumeJob, opts ...grpc.CallOption) (*Job, error)
 	// Watch streams a job's progress. The first update has a downsampled step history and all
 	// evaluations; later updates are incremental. The stream ends with OK once the job has ended and
 	// its files are written.
@@ -108,6 +111,16 @@ func (c *jobsClient) Prioritize(ctx context.Context, in *PrioritizeJob, opts ...
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Job)
 	err := c.cc.Invoke(ctx, Jobs_Prioritize_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *jobsClient) Resume(ctx context.Context, in *ResumeJob, opts ...grpc.CallOption) (*Job, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Job)
+	err := c.cc.Invoke(ctx, Jobs_Resume_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -207,6 +220,8 @@ type JobsServer interface {
 	Cancel(context.Context, *CancelJob) (*Job, error)
 	// Prioritize moves a queued job to the front.
 	Prioritize(context.Context, *PrioritizeJob) (*Job, error)
+	// Resume queues an ended job again, to continue from its committed state under a new ID.
+	Resume(context.Context, *ResumeJob) (*Job, error)
 	// Watch streams a job's progress. The first update has a downsampled step history and all
 	// evaluations; later updates are incremental. The stream ends with OK once the job has ended and
 	// its files are written.
@@ -244,6 +259,9 @@ func (UnimplementedJobsServer) Cancel(context.Context, *CancelJob) (*Job, error)
 }
 func (UnimplementedJobsServer) Prioritize(context.Context, *PrioritizeJob) (*Job, error) {
 	return nil, status.Error(codes.Unimplemented, "method Prioritize not implemented")
+}
+func (UnimplementedJobsServer) Resume(context.Context, *ResumeJob) (*Job, error) {
+	return nil, status.Error(codes.Unimplemented, "method Resume not implemented")
 }
 func (UnimplementedJobsServer) Watch(*WatchJob, grpc.ServerStreamingServer[JobUpdate]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
@@ -353,6 +371,24 @@ func _Jobs_Prioritize_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Jobs_Resume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResumeJob)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobsServer).Resume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Jobs_Resume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobsServer).Resume(ctx, req.(*ResumeJob))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Jobs_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(WatchJob)
 	if err := stream.RecvMsg(m); err != nil {
@@ -444,6 +480,10 @@ var Jobs_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Prioritize",
 			Handler:    _Jobs_Prioritize_Handler,
+		},
+		{
+			MethodName: "Resume",
+			Handler:    _Jobs_Resume_Handler,
 		},
 		{
 			MethodName: "Steps",

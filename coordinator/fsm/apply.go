@@ -27,6 +27,8 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 		return e, cancelJob(m, b.JobCancelled)
 	case *fsmpb.Entry_JobPrioritized:
 		return e, prioritizeJob(m, b.JobPrioritized)
+	case *fsmpb.Entry_JobResumed:
+		return e, resumeJob(m, b.JobResumed)
 	case *fsmpb.Entry_JobStarted:
 		return e, startJob(m, b.JobStarted)
 	}
@@ -88,7 +90,8 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 	if err != nil {
 		return err
 	}
-	if err := dequeueJob(m, e.JobId); err != nil {
+	resumed, err := dequeueJob(m, e)
+	if err != nil {
 		return err
 	}
 	m.job = &fsmpb.JobStarted{
@@ -97,6 +100,9 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 		TotalSteps:    e.TotalSteps,
 		StepsPerEpoch: e.StepsPerEpoch,
 		Patience:      e.Patience,
+	}
+	if resumed {
+		return nil
 	}
 	m.state, m.stateDigest, m.stateSize, m.history = e.State, d, e.StateSize, ids.Sum(e.Spec)
 	return nil

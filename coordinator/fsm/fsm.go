@@ -7,6 +7,7 @@
 //	JobQueued             appends a job to the queue
 //	JobPrioritized        moves a job to the front of the queue
 //	JobCancelled          ends a queued or running job
+//	JobResumed            queues an ended job again with its committed state
 //	JobStarted            starts the first job with its settings and initial state
 //	GenerationStarted     forms a new ring that resumes from the committed step
 //	StateOffered          asks the replicas to download a large trainer state
@@ -132,7 +133,7 @@ func (m *Machine) Blob() ids.Blob {
 func (m *Machine) Offered() *Offer { return m.offer }
 
 // Blobs lists the blobs that a replica must keep: the state, the best state, the offered state, and
-// those of the finished jobs whose archives are kept.
+// those of the archived and queued jobs that can be resumed.
 func (m *Machine) Blobs() (list []ids.Blob) {
 	add := func(b ids.Blob) {
 		if b.Size > 0 && !slices.Contains(list, b) {
@@ -146,8 +147,15 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 	if m.offer != nil {
 		add(m.offer.Blob)
 	}
+	for _, q := range m.queue {
+		if c := q.checkpoint; c != nil && c.step > 0 {
+			for _, b := range c.Blobs() {
+				add(b)
+			}
+		}
+	}
 	for _, e := range m.ended {
-		if e.archive != nil && e.Status == Finished {
+		if e.archive != nil && e.Step > 0 {
 			for _, b := range e.archive.Blobs() {
 				add(b)
 			}

@@ -27,6 +27,8 @@ type Queued struct {
 	ID      string
 	Name    string // Chosen by the user.
 	Request []byte // The submitted settings, as JSON.
+
+	checkpoint *Machine
 }
 
 // Status is the state of a job in the queue.
@@ -106,7 +108,7 @@ func enqueueJob(m *Machine, e *fsmpb.JobQueued) error {
 		return reject("job %q with settings of %d bytes, want 1 to %d", e.Name, len(e.Request), maxRequest)
 	case isNameTaken(m, e.JobId, e.Name):
 		return reject("job %q with id %s: a job with that name or id already exists", e.Name, e.JobId)
-	case len(m.queue) == maxQueued:
+	case len(m.queue) >= maxQueued:
 		return reject("job %q: the queue is full (%d jobs)", e.Name, maxQueued)
 	}
 	m.queue = append(m.queue[:len(m.queue):len(m.queue)], Queued{ID: e.JobId, Name: e.Name, Request: e.Request})
@@ -126,6 +128,14 @@ func cancelJob(m *Machine, e *fsmpb.JobCancelled) error {
 		ended := &Ended{Queued: q, Status: Cancelled, Reason: e.Reason}
 		if e.Reason != "" {
 			ended.Status = Failed
+		}
+		if q.checkpoint != nil {
+			a := *q.checkpoint
+			if a.cancelled = e.Reason == ""; !a.cancelled {
+				a.failure = &Failure{Step: a.step, Reason: e.Reason}
+			}
+			a.archiveJob()
+			ended = a.ended[0]
 		}
 		addEnded(m, ended)
 		return nil
@@ -193,27 +203,37 @@ func addEnded(m *Machine, e *Ended) {
 	}
 }
 
-// dequeueJob resets the per-job state for the first job in the queue. Generation numbers keep
-// increasing across jobs.
-func dequeueJob(m *Machine, jobID string) error {
+// dequeueJob makes a queued job the current one and reports whether it had a checkpoint. All jobs
+// ahead of it must be blocked; a running one returns to the front of the queue. Generation numbers
+// keep increasing across jobs.
+func dequeueJob(m *Machine, e *fsmpb.JobStarted) (resumed bool, err error) {
+	i := slices.IndexFunc(m.queue, func(q Queued) bool { return q.ID == e.JobId || !slices.Contains(e.Blocked, q.ID) })
 	switch {
-	case m.job != nil && !m.Over():
-		return reject("job %s is already started", m.job.JobId)
-	case len(m.queue) == 0:
-		return fmt.Errorf("%w: cannot start job %s, the queue is empty", ErrNotNext, jobID)
-	case m.queue[0].ID != jobID:
-		return fmt.Errorf("%w: cannot start job %s, job %s is next", ErrNotNext, jobID, m.queue[0].ID)
+	case m.Status() == Running && !slices.Contains(e.Blocked, m.JobID()):
+		return false, reject("job %s is already started", m.job.JobId)
+	case i < 0:
+		return false, fmt.Errorf("%w: cannot start job %s, the queue is empty", ErrNotNext, e.JobId)
+	case m.queue[i].ID != e.JobId:
+		return false, fmt.Errorf("%w: cannot start job %s, job %s is next", ErrNotNext, e.JobId, m.queue[i].ID)
 	}
-	*m = Machine{
-		request:         m.queue[0],
-		generation:      m.generation,
-		members:         m.members,
-		firstGeneration: m.generation,
-		replicas:        m.replicas,
-		queue:           m.queue[1:],
-		ended:           m.ended,
+	q := m.queue[i]
+	next := Machine{request: q}
+	if q.checkpoint != nil {
+		if next = *q.checkpoint; ids.Step(e.TotalSteps) < next.TotalSteps() {
+			return false, reject("job %s resumes with %d steps, want at least %d", q.ID, e.TotalSteps, next.TotalSteps())
+		}
+		// Readers may still hold the checkpoint.
+		next.epochs, next.recent = slices.Clone(next.epochs), slices.Clone(next.recent)
+		next.evaluations = slices.Clone(next.evaluations)
 	}
-	return nil
+	next.queue = slices.Delete(slices.Clone(m.queue), i, i+1)
+	if m.Status() == Running {
+		next.queue = slices.Insert(next.queue, 0, withCheckpoint(m.request, *m))
+	}
+	next.generation, next.firstGeneration, next.members = m.generation, m.generation, m.members
+	next.replicas, next.ended = m.replicas, m.ended
+	*m = next
+	return q.checkpoint != nil, nil
 }
 
 func (q Queued) proto() *fsmpb.JobQueued {

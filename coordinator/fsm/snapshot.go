@@ -80,6 +80,13 @@ func (m *Machine) Snapshot() ([]byte, error) {
 	}
 	for _, q := range m.queue {
 		s.Queue = append(s.Queue, q.proto())
+		if q.checkpoint != nil {
+			data, err := q.checkpoint.Snapshot()
+			if err != nil {
+				return nil, fmt.Errorf("job %s: %w", q.ID, err)
+			}
+			s.Checkpoints = append(s.Checkpoints, data)
+		}
 	}
 	for _, e := range m.ended {
 		p, err := e.proto()
@@ -177,6 +184,17 @@ func (m *Machine) Restore(data []byte) error {
 	n.request = queuedOf(s.Request)
 	for _, q := range s.Queue {
 		n.queue = append(n.queue, queuedOf(q))
+	}
+	for _, data := range s.Checkpoints {
+		c := New()
+		if err := c.Restore(data); err != nil {
+			return fmt.Errorf("checkpoint of a queued job: %w", err)
+		}
+		i := slices.IndexFunc(n.queue, func(q Queued) bool { return q.ID == c.JobID() })
+		if i < 0 || !c.Started() {
+			return fmt.Errorf("snapshot has a checkpoint of job %q, which is not queued", c.JobID())
+		}
+		n.queue[i] = withCheckpoint(n.queue[i], *c)
 	}
 	for _, p := range s.Ended {
 		e, err := endedOf(p)

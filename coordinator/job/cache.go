@@ -2,18 +2,35 @@ package job
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/model/hub"
 )
 
 // loadTimeout limits how long a job may load, because reads from unavailable storage can block
 // forever.
 const loadTimeout = 30 * time.Minute
+
+// UnavailableError reports that a job's files or the hub cannot be reached. A retry may succeed.
+type UnavailableError struct{ error }
+
+func (e UnavailableError) Unwrap() error { return e.error }
+
+// IsUnavailable reports whether err wraps an [UnavailableError].
+func IsUnavailable(err error) bool {
+	_, ok := errors.AsType[UnavailableError](err)
+	return ok
+}
+
+// RetryDelay returns how long to wait after a job was unavailable n times in a row.
+func RetryDelay(n int) time.Duration { return time.Second << min(n-1, 5) }
 
 // Cache loads jobs and keeps the most recent one, which the leader and the recorder share. It is
 // safe for concurrent use; concurrent loads of the same job are deduplicated.
@@ -89,6 +106,7 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (*Job
 		}
 	case <-timeout.C:
 		err = fmt.Errorf("reading its files timed out after %v; check that their storage is available", loadTimeout)
+		err = UnavailableError{err}
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	}
@@ -133,11 +151,19 @@ func (c *Cache) read(ctx context.Context, request []byte) (j *Job, err error) {
 	}
 	if c.FindModel != nil {
 		if s.Model, err = c.FindModel(ctx, s.Model); err != nil {
-			return nil, err
+			if _, refused := errors.AsType[*hub.RefusedError](err); refused {
+				return nil, err
+			}
+			return nil, UnavailableError{err}
 		}
 	}
 	if c.FindData != nil {
 		s.Data = c.FindData(s.Data)
 	}
-	return Load(s, c.Logger)
+	missing := s.CheckFiles() != nil // The job passed this check when it was submitted.
+	j, err = Load(s, c.Logger)
+	if _, system := errors.AsType[syscall.Errno](err); err != nil && (missing || system) {
+		return nil, UnavailableError{err}
+	}
+	return j, err
 }

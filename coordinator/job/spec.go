@@ -127,3 +127,17 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 	}
 	return strings.Join(diffs, "; "), nil
 }
+
+// CheckResume returns an error unless want equals the stored spec or extends it by more steps.
+func CheckResume(stored []byte, want Spec) error {
+	var have Spec
+	if json.Unmarshal(stored, &have) == nil && want.Steps > have.Steps {
+		want.Steps, want.Epochs = have.Steps, have.Epochs
+		want.WarmupSteps, want.EvalEvery = have.WarmupSteps, have.EvalEvery // Both can depend on Steps.
+	}
+	diff, err := DiffSpec(stored, want)
+	if diff != "" {
+		return fmt.Errorf("the job differs from its committed state: %s; restore its files and settings", diff)
+	}
+	return err
+}

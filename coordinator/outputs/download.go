@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
-	"slices"
-	"strings"
+
+	"github.com/dptune/dpt/coordinator/job"
 )
 
 // Files returns the slash-separated paths of a job's outputs in dir, ignoring unrelated files.
@@ -18,12 +17,12 @@ func Files(dir string) (list []string, err error) {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
 	defer root.Close()
-	for _, name := range outputNames {
+	for _, name := range job.OutputNames {
 		err := fs.WalkDir(root.FS(), name, func(at string, e fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) {
 				return nil
 			}
-			if err == nil && e.Type().IsRegular() && !strings.HasPrefix(e.Name(), ".") {
+			if err == nil && e.Type().IsRegular() && job.IsOutput(at) {
 				list = append(list, at)
 			}
 			return err
@@ -37,8 +36,7 @@ func Files(dir string) (list []string, err error) {
 
 // OpenFile opens a file listed by [Files]. For any other name, the error wraps [fs.ErrNotExist].
 func OpenFile(dir, name string) (*os.File, error) {
-	first, _, _ := strings.Cut(name, "/")
-	if !fs.ValidPath(name) || !slices.Contains(outputNames, first) || strings.HasPrefix(path.Base(name), ".") {
+	if !job.IsOutput(name) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
 	root, err := os.OpenRoot(dir)

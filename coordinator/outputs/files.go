@@ -57,6 +57,8 @@ type JobFile struct {
 	HistoryDigest string   `json:"history_digest"`
 	PromptStep    int64    `json:"prompt_step"`          // The step of prompt.safetensors.
 	BestScore     float64  `json:"best_score,omitempty"` // The evaluation score at PromptStep.
+	// Seconds is the total time of the steps and evaluations through Step.
+	Seconds float64 `json:"seconds,omitempty"`
 	// Majority and Untuned are the metrics of the two baselines on the evaluation split.
 	Majority dataset.Metrics `json:"majority,omitempty"`
 	Untuned  json.RawMessage `json:"untuned,omitempty"`

@@ -49,16 +49,25 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 	if j.Spec, err = json.Marshal(f.Settings); err != nil {
 		return nil, fmt.Errorf("%s: job.json: %w", dir, err)
 	}
-	steps, err := Steps(dir, 0, math.MaxInt64, math.MaxInt32)
+	// job.json lags behind the metrics after a crash. A long remainder is estimated from a sample.
+	const sampleSize = 2048
+	counted := int64(-1) // The last step that f.Seconds includes.
+	if j.Seconds = f.Seconds; f.Seconds > 0 {
+		counted = f.Step
+	}
+	steps, err := Steps(dir, counted-1, math.MaxInt64, sampleSize)
 	if err != nil {
 		return nil, err
 	}
-	for _, l := range steps {
-		j.Seconds += l.Seconds
-	}
-	if n := len(steps); n > 0 { // job.json may lag behind the metrics.
+	if n := len(steps); n > 0 {
 		j.Last = steps[n-1].Proto()
 		j.Step = max(j.Step, j.Last.Step)
+		weight := float64(j.Last.Step-steps[0].Step+1) / float64(n)
+		for _, l := range steps {
+			if l.Step > counted {
+				j.Seconds += weight * l.Seconds
+			}
+		}
 	}
 	evaluations, err := readEvaluations(dir)
 	if err != nil {
@@ -77,7 +86,9 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 			Examples: l.Examples,
 			Seconds:  l.Seconds,
 		}
-		j.Seconds += l.Seconds
+		if l.Step > counted {
+			j.Seconds += l.Seconds
+		}
 		j.Evaluations = append(j.Evaluations, e)
 		if best.BeatenBy(fsm.Evaluation{Score: e.Score, Loss: e.Loss}) {
 			best, j.Best = &fsm.Best{Score: e.Score, Loss: e.Loss}, e

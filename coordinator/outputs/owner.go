@@ -11,6 +11,8 @@ import (
 
 	"github.com/gofrs/flock"
 
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 )
@@ -42,19 +44,13 @@ func isLocked(path string) bool {
 // resultNames are the outputs that hold trained parameters.
 var resultNames = []string{"prompt.safetensors", "final.safetensors", "adapter", "model", "final"}
 
-// outputNames are all files and directories that a job writes.
-var outputNames = append([]string{"job.json", "metrics.jsonl"}, replacedNames...)
-
-// replacedNames are removed when another job overwrites the directory.
-var replacedNames = append([]string{"eval.jsonl", "tensorboard", "trainer_state.json"}, resultNames...)
-
 // OtherOwner returns the job.json in dir if it belongs to a different job, and nil otherwise.
 func OtherOwner(dir, jobID string) (*JobFile, error) {
 	f, err := ReadJobFile(dir)
 	if err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
-	if f == nil || f.JobID == jobID {
+	if f == nil || fsm.OriginalID(f.JobID) == fsm.OriginalID(jobID) {
 		return nil, nil
 	}
 	return f, nil
@@ -88,7 +84,10 @@ func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
 			"another directory or enable overwrite",
 			dir, other.JobID, other.Settings.Task, other.Status, other.Step)
 	case err != nil || other != nil:
-		for _, name := range replacedNames {
+		for _, name := range job.OutputNames {
+			if name == "job.json" || name == "metrics.jsonl" {
+				continue // These hold the ownership and the lock.
+			}
 			if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 				return fmt.Errorf("output directory: %w", err)
 			}

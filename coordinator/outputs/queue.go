@@ -61,6 +61,9 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 		return err
 	}
 	o.Settled.Add(done.ids...)
+	if err := awaitReplay(ctx, o.Node, changes); err != nil {
+		return err
+	}
 	for {
 		q, err := nextToRecord(o, done)
 		if err != nil {
@@ -98,6 +101,8 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 			continue
 		case ctx.Err() != nil || isDiskError(err):
 			return err
+		case isRequeued(o.Node, q):
+			continue // It is recorded when it starts again.
 		default:
 			o.Logger.Error("job not recorded on this replica; other replicas may have its outputs",
 				"job", q.Name, "reason", err)
@@ -110,6 +115,25 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 		}
 		o.Settled.Add(q.ID)
 	}
+}
+
+// replayGrace bounds a replica's wait for log replay, because a new leader may discard the log's tail.
+const replayGrace = 3 * time.Second
+
+// awaitReplay waits for log replay, so that the recorder does not mistake an old step for the last.
+func awaitReplay(ctx context.Context, n *replica.Node, changes <-chan struct{}) error {
+	for !n.Replayed() {
+		select {
+		case <-changes:
+		case <-time.After(replayGrace):
+			if !n.Alone() && n.Status().Started {
+				return nil
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
 }
 
 // recordJob loads a job and writes its outputs until it ends.
@@ -149,7 +173,7 @@ func loadOrPostpone(
 	}
 	result := make(chan loaded, 1)
 	go func() {
-		j, err := cache.Load(ctx, q.ID, q.Name, q.Request)
+		j, err := loadWhileRunning(ctx, o.Node, q, cache)
 		result <- loaded{j, err}
 	}()
 	grace := time.After(loadGrace)
@@ -174,6 +198,33 @@ func loadOrPostpone(
 			abandon(errPostponed)
 		}
 	}
+}
+
+// loadWhileRunning loads a job, and retries as long as it is running and its files are unavailable.
+func loadWhileRunning(ctx context.Context, n *replica.Node, q fsm.Queued, cache JobLoader) (*job.Job, error) {
+	running := func() bool { s := n.Status(); return s.JobID == q.ID && !s.Over }
+	cached := func() bool { j := cache.Loaded(); return j != nil && j.ID == q.ID }
+	for attempt := 1; ; attempt++ {
+		j, err := cache.Load(ctx, q.ID, q.Name, q.Request)
+		if !job.IsUnavailable(err) || !running() {
+			return j, err
+		}
+		for due := time.Now().Add(job.RetryDelay(attempt)); time.Now().Before(due) && running() && !cached(); {
+			select {
+			case <-time.After(100 * time.Millisecond):
+			case <-ctx.Done():
+				return nil, context.Cause(ctx)
+			}
+		}
+	}
+}
+
+// isRequeued reports whether a job has returned to the queue, because it was overtaken or resumed.
+func isRequeued(n *replica.Node, q fsm.Queued) (found bool) {
+	n.View(func(m *fsm.Machine) {
+		found = slices.ContainsFunc(m.Queue(), func(o fsm.Queued) bool { return o.Name == q.Name })
+	})
+	return found
 }
 
 // isDiskError reports whether err indicates a full, failed or read-only disk.

@@ -102,6 +102,7 @@ type recorder struct {
 	writer      *writer // Nil until the files are opened.
 	evaluations int     // The number of lines in eval.jsonl, or -1 if unknown.
 	stopping    bool    // The context has been canceled.
+	durable     bool    // The job has ended and all other outputs are on disk.
 }
 
 // run writes the job's outputs until it ends. It returns nil if the job finished, a *FailedError if
@@ -293,6 +294,7 @@ func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 	if err := r.writer.sync(); err != nil {
 		return false, err
 	}
+	r.durable = true
 	err = r.writeJobFile()
 	switch {
 	case s.finished:
@@ -310,8 +312,14 @@ func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 	return false, errCancelled
 }
 
+// writeJobFile writes job.json, but never a final status before the other outputs are durable.
 func (r *recorder) writeJobFile() (err error) {
-	if !r.view(func(m *fsm.Machine) { err = r.writer.writeJobFile(m, r.opts.Version, r.opts.Flags, r.stopping) }) {
+	write := func(m *fsm.Machine) {
+		if r.durable || !m.Over() {
+			err = r.writer.writeJobFile(m, r.opts.Version, r.opts.Flags, r.stopping)
+		}
+	}
+	if !r.view(write) {
 		return errCompacted
 	}
 	return err
@@ -358,8 +366,9 @@ func (r *recorder) checkJob() error {
 			"output or state directory, or delete %s",
 			r.opts.StateDir, failure.Step, failure.Reason, diff, r.opts.StateDir)
 	case r.opts.Node.Alone():
-		return fmt.Errorf("state directory %s holds another job: %s; restore the original settings, or use another "+
-			"output or state directory", r.opts.StateDir, diff)
+		return fmt.Errorf("state directory %s holds another job: %s; restore the original settings, enable "+
+			"overwrite to start over, enable resume to add steps, or use another output or state directory",
+			r.opts.StateDir, diff)
 	}
 	return fmt.Errorf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
 		"needs the same settings, data and model", r.opts.StateDir, r.opts.Node.ID(), diff)

@@ -197,6 +197,7 @@ func (w *writer) writeJobFile(m *fsm.Machine, version string, flags map[string]s
 		Step:          int64(m.Step()),
 		StateDigest:   m.StateDigest().String(),
 		HistoryDigest: m.History().String(),
+		Seconds:       m.Seconds(),
 		Flags:         flags,
 	}
 	best, _ := resultsOf(m)

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -78,6 +79,15 @@ func OpenStopped(dir string, logger *slog.Logger) (s *Stopped, err error) {
 			err = fmt.Errorf("state directory %s: %w", dir, err)
 		}
 	}()
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if r := recover(); r != nil { // bbolt panics on some corrupt pages.
+			s, err = nil, fmt.Errorf("%w: %v", errCorrupt, r)
+		}
+	}()
+	if _, err := checkFormat(dir); err != nil {
+		return nil, err
+	}
 	path := filepath.Join(dir, "raft.db")
 	if _, err := os.Stat(path); err != nil {
 		return nil, fmt.Errorf("found no raft log, want a coordinator's state directory such as OUT/state: %w", err)
@@ -120,6 +130,9 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 		if err := s.Machine.Restore(data); err != nil {
 			return err
 		}
+		if s.Machine.Started() && s.Machine.Request().ID == "" {
+			return ErrFormat
+		}
 		at = list[0].Index
 	}
 	if last > at && first > at+1 {
@@ -133,7 +146,12 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 		if entry.Type != raft.LogCommand {
 			continue
 		}
-		if _, err := s.Machine.Apply(entry.Data); err != nil && !errors.Is(err, fsm.ErrRejected) {
+		m := s.Machine
+		e, err := m.Apply(entry.Data)
+		if e.GetJobStarted() != nil && !m.Started() && len(m.Queue())+len(m.Ended()) == 0 {
+			return ErrFormat // Unversioned builds started a standalone job without queuing it.
+		}
+		if err != nil && !errors.Is(err, fsm.ErrRejected) {
 			return fmt.Errorf("entry %d: %w", at, err)
 		}
 	}

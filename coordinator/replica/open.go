@@ -102,6 +102,9 @@ func Open(
 	// Open the log first, because its lock protects the whole directory.
 	path := filepath.Join(dir, "raft.db")
 	if storage.Log == nil {
+		if err := markFormat(dir, logger); err != nil {
+			return nil, err
+		}
 		if storage.Log, err = openBolt(path); err != nil {
 			return nil, fmt.Errorf("state directory %s: %w", dir, err)
 		}

@@ -158,6 +158,11 @@ func (w *world) checkCommit(p *process, r fsm.StepRecord) {
 func (w *world) checkEnd(winner *process) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	for _, f := range w.plan.Flaws {
+		if f.Kind == Missing {
+			w.history.blockable = append(w.history.blockable, f.Job)
+		}
+	}
 	if !w.history.linearizable() {
 		w.violationLocked("the client history is not linearizable")
 	}

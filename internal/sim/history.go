@@ -20,6 +20,8 @@ type history struct {
 	mu    sync.Mutex
 	clock int64 // A logical clock; simulated time has ties.
 	calls []porcupine.Operation
+	// blockable names the jobs whose files may be missing, which other jobs may overtake.
+	blockable []string
 }
 
 // reply is the outcome of a call.
@@ -54,7 +56,7 @@ func (h *history) linearizable() bool {
 		Init:  func() []any { return []any{queue{}} },
 		Equal: func(a, b any) bool { return slices.Equal(a.(queue), b.(queue)) },
 		Step: func(state, call, apply any) (next []any) {
-			for _, q := range state.(queue).futures() {
+			for _, q := range state.(queue).futures(h.blockable) {
 				if after, possible := q.apply(call.(Call), apply.(reply)); possible {
 					next = append(next, after)
 				}
@@ -119,7 +121,7 @@ func (q queue) move(i int, status fsm.Status) queue {
 }
 
 // futures returns all states reachable without a client call, as jobs start, finish or fail.
-func (q queue) futures() []queue {
+func (q queue) futures(blockable []string) []queue {
 	all := []queue{q}
 	add := func(next queue) {
 		if !slices.ContainsFunc(all, func(o queue) bool { return slices.Equal(o, next) }) {
@@ -129,6 +131,12 @@ func (q queue) futures() []queue {
 	for k := 0; k < len(all); k++ {
 		q := all[k]
 		first := slices.IndexFunc(q, func(e entry) bool { return !isOver(e.status) })
+		for i := first; i >= 0 && i+1 < len(q) && slices.Contains(blockable, q[i].name); i++ {
+			overtaken := slices.Clone(q)
+			overtaken[first].status = fsm.Waiting
+			add(overtaken.move(i+1, fsm.Running))
+			add(q.move(i+1, fsm.Failed))
+		}
 		switch {
 		case first < 0:
 		case q[first].status == fsm.Running:

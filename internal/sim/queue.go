@@ -128,11 +128,11 @@ func (w *world) useQueue() {
 	users.Wait()
 	w.sleep(w.plan.end() - w.now())
 
-	// A job whose storage hangs forever must still be cancelable.
+	// A job whose storage hangs or is missing forever must still be cancelable.
 	u := w.newClient(adminHost)
 	defer u.close()
 	for _, f := range w.plan.Flaws {
-		if f.Kind == Blocking && f.For == 0 {
+		if f.Kind != Different && f.For == 0 {
 			w.call(u, Call{Method: Cancel, Job: f.Job})
 		}
 	}
@@ -144,7 +144,37 @@ func (w *world) useQueue() {
 	for _, j := range jobs {
 		w.checkEnded(j)
 	}
+	for _, j := range jobs {
+		if j.Status != string(fsm.Finished) && !w.plan.hasFlaw("", j.Name) {
+			w.resume(u, j)
+		}
+	}
 	close(w.drained)
+}
+
+// resume resumes an ended job, which must then produce the outputs of an uninterrupted run.
+func (w *world) resume(u *client, j *coordpb.Job) {
+	w.record("resuming job %s after step %d", j.Name, j.Step)
+	u.tryReplicas(0, func(ctx context.Context, conn *grpc.ClientConn) bool {
+		_, err := coordpb.NewJobsClient(conn).Resume(ctx, &coordpb.ResumeJob{Job: j.Id})
+		return err == nil || status.Code(err) == codes.NotFound // The response to an earlier call was lost.
+	})
+	for w.sleep(queuePoll) {
+		var list *coordpb.JobList
+		u.tryReplicas(0, func(ctx context.Context, conn *grpc.ClientConn) bool {
+			list, _ = coordpb.NewJobsClient(conn).List(ctx, &coordpb.ListJobs{Names: []string{fsm.ResumedID(j.Id)}})
+			return list != nil
+		})
+		for _, now := range list.GetJobs() {
+			if now.Step < j.Step {
+				w.violation("job %s is at step %d after resuming from step %d", j.Name, now.Step, j.Step)
+			}
+			if isOver(fsm.Status(now.Status)) {
+				w.checkEnded(now)
+				return
+			}
+		}
+	}
 }
 
 // call retries c until it gets a response, and records every attempt that may have taken effect. It
@@ -204,13 +234,14 @@ func (c Call) send(ctx context.Context, to coordpb.JobsClient, o grpc.CallOption
 	return nil, err
 }
 
-// checkEnded verifies an ended job. It may fail only because of its files or repeated crashes
+// checkEnded verifies an ended job. It may fail only because of changed files or repeated crashes
 // during loading. If it finished, every replica with intact files must have the reference outputs.
 func (w *world) checkEnded(j *coordpb.Job) {
 	switch fsm.Status(j.Status) {
 	case fsm.Failed:
 		w.record("job %s has failed: %s", j.Name, j.Reason)
-		if j.Reason == "" || !w.plan.hasFlaw("", j.Name) && !strings.Contains(j.Reason, "while loading the job") {
+		differs := slices.ContainsFunc(w.plan.Flaws, func(f Flaw) bool { return f.Job == j.Name && f.Kind == Different })
+		if j.Reason == "" || !differs && !strings.Contains(j.Reason, "while loading the job") {
 			w.violation("job %s has failed, and its files are good: %q", j.Name, j.Reason)
 		}
 	case fsm.Finished:

@@ -2,6 +2,9 @@ package hub
 
 import (
 	"context"
+	"crypto/sha1"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,17 +22,35 @@ func (c *Client) Fetch(ctx context.Context, r Repo, commit string, files []strin
 	dir = c.snapshot(r, commit)
 	for _, name := range files {
 		path := filepath.Join(dir, filepath.FromSlash(name))
-		if _, err := os.Stat(path); err == nil {
+		if verify(path) == nil {
 			continue
 		}
 		if c.Offline {
-			return "", fmt.Errorf("%s is not in the cache %s: %w", name, dir, errOffline)
+			return "", fmt.Errorf("%s is corrupt or not in the cache %s: %w", name, dir, errOffline)
 		}
 		if err := c.fetchFile(ctx, r, commit, name, path); err != nil {
 			return "", err
 		}
 	}
 	return dir, nil
+}
+
+// verify checks that a snapshot's file exists and matches the digest that names its blob. A cache
+// without symlinks records no digests.
+func verify(path string) error {
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	blob, _ := os.Readlink(path)
+	sum, err := hex.DecodeString(filepath.Base(blob))
+	if err != nil || len(sum) != sha1.Size && len(sum) != sha256.Size {
+		return nil
+	}
+	if ok, err := (download.File{Size: info.Size(), Sum: sum}).Is(path); ok || err != nil {
+		return err
+	}
+	return fmt.Errorf("cached file %s is corrupt", path)
 }
 
 // fetchFile downloads one blob and links it at path.

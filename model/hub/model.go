@@ -21,7 +21,12 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 	commit, known := c.Commit(r)
 	if known && (!newest || c.Offline) {
 		dir = c.snapshot(r, commit)
-		if missing := missingFrom(dir, !c.Offline); missing == nil {
+		missing := missingFrom(dir, !c.Offline)
+		if missing == nil && newest {
+			weights, others, _ := checkpoint.ModelFiles(fsutil.DirFS(dir))
+			_, missing = c.Fetch(ctx, r, commit, append(weights, others...)) // Offline, this only verifies.
+		}
+		if missing == nil {
 			return dir, nil
 		} else if c.Offline {
 			return "", fmt.Errorf("model %s in %s: %w: %w", r, dir, missing, errOffline)

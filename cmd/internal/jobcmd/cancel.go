@@ -34,6 +34,24 @@ func Next() *cli.Command {
 	})
 }
 
+// Resume returns the "dpt resume" command.
+func Resume() *cli.Command {
+	cmd := cli.NewCommand("dpt resume", "[--coord ADDRESS | --out DIR] JOB",
+		"Continue a failed or canceled job from its last committed step, or extend a job with its optimizer state "+
+			"and data order. For a run without a queue, repeat its dpt train command with --resume.")
+	cmd.Short = "Continue or extend a job that has ended"
+	cmd.Examples = []cli.Example{{Command: "dpt resume --coord trainer:7070 --insecure --epochs 200 rte-1"}}
+	var steps int64
+	var epochs int
+	g := cmd.Group("Training")
+	g.Int64(&steps, "steps", "extend the job to `N` steps in total", cli.AtLeast(int64(1))).DefaultText("unchanged")
+	g.Int(&epochs, "epochs", "extend the job to `N` epochs in total", cli.Between(1, 1<<30)).DefaultText("unchanged")
+	return updateCommand(cmd, func(ctx context.Context, c *client.Client, name string) (string, error) {
+		j, err := c.Resume(ctx, &coordpb.ResumeJob{Job: name, Steps: steps, Epochs: int32(epochs)})
+		return fmt.Sprintf("%s resumes after step %d", j.GetName(), j.GetStep()), err
+	})
+}
+
 // updateCommand makes cmd call update with the job in its argument and print the result.
 func updateCommand(
 	cmd *cli.Command, update func(ctx context.Context, c *client.Client, name string) (string, error),

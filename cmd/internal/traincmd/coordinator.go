@@ -119,7 +119,8 @@ func (o *options) run(
 	ctx context.Context, cmd *cli.Command, s job.Settings, cfg coordinator.Config, log cli.Log, std cli.IO,
 ) error {
 	start := time.Now()
-	model, err := models.Find(ctx, s.Model, log.Logger(std.Err), std.Err)
+	cfg.Settings = s
+	model, err := models.Find(ctx, cfg.PinnedModel(), log.Logger(std.Err), std.Err)
 	if err != nil {
 		return err
 	}
@@ -320,7 +321,8 @@ func bindOutput(cmd *cli.Command, cfg *coordinator.Config, o *options, log *cli.
 	g.String(&cfg.StateDir, "state-dir",
 		"store the raft log and large trainer states in `DIR`; reuse it to resume").
 		DefaultText("OUT/state").Alias("data-dir")
-	g.Bool(&cfg.Overwrite, "overwrite", "overwrite a different job's outputs in --out")
+	g.Bool(&cfg.Overwrite, "overwrite", "start over if --out holds a different or ended job")
+	g.Bool(&cfg.Resume, "resume", "continue the failed job in --out, or extend the job to more --steps or --epochs")
 	g.Bool(&o.dryRun, "dry-run", "estimate the job's time and memory from a 20-second sample instead of training")
 	g.Bool(&cfg.LogExamples, "log-examples", "write each step's example ids to metrics.jsonl")
 	log.Bind(g)

@@ -38,6 +38,7 @@ type Entry struct {
 	//	*Entry_JobCancelled
 	//	*Entry_StateOffered
 	//	*Entry_JobPrioritized
+	//	*Entry_JobResumed
 	Body          isEntry_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -179,6 +180,15 @@ func (x *Entry) GetJobPrioritized() *JobPrioritized {
 	return nil
 }
 
+func (x *Entry) GetJobResumed() *JobResumed {
+	if x != nil {
+		if x, ok := x.Body.(*Entry_JobResumed); ok {
+			return x.JobResumed
+		}
+	}
+	return nil
+}
+
 type isEntry_Body interface {
 	isEntry_Body()
 }
@@ -227,6 +237,10 @@ type Entry_JobPrioritized struct {
 	JobPrioritized *JobPrioritized `protobuf:"bytes,11,opt,name=job_prioritized,json=jobPrioritized,proto3,oneof"`
 }
 
+type Entry_JobResumed struct {
+	JobResumed *JobResumed `protobuf:"bytes,12,opt,name=job_resumed,json=jobResumed,proto3,oneof"`
+}
+
 func (*Entry_JobStarted) isEntry_Body() {}
 
 func (*Entry_GenerationStarted) isEntry_Body() {}
@@ -249,7 +263,9 @@ func (*Entry_StateOffered) isEntry_Body() {}
 
 func (*Entry_JobPrioritized) isEntry_Body() {}
 
-// JobStarted starts the first job in the queue.
+func (*Entry_JobResumed) isEntry_Body() {}
+
+// JobStarted starts the first queued job that is not blocked, from its checkpoint if it has one.
 type JobStarted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	JobId         string                 `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
@@ -260,6 +276,7 @@ type JobStarted struct {
 	StateDigest   []byte                 `protobuf:"bytes,6,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // SHA-256 of the initial trainer state
 	Patience      int64                  `protobuf:"varint,7,opt,name=patience,proto3" json:"patience,omitempty"`                         // Evaluations without improvement before stopping early; 0 disables it.
 	StateSize     int64                  `protobuf:"varint,8,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`      // The size in bytes if the state is a blob, and otherwise 0.
+	Blocked       []string               `protobuf:"bytes,9,rep,name=blocked,proto3" json:"blocked,omitempty"`                            // The jobs that this one may overtake, including a running one.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -350,6 +367,66 @@ func (x *JobStarted) GetStateSize() int64 {
 	return 0
 }
 
+func (x *JobStarted) GetBlocked() []string {
+	if x != nil {
+		return x.Blocked
+	}
+	return nil
+}
+
+// JobResumed moves an ended job to the end of the queue, with its committed state as a checkpoint.
+type JobResumed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	JobId         string                 `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	Request       []byte                 `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"` // The settings as JSON, which may specify more steps.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobResumed) Reset() {
+	*x = JobResumed{}
+	mi := &file_fsm_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobResumed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobResumed) ProtoMessage() {}
+
+func (x *JobResumed) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobResumed.ProtoReflect.Descriptor instead.
+func (*JobResumed) Descriptor() ([]byte, []int) {
+	return file_fsm_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *JobResumed) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
+func (x *JobResumed) GetRequest() []byte {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
 // JobQueued appends a job to the queue.
 type JobQueued struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -362,7 +439,7 @@ type JobQueued struct {
 
 func (x *JobQueued) Reset() {
 	*x = JobQueued{}
-	mi := &file_fsm_proto_msgTypes[2]
+	mi := &file_fsm_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -374,7 +451,7 @@ func (x *JobQueued) String() string {
 func (*JobQueued) ProtoMessage() {}
 
 func (x *JobQueued) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[2]
+	mi := &file_fsm_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -387,7 +464,7 @@ func (x *JobQueued) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobQueued.ProtoReflect.Descriptor instead.
 func (*JobQueued) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{2}
+	return file_fsm_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *JobQueued) GetJobId() string {
@@ -422,7 +499,7 @@ type JobCancelled struct {
 
 func (x *JobCancelled) Reset() {
 	*x = JobCancelled{}
-	mi := &file_fsm_proto_msgTypes[3]
+	mi := &file_fsm_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -434,7 +511,7 @@ func (x *JobCancelled) String() string {
 func (*JobCancelled) ProtoMessage() {}
 
 func (x *JobCancelled) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[3]
+	mi := &file_fsm_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -447,7 +524,7 @@ func (x *JobCancelled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCancelled.ProtoReflect.Descriptor instead.
 func (*JobCancelled) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{3}
+	return file_fsm_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *JobCancelled) GetJobId() string {
@@ -474,7 +551,7 @@ type JobPrioritized struct {
 
 func (x *JobPrioritized) Reset() {
 	*x = JobPrioritized{}
-	mi := &file_fsm_proto_msgTypes[4]
+	mi := &file_fsm_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -486,7 +563,7 @@ func (x *JobPrioritized) String() string {
 func (*JobPrioritized) ProtoMessage() {}
 
 func (x *JobPrioritized) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[4]
+	mi := &file_fsm_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -499,7 +576,7 @@ func (x *JobPrioritized) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobPrioritized.ProtoReflect.Descriptor instead.
 func (*JobPrioritized) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{4}
+	return file_fsm_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *JobPrioritized) GetJobId() string {
@@ -519,7 +596,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_fsm_proto_msgTypes[5]
+	mi := &file_fsm_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -531,7 +608,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[5]
+	mi := &file_fsm_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -544,7 +621,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{5}
+	return file_fsm_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Member) GetId() string {
@@ -574,7 +651,7 @@ type GenerationStarted struct {
 
 func (x *GenerationStarted) Reset() {
 	*x = GenerationStarted{}
-	mi := &file_fsm_proto_msgTypes[6]
+	mi := &file_fsm_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -586,7 +663,7 @@ func (x *GenerationStarted) String() string {
 func (*GenerationStarted) ProtoMessage() {}
 
 func (x *GenerationStarted) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[6]
+	mi := &file_fsm_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -599,7 +676,7 @@ func (x *GenerationStarted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GenerationStarted.ProtoReflect.Descriptor instead.
 func (*GenerationStarted) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{6}
+	return file_fsm_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GenerationStarted) GetGeneration() uint64 {
@@ -652,7 +729,7 @@ type StepCommitted struct {
 
 func (x *StepCommitted) Reset() {
 	*x = StepCommitted{}
-	mi := &file_fsm_proto_msgTypes[7]
+	mi := &file_fsm_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -664,7 +741,7 @@ func (x *StepCommitted) String() string {
 func (*StepCommitted) ProtoMessage() {}
 
 func (x *StepCommitted) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[7]
+	mi := &file_fsm_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -677,7 +754,7 @@ func (x *StepCommitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCommitted.ProtoReflect.Descriptor instead.
 func (*StepCommitted) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{7}
+	return file_fsm_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StepCommitted) GetGeneration() uint64 {
@@ -785,7 +862,7 @@ type StateOffered struct {
 
 func (x *StateOffered) Reset() {
 	*x = StateOffered{}
-	mi := &file_fsm_proto_msgTypes[8]
+	mi := &file_fsm_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -797,7 +874,7 @@ func (x *StateOffered) String() string {
 func (*StateOffered) ProtoMessage() {}
 
 func (x *StateOffered) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[8]
+	mi := &file_fsm_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -810,7 +887,7 @@ func (x *StateOffered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateOffered.ProtoReflect.Descriptor instead.
 func (*StateOffered) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{8}
+	return file_fsm_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StateOffered) GetGeneration() uint64 {
@@ -860,7 +937,7 @@ type EvaluationCommitted struct {
 
 func (x *EvaluationCommitted) Reset() {
 	*x = EvaluationCommitted{}
-	mi := &file_fsm_proto_msgTypes[9]
+	mi := &file_fsm_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -872,7 +949,7 @@ func (x *EvaluationCommitted) String() string {
 func (*EvaluationCommitted) ProtoMessage() {}
 
 func (x *EvaluationCommitted) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[9]
+	mi := &file_fsm_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -885,7 +962,7 @@ func (x *EvaluationCommitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationCommitted.ProtoReflect.Descriptor instead.
 func (*EvaluationCommitted) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{9}
+	return file_fsm_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EvaluationCommitted) GetStep() int64 {
@@ -968,7 +1045,7 @@ type JobFinished struct {
 
 func (x *JobFinished) Reset() {
 	*x = JobFinished{}
-	mi := &file_fsm_proto_msgTypes[10]
+	mi := &file_fsm_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -980,7 +1057,7 @@ func (x *JobFinished) String() string {
 func (*JobFinished) ProtoMessage() {}
 
 func (x *JobFinished) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[10]
+	mi := &file_fsm_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -993,7 +1070,7 @@ func (x *JobFinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFinished.ProtoReflect.Descriptor instead.
 func (*JobFinished) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{10}
+	return file_fsm_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *JobFinished) GetStoppedEarly() bool {
@@ -1014,7 +1091,7 @@ type JobFailed struct {
 
 func (x *JobFailed) Reset() {
 	*x = JobFailed{}
-	mi := &file_fsm_proto_msgTypes[11]
+	mi := &file_fsm_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1026,7 +1103,7 @@ func (x *JobFailed) String() string {
 func (*JobFailed) ProtoMessage() {}
 
 func (x *JobFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[11]
+	mi := &file_fsm_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1039,7 +1116,7 @@ func (x *JobFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailed.ProtoReflect.Descriptor instead.
 func (*JobFailed) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{11}
+	return file_fsm_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JobFailed) GetStep() int64 {
@@ -1068,7 +1145,7 @@ type CoordinatorJoined struct {
 
 func (x *CoordinatorJoined) Reset() {
 	*x = CoordinatorJoined{}
-	mi := &file_fsm_proto_msgTypes[12]
+	mi := &file_fsm_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1080,7 +1157,7 @@ func (x *CoordinatorJoined) String() string {
 func (*CoordinatorJoined) ProtoMessage() {}
 
 func (x *CoordinatorJoined) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[12]
+	mi := &file_fsm_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1093,7 +1170,7 @@ func (x *CoordinatorJoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorJoined.ProtoReflect.Descriptor instead.
 func (*CoordinatorJoined) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{12}
+	return file_fsm_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CoordinatorJoined) GetId() string {
@@ -1121,7 +1198,7 @@ type EpochStat struct {
 
 func (x *EpochStat) Reset() {
 	*x = EpochStat{}
-	mi := &file_fsm_proto_msgTypes[13]
+	mi := &file_fsm_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1133,7 +1210,7 @@ func (x *EpochStat) String() string {
 func (*EpochStat) ProtoMessage() {}
 
 func (x *EpochStat) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[13]
+	mi := &file_fsm_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1146,7 +1223,7 @@ func (x *EpochStat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStat.ProtoReflect.Descriptor instead.
 func (*EpochStat) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{13}
+	return file_fsm_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EpochStat) GetLossSum() float64 {
@@ -1182,7 +1259,7 @@ type JobEnded struct {
 
 func (x *JobEnded) Reset() {
 	*x = JobEnded{}
-	mi := &file_fsm_proto_msgTypes[14]
+	mi := &file_fsm_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1194,7 +1271,7 @@ func (x *JobEnded) String() string {
 func (*JobEnded) ProtoMessage() {}
 
 func (x *JobEnded) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[14]
+	mi := &file_fsm_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1207,7 +1284,7 @@ func (x *JobEnded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobEnded.ProtoReflect.Descriptor instead.
 func (*JobEnded) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{14}
+	return file_fsm_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *JobEnded) GetJob() *JobQueued {
@@ -1314,13 +1391,14 @@ type Snapshot struct {
 	BestSize        int64                  `protobuf:"varint,29,opt,name=best_size,json=bestSize,proto3" json:"best_size,omitempty"`
 	Offered         *StateOffered          `protobuf:"bytes,30,opt,name=offered,proto3" json:"offered,omitempty"` // The pending offer, if any.
 	Untuned         *EvaluationCommitted   `protobuf:"bytes,31,opt,name=untuned,proto3" json:"untuned,omitempty"`
+	Checkpoints     [][]byte               `protobuf:"bytes,32,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"` // Snapshots of the queued jobs that have run before.
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_fsm_proto_msgTypes[15]
+	mi := &file_fsm_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1332,7 +1410,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[15]
+	mi := &file_fsm_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1345,7 +1423,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{15}
+	return file_fsm_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -1565,12 +1643,19 @@ func (x *Snapshot) GetUntuned() *EvaluationCommitted {
 	return nil
 }
 
+func (x *Snapshot) GetCheckpoints() [][]byte {
+	if x != nil {
+		return x.Checkpoints
+	}
+	return nil
+}
+
 var File_fsm_proto protoreflect.FileDescriptor
 
 const file_fsm_proto_rawDesc = "" +
 	"\n" +
 	"\tfsm.proto\x12\n" +
-	"dpt.fsm.v1\"\xfb\x05\n" +
+	"dpt.fsm.v1\"\xb6\x06\n" +
 	"\x05Entry\x129\n" +
 	"\vjob_started\x18\x01 \x01(\v2\x16.dpt.fsm.v1.JobStartedH\x00R\n" +
 	"jobStarted\x12N\n" +
@@ -1586,8 +1671,10 @@ const file_fsm_proto_rawDesc = "" +
 	"\rjob_cancelled\x18\t \x01(\v2\x18.dpt.fsm.v1.JobCancelledH\x00R\fjobCancelled\x12?\n" +
 	"\rstate_offered\x18\n" +
 	" \x01(\v2\x18.dpt.fsm.v1.StateOfferedH\x00R\fstateOffered\x12E\n" +
-	"\x0fjob_prioritized\x18\v \x01(\v2\x1a.dpt.fsm.v1.JobPrioritizedH\x00R\x0ejobPrioritizedB\x06\n" +
-	"\x04body\"\xf4\x01\n" +
+	"\x0fjob_prioritized\x18\v \x01(\v2\x1a.dpt.fsm.v1.JobPrioritizedH\x00R\x0ejobPrioritized\x129\n" +
+	"\vjob_resumed\x18\f \x01(\v2\x16.dpt.fsm.v1.JobResumedH\x00R\n" +
+	"jobResumedB\x06\n" +
+	"\x04body\"\x8e\x02\n" +
 	"\n" +
 	"JobStarted\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x12\n" +
@@ -1599,7 +1686,12 @@ const file_fsm_proto_rawDesc = "" +
 	"\fstate_digest\x18\x06 \x01(\fR\vstateDigest\x12\x1a\n" +
 	"\bpatience\x18\a \x01(\x03R\bpatience\x12\x1d\n" +
 	"\n" +
-	"state_size\x18\b \x01(\x03R\tstateSize\"P\n" +
+	"state_size\x18\b \x01(\x03R\tstateSize\x12\x18\n" +
+	"\ablocked\x18\t \x03(\tR\ablocked\"=\n" +
+	"\n" +
+	"JobResumed\x12\x15\n" +
+	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x18\n" +
+	"\arequest\x18\x02 \x01(\fR\arequest\"P\n" +
 	"\tJobQueued\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1681,7 +1773,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\fstate_digest\x18\b \x01(\fR\vstateDigest\x12\x18\n" +
 	"\aseconds\x18\t \x01(\x01R\aseconds\x12A\n" +
 	"\vevaluations\x18\n" +
-	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\"\xab\t\n" +
+	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\"\xcd\t\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12(\n" +
 	"\x03job\x18\x02 \x01(\v2\x16.dpt.fsm.v1.JobStartedR\x03job\x12\x1e\n" +
@@ -1720,7 +1812,8 @@ const file_fsm_proto_rawDesc = "" +
 	"bestDigest\x12\x1b\n" +
 	"\tbest_size\x18\x1d \x01(\x03R\bbestSize\x122\n" +
 	"\aoffered\x18\x1e \x01(\v2\x18.dpt.fsm.v1.StateOfferedR\aoffered\x129\n" +
-	"\auntuned\x18\x1f \x01(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\auntunedB-Z+github.com/dptune/dpt/coordinator/fsm/fsmpbb\x06proto3"
+	"\auntuned\x18\x1f \x01(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\auntuned\x12 \n" +
+	"\vcheckpoints\x18  \x03(\fR\vcheckpointsB-Z+github.com/dptune/dpt/coordinator/fsm/fsmpbb\x06proto3"
 
 var (
 	file_fsm_proto_rawDescOnce sync.Once
@@ -1734,58 +1827,60 @@ func file_fsm_proto_rawDescGZIP() []byte {
 	return file_fsm_proto_rawDescData
 }
 
-var file_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_fsm_proto_goTypes = []any{
 	(*Entry)(nil),               // 0: dpt.fsm.v1.Entry
 	(*JobStarted)(nil),          // 1: dpt.fsm.v1.JobStarted
-	(*JobQueued)(nil),           // 2: dpt.fsm.v1.JobQueued
-	(*JobCancelled)(nil),        // 3: dpt.fsm.v1.JobCancelled
-	(*JobPrioritized)(nil),      // 4: dpt.fsm.v1.JobPrioritized
-	(*Member)(nil),              // 5: dpt.fsm.v1.Member
-	(*GenerationStarted)(nil),   // 6: dpt.fsm.v1.GenerationStarted
-	(*StepCommitted)(nil),       // 7: dpt.fsm.v1.StepCommitted
-	(*StateOffered)(nil),        // 8: dpt.fsm.v1.StateOffered
-	(*EvaluationCommitted)(nil), // 9: dpt.fsm.v1.EvaluationCommitted
-	(*JobFinished)(nil),         // 10: dpt.fsm.v1.JobFinished
-	(*JobFailed)(nil),           // 11: dpt.fsm.v1.JobFailed
-	(*CoordinatorJoined)(nil),   // 12: dpt.fsm.v1.CoordinatorJoined
-	(*EpochStat)(nil),           // 13: dpt.fsm.v1.EpochStat
-	(*JobEnded)(nil),            // 14: dpt.fsm.v1.JobEnded
-	(*Snapshot)(nil),            // 15: dpt.fsm.v1.Snapshot
+	(*JobResumed)(nil),          // 2: dpt.fsm.v1.JobResumed
+	(*JobQueued)(nil),           // 3: dpt.fsm.v1.JobQueued
+	(*JobCancelled)(nil),        // 4: dpt.fsm.v1.JobCancelled
+	(*JobPrioritized)(nil),      // 5: dpt.fsm.v1.JobPrioritized
+	(*Member)(nil),              // 6: dpt.fsm.v1.Member
+	(*GenerationStarted)(nil),   // 7: dpt.fsm.v1.GenerationStarted
+	(*StepCommitted)(nil),       // 8: dpt.fsm.v1.StepCommitted
+	(*StateOffered)(nil),        // 9: dpt.fsm.v1.StateOffered
+	(*EvaluationCommitted)(nil), // 10: dpt.fsm.v1.EvaluationCommitted
+	(*JobFinished)(nil),         // 11: dpt.fsm.v1.JobFinished
+	(*JobFailed)(nil),           // 12: dpt.fsm.v1.JobFailed
+	(*CoordinatorJoined)(nil),   // 13: dpt.fsm.v1.CoordinatorJoined
+	(*EpochStat)(nil),           // 14: dpt.fsm.v1.EpochStat
+	(*JobEnded)(nil),            // 15: dpt.fsm.v1.JobEnded
+	(*Snapshot)(nil),            // 16: dpt.fsm.v1.Snapshot
 }
 var file_fsm_proto_depIdxs = []int32{
 	1,  // 0: dpt.fsm.v1.Entry.job_started:type_name -> dpt.fsm.v1.JobStarted
-	6,  // 1: dpt.fsm.v1.Entry.generation_started:type_name -> dpt.fsm.v1.GenerationStarted
-	7,  // 2: dpt.fsm.v1.Entry.step_committed:type_name -> dpt.fsm.v1.StepCommitted
-	9,  // 3: dpt.fsm.v1.Entry.evaluation_committed:type_name -> dpt.fsm.v1.EvaluationCommitted
-	10, // 4: dpt.fsm.v1.Entry.job_finished:type_name -> dpt.fsm.v1.JobFinished
-	12, // 5: dpt.fsm.v1.Entry.coordinator_joined:type_name -> dpt.fsm.v1.CoordinatorJoined
-	11, // 6: dpt.fsm.v1.Entry.job_failed:type_name -> dpt.fsm.v1.JobFailed
-	2,  // 7: dpt.fsm.v1.Entry.job_queued:type_name -> dpt.fsm.v1.JobQueued
-	3,  // 8: dpt.fsm.v1.Entry.job_cancelled:type_name -> dpt.fsm.v1.JobCancelled
-	8,  // 9: dpt.fsm.v1.Entry.state_offered:type_name -> dpt.fsm.v1.StateOffered
-	4,  // 10: dpt.fsm.v1.Entry.job_prioritized:type_name -> dpt.fsm.v1.JobPrioritized
-	5,  // 11: dpt.fsm.v1.GenerationStarted.members:type_name -> dpt.fsm.v1.Member
-	7,  // 12: dpt.fsm.v1.StepCommitted.earlier:type_name -> dpt.fsm.v1.StepCommitted
-	2,  // 13: dpt.fsm.v1.JobEnded.job:type_name -> dpt.fsm.v1.JobQueued
-	9,  // 14: dpt.fsm.v1.JobEnded.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
-	1,  // 15: dpt.fsm.v1.Snapshot.job:type_name -> dpt.fsm.v1.JobStarted
-	5,  // 16: dpt.fsm.v1.Snapshot.members:type_name -> dpt.fsm.v1.Member
-	9,  // 17: dpt.fsm.v1.Snapshot.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
-	13, // 18: dpt.fsm.v1.Snapshot.epochs:type_name -> dpt.fsm.v1.EpochStat
-	7,  // 19: dpt.fsm.v1.Snapshot.recent:type_name -> dpt.fsm.v1.StepCommitted
-	12, // 20: dpt.fsm.v1.Snapshot.coordinators:type_name -> dpt.fsm.v1.CoordinatorJoined
-	11, // 21: dpt.fsm.v1.Snapshot.failed:type_name -> dpt.fsm.v1.JobFailed
-	2,  // 22: dpt.fsm.v1.Snapshot.request:type_name -> dpt.fsm.v1.JobQueued
-	2,  // 23: dpt.fsm.v1.Snapshot.queue:type_name -> dpt.fsm.v1.JobQueued
-	14, // 24: dpt.fsm.v1.Snapshot.ended:type_name -> dpt.fsm.v1.JobEnded
-	8,  // 25: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
-	9,  // 26: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	7,  // 1: dpt.fsm.v1.Entry.generation_started:type_name -> dpt.fsm.v1.GenerationStarted
+	8,  // 2: dpt.fsm.v1.Entry.step_committed:type_name -> dpt.fsm.v1.StepCommitted
+	10, // 3: dpt.fsm.v1.Entry.evaluation_committed:type_name -> dpt.fsm.v1.EvaluationCommitted
+	11, // 4: dpt.fsm.v1.Entry.job_finished:type_name -> dpt.fsm.v1.JobFinished
+	13, // 5: dpt.fsm.v1.Entry.coordinator_joined:type_name -> dpt.fsm.v1.CoordinatorJoined
+	12, // 6: dpt.fsm.v1.Entry.job_failed:type_name -> dpt.fsm.v1.JobFailed
+	3,  // 7: dpt.fsm.v1.Entry.job_queued:type_name -> dpt.fsm.v1.JobQueued
+	4,  // 8: dpt.fsm.v1.Entry.job_cancelled:type_name -> dpt.fsm.v1.JobCancelled
+	9,  // 9: dpt.fsm.v1.Entry.state_offered:type_name -> dpt.fsm.v1.StateOffered
+	5,  // 10: dpt.fsm.v1.Entry.job_prioritized:type_name -> dpt.fsm.v1.JobPrioritized
+	2,  // 11: dpt.fsm.v1.Entry.job_resumed:type_name -> dpt.fsm.v1.JobResumed
+	6,  // 12: dpt.fsm.v1.GenerationStarted.members:type_name -> dpt.fsm.v1.Member
+	8,  // 13: dpt.fsm.v1.StepCommitted.earlier:type_name -> dpt.fsm.v1.StepCommitted
+	3,  // 14: dpt.fsm.v1.JobEnded.job:type_name -> dpt.fsm.v1.JobQueued
+	10, // 15: dpt.fsm.v1.JobEnded.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
+	1,  // 16: dpt.fsm.v1.Snapshot.job:type_name -> dpt.fsm.v1.JobStarted
+	6,  // 17: dpt.fsm.v1.Snapshot.members:type_name -> dpt.fsm.v1.Member
+	10, // 18: dpt.fsm.v1.Snapshot.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
+	14, // 19: dpt.fsm.v1.Snapshot.epochs:type_name -> dpt.fsm.v1.EpochStat
+	8,  // 20: dpt.fsm.v1.Snapshot.recent:type_name -> dpt.fsm.v1.StepCommitted
+	13, // 21: dpt.fsm.v1.Snapshot.coordinators:type_name -> dpt.fsm.v1.CoordinatorJoined
+	12, // 22: dpt.fsm.v1.Snapshot.failed:type_name -> dpt.fsm.v1.JobFailed
+	3,  // 23: dpt.fsm.v1.Snapshot.request:type_name -> dpt.fsm.v1.JobQueued
+	3,  // 24: dpt.fsm.v1.Snapshot.queue:type_name -> dpt.fsm.v1.JobQueued
+	15, // 25: dpt.fsm.v1.Snapshot.ended:type_name -> dpt.fsm.v1.JobEnded
+	9,  // 26: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
+	10, // 27: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_fsm_proto_init() }
@@ -1805,6 +1900,7 @@ func file_fsm_proto_init() {
 		(*Entry_JobCancelled)(nil),
 		(*Entry_StateOffered)(nil),
 		(*Entry_JobPrioritized)(nil),
+		(*Entry_JobResumed)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1812,7 +1908,7 @@ func file_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_proto_rawDesc), len(file_fsm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -97,3 +97,8 @@ func TruncateReason(reason string) string {
 	}
 	return reason
 }
+
+// JobResumed returns the entry that queues an ended job again.
+func JobResumed(id string, request []byte) *fsmpb.Entry {
+	return &fsmpb.Entry{Body: &fsmpb.Entry_JobResumed{JobResumed: &fsmpb.JobResumed{JobId: id, Request: request}}}
+}

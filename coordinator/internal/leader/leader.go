@@ -66,6 +66,10 @@ type Leader struct {
 	loading    string // The ID of the job being loaded, if any.
 	cancelLoad context.CancelFunc
 	loads      sync.WaitGroup
+	blocked    map[string]blockedJob // By job ID.
+	// scannedAt is when the current pass over the queue began. Retries that become due later wait for
+	// the next pass, so that blocked jobs cannot starve the others.
+	scannedAt time.Time
 
 	nextWarning time.Time // When to warn about missing workers.
 	ticked      time.Time
@@ -95,6 +99,7 @@ func New(o *Options, running *job.Job) *Leader {
 	}
 	return &Leader{
 		term:        t,
+		blocked:     map[string]blockedJob{},
 		run:         newRun(t, running),
 		events:      make(chan Event, 256),
 		closed:      make(chan struct{}),
@@ -166,6 +171,7 @@ func (l *Leader) Run(ctx context.Context) error {
 func (l *Leader) Close(err error) {
 	defer close(l.closed)
 	l.statusCache.Clear()
+	l.statusCache.Blocked.Clear()
 	status := l.node.Status()
 	for _, w := range l.workers.All() {
 		switch {

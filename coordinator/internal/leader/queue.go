@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
+	"slices"
+	"time"
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/internal/entry"
@@ -18,6 +21,12 @@ type loadedJob struct {
 	queued fsm.Queued
 	job    *job.Job
 	err    error
+}
+
+// blockedJob is a job whose files or hub are unavailable.
+type blockedJob struct {
+	attempts int
+	retryAt  time.Time
 }
 
 // errAbandoned cancels the loading of a job.
@@ -44,6 +53,9 @@ func (l *Leader) advanceQueue() {
 		l.endRun()
 	}
 	q, _ := l.nextJob()
+	if q.ID == "" {
+		l.scannedAt = time.Now()
+	}
 	if l.loading != "" && l.loading != q.ID {
 		l.cancelLoad() // The job was canceled or another was prioritized.
 	}
@@ -63,21 +75,29 @@ func (l *Leader) advanceQueue() {
 	})
 }
 
-// nextJob returns the running job, or else the first queued one.
+// nextJob returns the running job, or else the first queued one, skipping blocked jobs.
 func (l *Leader) nextJob() (q fsm.Queued, running bool) {
+	runnable := func(q fsm.Queued) bool { return !l.blocked[q.ID].retryAt.After(l.scannedAt) }
 	l.node.View(func(m *fsm.Machine) {
-		switch {
-		case m.Status() == fsm.Running:
+		if m.Status() == fsm.Running && runnable(m.Request()) {
 			q, running = m.Request(), true
-		case len(m.Queue()) > 0:
-			q = m.Queue()[0]
+		} else if i := slices.IndexFunc(m.Queue(), runnable); i >= 0 {
+			q = m.Queue()[i]
 		}
 	})
 	return q, running
 }
 
-// onLoaded starts or resumes a loaded job if it is still next. A load error fails only that job, so
-// that the queue continues.
+// block schedules another attempt to load a job, and lets the others overtake it meanwhile.
+func (l *Leader) block(q fsm.Queued, reason error) {
+	n := l.blocked[q.ID].attempts + 1
+	l.blocked[q.ID] = blockedJob{n, time.Now().Add(job.RetryDelay(n))}
+	l.statusCache.Blocked.Store(q.ID, "blocked: "+entry.TruncateReason(redact.Message(reason)))
+	l.logger.Warn("job blocked; retrying", "job", q.Name, "after", job.RetryDelay(n), "reason", reason)
+}
+
+// onLoaded starts or resumes a loaded job if it is still next. A load error blocks or fails only that
+// job, so that the queue continues.
 func (l *Leader) onLoaded(loaded *loadedJob) {
 	l.loading = ""
 	if l.ctx.Err() != nil {
@@ -87,9 +107,17 @@ func (l *Leader) onLoaded(loaded *loadedJob) {
 	if running && loaded.err == nil && q.ID == loaded.queued.ID && !injected.Enabled(injected.SkipFileComparison) {
 		loaded.err = l.checkSameJob(loaded.job)
 	}
+	if c := loaded.queued.Checkpoint(); c != nil && loaded.err == nil {
+		loaded.err = job.CheckResume(c.Spec(), loaded.job.Spec)
+	}
 	switch {
 	case q.ID != loaded.queued.ID || errors.Is(loaded.err, errAbandoned):
 		l.cfg.Jobs.Survived(loaded.queued.ID) // The job may be loaded again later.
+	case job.IsUnavailable(loaded.err):
+		l.block(q, loaded.err)
+		if injected.Enabled(injected.ExitOnInvalidJob) {
+			l.failed = loaded.err
+		}
 	case loaded.err != nil && running:
 		s := l.node.Status()
 		reason := entry.TruncateReason(fmt.Sprintf("the new leader %s cannot resume the job: %s",
@@ -110,6 +138,7 @@ func (l *Leader) onLoaded(loaded *loadedJob) {
 			l.rejectJob(q, err)
 			return
 		}
+		e.GetJobStarted().Blocked = slices.Sorted(maps.Keys(l.blocked))
 		l.propose(&proposal{entry: e, job: loaded.job})
 	}
 }
@@ -159,6 +188,8 @@ func (l *Leader) checkSameJob(j *job.Job) (err error) {
 // startRun makes j the current job and announces it to the workers.
 func (l *Leader) startRun(j *job.Job) {
 	l.run = newRun(l.term, j)
+	delete(l.blocked, j.ID)
+	l.statusCache.Blocked.Delete(j.ID)
 	l.cfg.Jobs.Survived(j.ID)
 	l.logger.Info("job started",
 		"job", j.ID, "task", j.Spec.Task, "method", j.Spec.Method, "steps", j.Spec.Steps)
@@ -168,6 +199,7 @@ func (l *Leader) startRun(j *job.Job) {
 // endRun discards the current job's state and tells the workers to wait.
 func (l *Leader) endRun() {
 	l.run = newRun(l.term, nil)
+	l.scannedAt = time.Now()
 	l.workers.Reset()
 	l.welcomeAll()
 }

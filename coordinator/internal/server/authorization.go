@@ -31,6 +31,7 @@ var requiredRoles = map[string][]auth.Role{
 	coordpb.Jobs_ReadFile_FullMethodName:        {auth.User, auth.Replica},
 	coordpb.Jobs_Cancel_FullMethodName:          {auth.User},
 	coordpb.Jobs_Prioritize_FullMethodName:      {auth.User},
+	coordpb.Jobs_Resume_FullMethodName:          {auth.User},
 	coordpb.Prompts_Get_FullMethodName:          {auth.User},
 	coordpb.Replicas_Members_FullMethodName:     {auth.User, auth.Replica},
 	coordpb.Replicas_Add_FullMethodName:         {auth.Admin},

@@ -202,6 +202,11 @@ func (srv *Server) job(ref string) *coordpb.Job {
 
 // jobs lists the matching jobs in the order ended, running, queued.
 func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (list []*coordpb.Job) {
+	blocked := func(id string) string {
+		v, _ := srv.opts.Status.Blocked.Load(id)
+		reason, _ := v.(string)
+		return reason
+	}
 	srv.node.View(func(m *fsm.Machine) {
 		for _, e := range m.Ended() {
 			if !wanted(e.ID, e.Name) {
@@ -237,6 +242,7 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				Spec:        m.Spec(),
 				StateDigest: m.StateDigest().String(),
 				Seconds:     m.Seconds(),
+				Reason:      blocked(id),
 				SecondsLeft: secondsLeft(m),
 			}
 			addEvaluations(j, m.Evaluations(), evaluations)
@@ -244,7 +250,11 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 		}
 		for _, q := range m.Queue() {
 			if wanted(q.ID, q.Name) {
-				list = append(list, &coordpb.Job{Id: q.ID, Name: q.Name, Status: string(fsm.Waiting)})
+				j := &coordpb.Job{Id: q.ID, Name: q.Name, Status: string(fsm.Waiting), Reason: blocked(q.ID)}
+				if c := q.Checkpoint(); c != nil {
+					j.Step, j.TotalSteps = int64(c.Step()), int64(c.TotalSteps())
+				}
+				list = append(list, j)
 			}
 		}
 	})

@@ -24,6 +24,8 @@ const (
 type Cache struct {
 	// ReadyWorkers is the number of workers that have loaded the model.
 	ReadyWorkers atomic.Int32
+	// Blocked maps the ID of a job that cannot be loaded yet to the reason, a string.
+	Blocked sync.Map
 
 	mu      sync.Mutex
 	cluster *coordpb.Cluster        // Nil unless this replica is the leader.

@@ -340,15 +340,52 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	}
 	again := startQueue(t, 1, out, c.addr)
 	again.submit("next", settings())
-	if j := again.await("long", "failed"); !strings.Contains(j.Reason, "cannot resume the job: job long: ") {
-		t.Errorf("a job whose data has vanished failed because %q", j.Reason)
-	}
 	again.await("next", "finished")
+	if j := again.await("long", "queued"); !strings.Contains(j.Reason, "blocked: job long: ") {
+		t.Errorf("a job whose data has vanished is waiting because %q", j.Reason)
+	}
+	if err := os.Rename(copyOfData("restored").Data, long.Data); err != nil {
+		t.Fatal(err)
+	}
+	again.await("long", "running")
 	if _, err := os.Stat(filepath.Join(out, "done")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("outputs that were moved away are there again: %v", err)
 	}
 	again.stop()
 	if o := <-again.result; o.err != nil {
 		t.Fatalf("stopped: %v", o.err)
+	}
+}
+
+// A queued job and a standalone job reach the same state when they are extended.
+func TestExtend(t *testing.T) {
+	s, out := settings(), t.TempDir()
+	var want *coordinator.Result
+	for _, s.Steps = range []int64{2, 4} {
+		alone := startCoordinatorWith(t, s, 1, out, "", func(c *coordinator.Config) { c.Resume = true })
+		alone.startWorker("a", nil)
+		want = alone.finish()
+	}
+	c := startQueue(t, 1, t.TempDir(), "")
+	c.startWorker("a", nil)
+	s.Steps = 2
+	c.submit("short", s)
+	c.await("short", "finished")
+	for _, steps := range []int64{0, 2, 4} {
+		_, err := c.jobs().Resume(t.Context(), &coordpb.ResumeJob{Job: "short", Steps: steps})
+		if (err == nil) != (steps == 4) {
+			t.Fatalf("extend to %d steps: %v", steps, err)
+		}
+	}
+	if j := c.await("short", "finished"); j.Step != 4 || j.StateDigest != want.StateDigest.String() {
+		t.Errorf("got state %s at step %d, want %s at step 4", j.StateDigest, j.Step, want.StateDigest)
+	}
+	c.stop()
+	<-c.result
+
+	anew := startCoordinatorWith(t, s, 1, out, "", func(c *coordinator.Config) { c.Overwrite = true })
+	anew.startWorker("a", nil)
+	if got := anew.finish(); got.Steps != 2 || got.AlreadyDone {
+		t.Errorf("overwrite: got %+v, want a new run", got)
 	}
 }

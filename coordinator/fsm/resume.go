@@ -1,0 +1,64 @@
+package fsm
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+)
+
+// Checkpoint returns the read-only state of a queued job that has run before, or nil.
+func (q Queued) Checkpoint() *Machine { return q.checkpoint }
+
+// withCheckpoint returns q with the job state of m as its checkpoint.
+func withCheckpoint(q Queued, m Machine) Queued {
+	m.request, m.job = q, proto.CloneOf(m.job)
+	m.job.JobId = q.ID
+	m.queue, m.ended, m.replicas, m.offer = nil, nil, nil, nil
+	m.finished, m.cancelled, m.failure = false, false, nil
+	q.checkpoint = &m
+	return q
+}
+
+// ResumedID returns the ID that a job gets when it is resumed: ID.1, ID.2 and so on. A final status
+// therefore remains final for each ID.
+func ResumedID(id string) string {
+	base, suffix, _ := strings.Cut(id, ".")
+	n, _ := strconv.Atoi(suffix)
+	return base + "." + strconv.Itoa(n+1)
+}
+
+// OriginalID returns the ID that a job had before it was first resumed.
+func OriginalID(id string) string {
+	base, _, _ := strings.Cut(id, ".")
+	return base
+}
+
+// resumeJob moves an ended job to the end of the queue.
+func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
+	i := slices.IndexFunc(m.ended, func(o *Ended) bool { return o.ID == e.JobId })
+	switch {
+	case i < 0:
+		return reject("resume job %s: no such job has ended", e.JobId)
+	case len(e.Request) == 0 || len(e.Request) > maxRequest:
+		return reject("resume job %s with settings of %d bytes, want 1 to %d", e.JobId, len(e.Request), maxRequest)
+	case len(m.queue) >= maxQueued:
+		return reject("resume job %s: the queue is full (%d jobs)", e.JobId, maxQueued)
+	}
+	ended := m.ended[i]
+	q := Queued{ID: ResumedID(ended.ID), Name: ended.Name, Request: e.Request}
+	switch {
+	case ended.StoppedEarly() != "":
+		return reject("job %s stopped early and cannot be extended; start a new job from its adapter", q.Name)
+	case ended.archive != nil:
+		q = withCheckpoint(q, *ended.archive)
+	case ended.Step > 0:
+		return reject("only the last %d jobs keep their state; submit job %s under another name", keptArchives, q.Name)
+	}
+	m.ended = slices.Delete(slices.Clone(m.ended), i, i+1)
+	m.queue = append(slices.Clip(m.queue), q)
+	return nil
+}

@@ -1,0 +1,77 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// Resume implements coordpb.JobsServer.
+func (srv *Server) Resume(ctx context.Context, m *coordpb.ResumeJob) (*coordpb.Job, error) {
+	if err := srv.requireLeader(ctx, true); err != nil {
+		return nil, err
+	}
+	j := srv.job(m.Job)
+	if j == nil {
+		return nil, noSuchJob(m.Job)
+	}
+	var request []byte
+	err := fmt.Errorf("it is already %s", j.Status)
+	srv.node.View(func(machine *fsm.Machine) {
+		for _, e := range machine.Ended() {
+			if e.ID == j.Id {
+				request, err = resumeRequest(e, m)
+			}
+		}
+	})
+	if err != nil {
+		return nil, status.Errorf(codes.FailedPrecondition, "cannot resume job %s: %v", j.Name, err)
+	}
+	switch err := srv.node.Propose(entry.JobResumed(j.Id, request)).Wait(); {
+	case errors.Is(err, fsm.ErrRejected):
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	case err != nil:
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	srv.logger.Info("job resumed", "job", j.Name, "step", j.Step)
+	return srv.job(j.Name), nil
+}
+
+// resumeRequest returns an ended job's settings with the requested length and its model revision.
+func resumeRequest(e *fsm.Ended, m *coordpb.ResumeJob) ([]byte, error) {
+	s, err := job.ParseRequest(e.Request)
+	if err != nil {
+		return nil, err
+	}
+	spec := job.Spec{StepsPerEpoch: 1} // A job that never ran has no spec.
+	if len(e.Spec) > 0 {
+		if err := json.Unmarshal(e.Spec, &spec); err != nil {
+			return nil, err
+		}
+	}
+	if repo, ok := hub.Origin(spec.Model); ok && hub.IsName(s.Model) {
+		s.Model = repo.String()
+	}
+	switch total := cmp.Or(m.Steps, int64(m.Epochs)*spec.StepsPerEpoch); {
+	case m.Steps != 0 && m.Epochs != 0:
+		return nil, errors.New("specify either steps or epochs")
+	case total == 0 && e.Status == fsm.Finished:
+		return nil, errors.New("it has finished; specify more steps or epochs to extend it")
+	case total != 0 && total <= spec.Steps:
+		return nil, fmt.Errorf("got a total of %d steps, want more than its %d", total, spec.Steps)
+	case total != 0:
+		s.Steps, s.Epochs, s.StepLimit = m.Steps, cmp.Or(int(m.Epochs), s.Epochs), 0
+	}
+	return s.Request()
+}

@@ -1,0 +1,20 @@
+package job
+
+import (
+	"io/fs"
+	"slices"
+	"strings"
+)
+
+// OutputNames are the files and directories that a job writes to its output directory.
+var OutputNames = []string{
+	"job.json", "metrics.jsonl", "eval.jsonl", "tensorboard", "trainer_state.json",
+	"prompt.safetensors", "final.safetensors", "adapter", "model", "final",
+}
+
+// IsOutput reports whether a slash-separated relative path can name one of a job's outputs.
+func IsOutput(name string) bool {
+	first, _, _ := strings.Cut(name, "/")
+	return fs.ValidPath(name) && slices.Contains(OutputNames, first) &&
+		!strings.Contains(name, "/.") && !strings.Contains(name, `\`)
+}

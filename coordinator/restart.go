@@ -1,0 +1,109 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// PinnedModel returns NAME@COMMIT if the standalone job in the state directory was started on the hub
+// model that Settings.Model names without a revision. Otherwise it returns Settings.Model.
+func (c *Config) PinnedModel() string {
+	model := c.Settings.Model
+	if !hub.IsName(model) {
+		return model
+	}
+	log, err := replica.OpenStopped(cmp.Or(c.StateDir, filepath.Join(c.Out, "state")), slog.New(slog.DiscardHandler))
+	if err != nil {
+		return model // Run reports an unreadable log.
+	}
+	defer log.Close()
+	var spec job.Spec
+	if json.Unmarshal(log.Machine.Spec(), &spec) != nil || c.Overwrite && log.Machine.Over() {
+		return model
+	}
+	if repo, ok := hub.Origin(spec.Model); ok && repo.Name == model {
+		return repo.String()
+	}
+	return model
+}
+
+// startOver deletes the log of a standalone job that has ended or differs from j. An interrupted run
+// of j is kept, so that repeating a command never loses its progress.
+func startOver(cfg *Config, j *job.Job) error {
+	log, err := replica.OpenStopped(cfg.StateDir, cfg.Logger)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer log.Close()
+	m := log.Machine
+	if string(m.Request().Request) != outputs.StandaloneRequest {
+		return nil
+	}
+	if diff, err := job.DiffSpec(m.Spec(), j.Spec); err != nil || diff == "" && !m.Over() {
+		return err
+	}
+	cfg.Logger.Info("discarding the previous job", "step", m.Step(), "state_dir", cfg.StateDir)
+	return log.Discard()
+}
+
+// resume restarts the standalone job from its committed state, before any worker or client can see
+// that it had ended. It leaves a running or finished job alone unless the settings extend it.
+func (p *process) resume(ctx context.Context) error {
+	n, j := p.node, p.standalone.job
+	for !n.IsLeader() {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case err := <-n.Broken():
+			return err
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	if err := cmp.Or(n.Barrier(), outputs.CheckMode(n, false, p.cfg.StateDir)); err != nil {
+		return err
+	}
+	var m fsm.Machine
+	n.View(func(current *fsm.Machine) { m = *current })
+	if !m.Started() {
+		return nil
+	}
+	if err := job.CheckResume(m.Spec(), j.Spec); err != nil {
+		return &LoadError{err}
+	}
+	var entries []*fsmpb.Entry
+	if len(m.Queue()) == 0 { // Otherwise an interrupted attempt has queued the job already.
+		if int64(m.TotalSteps()) == j.Spec.Steps && (m.Finished() || !m.Over()) {
+			return nil
+		}
+		if !m.Over() {
+			entries = append(entries, entry.JobCancelled(m.JobID(), ""))
+		}
+		entries = append(entries, entry.JobResumed(m.JobID(), m.Request().Request))
+	}
+	start, err := entry.JobStarted(fsm.ResumedID(m.JobID()), j, p.cfg.Storage.inline())
+	if err != nil {
+		return err
+	}
+	for _, e := range append(entries, start) {
+		if err := n.Propose(e).Wait(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
