@@ -287,7 +287,7 @@ func TestTokens(t *testing.T) {
 	check("Bearer secret-of-the-tests", 401)
 	check("Bearer another-secret-of-the-tests", 200)
 	testutil.WriteFile(t, path, []byte("short\n"))
-	check("Bearer another-secret-of-the-tests", 200)
+	check("Bearer another-secret-of-the-tests", 401)
 	if _, err := ReadTokens(path); err == nil || !strings.Contains(err.Error(), "line 1 has 5 characters") {
 		t.Errorf("a short token: %v", err)
 	}
