@@ -37,6 +37,10 @@ type Config struct {
 	// FindModel resolves a queued job's model to a directory, downloading it if necessary. If it is
 	// nil, the model name is used as the path.
 	FindModel func(ctx context.Context, model string) (dir string, err error)
+	// DataRoots lists the directories that queued jobs may read. If it is nil, they may read any.
+	DataRoots []string
+	// TrialLoad, if not nil, runs before a queued job is loaded, and fails the job with its error.
+	TrialLoad func(context.Context, job.Settings) error
 	// Nodes is the number of workers required to start training. It defaults to MinNodes.
 	Nodes int
 	// MinNodes is the number of workers required to continue after a failure. It defaults to 1.

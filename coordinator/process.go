@@ -98,6 +98,8 @@ func open(cfg *Config) (*process, error) {
 		p.jobs = &job.Cache{
 			Logger:    cfg.Logger,
 			CrashLog:  filepath.Join(cfg.StateDir, "loading.json"),
+			Roots:     cfg.DataRoots,
+			TrialLoad: cfg.TrialLoad,
 			FindModel: cfg.FindModel,
 			FindData:  cfg.FindData,
 		}
@@ -142,7 +144,7 @@ func open(cfg *Config) (*process, error) {
 	}
 	p.server = server.New(server.Options{
 		Node: p.node, Blobs: p.blobs, Status: &p.status, Settled: &p.settled, Logger: cfg.Logger,
-		LoadedJob: p.jobs.Loaded, Dial: cfg.dialReplica, ReservedName: reserved,
+		LoadedJob: p.jobs.Loaded, Dial: cfg.dialReplica, ReservedName: reserved, DataRoots: cfg.DataRoots,
 		Queue: cfg.Queue, Out: cfg.Out, Version: cfg.Version, FindData: cfg.FindData,
 		Credentials: cfg.Credentials, Roles: cfg.Roles, HeartbeatTimeout: cfg.HeartbeatTimeout,
 	})

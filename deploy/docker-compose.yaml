@@ -20,6 +20,7 @@ services:
       - --min-nodes=1
       - --out=/var/lib/dpt/runs
       - --data-dir=/var/lib/dpt/state
+      - --data-root=/var/lib/dpt/data
       - --http=0.0.0.0:9090
     environment:
       HF_HOME: /var/lib/dpt/hub

@@ -6,10 +6,12 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/traincmd"
+	"github.com/dptune/dpt/cmd/internal/trialload"
 	"github.com/dptune/dpt/cmd/internal/workercmd"
 )
 
 func main() {
+	trialload.MainIfSubprocess()
 	workercmd.MainIfSubprocess()
 	cli.Main(traincmd.Coordinator(), os.Args[1:])
 }

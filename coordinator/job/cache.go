@@ -45,6 +45,10 @@ type Cache struct {
 	// FindData resolves a job's data setting to a directory. If it is nil, the setting is used as a
 	// path.
 	FindData func(data string) (dir string)
+	// Roots confines the files of jobs; see [Settings.CheckRoots].
+	Roots []string
+	// TrialLoad, if not nil, returns an error if loading the settings would crash this process.
+	TrialLoad func(context.Context, Settings) error
 
 	mu    sync.Mutex
 	id    string // id identifies the cached job.
@@ -149,6 +153,9 @@ func (c *Cache) read(ctx context.Context, request []byte) (j *Job, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := s.CheckRoots(c.Roots); err != nil {
+		return nil, err
+	}
 	if c.FindModel != nil {
 		if s.Model, err = c.FindModel(ctx, s.Model); err != nil {
 			if _, refused := errors.AsType[*hub.RefusedError](err); refused {
@@ -159,6 +166,11 @@ func (c *Cache) read(ctx context.Context, request []byte) (j *Job, err error) {
 	}
 	if c.FindData != nil {
 		s.Data = c.FindData(s.Data)
+	}
+	if c.TrialLoad != nil {
+		if err := c.TrialLoad(ctx, s); err != nil {
+			return nil, err
+		}
 	}
 	missing := s.CheckFiles() != nil // The job passed this check when it was submitted.
 	j, err = Load(s, c.Logger)

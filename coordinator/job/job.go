@@ -31,6 +31,9 @@ type Job struct {
 	Initial     *optim.State    // Initial is the trainer state at step 0.
 	InitialBlob ids.Blob        // InitialBlob is the digest and size of Initial.
 
+	// ExportedFiles holds the tokenizer and generation files that accompany a fine-tuned model.
+	ExportedFiles map[string][]byte
+
 	vocabulary int
 
 	mu      sync.Mutex

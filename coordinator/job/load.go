@@ -62,6 +62,11 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 	if s.Bottleneck == 0 {
 		job.Spec.Bottleneck = prompt.DefaultBottleneck(s.Method, config.DModel, s.PromptLength)
 	}
+	if job.Spec.FineTunes() {
+		if err := job.readExportedFiles(); err != nil {
+			return nil, err
+		}
+	}
 	return job, job.initialize(s, m)
 }
 

@@ -2,6 +2,7 @@ package modelfiles
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -110,12 +111,22 @@ func describe(dir fs.FS) (*coordpb.ModelFiles, error) {
 	}
 	list := &coordpb.ModelFiles{}
 	total := int64(0)
-	for _, name := range append(others, tokenizer.Files()...) {
-		content, err := fs.ReadFile(dir, name)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		} else if err != nil {
+	small, err := job.TokenizerFiles(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range others {
+		if small[name], err = fs.ReadFile(dir, name); err != nil {
 			return nil, err
+		}
+		if !json.Valid(small[name]) {
+			return nil, fmt.Errorf("%s is not valid JSON", name)
+		}
+	}
+	for _, name := range append(others, tokenizer.Files()...) {
+		content, found := small[name]
+		if !found {
+			continue
 		}
 		size := int64(len(content))
 		if total += size; total > maxSmall {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"time"
 
@@ -13,11 +12,8 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
-	"github.com/dptune/dpt/model/tiny"
 )
 
 // blobPoll is the polling interval while waiting for a finished job's blob.
@@ -185,10 +181,6 @@ func PromptFile(spec job.Spec, step ids.Step, params []float32) (checkpoint.Adap
 // writeModel writes a fine-tuned model as a directory that Transformers loads, with the tokenizer's
 // files.
 func (w *writer) writeModel(name string, r result) error {
-	extra, err := tokenizerFiles(w.job.ModelPath)
-	if err != nil {
-		return err
-	}
 	params, err := w.blobs.Params(r.state, r.blob, w.job.Spec.Parameters)
 	if err != nil {
 		return err
@@ -197,26 +189,5 @@ func (w *writer) writeModel(name string, r result) error {
 	for _, p := range w.job.Layout {
 		tensors = append(tensors, checkpoint.F32(p.Name, p.Shape, params[p.Offset:p.Offset+p.Size()]))
 	}
-	return checkpoint.WriteModel(filepath.Join(w.dir, name), w.job.ModelConfig, tensors, extra)
-}
-
-// tokenizerFiles reads the tokenizer files in a model directory, or those of the embedded model for
-// "".
-func tokenizerFiles(model string) (map[string][]byte, error) {
-	var from fs.FS = tiny.FS()
-	if model != "" {
-		from = fsutil.DirFS(model)
-	}
-	files := map[string][]byte{}
-	for _, name := range append(tokenizer.Files(), "generation_config.json") {
-		data, err := fs.ReadFile(from, name)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return nil, fmt.Errorf("copy the tokenizer of model %s: %w", tiny.NameOf(model), err)
-		}
-		files[name] = data
-	}
-	return files, nil
+	return checkpoint.WriteModel(filepath.Join(w.dir, name), w.job.ModelConfig, tensors, w.job.ExportedFiles)
 }

@@ -78,6 +78,7 @@ spec:
             - --http=0.0.0.0:9090
             - --http-plain
             - --log-format=json
+            - --data-root=/models,/var/lib/dpt/data,/var/lib/dpt/superglue
           ports:
             - name: workers
               containerPort: 7070

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -19,7 +18,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/job"
 )
 
 //go:embed static
@@ -44,9 +42,6 @@ const requestTimeout = 10 * time.Second
 
 // Dashboard serves the web UI. It is safe for concurrent use.
 type Dashboard struct {
-	// ParseJob converts the flags in the submit form to settings. If nil, submissions are rejected.
-	ParseJob func(ctx context.Context, args []string) (job.Settings, error)
-
 	jobs      atomic.Pointer[coordpb.JobsClient]
 	replicas  atomic.Pointer[coordpb.ReplicasClient]
 	list      jobList
@@ -207,12 +202,8 @@ func (d *Dashboard) change(do func(ctx context.Context, jobs coordpb.JobsClient,
 func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
-	if d.ParseJob == nil {
-		http.Error(w, "job submission is disabled", http.StatusForbidden)
-		return
-	}
 	var request []byte
-	settings, err := d.ParseJob(ctx, strings.Fields(r.PostFormValue("flags")))
+	settings, err := parseSubmitForm(r)
 	if err == nil {
 		request, err = settings.Request()
 	}

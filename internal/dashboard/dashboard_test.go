@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -110,14 +109,7 @@ func stepsOf(numbers ...int64) (list []*coordpb.JobStep) {
 // serve serves a dashboard of s, and returns its address.
 func serve(t *testing.T, s *service) string {
 	t.Helper()
-	d := Dashboard{ParseJob: func(_ context.Context, args []string) (job.Settings, error) {
-		settings := job.DefaultSettings()
-		_, err := fmt.Sscanf(strings.Join(args, " "), "--task %s --steps %d", &settings.Task, &settings.Steps)
-		if err != nil {
-			return settings, fmt.Errorf("invalid flags %v", args)
-		}
-		return settings, nil
-	}}
+	var d Dashboard
 	if s != nil {
 		d.Watch(s)
 	}
@@ -328,9 +320,9 @@ func TestForms(t *testing.T) {
 		{"/jobs/cancel", url.Values{"job": {"7"}}, 303, ""},
 		{"/jobs/next", url.Values{"job": {"8"}}, 303, ""},
 		{"/jobs/cancel", url.Values{"job": {"over"}}, 409, "job over is finished"},
-		{"/jobs/submit", url.Values{"name": {"cb-1"}, "flags": {"--task cb  --steps 9"}}, 303, ""},
-		{"/jobs/submit", url.Values{"name": {"cb-2"}, "flags": {"--steps many"}}, 400, `--steps`},
-		{"/jobs/submit", url.Values{"name": {"cb-2"}, "flags": {"more"}}, 400, `more`},
+		{"/jobs/submit", url.Values{"name": {"cb-1"}, "task": {"cb"}, "steps": {"9"}}, 303, ""},
+		{"/jobs/submit", url.Values{"name": {"cb-2"}, "steps": {"many"}}, 400, `steps`},
+		{"/jobs/submit", url.Values{"name": {"cb-2"}, "flags": {"--config /dev/zero"}}, 400, `unknown setting`},
 	} {
 		r, err := c.PostForm(addr+f.path, f.form)
 		if err != nil {
@@ -354,4 +346,16 @@ func TestForms(t *testing.T) {
 			t.Errorf("a link to %s changes something: %s", path, r.Status)
 		}
 	}
+}
+
+func FuzzSubmitForm(f *testing.F) {
+	f.Add("name=a&task=cb&steps=9&lr=1e-3")
+	f.Add("task=/etc/x.toml&method=%00&seed=null")
+	f.Fuzz(func(t *testing.T, form string) {
+		r, w := httptest.NewRequest("POST", "/jobs/submit", strings.NewReader(form)), httptest.NewRecorder()
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+		if new(Dashboard).submit(w, r); w.Code != 400 && w.Code != 503 {
+			t.Errorf("got status %d, want 400 or 503", w.Code)
+		}
+	})
 }

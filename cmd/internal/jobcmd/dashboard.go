@@ -11,7 +11,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
-	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/internal/dashboard"
@@ -39,7 +38,7 @@ func Dashboard() *cli.Command {
 		if !cli.Loopback(listen) {
 			return cmd.Usagef("--listen %s: want a loopback address such as 127.0.0.1:0", listen)
 		}
-		page := dashboard.Dashboard{ParseJob: jobflags.ParseRemote}
+		var page dashboard.Dashboard
 		if err := connectDashboard(ctx, cmd, &f, &page); err != nil {
 			return err
 		}

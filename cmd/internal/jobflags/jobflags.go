@@ -32,7 +32,7 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	f.bindData(g)
 	g.String(&s.Task, "task", "`TASK`: "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+" (source and "+
 		"target columns), or a task config FILE.toml; a comma-separated list trains one prompt on a mixture",
-		f.checkTasks)
+		CheckTasks)
 	g.Choice(&s.Mixture, "mixture",
 		"sample multiple tasks in proportion to their sizes, or equally",
 		job.Mixtures...).DefaultText("proportional")
@@ -187,21 +187,4 @@ func Absolute(ctx context.Context, s *job.Settings, logger *slog.Logger) (err er
 		*path = abs
 	}
 	return nil
-}
-
-// ParseRemote parses job flags that arrive over the network. It rejects --config and ignores the
-// environment, which belongs to the serving process.
-func ParseRemote(ctx context.Context, args []string) (job.Settings, error) {
-	s := job.DefaultSettings()
-	cmd := cli.NewCommand("dpt submit", "", "")
-	cmd.CommandLineOnly = true
-	f := Bind(cmd, &s)
-	if err := cmd.Parse(args); err != nil {
-		return s, err
-	}
-	if err := f.Check(); err != nil {
-		return s, err
-	}
-	err := Absolute(ctx, &s, slog.New(slog.DiscardHandler))
-	return s, err
 }

@@ -1,14 +1,12 @@
 package jobflags
 
 import (
-	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/internal/redact"
 )
 
 // Tasks is a parsed --task flag.
@@ -82,15 +80,6 @@ func CheckTasks(list string) error {
 	if err != nil && !strings.Contains(strings.ToLower(list), ".toml") {
 		return fmt.Errorf("want one of %s, %s, or FILE.toml, or a comma-separated list without duplicates",
 			strings.Join(dataset.Tasks(), ", "), dataset.Pairs)
-	}
-	return err
-}
-
-// checkTasks is like CheckTasks, but does not reveal file contents to a remote user.
-func (f *Flags) checkTasks(list string) error {
-	err := CheckTasks(list)
-	if _, quotesFile := errors.AsType[*redact.ContentsError](err); quotesFile && f.cmd.CommandLineOnly {
-		return errors.New("invalid task config; run dpt data preview on it for details")
 	}
 	return err
 }

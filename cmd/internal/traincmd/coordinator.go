@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -20,6 +21,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/cmd/internal/trialload"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
@@ -32,6 +34,7 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/kubeflow"
 	"github.com/dptune/dpt/internal/metrics"
+	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
 )
 
@@ -131,8 +134,11 @@ func (o *options) run(
 	cfg.FindModel = func(ctx context.Context, model string) (string, error) {
 		return models.Find(ctx, model, logger, io.Discard)
 	}
+	cfg.TrialLoad = func(ctx context.Context, s job.Settings) error {
+		return trialload.Run(ctx, s, sysmem.Limit()/4*3) // Leave room for the coordinator.
+	}
 	var watchers sync.WaitGroup
-	page := dashboard.Dashboard{ParseJob: jobflags.ParseRemote}
+	var page dashboard.Dashboard
 	cfg.Jobs = func(jobs coordpb.JobsClient) {
 		page.Watch(jobs)
 		watchers.Go(func() {
@@ -161,6 +167,9 @@ func (o *options) run(
 		return err
 	}
 	cfg.Credentials, cfg.Roles = secure.ServerCredentials("workers"), secure.Policy()
+	if len(cfg.DataRoots) == 0 {
+		cfg.DataRoots = defaultRoots(secure.Enabled() || !cli.Loopback(o.listen))
+	}
 	port, err := o.http.Open("dpt-coord", secure, &o.security, cfg.Logger)
 	if err != nil {
 		return err
@@ -279,7 +288,10 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 		"slowest worker",
 		cli.AtLeast(time.Second))
 
-	o.security.Bind(cmd.Group("Security"))
+	g = cmd.Group("Security")
+	o.security.Bind(g)
+	g.Strings(&cfg.DataRoots, "data-root", "let submitted jobs read models and data only below `DIR,...`", cli.NotEmpty).
+		DefaultText("the working directory, or any directory on loopback without TLS")
 	o.http.Bind(cmd.Group("Monitoring"))
 
 	g = cmd.Group("Replicas")
@@ -357,4 +369,15 @@ func newDisplay(std *cli.IO, log cli.Log, serve bool) (progress.Display, *slog.L
 	}
 	logger := log.Logger(std.Err)
 	return &progress.Lines{Logger: logger}, logger
+}
+
+// defaultRoots confines remote users to the working directory, unless that is the file system's root.
+func defaultRoots(remote bool) []string {
+	if !remote {
+		return nil
+	}
+	if dir, err := os.Getwd(); err == nil && dir != filepath.Dir(dir) {
+		return []string{dir}
+	}
+	return []string{}
 }

@@ -93,7 +93,11 @@ func (srv *Server) checkFiles(ctx context.Context, name string, s job.Settings) 
 		if srv.opts.FindData != nil {
 			s.Data = srv.opts.FindData(s.Data)
 		}
-		checked <- s.CheckFiles()
+		err := s.CheckRoots(srv.opts.DataRoots)
+		if err == nil {
+			err = s.CheckFiles()
+		}
+		checked <- err
 	}()
 	select {
 	case err := <-checked:

@@ -62,6 +62,7 @@ type Options struct {
 	Roles            auth.Policy
 	HeartbeatTimeout time.Duration
 	FindData         func(string) string
+	DataRoots        []string
 }
 
 // Server serves one replica's gRPC services for the lifetime of the process.

@@ -128,10 +128,10 @@ func TestDashboard(t *testing.T) {
 	const fill = `(() => {
 		const form = document.querySelector('#submit form');
 		form.elements.name.value = 'more';
-		form.elements.flags.value = %q;
+		for (const [, name, value] of %q.matchAll(/--(\S+) (\S+)/g)) form.elements[name].value = value;
 		form.requestSubmit();
 	})()`
-	b.retryUntil(fmt.Sprintf(fill, "--steps many"),
+	b.retryUntil(fmt.Sprintf(fill, "--steps -1"),
 		`document.querySelector('#submit output').textContent.includes('--steps')`)
 	b.retryUntil(fmt.Sprintf(fill, "--steps 5"), fmt.Sprintf(row, "more")+`?.querySelector('.pill.queued')`)
 	b.mustBeQuiet()

@@ -1,0 +1,9 @@
+//go:build !linux
+
+package trialload
+
+import "os"
+
+func executable() (string, error) { return os.Executable() }
+
+func limitMemory(int64) error { return nil }
