@@ -26,6 +26,9 @@ const (
 	AfterPrompts = "coordinator: after the prompts"
 )
 
+// Synced, followed by the output directory, is passed to Options.Mark once the metrics are on disk.
+const Synced = "coordinator: synced "
+
 // Options configures [Record].
 type Options struct {
 	Node  *replica.Node
@@ -294,6 +297,7 @@ func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 	if err := r.writer.sync(); err != nil {
 		return false, err
 	}
+	r.opts.mark(Synced + r.opts.Dir)
 	r.durable = true
 	err = r.writeJobFile()
 	switch {

@@ -140,11 +140,12 @@ func (w *world) checkCommit(p *process, r fsm.StepRecord) {
 	if l.want == nil {
 		return
 	}
-	if int(r.Step) > len(l.want.Steps) {
-		w.violationLocked("%v: step %d of %d", p, r.Step, len(l.want.Steps))
+	i := int(r.Step - l.want.Steps[0].Step) // The reference of an extension starts after the original job.
+	if i < 0 || i >= len(l.want.Steps) {
+		w.violationLocked("%v: the reference run has no step %d", p, r.Step)
 		return
 	}
-	want := l.want.Steps[r.Step-1]
+	want := l.want.Steps[i]
 	if r.StateDigest != want.StateDigest || r.BatchDigest != want.BatchDigest ||
 		r.LossSum != want.LossSum || r.Tokens != want.Tokens {
 		w.violationLocked("%v: step %d has state %s, batch %s, loss %v; the reference run has %s, %s, %v",

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -35,7 +36,13 @@ func (p *process) keepOutputs() {
 		} else if err != nil || d.IsDir() {
 			return err
 		}
-		if p.powerLost && d.Name() == "metrics.jsonl" && !isSynced(filepath.Dir(path)) {
+		_, synced := p.synced.Load(filepath.Dir(path))
+		if saysFinished(path, data) {
+			if _, err := os.Stat(filepath.Join(filepath.Dir(path), "final.safetensors")); err != nil || !synced {
+				p.world.violationLocked("%v: job.json says finished before the outputs are durable", p)
+			}
+		}
+		if p.powerLost && d.Name() == "metrics.jsonl" && !synced {
 			data = data[:p.rand("metrics").IntN(len(data)+1)]
 		}
 		p.left = append(p.left, savedFile{strings.TrimPrefix(path, p.out), data})
@@ -46,17 +53,19 @@ func (p *process) keepOutputs() {
 	}
 }
 
-// isSynced reports whether a job's metrics are on disk: the recorder syncs them before job.json
-// says that the job has finished.
-func isSynced(dir string) bool {
-	f, err := outputs.ReadJobFile(dir)
-	return err == nil && f != nil && f.Finished
+// saysFinished reports whether a file is the job.json of a finished job.
+func saysFinished(path string, data []byte) bool {
+	var f outputs.JobFile
+	return filepath.Base(path) == "job.json" && json.Unmarshal(data, &f) == nil && f.Finished
 }
 
 // restoreOutputs copies the previous process's outputs into this one's directory.
 func (p *process) restoreOutputs(old *process) error {
 	for _, f := range old.left {
 		path := filepath.Join(p.out, f.path)
+		if saysFinished(path, f.data) { // keepOutputs has verified this.
+			p.synced.Store(filepath.Dir(path), true)
+		}
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}

@@ -9,6 +9,8 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
@@ -23,6 +26,8 @@ import (
 
 // process is one incarnation of a coordinator or worker.
 type process struct {
+	synced sync.Map // The output directories whose metrics are on disk.
+
 	// Set by world.start and constant from then on.
 	world       *world
 	name        string
@@ -122,7 +127,13 @@ func (p *process) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return p.host.dial(ctx, addr)
 }
 
-func (p *process) mark(point string) { p.world.passCrashPoint(p, point) }
+func (p *process) mark(point string) {
+	if dir, ok := strings.CutPrefix(point, outputs.Synced); ok {
+		p.synced.Store(dir, true)
+		return
+	}
+	p.world.passCrashPoint(p, point)
+}
 
 func (p *process) logger() *slog.Logger { return slog.New(&logHandler{p: p}) }
 

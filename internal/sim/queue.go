@@ -145,18 +145,22 @@ func (w *world) useQueue() {
 		w.checkEnded(j)
 	}
 	for _, j := range jobs {
-		if j.Status != string(fsm.Finished) && !w.plan.hasFlaw("", j.Name) {
-			w.resume(u, j)
+		switch {
+		case w.plan.hasFlaw("", j.Name):
+		case j.Status != string(fsm.Finished):
+			w.resume(u, j, 0)
+		case j.Name == jobNames[0]:
+			w.resume(u, j, 2)
 		}
 	}
 	close(w.drained)
 }
 
-// resume resumes an ended job, which must then produce the outputs of an uninterrupted run.
-func (w *world) resume(u *client, j *coordpb.Job) {
+// resume resumes an ended job, extending it if epochs is positive. It must match the reference run.
+func (w *world) resume(u *client, j *coordpb.Job, epochs int32) {
 	w.record("resuming job %s after step %d", j.Name, j.Step)
 	u.tryReplicas(0, func(ctx context.Context, conn *grpc.ClientConn) bool {
-		_, err := coordpb.NewJobsClient(conn).Resume(ctx, &coordpb.ResumeJob{Job: j.Id})
+		_, err := coordpb.NewJobsClient(conn).Resume(ctx, &coordpb.ResumeJob{Job: j.Id, Epochs: epochs})
 		return err == nil || status.Code(err) == codes.NotFound // The response to an earlier call was lost.
 	})
 	for w.sleep(queuePoll) {

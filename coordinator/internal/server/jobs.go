@@ -20,6 +20,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/injected"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // jobName matches valid job names, which are also used as directory names.
@@ -90,6 +91,12 @@ func (srv *Server) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.J
 func (srv *Server) checkFiles(ctx context.Context, name string, s job.Settings) error {
 	checked := make(chan error, 1)
 	go func() {
+		defer func() {
+			if p := recover(); p != nil {
+				srv.logger.Error("panic while checking a job's files", "job", name, "reason", p)
+				checked <- errors.New("its files cannot be read; see the coordinator's log")
+			}
+		}()
 		if srv.opts.FindData != nil {
 			s.Data = srv.opts.FindData(s.Data)
 		}
@@ -103,7 +110,7 @@ func (srv *Server) checkFiles(ctx context.Context, name string, s job.Settings) 
 	case err := <-checked:
 		if err != nil {
 			return status.Errorf(codes.InvalidArgument, "job %s: %v; paths are resolved on the coordinator's machine",
-				name, err)
+				name, redact.Message(err))
 		}
 		return nil
 	case <-ctx.Done():

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -190,9 +191,18 @@ func TestQueueOfLargeStates(t *testing.T) {
 			t.Errorf("%s has another prompt than alone", name)
 		}
 	}
+	kept := next.await("endless", "cancelled")
+	if _, err := next.jobs().Resume(t.Context(), &coordpb.ResumeJob{Job: "endless"}); err != nil {
+		t.Fatal(err)
+	}
+	testutil.Eventually(t, "another step", func() bool { return next.await("endless", "running").Step > kept.Step })
+	kept, err := next.jobs().Cancel(t.Context(), &coordpb.CancelJob{Job: "endless"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []string{alone.StateDigest, kept.StateDigest}
+	slices.Sort(want)
+	testutil.Eventually(t, "only the states of the ended jobs", func() bool { return slices.Equal(blobsOf(t, out), want) })
 	next.stop()
 	<-next.result
-	if names := blobsOf(t, out); len(names) != 1 || names[0] != alone.StateDigest {
-		t.Errorf("files %v are left, want the state %s of both finished jobs alone", names, alone.StateDigest)
-	}
 }

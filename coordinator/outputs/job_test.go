@@ -1,0 +1,22 @@
+package outputs
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+// Steps that job.json accounts for are not read, so a corrupt one among them goes unnoticed.
+func TestReadJobReadsOnlyTheTail(t *testing.T) {
+	dir, lines := t.TempDir(), []byte("corrupt\n")
+	for step := 2; step <= 1000; step++ {
+		lines = fmt.Appendf(lines, `{"step":%d,"seconds":2}`+"\n", step)
+	}
+	testutil.WriteFile(t, filepath.Join(dir, "metrics.jsonl"), lines)
+	testutil.WriteFile(t, filepath.Join(dir, "job.json"), []byte(`{"step":990,"seconds":1980}`))
+	if j, err := ReadJob(dir); err != nil || j.Step != 1000 || j.Seconds != 2000 {
+		t.Errorf("got %v, %v; want 1000 steps in 2000 s", j, err)
+	}
+}
