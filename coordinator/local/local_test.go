@@ -3,6 +3,8 @@ package local
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -10,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 func TestIncompleteConfig(t *testing.T) {
@@ -33,6 +36,25 @@ func TestWorkerFailureEndsTraining(t *testing.T) {
 		})
 		if !errors.Is(err, failure) {
 			t.Errorf("queue %v: got %v, want the worker's error", queue, err)
+		}
+	}
+}
+
+func TestRestartKeepsModelRevision(t *testing.T) {
+	commit, s := strings.Repeat("a", 40), job.DefaultSettings()
+	s.Task, s.Steps, s.BatchSize, s.PromptLength, s.EvalEvery = "cb", 1, 2, 2, -1
+	s.Model = filepath.Join(t.TempDir(), "models--org--t5", "snapshots", commit)
+	if err := os.CopyFS(s.Model, tiny.FS()); err != nil {
+		t.Fatal(err)
+	}
+	cfg := coordinator.Config{Settings: s, Out: t.TempDir()}
+	if _, err := Train(t.Context(), Config{Config: cfg}); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]string{"org/t5": "org/t5@" + commit, "org/other": "org/other"} {
+		cfg.Settings.Model = name
+		if got := cfg.PinnedModel(); got != want {
+			t.Errorf("got %s, want %s", got, want)
 		}
 	}
 }

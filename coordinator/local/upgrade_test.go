@@ -37,7 +37,7 @@ func TestUpgrade(t *testing.T) {
 		must(os.RemoveAll(fixture + "/tensorboard")) // Its file names contain the host name.
 	}
 	for _, name := range []string{"prompt.safetensors", "adapter"} {
-		_, err := checkpoint.ReadPrompt(filepath.Join(fixture, name))
+		_, err := checkpoint.ReadAdapter(filepath.Join(fixture, name))
 		must(err)
 	}
 	out := t.TempDir()

@@ -91,7 +91,7 @@ func TestOneBecomesThree(t *testing.T) {
 		t.Errorf("replica a started alone: %v, want an error that names dpt coord recover", err)
 	}
 	s.dirs["d"] = s.dirs["a"]
-	if _, err := s.tryStart("d:1", "b:1", "c:1"); err == nil || !strings.Contains(err.Error(), "want use the ID a") {
+	if _, err := s.tryStart("d:1", "b:1", "c:1"); err == nil || !strings.Contains(err.Error(), "use the ID a") {
 		t.Errorf("replica a started as d: %v, want an error that names use the ID a", err)
 	}
 }
