@@ -220,7 +220,7 @@ func dequeueJob(m *Machine, e *fsmpb.JobStarted) (resumed bool, err error) {
 	next := Machine{request: q}
 	if q.checkpoint != nil {
 		if next = *q.checkpoint; ids.Step(e.TotalSteps) < next.TotalSteps() {
-			return false, reject("job %s resumes with %d steps, want at least %d", q.ID, e.TotalSteps, next.TotalSteps())
+			return false, reject("job %s has %d steps, want at least %d", q.ID, e.TotalSteps, next.TotalSteps())
 		}
 		// Readers may still hold the checkpoint.
 		next.epochs, next.recent = slices.Clone(next.epochs), slices.Clone(next.recent)

@@ -244,7 +244,9 @@ func (w *world) checkEnded(j *coordpb.Job) {
 	switch fsm.Status(j.Status) {
 	case fsm.Failed:
 		w.record("job %s has failed: %s", j.Name, j.Reason)
-		differs := slices.ContainsFunc(w.plan.Flaws, func(f Flaw) bool { return f.Job == j.Name && f.Kind == Different })
+		differs := slices.ContainsFunc(w.plan.Flaws, func(f Flaw) bool {
+			return f.Job == j.Name && f.Kind == Different
+		})
 		if j.Reason == "" || !differs && !strings.Contains(j.Reason, "while loading the job") {
 			w.violation("job %s has failed, and its files are good: %q", j.Name, j.Reason)
 		}

@@ -290,7 +290,7 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 
 	g = cmd.Group("Security")
 	o.security.Bind(g)
-	g.Strings(&cfg.DataRoots, "data-root", "let submitted jobs read models and data only below `DIR,...`", cli.NotEmpty).
+	g.Strings(&cfg.DataRoots, "data-root", "let submitted jobs read files only below `DIR,...`", cli.NotEmpty).
 		DefaultText("the working directory, or any directory on loopback without TLS")
 	o.http.Bind(cmd.Group("Monitoring"))
 

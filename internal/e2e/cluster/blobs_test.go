@@ -202,7 +202,7 @@ func TestQueueOfLargeStates(t *testing.T) {
 	}
 	want := []string{alone.StateDigest, kept.StateDigest}
 	slices.Sort(want)
-	testutil.Eventually(t, "only the states of the ended jobs", func() bool { return slices.Equal(blobsOf(t, out), want) })
+	testutil.Eventually(t, "blob garbage collection", func() bool { return slices.Equal(blobsOf(t, out), want) })
 	next.stop()
 	<-next.result
 }
