@@ -44,6 +44,9 @@ type TaskConfig struct {
 	// Files maps the splits "train", "val" and "test" to files below the data directory, overriding
 	// the default names.
 	Files map[string]string `toml:"files" json:"files,omitempty"`
+	// Holdout uses a tenth of the training rows, stratified by label, as the validation split.
+	Holdout bool `toml:"holdout" json:"holdout,omitempty"`
+	Dialect
 	// Templates holds alternative formats by name. The top-level Source and Labels form the
 	// template "dpt".
 	Templates map[Template]TemplateConfig `toml:"templates" json:"templates,omitempty"`

@@ -50,6 +50,9 @@ func HasSplit(fsys fs.FS, task Task, split string) (bool, error) {
 
 // findSplit finds the files of a split. The error wraps fs.ErrNotExist if there is none.
 func findSplit(fsys fs.FS, task Task, split string) (splitFiles, error) {
+	if task.spec.Holdout && split == splitVal {
+		split = splitTrain
+	}
 	in, dir, done, err := findTask(fsys, task)
 	if err != nil {
 		return splitFiles{}, err
@@ -127,6 +130,11 @@ var shardName = regexp.MustCompile(`^(.+)-\d{5}-of-(\d{5})$`)
 // (ignoring case), a zip archive of that name, the root if it holds a split, and the subdirectory
 // "data". The caller must call done.
 func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err error) {
+	for _, file := range task.spec.Files {
+		if strings.HasPrefix(file, "./") { // The file is explicitly in the root.
+			return fsys, ".", func() {}, nil
+		}
+	}
 	if dir, err = taskDir(fsys, task); dir != "" || err != nil {
 		return fsys, dir, func() {}, err
 	}

@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"bufio"
 	"bytes"
 	"compress/gzip"
 	"encoding/csv"
@@ -28,13 +29,13 @@ type rowReader interface {
 }
 
 // formats maps file extensions to readers.
-var formats = map[string]func(f fs.File, r io.Reader, maxRow int) (rowReader, error){
+var formats = map[string]func(f fs.File, r io.Reader, opt readOptions) (rowReader, error){
 	".jsonl":   openJSONL,
 	".ndjson":  openJSONL,
-	".json":    openJSONL,
-	".csv":     func(_ fs.File, r io.Reader, maxRow int) (rowReader, error) { return openCSV(r, ',', maxRow) },
-	".tsv":     func(_ fs.File, r io.Reader, maxRow int) (rowReader, error) { return openCSV(r, '\t', maxRow) },
-	".parquet": openParquet,
+	".json":    openJSON,
+	".csv":     func(_ fs.File, r io.Reader, o readOptions) (rowReader, error) { return openDelimited(r, ",", o) },
+	".tsv":     func(_ fs.File, r io.Reader, o readOptions) (rowReader, error) { return openDelimited(r, "\t", o) },
+	".parquet": func(f fs.File, r io.Reader, o readOptions) (rowReader, error) { return openParquet(f, r, o.maxRow) },
 }
 
 // decompressors maps file extensions to decompressors.
@@ -56,35 +57,34 @@ const wantFormats = ".jsonl, .csv, .tsv or .parquet, optionally followed by .gz 
 // formatOf splits a file name into its stem and its format and compression extensions. ok reports
 // whether the format is supported.
 func formatOf(name string) (stem, format, compression string, ok bool) {
-	lower := strings.ToLower(name)
-	if ext := path.Ext(lower); decompressors[ext] != nil {
-		compression, lower = ext, strings.TrimSuffix(lower, ext)
+	if ext := strings.ToLower(path.Ext(name)); decompressors[ext] != nil {
+		compression, name = ext, strings.TrimSuffix(name, path.Ext(name))
 	}
-	format = path.Ext(lower)
-	return name[:len(lower)-len(format)], format, compression, formats[format] != nil
+	format = strings.ToLower(path.Ext(name))
+	return strings.TrimSuffix(name, path.Ext(name)), format, compression, formats[format] != nil
 }
 
-// openRows returns a reader for a data file. maxRow is the size limit of a row in bytes.
-func openRows(f fs.File, name string, maxRow int) (rowReader, error) {
+// openRows returns a reader for a data file.
+func openRows(f fs.File, name string, opt readOptions) (rowReader, error) {
 	_, format, compression, ok := formatOf(name)
 	if !ok {
 		return nil, errors.New("unknown format, want " + wantFormats)
 	}
 	if compression == "" {
-		return formats[format](f, f, maxRow)
+		return formats[format](f, f, opt)
 	}
 	r, err := decompressors[compression](f)
 	if err != nil {
 		return nil, fmt.Errorf("decompress: %w", err)
 	}
-	return formats[format](nil, sysmem.LimitReader(r), maxRow)
+	return formats[format](nil, sysmem.LimitReader(r), opt)
 }
 
 // jsonRows reads JSON Lines.
 type jsonRows struct{ lines *lineReader }
 
-func openJSONL(_ fs.File, r io.Reader, maxRow int) (rowReader, error) {
-	return jsonRows{newLineReader(r, maxRow)}, nil
+func openJSONL(_ fs.File, r io.Reader, opt readOptions) (rowReader, error) {
+	return jsonRows{newLineReader(r, opt.maxRow)}, nil
 }
 
 func (j jsonRows) next() (object, error) {
@@ -106,19 +106,25 @@ type csvRows struct {
 	input *recordLimit
 }
 
-func openCSV(r io.Reader, comma rune, maxRow int) (rowReader, error) {
-	input := &recordLimit{r: r, maxRow: maxRow}
+// openCSV reads the column names from the first line unless they are given.
+func openCSV(r io.Reader, comma rune, maxRow int, names ...string) (_ rowReader, err error) {
+	buffered := bufio.NewReader(r)
+	if head, _ := buffered.Peek(3); string(head) == "\ufeff" {
+		_, _ = buffered.Discard(3)
+	}
+	input := &recordLimit{r: buffered, maxRow: maxRow}
 	input.reset()
 	c := &csvRows{r: csv.NewReader(input), line: 1, input: input}
 	c.r.Comma = comma
-	names, err := c.r.Read()
+	if c.r.FieldsPerRecord = len(names); len(names) == 0 {
+		names, err = c.r.Read()
+	}
 	if errors.Is(err, io.EOF) {
 		return c, nil
 	}
 	if err != nil {
 		return nil, csvError(err)
 	}
-	names[0] = strings.TrimPrefix(names[0], "\ufeff")
 	for i, name := range names {
 		if slices.Contains(names[:i], name) {
 			return nil, fmt.Errorf("duplicate column name %s", clip(name))
@@ -148,7 +154,7 @@ func (c *csvRows) next() (object, error) {
 	o := object{fields: make(map[string]json.RawMessage, len(record)), loose: true, err: new(error)}
 	for i, text := range record {
 		if !utf8.ValidString(text) {
-			o.fail("field %q is not valid UTF-8, want a file in UTF-8", c.names[i])
+			o.fail("field %q is not valid UTF-8, want a file in UTF-8; set encoding to read another", c.names[i])
 			return o, nil
 		}
 		raw, err := json.Marshal(text)

@@ -52,7 +52,7 @@ func mustLoadLines(t testing.TB, task, split string, tmpl Template, lines ...str
 
 // read builds a split from JSON Lines with the given line limit in bytes.
 func read(r io.Reader, shown string, task Task, split string, tmpl Template, maxRow int) (*Split, error) {
-	lines, err := openJSONL(nil, r, maxRow)
+	lines, err := openJSONL(nil, r, readOptions{maxRow: maxRow})
 	if err != nil {
 		return nil, err
 	}

@@ -63,6 +63,7 @@ type splitReader struct {
 	examples int // examples counts all evaluation examples read.
 	trained  int // trained counts the examples moved to store.
 	buf      []byte
+	keep     func(object) bool // If keep is set, it selects the rows to parse.
 }
 
 func newSplitReader(task Task, split string, tmpl Template, s *store) *splitReader {
@@ -89,6 +90,10 @@ func readSplit(fsys fs.FS, task Task, split string, tmpl Template, s *store) (r 
 	}
 	defer files.close()
 	r = newSplitReader(task, split, tmpl, s)
+	if d := task.Config(); d.Holdout && split != splitTest {
+		rows := holdout{}
+		r.keep = func(o object) bool { return rows.next(o, d.Answer, len(d.Labels) > 0) == (split == splitVal) }
+	}
 	for _, name := range files.names {
 		if err := r.readFile(files.fsys, name, maxLine); err != nil {
 			return nil, "", err
@@ -106,7 +111,11 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 		return redact.Contents(shown, err)
 	}
 	defer file.Close()
-	rows, err := openRows(file, name, maxRow)
+	opt := readOptions{r.spec.Dialect, r.split, r.spec.Answer, maxRow}
+	if r.spec.Holdout && r.split == splitVal {
+		opt.split = splitTrain
+	}
+	rows, err := openRows(file, name, opt)
 	if err != nil {
 		return redact.Contents(shown, fmt.Errorf("%s: %w", shown, err))
 	}
@@ -121,8 +130,10 @@ func (r *splitReader) readRows(rows rowReader, shown string) error {
 			return nil
 		}
 		if err == nil {
-			if o.ok() {
+			if o.ok() && (r.keep == nil || r.keep(o)) {
 				r.parse(o)
+			} else {
+				r.rows++ // Default IDs remain row numbers in the file.
 			}
 			if err = *o.err; err == nil {
 				err = r.take()

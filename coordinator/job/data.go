@@ -89,6 +89,9 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 		if err != nil {
 			return nil, redact.Contents(fmt.Sprintf("split train of %s in %s", task.Name(), s.Data), err)
 		}
+		if task.Config().Holdout {
+			logger.Warn("holding out a tenth of the training rows for validation", "task", task.Name())
+		}
 		if s.Shots > 0 {
 			if train, err = train.KShot(s.Shots, s.Seed); err != nil {
 				return nil, err

@@ -21,6 +21,7 @@ type Flags struct {
 	settings *job.Settings
 	groups   []*cli.Group
 	hasTask  bool
+	columns  columnFlags
 }
 
 // Bind binds all job flags to s, whose current values are the defaults.
@@ -42,6 +43,8 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	g.Int(&s.Shots, "shots", "train on `K` randomly sampled examples (the paper uses 8, 16 and 32); 0 uses all",
 		cli.AtLeast(0))
 	g.Uint64(&s.Seed, "seed", "seed the prompt initialization and the data order")
+
+	f.bindColumns()
 
 	g = f.group("Prompt")
 	g.Choice(&s.Method, "method", methodHelp(), job.MethodNames()...)
@@ -94,7 +97,7 @@ func (f *Flags) bindData(g *cli.Group) {
 	s := f.settings
 	g.String(&s.Tokenizer, "tokenizer", "load the tokenizer from `FILE` or a directory").DefaultText("the model's")
 	g.String(&s.Data, "data", "read the train, val and test splits (JSON Lines, CSV or Parquet) from `DIR` or its "+
-		"per-task subdirectories").
+		"per-task subdirectories; with --text-column, it may be the training file").
 		DefaultText("the embedded dataset, or the directory of FILE.toml")
 	g.String(&s.Template, "template", "format examples with template `NAME`: dpt, paper, t5, or one from "+
 		"the task config", cli.NotEmpty)

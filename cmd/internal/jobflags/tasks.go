@@ -54,6 +54,9 @@ func (f *Flags) readTasks() error {
 	if !f.hasTask {
 		return nil
 	}
+	if f.hasColumns() {
+		return f.inferTask()
+	}
 	t, err := ReadTasks(f.settings.Task)
 	if err != nil {
 		return f.cmd.Usagef("--task: %s", err)

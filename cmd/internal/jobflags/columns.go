@@ -1,0 +1,71 @@
+package jobflags
+
+import (
+	"cmp"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/dataset"
+)
+
+// columnFlags defines a task without a task config.
+type columnFlags struct {
+	text                 []string
+	label, target, names string
+	dialect              dataset.Dialect
+	flagNames            []string
+}
+
+func (f *Flags) bindColumns() {
+	c, g := &f.columns, f.group("Columns (instead of --task)")
+	g.Strings(&c.text, "text-column", "read the input from column `NAME`; may be repeated")
+	g.String(&c.label, "label-column", "predict the labels in column `NAME`")
+	g.String(&c.target, "target-column", "generate the text in column `NAME`")
+	g.String(&c.names, "columns", "assign comma-separated `NAMES` to the columns of a file without a header")
+	g.String(&c.dialect.Delimiter, "delimiter", "split fields at `CHARACTER`").DefaultText("a comma, or a tab for TSV")
+	g.Choice(&c.dialect.Quoting, "quoting", "parse quotes as in CSV, or literally", "csv", "none").
+		DefaultText("csv, or detected for TSV")
+	g.String(&c.dialect.Encoding, "encoding", "decode CSV and TSV files from `ENCODING`").DefaultText("utf-8")
+	c.flagNames = g.Names()
+}
+
+func (f *Flags) hasColumns() bool { return slices.ContainsFunc(f.columns.flagNames, f.cmd.Changed) }
+
+// inferTask builds the task config from the column flags and the training data.
+func (f *Flags) inferTask() error {
+	c, s := f.columns, f.settings
+	switch {
+	case f.cmd.CommandLineOnly: // The inferred labels would reveal the contents of the server's files.
+		return errors.New("column flags are not accepted here; use dpt submit or a task config")
+	case f.cmd.Changed("task"):
+		return f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
+	case s.Data == "" || len(c.text) == 0 || (c.label == "") == (c.target == ""):
+		return f.cmd.Usagef("pass --data, --text-column, and either --label-column or --target-column")
+	case s.Model == "":
+		return f.cmd.Usagef("--model is missing; pass a pretrained model, such as google/flan-t5-small")
+	}
+	d := dataset.TaskConfig{Name: "custom", Answer: cmp.Or(c.label, c.target), Dialect: c.dialect}
+	var parts []string
+	for _, name := range c.text {
+		parts = append(parts, name+": {"+name+"}")
+	}
+	if d.Source = strings.Join(parts, " "); len(parts) == 1 {
+		d.Source = "{" + c.text[0] + "}"
+	}
+	if c.names != "" {
+		d.Columns = strings.Split(c.names, ",")
+	}
+	file := ""
+	if dataset.IsDataFile(s.Data) {
+		s.Data, file = filepath.Dir(s.Data), filepath.Base(s.Data)
+	}
+	fsys, err := dataset.OpenDir(s.Data)
+	if err != nil {
+		return err
+	}
+	d, err = dataset.InferConfig(fsys, d, file, c.label != "")
+	s.Task, s.TaskConfigs = d.Name, []dataset.TaskConfig{d}
+	return err
+}

@@ -1,0 +1,134 @@
+package dataset
+
+import (
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+
+	"github.com/dptune/dpt/dataset/internal/prng"
+)
+
+// IsDataFile reports whether name has the extension of a supported format.
+func IsDataFile(name string) bool {
+	_, _, _, ok := formatOf(name)
+	return ok
+}
+
+// WithFile returns a task that reads a whole split from a file in the root of the data directory.
+func (t Task) WithFile(split, name string) Task {
+	s := *t.spec
+	s.Files, s.Holdout = map[string]string{split: "./" + name}, false
+	return Task{&s}
+}
+
+// maxInferredLabels catches a free-text column that is mistaken for labels.
+const maxInferredLabels = 10000
+
+// InferConfig completes d from the training split, which is in file if that is not empty. If
+// classify is set, the labels are the sorted distinct answers. It enables Holdout if there is no
+// validation split and there are enough rows.
+func InferConfig(fsys fs.FS, d TaskConfig, file string, classify bool) (TaskConfig, error) {
+	if file != "" {
+		d.Files = map[string]string{splitTrain: "./" + file}
+	}
+	task, err := NewTask(d)
+	if err != nil {
+		return d, err
+	}
+	files, err := findSplit(fsys, task, splitTrain)
+	if err != nil {
+		return d, err
+	}
+	defer files.close()
+	labels, rows, held := map[string]bool{}, holdout{}, false
+	r := newSplitReader(task, splitTrain, DPT, nil)
+	r.keep = func(o object) bool {
+		raw, ok := o.find(d.Answer)
+		if !ok {
+			o.fail("column %q is missing; the row has %s; if the file has no header, set columns",
+				d.Answer, o.fieldNames())
+			return false
+		}
+		held = rows.next(o, d.Answer, classify) || held
+		if !classify {
+			return false
+		}
+		items, isList := labelItems(raw)
+		d.MultiLabel = d.MultiLabel || isList
+		for _, item := range items {
+			label, _ := plainText(item)
+			if labels[label] = true; label == "" {
+				o.fail("column %q is %s, want a label", d.Answer, describe(item))
+			}
+		}
+		if len(labels) > maxInferredLabels {
+			o.fail("column %q has more than %d labels; use it as a free-text target", d.Answer, maxInferredLabels)
+		}
+		return false
+	}
+	for _, name := range files.names {
+		if err := r.readFile(files.fsys, name, maxLine); err != nil {
+			return d, err
+		}
+	}
+	if classify && len(labels) < 2 {
+		return d, fmt.Errorf("column %q has %d distinct labels, want at least 2", d.Answer, len(labels))
+	}
+	for _, label := range slices.Sorted(maps.Keys(labels)) {
+		d.Labels = append(d.Labels, Label{Data: label})
+	}
+	hasVal, err := HasSplit(fsys, task, splitVal)
+	if err != nil {
+		return d, err
+	}
+	// A validation file beside a file with another name than "train" may be unrelated to it.
+	stem, _, _, _ := formatOf(file)
+	d.Holdout = held && (!hasVal || file != "" && stem != splitTrain)
+	return d.complete()
+}
+
+// labelItems returns the elements of a JSON list or of a string that holds one, or else raw itself.
+func labelItems(raw json.RawMessage) (items []json.RawMessage, isList bool) {
+	list := raw
+	if text, ok := plainText(raw); ok {
+		list = []byte(text)
+	}
+	if json.Unmarshal(list, &items) == nil && items != nil {
+		return items, true
+	}
+	return []json.RawMessage{raw}, false
+}
+
+// holdout counts the rows of each stratum. It selects one random row of every ten, with a fixed
+// seed so that all runs share the split. The first row of a stratum always stays in training.
+type holdout map[string]int
+
+// next reports whether o is a validation row.
+func (h holdout) next(o object, answer string, stratify bool) bool {
+	const block = 10
+	stratum := ""
+	if raw, ok := o.find(answer); ok && stratify {
+		stratum, _ = plainText(raw)
+	}
+	n := h[stratum]
+	h[stratum]++
+	return n > 0 && prng.New("dpt/dataset/holdout/v1/"+stratum, uint64(n/block)).Perm(block)[0] == n%block
+}
+
+// Sample returns a split with a fixed random subset of n evaluation examples, in file order. It
+// returns s if n is not positive or s has at most n examples.
+func (s *Split) Sample(n int) *Split {
+	if n <= 0 || n >= len(s.Eval) {
+		return s
+	}
+	chosen := prng.New("dpt/dataset/sample/v1", 0).Perm(len(s.Eval))[:n]
+	slices.Sort(chosen)
+	sample := *s
+	sample.Eval = nil
+	for _, i := range chosen {
+		sample.Eval = append(sample.Eval, s.Eval[i])
+	}
+	return &sample
+}
