@@ -44,6 +44,9 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := train.checkTokens(s, job.Tokenizer, logger); err != nil {
+		return nil, err
+	}
 	if job.planner, err = newPlanner(s, train, job.Tokenizer); err != nil {
 		return nil, err
 	}

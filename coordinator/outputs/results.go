@@ -173,6 +173,11 @@ func PromptFile(spec job.Spec, step ids.Step, params []float32) (checkpoint.Adap
 	metadata := dataset.DescribeTasks(tasks, dataset.Template(spec.Template))
 	metadata["method"] = spec.Method
 	metadata["model_digest"] = spec.ModelDigest
+	if spec.Model != "" {
+		metadata["base_model"] = hub.NameOf(spec.Model)
+	}
+	metadata["max_source_length"] = fmt.Sprint(spec.MaxSourceLength)
+	metadata["max_target_length"] = fmt.Sprint(spec.MaxTargetLength)
 	metadata["step"] = fmt.Sprint(step)
 	metadata["seed"] = fmt.Sprint(spec.Seed)
 	return spec.File(params, metadata)

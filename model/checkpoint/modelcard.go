@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -18,6 +19,8 @@ var metadataFacts = []Fact{
 	{"template", "template"},
 	{"method", "method"},
 	{"step", "trained steps"},
+	{"max_source_length", "maximum source tokens"},
+	{"max_target_length", "maximum target tokens"},
 	{"seed", "seed"},
 	{"model_digest", "SHA-256 of the model's weights"},
 }
@@ -52,6 +55,11 @@ func card(p Adapter, baseModel string, about []Fact) []byte {
 	}
 	for _, f := range about {
 		fmt.Fprintf(&b, "| %s | %s |\n", cell(f.Name), cell(f.Value))
+	}
+	var tasks bytes.Buffer
+	if json.Indent(&tasks, []byte(p.Metadata["tasks"]), "", "  ") == nil {
+		fmt.Fprintf(&b, "\n## Template and labels\n\nFormat inputs with `source`, or with the entry of `templates` "+
+			"named above.\n\n```json\n%s\n```\n", &tasks)
 	}
 	base := "the model that it was trained on"
 	if baseModel != "" {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strconv"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -19,15 +20,35 @@ type Preprocessor struct {
 	MaxSource int           // maximum source tokens, including </s>; 0 disables truncation
 	MaxTarget int           // maximum generated tokens
 	Search    *model.Search // nil selects greedy decoding
+
+	defaultSource, defaultTarget bool // An adapter's lengths override only defaults.
+}
+
+// ForAdapter returns p with the lengths in an adapter's metadata, unless [Config] set them.
+func (p Preprocessor) ForAdapter(metadata map[string]string) Preprocessor {
+	length := func(key string, fallback int) int {
+		if n, err := strconv.Atoi(metadata[key]); err == nil && n > 0 {
+			return n
+		}
+		return fallback
+	}
+	if p.defaultSource {
+		p.MaxSource = length("max_source_length", DefaultMaxSourceLength)
+	}
+	if p.defaultTarget {
+		p.MaxTarget = length("max_target_length", DefaultMaxTargetLength)
+	}
+	return p
 }
 
 // Input is a tokenized classification or generation request.
 type Input struct {
-	Source  string   // encoder input text, before truncation
-	Labels  []string // candidate labels; nil for generation
-	pre     *Preprocessor
-	ids     []int32
-	targets [][]int32
+	Source    string   // encoder input text, before truncation
+	Labels    []string // candidate labels; nil for generation
+	Truncated bool     // whether Source exceeds the length limit
+	pre       *Preprocessor
+	ids       []int32
+	targets   [][]int32
 
 	multiLabel bool
 }
@@ -108,7 +129,9 @@ func abbreviate(value []byte) string {
 
 // Text returns a generation input for raw text.
 func (p *Preprocessor) Text(text string) *Input {
-	return &Input{Source: text, pre: p, ids: p.Encode(text, p.MaxSource)}
+	in := &Input{Source: text, pre: p, ids: p.Encode(text, p.MaxSource)}
+	in.Truncated = len(in.ids) == p.MaxSource && len(p.Encode(text, p.MaxSource+1)) > p.MaxSource
+	return in
 }
 
 // Row formats a row with the schema's template. It returns a classification input if the task has

@@ -41,9 +41,11 @@ type Config struct {
 	// Schema overrides the task and template that are stored in the prompt's metadata.
 	Schema *Schema
 
-	// MaxSourceLength is the length to which sources are truncated. Zero selects the default.
+	// MaxSourceLength is the length to which sources are truncated. Zero selects the
+	// adapter's, or the default.
 	MaxSourceLength int
-	// MaxTargetLength limits the length of generated text. Zero selects the default.
+	// MaxTargetLength limits the length of generated text. Zero selects the
+	// adapter's, or the default.
 	MaxTargetLength int
 	// Generation selects beam search or sampling for Predict. The zero value is greedy decoding.
 	Generation GenerationConfig
@@ -92,6 +94,9 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 			MaxSource: max(0, cmp.Or(cfg.MaxSourceLength, DefaultMaxSourceLength)),
 			MaxTarget: cmp.Or(cfg.MaxTargetLength, DefaultMaxTargetLength),
 			Search:    search,
+
+			defaultSource: cfg.MaxSourceLength == 0,
+			defaultTarget: cfg.MaxTargetLength == 0,
 		},
 	}
 	if cfg.ModelFS == nil {
@@ -152,17 +157,17 @@ func (cfg Config) openBackbone() (*model.Backbone, error) {
 // SetPrompt replaces the soft prompt, and the schema with the one in its metadata, without
 // reloading the model. The name identifies the prompt in messages.
 func (p *Pipeline) SetPrompt(name string, prompt checkpoint.Adapter) error {
-	schema, err := CheckPrompt(p.backbone, name, prompt, p.logger)
+	schema, err := CheckPrompt(p.backbone, name, prompt)
 	if err != nil {
 		return err
 	}
-	p.prompt, p.schema = prompt, schema
+	p.prompt, p.schema, p.pre = prompt, schema, p.pre.ForAdapter(prompt.Metadata)
 	return nil
 }
 
 // CheckPrompt verifies that a prompt is valid for a model and returns the schema of its first task.
-// A prompt that was trained on different weights can still run, so that only logs a warning.
-func CheckPrompt(b *model.Backbone, name string, prompt checkpoint.Adapter, logger *slog.Logger) (*Schema, error) {
+// A prompt that was trained on different weights is an error.
+func CheckPrompt(b *model.Backbone, name string, prompt checkpoint.Adapter) (*Schema, error) {
 	if prompt.Dim != b.Dim() {
 		return nil, fmt.Errorf("prompt %s: embedding size is %d, want %d, the d_model of model %s",
 			name, prompt.Dim, b.Dim(), b.Name())
@@ -178,7 +183,8 @@ func CheckPrompt(b *model.Backbone, name string, prompt checkpoint.Adapter, logg
 	digest := b.Digest()
 	trained, loaded := prompt.Metadata["model_digest"], hex.EncodeToString(digest[:])
 	if trained != "" && trained != loaded {
-		logger.Warn("the prompt was trained on another model", "prompt", name, "trained_on", trained, "model", loaded)
+		return nil, fmt.Errorf("prompt %s was trained on another model than %s; load %s", name, hub.NameOf(b.Name()),
+			cmp.Or(prompt.Metadata["base_model"], "the model with digest "+trained))
 	}
 	return schema, nil
 }
@@ -210,6 +216,7 @@ func (p *Pipeline) Row(fields map[string]string) (*Input, error) {
 // Predict returns one prediction per input, in order. A prediction does not depend on the other
 // inputs. Cancellation takes effect between batches.
 func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction, error) {
+	truncated := 0
 	predictions := make([]Prediction, 0, len(inputs))
 	for batch := range slices.Chunk(inputs, batchSize) {
 		if ctx.Err() != nil {
@@ -219,6 +226,9 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 		for i, in := range batch {
 			if p.prompt.Head != nil {
 				in.Classify(p.schema)
+			}
+			if in.Truncated {
+				truncated++
 			}
 			q := in.Query(nil)
 			queries[i] = model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
@@ -232,7 +242,14 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 			predictions = append(predictions, batch[i].Prediction(reply))
 		}
 	}
+	p.warnTruncated(truncated, len(inputs))
 	return predictions, nil
+}
+
+func (p *Pipeline) warnTruncated(n, total int) {
+	if n > 0 {
+		p.logger.Warn("inputs were truncated", "truncated", n, "inputs", total, "max_source_length", p.pre.MaxSource)
+	}
 }
 
 // Evaluation is the result of [Pipeline.Evaluate].
@@ -248,7 +265,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 	if err := p.checkHead(split.Task); err != nil {
 		return e, err
 	}
-	tokens, decode := 0, p.pre.Tokenizer.Decode
+	tokens, truncated, decode := 0, 0, p.pre.Tokenizer.Decode
 	if p.prompt.Head != nil {
 		decode = func(classes []int32) string { return split.Task.ClassText(split.Template, classes) }
 	}
@@ -258,8 +275,12 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 		}
 		pairs := make([]model.Pair, len(batch))
 		for i, example := range batch {
+			in := p.Text(example.Source)
+			if in.Truncated {
+				truncated++
+			}
 			pairs[i] = model.Pair{
-				Source: p.pre.Encode(example.Source, p.pre.MaxSource),
+				Source: in.ids,
 				Target: p.pre.Encode(example.Target, p.pre.MaxTarget),
 			}
 			if p.prompt.Head != nil {
@@ -277,6 +298,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 		e.Loss += result.Loss
 		tokens += result.Tokens
 	}
+	p.warnTruncated(truncated, len(split.Eval))
 	e.Loss /= float64(max(tokens, 1))
 	if split.Labeled {
 		e.Metrics, err = split.Score(e.Outputs)

@@ -1,11 +1,9 @@
 package pipeline
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math"
 	"path/filepath"
 	"slices"
@@ -58,8 +56,7 @@ func TestTruncation(t *testing.T) {
 }
 
 func TestSetPrompt(t *testing.T) {
-	var log bytes.Buffer
-	p := open(t, Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	p := open(t, Config{})
 	row := map[string]string{"premise": "a", "hypothesis": "b"}
 	if _, err := p.Row(row); err == nil {
 		t.Error("Row succeeded without a task")
@@ -68,12 +65,16 @@ func TestSetPrompt(t *testing.T) {
 		t.Error("a prompt with the wrong embedding size was accepted")
 	}
 	dim := p.Backbone().Dim()
-	err := p.SetPrompt("p", checkpoint.Adapter{
+	prompt := checkpoint.Adapter{
 		Length: 1, Dim: dim, Embeddings: make([]float32, dim),
 		Metadata: map[string]string{dataset.TaskKey: "cb", "model_digest": "00"},
-	})
-	if err != nil || !strings.Contains(log.String(), "another model") {
-		t.Errorf("got error %v and log %q, want a digest warning", err, &log)
+	}
+	if err := p.SetPrompt("p", prompt); err == nil || !strings.Contains(err.Error(), "another model") {
+		t.Errorf("got %v, want an error about the base model", err)
+	}
+	delete(prompt.Metadata, "model_digest")
+	if err := p.SetPrompt("p", prompt); err != nil {
+		t.Fatal(err)
 	}
 	if in, err := p.Row(row); err != nil || len(in.Labels) != 3 {
 		t.Errorf("got %v, %v; want an input with the labels of cb", in, err)

@@ -32,7 +32,7 @@ type evalFlags struct {
 // Eval returns the "dpt eval" command.
 func Eval() *cli.Command {
 	f := evalFlags{split: "val"}
-	cmd := cli.NewCommand("dpt eval", "--model DIR --prompt FILE --task TASK --data DIR [--split SPLIT]",
+	cmd := cli.NewCommand("dpt eval", "[RUN] --data PATH [--split SPLIT]",
 		"Decode a split greedily and print one JSON object per task with its metrics, in percent, and the mean "+
 			"token loss. Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or "+
 			"--submission.")
@@ -44,18 +44,19 @@ func Eval() *cli.Command {
 			Command: "dpt eval --model ./t5-large --prompt runs/cb/prompt.safetensors --task cb --data ./superglue " +
 				"--split test --submission ./submission"},
 	}
+	cmd.MaxArgs = 1
 	f.bind(cmd)
 	g := cmd.Group("Data")
 	g.String(&f.task, "task", "evaluate `TASK`: "+strings.Join(dataset.Tasks(), ", ")+
 		", a task config FILE.toml, or a "+
 		"comma-separated list", jobflags.CheckTasks).DefaultText("the prompt's task")
-	g.String(&f.data, "data", "read splits from `DIR`, or from one subdirectory per task as in SuperGLUE",
+	g.String(&f.data, "data", "read `PATH`: a data file, or a directory with splits or one subdirectory per task",
 		cli.Existing).DefaultText("the embedded dataset, or the directory of FILE.toml")
 	g.Choice(&f.split, "split", "evaluate `SPLIT`: train, val, validation or test",
 		"train", "val", "validation", "test")
 	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config").
 		DefaultText("the prompt's template, or dpt")
-	g.Int(&f.limit, "limit", "evaluate only the first `N` examples; 0 means all", cli.AtLeast(0))
+	g.Int(&f.limit, "limit", "evaluate a fixed random sample of `N` examples; 0 means all", cli.AtLeast(0))
 	f.bindLengths(cmd)
 	g = cmd.Group("Output")
 	g.String(&f.predictions, "predictions",
@@ -79,6 +80,9 @@ func Eval() *cli.Command {
 			if _, err := task.Fields(dataset.Template(f.template)); err != nil {
 				return cmd.Usagef("--template %s: %s", f.template, err)
 			}
+		}
+		if dataset.IsDataFile(f.data) && !cmd.Changed("split") {
+			f.split = "test"
 		}
 		splits, err := f.load(tasks)
 		if err != nil {
@@ -183,7 +187,14 @@ func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error
 
 // load reads each task's split and applies --limit.
 func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err error) {
-	fsys, err := dataset.OpenDir(f.data)
+	dir := f.data
+	if dataset.IsDataFile(f.data) {
+		dir = filepath.Dir(f.data)
+		for i, task := range tasks {
+			tasks[i] = task.WithFile(f.split, filepath.Base(f.data))
+		}
+	}
+	fsys, err := dataset.OpenDir(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -201,12 +212,7 @@ func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err err
 			return nil, fmt.Errorf("--submission: task %s is not part of SuperGLUE; use --predictions FILE",
 				task.Name())
 		}
-		if f.limit > 0 && f.limit < len(split.Eval) {
-			first := *split
-			first.Eval = split.Eval[:f.limit]
-			split = &first
-		}
-		splits = append(splits, split)
+		splits = append(splits, split.Sample(f.limit))
 	}
 	return splits, nil
 }

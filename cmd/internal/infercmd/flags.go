@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"path/filepath"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/device"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
@@ -22,6 +24,8 @@ type pipelineFlags struct {
 	options   model.Options
 	maxSource int
 	maxTarget int
+
+	lengths *cli.Command // lengths is the command passed to bindLengths, if any.
 }
 
 func (f *pipelineFlags) bind(cmd *cli.Command) {
@@ -33,24 +37,56 @@ func (f *pipelineFlags) bind(cmd *cli.Command) {
 // bindModel is bind without --prompt.
 func (f *pipelineFlags) bindModel(cmd *cli.Command) {
 	g := cmd.Group("Model")
-	g.String(&f.model, "model", "load "+models.Usage, models.Check).DefaultText("the embedded tiny T5")
+	g.String(&f.model, "model", "load "+models.Usage, models.Check).
+		DefaultText("the adapter's base model, or the embedded tiny T5")
 	models.BindTokenizer(g, &f.tokenizer).DefaultText("the model's")
 	f.device.Bind(cmd.Group("Engine"))
 }
 
 // check validates the parsed flags.
 func (f *pipelineFlags) check(cmd *cli.Command) (err error) {
-	f.options, err = f.device.Options(cmd)
+	if f.options, err = f.device.Options(cmd); err != nil {
+		return err
+	}
+	if args := cmd.Args(); len(args) > 0 {
+		if f.prompt != "" {
+			return cmd.Usagef("unexpected argument %q; pass either RUN or --prompt", args[0])
+		}
+		f.prompt = adapterPath(args[0])
+		if err := models.CheckPrompt(f.prompt); err != nil {
+			return cmd.Usagef("%s: %s", args[0], err)
+		}
+	}
+	return f.defaultModel(f.prompt)
+}
+
+// defaultModel selects the adapter's base model unless a model is already chosen.
+func (f *pipelineFlags) defaultModel(adapter string) error {
+	if f.model != "" || adapter == "" {
+		return nil
+	}
+	p, err := checkpoint.ReadAdapter(adapter)
+	f.model = p.Metadata["base_model"]
 	return err
+}
+
+// adapterPath returns the best adapter of a run directory, and any other path unchanged.
+func adapterPath(run string) string {
+	if best := filepath.Join(run, "prompt.safetensors"); cli.ExistingFile(best) == nil {
+		return best
+	}
+	return run
 }
 
 // bindLengths adds the length limits of the commands that generate text.
 func (f *pipelineFlags) bindLengths(cmd *cli.Command) {
 	f.maxSource, f.maxTarget = pipeline.DefaultMaxSourceLength, pipeline.DefaultMaxTargetLength
+	f.lengths = cmd
 	g := cmd.Group("Lengths")
 	g.Int(&f.maxSource, "max-source-length", "truncate sources to `N` tokens, including </s>; 0 disables truncation",
-		cli.AtLeast(0))
-	g.Int(&f.maxTarget, "max-target-length", "generate at most `N` tokens", cli.AtLeast(1))
+		cli.AtLeast(0)).DefaultText("the adapter's, or 256")
+	g.Int(&f.maxTarget, "max-target-length", "generate at most `N` tokens", cli.AtLeast(1)).
+		DefaultText("the adapter's, or 128")
 }
 
 // open completes cfg from the flags and opens the pipeline. Download progress goes to stderr.
@@ -67,5 +103,11 @@ func (f *pipelineFlags) open(ctx context.Context, cfg pipeline.Config, stderr io
 	}
 	cfg.Model, cfg.Prompt, cfg.Options = f.model, f.prompt, f.options
 	cfg.MaxSourceLength, cfg.MaxTargetLength = cmp.Or(f.maxSource, pipeline.NoTruncation), f.maxTarget
+	if f.lengths != nil && !f.lengths.Changed("max-source-length") {
+		cfg.MaxSourceLength = 0
+	}
+	if f.lengths != nil && !f.lengths.Changed("max-target-length") {
+		cfg.MaxTargetLength = 0
+	}
 	return modelref.OpenPipeline(ctx, cfg)
 }

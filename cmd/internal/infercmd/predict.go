@@ -34,7 +34,7 @@ type predictFlags struct {
 // Predict returns the "dpt predict" command.
 func Predict() *cli.Command {
 	f := predictFlags{format: "jsonl", fields: map[string]*string{}}
-	cmd := cli.NewCommand("dpt predict", "--model DIR --prompt FILE [--FIELD TEXT ...] [< inputs.jsonl]",
+	cmd := cli.NewCommand("dpt predict", "[RUN [TEXT]] [--FIELD TEXT ...] [< inputs.jsonl]",
 		"Run inference on the fields given as flags, or on each line of standard input. For a JSON string or "+
 			`an object with the string "source", the result is the generated text as a JSON `+
 			"string. An object with the task's fields is formatted as in training; if the task has labels, the "+
@@ -50,6 +50,7 @@ func Predict() *cli.Command {
 		{Command: "dpt predict --model ./t5-large --prompt runs/cb/adapter --format csv < rows.csv > answers.csv"},
 		{Command: `echo '"is the sky blue?"' | dpt predict --model ./t5-large --prompt runs/r1/prompt.safetensors`},
 	}
+	cmd.MaxArgs = 2
 	f.bind(cmd)
 	g := cmd.Group("Task")
 	g.String(&f.task, "task", "use `TASK`: "+strings.Join(dataset.Tasks(), ", ")+", or a task config FILE.toml",
@@ -77,6 +78,9 @@ func Predict() *cli.Command {
 		if err != nil {
 			return err
 		}
+		if len(cmd.Args()) > 0 {
+			schema, schemaErr = loadSchema(f.prompt, f.task, f.template)
+		}
 		if schemaErr != nil {
 			return schemaErr
 		}
@@ -86,6 +90,12 @@ func Predict() *cli.Command {
 		}
 		defer pipe.Close()
 		p := &predictor{Pipeline: pipe, showSource: f.showSource, out: std.Out}
+		if args := cmd.Args(); len(args) == 2 {
+			if len(schema.Fields) != 1 || f.givenFields(cmd) != nil {
+				return cmd.Usagef("TEXT must be the task's only field; use field flags or standard input instead")
+			}
+			return p.predictRow(ctx, map[string]string{schema.Fields[0]: args[1]})
+		}
 		if row := f.givenFields(cmd); row != nil {
 			return p.predictRow(ctx, row)
 		}
@@ -102,7 +112,11 @@ func Predict() *cli.Command {
 
 // bindFields adds a flag for each task field. It must find the task in args before they are parsed.
 func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Schema, error) {
-	schema, err := loadSchema(flagValue(args, "prompt"), flagValue(args, "task"), flagValue(args, "template"))
+	prompt := flagValue(args, "prompt")
+	if prompt == "" && len(args) > 0 && !strings.HasPrefix(args[0], "-") {
+		prompt = adapterPath(args[0])
+	}
+	schema, err := loadSchema(prompt, flagValue(args, "task"), flagValue(args, "template"))
 	if err != nil {
 		return nil, err
 	}

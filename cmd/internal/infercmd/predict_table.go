@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -32,6 +33,11 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 	}
 	if p.showSource {
 		columns = append(columns, "source")
+	}
+	for i := range columns {
+		for slices.Contains(header, columns[i]) {
+			columns[i] = "predicted_" + columns[i]
+		}
 	}
 	if err := out.Write(append(header[:len(header):len(header)], columns...)); err != nil {
 		return err

@@ -53,7 +53,7 @@ func newServeFlags() *serveFlags {
 }
 
 func (f *serveFlags) command() *cli.Command {
-	cmd := cli.NewCommand("dpt serve", "--model DIR --prompt NAME=PATH ... [--prompt-dir DIR] [--follow ADDRESS]",
+	cmd := cli.NewCommand("dpt serve", "[RUN] [--prompt NAME=PATH ...] [--prompt-dir DIR] [--follow ADDRESS]",
 		"Serve any number of prompts on one model over HTTP. Requests for different prompts are batched together, "+
 			"and results are bitwise identical to dpt predict.")
 	cmd.Notes = "Prompts are reloaded when their files change, without affecting requests in flight. --prompt-dir " +
@@ -65,6 +65,7 @@ func (f *serveFlags) command() *cli.Command {
 		{Text: "Send a request:", Command: `curl localhost:8080/v1/classify -d '{"prompt": "cb", "inputs": ` +
 			`[{"premise": "It rains.", "hypothesis": "It is wet."}]}'`},
 	}
+	cmd.MaxArgs = 1
 	f.bindModel(cmd)
 	g := cmd.Group("Prompts")
 	g.Strings(&f.prompts, "prompt", "serve a prompt file or PEFT adapter, given as `NAME=PATH`; may be repeated",
@@ -102,11 +103,22 @@ func checkNamedPrompt(v string) error {
 }
 
 func (f *serveFlags) check(cmd *cli.Command) error {
-	if len(f.prompts) == 0 && f.promptDir == "" && len(f.follow) == 0 {
+	if len(cmd.Args()) == 0 && len(f.prompts) == 0 && f.promptDir == "" && len(f.follow) == 0 {
 		return cmd.Usagef("no prompt specified; pass --prompt NAME=PATH, --prompt-dir DIR or --follow ADDRESS")
 	}
 	if err := f.pipelineFlags.check(cmd); err != nil {
 		return err
+	}
+	if f.prompt != "" { // RUN is served under its base name.
+		run, err := filepath.Abs(cmd.Args()[0])
+		if err != nil {
+			return err
+		}
+		name := strings.TrimSuffix(filepath.Base(run), ".safetensors")
+		if err := httpapi.CheckName(name); err != nil {
+			return cmd.Usagef("%s; pass --prompt NAME=PATH", err)
+		}
+		f.prompts, f.prompt = append(f.prompts, name+"="+f.prompt), ""
 	}
 	addresses := []flags.Address{{Flag: "listen", Addr: f.listen}}
 	for _, a := range f.follow {
@@ -127,6 +139,9 @@ func (f *serveFlags) named(cmd *cli.Command) (map[string]string, error) {
 			return nil, cmd.Usagef("--prompt: the name %s is used twice; choose unique names", name)
 		}
 		named[name] = filepath.Clean(path)
+		if err := f.defaultModel(path); err != nil {
+			return nil, err
+		}
 	}
 	return named, nil
 }

@@ -30,6 +30,8 @@ type response struct {
 	Outputs []pipeline.Prediction `json:"outputs,omitempty"`
 	Scores  [][]score             `json:"scores,omitempty"` // per input and target
 	Sources []string              `json:"sources,omitempty"`
+
+	Truncated []int `json:"truncated,omitempty"` // indices of truncated inputs
 }
 
 type score struct {
@@ -107,9 +109,9 @@ func (s *Server) parseRequest(r *http.Request) (
 	if len(req.Inputs) == 0 {
 		return req, nil, nil, nil, badRequest(`no inputs, want "inputs": a list of texts or rows`)
 	}
-	pre := s.Preprocessor
-	if req.MaxNewTokens < 0 || req.MaxNewTokens > pre.MaxTarget {
-		return req, nil, nil, nil, badRequest("max_new_tokens is %d, want 1 to %d", req.MaxNewTokens, pre.MaxTarget)
+	pre := s.Preprocessor.ForAdapter(p.Metadata)
+	if limit := max(pre.MaxTarget, s.Preprocessor.MaxTarget); req.MaxNewTokens < 0 || req.MaxNewTokens > limit {
+		return req, nil, nil, nil, badRequest("max_new_tokens is %d, want 1 to %d", req.MaxNewTokens, limit)
 	}
 	if req.MaxNewTokens > 0 {
 		pre.MaxTarget = req.MaxNewTokens
@@ -139,7 +141,7 @@ func (s *Server) respond(
 	if err != nil {
 		return err
 	}
-	res := response{Prompt: p.Name, Step: p.Metadata["step"]}
+	res := response{Prompt: p.Name, Step: p.Metadata["step"], Truncated: truncated(list)}
 	for i, q := range list {
 		res.Outputs = append(res.Outputs, q.Prediction(replies[i]))
 		if req.ShowSource {
@@ -214,7 +216,7 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	res := response{Prompt: p.Name, Step: p.Metadata["step"]}
+	res := response{Prompt: p.Name, Step: p.Metadata["step"], Truncated: truncated(list)}
 	for i, q := range list {
 		scores := make([]score, len(targets))
 		for j, loss := range replies[i].Losses {

@@ -3,6 +3,7 @@
 //	GET  /                  interactive test page
 //	GET  /v1/models         list prompts (OpenAI-compatible)
 //	POST /v1/completions    generate text (OpenAI-compatible; "model" is the prompt name)
+//	POST /v1/chat/completions  the same for one user message
 //	POST /v1/generate       generate text from texts or rows
 //	POST /v1/classify       predict labels and probabilities
 //	POST /v1/score          compute the losses of given targets

@@ -83,7 +83,7 @@ func (l *Library) Set(name, from string, file checkpoint.Adapter) error {
 	if err := CheckName(name); err != nil {
 		return err
 	}
-	first, err := pipeline.CheckPrompt(l.backbone, from, file, l.logger)
+	first, err := pipeline.CheckPrompt(l.backbone, from, file)
 	if err != nil {
 		return err
 	}

@@ -1,15 +1,12 @@
 package httpapi
 
 import (
-	"bytes"
-	"crypto/rand"
+	"cmp"
 	"encoding/json"
 	"net/http"
-	"time"
 
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/pipeline"
-	"github.com/dptune/dpt/model/serving"
 )
 
 // modelEntry describes a prompt as an OpenAI model object, extended with its schema.
@@ -80,18 +77,20 @@ type completion struct {
 	Logprobs    *int            `json:"logprobs"`
 	Suffix      *string         `json:"suffix"`
 	Stop        json.RawMessage `json:"stop"`
+
+	Messages            []message `json:"messages"`
+	MaxCompletionTokens *int      `json:"max_completion_tokens"`
 }
 
 func (c *completion) check() error {
+	c.MaxTokens = cmp.Or(c.MaxCompletionTokens, c.MaxTokens)
 	switch {
 	case c.N != nil && *c.N != 1 || c.BestOf != nil && *c.BestOf != 1:
 		return badRequest("n and best_of must be 1")
-	case c.Stream:
-		return badRequest("streaming is not supported; set stream to false")
 	case c.Echo || c.Suffix != nil || c.Logprobs != nil:
 		return badRequest("echo, suffix and logprobs are not supported; /v1/score gives the losses of targets")
-	case len(c.Stop) > 0 && !bytes.Equal(c.Stop, []byte("null")):
-		return badRequest("stop is not supported; use max_tokens to limit the output")
+	case c.MaxTokens != nil && *c.MaxTokens < 1:
+		return badRequest("max_tokens is %d, want 1 or more", *c.MaxTokens)
 	}
 	return nil
 }
@@ -110,88 +109,4 @@ func (c *completion) search() (*model.Search, error) {
 		return nil, badRequest("%v", err)
 	}
 	return search, nil
-}
-
-func (c *completion) texts() (list []string, err error) {
-	var one *string
-	if json.Unmarshal(c.Prompt, &one) == nil && one != nil {
-		return []string{*one}, nil
-	}
-	if json.Unmarshal(c.Prompt, &list) != nil || len(list) == 0 {
-		return nil, badRequest("prompt must be a string or a list of strings")
-	}
-	return list, nil
-}
-
-type choice struct {
-	Text         string `json:"text"`
-	Index        int    `json:"index"`
-	Logprobs     *int   `json:"logprobs"` // always null
-	FinishReason string `json:"finish_reason"`
-}
-
-func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
-	var c completion
-	if err := readJSON(r, &c, false); err != nil {
-		return err
-	}
-	if err := c.check(); err != nil {
-		return err
-	}
-	p, err := s.find(c.Model)
-	if err != nil {
-		return err
-	}
-	texts, err := c.texts()
-	if err != nil {
-		return err
-	}
-	pre := s.Preprocessor
-	if c.MaxTokens != nil {
-		if *c.MaxTokens < 1 {
-			return badRequest("max_tokens is %d, want 1 or more", *c.MaxTokens)
-		}
-		pre.MaxTarget = min(pre.MaxTarget, *c.MaxTokens)
-	}
-
-	if err := p.checkDecoder(); err != nil {
-		return err
-	}
-	if pre.Search, err = c.search(); err != nil {
-		return err
-	}
-
-	var usage struct {
-		Prompt     int `json:"prompt_tokens"`
-		Completion int `json:"completion_tokens"`
-		Total      int `json:"total_tokens"`
-	}
-	queries := make([]serving.Query, len(texts))
-	for i, text := range texts {
-		q := pre.Text(text)
-		queries[i] = q.Query(p.Prompt)
-		usage.Prompt += q.Tokens()
-	}
-	replies, err := s.Batcher.Infer(r.Context(), queries...)
-	if err != nil {
-		return err
-	}
-	choices := make([]choice, len(replies))
-	for i, reply := range replies {
-		choices[i] = choice{Text: pre.Tokenizer.Decode(reply.Output), Index: i, FinishReason: "stop"}
-		if len(reply.Output) == pre.MaxTarget {
-			choices[i].FinishReason = "length"
-		}
-		usage.Completion += len(reply.Output)
-	}
-	usage.Total = usage.Prompt + usage.Completion
-	writeJSON(w, http.StatusOK, struct {
-		ID      string   `json:"id"`
-		Object  string   `json:"object"`
-		Created int64    `json:"created"`
-		Model   string   `json:"model"`
-		Choices []choice `json:"choices"`
-		Usage   any      `json:"usage"`
-	}{"cmpl-" + rand.Text(), "text_completion", time.Now().Unix(), p.Name, choices, usage})
-	return nil
 }

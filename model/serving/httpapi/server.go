@@ -112,12 +112,13 @@ func (s *Server) Stop(grace time.Duration) error {
 func (s *Server) handler() http.Handler {
 	mux := http.NewServeMux()
 	for pattern, f := range map[string]func(w http.ResponseWriter, r *http.Request) error{
-		"GET /v1/models":        s.listModels,
-		"GET /v1/models/{name}": s.showModel,
-		"POST /v1/completions":  s.complete,
-		"POST /v1/generate":     s.generate,
-		"POST /v1/classify":     s.classify,
-		"POST /v1/score":        s.score,
+		"GET /v1/models":            s.listModels,
+		"GET /v1/models/{name}":     s.showModel,
+		"POST /v1/completions":      s.complete,
+		"POST /v1/chat/completions": s.complete,
+		"POST /v1/generate":         s.generate,
+		"POST /v1/classify":         s.classify,
+		"POST /v1/score":            s.score,
 	} {
 		mux.Handle(pattern, s.endpoint(pattern, f))
 	}

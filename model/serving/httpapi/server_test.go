@@ -211,6 +211,15 @@ func TestEndpoints(t *testing.T) {
 		t.Errorf("completed %+v, want %q", completed, want)
 	}
 
+	_, stream := f.send("POST", "v1/chat/completions",
+		`{"model":"one","messages":[{"role":"user","content":"abc"}],"stream":true}`)
+	if !strings.Contains(stream, `"delta":{"role":"assistant"`) || !strings.HasSuffix(stream, "data: [DONE]\n\n") {
+		t.Errorf("got %q, want a chat event stream", stream)
+	}
+	if got, stopped := cutAtStop("abcd", []string{"", "c", "bc"}); got != "a" || !stopped {
+		t.Errorf("got %q, %v; want the text before the earliest stop sequence", got, stopped)
+	}
+
 	// List the prompts.
 	code, text := f.send("GET", "v1/models", "")
 	if code != 200 || strings.Count(text, `"id"`) != 3 || !strings.Contains(text, `"fields":["premise","hypothesis"]`) {
