@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -126,7 +127,7 @@ func (f *evalFlags) report(split *dataset.Split, result pipeline.Evaluation, std
 	if f.analyze {
 		report = split.Report(result.Outputs)
 	}
-	line, err := reportLine(result.Metrics, result.Loss, split, report)
+	line, err := reportLine(result, split, report)
 	if err != nil {
 		return err
 	}
@@ -218,8 +219,16 @@ func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err err
 }
 
 // reportLine encodes the metrics, loss and split details as one JSON object.
-func reportLine(metrics dataset.Metrics, loss float64, split *dataset.Split, report *dataset.Report) ([]byte, error) {
-	values, err := json.Marshal(metrics)
+func reportLine(result pipeline.Evaluation, split *dataset.Split, report *dataset.Report) ([]byte, error) {
+	loss, invalid := result.Loss, 0
+	if labels := split.Task.Labels(split.Template); len(labels) > 0 && !split.Task.MultiLabel() {
+		for _, output := range result.Outputs {
+			if !slices.Contains(labels, strings.TrimSpace(output)) {
+				invalid++
+			}
+		}
+	}
+	values, err := json.Marshal(result.Metrics)
 	if err != nil {
 		return nil, err
 	}
@@ -229,8 +238,9 @@ func reportLine(metrics dataset.Metrics, loss float64, split *dataset.Split, rep
 		Split    string  `json:"split"`
 		Template string  `json:"template"`
 		Examples int     `json:"examples"`
+		Invalid  int     `json:"invalid_labels,omitempty"` // outputs that match no label
 		*dataset.Report
-	}{loss, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), report})
+	}{loss, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), invalid, report})
 	if err != nil { // JSON has no NaN
 		return nil, fmt.Errorf("loss %v, want a finite number", loss)
 	}

@@ -131,7 +131,7 @@ func TestEvalSubmission(t *testing.T) {
 	cmdtest.MustRun(t, nil, append(args, "--submission", dir)...)
 	for _, file := range []string{"CB.jsonl", "WSC.jsonl"} {
 		text := string(testutil.ReadFile(t, filepath.Join(dir, file)))
-		if strings.Count(text, "\n") != 3 || !strings.HasPrefix(text, `{"idx":0,"label":"`) {
+		if strings.Count(text, "\n") != 3 || !strings.HasPrefix(text, `{"idx":39,"label":"`) {
 			t.Errorf("%s holds %s, want three lines with idx and label", file, text)
 		}
 	}

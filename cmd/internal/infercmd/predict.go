@@ -78,7 +78,7 @@ func Predict() *cli.Command {
 		if err != nil {
 			return err
 		}
-		if len(cmd.Args()) > 0 {
+		if schemaErr == nil { // bindFields saw only unparsed arguments.
 			schema, schemaErr = loadSchema(f.prompt, f.task, f.template)
 		}
 		if schemaErr != nil {
@@ -113,8 +113,12 @@ func Predict() *cli.Command {
 // bindFields adds a flag for each task field. It must find the task in args before they are parsed.
 func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Schema, error) {
 	prompt := flagValue(args, "prompt")
-	if prompt == "" && len(args) > 0 && !strings.HasPrefix(args[0], "-") {
-		prompt = adapterPath(args[0])
+	for _, arg := range args { // RUN is the first argument that names an adapter.
+		if path := adapterPath(arg); prompt == "" && models.CheckPrompt(path) == nil {
+			if _, err := checkpoint.ReadAdapter(path); err == nil {
+				prompt = path
+			}
+		}
 	}
 	schema, err := loadSchema(prompt, flagValue(args, "task"), flagValue(args, "template"))
 	if err != nil {

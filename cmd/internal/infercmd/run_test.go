@@ -30,8 +30,8 @@ func TestRunDirectory(t *testing.T) {
 		}
 	}
 	got = cmdtest.MustRun(t, nil, "eval", run, "--data", cmdtest.WriteFile(t, run, "rows.csv", table))
-	if !strings.Contains(got, `"examples":1`) {
-		t.Errorf("got %s, want one example", got)
+	if !strings.Contains(got, `"examples":1,"invalid_labels":1`) {
+		t.Errorf("got %s, want one example, whose output is too short to be a label", got)
 	}
 	got = cmdtest.MustRun(t, strings.NewReader(table), "predict", run, "--format", "csv")
 	if !strings.HasPrefix(got, "text,label,predicted_label,probability\n") {

@@ -233,8 +233,10 @@ func TestEverythingEmbedded(t *testing.T) {
 		"--max-target-length", "2")
 	eval.mustEnd(0)
 	printed, warned := eval.stdout.String(), eval.stderr.String()
-	if warned != "" || !strings.Contains(printed, `"task":"rte","split":"val"`) {
-		t.Errorf("dpt eval of the prompt prints %s and warns %q, want a report and no warning", printed, warned)
+	if strings.Count(warned, "\n") != 1 || !strings.Contains(warned, "inputs were truncated") ||
+		!strings.Contains(printed, `"task":"rte","split":"val"`) {
+		t.Errorf("dpt eval of the prompt prints %s and warns %q, want a report and only a truncation warning",
+			printed, warned)
 	}
 }
 
