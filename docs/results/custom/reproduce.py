@@ -112,7 +112,8 @@ def text_scores(predictions, rows):
 
 def score(rows, *flags):
     """Returns the output of dpt score: one object per row, then the total."""
-    out, _ = dpt("score", *flags, stdin="".join(json.dumps({"source": x, "target": y}) + "\n" for x, y in rows))
+    pairs = "".join(json.dumps({"source": x, "target": y}) + "\n" for x, y in rows)
+    out, _ = dpt("score", "--data", "-", *flags, stdin=pairs)
     return [json.loads(line) for line in out.splitlines()]
 
 
@@ -176,27 +177,45 @@ def parity():
         tensors = card["tensors"] | to_float64(card["model"]) | {"prompt": card["tensors"].get("prompt_embeddings")}
         loss = -sum(card["logits"](x).log_softmax(0)[card["labels"].index(y)] for x, y in rows[:8]) / 8
         result[name] = {"equal_predictions": same, "of": len(rows)} | gradient_error(adapter, rows[:8], loss, tensors)
-    return result
+    return result | {"peft-round-trip": round_trip()}
+
+
+def load_base():
+    import transformers
+    model = transformers.AutoModelForSeq2SeqLM.from_pretrained(MODEL, dropout_rate=0.0)
+    return model, transformers.AutoTokenizer.from_pretrained(MODEL)
+
+
+def seq2seq_loss(model, tokenizer, rows):
+    batch = tokenizer([x for x, _ in rows], text_target=[y for _, y in rows], padding=True, return_tensors="pt")
+    batch["labels"][batch["labels"] == 0] = -100
+    return model(**batch, use_cache=False).loss
+
+
+def round_trip():
+    """Imports a random LoRA from PEFT, exports it back, and compares the losses and gradients."""
+    import peft
+    import torch
+    torch.manual_seed(42)
+    base, tokenizer = load_base()
+    config = peft.LoraConfig(task_type="SEQ_2_SEQ_LM", r=4, lora_alpha=2, target_modules="all-linear",
+                             init_lora_weights=False)
+    theirs, ours, rows = WORK / "export/peft", WORK / "export/back", read("disfl")["val"][:4]
+    peft.get_peft_model(base, config).save_pretrained(theirs)
+    subprocess.run([DPT, "export", "--prompt", theirs, "--out", ours, "--force"], check=True)
+    model = peft.PeftModel.from_pretrained(load_base()[0], ours)
+    tensors = to_float64(model)
+    return gradient_error(theirs, rows, seq2seq_loss(model, tokenizer, rows), tensors)
 
 
 def disfl_peft():
-    """Trains PEFT's LoRA with the settings and batches of disfl-lora, and exchanges the adapters."""
+    """Trains PEFT's LoRA with the settings and batches of disfl-lora."""
     import peft
     import torch
-    import transformers
     torch.manual_seed(42)
     splits, ours, theirs = read("disfl"), WORK / "runs/disfl-lora", WORK / "runs/disfl-peft"
-    tokenizer = transformers.AutoTokenizer.from_pretrained(MODEL)
-
-    def loss(model, rows):
-        batch = tokenizer([x for x, _ in rows], text_target=[y for _, y in rows], padding=True, return_tensors="pt")
-        batch["labels"][batch["labels"] == 0] = -100
-        return model(**batch, use_cache=False).loss
-
-    def base():
-        return transformers.AutoModelForSeq2SeqLM.from_pretrained(MODEL, dropout_rate=0.0)
-
-    model = peft.get_peft_model(base(), peft.LoraConfig(task_type="SEQ_2_SEQ_LM", r=8, target_modules=["q", "v"]))
+    base, tokenizer = load_base()
+    model = peft.get_peft_model(base, peft.LoraConfig(task_type="SEQ_2_SEQ_LM", r=8, target_modules=["q", "v"]))
     params = [p for p in model.parameters() if p.requires_grad]
     optimizer = torch.optim.AdamW(params, weight_decay=1e-5)
     plan = subprocess.check_output([DPT, "data", "batches", "--task", prepare("disfl"), "--count", "30"])
@@ -204,7 +223,8 @@ def disfl_peft():
     start = time.process_time()
     for step in lines(ours / "metrics.jsonl"):
         optimizer.zero_grad()
-        loss(model, [splits["train"][int(e["id"])] for e in examples if e["step"] == step["step"]]).backward()
+        rows = [splits["train"][int(e["id"])] for e in examples if e["step"] == step["step"]]
+        seq2seq_loss(model, tokenizer, rows).backward()
         torch.nn.utils.clip_grad_norm_(params, 1)
         optimizer.param_groups[0]["lr"] = step["lr"]
         optimizer.step()
@@ -213,10 +233,7 @@ def disfl_peft():
     model.save_pretrained(theirs)
     for name, adapter in (("peft", theirs), ("ours", ours / "adapter")):
         scores = json.loads(dpt("eval", "--prompt", adapter, "--task", prepare("disfl"), "--split", "val")[0])
-        model, rows = peft.PeftModel.from_pretrained(base(), adapter), splits["val"][:4]
-        tensors = to_float64(model)
-        result[name] = {"val": {k: scores[k] for k in ("em", "f1", "loss")},
-                        "error": gradient_error(adapter, rows, loss(model, rows), tensors)}
+        result[name] = {k: scores[k] for k in ("em", "f1", "loss")}
     return result
 
 
