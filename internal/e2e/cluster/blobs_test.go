@@ -200,6 +200,9 @@ func TestQueueOfLargeStates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// An upload that was in flight is retained until the next generation starts.
+	next.submit("after", settings())
+	next.await("after", "finished")
 	want := []string{alone.StateDigest, kept.StateDigest}
 	slices.Sort(want)
 	testutil.Eventually(t, "blob garbage collection", func() bool { return slices.Equal(blobsOf(t, out), want) })
