@@ -60,11 +60,14 @@ func (c *HeadConfig) Fit(params []float32, statistics []float64) {
 	}
 	cov.cholesky(d)
 
+	// With fewer examples than features, noise alone separates the classes by a margin proportional to
+	// d/n. That would saturate the softmax and leave no gradient for the following steps.
+	temperature := fitTemperature * max(1, float64(d)/n)
 	for class, count := range counts {
 		w, midpoint := make([]float64, d), make([]float64, d)
 		for i := 0; i < d && count > 0; i++ {
 			mean := statistics[class*d+i] / count
-			w[i], midpoint[i] = (mean-center[i])/fitTemperature, (mean+center[i])/2
+			w[i], midpoint[i] = (mean-center[i])/temperature, (mean+center[i])/2
 		}
 		cov.solve(w)
 		for i, v := range w {
