@@ -253,7 +253,31 @@ def plot():
     plt.savefig(HERE / "banking77.svg", metadata={"Date": None})
 
 
-OTHERS = {"baselines": baselines, "parity": parity, "disfl-peft": disfl_peft, "plot": plot}
+def tables():
+    """Rewrites the marked tables of README.md from the result files."""
+    results = {p.stem: json.loads(p.read_text()) for p in HERE.glob("*.json")}
+    rows = {f"{name} `{flags}`" if flags else f"{name}, no flags": results.get(name)
+            for name, (_, flags, _) in RUNS.items()} | results["baselines"] | {"disfl-peft": results.get("disfl-peft")}
+    if peft := rows["disfl-peft"]:
+        peft["val"], results["disfl-lora"]["val"] = peft["peft"], peft["ours"]
+    text = (HERE / "README.md").read_text()
+    for data, columns in {"banking77": ["val accuracy", "test accuracy"], "disfl": ["val em", "val f1"],
+                          "poem": ["val f1_macro", "test f1_macro", "test accuracy"]}.items():
+        table = [["system", "steps", "CPU seconds", *columns], ["---"] + ["---:"] * (2 + len(columns))]
+        for name, r in rows.items():
+            if not name.startswith(data):
+                continue
+            r = r or {"steps": "not run"}
+            if "validation" in r:  # The best step has the highest mean of the metrics.
+                r["val"] = max(r["validation"], key=lambda e: sum(e.values()) - e["step"])
+            scores = [f"{r[split][metric]:.1f}" if split in r else "" for split, metric in map(str.split, columns)]
+            table.append([name.removeprefix(data + "-"), r.get("steps", ""), r.get("cpu_seconds", ""), *scores])
+        body = "".join("| " + " | ".join(map(str, row)) + " |\n" for row in table)
+        text = re.sub(f"(<!-- {data} -->\n).*?(<!-- end -->)", lambda m: m[1] + body + m[2], text, flags=re.S)
+    (HERE / "README.md").write_text(text)
+
+
+OTHERS = {"baselines": baselines, "parity": parity, "disfl-peft": disfl_peft, "plot": plot, "tables": tables}
 
 if __name__ == "__main__":
     if len(sys.argv) < 4:
