@@ -248,3 +248,7 @@ func FuzzFetch(f *testing.F) {
 		}
 	})
 }
+
+func (n fakeObjective) evaluateUntuned(p []float32, pairs []model.Pair, limit int) ([][]int32, model.Result, error) {
+	return n.evaluate(p, pairs, limit)
+}
