@@ -13,16 +13,16 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: No replica of the coordinator leads, so no job goes on.
-            description: A majority of the replicas has to run and reach each other. Their logs say whom they miss.
+            summary: The coordinator has no leader, so all jobs are paused.
+            description: A majority of the replicas must be connected. Check their logs for unreachable peers.
         - alert: DptReplicaNotReady
           expr: dpt_replica_ready == 0
           for: 5m
           labels:
             severity: warning
           annotations:
-            summary: Replica {{ $labels.pod }} knows no leader, or is behind.
-            description: With one replica less, the next loss may stop the jobs.
+            summary: Replica {{ $labels.pod }} has no leader or is lagging.
+            description: Another replica failure may lose the quorum.
         - alert: DptNoWorkers
           expr: >-
             max by (namespace) (dpt_workers_ready) == 0
@@ -31,8 +31,8 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: A job waits, and no worker is there.
-            description: Look at the workers' pods, and at their logs for why they are refused.
+            summary: A job is waiting, but no workers are connected.
+            description: Check the worker pods and their logs.
         - alert: DptJobStands
           # No steps are committed during evaluation. Increase the duration if yours take longer.
           expr: >-
@@ -42,5 +42,5 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: A job runs, and has committed no step for an hour.
-            description: dpt status and the leader's log say what it waits for.
+            summary: A running job has committed no step for an hour.
+            description: Check dpt status and the leader's log for the cause.

@@ -38,7 +38,7 @@ func readme(t *testing.T, heading string) (first string, commands []string) {
 // and Parquet must give the same prompt.
 func TestReadmeCustomData(t *testing.T) {
 	t.Parallel()
-	data, commands := readme(t, "From your own table to answers")
+	data, commands := readme(t, "Tasks with several fields")
 	if data == "" || len(commands) != 4 {
 		t.Fatalf("README.md makes data by %q and has the commands %q, want four", data, commands)
 	}
