@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -302,6 +303,10 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 			return nil, "", fmt.Errorf("parse the prompt's task configs: %w", err)
 		}
 		for _, d := range configs {
+			// A built-in task may have gained templates since the adapter was written.
+			if s := registry[d.Name]; s != nil && reflect.DeepEqual(d.Templates[tmpl], s.Templates[tmpl]) {
+				d.Templates = s.Templates
+			}
 			t, err := NewTask(d)
 			if err != nil {
 				return nil, "", fmt.Errorf("the prompt's config for task %s: %w", clip(d.Name), err)

@@ -215,3 +215,12 @@ func FuzzParseTaskConfig(f *testing.F) {
 		}
 	})
 }
+
+func TestAdapterPredatesBuiltInTemplate(t *testing.T) {
+	old := lookup(t, "cb").Config()
+	old.Templates = map[Template]TemplateConfig{T5: old.Templates[T5]}
+	tasks, _, err := DescribedTasks(map[string]string{TasksKey: "[" + string(old.encode()) + "]", TemplateKey: "t5"})
+	if err != nil || len(tasks) != 1 || tasks[0] != lookup(t, "cb") {
+		t.Errorf("got tasks %v (%v), want the built-in cb", tasks, err)
+	}
+}
