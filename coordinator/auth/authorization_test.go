@@ -36,7 +36,7 @@ func TestRoles(t *testing.T) {
 		return auth.MustOpen(t, auth.WriteFiles(t, leaf, ca), c, &log)
 	}
 	server := holder(auth.Replica)
-	r := coordinate(t, server, 1, log.Logger())
+	r := coordinate(t, quickJob(t), server, 1, log.Logger())
 	raft := testutil.Listen(t)
 	auth.Echo(t, server.RequireRole(auth.Replica).Listen(raft, "replicas", "dpt-test"))
 

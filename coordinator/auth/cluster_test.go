@@ -41,9 +41,9 @@ type run struct {
 	wg    sync.WaitGroup
 }
 
-func coordinate(t *testing.T, conf *auth.Transport, nodes int, log *slog.Logger) *run {
+func coordinate(t *testing.T, settings job.Settings, conf *auth.Transport, nodes int, log *slog.Logger) *run {
 	t.Helper()
-	l, settings := testutil.Listen(t), quickJob(t)
+	l := testutil.Listen(t)
 	r := &run{
 		t: t, out: t.TempDir(), addr: l.Addr().String(),
 		steps: make(chan ids.Step, 1024), ended: make(chan error, 1),
@@ -105,7 +105,8 @@ func await[T any](t *testing.T, from <-chan T, what string) (v T) {
 
 func TestTLSDoesNotChangeResults(t *testing.T) {
 	var log auth.LogBuffer
-	plain := coordinate(t, auth.Plain(log.Logger()), 1, log.Logger())
+	settings := quickJob(t)
+	plain := coordinate(t, settings, auth.Plain(log.Logger()), 1, log.Logger())
 	_, ended := plain.work(auth.Plain(log.Logger()), "alone", log.Logger())
 	want := plain.prompt()
 	if err := await(t, ended, "the worker"); err != nil {
@@ -116,7 +117,7 @@ func TestTLSDoesNotChangeResults(t *testing.T) {
 	c := auth.NewClock()
 	cf := auth.WriteFiles(t, auth.NewLeaf(t, ca, "coordinator", auth.Start), ca)
 	conf := auth.MustOpen(t, cf, c, &log)
-	r := coordinate(t, conf, 3, log.Logger())
+	r := coordinate(t, settings, conf, 3, log.Logger())
 	var workers []<-chan error
 	var first context.CancelFunc
 	for i, id := range []string{"a", "b", "c"} {
@@ -179,7 +180,7 @@ func TestRingRejectionIsReported(t *testing.T) {
 	ca := auth.NewCA(t, "ca")
 	var log auth.LogBuffer
 	conf := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, "a", auth.Start), ca), auth.NewClock(), &log)
-	r := coordinate(t, conf, 2, log.Logger())
+	r := coordinate(t, quickJob(t), conf, 2, log.Logger())
 	r.work(conf, "a", log.Logger())
 	ctx, stop := context.WithCancel(context.Background())
 	t.Cleanup(stop)
@@ -209,7 +210,7 @@ func TestClusterByName(t *testing.T) {
 	var log auth.LogBuffer
 	ca, c := auth.NewCA(t, "ca"), auth.NewClock()
 	conf := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, "trainer.test", auth.Start), ca), c, &log)
-	r := coordinate(t, conf, 3, log.Logger())
+	r := coordinate(t, settings, conf, 3, log.Logger())
 	_, port, _ := net.SplitHostPort(r.addr)
 	work := func(id, host string, names map[auth.Role]string) <-chan error {
 		secure := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, id+".test", auth.Start), ca), c, &log)

@@ -33,9 +33,9 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 			"method", l.spec.Method, "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
 			"batch", l.spec.BatchSize, "step", l.job.Step, "steps", l.job.TotalSteps)
 	}
-	for _, e := range u.Evaluations {
-		if first && e.Step < l.job.Step {
-			continue // The first update of a resumed job carries its whole history.
+	for i, e := range u.Evaluations {
+		if first && i < len(u.Evaluations)-1 {
+			continue // The first update carries the whole history, of which only the latest is logged.
 		}
 		l.Logger.Info("evaluation", "step", e.Step, "split", e.Split, "loss", round(e.Loss, 4),
 			"metrics", jobview.Score(e), "best", l.job.GetBest().GetStep() == e.Step)

@@ -8,16 +8,16 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-func TestResumedJobLogsOnlyNewEvaluations(t *testing.T) {
+func TestResumedJobSkipsOldEvaluations(t *testing.T) {
 	var log strings.Builder
 	lines := &Lines{Logger: slog.New(slog.NewTextHandler(&log, nil))}
 	update := func(step int64, evaluations ...*coordpb.JobEvaluation) {
-		j := &coordpb.Job{Id: "a", Status: "running", Step: step, TotalSteps: 60, Spec: []byte(`{"task":"cb"}`)}
+		j := &coordpb.Job{Id: "a", Status: "running", Step: step, TotalSteps: 60, Spec: []byte(`{"steps":60}`)}
 		lines.Show(&coordpb.JobUpdate{Job: j, Evaluations: evaluations})
 	}
 	update(25, &coordpb.JobEvaluation{Step: 0}, &coordpb.JobEvaluation{Step: 20})
 	update(41, &coordpb.JobEvaluation{Step: 40})
-	if got := log.String(); strings.Count(got, "msg=evaluation") != 1 || !strings.Contains(got, "evaluation step=40") {
-		t.Errorf("got the log\n%swant only the evaluation of step 40", got)
+	if got := log.String(); strings.Count(got, "msg=evaluation") != 2 || strings.Contains(got, "evaluation step=0") {
+		t.Errorf("got the log\n%swant only the evaluations of steps 20 and 40", got)
 	}
 }

@@ -54,7 +54,16 @@ func TestTrainFromHub(t *testing.T) {
 		out = filepath.Join(dir, out)
 		args := append([]string{"train"}, smallJob(out, "--steps", "2", "--model", model)...)
 		startIn(t, env, "dpt", args...).mustEnd(0)
-		return testutil.ReadFile(t, out, "prompt.safetensors")
+		// The adapter records the name of its base model. Everything else must be identical.
+		a, err := checkpoint.ReadAdapter(filepath.Join(out, "prompt.safetensors"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, _, _ := strings.Cut(a.Metadata["base_model"], "@"); got != model {
+			t.Errorf("got base model %q, want %q", got, model)
+		}
+		delete(a.Metadata, "base_model")
+		return fmt.Appendf(nil, "%v", *a)
 	}
 	want := train(t, tinyModel, "directory")
 
