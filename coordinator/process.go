@@ -347,6 +347,9 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 		res.Epochs = m.Epochs()
 		res.Evaluations, res.Untuned = m.Evaluations(), m.Untuned()
 		res.Seconds = m.Seconds()
+		if res.Untuned != nil {
+			res.Seconds += res.Untuned.Seconds
+		}
 		res.StateDigest = m.StateDigest()
 		res.StoppedEarly = m.StoppedEarly()
 		res.PromptStep = m.Step()

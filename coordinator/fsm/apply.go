@@ -238,11 +238,11 @@ func commitEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
 		return reject("evaluation of step %d has score %v and loss %v", e.Step, e.Score, e.Loss)
 	}
 	v := evaluationOf(e)
-	m.seconds += v.Seconds
 	if v.Untuned {
-		m.untuned = &v
+		m.untuned = &v // The baseline is not in eval.jsonl, so it does not count toward the job's time.
 		return nil
 	}
+	m.seconds += v.Seconds
 	if m.best.BeatenBy(v) {
 		m.best = &Best{Step: m.step, Score: v.Score, Loss: v.Loss, State: m.state, Blob: m.Blob()}
 		m.evaluations = slices.Clone(m.evaluations) // Readers may still hold the old list.

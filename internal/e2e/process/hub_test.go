@@ -63,7 +63,7 @@ func TestTrainFromHub(t *testing.T) {
 			t.Errorf("got base model %q, want %q", got, model)
 		}
 		delete(a.Metadata, "base_model")
-		return fmt.Appendf(nil, "%v", *a)
+		return fmt.Appendf(nil, "%v", a)
 	}
 	want := train(t, tinyModel, "directory")
 
