@@ -329,8 +329,9 @@ func TestStreamsThatAreRefused(t *testing.T) {
 		{"second stream", with(func(h *hello) {}), codes.AlreadyExists, "already has a stream"},
 		{"another rank", with(func(h *hello) { h.from = 0 }),
 			codes.FailedPrecondition, "unexpected stream from rank 0 to rank 0"},
-		{"another size", with(func(h *hello) { h.size = 3 }), codes.FailedPrecondition, "2 members at the receiver and 3 at the sender"},
-		{"different member lists", with(func(h *hello) { h.members[0]++ }), codes.FailedPrecondition, "different member lists"},
+		{"another size", with(func(h *hello) { h.size = 3 }), codes.FailedPrecondition,
+			"2 members at the receiver and 3 at the sender"},
+		{"other members", with(func(h *hello) { h.members[0]++ }), codes.FailedPrecondition, "different member lists"},
 	}
 	for _, tt := range tests {
 		err := endOf(open(ctx, t, p.conn, tt.md...))

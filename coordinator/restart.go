@@ -19,8 +19,8 @@ import (
 	"github.com/dptune/dpt/model/hub"
 )
 
-// PinnedModel returns NAME@COMMIT if the standalone job in the state directory was started on the hub
-// model that Settings.Model names without a revision. Otherwise it returns Settings.Model.
+// PinnedModel returns NAME@COMMIT if the standalone job in the state directory was started on the
+// hub model that Settings.Model names without a revision. Otherwise it returns Settings.Model.
 func (c *Config) PinnedModel() string {
 	model := c.Settings.Model
 	if !hub.IsName(model) {
@@ -41,8 +41,8 @@ func (c *Config) PinnedModel() string {
 	return model
 }
 
-// startOver deletes the log of a standalone job that has ended or differs from j. An interrupted run
-// of j is kept, so that repeating a command never loses its progress.
+// startOver deletes the log of a standalone job that has ended or differs from j. An interrupted
+// run of j is kept, so that repeating a command never loses its progress.
 func startOver(cfg *Config, j *job.Job) error {
 	log, err := replica.OpenStopped(cfg.StateDir, cfg.Logger)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -27,7 +27,8 @@ func TestInferConfigReadsLayouts(t *testing.T) {
 		{"\u023a", "", Dialect{}, "cannot open the train split"},
 	} {
 		fsys := fstest.MapFS{tt.file: {Data: []byte(tt.data)}}
-		d, err := InferConfig(fsys, TaskConfig{Name: "x", Source: "{t}", Answer: "l", Dialect: tt.dialect}, tt.file, true)
+		d, err := InferConfig(fsys, TaskConfig{Name: "x", Source: "{t}", Answer: "l", Dialect: tt.dialect},
+			tt.file, true)
 		if err != nil {
 			if !strings.HasPrefix(err.Error(), tt.want) {
 				t.Errorf("%s: got %v, want %s", tt.file, err, tt.want)

@@ -11,7 +11,8 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// A worker reports its numerics class again when it reconnects, and may run any job after a LoRA job.
+// A worker reports its numerics class again when it reconnects, and may run any job after a LoRA
+// job.
 func TestLoRAMatchesPortableEngineAndLeavesNoState(t *testing.T) { checkLoRA(t, Options{}) }
 
 func checkLoRA(t *testing.T, opt Options) {

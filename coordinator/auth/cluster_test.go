@@ -210,7 +210,7 @@ func TestClusterByName(t *testing.T) {
 	var log auth.LogBuffer
 	ca, c := auth.NewCA(t, "ca"), auth.NewClock()
 	conf := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, "trainer.test", auth.Start), ca), c, &log)
-	r := coordinate(t, settings, conf, 3, log.Logger())
+	r := coordinate(t, quickJob(t), conf, 3, log.Logger())
 	_, port, _ := net.SplitHostPort(r.addr)
 	work := func(id, host string, names map[auth.Role]string) <-chan error {
 		secure := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, id+".test", auth.Start), ca), c, &log)

@@ -120,8 +120,8 @@ func (c *Client) Probe(ctx context.Context, addr string) ([]Probe, error) {
 	return probes, err
 }
 
-// Resume queues a failed or canceled job again, or extends a finished one. The job continues from its
-// committed state, and keeps its name but not its ID.
+// Resume queues a failed or canceled job again, or extends a finished one. The job continues from
+// its committed state, and keeps its name but not its ID.
 func (c *Client) Resume(ctx context.Context, req *coordpb.ResumeJob) (*coordpb.Job, error) {
 	return coordpb.NewJobsClient(c).Resume(ctx, req)
 }

@@ -161,8 +161,8 @@ func balancedWeights(train *training, head *adapter.HeadConfig) []float64 {
 // classes returns an example's target for a linear head.
 func (t *training) classes(e dataset.Example) []int32 { return t.parts[0].Task.Classes(t.template, e) }
 
-// initialAdapter returns the initial parameters of the LoRA and the head. A head in Settings.Init is
-// used only if it has the job's labels.
+// initialAdapter returns the initial parameters of the LoRA and the head. A head in Settings.Init
+// is used only if it has the job's labels.
 func (j *Job) initialAdapter(s Settings) (params []float32, err error) {
 	var saved checkpoint.Adapter
 	if s.Init != "" {

@@ -106,8 +106,8 @@ func (j *Job) loadEvalSet(fsys fs.FS, tmpl dataset.Template, s *Settings, logger
 	return set, nil
 }
 
-// instruct prefixes each source with the labels. A head's input is usually bare text, from which the
-// untuned model could not infer the task.
+// instruct prefixes each source with the labels. A head's input is usually bare text, from which
+// the untuned model could not infer the task.
 func (s *EvalSet) instruct(labels []string) {
 	for i := range s.examples {
 		e := &s.examples[i]
@@ -145,8 +145,8 @@ func (s *EvalSet) Decode(output []int32) string {
 	return s.job.Tokenizer.Decode(output)
 }
 
-// MaxNewTokens returns the decoding limit. If every task has labels, it is one more than the longest
-// label, because a longer output cannot be a label.
+// MaxNewTokens returns the decoding limit. If every task has labels, it is one more than the
+// longest label, because a longer output cannot be a label.
 func (s *EvalSet) MaxNewTokens() int {
 	limit, longest := s.job.Spec.MaxTargetLength, 0
 	for _, split := range s.Splits {
@@ -181,8 +181,8 @@ func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err
 // reportedClasses bounds the size of a report, which is stored in the log.
 const reportedClasses = 100
 
-// Report returns the dataset.Report of predictions that Score accepts, as JSON. It returns nil for a
-// multi-task job. Sample predictions, which quote the data, are included only if samples is set.
+// Report returns the dataset.Report of predictions that Score accepts, as JSON. It returns nil for
+// a multi-task job. Sample predictions, which quote the data, are included only if samples is set.
 func (s *EvalSet) Report(texts []string, samples bool) []byte {
 	if len(s.Splits) != 1 {
 		return nil

@@ -55,7 +55,9 @@ func TestPaperRecipe(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for set, prefix := range map[*job.EvalSet]string{j.Eval: "superglue-cb premise: ", j.Untuned: "cb hypothesis: "} {
+		for set, prefix := range map[*job.EvalSet]string{
+			j.Eval: "superglue-cb premise: ", j.Untuned: "cb hypothesis: ",
+		} {
 			if got := j.Tokenizer.Decode(set.Examples(0, 1)[0].Source); !strings.HasPrefix(got, prefix) {
 				t.Errorf("got source %q, want the prefix %q", got, prefix)
 			}

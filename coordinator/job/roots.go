@@ -12,8 +12,8 @@ import (
 	"github.com/dptune/dpt/model/hub"
 )
 
-// CheckRoots returns an error if a path in the settings, or a symbolic link below one, leads outside
-// the root directories. Hub names are always allowed, and nil roots allow everything.
+// CheckRoots returns an error if a path in the settings, or a symbolic link below one, leads
+// outside the root directories. Hub names are always allowed, and nil roots allow everything.
 func (s Settings) CheckRoots(roots []string) error {
 	if roots == nil {
 		return nil

@@ -131,7 +131,8 @@ func (l *checkedLog) GetLog(index uint64, entry *raft.Log) error {
 		return l.halt(fmt.Errorf("raft log %s: entry %d: %w: found entry %d in its place",
 			l.path, index, errCorrupt, entry.Index))
 	}
-	if want := entrySum(entry); string(want) != string(entry.Extensions) && !injected.Enabled(injected.SkipLogChecksum) {
+	want := entrySum(entry)
+	if string(want) != string(entry.Extensions) && !injected.Enabled(injected.SkipLogChecksum) {
 		return l.halt(fmt.Errorf("raft log %s: entry %d: %w: checksum is %x, want %x",
 			l.path, index, errCorrupt, want, entry.Extensions))
 	}

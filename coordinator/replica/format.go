@@ -19,7 +19,8 @@ const format = "1"
 var ErrFormat = errors.New("written by an incompatible version; finish its jobs with that version, " +
 	"or use another state directory")
 
-// checkFormat returns ErrFormat if dir has an unknown version, and reports whether it has one at all.
+// checkFormat returns ErrFormat if dir has an unknown version, and reports whether it has one at
+// all.
 func checkFormat(dir string) (marked bool, err error) {
 	data, err := os.ReadFile(filepath.Join(dir, "format"))
 	if errors.Is(err, fs.ErrNotExist) {

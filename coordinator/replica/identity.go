@@ -74,7 +74,9 @@ func configuration(initial []initialMember) (c raft.Configuration) {
 
 // isInitialMember reports whether the given incarnation of a replica bootstrapped the cluster.
 func isInitialMember(initial []initialMember, id, incarnation string) bool {
-	return slices.ContainsFunc(initial, func(f initialMember) bool { return f.ID == id && f.Incarnation == incarnation })
+	return slices.ContainsFunc(initial, func(f initialMember) bool {
+		return f.ID == id && f.Incarnation == incarnation
+	})
 }
 
 // loadIdentity returns the stored identity, or nil if there is none.

@@ -133,7 +133,9 @@ func (n *Node) waitsFor(others []probeResult) string {
 		return "this replica was removed; to add it again, delete its state directory and restart it in join mode"
 	case i.Cluster != "":
 		return "waiting for a majority of the replicas to elect a leader"
-	case slices.ContainsFunc(others, func(o probeResult) bool { return o.response != nil && o.response.ClusterName != "" }):
+	case slices.ContainsFunc(others, func(o probeResult) bool {
+		return o.response != nil && o.response.ClusterName != ""
+	}):
 		return "this replica has no log; waiting for the leader to admit it"
 	case len(n.peers) == 1:
 		return fmt.Sprintf("waiting to be added; run dpt coord add with ID %s and address %s", n.id, n.addr)

@@ -144,7 +144,8 @@ func TestMakeRefuses(t *testing.T) {
 		{"no CA key", func(t *testing.T, r *Request) { testutil.RemoveFile(t, r.Dir, CAKeyFile) }, "without its key"},
 		{"no CA certificate", func(t *testing.T, r *Request) { testutil.RemoveFile(t, r.Dir, CAFile) },
 			"without its certificate"},
-		{"expired CA", func(_ *testing.T, r *Request) { r.Now = now.Add(100 * time.Hour) }, "expired 2030-05-10T11:08:09Z"},
+		{"expired CA", func(_ *testing.T, r *Request) { r.Now = now.Add(100 * time.Hour) },
+			"expired 2030-05-10T11:08:09Z"},
 		{"another CA's key", func(t *testing.T, r *Request) {
 			other := request(t.TempDir(), []string{"x"})
 			mustMake(t, other)

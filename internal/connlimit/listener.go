@@ -43,8 +43,8 @@ func Listen(l net.Listener, o Options) *Listener {
 	return &Listener{Listener: l, options: o, pending: map[*Conn]struct{}{}}
 }
 
-// Fair limits l to n connections for a protocol that has no handshake and enforces its own deadlines,
-// such as HTTP. At the limit, it evicts a connection from the origin that has the most.
+// Fair limits l to n connections for a protocol that has no handshake and enforces its own
+// deadlines, such as HTTP. At the limit, it evicts a connection from the origin that has the most.
 func Fair(l net.Listener, n int, logger *slog.Logger) net.Listener {
 	limited := Listen(l, Options{MaxPending: n, HandshakeTimeout: math.MaxInt64, Logger: logger})
 	limited.fair = true

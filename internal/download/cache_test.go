@@ -79,7 +79,8 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 	open("d", 60).Close() // a is in use
 	expect("a", "d")
 	_, err := c.Open(t.Context(), "e", filler(61))
-	if err == nil || !strings.Contains(err.Error(), "40 bytes are in use, so another 61 bytes would exceed the capacity of 100") {
+	if err == nil ||
+		!strings.Contains(err.Error(), "40 bytes are in use, so another 61 bytes would exceed the capacity of 100") {
 		t.Errorf("no room beside what is in use: %v", err)
 	}
 	a.Close()

@@ -19,9 +19,9 @@ const (
 	idleTimeout   = 2 * time.Minute
 )
 
-// NewServer returns a server with deadlines, security headers and cross-origin protection. A handler
-// has timeout to compute its response; streaming handlers must extend their write deadline. Serve it
-// on a listener from connlimit.Fair.
+// NewServer returns a server with deadlines, security headers and cross-origin protection. A
+// handler has timeout to compute its response; streaming handlers must extend their write deadline.
+// Serve it on a listener from connlimit.Fair.
 func NewServer(h http.Handler, timeout time.Duration, logger *slog.Logger) *http.Server {
 	return &http.Server{
 		Handler:           withHeaders(http.NewCrossOriginProtection().Handler(h)),
@@ -49,7 +49,8 @@ func withHeaders(h http.Handler) http.Handler {
 	})
 }
 
-// CheckHost protects plaintext requests against DNS rebinding. host is an additional name to accept.
+// CheckHost protects plaintext requests against DNS rebinding. host is an additional name to
+// accept.
 func CheckHost(host string, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS == nil && !trustedHost(r.Host, host) {

@@ -68,7 +68,8 @@ func write(dir string) error {
 	if err != nil {
 		return fmt.Errorf("encode config: %w", err)
 	}
-	return checkpoint.WriteModel(dir, encoded, cachedTensors(), map[string][]byte{"tokenizer_config.json": []byte(byteLevel)})
+	return checkpoint.WriteModel(dir, encoded, cachedTensors(),
+		map[string][]byte{"tokenizer_config.json": []byte(byteLevel)})
 }
 
 // Dir writes the model into a temporary directory of the test and returns its path.

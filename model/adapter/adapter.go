@@ -1,6 +1,7 @@
-// Package adapter defines what can be trained on top of a frozen T5: a soft prompt, LoRA factors and
-// a linear classification head. It holds their tensors and the head's arithmetic, which runs on the
-// host and is bitwise reproducible. Package t5 applies them, and package checkpoint stores them.
+// Package adapter defines what can be trained on top of a frozen T5: a soft prompt, LoRA factors
+// and a linear classification head. It holds their tensors and the head's arithmetic, which runs on
+// the host and is bitwise reproducible. Package t5 applies them, and package checkpoint stores
+// them.
 package adapter
 
 import "fmt"

@@ -32,9 +32,10 @@ func (c *HeadConfig) Statistics(features [][]float64, classes []int32) []float32
 	return out
 }
 
-// Fit sets a single-label head's params by linear discriminant analysis, given the summed Statistics
-// of at least one example, which it overwrites. With n examples, the within-class covariance is shrunk
-// towards a multiple of the identity by Dim/(Dim+n). A class without examples gets zero weights.
+// Fit sets a single-label head's params by linear discriminant analysis, given the summed
+// Statistics of at least one example, which it overwrites. With n examples, the within-class
+// covariance is shrunk towards a multiple of the identity by Dim/(Dim+n). A class without examples
+// gets zero weights.
 func (c *HeadConfig) Fit(params []float32, statistics []float64) {
 	d, head := c.Dim, c.View(params)
 	counts, cov := statistics[c.Classes*d:c.Size()], triangle(statistics[c.Size():])

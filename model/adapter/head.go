@@ -119,8 +119,8 @@ func classWeight(weights []float64, class int) float64 {
 	return weights[class]
 }
 
-// Backward returns an example's weighted loss and the gradient of its features. It adds the gradient
-// of Weight, followed by that of Bias, to grad.
+// Backward returns an example's weighted loss and the gradient of its features. It adds the
+// gradient of Weight, followed by that of Bias, to grad.
 func (h *Head) Backward(features []float64, target []int32, grad []float64) (loss float64, dfeatures []float64) {
 	loss, dz := h.crossEntropy(features, target, h.ClassWeights)
 	d := len(features)
@@ -158,8 +158,8 @@ func exp(x float64) float64 {
 	return math.Ldexp(sum, int(k))
 }
 
-// HeadConfig describes a head and how it is trained. The flat parameters are the weight and then the
-// bias. A nil config has no parameters.
+// HeadConfig describes a head and how it is trained. The flat parameters are the weight and then
+// the bias. A nil config has no parameters.
 type HeadConfig struct {
 	Classes      int       `json:"classes"`
 	Dim          int       `json:"d_model"`

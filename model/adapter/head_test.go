@@ -15,8 +15,8 @@ func TestExp(t *testing.T) {
 	}
 }
 
-// The classes differ only in x₁-x₀ and share strong noise, so the nearest class mean would fail. The
-// third class has no examples, and the third feature is constant.
+// The classes differ only in x₁-x₀ and share strong noise, so the nearest class mean would fail.
+// The third class has no examples, and the third feature is constant.
 func TestFitSeparatesCorrelatedFeatures(t *testing.T) {
 	for _, n := range []int{1, 2, 2000} {
 		c := &HeadConfig{Classes: 3, Dim: 3, FeatureScale: 2}

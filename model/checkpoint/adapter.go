@@ -93,9 +93,9 @@ func WriteAdapter(path string, p Adapter) error {
 	return p.write(path, append(p.Tensors(tensorPrompt), p.Factors...), nil)
 }
 
-// ReadAdapter reads a file written by WriteAdapter. It also accepts a file with only "prompt", a file
-// with only "A" and "B", and a PEFT prompt-tuning or LoRA adapter (its directory or weights file).
-// Tensors may be F32, F16, BF16 or F64.
+// ReadAdapter reads a file written by WriteAdapter. It also accepts a file with only "prompt", a
+// file with only "A" and "B", and a PEFT prompt-tuning or LoRA adapter (its directory or weights
+// file). Tensors may be F32, F16, BF16 or F64.
 func ReadAdapter(path string) (Adapter, error) {
 	var config *peftConfig
 	if dir, ok := adapterDir(path); ok {

@@ -147,8 +147,8 @@ func (p Adapter) loraConfig(base, revision *string) map[string]any {
 	}
 }
 
-// parseLoRAConfig parses an adapter_config.json, and rejects variants that compute anything other than
-// W + scale·B·A with the original W.
+// parseLoRAConfig parses an adapter_config.json, and rejects variants that compute anything other
+// than W + scale·B·A with the original W.
 func parseLoRAConfig(data []byte) (*peftConfig, error) {
 	var all map[string]any
 	c := struct {

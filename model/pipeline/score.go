@@ -12,8 +12,8 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// Target encodes a target for scoring: as at most limit tokens or, if the adapter has a head, as class
-// indices.
+// Target encodes a target for scoring: as at most limit tokens or, if the adapter has a head, as
+// class indices.
 func (p *Pipeline) Target(text string, limit int) ([]int32, error) {
 	if p.prompt.Head == nil {
 		return p.pre.Encode(text, limit), nil

@@ -171,7 +171,8 @@ func (b *batchBuilder) gradientRows(in *encoderInput, lo, hi int) engine.Index {
 	return b.batch.Index(b.ids)
 }
 
-// deduplicate returns the distinct ids, the c prompt rows first, and the index of each id among them.
+// deduplicate returns the distinct ids, the c prompt rows first, and the index of each id among
+// them.
 func (b *batchBuilder) deduplicate(ids []int32, c int) (distinct, place engine.Index) {
 	for len(b.slot) < b.cfg.VocabSize {
 		b.slot = append(b.slot, -1)

@@ -11,7 +11,8 @@ import (
 
 func TestRunDirectory(t *testing.T) {
 	task, err := dataset.NewTask(dataset.TaskConfig{
-		Name: "notes", Source: "note: {text}", Answer: "label", Labels: []dataset.Label{{Data: "early"}, {Data: "late"}},
+		Name: "notes", Source: "note: {text}", Answer: "label",
+		Labels: []dataset.Label{{Data: "early"}, {Data: "late"}},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -371,7 +371,8 @@ func newDisplay(std *cli.IO, log cli.Log, serve bool) (progress.Display, *slog.L
 	return &progress.Lines{Logger: logger}, logger
 }
 
-// defaultRoots confines remote users to the working directory, unless that is the file system's root.
+// defaultRoots confines remote users to the working directory, unless that is the file system's
+// root.
 func defaultRoots(remote bool) []string {
 	if !remote {
 		return nil

@@ -1,5 +1,5 @@
-// Package trialload loads a job in a memory-limited subprocess before the coordinator does, so that a
-// file that crashes a parser or exhausts memory fails only that job, whatever its format.
+// Package trialload loads a job in a memory-limited subprocess before the coordinator does, so that
+// a file that crashes a parser or exhausts memory fails only that job, whatever its format.
 package trialload
 
 import (
@@ -29,7 +29,8 @@ type request struct {
 	Limit    int64 // Limit is in bytes.
 }
 
-// MainIfSubprocess performs the trial and exits if [Run] started this process. Call it first in main.
+// MainIfSubprocess performs the trial and exits if [Run] started this process. Call it first in
+// main.
 func MainIfSubprocess() {
 	if supported = true; len(os.Args) != 2 || os.Args[1] != subprocessArg {
 		return
@@ -51,8 +52,8 @@ func MainIfSubprocess() {
 	os.Exit(0)
 }
 
-// Run returns an error if loading s crashes or needs more than limit bytes. The limit applies only on
-// Linux. Run does nothing for embedded files, or unless the program called [MainIfSubprocess].
+// Run returns an error if loading s crashes or needs more than limit bytes. The limit applies only
+// on Linux. Run does nothing for embedded files, or unless the program called [MainIfSubprocess].
 func Run(ctx context.Context, s job.Settings, limit int64) error {
 	if !supported || s.Model+s.Data+s.Tokenizer+s.Init == "" {
 		return nil

@@ -96,8 +96,8 @@ func (l *Leader) block(q fsm.Queued, reason error) {
 	l.logger.Warn("job blocked; retrying", "job", q.Name, "after", job.RetryDelay(n), "reason", reason)
 }
 
-// onLoaded starts or resumes a loaded job if it is still next. A load error blocks or fails only that
-// job, so that the queue continues.
+// onLoaded starts or resumes a loaded job if it is still next. A load error blocks or fails only
+// that job, so that the queue continues.
 func (l *Leader) onLoaded(loaded *loadedJob) {
 	l.loading = ""
 	if l.ctx.Err() != nil {

@@ -156,8 +156,8 @@ type normWeightPartsArgs struct {
 
 type addPartsArgs struct{ sum, parts matrix }
 
-// NormWeightGradient implements engine.Trainer. Rows are summed in order, normWeightRows at a time, and
-// then the sums.
+// NormWeightGradient implements engine.Trainer. Rows are summed in order, normWeightRows at a time,
+// and then the sums.
 func (e *Engine) NormWeightGradient(dg, dy, x, r engine.Tensor) {
 	sum, a := mat(dg), normWeightPartsArgs{dy: mat(dy), x: mat(x), r: mat(r), rows: normWeightRows}
 	sum.check("NormWeightGradient", 1, x.Cols())
