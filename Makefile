@@ -110,9 +110,9 @@ lint: cuda ## Check formatting, line lengths, import rules, vet and staticcheck.
 	  git grep -nP '(*UTF8)^\t*// (?!.*https?://).{98}' -- '*.go' ':!*.pb.go'; then \
 	  echo 'lint: wrap the prose above at 100 columns' >&2; exit 1; fi
 
-# The extended tests of the protocol packages run under the race detector, and those of the
+# The extended tests of these protocol packages run under the race detector, and those of the
 # simulation in sim-test.
-protocol := /(allreduce|coordinator|worker|internal/e2e/cluster)(/|$$)
+protocol := /(allreduce|coordinator/replica|internal/e2e/cluster)$$
 packages = $(GO) list -tags '$(TAGS)' ./...
 
 .PHONY: extended

@@ -70,7 +70,7 @@ func ExampleLookup() {
 
 // A prompt file holds the prompt and the tensors that were trained, so that training can continue
 // from it.
-func ExampleConfig_Continue() {
+func ExampleConfig_InitFromFile() {
 	cfg := prompt.Config{Method: prompt.DPT, Dim: 4, Length: 3, Bottleneck: 2}
 	params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 0.5})
 	if err != nil {

@@ -322,7 +322,6 @@ func TestExp32(t *testing.T) {
 		want := float32(math.Exp(float64(x)))
 		got := exp32(x)
 		if want < 1.2e-38 {
-			want = 0 // below the normal range
 			if got > 1.3e-38 {
 				t.Fatalf("exp(%v) = %v, want about 0", x, got)
 			}
