@@ -102,7 +102,7 @@ func (p *process) wait() int {
 			p.t.Fatal(err)
 		}
 		return p.ProcessState.ExitCode()
-	case <-time.After(2 * time.Minute):
+	case <-time.After(10 * time.Minute): // This only detects a hang, so it must allow for a busy machine.
 		p.t.Fatalf("%s did not exit", p.Path)
 	}
 	return -1

@@ -31,7 +31,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 			"sweep", "--preset", "custom", "--data", data, "--models", tinyModel,
 			"--tasks", "cb,wic", "--methods", "dpt,pt", "--seeds", "1,2",
 			"--prompt-lengths", "3", "--bottlenecks", "2", "--shots", "12", "--nodes", "2",
-			"--batch-size", "4", "--epochs", "4", "--eval-every", "6", "--eval-split", "train",
+			"--batch-size", "4", "--epochs", "4", "--eval-every", "6", "--eval-split", "train", "--eval-first",
 			"--max-source-length", "24", "--max-target-length", "2", "--out", out,
 		}
 	}
