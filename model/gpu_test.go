@@ -103,7 +103,7 @@ func TestGPUOrCPU(t *testing.T) {
 func TestGPUNearCPU(t *testing.T) {
 	emulated.Use(t)
 	gradient := func(o Options) (float64, []float32) {
-		b := openWith(t, "", o)
+		b := openWith(t, "tiny/data", o)
 		res, grad, err := b.LossGrad(randomPrompt(5, b.Dim()), randomPairs(3, b.VocabSize()))
 		if err != nil {
 			t.Fatal(err)

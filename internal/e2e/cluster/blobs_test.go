@@ -41,7 +41,7 @@ func blobsOf(t *testing.T, out string) (names []string) {
 func TestLargeStatesPreserveResult(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
-	s.Epochs, s.EvalEvery = 5, 4
+	s.Epochs, s.EvalEvery, s.LR = 5, 4, 1 // With this rate, the best step is not the last.
 	prompt, job := reference(t, s)
 	out := t.TempDir()
 	c := startCoordinatorWith(t, s, 2, out, "", statesAsBlobs)
