@@ -2,6 +2,7 @@ package prompt
 
 import (
 	"fmt"
+	"sync"
 
 	"gorgonia.org/gorgonia"
 	"gorgonia.org/tensor"
@@ -24,6 +25,9 @@ type program struct {
 	inputs [][]float32
 }
 
+// buildMu serializes graph construction, which updates unsynchronized globals in gorgonia.
+var buildMu sync.Mutex
+
 // NewGraph builds and differentiates the graph of cfg.
 func NewGraph(cfg Config) (g *Graph, err error) {
 	if err := cfg.Validate(); err != nil {
@@ -33,6 +37,8 @@ func NewGraph(cfg Config) (g *Graph, err error) {
 	if g, err = newEmbedding(cfg); err != nil {
 		return nil, err
 	}
+	buildMu.Lock()
+	defer buildMu.Unlock()
 	g.frozen = &frozen{dim: cfg.Dim, length: cfg.Length, prompt: make([]float32, cfg.Dim*cfg.Length)}
 	var trained gorgonia.Nodes
 	var p *gorgonia.Node
@@ -56,6 +62,8 @@ func newEmbedding(cfg Config) (g *Graph, err error) {
 		return nil, err
 	}
 	defer recoverTo(&err, "build the graph")
+	buildMu.Lock()
+	defer buildMu.Unlock()
 	g = &Graph{cfg: cfg}
 	if g.embed, _, g.prompt, err = build(cfg); err != nil {
 		return nil, err
