@@ -54,8 +54,7 @@ var interesting = []float64{
 	0x1.fffffep29, 0x1p-32, 0x1.000002p-32, 0x1.fffffep-33,
 }
 
-// mergeFrom adds the numbers of b, which must have the same length, to those of a. On an
-// *OverflowError a is unchanged.
+// mergeFrom adds b, which must have the same length, to a. On an *OverflowError, a is unchanged.
 func (a *Accumulator) mergeFrom(b *Accumulator) error {
 	if len(a.words) != len(b.words) {
 		return fmt.Errorf("merge accumulators: %d elements into %d", len(b.words), len(a.words))
@@ -89,7 +88,7 @@ func TestAddRoundsOnceToTheUnit(t *testing.T) {
 			t.Errorf("float32 %v: got %v units, want %v", v, got, want)
 		}
 		if math.Abs(float64(v)) >= 0x1p-73 && a.Float64(i) != float64(v) {
-			t.Errorf("float32 %v: comes back as %v", v, a.Float64(i))
+			t.Errorf("float32 %v: got %v after a round trip", v, a.Float64(i))
 		}
 	}
 	for _, v := range append(interesting, 0x1.fffffffffffffp29, 0x1.fffffffffffffp-45, 0x1.fffffffffffffp-44, 1.0/3) {

@@ -55,7 +55,7 @@ func reportTimes(b *testing.B, times []time.Duration) {
 	b.ReportMetric(times[len(times)*99/100].Seconds()*1e3, "p99-ms")
 }
 
-// BenchmarkAllReduce has all members in one process, over loopback.
+// BenchmarkAllReduce runs all members in one process, over loopback.
 func BenchmarkAllReduce(b *testing.B) {
 	ctx := context.Background()
 	c := newCluster(b, benchSize, nil)
@@ -138,8 +138,8 @@ func cpuTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkAllReduceProcesses has a process per member, over loopback. cpu-ms is what a step takes
-// of all of them together. Peers are measured beside it by peers/bench_allreduce.py.
+// BenchmarkAllReduceProcesses runs one process per member, over loopback. The cpu-ms metric is the
+// total CPU time per step. peers/bench_allreduce.py measures other libraries.
 func BenchmarkAllReduceProcesses(b *testing.B) {
 	ctx := context.Background()
 	node := newTestNode(b, nil)

@@ -17,7 +17,7 @@ func Example() {
 	gradients := [][]float32{{1, 1e-8}, {1e-8, -1}, {-1, 1}, {1e-8, 1e-8}}
 	ctx := context.Background()
 
-	// Every member listens first, because all must know the addresses of all.
+	// All members listen before they join, because joining requires every address.
 	var nodes []*allreduce.Node
 	var members []allreduce.Member
 	for rank := range gradients {

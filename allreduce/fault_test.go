@@ -177,7 +177,7 @@ func TestContextEndsTheWait(t *testing.T) {
 	rings := c.join(ctx, 4)
 	gaveUp := errors.New("gave up")
 	waitCtx, cancel := context.WithCancelCause(ctx)
-	// Rank 1 takes no part, so rank 2 waits for it and rank 0 for rank 2.
+	// Rank 1 skips the step, so rank 2 waits for it and rank 0 waits for rank 2.
 	errs := parallel(3, func(i int) error {
 		switch i {
 		case 1:
@@ -210,19 +210,19 @@ func TestContextEndsTheWait(t *testing.T) {
 	}
 	if peer = peerErrorOf(t, errs[0]); !peer.Aborted || peer.Hop != 1 ||
 		!strings.HasPrefix(peer.Err.Error(), "rank 2 (w2): ") || !strings.HasSuffix(peer.Err.Error(), "gave up") {
-		t.Errorf("rank 0: got %v, want that rank 2 aborted and why", errs[0])
+		t.Errorf("rank 0: got %v, want an abort by rank 2 with its cause", errs[0])
 	}
-	// Rank 1 was idle and still learns of it.
+	// Rank 1 receives the abort even though it is idle.
 	<-rings[1].life.Done()
 	if peer = peerErrorOf(t, rings[1].AllReduce(ctx, 9, NewAccumulator(5))); !peer.Aborted {
-		t.Errorf("rank 1: got %v, want that a peer aborted", peer)
+		t.Errorf("rank 1: got %v, want an abort by a peer", peer)
 	}
 
 	expired, cancelNow := context.WithDeadline(ctx, time.Unix(0, 0))
 	defer cancelNow()
 	rings = c.join(ctx, 5)
 	if err := rings[0].AllReduce(expired, 1, NewAccumulator(5)); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v, want that the deadline was exceeded", err)
+		t.Errorf("got %v, want a deadline error", err)
 	}
 }
 
@@ -305,7 +305,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 	peer := peerErrorOf(t, err)
 	if !errors.Is(err, context.Canceled) || peer.Action != Joining ||
 		peer.Rank != 1 || peer.ID != "b" || peer.Addr != addr {
-		t.Errorf("got %v, want that the join of b was canceled", err)
+		t.Errorf("join of b: got %v, want a cancellation", err)
 	}
 
 	joined := make(chan error)
@@ -339,15 +339,15 @@ func TestAddressThatIsNotReached(t *testing.T) {
 	a := newTestNode(t, func(c *Config) { c.reachTimeout = time.Millisecond })
 	b := newTestNode(t, nil)
 	if err := a.Reach(ctx, b.Addr()); err != nil {
-		t.Errorf("a node that is there: %v", err)
+		t.Errorf("reachable node: %v", err)
 	}
 	if err := a.Reach(ctx, gone.Addr().String()); err == nil || !strings.Contains(err.Error(), "refused") {
-		t.Errorf("nobody listens: %v, want that the connection is refused", err)
+		t.Errorf("closed port: got %v, want connection refused", err)
 	}
 	_, err = a.Join(ctx, testJob, 1, 0, []Member{{"a", a.Addr()}, {"b", gone.Addr().String()}})
 	if peer := peerErrorOf(t, err); peer.ID != "b" || peer.Action != Joining || peer.Aborted ||
 		!strings.Contains(err.Error(), "not reached within") {
-		t.Errorf("got %v, want that b is not reached", err)
+		t.Errorf("got %v, want an error reporting b as unreachable", err)
 	}
 }
 
@@ -365,7 +365,7 @@ func TestMembersThatDisagree(t *testing.T) {
 	})
 	for i, err := range errs {
 		if err == nil || !strings.Contains(err.Error(), "different member lists") {
-			t.Errorf("rank %d: got %v, want that the members differ", i, err)
+			t.Errorf("rank %d: got %v, want a membership mismatch", i, err)
 		}
 	}
 	ids := []Member{{ID: "a"}, {ID: "b"}}

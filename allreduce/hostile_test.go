@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// fakePeer is rank 1 in a ring of two, whose messages the test writes one by one. It accepts
-// whatever stream comes and keeps it open until it ends.
+// fakePeer is rank 1 in a ring of two. The test scripts its messages. It accepts every stream and
+// keeps it open.
 type fakePeer struct {
 	t       testing.TB
 	deaf    atomic.Bool
@@ -153,7 +153,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 	}{
 		{"garbage", func(Generation) []byte { return bytes.Repeat([]byte{0xa5}, 200) }, "begins with a5"},
 		{"empty", func(Generation) []byte { return nil }, "message of 0 bytes"},
-		{"damaged", func(g Generation) []byte {
+		{"corrupt", func(g Generation) []byte {
 			b := sealed(good(g), zeros(awaited.count))
 			b[headerSize+7] ^= 1
 			return b
@@ -198,7 +198,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			}
 			if _, overflow := errors.AsType[*OverflowError](err); !overflow {
 				if peer := peerErrorOf(t, err); peer.Rank != 1 || peer.ID != "fake" || peer.Action != Receiving {
-					t.Errorf("got %+v, want that it was received from the fake peer", peer)
+					t.Errorf("got %+v, want an error attributed to the fake peer", peer)
 				}
 			}
 			reason := strings.TrimPrefix(tt.want, "it aborted because of ")
@@ -271,7 +271,7 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 	}
 }
 
-// TestMessageTooMany has a peer send its part of a step twice, while others' are awaited.
+// TestMessageTooMany sends a duplicate message while the step is waiting for other peers.
 func TestMessageTooMany(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
@@ -298,7 +298,7 @@ func TestMessageTooMany(t *testing.T) {
 	})
 	if peer := peerErrorOf(t, errs[0]); errs[1] != nil || peer.Rank != 1 ||
 		!strings.Contains(peer.Error(), "want nothing more from it") {
-		t.Errorf("got %v, want that rank 1 has sent too much", errs)
+		t.Errorf("got %v, want an excess message from rank 1", errs)
 	}
 }
 
@@ -367,7 +367,7 @@ func TestPendingStreamsAreBounded(t *testing.T) {
 	}
 	newcomer := open(streamCtx, t, dialNode(t, victim), helloKey, string(p.hello(2).append(nil)))
 	if err := <-ends; status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("got %v, want that one that waited makes room", err)
+		t.Errorf("got %v, want a pending stream to be evicted", err)
 	}
 	eventually(t, "the newcomer waits", func() bool { return pending() == 2 })
 	cancel()
@@ -416,7 +416,7 @@ func TestPeerThatReadsNothing(t *testing.T) {
 	err := <-done
 	if peer := peerErrorOf(t, err); !errors.Is(err, gaveUp) ||
 		peer.Rank != 1 || peer.Action != Sending || peer.Phase != Gather {
-		t.Errorf("got %v, want that sending to rank 1 was given up", err)
+		t.Errorf("got %v, want an aborted send to rank 1", err)
 	}
 	<-ring.finished
 }

@@ -172,7 +172,7 @@ func FuzzDecodeMessage(f *testing.F) {
 				again := NewAccumulator(m.count)
 				again.setSpan(0, m.count, acc.appendSpan(nil, 0, m.count))
 				if !again.Equal(acc) {
-					t.Fatal("numbers differ after another trip")
+					t.Fatal("values differ after a second round trip")
 				}
 				_ = acc.addSpan(0, m.count, m.payload) // Overflow is allowed.
 			}

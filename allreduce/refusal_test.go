@@ -21,7 +21,7 @@ func TestJoinEndsAtARefusal(t *testing.T) {
 	node := newTestNode(t, func(c *Config) {
 		c.Refusal = func(addr string) error {
 			if addr != unused {
-				t.Errorf("asked about %s, want %s", addr, unused)
+				t.Errorf("got a query for %s, want %s", addr, unused)
 			}
 			if attempts.Add(1) < 3 {
 				return nil

@@ -147,8 +147,7 @@ func peerErrorOf(t testing.TB, err error) *PeerError {
 	return peer
 }
 
-// noLeaks fails the test if goroutines remain that were not there when it was called.
-// Call it before anything that registers a cleanup.
+// noLeaks fails the test if it leaks goroutines. Call it before registering any cleanup.
 func noLeaks(t testing.TB) {
 	before := runtime.NumGoroutine()
 	t.Cleanup(func() {
@@ -218,7 +217,7 @@ func bitsAreIndependentOfSplitAndOrder(t *testing.T, config func(*Config)) {
 				want = acc
 			}
 			if !acc.Equal(want) {
-				t.Errorf("rank %d of %d has other bits than one member alone", r, size)
+				t.Errorf("rank %d of %d: result differs from that of a single member", r, size)
 			}
 		}
 	}
@@ -251,7 +250,7 @@ func membersRunAtTheirOwnPace(t *testing.T, config func(*Config)) {
 				return err
 			}
 		}
-		// A member may leave at once after its last step; the others still end theirs.
+		// A member may leave immediately after its last step without failing the other members.
 		return rings[i].Close()
 	})
 	for s := range steps {
@@ -284,7 +283,7 @@ func nodesCloseAfterTheLastStep(t *testing.T, config func(*Config)) {
 func TestChunksLargerThanEveryWindow(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
-	const size, length = 3, 200_000 // 1.1 MB a chunk
+	const size, length = 3, 200_000 // Each chunk is 1.1 MB.
 	c := newCluster(t, size, func(config *Config) {
 		config.ServerOptions = []grpc.ServerOption{
 			grpc.StaticStreamWindowSize(64 << 10),
@@ -337,6 +336,6 @@ func TestNodeOnACallersServer(t *testing.T) {
 	c.each(func(i int) error { return rings[i].AllReduce(ctx, 1, accs[i]) })
 	checkSums(t, accs, sums)
 	if _, err := NewNode(Config{}); err == nil {
-		t.Error("a node without listener and registrar was made")
+		t.Error("a node without a listener or registrar was accepted")
 	}
 }

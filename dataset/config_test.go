@@ -211,7 +211,7 @@ func FuzzParseTaskConfig(f *testing.F) {
 		}
 		back, _, err := DescribedTasks(DescribeTasks([]Task{task}, DPT))
 		if err != nil || back[0].Config().Digest() != task.Config().Digest() {
-			t.Errorf("%s comes back as %v, %v", data, back, err)
+			t.Errorf("round trip of %s: got %v, %v", data, back, err)
 		}
 	})
 }

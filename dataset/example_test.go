@@ -43,7 +43,7 @@ func Example() {
 	// accuracy 50.00
 }
 
-// Every worker that knows the seed knows which examples a step sees.
+// The seed determines the examples of each step.
 func ExampleSampler() {
 	sampler, err := dataset.NewSampler(10, 4, 2, 42)
 	if err != nil {

@@ -76,8 +76,8 @@ func hubRows(task Task, line fields) []fields {
 	return []fields{line}
 }
 
-// TestHubRows: rows of Hugging Face's super_glue are the same examples as SuperGLUE's own files,
-// and a row's fields alone give the same source.
+// TestHubRows checks that Hugging Face's super_glue rows produce the same examples and sources as
+// the original SuperGLUE files.
 func TestHubRows(t *testing.T) {
 	data := testutil.HeadSplits(mini.FS(), 24, 24, 24)
 	for _, name := range Tasks() {

@@ -171,13 +171,13 @@ func TestEmptySplit(t *testing.T) {
 	} {
 		_, err := loadLines(t, "multirc", "val", DPT, text)
 		if err == nil || !strings.Contains(err.Error(), "MultiRC/val.jsonl has no examples") {
-			t.Errorf("%s: error is %v, want one that says that there are no examples", name, err)
+			t.Errorf("%s: got %v, want an error about missing examples", name, err)
 		}
 	}
 	untrue := strings.Replace(lineOf["wsc"], "true", "false", 1)
 	_, err := loadLines(t, "wsc", "train", DPT, untrue)
 	if err == nil || !strings.Contains(err.Error(), "nothing to train on") {
-		t.Errorf("error is %v, want one that says that there is nothing to train on", err)
+		t.Errorf("got %v, want an error about an empty training set", err)
 	}
 	if _, err := loadLines(t, "wsc", "val", DPT, untrue); err != nil {
 		t.Errorf("validation data without true examples gives %v, want none", err)
@@ -223,7 +223,7 @@ func TestDirectories(t *testing.T) {
 			t.Errorf("directory %s: %v", dir, err)
 		}
 		if !hasSplit(fsys, task, "train") || hasSplit(fsys, task, "validation") || hasSplit(fsys, task, "dev") {
-			t.Errorf("directory %s: HasSplit does not tell train from validation", dir)
+			t.Errorf("directory %s: HasSplit does not distinguish train from validation", dir)
 		}
 	}
 	// A regular file named after the task is not its directory.
@@ -232,7 +232,7 @@ func TestDirectories(t *testing.T) {
 	}
 	_, err := Load(fstest.MapFS{"BoolQ/train.jsonl": data}, task, "validation", DPT)
 	if !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "BoolQ/val.jsonl") {
-		t.Errorf("error is %v, want one that says that BoolQ/val.jsonl does not exist", err)
+		t.Errorf("got %v, want an error about the missing BoolQ/val.jsonl", err)
 	}
 	for name, load := range map[string]func() error{
 		"no directory":  func() error { _, err := Load(fstest.MapFS{}, task, "train", DPT); return err },
@@ -243,7 +243,7 @@ func TestDirectories(t *testing.T) {
 		"no such drive": func() error { _, err := OpenDir(filepath.Join(t.TempDir(), "none")); return err },
 	} {
 		if err := load(); err == nil || !strings.Contains(err.Error(), "want") || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%s: error is %v, want one line that says what was wanted", name, err)
+			t.Errorf("%s: got %v, want a one-line error with the expected value", name, err)
 		}
 	}
 }
@@ -269,7 +269,7 @@ func TestErrorsNameTheWholePath(t *testing.T) {
 		t.Errorf("error is %v, want the whole path of val.jsonl in it", err)
 	}
 	if _, err := OpenDir(path); err == nil || !strings.Contains(err.Error(), "is a file") {
-		t.Errorf("error is %v, want one that says that it is a file", err)
+		t.Errorf("got %v, want an error that the path is a file", err)
 	}
 }
 

@@ -2,7 +2,7 @@ package dataset
 
 import "testing"
 
-// TestPythonLower: the results are those of Python's str.lower.
+// TestPythonLower compares against Python's str.lower.
 func TestPythonLower(t *testing.T) {
 	for s, want := range map[string]string{
 		"":            "",

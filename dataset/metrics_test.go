@@ -19,7 +19,7 @@ func TestMetrics(t *testing.T) {
 		t.Errorf("em is %v, %v, want 25.125", v, ok)
 	}
 	if _, ok := m.Get("accuracy"); ok {
-		t.Error("accuracy is there, want none")
+		t.Error("got an accuracy, want none")
 	}
 	if got, want := m.String(), "f1 50.00, em 25.12"; got != want {
 		t.Errorf("String is %q, want %q", got, want)

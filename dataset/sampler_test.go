@@ -62,7 +62,7 @@ func TestSamplerIsPure(t *testing.T) {
 	}
 	c, _ := NewSampler(10, 3, 2, 10)
 	if _, got := c.Step(0); slices.EqualFunc(got, first[0], slices.Equal) {
-		t.Errorf("two seeds start alike: %v", got)
+		t.Errorf("two seeds produce the same first batch: %v", got)
 	}
 }
 
@@ -82,7 +82,7 @@ func TestSamplerBitsNeverChange(t *testing.T) {
 func TestSamplerRefuses(t *testing.T) {
 	for _, c := range [][3]int{{0, 1, 1}, {1, 0, 1}, {1, 1, 0}, {-1, 1, 1}} {
 		if _, err := NewSampler(c[0], c[1], c[2], 0); err == nil {
-			t.Errorf("sampler of %v is made, want an error", c)
+			t.Errorf("sampler of %v was accepted, want an error", c)
 		}
 	}
 	s, _ := NewSampler(1, 1, 1, 0)
@@ -126,11 +126,11 @@ func TestKShot(t *testing.T) {
 	}
 	again, _ := s.KShot(8, 1)
 	if !slices.Equal(ids(again), ids(few)) || again.Digest != few.Digest {
-		t.Error("the same seed draws other examples")
+		t.Error("the same seed samples different examples")
 	}
 	other, _ := s.KShot(8, 2)
 	if slices.Equal(ids(other), ids(few)) {
-		t.Error("another seed draws the same examples")
+		t.Error("a different seed samples the same examples")
 	}
 	more, _ := s.KShot(16, 1)
 	for _, id := range ids(few) {
@@ -139,14 +139,14 @@ func TestKShot(t *testing.T) {
 		}
 	}
 	if !slices.Equal(ids(s), all) {
-		t.Error("drawing changes the split drawn from")
+		t.Error("sampling modified the original split")
 	}
 	if fewer, err := more.KShot(3, 1); err != nil || !slices.Contains(ids(more), fewer.At(2).ID) {
 		t.Errorf("3 of 16: error %v", err)
 	}
 	for _, k := range []int{0, -1, len(all) + 1} {
 		if _, err := s.KShot(k, 1); err == nil {
-			t.Errorf("%d-shot is drawn from %d examples, want an error", k, len(all))
+			t.Errorf("sampled %d shots from %d examples, want an error", k, len(all))
 		}
 	}
 }

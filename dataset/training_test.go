@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// TestTraining: training examples are those of the split, with its digest, through any number of
+// TestTraining checks that the training examples and digest match the split for any number of
 // blocks.
 func TestTraining(t *testing.T) {
 	fsys, err := OpenDir("")

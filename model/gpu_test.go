@@ -42,7 +42,7 @@ func TestGPUMemory(t *testing.T) {
 	t.Run("enough", func(t *testing.T) { want, wantGrad = compute(t, 1024) })
 	t.Run("short", func(t *testing.T) { got, gotGrad = compute(t, gpuShort) })
 	if !slices.Equal(got.Losses, want.Losses) || !slices.Equal(gotGrad, wantGrad) {
-		t.Error("bits differ where memory is short")
+		t.Error("results differ under a memory limit")
 	}
 	t.Run("none", func(t *testing.T) {
 		emulated.Use(t, emulated.Setting{Name: emulated.Memory, Value: "100000"})
@@ -56,7 +56,7 @@ func TestGPUMemory(t *testing.T) {
 // gpuShort is how many MiB hold the weights and a few examples, but not 24.
 const gpuShort = 7
 
-// TestGPUOrCPU: the options choose between GPU and CPU, and auto says why.
+// TestGPUOrCPU checks device selection, and that auto reports its reason.
 func TestGPUOrCPU(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "1"})
 	for _, c := range []struct {

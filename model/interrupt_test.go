@@ -43,7 +43,7 @@ func TestInterruptedCalls(t *testing.T) {
 				}
 				layers := asked
 				if least := 2 * (b.t5.Config().NumLayers + b.t5.Config().NumDecoderLayers); layers < least {
-					t.Errorf("%s asks %d times whether to go on, want at least %d", what, layers, least)
+					t.Errorf("%s checked for interruption %d times, want at least %d", what, layers, least)
 				}
 				for n := 1; n <= layers; n++ {
 					asked, end = 0, n

@@ -98,6 +98,6 @@ func TestLossGradsNamesTheMicroBatch(t *testing.T) {
 		t.Errorf("LossGrads of an infinite prompt: %v", err)
 	}
 	if res, grads, err := b.LossGrads(nil, nil); err != nil || len(res) != 0 || len(grads) != 0 {
-		t.Errorf("LossGrads of nothing: %v %v %v", res, grads, err)
+		t.Errorf("LossGrads of an empty batch: %v %v %v", res, grads, err)
 	}
 }

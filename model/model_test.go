@@ -87,7 +87,7 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 		t.Fatal(err)
 	}
 	if !slices.Equal(res1.Losses, res3.Losses) || !slices.Equal(grad1, grad3) {
-		t.Error("1 and 3 threads give different bits")
+		t.Error("results differ between 1 and 3 threads")
 	}
 	gen, err := three.Generate(prompt, sources, 7)
 	if err != nil {
@@ -130,14 +130,14 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 	}
 	slices.Reverse(back.Losses)
 	if !slices.Equal(back.Losses, res1.Losses) {
-		t.Error("pairs in reverse order have other losses")
+		t.Error("reversing the pairs changes their losses")
 	}
 	again, grad, err := one.LossGrad(prompt, pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !slices.Equal(again.Losses, res1.Losses) || !slices.Equal(grad, grad1) {
-		t.Error("the same call gives other bits after other calls")
+		t.Error("the result depends on earlier calls")
 	}
 	score, err := three.Score(prompt, pairs)
 	if err != nil {
@@ -172,21 +172,21 @@ func TestMemoryLimitInvariance(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !slices.Equal(res.Losses, want.Losses) || !slices.Equal(grad, wantGrad) {
-				t.Errorf("%s: within %d bytes losses or gradient have other bits", dir, bytes)
+				t.Errorf("%s: a limit of %d bytes changes the losses or the gradient", dir, bytes)
 			}
 			out, scored, err := b.Evaluate(prompt, pairs, 40)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if !slices.Equal(scored.Losses, want.Losses) || !slices.EqualFunc(out, outputs, slices.Equal) {
-				t.Errorf("%s: within %d bytes evaluation gives other losses or outputs", dir, bytes)
+				t.Errorf("%s: a limit of %d bytes changes the evaluation", dir, bytes)
 			}
 			l, err := b.Logits(prompt, pairs)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if !slices.EqualFunc(l, logits, slices.Equal) {
-				t.Errorf("%s: within %d bytes logits have other bits", dir, bytes)
+				t.Errorf("%s: a limit of %d bytes changes the logits", dir, bytes)
 			}
 		}
 	}
@@ -232,7 +232,7 @@ func TestEvaluate(t *testing.T) {
 		t.Errorf("Evaluate with 0 new tokens: %v %+v %v", out, res, err)
 	}
 	if out, res, err := b.Evaluate(nil, nil, 3); err != nil || len(out) != 0 || res.Tokens != 0 {
-		t.Errorf("Evaluate of nothing: %v %+v %v", out, res, err)
+		t.Errorf("Evaluate of an empty batch: %v %+v %v", out, res, err)
 	}
 	if _, _, err := b.Evaluate(prompt, []Pair{{Source: []int32{1}}, {Target: []int32{1}}}, 3); err == nil ||
 		!strings.Contains(err.Error(), "pair 1: source is empty") {
@@ -281,7 +281,7 @@ func TestBadInput(t *testing.T) {
 		t.Error("Generate of -1 tokens: no error")
 	}
 	if res, grad, err := b.LossGrad(nil, nil); err != nil || res.Tokens != 0 || len(grad) != 0 {
-		t.Errorf("LossGrad of nothing: %+v %v %v", res, grad, err)
+		t.Errorf("LossGrad of an empty batch: %+v %v %v", res, grad, err)
 	}
 }
 

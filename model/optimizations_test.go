@@ -81,7 +81,7 @@ func TestSteadyStateStep(t *testing.T) {
 		}
 		before := held()
 		if _, ok := b.eng.(holder); ok && before[1] == 0 {
-			t.Error("the engine says that it holds nothing")
+			t.Error("the engine reports no memory in use")
 		}
 		if n := testing.AllocsPerRun(5, step); n > 0 {
 			t.Errorf("%s: a step allocates %v times", dtype, n)

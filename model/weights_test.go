@@ -8,8 +8,8 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// TestWeights: with the model's own weights the losses are the frozen model's, with other weights
-// they differ, and the frozen model stays the same.
+// TestWeights checks that the losses depend on the given weights and that the frozen model is not
+// modified.
 func TestWeights(t *testing.T) {
 	b, err := Open(tinyModel, Options{Engine: "portable", Threads: 2})
 	if err != nil {
@@ -61,9 +61,9 @@ func TestWeights(t *testing.T) {
 		t.Errorf("the frozen model's losses are %v (%v), want %v", again.Losses, err, frozen.Losses)
 	}
 	if _, _, err := b.WeightsLossGrad(own[1:], pairs, nil); err == nil {
-		t.Error("too few weights were taken")
+		t.Error("too few weights were accepted")
 	}
 	if _, _, err := b.WeightsEvaluate(own, []Pair{{Source: []int32{-1}}}, 1); err == nil {
-		t.Error("an id outside the vocabulary was taken")
+		t.Error("an id outside the vocabulary was accepted")
 	}
 }

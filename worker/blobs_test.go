@@ -180,7 +180,7 @@ func TestFetchRefuses(t *testing.T) {
 			t.Errorf("%s: error %v, want one of the transfer with %q", name, err, c.want)
 		}
 		if tr.digest != (ids.Digest{}) {
-			t.Errorf("%s: the state counts as whole", name)
+			t.Errorf("%s: the state is considered complete", name)
 		}
 		if fetched, err := tr.fetchState(t.Context(), good, b, 5); err != nil || !fetched {
 			t.Errorf("%s: afterwards fetched %v (%v), want the state again", name, fetched, err)

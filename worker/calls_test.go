@@ -126,7 +126,7 @@ func TestCallSize(t *testing.T) {
 	}{{1, false, 1}, {9, false, 9}, {9, true, 1}, {maxCallRows, false, maxCallRows / 2}} {
 		call, rows := tr.nextCall(1, p.Shard[:c.microBatches], c.single)
 		if len(call) != c.want || rows != 2*int64(c.want) {
-			t.Errorf("of %d micro-batches a call takes %d with %d rows, want %d with 2 each",
+			t.Errorf("of %d micro-batches, a call received %d with %d rows, want %d with 2 each",
 				c.microBatches, len(call), rows, c.want)
 		}
 	}
@@ -143,7 +143,7 @@ func TestProgressPrecedesLongCall(t *testing.T) {
 			pairs int
 			want  [][2]int // done and begun
 		}{
-			{2, [][2]int{{0, 2}, {2, 0}}}, // how long it takes is not known before the first call
+			{2, [][2]int{{0, 2}, {2, 0}}}, // The duration is unknown before the first call.
 			{99, [][2]int{{99, 0}}},
 			{101, [][2]int{{0, 101}, {101, 0}}},
 		} {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A contribution's digest is that of its whole encoding, although that is hashed piece by piece.
+// Hashing a contribution in chunks yields the digest of its full encoding.
 func TestContributionDigest(t *testing.T) {
 	const chunk = digestBufferSize / 4 // Elements per buffer.
 	for _, n := range []int{0, 1, chunk - 6, chunk - 5, chunk - 4, 2*chunk + 3} {
@@ -20,7 +20,7 @@ func TestContributionDigest(t *testing.T) {
 			whole = binary.LittleEndian.AppendUint32(whole, math.Float32bits(c.grad[i]))
 		}
 		if c.digest(7) != sha256.Sum256(whole) {
-			t.Errorf("%d numbers have another digest in chunks", n)
+			t.Errorf("the digest of %d elements differs when hashed in chunks", n)
 		}
 	}
 }

@@ -41,7 +41,7 @@ func TestDiscoveryOrder(t *testing.T) {
 				for replica := range f.candidates(t.Context()) {
 					addr := replica.Name
 					if len(asked) == len(r.answers) {
-						t.Fatalf("round %d asks %s after %v", i, addr, asked)
+						t.Fatalf("round %d dials %s after %v", i, addr, asked)
 					}
 					err := r.answers[len(asked)]
 					asked = append(asked, addr)
@@ -51,7 +51,7 @@ func TestDiscoveryOrder(t *testing.T) {
 					}
 				}
 				if !slices.Equal(asked, r.asked) {
-					t.Errorf("round %d asks %v, want %v", i, asked, r.asked)
+					t.Errorf("round %d dials %v, want %v", i, asked, r.asked)
 				}
 			}
 		})

@@ -27,7 +27,7 @@ import (
 type scriptedStream struct {
 	grpc.ClientStream
 	session  *session
-	lines    []*coordpb.CoordinatorMessage // what is left of the script
+	lines    []*coordpb.CoordinatorMessage // These messages have not been sent yet.
 	finished bool                          // a Finish was read
 }
 
@@ -257,7 +257,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 				w.ModelName = "" // any path is allowed; the files there are for the model's own tests
 			}
 			if e := m.GetEvaluate(); e != nil && e.MaxNewTokens > 8 && e.MaxNewTokens <= maxNewTokens {
-				e.MaxNewTokens = 8 // as many as asked for would take too long
+				e.MaxNewTokens = 8 // The requested number would take too long.
 			}
 			s.lines = append(s.lines, m)
 			data = data[k+int(n):]

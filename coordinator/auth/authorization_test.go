@@ -92,7 +92,7 @@ func TestRoles(t *testing.T) {
 		for what, call := range calls {
 			err := call(conf, conn)
 			if allowed := status.Code(err) != codes.PermissionDenied; allowed != strings.Contains(test.does, what) {
-				t.Errorf("a certificate of the roles %q wants to %s: %v; want that it may only %s",
+				t.Errorf("roles %q, action %s: got %v; want permission only to %s",
 					auth.JoinRoles(test.granted), what, fmt.Sprint(err), test.does)
 			}
 		}

@@ -231,7 +231,7 @@ func TestClusterByName(t *testing.T) {
 	// and retries.
 	work("x", "other.test", nil)
 	if !log.Await("no coordinator available; retrying", "other.test:"+port) {
-		t.Errorf("the log says nothing of a refused name: %s", &log)
+		t.Errorf("the log omits the rejected name: %s", &log)
 	}
 	if !log.Await("certificate is valid for trainer.test, localhost, not other.test") {
 		t.Errorf("the log does not say which name was refused: %s", &log)

@@ -155,7 +155,7 @@ func FuzzLoad(f *testing.F) {
 		}
 		m, err := paths.load(start)
 		if err == nil && (m.cert.Leaf == nil || m.cert.PrivateKey == nil || m.roots == nil) {
-			t.Error("accepted, and not whole")
+			t.Error("accepted an incomplete configuration")
 		}
 	})
 }

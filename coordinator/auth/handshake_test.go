@@ -98,7 +98,7 @@ func checkMeeting(t *testing.T, server, client side, serverReason, clientSays st
 	var typed *RefusedError
 	if m.client == nil || !errors.As(m.client, &typed) || !strings.Contains(m.client.Error(), clientSays) ||
 		strings.Contains(m.client.Error(), "\n") {
-		t.Errorf("the client says %v, want a refusal with %q", m.client, clientSays)
+		t.Errorf("client error %v, want a rejection containing %q", m.client, clientSays)
 	}
 	if refused == nil || refused.Error() != m.client.Error() {
 		t.Errorf("the client's refusal is %v, want %v", refused, m.client)
@@ -148,7 +148,7 @@ func TestHostsAreVerified(t *testing.T) {
 			t.Errorf("dialed as %q: %v, refusal %v; want accepted: %v", host, err, refused, lastValid)
 		}
 		if refused := creds.Refusal(addr); refused != nil {
-			t.Errorf("dialed as %q: the refusal %v is told twice", host, refused)
+			t.Errorf("dialed as %q: the rejection %v is repeated", host, refused)
 		}
 		client.Close()
 		server.Close()
@@ -165,7 +165,7 @@ func TestClientWithoutACertificateIsRefused(t *testing.T) {
 	m, refused := connect(t, server, client)
 	if m.client == nil || refused == nil ||
 		!strings.Contains(refused.Error(), "it requires a client certificate (tls: certificate required)") {
-		t.Errorf("the client says %v", m.client)
+		t.Errorf("client error: %v", m.client)
 	}
 	if !log.Await(`reason="it presented no certificate"`) {
 		t.Errorf("the server logs %s", &log)
@@ -199,10 +199,10 @@ func TestNetworkErrorsAreNotRejections(t *testing.T) {
 	client, server := net.Pipe()
 	client.Close()
 	if _, _, err := conf.ServerCredentials("workers").ServerHandshake(server); err == nil {
-		t.Error("a handshake with nobody succeeds")
+		t.Error("a handshake without a peer succeeded")
 	}
 	if strings.Contains(log.String(), "WARN") {
-		t.Errorf("a client that connects and says nothing is worth a warning: %s", &log)
+		t.Errorf("a silent client caused a warning: %s", &log)
 	}
 }
 

@@ -118,7 +118,7 @@ func TestReloadsSecretVolume(t *testing.T) {
 	volume.Replace(t, newLeaf(t, after, "a-3", start), after)
 	mustConnect(t, conf, conf, "a-3", "a-3")
 	if got := log.String(); strings.Contains(got, "level=ERROR") || strings.Count(got, "TLS files reloaded") != 2 {
-		t.Errorf("want that each of two versions is read once, without an error: %s", got)
+		t.Errorf("want each of the two versions loaded once, without errors: %s", got)
 	}
 }
 

@@ -60,17 +60,17 @@ func TestStreams(t *testing.T) {
 	var refused *RefusedError
 	if _, err := foreign.Dial(t.Context(), addr, "dpt-test"); !errors.As(err, &refused) ||
 		!strings.Contains(err.Error(), "it does not know the CA") {
-		t.Errorf("foreign client: %v, want a refusal that says so", err)
+		t.Errorf("untrusted client: got %v, want a rejection with the reason", err)
 	}
 	if !log.Await(`msg="connection refused" port_for=replicas`, "unknown authority") {
 		t.Errorf("the server logs %s", &log)
 	}
 	if _, err := client.Dial(t.Context(), addr, "another"); !errors.As(err, &refused) ||
 		!strings.Contains(err.Error(), "it serves another protocol on this port") {
-		t.Errorf("another protocol: %v, want a refusal that says so", err)
+		t.Errorf("wrong protocol: got %v, want a rejection with the reason", err)
 	}
 	if _, err := client.Dial(t.Context(), "localhost:1", "dpt-test"); err == nil || errors.As(err, &refused) {
-		t.Errorf("nobody there: %v, want an error that is no refusal", err)
+		t.Errorf("closed port: got %v, want a connection error", err)
 	}
 
 	// The dialed name is verified, even if the certificate is valid for the IP address.
@@ -86,7 +86,7 @@ func TestStreams(t *testing.T) {
 	_, err = client.Dial(t.Context(), "other:"+port, "dpt-test")
 	if !errors.As(err, &refused) || !strings.Contains(err.Error(), "other:"+port+" (127.0.0.1:"+port+") has an "+
 		`untrusted certificate, "a"`) || !strings.Contains(err.Error(), "not other") {
-		t.Errorf("another name: %v, want a refusal that says so", err)
+		t.Errorf("wrong name: got %v, want a rejection with the reason", err)
 	}
 	client.serverNames = map[Role]string{Replica: "a"}
 	if conn, err := client.ForPeer(Replica).Dial(t.Context(), "other:"+port, "dpt-test"); err != nil {

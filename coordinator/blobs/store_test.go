@@ -207,7 +207,7 @@ func TestCorruption(t *testing.T) {
 	flipped, torn := bytes.Replace(bad, []byte("p"), []byte("n"), 1), bad[:5]
 	for _, c := range []struct {
 		name   string
-		data   []byte // what the file holds in place of bad
+		data   []byte // This replaces the content of the bad blob.
 		read   string // A substring of the expected error.
 		logged string // A substring of the log after reopening.
 	}{
@@ -250,7 +250,7 @@ func TestCorruption(t *testing.T) {
 				}
 			}
 			if _, err := os.Stat(filepath.Join(dir, partial)); !errors.Is(err, os.ErrNotExist) {
-				t.Error("the partial file of a process that died is still there")
+				t.Error("the partial file of a crashed process was not removed")
 			}
 			if err := put(again, blobOf(bad), bad); err != nil || !again.Has(d) {
 				t.Errorf("the corrupt blob cannot be stored again: %v", err)

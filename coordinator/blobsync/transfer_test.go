@@ -136,7 +136,7 @@ func (r *testReplica) requireRunning(t *testing.T) {
 	}
 }
 
-// holdsNothing fails the test if there are files among the blobs.
+// holdsNothing fails the test unless the blob directory is empty.
 func (r *testReplica) holdsNothing(t *testing.T) {
 	t.Helper()
 	if entries, err := os.ReadDir(r.dir); err != nil || len(entries) > 0 {
@@ -155,7 +155,7 @@ func (r *testReplica) endsWith(t *testing.T, wants ...string) {
 			}
 		}
 	default:
-		t.Errorf("the replica continues, want it to end with an error with %q", wants)
+		t.Errorf("the replica is still running, want an error containing %q", wants)
 	}
 }
 
@@ -317,7 +317,7 @@ func TestStore(t *testing.T) {
 		t.Errorf("fetched %d bytes (%v), want the %d that were stored", len(got), err, len(data))
 	}
 	if r.sync.LastTransfer("w").IsZero() || !r.sync.LastTransfer("x").IsZero() {
-		t.Error("w sent pieces and has no transfer, or x sent none and has one")
+		t.Error("want a transfer for w, which sent chunks, and none for x")
 	}
 	r.requireRunning(t)
 }
@@ -407,7 +407,7 @@ func TestFetchFromAReplica(t *testing.T) {
 	from, to := newTestReplica(t), newTestReplica(t)
 	b := from.put(t, 1, stateOf(1, 3*coordpb.ChunkSize/2))
 	if err := to.sync.fetch(t.Context(), from.addr, b); !errors.Is(err, errUnwanted) {
-		t.Errorf("a blob that nothing refers to: error %v, want %v", err, errUnwanted)
+		t.Errorf("unreferenced blob: error %v, want %v", err, errUnwanted)
 	}
 	replicatest.Commit(t, to.node, &fsmpb.Entry{Body: &fsmpb.Entry_StateOffered{StateOffered: &fsmpb.StateOffered{
 		Generation: 1,

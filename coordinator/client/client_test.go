@@ -72,7 +72,7 @@ func TestRelaysThroughFollower(t *testing.T) {
 	c.cfg.RetryTimeout = time.Nanosecond
 	_, err = coordpb.NewReplicasClient(c).Remove(t.Context(), &coordpb.RemoveReplica{Id: "b"})
 	if err == nil || !strings.Contains(err.Error(), inside) {
-		t.Errorf("remove: %v, want that %s is not reached", err, inside)
+		t.Errorf("remove: got %v, want %s to be unreachable", err, inside)
 	}
 }
 

@@ -78,7 +78,7 @@ func TestWatcherResumes(t *testing.T) {
 		t.Errorf("saw steps %v and evaluations %v, want each once", steps, evaluations)
 	}
 	if !slices.Equal(jobs.cursors, []int64{0, 123_456}) {
-		t.Errorf("asked for the steps after %v, want after those that were seen", jobs.cursors)
+		t.Errorf("requested the steps after %v, want only unseen steps", jobs.cursors)
 	}
 	if w.Job().GetName() != "cb-1" {
 		t.Errorf("the job is %v", w.Job())
@@ -111,7 +111,7 @@ func TestWatcherEndsWithItsContext(t *testing.T) {
 		go func() { ended <- (&Watcher{OnUpdate: func(*coordpb.JobUpdate) {}}).Watch(ctx, silentJobs{}) }()
 		cancel()
 		if err := <-ended; err == nil {
-			t.Fatal("no error, want that the job is not over")
+			t.Fatal("got no error for an unfinished job")
 		}
 	}
 }

@@ -46,9 +46,9 @@ func TestEarlyStop(t *testing.T) {
 		t.Error("a step alone has exhausted the patience")
 	}
 	mustApply(t, m, evaluation(2, 40), step(1, 3), evaluation(3, 40), step(1, 4), evaluation(4, 10))
-	for _, n := range []*Machine{m, restored(t, m)} { // a new leader decides the same
+	for _, n := range []*Machine{m, restored(t, m)} { // A new leader reaches the same decision.
 		if !n.Exhausted() || n.StoppedEarly() != "" || n.Over() {
-			t.Errorf("exhausted %v, stopped %q, over %v; want the patience exhausted and the end still to come",
+			t.Errorf("exhausted %v, stopped %q, ended %v; want exhausted patience in a running job",
 				n.Exhausted(), n.StoppedEarly(), n.Over())
 		}
 	}

@@ -104,7 +104,7 @@ func steps(last *fsmpb.Entry, earlier ...*fsmpb.Entry) *fsmpb.Entry {
 	return last
 }
 
-// withBlob makes the state of an entry, if it has one, a blob.
+// withBlob converts an entry's state, if any, to a blob reference.
 func withBlob(e *fsmpb.Entry) *fsmpb.Entry {
 	switch b := e.Body.(type) {
 	case *fsmpb.Entry_JobStarted:
@@ -199,7 +199,7 @@ func snapshot(t *testing.T, m *Machine) []byte {
 	return data
 }
 
-// restored is a machine made from m's snapshot. Its own snapshot must be the same.
+// restored restores a machine from m's snapshot and checks that their snapshots are equal.
 func restored(t *testing.T, m *Machine) *Machine {
 	t.Helper()
 	n := New()

@@ -52,7 +52,7 @@ func TestQueue(t *testing.T) {
 	// The next job starts from scratch, but generation numbers keep increasing.
 	mustApply(t, m, cancelled("c", ""), started("b", 1))
 	if m.Step() != 0 || m.Numerics() != "" || len(m.Epochs()) != 0 || m.Over() {
-		t.Errorf("job b starts at step %d with %d epochs, over: %v", m.Step(), len(m.Epochs()), m.Over())
+		t.Errorf("job b starts at step %d with %d epochs, ended: %v", m.Step(), len(m.Epochs()), m.Over())
 	}
 	mustReject(t, m, "the number of an earlier generation", generation(1, 0, "w"), "generation 1 after generation 1")
 	mustApply(t, m, generation(2, 0, "w"), cancelled("b", ""))

@@ -23,11 +23,12 @@ func request(t *testing.T, change func(s *job.Settings)) []byte {
 	return data
 }
 
-// TestCacheLoadsAJobOnce: the leader and the recorder get one job, until another id is asked for.
+// TestCacheLoadsAJobOnce checks that the leader and the recorder share a job until another is
+// requested.
 func TestCacheLoadsAJobOnce(t *testing.T) {
 	c := &job.Cache{Logger: slog.New(slog.DiscardHandler)}
 	if j := c.Loaded(); j != nil {
-		t.Fatalf("job %s is loaded before any was asked for", j.ID)
+		t.Fatalf("job %s was loaded before any request", j.ID)
 	}
 	load := func(id string, request []byte) *job.Job {
 		t.Helper()
@@ -36,7 +37,7 @@ func TestCacheLoadsAJobOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		if j.ID != id || c.Loaded() != j {
-			t.Errorf("asked for %s: got %s, and another is held", id, j.ID)
+			t.Errorf("requested %s: got %s, but a different job is cached", id, j.ID)
 		}
 		return j
 	}
@@ -52,7 +53,7 @@ func TestCacheLoadsAJobOnce(t *testing.T) {
 		t.Error("two ids share a job")
 	}
 	if again := load("a", r); again == first {
-		t.Error("more than one job is held")
+		t.Error("more than one job is cached")
 	}
 }
 
@@ -71,7 +72,7 @@ func TestCacheErrorNamesTheJob(t *testing.T) {
 			t.Errorf("error %v, want one that starts with %q", err, want)
 		}
 		if c.Loaded() != held {
-			t.Errorf("after %q the job before it is gone", want)
+			t.Errorf("%q evicted the previous job", want)
 		}
 	}
 	// A failed load is retried.
@@ -125,7 +126,7 @@ func TestLoadingCanBeAbandoned(t *testing.T) {
 	}
 }
 
-// TestSettingsThatNeedTooMuchMemory: they fail before their state is made.
+// TestSettingsThatNeedTooMuchMemory checks that such settings fail before the state is allocated.
 func TestSettingsThatNeedTooMuchMemory(t *testing.T) {
 	s := jobtest.Settings()
 	j, err := job.Load(s, slog.New(slog.DiscardHandler))

@@ -60,7 +60,7 @@ func TestCustomTask(t *testing.T) {
 	}
 	other, err := load(`"a", {data = "b", name = "c"}`, "train.csv", "text,is\nx,a\ny,b\n", "val.csv", "text,is\nz,a\n")
 	if err != nil || other.Spec.TaskConfigs == csv.Spec.TaskConfigs {
-		t.Errorf("another description has the digest %s, error %v", other.Spec.TaskConfigs, err)
+		t.Errorf("a different task config has digest %s, error %v", other.Spec.TaskConfigs, err)
 	}
 
 	// An unreadable split is not treated as missing.

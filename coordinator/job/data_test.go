@@ -81,7 +81,7 @@ func TestMixtureSettings(t *testing.T) {
 	one := jobtest.Load(t, func(s *job.Settings) { s.Task = "rte" })
 	if one.Spec.Mixture != "" || one.Spec.TrainDigest == two.Spec.TrainDigest ||
 		strings.Contains(one.Eval.All()[0].ID, ":") {
-		t.Error("a single task is taken for a mixture")
+		t.Error("a single task is treated as a mixture")
 	}
 	equal := jobtest.Load(t, func(s *job.Settings) { s.Task, s.Mixture = "cb,rte", "equal" })
 	if equal.Spec.Mixture != "equal" || equal.Spec.MixtureLimit != 0 {

@@ -7,8 +7,8 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// TestFewShotDrawsAreTheSameForAllMethods: at one seed and size every method trains on the same
-// examples, in the same batches; another seed draws others.
+// TestFewShotDrawsAreTheSameForAllMethods checks that the sampled examples and batches depend on
+// the seed and size, but not on the method.
 func TestFewShotDrawsAreTheSameForAllMethods(t *testing.T) {
 	for _, task := range []string{"cb", "record"} {
 		seen := map[string]string{}

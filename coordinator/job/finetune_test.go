@@ -65,14 +65,14 @@ func TestFineTuningCommitsRarely(t *testing.T) {
 		{100, job.InlineState, 100},
 	} {
 		if got := j.Spec.CommitInterval(c.every, c.inline); got != c.want {
-			t.Errorf("with %d asked for and %d bytes inline, commits every %d steps, want %d",
+			t.Errorf("requested interval %d, %d bytes inline: commits every %d steps, want %d",
 				c.every, c.inline, got, c.want)
 		}
 	}
 	prompts := j.Spec
 	prompts.Method = "respt"
 	if got := prompts.CommitInterval(1, 64<<20); got != 1 {
-		t.Errorf("a prompt's state is committed every %d steps, want the 1 that was asked for", got)
+		t.Errorf("a prompt's state is committed every %d steps, want the requested 1", got)
 	}
 }
 

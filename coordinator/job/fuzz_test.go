@@ -33,10 +33,10 @@ func FuzzParseRequest(f *testing.F) {
 		}
 		again, err := s.Request()
 		if err != nil {
-			t.Fatalf("%s is taken as %+v, which is out of range: %v", data, s, err)
+			t.Fatalf("%s parses as %+v, which is out of range: %v", data, s, err)
 		}
 		if back, err := job.ParseRequest(again); err != nil || !reflect.DeepEqual(back, s) {
-			t.Errorf("%s is taken as %+v and comes back as %+v, %v", data, s, back, err)
+			t.Errorf("%s parses as %+v, but round-trips to %+v, %v", data, s, back, err)
 		}
 	})
 }

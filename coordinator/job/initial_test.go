@@ -68,8 +68,8 @@ func TestMethodDefaults(t *testing.T) {
 	}
 }
 
-// TestStartFromVocabulary: every row is a token's embedding, no token twice, other seeds draw
-// others.
+// TestStartFromVocabulary checks that rows are the embeddings of distinct tokens that depend on the
+// seed.
 func TestStartFromVocabulary(t *testing.T) {
 	row := embeddingOf(t)
 	drawn := map[uint64][]int{}
@@ -83,13 +83,13 @@ func TestStartFromVocabulary(t *testing.T) {
 				}
 			}
 			if id < 0 || slices.Contains(drawn[seed], id) {
-				t.Fatalf("seed %d: row %d is token %d, want one that no other row is", seed, i, id)
+				t.Fatalf("seed %d: row %d is token %d, want a distinct token", seed, i, id)
 			}
 			drawn[seed] = append(drawn[seed], id)
 		}
 	}
 	if slices.Equal(drawn[1], drawn[2]) {
-		t.Error("two seeds draw the same tokens")
+		t.Error("two seeds sample the same tokens")
 	}
 	// More rows than tokens: with replacement.
 	j := load(t, func(s *job.Settings) { s.Method, s.PromptLength = "pt", 500 })
@@ -110,7 +110,7 @@ func TestStartFromText(t *testing.T) {
 	}
 	short := params(t, func(s *job.Settings) { s.Method, s.InitText, s.PromptLength = "pt", "abc", 2 })
 	if !slices.Equal(short, want[:2*dim]) {
-		t.Error("a text longer than the prompt is not cut")
+		t.Error("a text longer than the prompt is not truncated")
 	}
 	// Three different rows have rank 3, so that a bottleneck of 10 holds them.
 	j := load(t, func(s *job.Settings) { s.InitText = "abc" })

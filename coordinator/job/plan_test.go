@@ -63,7 +63,7 @@ func TestPlanIsPureAndCoversEachEpochOnce(t *testing.T) {
 		}
 		for id, times := range seen {
 			if times != 1 {
-				t.Errorf("epoch %d: example %s comes %d times", epoch, id, times)
+				t.Errorf("epoch %d: example %s occurs %d times", epoch, id, times)
 			}
 		}
 		if len(seen) != n {

@@ -40,7 +40,7 @@ func (r *reader) Send(m *coordpb.ModelChunk) error {
 	}
 }
 
-// fetch begins to fetch; the error of the call goes to the channel.
+// fetch starts a download and sends its error to the channel.
 func fetch(ctx context.Context, s *Server, m *coordpb.FetchModel) (*reader, <-chan error) {
 	r := &reader{ctx: ctx, pieces: make(chan *coordpb.ModelChunk)}
 	ended := make(chan error, 1)
@@ -67,7 +67,7 @@ func TestFilesArriveFromAnyOffset(t *testing.T) {
 		}
 		if len(f.Content) > 0 {
 			if !bytes.Equal(f.Content, want) {
-				t.Errorf("%s has other bytes", f.Name)
+				t.Errorf("%s has different content", f.Name)
 			}
 			continue
 		}
@@ -164,5 +164,5 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 			return
 		}
 	}
-	t.Error("a worker gets nothing while others do not read")
+	t.Error("stalled downloads block another worker")
 }

@@ -19,13 +19,13 @@ func TestStepsReadsPartsOfMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	if list, err := Steps(file, 0, 10, 5); err != nil || list != nil {
-		t.Fatalf("of a file in place of the directory %v, %v, want nothing", list, err)
+		t.Fatalf("a file instead of the directory: got %v, %v, want no result", list, err)
 	}
 	var text strings.Builder
 	var all []int64
 	for step := int64(1); step <= 5000; step++ {
 		if step%97 == 0 {
-			continue // a replica that was away lacks lines
+			continue // A replica that was offline is missing lines.
 		}
 		l := StepLine{Step: step, Loss: 1 / float64(step)}
 		if step%50 == 0 {

@@ -36,20 +36,20 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// expect checks which of the files are there, as they were.
+	// expect checks which files are present and unchanged.
 	expect := func(when string, is func(name string) bool) {
 		t.Helper()
 		for name, text := range files {
 			data, err := os.ReadFile(filepath.Join(o.Dir, filepath.FromSlash(name)))
 			if complete := err == nil && string(data) == text; complete != is(name) {
-				t.Errorf("%s: %s is there as it was: %v, want %v", when, name, complete, !complete)
+				t.Errorf("%s: %s is unchanged: %v, want %v", when, name, complete, !complete)
 			}
 		}
 	}
 
 	_, err := openWriter(o, j, "b", 1)
 	if err == nil || !strings.Contains(err.Error(), "(a, task cb, finished at step 1)") {
-		t.Errorf("another job: %v, want that the first one is named", err)
+		t.Errorf("different job: got %v, want an error that names the first job", err)
 	}
 	expect("another job", func(string) bool { return true })
 
@@ -72,7 +72,7 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 	}
 	defer w.close()
 	if w.last != 0 {
-		t.Errorf("%d steps of the job before are taken for the new one's", w.last)
+		t.Errorf("%d steps of the previous job were attributed to the new one", w.last)
 	}
 	// job.json is the recorder's next file.
 	expect("written over", func(name string) bool { return name == "notes.tmp" || name == "job.json" })

@@ -34,7 +34,7 @@ func TestMetricsFileFollowsTheLog(t *testing.T) {
 	}
 	line := func(step string) string { return `{"step":` + step + `,"loss":1}` + "\n" }
 	for name, c := range map[string]struct {
-		file      string   // what an earlier process has left
+		file      string   // This is the content left by an earlier process.
 		committed ids.Step // the last committed step
 		recent    []fsm.StepRecord
 		want      string

@@ -52,7 +52,7 @@ func TestAcknowledgeApplied(t *testing.T) {
 		if got != c.want || (data.Len() == 0) != c.want {
 			t.Errorf("%s: acknowledged %v with %d bytes unread, want %v", c.name, got, data.Len(), c.want)
 		} else if got && !(<-responses).Response.(*raft.InstallSnapshotResponse).Success {
-			t.Errorf("%s: the leader hears of a failure", c.name)
+			t.Errorf("%s: a failure was reported to the leader", c.name)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func (s *replicaSet) dial(ctx context.Context, addr string) (net.Conn, error) {
 	at := s.listeners[addr]
 	s.mu.Unlock()
 	if at == "" {
-		return nil, fmt.Errorf("nobody listens on %s", addr)
+		return nil, fmt.Errorf("no listener on %s", addr)
 	}
 	return new(net.Dialer).DialContext(ctx, "tcp", at)
 }
@@ -116,7 +116,7 @@ func (s *replicaSet) wipe(ids ...string) {
 	}
 }
 
-// leader waits until one of the replicas leads and has applied its log.
+// leader waits for a leader that has applied its log.
 func (s *replicaSet) leader() (leader *replica.Node) {
 	s.t.Helper()
 	eventually(s.t, "one replica leads", func() bool {
@@ -182,7 +182,7 @@ func (s *replicaSet) mustWait(id string, words ...string) {
 	eventually(s.t, id+" says whom it waits for", func() bool { return s.open[id].Waiting() != "" })
 	for _, w := range words {
 		if got := s.open[id].Waiting(); !strings.Contains(got, w) {
-			s.t.Errorf("%s says %q, want %q in it", id, got, w)
+			s.t.Errorf("%s reports %q, want substring %q", id, got, w)
 		}
 	}
 }

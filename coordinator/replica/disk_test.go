@@ -116,7 +116,7 @@ func TestFlippedBitInAnEntryNamesIt(t *testing.T) {
 	}
 	_, err = open(dir)
 	if !errors.Is(err, replica.ErrCorrupt) {
-		t.Fatalf("error %v, want one about damage", err)
+		t.Fatalf("error %v, want a corruption error", err)
 	}
 	for _, want := range []string{path, "entry 1"} {
 		if !strings.Contains(err.Error(), want) {
@@ -137,7 +137,7 @@ func TestTruncatedLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := open(dir); err == nil || !strings.Contains(err.Error(), path) {
-			t.Errorf("log cut to %d bytes: error %v, want one that names the file", size, err)
+			t.Errorf("log truncated to %d bytes: error %v, want one that names the file", size, err)
 		}
 	}
 }
@@ -161,27 +161,28 @@ func TestLogTruncatedAnywhere(t *testing.T) {
 		n, err := open(dir)
 		if err != nil {
 			if !strings.Contains(err.Error(), path) {
-				t.Errorf("log cut to %d of %d bytes: error %v, want one that names the file", size, len(whole), err)
+				t.Errorf("log truncated to %d of %d bytes: error %v, want one that names the file",
+					size, len(whole), err)
 			}
 			refused++
 			continue
 		}
 		replicatest.AwaitLeadership(t, n)
 		if got := n.Status().Step; got != 10 {
-			t.Errorf("log cut to %d of %d bytes: step %d, want 10 or an error", size, len(whole), got)
+			t.Errorf("log truncated to %d of %d bytes: step %d, want 10 or an error", size, len(whole), got)
 		}
 		if err := n.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if refused == 0 {
-		t.Error("no cut was found")
+		t.Error("no truncation was detected")
 	}
 	t.Logf("%d of %d cuts refused", refused, cuts)
 }
 
 func TestCorruptSnapshot(t *testing.T) {
-	for name, damage := range map[string]func([]byte) []byte{
+	for name, corrupt := range map[string]func([]byte) []byte{
 		"flipped":   func(b []byte) []byte { b[len(b)/2] ^= 1; return b },
 		"truncated": func(b []byte) []byte { return b[:len(b)/2] },
 		"metadata":  func(b []byte) []byte { return bytes.Replace(b, []byte(`"Index":`), []byte(`"Index":1`), 1) },
@@ -203,20 +204,20 @@ func TestCorruptSnapshot(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if err := os.WriteFile(path, damage(data), 0o600); err != nil {
+				if err := os.WriteFile(path, corrupt(data), 0o600); err != nil {
 					t.Fatal(err)
 				}
 			}
 			newest := files[len(files)-1]
 			if _, err := open(dir); !errors.Is(err, replica.ErrCorrupt) || !strings.Contains(err.Error(), newest) {
-				t.Errorf("error %v, want one about damage that names %s", err, newest)
+				t.Errorf("error %v, want a corruption error that names %s", err, newest)
 			}
 		})
 	}
 }
 
-// TestUnreadableCommittedEntryStopsTheReplica: a replica that cannot apply an entry which the
-// others apply stops, because it would hold another state.
+// TestUnreadableCommittedEntryStopsTheReplica checks that a replica stops, instead of diverging, if
+// it cannot apply a committed entry.
 func TestUnreadableCommittedEntryStopsTheReplica(t *testing.T) {
 	n := replicatest.OpenLeader(t, t.TempDir())
 	defer n.Stop()
@@ -230,7 +231,7 @@ func TestUnreadableCommittedEntryStopsTheReplica(t *testing.T) {
 			t.Errorf("replica ends with %v", err)
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("the replica goes on")
+		t.Fatal("the replica is still running")
 	}
 	if err := n.Propose(replicatest.Steps(1, 1, 4)[0]).Wait(); err == nil {
 		t.Error("a step was applied after an entry that could not be")
@@ -261,9 +262,9 @@ func TestFailedWriteStopsTheReplica(t *testing.T) {
 			}
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("the replica goes on")
+		t.Fatal("the replica is still running")
 	}
 	if err := n.StoreLog(&raft.Log{Index: 99}); err == nil {
-		t.Error("a later write was taken")
+		t.Error("a later write was accepted")
 	}
 }

@@ -14,7 +14,7 @@ var ErrCorrupt = errCorrupt
 
 const (
 	SnapshotExt = snapshotExt
-	Greeting    = handshakeMagic
+	Handshake   = handshakeMagic
 )
 
 // ApplyRaw puts data into the log as it is.

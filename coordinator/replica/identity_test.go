@@ -118,7 +118,7 @@ func TestLogOfAnotherCluster(t *testing.T) {
 			}
 		}
 	case <-time.After(time.Minute):
-		t.Error("a replica with the log of another cluster goes on")
+		t.Error("a replica with another cluster's log is still running")
 	}
 	s.stop("c")
 	s.mustHave(5)

@@ -58,12 +58,12 @@ func eventually(t *testing.T, what string, condition func() bool) {
 func TestRemovedLeaderAnswers(t *testing.T) {
 	t.Parallel()
 	for !removeLeader(t) {
-		t.Log("the leader was deposed before its removal; again with other replicas")
+		t.Log("the leader was deposed before its removal; retrying with new replicas")
 	}
 }
 
-// removeLeader reports false if the leader was deposed before it was removed, as happens on a
-// machine that is busy with other things.
+// removeLeader reports false if the leader was deposed before its removal, which can happen under
+// load.
 func removeLeader(t *testing.T) bool {
 	nodes := openThree(t)
 	var leader *replica.Node
@@ -88,7 +88,8 @@ func removeLeader(t *testing.T) bool {
 			helloResponse(leader.Propose(e).Wait)
 		}
 		helloResponse(func() (err error) {
-			for err = replica.ErrNoMajority; errors.Is(err, replica.ErrNoMajority); { // as a busy machine may seem
+			// This simulates an overloaded machine.
+			for err = replica.ErrNoMajority; errors.Is(err, replica.ErrNoMajority); {
 				err = leader.Remove(t.Context(), leader.ID())
 			}
 			return err
@@ -115,7 +116,7 @@ func removeLeader(t *testing.T) bool {
 			if n != leader && n.IsLeader() && n.Barrier() == nil {
 				members, err := n.Members()
 				if err != nil || len(members) != 2 || n.Stopped() {
-					t.Fatalf("replicas are %v (%v), want two that go on", members, err)
+					t.Fatalf("replicas are %v (%v), want two remaining", members, err)
 				}
 				return true
 			}

@@ -34,7 +34,7 @@ func TestInvalidHandshake(t *testing.T) {
 	for name, say := range map[string]struct{ sent, helloResponse string }{
 		"web":     {"GET / HTTP/1.1\r\n\r\n", ""},
 		"newer":   {"dptraft\x09", "the peer uses protocol 9"},
-		"garbage": {replica.Greeting + strings.Repeat("\xff", 4096), ""},
+		"garbage": {replica.Handshake + strings.Repeat("\xff", 4096), ""},
 	} {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {

@@ -82,6 +82,6 @@ func TestFailedSnapshotEndsReplica(t *testing.T) {
 	store := &supersedingSnapshots{fail: func(err error) { ended = err }}
 	err := (&supersedingSink{SnapshotSink: fullSink{}, store: store}).Close()
 	if !errors.Is(err, syscall.ENOSPC) || !errors.Is(ended, syscall.ENOSPC) {
-		t.Errorf("raft hears %v and the replica ends with %v, want the full disk in both", err, ended)
+		t.Errorf("raft received %v and the replica exited with %v, want a disk-full error in both", err, ended)
 	}
 }

@@ -33,7 +33,7 @@ func FuzzParse(f *testing.F) {
 		}
 		if size < 0 || size > int64(len(data)) || bytes.IndexByte(data[size:], '\n') >= 0 ||
 			len(list) != bytes.Count(data[:size], []byte{'\n'}) {
-			t.Fatalf("%d results in the first %d of %d bytes, want one in every whole line", len(list), size, len(data))
+			t.Fatalf("%d results in the first %d of %d bytes, want one per complete line", len(list), size, len(data))
 		}
 		var again []byte
 		for _, x := range list {
@@ -45,7 +45,7 @@ func FuzzParse(f *testing.F) {
 		}
 		back, _, err := parse("results.jsonl", again)
 		if err != nil || len(list) > 0 && !reflect.DeepEqual(back, list) {
-			t.Errorf("results %+v come back as %+v, %v", list, back, err)
+			t.Errorf("round trip of %+v: got %+v, %v", list, back, err)
 		}
 	})
 }

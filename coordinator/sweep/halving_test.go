@@ -120,7 +120,7 @@ func TestHalving(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := mustRead(t, cut, g.Total()); !slices.Equal(sortedKeys(got), sortedKeys(list)) {
-		t.Errorf("cut back: results %q, want %q", sortedKeys(got), sortedKeys(list))
+		t.Errorf("after truncation: results %q, want %q", sortedKeys(got), sortedKeys(list))
 	}
 }
 

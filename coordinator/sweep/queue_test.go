@@ -87,7 +87,7 @@ func (q *stoppedQueue) List(ctx context.Context, names []string) ([]*coordpb.Job
 	return q.fakeQueue.List(ctx, names)
 }
 
-// runSweep runs what the results in dir lack, and returns the runner's error.
+// runSweep runs the jobs that have no result in dir, and returns the runner's error.
 func runSweep(t *testing.T, jobs Jobs, g Grid, prefix, dir string) error {
 	t.Helper()
 	results, err := Open(dir)

@@ -189,12 +189,12 @@ func TestResultsAfterAKill(t *testing.T) {
 		}
 		out, err := Open(dir)
 		if err != nil {
-			t.Fatalf("cut at %d: %v", cut, err)
+			t.Fatalf("truncated at %d: %v", cut, err)
 		}
 		kept := strings.Count(string(whole[:cut]), "\n")
 		for seed := range uint64(3) {
 			if got := out.Has(resultWith(seed).Run); got != (int(seed) < kept) {
-				t.Errorf("cut at %d: run %d has a result: %v", cut, seed, got)
+				t.Errorf("truncated at %d: run %d has a result: %v", cut, seed, got)
 			}
 			if int(seed) >= kept {
 				if err := out.Add(resultWith(seed)); err != nil {
@@ -205,7 +205,7 @@ func TestResultsAfterAKill(t *testing.T) {
 		out.Close()
 		again, err := os.ReadFile(filepath.Join(dir, File))
 		if err != nil || string(again) != string(whole) {
-			t.Errorf("cut at %d and added again: %d bytes (%v), want the %d of the undisturbed file",
+			t.Errorf("truncated at %d and appended: %d bytes (%v), want the original %d",
 				cut, len(again), err, len(whole))
 		}
 	}

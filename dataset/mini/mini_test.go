@@ -108,7 +108,7 @@ func checkBalance(t *testing.T, s *dataset.Split) {
 		least, most = min(least, n), max(most, n)
 	}
 	if s.Task.Name() != "record" && (most-least > 1 || len(count) < 2) {
-		t.Errorf("%s %s has %v examples by label, want even numbers", s.Task, s.Name, count)
+		t.Errorf("%s %s has %v examples by label, want balanced counts", s.Task, s.Name, count)
 	}
 }
 
@@ -194,10 +194,10 @@ func TestOffsets(t *testing.T) {
 				}
 				for _, a := range q.Answers {
 					if got := l.Passage.Text[a.Start : a.End+1]; got != a.Text {
-						t.Errorf("answer is %q where %q is said to be", got, a.Text)
+						t.Errorf("answer span contains %q, want %q", got, a.Text)
 					}
 					if !slices.Contains(l.Passage.Entities, struct{ Start, End int }{a.Start, a.End}) {
-						t.Errorf("answer %v of %q is no entity", a, q.Query)
+						t.Errorf("answer %v of %q is not an entity", a, q.Query)
 					}
 				}
 			}

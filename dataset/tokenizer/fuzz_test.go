@@ -69,7 +69,7 @@ func FuzzEncode(f *testing.F) {
 		// Every byte that is not a special token or white space beside one is kept.
 		bytes := NewByteLevel(0)
 		if ids := bytes.Encode(text); utf8.ValidString(text) && len(ids) == len(text) && bytes.Decode(ids) != text {
-			t.Errorf("byte level: %q came back as %q", text, bytes.Decode(ids))
+			t.Errorf("byte-level round trip of %q: got %q", text, bytes.Decode(ids))
 		}
 	})
 }

@@ -127,7 +127,8 @@ func TestGoldens(t *testing.T) {
 	})
 }
 
-// TestFormatsAgree: a model and the tokenizer.json made from it are one tokenizer.
+// TestFormatsAgree checks that a SentencePiece model and its tokenizer.json conversion are
+// equivalent.
 func TestFormatsAgree(t *testing.T) {
 	a, b := openFile(t, "testdata/small.model"), openFile(t, "testdata/small.tokenizer.json")
 	if a.Digest() != b.Digest() {

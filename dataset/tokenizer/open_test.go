@@ -195,7 +195,7 @@ func TestCharsmapBounds(t *testing.T) {
 		}
 	}
 	if refused == 0 {
-		t.Error("no damage was refused")
+		t.Error("no corruption was detected")
 	}
 }
 

@@ -31,7 +31,7 @@ func TestConcurrent(t *testing.T) {
 	wg.Wait()
 }
 
-// TestAllocations: an Encode allocates its result and nothing per token.
+// TestAllocations checks that Encode does not allocate per token.
 func TestAllocations(t *testing.T) {
 	tok := openFile(t, "testdata/small.model")
 	for _, n := range []int{1, 10, 1000} {

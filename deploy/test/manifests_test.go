@@ -33,7 +33,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// images are those that deploy/image makes.
+// images lists the images that deploy/image builds.
 var images = []string{"dpt:portable", "dpt:onednn", "dpt:gpu"}
 
 // shellImage has the tar that kubectl cp needs.
@@ -61,7 +61,7 @@ var newObject = map[string]func() metav1.Object{
 	},
 }
 
-// kustomizations are the folders below deploy that kubectl apply -k takes.
+// kustomizations lists the directories below deploy that kubectl apply -k accepts.
 func kustomizations(t *testing.T) (dirs []string) {
 	t.Helper()
 	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
@@ -84,8 +84,7 @@ func kustomizations(t *testing.T) (dirs []string) {
 	return dirs
 }
 
-// render returns a kustomization's objects as kubectl apply -k makes them. A field that the API
-// does not know is an error.
+// render builds a kustomization as kubectl apply -k does. Unknown fields are errors.
 func render(t *testing.T, dir string) (objects []metav1.Object) {
 	t.Helper()
 	resources, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), dir)
@@ -115,7 +114,7 @@ func render(t *testing.T, dir string) (objects []metav1.Object) {
 	return objects
 }
 
-// podsOf are the templates of the pods that an object makes.
+// podsOf returns an object's pod templates.
 func podsOf(o metav1.Object) (pods []*corev1.PodTemplateSpec) {
 	switch o := o.(type) {
 	case *corev1.Pod:
@@ -179,7 +178,7 @@ func TestManifests(t *testing.T) {
 	}
 }
 
-// servicesOf are the services among the objects, and the names that a JobSet gives to its pods.
+// servicesOf returns the Services among the objects, and the DNS names of JobSet pods.
 func servicesOf(objects []metav1.Object) (services []*corev1.Service) {
 	for _, o := range objects {
 		if s, ok := o.(*corev1.Service); ok {
@@ -243,7 +242,7 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 				if !slices.ContainsFunc(pods.Spec.Containers[0].Ports, func(c corev1.ContainerPort) bool {
 					return p.String() == c.Name || p.String() == strconv.Itoa(int(c.ContainerPort))
 				}) {
-					t.Errorf("%s: found no port %s in %s", o.GetName(), &p, other.GetName())
+					t.Errorf("%s: missing port %s in %s", o.GetName(), &p, other.GetName())
 				}
 			}
 		}
@@ -253,7 +252,7 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 	}
 }
 
-// checkTrainJob checks that the program of the runtime's job node takes the TrainJob's arguments.
+// checkTrainJob checks that the runtime's node program accepts the TrainJob's arguments.
 func checkTrainJob(t *testing.T, o *trainerv1alpha1.TrainJob, objects []metav1.Object) {
 	for _, runtime := range objects {
 		if runtime.GetName() != o.Spec.RuntimeRef.Name {
@@ -271,11 +270,11 @@ func checkTrainJob(t *testing.T, o *trainerv1alpha1.TrainJob, objects []metav1.O
 			return
 		}
 	}
-	t.Errorf("%s: found no runtime %s with a job of the Trainer's", o.Name, o.Spec.RuntimeRef.Name)
+	t.Errorf("%s: no runtime %s with a trainer job", o.Name, o.Spec.RuntimeRef.Name)
 }
 
-// checkContainer checks a container's image, that its program takes the arguments, and that the
-// ports in them are those that the manifests name.
+// checkContainer checks a container's image and arguments, and that the ports in the arguments
+// match the manifests.
 func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services []*corev1.Service) {
 	if c.Image == shellImage {
 		return
@@ -320,8 +319,8 @@ func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services
 	}
 }
 
-// TestCompose: the programs take their arguments in docker-compose.yaml, and the coordinator of the
-// workers is a service with that port.
+// TestCompose checks that the programs accept their arguments in docker-compose.yaml, and that the
+// workers' coordinator address matches a service.
 func TestCompose(t *testing.T) {
 	text, err := os.ReadFile("../docker-compose.yaml")
 	if err != nil {
@@ -353,7 +352,7 @@ func TestCompose(t *testing.T) {
 	}
 }
 
-// programs is a folder with the one program under its three names, as in an image.
+// programs is a directory with the binary under its three names, as in an image.
 var programs = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "dpt-deploy-")
 	if err != nil {

@@ -116,7 +116,7 @@ func TestAuthorityIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := now.Add(100 * time.Hour); !pair.Leaf.NotAfter.Equal(want) {
-		t.Errorf("a leaf asked for longer than its CA is valid until %v, want %v", pair.Leaf.NotAfter, want)
+		t.Errorf("a leaf that would outlive its CA is valid until %v, want %v", pair.Leaf.NotAfter, want)
 	}
 
 	// During a CA rotation, the key determines which CA signs.

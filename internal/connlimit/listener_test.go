@@ -61,7 +61,7 @@ func listen(places int) *Listener {
 func TestEviction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := listen(4)
-		friend, admitted := visit(t, l, "[2001:db8::1]:1")
+		admitted, admitted := visit(t, l, "[2001:db8::1]:1")
 		Admit(admitted.RemoteAddr())
 		alone, _ := visit(t, l, "192.0.2.1:1")
 		var crowd []net.Conn // These addresses share a prefix.
@@ -71,9 +71,9 @@ func TestEviction(t *testing.T) {
 		}
 		for i := range 20 {
 			c, _ := visit(t, l, "[2001:db8::4]:1")
-			if !isOpen(c) || !isOpen(alone) || !isOpen(friend) {
-				t.Fatalf("visit %d: newcomer, lone stranger and friend open: %v, %v, %v, want all",
-					i, isOpen(c), isOpen(alone), isOpen(friend))
+			if !isOpen(c) || !isOpen(alone) || !isOpen(admitted) {
+				t.Fatalf("attempt %d: new, pending and admitted connections open: %v, %v, %v, want all",
+					i, isOpen(c), isOpen(alone), isOpen(admitted))
 			}
 			crowd = append(crowd, c)
 			open := 0
@@ -88,15 +88,15 @@ func TestEviction(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if isOpen(alone) || !isOpen(friend) {
-			t.Error("want that the stranger has to go after a minute, and the friend stays")
+		if isOpen(alone) || !isOpen(admitted) {
+			t.Error("want only the unauthenticated connection closed after a minute")
 		}
 		late, _ := visit(t, l, "192.0.2.1:2")
 		if err := l.Close(); err != nil {
 			t.Error(err)
 		}
-		if isOpen(late) || !isOpen(friend) {
-			t.Error("want that who has said nothing goes with the listener, and the friend stays")
+		if isOpen(late) || !isOpen(admitted) {
+			t.Error("want only the pending connection closed with the listener")
 		}
 	})
 }
@@ -129,7 +129,7 @@ func TestAllowance(t *testing.T) {
 		}()
 		synctest.Wait()
 		if len(got) == 0 || len(got) > handshakeBytes {
-			t.Errorf("%d bytes of a stranger are read, want 1 to %d", len(got), handshakeBytes)
+			t.Errorf("read %d bytes of an unauthenticated connection, want 1 to %d", len(got), handshakeBytes)
 		}
 		Admit(server.RemoteAddr())
 		if err := <-done; err != io.EOF || len(got) != size {

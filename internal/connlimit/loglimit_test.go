@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestCounterLogsEachIntervalOnce: the first refusal is logged at once; those that follow are
-// counted, and logged together once the interval is over.
+// TestCounterLogsEachIntervalOnce checks that the first rejection is logged immediately and that
+// later ones are aggregated per interval.
 func TestCounterLogsEachIntervalOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c LogLimiter

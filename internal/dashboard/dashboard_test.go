@@ -248,7 +248,7 @@ func TestEventsFollowTheLeader(t *testing.T) {
 	var troubles []string
 	for m := range messages(t, serve(t, s)+"/events") {
 		if m.First && len(steps) > 0 {
-			t.Error("the charts begin anew on the same connection")
+			t.Error("the charts were reset without a reconnect")
 		}
 		if _, head, is := strings.Cut(m.Parts["head"], `role="alert">`); is {
 			text, _, _ := strings.Cut(head, "<")
@@ -268,13 +268,13 @@ func TestEventsFollowTheLeader(t *testing.T) {
 		t.Errorf("steps %v, want %v", steps, want)
 	}
 	if want := []string{"replica a stops", "replica a stops"}; !reflect.DeepEqual(troubles, want) {
-		t.Errorf("the page says %q, want %q", troubles, want)
+		t.Errorf("the page shows %q, want %q", troubles, want)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, want := range []struct{ step, event int64 }{{0, 0}, {3, 7}, {4, 7}, {0, 7}} {
 		if got := s.watched[i]; got.AfterStep != want.step || got.EventsAfter != want.event {
-			t.Errorf("call %d asks for %v, want what is after %+v", i, got, want)
+			t.Errorf("call %d requested %v, want the updates after %+v", i, got, want)
 		}
 	}
 }
@@ -300,7 +300,7 @@ func TestEndpoints(t *testing.T) {
 		}
 	}
 	if m := s.steps; m.Job != "a" || m.After != 2 || m.Through != 3_000_000_000 || m.Points != 9 {
-		t.Errorf("asked for %v", m)
+		t.Errorf("unexpected request %v", m)
 	}
 	if r, text := get(t, serve(t, nil)); r.StatusCode != 503 || !strings.Contains(text, "is starting") {
 		t.Errorf("before the coordinator has started: %s", r.Status)

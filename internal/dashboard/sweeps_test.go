@@ -51,24 +51,24 @@ func TestSweepsOfAQueue(t *testing.T) {
 		"Sweep s.t5 2 of 3 runs finished Method cb wic dpt c20 b10 85.00 % 1 2 pt c20 3 " +
 		"Sweep s.t6 1 of 1 run finished Method cb pt c20 70.00 % 4 Cells show"
 	if got := text(html); !strings.HasPrefix(got, want) {
-		t.Errorf("the page says %q, want %q", got, want)
+		t.Errorf("the page shows %q, want %q", got, want)
 	}
 	for _, want := range []string{
 		`title="run 2, seed 2: finished, accuracy 90.0, f1 0.0" href="/?job=id-s.t5-cb-dpt-c20-b10-seed2.2"`,
 		`title="run 3, seed 1: queued"`,
 	} {
 		if !strings.Contains(html, want) {
-			t.Errorf("found no %s in %s", want, html)
+			t.Errorf("missing %s in %s", want, html)
 		}
 	}
 	for range 10 {
 		s.get(&coordpb.JobList{})
 	}
 	if string(s.get(list)) != html || len(s.cache) > 4 {
-		t.Errorf("the same list is shown in another way, or kept among %d", len(s.cache))
+		t.Errorf("the same list was rendered differently, or cached among %d entries", len(s.cache))
 	}
 	if html := (&sweeps{}).get(&coordpb.JobList{Jobs: []*coordpb.Job{run("a", 1)}}); html != "" {
-		t.Errorf("without a sweep there is %q", html)
+		t.Errorf("got %q without a sweep", html)
 	}
 }
 
@@ -95,10 +95,10 @@ func TestSweepOfADirectory(t *testing.T) {
 	d.WatchSweep(dir)
 	html := string(d.sweeps.get(&coordpb.JobList{Jobs: []*coordpb.Job{run("mine."+grid.Runs()[0].Key(), 70)}}))
 	if got := text(html); !strings.Contains(got, "1 of 6 runs finished") || !strings.Contains(got, "70.00 % 1 2 3") {
-		t.Errorf("the page says %q, want one of six runs finished", got)
+		t.Errorf("the page shows %q, want one of six runs finished", got)
 	}
 	if !strings.Contains(html, `src="/figures/scores.svg?`) {
-		t.Errorf("found no figure in %s", html)
+		t.Errorf("missing figure in %s", html)
 	}
 	addr := serveDashboard(t, &d)
 	for path, code := range map[string]int{

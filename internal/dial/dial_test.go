@@ -80,12 +80,12 @@ func TestErrorsNameTheNameAndEachAddress(t *testing.T) {
 	_, err := d.Dial(t.Context(), "peer.test:1")
 	var failed *ConnectError
 	if !errors.As(err, &failed) || len(failed.Attempts) != 2 {
-		t.Fatalf("nobody there: %v, want a ConnectError about two addresses", err)
+		t.Fatalf("closed port: got %v, want a ConnectError about two addresses", err)
 	}
 	const want = "cannot connect to peer.test:1: [::1]:1: "
 	if text := err.Error(); !strings.HasPrefix(text, want) ||
 		!strings.HasSuffix(text, "; 127.0.0.1:1: connect: connection refused") {
-		t.Errorf("nobody there: %v", err)
+		t.Errorf("closed port: got %v", err)
 	}
 	_, err = d.Dial(t.Context(), "other.test:1")
 	var unresolved *ResolveError

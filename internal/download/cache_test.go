@@ -27,7 +27,7 @@ func filler(size int) func(string, func(int64) error) error {
 	}
 }
 
-// entries are the names of the cache's whole entries.
+// entries returns the names of the complete cache entries.
 func (c *Cache) entries(t *testing.T) (names []string) {
 	t.Helper()
 	all, err := os.ReadDir(c.Dir)
@@ -81,7 +81,7 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 	_, err := c.Open(t.Context(), "e", filler(61))
 	if err == nil ||
 		!strings.Contains(err.Error(), "40 bytes are in use, so another 61 bytes would exceed the capacity of 100") {
-		t.Errorf("no room beside what is in use: %v", err)
+		t.Errorf("cache full of entries in use: got %v", err)
 	}
 	a.Close()
 	_, err = c.Open(t.Context(), "e", filler(101))
@@ -104,7 +104,7 @@ func TestCacheFills(t *testing.T) {
 	fill := func(dir string, makeRoom func(int64) error) error {
 		fills++
 		if _, err := os.Stat(filepath.Join(dir, "half")); (err == nil) != (fills == 1) {
-			t.Errorf("fill %d: what was left of the attempt before: %v", fills, err)
+			t.Errorf("fill %d: leftovers of the previous attempt: %v", fills, err)
 		}
 		return filler(10)(dir, makeRoom)
 	}

@@ -78,7 +78,7 @@ func TestFetch(t *testing.T) {
 			o := fast
 			o.Progress = func(n int64) {
 				if n < there {
-					t.Errorf("progress goes from %d back to %d", there, n)
+					t.Errorf("progress decreased from %d to %d", there, n)
 				}
 				there = n
 			}
@@ -93,7 +93,7 @@ func TestFetch(t *testing.T) {
 			// A matching file is kept, and a different one is replaced.
 			before := g.calls.Load()
 			if err := Fetch(t.Context(), path, file, g.open, fast); err != nil || g.calls.Load() != before {
-				t.Errorf("a file that is there: %v after %d calls, want none", err, g.calls.Load()-before)
+				t.Errorf("cached file: %v after %d calls, want none", err, g.calls.Load()-before)
 			}
 			if err := os.WriteFile(path, append(bytes.Clone(data), 'x'), 0o600); err != nil {
 				t.Fatal(err)
@@ -118,7 +118,7 @@ func TestResume(t *testing.T) {
 		t.Fatalf("a stream that breaks off: %v", err)
 	}
 	if err := Fetch(t.Context(), path, fileOf(data), g.open, once); err != nil || g.offset.Load() != 60_000 {
-		t.Fatalf("the next begins at %d (%v), want 60000", g.offset.Load(), err)
+		t.Fatalf("the retry starts at offset %d (%v), want 60000", g.offset.Load(), err)
 	}
 	want(t, path, data)
 

@@ -54,7 +54,7 @@ func TestWriteFileAtomicRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := WriteFileAtomic(sub, nil); err == nil || !strings.HasPrefix(err.Error(), "write "+sub+": ") {
-		t.Errorf("over a directory: error %v", err)
+		t.Errorf("replacing a directory: error %v", err)
 	}
 	onlyFile(t, dir)
 }

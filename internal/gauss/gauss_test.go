@@ -64,7 +64,7 @@ func TestStreamsDiffer(t *testing.T) {
 	first := New(1, "A").next()
 	for _, other := range []*Source{New(2, "A"), New(1, "B"), New(256, "A")} {
 		if other.next() == first {
-			t.Error("two streams start alike")
+			t.Error("two streams start with the same values")
 		}
 	}
 	a, b := make([]float32, 5), make([]float32, 5)

@@ -181,7 +181,7 @@ func TestAccess(t *testing.T) {
 		{"TLS, plain probes", Config{TLS: secure, PlainProbes: true}, "http", remote, client(), 200, 200, 403},
 		{"TLS, user", withTLS, "https", remote, client(user), 200, 200, 200},
 		{"TLS, worker", withTLS, "https", remote, client(worker), 200, 200, 403},
-		{"TLS, nobody", withTLS, "https", remote, client(), 0, 0, 0},
+		{"TLS, no credentials", withTLS, "https", remote, client(), 0, 0, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := open(t, "0.0.0.0:0", c.cfg)
@@ -211,7 +211,7 @@ func outerAddress(t *testing.T) string {
 			return n.IP.String()
 		}
 	}
-	t.Skip("found no address but loopback: nobody can come from elsewhere")
+	t.Skip("this machine has no non-loopback address")
 	return ""
 }
 

@@ -83,12 +83,12 @@ func TestConventions(t *testing.T) {
 		}
 		asked := regexp.MustCompile(`\bdpt_[a-z_]+`).FindAllString(string(text), -1)
 		if len(asked) == 0 {
-			t.Errorf("%s asks for no metrics", name)
+			t.Errorf("%s queries no metrics", name)
 		}
 		for _, metric := range asked {
 			family := regexp.MustCompile("_(bucket|sum|count)$").ReplaceAllString(metric, "")
 			if !slices.Contains(want, family) {
-				t.Errorf("%s asks for %s, want a metric of docs/metrics.md", name, metric)
+				t.Errorf("%s queries %s, want a metric of docs/metrics.md", name, metric)
 			}
 		}
 	}

@@ -164,7 +164,7 @@ func runPlan(t *testing.T, plan Plan, options Options) (rep *Report) {
 	return rep
 }
 
-// madeReferences keeps what references returns. The tests run one after another.
+// madeReferences caches the result of references. The tests run sequentially.
 var madeReferences References
 
 // references returns the reference results of all standalone and queued jobs.

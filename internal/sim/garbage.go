@@ -22,9 +22,9 @@ func (w *world) sendGarbage(f Fault) {
 	addr := addressOf(f.Host, pick(r, ports)).String()
 	const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 	const settings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00" // An empty SETTINGS frame.
-	greeting := fmt.Sprintf("dptraft%c", coordpb.ProtocolVersion)
+	handshake := fmt.Sprintf("dptraft%c", coordpb.ProtocolVersion)
 	data := []byte(pick(r, []string{
-		"", preface, preface + settings, greeting, greeting + "\x00", greeting + "\x02",
+		"", preface, preface + settings, handshake, handshake + "\x00", handshake + "\x02",
 	}))
 	for range 1 + r.IntN(400) {
 		data = append(data, byte(r.Uint32()))

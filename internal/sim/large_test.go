@@ -18,7 +18,7 @@ func TestRingOf64(t *testing.T) {
 	plan := Plan{Seed: 64, Replicas: 3, Workers: workers, CommitEvery: 1, CommitWindow: 1, Faults: []Fault{
 		{At: 750 * ms, For: 300 * ms, Kind: Disconnect, Host: "w1", Other: "w10"},
 		{At: 1150 * ms, For: 400 * ms, Kind: Crash, Host: "w17"},
-		{At: 1500 * ms, For: 700 * ms, Kind: Crash, Host: Leader}, // back before the job can end
+		{At: 1500 * ms, For: 700 * ms, Kind: Crash, Host: Leader}, // It restarts before the job can end.
 		{At: 2850 * ms, For: 2000 * ms, Kind: Hang, Host: "w5"},
 	}}
 	rep := runPlan(t, plan, Options{References: references(t)})
@@ -40,7 +40,7 @@ func TestRingOf64(t *testing.T) {
 		"resumes after step",
 	} {
 		if !strings.Contains(trace, want) {
-			t.Errorf("the faults came at other times than they should: no %q in\n%s", want, trace)
+			t.Errorf("the faults were injected at the wrong times: no %q in\n%s", want, trace)
 		}
 	}
 	t.Logf("%d commits in %v of simulated time, %d processes", rep.Commits, rep.Took, rep.Processes)

@@ -29,7 +29,7 @@ func TestWorkOutlivesTheLeader(t *testing.T) {
 			t.Fatalf("%q\n%s", rep.Violations, trace)
 		}
 		if !strings.Contains(trace, "starts generation 2 of 3 workers") {
-			t.Errorf("no other leader has gone on with all workers:\n%s", trace)
+			t.Errorf("no new leader resumed with all workers:\n%s", trace)
 		}
 		settings := plan.settings()
 		want := settings.Shots * settings.Epochs / settings.MicroBatch

@@ -92,7 +92,7 @@ func TestFailingFirstWrites(t *testing.T) {
 		alone := ReferencePlan(false)
 		alone.FailingWrite = map[string]int{"c1": write}
 		mustPass(t, alone)
-		for _, host := range []string{"c1", "c2"} { // the first one stands for election at once
+		for _, host := range []string{"c1", "c2"} { // The first replica starts an election immediately.
 			three := alone
 			three.Replicas, three.FailingWrite = 3, map[string]int{host: write}
 			three.Faults = []Fault{{At: 2 * time.Second, For: time.Minute, Kind: Crash, Host: "c3"}}

@@ -92,5 +92,5 @@ func TestReplay(t *testing.T) {
 			o.Seed, i, len(a), a[i:min(i+1, len(a))], b[i:min(i+1, len(b))])
 		return true
 	})
-	t.Logf("%d of %d seeds run the same way twice", int(n)-differ, n)
+	t.Logf("%d of %d seeds replay identically", int(n)-differ, n)
 }

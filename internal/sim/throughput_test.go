@@ -158,8 +158,8 @@ func TestThroughputWithASlowWorker(t *testing.T) {
 	}
 }
 
-// A worker whose speed falls to a third while the job runs costs a few steps, not the rest of the
-// job, and it gets its work back when it has recovered.
+// A worker that slows to a third of its speed delays only a few steps, and regains its share of the
+// work when it recovers.
 func TestThroughputAfterASpeedChanges(t *testing.T) {
 	if raceEnabled {
 		t.Skip("long jobs without faults: other tests play the same code under the race detector")

@@ -281,7 +281,7 @@ func FuzzParse(f *testing.F) {
 				t.Fatal(err)
 			}
 			if v, err := ten.Float32(); err == nil && len(v)*int(dtypes[ten.DType].bits) != 8*len(ten.Data) {
-				t.Fatalf("tensor %s: %d numbers from %d bytes", name, len(v), len(ten.Data))
+				t.Fatalf("tensor %s: %d elements from %d bytes", name, len(v), len(ten.Data))
 			}
 			tensors = append(tensors, ten)
 		}

@@ -185,7 +185,7 @@ func archive(t testing.TB, pickle, data string, method uint16) []byte {
 	return b.Bytes()
 }
 
-// FuzzTorchFile: any file gives an error or tensors that can be read.
+// FuzzTorchFile checks that any file yields an error or readable tensors.
 func FuzzTorchFile(f *testing.F) {
 	for _, name := range []string{"state.bin", "protocol4.bin", "evil.bin", "nested.bin", "legacy.bin"} {
 		data, err := os.ReadFile(filepath.Join(torchDir, name))
@@ -206,7 +206,7 @@ func FuzzTorchFile(f *testing.F) {
 	})
 }
 
-// FuzzPickle: any pickle in a whole archive gives an error or tensors that can be read.
+// FuzzPickle checks that any pickle in a valid archive yields an error or readable tensors.
 func FuzzPickle(f *testing.F) {
 	for _, name := range []string{"state.bin", "protocol4.bin", "evil.bin", "nested.bin"} {
 		r, err := zip.OpenReader(filepath.Join(torchDir, name))

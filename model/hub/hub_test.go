@@ -84,7 +84,7 @@ func TestModel(t *testing.T) {
 				t.Errorf("the second time: %s (%v), want %s", again, err, dir)
 			}
 			if asked, _ := h.Since(before); len(asked) > 0 {
-				t.Errorf("the second time asks for %q, want nothing", asked)
+				t.Errorf("the second call requested %q, want no requests", asked)
 			}
 			h.Mu.Lock()
 			h.Commit, h.Files["config.json"] = hubtest.Commit2, []byte("{ }")
@@ -96,7 +96,7 @@ func TestModel(t *testing.T) {
 			asked, _ := h.Since(before)
 			asked = slices.DeleteFunc(asked, func(s string) bool { return !strings.HasPrefix(s, "GET /o") })
 			if len(asked) != 1 {
-				t.Errorf("%q come again, want config.json alone", asked)
+				t.Errorf("%q were downloaded again, want only config.json", asked)
 			}
 			c.Offline, c.Endpoint = true, "http://127.0.0.1:1"
 			for revision, want := range map[string]string{"": newer, hubtest.Commit1: dir} {
@@ -208,7 +208,7 @@ func TestFaults(t *testing.T) {
 			if name == "cut connections" {
 				all, _ := h.Since(0)
 				if last := all[len(all)-1]; !strings.HasSuffix(last, "bytes=150000-") {
-					t.Errorf("the last request is %q, want one for what was missing", last)
+					t.Errorf("the last request is %q, want one for the missing range", last)
 				}
 			}
 		})
@@ -249,24 +249,24 @@ func TestData(t *testing.T) {
 	}
 	asked, _ := h.Since(before)
 	if slices.ContainsFunc(asked, func(s string) bool { return strings.HasPrefix(s, "GET /datasets") }) {
-		t.Errorf("the second time asks for %q, want no file", asked)
+		t.Errorf("the second call requested %q, want no file", asked)
 	}
 	if err := c.Data(t.Context(), r, dir, []string{"wic"}); err == nil || !strings.Contains(err.Error(), "cb, rte") {
-		t.Errorf("a subset that is not there: %v, want the names of those that are", err)
+		t.Errorf("unknown subset: got %v, want a list of the available subsets", err)
 	}
 	// A complete earlier download works offline.
 	c.Offline = true
 	if err := c.Data(t.Context(), r, dir, []string{"cb"}); err != nil {
-		t.Errorf("offline, with all files there: %v", err)
+		t.Errorf("offline with all files cached: %v", err)
 	}
 	if err := c.Data(t.Context(), r, dir, []string{"rte"}); !errors.Is(err, errOffline) {
-		t.Errorf("offline, a subset that was never asked for: %v, want %v", err, errOffline)
+		t.Errorf("offline with an uncached subset: %v, want %v", err, errOffline)
 	}
 	if err := os.Remove(filepath.Join(dir, "cb/validation-00000-of-00001.parquet")); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.Data(t.Context(), r, dir, []string{"cb"}); !errors.Is(err, errOffline) {
-		t.Errorf("offline, with a file that is gone: %v, want %v", err, errOffline)
+		t.Errorf("offline with a deleted file: %v, want %v", err, errOffline)
 	}
 
 	// Download one subset from the Parquet conversion branch.

@@ -59,7 +59,7 @@ func TestPush(t *testing.T) {
 		t.Errorf("the commit is at %s, want %s", at, want)
 	}
 	if told != 5000 {
-		t.Errorf("told of %d bytes, want 5000", told)
+		t.Errorf("progress reported %d bytes, want 5000", told)
 	}
 	if want := slices.Sorted(maps.Keys(files)); !slices.Equal(slices.Sorted(maps.Keys(h.Files)), want) {
 		t.Errorf("the hub has %v, want %v", slices.Sorted(maps.Keys(h.Files)), want)
@@ -85,7 +85,7 @@ func TestPush(t *testing.T) {
 	}
 	h.Files = nil
 	if _, err := c.Push(t.Context(), repo, dir, "none", false); err == nil || !strings.Contains(err.Error(), "403") {
-		t.Errorf("neither a repository nor the right to make one: %v", err)
+		t.Errorf("missing repository and no permission to create it: %v", err)
 	}
 
 	h.Token = "another"

@@ -42,7 +42,7 @@ func TestStateStreaming(t *testing.T) {
 		}
 		var out largest
 		if err := s.Write(&out); err != nil || !bytes.Equal(out.Bytes(), whole) || out.chunk > chunkSize {
-			t.Fatalf("%d parameters: %d bytes in pieces of up to %d (%v), want the %d of the whole in at most %d",
+			t.Fatalf("%d parameters: %d bytes in chunks of up to %d (%v), want %d in chunks of at most %d",
 				n, out.Len(), out.chunk, err, len(whole), chunkSize)
 		}
 		back := numbered(n)
@@ -51,14 +51,14 @@ func TestStateStreaming(t *testing.T) {
 		rest := bytes.NewReader(append(slices.Clone(whole), "rest"...))
 		if err := back.Read(iotest.HalfReader(rest)); err != nil || back.Step != s.Step ||
 			!slices.Equal(back.Params, s.Params) || !slices.Equal(back.M, s.M) || !slices.Equal(back.V, s.V) {
-			t.Errorf("%d parameters do not come back (%v)", n, err)
+			t.Errorf("round trip of %d parameters failed (%v)", n, err)
 		}
 		if rest.Len() != len("rest") {
 			t.Errorf("%d parameters: %d bytes are left to read, want the 4 behind the state", n, rest.Len())
 		}
 		params, err := ReadParams(bytes.NewReader(whole), n)
 		if err != nil || !slices.Equal(params, s.Params) {
-			t.Errorf("%d parameters do not come back alone (%v)", n, err)
+			t.Errorf("round trip of %d parameters without moments failed (%v)", n, err)
 		}
 	}
 }
@@ -124,10 +124,10 @@ func FuzzRead(f *testing.F) {
 			wantErr = io.ErrUnexpectedEOF // The parameter count differs.
 		}
 		if (err == nil) != (wantErr == nil) {
-			t.Fatalf("%x for %d parameters: %v in pieces, %v as a whole", data, n, err, wantErr)
+			t.Fatalf("%x for %d parameters: %v in chunks, %v in one buffer", data, n, err, wantErr)
 		}
 		if err == nil && s.Digest() != whole.Digest() {
-			t.Fatalf("%x for %d parameters gives another state in pieces", data, n)
+			t.Fatalf("%x for %d parameters decodes differently in chunks", data, n)
 		}
 	})
 }

@@ -154,7 +154,7 @@ func parameters(t *testing.T, cfg prompt.Config, values map[string][]float32) []
 	for _, part := range cfg.Tensors() {
 		v, ok := values[part.Name]
 		if !ok || len(v) != part.Size() {
-			t.Fatalf("the prompt's tensor %s has %d numbers, the golden's %d", part.Name, part.Size(), len(v))
+			t.Fatalf("the prompt's tensor %s has %d elements, the golden's %d", part.Name, part.Size(), len(v))
 		}
 		copy(params[part.Offset:], v)
 	}

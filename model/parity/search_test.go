@@ -22,7 +22,7 @@ type searches struct {
 	}
 }
 
-// settings are those of Transformers' GenerationConfig that a search has.
+// settings holds the supported fields of Transformers' GenerationConfig.
 type settings struct {
 	NumBeams      int      `json:"num_beams"`
 	LengthPenalty *float64 `json:"length_penalty"`

@@ -11,8 +11,8 @@ import (
 // variants are the models of testdata/variants: relatives of T5 v1.0 and v1.1.
 var variants = []string{"silu", "umt5", "umt5-head"}
 
-// TestVariants: losses, logits, the prompt's gradient and greedy outputs are those of Transformers,
-// on every engine.
+// TestVariants compares losses, logits, prompt gradients and greedy outputs with Transformers on
+// every engine.
 func TestVariants(t *testing.T) {
 	for _, name := range variants {
 		for _, engine := range model.Engines() {

@@ -92,7 +92,7 @@ func TestWeightGradients(t *testing.T) {
 	}
 }
 
-// TestFineTuning: five steps of clipped AdamW on all weights give PyTorch's results.
+// TestFineTuning compares five steps of clipped AdamW on all weights with PyTorch.
 func TestFineTuning(t *testing.T) {
 	for _, name := range tiny {
 		t.Run(name, func(t *testing.T) {

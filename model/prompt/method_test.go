@@ -11,7 +11,7 @@ func TestRegistry(t *testing.T) {
 	names, titles := map[string]bool{}, map[string]bool{}
 	for _, m := range Methods() {
 		if m.Name == "" || names[m.Name] || m.Title == "" || titles[m.Title] || m.Summary == "" {
-			t.Errorf("method %q: title %q, summary %q, want all of them, and name and title no other method's",
+			t.Errorf("method %q: title %q, summary %q, want all set, with a unique name and title",
 				m.Name, m.Title, m.Summary)
 		}
 		names[m.Name], titles[m.Title] = true, true

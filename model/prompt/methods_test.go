@@ -221,7 +221,7 @@ func TestTrainableParameters(t *testing.T) {
 			Bottleneck: DefaultBottleneck(c.method, c.dim, c.length),
 		}
 		if err := cfg.Validate(); err != nil || cfg.Size() != c.want {
-			t.Errorf("%+v has %d numbers (%v), want %d", cfg, cfg.Size(), err, c.want)
+			t.Errorf("%+v has %d parameters (%v), want %d", cfg, cfg.Size(), err, c.want)
 		}
 	}
 }

@@ -265,7 +265,7 @@ func TestNoGrowth(t *testing.T) {
 func TestConfig(t *testing.T) {
 	cfg := dpt(1024, 10, 100)
 	if cfg.Size() != 11_240 {
-		t.Errorf("T5-Large's prompt has %d numbers, want 11240", cfg.Size())
+		t.Errorf("T5-Large's prompt has %d parameters, want 11240", cfg.Size())
 	}
 	got := fmt.Sprint(cfg.Tensors())
 	if want := "[{A [1024 10] 0} {B [10 100] 10240}]"; got != want {
@@ -300,7 +300,7 @@ func TestInit(t *testing.T) {
 		t.Error("A depends on the size of B")
 	}
 	if slices.Equal(a[:6], a[6:12]) {
-		t.Error("A and B start alike")
+		t.Error("A and B start with the same values")
 	}
 }
 

@@ -131,7 +131,7 @@ func TestParseConfig(t *testing.T) {
 	}
 }
 
-// FuzzParseConfig: any input gives an error or a config that Validate accepts.
+// FuzzParseConfig checks that any input yields an error or a config that Validate accepts.
 func FuzzParseConfig(f *testing.F) {
 	f.Add([]byte(v10Config))
 	f.Add(with(map[string]any{"feed_forward_proj": "gated-gelu", "eos_token_id": []int{1, 2}}))

@@ -51,9 +51,9 @@ func TestMemoryEstimates(t *testing.T) {
 					}
 					peak := eng.PeakElems()
 					if share := float64(peak) / float64(sum); share > 1 || share < minimum {
-						t.Errorf("%s keeps %d numbers, estimated are %d", what, peak, sum)
+						t.Errorf("%s retains %d elements, estimated %d", what, peak, sum)
 					} else {
-						t.Logf("%s keeps %.2f of what is estimated", what, share)
+						t.Logf("%s retains %.2f of the estimate", what, share)
 					}
 				}
 				check("LossGrad", 0.85, func(p Pair) int { return m.plan.pairElems(c, p, true) }, func() error {

@@ -70,7 +70,7 @@ func checkMicroBatches[F portable.Float](t *testing.T, gated bool, opt Options) 
 				round, sizes, losses, wantLosses)
 		}
 		if !slices.Equal(grads, want) {
-			t.Errorf("round %d: micro-batches of %v pairs have other gradients together than alone", round, sizes)
+			t.Errorf("round %d: batching micro-batches of %v pairs changes their gradients", round, sizes)
 		}
 	}
 }

@@ -110,7 +110,7 @@ func TestTrainerDeterminism(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !slices.Equal(grad, first) {
-			t.Error("the gradient has other bits the second time")
+			t.Error("the gradient differs on the second call")
 		}
 	}
 }
@@ -120,18 +120,18 @@ func TestTrainerErrors(t *testing.T) {
 	tr, all := newTrainer[float32](t, 1, cfg, randomWeights{})
 	pairs := oddPairs()
 	if err := tr.LossGrad(pairs, make([]float64, 1), all); err == nil {
-		t.Error("too few losses were taken")
+		t.Error("a short loss buffer was accepted")
 	}
 	if err := tr.LossGrad(pairs, make([]float64, len(pairs)), all[1:]); err == nil {
-		t.Error("too small a gradient was taken")
+		t.Error("a short gradient buffer was accepted")
 	}
 	if err := tr.LossGrad([]Pair{{Source: []int32{99}, Target: []int32{1}}}, make([]float64, 1), all); err == nil {
-		t.Error("an id outside the vocabulary was taken")
+		t.Error("an id outside the vocabulary was accepted")
 	}
 	if err := tr.Set(all[1:]); err == nil {
-		t.Error("too few weights were taken")
+		t.Error("too few weights were accepted")
 	}
 	if _, err := NewTrainer(tr.eng, cfg, true, all[1:]); err == nil {
-		t.Error("a trainer was made of too few weights")
+		t.Error("a trainer was created from too few weights")
 	}
 }

@@ -33,7 +33,7 @@ func TestBenchStep(t *testing.T) {
 	}
 	if !cmdtest.Near(r.ExamplesPerSecond, 3/r.PassSeconds, 1e-9) || r.FastestSeconds > r.PassSeconds ||
 		!cmdtest.Near(r.LimitShare, r.DoneGFLOPs/r.LimitGFLOPs, 1e-9) || r.LimitGFLOPs <= 0 {
-		t.Errorf("numbers do not fit together: %+v", r)
+		t.Errorf("inconsistent report: %+v", r)
 	}
 	if !cmdtest.Near(r.MedianOfFastest, r.DoneGFLOPs/r.FastestGFLOPs, 1e-9) ||
 		!cmdtest.Near(r.FastestShare*r.FastestSeconds, r.MedianOfFastest*r.PassSeconds, 1e-9) ||
@@ -96,7 +96,7 @@ func TestBenchData(t *testing.T) {
 		}
 	}
 	if !short {
-		t.Error("no source is shorter than 90 tokens, so padding shows nothing")
+		t.Error("no source is shorter than 90 tokens, so padding is not exercised")
 	}
 }
 
@@ -111,7 +111,7 @@ func TestBenchLoad(t *testing.T) {
 	}
 	if r.MappingSeconds <= 0 || r.DigestSeconds <= 0 || r.PackingSeconds <= 0 || r.FastestSeconds > r.WholeSeconds ||
 		r.WholeSeconds < r.PackingSeconds {
-		t.Errorf("numbers do not fit together: %+v", r)
+		t.Errorf("inconsistent report: %+v", r)
 	}
 	text := cmdtest.MustRun(t, nil, "bench", "load", "--loads", "1")
 	for _, want := range []string{"mapping", "digest", "packing", "whole", "1 load, medians"} {

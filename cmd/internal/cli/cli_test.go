@@ -110,7 +110,7 @@ func TestAlias(t *testing.T) {
 			t.Errorf("%s: %v, lr %g, Changed(lr) %v, want 0.001, true", args, err, lr, c.Changed("lr"))
 		}
 		if help := c.Help(80); !strings.Contains(help, "rate; also --learning-rate (default") {
-			t.Errorf("the help does not say the second name:\n%s", help)
+			t.Errorf("the help omits the alias:\n%s", help)
 		}
 		err := c.Parse([]string{"--learning_rate", "0"})
 		if err == nil || !strings.Contains(err.Error(), "--lr 0: want more") {
@@ -302,7 +302,7 @@ func TestRunExitCodes(t *testing.T) {
 		{"done", t.Context(), fail(nil), 0, "", ""},
 		{"failed", t.Context(), fail(errors.Join(errors.New("one"), errors.New("two\n  three"))), 1, "",
 			"prog: one; two; three\n"},
-		{"failed for good", t.Context(), fail(fmt.Errorf("job: %w", Permanent(errors.New("no data")))), 3, "",
+		{"permanent failure", t.Context(), fail(fmt.Errorf("job: %w", Permanent(errors.New("no data")))), 3, "",
 			"prog: job: no data\n"},
 		{"wrapped usage", t.Context(), fail(fmt.Errorf("job: %w", &UsageError{Command: "prog sub", Message: "--a 1"})),
 			2, "", "prog sub: job: --a 1 (see prog sub --help)\n"},

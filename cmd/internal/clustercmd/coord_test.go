@@ -38,7 +38,7 @@ func TestCoordAddAndRemove(t *testing.T) {
 		std := cli.IO{Out: io.Discard, Err: &errs}
 		code := cli.Run(t.Context(), cmdtest.Root(), strings.Fields(c.args), std)
 		if code == cli.ExitDone || !strings.Contains(errs.String(), c.says) {
-			t.Errorf("%s: exit %d, says %q; want %q in it", c.args, code, errs.String(), c.says)
+			t.Errorf("%s: exit %d, output %q; want substring %q", c.args, code, errs.String(), c.says)
 		}
 	}
 }

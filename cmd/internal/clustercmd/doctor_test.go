@@ -96,7 +96,7 @@ func TestDoctorWithCoordinator(t *testing.T) {
 		"leader a .*clock matches this machine's", "PROBLEM +the job +is blocked: waiting for 1 worker; start one with",
 	} {
 		if !regexp.MustCompile(want).MatchString(out) {
-			t.Errorf("found no %s in\n%s", want, out)
+			t.Errorf("missing %s in\n%s", want, out)
 		}
 	}
 	if code != cli.ExitFailed || !strings.Contains(errs, "problems") {

@@ -34,7 +34,7 @@ func TestRun(t *testing.T) {
 	}
 	for _, want := range []string{"50 of 4 examples", "4 of 256 examples", "% of the time", "Total:"} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("found no %q in\n%s", want, out.String())
+			t.Errorf("missing %q in\n%s", want, out.String())
 		}
 	}
 

@@ -62,7 +62,7 @@ func TestScoreTruncates(t *testing.T) {
 	scores := cmdtest.JSONLines[score](t, cmdtest.MustRun(t, strings.NewReader(pair), "score", "--data", "-",
 		"--max-source-length", "4", "--max-target-length", "4"))
 	if scores[0] != scores[1] || scores[0].Tokens != 4 {
-		t.Errorf("cut to the same 4 tokens: %v, want equal scores of 4 tokens", scores)
+		t.Errorf("truncated to the same 4 tokens: got %v, want equal scores of 4 tokens", scores)
 	}
 }
 

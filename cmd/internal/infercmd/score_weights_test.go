@@ -11,8 +11,8 @@ import (
 	"github.com/dptune/dpt/model/t5"
 )
 
-// TestScoreWeightGrad: there is a tensor for every weight. The gradient is that of the mean loss,
-// so a file with every line twice has the same gradient.
+// TestScoreWeightGrad checks that every weight has a gradient. The loss is a mean, so duplicating
+// every line must not change it.
 func TestScoreWeightGrad(t *testing.T) {
 	dir := t.TempDir()
 	line := `{"source": "premise: a", "target": "1"}` + "\n" + `{"source": "b", "target": "no"}` + "\n"
@@ -44,7 +44,7 @@ func TestScoreWeightGrad(t *testing.T) {
 				t.Fatal(err)
 			}
 			if values[i], err = tensor.Float32(); err != nil || len(values[i]) != p.Size() {
-				t.Fatalf("%s: %d numbers (%v), want %d", p.Name, len(values[i]), err, p.Size())
+				t.Fatalf("%s: %d elements (%v), want %d", p.Name, len(values[i]), err, p.Size())
 			}
 		}
 		var norm, diff float64

@@ -94,7 +94,7 @@ func TestServeMatchesPredict(t *testing.T) {
 	}
 	stop()
 	if code := <-ended; code != 0 {
-		t.Errorf("asked to stop, it ends with exit code %d: %s", code, log.String())
+		t.Errorf("exit code %d after shutdown: %s", code, log.String())
 	}
 }
 

@@ -71,7 +71,7 @@ func TestStatusOffline(t *testing.T) {
 		out := cmdtest.MustRun(t, nil, append([]string{"status", "--out"}, strings.Fields(test.args)...)...)
 		for _, want := range test.want {
 			if !regexp.MustCompile("(?m)" + want).MatchString(out) {
-				t.Errorf("%s: found no %s in\n%s", test.args, want, out)
+				t.Errorf("%s: missing %s in\n%s", test.args, want, out)
 			}
 		}
 		if test.not != "" && strings.Contains(out, test.not) {
@@ -90,7 +90,7 @@ func TestStatusOffline(t *testing.T) {
 		t.Errorf("as JSON it is %+v", line)
 	}
 	if out := cmdtest.MustRun(t, nil, "describe", "--out", table, "2"); !strings.Contains(out, "f1 81.2") {
-		t.Errorf("describe says\n%s", out)
+		t.Errorf("unexpected output of describe:\n%s", out)
 	}
 	if out := cmdtest.MustRun(t, nil, "logs", "--out", runs, "two"); !strings.Contains(out, "step 2, epoch") ||
 		!strings.Contains(out, "evaluation after step 2: accuracy 70.0") || !strings.Contains(out, "two is stopped") {
@@ -124,11 +124,11 @@ func TestStatusOfLocalRun(t *testing.T) {
 		out := cmdtest.Await(t, "", command, "--out", dir)
 		for _, want := range []string{dir, "running", "start one with dpt-worker --coord " + work} {
 			if !strings.Contains(out, want) {
-				t.Errorf("dpt %s: found no %q in\n%s", command, want, out)
+				t.Errorf("dpt %s: missing %q in\n%s", command, want, out)
 			}
 		}
 	}
 	if out := cmdtest.Await(t, "", "logs", "--out", dir); !strings.Contains(out, "is running") {
-		t.Errorf("dpt logs says\n%s", out)
+		t.Errorf("unexpected output of logs:\n%s", out)
 	}
 }

@@ -55,7 +55,7 @@ func TestTopFitsTheScreen(t *testing.T) {
 	} {
 		next := strings.Index(text[at:], part)
 		if next < 0 {
-			t.Fatalf("found no %q in its place:\n%s", part, text)
+			t.Fatalf("%q is missing or out of order:\n%s", part, text)
 		}
 		at += next
 	}
@@ -64,7 +64,7 @@ func TestTopFitsTheScreen(t *testing.T) {
 		t.Errorf("the first line is %q, want %q", lines[0], v.outage)
 	}
 	if lines := (&topScreen{}).lines(80, 24); len(lines) > 1 {
-		t.Errorf("before the first answer: %q", lines)
+		t.Errorf("before the first response: %q", lines)
 	}
 }
 
@@ -136,7 +136,7 @@ func TestTopOpensAJob(t *testing.T) {
 	text := strings.Join(s.lines(80, 24), "\n")
 	for _, want := range []string{"cb-1  step 4 of 8", "loss 1.0000  █▁", "Id  ", "lr  "} {
 		if !strings.Contains(text, want) {
-			t.Errorf("found no %q in\n%s", want, text)
+			t.Errorf("missing %q in\n%s", want, text)
 		}
 	}
 }

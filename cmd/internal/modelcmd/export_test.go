@@ -23,7 +23,7 @@ func TestExport(t *testing.T) {
 	cmdtest.MustRun(t, nil, "export", "--prompt", file, "--format", "peft", "--out", out, "--base-model", "some/model")
 	checkAdapter(t, out, p, "some/model")
 	if names := listDir(t, filepath.Dir(out)); !slices.Equal(names, []string{"adapter"}) {
-		t.Errorf("beside the adapter: %v, want nothing", names)
+		t.Errorf("unexpected files next to the adapter: %v", names)
 	}
 
 	// An empty directory is accepted. One with files needs --force, and then the other files stay.
@@ -47,12 +47,12 @@ func TestExport(t *testing.T) {
 	again := filepath.Join(dir, "again.safetensors")
 	cmdtest.MustRun(t, nil, "export", "--prompt", file, "--format", "prompt", "--out", again)
 	if !bytes.Equal(testutil.ReadFile(t, again), testutil.ReadFile(t, file)) {
-		t.Error("a prompt exported as it is has other bytes")
+		t.Error("the exported prompt differs from the original")
 	}
 	if code, _, errs := cmdtest.Run(t, nil, "export", "--prompt", file, "--format", "prompt", "--out",
 		again); code != 1 ||
 		!strings.Contains(errs, "choose a new file or pass --force") {
-		t.Errorf("over a file: exit %d, stderr %q, want 1", code, errs)
+		t.Errorf("existing file: exit %d, stderr %q, want 1", code, errs)
 	}
 
 	// PEFT's own file reads as a prompt.
@@ -102,7 +102,7 @@ func checkAdapter(t *testing.T, dir string, p checkpoint.Adapter, base string) {
 		t.Fatal(err)
 	}
 	if !slices.Equal(got.Embeddings, p.Embeddings) {
-		t.Error("the adapter's numbers are not the prompt's")
+		t.Error("the adapter's values differ from the prompt's")
 	}
 }
 

@@ -38,7 +38,7 @@ func TestModelsByName(t *testing.T) {
 	const question = `"Gus knows that Jane sang."`
 	want := cmdtest.MustRun(t, strings.NewReader(question), "predict", "--model", dir)
 	if got := cmdtest.MustRun(t, strings.NewReader(question), "predict", "--model", "o/n"); got != want {
-		t.Errorf("the hub's model answers %q, want %q as the exported one", got, want)
+		t.Errorf("hub model: got %q, want the exported model's %q", got, want)
 	}
 	snapshot := filepath.Join(home, "hub", "models--o--n", "snapshots", hubtest.Commit1)
 	if got := cmdtest.MustRun(t, nil, "model", "get", "o/n"); got != snapshot+"\n" {
@@ -61,12 +61,12 @@ func TestModelsByName(t *testing.T) {
 	t.Setenv("HF_HUB_OFFLINE", "1")
 	for _, model := range []string{"o/n", snapshot, filepath.Dir(filepath.Dir(snapshot))} {
 		if got := cmdtest.MustRun(t, strings.NewReader(question), "predict", "--model", model); got != want {
-			t.Errorf("offline, %s answers %q, want %q", model, got, want)
+			t.Errorf("offline %s: got %q, want %q", model, got, want)
 		}
 	}
 	code, _, errs = cmdtest.Run(t, strings.NewReader(question), "predict", "--model", "o/other")
 	if code != 1 || !strings.Contains(errs, "o/other is not in the cache") {
-		t.Errorf("offline, a model that is not there: exit %d, stderr %q", code, errs)
+		t.Errorf("offline with an uncached model: exit %d, stderr %q", code, errs)
 	}
 	m, err := checkpoint.OpenModel(snapshot)
 	if err != nil {

@@ -73,7 +73,7 @@ func TestBarExplainsWaits(t *testing.T) {
 		b := NewBar(&out)
 		b.Show(&coordpb.JobUpdate{Job: &coordpb.Job{Id: "1"}, Cluster: &coordpb.Cluster{Waiting: awaited}})
 		if strings.Contains(out.String(), awaited+"\n") {
-			t.Errorf("said at once: %q", &out)
+			t.Errorf("logged before the interval elapsed: %q", &out)
 		}
 		for range 10 {
 			time.Sleep(time.Second)
@@ -81,7 +81,7 @@ func TestBarExplainsWaits(t *testing.T) {
 		}
 		b.Stop()
 		if n := strings.Count(out.String(), awaited+"\n"); n != 2 { // The second match is the bar itself.
-			t.Errorf("said %d times, want once and at the end: %q", n, &out)
+			t.Errorf("logged %d times, want once during the transfer and once at the end: %q", n, &out)
 		}
 	})
 }

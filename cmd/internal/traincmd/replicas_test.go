@@ -31,10 +31,10 @@ func TestListenForReplicas(t *testing.T) {
 	why := errors.New("stopped")
 	time.AfterFunc(50*time.Millisecond, func() { stop(why) })
 	if _, err := listenForReplicas(ctx, "a..b:0", logger); err != why {
-		t.Errorf("a name that does not resolve: %v, want that it waits until it is stopped", err)
+		t.Errorf("unresolvable name: got %v, want retries until canceled", err)
 	}
 	if !strings.Contains(log.String(), "lookup a..b: no such host") {
-		t.Errorf("the log says nothing of the name: %s", &log)
+		t.Errorf("the log omits the name: %s", &log)
 	}
 }
 

@@ -24,7 +24,7 @@ func TestSampled(t *testing.T) {
 			for i := range micros {
 				a := Sampled(42, step, i, fraction)
 				if a != Sampled(42, step, i, fraction) {
-					t.Fatal("another answer at the second call")
+					t.Fatal("the second call returned a different result")
 				}
 				if a {
 					n++
@@ -78,7 +78,7 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-// Outputs that no model can give for the examples are refused.
+// Outputs that are impossible for the examples are rejected.
 func TestOutputsAreChecked(t *testing.T) {
 	j := jobtest.Load(t, func(*job.Settings) {})
 	examples := []*coordpb.Example{{Target: []int32{5, 6, 1}}, {}}
@@ -90,7 +90,7 @@ func TestOutputsAreChecked(t *testing.T) {
 		t.Error(err)
 	}
 	if err := CheckOutputs(j, examples, winner()[:1]); err == nil {
-		t.Error("an output too few is taken")
+		t.Error("too few outputs were accepted")
 	}
 	for i, spoil := range []func(o *coordpb.Output){
 		func(o *coordpb.Output) { o.LossSum = math.NaN() },
@@ -105,7 +105,7 @@ func TestOutputsAreChecked(t *testing.T) {
 			outputs := winner()
 			spoil(outputs[0])
 			if err := CheckOutputs(j, examples, outputs); err == nil {
-				t.Errorf("%v is taken", outputs[0])
+				t.Errorf("%v was accepted", outputs[0])
 			}
 		})
 	}

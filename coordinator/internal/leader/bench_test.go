@@ -79,14 +79,14 @@ func (f *fleet) nextPlans() []*coordpb.Plan {
 	return plans
 }
 
-// reportLatency reports the median and the 99th percentile of the times that commits took.
+// reportLatency reports the median and the 99th percentile of the commit latency.
 func reportLatency(b *testing.B, took []time.Duration) {
 	slices.Sort(took)
 	b.ReportMetric(took[len(took)/2].Seconds()*1e3, "p50-ms")
 	b.ReportMetric(took[len(took)*99/100].Seconds()*1e3, "p99-ms")
 }
 
-// benchNodes starts replicas and returns the one that leads. stateSize is that of replica.Open.
+// benchNodes starts replicas and returns the leader. stateSize is passed to replica.Open.
 func benchNodes(b *testing.B, replicas, stateSize int) *replica.Node {
 	b.Helper()
 	if replicas == 1 {

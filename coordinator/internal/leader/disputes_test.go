@@ -36,7 +36,7 @@ func TestMinorityIsEvicted(t *testing.T) {
 			}
 			if len(f.ended) != 1 || !strings.Contains(f.ended[0].Error(), "worker "+faulty.ID+" (") ||
 				!strings.Contains(f.ended[0].Error(), "2 of 3 workers") {
-				t.Errorf("sessions ended with %v, want that of %s to", f.ended, faulty)
+				t.Errorf("sessions ended with %v, want %s to be disconnected", f.ended, faulty)
 			}
 			if f.leader.committedStep() != 0 || f.leader.inFlight != 0 || f.leader.failed != nil {
 				t.Errorf("step %d is committed, %d proposals, failed: %v",
@@ -60,7 +60,7 @@ func TestUnassignedClaimsAreRejected(t *testing.T) {
 		}}})
 	}
 	generation := f.leader.run.gen.number
-	for i := workers; i < workers+2; i++ { // welcomed, and never ready
+	for i := workers; i < workers+2; i++ { // This worker connects but never becomes ready.
 		f.connect(i, &coordpb.Ready{JobId: "another job", Engine: "e", Numerics: "n"})
 		claim(f.sessions[i], f.step+100, 0, 1<<40)
 		claim(f.sessions[i], f.step, 0, uint64(generation))
@@ -107,7 +107,7 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 			}}})
 			r := f.report(p)
 			for _, mb := range pending {
-				// In the first round it is wrong about one, and then about others too.
+				// The worker corrupts one micro-batch in the first round, and more in later rounds.
 				wrong := w == faulty && (round > 0 || mb == slices.MaxFunc(pending, compareIndexes))
 				digest := ids.Sum(fmt.Append(nil, mb.Index, wrong))
 				claimed := &coordpb.Contribution{MicroBatch: mb.Index, Digest: digest[:]}
@@ -122,7 +122,7 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 		f.leader.react(Event{tick: true})
 	}
 	if len(f.ended) != 1 || !strings.Contains(f.ended[0].Error(), "worker "+faulty.ID+" (") {
-		t.Fatalf("sessions ended with %v, want that of %s to", f.ended, faulty)
+		t.Fatalf("sessions ended with %v, want %s to be disconnected", f.ended, faulty)
 	}
 
 	// The remaining workers repeat the step.

@@ -231,7 +231,7 @@ func (f *fleet) send(w *tracker.Worker, m *coordpb.WorkerMessage) {
 	f.leader.react(Event{Worker: w, Message: m})
 }
 
-// sendReport has a worker report that it has done what a plan asks for.
+// sendReport sends a worker's report for a plan.
 func (f *fleet) sendReport(w *tracker.Worker, p *coordpb.Plan) {
 	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: f.report(p)}})
 }
@@ -271,8 +271,8 @@ func (f *fleet) check() {
 	}
 }
 
-// runStep has every worker take its plan and report it done, and waits for the commit. It returns
-// the processor time that encoding the plans takes.
+// runStep completes one step on every worker and waits for the commit. It returns the CPU time
+// spent encoding the plans.
 func (f *fleet) runStep() (encoding time.Duration) {
 	f.t.Helper()
 	var done []int
@@ -327,7 +327,7 @@ func TestFleetSteps(t *testing.T) {
 	}
 	for i, w := range f.sessions {
 		if rank := f.leader.run.gen.rank(w); rank != i || f.leader.workers.Ready()[i] != w {
-			t.Errorf("worker %d has rank %d and is not at its place among the ready", i, rank)
+			t.Errorf("worker %d has rank %d, which does not match its position among the ready workers", i, rank)
 		}
 	}
 	gone := f.sessions[17]

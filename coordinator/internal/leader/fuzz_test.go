@@ -56,7 +56,7 @@ func FuzzWorkerMessage(f *testing.F) {
 
 		for rank, w := range fleet.sessions {
 			if w != hostile && !fleet.leader.workers.Has(w) {
-				t.Errorf("the session of worker %d, which did nothing, ended after %v: %v", rank, m, fleet.ended)
+				t.Errorf("the session of well-behaved worker %d ended after %v: %v", rank, m, fleet.ended)
 			}
 		}
 		if fleet.leader.failed != nil || fleet.leader.deposed != nil || fleet.leader.run.failing {

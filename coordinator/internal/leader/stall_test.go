@@ -18,7 +18,7 @@ func TestStallDiagnosis(t *testing.T) {
 	g := f.leader.run.gen
 	now := time.Now()
 	if f.leader.run.gen.checkStall(now); f.leader.run.gen.steps[1].stall != nil {
-		t.Fatal("they are asked at once whom they wait for")
+		t.Fatal("the workers were polled before the timeout")
 	}
 	f.leader.run.gen.checkStall(now.Add(f.leader.run.gen.reduceTimeout() + time.Minute))
 	for i, w := range f.sessions {
@@ -42,7 +42,7 @@ func TestStallDiagnosis(t *testing.T) {
 	answer(2, 1, 1)
 	answer(3, 0, 3)
 	if f.leader.run.gen.checkStall(now); f.leader.run.gen == nil {
-		t.Fatal("the generation ends before the last one has answered")
+		t.Fatal("the generation ended before the last worker responded")
 	}
 	answer(1, -1, 0)
 	if f.leader.run.gen.checkStall(now); f.leader.run.gen != nil || len(f.leader.run.failures) != 1 {
@@ -78,7 +78,7 @@ func TestLateReportTriggersStallQuery(t *testing.T) {
 	late, now := f.sessions[2], time.Now().Add(time.Minute)
 	f.leader.run.gen.checkStragglers(now)
 	if f.leader.run.gen.checkStall(now); isSuspended(late) || f.leader.run.gen.steps[1].stall == nil {
-		t.Fatal("it is suspended, or is not asked")
+		t.Fatal("the worker was suspended or not polled")
 	}
 	for _, c := range []struct {
 		answers bool
@@ -90,7 +90,7 @@ func TestLateReportTriggersStallQuery(t *testing.T) {
 			f.send(late, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
 		}
 		if f.leader.run.gen.checkStragglers(c.at); isSuspended(late) != c.want {
-			t.Errorf("it has answered: %v; it is suspended: %v", c.answers, isSuspended(late))
+			t.Errorf("responded: %v; suspended: %v", c.answers, isSuspended(late))
 		}
 	}
 }

@@ -116,7 +116,7 @@ func TestCachedContributions(t *testing.T) {
 				got += len(step)
 			}
 			if got != c.want {
-				t.Errorf("the leader takes %d micro-batches for held, want %d", got, c.want)
+				t.Errorf("the leader considers %d micro-batches cached, want %d", got, c.want)
 			}
 		})
 	}

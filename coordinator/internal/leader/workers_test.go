@@ -39,10 +39,10 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 	bad := newcomer(2)
 	for _, w := range f.sessions[:2] {
 		if m := (<-w.Outbox).GetProbe(); m.GetRingAddr() != bad.Addr {
-			t.Fatalf("%s is asked %v, want a probe of %s", w, m, bad.Addr)
+			t.Fatalf("%s received %v, want a probe of %s", w, m, bad.Addr)
 		}
 		if f.leader.run.gen.regroup || bad.State(time.Now()) != tracker.Probing {
-			t.Error("the worker takes part, or is quarantined, before all have answered")
+			t.Error("the worker was admitted or quarantined before all probes finished")
 		}
 		answer(w, bad, "connection refused")
 	}
@@ -53,7 +53,7 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 		t.Errorf("first message %v, want a welcome", m)
 	}
 	if m := <-bad.Outbox; m.GetNotice() == nil {
-		t.Errorf("the worker is told %v, want a notice", m)
+		t.Errorf("the worker received %v, want a notice", m)
 	}
 
 	good := newcomer(3)
@@ -97,7 +97,7 @@ func TestFirstGenerationFixesNumerics(t *testing.T) {
 	<-newer.Outbox
 	text := (<-newer.Outbox).GetNotice().GetText()
 	if !strings.Contains(text, `"right"`) || !strings.Contains(text, `worker-00000 with "other"`) {
-		t.Errorf("the second worker is told %q, want both numerics", text)
+		t.Errorf("the second worker received %q, want both numerics classes", text)
 	}
 	if f.leader.run.forming {
 		t.Fatal("a generation is formed of workers with different numerics")
@@ -155,7 +155,7 @@ func TestMissingWorkersWarning(t *testing.T) {
 	}
 	const want = "waiting for workers; start one with dpt-worker --coord trainer:7070"
 	if got := strings.Count(log.String(), want); got != 2 {
-		t.Errorf("the log says %d times %q, want one after %v and one %v later:\n%s",
+		t.Errorf("the log has %d occurrences of %q, want one after %v and one %v later:\n%s",
 			got, want, workersWait, workersInterval, &log)
 	}
 }

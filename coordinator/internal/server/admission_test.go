@@ -72,7 +72,7 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 	}
 }
 
-// memoryInUse is what the heap and the stacks hold, in bytes.
+// memoryInUse returns the size of the heap and the stacks, in bytes.
 func memoryInUse() int64 {
 	runtime.GC()
 	runtime.GC() // The second collection empties sync.Pool.

@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// slowWatcher is a watcher that takes its time with each update.
+// slowWatcher delays each update.
 type slowWatcher struct {
 	grpc.ServerStream
 	ctx  context.Context
@@ -33,11 +33,11 @@ func TestStalledWatcherIsDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, end := context.WithCancel(t.Context())
 		if err := sendWithTimeout(slowWatcher{ctx: ctx, took: sendTimeout - 1}, nil); err != nil {
-			t.Errorf("a slow watcher is cut off: %v", err)
+			t.Errorf("a slow watcher was disconnected: %v", err)
 		}
 		err := sendWithTimeout(slowWatcher{ctx: ctx, took: time.Hour}, nil)
 		if status.Code(err) != codes.ResourceExhausted {
-			t.Errorf("a watcher that does not read: %v, want it cut off", err)
+			t.Errorf("stalled watcher: got %v, want a disconnect", err)
 		}
 		end()
 	})

@@ -158,7 +158,7 @@ func TestCrashLoopQuarantine(t *testing.T) {
 		tr.Remove(w)
 	}
 	if want := []bool{false, false, true, true}; !slices.Equal(quarantined, want) {
-		t.Errorf("the first workers rest: %v, want %v", quarantined, want)
+		t.Errorf("the first workers are quarantined: %v, want %v", quarantined, want)
 	}
 	other := testWorker("other", "h", "10.0.0.2:1")
 	if tr.Admit(other); !other.quarantinedUntil.IsZero() {

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// events are those of testdata/make_events.py.
+// events match testdata/make_events.py.
 var events = []struct {
 	step    int64
 	scalars []Scalar
@@ -22,7 +22,7 @@ var events = []struct {
 	{300, []Scalar{{"eval/score", 99.6}}},
 }
 
-// golden is what TensorBoard's own writer makes of the events.
+// golden is the output of TensorBoard's writer for the events.
 func golden(t *testing.T) []byte {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("testdata", "events.golden"))
@@ -82,7 +82,7 @@ func TestCorruptFile(t *testing.T) {
 	for at := range whole {
 		want := int64(ends[slices.IndexFunc(ends, func(end int) bool { return end > at })-1])
 		if _, size := readAll(t, whole[:at]); size != want {
-			t.Errorf("cut at %d: %d good bytes, want %d", at, size, want)
+			t.Errorf("truncated at %d: %d valid bytes, want %d", at, size, want)
 		}
 		flipped := bytes.Clone(whole)
 		flipped[at] ^= 0x10
@@ -148,7 +148,7 @@ func FuzzRead(f *testing.F) {
 		if n, _ := read(bytes.NewReader(data[:size]), func(step int64, scalars []Scalar) {
 			again += fmt.Sprint(step, scalars)
 		}); n != size || again != before {
-			t.Errorf("the good %d bytes read again give %d", size, n)
+			t.Errorf("rereading the %d valid bytes returned %d", size, n)
 		}
 	})
 }

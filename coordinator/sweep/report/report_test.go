@@ -16,8 +16,8 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// writeResults writes a sweep with a result for every run of a grid but those to skip. The scores
-// come from a formula, so that tests know every number.
+// writeResults writes a synthetic result for every run of a grid, except for the skipped ones. The
+// scores follow a formula that tests can reproduce.
 func writeResults(t *testing.T, dir string, g sweep.Grid, skip func(sweep.Run) bool) {
 	t.Helper()
 	if err := sweep.WriteGrid(dir, g); err != nil {
@@ -160,7 +160,7 @@ func TestCustomFigures(t *testing.T) {
 		text := render(t, dir)
 		ranges := strings.Contains(text, "bars show the minimum")
 		if !strings.Contains(text, c.caption) || ranges != (c.name != "several") {
-			t.Errorf("%s: found no caption %q in\n%s", c.name, c.caption, text)
+			t.Errorf("%s: missing caption %q in\n%s", c.name, c.caption, text)
 		}
 		page, err := os.ReadFile(filepath.Join(dir, "report.html"))
 		if err != nil {
@@ -168,7 +168,7 @@ func TestCustomFigures(t *testing.T) {
 		}
 		for _, text := range append(c.want, "Prompt Tuning", "DPT") {
 			if n := strings.Count(string(page), ">"+text+"</text>"); n == 0 {
-				t.Errorf("%s: found no %q in the picture", c.name, text)
+				t.Errorf("%s: the plot lacks %q", c.name, text)
 			} else if strings.HasSuffix(text, "T") && n > 1 || text == "Prompt Tuning" && n > 1 {
 				t.Errorf("%s: found %d legends with %q, want one", c.name, n, text)
 			}
@@ -210,8 +210,8 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// TestHalving: the tables hold the runs with the whole budget; the report lists the rungs, and the
-// settings that the jobs were trained with.
+// TestHalving checks that the tables contain only full-budget runs, and that the report lists the
+// rungs and the training settings.
 func TestHalving(t *testing.T) {
 	t.Parallel()
 	g := preset(t, "custom")
@@ -286,7 +286,7 @@ func TestHalving(t *testing.T) {
 		}
 	}
 	if strings.Contains(text, "| DPT, lr = 0.1") {
-		t.Errorf("the tables hold a run without the whole budget:\n%s", text)
+		t.Errorf("the tables contain a partial-budget run:\n%s", text)
 	}
 }
 

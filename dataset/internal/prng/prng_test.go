@@ -30,7 +30,7 @@ func TestStreamsDiffer(t *testing.T) {
 	} {
 		first := s.chacha.Uint64()
 		if other, ok := seen[first]; ok {
-			t.Errorf("streams %q and %q start alike", name, other)
+			t.Errorf("streams %q and %q start with the same values", name, other)
 		}
 		seen[first] = name
 	}

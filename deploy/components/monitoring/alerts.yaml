@@ -33,7 +33,7 @@ spec:
           annotations:
             summary: A job is waiting, but no workers are connected.
             description: Check the worker pods and their logs.
-        - alert: DptJobStands
+        - alert: DptJobStalled
           # No steps are committed during evaluation. Increase the duration if yours take longer.
           expr: >-
             max by (namespace) (changes(dpt_job_step[10m])) == 0

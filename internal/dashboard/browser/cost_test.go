@@ -108,7 +108,7 @@ func watch(page string, dashboards int, scrape time.Duration) (stop func()) {
 	return func() { cancel(); ended.Wait() }
 }
 
-// cpuSeconds is the processor time that a process has taken (proc_pid_stat(5), utime and stime).
+// cpuSeconds returns a process's CPU time: utime plus stime in proc_pid_stat(5).
 func cpuSeconds(t *testing.T, p *process) float64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Process.Pid))

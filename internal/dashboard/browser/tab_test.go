@@ -52,7 +52,7 @@ func open(t *testing.T, url string) *tab {
 		}
 	}
 	if path == "" {
-		t.Fatal("found no Chromium on PATH; run make browser-test, which installs it on Debian, or install it")
+		t.Fatal("Chromium is not on PATH; install it")
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(path),

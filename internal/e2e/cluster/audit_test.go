@@ -65,13 +65,13 @@ func TestAuditDetectsWrongGradient(t *testing.T) {
 			}
 			_, bad := k.startWorker("bad", alteringResults(c.alter))
 			k.finish()
-			if c.share == 1 { // else what was not audited may have been committed
+			if c.share == 1 { // Otherwise, unaudited results may have been committed.
 				k.mustEqual(prompt, job)
 			}
 			mustFail(t, "the bad worker", <-bad, "worker bad (", "this machine computes differently", "micro-batch ")
 			text := <-told // on a slow machine it may leave and join between the two
 			if _, after, _ := strings.Cut(text, " disputed"); !strings.Contains(after, " evicted") {
-				t.Errorf("the watcher received %q of the bad worker, want that it was disputed and evicted", text)
+				t.Errorf("the watcher received %q for the bad worker, want a dispute and an eviction", text)
 			}
 		})
 	}
@@ -112,7 +112,8 @@ func TestFalseEvaluationIsDetected(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := startCoordinatorWith(t, s, 3, t.TempDir(), "", withAudit(c.audit))
-			// The others answer after the bad worker, which is asked first as it is rank 0.
+			// The other workers respond after the bad worker, which is queried first because it is
+			// rank 0.
 			lied := make(chan struct{})
 			tellLie := sync.OnceFunc(func() { close(lied) })
 			honest := withBackbone(func(b worker.Backbone) worker.Backbone {

@@ -151,7 +151,7 @@ func TestModelDownloadFailures(t *testing.T) {
 	}
 }
 
-// liar is a coordinator that offers a model and gives something else.
+// liar is a coordinator that serves different files than it advertises.
 type liar struct {
 	coordpb.UnimplementedCoordinatorServer
 	coordpb.UnimplementedModelsServer

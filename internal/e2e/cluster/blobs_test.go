@@ -142,7 +142,7 @@ func TestLargeStatesSurviveLeaders(t *testing.T) {
 		if err := os.RemoveAll(filepath.Join(c.members[id].out, "state", "blobs")); err != nil {
 			t.Fatal(err)
 		}
-		c.start(id) // and it comes back without its trainer states
+		c.start(id) // It restarts without its trainer states.
 	}
 	c.finish(prompt, job, "a", "b", "c")
 }

@@ -23,9 +23,8 @@ var volatileFields = []string{
 	"seconds", "tokens_per_s", "generation", "workers", "job_id", "eval_runtime", "eval_samples_per_second",
 }
 
-// resultFiles returns the files of an output directory by name, without what volatileFields names.
-// The log is left out, and TensorBoard's file, which repeats metrics.jsonl with the times of all
-// lines.
+// resultFiles returns the files of an output directory by name, without volatileFields. It omits
+// the log and the TensorBoard file, which contain timestamps.
 func resultFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
@@ -91,8 +90,8 @@ func dropHow(value any) {
 	}
 }
 
-// One worker of four lies, and all micro-batches are audited: every file of the result is the
-// reference run's, and the liar is named.
+// One of four workers returns wrong results and all micro-batches are audited. The outputs must
+// match the reference run, and the faulty worker must be reported.
 func TestByzantineWorkerIsEvicted(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
@@ -161,7 +160,7 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 		},
 	}
 
-	// In an evaluation the others answer after the liar, so that it is asked.
+	// During evaluation, the other workers are delayed so that the faulty one receives work.
 	lied := make(chan struct{})
 	tell := sync.OnceFunc(func() { close(lied) })
 	lies["evaluations"] = lie{
@@ -192,7 +191,7 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 			}
 			for name := range got {
 				if _, there := want[name]; !there {
-					t.Errorf("%s is not there in the reference run", name)
+					t.Errorf("%s is missing from the reference run", name)
 				}
 			}
 		})

@@ -28,8 +28,8 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// A whole cluster in one process: a coordinator with its raft log on disk, and workers that talk to
-// it and to each other over loopback.
+// These helpers run a cluster in one process: a coordinator with its raft log on disk, and workers
+// that connect over loopback.
 
 // settings returns a job that takes about a second: a small random model, few examples, a short
 // prompt.
@@ -461,11 +461,11 @@ func TestIncompatibleWorkersAreRejected(t *testing.T) {
 	}
 	_, twice := c.startWorker("a", nil)
 	if err := <-twice; !contains(err, "worker id a") {
-		t.Errorf("worker with a taken id: %v", err)
+		t.Errorf("worker with a duplicate id: %v", err)
 	}
 	_, same := c.startWorker("b", func(w *worker.Config) { w.Advertise = addr })
 	if err := <-same; !contains(err, "ring address "+addr) {
-		t.Errorf("worker with a taken ring address: %v", err)
+		t.Errorf("worker with a duplicate ring address: %v", err)
 	}
 	select {
 	case err := <-ended:
@@ -510,7 +510,7 @@ func awaitFile(t *testing.T, path string) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	t.Fatalf("%s does not come", path)
+	t.Fatalf("timed out waiting for %s", path)
 }
 
 // awaitRecorded waits until a directory has all outputs of a finished job.

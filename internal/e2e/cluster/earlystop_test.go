@@ -62,7 +62,7 @@ func TestEarlyStop(t *testing.T) {
 			t.Fatal(err)
 		}
 		if l.Step != job.Step || l.StateDigest != job.StateDigest {
-			t.Errorf("without patience step %d leads to state %s, stopped there to %s",
+			t.Errorf("step %d has state %s without early stopping, and %s with it",
 				l.Step, l.StateDigest, job.StateDigest)
 		}
 	})
@@ -82,14 +82,14 @@ func TestEarlyStop(t *testing.T) {
 		next.mustEqual(prompt, job)
 		evals := bytes.Split(bytes.TrimSpace(readFile(t, out, "eval.jsonl")), []byte("\n"))
 		if last := evals[len(evals)-1]; !bytes.Contains(last, []byte(`"without_improvement":4`)) {
-			t.Errorf("last evaluation is %s, want it to say that four are without an improvement", last)
+			t.Errorf("last evaluation is %s, want four evaluations without improvement", last)
 		}
 		if !strings.Contains(res.StoppedEarly, "4 evaluations in a row without an improvement") {
 			t.Errorf("stopped early because %q", res.StoppedEarly)
 		}
 		again := startCoordinator(t, s, 2, out, "")
 		if res := again.finish(); !res.AlreadyDone || res.StoppedEarly == "" {
-			t.Errorf("the ended job again: %+v, want it done already, and early", res)
+			t.Errorf("rerun of the ended job: got %+v, want it already done and stopped early", res)
 		}
 		again.mustEqual(prompt, job)
 	})

@@ -54,7 +54,7 @@ func alteringResults(alter alteration) func(*worker.Config) {
 	return withBackbone(func(b worker.Backbone) worker.Backbone { return &alteredBackbone{b, alter} })
 }
 
-// failingExample chooses an example of step 2, and makes every worker fail alike at it.
+// failingExample makes every worker fail on the same example of step 2.
 func failingExample(t *testing.T, s job.Settings) (id string, change func(*worker.Config)) {
 	t.Helper()
 	loaded, err := job.Load(s, testLogger(t, "job", nil))
@@ -130,7 +130,7 @@ func TestFailedJobEndsAllReplicas(t *testing.T) {
 			text = failed.Reason
 		}
 		if failed.Reason != text {
-			t.Errorf("replica %s says %q, another %q", replica, failed.Reason, text)
+			t.Errorf("replica %s reports %q, another %q", replica, failed.Reason, text)
 		}
 	}
 	for i, e := range ended {

@@ -12,7 +12,7 @@ import (
 
 var (
 	tinyModel string // directory of the random model that clusters train on
-	smallData string // directory of the embedded data with fewer examples, above all to evaluate on
+	smallData string // This directory holds a subset of the embedded data.
 )
 
 // TestMain sets an unreachable proxy, to verify that no connection uses it.

@@ -18,8 +18,8 @@ import (
 // smallTasks is a small data set, whose evaluation takes little time.
 var smallTasks = filepath.Join("..", "..", "..", "dataset", "testdata", "tasks")
 
-// Every method trains on a cluster: one and two workers write the same bytes, every parameter
-// changes, and the file holds what was trained, so that another job can start from it.
+// For every method, one and two workers must write identical files, every parameter must change,
+// and another job must be able to initialize from the result.
 func TestMethodsTrain(t *testing.T) {
 	testutil.Extended(t)
 	for _, method := range prompt.Names() {

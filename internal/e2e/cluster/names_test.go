@@ -29,8 +29,8 @@ func portOf(t *testing.T, addr string) string {
 	return port
 }
 
-// The coordinator and the ring neighbors are known by names, of whose addresses only the last one
-// answers.
+// The coordinator and the ring neighbors have DNS names, and only the last address of each is
+// reachable.
 func TestNamesOfSeveralAddresses(t *testing.T) {
 	c := startCoordinator(t, settings(), 2, t.TempDir(), "")
 	hosts := names{"trainer.test": {"::1", "127.0.0.1"}, "w.test": {"::1", "127.0.0.1"}}
@@ -47,7 +47,7 @@ func TestNamesOfSeveralAddresses(t *testing.T) {
 	}
 }
 
-// The coordinator's name resolves only after the worker has said that it does not.
+// The coordinator's name starts to resolve after the worker has logged the lookup failure.
 func TestNameThatResolvesLater(t *testing.T) {
 	c := startCoordinator(t, settings(), 1, t.TempDir(), "")
 	var exists atomic.Bool
@@ -93,6 +93,6 @@ func TestEarlyWarningForUnresponsiveReplicas(t *testing.T) {
 	}
 	stop()
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), "context canceled") {
-		t.Errorf("worker: %v, want that it was stopped", err)
+		t.Errorf("worker: got %v, want a cancellation", err)
 	}
 }

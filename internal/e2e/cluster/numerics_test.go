@@ -34,7 +34,7 @@ func TestWorkerOfOtherNumericsIsRefused(t *testing.T) {
 		m, err = stream.Recv()
 	}
 	if err != nil || !contains(errors.New(m.GetNotice().GetText()), `"abacus/decimal"`, `worker first with "`) {
-		t.Errorf("the worker is told %v, %v; want both numerics named", m, err)
+		t.Errorf("the worker received %v, %v; want both numerics classes named", m, err)
 	}
 	c.startWorker("second", nil)
 	for err == nil {

@@ -88,7 +88,7 @@ func (c *cluster) refused(name string, s job.Settings) error {
 	return err
 }
 
-// retryWhileUnavailable asks until a leader answers, and returns its answer.
+// retryWhileUnavailable retries a call until a leader responds.
 func retryWhileUnavailable(ask func() error) error {
 	for deadline := time.Now().Add(5 * time.Minute); ; {
 		err := ask()
@@ -200,7 +200,7 @@ func TestQueue(t *testing.T) {
 		}
 		b, err := os.ReadFile(filepath.Join(out, "first", file))
 		if err != nil || !bytes.Equal(a, b) {
-			t.Errorf("%s: %d bytes of the queue's job, %d alone, or others (%v)", file, len(b), len(a), err)
+			t.Errorf("%s differs: %d bytes from the queue, %d from a single job (%v)", file, len(b), len(a), err)
 		}
 	}
 	if f := readJob(t, filepath.Join(out, "long")); f.Status != "cancelled" {
@@ -349,7 +349,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	}
 	again.await("long", "running")
 	if _, err := os.Stat(filepath.Join(out, "done")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("outputs that were moved away are there again: %v", err)
+		t.Errorf("outputs that were moved away were recreated: %v", err)
 	}
 	again.stop()
 	if o := <-again.result; o.err != nil {
@@ -383,9 +383,9 @@ func TestExtend(t *testing.T) {
 	c.stop()
 	<-c.result
 
-	anew := startCoordinatorWith(t, s, 1, out, "", func(c *coordinator.Config) { c.Overwrite = true })
-	anew.startWorker("a", nil)
-	if got := anew.finish(); got.Steps != 2 || got.AlreadyDone {
+	restarted := startCoordinatorWith(t, s, 1, out, "", func(c *coordinator.Config) { c.Overwrite = true })
+	restarted.startWorker("a", nil)
+	if got := restarted.finish(); got.Steps != 2 || got.AlreadyDone {
 		t.Errorf("overwrite: got %+v, want a new run", got)
 	}
 }

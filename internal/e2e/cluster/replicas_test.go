@@ -63,7 +63,7 @@ func TestFailoverPreservesResult(t *testing.T) {
 		last = id
 		next := c.leads(id)
 		c.awaitStep(next, at+2) // The majority continues.
-		c.start(id)             // and it comes back with what it had on disk
+		c.start(id)             // It restarts with its previous state directory.
 	}
 	c.finish(prompt, job, "a", "b", "c")
 }
@@ -102,10 +102,10 @@ func TestMinorityMakesNoProgress(t *testing.T) {
 	next := c.leads(old)
 	c.awaitStep(next, 20) // The majority continues.
 	if steps := drain(c.members[old].steps); len(steps) > 3 {
-		t.Errorf("the leader that was cut off went on to step %d", steps[len(steps)-1])
+		t.Errorf("the partitioned leader advanced to step %d", steps[len(steps)-1])
 	}
 	c.raftNetwork.setCut(old, false)
-	c.awaitStep(old, 25) // it learns of the others' steps
+	c.awaitStep(old, 25) // It catches up with the other replicas.
 
 	now := c.leads("")
 	for id := range c.members {
@@ -191,7 +191,7 @@ func TestMembershipChanges(t *testing.T) {
 	gone := c.leads("") // the leader itself is removed
 	list = c.askLeader(func(ctx context.Context, r coordpb.ReplicasClient) (*coordpb.ReplicaList, error) {
 		list, err := r.Remove(ctx, &coordpb.RemoveReplica{Id: gone})
-		if status.Code(err) == codes.NotFound { // removed at a request whose answer was lost
+		if status.Code(err) == codes.NotFound { // An earlier request removed it, but the response was lost.
 			return add(ctx, r) // This is a no-op that returns the members.
 		}
 		return list, err

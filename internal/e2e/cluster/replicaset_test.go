@@ -24,8 +24,8 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// Whole clusters in one process: replicas of the coordinator that talk raft over loopback, and
-// workers. The tests cut connections, stop replicas and start them again.
+// These helpers run replicated coordinators and workers in one process, over loopback. Tests use
+// them to partition, stop and restart replicas.
 
 const (
 	// electionTimeout exceeds the scheduling delays of a busy machine, to avoid repeated elections.
@@ -132,7 +132,7 @@ func noLeaks(t *testing.T) {
 	})
 }
 
-// leaderWatcher tells the replica set when a replica begins to lead, from its log.
+// leaderWatcher notifies the replica set when a replica logs that it became the leader.
 type leaderWatcher struct {
 	slog.Handler
 	set *replicaSet
@@ -152,7 +152,7 @@ func (h *leaderWatcher) WithAttrs(as []slog.Attr) slog.Handler {
 	return &leaderWatcher{h.Handler.WithAttrs(as), h.set, h.id}
 }
 
-// leads waits until a replica leads that is not the given one, and returns its id.
+// leads waits for a leader other than the given replica, and returns its id.
 func (c *replicaSet) leads(not string) string {
 	c.t.Helper()
 	for range hangTimeout / (25 * time.Millisecond) {
@@ -164,11 +164,11 @@ func (c *replicaSet) leads(not string) string {
 		}
 		time.Sleep(25 * time.Millisecond)
 	}
-	c.t.Fatal("no replica leads")
+	c.t.Fatal("no leader was elected")
 	return ""
 }
 
-// start starts the processes of replicas, with connections that are not cut.
+// start starts the replicas and restores their connectivity.
 func (c *replicaSet) start(replicas ...string) {
 	c.t.Helper()
 	for _, id := range replicas {
@@ -217,7 +217,7 @@ func (c *replicaSet) start(replicas ...string) {
 	}
 }
 
-// kill cuts a replica off before it stops it, so that it cannot hand over its leadership.
+// kill partitions a replica before stopping it, so that it cannot transfer leadership.
 func (c *replicaSet) kill(id string) {
 	c.t.Helper()
 	c.raftNetwork.setCut(id, true)
@@ -238,7 +238,7 @@ func (c *replicaSet) ended(id string) outcome {
 	return outcome{}
 }
 
-// awaitStep waits until a replica learns of a step, or of a later one.
+// awaitStep waits until a replica has applied at least the given step.
 func (c *replicaSet) awaitStep(id string, want ids.Step) {
 	c.t.Helper()
 	deadline := time.After(hangTimeout)
@@ -254,8 +254,8 @@ func (c *replicaSet) awaitStep(id string, want ids.Step) {
 	}
 }
 
-// startWorkers runs workers that know all replicas, and returns where their errors go. change, if
-// not nil, changes their configuration.
+// startWorkers runs workers that connect to all replicas, and returns a channel of their errors.
+// change, if not nil, modifies their configuration.
 func (c *replicaSet) startWorkers(n int, change func(*worker.Config)) (ended []<-chan error) {
 	c.t.Helper()
 	var addrs []string
@@ -332,7 +332,7 @@ func (c *replicaSet) askLeader(
 	return nil
 }
 
-// drain returns what a channel holds now.
+// drain returns the values buffered in a channel.
 func drain(ch chan ids.Step) (got []ids.Step) {
 	for {
 		select {

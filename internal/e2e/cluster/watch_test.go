@@ -23,7 +23,7 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// watch collects what a coordinator tells a watcher, until its stream ends. seen gets each update.
+// watch collects a coordinator's updates until the stream ends, and passes each to seen.
 func (c *cluster) watch(m *coordpb.WatchJob, seen func(*coordpb.JobUpdate)) (all *coordpb.JobUpdate, err error) {
 	c.t.Helper()
 	var stream coordpb.Jobs_WatchClient
@@ -103,10 +103,10 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 		t.Fatalf("the stream ended with %v, want the end of the job", err)
 	}
 
-	// The stream ends when the files are there.
+	// The stream ends after the output files are written.
 	steps := decodeLines[outputs.StepLine](t, c.out, "metrics.jsonl")
 	if len(all.Steps) != len(steps) {
-		t.Fatalf("told of %d steps, metrics.jsonl has %d", len(all.Steps), len(steps))
+		t.Fatalf("received %d steps, metrics.jsonl has %d", len(all.Steps), len(steps))
 	}
 	for i, l := range steps {
 		got := all.Steps[i]
@@ -117,17 +117,17 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 		}
 		l.Examples = nil
 		if a, b := mustJSON(t, told), mustJSON(t, l); a != b {
-			t.Errorf("told %s\nwant %s", a, b)
+			t.Errorf("got %s\nwant %s", a, b)
 		}
 	}
 	evaluations := decodeLines[outputs.EvalLine](t, c.out, "eval.jsonl")
 	if len(all.Evaluations) != len(evaluations) || len(evaluations) < 2 {
-		t.Fatalf("told of %d evaluations, eval.jsonl has %d, want at least 2", len(all.Evaluations), len(evaluations))
+		t.Fatalf("received %d evaluations, eval.jsonl has %d, want at least 2", len(all.Evaluations), len(evaluations))
 	}
 	for i, l := range evaluations {
 		if e := all.Evaluations[i]; e.Step != l.Step || e.Loss != l.Loss || e.Score != l.Score ||
 			string(e.Metrics) != string(l.Metrics) || e.Examples != l.Examples || e.Seconds != l.Seconds {
-			t.Errorf("told of evaluation %v, want %+v", e, l)
+			t.Errorf("got evaluation %v, want %+v", e, l)
 		}
 	}
 	file := outputs.JobFile{}
@@ -136,20 +136,20 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 	}
 	if j := all.Job; j.Status != file.Status || j.Step != file.Step || j.StateDigest != file.StateDigest ||
 		j.Best.Score != file.BestScore || j.Best.Step != file.PromptStep {
-		t.Errorf("told of job %v, want %+v", j, file)
+		t.Errorf("got job %v, want %+v", j, file)
 	}
 	readFile(t, c.out, "prompt.safetensors")
 
 	if want := "waiting for 2 workers; start one with dpt-worker --coord " + c.addr; waiting != want {
-		t.Errorf("told that the job is %q, want %q", waiting, want)
+		t.Errorf("got status %q, want %q", waiting, want)
 	}
 	if !json.Valid([]byte(spec)) {
-		t.Errorf("told of settings %q, want one JSON object", spec)
+		t.Errorf("got settings %q, want one JSON object", spec)
 	}
 	if working == "" {
-		t.Error("not told of a worker that works, with its speed")
+		t.Error("no update has an active worker with its speed")
 	}
-	// A worker may be lost and come back on a machine that is very busy.
+	// Under heavy load, a worker may disconnect and rejoin.
 	connected, started := 0, false
 	for _, e := range all.Events {
 		switch e.Kind {
@@ -159,13 +159,13 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 			connected--
 		case "started":
 			if !started && connected != 2 {
-				t.Errorf("told that the first generation started with %d workers, want 2: %v", connected, all.Events)
+				t.Errorf("the first generation started with %d workers, want 2: %v", connected, all.Events)
 			}
 			started = true
 		}
 	}
 	if !started {
-		t.Errorf("told of %v, want a generation that started", all.Events)
+		t.Errorf("got events %v, want the start of a generation", all.Events)
 	}
 	c.finish()
 }
@@ -188,7 +188,7 @@ func TestWatchersOfAQueue(t *testing.T) {
 	c.submit("long", long)
 	c.submit("waits", settings())
 	if _, err := c.watch(&coordpb.WatchJob{Job: "other"}, nil); status.Code(err) != codes.NotFound {
-		t.Errorf("watch a job that is not there: %v, want %v", err, codes.NotFound)
+		t.Errorf("watch an unknown job: %v, want %v", err, codes.NotFound)
 	}
 	jobs := c.jobs()
 
@@ -203,7 +203,7 @@ func TestWatchersOfAQueue(t *testing.T) {
 			all, err := c.watch(&coordpb.WatchJob{Job: "first"}, func(*coordpb.JobUpdate) { look() })
 			look()
 			if err != nil || all.Job.GetStatus() != "finished" || len(all.Steps) != int(all.Job.TotalSteps) {
-				t.Errorf("a watcher was told of %d steps and %v, %v; want the whole job", len(all.Steps), all.Job, err)
+				t.Errorf("a watcher received %d steps and %v, %v; want the whole job", len(all.Steps), all.Job, err)
 			}
 		})
 	}
@@ -226,7 +226,7 @@ func TestWatchersOfAQueue(t *testing.T) {
 		}
 	}
 
-	cancelled := false // updates from before may still come
+	cancelled := false // Earlier updates may still arrive.
 	all, err := c.watch(&coordpb.WatchJob{Job: "long", AfterStep: 5, IntervalMs: 50}, func(u *coordpb.JobUpdate) {
 		if u.Job.GetStatus() == "running" && u.Job.Step > 20 && !cancelled {
 			cancelled = true
@@ -261,8 +261,7 @@ func TestWatchersOfAQueue(t *testing.T) {
 	}
 }
 
-// checkFiles fetches the files of a job that is over, and compares them with those that the
-// coordinator has written.
+// checkFiles downloads the files of an ended job and compares them with the coordinator's.
 func (c *cluster) checkFiles(name string) {
 	c.t.Helper()
 	jobs, dir := c.jobs(), filepath.Join(c.out, name)

@@ -8,8 +8,8 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// openSession opens a session as a worker called other, once the coordinator takes workers, and
-// returns its stream and the coordinator's first answer.
+// openSession connects as a worker named "other" once the coordinator accepts workers. It returns
+// the stream and the first response.
 func openSession(t *testing.T, addr string) (
 	stream coordpb.Coordinator_SessionClient, first *coordpb.CoordinatorMessage,
 ) {
@@ -28,7 +28,7 @@ func openSession(t *testing.T, addr string) (
 			RingAddr: "127.0.0.1:1",
 			Host:     "host",
 		}}})
-		if err != nil && err != io.EOF { // io.EOF means that Recv tells why
+		if err != nil && err != io.EOF { // After io.EOF, Recv returns the cause.
 			return err
 		}
 		first, err = stream.Recv()

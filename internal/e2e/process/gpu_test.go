@@ -39,6 +39,6 @@ func TestGPUMissing(t *testing.T) {
 	w := start(t, "dpt-worker", "--gpu", "3")
 	w.mustEnd(1)
 	if want := "GPU 3: this machine has 2 GPUs"; !strings.Contains(w.stderr.String(), want) {
-		t.Errorf("says %q, want %q", w.stderr.String(), want)
+		t.Errorf("got %q, want %q", w.stderr.String(), want)
 	}
 }

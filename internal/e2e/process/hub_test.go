@@ -87,23 +87,23 @@ func TestTrainFromHub(t *testing.T) {
 			}
 			env := []string{"HF_HOME=" + t.TempDir(), "HF_ENDPOINT=" + h.URL}
 			if !bytes.Equal(train(t, "o/n", form, env...), want) {
-				t.Error("the hub's model gives another prompt than its directory")
+				t.Error("training by hub name and by directory produced different prompts")
 			}
 			all, n := h.Since(0)
 			resumed := slices.DeleteFunc(slices.Clone(all), func(r string) bool {
 				return strings.Contains(r, "/resolve/") || !strings.Contains(r, " bytes=")
 			})
 			if len(cut) == 0 || len(resumed) != len(cut) {
-				t.Errorf("%d files were cut, and %q ask for the rest", len(cut), resumed)
+				t.Errorf("%d downloads were interrupted, and %q resumed them", len(cut), resumed)
 			}
 
 			again := train(t, "o/n", form+"-offline", append(env, "HF_HUB_OFFLINE=1")...)
 			if !bytes.Equal(again, want) {
-				t.Error("offline, the cached model gives another prompt")
+				t.Error("offline, the cached model produced a different prompt")
 			}
 			train(t, "o/n", form+"-again", env...)
 			if more, _ := h.Since(n); len(more) > 0 {
-				t.Errorf("later starts ask for %q, want nothing", more)
+				t.Errorf("later runs requested %q, want no requests", more)
 			}
 		})
 	}

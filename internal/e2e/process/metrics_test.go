@@ -101,7 +101,7 @@ func expectOnDashboard(t *testing.T, addr, job string, page map[string]float64, 
 	for i, l := range steps {
 		if charts.Step[i] != l.Step || charts.Loss[i] != l.Loss || charts.LR[i] != l.LR ||
 			charts.Norm[i] != l.GradNorm || charts.Tokens[i] != l.TokensPerSec {
-			t.Errorf("the dashboard draws other numbers for step %d than metrics.jsonl has", l.Step)
+			t.Errorf("the dashboard's values for step %d differ from metrics.jsonl", l.Step)
 		}
 	}
 }
@@ -135,15 +135,15 @@ func expectPrediction(t *testing.T, addr, out string) {
 	}
 	got := ask("run")
 	if !strings.HasPrefix(got, "200 OK "+want.Label+": ") || !strings.Contains(got, "after step ") {
-		t.Errorf("the prompt answers %q, want %v", got, want)
+		t.Errorf("got prediction %q, want %v", got, want)
 	}
 	for label, p := range want.Probabilities {
 		if text := fmt.Sprintf("%s %.1f %%", label, 100*p); !strings.Contains(got, text) {
-			t.Errorf("the prompt answers %q, want %s in it", got, text)
+			t.Errorf("got prediction %q, want substring %s", got, text)
 		}
 	}
 	if got := ask("other"); !strings.HasPrefix(got, "404 ") {
-		t.Errorf("the prompt of no job answers %q", got)
+		t.Errorf("got prediction %q for an unknown job", got)
 	}
 }
 

@@ -57,7 +57,7 @@ func newNetwork(t *testing.T, n int) *network {
 		var err error
 		if h.device, h.run, err = openHost(h.ip); err != nil {
 			nw.close()
-			t.Skipf("network namespaces cannot be made here: %v; root on Linux with /dev/net/tun can", err)
+			t.Skipf("cannot create network namespaces: %v; run as root on Linux with /dev/net/tun", err)
 		}
 		nw.hosts = append(nw.hosts, h)
 	}

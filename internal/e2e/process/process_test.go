@@ -166,7 +166,7 @@ func TestResumeIsBitwiseIdentical(t *testing.T) {
 	reference.mustEnd(0)
 	if out := reference.stdout.String(); !strings.Contains(out, "training loss") ||
 		!strings.Contains(out, filepath.Join(whole, "prompt.safetensors")) {
-		t.Errorf("summary does not say the loss and where the prompt is:\n%s", out)
+		t.Errorf("the summary lacks the loss or the prompt's path:\n%s", out)
 	}
 
 	args := smallJob(cut, "--steps", "60", "--local", "--nodes", "2")
@@ -181,7 +181,7 @@ func TestResumeIsBitwiseIdentical(t *testing.T) {
 			continue
 		}
 		if code != 1 || !strings.Contains(p.stderr.String(), "to resume, run: dpt-coord ") {
-			t.Errorf("%v: exit code %d, want 1 and how to go on:\n%s", signal, code, p.stderr.String())
+			t.Errorf("%v: exit code %d, want 1 and instructions to resume:\n%s", signal, code, p.stderr.String())
 		}
 		checkStopped(t, cut)
 	}
@@ -281,7 +281,7 @@ func workerAddrOf(t *testing.T, p *process) string {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	t.Fatalf("the coordinator does not say where it listens:\n%s", p.stderr.String())
+	t.Fatalf("the coordinator does not log its address:\n%s", p.stderr.String())
 	return ""
 }
 
@@ -354,7 +354,7 @@ func TestUsageErrors(t *testing.T) {
 			p.mustEnd(c.code)
 			lines := strings.Split(strings.TrimSpace(p.stderr.String()), "\n")
 			if last := lines[len(lines)-1]; !strings.Contains(last, c.says) {
-				t.Errorf("says %q, want %q in it", last, c.says)
+				t.Errorf("got %q, want substring %q", last, c.says)
 			}
 			if c.code == 2 && len(lines) != 1 {
 				t.Errorf("%d lines on standard error, want one:\n%s", len(lines), p.stderr.String())

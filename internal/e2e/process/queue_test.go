@@ -58,7 +58,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 		}
 		log := p.stderr.String()
 		if signal == syscall.SIGTERM && (!stopped.MatchString(log) || !strings.Contains(log, " left=")) {
-			t.Errorf("stopped, the sweep says %q", log)
+			t.Errorf("the interrupted sweep printed %q", log)
 		}
 	}
 	p := start(t, "dpt", args(out)...)

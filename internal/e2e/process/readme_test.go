@@ -69,7 +69,7 @@ func TestReadmeCustomData(t *testing.T) {
 		convertComments(t, filepath.Join(dir, "comments"), filepath.Join(dir, format), format)
 		shell(strings.NewReplacer("comments/", format+"/", "runs/comments", "runs/"+format).Replace(train)).mustEnd(0)
 		if !bytes.Equal(testutil.ReadFile(t, dir, "runs/"+format+"/prompt.safetensors"), want) {
-			t.Errorf("the same rows as %s give another prompt than as CSV", format)
+			t.Errorf("%s and CSV with the same rows produced different prompts", format)
 		}
 	}
 

@@ -59,7 +59,7 @@ func TestTLS(t *testing.T) {
 		w.mustEnd(3)
 		if got := w.stderr.String(); !strings.HasPrefix(got, "dpt-worker: coordinator "+addr) ||
 			!strings.Contains(got, refused.says) || strings.Count(got, "\n") != 1 {
-			t.Errorf("%s: the worker says %q, want one line with %q", name, got, refused.says)
+			t.Errorf("%s: the worker printed %q, want one line with %q", name, got, refused.says)
 		}
 	}
 	start(t, "dpt-worker", append(ours, "--coord", addr, "--quiet")...).mustEnd(0)
