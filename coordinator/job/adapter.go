@@ -38,7 +38,7 @@ const (
 	// fewLabels is the largest number of classes for which ranking label texts is cheap.
 	fewLabels = 5
 	// The head is fitted to fitPerClass examples per class, within these bounds.
-	fitPerClass, minFitExamples, maxFitExamples = 50, 1024, 8192
+	fitPerClass, minFitExamples, maxFitExamples = 100, 1024, 8192
 )
 
 // linearHead reports whether the settings select a linear head for the tasks.

@@ -104,10 +104,10 @@ func lookup(t *testing.T, name string) dataset.Task {
 
 func TestMixtureRefuses(t *testing.T) {
 	for want, change := range map[string]func(s *job.Settings){
-		`duplicate task rte in "rte,cb,RTE"`:        func(s *job.Settings) { s.Task = "rte,cb,RTE" },
-		`unknown task "squad"`:                      func(s *job.Settings) { s.Task = "rte,squad" },
-		"--mixture: half, want one of proportional": func(s *job.Settings) { s.Task, s.Mixture = "rte,cb", "half" },
-		"--mixture: equal, want several tasks":      func(s *job.Settings) { s.Mixture = "equal" },
+		`duplicate task rte in "rte,cb,RTE"`:      func(s *job.Settings) { s.Task = "rte,cb,RTE" },
+		`unknown task "squad"`:                    func(s *job.Settings) { s.Task = "rte,squad" },
+		"mixture: half, want one of proportional": func(s *job.Settings) { s.Task, s.Mixture = "rte,cb", "half" },
+		"mixture: equal, want several tasks":      func(s *job.Settings) { s.Mixture = "equal" },
 	} {
 		if _, err := jobtest.TryLoad(change); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want one with %q", err, want)

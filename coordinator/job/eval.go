@@ -89,7 +89,7 @@ func (j *Job) loadEvalSet(fsys fs.FS, tmpl dataset.Template, s *Settings, logger
 		valid := append(task.Metrics(), metricFirst, metricMean)
 		if s.MetricForBest != "" && !slices.Contains(valid, s.MetricForBest) {
 			want := fmt.Sprintf("one of %s for task %s", strings.Join(valid, ", "), task)
-			return nil, &SettingError{Flag: "metric-for-best", Found: s.MetricForBest, Want: want}
+			return nil, &SettingError{Name: "metric-for-best", Found: s.MetricForBest, Want: want}
 		}
 		split, err := loadEval(fsys, task, tmpl, s, logger)
 		if err != nil {

@@ -19,7 +19,7 @@ func TestJobWithoutValidationSplitTrainsWithoutEvaluation(t *testing.T) {
 		}
 	}
 	_, err := jobtest.TryLoad(func(s *job.Settings) { s.Data, s.Patience = data, 2 })
-	want := "--patience: 2, want 0, as the data has no split to evaluate"
+	want := "patience: 2, want 0, as the data has no split to evaluate"
 	if err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("patience without evaluations: error %v, want one with %q", err, want)
 	}

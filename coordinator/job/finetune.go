@@ -12,21 +12,21 @@ func (s Spec) FineTunes() bool { return s.Method == FineTuning }
 
 // validateNoPrompt rejects the prompt settings for a method that has no prompt.
 func (s Settings) validateNoPrompt() error {
-	for _, r := range []struct{ flag, found string }{
+	for _, r := range []struct{ name, found string }{
 		{"init", s.Init},
 		{"init-text", s.InitText},
 		{"init-from", s.InitFrom},
 	} {
-		if r.found != "" && (r.flag != "init" || s.Method == FineTuning) {
+		if r.found != "" && (r.name != "init" || s.Method == FineTuning) {
 			return &SettingError{
-				Flag:  r.flag,
+				Name:  r.name,
 				Found: r.found,
 				Want:  "none with method " + s.Method + ", which starts from the model's weights",
 			}
 		}
 	}
 	if s.Bottleneck > 0 {
-		return &SettingError{Flag: "bottleneck", Found: fmt.Sprint(s.Bottleneck), Want: "none with method " + s.Method}
+		return &SettingError{Name: "bottleneck", Found: fmt.Sprint(s.Bottleneck), Want: "none with method " + s.Method}
 	}
 	return nil
 }

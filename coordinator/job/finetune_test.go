@@ -90,7 +90,7 @@ func TestFineTuningSettings(t *testing.T) {
 		}
 		change(&s)
 		var bad *job.SettingError
-		if err := s.Validate(); !errors.As(err, &bad) || bad.Flag != flag {
+		if err := s.Validate(); !errors.As(err, &bad) || bad.Name != flag {
 			t.Errorf("--%s with ft: error %v, want one about the flag", flag, err)
 		}
 	}

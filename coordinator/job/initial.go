@@ -37,27 +37,27 @@ const (
 func (s Settings) validateInit() error {
 	method, err := LookupMethod(s.Method)
 	if err != nil {
-		return &SettingError{Flag: "method", Found: s.Method, Want: "one of " + strings.Join(MethodNames(), ", ")}
+		return &SettingError{Name: "method", Found: s.Method, Want: "one of " + strings.Join(MethodNames(), ", ")}
 	}
 	if method.Prompt == nil {
 		return s.validateNoPrompt()
 	}
 	if s.Bottleneck > 0 && method.Prompt.Bottleneck == nil {
 		return &SettingError{
-			Flag:  "bottleneck",
+			Name:  "bottleneck",
 			Found: fmt.Sprint(s.Bottleneck),
 			Want:  "none with method " + s.Method,
 		}
 	}
 	if s.InitFrom != "" && s.Init == "" && s.InitText == "" {
 		if !slices.Contains(InitFroms, s.InitFrom) {
-			return &SettingError{Flag: "init-from", Found: s.InitFrom, Want: "one of " + strings.Join(InitFroms, ", ")}
+			return &SettingError{Name: "init-from", Found: s.InitFrom, Want: "one of " + strings.Join(InitFroms, ", ")}
 		}
 	} else if s.InitFrom != "" {
-		return &SettingError{Flag: "init-from", Found: s.InitFrom, Want: "none when init or init-text is set"}
+		return &SettingError{Name: "init-from", Found: s.InitFrom, Want: "none when init or init-text is set"}
 	}
 	if s.Init != "" && s.InitText != "" {
-		return &SettingError{Flag: "init-text", Found: s.InitText, Want: "none when init is set"}
+		return &SettingError{Name: "init-text", Found: s.InitText, Want: "none when init is set"}
 	}
 	if from := s.initFrom(); !slices.Contains(method.Prompt.Inits, from) {
 		flag := "init-from"
@@ -68,7 +68,7 @@ func (s Settings) validateInit() error {
 			flag, from = "init-text", s.InitText
 		}
 		return &SettingError{
-			Flag:  flag,
+			Name:  flag,
 			Found: from,
 			Want:  strings.Join(method.initFroms(), " or ") + " with method " + s.Method,
 		}

@@ -199,31 +199,31 @@ func TestStartRefuses(t *testing.T) {
 	}{
 		{
 			func(s *job.Settings) { s.Method = "prefix" },
-			"--method: prefix, want one of " + strings.Join(job.MethodNames(), ", "),
+			"method: prefix, want one of " + strings.Join(job.MethodNames(), ", "),
 		},
 		{
 			func(s *job.Settings) { s.Method, s.Bottleneck = "pt", 4 },
-			"--bottleneck: 4, want none with method pt",
+			"bottleneck: 4, want none with method pt",
 		},
 		{
 			func(s *job.Settings) { s.InitFrom = "x" },
-			"--init-from: x, want one of gaussian, uniform",
+			"init-from: x, want one of gaussian, uniform",
 		},
 		{
 			func(s *job.Settings) { s.InitFrom, s.InitText = "uniform", "a" },
-			"--init-from: uniform, want none when init or init-text is set",
+			"init-from: uniform, want none when init or init-text is set",
 		},
 		{
 			func(s *job.Settings) { s.Init, s.InitText = "f", "a" },
-			"--init-text: a, want none when init is set",
+			"init-text: a, want none when init is set",
 		},
 		{
 			func(s *job.Settings) { s.Method, s.InitText = "svd", "a" },
-			"--init-text: a, want gaussian or uniform",
+			"init-text: a, want gaussian or uniform",
 		},
 		{
 			func(s *job.Settings) { s.Method, s.InitFrom = "svd", "labels" },
-			"--init-from: labels, want gaussian or uniform",
+			"init-from: labels, want gaussian or uniform",
 		},
 		{
 			func(s *job.Settings) { s.Method, s.InitFrom, s.Task = "pt", "labels", "record" },

@@ -51,7 +51,7 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 		return nil, err
 	}
 
-	job.Spec = resolveSpec(s, train, job.planner.sampler.StepsPerEpoch())
+	job.Spec = resolveSpec(s, train, job.Tokenizer, job.planner.sampler.StepsPerEpoch())
 	job.Spec.TaskConfigs = describe(job.Tasks)
 	job.Spec.Model, job.Spec.ModelDigest = job.ModelPath, job.ModelDigest.String()
 	job.Spec.TokenizerDigest = ids.Digest(job.Tokenizer.Digest()).String()
@@ -118,14 +118,8 @@ func openTokenizer(s Settings) (tokenizer.Tokenizer, error) {
 }
 
 // resolveSpec returns the part of the spec that the settings and the training data determine.
-func resolveSpec(s Settings, train *training, stepsPerEpoch int64) Spec {
-	total := s.Steps
-	if total == 0 {
-		total = stepsPerEpoch * int64(s.Epochs)
-		if s.StepLimit > 0 {
-			total = min(total, s.StepLimit)
-		}
-	}
+func resolveSpec(s Settings, train *training, tok tokenizer.Tokenizer, stepsPerEpoch int64) Spec {
+	total := train.totalSteps(s, tok, stepsPerEpoch)
 	adam := optim.NewAdamW(s.LR, s.WeightDecay)
 	return Spec{
 		Task:            train.name,
@@ -184,7 +178,7 @@ func (j *Job) specifyEvaluation(s Settings) error {
 	}
 	if s.Patience > 0 {
 		return &SettingError{
-			Flag:  "patience",
+			Name:  "patience",
 			Found: fmt.Sprint(s.Patience),
 			Want:  "0, as the data has no split to evaluate",
 		}

@@ -83,7 +83,7 @@ func TestLoadRefuses(t *testing.T) {
 		},
 		"setting out of range": {
 			func(s *job.Settings) { s.MicroBatch = 99 },
-			[]string{"--micro-batch: 99, want 1 to the batch size, 16"},
+			[]string{"micro-batch: 99, want 1 to the batch size, 16"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -52,14 +52,18 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	}
 	s.Recipe = cmp.Or(s.Recipe, s.defaultRecipe(tasks))
 	if !slices.Contains(Recipes, s.Recipe) {
-		return &SettingError{Flag: "recipe", Found: s.Recipe, Want: "one of " + strings.Join(Recipes, ", ")}
+		return &SettingError{Name: "recipe", Found: s.Recipe, Want: "one of " + strings.Join(Recipes, ", ")}
 	}
 	var r recipe
-	if _, err := toml.DecodeFS(recipeFiles, "recipes/"+s.Recipe+".toml", &r); err != nil {
-		return fmt.Errorf("recipe %s: %w", s.Recipe, err)
+	values := map[string]any{}
+	for _, name := range []string{"base", s.Recipe} {
+		r = recipe{}
+		if _, err := toml.DecodeFS(recipeFiles, "recipes/"+name+".toml", &r); err != nil {
+			return fmt.Errorf("recipe %s: %w", name, err)
+		}
+		maps.Copy(values, r.Defaults)
+		maps.Copy(values, r.Method[s.Method])
 	}
-	values := r.Defaults
-	maps.Copy(values, r.Method[s.Method])
 	if !allHaveTemplate(tasks, dataset.Paper) {
 		maps.Copy(values, r.Custom)
 	}

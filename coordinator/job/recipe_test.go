@@ -2,11 +2,13 @@ package job_test
 
 import (
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestEveryRecipeIsValid(t *testing.T) {
@@ -74,5 +76,31 @@ func TestPaperRecipe(t *testing.T) {
 	s.MetricForBest = "bleu"
 	if _, err := job.Load(s, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "f1_macro") {
 		t.Errorf("got %v, want an error that lists the task's metrics", err)
+	}
+}
+
+func TestBudget(t *testing.T) {
+	// Truncation makes every batch 16 × (5 + 4 + 1) = 160 tokens.
+	for _, c := range []struct{ steps, stepLimit, tokenLimit, want int64 }{
+		{0, 40, 0, 40},
+		{0, 40, 1600, 10},
+		{0, 40, 1599, 9},
+		{0, 40, 1, 1},
+		{0, 40, 1e6, 40},
+		{50, 40, 1600, 50},
+	} {
+		s := job.DefaultSettings()
+		s.PromptLength, s.MaxSourceLength, s.MaxTargetLength, s.EvalEvery = 5, 4, 1, -1
+		s.Task, s.Data = "pairs", t.TempDir()
+		row := `{"source": "one two three four five", "target": "six"}` + "\n"
+		testutil.WriteFile(t, filepath.Join(s.Data, "train.jsonl"), []byte(strings.Repeat(row, 16)))
+		s.Steps, s.StepLimit, s.TokenLimit = c.steps, c.stepLimit, c.tokenLimit
+		j, err := job.Load(s, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if j.Spec.Steps != c.want {
+			t.Errorf("%+v: got %d steps", c, j.Spec.Steps)
+		}
 	}
 }

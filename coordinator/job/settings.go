@@ -78,6 +78,9 @@ type Settings struct {
 	Recipe string `json:",omitempty"`
 	// StepLimit, if positive, caps the number of steps that Epochs implies.
 	StepLimit int64 `json:",omitempty" toml:"step-limit"`
+	// TokenLimit, if positive, lowers a positive StepLimit so that training processes at most about
+	// this many tokens.
+	TokenLimit int64 `json:",omitempty" toml:"token-limit"`
 	// EvalCount, if positive and EvalEvery is zero, spaces up to this many evaluations evenly. There
 	// are fewer if they would process more examples than training does.
 	EvalCount int64 `json:",omitempty" toml:"eval-count"`
@@ -111,13 +114,13 @@ func DefaultSettings() Settings {
 
 // SettingError reports an invalid setting.
 type SettingError struct {
-	Flag  string // Flag is the name of the setting in kebab case.
+	Name  string // Name is the name of the setting in kebab case.
 	Found string
 	Want  string
 }
 
 func (e *SettingError) Error() string {
-	return fmt.Sprintf("--%s: %s, want %s", e.Flag, e.Found, e.Want)
+	return fmt.Sprintf("%s: %s, want %s", e.Name, e.Found, e.Want)
 }
 
 // Validate checks ranges. It returns the first violation, a *SettingError.
@@ -181,7 +184,7 @@ func (s Settings) Validate() error {
 // rule is a condition on a setting, with the parts of its SettingError.
 type rule struct {
 	ok    bool
-	flag  string
+	name  string
 	found any
 	want  string
 }
@@ -189,7 +192,7 @@ type rule struct {
 func firstViolation(rules []rule) error {
 	for _, r := range rules {
 		if !r.ok {
-			return &SettingError{Flag: r.flag, Found: fmt.Sprint(r.found), Want: r.want}
+			return &SettingError{Name: r.name, Found: fmt.Sprint(r.found), Want: r.want}
 		}
 	}
 	return nil

@@ -32,9 +32,9 @@ func Duration(seconds float64) string {
 		return "years"
 	case d < 10*time.Second:
 		return fmt.Sprintf("%.1fs", seconds)
-	case d < time.Minute:
+	case d.Round(time.Second) < time.Minute:
 		return fmt.Sprintf("%.0fs", seconds)
-	case d < time.Hour:
+	case d.Round(time.Second) < time.Hour:
 		d = d.Round(time.Second)
 		return fmt.Sprintf("%dm%02ds", d/time.Minute, d%time.Minute/time.Second)
 	case d < 48*time.Hour:

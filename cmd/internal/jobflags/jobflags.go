@@ -152,13 +152,11 @@ func (f *Flags) Check() error {
 	if err := f.settings.ApplyRecipe(f.cmd.Changed); err != nil {
 		return f.cmd.Usagef("%s", err)
 	}
-	var bad *job.SettingError
-	if err := f.settings.Validate(); errors.As(err, &bad) {
-		return f.cmd.Usagef("%s", err)
-	} else if err != nil {
-		return err
+	err := f.settings.Validate()
+	if bad, ok := errors.AsType[*job.SettingError](err); ok {
+		return f.cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
 	}
-	return nil
+	return err
 }
 
 // FirstChanged returns the name of the first job flag that was set, or "".

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Reproduces README.md in this directory.
+"""Reproduces the custom-task results in docs/results.md.
 
 Usage: reproduce.py DPT DATA WORK [EXPERIMENT...]
 
-DPT is the binary, built with -tags onednn. DATA holds the published files in banking77/,
+DPT is the binary. DATA holds the published files in banking77/,
 poem-sentiment/ and disfl-qa/. WORK receives the runs. Each experiment writes EXPERIMENT.json next
 to this script. The baselines need torch, transformers, peft and scikit-learn, and the plot needs
 matplotlib.
@@ -27,14 +27,23 @@ HERE = pathlib.Path(__file__).resolve().parent
 os.environ["OMP_NUM_THREADS"] = "1"
 
 # Each run is a data set, training flags, and whether to score the test split.
+SHORT = "--steps 300 --eval-every 300"
 RUNS = {
     "banking77-dpt": ("banking77", "", True),
     "banking77-lora": ("banking77", "--method lora", True),
-    "banking77-dpt-300": ("banking77", "--steps 300 --eval-every 150", False),
-    "banking77-head-300": ("banking77", "--method head --steps 300 --eval-every 150", False),
     "poem-dpt": ("poem", "", True),
-    "disfl-dpt": ("disfl", "--steps 60 --eval-every 60", False),
-    "disfl-lora": ("disfl", "--method lora --steps 30 --eval-every -1 --micro-batch 16", False),
+    "disfl-dpt": ("disfl", "", True),
+    "disfl-lora": ("disfl", "--method lora --steps 60 --eval-every -1 --micro-batch 16", False),
+    "search-head": ("banking77", f"--method head {SHORT}", False),
+    "search-dpt-a": ("banking77", f"--lr 0.1 --prompt-length 4 {SHORT}", False),
+    "search-dpt-b": ("banking77", f"--lr 1 --prompt-length 4 {SHORT}", False),
+    "search-dpt-c": ("banking77", f"--lr 0.3 --prompt-length 8 --init-from uniform {SHORT}", False),
+    "search-lora-a": ("banking77", f"--method lora --lr 2e-3 --lora-r 4 {SHORT}", False),
+    "search-lora-b": ("banking77", f"--method lora --lr 4e-3 --lora-r 8 {SHORT}", False),
+    **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags}", False)
+       for data, size, flags in [("poem", "few", "--shots 32"), ("poem", "all", "--steps 56 --eval-every 56"),
+                                 ("rte", "few", "--shots 256 --steps 16 --eval-every 16")]
+       for head in ("linear", "lm")},
 }
 
 
@@ -50,6 +59,11 @@ def read(name):
         rows = {s: [line.rstrip("\n").split("\t") for line in open(DATA / f"poem-sentiment/{f}.tsv")]
                 for s, f in files.items()}
         return {s: [(text, words[label]) for _, text, label in r] for s, r in rows.items()}
+    if name == "rte":  # These text pairs are held out of the training set.
+        question = "{premise} Does this imply that {hypothesis}?"
+        rows = [(question.format(**r), "yes" if r["label"] == "entailment" else "no")
+                for r in lines(DATA / "superglue/RTE/train.jsonl")]
+        return {"train": rows[200:], "val": rows[:200]}
     rows = {s: json.load(open(DATA / f"disfl-qa/{f}.json")).values() for s, f in files.items()}
     splits = {s: [(e["disfluent"], e["original"]) for e in r] for s, r in rows.items()}
     return splits | {"val": splits["val"][:200]}
@@ -88,6 +102,9 @@ def train(name):
     result = {"flags": flags, "cpu_seconds": seconds, "steps": len(lines(out / "metrics.jsonl"))}
     if (out / "eval.jsonl").exists():
         result["validation"] = [{"step": e["step"], **e["metrics"]} for e in lines(out / "eval.jsonl")]
+        result["loss"] = lines(out / "eval.jsonl")[-1]["loss"]
+    if untuned := json.loads((out / "job.json").read_text()).get("untuned"):
+        result["untuned"] = untuned
     if test:
         scores, _ = dpt("eval", "--prompt", out / "prompt.safetensors", "--data", task.parent, "--split", "test")
         result["test"] = {k: v for k, v in json.loads(scores).items() if isinstance(v, (int, float))}
@@ -218,7 +235,7 @@ def disfl_peft():
     model = peft.get_peft_model(base, peft.LoraConfig(task_type="SEQ_2_SEQ_LM", r=8, target_modules=["q", "v"]))
     params = [p for p in model.parameters() if p.requires_grad]
     optimizer = torch.optim.AdamW(params, weight_decay=1e-5)
-    plan = subprocess.check_output([DPT, "data", "batches", "--task", prepare("disfl"), "--count", "30"])
+    plan = subprocess.check_output([DPT, "data", "batches", "--task", prepare("disfl"), "--count", "60"])
     examples = [json.loads(line) for line in plan.splitlines()]
     start = time.process_time()
     for step in lines(ours / "metrics.jsonl"):

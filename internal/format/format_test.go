@@ -1,0 +1,24 @@
+package format
+
+import "testing"
+
+func TestFormat(t *testing.T) {
+	for _, c := range [][2]string{
+		{Count(1, "batch"), "1 batch"},
+		{Count(1200, "batch"), "1,200 batches"},
+		{Bytes(999_999), "999999 bytes"},
+		{Bytes(242e6), "242.0 MB"},
+		{Bytes(3e9), "3.0 GB"},
+		{Duration(4.24), "4.2s"},
+		{Duration(42), "42s"},
+		{Duration(59.7), "1m00s"},
+		{Duration(3599.7), "1h00m"},
+		{Duration(3900), "1h05m"},
+		{Duration(50 * 3600), "2d02h"},
+		{Duration(1e18), "years"},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("got %q, want %q", c[0], c[1])
+		}
+	}
+}
