@@ -15,6 +15,9 @@ type Example struct {
 	ID string
 	// Source is the encoder input.
 	Source string
+	// Fields holds the byte ranges of the field values in Source, for [tokenizer.EncodeFields]. It
+	// is nil in the DPT authors' SuperGLUE templates, because their code truncates the end.
+	Fields []tokenizer.Span
 	// Target is the expected output, or "" in an unlabeled split. For ReCoRD evaluation it is the
 	// first of Answers. For WSC evaluation it is always the candidate noun, regardless of the
 	// label.
@@ -70,9 +73,21 @@ func (b *builder) parse(o object) {
 	parseRow(b, o)
 }
 
-// source fills the template with the values of its fields.
-func (b *builder) source(values map[string]string) string {
-	return b.spec.templates[b.template].source.fill(func(field string) string { return values[field] })
+// render returns an unlabeled example whose source is the template filled with the field values.
+func (b *builder) render(value func(field string) string) Example {
+	e := Example{Label: -1}
+	e.Source, e.Fields = b.spec.templates[b.template].source.fill(value)
+	if b.spec.superGLUE && b.template != T5 {
+		e.Fields = nil
+	}
+	return e
+}
+
+// example is like render, and also assigns a unique ID.
+func (b *builder) example(id string, values map[string]string) Example {
+	e := b.render(func(field string) string { return values[field] })
+	e.ID = b.id(id)
+	return e
 }
 
 // id returns base, with the suffix "#2", "#3" and so on if base is a duplicate.

@@ -23,14 +23,15 @@ type Dialect struct {
 	Delimiter string `toml:"delimiter" json:"delimiter,omitempty"`
 	// Quoting is "csv" for RFC 4180, or "none" if quotes are literal. For TSV it is detected.
 	Quoting string `toml:"quoting" json:"quoting,omitempty"`
-	// Encoding is the WHATWG name of the encoding of CSV and TSV files, such as "latin1".
+	// Encoding is the WHATWG name of the encoding of text files, such as "latin1".
 	Encoding string `toml:"encoding" json:"encoding,omitempty"`
 }
 
 // readOptions configures a rowReader.
 type readOptions struct {
 	Dialect
-	split, answer string
+	split string
+	fields []string // fields holds the names that the task reads.
 	maxRow        int // maxRow is the size limit of a row in bytes.
 }
 
@@ -43,13 +44,6 @@ func openDelimited(r io.Reader, sep string, opt readOptions) (rowReader, error) 
 	}
 	if opt.Quoting != "" && opt.Quoting != "csv" && opt.Quoting != "none" {
 		return nil, fmt.Errorf("quoting is %s, want csv or none", clip(opt.Quoting))
-	}
-	if opt.Encoding != "" {
-		enc, err := htmlindex.Get(opt.Encoding)
-		if err != nil {
-			return nil, fmt.Errorf("unknown encoding %s, want a name such as latin1 or utf-16le", clip(opt.Encoding))
-		}
-		r = enc.NewDecoder().Reader(r)
 	}
 	if opt.Quoting == "none" || opt.Quoting == "" && comma == '\t' {
 		data, err := io.ReadAll(sysmem.LimitReader(r))

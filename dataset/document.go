@@ -20,8 +20,8 @@ type documentRows struct {
 	row     int
 }
 
-// openJSON reads JSON Lines, an array of rows, an object of rows keyed by ID, or an object that
-// holds such an array under the split's name or "data".
+// openJSON reads JSON Lines or a document with a table, either at the top level or under the
+// split's name or "data". This covers every orientation of pandas' to_json.
 func openJSON(f fs.File, r io.Reader, opt readOptions) (rowReader, error) {
 	data, err := io.ReadAll(sysmem.LimitReader(r))
 	if err != nil {
@@ -38,53 +38,110 @@ func openJSON(f fs.File, r io.Reader, opt readOptions) (rowReader, error) {
 		return openJSONL(f, bytes.NewReader(data), opt)
 	}
 	d := &documentRows{columns: opt.Columns}
-	if doc[0] == '[' {
-		return d, json.Unmarshal(doc, &d.rows)
-	}
-	o := parseLine(doc)
-	if _, isRow := o.find(opt.answer); isRow || !o.ok() {
-		d.rows = append(d.rows, doc)
-		return d, nil
-	}
-	for _, key := range slices.Concat(splitNames[opt.split], []string{"data"}) {
-		if rows := o.fields[key]; rows != nil && rows[0] == '[' {
-			return d, json.Unmarshal(rows, &d.rows)
+	if o := parseLine(doc); !hasAny(o, opt.fields) {
+		for _, key := range slices.Concat(splitNames[opt.split], []string{"data"}) {
+			if table := o.fields[key]; table != nil && (table[0] == '[' || table[0] == '{') {
+				doc = table
+				break
+			}
+		}
+		if o.has("columns") && d.columns == nil {
+			d.columns = o.answers("columns")
 		}
 	}
-	// Decode the members again, because a map loses their order.
-	dec = json.NewDecoder(bytes.NewReader(doc))
-	for _, err = dec.Token(); err == nil && dec.More(); {
-		var row json.RawMessage
-		if _, err = dec.Token(); err == nil {
-			err = dec.Decode(&row)
-		}
-		if err == nil && row[0] != '{' {
-			d.rows = []json.RawMessage{doc}
-			break
-		}
-		d.rows = append(d.rows, row)
-	}
+	d.rows, err = tableRows(doc, opt.fields)
 	return d, err
+}
+
+func hasAny(o object, fields []string) bool {
+	return slices.ContainsFunc(fields, func(name string) bool { _, ok := o.find(name); return ok })
+}
+
+// tableRows returns the rows of an array, of an object keyed by row ID, or of an object keyed by
+// column name. Any other value is a single row.
+func tableRows(table json.RawMessage, fields []string) ([]json.RawMessage, error) {
+	names, values, err := members(table)
+	if err != nil || table[0] == '[' {
+		return values, err
+	}
+	o := parseLine(table)
+	scalar := func(v json.RawMessage) bool { return v[0] != '{' && v[0] != '[' }
+	switch {
+	case !o.ok() || slices.ContainsFunc(values, scalar):
+	case slices.ContainsFunc(fields, o.has):
+		return transpose(names, values)
+	case !hasAny(o, fields):
+		return values, nil
+	}
+	return []json.RawMessage{table}, nil
+}
+
+// transpose converts columns, which are arrays or objects keyed by row ID, to rows.
+func transpose(names []string, columns []json.RawMessage) (rows []json.RawMessage, err error) {
+	var order []string
+	cells := map[string]map[string]json.RawMessage{}
+	for i, column := range columns {
+		ids, values, err := members(column)
+		if err != nil {
+			return nil, err
+		}
+		for j, id := range ids {
+			if cells[id] == nil {
+				order, cells[id] = append(order, id), map[string]json.RawMessage{}
+			}
+			if cells[id][names[i]] != nil {
+				return nil, fmt.Errorf("column %s has two values for row %s", clip(names[i]), clip(id))
+			}
+			cells[id][names[i]] = values[j]
+		}
+	}
+	for _, id := range order {
+		row, err := json.Marshal(cells[id])
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, row)
+	}
+	return rows, nil
+}
+
+// members returns the keys and values of an object in order. The keys of an array are its indices.
+func members(raw json.RawMessage) (keys []string, values []json.RawMessage, err error) {
+	dec := json.NewDecoder(bytes.NewReader(raw))
+	for _, err = dec.Token(); err == nil && dec.More(); {
+		var key json.Token = len(keys)
+		var value json.RawMessage
+		if raw[0] == '{' {
+			key, err = dec.Token()
+		}
+		err = cmp.Or(err, dec.Decode(&value))
+		keys, values = append(keys, fmt.Sprint(key)), append(values, value)
+	}
+	return keys, values, err
 }
 
 func (d *documentRows) next() (object, error) {
 	if d.row == len(d.rows) {
 		return object{}, io.EOF
 	}
-	raw := d.rows[d.row]
 	d.row++
+	return parseValues(d.rows[d.row-1], d.columns)
+}
+
+// parseValues parses a row that is an object or a list. A list's columns default to its indices.
+func parseValues(raw json.RawMessage, columns []string) (object, error) {
 	var values []json.RawMessage
-	if raw[0] != '[' || json.Unmarshal(raw, &values) != nil {
+	if raw[0] != '[' || !utf8.Valid(raw) || json.Unmarshal(raw, &values) != nil {
 		return parseLine(raw), nil
 	}
-	if d.columns != nil && len(values) != len(d.columns) {
-		return object{}, fmt.Errorf("got %d values, want %d, one per column", len(values), len(d.columns))
+	if columns != nil && len(values) != len(columns) {
+		return object{}, fmt.Errorf("got %d values, want %d, one per column", len(values), len(columns))
 	}
 	o := object{fields: map[string]json.RawMessage{}, err: new(error)}
 	for i, v := range values {
 		name := strconv.Itoa(i)
-		if d.columns != nil {
-			name = d.columns[i]
+		if columns != nil {
+			name = columns[i]
 		}
 		o.fields[name] = v
 	}

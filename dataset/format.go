@@ -16,6 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/klauspost/compress/zstd"
+"golang.org/x/text/encoding/htmlindex"
 
 	"github.com/dptune/dpt/internal/sysmem"
 )
@@ -70,21 +71,32 @@ func openRows(f fs.File, name string, opt readOptions) (rowReader, error) {
 	if !ok {
 		return nil, errors.New("unknown format, want " + wantFormats)
 	}
-	if compression == "" {
-		return formats[format](f, f, opt)
+	var r io.Reader = f
+	if compression != "" {
+		plain, err := decompressors[compression](f)
+		if err != nil {
+			return nil, fmt.Errorf("decompress: %w", err)
+		}
+		f, r = nil, sysmem.LimitReader(plain)
 	}
-	r, err := decompressors[compression](f)
-	if err != nil {
-		return nil, fmt.Errorf("decompress: %w", err)
+	if opt.Encoding != "" && format != ".parquet" {
+		enc, err := htmlindex.Get(opt.Encoding)
+		if err != nil {
+			return nil, fmt.Errorf("unknown encoding %s, want a name such as latin1 or utf-16le", clip(opt.Encoding))
+		}
+		r = enc.NewDecoder().Reader(r)
 	}
-	return formats[format](nil, sysmem.LimitReader(r), opt)
+	return formats[format](f, r, opt)
 }
 
 // jsonRows reads JSON Lines.
-type jsonRows struct{ lines *lineReader }
+type jsonRows struct {
+lines *lineReader
+columns []string
+}
 
 func openJSONL(_ fs.File, r io.Reader, opt readOptions) (rowReader, error) {
-	return jsonRows{newLineReader(r, opt.maxRow)}, nil
+	return jsonRows{newLineReader(r, opt.maxRow), opt.Columns}, nil
 }
 
 func (j jsonRows) next() (object, error) {
@@ -92,7 +104,11 @@ func (j jsonRows) next() (object, error) {
 	if err != nil {
 		return object{}, err
 	}
-	return parseLine(line), nil
+	if line[0] == '[' && j.columns == nil {
+		return object{}, fmt.Errorf("line starts with %s, want a JSON object; set columns to read lists",
+			clip(string(line)))
+	}
+	return parseValues(line, j.columns)
 }
 
 func (j jsonRows) at() string { return fmt.Sprintf(":%d", j.lines.line) }
@@ -172,9 +188,9 @@ func (c *csvRows) at() string { return fmt.Sprintf(":%d", c.line) }
 func csvError(err error) error {
 	if at, ok := errors.AsType[*csv.ParseError](err); ok {
 		if errors.Is(at.Err, csv.ErrFieldCount) {
-			return errors.New("the line and the header have different numbers of fields")
+			return errors.New("the line and the header have different numbers of fields; check delimiter and quoting")
 		}
-		return fmt.Errorf("invalid quoting: %w", at.Err)
+		return fmt.Errorf("invalid quoting: %w; set quoting to none if quotes are literal", at.Err)
 	}
 	return err
 }

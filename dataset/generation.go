@@ -16,14 +16,13 @@ func rougeWords(text string) []string {
 
 // rouge returns a metric that averages fMeasure over the predictions, using the best reference for
 // each.
-func rouge(fMeasure func(answer, prediction []string) float64) func(*Split, []string) float64 {
+func rouge(fMeasure func(answer, prediction string) float64) func(*Split, []string) float64 {
 	return func(s *Split, predictions []string) float64 {
 		var sum float64
 		for i, p := range predictions {
-			words := rougeWords(p)
 			var best float64
 			for _, a := range s.Eval[i].Answers {
-				best = max(best, fMeasure(rougeWords(a), words))
+				best = max(best, fMeasure(a, p))
 			}
 			sum += best
 		}
@@ -41,8 +40,9 @@ func harmonic(hits, predicted, wanted int) float64 {
 }
 
 // rougeN returns the n-gram F-measure.
-func rougeN(n int) func(answer, prediction []string) float64 {
-	return func(answer, prediction []string) float64 {
+func rougeN(n int) func(answer, prediction string) float64 {
+	return func(a, p string) float64 {
+		answer, prediction := rougeWords(a), rougeWords(p)
 		wanted, predicted := map[string]int{}, map[string]int{}
 		countNGrams(wanted, answer, n)
 		countNGrams(predicted, prediction, n)
@@ -55,21 +55,80 @@ func rougeN(n int) func(answer, prediction []string) float64 {
 }
 
 // rougeL returns the F-measure of the longest common subsequence.
-func rougeL(answer, prediction []string) float64 {
-	lengths := make([]int, len(prediction)+1) // This is one row of the dynamic programming table.
-	for _, a := range answer {
-		diagonal := 0
-		for j, p := range prediction {
-			above := lengths[j+1]
-			if a == p {
-				lengths[j+1] = diagonal + 1
-			} else {
-				lengths[j+1] = max(above, lengths[j])
+func rougeL(a, p string) float64 {
+	answer, prediction := rougeWords(a), rougeWords(p)
+	return harmonic(len(commonSubsequence(answer, prediction)), len(prediction), len(answer))
+}
+
+// rougeLsum returns the summary-level F-measure (Lin, 2004, section 3.2). As in rouge_score, each
+// line is a sentence.
+func rougeLsum(a, p string) float64 {
+	prediction, unused, hits := rougeWords(p), map[string]int{}, 0
+	countNGrams(unused, prediction, 1)
+	for line := range strings.Lines(a) {
+		sentence, union := rougeWords(line), map[int]bool{}
+		for other := range strings.Lines(p) {
+			for _, i := range commonSubsequence(sentence, rougeWords(other)) {
+				if !union[i] && unused[sentence[i]] > 0 {
+					union[i] = true
+					unused[sentence[i]]--
+				}
 			}
-			diagonal = above
+		}
+		hits += len(union)
+	}
+	return harmonic(hits, len(prediction), len(rougeWords(a)))
+}
+
+// commonSubsequence returns the indices in a of a longest common subsequence, last first. It breaks
+// ties as rouge_score does.
+func commonSubsequence(a, b []string) (indices []int) {
+	lengths := [][]int32{make([]int32, len(b)+1)}
+	for i := range a {
+		row := make([]int32, len(b)+1)
+		for j := range b {
+			if row[j+1] = max(row[j], lengths[i][j+1]); a[i] == b[j] {
+				row[j+1] = lengths[i][j] + 1
+			}
+		}
+		lengths = append(lengths, row)
+	}
+	for i, j := len(a), len(b); i > 0 && j > 0; {
+		switch {
+		case a[i-1] == b[j-1]:
+			i, j, indices = i-1, j-1, append(indices, i-1)
+		case lengths[i][j-1] > lengths[i-1][j]:
+			j--
+		default:
+			i--
 		}
 	}
-	return harmonic(lengths[len(prediction)], len(prediction), len(answer))
+	return indices
+}
+
+// UnsuitableMetrics returns the task's metrics that mishandle more than a tenth of the letters in
+// the reference text. ROUGE ignores non-ASCII letters, and BLEU and F1 need spaces between words.
+func (t Task) UnsuitableMetrics(references string) (names []string) {
+	var letters, nonASCII, unspaced int
+	for _, c := range references {
+		if !unicode.IsLetter(c) {
+			continue
+		}
+		if letters++; c > unicode.MaxASCII {
+			nonASCII++
+		}
+		if unicode.In(c, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Thai, unicode.Lao, unicode.Khmer,
+			unicode.Myanmar, unicode.Tibetan) {
+			unspaced++
+		}
+	}
+	for _, m := range t.spec.metrics {
+		if strings.HasPrefix(m.name, "rouge") && 10*nonASCII > letters ||
+			m.needs == freeText && m.name != "em" && 10*unspaced > letters {
+			names = append(names, m.name)
+		}
+	}
+	return names
 }
 
 // countNGrams adds the n-grams of words to counts. Words must not contain spaces.

@@ -129,9 +129,9 @@ func TestHubRows(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					if source, err := task.Source(tmpl, row); err != nil || source != want.Eval[i].Source {
+					if e, err := task.Example(tmpl, row); err != nil || e.Source != want.Eval[i].Source {
 						t.Errorf("%s %s: source of %s is %q (%v), want %q",
-							name, tmpl, q, source, err, want.Eval[i].Source)
+							name, tmpl, q, e.Source, err, want.Eval[i].Source)
 						break
 					}
 				}
@@ -160,11 +160,11 @@ func TestSourceOfTexts(t *testing.T) {
 		for i, name := range c.fields {
 			row[name] = c.values[i]
 		}
-		if source, err := lookup(t, c.task).Source(DPT, TextRow(row)); err != nil || source != c.source {
-			t.Errorf("%s: source is %q (%v), want %q", c.task, source, err, c.source)
+		if e, err := lookup(t, c.task).Example(DPT, TextRow(row)); err != nil || e.Source != c.source {
+			t.Errorf("%s: source is %q (%v), want %q", c.task, e.Source, err, c.source)
 		}
 		delete(row, c.fields[0])
-		_, err = lookup(t, c.task).Source(DPT, TextRow(row))
+		_, err = lookup(t, c.task).Example(DPT, TextRow(row))
 		if want := fmt.Sprintf("field %q is missing", c.fields[0]); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: error is %v, want %q", c.task, err, want)
 		}

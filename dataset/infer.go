@@ -47,7 +47,8 @@ func InferConfig(fsys fs.FS, d TaskConfig, file string, classify bool) (TaskConf
 	r.keep = func(o object) bool {
 		raw, ok := o.find(d.Answer)
 		if !ok {
-			o.fail("column %q is missing; the row has %s; if the file has no header, set columns",
+			o.fail("column %q is missing; the row has %s; if the file has no header, set columns; if it "+
+				"has another separator, set delimiter",
 				d.Answer, o.fieldNames())
 			return false
 		}

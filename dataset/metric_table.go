@@ -53,6 +53,7 @@ var metricTable = map[string][]metric{
 	"rouge1": {{heading: "R-1", needs: freeText, compute: rouge(rougeN(1))}},
 	"rouge2": {{heading: "R-2", needs: freeText, compute: rouge(rougeN(2))}},
 	"rougeL": {{heading: "R-L", needs: freeText, compute: rouge(rougeL)}},
+	"rougeLsum": {{heading: "R-Lsum", needs: freeText, compute: rouge(rougeLsum)}},
 	"bleu":   {{heading: "BLEU", needs: freeText, compute: bleu}},
 }
 

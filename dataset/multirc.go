@@ -64,15 +64,13 @@ func (b *builder) addMultiRCAnswer(o object, group string, idx int, question, an
 	if !o.ok() {
 		return
 	}
-	b.addClassExample(Example{
-		ID: b.id(fmt.Sprintf("%s/%d", group, idx)),
-		Source: b.source(map[string]string{
-			"question":  removeMarkup(question),
-			"answer":    removeMarkup(answer),
-			"paragraph": removeMarkup(paragraph),
-		}),
-		Group: group,
-	}, class)
+	e := b.example(fmt.Sprintf("%s/%d", group, idx), map[string]string{
+		"question":  removeMarkup(question),
+		"answer":    removeMarkup(answer),
+		"paragraph": removeMarkup(paragraph),
+	})
+	e.Group = group
+	b.addClassExample(e, class)
 }
 
 // lineBreak and bold strip MultiRC's HTML tags, as the T5 and DPT reference implementations do.

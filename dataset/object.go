@@ -164,19 +164,27 @@ func (o object) strings(field string) (texts []string) {
 }
 
 // find returns the value of a field. If no field has that exact name, it is treated as a dotted
-// path.
+// path. A path through a list of objects yields the list of their values.
 func (o object) find(field string) (json.RawMessage, bool) {
 	if raw, ok := o.fields[field]; ok {
 		return raw, true
 	}
 	outer, inner, nested := strings.Cut(field, ".")
-	if raw, ok := o.fields[outer]; ok && nested && raw[0] == '{' {
-		in := object{err: o.err}
-		if err := json.Unmarshal(raw, &in.fields); err == nil {
-			return in.find(inner)
+	raw, ok := o.fields[outer]
+	if !ok || !nested {
+		return nil, false
+	}
+	var items []json.RawMessage
+	if raw[0] != '[' || json.Unmarshal(raw, &items) != nil {
+		return parseLine(raw).find(inner)
+	}
+	for i, item := range items {
+		if items[i], ok = parseLine(item).find(inner); !ok {
+			return nil, false
 		}
 	}
-	return nil, false
+	raw, err := json.Marshal(items)
+	return raw, err == nil
 }
 
 // plain formats a scalar field like Python's str, so that Parquet, JSON and CSV files yield the
@@ -245,7 +253,7 @@ func pythonFloat(f float64) string {
 	return text
 }
 
-// answers returns a field that is a scalar or an array of strings. It returns nil if the field is
+// answers returns a field that is a scalar or an array of scalars. It returns nil if the field is
 // missing, null or empty.
 func (o object) answers(field string) []string {
 	raw, ok := o.find(field)
@@ -254,8 +262,14 @@ func (o object) answers(field string) []string {
 	}
 	if raw[0] == '[' {
 		var texts []string
-		if err := json.Unmarshal(raw, &texts); err != nil {
-			o.fail("field %q has a non-string element, want a string or an array of strings", o.name(field))
+		items, _ := labelItems(raw)
+		for _, item := range items {
+			text, ok := plainText(item)
+			if !ok {
+				o.fail("field %q contains %s, want strings or numbers; select a member of objects as %s.NAME",
+					o.name(field), describe(item), field)
+			}
+			texts = append(texts, text)
 		}
 		return texts
 	}

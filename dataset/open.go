@@ -13,7 +13,7 @@ import (
 )
 
 // wantDir describes a data directory, for errors.
-const wantDir = "a directory with BoolQ, CB, COPA and so on inside"
+const wantDir = "a directory or zip archive with files such as train.csv, or with one subdirectory per task"
 
 // OpenDir opens a data directory or zip archive that holds either one task's files or one
 // subdirectory per task. An empty dir selects the embedded data set (package mini). Errors from

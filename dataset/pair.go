@@ -14,21 +14,21 @@ const (
 // parseRow adds the example for a row of a task without special rules.
 func parseRow(b *builder, o object) {
 	s := b.spec
-	source := s.templates[b.template].source.fill(func(field string) string { return b.text(o, field) })
-	id := b.rowID(o)
+	e := b.render(func(field string) string { return b.text(o, field) })
+	e.ID = b.id(b.rowID(o))
 	if b.inference {
-		b.eval = append(b.eval, Example{Source: source, Label: -1})
+		b.eval = append(b.eval, e)
 		return
 	}
 	if s.MultiLabel {
-		b.addMultiLabelExample(o, Example{ID: b.id(id), Source: source})
+		b.addMultiLabelExample(o, e)
 		return
 	}
 	if len(s.TaskConfig.Labels) > 0 {
 		class := o.class(s.Answer, s.TaskConfig.Labels)
 		b.checkLabel(o, s.Answer, class >= 0, wantLabel(s.TaskConfig.Labels))
 		if o.ok() {
-			b.addClassExample(Example{ID: b.id(id), Source: source}, class)
+			b.addClassExample(e, class)
 		}
 		return
 	}
@@ -37,7 +37,7 @@ func parseRow(b *builder, o object) {
 	if !o.ok() {
 		return
 	}
-	e := Example{ID: b.id(id), Source: source, Label: -1, Answers: answers}
+	e.Answers = answers
 	if len(answers) > 0 {
 		e.Target = answers[0]
 		b.train = append(b.train, e)
@@ -58,10 +58,14 @@ func (b *builder) rowID(o object) string {
 	return o.plain(b.spec.ID)
 }
 
-// text returns a field as text. SuperGLUE tasks require a JSON string.
+// text returns a field as text. SuperGLUE tasks require a JSON string. For other tasks, the items
+// of a list are joined with commas.
 func (b *builder) text(o object, field string) string {
 	if b.spec.superGLUE {
 		return o.text(field)
+	}
+	if raw, ok := o.find(field); ok && raw[0] == '[' {
+		return strings.Join(o.answers(field), ", ")
 	}
 	return o.plain(field)
 }

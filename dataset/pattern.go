@@ -64,15 +64,17 @@ func (p pattern) fields() (names []string) {
 	return names
 }
 
-// fill substitutes values for the placeholders.
-func (p pattern) fill(value func(field string) string) string {
+// fill substitutes values for the placeholders and returns their byte ranges.
+func (p pattern) fill(value func(field string) string) (text string, fields []tokenizer.Span) {
 	var b strings.Builder
 	for _, one := range p {
 		if one.field {
+			start := b.Len()
 			b.WriteString(value(one.text))
+			fields = append(fields, tokenizer.Span{Start: start, End: b.Len()})
 		} else {
 			b.WriteString(one.text)
 		}
 	}
-	return b.String()
+	return b.String(), fields
 }

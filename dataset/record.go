@@ -60,12 +60,12 @@ func (b *builder) query(o object, id, query string, entities []string, passage s
 	if !o.ok() {
 		return
 	}
-	source := b.source(map[string]string{
+	e := b.example(id, map[string]string{
 		"query":    query,
 		"entities": strings.Join(entities, ", "),
 		"passage":  passage,
 	})
-	e := Example{ID: b.id(id), Source: source, Label: -1, Answers: answers}
+	e.Answers = answers
 	for i, answer := range answers {
 		one := e
 		one.ID, one.Target = fmt.Sprintf("%s/%d", e.ID, i), answer

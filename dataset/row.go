@@ -38,7 +38,7 @@ func TextRow(fields map[string]string) Row {
 // object returns a parser for the row.
 func (r Row) object() object { return object{fields: r.fields, loose: r.loose, err: new(error)} }
 
-// Fields returns the fields that Source requires, in template order.
+// Fields returns the fields that Example requires, in template order.
 func (t Task) Fields(tmpl Template) ([]string, error) {
 	if t.spec == nil {
 		return nil, errNoTask
@@ -53,26 +53,26 @@ func (t Task) Fields(tmpl Template) ([]string, error) {
 	return t.spec.templates[tmpl].source.fields(), nil
 }
 
-// Source renders the encoder input for a row exactly as in training. The row needs only the fields
+// Example renders the source of a row exactly as in training. The row needs only the fields
 // that Fields returns. MultiRC and ReCoRD rows use the Hugging Face layout, with one answer or
 // query per row.
-func (t Task) Source(tmpl Template, row Row) (string, error) {
+func (t Task) Example(tmpl Template, row Row) (Example, error) {
 	if t.spec == nil {
-		return "", errNoTask
+		return Example{}, errNoTask
 	}
 	tmpl, err := t.template(tmpl)
 	if err != nil {
-		return "", err
+		return Example{}, err
 	}
 	b := newBuilder(t.spec, tmpl, splitTest)
 	b.inference = true
 	o := row.object()
 	b.parse(o)
 	if !o.ok() {
-		return "", *o.err
+		return Example{}, *o.err
 	}
 	if len(b.eval) != 1 {
-		return "", fmt.Errorf("the row has %d questions, want one", len(b.eval))
+		return Example{}, fmt.Errorf("the row has %d questions, want one", len(b.eval))
 	}
-	return b.eval[0].Source, nil
+	return b.eval[0], nil
 }

@@ -111,7 +111,8 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 		return redact.Contents(shown, err)
 	}
 	defer file.Close()
-	opt := readOptions{r.spec.Dialect, r.split, r.spec.Answer, maxRow}
+	fields := append(r.spec.templates[r.template].source.fields(), r.spec.Answer)
+opt := readOptions{r.spec.Dialect, r.split, fields, maxRow}
 	if r.spec.Holdout && r.split == splitVal {
 		opt.split = splitTrain
 	}

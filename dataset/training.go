@@ -126,6 +126,10 @@ func (s *store) add(e Example) {
 	for _, a := range e.Answers {
 		s.open = appendText(s.open, a)
 	}
+	s.open = binary.AppendUvarint(s.open, uint64(len(e.Fields)))
+	for _, f := range e.Fields {
+		s.open = binary.AppendUvarint(binary.AppendUvarint(s.open, uint64(f.Start)), uint64(f.End))
+	}
 	if s.n++; s.n%perBlock == 0 {
 		s.seal()
 	}
@@ -192,6 +196,9 @@ func (r *storeReader) example() Example {
 			e.Answers[i] = string(r.bytes())
 		}
 	}
+	for range r.number() {
+		e.Fields = append(e.Fields, tokenizer.Span{Start: r.number(), End: r.number()})
+	}
 	return e
 }
 
@@ -203,5 +210,8 @@ func (r *storeReader) skip() {
 	}
 	for range r.number() {
 		r.bytes()
+	}
+	for range 2 * r.number() {
+		r.number()
 	}
 }

@@ -39,7 +39,8 @@ func parseWSC(b *builder, o object) {
 		o.fail("field %q is the string %s, want a word of the text", target.name("span2_text"), clip(span2.text))
 		return
 	}
-	e := Example{ID: b.id(id), Source: b.source(map[string]string{"text": marked}), Target: span1.text, Label: class}
+	e := b.example(id, map[string]string{"text": marked})
+e.Target, e.Label = span1.text, class
 	b.eval = append(b.eval, e)
 	if class == 1 {
 		b.train = append(b.train, e)

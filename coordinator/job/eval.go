@@ -109,9 +109,13 @@ func (j *Job) loadEvalSet(fsys fs.FS, tmpl dataset.Template, s *Settings, logger
 // instruct prefixes each source with the labels. A head's input is usually bare text, from which
 // the untuned model could not infer the task.
 func (s *EvalSet) instruct(labels []string) {
+	prefix := "Is the following text " + strings.Join(labels, " or ") + "? "
 	for i := range s.examples {
 		e := &s.examples[i]
-		e.Source = "Is the following text " + strings.Join(labels, " or ") + "? " + e.Source
+		e.Source, e.Fields = prefix+e.Source, slices.Clone(e.Fields)
+		for k, f := range e.Fields {
+			e.Fields[k] = tokenizer.Span{Start: len(prefix) + f.Start, End: len(prefix) + f.End}
+		}
 	}
 }
 
@@ -126,9 +130,9 @@ func (s *EvalSet) Examples(from, to int) []*coordpb.Example {
 			e := s.examples[i]
 			s.tokens[i] = &coordpb.Example{
 				Id:     e.ID,
-				Source: tokenizer.EncodeTruncated(j.Tokenizer, e.Source, j.Spec.MaxSourceLength),
 				Target: tokenizer.EncodeTruncated(j.Tokenizer, e.Target, j.Spec.MaxTargetLength),
 			}
+			s.tokens[i].Source, _ = tokenizer.EncodeFields(j.Tokenizer, e.Source, e.Fields, j.Spec.MaxSourceLength)
 			if s.linearHead {
 				s.tokens[i].Target = j.Tasks[0].Classes(s.Splits[0].Template, e)
 			}

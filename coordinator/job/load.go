@@ -44,7 +44,7 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := train.checkTokens(s, job.Tokenizer, logger); err != nil {
+	if err := job.checkTokens(s, train, logger); err != nil {
 		return nil, err
 	}
 	if job.planner, err = newPlanner(s, train, job.Tokenizer); err != nil {

@@ -104,9 +104,9 @@ func (p *planner) plan(t ids.Step) *StepPlan {
 			e := p.example(at)
 			x := &coordpb.Example{
 				Id:     e.ID,
-				Source: tokenizer.EncodeTruncated(p.tokenizer, e.Source, p.maxSource),
 				Target: tokenizer.EncodeTruncated(p.tokenizer, e.Target, p.maxTarget),
 			}
+			x.Source, _ = tokenizer.EncodeFields(p.tokenizer, e.Source, e.Fields, p.maxSource)
 			if p.classes != nil {
 				x.Target = p.classes(e)
 			}

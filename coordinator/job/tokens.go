@@ -4,50 +4,77 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 )
 
-// checkTokens rejects labels that the decoder cannot generate or distinguish. It warns about
-// unknown tokens and truncation in an evenly spaced sample of the training examples.
-func (t *training) checkTokens(s Settings, tok tokenizer.Tokenizer, logger *slog.Logger) error {
-	const sampleSize = 256
-	for _, part := range t.parts {
+// checkTokens rejects labels that the decoder cannot generate or distinguish, and warns about data
+// that the model or the metrics cannot fully use.
+func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
+	for _, task := range j.Tasks {
 		seen := map[string]bool{}
-		for _, label := range part.Task.Labels(t.template) {
-			ids := tok.Encode(label)
+		for _, label := range task.Labels(t.template) {
+			ids := tokenizer.EncodeTruncated(j.Tokenizer, label, s.MaxTargetLength)
 			key := fmt.Sprint(ids)
-			if !t.linearHead && (seen[key] || slices.Contains(ids, tok.UnkID())) {
-				return fmt.Errorf("label %q has unknown tokens or the same tokens as another label; "+
-					"give it another target or use a linear head", label)
+			if !t.linearHead && (seen[key] || slices.Contains(ids, j.Tokenizer.UnkID())) {
+				return fmt.Errorf("label %q has unknown tokens or, within the maximum target length, the same tokens "+
+					"as another label; give it another target or use a linear head", label)
 			}
 			seen[key] = true
 		}
-		var unknown, sources, targets int
-		n := min(sampleSize, part.Len())
-		for i := range n {
-			e := part.At(i * part.Len() / n)
-			source, target := tok.Encode(e.Source), []int32(nil)
-			if !t.linearHead {
-				target = tok.Encode(e.Target)
-			}
-			if slices.Contains(source, tok.UnkID()) || slices.Contains(target, tok.UnkID()) {
-				unknown++
-			}
-			if len(source) >= s.MaxSourceLength {
-				sources++
-			}
-			if len(target) >= s.MaxTargetLength {
-				targets++
-			}
-		}
-		log := logger.With("task", part.Task.Name(), "sampled", n)
-		if unknown > 0 {
-			log.Warn("training examples contain unknown tokens", "examples", unknown)
-		}
-		if sources+targets > 0 && s.Data != "" {
-			log.Warn("training examples are truncated", "sources", sources, "targets", targets)
-		}
+	}
+	if s.Data == "" {
+		return nil
+	}
+	if s.Model == "" {
+		logger.Warn("no model specified; training the embedded toy model, which is only useful for tests; " +
+			"choose a pretrained model, such as google/flan-t5-small")
+	}
+	for _, part := range t.parts {
+		j.checkExamples(s, part.Task, part.Len(), part.At, logger.With("split", "train"))
+	}
+	for _, split := range j.Eval.Splits {
+		at := func(i int) dataset.Example { return split.Eval[i] }
+		j.checkExamples(s, split.Task, len(split.Eval), at, logger.With("split", split.Name))
 	}
 	return nil
+}
+
+// checkedExamples bounds the time that checkExamples takes. Larger splits are sampled evenly.
+const checkedExamples = 20000
+
+// checkExamples warns about unknown tokens, truncation and unsuitable metrics in a split.
+func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int) dataset.Example, log *slog.Logger) {
+	var unknown, sources, targets int
+	var references strings.Builder
+	tok, n := j.Tokenizer, min(checkedExamples, size)
+	for i := range n {
+		e := at(i * size / n)
+		source, target := tok.Encode(e.Source), []int32(nil)
+		if !j.Eval.linearHead {
+			target = tok.Encode(e.Target)
+			references.WriteString(e.Target)
+		}
+		if slices.Contains(source, tok.UnkID()) || slices.Contains(target, tok.UnkID()) {
+			unknown++
+		}
+		if len(source) >= s.MaxSourceLength {
+			sources++
+		}
+		if len(target) >= s.MaxTargetLength {
+			targets++
+		}
+	}
+	log = log.With("task", task.Name(), "checked", n)
+	if unknown > 0 {
+		log.Warn("examples contain unknown tokens", "examples", unknown)
+	}
+	if sources+targets > 0 {
+		log.Warn("examples are truncated", "sources", sources, "targets", targets)
+	}
+	if names := task.UnsuitableMetrics(references.String()); names != nil {
+		log.Warn("metrics do not support the script of the targets; use em", "metrics", strings.Join(names, ","))
+	}
 }

@@ -14,6 +14,7 @@ type byteLevel struct {
 	size     int
 	cleanUp  bool
 	specials *specials
+	added    map[int32]addedToken
 	digest   [32]byte
 }
 
@@ -47,20 +48,24 @@ func byteLevelTokens(extraIDs int) []addedToken {
 }
 
 // newByteLevel builds a tokenizer from special tokens whose IDs must be 0, 1, 2 and then
-// consecutive from 259.
+// consecutive from 259. A single-byte token may also have the ID of its byte.
 func newByteLevel(tokens []addedToken, cleanUp bool) (*byteLevel, error) {
 	slices.SortFunc(tokens, func(a, b addedToken) int { return cmp.Compare(a.ID, b.ID) })
-	for i, a := range tokens {
-		want := i
-		if i >= byteOffset {
-			want = firstExtra + i - byteOffset
+	want, added := int32(0), map[int32]addedToken{}
+	for _, a := range tokens {
+		added[a.ID] = a
+		if len(a.Content) == 1 && a.ID == int32(a.Content[0])+byteOffset {
+			continue
 		}
-		if a.ID != int32(want) {
+		if a.ID != want {
 			return nil, fmt.Errorf("added token %q has id %d, want %d: 0, 1, 2, and from %d on without a gap",
 				a.Content, a.ID, want, firstExtra)
 		}
+		if want++; want == byteOffset {
+			want = firstExtra
+		}
 	}
-	if len(tokens) < byteOffset {
+	if want < byteOffset {
 		return nil, fmt.Errorf("%d special tokens, want at least %s, %s and %s",
 			len(tokens), padPiece, eosPiece, unkPiece)
 	}
@@ -68,7 +73,7 @@ func newByteLevel(tokens []addedToken, cleanUp bool) (*byteLevel, error) {
 	if err != nil {
 		return nil, fmt.Errorf("special tokens: %w", err)
 	}
-	t := &byteLevel{size: firstExtra + len(tokens) - byteOffset, cleanUp: cleanUp, specials: s}
+	t := &byteLevel{size: int(want), added: added, cleanUp: cleanUp, specials: s}
 	h := []byte("byte-level tokenizer 1")
 	for _, a := range append([]addedToken{{ID: int32(t.size), LStrip: cleanUp}}, tokens...) {
 		h = binary.LittleEndian.AppendUint32(h, uint32(a.ID))
@@ -96,7 +101,11 @@ func (t *byteLevel) Encode(text string) []int32 {
 func (t *byteLevel) Decode(ids []int32) string {
 	out := make([]byte, 0, len(ids))
 	for _, id := range ids {
-		if id >= byteOffset && id < firstExtra {
+		switch a, ok := t.added[id]; {
+		case a.Special || id < byteOffset:
+		case ok:
+			out = append(out, a.Content...)
+		case id < firstExtra:
 			out = append(out, byte(id-byteOffset))
 		}
 	}

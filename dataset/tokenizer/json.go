@@ -157,9 +157,12 @@ func (n *normSpec) addPreTokenizer(s step) error {
 		switch {
 		case s.PrependScheme == "always", s.PrependScheme == "" && (s.AddPrefixSpace == nil || *s.AddPrefixSpace):
 			n.dummyPrefix = true
+		case s.PrependScheme == "first" && n.around.kept:
+			n.dummyPrefix, n.around.firstOnly = true, true
 		case s.PrependScheme == "never", s.PrependScheme == "":
 		default:
-			return fmt.Errorf("step Metaspace with the prepend_scheme %q, want always or never", s.PrependScheme)
+			return fmt.Errorf("step Metaspace with the prepend_scheme %q, want always, never or, without "+
+				"WhitespaceSplit, first", s.PrependScheme)
 		}
 	default:
 		return fmt.Errorf("step of type %q, want Metaspace or WhitespaceSplit", s.Type)

@@ -130,12 +130,13 @@ func (n *normalizer) rewrite(text string) string {
 var spaceRuns = regexp.MustCompile(" {2,}")
 
 // appendAround is like appendNormalized for a segment of rewrite's output between added tokens.
-func (n *normalizer) appendAround(dst []byte, text string) []byte {
+// first reports whether the segment starts the text.
+func (n *normalizer) appendAround(dst []byte, text string, first bool) []byte {
 	if !n.around.kept {
 		return n.appendNormalized(dst, text)
 	}
 	text = strings.ReplaceAll(text, " ", space)
-	if n.dummyPrefix && text != "" && !strings.HasPrefix(text, space) {
+	if n.dummyPrefix && (first || !n.around.firstOnly) && text != "" && !strings.HasPrefix(text, space) {
 		dst = append(dst, space...)
 	}
 	return append(dst, text...)

@@ -14,7 +14,7 @@ type sentencePiece struct {
 	model    *unigram
 	specials *specials
 	// These fields handle added tokens that match after normalization. They are nil if there are
-	// none.
+	// none and every segment gets a dummy prefix.
 	normalSpecials *specials
 	spaces         *normalizer
 
@@ -106,7 +106,7 @@ func (t *sentencePiece) indexAddedTokens(s *spec, user *trie) error {
 		normal = append(normal, a)
 	}
 	var err error
-	if t.specials, err = newSpecials(raw, isSpace); err != nil || len(normal) == 0 {
+	if t.specials, err = newSpecials(raw, isSpace); err != nil || len(normal) == 0 && !s.norm.around.firstOnly {
 		return err
 	}
 	if t.normalSpecials, err = newSpecials(normal, isSpace); err != nil {
@@ -124,7 +124,7 @@ func (t *sentencePiece) Encode(text string) []int32 {
 	ids := make([]int32, 0, len(text)/3+4)
 	for at := 0; at < len(text); {
 		before, token, after := t.specials.next(text, at)
-		ids = t.appendIDs(ids, before, sc)
+		ids = t.appendIDs(ids, before, at == 0, sc)
 		if token != nil {
 			ids = append(ids, token.ID)
 		}
@@ -137,7 +137,7 @@ func (t *sentencePiece) Encode(text string) []int32 {
 }
 
 // appendIDs encodes text that has no unnormalized added tokens.
-func (t *sentencePiece) appendIDs(ids []int32, text string, sc *scratch) []int32 {
+func (t *sentencePiece) appendIDs(ids []int32, text string, first bool, sc *scratch) []int32 {
 	if t.normalSpecials == nil {
 		sc.norm = t.norm.appendNormalized(sc.norm[:0], text)
 		return t.model.appendIDs(ids, sc.norm, &sc.lattice)
@@ -145,7 +145,7 @@ func (t *sentencePiece) appendIDs(ids []int32, text string, sc *scratch) []int32
 	text = t.norm.rewrite(text)
 	for at := 0; at < len(text); {
 		before, token, after := t.normalSpecials.next(text, at)
-		sc.norm = t.spaces.appendAround(sc.norm[:0], before)
+		sc.norm = t.spaces.appendAround(sc.norm[:0], before, first && at == 0)
 		ids = t.model.appendIDs(ids, sc.norm, &sc.lattice)
 		if token != nil {
 			ids = append(ids, token.ID)

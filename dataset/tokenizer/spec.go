@@ -32,6 +32,7 @@ type normSpec struct {
 // tokenizer.json extracts between its normalizer and pre-tokenizer.
 type spacesAround struct {
 	kept       bool   // kept is set if no WhitespaceSplit step drops them.
+	firstOnly  bool   // firstOnly omits the dummy prefix after an added token.
 	stripRight bool   // stripRight removes trailing spaces.
 	runs       string // runs, if not empty, replaces runs of spaces.
 }
@@ -250,6 +251,11 @@ func (s *spec) digest() [32]byte {
 			flags(s.norm.around.kept, s.norm.around.stripRight)
 			str(s.norm.around.runs)
 		}
+	}
+	if s.norm.around.firstOnly {
+		str("prepend first")
+		flags(s.norm.around.stripRight)
+		str(s.norm.around.runs)
 	}
 	h.Write(buf)
 	return [32]byte(h.Sum(nil))

@@ -1,5 +1,7 @@
 package tokenizer
 
+import "slices"
+
 // Tokenizer converts between text and token IDs. It is safe for concurrent use.
 type Tokenizer interface {
 	// Encode returns the non-nil token IDs of text, without a final </s>. Special tokens in the
@@ -36,12 +38,66 @@ func EncodeTruncated(t Tokenizer, text string, max int) []int32 {
 	if max < 1 {
 		return []int32{}
 	}
-	ids := t.Encode(text)
-	if len(ids) > max-1 {
-		ids = ids[:max-1]
+	ids, _ := EncodeFields(t, text, nil, max)
+	return ids
+}
+
+// Span is the half-open range [Start, End).
+type Span struct{ Start, End int }
+
+// EncodeFields is like [EncodeTruncated] for a filled template. fields holds the byte ranges of the
+// substituted values, in order. While the text is too long, the longest field loses its last token.
+// If that cannot make it fit, the end of the text is truncated instead. A limit of 0 disables
+// truncation. The second result holds the removed tokens.
+func EncodeFields(t Tokenizer, text string, fields []Span, limit int) (ids, removed []int32) {
+	ids = t.Encode(text)
+	if excess := len(ids) + 1 - limit; limit > 0 && excess > 0 {
+		cuts := cutLongest(tokenSpans(t, text, fields, ids), excess)
+		if cuts == nil {
+			cuts = []Span{{limit - 1, len(ids)}}
+		}
+		for _, cut := range slices.Backward(cuts) {
+			removed = slices.Concat(ids[cut.Start:cut.End], removed)
+			ids = slices.Concat(ids[:cut.Start], ids[cut.End:])
+		}
 	}
 	if k, ok := t.(eosKeeper); ok && k.keepsEOS() && len(ids) > 0 && ids[len(ids)-1] == t.EOSID() {
-		return ids
+		return ids, removed
 	}
-	return append(ids, t.EOSID())
+	return append(ids, t.EOSID()), removed
+}
+
+// tokenSpans converts byte ranges of text to disjoint ranges of its tokens ids. A token that
+// extends beyond the end of a field does not belong to it.
+func tokenSpans(t Tokenizer, text string, fields []Span, ids []int32) (spans []Span) {
+	end := 0
+	for _, f := range fields {
+		start, prefix := max(end, len(t.Encode(text[:f.Start]))), t.Encode(text[:f.End])
+		for end < min(len(prefix), len(ids)) && prefix[end] == ids[end] {
+			end++
+		}
+		spans = append(spans, Span{min(start, end), end})
+	}
+	return spans
+}
+
+// cutLongest returns the suffix to remove from each span so that n tokens are removed in total, or
+// nil if that would empty a span.
+func cutLongest(spans []Span, n int) (cuts []Span) {
+	for _, s := range spans {
+		cuts = append(cuts, Span{s.End, s.End})
+	}
+	for range n {
+		longest, length := -1, 1
+		for i, s := range spans {
+			if left := cuts[i].Start - s.Start; left > length {
+				longest, length = i, left
+			}
+		}
+		if longest < 0 {
+			return nil
+		}
+		cuts[longest].Start--
+	}
+	return cuts
 }

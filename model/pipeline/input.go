@@ -128,10 +128,11 @@ func abbreviate(value []byte) string {
 }
 
 // Text returns a generation input for raw text.
-func (p *Preprocessor) Text(text string) *Input {
-	in := &Input{Source: text, pre: p, ids: p.Encode(text, p.MaxSource)}
-	in.Truncated = len(in.ids) == p.MaxSource && len(p.Encode(text, p.MaxSource+1)) > p.MaxSource
-	return in
+func (p *Preprocessor) Text(text string) *Input { return p.example(dataset.Example{Source: text}) }
+
+func (p *Preprocessor) example(e dataset.Example) *Input {
+	ids, removed := tokenizer.EncodeFields(p.Tokenizer, e.Source, e.Fields, p.MaxSource)
+	return &Input{Source: e.Source, Truncated: len(removed) > 0, pre: p, ids: ids}
 }
 
 // Row formats a row with the schema's template. It returns a classification input if the task has
@@ -140,11 +141,11 @@ func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 	if schema.Task == (dataset.Task{}) {
 		return nil, errors.New("no task is configured; pass plain text, or use a prompt that records its task")
 	}
-	source, err := schema.Task.Source(schema.Template, row)
+	e, err := schema.Task.Example(schema.Template, row)
 	if err != nil {
 		return nil, fmt.Errorf("task %s: %w", schema.Task.Name(), err)
 	}
-	in := p.Text(source)
+	in := p.example(e)
 	if schema.Labels != nil {
 		in.Classify(schema)
 	}

@@ -275,7 +275,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 		}
 		pairs := make([]model.Pair, len(batch))
 		for i, example := range batch {
-			in := p.Text(example.Source)
+			in := p.pre.example(example)
 			if in.Truncated {
 				truncated++
 			}

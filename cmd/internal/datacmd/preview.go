@@ -122,11 +122,12 @@ func (f *previewFlags) formatExample(e dataset.Example, tok tokenizer.Tokenizer)
 	for _, text := range []struct {
 		name, text string
 		limit      int
-	}{{"source", e.Source, f.maxSource}, {"target", e.Target, f.maxTarget}} {
+	fields []tokenizer.Span
+	}{{"source", e.Source, f.maxSource, e.Fields}, {"target", e.Target, f.maxTarget, nil}} {
 		ids := models.Encode(tok, text.text, 0)
 		fmt.Fprintf(&b, "  %s  %s\n  tokens  %s\n", text.name, text.text, tokenList(tok, ids))
-		if truncated := len(ids) - text.limit; truncated > 0 {
-			fmt.Fprintf(&b, "  truncated %d of %d tokens: %s\n", truncated, len(ids), tok.Decode(ids[text.limit-1:]))
+		if _, removed := tokenizer.EncodeFields(tok, text.text, text.fields, text.limit); len(removed) > 0 {
+			fmt.Fprintf(&b, "  truncated %d of %d tokens: %s\n", len(removed), len(ids), tok.Decode(removed))
 		}
 	}
 	b.WriteByte('\n')
@@ -138,7 +139,11 @@ func tokenList(tok tokenizer.Tokenizer, ids []int32) string {
 	const limit = 12
 	var parts []string
 	for _, id := range ids[:min(limit, len(ids))] {
-		parts = append(parts, fmt.Sprintf("%d %q", id, tok.Decode([]int32{id})))
+		text := tok.Decode([]int32{id})
+		if id == tok.UnkID() {
+			text = "<unk>"
+		}
+		parts = append(parts, fmt.Sprintf("%d %q", id, text))
 	}
 	if rest := len(ids) - limit; rest > 0 {
 		parts = append(parts, fmt.Sprintf("and %d more", rest))

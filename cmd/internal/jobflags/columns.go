@@ -27,7 +27,7 @@ func (f *Flags) bindColumns() {
 	g.String(&c.dialect.Delimiter, "delimiter", "split fields at `CHARACTER`").DefaultText("a comma, or a tab for TSV")
 	g.Choice(&c.dialect.Quoting, "quoting", "parse quotes as in CSV, or literally", "csv", "none").
 		DefaultText("csv, or detected for TSV")
-	g.String(&c.dialect.Encoding, "encoding", "decode CSV and TSV files from `ENCODING`").DefaultText("utf-8")
+	g.String(&c.dialect.Encoding, "encoding", "decode text files from `ENCODING`").DefaultText("utf-8")
 	c.flagNames = g.Names()
 }
 

@@ -1,0 +1,60 @@
+package tokenizer
+
+import (
+	"slices"
+	"testing"
+	"testing/fstest"
+)
+
+// letters returns a tokenizer with one token per character and the given prepend scheme.
+func letters(t *testing.T, scheme string) Tokenizer {
+	t.Helper()
+	tok, err := OpenFS(fstest.MapFS{jsonFile: {Data: []byte(`{
+		"pre_tokenizer": {"type": "Metaspace", "replacement": "▁", "prepend_scheme": "` + scheme + `"},
+		"added_tokens": [{"id": 0, "content": "<pad>", "special": true}, {"id": 1, "content": "</s>", "special": true}],
+		"model": {"type": "Unigram", "unk_id": 2, "vocab": [["<pad>", 0], ["</s>", 0], ["<unk>", 0],
+			["▁", -1], ["a", -1], ["b", -1], [":", -1]]}}`)}}, "letters")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return tok
+}
+
+func TestEncodeFields(t *testing.T) {
+	const text = ":aaaaaaaa : bbb:"
+	for _, tok := range []Tokenizer{NewByteLevel(0), letters(t, "always")} {
+		for excess, want := range map[int]string{0: text, 1: ":aaaaaaa : bbb:", 4: ":aaaa : bbb:", 13: ":aa"} {
+			limit := len(tok.Encode(text)) + 1 - excess
+			ids, removed := EncodeFields(tok, text, []Span{{1, 9}, {12, 15}}, limit)
+			if got := tok.Decode(ids); got != want || len(ids) != limit || len(removed) != excess {
+				t.Errorf("%T: got %q without %d tokens, want %q without %d", tok, got, len(removed), want, excess)
+			}
+		}
+	}
+	tok := NewByteLevel(0)
+	if ids, _ := EncodeFields(tok, text, []Span{{1, 9}, {12, 15}}, 10); tok.Decode(ids) != ":aa : bb:" {
+		t.Errorf("got %q, want fields of equal length", tok.Decode(ids))
+	}
+}
+
+func TestPrependSchemeFirst(t *testing.T) {
+	first := letters(t, "first")
+	if got, want := first.Encode("a <pad>b<pad> a"), []int32{3, 4, 3, 0, 5, 0, 3, 4}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	if first.Digest() == letters(t, "always").Digest() {
+		t.Error("the digest ignores the prepend scheme")
+	}
+}
+
+func TestAddedByte(t *testing.T) {
+	added := []addedToken{{ID: 126, Content: "{"}, {ID: 259, Content: "<sep>"}}
+	tok, err := newByteLevel(append(byteLevelTokens(0), added...), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ids := tok.Encode("{<sep>a")
+	if !slices.Equal(ids, []int32{126, 259, 100}) || tok.Decode(ids) != "{<sep>a" || tok.VocabSize() != 260 {
+		t.Errorf("got %v, %q and %d IDs", ids, tok.Decode(ids), tok.VocabSize())
+	}
+}
