@@ -3,6 +3,7 @@ package dataset
 import (
 	"fmt"
 
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/sysmem"
 )
 

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"golang.org/x/text/encoding/htmlindex"
-
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
@@ -30,9 +28,9 @@ type Dialect struct {
 // readOptions configures a rowReader.
 type readOptions struct {
 	Dialect
-	split string
+	split  string
 	fields []string // fields holds the names that the task reads.
-	maxRow        int // maxRow is the size limit of a row in bytes.
+	maxRow int      // maxRow is the size limit of a row in bytes.
 }
 
 // openDelimited reads a CSV or TSV file whose default delimiter is sep.

@@ -2,6 +2,7 @@ package dataset
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"io/fs"
 	"slices"
 	"strconv"
+	"unicode/utf8"
 
 	"github.com/dptune/dpt/internal/sysmem"
 )

@@ -1,31 +1,34 @@
 package dataset
 
 import (
-"testing"
-"testing/fstest"
+	"testing"
+	"testing/fstest"
 )
 
 func TestJSONLayouts(t *testing.T) {
-for _, c := range []struct{ source, doc string; columns []string }{
-{"{x}", `{"x":{"9":"a, 1","10":"b"},"y":{"10":"q","9":"p"}}`, nil},
-{"{x}", `{"x":["a, 1","b"],"y":["p","q"]}`, nil},
-{"{x}", `{"train":{"x":["a, 1","b"],"y":["p","q"]}}`, nil},
-{"{x}", `{"columns":["y","x"],"index":[0,1],"data":[["p","a, 1"],["q","b"]]}`, nil},
-{"{x}", `{"train":{"9":{"x":["a",1],"y":"p"},"10":{"x":["b"],"y":["q","r"]}}}`, nil},
-{"{x.t}", `[{"x":[{"t":"a"},{"t":1}],"y":"p"},{"x":{"t":"b"},"y":"q"}]`, nil},
-{"{x}", "[\"a, 1\",\"p\"]\n[\"b\",\"q\"]", []string{"x", "y"}},
-} {
-task := must(NewTask(TaskConfig{Name: "t", Source: c.source, Answer: "y", Dialect: Dialect{Columns: c.columns}}))
-split, err := Load(fstest.MapFS{"train.json": {Data: []byte(c.doc)}}, task, "train", DPT)
-if err != nil {
-t.Fatalf("%s: %v", c.doc, err)
-}
-got := ""
-for _, e := range split.Train {
-got += e.Source + "=" + e.Target + ";"
-}
-if want := "a, 1=p;b=q;"; got != want {
-t.Errorf("%s: got %q, want %q", c.doc, got, want)
-}
-}
+	for _, c := range []struct {
+		source, doc string
+		columns     []string
+	}{
+		{"{x}", `{"x":{"9":"a, 1","10":"b"},"y":{"10":"q","9":"p"}}`, nil},
+		{"{x}", `{"x":["a, 1","b"],"y":["p","q"]}`, nil},
+		{"{x}", `{"train":{"x":["a, 1","b"],"y":["p","q"]}}`, nil},
+		{"{x}", `{"columns":["y","x"],"index":[0,1],"data":[["p","a, 1"],["q","b"]]}`, nil},
+		{"{x}", `{"train":{"9":{"x":["a",1],"y":"p"},"10":{"x":["b"],"y":["q","r"]}}}`, nil},
+		{"{x.t}", `[{"x":[{"t":"a"},{"t":1}],"y":"p"},{"x":{"t":"b"},"y":"q"}]`, nil},
+		{"{x}", "[\"a, 1\",\"p\"]\n[\"b\",\"q\"]", []string{"x", "y"}},
+	} {
+		task := must(NewTask(TaskConfig{Name: "t", Source: c.source, Answer: "y", Dialect: Dialect{Columns: c.columns}}))
+		split, err := Load(fstest.MapFS{"train.json": {Data: []byte(c.doc)}}, task, "train", DPT)
+		if err != nil {
+			t.Fatalf("%s: %v", c.doc, err)
+		}
+		got := ""
+		for _, e := range split.Train {
+			got += e.Source + "=" + e.Target + ";"
+		}
+		if want := "a, 1=p;b=q;"; got != want {
+			t.Errorf("%s: got %q, want %q", c.doc, got, want)
+		}
+	}
 }

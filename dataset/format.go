@@ -16,7 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/klauspost/compress/zstd"
-"golang.org/x/text/encoding/htmlindex"
+	"golang.org/x/text/encoding/htmlindex"
 
 	"github.com/dptune/dpt/internal/sysmem"
 )
@@ -91,8 +91,8 @@ func openRows(f fs.File, name string, opt readOptions) (rowReader, error) {
 
 // jsonRows reads JSON Lines.
 type jsonRows struct {
-lines *lineReader
-columns []string
+	lines   *lineReader
+	columns []string
 }
 
 func openJSONL(_ fs.File, r io.Reader, opt readOptions) (rowReader, error) {

@@ -4,6 +4,7 @@ import (
 	"math"
 	"regexp"
 	"strings"
+	"unicode"
 )
 
 // rougeWords tokenizes like rouge_score without stemming: tokens are runs of lowercase ASCII

@@ -1,38 +1,41 @@
 package dataset
 
 import (
-"math"
-"slices"
-"testing"
+	"math"
+	"slices"
+	"testing"
 )
 
 // The expected values come from rouge_score 0.1.2.
 func TestRougeLsum(t *testing.T) {
-for _, c := range []struct{ answer, prediction string; want float64 }{
-{"c\nd b b b c d\n", "a d b\nd c b d c a\na a", 0.5555555555555556},
-{"a d c d\na a b b a\nc", "b b a d c c\nc\nd a b c c", 0.6363636363636365},
-{"c d a\nc d\nd b d b c b", "a c c c b\nc a a\nb b a a c d", 0.64},
-{"c c a a\n\na d c b b d", "b b\nc c b d\nc a d a d", 0.8571428571428572},
-{"d c a\nb d b a\nc c b a", "c\nc d d d\nd a d a d b", 0.5454545454545454},
-{"d a a c b a\nb\nc", "c b b b a\nb d b\nd c", 0.6666666666666665},
-{"d\nd a a\na", "b\nc c a d\nc b c a c d", 0.37499999999999994},
-{"c a b d d\na a\nc b", "a c\na d d c a d\nc c b b a c", 0.6086956521739131},
-{"c b d\nb b b\nb b a d d c", "b\nb\n", 0.2857142857142857},
-{"b c d d c d\na c a a\na d c d", "b a\nd\nd c b c", 0.5714285714285714},
-} {
-if got := rougeLsum(c.answer, c.prediction); math.Abs(got-c.want) > 1e-12 {
-t.Errorf("%q, %q: got %v, want %v", c.answer, c.prediction, got, c.want)
-}
-}
+	for _, c := range []struct {
+		answer, prediction string
+		want               float64
+	}{
+		{"c\nd b b b c d\n", "a d b\nd c b d c a\na a", 0.5555555555555556},
+		{"a d c d\na a b b a\nc", "b b a d c c\nc\nd a b c c", 0.6363636363636365},
+		{"c d a\nc d\nd b d b c b", "a c c c b\nc a a\nb b a a c d", 0.64},
+		{"c c a a\n\na d c b b d", "b b\nc c b d\nc a d a d", 0.8571428571428572},
+		{"d c a\nb d b a\nc c b a", "c\nc d d d\nd a d a d b", 0.5454545454545454},
+		{"d a a c b a\nb\nc", "c b b b a\nb d b\nd c", 0.6666666666666665},
+		{"d\nd a a\na", "b\nc c a d\nc b c a c d", 0.37499999999999994},
+		{"c a b d d\na a\nc b", "a c\na d d c a d\nc c b b a c", 0.6086956521739131},
+		{"c b d\nb b b\nb b a d d c", "b\nb\n", 0.2857142857142857},
+		{"b c d d c d\na c a a\na d c d", "b a\nd\nd c b c", 0.5714285714285714},
+	} {
+		if got := rougeLsum(c.answer, c.prediction); math.Abs(got-c.want) > 1e-12 {
+			t.Errorf("%q, %q: got %v, want %v", c.answer, c.prediction, got, c.want)
+		}
+	}
 }
 
 func TestUnsuitableMetrics(t *testing.T) {
-task := must(NewTask(TaskConfig{Name: "t", Source: "{x}", Answer: "y", Metrics: []string{"em", "bleu", "rougeL"}}))
-for text, want := range map[string][]string{
-"The café is open.": nil, "Лампа горит.": {"rougeL"}, "灯亮着": {"bleu", "rougeL"},
-} {
-if got := task.UnsuitableMetrics(text); !slices.Equal(got, want) {
-t.Errorf("%s: got %v, want %v", text, got, want)
-}
-}
+	task := must(NewTask(TaskConfig{Name: "t", Source: "{x}", Answer: "y", Metrics: []string{"em", "bleu", "rougeL"}}))
+	for text, want := range map[string][]string{
+		"The café is open.": nil, "Лампа горит.": {"rougeL"}, "灯亮着": {"bleu", "rougeL"},
+	} {
+		if got := task.UnsuitableMetrics(text); !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", text, got, want)
+		}
+	}
 }

@@ -50,11 +50,11 @@ var metricTable = map[string][]metric{
 		{heading: "EM", needs: classes, compute: groupExactMatch},
 		{heading: "EM", needs: freeText, compute: squadExact},
 	},
-	"rouge1": {{heading: "R-1", needs: freeText, compute: rouge(rougeN(1))}},
-	"rouge2": {{heading: "R-2", needs: freeText, compute: rouge(rougeN(2))}},
-	"rougeL": {{heading: "R-L", needs: freeText, compute: rouge(rougeL)}},
+	"rouge1":    {{heading: "R-1", needs: freeText, compute: rouge(rougeN(1))}},
+	"rouge2":    {{heading: "R-2", needs: freeText, compute: rouge(rougeN(2))}},
+	"rougeL":    {{heading: "R-L", needs: freeText, compute: rouge(rougeL)}},
 	"rougeLsum": {{heading: "R-Lsum", needs: freeText, compute: rouge(rougeLsum)}},
-	"bleu":   {{heading: "BLEU", needs: freeText, compute: bleu}},
+	"bleu":      {{heading: "BLEU", needs: freeText, compute: bleu}},
 }
 
 // MetricNames lists the metrics that a task config may use.

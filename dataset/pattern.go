@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/tokenizer"
 )
 
 // pattern is a parsed source template.

@@ -112,7 +112,7 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 	}
 	defer file.Close()
 	fields := append(r.spec.templates[r.template].source.fields(), r.spec.Answer)
-opt := readOptions{r.spec.Dialect, r.split, fields, maxRow}
+	opt := readOptions{r.spec.Dialect, r.split, fields, maxRow}
 	if r.spec.Holdout && r.split == splitVal {
 		opt.split = splitTrain
 	}

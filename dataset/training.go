@@ -12,6 +12,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/dptune/dpt/dataset/internal/prng"
+	"github.com/dptune/dpt/dataset/tokenizer"
 )
 
 // Training holds training examples compressed in memory, so that 100,000 long examples need only

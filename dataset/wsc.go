@@ -40,7 +40,7 @@ func parseWSC(b *builder, o object) {
 		return
 	}
 	e := b.example(id, map[string]string{"text": marked})
-e.Target, e.Label = span1.text, class
+	e.Target, e.Label = span1.text, class
 	b.eval = append(b.eval, e)
 	if class == 1 {
 		b.train = append(b.train, e)

@@ -122,7 +122,7 @@ func (f *previewFlags) formatExample(e dataset.Example, tok tokenizer.Tokenizer)
 	for _, text := range []struct {
 		name, text string
 		limit      int
-	fields []tokenizer.Span
+		fields     []tokenizer.Span
 	}{{"source", e.Source, f.maxSource, e.Fields}, {"target", e.Target, f.maxTarget, nil}} {
 		ids := models.Encode(tok, text.text, 0)
 		fmt.Fprintf(&b, "  %s  %s\n  tokens  %s\n", text.name, text.text, tokenList(tok, ids))
