@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/fsutil"
@@ -51,6 +52,27 @@ func verify(path string) error {
 		return err
 	}
 	return fmt.Errorf("cached file %s is corrupt", path)
+}
+
+// verifyIfChanged is like verify, but trusts a blob whose size and modification time are unchanged
+// since it was last verified. Hashing a large model on every load would take seconds.
+func (c *Client) verifyIfChanged(r Repo, path string) error {
+	info, statErr := os.Stat(path)
+	blob, linkErr := os.Readlink(path)
+	// Timestamps are coarse, so a recent file can change again without a new modification time.
+	if statErr != nil || linkErr != nil || time.Since(info.ModTime()) < 2*time.Second {
+		return verify(path)
+	}
+	record := filepath.Join(c.Cache, ".locks", r.folder(), filepath.Base(blob)+".verified")
+	stamp := fmt.Sprintln(info.Size(), info.ModTime().UnixNano())
+	if last, _ := os.ReadFile(record); string(last) == stamp {
+		return nil
+	}
+	if err := verify(path); err != nil {
+		return err
+	}
+	_ = os.WriteFile(record, []byte(stamp), 0o666) // A read-only cache is verified every time.
+	return nil
 }
 
 // fetchFile downloads one blob and links it at path.

@@ -32,7 +32,8 @@ type Client struct {
 	Cache    string // directory of the cache
 	HTTP     *http.Client
 	Logger   *slog.Logger
-	// Progress, if set, receives the number of bytes transferred so far.
+	// Progress, if set, receives the number of bytes transferred so far. The calls for one transfer
+	// do not overlap, and end before its method returns.
 	Progress func(file string, written, size int64)
 	// Pause is the initial retry delay. The default is one second.
 	Pause time.Duration

@@ -26,10 +26,10 @@ const converted = "refs/convert/parquet"
 func (c *Client) Data(ctx context.Context, r Repo, dir string, subsets []string) error {
 	names, err := c.fetchData(ctx, r, dir, subsets)
 	if err == nil {
-		return noteBrought(dir, r, subsets, names)
+		return updateManifest(dir, r, subsets, names)
 	}
 	_, refused := errors.AsType[*RefusedError](err)
-	if refused || ctx.Err() != nil || !isBrought(dir, r, subsets) {
+	if refused || ctx.Err() != nil || !isDownloaded(dir, r, subsets) {
 		return err
 	}
 	c.Logger.Warn("cannot check the dataset for updates; using the existing download",
@@ -44,7 +44,7 @@ func manifestKey(r Repo, subsets []string) string {
 	return strings.Join(append([]string{r.String()}, subsets...), " ")
 }
 
-func readBrought(dir string) (list map[string]map[string]int64) {
+func readManifest(dir string) (list map[string]map[string]int64) {
 	text, err := os.ReadFile(filepath.Join(dir, manifestFile))
 	if err != nil || json.Unmarshal(text, &list) != nil || list == nil {
 		return map[string]map[string]int64{} // The files will be verified or downloaded again.
@@ -52,8 +52,8 @@ func readBrought(dir string) (list map[string]map[string]int64) {
 	return list
 }
 
-func noteBrought(dir string, r Repo, subsets, names []string) error {
-	list, sizes := readBrought(dir), map[string]int64{}
+func updateManifest(dir string, r Repo, subsets, names []string) error {
+	list, sizes := readManifest(dir), map[string]int64{}
 	for _, name := range names {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil {
@@ -69,8 +69,8 @@ func noteBrought(dir string, r Repo, subsets, names []string) error {
 	return os.WriteFile(filepath.Join(dir, manifestFile), text, 0o666)
 }
 
-func isBrought(dir string, r Repo, subsets []string) bool {
-	sizes := readBrought(dir)[manifestKey(r, subsets)]
+func isDownloaded(dir string, r Repo, subsets []string) bool {
+	sizes := readManifest(dir)[manifestKey(r, subsets)]
 	for name, size := range sizes {
 		if info, err := os.Stat(filepath.Join(dir, name)); err != nil || info.Size() != size {
 			return false

@@ -1,9 +1,13 @@
 package hub
 
 import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -37,6 +41,37 @@ func FuzzResponses(f *testing.F) {
 		for _, name := range files {
 			if !filepath.IsLocal(name) {
 				t.Errorf("file %q is outside the repository", name)
+			}
+		}
+	})
+}
+
+// Whatever the hub's shard index and headers say, nothing is written outside the cache.
+func FuzzModelDownload(f *testing.F) {
+	for _, shard := range []string{"a.safetensors", "../../../../x", "/x"} {
+		f.Add(`{"weight_map":{"a":"`+shard+`"}}`, "", "")
+	}
+	f.Add("{}", "../../../x", "2")
+	f.Add("{}", "", "-1")
+	list := `{"sha":"` + strings.Repeat("a", 40) + `","siblings":[{"rfilename":"model.safetensors.index.json"}]}`
+	f.Fuzz(func(t *testing.T, content, etag, size string) {
+		dir := t.TempDir()
+		c := &Client{Endpoint: "https://hub.test", Cache: dir + "/hub", Pause: 1, Logger: slog.New(slog.DiscardHandler)}
+		c.HTTP = &http.Client{Transport: transportFunc(func(r *http.Request) *http.Response {
+			body := content
+			if strings.HasPrefix(r.URL.Path, "/api/") {
+				body = list
+			}
+			return &http.Response{StatusCode: 200, Body: io.NopCloser(strings.NewReader(body)), Header: http.Header{
+				"Etag":           {cmp.Or(etag, fmt.Sprintf("%x", sha256.Sum256([]byte(body))))},
+				"Content-Length": {cmp.Or(size, fmt.Sprint(len(body)))},
+			}}
+		})}
+		_, _ = c.Model(t.Context(), Repo{Kind: Models, Name: "org/t5"}, false)
+		entries, _ := os.ReadDir(dir)
+		for _, e := range entries {
+			if e.Name() != "hub" {
+				t.Errorf("%s was written outside the cache", e.Name())
 			}
 		}
 	})

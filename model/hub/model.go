@@ -22,13 +22,11 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 	if known && (!newest || c.Offline) {
 		dir = c.snapshot(r, commit)
 		missing := missingFrom(dir, !c.Offline)
-		if missing == nil && newest {
-			weights, others, _ := checkpoint.ModelFiles(fsutil.DirFS(dir))
-			_, missing = c.Fetch(ctx, r, commit, append(weights, others...)) // Offline, this only verifies.
-		}
 		if missing == nil {
-			return dir, nil
-		} else if c.Offline {
+			// Fetch verifies the files and, unless offline, repairs them from the same commit.
+			return c.Fetch(ctx, r, commit, c.unverified(r, dir, newest))
+		}
+		if c.Offline {
 			return "", fmt.Errorf("model %s in %s: %w: %w", r, dir, missing, errOffline)
 		}
 	}
@@ -65,6 +63,16 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 		return "", err
 	}
 	return dir, c.saveRef(r, commit)
+}
+
+// unverified returns the model and tokenizer files of a snapshot that may be corrupt, or all of them.
+func (c *Client) unverified(r Repo, dir string, all bool) []string {
+	weights, others, _ := checkpoint.ModelFiles(fsutil.DirFS(dir))
+	return slices.DeleteFunc(slices.Concat(weights, others, tokenizer.Files()), func(name string) bool {
+		path := filepath.Join(dir, filepath.FromSlash(name))
+		_, err := os.Lstat(path)
+		return err != nil || !all && c.verifyIfChanged(r, path) == nil
+	})
 }
 
 // Resolve returns the commit hash of a revision, from the cache if possible.

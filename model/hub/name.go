@@ -80,6 +80,16 @@ func Origin(dir string) (Repo, bool) {
 	return r, ok
 }
 
+// Pin returns NAME@COMMIT if name refers to a branch or tag of the repository of which dir is a
+// snapshot. Otherwise it returns name.
+func Pin(name, dir string) string {
+	r, _ := Parse(Models, name)
+	if snapshot, ok := Origin(dir); ok && IsName(name) && r.Name == snapshot.Name && !isCommit(r.Revision) {
+		return snapshot.String()
+	}
+	return name
+}
+
 // NameOf returns NAME@COMMIT if dir is a cached snapshot, and dir otherwise.
 func NameOf(dir string) string {
 	if r, ok := Origin(dir); ok {

@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/format"
@@ -233,7 +234,9 @@ func (c *Client) upload(ctx context.Context, r Repo, f *uploadFile, to *lfsActio
 	return c.retry(ctx, func(ctx context.Context) error {
 		read := io.Reader(bytes.NewReader(f.data))
 		if c.Progress != nil {
-			read = &progressReader{r: read, see: func(n int64) { c.Progress(f.path, n, int64(len(f.data))) }}
+			progress := &progressReader{r: read, report: func(n int64) { c.Progress(f.path, n, int64(len(f.data))) }}
+			defer progress.stop()
+			read = progress
 		}
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, to.Href, read)
 		if err != nil {
@@ -255,18 +258,32 @@ func (c *Client) upload(ctx context.Context, r Repo, f *uploadFile, to *lfsActio
 	})
 }
 
-// progressReader reports the number of bytes read.
+// progressReader reports the number of bytes read until it is stopped. net/http reads a request
+// body on its own goroutine, and may continue after the response has arrived.
 type progressReader struct {
-	r   io.Reader
-	n   int64
-	see func(int64)
+	r io.Reader
+	n int64
+
+	mu     sync.Mutex
+	report func(int64) // report is guarded by mu, and is nil after stop.
 }
 
 func (c *progressReader) Read(p []byte) (int, error) {
 	n, err := c.r.Read(p)
 	c.n += int64(n)
-	c.see(c.n)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.report != nil {
+		c.report(c.n)
+	}
 	return n, err
+}
+
+// stop waits for a report in progress and prevents further ones.
+func (c *progressReader) stop() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.report = nil
 }
 
 // commit creates the commit from an NDJSON body with one line per file.
