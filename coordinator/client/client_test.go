@@ -92,3 +92,13 @@ func newClient(t *testing.T, cfg Config) *Client {
 	}
 	return c
 }
+
+func TestUnreachableCoordinatorHasRemedy(t *testing.T) {
+	c, err := New(Config{Addrs: []string{"127.0.0.1:1"}, RetryTimeout: time.Millisecond})
+	if err == nil {
+		_, err = c.List(t.Context(), false)
+	}
+	if err == nil || !strings.Contains(err.Error(), "check the address") {
+		t.Errorf("got %v, want a remedy", err)
+	}
+}

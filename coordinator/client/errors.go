@@ -16,7 +16,14 @@ type Error struct {
 	Err  error
 }
 
-func (e *Error) Error() string { return fmt.Sprintf("coordinator %s: %s", e.Addr, dial.Reason(e.Err)) }
+func (e *Error) Error() string {
+	text := fmt.Sprintf("coordinator %s: %s", e.Addr, dial.Reason(e.Err))
+	if dial.IsUnreachable(e.Err) {
+		text += "; check the address and that the coordinator is running"
+	}
+	return text
+}
+
 func (e *Error) Unwrap() error { return e.Err }
 
 // GRPCStatus returns the request's status. A DNS failure has the code Unavailable.

@@ -1,6 +1,7 @@
 package dial
 
 import (
+	"context"
 	"errors"
 	"net"
 	"strconv"
@@ -91,6 +92,14 @@ func Reason(err error) string {
 		desc = strings.TrimPrefix(desc, prefix)
 	}
 	return desc
+}
+
+// IsUnreachable reports whether a gRPC call failed because its server could not be resolved, did not
+// accept the connection or did not respond.
+func IsUnreachable(err error) bool {
+	_, unresolved := errors.AsType[*ResolveError](err)
+	return unresolved || strings.Contains(err.Error(), "Error while dialing") ||
+		strings.Contains(err.Error(), context.DeadlineExceeded.Error())
 }
 
 // grpcConnection is the prefix of gRPC's connection errors.
