@@ -3,19 +3,22 @@
 package fsutil
 
 import (
+	"cmp"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
 // Open opens a regular file for reading. It never blocks on a named pipe.
-func Open(path string) (*os.File, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+func Open(path string) (*os.File, error) { return Roots(nil).Open(path) }
+
+// Open is like the function [Open], but confined to the roots.
+func (r Roots) Open(path string) (*os.File, error) {
+	f, err := r.openAny(path)
 	if err != nil {
 		return nil, err
 	}
@@ -31,8 +34,11 @@ func Open(path string) (*os.File, error) {
 }
 
 // ReadFile reads a regular file that fits in the available memory.
-func ReadFile(path string) ([]byte, error) {
-	f, err := Open(path)
+func ReadFile(path string) ([]byte, error) { return Roots(nil).ReadFile(path) }
+
+// ReadFile is like the function [ReadFile], but confined to the roots.
+func (r Roots) ReadFile(path string) ([]byte, error) {
+	f, err := r.Open(path)
 	if err != nil {
 		return nil, err
 	}
@@ -44,36 +50,48 @@ func ReadFile(path string) ([]byte, error) {
 }
 
 // DirFS is like os.DirFS, but rejects special files and files larger than the available memory.
-func DirFS(dir string) fs.FS { return dirFS{os.DirFS(dir), dir} }
+func DirFS(dir string) fs.FS { return Roots(nil).DirFS(dir) }
+
+// DirFS is like the function [DirFS], but confined to the roots.
+func (r Roots) DirFS(dir string) fs.FS { return dirFS{r, dir} }
 
 type dirFS struct {
-	fs.FS
-	dir string
+	roots Roots
+	dir   string
 }
 
 // Open implements fs.FS.
 func (d dirFS) Open(name string) (fs.File, error) {
-	if !fs.ValidPath(name) {
-		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
+	if _, err := d.Stat(name); err != nil {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: StripPath(err)}
 	}
 	path := filepath.Join(d.dir, filepath.FromSlash(name))
-	if info, err := os.Stat(path); err != nil || info.IsDir() {
-		return d.FS.Open(name)
+	f, err := d.roots.openAny(path)
+	if err != nil {
+		return nil, err
 	}
-	f, err := Open(path)
-	if err == nil {
-		if err = checkSize(path, f); err != nil {
-			f.Close()
-		}
+	info, err := f.Stat()
+	if err == nil && !info.IsDir() {
+		err = cmp.Or(checkRegular(path, info), checkSize(path, f))
 	}
 	if err != nil {
+		f.Close()
 		return nil, err
 	}
 	return f, nil
 }
 
 // Stat implements fs.StatFS without opening the file.
-func (d dirFS) Stat(name string) (fs.FileInfo, error) { return fs.Stat(d.FS, name) }
+func (d dirFS) Stat(name string) (fs.FileInfo, error) {
+	if !fs.ValidPath(name) || d.dir == "" {
+		return nil, &fs.PathError{Op: "stat", Path: name, Err: fs.ErrInvalid}
+	}
+	info, err := d.roots.Stat(filepath.Join(d.dir, filepath.FromSlash(name)))
+	if err != nil {
+		return nil, &fs.PathError{Op: "stat", Path: name, Err: StripPath(err)}
+	}
+	return info, nil
+}
 
 func checkRegular(path string, info fs.FileInfo) error {
 	if info.Mode().IsRegular() {

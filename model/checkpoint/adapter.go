@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -21,6 +22,10 @@ const (
 	tensorPrompt = "prompt"
 	tensorPEFT   = "prompt_embeddings"
 )
+
+// adapterVersion is stored in the metadata under keyVersion. Change it when older builds would
+// misread an adapter. Files without a version, such as PEFT's, have version 1.
+const keyVersion, adapterVersion = "dpt_format", "1"
 
 // Adapter adapts a frozen model whose d_model is Dim (e). It has at least one of three parts: a
 // soft prompt of Length (c) embeddings, LoRA factors and a classification head.
@@ -96,11 +101,15 @@ func WriteAdapter(path string, p Adapter) error {
 // ReadAdapter reads a file written by WriteAdapter. It also accepts a file with only "prompt", a
 // file with only "A" and "B", and a PEFT prompt-tuning or LoRA adapter (its directory or weights
 // file). Tensors may be F32, F16, BF16 or F64.
-func ReadAdapter(path string) (Adapter, error) {
+func ReadAdapter(path string) (Adapter, error) { return ReadAdapterIn(nil, path) }
+
+// ReadAdapterIn is like [ReadAdapter], but reads only below the root directories, unless they are
+// nil.
+func ReadAdapterIn(roots fsutil.Roots, path string) (Adapter, error) {
 	var config *peftConfig
 	if dir, ok := adapterDir(path); ok {
 		var err error
-		if config, err = readAdapterConfig(dir); err != nil {
+		if config, err = readAdapterConfig(roots, dir); err != nil {
 			return Adapter{}, fmt.Errorf("read %s: %w", path, err)
 		}
 		if dir == path {
@@ -109,7 +118,7 @@ func ReadAdapter(path string) (Adapter, error) {
 			}
 		}
 	}
-	f, err := Open(path)
+	f, err := openIn(roots, path)
 	if err != nil {
 		return Adapter{}, err
 	}
@@ -159,7 +168,11 @@ func adapterFile(dir string) (string, error) {
 }
 
 func readAdapter(f *File, config *peftConfig) (Adapter, error) {
-	p := Adapter{Metadata: f.Metadata()}
+	p := Adapter{Metadata: maps.Clone(f.Metadata())}
+	if version, ok := p.Metadata[keyVersion]; ok && version != adapterVersion {
+		return p, fmt.Errorf("got adapter format %.20q, want %q; upgrade dpt to read it", version, adapterVersion)
+	}
+	delete(p.Metadata, keyVersion)
 	names, err := p.readParts(f, config)
 	if err != nil || len(names) == 0 && len(f.names) > 0 {
 		return p, err

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"bytes"
 	"encoding/json"
 	"maps"
 	"math"
@@ -10,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // dpt returns a 3×2 prompt with bottleneck 1.
@@ -224,5 +227,17 @@ func TestImportPEFT(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestUnknownAdapterVersion(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "prompt.safetensors")
+	if err := WriteAdapter(path, Adapter{Length: 1, Dim: 1, Embeddings: []float32{1}}); err != nil {
+		t.Fatal(err)
+	}
+	newer := bytes.Replace(testutil.ReadFile(t, path), []byte(`"dpt_format":"1"`), []byte(`"dpt_format":"2"`), 1)
+	testutil.WriteFile(t, path, newer)
+	if _, err := ReadAdapter(path); err == nil || !strings.Contains(err.Error(), `adapter format "2"`) {
+		t.Errorf("got %v, want an unknown format", err)
 	}
 }

@@ -54,6 +54,7 @@ func (p Adapter) Tensors(embeddings string) (tensors []Factor) {
 // write writes tensors with p's metadata, extra, and the settings of the LoRA and the head.
 func (p Adapter) write(path string, tensors []Factor, extra map[string]string) error {
 	metadata := p.withMetadata(extra)
+	metadata[keyVersion] = adapterVersion
 	if p.LoRA != nil {
 		metadata[keyAlpha] = fmt.Sprint(p.LoRA.Alpha)
 	}

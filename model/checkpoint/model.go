@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -55,8 +54,11 @@ type source struct {
 // config.json, and the first of model.safetensors, the shards that
 // model.safetensors.index.json names, pytorch_model.bin, and the shards that
 // pytorch_model.bin.index.json names. Weights are mapped, not read.
-func OpenModel(dir string) (*Model, error) {
-	st, err := os.Stat(dir)
+func OpenModel(dir string) (*Model, error) { return OpenModelIn(nil, dir) }
+
+// OpenModelIn is like [OpenModel], but reads only below the root directories, unless they are nil.
+func OpenModelIn(roots fsutil.Roots, dir string) (*Model, error) {
+	st, err := roots.Stat(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open model %s: %w; want a directory with %s and %s",
 			dir, fsutil.StripPath(err), configFile, weightsFile)
@@ -65,10 +67,10 @@ func OpenModel(dir string) (*Model, error) {
 		return nil, fmt.Errorf("open model %s: is a file, want a directory with %s and %s",
 			dir, configFile, weightsFile)
 	}
-	fsys := fsutil.DirFS(dir)
+	fsys := roots.DirFS(dir)
 	return openModel(dir, source{
 		read: func(file string) ([]byte, error) { return readSmall(fsys, file) },
-		open: func(file string) (*File, error) { return Open(filepath.Join(dir, filepath.FromSlash(file))) },
+		open: func(file string) (*File, error) { return openIn(roots, filepath.Join(dir, filepath.FromSlash(file))) },
 		has:  func(file string) bool { return exists(fsys, file) },
 	})
 }

@@ -114,8 +114,8 @@ func ExportPEFT(dir string, p Adapter, baseModel string, config []byte, about ..
 
 // readAdapterConfig reads adapter_config.json from dir, or returns nil if it is missing. It rejects
 // methods other than prompt tuning and LoRA.
-func readAdapterConfig(dir string) (*peftConfig, error) {
-	data, err := fsutil.ReadFile(filepath.Join(dir, adapterConfig))
+func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
+	data, err := roots.ReadFile(filepath.Join(dir, adapterConfig))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // maxHeader is the reference implementation's limit on a header, in bytes.
@@ -38,8 +40,10 @@ type entry struct {
 // Open maps the safetensors file at path, or a state dictionary that torch.save
 // of PyTorch 1.6 or later wrote, into memory and checks it. The file must not be
 // truncated in place while it is open.
-func Open(path string) (*File, error) {
-	data, unmap, err := mapFile(path)
+func Open(path string) (*File, error) { return openIn(nil, path) }
+
+func openIn(roots fsutil.Roots, path string) (*File, error) {
+	data, unmap, err := mapFile(roots, path)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
