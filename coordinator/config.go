@@ -28,7 +28,7 @@ import (
 )
 
 // Config configures a coordinator replica. Listener and Out are required, as is Settings unless
-// Queue is set. Only Settings affects the numerical result.
+// Queue is set. Only Settings and AllowMixedNumerics affect the numerical result.
 type Config struct {
 	Settings job.Settings
 	// Queue runs submitted jobs one at a time until the context is canceled, and ignores Settings.
@@ -77,8 +77,14 @@ type Config struct {
 	LogExamples bool
 	// Audit is the fraction of micro-batches, from 0 to 1, that a second worker recomputes.
 	Audit float64
+	// AllowMixedNumerics lets workers of different numerics classes share or take over a job, which
+	// is then no longer bitwise reproducible. Audits compare results only within a class.
+	AllowMixedNumerics bool
 
 	Version string
+	// Request, if not nil, is recorded in job.json so that a standalone job can be resumed from its
+	// directory alone. It should be Settings with absolute paths.
+	Request *job.Settings
 	// Flags is recorded in job.json for provenance.
 	Flags    map[string]string
 	Logger   *slog.Logger

@@ -79,7 +79,7 @@ func (p *process) state() ReplicaState {
 		s.Waiting = errReplaying
 	}
 	if !n.Alone() {
-		s.Replicas, _ = n.Members() // Fails only when raft has stopped.
+		s.Replicas, _ = n.Membership().Members() // Fails only when raft has stopped.
 	}
 	n.View(func(m *fsm.Machine) {
 		generation, members := m.Generation()

@@ -96,12 +96,13 @@ func open(cfg *Config) (*process, error) {
 	stateSize := queuedStateSize
 	if cfg.Queue {
 		p.jobs = &job.Cache{
-			Logger:    cfg.Logger,
-			CrashLog:  filepath.Join(cfg.StateDir, "loading.json"),
-			Roots:     cfg.DataRoots,
-			TrialLoad: cfg.TrialLoad,
-			FindModel: cfg.FindModel,
-			FindData:  cfg.FindData,
+			Logger:        cfg.Logger,
+			CrashLog:      filepath.Join(cfg.StateDir, "loading.json"),
+			Roots:         cfg.DataRoots,
+			TrialLoad:     cfg.TrialLoad,
+			CommittedSpec: p.committedSpec,
+			FindModel:     cfg.FindModel,
+			FindData:      cfg.FindData,
 		}
 	} else {
 		j, err := job.Load(cfg.Settings, cfg.Logger)
@@ -166,6 +167,7 @@ func (p *process) outputs() outputs.Options {
 		Overwrite:    p.cfg.Overwrite,
 		Version:      p.cfg.Version,
 		Flags:        p.cfg.Flags,
+		Request:      p.cfg.Request,
 		OnStart:      p.onJobStarted,
 		OnStep:       p.cfg.Observer.Step,
 		OnEvaluation: p.cfg.Observer.Evaluation,

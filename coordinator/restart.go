@@ -3,11 +3,11 @@ package coordinator
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/fsm"
@@ -20,25 +20,40 @@ import (
 )
 
 // PinnedModel returns NAME@COMMIT if the standalone job in the state directory was started on the
-// hub model that Settings.Model names without a revision. Otherwise it returns Settings.Model.
+// hub model that Settings.Model names, even if it has moved. Otherwise it returns Settings.Model.
 func (c *Config) PinnedModel() string {
 	model := c.Settings.Model
 	if !hub.IsName(model) {
 		return model
+	}
+	if f, _ := outputs.ReadJobFile(c.Out); f != nil && strings.Contains(model, "@") &&
+		cmp.Or(f.Flags["model"], model) != model {
+		return model // The user has selected another revision.
 	}
 	log, err := replica.OpenStopped(cmp.Or(c.StateDir, filepath.Join(c.Out, "state")), slog.New(slog.DiscardHandler))
 	if err != nil {
 		return model // Run reports an unreadable log.
 	}
 	defer log.Close()
-	var spec job.Spec
-	if json.Unmarshal(log.Machine.Spec(), &spec) != nil || c.Overwrite && log.Machine.Over() {
+	if c.Overwrite && log.Machine.Over() {
 		return model
 	}
-	if repo, ok := hub.Origin(spec.Model); ok && repo.Name == model {
-		return repo.String()
-	}
-	return model
+	return job.PinModel(model, log.Machine.Spec())
+}
+
+// committedSpec returns the spec of a running job or of a queued job's checkpoint, or nil.
+func (p *process) committedSpec(id string) (spec []byte) {
+	p.node.View(func(m *fsm.Machine) {
+		if m.JobID() == id {
+			spec = m.Spec()
+		}
+		for _, q := range m.Queue() {
+			if q.ID == id && q.Checkpoint() != nil {
+				spec = q.Checkpoint().Spec()
+			}
+		}
+	})
+	return spec
 }
 
 // startOver deletes the log of a standalone job that has ended or differs from j. An interrupted

@@ -58,7 +58,7 @@ func (p *process) runTerm(ctx context.Context) error {
 		Node: n, Blobs: p.blobs, Jobs: p.jobs, Status: &p.status, Logger: cfg.Logger,
 		Queue: cfg.Queue, Out: cfg.Out, Overwrite: cfg.Overwrite, Version: cfg.Version,
 		WorkerAddr: cfg.workerAddr(), InlineLimit: cfg.Storage.inline(),
-		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Audit: cfg.Audit,
+		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Audit: cfg.Audit, AllowMixedNumerics: cfg.AllowMixedNumerics,
 		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow,
 		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout,
 		OnGeneration: cfg.Observer.GenerationStarted, OnCommit: cfg.Observer.Committed, Mark: cfg.Mark,

@@ -77,7 +77,7 @@ func (s *Sync) RecordReport(m *coordpb.BlobReport) error {
 // HeldByQuorum reports whether the offered blob is on disk at a majority of the replicas, this
 // one included.
 func (s *Sync) HeldByQuorum(o fsm.Offer) (bool, error) {
-	members, err := s.opts.Node.Members()
+	members, err := s.opts.Node.Membership().Members()
 	if err != nil {
 		return false, err
 	}

@@ -132,6 +132,9 @@ func startGeneration(m *Machine, e *fsmpb.GenerationStarted) error {
 		members[i] = Member{ID: p.Id, Addr: p.Addr}
 	}
 	m.generation, m.members, m.numerics, m.offer = ids.Generation(e.Generation), members, e.Numerics, nil
+	if e.Mixed && m.mixedFrom == 0 {
+		m.mixedFrom = m.step + 1
+	}
 	return nil
 }
 

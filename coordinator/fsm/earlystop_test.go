@@ -86,6 +86,22 @@ func TestNoEarlyStop(t *testing.T) {
 	mustReject(t, New(), "negative patience", impatient(2, -1), "a patience of -1 evaluations")
 }
 
+// An extension gets its full patience again, and keeps the best state.
+func TestExtendAfterEarlyStop(t *testing.T) {
+	m := New()
+	mustApply(t, m, queued("job"), impatient(9, 1), generation(1, 0, "w"),
+		evaluation(0, 2), step(1, 1), evaluation(1, 1), finishEarly())
+	resume, start := &fsmpb.JobResumed{JobId: m.JobID(), Request: []byte("{}")}, impatient(20, 1)
+	start.GetJobStarted().JobId = ResumedID(m.JobID())
+	mustApply(t, m, &fsmpb.Entry{Body: &fsmpb.Entry_JobResumed{JobResumed: resume}})
+	for _, n := range []*Machine{m, restored(t, m)} {
+		mustApply(t, n, start, generation(2, 1, "w"), step(2, 2), evaluation(2, 1))
+		if !n.Exhausted() || n.Best().Step != 0 {
+			t.Errorf("got exhausted %v and best step %d, want true and 0", n.Exhausted(), n.Best().Step)
+		}
+	}
+}
+
 func TestEarlyStopInAQueue(t *testing.T) {
 	m := New()
 	first := edit(impatient(9, 1), (*fsmpb.Entry).GetJobStarted, func(e *fsmpb.JobStarted) { e.JobId = "id-a" })

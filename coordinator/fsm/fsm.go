@@ -67,6 +67,7 @@ type Machine struct {
 	generation      ids.Generation
 	members         []Member       // By rank.
 	numerics        string         // Identical for all generations of a job.
+	mixedFrom       ids.Step       // The first step of the first generation with another class, or 0.
 	firstGeneration ids.Generation // The last generation before this job; set by JobStarted.
 
 	// Written by JobStarted and StepCommitted.
@@ -91,6 +92,9 @@ type Machine struct {
 	finished  bool
 	failure   *Failure
 	cancelled bool
+
+	// Written by JobResumed: the number of evaluations that early stopping no longer counts.
+	patienceFrom int
 
 	// Written by CoordinatorJoined: the address for workers, by replica id.
 	replicas map[string]string
@@ -179,6 +183,10 @@ func (m *Machine) FirstGeneration() ids.Generation { return m.firstGeneration }
 
 // Numerics returns the numerics class of the job's workers, or "" before the first generation.
 func (m *Machine) Numerics() string { return m.numerics }
+
+// MixedFrom returns the step from which the job is not bitwise reproducible, because workers of
+// another numerics class have joined it. It returns 0 if none has.
+func (m *Machine) MixedFrom() ids.Step { return m.mixedFrom }
 
 // Best returns the best evaluated state, or nil.
 func (m *Machine) Best() *Best { return m.best }

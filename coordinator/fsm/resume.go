@@ -51,10 +51,11 @@ func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
 	ended := m.ended[i]
 	q := Queued{ID: ResumedID(ended.ID), Name: ended.Name, Request: e.Request}
 	switch {
-	case ended.StoppedEarly() != "":
-		return reject("job %s stopped early and cannot be extended; start a new job from its adapter", q.Name)
 	case ended.archive != nil:
 		q = withCheckpoint(q, *ended.archive)
+		if c := q.checkpoint; ended.Status == Finished && c.Exhausted() {
+			c.patienceFrom = len(c.evaluations) // Otherwise the extension would stop immediately.
+		}
 	case ended.Step > 0:
 		return reject("only the last %d jobs keep their state; submit job %s under another name", keptArchives, q.Name)
 	}

@@ -166,7 +166,7 @@ func (t *training) classes(e dataset.Example) []int32 { return t.parts[0].Task.C
 func (j *Job) initialAdapter(s Settings) (params []float32, err error) {
 	var saved checkpoint.Adapter
 	if s.Init != "" {
-		if saved, err = checkpoint.ReadAdapter(s.Init); err != nil {
+		if saved, err = checkpoint.ReadAdapterIn(j.Roots, s.Init); err != nil {
 			return nil, err
 		}
 	}

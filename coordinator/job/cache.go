@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -49,6 +52,9 @@ type Cache struct {
 	Roots []string
 	// TrialLoad, if not nil, returns an error if loading the settings would crash this process.
 	TrialLoad func(context.Context, Settings) error
+	// CommittedSpec, if not nil, returns the spec with which a job has started, or nil. Such a job
+	// keeps its model revision, and is unavailable while its files are invalid or differ.
+	CommittedSpec func(id string) []byte
 
 	mu    sync.Mutex
 	id    string // id identifies the cached job.
@@ -78,6 +84,28 @@ func (c *Cache) Loaded() *Job {
 //
 // Until the caller calls Survived, a crash of the process is attributed to the job.
 func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (*Job, error) {
+	var spec []byte
+	if c.CommittedSpec != nil {
+		spec = c.CommittedSpec(id)
+	}
+	j, err := c.loadShared(ctx, id, name, request, spec)
+	if err != nil || spec == nil || injected.Enabled(injected.SkipFileComparison) {
+		return j, err
+	}
+	if err = CheckResume(spec, j.Spec); err == nil {
+		return j, nil
+	}
+	c.Survived(id)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.job == j {
+		c.id, c.job = "", nil // The next attempt reads the files again.
+	}
+	return nil, UnavailableError{fmt.Errorf("job %s: %w", name, err)}
+}
+
+// loadShared returns the cached job, or waits for a new or concurrent load.
+func (c *Cache) loadShared(ctx context.Context, id, name string, request, spec []byte) (*Job, error) {
 	c.mu.Lock()
 	if c.id == id {
 		defer c.mu.Unlock()
@@ -95,7 +123,7 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (*Job
 			c.loads = map[string]*load{}
 		}
 		c.loads[id] = l
-		go c.run(life, l, id, request)
+		go c.run(life, l, id, request, spec)
 	}
 	l.waiting++
 	c.mu.Unlock()
@@ -107,6 +135,9 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (*Job
 	case <-l.done:
 		if err = l.err; err == nil {
 			return l.job, nil
+		}
+		if spec != nil {
+			err = UnavailableError{err} // The files were valid when the job started.
 		}
 	case <-timeout.C:
 		err = fmt.Errorf("reading its files timed out after %v; check that their storage is available", loadTimeout)
@@ -126,9 +157,9 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (*Job
 }
 
 // run loads a job and caches it unless the load was abandoned.
-func (c *Cache) run(ctx context.Context, l *load, id string, request []byte) {
+func (c *Cache) run(ctx context.Context, l *load, id string, request, spec []byte) {
 	defer l.abandon()
-	l.job, l.err = c.read(ctx, request)
+	l.job, l.err = c.read(ctx, request, spec)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.loads[id] == l {
@@ -142,7 +173,7 @@ func (c *Cache) run(ctx context.Context, l *load, id string, request []byte) {
 }
 
 // read loads the job for a request. A panic in a parser fails the job instead of the process.
-func (c *Cache) read(ctx context.Context, request []byte) (j *Job, err error) {
+func (c *Cache) read(ctx context.Context, request, spec []byte) (j *Job, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = redact.Contents("one of its files", fmt.Errorf("its files cannot be read: %v", p))
@@ -156,13 +187,19 @@ func (c *Cache) read(ctx context.Context, request []byte) (j *Job, err error) {
 	if err := s.CheckRoots(c.Roots); err != nil {
 		return nil, err
 	}
+	isHubModel := hub.IsName(s.Model)
 	if c.FindModel != nil {
-		if s.Model, err = c.FindModel(ctx, s.Model); err != nil {
+		if s.Model, err = c.FindModel(ctx, PinModel(s.Model, spec)); err != nil {
 			if _, refused := errors.AsType[*hub.RefusedError](err); refused {
 				return nil, err
 			}
 			return nil, UnavailableError{err}
 		}
+	}
+	roots := c.Roots
+	if _, cached := hub.Origin(s.Model); cached && isHubModel && roots != nil {
+		// The files of a snapshot are links to the blobs of its repository.
+		roots = append(slices.Clip(roots), filepath.Dir(filepath.Dir(s.Model)))
 	}
 	if c.FindData != nil {
 		s.Data = c.FindData(s.Data)
@@ -172,8 +209,8 @@ func (c *Cache) read(ctx context.Context, request []byte) (j *Job, err error) {
 			return nil, err
 		}
 	}
-	missing := s.CheckFiles() != nil // The job passed this check when it was submitted.
-	j, err = Load(s, c.Logger)
+	missing := s.CheckFiles(roots) != nil // The job passed this check when it was submitted.
+	j, err = loadIn(roots, s, c.Logger)
 	if _, system := errors.AsType[syscall.Errno](err); err != nil && (missing || system) {
 		return nil, UnavailableError{err}
 	}

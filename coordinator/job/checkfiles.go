@@ -3,7 +3,6 @@ package job
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 
 	"github.com/dptune/dpt/dataset"
@@ -13,21 +12,21 @@ import (
 )
 
 // CheckFiles checks that the files and directories in the settings exist. It does not read them or
-// contact the hub; Load reports those errors.
-func (s Settings) CheckFiles() error {
+// contact the hub; Load reports those errors. Nil roots allow any path.
+func (s Settings) CheckFiles(roots fsutil.Roots) error {
 	if s.Model != "" && !hub.IsName(s.Model) {
-		if err := wantFile("model", s.Model, "config.json"); err != nil {
+		if err := wantFile(roots, "model", s.Model, "config.json"); err != nil {
 			return err
 		}
 	}
 	for name, path := range map[string]string{"tokenizer": s.Tokenizer, "initial prompt": s.Init} {
 		if path != "" {
-			if err := wantFile(name, path, ""); err != nil {
+			if err := wantFile(roots, name, path, ""); err != nil {
 				return err
 			}
 		}
 	}
-	data, err := dataset.OpenDir(s.Data)
+	data, err := dataset.OpenDirIn(roots, s.Data)
 	if err != nil {
 		return err
 	}
@@ -50,8 +49,8 @@ func (s Settings) CheckFiles() error {
 
 // wantFile checks that path exists and, if file is not empty, that it is a directory containing
 // file.
-func wantFile(what, path, file string) error {
-	info, err := os.Stat(path)
+func wantFile(roots fsutil.Roots, what, path, file string) error {
+	info, err := roots.Stat(path)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s %s: %w", what, path, fsutil.StripPath(err))
@@ -60,7 +59,7 @@ func wantFile(what, path, file string) error {
 	case !info.IsDir():
 		return fmt.Errorf("%s %s is a file, want a directory with %s", what, path, file)
 	}
-	if _, err := os.Stat(filepath.Join(path, file)); err != nil {
+	if _, err := roots.Stat(filepath.Join(path, file)); err != nil {
 		return fmt.Errorf("%s %s: %s: %w", what, path, file, fsutil.StripPath(err))
 	}
 	return nil

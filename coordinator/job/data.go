@@ -71,7 +71,7 @@ func lookupTask(name string, configs []dataset.TaskConfig) (dataset.Task, error)
 
 // loadData returns the training data and stores the evaluation splits, if any, in j.
 func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
-	fsys, err := dataset.OpenDir(s.Data)
+	fsys, err := dataset.OpenDirIn(j.Roots, s.Data)
 	if err != nil {
 		return nil, err
 	}

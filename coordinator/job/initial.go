@@ -165,7 +165,7 @@ func (j *Job) initialPrompt(s Settings, conf prompt.Config, m *checkpoint.Model)
 	case prompt.InitUniform:
 		start.Std, start.Uniform = 0, uniformRange
 	case prompt.InitFile:
-		p, err := checkpoint.ReadAdapter(s.Init)
+		p, err := checkpoint.ReadAdapterIn(j.Roots, s.Init)
 		if err != nil {
 			return nil, redact.Contents("initial prompt "+s.Init, err)
 		}

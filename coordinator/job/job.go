@@ -8,6 +8,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/t5"
 )
@@ -31,6 +32,8 @@ type Job struct {
 	Initial     *optim.State    // Initial is the trainer state at step 0.
 	InitialBlob ids.Blob        // InitialBlob is the digest and size of Initial.
 
+	// Roots confines every read of the job's files, unless it is nil.
+	Roots fsutil.Roots
 	// ExportedFiles holds the tokenizer and generation files that accompany a fine-tuned model.
 	ExportedFiles map[string][]byte
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/optim"
@@ -18,7 +19,9 @@ import (
 
 // Load validates the settings and reads the model, tokenizer, data and initial prompt that they
 // refer to.
-func Load(s Settings, logger *slog.Logger) (*Job, error) {
+func Load(s Settings, logger *slog.Logger) (*Job, error) { return loadIn(nil, s, logger) }
+
+func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
@@ -26,12 +29,12 @@ func Load(s Settings, logger *slog.Logger) (*Job, error) {
 		s.PromptLength = 0
 	}
 
-	m, err := openCheckpoint(s.Model)
+	m, err := openCheckpoint(roots, s.Model)
 	if err != nil {
 		return nil, redact.Contents("model "+s.Model, err)
 	}
 	defer m.Close()
-	job := &Job{}
+	job := &Job{Roots: roots}
 	config, err := job.checkModel(s, m)
 	if err != nil {
 		return nil, redact.Contents("model "+tiny.NameOf(s.Model), err)
@@ -97,7 +100,7 @@ func (j *Job) checkModel(s Settings, m *checkpoint.Model) (config t5.Config, err
 
 // loadTokenizer opens the tokenizer and checks that its vocabulary fits the model's.
 func (j *Job) loadTokenizer(s Settings) (err error) {
-	if j.Tokenizer, err = openTokenizer(s); err != nil {
+	if j.Tokenizer, err = openTokenizer(j.Roots, s); err != nil {
 		return redact.Contents("tokenizer "+cmp.Or(s.Tokenizer, tiny.NameOf(s.Model)), err)
 	}
 	if have, room := j.Tokenizer.VocabSize(), j.vocabulary; have > room {
@@ -107,12 +110,9 @@ func (j *Job) loadTokenizer(s Settings) (err error) {
 	return nil
 }
 
-func openTokenizer(s Settings) (tokenizer.Tokenizer, error) {
-	switch {
-	case s.Tokenizer != "":
-		return tokenizer.OpenPath(s.Tokenizer)
-	case s.Model != "":
-		return tokenizer.Open(s.Model)
+func openTokenizer(roots fsutil.Roots, s Settings) (tokenizer.Tokenizer, error) {
+	if path := cmp.Or(s.Tokenizer, s.Model); path != "" {
+		return tokenizer.OpenPathIn(roots, path)
 	}
 	return tokenizer.OpenFS(tiny.FS(), "embedded model")
 }
@@ -188,9 +188,9 @@ func (j *Job) specifyEvaluation(s Settings) error {
 }
 
 // openCheckpoint opens the model in dir, or the embedded model if dir is empty.
-func openCheckpoint(dir string) (*checkpoint.Model, error) {
+func openCheckpoint(roots fsutil.Roots, dir string) (*checkpoint.Model, error) {
 	if dir == "" {
 		return tiny.Open()
 	}
-	return checkpoint.OpenModel(dir)
+	return checkpoint.OpenModelIn(roots, dir)
 }

@@ -8,7 +8,6 @@ import (
 	"testing/fstest"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -51,7 +50,7 @@ func (p parsedFiles) Open(name string) (fs.File, error) {
 func (j *Job) readExportedFiles() (err error) {
 	var dir fs.FS = tiny.FS()
 	if j.ModelPath != "" {
-		dir = fsutil.DirFS(j.ModelPath)
+		dir = j.Roots.DirFS(j.ModelPath)
 	}
 	if j.ExportedFiles, err = TokenizerFiles(dir); err != nil {
 		return err

@@ -53,7 +53,7 @@ func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, erro
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
-	tok, err := openTokenizer(s)
+	tok, err := openTokenizer(nil, s)
 	if err != nil {
 		return nil, err
 	}

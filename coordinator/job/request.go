@@ -2,10 +2,14 @@ package job
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"path/filepath"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/model/hub"
 )
 
 // Request encodes the settings for the job queue. It returns an error if they are invalid or too
@@ -39,4 +43,44 @@ func ParseRequest(data []byte) (Settings, error) {
 	}
 	_, err := s.Request()
 	return s, err
+}
+
+// MakeAbsolute makes the paths of the tokenizer, the data and the initial adapter absolute.
+func (s *Settings) MakeAbsolute() error {
+	for _, path := range []*string{&s.Tokenizer, &s.Data, &s.Init} {
+		if *path == "" {
+			continue
+		}
+		abs, err := filepath.Abs(*path)
+		if err != nil {
+			return fmt.Errorf("%s: %w", *path, err)
+		}
+		*path = abs
+	}
+	return nil
+}
+
+// Extend sets the total steps or epochs for resuming a job that ran with spec. If both are zero,
+// the length is unchanged, which is an error if the job has finished.
+func (s *Settings) Extend(spec Spec, finished bool, steps int64, epochs int) error {
+	switch total := cmp.Or(steps, int64(epochs)*spec.StepsPerEpoch); {
+	case steps != 0 && epochs != 0:
+		return errors.New("specify either steps or epochs")
+	case total == 0 && finished:
+		return errors.New("it has finished; specify more steps or epochs to extend it")
+	case total != 0 && total <= spec.Steps:
+		return fmt.Errorf("got a total of %d steps, want more than its %d", total, spec.Steps)
+	case total != 0:
+		s.Steps, s.Epochs, s.StepLimit = steps, cmp.Or(epochs, s.Epochs), 0
+	}
+	return nil
+}
+
+// PinModel pins a hub model to the commit in a stored spec, which may be nil; see [hub.Pin].
+func PinModel(model string, stored []byte) string {
+	var spec Spec
+	if json.Unmarshal(stored, &spec) != nil {
+		return model
+	}
+	return hub.Pin(model, spec.Model)
 }

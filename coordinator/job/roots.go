@@ -9,19 +9,19 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/hub"
 )
 
 // CheckRoots returns an error if a path in the settings, or a symbolic link below one, leads
 // outside the root directories. Hub names are always allowed, and nil roots allow everything.
+//
+// It only gives users an early error. [fsutil.Roots] enforces the roots when each file is opened.
 func (s Settings) CheckRoots(roots []string) error {
 	if roots == nil {
 		return nil
 	}
-	c := rootChecker{seen: map[string]bool{}}
-	for _, root := range roots {
-		c.roots = append(c.roots, resolve(root))
-	}
+	c := rootChecker{roots: roots, seen: map[string]bool{}}
 	paths := []string{s.Tokenizer, s.Data, s.Init}
 	if !hub.IsName(s.Model) {
 		paths = append(paths, s.Model)
@@ -42,18 +42,16 @@ func (s Settings) CheckRoots(roots []string) error {
 }
 
 type rootChecker struct {
-	roots []string
+	roots fsutil.Roots
 	seen  map[string]bool
 }
 
 func (c rootChecker) check(path string) error {
-	target := resolve(path)
-	if !slices.ContainsFunc(c.roots, func(root string) bool {
-		rel, err := filepath.Rel(root, target)
-		return err == nil && filepath.IsLocal(rel)
-	}) {
+	root, rel, ok := c.roots.Locate(path)
+	if !ok {
 		return fmt.Errorf("%s leads outside the coordinator's data roots %q; move it or add a root", path, c.roots)
 	}
+	target := filepath.Join(root, rel)
 	if c.seen[target] {
 		return nil
 	}
@@ -71,16 +69,4 @@ func (c rootChecker) check(path string) error {
 		}
 		return err
 	})
-}
-
-// resolve returns an absolute path without symbolic links in the part of it that exists.
-func resolve(path string) string {
-	path, _ = filepath.Abs(path)
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		return target
-	}
-	if parent := filepath.Dir(path); path != "" && parent != path {
-		return filepath.Join(resolve(parent), filepath.Base(path))
-	}
-	return path
 }

@@ -1,13 +1,19 @@
 package job
 
 import (
+	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/fstest"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/checkpoint"
 )
 
 func TestCheckRoots(t *testing.T) {
@@ -38,5 +44,93 @@ func TestTokenizerFilesAreParsed(t *testing.T) {
 		if files, err := TokenizerFiles(dir); err != nil || files[name] != nil {
 			t.Errorf("%s: got %q, %v", name, files, err)
 		}
+	}
+}
+
+// filesIn writes the model, tokenizer, data and initial adapter of a valid job to dir.
+func filesIn(t *testing.T, dir string) Settings {
+	s := DefaultSettings()
+	s.Task, s.Method, s.PromptLength, s.EvalEvery = "pairs", "pt", 1, -1
+	s.Model, s.Tokenizer, s.Data = dir+"/model", dir+"/tokenizer", dir
+	model := os.DirFS(testmodel.Dir(t))
+	testutil.WriteFile(t, dir+"/train.jsonl", []byte(`{"source":"a","target":"b"}`))
+	if err := errors.Join(os.CopyFS(s.Model, model), os.CopyFS(s.Tokenizer, model)); err != nil {
+		t.Fatal(err)
+	}
+	j, err := Load(s, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Init = dir + "/init.safetensors"
+	init := checkpoint.Adapter{Length: 1, Dim: j.Spec.Dim, Embeddings: make([]float32, j.Spec.Dim)}
+	if err := checkpoint.WriteAdapter(s.Init, init); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func loadThrough(t *testing.T, c *Cache, s Settings) (*Job, error) {
+	request, err := s.Request()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Logger = slog.New(slog.DiscardHandler)
+	return c.Load(t.Context(), "id", "name", request)
+}
+
+// Each input is replaced by a link after the early check. The load fails only if it leaves the root.
+func TestLoadIsConfined(t *testing.T) {
+	for _, name := range []string{
+		"model", "model/config.json", "model/model.safetensors", "tokenizer", "train.jsonl", "init.safetensors",
+	} {
+		root := t.TempDir()
+		s, path := filesIn(t, root), filepath.Join(root, name)
+		for _, to := range []string{root, t.TempDir()} {
+			c := &Cache{Roots: []string{root}, TrialLoad: func(context.Context, Settings) error {
+				target, err := filepath.EvalSymlinks(path)
+				if err = errors.Join(err, os.Rename(target, to+"/moved"), os.Symlink(to+"/moved", target)); err != nil {
+					t.Error(err)
+				}
+				return nil
+			}}
+			if _, err := loadThrough(t, c, s); (err == nil) != (to == root) {
+				t.Errorf("%s linked inside the root: %v; got %v", name, to == root, err)
+			}
+		}
+	}
+}
+
+// A started job keeps its revision in the hub cache, which is outside the roots. It is unavailable
+// while its data is different or invalid, and loads again once that is restored.
+func TestStartedJobWaitsForItsFiles(t *testing.T) {
+	root, repo, commit := t.TempDir(), t.TempDir()+"/models--org--t5", strings.Repeat("a", 40)
+	s, snapshot := filesIn(t, root), repo+"/snapshots/"+commit
+	weights := snapshot + "/model.safetensors"
+	if err := errors.Join(
+		os.CopyFS(snapshot, os.DirFS(s.Model)), os.Rename(weights, repo+"/blob"), os.Symlink("../../blob", weights),
+	); err != nil {
+		t.Fatal(err)
+	}
+	s.Model = snapshot
+	started, err := loadThrough(t, new(Cache), s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Model = "org/t5@dev"
+	c := &Cache{Roots: []string{root}, CommittedSpec: func(string) []byte { return started.Spec.Canonical() }}
+	c.FindModel = func(_ context.Context, name string) (string, error) {
+		return repo + "/snapshots/" + strings.TrimPrefix(name, "org/t5@"), nil
+	}
+	original := testutil.ReadFile(t, root, "train.jsonl")
+	for _, data := range []string{`{"source":"a","target":"c"}`, `{"sour`} {
+		testutil.WriteFile(t, root+"/train.jsonl", []byte(data))
+		if _, err := loadThrough(t, c, s); !IsUnavailable(err) {
+			t.Errorf("%s: got %v, want an unavailable job", data, err)
+		}
+	}
+	testutil.WriteFile(t, root+"/train.jsonl", original)
+	testutil.WriteFile(t, root+"/ȺȺȺȺȺȺȺȺ", nil) // This unrelated name is longer in lower case.
+	if _, err := loadThrough(t, c, s); err != nil {
+		t.Error(err)
 	}
 }

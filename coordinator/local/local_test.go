@@ -47,11 +47,14 @@ func TestRestartKeepsModelRevision(t *testing.T) {
 	if err := os.CopyFS(s.Model, tiny.FS()); err != nil {
 		t.Fatal(err)
 	}
-	cfg := coordinator.Config{Settings: s, Out: t.TempDir()}
+	cfg := coordinator.Config{Settings: s, Out: t.TempDir(), Flags: map[string]string{"model": "org/t5@dev"}}
 	if _, err := Train(t.Context(), Config{Config: cfg}); err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]string{"org/t5": "org/t5@" + commit, "org/other": "org/other"} {
+	for name, want := range map[string]string{
+		"org/t5": "org/t5@" + commit, "org/t5@dev": "org/t5@" + commit,
+		"org/t5@v2": "org/t5@v2", "org/other": "org/other",
+	} {
 		cfg.Settings.Model = name
 		if got := cfg.PinnedModel(); got != want {
 			t.Errorf("got %s, want %s", got, want)

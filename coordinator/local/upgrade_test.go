@@ -2,15 +2,22 @@ package local
 
 import (
 	"bytes"
+	"context"
+	"encoding/json"
 	"errors"
 	"flag"
+	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
@@ -54,5 +61,63 @@ func TestUpgrade(t *testing.T) {
 	}
 	if after, _ := os.ReadFile(out + "/state/raft.db"); !bytes.Equal(before, after) {
 		t.Error("a rejected log was modified")
+	}
+}
+
+// An earlier build's interrupted job continues from its recorded settings. The engine may round
+// differently by now, but the data order, tokenization and optimizer must give the same losses.
+func TestUpgradeUnfinishedJob(t *testing.T) {
+	const fixture = "testdata/format1-unfinished"
+	if *updateFixture {
+		writeUnfinishedFixture(t, fixture)
+	}
+	out := t.TempDir()
+	copyErr := os.CopyFS(out, os.DirFS(fixture))
+	f, readErr := outputs.ReadJobFile(out)
+	_, adapterErr := checkpoint.ReadAdapter(out + "/prompt.safetensors")
+	var want []float64
+	err := json.Unmarshal(testutil.ReadFile(t, out, "losses.json"), &want)
+	if err := errors.Join(copyErr, readErr, adapterErr, err); err != nil {
+		t.Fatal(err)
+	}
+	got := trainLosses(t, coordinator.Config{Settings: *f.Request, Out: out, AllowMixedNumerics: true})
+	near := func(a, b float64) bool { return math.Abs(a-b) <= 1e-3*b }
+	if f.Step == 0 || len(got) == 0 || !slices.EqualFunc(got, want[f.Step:], near) {
+		t.Errorf("after step %d: got the losses %v, want %v", f.Step, got, want[f.Step:])
+	}
+}
+
+// trainLosses finishes a job and returns the losses of its new steps.
+func trainLosses(t *testing.T, cfg coordinator.Config) (losses []float64) {
+	t.Helper()
+	cfg.Observer.Step = func(r fsm.StepRecord, _ float64) { losses = append(losses, r.Loss()) }
+	if _, err := Train(t.Context(), Config{Config: cfg}); err != nil {
+		t.Fatal(err)
+	}
+	return losses
+}
+
+func writeUnfinishedFixture(t *testing.T, dir string) {
+	s := job.DefaultSettings()
+	s.Task, s.Steps, s.Shots, s.BatchSize, s.PromptLength, s.Bottleneck = "cb", 8, 6, 2, 2, 1
+	s.MaxSourceLength, s.EvalEvery, s.EvalFirst = 24, 8, true
+	losses, err := json.Marshal(trainLosses(t, coordinator.Config{Settings: s, Out: t.TempDir()}))
+	if err := errors.Join(err, os.RemoveAll(dir)); err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	cfg := coordinator.Config{Settings: s, Request: &s, Out: dir}
+	cfg.Observer.Step = func(r fsm.StepRecord, _ float64) {
+		if r.Step == 2 {
+			stop()
+		}
+	}
+	if _, err := Train(ctx, Config{Config: cfg}); !errors.Is(err, context.Canceled) {
+		t.Fatalf("got %v, want an interrupted job", err)
+	}
+	testutil.WriteFile(t, dir+"/losses.json", losses)
+	if err := os.RemoveAll(dir + "/tensorboard"); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -54,7 +54,8 @@ func NewServer(loaded func() *job.Job, logger *slog.Logger) *Server {
 
 type model struct {
 	fs.FS
-	dir string // Empty for the embedded model.
+	dir   string // Empty for the embedded model.
+	roots fsutil.Roots
 }
 
 // openWeights opens a file at an offset.
@@ -62,7 +63,7 @@ func (m model) openWeights(name string, offset int64) (f io.ReadCloser, err erro
 	if m.dir == "" {
 		f, err = m.Open(name)
 	} else {
-		f, err = fsutil.Open(filepath.Join(m.dir, filepath.FromSlash(name))) // It may not fit in memory.
+		f, err = m.roots.Open(filepath.Join(m.dir, filepath.FromSlash(name))) // It may not fit in memory.
 	}
 	if err != nil {
 		return nil, err
@@ -86,7 +87,7 @@ func (s *Server) find(digest []byte) (m model, err error) {
 	if j.ModelPath == "" {
 		return model{FS: tiny.FS()}, nil
 	}
-	return model{fsutil.DirFS(j.ModelPath), j.ModelPath}, nil
+	return model{j.Roots.DirFS(j.ModelPath), j.ModelPath, j.Roots}, nil
 }
 
 // Describe implements coordpb.ModelsServer.

@@ -62,6 +62,12 @@ type JobFile struct {
 	// Majority and Untuned are the metrics of the two baselines on the evaluation split.
 	Majority dataset.Metrics `json:"majority,omitempty"`
 	Untuned  json.RawMessage `json:"untuned,omitempty"`
+	// Numerics is the numerics class that the job started with. MixedFrom, if not zero, is the step
+	// from which other classes took part, so that the job is not bitwise reproducible.
+	Numerics  string `json:"numerics,omitempty"`
+	MixedFrom int64  `json:"mixed_numerics_from_step,omitempty"`
+	// Request holds the settings from which a standalone job can be resumed.
+	Request *job.Settings `json:"request,omitempty"`
 	// Flags holds the resolved flags of the coordinator that wrote the file.
 	Flags map[string]string `json:"flags,omitempty"`
 }

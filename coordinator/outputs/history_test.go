@@ -2,6 +2,7 @@ package outputs
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -82,5 +83,29 @@ func TestStepsReadsPartsOfMetrics(t *testing.T) {
 			t.Errorf("%+v: %d steps from %d to %d, want about %d from %d to %d that grow",
 				c, len(got), got[0], got[len(got)-1], c.limit, want[0], want[len(want)-1])
 		}
+	}
+}
+
+// longHistory generates a metrics.jsonl file with lines of equal length, and counts the bytes read.
+type longHistory struct{ read int }
+
+const longLine = 256
+
+func (h *longHistory) ReadAt(p []byte, at int64) (n int, _ error) {
+	for n < len(p) {
+		offset := at + int64(n)
+		line := fmt.Sprintf("%-*s\n", longLine-1, fmt.Sprintf(`{"step":%d}`, offset/longLine+1))
+		n += copy(p[n:], line[offset%longLine:])
+	}
+	h.read += n
+	return n, nil
+}
+
+func TestLongRunIsSampled(t *testing.T) {
+	const steps = 860_000
+	var f longHistory
+	list, err := (&history{f: &f, size: steps * longLine}).read(0, steps, 1000)
+	if err != nil || len(list) != 1000 || list[999].Step != steps || f.read > steps*longLine/100 {
+		t.Errorf("got %d lines from %d bytes (%v), want 1000 from a hundredth of the file", len(list), f.read, err)
 	}
 }

@@ -45,7 +45,8 @@ type Options struct {
 	Settled *Settled
 	// Overwrite allows a job to delete another job's outputs.
 	Overwrite bool
-	// Version and Flags are recorded in job.json.
+	// Request, Version and Flags are recorded in job.json.
+	Request *job.Settings
 	Version string
 	Flags   map[string]string
 	// OnStart, OnStep and OnEvaluation, if not nil, are called as the outputs of a running job are
@@ -320,7 +321,7 @@ func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 func (r *recorder) writeJobFile() (err error) {
 	write := func(m *fsm.Machine) {
 		if r.durable || !m.Over() {
-			err = r.writer.writeJobFile(m, r.opts.Version, r.opts.Flags, r.stopping)
+			err = r.writer.writeJobFile(m, &r.opts, r.stopping)
 		}
 	}
 	if !r.view(write) {

@@ -183,13 +183,13 @@ func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 
 // writeJobFile writes job.json and trainer_state.json. If stopping is set, a running job is
 // recorded as stopped.
-func (w *writer) writeJobFile(m *fsm.Machine, version string, flags map[string]string, stopping bool) error {
+func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 	if err := w.trackers.writeState(); err != nil {
 		return err
 	}
 	f := JobFile{
 		JobID:         m.JobID(),
-		Version:       version,
+		Version:       o.Version,
 		Settings:      w.job.Spec,
 		Status:        string(m.Status()),
 		Finished:      m.Finished(),
@@ -198,7 +198,10 @@ func (w *writer) writeJobFile(m *fsm.Machine, version string, flags map[string]s
 		StateDigest:   m.StateDigest().String(),
 		HistoryDigest: m.History().String(),
 		Seconds:       m.Seconds(),
-		Flags:         flags,
+		Flags:         o.Flags,
+		Request:       o.Request,
+		Numerics:      m.Numerics(),
+		MixedFrom:     int64(m.MixedFrom()),
 	}
 	best, _ := resultsOf(m)
 	if w.promptStep >= 0 && w.promptStep != best.step { // The best state has not been downloaded yet.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -22,26 +23,34 @@ const (
 	maxBootstrapPause = time.Second
 )
 
+// joiner owns a replica's identity and takes it into a cluster, by bootstrap or by admission.
+//
 // A replica with an empty state directory cannot tell a new cluster from a lost disk. It therefore
 // bootstraps only if all configured peers respond and none has a log. Otherwise it neither votes
 // nor acknowledges entries until the existing cluster's leader admits it.
+type joiner struct {
+	node     *Node
+	entering chan struct{} // entering is a semaphore held while joining a cluster.
+	mu       sync.Mutex
+	self     *identity // self is immutable and is replaced under mu.
+}
 
 // identity returns a copy of this replica's identity.
-func (n *Node) identity() identity {
-	n.identityMu.Lock()
-	defer n.identityMu.Unlock()
-	return *n.self
+func (j *joiner) identity() identity {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return *j.self
 }
 
 // Cluster returns the display name of this replica's cluster, or "" if it has not joined one.
-func (n *Node) Cluster() string { return clusterName(n.identity().Cluster) }
+func (n *Node) Cluster() string { return clusterName(n.joiner.identity().Cluster) }
 
 // hello returns the handshake request for a peer.
-func (n *Node) hello(to raft.ServerID) *hello {
-	i, p := n.identity(), n.book.get(to)
+func (j *joiner) hello(to raft.ServerID) *hello {
+	i, p := j.identity(), j.node.book.get(to)
 	return &hello{
 		From:           i.Replica,
-		Addr:           n.addr,
+		Addr:           j.node.addr,
 		Incarnation:    i.Incarnation,
 		To:             string(to),
 		Cluster:        i.Cluster,
@@ -53,11 +62,11 @@ func (n *Node) hello(to raft.ServerID) *hello {
 
 // handleHello responds to a peer's handshake. If the peer's cluster lists this replica as an
 // initial or admitted member, this replica joins it.
-func (n *Node) handleHello(h *hello) *helloResponse {
+func (j *joiner) handleHello(h *hello) *helloResponse {
 	// Wait for a join in progress. Reporting an empty log now could bootstrap a second cluster.
-	n.entering <- struct{}{}
-	<-n.entering
-	i, a := n.identity(), &helloResponse{Replica: string(n.id)}
+	j.entering <- struct{}{}
+	<-j.entering
+	i, a := j.identity(), &helloResponse{Replica: string(j.node.id)}
 	if h.To != a.Replica {
 		a.Refusal = fmt.Sprintf("this is replica %s, not %s", a.Replica, h.To)
 		return a
@@ -66,20 +75,20 @@ func (n *Node) handleHello(h *hello) *helloResponse {
 		var err error
 		switch {
 		case isInitialMember(h.InitialMembers, i.Replica, i.Incarnation):
-			err = n.enter(identity{Cluster: h.Cluster, InitialMembers: h.InitialMembers})
+			err = j.enter(identity{Cluster: h.Cluster, InitialMembers: h.InitialMembers})
 		case h.Admitted == i.Incarnation || injected.Enabled(injected.IgnoreLostDisk):
-			err = n.enter(identity{Cluster: h.Cluster, Since: h.Since})
+			err = j.enter(identity{Cluster: h.Cluster, Since: h.Since})
 		}
 		if err != nil {
 			a.Refusal = err.Error()
 			return a
 		}
-		i = n.identity()
+		i = j.identity()
 	}
 	a.ClusterName = clusterName(i.Cluster)
 	switch {
 	case i.Cluster == "":
-		a.Incarnation, a.Addr = i.Incarnation, n.addr
+		a.Incarnation, a.Addr = i.Incarnation, j.node.addr
 		a.Refusal = fmt.Sprintf("replica %s has no log", i.Replica)
 	case h.Cluster == "":
 		a.Refusal = fmt.Sprintf("replica %s is part of cluster %s", i.Replica, a.ClusterName)
@@ -90,43 +99,43 @@ func (n *Node) handleHello(h *hello) *helloResponse {
 		a.Refusal = fmt.Sprintf("replica %s belongs to cluster %s, but replica %s belongs to cluster %s; give one "+
 			"of them a new state directory", i.Replica, a.ClusterName, h.From, clusterName(h.Cluster))
 	default:
-		n.book.prefer(raft.ServerID(h.From), h.Addr)
+		j.node.book.prefer(raft.ServerID(h.From), h.Addr)
 	}
 	return a
 }
 
 // enter joins the cluster that i describes, unless this replica already belongs to one.
-func (n *Node) enter(i identity) error {
+func (j *joiner) enter(i identity) error {
 	select {
-	case <-n.started:
+	case <-j.node.started:
 	default:
-		return fmt.Errorf("replica %s is starting", n.id)
+		return fmt.Errorf("replica %s is starting", j.node.id)
 	}
-	n.entering <- struct{}{}
-	defer func() { <-n.entering }()
-	old := n.identity()
+	j.entering <- struct{}{}
+	defer func() { <-j.entering }()
+	old := j.identity()
 	if old.Cluster != "" {
 		return nil
 	}
 	i.Replica, i.Incarnation = old.Replica, old.Incarnation
-	if err := i.save(n.log); err != nil {
+	if err := i.save(j.node.log); err != nil {
 		return err
 	}
-	n.machine.admittedAfter(i.Since)
+	j.node.machine.admittedAfter(i.Since)
 
 	// Write the first entry before publishing the identity, which lets peers' messages through.
 	if len(i.InitialMembers) > 0 {
-		if !n.transport.appendFirst(bootstrapEntry(i.InitialMembers)) {
-			return cmp.Or(n.log.err(), raft.ErrRaftShutdown)
+		if !j.node.transport.appendFirst(bootstrapEntry(i.InitialMembers)) {
+			return cmp.Or(j.node.log.err(), raft.ErrRaftShutdown)
 		}
 	}
-	n.identityMu.Lock()
-	n.self = &i
-	n.identityMu.Unlock()
-	n.logger.Info("replica joined the cluster", "replica", i.Replica, "cluster", clusterName(i.Cluster),
+	j.mu.Lock()
+	j.self = &i
+	j.mu.Unlock()
+	j.node.logger.Info("replica joined the cluster", "replica", i.Replica, "cluster", clusterName(i.Cluster),
 		"bootstrap", len(i.InitialMembers) > 0)
 	if len(i.InitialMembers) > 0 && i.InitialMembers[0].ID == i.Replica {
-		n.transport.campaign() // A new cluster has no leader to wait for.
+		j.node.transport.campaign() // A new cluster has no leader to wait for.
 	}
 	return nil
 }
@@ -179,21 +188,21 @@ func (n *Node) probe(ctx context.Context, id raft.ServerID) (*helloResponse, err
 
 // bootstrap probes the peers until this replica belongs to a cluster. It creates a new cluster once
 // all peers report that they have no log.
-func (n *Node) bootstrap(ctx context.Context) {
+func (j *joiner) bootstrap(ctx context.Context) {
 	var unconfirmed []initialMember // This is the result of the last slow round.
 	for pause := bootstrapPause; ; pause = min(2*pause, maxBootstrapPause) {
-		i := n.identity()
+		i := j.identity()
 		if i.Cluster != "" {
 			return
 		}
-		initial := []initialMember{{ID: i.Replica, Addr: n.addr, Incarnation: i.Incarnation}}
+		initial := []initialMember{{ID: i.Replica, Addr: j.node.addr, Incarnation: i.Incarnation}}
 		var bootstrapped *helloResponse
 		began := time.Now()
-		for _, p := range n.peers {
+		for _, p := range j.node.peers {
 			if p.ID == i.Replica {
 				continue
 			}
-			switch a, _ := n.probe(ctx, raft.ServerID(p.ID)); {
+			switch a, _ := j.node.probe(ctx, raft.ServerID(p.ID)); {
 			case a == nil:
 			case a.isNew():
 				initial = append(initial, initialMember{ID: a.Replica, Addr: a.Addr, Incarnation: a.Incarnation})
@@ -204,8 +213,8 @@ func (n *Node) bootstrap(ctx context.Context) {
 		var err error
 		switch {
 		case bootstrapped != nil:
-			err = n.enter(identity{Cluster: bootstrapped.Cluster, InitialMembers: bootstrapped.InitialMembers})
-		case len(initial) == len(n.peers):
+			err = j.enter(identity{Cluster: bootstrapped.Cluster, InitialMembers: bootstrapped.InitialMembers})
+		case len(initial) == len(j.node.peers):
 			slices.SortFunc(initial, func(a, b initialMember) int { return cmp.Compare(a.ID, b.ID) })
 			// Repeat a slow round to confirm it. A peer may have lost its disk since it responded,
 			// and the others would then bootstrap a second cluster with it.
@@ -213,10 +222,10 @@ func (n *Node) bootstrap(ctx context.Context) {
 				unconfirmed = initial
 				continue
 			}
-			err = n.enter(identity{Cluster: clusterOf(initial), InitialMembers: initial})
+			err = j.enter(identity{Cluster: clusterOf(initial), InitialMembers: initial})
 		}
 		if err != nil && !deposed(err) {
-			n.fail(fmt.Errorf("bootstrap cluster: %w", err))
+			j.node.fail(fmt.Errorf("bootstrap cluster: %w", err))
 			return
 		}
 		select {

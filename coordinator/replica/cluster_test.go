@@ -155,7 +155,7 @@ func (s *replicaSet) mustHave(step int64) {
 	s.t.Helper()
 	eventually(s.t, fmt.Sprintf("all %d replicas vote", len(s.open)), func() bool {
 		leader := s.leader()
-		members, err := leader.Members()
+		members, err := leader.Membership().Members()
 		voters := 0
 		for _, m := range members {
 			if m.Voter && m.Silent == 0 {

@@ -59,6 +59,7 @@ type Status struct {
 	Workers         int            // Workers is the size of that generation.
 	FirstGeneration ids.Generation // FirstGeneration is the last generation before this job.
 	Numerics        string         // Numerics is the job's numerics class, once it is known.
+	MixedFrom       ids.Step       // MixedFrom is the first step with another class, or 0.
 	State           []byte         // State is the trainer state at Step, unless it is a blob.
 	Blob            ids.Blob       // Blob identifies the trainer state if State is nil.
 	Offer           *fsm.Offer     // Offer is the blob that replicas must download, if any.
@@ -83,6 +84,7 @@ func (n *Node) Status() (s Status) {
 			Workers:         len(members),
 			FirstGeneration: m.FirstGeneration(),
 			Numerics:        m.Numerics(),
+			MixedFrom:       m.MixedFrom(),
 			State:           m.State(),
 			Blob:            m.Blob(),
 			Offer:           m.Offered(),

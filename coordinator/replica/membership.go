@@ -32,33 +32,39 @@ type Member struct {
 	Lag uint64
 }
 
+// Membership lists and changes the replicas of a cluster. It is safe for concurrent use.
+type Membership struct{ node *Node }
+
+// Membership returns the membership of this replica's cluster.
+func (n *Node) Membership() *Membership { return &n.membership }
+
 // Members returns raft's configuration. Silent and Lag are valid only on the leader.
-func (n *Node) Members() ([]Member, error) {
-	f := n.raft.GetConfiguration()
+func (ms *Membership) Members() ([]Member, error) {
+	f := ms.node.raft.GetConfiguration()
 	if err := f.Error(); err != nil {
 		return nil, fmt.Errorf("raft configuration: %w", err)
 	}
 	var list []Member
 	for _, s := range f.Configuration().Servers {
-		list = append(list, n.member(s))
+		list = append(list, ms.member(s))
 	}
 	return list, nil
 }
 
 // member returns the status of one server.
-func (n *Node) member(s raft.Server) Member {
+func (ms *Membership) member(s raft.Server) Member {
 	m := Member{ID: string(s.ID), Addr: string(s.Address), Voter: s.Suffrage == raft.Voter}
-	if s.ID == n.id || n.Alone() {
+	if s.ID == ms.node.id || ms.node.Alone() {
 		return m
 	}
-	p := n.book.get(s.ID)
+	p := ms.node.book.get(s.ID)
 	if len(p.addrs) > 0 {
 		m.Addr = p.addrs[0]
 	}
-	if last := n.raft.LastIndex(); last > p.lastLog {
+	if last := ms.node.raft.LastIndex(); last > p.lastLog {
 		m.Lag = last - p.lastLog
 	}
-	if silent := time.Since(p.contact); silent > 4*n.fresh {
+	if silent := time.Since(p.contact); silent > 4*ms.node.fresh {
 		m.Silent = silent
 	}
 	return m
@@ -69,7 +75,7 @@ var ErrNoMajority = errors.New("fewer than a majority of the remaining replicas 
 
 // checkMajority returns ErrNoMajority unless a majority of the voters other than without is
 // reachable from the leader.
-func (n *Node) checkMajority(ctx context.Context, members []Member, without string) error {
+func (ms *Membership) checkMajority(ctx context.Context, members []Member, without string) error {
 	voters, silent := 0, []string(nil)
 	for _, m := range members {
 		if !m.Voter || m.ID == without {
@@ -79,7 +85,7 @@ func (n *Node) checkMajority(ctx context.Context, members []Member, without stri
 		if m.Silent == 0 {
 			continue
 		}
-		if _, err := n.probe(ctx, raft.ServerID(m.ID)); err != nil {
+		if _, err := ms.node.probe(ctx, raft.ServerID(m.ID)); err != nil {
 			silent = append(silent, fmt.Sprintf("%s at %s", m.ID, m.Addr))
 		}
 	}
@@ -91,23 +97,23 @@ func (n *Node) checkMajority(ctx context.Context, members []Member, without stri
 
 // Add adds a replica as a learner, which is promoted once it has caught up. It returns ErrDeposed
 // on a follower.
-func (n *Node) Add(id, addr string) error {
-	n.book.prefer(raft.ServerID(id), addr)
-	f := n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, membershipTimeout)
+func (ms *Membership) Add(id, addr string) error {
+	ms.node.book.prefer(raft.ServerID(id), addr)
+	f := ms.node.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, membershipTimeout)
 	return membershipError(f)
 }
 
 // Remove removes a replica. It returns ErrNoMajority if that would lose the quorum, and ErrDeposed
 // on a follower.
-func (n *Node) Remove(ctx context.Context, id string) error {
-	members, err := n.Members()
+func (ms *Membership) Remove(ctx context.Context, id string) error {
+	members, err := ms.Members()
 	if err != nil {
 		return err
 	}
-	if err := n.checkMajority(ctx, members, id); err != nil {
+	if err := ms.checkMajority(ctx, members, id); err != nil {
 		return err
 	}
-	return membershipError(n.raft.RemoveServer(raft.ServerID(id), 0, membershipTimeout))
+	return membershipError(ms.node.raft.RemoveServer(raft.ServerID(id), 0, membershipTimeout))
 }
 
 // membershipError waits for a membership change and returns its error.
@@ -120,7 +126,7 @@ func membershipError(f raft.IndexFuture) error {
 }
 
 // manageMembers admits new replicas and promotes learners while this replica is the leader.
-func (n *Node) manageMembers(ctx context.Context) {
+func (ms *Membership) manageMembers(ctx context.Context) {
 	ticker := time.NewTicker(reviewInterval)
 	defer ticker.Stop()
 	var failed string // Repeated errors are logged once.
@@ -130,13 +136,13 @@ func (n *Node) manageMembers(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if !n.IsLeader() {
+		if !ms.node.IsLeader() {
 			continue
 		}
-		if n.caughtUp.Load() != n.Term() && n.Barrier() != nil {
+		if ms.node.caughtUp.Load() != ms.node.Term() && ms.node.Barrier() != nil {
 			continue // The configuration may be uncommitted.
 		}
-		err := n.reviewMembers(ctx)
+		err := ms.reviewMembers(ctx)
 		if errors.Is(err, ErrDeposed) || ctx.Err() != nil {
 			continue
 		}
@@ -144,14 +150,14 @@ func (n *Node) manageMembers(ctx context.Context) {
 			failed = ""
 		} else if failed != err.Error() {
 			failed = err.Error()
-			n.logger.Warn("membership change failed; retrying", "reason", err)
+			ms.node.logger.Warn("membership change failed; retrying", "reason", err)
 		}
 	}
 }
 
 // reviewMembers reconciles the members and the configured peers that are not members.
-func (n *Node) reviewMembers(ctx context.Context) error {
-	members, err := n.Members()
+func (ms *Membership) reviewMembers(ctx context.Context) error {
+	members, err := ms.Members()
 	if err != nil {
 		return err
 	}
@@ -159,43 +165,43 @@ func (n *Node) reviewMembers(ctx context.Context) error {
 	for _, m := range members {
 		known[m.ID] = true
 		switch {
-		case m.ID == string(n.id):
+		case m.ID == string(ms.node.id):
 		case m.Silent > 0:
-			_, err = n.admitNew(ctx, m.ID, members)
+			_, err = ms.admitNew(ctx, m.ID, members)
 		case !m.Voter && m.Lag <= maxLag:
-			n.logger.Info("promoting replica to voter", "id", m.ID, "address", m.Addr)
-			err = n.promote(m.ID)
+			ms.node.logger.Info("promoting replica to voter", "id", m.ID, "address", m.Addr)
+			err = ms.promote(m.ID)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	var nonMembers []probeResult
-	for _, p := range n.peers {
+	for _, p := range ms.node.peers {
 		if known[p.ID] {
 			continue
 		}
-		a, err := n.admitNew(ctx, p.ID, members)
+		a, err := ms.admitNew(ctx, p.ID, members)
 		if err != nil {
 			return err
 		}
 		nonMembers = append(nonMembers, probeResult{id: raft.ServerID(p.ID), response: a})
 	}
-	if err := n.checkCluster(nonMembers, len(members)+len(nonMembers)); err != nil {
-		n.fail(err)
+	if err := ms.node.checkCluster(nonMembers, len(members)+len(nonMembers)); err != nil {
+		ms.node.fail(err)
 	}
 	return nil
 }
 
 // promote makes a learner a voter without changing its address (see peerBook).
-func (n *Node) promote(id string) error {
-	f := n.raft.GetConfiguration()
+func (ms *Membership) promote(id string) error {
+	f := ms.node.raft.GetConfiguration()
 	if err := f.Error(); err != nil {
 		return err
 	}
 	for _, s := range f.Configuration().Servers {
 		if s.ID == raft.ServerID(id) {
-			return membershipError(n.raft.AddVoter(s.ID, s.Address, 0, membershipTimeout))
+			return membershipError(ms.node.raft.AddVoter(s.ID, s.Address, 0, membershipTimeout))
 		}
 	}
 	return nil
@@ -207,21 +213,21 @@ func (n *Node) promote(id string) error {
 //
 // Removing and re-adding it would be unsafe: raft would briefly replicate to it from two
 // goroutines, and a late snapshot from the old one could roll it back.
-func (n *Node) admitNew(ctx context.Context, id string, members []Member) (*helloResponse, error) {
-	a, err := n.probe(ctx, raft.ServerID(id))
+func (ms *Membership) admitNew(ctx context.Context, id string, members []Member) (*helloResponse, error) {
+	a, err := ms.node.probe(ctx, raft.ServerID(id))
 	if a == nil || !a.isNew() {
-		n.logger.Debug("replica not admitted", "id", id, "reason", err)
+		ms.node.logger.Debug("replica not admitted", "id", id, "reason", err)
 		return a, nil
 	}
-	since := n.raft.LastIndex()
+	since := ms.node.raft.LastIndex()
 	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == id })
 	switch {
 	case i < 0:
-		err = n.Add(id, a.Addr)
+		err = ms.Add(id, a.Addr)
 	case members[i].Voter:
-		n.logger.Warn("replica has lost its log; demoting it to learner", "id", id, "address", a.Addr)
-		if err = n.checkMajority(ctx, members, id); err == nil {
-			err = membershipError(n.raft.DemoteVoter(raft.ServerID(id), 0, membershipTimeout))
+		ms.node.logger.Warn("replica has lost its log; demoting it to learner", "id", id, "address", a.Addr)
+		if err = ms.checkMajority(ctx, members, id); err == nil {
+			err = membershipError(ms.node.raft.DemoteVoter(raft.ServerID(id), 0, membershipTimeout))
 		}
 	default:
 		err = nil
@@ -229,10 +235,10 @@ func (n *Node) admitNew(ctx context.Context, id string, members []Member) (*hell
 	if err != nil {
 		return a, fmt.Errorf("replica %s has no log and was not admitted: %w", id, err)
 	}
-	n.book.admit(raft.ServerID(id), a.Incarnation, since)
-	n.logger.Info("replica admitted as a learner", "id", id, "address", a.Addr)
-	if _, err := n.probe(ctx, raft.ServerID(id)); err != nil { // The handshake carries the admission.
-		n.logger.Debug("failed to notify the admitted replica", "id", id, "reason", err)
+	ms.node.book.admit(raft.ServerID(id), a.Incarnation, since)
+	ms.node.logger.Info("replica admitted as a learner", "id", id, "address", a.Addr)
+	if _, err := ms.node.probe(ctx, raft.ServerID(id)); err != nil { // The handshake carries the admission.
+		ms.node.logger.Debug("failed to notify the admitted replica", "id", id, "reason", err)
 	}
 	return a, nil
 }

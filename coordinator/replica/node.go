@@ -38,11 +38,10 @@ type Node struct {
 	started   chan struct{} // started is closed once raft is running.
 	tasks     sync.WaitGroup
 	stopTasks context.CancelFunc
-	waiting   atomic.Pointer[string] // waiting explains why there is no leader.
 
-	entering   chan struct{} // entering is a semaphore held while joining a cluster.
-	identityMu sync.Mutex
-	self       *identity // self is immutable and is replaced under identityMu.
+	joiner     joiner
+	membership Membership
+	monitor    leaderMonitor
 }
 
 // Close takes a snapshot and stops the replica. The snapshot lets the next start skip log replay.

@@ -124,8 +124,9 @@ func Open(
 		broken:     broken,
 		fail:       fail,
 		started:    make(chan struct{}),
-		entering:   make(chan struct{}, 1),
 	}
+	n.joiner = joiner{node: n, entering: make(chan struct{}, 1)}
+	n.membership.node, n.monitor.node = n, n
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.stop())
@@ -203,23 +204,23 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	if err != nil {
 		return fmt.Errorf("read raft's state: %w", err)
 	}
-	if n.self, err = n.identify(rep, existing, dir); err != nil {
+	if n.joiner.self, err = n.identify(rep, existing, dir); err != nil {
 		return err
 	}
-	n.machine.admittedAfter(n.self.Since)
-	if existing && n.self.Replica != string(n.id) {
+	n.machine.admittedAfter(n.joiner.self.Since)
+	if existing && n.joiner.self.Replica != string(n.id) {
 		// A standalone coordinator's log seeds a replicated cluster.
 		self := raft.Server{ID: n.id, Address: raft.ServerAddress(n.addr)}
 		if err := takeOver(conf, n.log, snapshots, self); err != nil {
 			return err
 		}
-		n.self.Replica = string(n.id)
-		if err := n.self.save(n.log); err != nil {
+		n.joiner.self.Replica = string(n.id)
+		if err := n.joiner.self.save(n.log); err != nil {
 			return err
 		}
 		n.logger.Info("converted a standalone log to a replica's; start the other replicas with empty "+
 			"state directories",
-			"replica", n.self.Replica)
+			"replica", n.joiner.self.Replica)
 	}
 
 	// A corrupt snapshot is reported only if raft cannot start without it.
@@ -229,7 +230,7 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 			return err
 		}
 	}
-	initial := n.self.InitialMembers
+	initial := n.joiner.self.InitialMembers
 	if rep == nil {
 		initial = []initialMember{{ID: standaloneID, Addr: standaloneID}}
 	}
@@ -271,10 +272,10 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	ctx, stop := context.WithCancel(context.Background())
 	n.stopTasks = stop
 	if !rep.Join {
-		n.tasks.Go(func() { n.bootstrap(ctx) })
+		n.tasks.Go(func() { n.joiner.bootstrap(ctx) })
 	}
-	n.tasks.Go(func() { n.manageMembers(ctx) })
-	n.tasks.Go(func() { n.watchLeader(ctx) })
+	n.tasks.Go(func() { n.membership.manageMembers(ctx) })
+	n.tasks.Go(func() { n.monitor.watchLeader(ctx) })
 	return nil
 }
 

@@ -90,7 +90,7 @@ func removeLeader(t *testing.T) bool {
 		helloResponse(func() (err error) {
 			// This simulates an overloaded machine.
 			for err = replica.ErrNoMajority; errors.Is(err, replica.ErrNoMajority); {
-				err = leader.Remove(t.Context(), leader.ID())
+				err = leader.Membership().Remove(t.Context(), leader.ID())
 			}
 			return err
 		})
@@ -114,7 +114,7 @@ func removeLeader(t *testing.T) bool {
 	eventually(t, "another replica leads", func() bool {
 		for _, n := range nodes {
 			if n != leader && n.IsLeader() && n.Barrier() == nil {
-				members, err := n.Members()
+				members, err := n.Membership().Members()
 				if err != nil || len(members) != 2 || n.Stopped() {
 					t.Fatalf("replicas are %v (%v), want two remaining", members, err)
 				}

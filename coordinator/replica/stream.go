@@ -60,8 +60,8 @@ func newRaftStream(n *Node, rep *Replication) *raftStream {
 		id:          raftAddr(n.id),
 		dial:        rep.Dial,
 		book:        n.book,
-		hello:       n.hello,
-		handleHello: n.handleHello,
+		hello:       n.joiner.hello,
+		handleHello: n.joiner.handleHello,
 		logger:      n.logger,
 		conns:       map[*raftConn]struct{}{},
 	}

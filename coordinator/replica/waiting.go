@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -22,13 +23,19 @@ const (
 	maxElections = 5
 )
 
+// leaderMonitor diagnoses why a replica has no leader.
+type leaderMonitor struct {
+	node    *Node
+	waiting atomic.Pointer[string] // waiting holds the latest diagnosis.
+}
+
 // watchLeader periodically logs why there is no leader. It stops the replica if a majority belongs
 // to another cluster.
-func (n *Node) watchLeader(ctx context.Context) {
+func (lm *leaderMonitor) watchLeader(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	next := time.Now().Add(silentWait)
-	counted, term := time.Now(), n.Term()
+	counted, term := time.Now(), lm.node.Term()
 	for {
 		select {
 		case <-ticker.C:
@@ -36,45 +43,45 @@ func (n *Node) watchLeader(ctx context.Context) {
 			return
 		}
 		if time.Since(counted) > waitingInterval {
-			if elections := n.Term() - term; elections > maxElections {
-				n.logger.Warn("frequent leader elections; increase the election timeout if machines are overloaded "+
-					"or links are slow",
+			if elections := lm.node.Term() - term; elections > maxElections {
+				lm.node.logger.Warn("frequent leader elections; increase the election timeout if machines are "+
+					"overloaded or links are slow",
 					"elections", elections, "in", waitingInterval)
 			}
-			counted, term = time.Now(), n.Term()
+			counted, term = time.Now(), lm.node.Term()
 		}
-		if id, _ := n.Leader(); id != "" {
-			n.waiting.Store(nil)
+		if id, _ := lm.node.Leader(); id != "" {
+			lm.waiting.Store(nil)
 			next = time.Now().Add(silentWait)
 			continue
 		}
-		n.forgetSilentLeader()
+		lm.node.forgetSilentLeader()
 		if time.Now().Before(next) {
 			continue
 		}
 		next = time.Now().Add(waitingInterval)
-		others := n.probePeers(ctx)
+		others := lm.probePeers(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if err := n.checkCluster(others, len(others)+1); err != nil {
-			n.fail(err)
+		if err := lm.node.checkCluster(others, len(others)+1); err != nil {
+			lm.node.fail(err)
 			return
 		}
-		why, list := n.waitsFor(others), make([]string, len(others))
+		why, list := lm.waitsFor(others), make([]string, len(others))
 		for i, o := range others {
 			list[i] = o.String()
 		}
 		text := why + ": " + strings.Join(list, "; ")
-		n.waiting.Store(&text)
-		n.logger.Warn(why, "replica", string(n.id), "others", strings.Join(list, "; "))
+		lm.waiting.Store(&text)
+		lm.node.logger.Warn(why, "replica", string(lm.node.id), "others", strings.Join(list, "; "))
 	}
 }
 
 // Waiting explains why there is no leader. It returns "" if a leader is known or was lost only a
 // few seconds ago.
 func (n *Node) Waiting() string {
-	if text := n.waiting.Load(); text != nil {
+	if text := n.monitor.waiting.Load(); text != nil {
 		return *text
 	}
 	return ""
@@ -99,26 +106,26 @@ func (o probeResult) String() string {
 }
 
 // probePeers concurrently probes all other members and configured peers.
-func (n *Node) probePeers(ctx context.Context) []probeResult {
+func (lm *leaderMonitor) probePeers(ctx context.Context) []probeResult {
 	var list []probeResult
 	add := func(id raft.ServerID) {
-		if id != n.id && !slices.ContainsFunc(list, func(o probeResult) bool { return o.id == id }) {
+		if id != lm.node.id && !slices.ContainsFunc(list, func(o probeResult) bool { return o.id == id }) {
 			list = append(list, probeResult{id: id})
 		}
 	}
-	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
-		n.book.suggest(s.ID, string(s.Address))
+	for _, s := range lm.node.raft.GetConfiguration().Configuration().Servers {
+		lm.node.book.suggest(s.ID, string(s.Address))
 		add(s.ID)
 	}
-	for _, p := range n.peers {
+	for _, p := range lm.node.peers {
 		add(raft.ServerID(p.ID))
 	}
 	var probes sync.WaitGroup
 	for i := range list {
 		probes.Go(func() {
 			o := &list[i]
-			o.response, o.err = n.probe(ctx, o.id)
-			o.addr = n.book.addr(o.id, "")
+			o.response, o.err = lm.node.probe(ctx, o.id)
+			o.addr = lm.node.book.addr(o.id, "")
 		})
 	}
 	probes.Wait()
@@ -126,10 +133,10 @@ func (n *Node) probePeers(ctx context.Context) []probeResult {
 }
 
 // waitsFor describes the condition that this replica is waiting for.
-func (n *Node) waitsFor(others []probeResult) string {
-	members := n.raft.GetConfiguration().Configuration()
-	switch i := n.identity(); {
-	case i.Cluster != "" && len(members.Servers) > 0 && !contains(members, n.id):
+func (lm *leaderMonitor) waitsFor(others []probeResult) string {
+	members := lm.node.raft.GetConfiguration().Configuration()
+	switch i := lm.node.joiner.identity(); {
+	case i.Cluster != "" && len(members.Servers) > 0 && !contains(members, lm.node.id):
 		return "this replica was removed; to add it again, delete its state directory and restart it in join mode"
 	case i.Cluster != "":
 		return "waiting for a majority of the replicas to elect a leader"
@@ -137,15 +144,16 @@ func (n *Node) waitsFor(others []probeResult) string {
 		return o.response != nil && o.response.ClusterName != ""
 	}):
 		return "this replica has no log; waiting for the leader to admit it"
-	case len(n.peers) == 1:
-		return fmt.Sprintf("waiting to be added; run dpt coord add with ID %s and address %s", n.id, n.addr)
+	case len(lm.node.peers) == 1:
+		return fmt.Sprintf("waiting to be added; run dpt coord add with ID %s and address %s",
+			lm.node.id, lm.node.addr)
 	}
 	return "waiting for all peers to respond before bootstrapping a new cluster"
 }
 
 // checkCluster returns an error if a majority of the replicas belongs to one other cluster.
 func (n *Node) checkCluster(others []probeResult, all int) error {
-	own := clusterName(n.identity().Cluster)
+	own := clusterName(n.joiner.identity().Cluster)
 	if own == "" {
 		return nil
 	}

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -357,5 +359,39 @@ func FuzzSubmitForm(f *testing.F) {
 		if new(Dashboard).submit(w, r); w.Code != 400 && w.Code != 503 {
 			t.Errorf("got status %d, want 400 or 503", w.Code)
 		}
+	})
+}
+
+// No request causes an internal error or is reflected as markup, and only POST changes a job.
+func FuzzHandlers(f *testing.F) {
+	for _, path := range []string{
+		"/", "/events", "/steps", "/figures/a.svg", "/static/../x", "/ask", "/jobs/cancel", "/jobs/next",
+	} {
+		f.Add(path, "job=<fuzz>&after=-1&points=99999999999", false)
+		f.Add(path, "job=7&text=<fuzz>", true)
+	}
+	f.Fuzz(func(t *testing.T, path, form string, post bool) {
+		synctest.Test(t, func(t *testing.T) {
+			s, mux := &service{list: &coordpb.JobList{}}, http.NewServeMux()
+			var d Dashboard
+			d.Watch(s)
+			d.Register(mux.Handle)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second) // This ends an event stream.
+			defer cancel()
+			r, w := httptest.NewRequestWithContext(ctx, "GET", "/", strings.NewReader(form)), httptest.NewRecorder()
+			r.URL.Path, r.URL.RawQuery = path, form
+			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+			if post {
+				r.Method = "POST"
+			}
+			mux.ServeHTTP(w, r)
+			html := strings.Contains(w.Header().Get("Content-Type"), "html")
+			if w.Code == 500 || html && strings.Contains(w.Body.String(), "<fuzz") {
+				t.Errorf("got status %d and %s", w.Code, w.Body)
+			}
+			if !post && (s.cancelled != "" || s.next != "" || s.submitted != nil) {
+				t.Error("a GET request changed a job")
+			}
+		})
 	})
 }

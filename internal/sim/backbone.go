@@ -8,9 +8,13 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
+// The reference runs use referenceNumerics. A backbone with otherNumerics rounds differently.
+const referenceNumerics, otherNumerics = "simulated", "simulated/other"
+
 // backbone is a cheap stand-in for T5. Each pair pulls the prompt toward its own target vector.
 // Results are pure functions of the prompt and the pair, and computing them takes simulated time.
 type backbone struct {
+	numerics string // Either referenceNumerics or otherNumerics.
 	dim      int
 	digest   [32]byte
 	pairTime func() time.Duration                   // How long one pair takes.
@@ -22,7 +26,7 @@ type backbone struct {
 func (b *backbone) Dim() int           { return b.dim }
 func (b *backbone) Name() string       { return "simulated" }
 func (b *backbone) EngineName() string { return "simulated" }
-func (b *backbone) Numerics() string   { return "simulated" }
+func (b *backbone) Numerics() string   { return b.numerics }
 func (b *backbone) Digest() [32]byte   { return b.digest }
 func (b *backbone) Close() error       { return nil }
 
@@ -71,6 +75,9 @@ func (b *backbone) lossGrad(prompt []float32, pairs []model.Pair) (model.Result,
 		at := target(p)
 		for i, v := range prompt {
 			d := float64(v) - at(i)
+			if b.numerics == otherNumerics {
+				d *= 1 + 0x1p-20
+			}
 			res.Losses[k] += d * d / 2
 			grad[i] += float32(d)
 		}

@@ -3,6 +3,7 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -30,6 +31,7 @@ type ledger struct {
 	got       *Reference                  // Nil until the job's outputs are checked.
 	steps     map[ids.Step]fsm.StepRecord // Committed steps as first seen.
 	lastKnown ids.Step                    // The highest step reported as committed.
+	mixed     bool                        // Rounding may differ from the reference run.
 }
 
 // ledgerOf returns the ledger of the job with a canonical spec. w.mu is held.
@@ -37,6 +39,7 @@ func (w *world) ledgerOf(spec []byte) *ledger {
 	key := specKey(spec)
 	if w.ledgers[key] == nil {
 		w.ledgers[key] = &ledger{want: w.References[key], steps: map[ids.Step]fsm.StepRecord{}}
+		w.ledgers[key].mixed = len(w.plan.OtherNumerics) > 0
 		if w.References != nil && w.References[key] == nil {
 			w.violationLocked("no reference run has the job %s", spec)
 		}
@@ -66,6 +69,10 @@ func (w *world) checkStart(p *process, spec job.Spec, step ids.Step) {
 	}
 	p.ledger, p.lastKnown = w.ledgerOf(spec.Canonical()), step
 	w.recordLocked("%v resumes after step %d", p, step)
+	// A follower may lag, but the only replica has every committed step.
+	if known := p.ledger.lastKnown; w.plan.Replicas == 1 && step < known {
+		w.violationLocked("%v reports step %d after a restart, but step %d is committed", p, step, known)
+	}
 }
 
 // checkGeneration is called when a coordinator has started a generation after a step.
@@ -146,8 +153,11 @@ func (w *world) checkCommit(p *process, r fsm.StepRecord) {
 		return
 	}
 	want := l.want.Steps[i]
-	if r.StateDigest != want.StateDigest || r.BatchDigest != want.BatchDigest ||
-		r.LossSum != want.LossSum || r.Tokens != want.Tokens {
+	matches := r.StateDigest == want.StateDigest && r.LossSum == want.LossSum
+	if l.mixed { // checkOutputs verifies that the steps before mixing are exact.
+		matches = math.Abs(r.LossSum-want.LossSum) <= 1e-4*want.LossSum
+	}
+	if !matches || r.BatchDigest != want.BatchDigest || r.Tokens != want.Tokens {
 		w.violationLocked("%v: step %d has state %s, batch %s, loss %v; the reference run has %s, %s, %v",
 			p, r.Step, r.StateDigest.Short(), r.BatchDigest.Short(), r.LossSum,
 			want.StateDigest.Short(), want.BatchDigest.Short(), want.LossSum)
@@ -160,7 +170,7 @@ func (w *world) checkEnd(winner *process) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, f := range w.plan.Flaws {
-		if f.Kind == Missing {
+		if f.Kind != Blocking {
 			w.history.blockable = append(w.history.blockable, f.Job)
 		}
 	}
@@ -208,6 +218,17 @@ func (l *ledger) checkOutputs(dir, state string) error {
 	}
 
 	if l.want == nil {
+		return nil
+	}
+	if l.mixed && o.Job.Numerics == otherNumerics {
+		return nil // There is no reference run for this class.
+	}
+	if from := ids.Step(o.Job.MixedFrom); l.mixed && from > 0 {
+		for _, want := range l.want.Steps {
+			if got, ok := l.steps[want.Step]; ok && want.Step < from && got.StateDigest != want.StateDigest {
+				return fmt.Errorf("step %d differs from the reference run, but mixing began at %d", want.Step, from)
+			}
+		}
 		return nil
 	}
 	switch last := l.want.Steps[len(l.want.Steps)-1].StateDigest.String(); {

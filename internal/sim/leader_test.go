@@ -1,11 +1,16 @@
 package sim
 
 import (
+	"context"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/model"
 )
 
@@ -37,4 +42,32 @@ func TestWorkOutlivesTheLeader(t *testing.T) {
 			t.Errorf("window %d: %d micro-batches were computed, want each of %d once:\n%s", window, got, want, trace)
 		}
 	}
+}
+
+// A leader that has just lost its followers still believes that it leads, but must not answer.
+func TestMembershipNeedsConfirmedLeader(t *testing.T) {
+	options := Options{Data: dataDir()}
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(Plan{Replicas: 3, Workers: 1}, options, t.TempDir())
+		defer w.shutDown()
+		for _, name := range w.plan.coordinators() {
+			w.start(name)
+		}
+		admin := w.newClient(adminHost)
+		defer admin.close()
+		var list *coordpb.ReplicaList
+		members := func(ctx context.Context, conn *grpc.ClientConn) bool {
+			list, _ = coordpb.NewReplicasClient(conn).Members(ctx, &coordpb.ListReplicas{})
+			return list != nil
+		}
+		admin.tryReplicas(0, members)
+		for name, p := range w.current {
+			if name != list.Leader {
+				p.crash(true, "power loss")
+			}
+		}
+		if members(t.Context(), admin.connect(list.Leader)) {
+			t.Errorf("got %v from a leader without a quorum", list)
+		}
+	})
 }

@@ -26,6 +26,8 @@ type Plan struct {
 	Byzantine    Byzantine     // The behavior of an extra Byzantine worker, if any.
 	SlowSync     time.Duration // The maximum extra latency of a log append.
 	Faults       []Fault
+	// OtherNumerics names the workers of a second numerics class.
+	OtherNumerics []string
 	// Users holds one script per queue client. If it is empty, the coordinator runs a standalone
 	// job.
 	Users [][]Call
@@ -183,6 +185,10 @@ func PlanOf(seed uint64) Plan {
 	}
 	if r := seededRand(seed, "failing write"); r.IntN(8) == 0 {
 		p.FailingWrite = map[string]int{pick(r, p.coordinators()): 1 + r.IntN(1+r.IntN(firstWrites))}
+	}
+	// Faults can leave a Byzantine worker alone in its class, where no audit could detect it.
+	if r := seededRand(seed, "numerics"); p.Byzantine == "" && r.IntN(8) == 0 {
+		p.OtherNumerics = pick(r, [][]string{{"w2"}, {"w2", "w3"}, {"w3", "w4", "w5"}})
 	}
 	sort.SliceStable(p.Faults, func(i, j int) bool { return p.Faults[i].At < p.Faults[j].At })
 	return p

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -150,6 +151,7 @@ func (p *process) workerConfig() worker.Config {
 		Open: func(_ string, options model.Options) (worker.Backbone, error) {
 			time.Sleep(between(compute, time.Millisecond, 300*time.Millisecond))
 			b := &backbone{
+				numerics:    referenceNumerics,
 				dim:         p.world.dim,
 				digest:      p.world.model,
 				interrupted: options.Interrupted,
@@ -157,6 +159,9 @@ func (p *process) workerConfig() worker.Config {
 					t := between(compute, 10*time.Millisecond, 120*time.Millisecond)
 					return time.Duration(p.slowdown.Load()) * t
 				},
+			}
+			if slices.Contains(p.world.plan.OtherNumerics, p.name) {
+				b.numerics = otherNumerics
 			}
 			if computeTime := p.world.ComputeTime; computeTime != nil {
 				b.callTime = func(pairs []model.Pair) time.Duration {
@@ -224,6 +229,9 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 		// Detecting the Byzantine worker requires audits and a second worker.
 		cfg.Audit, cfg.MinNodes = 1, 2
 		cfg.StepTimeout = byzantinePause // Recovery must not rely on this timeout.
+	}
+	if len(w.plan.OtherNumerics) > 0 {
+		cfg.AllowMixedNumerics, cfg.Audit = true, 1 // Audits must not evict a worker for its class.
 	}
 	if w.plan.Large {
 		cfg.Storage.Inline = 1

@@ -138,6 +138,11 @@ func (w *world) useQueue() {
 	}
 	jobs := w.call(u, Call{Method: List})
 	for slices.ContainsFunc(jobs, func(j *coordpb.Job) bool { return !isOver(fsm.Status(j.Status)) }) {
+		for _, j := range jobs { // The files that a job started with may never return.
+			if w.plan.hasFlaw("", j.Name) && strings.Contains(j.Reason, "differs from its committed state") {
+				w.call(u, Call{Method: Cancel, Job: j.Name})
+			}
+		}
 		w.sleep(queuePoll)
 		jobs = w.call(u, Call{Method: List})
 	}
@@ -238,17 +243,14 @@ func (c Call) send(ctx context.Context, to coordpb.JobsClient, o grpc.CallOption
 	return nil, err
 }
 
-// checkEnded verifies an ended job. It may fail only because of changed files or repeated crashes
-// during loading. If it finished, every replica with intact files must have the reference outputs.
+// checkEnded verifies an ended job. It may fail only because of repeated crashes during loading.
+// If it finished, every replica with intact files must have the reference outputs.
 func (w *world) checkEnded(j *coordpb.Job) {
 	switch fsm.Status(j.Status) {
 	case fsm.Failed:
 		w.record("job %s has failed: %s", j.Name, j.Reason)
-		differs := slices.ContainsFunc(w.plan.Flaws, func(f Flaw) bool {
-			return f.Job == j.Name && f.Kind == Different
-		})
-		if j.Reason == "" || !differs && !strings.Contains(j.Reason, "while loading the job") {
-			w.violation("job %s has failed, and its files are good: %q", j.Name, j.Reason)
+		if !strings.Contains(j.Reason, "while loading the job") {
+			w.violation("job %s was lost to its environment: %q", j.Name, j.Reason)
 		}
 	case fsm.Finished:
 		for _, name := range w.plan.coordinators() {

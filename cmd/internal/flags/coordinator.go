@@ -78,3 +78,9 @@ func (f *Coordinator) Connect(cmd *cli.Command) (*client.Client, error) {
 	}
 	return f.Client(client.Config{})
 }
+
+// BindMixedNumerics adds --allow-mixed-numerics.
+func BindMixedNumerics(g *cli.Group, allow *bool) {
+	g.Bool(allow, "allow-mixed-numerics", "let workers with another engine, dtype or device share or take over a "+
+		"job, which is then not bitwise reproducible")
+}

@@ -1,13 +1,18 @@
 package jobcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"path/filepath"
+	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/traincmd"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/outputs"
 )
 
 // Cancel returns the "dpt cancel" command.
@@ -36,20 +41,37 @@ func Next() *cli.Command {
 
 // Resume returns the "dpt resume" command.
 func Resume() *cli.Command {
-	cmd := cli.NewCommand("dpt resume", "[--coord ADDRESS | --out DIR] JOB",
-		"Continue a failed or canceled job from its last committed step, or extend a job with its optimizer state "+
-			"and data order. For a run without a queue, repeat its dpt train command with --resume.")
+	cmd := cli.NewCommand("dpt resume", "RUN_DIR | [--coord ADDRESS | --out DIR] JOB",
+		"Continue a stopped, failed or canceled job from its last committed step, or extend a job with its optimizer "+
+			"state and data order. RUN_DIR is the output directory of dpt train, and JOB is a name or ID in a queue.")
 	cmd.Short = "Continue or extend a job that has ended"
-	cmd.Examples = []cli.Example{{Command: "dpt resume --coord trainer:7070 --insecure --epochs 200 rte-1"}}
-	var steps int64
-	var epochs int
+	cmd.Examples = []cli.Example{
+		{Command: "dpt resume --epochs 200 runs/cb"},
+		{Command: "dpt resume --coord trainer:7070 --insecure rte-1"},
+	}
+	var r traincmd.ResumeOptions
 	g := cmd.Group("Training")
-	g.Int64(&steps, "steps", "extend the job to `N` steps in total", cli.AtLeast(int64(1))).DefaultText("unchanged")
-	g.Int(&epochs, "epochs", "extend the job to `N` epochs in total", cli.Between(1, 1<<30)).DefaultText("unchanged")
-	return updateCommand(cmd, func(ctx context.Context, c *client.Client, name string) (string, error) {
-		j, err := c.Resume(ctx, &coordpb.ResumeJob{Job: name, Steps: steps, Epochs: int32(epochs)})
+	g.Int64(&r.Steps, "steps", "extend the job to `N` steps in total", cli.AtLeast(int64(1))).DefaultText("unchanged")
+	g.Int(&r.Epochs, "epochs", "extend the job to `N` epochs in total", cli.Between(1, 1<<30)).DefaultText("unchanged")
+	flags.BindMixedNumerics(g, &r.AllowMixedNumerics)
+	resumeQueued := updateCommand(cmd, func(ctx context.Context, c *client.Client, name string) (string, error) {
+		j, err := c.Resume(ctx, &coordpb.ResumeJob{Job: name, Steps: r.Steps, Epochs: int32(r.Epochs)})
 		return fmt.Sprintf("%s resumes after step %d", j.GetName(), j.GetStep()), err
-	})
+	}).Run
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		dir := cmp.Or(cmd.Values()["out"], cmd.Arg(0))
+		f, _ := outputs.ReadJobFile(dir)
+		switch {
+		case dir != "" && f != nil && f.Request != nil && !cmd.Changed("coord"):
+			return traincmd.ResumeRun(ctx, dir, r, std)
+		case strings.ContainsRune(cmd.Arg(0), filepath.Separator): // No job has such a name.
+			return traincmd.ResumeRun(ctx, cmd.Arg(0), r, std)
+		case r.AllowMixedNumerics:
+			return cmd.Usagef("--allow-mixed-numerics applies only to RUN_DIR; for a queue, pass it to dpt-coord")
+		}
+		return resumeQueued(ctx, std)
+	}
+	return cmd
 }
 
 // updateCommand makes cmd call update with the job in its argument and print the result.

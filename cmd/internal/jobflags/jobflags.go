@@ -4,9 +4,7 @@ package jobflags
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"path/filepath"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -177,15 +175,5 @@ func Absolute(ctx context.Context, s *job.Settings, logger *slog.Logger) (err er
 	if s.Model, err = models.Pin(ctx, s.Model, logger); err != nil {
 		return err
 	}
-	for _, path := range []*string{&s.Tokenizer, &s.Data, &s.Init} {
-		if *path == "" {
-			continue
-		}
-		abs, err := filepath.Abs(*path)
-		if err != nil {
-			return fmt.Errorf("%s: %w", *path, err)
-		}
-		*path = abs
-	}
-	return nil
+	return s.MakeAbsolute()
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/internal/jobview"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -18,6 +19,8 @@ type Lines struct {
 	Logger *slog.Logger
 	// LogWaits also logs why the job is blocked. A coordinator already logs this itself.
 	LogWaits bool
+	// Previous, if not nil, is the job as an earlier process left it. Its evaluations are not logged.
+	Previous *coordpb.Job
 
 	state
 	lastLogged time.Time
@@ -34,6 +37,10 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 			"batch", l.spec.BatchSize, "step", l.job.Step, "steps", l.job.TotalSteps)
 	}
 	for i, e := range u.Evaluations {
+		if old := l.Previous.GetEvaluations(); len(old) > 0 && e.Step <= old[len(old)-1].Step &&
+			fsm.OriginalID(l.Previous.Id) == fsm.OriginalID(l.job.GetId()) {
+			continue
+		}
 		if first && i < len(u.Evaluations)-1 {
 			continue // The first update carries the whole history, of which only the latest is logged.
 		}

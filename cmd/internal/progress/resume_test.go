@@ -21,3 +21,18 @@ func TestResumedJobSkipsOldEvaluations(t *testing.T) {
 		t.Errorf("got the log\n%swant only the evaluations of steps 20 and 40", got)
 	}
 }
+
+func TestPreviousEvaluationsAreNotLogged(t *testing.T) {
+	old := []*coordpb.JobEvaluation{{Step: 20}}
+	for id, want := range map[string]int{"a": 1, "a.1": 1, "other": 2} {
+		var log strings.Builder
+		lines := &Lines{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		lines.Previous = &coordpb.Job{Id: "a", Evaluations: old}
+		j := &coordpb.Job{Id: id, Status: "running", Step: 20, TotalSteps: 60, Spec: []byte(`{"steps":60}`)}
+		lines.Show(&coordpb.JobUpdate{Job: j, Evaluations: old})
+		lines.Show(&coordpb.JobUpdate{Evaluations: []*coordpb.JobEvaluation{{Step: 40}}})
+		if got := strings.Count(log.String(), "msg=evaluation"); got != want {
+			t.Errorf("job %s: got %d evaluations, want %d", id, got, want)
+		}
+	}
+}

@@ -57,6 +57,7 @@ type options struct {
 	local      bool
 	devices    localworkers.Devices
 	dryRun     bool
+	resumed    *outputs.JobFile // resumed is the run that ResumeRun continues, or nil.
 }
 
 // Coordinator returns the dpt-coord command.
@@ -65,13 +66,17 @@ func Coordinator() *cli.Command { return build(newCommand) }
 // binder creates a command and binds its flags to the arguments.
 type binder func(*job.Settings, *coordinator.Config, *options, *cli.Log) (*cli.Command, *jobflags.Flags)
 
-func build(bind binder) *cli.Command {
-	s := job.DefaultSettings()
+func defaults() (coordinator.Config, options) {
 	cfg := coordinator.Config{
 		Nodes: 1, MinNodes: 1, CommitEvery: 1, CommitWindow: 1,
 		HeartbeatTimeout: coordinator.DefaultHeartbeatTimeout, StepTimeout: coordinator.DefaultStepTimeout,
 	}
-	o := options{listen: "127.0.0.1:7070", replicas: defaultReplicas, election: replica.DefaultElectionTimeout}
+	return cfg, options{listen: "127.0.0.1:7070", replicas: defaultReplicas, election: replica.DefaultElectionTimeout}
+}
+
+func build(bind binder) *cli.Command {
+	s := job.DefaultSettings()
+	cfg, o := defaults()
 	log := cli.DefaultLog()
 	cmd, jobFlags := bind(&s, &cfg, &o, &log)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
@@ -127,9 +132,12 @@ func (o *options) run(
 	if err != nil {
 		return err
 	}
-	cfg.Settings, cfg.Version, cfg.Flags = s, cli.Version(), cmd.Values()
 	cfg.Settings.Model = model
-	display, logger := newDisplay(&std, log, cfg.Queue)
+	again, err := o.recordCommand(cmd, &cfg)
+	if err != nil {
+		return err
+	}
+	display, logger := newDisplay(&std, log, &cfg)
 	cfg.Logger = logger
 	cfg.FindModel = func(ctx context.Context, model string) (string, error) {
 		return models.Find(ctx, model, logger, io.Discard)
@@ -192,7 +200,7 @@ func (o *options) run(
 	switch stopped, ok := errors.AsType[*coordinator.StoppedError](err); {
 	case ok:
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
-			stopped.Step, stopped.Total, cmd.CommandLine())
+			stopped.Step, stopped.Total, again)
 	case isPermanent(err):
 		return cli.Permanent(err)
 	case err != nil || cfg.Queue:
@@ -271,6 +279,7 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 	g.Int(&cfg.MinNodes, "min-nodes", "continue training as long as `N` workers remain", cli.AtLeast(1))
 	g.Bool(&o.local, "local", "also start the workers on this machine")
 	o.devices.Bind(g)
+	flags.BindMixedNumerics(g, &cfg.AllowMixedNumerics)
 	g.Bool(&cfg.Queue, "queue",
 		"run jobs from dpt submit and dpt sweep in order until stopped").
 		Alias("serve")
@@ -361,14 +370,15 @@ func checkLocal(secure *auth.Transport, addr string) error {
 
 // newDisplay returns a progress bar on a terminal and a logging display otherwise. With a bar, it
 // redirects std.Err so that all other output appears above the bar.
-func newDisplay(std *cli.IO, log cli.Log, serve bool) (progress.Display, *slog.Logger) {
-	if !serve && !log.Quiet && log.HumanReadable() && cli.IsTerminal(std.Err) {
+func newDisplay(std *cli.IO, log cli.Log, cfg *coordinator.Config) (progress.Display, *slog.Logger) {
+	if !cfg.Queue && !log.Quiet && log.HumanReadable() && cli.IsTerminal(std.Err) {
 		bar := progress.NewBar(std.Err)
 		std.Err = bar.Above()
 		return bar, log.Logger(std.Err)
 	}
 	logger := log.Logger(std.Err)
-	return &progress.Lines{Logger: logger}, logger
+	previous, _ := outputs.ReadJob(cfg.Out) // The coordinator reports unreadable outputs.
+	return &progress.Lines{Logger: logger, Previous: previous}, logger
 }
 
 // defaultRoots confines remote users to the working directory, unless that is the file system's

@@ -2,6 +2,7 @@ package traincmd
 
 import (
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
@@ -25,6 +26,7 @@ func newTrainCommand(
 	g.Int(&cfg.Nodes, "nodes", "start `N` workers that share the CPUs; does not affect results", cli.Between(1, 1<<12)).
 		Alias("workers")
 	o.devices.Bind(g)
+	flags.BindMixedNumerics(g, &cfg.AllowMixedNumerics)
 	o.http.BindDashboard(cmd.Group("Monitoring"))
 	bindOutput(cmd, cfg, o, log)
 	cmd.Examples = []cli.Example{

@@ -645,6 +645,7 @@ type GenerationStarted struct {
 	Members       []*Member              `protobuf:"bytes,2,rep,name=members,proto3" json:"members,omitempty"`                          // By rank.
 	ResumeStep    int64                  `protobuf:"varint,3,opt,name=resume_step,json=resumeStep,proto3" json:"resume_step,omitempty"` // The number of committed steps.
 	Numerics      string                 `protobuf:"bytes,4,opt,name=numerics,proto3" json:"numerics,omitempty"`                        // The numerics class: engine, dtype and instruction set.
+	Mixed         bool                   `protobuf:"varint,5,opt,name=mixed,proto3" json:"mixed,omitempty"`                             // Some members have another class than the job's, which is in numerics.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -705,6 +706,13 @@ func (x *GenerationStarted) GetNumerics() string {
 		return x.Numerics
 	}
 	return ""
+}
+
+func (x *GenerationStarted) GetMixed() bool {
+	if x != nil {
+		return x.Mixed
+	}
+	return false
 }
 
 // StepCommitted commits a step on which all workers of the generation agree.
@@ -1391,7 +1399,9 @@ type Snapshot struct {
 	BestSize        int64                  `protobuf:"varint,29,opt,name=best_size,json=bestSize,proto3" json:"best_size,omitempty"`
 	Offered         *StateOffered          `protobuf:"bytes,30,opt,name=offered,proto3" json:"offered,omitempty"` // The pending offer, if any.
 	Untuned         *EvaluationCommitted   `protobuf:"bytes,31,opt,name=untuned,proto3" json:"untuned,omitempty"`
-	Checkpoints     [][]byte               `protobuf:"bytes,32,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"` // Snapshots of the queued jobs that have run before.
+	Checkpoints     [][]byte               `protobuf:"bytes,32,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`                        // Snapshots of the queued jobs that have run before.
+	MixedFrom       int64                  `protobuf:"varint,33,opt,name=mixed_from,json=mixedFrom,proto3" json:"mixed_from,omitempty"`          // The first step that another numerics class may have computed, or 0.
+	PatienceFrom    int64                  `protobuf:"varint,34,opt,name=patience_from,json=patienceFrom,proto3" json:"patience_from,omitempty"` // The number of evaluations that early stopping no longer counts.
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1650,6 +1660,20 @@ func (x *Snapshot) GetCheckpoints() [][]byte {
 	return nil
 }
 
+func (x *Snapshot) GetMixedFrom() int64 {
+	if x != nil {
+		return x.MixedFrom
+	}
+	return 0
+}
+
+func (x *Snapshot) GetPatienceFrom() int64 {
+	if x != nil {
+		return x.PatienceFrom
+	}
+	return 0
+}
+
 var File_fsm_proto protoreflect.FileDescriptor
 
 const file_fsm_proto_rawDesc = "" +
@@ -1703,7 +1727,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\",\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04addr\x18\x02 \x01(\tR\x04addr\"\x9e\x01\n" +
+	"\x04addr\x18\x02 \x01(\tR\x04addr\"\xb4\x01\n" +
 	"\x11GenerationStarted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1711,7 +1735,8 @@ const file_fsm_proto_rawDesc = "" +
 	"\amembers\x18\x02 \x03(\v2\x12.dpt.fsm.v1.MemberR\amembers\x12\x1f\n" +
 	"\vresume_step\x18\x03 \x01(\x03R\n" +
 	"resumeStep\x12\x1a\n" +
-	"\bnumerics\x18\x04 \x01(\tR\bnumerics\"\x9c\x03\n" +
+	"\bnumerics\x18\x04 \x01(\tR\bnumerics\x12\x14\n" +
+	"\x05mixed\x18\x05 \x01(\bR\x05mixed\"\x9c\x03\n" +
 	"\rStepCommitted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1773,7 +1798,8 @@ const file_fsm_proto_rawDesc = "" +
 	"\fstate_digest\x18\b \x01(\fR\vstateDigest\x12\x18\n" +
 	"\aseconds\x18\t \x01(\x01R\aseconds\x12A\n" +
 	"\vevaluations\x18\n" +
-	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\"\xcd\t\n" +
+	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\"\x91\n" +
+	"\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12(\n" +
 	"\x03job\x18\x02 \x01(\v2\x16.dpt.fsm.v1.JobStartedR\x03job\x12\x1e\n" +
@@ -1813,7 +1839,10 @@ const file_fsm_proto_rawDesc = "" +
 	"\tbest_size\x18\x1d \x01(\x03R\bbestSize\x122\n" +
 	"\aoffered\x18\x1e \x01(\v2\x18.dpt.fsm.v1.StateOfferedR\aoffered\x129\n" +
 	"\auntuned\x18\x1f \x01(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\auntuned\x12 \n" +
-	"\vcheckpoints\x18  \x03(\fR\vcheckpointsB-Z+github.com/dptune/dpt/coordinator/fsm/fsmpbb\x06proto3"
+	"\vcheckpoints\x18  \x03(\fR\vcheckpoints\x12\x1d\n" +
+	"\n" +
+	"mixed_from\x18! \x01(\x03R\tmixedFrom\x12#\n" +
+	"\rpatience_from\x18\" \x01(\x03R\fpatienceFromB-Z+github.com/dptune/dpt/coordinator/fsm/fsmpbb\x06proto3"
 
 var (
 	file_fsm_proto_rawDescOnce sync.Once

@@ -24,6 +24,9 @@ type Work struct {
 	InProgress map[int]int
 	// Audited holds the micro-batches that a second rank computes too.
 	Audited map[int]bool
+	// Classes, if not nil, holds each rank's numerics class. A rank audits only its own class,
+	// except to measure its speed.
+	Classes []string
 	// Excluded, if not nil, reports whether a rank may neither compute nor audit a micro-batch.
 	Excluded func(micro, rank int) bool
 	// Measured holds the ranks that receive an audit if they would otherwise idle, to measure their
@@ -101,6 +104,11 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 	for d.improve() {
 	}
 	d.search()
+	for _, i := range longestFirst {
+		if w.Audited[i] && d.auditor[i] < 0 {
+			_ = d.place(task{micro: i, audit: true}) // It may have moved to a class that has an auditor.
+		}
+	}
 	d.measure(longestFirst)
 	shards, audits = d.lists()
 	return shards, audits, nil
@@ -139,10 +147,15 @@ func (d *assignment) bars(micro, r int) bool { return d.Excluded != nil && d.Exc
 
 // allows reports whether rank r may take a task. A rank never audits its own shard.
 func (d *assignment) allows(p task, r int) bool {
+	other := d.auditor[p.micro]
 	if p.audit {
-		return d.owner[p.micro] != r && !d.bars(p.micro, r)
+		other = d.owner[p.micro]
 	}
-	return d.auditor[p.micro] != r && !d.bars(p.micro, r)
+	return other != r && !d.bars(p.micro, r) && (other < 0 || d.sameClass(r, other))
+}
+
+func (d *assignment) sameClass(a, b int) bool {
+	return d.Classes == nil || d.Classes[a] == d.Classes[b]
 }
 
 // end returns the finish time of rank r with additional work.
@@ -236,8 +249,8 @@ func (d *assignment) measure(longestFirst []int) {
 			continue
 		}
 		for _, i := range slices.Backward(longestFirst) {
-			if p := (task{micro: i, audit: true}); d.auditor[i] < 0 && d.allows(p, r) {
-				d.add(p, r)
+			if d.auditor[i] < 0 && d.owner[i] != r && !d.bars(i, r) {
+				d.add(task{micro: i, audit: true}, r)
 				break
 			}
 		}

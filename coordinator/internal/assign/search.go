@@ -78,7 +78,7 @@ func (s *searcher) try(i int, end float64) {
 	}
 	p := s.tasks[i]
 	for r := range s.loads {
-		if s.bars(p.micro, r) || p.audit && s.sums(i, r) || !p.audit && s.repeats(r) {
+		if s.bars(p.micro, r) || p.audit && !s.mayAudit(i, r) || !p.audit && s.repeats(r) {
 			continue
 		}
 		s.ranks[i] = r
@@ -88,13 +88,14 @@ func (s *searcher) try(i int, end float64) {
 	}
 }
 
-// sums reports whether the shard of rank r contains the micro-batch that task i audits.
-func (s *searcher) sums(i, r int) bool {
+// mayAudit reports whether rank r may take audit i, given its owner in the current branch.
+func (s *searcher) mayAudit(i, r int) bool {
 	micro := s.tasks[i].micro
+	owner := s.owner[micro]
 	if i > 0 && s.tasks[i-1].micro == micro {
-		return s.ranks[i-1] == r
+		owner = s.ranks[i-1]
 	}
-	return s.owner[micro] == r
+	return owner != r && s.sameClass(owner, r)
 }
 
 // repeats reports whether rank r is interchangeable with the previous rank, so that its branch can

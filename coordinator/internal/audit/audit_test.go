@@ -130,3 +130,20 @@ func TestDisputes(t *testing.T) {
 		t.Errorf("got %v, want closed and committed disputes removed", open)
 	}
 }
+
+func TestClaimsAcrossNumerics(t *testing.T) {
+	worker := func(id, class string) *tracker.Worker { return &tracker.Worker{ID: id, Numerics: class} }
+	one, two := Claim{Digest: ids.Digest{1}}, Claim{Digest: ids.Digest{2}}
+	var digests, failure Claims
+	digests.Add(worker("a", "cpu"), one)
+	digests.Add(worker("b", "gpu"), two)
+	if !digests.Unanimous() || digests.CanVote(worker("c", "gpu")) || !digests.CanVote(worker("d", "cpu")) {
+		t.Errorf("got %s, want digests compared only within a class", &digests)
+	}
+	failure.Add(worker("a", "cpu"), Claim{Fails: true})
+	failure.Add(worker("b", "gpu"), one)
+	failure.Add(worker("c", "cpu"), two)
+	if winner, ok := failure.Verdict(); !ok || winner.Fails || failure.ByWorker["c"] != failure.ByWorker["b"] {
+		t.Errorf("got %s, want the failure refuted by both classes", &failure)
+	}
+}

@@ -38,14 +38,29 @@ func (c Claim) String() string {
 }
 
 // Claims collects the claims about one unit of work. The zero value is empty.
+//
+// Digests are comparable only within a numerics class, so the first one determines the class that
+// may vote. If the first claim is a failure, any class may confirm or refute it.
 type Claims struct {
 	Workers  []string // Worker IDs in order of arrival.
 	ByWorker map[string]Claim
 	Names    map[string]string // Worker descriptions for error messages.
+
+	first    *Claim // The first digest, if any.
+	numerics string // The class that computed it.
 }
 
-// Add records a worker's claim, replacing its previous one.
+// Add records a worker's claim, replacing its previous one. It ignores an incomparable digest.
 func (c *Claims) Add(w *tracker.Worker, what Claim) {
+	switch {
+	case what.Fails:
+	case !c.acceptsClass(w):
+		return
+	case c.first == nil:
+		c.first, c.numerics = &what, w.Numerics
+	case w.Numerics != c.numerics:
+		what = *c.first // Both refute the failure.
+	}
 	if c.ByWorker == nil {
 		c.ByWorker, c.Names = map[string]Claim{}, map[string]string{}
 	}
@@ -55,10 +70,14 @@ func (c *Claims) Add(w *tracker.Worker, what Claim) {
 	c.ByWorker[w.ID], c.Names[w.ID] = what, w.String()
 }
 
-// Has reports whether w has made a claim.
-func (c *Claims) Has(w *tracker.Worker) bool {
-	_, ok := c.ByWorker[w.ID]
-	return ok
+// CanVote reports whether w has made no claim yet and its result would be comparable.
+func (c *Claims) CanVote(w *tracker.Worker) bool {
+	_, voted := c.ByWorker[w.ID]
+	return !voted && c.acceptsClass(w)
+}
+
+func (c *Claims) acceptsClass(w *tracker.Worker) bool {
+	return c.first == nil || w.Numerics == c.numerics || c.ByWorker[c.Workers[0]].Fails
 }
 
 // Unanimous reports whether all claims are equal.

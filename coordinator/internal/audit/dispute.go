@@ -52,10 +52,10 @@ func (ds *Disputes) Close(d *Dispute) {
 	*ds = slices.DeleteFunc(*ds, func(other *Dispute) bool { return other == d })
 }
 
-// Exhausted returns a dispute about the step in which all members have already voted, or nil.
+// Exhausted returns a dispute about the step in which no member can still vote, or nil.
 func (ds Disputes) Exhausted(step ids.Step, members []*tracker.Worker) *Dispute {
 	for _, d := range ds {
-		if d.Step == step && !slices.ContainsFunc(members, func(w *tracker.Worker) bool { return !d.Has(w) }) {
+		if d.Step == step && !slices.ContainsFunc(members, d.CanVote) {
 			return d
 		}
 	}

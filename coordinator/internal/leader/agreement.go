@@ -133,10 +133,10 @@ func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
 	// so a retry would only repeat the same digests.
 	var open []*audit.Dispute
 	for _, micro := range slices.Sorted(maps.Keys(digests)) {
-		differ := false
-		for _, d := range digests[micro] {
-			differ = differ || d.digest != digests[micro][0].digest
-		}
+		first := digests[micro][0]
+		differ := slices.ContainsFunc(digests[micro], func(d rankDigest) bool {
+			return d.digest != first.digest && g.ranks[d.rank].Numerics == g.ranks[first.rank].Numerics
+		})
 		if !differ && g.run.disputes.Find(t, micro) == nil {
 			continue
 		}

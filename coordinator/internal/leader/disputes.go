@@ -64,8 +64,7 @@ func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
 	jr.publishDispute(d)
 	winner, decided := d.Verdict()
 	if !decided {
-		notAsked := func(w *tracker.Worker) bool { return !d.Has(w) }
-		if slices.ContainsFunc(jr.available(), notAsked) {
+		if slices.ContainsFunc(jr.available(), d.CanVote) {
 			if jr.gen != nil {
 				jr.endGeneration(fmt.Errorf("%s; retrying on another worker", d))
 				jr.regroupNow()

@@ -66,9 +66,9 @@ type chunkHolder struct {
 	since time.Time
 }
 
-// canAssignTo reports whether w has neither computed nor been assigned the chunk.
+// canAssignTo reports whether w can vote on the chunk and has not been assigned it.
 func (h *evalChunk) canAssignTo(w *tracker.Worker) bool {
-	return !h.claims.Has(w) && h.holder(w) < 0
+	return h.claims.CanVote(w) && h.holder(w) < 0
 }
 
 // holder returns the index of w in holders, or -1.

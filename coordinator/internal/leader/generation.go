@@ -55,9 +55,8 @@ func (jr *jobRun) formGeneration() {
 	if len(members) < jr.expected && now.Before(jr.rejoinBy) {
 		return
 	}
-	s := jr.node.Status()
 	jr.forming = true
-	jr.propose(&proposal{entry: generationStarted(s.Generation+1, s.Step, members), members: members})
+	jr.propose(&proposal{entry: generationStarted(jr.node.Status(), members), members: members})
 }
 
 // onGeneration starts a generation after its log entry is committed.
@@ -80,7 +79,7 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 		steps:   map[ids.Step]*stepReports{},
 		free:    make([]time.Time, len(members)),
 	}
-	jr.started, jr.expected = true, 0
+	jr.started, jr.expected, jr.rejections = true, 0, nil
 	status := jr.node.Status()
 	for r, m := range startGenerationMessages(jr.gen.number, members, resume, status.State, status.Blob) {
 		w := members[r]
@@ -91,6 +90,9 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 	jr.lastStep = time.Now()
 	jr.logger.Info("generation started",
 		"generation", jr.gen.number, "workers", len(members), "after_step", e.ResumeStep)
+	if e.Mixed {
+		jr.logger.Warn("numerics are mixed; the job is not bitwise reproducible", "from_step", status.MixedFrom)
+	}
 	if f := jr.cfg.OnGeneration; f != nil {
 		f(jr.gen.number, len(members), resume)
 	}

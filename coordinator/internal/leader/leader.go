@@ -97,6 +97,7 @@ func New(o *Options, running *job.Job) *Leader {
 		proposals: make(chan *proposal, o.CommitWindow+8),
 		rejoinBy:  time.Now().Add(rejoinGrace),
 	}
+	t.workers.AllowMixedNumerics = o.AllowMixedNumerics
 	return &Leader{
 		term:        t,
 		blocked:     map[string]blockedJob{},
@@ -280,7 +281,7 @@ func (l *Leader) onTick() {
 		l.run.gen.checkStragglers(now)
 	}
 	l.workers.Tick(now)
-	l.run.failIfIncompatible(now)
+	l.blockIfIncompatible(now)
 	l.run.rejoin()
 	l.warnIfWaiting(now)
 	l.publishStatus(now)
@@ -331,6 +332,7 @@ func (l *Leader) onApplied(a *proposal) {
 	case *fsmpb.Entry_JobStarted:
 		l.startRun(a.job)
 	case *fsmpb.Entry_GenerationStarted:
+		l.unblock(l.run.jobID)
 		l.run.onGeneration(b.GenerationStarted, a.members)
 	case *fsmpb.Entry_StepCommitted:
 		l.run.failedGenerations = 0

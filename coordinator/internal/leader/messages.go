@@ -1,6 +1,8 @@
 package leader
 
 import (
+	"cmp"
+
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -10,6 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/replica"
 )
 
 // CheckName returns a gRPC error if a string sent by a worker is empty or too long to log.
@@ -98,14 +101,15 @@ func FinishMessage(steps ids.Step) *coordpb.CoordinatorMessage {
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Finish{Finish: m}}
 }
 
-func generationStarted(number ids.Generation, resume ids.Step, members []*tracker.Worker) *fsmpb.Entry {
+func generationStarted(s replica.Status, members []*tracker.Worker) *fsmpb.Entry {
 	e := &fsmpb.GenerationStarted{
-		Generation: uint64(number),
-		ResumeStep: int64(resume),
-		Numerics:   members[0].Numerics,
+		Generation: uint64(s.Generation + 1),
+		ResumeStep: int64(s.Step),
+		Numerics:   cmp.Or(s.Numerics, members[0].Numerics),
 	}
 	for _, w := range members {
 		e.Members = append(e.Members, &fsmpb.Member{Id: w.ID, Addr: w.Addr})
+		e.Mixed = e.Mixed || w.Numerics != e.Numerics
 	}
 	return &fsmpb.Entry{Body: &fsmpb.Entry_GenerationStarted{GenerationStarted: e}}
 }

@@ -30,6 +30,8 @@ type Options struct {
 	StepTimeout      time.Duration
 	Audit            float64
 
+	AllowMixedNumerics bool
+
 	// The callbacks are optional.
 	OnGeneration func(g ids.Generation, workers int, after ids.Step)
 	OnCommit     func(latency time.Duration)

@@ -23,8 +23,9 @@ type loadedJob struct {
 	err    error
 }
 
-// blockedJob is a job whose files or hub are unavailable.
+// blockedJob is a job whose files, hub or workers are unavailable.
 type blockedJob struct {
+	reason   error
 	attempts int
 	retryAt  time.Time
 }
@@ -50,6 +51,8 @@ func (l *Leader) advanceQueue() {
 		if l.done = !l.cfg.Queue; l.done {
 			return
 		}
+		l.unblock(l.run.jobID)
+		l.scannedAt = time.Now()
 		l.endRun()
 	}
 	q, _ := l.nextJob()
@@ -91,9 +94,14 @@ func (l *Leader) nextJob() (q fsm.Queued, running bool) {
 // block schedules another attempt to load a job, and lets the others overtake it meanwhile.
 func (l *Leader) block(q fsm.Queued, reason error) {
 	n := l.blocked[q.ID].attempts + 1
-	l.blocked[q.ID] = blockedJob{n, time.Now().Add(job.RetryDelay(n))}
+	l.blocked[q.ID] = blockedJob{reason, n, time.Now().Add(job.RetryDelay(n))}
 	l.statusCache.Blocked.Store(q.ID, "blocked: "+entry.TruncateReason(redact.Message(reason)))
 	l.logger.Warn("job blocked; retrying", "job", q.Name, "after", job.RetryDelay(n), "reason", reason)
+}
+
+func (l *Leader) unblock(id string) {
+	delete(l.blocked, id)
+	l.statusCache.Blocked.Delete(id)
 }
 
 // onLoaded starts or resumes a loaded job if it is still next. A load error blocks or fails only
@@ -104,12 +112,6 @@ func (l *Leader) onLoaded(loaded *loadedJob) {
 		return // The term is ending, which may have interrupted the load.
 	}
 	q, running := l.nextJob()
-	if running && loaded.err == nil && q.ID == loaded.queued.ID && !injected.Enabled(injected.SkipFileComparison) {
-		loaded.err = l.checkSameJob(loaded.job)
-	}
-	if c := loaded.queued.Checkpoint(); c != nil && loaded.err == nil {
-		loaded.err = job.CheckResume(c.Spec(), loaded.job.Spec)
-	}
 	switch {
 	case q.ID != loaded.queued.ID || errors.Is(loaded.err, errAbandoned):
 		l.cfg.Jobs.Survived(loaded.queued.ID) // The job may be loaded again later.
@@ -175,21 +177,12 @@ func (l *Leader) rejectJob(q fsm.Queued, reason error) {
 	l.propose(&proposal{entry: entry.JobCancelled(q.ID, redact.Message(reason))})
 }
 
-// checkSameJob returns an error if the local model or data differs from what the job started with.
-func (l *Leader) checkSameJob(j *job.Job) (err error) {
-	var diff string
-	l.node.View(func(m *fsm.Machine) { diff, err = job.DiffSpec(m.Spec(), j.Spec) })
-	if err == nil && diff != "" {
-		err = fmt.Errorf("its files differ from those it started with: %s", diff)
-	}
-	return err
-}
-
 // startRun makes j the current job and announces it to the workers.
 func (l *Leader) startRun(j *job.Job) {
 	l.run = newRun(l.term, j)
-	delete(l.blocked, j.ID)
-	l.statusCache.Blocked.Delete(j.ID)
+	if !errors.Is(l.blocked[j.ID].reason, errIncompatible) { // Otherwise it takes a generation to unblock it.
+		l.unblock(j.ID)
+	}
 	l.cfg.Jobs.Survived(j.ID)
 	l.logger.Info("job started",
 		"job", j.ID, "task", j.Spec.Task, "method", j.Spec.Method, "steps", j.Spec.Steps)
@@ -199,7 +192,6 @@ func (l *Leader) startRun(j *job.Job) {
 // endRun discards the current job's state and tells the workers to wait.
 func (l *Leader) endRun() {
 	l.run = newRun(l.term, nil)
-	l.scannedAt = time.Now()
 	l.workers.Reset()
 	l.welcomeAll()
 }

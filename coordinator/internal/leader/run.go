@@ -27,6 +27,7 @@ type jobRun struct {
 	// assigned lists each worker's micro-batches for the uncommitted steps, across generations.
 	assigned map[ids.Step]map[*tracker.Worker][]int
 
+	rejections        []string                // Why the most recent workers were disconnected.
 	incompatibleSince time.Time               // Zero unless too few workers are compatible.
 	tie               *tie                    // Non-nil while waiting for a tie-breaker.
 	lastGen           *generation             // The last generation that failed.

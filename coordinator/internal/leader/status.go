@@ -76,8 +76,12 @@ func (l *Leader) waitReason() string {
 	case l.run.job == nil || l.run.gen != nil || missing <= 0:
 		return ""
 	}
-	return fmt.Sprintf("waiting for %s; start one with dpt-worker --coord %s",
+	reason := fmt.Sprintf("waiting for %s; start one with dpt-worker --coord %s",
 		format.Count(missing, "worker"), l.cfg.WorkerAddr)
+	if rejections := l.run.describeRejections(); rejections != "" {
+		reason += "; rejected: " + rejections
+	}
+	return reason
 }
 
 // trace publishes the timeline of a completed step.

@@ -172,6 +172,11 @@ func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 		Audited:    g.auditedMicroBatches(t, len(p.Micro)),
 		Measured:   g.ranksToMeasure(),
 	}
+	if g.cfg.AllowMixedNumerics {
+		for _, w := range g.ranks {
+			work.Classes = append(work.Classes, w.Numerics)
+		}
+	}
 	for _, d := range g.run.disputes {
 		if d.Step != t {
 			continue
@@ -182,7 +187,7 @@ func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 		work.Audited[d.MicroBatch] = true // Collect two votes at once if possible.
 		work.Excluded = func(micro, r int) bool {
 			d := g.run.disputes.Find(t, micro)
-			return d != nil && d.Has(g.ranks[r])
+			return d != nil && !d.CanVote(g.ranks[r])
 		}
 	}
 	return work

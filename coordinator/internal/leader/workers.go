@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/model/tiny"
@@ -77,15 +78,31 @@ func (jr *jobRun) reject(w *tracker.Worker, format string, args ...any) {
 	jr.emit("refused", w, reason.Error())
 	jr.workers.Reject(w, reason.Error())
 	if !jr.cfg.Queue {
+		jr.rejections = append(jr.rejections[max(0, len(jr.rejections)+1-shownRejections):], reason.Error())
 		w.Close(codes.FailedPrecondition, "%s", reason)
 		return
 	}
 	w.Notify("%s; waiting for the next job", reason)
 }
 
-// failIfIncompatible fails the job if too few of the connected workers have been compatible for
-// tieBreakTimeout.
-func (jr *jobRun) failIfIncompatible(now time.Time) {
+// shownRejections is the number of rejected workers that a job's status names.
+const shownRejections = 3
+
+// describeRejections explains why workers cannot run the job, or returns "".
+func (jr *jobRun) describeRejections() string {
+	reasons := slices.AppendSeq(slices.Clone(jr.rejections), maps.Values(jr.workers.Incompatible()))
+	slices.Sort(reasons)
+	reasons = slices.Compact(reasons)
+	return strings.Join(reasons[:min(len(reasons), shownRejections)], "; ")
+}
+
+// errIncompatible blocks a job that too few of the connected workers can run.
+var errIncompatible = errors.New("workers are incompatible")
+
+// blockIfIncompatible releases the workers for other queued jobs if too few of them have been
+// compatible for tieBreakTimeout. They try the job again later.
+func (l *Leader) blockIfIncompatible(now time.Time) {
+	jr := l.run
 	incompatible := jr.workers.Incompatible()
 	all := len(jr.workers.All())
 	need := jr.requiredWorkers()
@@ -96,9 +113,12 @@ func (jr *jobRun) failIfIncompatible(now time.Time) {
 	if jr.incompatibleSince.IsZero() {
 		jr.incompatibleSince = now
 	}
-	if now.Sub(jr.incompatibleSince) >= tieBreakTimeout {
-		jr.failJob(0, fmt.Sprintf("%d of %d workers are incompatible, and %d are required: %s",
-			len(incompatible), all, need, incompatible[slices.Min(slices.Collect(maps.Keys(incompatible)))]))
+	if l.cfg.Queue && l.inFlight == 0 && now.Sub(jr.incompatibleSince) >= tieBreakTimeout {
+		var q fsm.Queued
+		l.node.View(func(m *fsm.Machine) { q = m.Request() })
+		l.block(q, fmt.Errorf("%d of %d %w, and %d are required: %s",
+			len(incompatible), all, errIncompatible, need, jr.describeRejections()))
+		l.endRun()
 	}
 }
 
@@ -149,7 +169,7 @@ func (l *Leader) dropSilent() {
 // generation fixes the job's numerics; until then, all are accepted.
 func (jr *jobRun) checkNumerics(w *tracker.Worker, numerics string) bool {
 	want := jr.node.Status().Numerics
-	if want == "" || numerics == want {
+	if want == "" || numerics == want || jr.cfg.AllowMixedNumerics {
 		return true
 	}
 	jr.reject(w, "worker %s computes with %q, the job with %q: %s", w.ID, numerics, want, tracker.NumericsRemedy)
@@ -166,7 +186,7 @@ func (jr *jobRun) rejectOtherNumerics() {
 // warnOfMixedNumerics warns, here and on w, if w cannot share a generation with an admitted worker.
 func (jr *jobRun) warnOfMixedNumerics(w *tracker.Worker) {
 	i := slices.IndexFunc(jr.workers.Ready(), func(o *tracker.Worker) bool { return o.Numerics != w.Numerics })
-	if i < 0 {
+	if i < 0 || jr.cfg.AllowMixedNumerics {
 		return
 	}
 	reason := tracker.NumericsMismatch(w, jr.workers.Ready()[i])

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"bytes"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -123,23 +124,29 @@ func TestFirstGenerationFixesNumerics(t *testing.T) {
 	}
 }
 
-// A queued job fails instead of waiting forever for compatible workers.
-func TestQueuedJobFailsOnMixedNumerics(t *testing.T) {
+// A queued job without enough compatible workers releases them to other jobs, but does not fail.
+func TestIncompatibleWorkersBlockQueuedJob(t *testing.T) {
 	j := fleetJob(t, 2)
 	f := emptyFleet(t, j, fleetNode(t, j), 2)
 	f.leader.cfg.Queue = true
 	f.connect(0, f.ready("one"))
 	f.connect(1, f.ready("another"))
 	now := time.Now()
-	f.leader.run.failIfIncompatible(now)
-	if f.leader.run.failing {
-		t.Fatal("the job fails at once")
+	id := f.leader.run.jobID
+	f.leader.blockIfIncompatible(now)
+	if f.leader.run.job == nil {
+		t.Fatal("the job was blocked immediately")
 	}
-	f.leader.run.failIfIncompatible(now.Add(tieBreakTimeout))
-	f.react()
-	reason := f.leader.node.Status().Failure
-	if reason == nil || !strings.Contains(reason.Reason, `"another"`) || !strings.Contains(reason.Reason, `"one"`) {
-		t.Errorf("the job has failed with %v, want both numerics named", reason)
+	waiting := f.leader.waitReason()
+	f.leader.blockIfIncompatible(now.Add(tieBreakTimeout))
+	if f.leader.run.job != nil || f.leader.inFlight > 0 || f.leader.node.Status().Over {
+		t.Error("the job has ended or still holds the workers")
+	}
+	blocked, _ := f.leader.statusCache.Blocked.Load(id)
+	for _, want := range []string{`"one"`, `"another"`, "worker-00001", "--allow-mixed-numerics"} {
+		if !strings.Contains(waiting, want) || !strings.Contains(fmt.Sprint(blocked), want) {
+			t.Errorf("got the statuses %q and %q, want %s in both", waiting, blocked, want)
+		}
 	}
 }
 

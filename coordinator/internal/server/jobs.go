@@ -102,7 +102,7 @@ func (srv *Server) checkFiles(ctx context.Context, name string, s job.Settings) 
 		}
 		err := s.CheckRoots(srv.opts.DataRoots)
 		if err == nil {
-			err = s.CheckFiles()
+			err = s.CheckFiles(srv.opts.DataRoots)
 		}
 		checked <- err
 	}()

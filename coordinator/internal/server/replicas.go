@@ -37,7 +37,7 @@ func (srv *Server) Add(ctx context.Context, m *coordpb.AddReplica) (*coordpb.Rep
 					"and address, or remove it first", o.ID, o.Addr)
 			}
 		}
-		return func() error { return srv.node.Add(r.Id, r.Addr) }, nil
+		return func() error { return srv.node.Membership().Add(r.Id, r.Addr) }, nil
 	})
 }
 
@@ -52,7 +52,7 @@ func (srv *Server) Remove(ctx context.Context, m *coordpb.RemoveReplica) (*coord
 				return nil, status.Errorf(codes.FailedPrecondition,
 					"replica %s is the only one and cannot be removed", o.ID)
 			}
-			return func() error { return srv.node.Remove(ctx, o.ID) }, nil
+			return func() error { return srv.node.Membership().Remove(ctx, o.ID) }, nil
 		}
 		return nil, noSuchReplica(m.GetId(), members)
 	})
@@ -69,7 +69,7 @@ func (srv *Server) changeMembers(
 	if err := srv.requireLeader(ctx, false); err != nil {
 		return nil, err
 	}
-	members, err := srv.node.Members()
+	members, err := srv.node.Membership().Members()
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
@@ -85,7 +85,7 @@ func (srv *Server) changeMembers(
 		} else if err != nil {
 			return nil, status.Errorf(codes.Internal, "change the replicas: %v", err)
 		}
-		if members, err = srv.node.Members(); err != nil {
+		if members, err = srv.node.Membership().Members(); err != nil {
 			return nil, status.Error(codes.Unavailable, err.Error())
 		}
 	}
@@ -104,7 +104,7 @@ func (srv *Server) changeMembers(
 
 // isMember returns an error unless id names a replica.
 func (srv *Server) isMember(id string) error {
-	members, err := srv.node.Members()
+	members, err := srv.node.Membership().Members()
 	if err != nil {
 		return status.Error(codes.Unavailable, err.Error())
 	}
@@ -138,7 +138,7 @@ func (srv *Server) Finished(ctx context.Context, m *coordpb.ReplicaFinished) (*c
 
 // UnfinishedReplicas returns the followers that have not yet written the job's outputs.
 func (srv *Server) UnfinishedReplicas() ([]string, error) {
-	members, err := srv.node.Members()
+	members, err := srv.node.Membership().Members()
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -60,18 +59,9 @@ func resumeRequest(e *fsm.Ended, m *coordpb.ResumeJob) ([]byte, error) {
 			return nil, err
 		}
 	}
-	if repo, ok := hub.Origin(spec.Model); ok && hub.IsName(s.Model) {
-		s.Model = repo.String()
-	}
-	switch total := cmp.Or(m.Steps, int64(m.Epochs)*spec.StepsPerEpoch); {
-	case m.Steps != 0 && m.Epochs != 0:
-		return nil, errors.New("specify either steps or epochs")
-	case total == 0 && e.Status == fsm.Finished:
-		return nil, errors.New("it has finished; specify more steps or epochs to extend it")
-	case total != 0 && total <= spec.Steps:
-		return nil, fmt.Errorf("got a total of %d steps, want more than its %d", total, spec.Steps)
-	case total != 0:
-		s.Steps, s.Epochs, s.StepLimit = m.Steps, cmp.Or(int(m.Epochs), s.Epochs), 0
+	s.Model = hub.Pin(s.Model, spec.Model)
+	if err := s.Extend(spec, e.Status == fsm.Finished, m.Steps, int(m.Epochs)); err != nil {
+		return nil, err
 	}
 	return s.Request()
 }

@@ -12,6 +12,9 @@ import (
 
 // Tracker holds the connected workers. It is not safe for concurrent use.
 type Tracker struct {
+	// AllowMixedNumerics lets workers of all numerics classes share a generation.
+	AllowMixedNumerics bool
+
 	logger  *slog.Logger
 	workers map[string]*Worker      // Keyed by ID.
 	ready   []*Worker               // The admitted workers, sorted by ID.
@@ -103,10 +106,10 @@ func (t *Tracker) search(id string) (at int, found bool) {
 	return slices.BinarySearchFunc(t.ready, id, func(o *Worker, id string) int { return strings.Compare(o.ID, id) })
 }
 
-// Available returns the largest group of eligible workers with the same numerics. Quarantined and
+// Available returns the largest group of eligible workers that are compatible. Quarantined and
 // unreachable workers are included only if fewer than required are ready.
 func (t *Tracker) Available(now time.Time, required int) (largest []*Worker) {
-	for _, group := range byNumerics(t.ready) {
+	for _, group := range t.groups() {
 		if list := available(group, now, required); len(list) > len(largest) {
 			largest = list
 		}
@@ -138,8 +141,8 @@ func (t *Tracker) Silent(since time.Time) (list []*Worker) {
 }
 
 // NumericsRemedy explains how to resolve a numerics mismatch.
-const NumericsRemedy = "all workers of a job must produce bitwise identical results; " +
-	"use the same engine, dtype and CPU instruction set"
+const NumericsRemedy = "use the same engine, dtype and CPU instruction set, " +
+	"or restart training with --allow-mixed-numerics to continue without bitwise reproducibility"
 
 // Incompatible maps the IDs of workers that cannot run the job to the reason. Before the first
 // generation, it includes workers outside the largest numerics group.
@@ -150,11 +153,11 @@ func (t *Tracker) Incompatible() map[string]string {
 			reasons[id] = w.reason
 		}
 	}
-	groups := byNumerics(t.ready)
+	groups := t.groups()
 	largest := slices.MaxFunc(groups, func(a, b []*Worker) int { return len(a) - len(b) })
 	for _, group := range groups {
 		for _, w := range group {
-			if w.Numerics != largest[0].Numerics {
+			if group[0] != largest[0] {
 				reasons[w.ID] = NumericsMismatch(w, largest[0])
 			}
 		}
@@ -168,16 +171,19 @@ func NumericsMismatch(w, o *Worker) string {
 		w.ID, w.Numerics, o.ID, o.Numerics, NumericsRemedy)
 }
 
-// byNumerics groups workers by numerics, preserving their order.
-func byNumerics(list []*Worker) [][]*Worker {
-	if !slices.ContainsFunc(list, func(w *Worker) bool { return w.Numerics != list[0].Numerics }) {
+// groups divides the admitted workers into those that can share a generation, preserving their
+// order.
+func (t *Tracker) groups() [][]*Worker {
+	list := t.ready
+	differs := func(w *Worker) bool { return w.Numerics != list[0].Numerics }
+	if t.AllowMixedNumerics || !slices.ContainsFunc(list, differs) {
 		return [][]*Worker{list} // This is always the case after the first generation.
 	}
 	list = slices.Clone(list)
 	slices.SortStableFunc(list, func(a, b *Worker) int { return strings.Compare(a.Numerics, b.Numerics) })
 	var groups [][]*Worker
 	for len(list) > 0 {
-		n := slices.IndexFunc(list, func(w *Worker) bool { return w.Numerics != list[0].Numerics })
+		n := slices.IndexFunc(list, differs)
 		if n < 0 {
 			n = len(list)
 		}

@@ -144,7 +144,8 @@ func TestModelDownloadFailures(t *testing.T) {
 			c.Cache.Max = 1000
 		},
 	} {
-		_, ended := c.startWorker("w", change)
+		// The IDs differ, because the leader may not have noticed yet that the previous worker exited.
+		_, ended := c.startWorker(strings.Fields(want)[0], change)
 		if err := endOf(t, ended); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the worker ends with %v, want %q", err, want)
 		}

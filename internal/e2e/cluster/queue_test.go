@@ -307,9 +307,17 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	c.submit("blocked", settings())
 	c.submit("done", done)
 	c.submit("long", long)
-	if j := c.await("absent", "failed"); !strings.Contains(j.Reason, "1 of 1 workers are incompatible") ||
+	c.await("pipe", "failed") // It has overtaken the blocked job.
+	list, err := c.jobs().List(t.Context(), &coordpb.ListJobs{Names: []string{"absent"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if j := list.Jobs[0]; !strings.Contains(j.Reason, "blocked: 1 of 1 workers are incompatible") ||
 		!strings.Contains(j.Reason, "model "+absent.Model+": file does not exist") {
-		t.Errorf("a job whose model no worker has failed because %q", j.Reason)
+		t.Errorf("a job whose model no worker has is waiting because %q", j.Reason)
+	}
+	if _, err := c.jobs().Cancel(t.Context(), &coordpb.CancelJob{Job: "absent"}); err != nil {
+		t.Fatal(err)
 	}
 	if j := c.await("pipe", "failed"); !strings.Contains(j.Reason, "train.jsonl: it is a named pipe") {
 		t.Errorf("a job whose data is a named pipe failed because %q", j.Reason)

@@ -1,0 +1,102 @@
+package traincmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// ResumeOptions configures [ResumeRun].
+type ResumeOptions struct {
+	Steps              int64 // Steps or Epochs, if positive, is the new total.
+	Epochs             int
+	AllowMixedNumerics bool
+}
+
+// restoredFlags are the flags outside job.Settings that a resumed run keeps.
+var restoredFlags = []string{
+	"nodes", "gpus", "dtype", "engine", "threads", "allow-mixed-numerics", "state-dir", "log-examples",
+}
+
+// ResumeRun continues or extends the local run in dir, with the settings in its job.json.
+func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) error {
+	f, err := readResumable(dir)
+	if err == nil {
+		err = f.Request.Extend(f.Settings, f.Finished, r.Steps, r.Epochs)
+	}
+	if err != nil {
+		return cli.Permanent(fmt.Errorf("cannot resume %s: %w", dir, err))
+	}
+	s := *f.Request
+	s.Model = f.Settings.Model
+	if _, err := os.Stat(s.Model); err != nil {
+		s.Model = hub.NameOf(s.Model) // Download the same commit again.
+	}
+	f.Flags["steps"], f.Flags["epochs"] = fmt.Sprint(s.Steps), fmt.Sprint(s.Epochs)
+	if r.AllowMixedNumerics {
+		f.Flags["allow-mixed-numerics"] = "true"
+	}
+	args := []string{"--resume", "--out=" + dir}
+	for _, name := range restoredFlags {
+		if value := f.Flags[name]; value != "" {
+			args = append(args, "--"+name+"="+value)
+		}
+	}
+
+	cfg, o := defaults()
+	log := cli.DefaultLog()
+	cmd, _ := newTrainCommand(new(job.DefaultSettings()), &cfg, &o, &log)
+	if err := cmd.Parse(args); err != nil {
+		return err
+	}
+	o.listen, o.resumed = "127.0.0.1:0", f
+	if err := cmp.Or(o.devices.Check(cmd, &cfg.Nodes, true), o.http.Check(cmd, &o.security)); err != nil {
+		return err
+	}
+	return o.run(ctx, cmd, s, cfg, log.For(std.Err), std)
+}
+
+// readResumable reads the job.json of a local run that still has its state.
+func readResumable(dir string) (*outputs.JobFile, error) {
+	f, err := outputs.ReadJobFile(dir)
+	switch {
+	case err != nil:
+		return nil, err
+	case f == nil:
+		return nil, errors.New("it has no job.json; pass the output directory of dpt train")
+	case f.Flags["queue"] == "true":
+		return nil, errors.New("it belongs to a queue; pass --coord and the job's name")
+	case f.Request == nil || f.Flags == nil || f.Flags["local"] == "false":
+		return nil, errors.New("it does not record a local run; repeat its command with --resume")
+	}
+	if _, err := os.Stat(cmp.Or(f.Flags["state-dir"], filepath.Join(dir, "state"))); err != nil {
+		return nil, fmt.Errorf("%w; restore the state, or start a new run from the adapter with --init", err)
+	}
+	return f, nil
+}
+
+// recordCommand sets the fields of cfg that job.json records for ResumeRun, which may be called in
+// another working directory. It returns the command that continues the run after an interruption.
+func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (again string, err error) {
+	cfg.Version, cfg.Flags, again = cli.Version(), cmd.Values(), cmd.CommandLine()
+	if o.resumed != nil {
+		cfg.Flags, again = o.resumed.Flags, cli.ShellJoin([]string{"dpt", "resume", cfg.Out})
+	}
+	if cfg.Queue || cfg.Replication != nil {
+		return again, nil
+	}
+	if cfg.StateDir != "" {
+		cfg.Flags["state-dir"], err = filepath.Abs(cfg.StateDir)
+	}
+	cfg.Request = new(cfg.Settings)
+	return again, errors.Join(err, cfg.Request.MakeAbsolute())
+}
