@@ -159,7 +159,7 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 		return nil, err
 	}
 	if settings := ckpt.Generation(); settings != nil {
-		if err := t5.CheckGeneration(cfg, settings); err != nil {
+		if err := t5.ApplyGeneration(&cfg, settings); err != nil {
 			return nil, err
 		}
 	}
@@ -387,7 +387,8 @@ func (b *Backbone) Generate(prompt []float32, sources [][]int32, maxNew int) ([]
 }
 
 // Evaluate is bitwise identical to Generate followed by Score, but runs the encoder once. A pair
-// with an empty target has zero loss and zero tokens.
+// with an empty target has zero loss and zero tokens. The output of a pair with Choices is its most
+// probable choice; see [t5.Model.Evaluate].
 func (b *Backbone) Evaluate(prompt []float32, pairs []Pair, maxNew int) ([][]int32, Result, error) {
 	if err := checkFinite(prompt); err != nil {
 		return nil, Result{}, err
@@ -437,6 +438,9 @@ func (b *Backbone) Infer(prompts [][]float32, queries []Query) ([]Reply, error) 
 	}
 	return replies, nil
 }
+
+// NewSession returns a session for continuous batching within Options.MaxMemory.
+func (b *Backbone) NewSession() *t5.Session { return t5.NewSession(b.t5) }
 
 // begin checks a call's arguments and returns its empty result.
 func (b *Backbone) begin(prompt []float32, pairs []Pair) (Result, error) {

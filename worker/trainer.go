@@ -262,7 +262,7 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 func pairsOf(examples []*coordpb.Example) []model.Pair {
 	pairs := make([]model.Pair, len(examples))
 	for i, e := range examples {
-		pairs[i] = model.Pair{Source: e.Source, Target: e.Target}
+		pairs[i] = model.Pair{Source: e.Source, Target: e.Target, Choices: e.ChoiceTokens()}
 	}
 	return pairs
 }

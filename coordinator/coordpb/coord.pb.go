@@ -1371,6 +1371,7 @@ type Example struct {
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Source        []int32                `protobuf:"varint,2,rep,packed,name=source,proto3" json:"source,omitempty"`
 	Target        []int32                `protobuf:"varint,3,rep,packed,name=target,proto3" json:"target,omitempty"`
+	Choices       []*Choice              `protobuf:"bytes,4,rep,name=choices,proto3" json:"choices,omitempty"` // If set, evaluation outputs the most probable one.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1426,6 +1427,58 @@ func (x *Example) GetTarget() []int32 {
 	return nil
 }
 
+func (x *Example) GetChoices() []*Choice {
+	if x != nil {
+		return x.Choices
+	}
+	return nil
+}
+
+// Choice is the target of a label, including the end-of-sequence token.
+type Choice struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tokens        []int32                `protobuf:"varint,1,rep,packed,name=tokens,proto3" json:"tokens,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Choice) Reset() {
+	*x = Choice{}
+	mi := &file_coord_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Choice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Choice) ProtoMessage() {}
+
+func (x *Choice) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Choice.ProtoReflect.Descriptor instead.
+func (*Choice) Descriptor() ([]byte, []int) {
+	return file_coord_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *Choice) GetTokens() []int32 {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
 type MicroBatch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         int32                  `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // Within the global batch.
@@ -1436,7 +1489,7 @@ type MicroBatch struct {
 
 func (x *MicroBatch) Reset() {
 	*x = MicroBatch{}
-	mi := &file_coord_proto_msgTypes[15]
+	mi := &file_coord_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1448,7 +1501,7 @@ func (x *MicroBatch) String() string {
 func (*MicroBatch) ProtoMessage() {}
 
 func (x *MicroBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[15]
+	mi := &file_coord_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1461,7 +1514,7 @@ func (x *MicroBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MicroBatch.ProtoReflect.Descriptor instead.
 func (*MicroBatch) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{15}
+	return file_coord_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MicroBatch) GetIndex() int32 {
@@ -1496,7 +1549,7 @@ type Plan struct {
 
 func (x *Plan) Reset() {
 	*x = Plan{}
-	mi := &file_coord_proto_msgTypes[16]
+	mi := &file_coord_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1508,7 +1561,7 @@ func (x *Plan) String() string {
 func (*Plan) ProtoMessage() {}
 
 func (x *Plan) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[16]
+	mi := &file_coord_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1521,7 +1574,7 @@ func (x *Plan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Plan.ProtoReflect.Descriptor instead.
 func (*Plan) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{16}
+	return file_coord_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Plan) GetGeneration() uint64 {
@@ -1607,7 +1660,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_coord_proto_msgTypes[17]
+	mi := &file_coord_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1672,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[17]
+	mi := &file_coord_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1685,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{17}
+	return file_coord_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Report) GetGeneration() uint64 {
@@ -1723,7 +1776,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_coord_proto_msgTypes[18]
+	mi := &file_coord_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1788,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[18]
+	mi := &file_coord_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +1801,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{18}
+	return file_coord_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Contribution) GetMicroBatch() int32 {
@@ -1781,7 +1834,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_coord_proto_msgTypes[19]
+	mi := &file_coord_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1793,7 +1846,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[19]
+	mi := &file_coord_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1806,7 +1859,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{19}
+	return file_coord_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Progress) GetGeneration() uint64 {
@@ -1848,7 +1901,7 @@ type StallQuery struct {
 
 func (x *StallQuery) Reset() {
 	*x = StallQuery{}
-	mi := &file_coord_proto_msgTypes[20]
+	mi := &file_coord_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1860,7 +1913,7 @@ func (x *StallQuery) String() string {
 func (*StallQuery) ProtoMessage() {}
 
 func (x *StallQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[20]
+	mi := &file_coord_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1873,7 +1926,7 @@ func (x *StallQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallQuery.ProtoReflect.Descriptor instead.
 func (*StallQuery) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{20}
+	return file_coord_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StallQuery) GetGeneration() uint64 {
@@ -1904,7 +1957,7 @@ type StallReport struct {
 
 func (x *StallReport) Reset() {
 	*x = StallReport{}
-	mi := &file_coord_proto_msgTypes[21]
+	mi := &file_coord_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1916,7 +1969,7 @@ func (x *StallReport) String() string {
 func (*StallReport) ProtoMessage() {}
 
 func (x *StallReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[21]
+	mi := &file_coord_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +1982,7 @@ func (x *StallReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallReport.ProtoReflect.Descriptor instead.
 func (*StallReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{21}
+	return file_coord_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StallReport) GetGeneration() uint64 {
@@ -1978,7 +2031,7 @@ type Suspend struct {
 
 func (x *Suspend) Reset() {
 	*x = Suspend{}
-	mi := &file_coord_proto_msgTypes[22]
+	mi := &file_coord_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1990,7 +2043,7 @@ func (x *Suspend) String() string {
 func (*Suspend) ProtoMessage() {}
 
 func (x *Suspend) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[22]
+	mi := &file_coord_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2003,7 +2056,7 @@ func (x *Suspend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
 func (*Suspend) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{22}
+	return file_coord_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Suspend) GetGeneration() uint64 {
@@ -2025,7 +2078,7 @@ type Suspended struct {
 
 func (x *Suspended) Reset() {
 	*x = Suspended{}
-	mi := &file_coord_proto_msgTypes[23]
+	mi := &file_coord_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2037,7 +2090,7 @@ func (x *Suspended) String() string {
 func (*Suspended) ProtoMessage() {}
 
 func (x *Suspended) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[23]
+	mi := &file_coord_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2050,7 +2103,7 @@ func (x *Suspended) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspended.ProtoReflect.Descriptor instead.
 func (*Suspended) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{23}
+	return file_coord_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Suspended) GetGeneration() uint64 {
@@ -2074,7 +2127,7 @@ func (x *Suspended) GetGradientCost() int64 {
 	return 0
 }
 
-// Evaluate asks for the greedy output and the loss of some evaluation examples under the state
+// Evaluate asks for the prediction and the loss of some evaluation examples under the state
 // after step.
 type Evaluate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2090,7 +2143,7 @@ type Evaluate struct {
 
 func (x *Evaluate) Reset() {
 	*x = Evaluate{}
-	mi := &file_coord_proto_msgTypes[24]
+	mi := &file_coord_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2102,7 +2155,7 @@ func (x *Evaluate) String() string {
 func (*Evaluate) ProtoMessage() {}
 
 func (x *Evaluate) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[24]
+	mi := &file_coord_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2115,7 +2168,7 @@ func (x *Evaluate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evaluate.ProtoReflect.Descriptor instead.
 func (*Evaluate) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{24}
+	return file_coord_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Evaluate) GetGeneration() uint64 {
@@ -2173,7 +2226,7 @@ type EvaluationReport struct {
 
 func (x *EvaluationReport) Reset() {
 	*x = EvaluationReport{}
-	mi := &file_coord_proto_msgTypes[25]
+	mi := &file_coord_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2185,7 +2238,7 @@ func (x *EvaluationReport) String() string {
 func (*EvaluationReport) ProtoMessage() {}
 
 func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[25]
+	mi := &file_coord_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2198,7 +2251,7 @@ func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationReport.ProtoReflect.Descriptor instead.
 func (*EvaluationReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{25}
+	return file_coord_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *EvaluationReport) GetGeneration() uint64 {
@@ -2247,7 +2300,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_coord_proto_msgTypes[26]
+	mi := &file_coord_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2259,7 +2312,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[26]
+	mi := &file_coord_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2272,7 +2325,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{26}
+	return file_coord_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Output) GetTokens() []int32 {
@@ -2313,7 +2366,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_coord_proto_msgTypes[27]
+	mi := &file_coord_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2325,7 +2378,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[27]
+	mi := &file_coord_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2338,7 +2391,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{27}
+	return file_coord_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Failure) GetGeneration() uint64 {
@@ -2401,7 +2454,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2413,7 +2466,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2426,7 +2479,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{28}
+	return file_coord_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Heartbeat) GetMemory() int64 {
@@ -2454,7 +2507,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2466,7 +2519,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2479,7 +2532,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{29}
+	return file_coord_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Redirect) GetLeader() string {
@@ -2505,7 +2558,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2517,7 +2570,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2530,7 +2583,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{30}
+	return file_coord_proto_rawDescGZIP(), []int{31}
 }
 
 // Finish ends the session: the job has ended, and the worker exits with status 0.
@@ -2543,7 +2596,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2555,7 +2608,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2568,7 +2621,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{31}
+	return file_coord_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Finish) GetSteps() int64 {
@@ -2691,11 +2744,14 @@ const file_coord_proto_rawDesc = "" +
 	"\x05state\x18\x05 \x01(\fR\x05state\x12\x1d\n" +
 	"\n" +
 	"state_size\x18\x06 \x01(\x03R\tstateSize\x12!\n" +
-	"\fstate_digest\x18\a \x01(\fR\vstateDigest\"I\n" +
+	"\fstate_digest\x18\a \x01(\fR\vstateDigest\"y\n" +
 	"\aExample\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06source\x18\x02 \x03(\x05R\x06source\x12\x16\n" +
-	"\x06target\x18\x03 \x03(\x05R\x06target\"U\n" +
+	"\x06target\x18\x03 \x03(\x05R\x06target\x12.\n" +
+	"\achoices\x18\x04 \x03(\v2\x14.dpt.coord.v1.ChoiceR\achoices\" \n" +
+	"\x06Choice\x12\x16\n" +
+	"\x06tokens\x18\x01 \x03(\x05R\x06tokens\"U\n" +
 	"\n" +
 	"MicroBatch\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x05R\x05index\x121\n" +
@@ -2826,7 +2882,7 @@ func file_coord_proto_rawDescGZIP() []byte {
 	return file_coord_proto_rawDescData
 }
 
-var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_coord_proto_goTypes = []any{
 	(*WorkerMessage)(nil),      // 0: dpt.coord.v1.WorkerMessage
 	(*CoordinatorMessage)(nil), // 1: dpt.coord.v1.CoordinatorMessage
@@ -2843,64 +2899,66 @@ var file_coord_proto_goTypes = []any{
 	(*Member)(nil),             // 12: dpt.coord.v1.Member
 	(*StartGeneration)(nil),    // 13: dpt.coord.v1.StartGeneration
 	(*Example)(nil),            // 14: dpt.coord.v1.Example
-	(*MicroBatch)(nil),         // 15: dpt.coord.v1.MicroBatch
-	(*Plan)(nil),               // 16: dpt.coord.v1.Plan
-	(*Report)(nil),             // 17: dpt.coord.v1.Report
-	(*Contribution)(nil),       // 18: dpt.coord.v1.Contribution
-	(*Progress)(nil),           // 19: dpt.coord.v1.Progress
-	(*StallQuery)(nil),         // 20: dpt.coord.v1.StallQuery
-	(*StallReport)(nil),        // 21: dpt.coord.v1.StallReport
-	(*Suspend)(nil),            // 22: dpt.coord.v1.Suspend
-	(*Suspended)(nil),          // 23: dpt.coord.v1.Suspended
-	(*Evaluate)(nil),           // 24: dpt.coord.v1.Evaluate
-	(*EvaluationReport)(nil),   // 25: dpt.coord.v1.EvaluationReport
-	(*Output)(nil),             // 26: dpt.coord.v1.Output
-	(*Failure)(nil),            // 27: dpt.coord.v1.Failure
-	(*Heartbeat)(nil),          // 28: dpt.coord.v1.Heartbeat
-	(*Redirect)(nil),           // 29: dpt.coord.v1.Redirect
-	(*Leave)(nil),              // 30: dpt.coord.v1.Leave
-	(*Finish)(nil),             // 31: dpt.coord.v1.Finish
+	(*Choice)(nil),             // 15: dpt.coord.v1.Choice
+	(*MicroBatch)(nil),         // 16: dpt.coord.v1.MicroBatch
+	(*Plan)(nil),               // 17: dpt.coord.v1.Plan
+	(*Report)(nil),             // 18: dpt.coord.v1.Report
+	(*Contribution)(nil),       // 19: dpt.coord.v1.Contribution
+	(*Progress)(nil),           // 20: dpt.coord.v1.Progress
+	(*StallQuery)(nil),         // 21: dpt.coord.v1.StallQuery
+	(*StallReport)(nil),        // 22: dpt.coord.v1.StallReport
+	(*Suspend)(nil),            // 23: dpt.coord.v1.Suspend
+	(*Suspended)(nil),          // 24: dpt.coord.v1.Suspended
+	(*Evaluate)(nil),           // 25: dpt.coord.v1.Evaluate
+	(*EvaluationReport)(nil),   // 26: dpt.coord.v1.EvaluationReport
+	(*Output)(nil),             // 27: dpt.coord.v1.Output
+	(*Failure)(nil),            // 28: dpt.coord.v1.Failure
+	(*Heartbeat)(nil),          // 29: dpt.coord.v1.Heartbeat
+	(*Redirect)(nil),           // 30: dpt.coord.v1.Redirect
+	(*Leave)(nil),              // 31: dpt.coord.v1.Leave
+	(*Finish)(nil),             // 32: dpt.coord.v1.Finish
 }
 var file_coord_proto_depIdxs = []int32{
 	2,  // 0: dpt.coord.v1.WorkerMessage.hello:type_name -> dpt.coord.v1.Hello
 	7,  // 1: dpt.coord.v1.WorkerMessage.ready:type_name -> dpt.coord.v1.Ready
-	17, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
-	25, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
-	27, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
-	28, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	30, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
-	19, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
-	23, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
+	18, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
+	26, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
+	28, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
+	29, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	31, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
+	20, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
+	24, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
 	10, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
 	4,  // 10: dpt.coord.v1.WorkerMessage.incompatible:type_name -> dpt.coord.v1.Incompatible
-	21, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
+	22, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
 	3,  // 12: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
 	13, // 13: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
-	16, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
-	24, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
-	31, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
-	28, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	22, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
+	17, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
+	25, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
+	32, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
+	29, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	23, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
 	5,  // 19: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
 	9,  // 20: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
 	11, // 21: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
-	20, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
+	21, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
 	6,  // 23: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
 	8,  // 24: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
 	12, // 25: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
-	14, // 26: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
-	15, // 27: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
-	15, // 28: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
-	18, // 29: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
-	14, // 30: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
-	26, // 31: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
-	0,  // 32: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
-	1,  // 33: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
-	33, // [33:34] is the sub-list for method output_type
-	32, // [32:33] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	15, // 26: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
+	14, // 27: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
+	16, // 28: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
+	16, // 29: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
+	19, // 30: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
+	14, // 31: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
+	27, // 32: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
+	0,  // 33: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
+	1,  // 34: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
+	34, // [34:35] is the sub-list for method output_type
+	33, // [33:34] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_coord_proto_init() }
@@ -2941,7 +2999,7 @@ func file_coord_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coord_proto_rawDesc), len(file_coord_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -79,7 +79,9 @@ type EvalSet struct {
 	job        *Job
 	linearHead bool // linearHead makes the targets and outputs class indices.
 	examples   []dataset.Example
-	tokens     []*coordpb.Example // tokens caches the tokenized examples.
+	choices    [][]*coordpb.Choice // choices holds the tokenized labels of each split.
+	splitOf    []int               // splitOf holds the index in Splits of each example.
+	tokens     []*coordpb.Example  // tokens caches the tokenized examples.
 }
 
 // loadEvalSet reads the evaluation splits of the job's tasks. The set is empty without evaluation.
@@ -96,7 +98,13 @@ func (j *Job) loadEvalSet(fsys fs.FS, tmpl dataset.Template, s *Settings, logger
 			return nil, err
 		}
 		if split != nil {
-			set.Splits = append(set.Splits, split)
+			set.splitOf = append(set.splitOf, slices.Repeat([]int{len(set.Splits)}, len(split.Eval))...)
+			var choices []*coordpb.Choice
+			for _, label := range task.Labels(tmpl) {
+				tokens, _ := tokenizer.EncodeFields(j.Tokenizer, label, nil, 0)
+				choices = append(choices, &coordpb.Choice{Tokens: tokens})
+			}
+			set.Splits, set.choices = append(set.Splits, split), append(set.choices, choices)
 			for _, e := range split.Eval {
 				set.examples = append(set.examples, named(e, task, len(j.Tasks)))
 			}
@@ -135,34 +143,24 @@ func (s *EvalSet) Examples(from, to int) []*coordpb.Example {
 			s.tokens[i].Source, _ = tokenizer.EncodeFields(j.Tokenizer, e.Source, e.Fields, j.Spec.MaxSourceLength)
 			if s.linearHead {
 				s.tokens[i].Target = j.Tasks[0].Classes(s.Splits[0].Template, e)
+			} else {
+				s.tokens[i].Choices = s.choices[s.splitOf[i]]
 			}
 		}
 	}
 	return s.tokens[from:to]
 }
 
-// Decode converts a worker's valid output to a prediction for Score.
-func (s *EvalSet) Decode(output []int32) string {
+// Decode converts a worker's valid output for example i to a prediction for Score.
+func (s *EvalSet) Decode(i int, output []int32) string {
 	if s.linearHead {
 		return s.job.Tasks[0].ClassText(s.Splits[0].Template, output)
 	}
-	return s.job.Tokenizer.Decode(output)
-}
-
-// MaxNewTokens returns the decoding limit. If every task has labels, it is one more than the
-// longest label, because a longer output cannot be a label.
-func (s *EvalSet) MaxNewTokens() int {
-	limit, longest := s.job.Spec.MaxTargetLength, 0
-	for _, split := range s.Splits {
-		labels := split.Task.Labels(split.Template)
-		if labels == nil {
-			return limit
-		}
-		for _, label := range labels {
-			longest = max(longest, len(s.job.Tokenizer.Encode(label)))
-		}
+	split := s.Splits[s.splitOf[i]]
+	if class := coordpb.ChoiceIndex(s.choices[s.splitOf[i]], output); class >= 0 {
+		return split.Task.Labels(split.Template)[class] // Decoding would normalize the label.
 	}
-	return min(limit, longest+1)
+	return s.job.Tokenizer.Decode(output)
 }
 
 // Score takes one prediction per example and returns the metrics and the score that selects the

@@ -53,7 +53,7 @@ func trainer(t *testing.T, name string) (*t5.Trainer, []float32, []t5.Parameter,
 	}
 	var pairs []t5.Pair
 	for _, p := range batch.Pairs {
-		pairs = append(pairs, t5.Pair(p))
+		pairs = append(pairs, t5.Pair{Source: p.Source, Target: p.Target})
 	}
 	return tr, weights, cfg.Parameters(t5.Tied(m)), pairs
 }

@@ -48,7 +48,7 @@ type Input struct {
 	Truncated bool     // whether Source exceeds the length limit
 	pre       *Preprocessor
 	ids       []int32
-	targets   [][]int32
+	targets   []string
 
 	multiLabel bool
 }
@@ -157,19 +157,22 @@ func (in *Input) Generate() { in.Labels, in.targets = nil, nil }
 
 // Classify switches the input to classification. The schema must have labels.
 func (in *Input) Classify(schema *Schema) {
-	in.Labels, in.targets, in.multiLabel = schema.Labels, nil, schema.Task.MultiLabel()
-	for _, t := range schema.targets {
-		in.targets = append(in.targets, in.pre.Encode(t, 0))
-	}
+	in.Labels, in.targets, in.multiLabel = schema.Labels, schema.targets, schema.Task.MultiLabel()
 }
 
 // Encode tokenizes text and appends </s>. If limit is positive, the result is truncated to limit
 // tokens, including </s>.
 func (p *Preprocessor) Encode(text string, limit int) []int32 {
-	if limit > 0 {
-		return tokenizer.EncodeTruncated(p.Tokenizer, text, limit)
+	ids, _ := tokenizer.EncodeFields(p.Tokenizer, text, nil, limit)
+	return ids
+}
+
+// encodeLabels tokenizes the targets of labels, which are never truncated.
+func (p *Preprocessor) encodeLabels(targets []string) (ids [][]int32) {
+	for _, t := range targets {
+		ids = append(ids, p.Encode(t, 0))
 	}
-	return append(p.Tokenizer.Encode(text), p.Tokenizer.EOSID())
+	return ids
 }
 
 // Tokens returns the source length after truncation, including </s>.
@@ -177,10 +180,12 @@ func (in *Input) Tokens() int { return len(in.ids) }
 
 // Query returns the input as a request for a [serving.Batcher]. The prompt may be nil.
 func (in *Input) Query(p *serving.Prompt) serving.Query {
-	query := serving.Query{Prompt: p, Source: in.ids, Targets: in.targets}
-	if p.HasHead() {
-		query.Targets = nil
-	} else if in.Labels == nil {
+	query := serving.Query{Prompt: p, Source: in.ids}
+	switch {
+	case p.HasHead():
+	case in.Labels != nil:
+		query.Targets = in.pre.encodeLabels(in.targets)
+	default:
 		query.MaxNew, query.Search = in.pre.MaxTarget, in.pre.Search
 		if s := query.Search; s != nil && s.Sample && s.Seed == 0 {
 			seeded := *s

@@ -254,20 +254,27 @@ func (p *Pipeline) warnTruncated(n, total int) {
 
 // Evaluation is the result of [Pipeline.Evaluate].
 type Evaluation struct {
-	Outputs []string        // generated text for each example
-	Loss    float64         // mean cross-entropy per target token, in nats
-	Metrics dataset.Metrics // in percent; empty if the split is unlabeled
+	Outputs   []string        // generated text, or the predicted label's target, for each example
+	Truncated int             // number of truncated sources
+	Loss      float64         // mean cross-entropy per target token, in nats
+	Metrics   dataset.Metrics // in percent; empty if the split is unlabeled
 }
 
-// Evaluate decodes the examples of a split greedily, as validation during training does, and
-// computes the task's metrics. Cancellation takes effect between batches.
+// Evaluate computes the task's metrics on a split. Its predictions equal those of validation during
+// training, and of Predict with greedy decoding. Cancellation takes effect between batches.
 func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evaluation, err error) {
 	if err := p.checkHead(split.Task); err != nil {
 		return e, err
 	}
-	tokens, truncated, decode := 0, 0, p.pre.Tokenizer.Decode
+	tokens, decode := 0, p.pre.Tokenizer.Decode
+	labels := split.Task.Labels(split.Template)
+	choices := p.pre.encodeLabels(labels)
 	if p.prompt.Head != nil {
 		decode = func(classes []int32) string { return split.Task.ClassText(split.Template, classes) }
+	} else if labels != nil {
+		decode = func(ids []int32) string {
+			return labels[slices.IndexFunc(choices, func(c []int32) bool { return slices.Equal(c[:len(c)-1], ids) })]
+		}
 	}
 	for batch := range slices.Chunk(split.Eval, batchSize) {
 		if ctx.Err() != nil {
@@ -277,11 +284,12 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 		for i, example := range batch {
 			in := p.pre.example(example)
 			if in.Truncated {
-				truncated++
+				e.Truncated++
 			}
 			pairs[i] = model.Pair{
-				Source: in.ids,
-				Target: p.pre.Encode(example.Target, p.pre.MaxTarget),
+				Choices: choices,
+				Source:  in.ids,
+				Target:  p.pre.Encode(example.Target, p.pre.MaxTarget),
 			}
 			if p.prompt.Head != nil {
 				example.Label = max(example.Label, 0) // The loss of an unlabeled split is not used.
@@ -298,7 +306,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 		e.Loss += result.Loss
 		tokens += result.Tokens
 	}
-	p.warnTruncated(truncated, len(split.Eval))
+	p.warnTruncated(e.Truncated, len(split.Eval))
 	e.Loss /= float64(max(tokens, 1))
 	if split.Labeled {
 		e.Metrics, err = split.Score(e.Outputs)

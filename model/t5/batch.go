@@ -24,6 +24,7 @@ type batchBuilder struct {
 	distinct     []int32
 	slot         []int32 // maps a token ID to its index in distinct, or -1
 	losses       []float64
+	logits       []float64
 	grad         []float64
 }
 
@@ -86,7 +87,7 @@ func (m *Model) Check(prompt []float32, pairs []Pair) error { return m.cfg.check
 // begin releases the tensors of the previous pass.
 func (m *Model) begin() {
 	for _, ws := range []engine.Workspace{
-		m.batch, m.layers[0], m.layers[1], m.ops.tmp, m.ops.pending, m.grads, m.cache,
+		m.batch, m.layers[0], m.layers[1], m.ops.tmp, m.ops.pending, m.grads,
 	} {
 		ws.Reset()
 	}
@@ -113,20 +114,12 @@ func (m *Model) prompt(prompt []float32, microBatches int) *promptInput {
 	return in
 }
 
-// arrange orders pairs for execution: absorbed cross-attention first, then standard
-// cross-attention, then pairs without a target.
+// arrange orders pairs for execution: absorbed cross-attention first, then the others.
 func (b *batchBuilder) arrange(c int, pairs []Pair) {
 	b.pairs, b.order = b.pairs[:0], b.order[:0]
-	for group := range 3 {
+	for _, absorbed := range [...]bool{true, false} {
 		for i, p := range pairs {
-			g := 2
-			if len(p.Target) > 0 {
-				g = 1
-				if b.plan.absorbs(c+len(p.Source), len(p.Target)) {
-					g = 0
-				}
-			}
-			if g == group {
+			if b.plan.absorbs(c+len(p.Source), len(p.Target)) == absorbed {
 				b.pairs, b.order = append(b.pairs, p), append(b.order, i)
 			}
 		}
@@ -253,7 +246,6 @@ func (b *batchBuilder) crossInput(enc engine.Tensor, targets, sources []engine.S
 			end = max(end, sources[i].Start+sources[i].Len)
 			sources[i].Start -= rows
 		}
-		// During decoding enc is already projected, so its width may differ from d_model.
 		in.rest = b.batch.View(enc, rows, end-rows, 0, enc.Cols())
 		in.restSegments = b.batch.Segments(engine.SegmentSpec{Q: b.perHead, KV: sources})
 	}

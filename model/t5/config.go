@@ -27,6 +27,8 @@ type Config struct {
 	PadTokenID        int32
 	EOSTokenIDs       []int32 // generation stops at any of them
 	DecoderStartToken int32
+	// GenerationStartToken, if set, replaces DecoderStartToken in generation but not in losses.
+	GenerationStartToken *int32
 }
 
 // configJSON mirrors config.json. Pointers distinguish absent fields from zero values.

@@ -33,6 +33,7 @@ func (m *Model) decoderForward(in *decoderInput, train bool) engine.Tensor {
 
 // logits normalizes the decoder's stream and projects it to the vocabulary: [n, vocab] in m.batch.
 func (m *Model) logits(s stream, train bool) (engine.Tensor, normSaved) {
+	m.checkInterrupted()
 	m.ops.tmp.Reset()
 	y := m.ops.inputSpace(m.batch, m.head).Tensor(engine.Narrow, s.x.Rows(), m.cfg.DModel)
 	saved := m.finalNorm(y, s, m.decoderNorm, train, len(m.decoder))

@@ -22,6 +22,7 @@ func (m *Model) encoderForward(in *encoderInput, train bool) engine.Tensor {
 		} else {
 			s, saved.self = m.ops.selfAttentionForward(ws, &layer.self, s, in.segments)
 		}
+		m.checkInterrupted()
 		s, saved.ff = m.ops.feedForwardForward(ws, &layer.ff, s)
 	}
 	out := m.batch.Tensor(engine.Narrow, x.Rows(), m.cfg.DModel)

@@ -30,11 +30,10 @@ var neutral = []struct {
 	{"watermarking_config", nil},
 }
 
-// CheckGeneration rejects a generation_config.json under which Transformers' greedy output would
-// differ from Generate, because it changes the end-of-sequence tokens or processes logits. It
-// ignores decoder_start_token_id, which disagrees with config.json in some published models, such
-// as MADLAD-400.
-func CheckGeneration(c Config, data []byte) error {
+// ApplyGeneration applies the decoder_start_token_id of a generation_config.json. It rejects a file
+// under which Transformers' greedy output would differ from Generate, because it changes the
+// end-of-sequence tokens or processes logits.
+func ApplyGeneration(c *Config, data []byte) error {
 	var settings map[string]json.RawMessage
 	if err := json.Unmarshal(data, &settings); err != nil {
 		return fmt.Errorf("generation_config.json: %w", err)
@@ -48,11 +47,16 @@ func CheckGeneration(c Config, data []byte) error {
 		}
 	}
 	var special struct {
-		EOS json.RawMessage `json:"eos_token_id"`
+		Start *int32          `json:"decoder_start_token_id"`
+		EOS   json.RawMessage `json:"eos_token_id"`
 	}
 	if err := json.Unmarshal(data, &special); err != nil {
 		return fmt.Errorf("generation_config.json: %w", err)
 	}
+	if id := special.Start; id != nil && (*id < 0 || int(*id) >= c.VocabSize) {
+		return fmt.Errorf("generation_config.json: decoder_start_token_id is %d, want 0 to %d", *id, c.VocabSize-1)
+	}
+	c.GenerationStartToken = special.Start
 	if len(special.EOS) == 0 || string(special.EOS) == "null" {
 		return nil
 	}

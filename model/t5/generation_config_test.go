@@ -1,11 +1,12 @@
 package t5
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
 
-func TestCheckGeneration(t *testing.T) {
+func TestApplyGeneration(t *testing.T) {
 	c := oddConfig(false)
 	for _, taken := range []string{
 		`{}`,
@@ -13,7 +14,7 @@ func TestCheckGeneration(t *testing.T) {
 		`{"eos_token_id": [1], "num_beams": 4, "max_length": 200, "no_repeat_ngram_size": 0}`,
 		`{"eos_token_id": null, "repetition_penalty": 1.0, "suppress_tokens": null}`,
 	} {
-		if err := CheckGeneration(c, []byte(taken)); err != nil {
+		if err := ApplyGeneration(&c, []byte(taken)); err != nil {
 			t.Errorf("%s: %v", taken, err)
 		}
 	}
@@ -26,8 +27,31 @@ func TestCheckGeneration(t *testing.T) {
 		`{"repetition_penalty": 1.2}`: "repetition_penalty is 1.2",
 		`[]`:                          "generation_config.json: json: cannot unmarshal",
 	} {
-		if err := CheckGeneration(c, []byte(refused)); err == nil || !strings.Contains(err.Error(), want) {
+		if err := ApplyGeneration(&c, []byte(refused)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: error %v, want %q", refused, err, want)
 		}
+	}
+}
+
+func TestGenerationStartToken(t *testing.T) {
+	run := func(c Config) (string, float64) {
+		search := DefaultSearch()
+		search.Sample = true // Sampling is sensitive to small changes of the logits.
+		q := Query{Source: []int32{4, 1}, Targets: [][]int32{{3, 1}}, MaxNew: 8, Search: &search}
+		out, err := newModel[float32](t, c, randomWeights{}, Options{}).Infer([][]float32{nil}, []Query{q})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return fmt.Sprint(out[0].Output), out[0].Losses[0]
+	}
+	c, other := oddConfig(false), oddConfig(false)
+	before, wantLoss := run(c)
+	other.DecoderStartToken = 5
+	want, _ := run(other)
+	if err := ApplyGeneration(&c, []byte(`{"decoder_start_token_id": 5}`)); err != nil {
+		t.Fatal(err)
+	}
+	if got, loss := run(c); got != want || got == before || loss != wantLoss {
+		t.Errorf("got %s and loss %v, want %s (not %s) and %v", got, loss, want, before, wantLoss)
 	}
 }

@@ -2,10 +2,12 @@ package t5
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/engine"
 )
 
 // Query is an inference request: targets to score, text to generate, or both.
@@ -30,162 +32,141 @@ type Reply struct {
 
 // Infer runs a batch of queries that may use different prompts, encoding each source once. Each
 // reply is independent of the other queries, and greedy output is identical to that of Generate.
-func (m *Model) Infer(prompts [][]float32, queries []Query) (_ []Reply, err error) {
-	defer endInterrupted(&err)
+func (m *Model) Infer(prompts [][]float32, queries []Query) ([]Reply, error) {
 	if err := m.cfg.checkQueries(prompts, queries); err != nil {
 		return nil, err
 	}
-	replies := make([]Reply, len(queries))
-	queries = slices.Clone(queries)
-	var loras []*adapter.LoRA
+	all := make([]*Sequence, len(queries))
 	for i, q := range queries {
-		if q.Head != nil {
-			queries[i].Targets, queries[i].MaxNew = nil, 0
-		}
-		if !slices.Contains(loras, q.LoRA) {
-			loras = append(loras, q.LoRA)
-		}
+		all[i] = newSequence(m.cfg, m.lora.base, prompts[q.Prompt], q)
 	}
-	defer func(before *adapter.LoRA) { err = cmp.Or(err, m.SetLoRA(before)) }(m.lora.current)
-	for _, l := range loras {
-		if err := m.inferWith(l, prompts, queries, replies); err != nil {
-			return nil, err
-		}
+	if err := m.complete(all); err != nil {
+		return nil, err
 	}
-	m.part("")
+	replies := make([]Reply, len(all))
+	for i, q := range all {
+		replies[i] = q.Reply
+	}
 	return replies, nil
 }
 
-// inferWith runs the queries whose LoRA is l.
-func (m *Model) inferWith(l *adapter.LoRA, prompts [][]float32, queries []Query, replies []Reply) error {
-	if err := m.SetLoRA(l); err != nil {
-		return err
+// Generate greedily decodes at most maxNew tokens per source, omitting the end-of-sequence token.
+// Each output is independent of the other sources.
+func (m *Model) Generate(prompt []float32, sources [][]int32, maxNew int) ([][]int32, error) {
+	if err := m.cfg.checkSources(prompt, sources); err != nil {
+		return nil, err
 	}
-	order := m.plan.arrangeQueries(prompts, queries)
-	order = slices.DeleteFunc(order, func(i int) bool { return queries[i].LoRA != l })
-	size := func(i int) int {
-		return m.plan.queryElems(len(prompts[queries[order[i]].Prompt])/m.cfg.DModel, queries[order[i]])
+	pairs := make([]Pair, len(sources))
+	for i, source := range sources {
+		pairs[i].Source = source
 	}
-	for lo, hi := 0, 0; lo < len(order); lo = hi {
-		hi = m.plan.passEnd(lo, len(order), size)
-		if err := m.inferPass(prompts, queries, order[lo:hi], replies); err != nil {
-			return err
-		}
-	}
-	return nil
+	return m.Evaluate(prompt, pairs, maxNew, make([]float64, len(pairs)))
 }
 
-// inferPass runs the queries whose indices are in order.
-func (m *Model) inferPass(prompts [][]float32, queries []Query, order []int, replies []Reply) error {
-	m.begin()
-	in := m.promptsOf(prompts, queries, order)
-	enc, spans := m.encode(in, len(order), func(i int) []int32 { return queries[order[i]].Source })
-	if err := m.scoreTargets(enc, spans, prompts, queries, order, replies); err != nil {
-		return err
+// Evaluate is bitwise identical to Score followed by Generate, but runs the encoder once. An empty
+// target has zero loss.
+//
+// Nothing is generated for a pair with Choices. Its output is the first choice with the smallest
+// loss under Infer, without the end-of-sequence token.
+func (m *Model) Evaluate(prompt []float32, pairs []Pair, maxNew int, losses []float64) ([][]int32, error) {
+	if maxNew < 0 {
+		return nil, fmt.Errorf("%d new tokens, want 0 or more", maxNew)
 	}
-
-	var decoded, searched []engine.Span
-	var limits, place, searches []int
-	for i, at := range order {
-		switch n := queries[at].MaxNew; {
-		case queries[at].Head != nil:
-			features, err := m.pool(enc, spans[i], len(queries[at].Source))
-			if err != nil {
-				return err
-			}
-			replies[at] = Reply{Losses: queries[at].Head.Losses(features), Features: features}
-		case n == 0:
-		case queries[at].Search != nil:
-			searched, searches = append(searched, spans[i]), append(searches, at)
-		default:
-			decoded, limits, place = append(decoded, spans[i]), append(limits, n), append(place, at)
+	if len(losses) != len(pairs) {
+		return nil, fmt.Errorf("loss buffer has %d elements, want %d", len(losses), len(pairs))
+	}
+	if err := m.cfg.check(prompt, pairs, true); err != nil {
+		return nil, err
+	}
+	all, best := make([]*Sequence, len(pairs)), make([]func() []int32, len(pairs))
+	for i, p := range pairs {
+		q := Query{Source: p.Source, MaxNew: maxNew, LoRA: m.lora.current}
+		if len(p.Choices) > 0 {
+			q.Targets, q.MaxNew = p.Choices, 0
+		} else if len(p.Target) > 0 {
+			q.Targets = [][]int32{p.Target}
+		}
+		if all[i] = newSequence(m.cfg, m.lora.base, prompt, q); len(p.Choices) > 0 {
+			best[i] = all[i].rank(p)
 		}
 	}
-	if len(searched) > 0 {
-		if err := m.search(enc, searched, queries, searches, replies); err != nil {
-			return err
+	if err := m.complete(all); err != nil {
+		return nil, err
+	}
+	out := make([][]int32, len(pairs))
+	for i, q := range all {
+		if losses[i] = 0; len(pairs[i].Target) > 0 {
+			losses[i] = q.Losses[0]
+		}
+		if out[i] = q.Output; best[i] != nil {
+			out[i] = best[i]()
+		}
+	}
+	return out, nil
+}
+
+// rank makes the sequence score p.Target first, and then find the most probable choice, which the
+// returned function reports once the sequence is done.
+//
+// The loss of a choice is at least that of its first token. If there are many choices, only those
+// whose first token can compete with the target are scored in full.
+func (s *Sequence) rank(p Pair) (best func() []int32) {
+	const fewChoices, rounding = 4, 0.1
+	known := slices.IndexFunc(p.Choices, func(c []int32) bool { return slices.Equal(c, p.Target) })
+	var targets [][]int32
+	if known < 0 && len(p.Target) > 0 {
+		targets = append(targets, p.Target)
+	}
+	known = max(known, 0)
+	// scored and first map choices and first tokens to their indices in Losses.
+	scored, first := map[int]int{known: len(targets)}, map[int32]int{}
+	targets = append(targets, p.Choices[known])
+	for i, c := range p.Choices {
+		if len(p.Choices) <= fewChoices && i != known {
+			scored[i], targets = len(targets), append(targets, c)
+		} else if first[c[0]] == 0 && i != known {
+			first[c[0]], targets = len(targets), append(targets, c[:1])
+		}
+	}
+	s.query.Targets = targets
+	s.more = func() (more [][]int32) {
+		for i, c := range p.Choices {
+			if _, ok := scored[i]; !ok && s.Losses[first[c[0]]] <= s.Losses[scored[known]]+rounding {
+				scored[i], more = len(targets)+len(more), append(more, c)
+			}
+		}
+		return more
+	}
+	return func() []int32 {
+		byLoss := func(a, b int) int { return cmp.Compare(s.Losses[scored[a]], s.Losses[scored[b]]) }
+		choice := p.Choices[slices.MinFunc(slices.Sorted(maps.Keys(scored)), byLoss)]
+		return slices.Clone(choice[:len(choice)-1])
+	}
+}
+
+// complete runs sequences to the end, in passes that fit in Options.MaxElems.
+func (m *Model) complete(all []*Sequence) error {
+	defer m.cache.Reset()
+	for lo, hi := 0, 0; lo < len(all); lo = hi {
+		hi = m.plan.passEnd(lo, len(all), func(i int) int { return all[i].elems(m.cfg) })
+		batch, encRows, kvRows := slices.Clone(all[lo:hi]), 0, 0
+		for _, q := range batch {
+			q.enc.Start, q.kv.Start = encRows, kvRows
+			encRows, kvRows = encRows+q.enc.Len, kvRows+q.kv.Len
 		}
 		m.cache.Reset()
-	}
-	if len(decoded) == 0 {
-		return nil
-	}
-	out := make([][]int32, len(queries))
-	if err := m.decode(enc, decoded, limits, func(i int) int { return place[i] }, out); err != nil {
-		return err
-	}
-	for _, at := range place {
-		replies[at].Output = out[at]
-	}
-	return nil
-}
-
-// promptsOf uploads the distinct prompts of the selected queries.
-func (m *Model) promptsOf(prompts [][]float32, queries []Query, order []int) *promptInput {
-	d, rows := m.cfg.DModel, 0
-	place := map[int]engine.Span{} // keyed by prompt index
-	spans := make([]engine.Span, len(order))
-	for i, at := range order {
-		p := queries[at].Prompt
-		if _, ok := place[p]; !ok {
-			place[p] = engine.Span{Start: rows, Len: len(prompts[p]) / d}
-			rows += place[p].Len
-		}
-		spans[i] = place[p]
-	}
-	m.call.Reset()
-	m.promptIn = promptInput{rows: rows, spans: spans}
-	in := &m.promptIn
-	if rows == 0 {
-		return in
-	}
-	in.x = m.call.Tensor(engine.Wide, rows, d)
-	for p, span := range place {
-		if span.Len > 0 {
-			m.eng.Upload(m.call.View(in.x, span.Start, span.Len, 0, d), prompts[p])
+		session := newSession(m, m.cache, encRows, kvRows)
+		for ; len(batch) > 0; batch = slices.DeleteFunc(batch, (*Sequence).Done) {
+			if err := session.Step(batch, nil); err != nil {
+				return err
+			}
 		}
 	}
-	return in
-}
-
-// scoreTargets computes the target losses of the selected queries. spans gives the rows of enc for
-// each source.
-func (m *Model) scoreTargets(
-	enc engine.Tensor, spans []engine.Span, prompts [][]float32, queries []Query, order []int, replies []Reply,
-) error {
-	// Build one pair per target. Targets of the same query share the encoder rows.
-	h := &m.host
-	h.pairs, h.order, h.q = h.pairs[:0], h.order[:0], h.q[:0]
-	absorbed := 0
-	for i, at := range order {
-		q := queries[at]
-		for _, t := range q.Targets {
-			h.order = append(h.order, len(h.pairs))
-			h.pairs, h.q = append(h.pairs, Pair{Source: q.Source, Target: t}), append(h.q, spans[i])
+	for i, q := range all {
+		if nan, ok := errors.AsType[*NaNError](q.Err); ok {
+			nan.Source = i
+			return nan
 		}
-		if m.plan.absorbsQuery(len(prompts[q.Prompt])/m.cfg.DModel, q) {
-			absorbed = len(h.pairs)
-		}
-	}
-	if len(h.pairs) == 0 {
-		return nil
-	}
-
-	mark := m.batch.Mark()
-	defer m.batch.Release(mark)
-	m.part("decoder forward")
-	target := m.host.decoderInput(h.pairs, absorbed, enc)
-	logits := m.decoderForward(&target, false)
-	m.part("loss")
-	loss, _ := m.crossEntropy(logits, target.targets)
-	losses := make([]float64, len(h.pairs))
-	if err := m.downloadLosses(loss, h.pairs, h.order, losses); err != nil {
-		return err
-	}
-	for _, at := range order {
-		n := len(queries[at].Targets)
-		replies[at].Losses = slices.Clip(losses[:n])
-		losses = losses[n:]
 	}
 	return nil
 }

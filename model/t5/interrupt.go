@@ -7,7 +7,11 @@ var ErrInterrupted = errors.New("interrupted")
 
 // checkInterrupted polls Options.Interrupted. Layer functions do not return errors, so it unwinds
 // with a panic that endInterrupted recovers. The next call resets the workspaces.
+// It is also the point at which a session's step can be preempted.
 func (m *Model) checkInterrupted() {
+	if m.yield != nil {
+		m.yield()
+	}
 	if m.plan.opt.Interrupted != nil && m.plan.opt.Interrupted() {
 		panic(ErrInterrupted)
 	}

@@ -63,7 +63,8 @@ func TestMemoryEstimates(t *testing.T) {
 					return m.Score(prompt, pairs, losses)
 				})
 				check("Evaluate", 0.4, func(p Pair) int {
-					return max(m.plan.pairElems(c, p, false), m.plan.sourceElems(c, len(p.Source), maxNew))
+					q := Query{Source: p.Source, Targets: [][]int32{p.Target}, MaxNew: maxNew}
+					return newSequence(cfg, opt, prompt, q).elems(cfg)
 				}, func() error {
 					_, err := m.Evaluate(prompt, pairs, maxNew, losses)
 					return err

@@ -32,7 +32,11 @@ import (
 )
 
 // Pair is one example: token ids of the source and of the target, both ending with </s>.
-type Pair struct{ Source, Target []int32 }
+type Pair struct {
+	Source, Target []int32
+	// Choices, if set, holds the only outputs that Evaluate considers. Each ends with </s>.
+	Choices [][]int32
+}
 
 // Model is a T5 loaded into an engine. It reuses memory across calls and is not safe for concurrent
 // use.
@@ -40,9 +44,8 @@ type Model struct {
 	cfg Config
 	eng engine.Engine
 
-	ops  sublayers
+	passState
 	plan planner
-	host batchBuilder
 	lora loraState
 
 	embed       engine.Table
@@ -53,16 +56,35 @@ type Model struct {
 	decoderNorm rmsNorm
 	head        projection
 
+	grads engine.Workspace // gradients of the residual streams
+	cache engine.Workspace // the session of Infer and Evaluate
+
+	savedEncoder []encoderSaved
+	savedDecoder []decoderSaved
+}
+
+// passState holds the buffers of a forward pass. A Session swaps it out to preempt the pass.
+type passState struct {
+	ops      sublayers
+	host     batchBuilder
+	promptIn promptInput
+	yield    func() // see Session.Step
+
 	// Each workspace holds tensors with the same lifetime.
 	call   engine.Workspace    // the prompt and its gradients, kept across passes
 	batch  engine.Workspace    // inputs, indexes and encoder output of one pass
 	layers [2]engine.Workspace // see layerSpace
-	grads  engine.Workspace    // gradients of the residual streams
-	cache  engine.Workspace    // KV caches for decoding
+}
 
-	promptIn     promptInput
-	savedEncoder []encoderSaved
-	savedDecoder []decoderSaved
+func newPassState(m *Model) passState {
+	eng, batch := m.eng, m.eng.NewWorkspace()
+	return passState{
+		ops:    sublayers{cfg: m.cfg, eng: eng, tmp: eng.NewWorkspace(), pending: eng.NewWorkspace()},
+		host:   batchBuilder{cfg: m.cfg, plan: &m.plan, batch: batch},
+		call:   eng.NewWorkspace(),
+		batch:  batch,
+		layers: [2]engine.Workspace{eng.NewWorkspace(), eng.NewWorkspace()},
+	}
 }
 
 // Options configures a Model. The zero value enables all optimizations and sets no memory limit.
@@ -93,16 +115,12 @@ func New(eng engine.Engine, cfg Config, w Weights, opt Options) (*Model, error) 
 		cfg:          cfg,
 		eng:          eng,
 		plan:         planner{cfg: cfg, opt: opt},
-		ops:          sublayers{cfg: cfg, eng: eng, tmp: eng.NewWorkspace(), pending: eng.NewWorkspace()},
-		call:         eng.NewWorkspace(),
-		batch:        eng.NewWorkspace(),
-		layers:       [2]engine.Workspace{eng.NewWorkspace(), eng.NewWorkspace()},
 		cache:        eng.NewWorkspace(),
 		grads:        eng.NewWorkspace(),
 		savedEncoder: make([]encoderSaved, cfg.NumLayers),
 		savedDecoder: make([]decoderSaved, cfg.NumDecoderLayers),
 	}
-	m.host = batchBuilder{cfg: cfg, plan: &m.plan, batch: m.batch}
+	m.passState = newPassState(m)
 	l := &loader{eng: eng, cfg: cfg, opt: opt, w: w}
 	m.embed, m.head = l.embedding()
 	for i := range cfg.NumLayers {

@@ -52,7 +52,7 @@ func openGolden(t *testing.T, version string) golden {
 	}
 	readJSON(t, filepath.Join(g.dir, "batch.json"), &batch)
 	for _, p := range batch.Pairs {
-		g.pairs = append(g.pairs, Pair(p))
+		g.pairs = append(g.pairs, Pair{Source: p.Source, Target: p.Target})
 	}
 	g.maxNew = batch.Max
 	readJSON(t, filepath.Join(g.dir, "expected.json"), &g.want)

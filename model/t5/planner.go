@@ -54,16 +54,18 @@ func (pl *planner) microBatchesAtOnce(c int) int {
 	return max(1, pl.opt.MaxElems/4/(c*(pl.cfg.DModel+3*pl.cfg.inner())))
 }
 
-// sourceElems is pairElems for a source in Generate with maxNew new tokens.
-func (pl *planner) sourceElems(c, source, maxNew int) int {
-	cfg := pl.cfg
-	rows := c + source
-	encoder := 2 * (2*cfg.DModel + 4*cfg.inner() + cfg.NumHeads + 2 + cfg.savedHidden())
-	caches := maxNew * cfg.NumDecoderLayers * 2 * cfg.inner()
-	if maxNew > pl.absorbSteps() {
-		caches += rows * cfg.NumDecoderLayers * 2 * cfg.inner()
+// decodingElems estimates the activation elements of one decoding step of a query.
+func (pl *planner) decodingElems(q Query) int {
+	perBeam := pl.pairElems(0, Pair{Target: make([]int32, 1)}, false) + 6*pl.cfg.NumHeads*pl.cfg.DModel
+	if q.Search != nil { // Add the logits in float64 and a copy of one layer's KV cache.
+		perBeam += 2*pl.cfg.VocabSize + q.MaxNew*2*pl.cfg.inner()
 	}
-	return rows*(encoder+pl.scratchElems()) + caches + cfg.VocabSize + pl.scratchElems() + 4*cfg.NumHeads*cfg.DModel
+	return q.beams() * perBeam
+}
+
+// cacheElems returns the size of a session's caches with the given row counts.
+func (c Config) cacheElems(encRows, kvRows int) int {
+	return encRows*c.DModel + kvRows*c.NumDecoderLayers*2*c.inner()
 }
 
 // scratchElems estimates the elements per row other than saved activations: embeddings, the final
@@ -112,39 +114,6 @@ func (pl *planner) passEnd(lo, n int, size func(i int) int) int {
 	}
 	pl.largestPass = max(pl.largestPass, hi-lo)
 	return hi
-}
-
-// absorbsQuery reports whether a query's targets use absorption. The longest target decides for
-// all.
-func (pl *planner) absorbsQuery(c int, q Query) bool {
-	longest := 0
-	for _, t := range q.Targets {
-		longest = max(longest, len(t))
-	}
-	return longest > 0 && pl.absorbs(c+len(q.Source), longest)
-}
-
-// arrangeQueries returns the execution order of queries, with absorbed queries first.
-func (pl *planner) arrangeQueries(prompts [][]float32, queries []Query) []int {
-	var absorbed, others []int
-	for i, q := range queries {
-		if pl.absorbsQuery(len(prompts[q.Prompt])/pl.cfg.DModel, q) {
-			absorbed = append(absorbed, i)
-		} else {
-			others = append(others, i)
-		}
-	}
-	return append(absorbed, others...)
-}
-
-// queryElems is like pairElems for a query.
-func (pl *planner) queryElems(c int, q Query) int {
-	alone := pl.pairElems(c, Pair{Source: q.Source}, false)
-	scored := alone
-	for _, t := range q.Targets {
-		scored += pl.pairElems(c, Pair{Source: q.Source, Target: t}, false) - alone
-	}
-	return max(scored, q.beams()*pl.sourceElems(c, len(q.Source), q.MaxNew))
 }
 
 // absorbs reports whether absorption needs fewer FLOPs for the given source and target lengths. The

@@ -6,8 +6,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-
-	"github.com/dptune/dpt/model/engine"
 )
 
 // Search configures decoding like Transformers' GenerationConfig. A nil Search selects greedy
@@ -73,119 +71,30 @@ type hypothesis struct {
 // searchState is the beam search or sampling state of one query.
 type searchState struct {
 	*Search
-	place    int // query index
 	limit    int // maximum output length
-	first    int // decoding row of the first beam
 	running  []hypothesis
 	finished []hypothesis // at most Beams finished hypotheses, best first
 	done     bool
 	random   *rand.Rand
 }
 
-// search is like decode for queries with a Search. order holds their indices and spans their rows
-// in enc.
-func (m *Model) search(enc engine.Tensor, spans []engine.Span, queries []Query, order []int, replies []Reply) error {
-	m.part("decoding")
-	var all []*searchState
-	var rows []engine.Span
-	maxNew := 0
-	for i, at := range order {
-		q := queries[at]
-		s := &searchState{
-			Search: q.Search, place: at, limit: q.MaxNew, first: len(rows), running: make([]hypothesis, 1),
-		}
-		if s.Sample {
-			s.random = rand.New(rand.NewPCG(s.Seed, 0))
-		}
-		all = append(all, s)
-		rows = append(rows, slices.Repeat(spans[i:i+1], s.Beams)...)
-		maxNew = max(maxNew, q.MaxNew)
-	}
-	vocab := m.cfg.VocabSize
-	d := m.newDecoding(enc, rows, maxNew)
-	var logits []float64
-	for ; ; d.step++ {
-		d.active = d.active[:0]
-		for _, s := range all {
-			for i := range s.running {
-				if !s.done {
-					d.active = append(d.active, s.first+i)
-				}
-			}
-		}
-		if len(d.active) == 0 {
-			break
-		}
-		logits = slices.Grow(logits[:0], len(d.active)*vocab)[:len(d.active)*vocab]
-		err := d.forward(func(t engine.Tensor) error { return m.eng.Download(logits, t) })
-		if err != nil {
-			return err
-		}
-		var from, to []int32
-		rest := logits
-		for _, s := range all {
-			if s.done {
-				continue
-			}
-			n := len(s.running) * vocab
-			parents, err := s.extend(m.cfg, rest[:n])
-			if err != nil {
-				return err
-			}
-			rest = rest[n:]
-			for i, parent := range parents {
-				d.last[s.first+i] = s.running[i].ids[d.step]
-				for at := 0; parent != i && at <= d.step; at++ {
-					from = append(from, int32((s.first+parent)*maxNew+at))
-					to = append(to, int32((s.first+i)*maxNew+at))
-				}
-			}
-		}
-		d.moveCaches(from, to)
-	}
-	for _, s := range all {
-		replies[s.place].Output = s.finished[0].ids
-	}
-	return nil
-}
-
-// moveCaches reorders rows of the KV cache. Source and destination rows may overlap.
-func (d *decoding) moveCaches(from, to []int32) {
-	m := d.model
-	if len(from) == 0 {
-		return
-	}
-	mark := m.batch.Mark()
-	defer m.batch.Release(mark)
-	source, place := m.batch.Index(from), m.batch.Index(to)
-	for _, cache := range d.self {
-		m.ops.tmp.Reset()
-		moved := m.ops.tmp.Tensor(engine.Narrow, len(from), cache.Cols())
-		m.eng.GatherRows(moved, cache, source)
-		m.eng.ScatterRows(cache, moved, place)
-	}
-}
-
 // extend appends a token to each running sequence and returns the parent of each new sequence.
-func (s *searchState) extend(cfg Config, logits []float64) (parents []int, err error) {
-	if slices.ContainsFunc(logits, math.IsNaN) {
-		return nil, &NaNError{Source: s.place, Token: len(s.running[0].ids)}
-	}
+// It calls poll before each beam.
+func (s *searchState) extend(cfg Config, logits []float64, poll func()) (parents []int) {
 	if s.Sample {
-		if s.sample(cfg, logits); s.done {
-			return nil, nil
-		}
-		return []int{0}, nil
+		s.sample(cfg, logits)
+		return []int{0}
 	}
 	vocab := cfg.VocabSize
 	for i := range s.running {
+		poll()
 		row := logits[i*vocab : (i+1)*vocab]
 		logSoftmax(row)
 		for j := range row {
 			row[j] += s.running[i].score
 		}
 	}
-	return s.extendBeams(cfg, logits), nil
+	return s.extendBeams(cfg, logits)
 }
 
 // sample appends a randomly sampled token to the single sequence.

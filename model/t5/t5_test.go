@@ -168,7 +168,7 @@ func TestGenerateFollowsLogits(t *testing.T) {
 			if len(ids) < maxNew {
 				target = append(target, cfg.EOSTokenIDs[0])
 			}
-			logits, err := m.Logits(prompt, []Pair{{sources[i], target}})
+			logits, err := m.Logits(prompt, []Pair{{Source: sources[i], Target: target}})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -13,6 +13,11 @@ func (c Config) check(prompt []float32, pairs []Pair, noTarget bool) error {
 		if err := c.checkIDs("source", p.Source); err != nil {
 			return fmt.Errorf("pair %d: %w", i, err)
 		}
+		for _, choice := range p.Choices {
+			if err := c.checkIDs("choice", choice); err != nil {
+				return fmt.Errorf("pair %d: %w", i, err)
+			}
+		}
 		if noTarget && len(p.Target) == 0 {
 			continue
 		}
@@ -74,22 +79,27 @@ func (c Config) checkQueries(prompts [][]float32, queries []Query) error {
 		if q.Prompt < 0 || q.Prompt >= len(prompts) {
 			return fmt.Errorf("query %d: prompt %d, want one of %d", i, q.Prompt, len(prompts))
 		}
-		if q.MaxNew < 0 {
-			return fmt.Errorf("query %d: %d new tokens, want 0 or more", i, q.MaxNew)
-		}
-		if err := cmp.Or(c.checkIDs("source", q.Source), q.Head.CheckDim(c.DModel)); err != nil {
+		if err := c.checkQuery(q); err != nil {
 			return fmt.Errorf("query %d: %w", i, err)
 		}
-		if q.Search != nil {
-			if err := q.Search.Check(); err != nil {
-				return fmt.Errorf("query %d: %w", i, err)
-			}
+	}
+	return nil
+}
+
+func (c Config) checkQuery(q Query) error {
+	if q.MaxNew < 0 {
+		return fmt.Errorf("%d new tokens, want 0 or more", q.MaxNew)
+	}
+	if err := cmp.Or(c.checkIDs("source", q.Source), q.Head.CheckDim(c.DModel)); err != nil {
+		return err
+	}
+	for i, t := range q.Targets {
+		if err := c.checkIDs("target", t); err != nil {
+			return fmt.Errorf("target %d: %w", i, err)
 		}
-		for j, t := range q.Targets {
-			if err := c.checkIDs("target", t); err != nil {
-				return fmt.Errorf("query %d: target %d: %w", i, j, err)
-			}
-		}
+	}
+	if q.Search != nil {
+		return q.Search.Check()
 	}
 	return nil
 }

@@ -155,7 +155,7 @@ func measureEvaluation(
 		from := at * chunk
 		to := min(from+chunk, j.Eval.Len())
 		start := time.Now()
-		_, _, err := b.AdapterEvaluate(w, pairsOf(j.Eval.Examples(from, to)), j.Eval.MaxNewTokens())
+		_, _, err := b.AdapterEvaluate(w, pairsOf(j.Eval.Examples(from, to)), j.Spec.MaxTargetLength)
 		if err != nil {
 			return 0, fmt.Errorf("evaluation: %w", err)
 		}
@@ -171,7 +171,7 @@ func shuffled(n int) []int { return rand.New(rand.NewPCG(1, 2)).Perm(n) }
 func pairsOf(examples []*coordpb.Example) []model.Pair {
 	pairs := make([]model.Pair, len(examples))
 	for i, e := range examples {
-		pairs[i] = model.Pair{Source: e.Source, Target: e.Target}
+		pairs[i] = model.Pair{Source: e.Source, Target: e.Target, Choices: e.ChoiceTokens()}
 	}
 	return pairs
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -34,7 +33,7 @@ type evalFlags struct {
 func Eval() *cli.Command {
 	f := evalFlags{split: "val"}
 	cmd := cli.NewCommand("dpt eval", "[RUN] --data PATH [--split SPLIT]",
-		"Decode a split greedily and print one JSON object per task with its metrics, in percent, and the mean "+
+		"Predict a split and print one JSON object per task with its metrics, in percent, and the mean "+
 			"token loss. Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or "+
 			"--submission.")
 	cmd.Short = "Evaluate a prompt on a dataset split"
@@ -220,27 +219,20 @@ func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err err
 
 // reportLine encodes the metrics, loss and split details as one JSON object.
 func reportLine(result pipeline.Evaluation, split *dataset.Split, report *dataset.Report) ([]byte, error) {
-	loss, invalid := result.Loss, 0
-	if labels := split.Task.Labels(split.Template); len(labels) > 0 && !split.Task.MultiLabel() {
-		for _, output := range result.Outputs {
-			if !slices.Contains(labels, strings.TrimSpace(output)) {
-				invalid++
-			}
-		}
-	}
+	loss := result.Loss
 	values, err := json.Marshal(result.Metrics)
 	if err != nil {
 		return nil, err
 	}
 	about, err := json.Marshal(struct {
-		Loss     float64 `json:"loss"`
-		Task     string  `json:"task"`
-		Split    string  `json:"split"`
-		Template string  `json:"template"`
-		Examples int     `json:"examples"`
-		Invalid  int     `json:"invalid_labels,omitempty"` // outputs that match no label
+		Loss      float64 `json:"loss"`
+		Task      string  `json:"task"`
+		Split     string  `json:"split"`
+		Template  string  `json:"template"`
+		Examples  int     `json:"examples"`
+		Truncated int     `json:"truncated,omitempty"`
 		*dataset.Report
-	}{loss, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), invalid, report})
+	}{loss, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), result.Truncated, report})
 	if err != nil { // JSON has no NaN
 		return nil, fmt.Errorf("loss %v, want a finite number", loss)
 	}

@@ -30,9 +30,10 @@ func TestRunDirectory(t *testing.T) {
 			t.Errorf("got %s by default and %s with length %s, want a default of 8", got, other, length)
 		}
 	}
-	got = cmdtest.MustRun(t, nil, "eval", run, "--data", cmdtest.WriteFile(t, run, "rows.csv", table))
-	if !strings.Contains(got, `"examples":1,"invalid_labels":1`) {
-		t.Errorf("got %s, want one example, whose output is too short to be a label", got)
+	rows := cmdtest.WriteFile(t, run, "rows.csv", "text,label\nwhere,late\nwhere,early\n")
+	got = cmdtest.MustRun(t, nil, "eval", run, "--data", rows)
+	if !strings.Contains(got, `"accuracy":50,`) || !strings.Contains(got, `"examples":2,"truncated":2`) {
+		t.Errorf("got %s, want the same valid label for two truncated rows", got)
 	}
 	got = cmdtest.MustRun(t, strings.NewReader(table), "predict", run, "--format", "csv")
 	if !strings.HasPrefix(got, "text,label,predicted_label,probability\n") {

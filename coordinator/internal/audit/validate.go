@@ -43,7 +43,7 @@ func CheckOutputs(j *job.Job, examples []*coordpb.Example, outputs []*coordpb.Ou
 		target := int64(len(examples[i].Target))
 		limit := float64(max(1, target)) * math.MaxFloat32 // The bound keeps the total loss finite.
 		switch {
-		case len(o.Tokens) > j.Spec.MaxTargetLength:
+		case len(o.Tokens) > j.Spec.MaxTargetLength && coordpb.ChoiceIndex(examples[i].Choices, o.Tokens) < 0:
 			return fmt.Errorf("an output of %d tokens, want at most %d", len(o.Tokens), j.Spec.MaxTargetLength)
 		case o.LossTokens != target:
 			return fmt.Errorf("a loss over %d tokens, want %d", o.LossTokens, target)

@@ -191,7 +191,7 @@ func (e *evaluation) sendChunk(w *tracker.Worker, chunk int) {
 		Generation:   uint64(e.run.gen.number),
 		Step:         int64(e.step),
 		Chunk:        int32(chunk),
-		MaxNewTokens: int32(e.set.MaxNewTokens()),
+		MaxNewTokens: int32(e.run.job.Spec.MaxTargetLength),
 		Untuned:      e.untuned,
 		Examples:     e.set.Examples(from, to),
 	}))
@@ -245,7 +245,7 @@ func (e *evaluation) proposeEvaluation() {
 	var loss float64
 	var tokens int64
 	for i, o := range e.outputs {
-		texts[i] = e.set.Decode(o.Tokens)
+		texts[i] = e.set.Decode(i, o.Tokens)
 		loss += o.LossSum
 		tokens += o.LossTokens
 	}
