@@ -236,6 +236,13 @@ func (r *recorder) open(s jobState) (err error) {
 		r.opts.Logger.Info("resuming job from its committed step",
 			"step", s.step, "of", s.total, "state_dir", r.opts.StateDir)
 	}
+	// The spec covers the data and the tokenizer, but not how a build formats and truncates examples.
+	const checkedSteps = 4
+	differs := func(rec fsm.StepRecord) bool { return r.job.Plan(rec.Step).Digest != rec.BatchDigest }
+	if slices.ContainsFunc(s.recent[max(0, len(s.recent)-checkedSteps):], differs) {
+		r.opts.Logger.Warn("this build prepares batches differently; for the result of an uninterrupted run, " +
+			"finish the job with the build that started it")
+	}
 	if r.opts.OnStart != nil {
 		r.opts.OnStart(r.job.Spec, s.step)
 	}
