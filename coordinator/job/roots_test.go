@@ -78,7 +78,7 @@ func loadThrough(t *testing.T, c *Cache, s Settings) (*Job, error) {
 	return c.Load(t.Context(), "id", "name", request)
 }
 
-// Each input is replaced by a link after the early check. The load fails only if it leaves the root.
+// Each input is replaced by a link after the early check. Only links out of the root fail.
 func TestLoadIsConfined(t *testing.T) {
 	for _, name := range []string{
 		"model", "model/config.json", "model/model.safetensors", "tokenizer", "train.jsonl", "init.safetensors",

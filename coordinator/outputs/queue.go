@@ -17,6 +17,9 @@ import (
 // loadGrace is how long a slow load may delay the outputs of other jobs.
 const loadGrace = 30 * time.Second
 
+// unavailableRetry is how often an idle recorder retries ended jobs whose files were unavailable.
+const unavailableRetry = 30 * time.Second
+
 // errPostponed cancels a load that has exceeded loadGrace.
 var errPostponed = errors.New("its files are still loading and another job is waiting")
 
@@ -64,6 +67,8 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 	if err := awaitReplay(ctx, o.Node, changes); err != nil {
 		return err
 	}
+	var unavailable []string // These skipped jobs are tried again when retry fires.
+	var retry <-chan time.Time
 	for {
 		q, err := nextToRecord(o, done)
 		if err != nil {
@@ -72,6 +77,12 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 		if q.ID == "" {
 			select {
 			case <-changes:
+				continue
+			case <-retry:
+				for _, id := range unavailable {
+					delete(done.skipped, id)
+				}
+				unavailable = nil
 				continue
 			case <-ctx.Done():
 				return context.Cause(ctx)
@@ -107,6 +118,9 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 			o.Logger.Error("job not recorded on this replica; other replicas may have its outputs",
 				"job", q.Name, "reason", err)
 			done.skipped[q.ID] = true // It is retried after a restart.
+			if job.IsUnavailable(err) {
+				unavailable, retry = append(unavailable, q.ID), time.After(unavailableRetry)
+			}
 			o.Settled.Add(q.ID)
 			continue
 		}

@@ -94,8 +94,8 @@ func Reason(err error) string {
 	return desc
 }
 
-// IsUnreachable reports whether a gRPC call failed because its server could not be resolved, did not
-// accept the connection or did not respond.
+// IsUnreachable reports whether a gRPC call failed because its server could not be resolved, did
+// not accept the connection or did not respond.
 func IsUnreachable(err error) bool {
 	_, unresolved := errors.AsType[*ResolveError](err)
 	return unresolved || strings.Contains(err.Error(), "Error while dialing") ||

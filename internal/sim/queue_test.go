@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/dptune/dpt/coordinator/outputs"
 )
 
 // TestCallsAsJobStarts has users cancel and overtake the first job at each moment around its start.
@@ -43,5 +45,20 @@ func TestFlawOnOneReplica(t *testing.T) {
 				t.Errorf("files %s on %s: %d jobs have finished, want the two others", kind, host, len(rep.References))
 			}
 		}
+	}
+}
+
+// A coordinator crashes after a job has finished but before its outputs are written, and restarts
+// while the job's data is missing. The outputs must appear once the data is back.
+func TestOutputsAfterLateStorage(t *testing.T) {
+	plan := ReferencePlan(false)
+	plan.Users = [][]Call{{{Method: Submit, Job: "b"}}}
+	plan.Faults = []Fault{
+		{For: 5 * time.Second, Kind: CrashAtPoint, Host: "c1", Point: outputs.BeforePrompts, Count: 1},
+	}
+	plan.Flaws = []Flaw{{At: 4 * time.Second, For: 10 * time.Second, Kind: Missing, Host: "c1", Job: "b"}}
+	rep := runPlan(t, plan, Options{}) // Without references, every finished job must be recorded.
+	if len(rep.Violations) > 0 || len(rep.References) != 1 || rep.Took < 14*time.Second {
+		t.Errorf("%q\n%s", rep.Violations, strings.Join(rep.Trace, "\n"))
 	}
 }

@@ -65,7 +65,7 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 	return dir, c.saveRef(r, commit)
 }
 
-// unverified returns the model and tokenizer files of a snapshot that may be corrupt, or all of them.
+// unverified returns the model and tokenizer files in dir that may be corrupt, or all of them.
 func (c *Client) unverified(r Repo, dir string, all bool) []string {
 	weights, others, _ := checkpoint.ModelFiles(fsutil.DirFS(dir))
 	return slices.DeleteFunc(slices.Concat(weights, others, tokenizer.Files()), func(name string) bool {
