@@ -14,12 +14,8 @@ PROTOC_GEN_GO_GRPC := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
 # Builds and tests use the same flags so that they share the build cache.
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 
-have_onednn = [ "$$($(GO) env CGO_ENABLED)" = 1 ] && \
-  printf '%s\n' '\#include <dnnl.h>' 'int main(void) { return dnnl_version()->major < 2; }' | \
-  $$($(GO) env CC) -x c - -ldnnl -o /dev/null 2>/dev/null
-
-# TAGS holds the build tags. The oneDNN engine is included if its library is installed.
-TAGS ?= $(shell $(have_onednn) && echo onednn)
+# TAGS holds the build tags. TAGS=onednn adds oneDNN (Debian: libdnnl-dev) for bfloat16 matmuls.
+TAGS ?=
 comma := ,
 gpu_tags = $(if $(TAGS),$(TAGS)$(comma))gpu
 
@@ -94,7 +90,7 @@ test: ## Run the unit and integration tests of every package, offline.
 	cd internal/e2e/importer && $(gotest) ./...
 
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
-SUITES := test lint extended race sim-test gpu-test manifests browser-test k8s-test
+SUITES := test lint extended race sim-test onednn-test gpu-test manifests browser-test k8s-test
 
 .PHONY: test-all
 test-all: ## Run every test suite except those in SKIP.
@@ -104,8 +100,8 @@ test-all: ## Run every test suite except those in SKIP.
 	@$(if $(SKIP),echo 'Skipped suites: $(SKIP)')
 
 .PHONY: lint
-lint: cuda ## Check formatting, line lengths, import rules, vet and staticcheck.
-	. bin/cuda/env && $(GOLANGCI_LINT) run --build-tags '$(gpu_tags)'
+lint: cuda ## Check formatting, line lengths, import rules, vet and staticcheck. Needs libdnnl-dev.
+	. bin/cuda/env && $(GOLANGCI_LINT) run --build-tags gpu,onednn
 	@if git grep -nP '(*UTF8)^(?!\||.*https?://).{101}' -- '*.md' ':!*/testdata/*' || \
 	  git grep -nP '(*UTF8)^\t*// (?!.*https?://).{98}' -- '*.go' ':!*.pb.go'; then \
 	  echo 'lint: wrap the prose above at 100 columns' >&2; exit 1; fi
@@ -132,6 +128,11 @@ race: ## Run the tests of all concurrent packages under the race detector.
 .PHONY: sim-test
 sim-test: ## Run the long simulation, deterministic replay and the injected bugs.
 	DPT_TEST_ALL=1 $(gotest) -tags injectbugs ./internal/sim/...
+
+.PHONY: onednn-test
+onednn-test: ## Test the optional oneDNN backend. Needs libdnnl-dev.
+	DPT_TEST_ALL=1 $(gotest) -tags onednn ./model/engine/cpu
+	DPT_TEST_ALL=1 $(gotest) -tags onednn -run 'BF16|Numerics|MicroBatches|OddShapes|SteadyState' ./model
 
 # Outside the CUDA engine, tests that use the emulator have GPU in their names.
 gpu_packages = $(GO) list -tags gpu -test -f '{{.ImportPath}} {{.Deps}}' ./... | \

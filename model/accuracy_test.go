@@ -12,7 +12,7 @@ import (
 
 // TestGradientAccuracy checks that the prompt gradient at T5-Small's shape is within 1e-6 of
 // float64, like PyTorch's. Naive float32 summation over the vocabulary would give 4.5e-6. The
-// onednn engine comes close to the bound, depending on the vector width.
+// cpu engine comes close to the bound.
 func TestGradientAccuracy(t *testing.T) {
 	testutil.Extended(t)
 	cfg, err := t5.Shape("t5-small")
@@ -45,7 +45,7 @@ func TestGradientAccuracy(t *testing.T) {
 		switch name {
 		case "portable":
 			bound = 1e-6
-		case "onednn":
+		case "cpu":
 			bound = 1.1e-6
 		}
 		b, err := newBackbone("random", cfg, weights, Options{Engine: name})

@@ -27,7 +27,7 @@ type builtin struct {
 
 // builtins returns the compiled-in engines, fastest first.
 func builtins() []builtin {
-	return slices.Concat(gpuEngines(), onednnEngines(), []builtin{{name: "portable", dtypes: []string{f32},
+	return slices.Concat(gpuEngines(), cpuEngines(), []builtin{{name: "portable", dtypes: []string{f32},
 		open: func(o Options, _ string) (engine.Engine, error) {
 			return portable.New[float32](o.Threads), nil
 		}}})
@@ -93,7 +93,7 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 
 	if !named {
 		return nil, "", fmt.Errorf("engine %q: this build has %s%s",
-			o.Engine, strings.Join(Engines(), ", "), withoutONEDNN)
+			o.Engine, strings.Join(Engines(), ", "), withoutCPU)
 	}
 	if !fits {
 		return nil, "", fmt.Errorf("engine %s on device %s is not supported; specify only one of them",
@@ -109,7 +109,7 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 			name = auto
 		}
 		return nil, "", fmt.Errorf("dtype %s with engine %s: this build has %s%s",
-			dtype, name, strings.Join(have, ", "), withoutONEDNN)
+			dtype, name, strings.Join(have, ", "), withoutCPU)
 	}
 	return found, dtype, nil
 }
@@ -121,7 +121,7 @@ func newEngine(o Options) (_ engine.Engine, why string, _ error) {
 	if err != nil {
 		return nil, "", err
 	}
-	reason := "fastest available" + withoutONEDNN
+	reason := "fastest available" + withoutCPU
 	var failed error
 	for _, b := range found {
 		e, err := b.open(o, dtype)

@@ -34,7 +34,7 @@ func TestNumerics(t *testing.T) {
 	if other := open(t, goldenDir, 2).Numerics(); other != first {
 		t.Errorf("numerics %q with 1 thread, %q with 2", first, other)
 	}
-	if !slices.Contains(Engines(), "onednn") {
+	if !slices.Contains(Engines(), "cpu") {
 		return
 	}
 	half, err := Open(goldenDir, Options{DType: "bf16"})

@@ -1,5 +1,5 @@
 // Package meter profiles an engine by wrapping it and recording the time and FLOPs of each op. GPU
-// ops are asynchronous, so their times are accurate only with [Engine.Wait].
+// ops are asynchronous, so their times are accurate only with [Profile.Wait].
 package meter
 
 import (
@@ -13,6 +13,7 @@ type Kind string
 
 const (
 	Linear    Kind = "linear"    // matmuls with weights
+	Sparse    Kind = "sparse"    // matmuls next to a ReLU, on an engine that can skip its zeros
 	Attention Kind = "attention" // scores, softmax and weighted sums, forward and backward
 	Other     Kind = "other"     // norms, activations, losses, copies
 )
@@ -30,6 +31,11 @@ type Entry struct {
 // Engine is a profiling wrapper around an engine. It does not change results.
 type Engine struct {
 	engine.Engine
+	*Profile
+}
+
+// Profile accumulates the measurements of an Engine.
+type Profile struct {
 	device  engine.Accelerator // nil on a CPU
 	wait    bool
 	failed  error // deferred error from Synchronize
@@ -39,6 +45,9 @@ type Engine struct {
 	shapes  map[shape]*matmul
 	live    int
 	peak    int
+
+	sparse    Kind          // the kind of matmuls next to a ReLU
+	rectified engine.Tensor // the latest result of a ReLU
 
 	// Handles are opaque, so their properties are tracked here. An entry is overwritten when the
 	// engine reuses its handle.
@@ -59,27 +68,30 @@ type key struct {
 // New returns an engine that profiles e.
 func New(e engine.Engine) *Engine {
 	device, _ := e.(engine.Accelerator)
-	m := &Engine{
+	m := &Profile{
 		device:    device,
-		Engine:    e,
+		sparse:    Linear,
 		work:      make(map[engine.Segments]float64),
 		precision: make(map[engine.Tensor]engine.Precision),
 	}
+	if _, ok := e.(engine.Masker); ok {
+		m.sparse = Sparse
+	}
 	m.Reset()
-	return m
+	return &Engine{e, m}
 }
 
 // Reset clears all measurements.
-func (m *Engine) Reset() {
+func (m *Profile) Reset() {
 	m.entries, m.order, m.shapes = make(map[key]*Entry), nil, make(map[shape]*matmul)
 	m.peak = m.live
 }
 
 // Part implements engine.Observer.
-func (m *Engine) Part(name string) { m.part = name }
+func (m *Profile) Part(name string) { m.part = name }
 
 // Entries returns the measurements since the last Reset, in order of first occurrence.
-func (m *Engine) Entries() []Entry {
+func (m *Profile) Entries() []Entry {
 	out := make([]Entry, len(m.order))
 	for i, k := range m.order {
 		out[i] = *m.entries[k]
@@ -88,7 +100,7 @@ func (m *Engine) Entries() []Entry {
 }
 
 // FLOPs returns the total matmul FLOPs since the last Reset.
-func (m *Engine) FLOPs() float64 {
+func (m *Profile) FLOPs() float64 {
 	var sum float64
 	for _, k := range m.order {
 		sum += m.entries[k].FLOPs
@@ -97,17 +109,17 @@ func (m *Engine) FLOPs() float64 {
 }
 
 // PeakElems returns the peak number of live tensor elements since the last Reset.
-func (m *Engine) PeakElems() int { return m.peak }
+func (m *Profile) PeakElems() int { return m.peak }
 
 // Wait enables or disables synchronization after every op, which slows an accelerator. It reports
 // whether the engine is an accelerator; other engines are always synchronous.
-func (m *Engine) Wait(on bool) bool {
+func (m *Profile) Wait(on bool) bool {
 	m.wait = on && m.device != nil
 	return m.device != nil
 }
 
 // failure combines err with any deferred error.
-func (m *Engine) failure(err error) error {
+func (m *Profile) failure(err error) error {
 	if err == nil {
 		err = m.failed
 	}
@@ -115,7 +127,7 @@ func (m *Engine) failure(err error) error {
 	return err
 }
 
-func (m *Engine) record(kind Kind, flops float64, began time.Time) {
+func (m *Profile) record(kind Kind, flops float64, began time.Time) {
 	if m.wait {
 		if err := m.device.Synchronize(); m.failed == nil {
 			m.failed = err
@@ -148,3 +160,32 @@ type matmul struct {
 }
 
 func (s shape) flops() float64 { return 2 * float64(s.rows) * float64(s.in) * float64(s.out) }
+
+// linear records a matmul between x [rows, in] and y [rows, out] and returns its FLOPs.
+func (m *Profile) linear(x, y engine.Tensor, w engine.Linear, backward, accumulate bool) float64 {
+	s := shape{
+		rows:       x.Rows(),
+		in:         x.Cols(),
+		out:        y.Cols(),
+		backward:   backward,
+		accumulate: accumulate,
+		x:          m.precision[x],
+		y:          m.precision[y],
+	}
+	p := m.shapes[s]
+	if p == nil {
+		p = &matmul{shape: s, weight: w}
+		m.shapes[s] = p
+	}
+	p.count++
+	return s.flops()
+}
+
+// kindOf classifies a matmul by its input.
+func (m *Profile) kindOf(x engine.Tensor) Kind {
+	if x != m.rectified {
+		return Linear
+	}
+	m.rectified = nil // The engine will reuse the handle.
+	return m.sparse
+}

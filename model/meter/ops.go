@@ -78,13 +78,19 @@ func (m *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 func (m *Engine) LinearForward(y, x engine.Tensor, w engine.Linear) {
 	began := time.Now()
 	m.Engine.LinearForward(y, x, w)
-	m.record(Linear, m.linear(x, y, w, false, false), began)
+	m.record(m.kindOf(x), m.linear(x, y, w, false, false), began)
 }
 
 func (m *Engine) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
 	began := time.Now()
 	m.Engine.LinearBackward(dx, dy, w, accumulate)
-	m.record(Linear, m.linear(dx, dy, w, true, accumulate), began)
+	m.record(m.kindOf(dy), m.linear(dx, dy, w, true, accumulate), began)
+}
+
+func (m *Engine) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, needed engine.Mask) {
+	began := time.Now()
+	engine.LinearBackwardMasked(m.Engine, dx, dy, w, needed)
+	m.record(m.sparse, 2*float64(dy.Rows())*float64(w.Out()*w.In()), began)
 }
 
 func (m *Engine) AttentionForward(out, lse, q, k, v engine.Tensor, seg engine.Segments, bias engine.Bias, heads int) {
@@ -131,12 +137,14 @@ func (m *Engine) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.T
 func (m *Engine) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 	began := time.Now()
 	m.Engine.ReLUForward(y, x, positive)
+	m.rectified = y
 	m.record(Other, 0, began)
 }
 
 func (m *Engine) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
 	began := time.Now()
 	m.Engine.ReLUBackward(dx, dy, positive)
+	m.rectified = dx
 	m.record(Other, 0, began)
 }
 
@@ -181,24 +189,4 @@ func (m *Engine) Argmax(dst []int32, logits engine.Tensor) error {
 	err := m.Engine.Argmax(dst, logits)
 	m.record(Other, 0, began)
 	return m.failure(err)
-}
-
-// linear records a matmul between x [rows, in] and y [rows, out] and returns its FLOPs.
-func (m *Engine) linear(x, y engine.Tensor, w engine.Linear, backward, accumulate bool) float64 {
-	s := shape{
-		rows:       x.Rows(),
-		in:         x.Cols(),
-		out:        y.Cols(),
-		backward:   backward,
-		accumulate: accumulate,
-		x:          m.precision[x],
-		y:          m.precision[y],
-	}
-	p := m.shapes[s]
-	if p == nil {
-		p = &matmul{shape: s, weight: w}
-		m.shapes[s] = p
-	}
-	p.count++
-	return s.flops()
 }

@@ -11,17 +11,17 @@ import (
 
 var _ engine.Trainer = (*Engine)(nil)
 
-func (m *Engine) trainer() engine.Trainer { return m.Engine.(engine.Trainer) }
+func trainer(m *Engine) engine.Trainer { return m.Engine.(engine.Trainer) }
 
 func (m *Engine) LinearWeightGradient(dw, dy, x engine.Tensor) {
 	began := time.Now()
-	m.trainer().LinearWeightGradient(dw, dy, x)
+	trainer(m).LinearWeightGradient(dw, dy, x)
 	m.record(Linear, 2*float64(dy.Rows())*float64(dw.Rows())*float64(dw.Cols()), began)
 }
 
 func (m *Engine) NormWeightGradient(dg, dy, x, r engine.Tensor) {
 	began := time.Now()
-	m.trainer().NormWeightGradient(dg, dy, x, r)
+	trainer(m).NormWeightGradient(dg, dy, x, r)
 	m.record(Other, 0, began)
 }
 
@@ -32,27 +32,27 @@ func (m *Engine) AttentionBiasGradient(
 	heads int,
 ) {
 	began := time.Now()
-	m.trainer().AttentionBiasGradient(dbias, dout, out, lse, q, k, v, seg, bias, heads)
+	trainer(m).AttentionBiasGradient(dbias, dout, out, lse, q, k, v, seg, bias, heads)
 	m.record(Attention, 2*2*m.work[seg]*float64(q.Cols()), began) // scores and their gradients
 }
 
 func (m *Engine) SetLinear(w engine.Linear, weights ...[]float32) error {
-	return m.trainer().SetLinear(w, weights...)
+	return trainer(m).SetLinear(w, weights...)
 }
 
-func (m *Engine) SetTable(t engine.Table, w []float32) error { return m.trainer().SetTable(t, w) }
+func (m *Engine) SetTable(t engine.Table, w []float32) error { return trainer(m).SetTable(t, w) }
 
 func (m *Engine) SetNormWeight(g engine.NormWeight, w []float32) error {
-	return m.trainer().SetNormWeight(g, w)
+	return trainer(m).SetNormWeight(g, w)
 }
 
 func (m *Engine) SetBias(b engine.Bias, values []float32) error {
-	return m.trainer().SetBias(b, values)
+	return trainer(m).SetBias(b, values)
 }
 
 func (m *Engine) DownloadFloat32(dst []float32, src engine.Tensor) error {
 	began := time.Now()
-	err := m.trainer().DownloadFloat32(dst, src)
+	err := trainer(m).DownloadFloat32(dst, src)
 	m.record(Other, 0, began)
 	return m.failure(err)
 }

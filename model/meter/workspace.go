@@ -5,14 +5,14 @@ import "github.com/dptune/dpt/model/engine"
 // workspace tracks allocated elements and the attention work of each Segments.
 type workspace struct {
 	engine.Workspace
-	m     *Engine
+	m     *Profile
 	used  int
 	marks []int
 }
 
 // NewWorkspace implements engine.Engine.
 func (m *Engine) NewWorkspace() engine.Workspace {
-	return &workspace{Workspace: m.Engine.NewWorkspace(), m: m}
+	return &workspace{Workspace: m.Engine.NewWorkspace(), m: m.Profile}
 }
 
 func (w *workspace) set(used int) {

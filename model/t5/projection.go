@@ -63,10 +63,25 @@ func (l *sublayers) linearBackward(p engine.Precision, dy, x engine.Tensor, w pr
 // linearBackwardInto sets dx to dy·w, or adds dy·w to it if accumulate is set. If w is trainable,
 // it also accumulates the weight or LoRA gradients; otherwise the forward input x is not read.
 func (l *sublayers) linearBackwardInto(dx, dy, x engine.Tensor, w projection, accumulate bool) {
+	l.eng.LinearBackward(dx, dy, w.weight, accumulate)
+	l.trainableBackward(dx, dy, x, w)
+}
+
+// reluLinearBackward backpropagates dy through w and the ReLU that produced its input x.
+func (l *sublayers) reluLinearBackward(dy, x engine.Tensor, w projection, positive engine.Mask) engine.Tensor {
+	dx := l.tmp.Tensor(engine.Narrow, dy.Rows(), w.weight.In())
+	engine.LinearBackwardMasked(l.eng, dx, dy, w.weight, positive)
+	l.trainableBackward(dx, dy, x, w)
+	l.eng.ReLUBackward(dx, dx, positive)
+	return dx
+}
+
+// trainableBackward accumulates the gradients of w and its LoRA factors, and adds the factors'
+// contribution to dx.
+func (l *sublayers) trainableBackward(dx, dy, x engine.Tensor, w projection) {
 	if w.grad != nil {
 		l.trainer.LinearWeightGradient(w.grad, dy, x)
 	}
-	l.eng.LinearBackward(dx, dy, w.weight, accumulate)
 	for _, r := range w.lora {
 		dout := l.tmp.View(dy, 0, dy.Rows(), r.col, r.b.In())
 		dh := l.down(dout, r.b)

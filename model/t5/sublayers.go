@@ -161,9 +161,9 @@ func (l *sublayers) feedForwardForward(ws engine.Workspace, w *feedForward, s st
 // feedForwardBackward backpropagates dx through the sublayer, in place.
 func (l *sublayers) feedForwardBackward(w *feedForward, s *feedForwardSaved, dx engine.Tensor) {
 	l.tmp.Reset()
-	dact := l.linearBackward(engine.Narrow, dx, s.act, w.wo)
-	dhidden := dact
+	var dhidden engine.Tensor
 	if l.cfg.gated() {
+		dact := l.linearBackward(engine.Narrow, dx, s.act, w.wo)
 		dhidden = l.tmp.Tensor(engine.Narrow, s.hidden.Rows(), s.hidden.Cols())
 		if l.cfg.GatedSiLU {
 			l.eng.GatedSiLUBackward(dhidden, dact, s.hidden)
@@ -171,7 +171,7 @@ func (l *sublayers) feedForwardBackward(w *feedForward, s *feedForwardSaved, dx 
 			l.eng.GatedGELUBackward(dhidden, dact, s.hidden)
 		}
 	} else {
-		l.eng.ReLUBackward(dhidden, dact, s.positive)
+		dhidden = l.reluLinearBackward(dx, s.act, w.wo, s.positive)
 	}
 	dy := l.linearBackward(engine.Wide, dhidden, s.norm.y, w.wi)
 	l.normBackward(dx, dy, s.norm, w.norm)

@@ -24,7 +24,7 @@ func (f *Flags) Bind(g *cli.Group) {
 		DefaultText("a free GPU if supported, else the CPU")
 	g.Bool(&f.cpu, "cpu", "use the CPU")
 	g.String(&f.engine, "engine",
-		"use engine `NAME`: auto, portable, or onednn or cuda if built in")
+		"use engine `NAME`: auto, cpu, portable, or cuda if built in")
 	g.String(&f.dtype, "dtype", "compute matmuls in `TYPE`: f32, bf16 or auto (f32)")
 	g.Int(&f.threads, "threads", "use `N` CPU threads, or one per core if 0; does not affect results", cli.AtLeast(0))
 	g.Int(&f.memory, "max-memory", "limit activation memory to about `MIB` MiB by splitting batches; 0 means 1024 "+

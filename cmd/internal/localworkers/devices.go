@@ -22,7 +22,7 @@ func (d *Devices) Bind(g *cli.Group) {
 	g.Int(&d.gpus, "gpus", "run one local worker on each of the first `N` GPUs; requires a GPU build (make gpu)",
 		cli.Between(0, 64)).DefaultText("the CPU")
 	g.String(&d.dtype, "dtype", "compute matmuls on local workers in `TYPE`: f32, bf16 or auto (f32)")
-	g.String(&d.engine, "engine", "run local workers on engine `NAME`: auto, portable, or onednn or cuda if built in")
+	g.String(&d.engine, "engine", "run local workers on engine `NAME`: auto, cpu, portable, or cuda if built in")
 	g.Int(&d.threads, "threads", "use `N` CPU threads per local worker; does not affect results", cli.AtLeast(0)).
 		DefaultText("an equal share of the cores")
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/model/internal/enginetest"
 )
 
-// The tolerances are those of package onednn, which rounds the same operands and results.
+// The tolerances are those of package cpu, which rounds the same operands and results.
 const (
 	tolF32  enginetest.Tolerance = 1e-5
 	tolBF16 enginetest.Tolerance = 2e-2

@@ -9,10 +9,16 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
+// attentionOps implements attention.
+type attentionOps[F Float] struct {
+	*executor[F]
+	attn attentionTask[F]
+}
+
 // attentionTask runs attention for one segment and head per part. Scores exist only for blockRows
 // queries at a time; backward computes them again from q, k and lse.
 type attentionTask[F Float] struct {
-	e          *Engine[F]
+	e          *executor[F]
 	backward   bool
 	accumulate bool // add to dk and dv
 	seg        *segments
@@ -25,13 +31,15 @@ type attentionTask[F Float] struct {
 }
 
 // AttentionForward implements engine.Engine.
-func (e *Engine[F]) AttentionForward(out, lse, q, k, v engine.Tensor, seg engine.Segments, b engine.Bias, heads int) {
+func (e *attentionOps[F]) AttentionForward(
+	out, lse, q, k, v engine.Tensor, seg engine.Segments, b engine.Bias, heads int,
+) {
 	t := attentionTask[F]{q: *mat[F](q), k: *mat[F](k), v: *mat[F](v), out: *mat[F](out), lse: *mat[F](lse)}
 	e.attention("AttentionForward", t, seg, b, heads)
 }
 
 // AttentionBackward implements engine.Engine.
-func (e *Engine[F]) AttentionBackward(
+func (e *attentionOps[F]) AttentionBackward(
 	dq, dk, dv, dout, out, lse, q, k, v engine.Tensor,
 	seg engine.Segments,
 	b engine.Bias,
@@ -50,12 +58,12 @@ func (e *Engine[F]) AttentionBackward(
 }
 
 // SharedAttentionForward implements engine.Engine.
-func (e *Engine[F]) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg engine.Segments) {
+func (e *attentionOps[F]) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg engine.Segments) {
 	e.AttentionForward(out, lse, q, kv, kv, notCausal(seg), nil, 1)
 }
 
 // SharedAttentionBackward implements engine.Engine.
-func (e *Engine[F]) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.Tensor, seg engine.Segments) {
+func (e *attentionOps[F]) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.Tensor, seg engine.Segments) {
 	t := attentionTask[F]{
 		backward: true, accumulate: true,
 		q: *mat[F](q), k: *mat[F](kv), v: *mat[F](kv), out: *mat[F](out), lse: *mat[F](lse),
@@ -74,8 +82,8 @@ func notCausal(seg engine.Segments) engine.Segments {
 	return seg
 }
 
-func (e *Engine[F]) attention(op string, t attentionTask[F], seg engine.Segments, b engine.Bias, heads int) {
-	t.e, t.seg, t.heads, t.d = e, seg.(*segments), heads, t.q.cols/heads
+func (e *attentionOps[F]) attention(op string, t attentionTask[F], seg engine.Segments, b engine.Bias, heads int) {
+	t.e, t.seg, t.heads, t.d = e.executor, seg.(*segments), heads, t.q.cols/heads
 	if b != nil {
 		t.bias = b.(*bias[F])
 		if t.bias.heads != heads {

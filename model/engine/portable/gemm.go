@@ -5,7 +5,16 @@ import (
 
 	"gonum.org/v1/gonum/blas"
 	"gonum.org/v1/gonum/blas/gonum"
+
+	"github.com/dptune/dpt/model/engine"
 )
+
+// linearOps implements the linear layers.
+type linearOps[F Float] struct {
+	*executor[F]
+	gemm  gemmTask[F]
+	heads headsTask[F]
+}
 
 // Gonum multiplies serially, without allocation and in a fixed order, if the result is at most
 // 64×192. Within that limit, these block sizes were the fastest at T5-Small's shapes (about 19
@@ -67,7 +76,7 @@ func gemm[F Float](ta, tb blas.Transpose, m, n, k int, a []F, lda int, b []F, ld
 
 // gemmTask computes C = A·op(B), or C += A·op(B), for any size, in blocks that run in parallel.
 type gemmTask[F Float] struct {
-	e          *Engine[F]
+	e          *executor[F]
 	tb         blas.Transpose
 	m, n, k    int
 	a, b, c    matrix[F]
@@ -141,15 +150,39 @@ func addTo[F Float](y, x []F) {
 
 // multiply runs t on the engine's workers, or on the calling goroutine if it is too small to be
 // worth waking them.
-func (e *Engine[F]) multiply(t gemmTask[F]) {
+func (e *linearOps[F]) multiply(t gemmTask[F]) {
 	if t.m == 0 || t.n == 0 {
 		return
 	}
 	e.gemm = t
-	e.gemm.e = e
+	e.gemm.e = e.executor
 	cols := t.cols()
 	e.gemm.colBlocks = (t.n + cols - 1) / cols
 	parts := (t.m + blockRows - 1) / blockRows * e.gemm.colBlocks
 	e.run(parts, 2*t.m*t.n*t.k, &e.gemm)
 	e.gemm = gemmTask[F]{}
+}
+
+// LinearForward implements engine.Engine.
+func (e *linearOps[F]) LinearForward(y, x engine.Tensor, w engine.Linear) {
+	l, ym, xm := w.(*linear[F]), mat[F](y), mat[F](x)
+	check("LinearForward", "x", xm, xm.rows, l.in)
+	check("LinearForward", "y", ym, xm.rows, l.out)
+	tb := blas.Trans
+	if l.transposed {
+		tb = blas.NoTrans
+	}
+	e.multiply(gemmTask[F]{tb: tb, m: xm.rows, n: l.out, k: l.in, a: *xm, b: l.w, c: *ym})
+}
+
+// LinearBackward implements engine.Engine.
+func (e *linearOps[F]) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
+	l, dxm, dym := w.(*linear[F]), mat[F](dx), mat[F](dy)
+	check("LinearBackward", "dy", dym, dym.rows, l.out)
+	check("LinearBackward", "dx", dxm, dym.rows, l.in)
+	tb := blas.NoTrans
+	if l.transposed {
+		tb = blas.Trans
+	}
+	e.multiply(gemmTask[F]{tb: tb, m: dym.rows, n: l.in, k: l.out, a: *dym, b: l.w, c: *dxm, accumulate: accumulate})
 }

@@ -19,7 +19,7 @@ func (w *heads[F]) Dim() int   { return w.d }
 func (w *heads[F]) In() int    { return w.w.cols }
 
 // NewHeads copies w.
-func (e *Engine[F]) NewHeads(n, in int, w []float32) (engine.Heads, error) {
+func (e *weightStore[F]) NewHeads(n, in int, w []float32) (engine.Heads, error) {
 	if n <= 0 || in <= 0 || len(w)%(n*in) != 0 {
 		return nil, fmt.Errorf("heads: weight has %d elements, want a multiple of %d heads of %d columns",
 			len(w), n, in)
@@ -38,16 +38,16 @@ type headsTask[F Float] struct {
 }
 
 // ExpandHeads implements engine.Engine.
-func (e *Engine[F]) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
+func (e *linearOps[F]) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
 	e.perHead("ExpandHeads", headsTask[F]{expand: true, w: w.(*heads[F]), wide: *mat[F](y), narrow: *mat[F](x)})
 }
 
 // ContractHeads implements engine.Engine.
-func (e *Engine[F]) ContractHeads(y, x engine.Tensor, w engine.Heads) {
+func (e *linearOps[F]) ContractHeads(y, x engine.Tensor, w engine.Heads) {
 	e.perHead("ContractHeads", headsTask[F]{w: w.(*heads[F]), wide: *mat[F](x), narrow: *mat[F](y)})
 }
 
-func (e *Engine[F]) perHead(op string, t headsTask[F]) {
+func (e *linearOps[F]) perHead(op string, t headsTask[F]) {
 	n := t.narrow.rows
 	check(op, "the concatenated-heads tensor", &t.narrow, n, t.w.heads*t.w.d)
 	check(op, "the row-per-head tensor", &t.wide, n*t.w.heads, t.w.w.cols)

@@ -6,8 +6,14 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
+// moveOps implements the ops that copy, fill and index tensors.
+type moveOps[F Float] struct {
+	*executor[F]
+	embed embedBackwardTask[F]
+}
+
 // Upload implements engine.Engine.
-func (e *Engine[F]) Upload(dst engine.Tensor, src []float32) {
+func (e *moveOps[F]) Upload(dst engine.Tensor, src []float32) {
 	m := mat[F](dst)
 	if len(src) != m.rows*m.cols {
 		panic(fmt.Sprintf("portable: Upload: %d elements into %d×%d", len(src), m.rows, m.cols))
@@ -16,7 +22,7 @@ func (e *Engine[F]) Upload(dst engine.Tensor, src []float32) {
 }
 
 // Download implements engine.Engine.
-func (e *Engine[F]) Download(dst []float64, src engine.Tensor) error {
+func (e *moveOps[F]) Download(dst []float64, src engine.Tensor) error {
 	download(mat[F](src), "Download", dst)
 	return nil
 }
@@ -34,19 +40,19 @@ func download[F Float, T float32 | float64](m *matrix[F], op string, dst []T) {
 }
 
 // Zero implements engine.Engine.
-func (e *Engine[F]) Zero(t engine.Tensor) {
+func (e *moveOps[F]) Zero(t engine.Tensor) {
 	m := mat[F](t)
 	e.each(m.rows, m.cols/4, rowsTask[F]{op: opZero, y: *m})
 }
 
 // Scale implements engine.Engine.
-func (e *Engine[F]) Scale(t engine.Tensor, s float64) {
+func (e *moveOps[F]) Scale(t engine.Tensor, s float64) {
 	m := mat[F](t)
 	e.each(m.rows, m.cols, rowsTask[F]{op: opScale, y: *m, s: F(s)})
 }
 
 // GatherRows implements engine.Engine.
-func (e *Engine[F]) GatherRows(dst, src engine.Tensor, rows engine.Index) {
+func (e *moveOps[F]) GatherRows(dst, src engine.Tensor, rows engine.Index) {
 	t := rowsTask[F]{op: opGather, y: *mat[F](dst), x: *mat[F](src), ids: rows.(*index).ids}
 	check("GatherRows", "dst", &t.y, len(t.ids), t.x.cols)
 	checkIndex("GatherRows", t.ids, t.y.rows, t.x.rows)
@@ -54,7 +60,7 @@ func (e *Engine[F]) GatherRows(dst, src engine.Tensor, rows engine.Index) {
 }
 
 // ScatterRows implements engine.Engine.
-func (e *Engine[F]) ScatterRows(dst, src engine.Tensor, rows engine.Index) {
+func (e *moveOps[F]) ScatterRows(dst, src engine.Tensor, rows engine.Index) {
 	t := rowsTask[F]{op: opScatter, y: *mat[F](dst), x: *mat[F](src), ids: rows.(*index).ids}
 	check("ScatterRows", "src", &t.x, len(t.ids), t.y.cols)
 	checkIndex("ScatterRows", t.ids, t.x.rows, t.y.rows)
@@ -62,7 +68,7 @@ func (e *Engine[F]) ScatterRows(dst, src engine.Tensor, rows engine.Index) {
 }
 
 // EmbedForward implements engine.Engine.
-func (e *Engine[F]) EmbedForward(dst engine.Tensor, tbl engine.Table, prompt engine.Tensor, ids engine.Index) {
+func (e *moveOps[F]) EmbedForward(dst engine.Tensor, tbl engine.Table, prompt engine.Tensor, ids engine.Index) {
 	t := rowsTask[F]{op: opEmbed, y: *mat[F](dst), x: tbl.(*table[F]).w, ids: ids.(*index).ids}
 	if prompt != nil {
 		t.x2 = *mat[F](prompt)
@@ -100,7 +106,7 @@ type embedBackwardTask[F Float] struct {
 const embedCols = 64
 
 // EmbedBackward implements engine.Engine.
-func (e *Engine[F]) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
+func (e *moveOps[F]) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
 	t := embedBackwardTask[F]{dprompt: *mat[F](dprompt), dx: *mat[F](dx), ids: ids.(*index).ids}
 	check("EmbedBackward", "dx", &t.dx, len(t.ids), t.dprompt.cols)
 	for i, id := range t.ids {
@@ -127,7 +133,7 @@ func (t *embedBackwardTask[F]) Do(part, _ int) {
 }
 
 // Argmax implements engine.Engine.
-func (e *Engine[F]) Argmax(dst []int32, logits engine.Tensor) error {
+func (e *moveOps[F]) Argmax(dst []int32, logits engine.Tensor) error {
 	m := mat[F](logits)
 	if len(dst) != m.rows || m.cols == 0 {
 		panic(fmt.Sprintf("portable: Argmax: %d results from %d×%d", len(dst), m.rows, m.cols))
@@ -149,4 +155,10 @@ func argmax[F Float](x []F) int32 {
 		}
 	}
 	return int32(best)
+}
+
+// DownloadFloat32 implements engine.Trainer.
+func (e *moveOps[F]) DownloadFloat32(dst []float32, src engine.Tensor) error {
+	download(mat[F](src), "DownloadFloat32", dst)
+	return nil
 }

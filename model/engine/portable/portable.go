@@ -14,24 +14,26 @@ import (
 // Float is an engine's element type.
 type Float interface{ float32 | float64 }
 
-// Engine implements engine.Engine. It stores both Narrow and Wide tensors as F.
+// Engine implements engine.Trainer by composing one component for each group of ops. It stores both
+// Narrow and Wide tensors as F.
 type Engine[F Float] struct {
-	pool    *pool.Pool
-	scratch [][]F // per worker, grown on demand
-
-	// Tasks are reused so that ops do not allocate.
-	gemm  gemmTask[F]
-	heads headsTask[F]
-	attn  attentionTask[F]
-	rows  rowsTask[F]
-	embed embedBackwardTask[F]
-
-	weight         weightGradientTask[F]
-	normWeightGrad normWeightGradientTask[F]
-	biasGrad       biasGradientTask[F]
+	*executor[F]
+	weightStore[F]
+	linearOps[F]
+	attentionOps[F]
+	rowOps[F]
+	moveOps[F]
+	gradientOps[F]
 }
 
-var _ engine.Engine = (*Engine[float32])(nil)
+var _ engine.Trainer = (*Engine[float32])(nil)
+
+// executor runs tasks on a pool of workers. Components reuse their tasks, so ops do not allocate.
+type executor[F Float] struct {
+	pool    *pool.Pool
+	scratch [][]F // per worker, grown on demand
+	rows    rowsTask[F]
+}
 
 // New returns an engine with the given number of threads; 0 or less means one per CPU that Go may
 // use.
@@ -39,7 +41,15 @@ func New[F Float](threads int) *Engine[F] {
 	if threads <= 0 {
 		threads = runtime.GOMAXPROCS(0)
 	}
-	return &Engine[F]{pool: pool.New(threads), scratch: make([][]F, threads)}
+	exec := &executor[F]{pool: pool.New(threads), scratch: make([][]F, threads)}
+	return &Engine[F]{
+		executor:     exec,
+		linearOps:    linearOps[F]{executor: exec},
+		attentionOps: attentionOps[F]{executor: exec},
+		rowOps:       rowOps[F]{executor: exec},
+		moveOps:      moveOps[F]{executor: exec},
+		gradientOps:  gradientOps[F]{executor: exec},
+	}
 }
 
 // Name returns a description such as "portable/float32/2 threads".
@@ -60,7 +70,7 @@ func (e *Engine[F]) Close() error {
 }
 
 // run executes t on the pool, or inline if the work is too small to parallelize.
-func (e *Engine[F]) run(parts, flops int, t pool.Task) {
+func (e *executor[F]) run(parts, flops int, t pool.Task) {
 	if flops >= serialFlops {
 		e.pool.Run(parts, t)
 		return
@@ -71,7 +81,7 @@ func (e *Engine[F]) run(parts, flops int, t pool.Task) {
 }
 
 // scratchFor returns n elements, contents undefined, that belong to worker until its next call.
-func (e *Engine[F]) scratchFor(worker, n int) []F {
+func (e *executor[F]) scratchFor(worker, n int) []F {
 	if cap(e.scratch[worker]) < n {
 		e.scratch[worker] = aligned[F](n + n/2)
 	}

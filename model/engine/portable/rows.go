@@ -7,6 +7,11 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
+// rowOps implements norms, activations and losses.
+type rowOps[F Float] struct {
+	*executor[F]
+}
+
 // rowOp names an op that works row by row.
 type rowOp int
 
@@ -44,7 +49,7 @@ type rowsTask[F Float] struct {
 }
 
 // each runs t over rows rows, at about cost scalar operations each.
-func (e *Engine[F]) each(rows, cost int, t rowsTask[F]) {
+func (e *executor[F]) each(rows, cost int, t rowsTask[F]) {
 	t.rows = rows
 	e.rows = t
 	e.run((rows+blockRows-1)/blockRows, rows*cost, &e.rows)
@@ -93,7 +98,7 @@ func (t *rowsTask[F]) Do(part, _ int) {
 }
 
 // NormForward implements engine.Engine.
-func (e *Engine[F]) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
+func (e *rowOps[F]) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
 	t := rowsTask[F]{
 		op: opNorm, y: *mat[F](y), r: *mat[F](r), x: *mat[F](x), normWeight: g.(*normWeight[F]).w, eps: eps,
 	}
@@ -102,7 +107,7 @@ func (e *Engine[F]) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps 
 }
 
 // AddNormForward implements engine.Engine.
-func (e *Engine[F]) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
+func (e *rowOps[F]) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
 	t := rowsTask[F]{
 		op:         opAddNorm,
 		y2:         *mat[F](sum),
@@ -147,7 +152,7 @@ func (t *rowsTask[F]) norm(i int, x []F) {
 }
 
 // NormBackward implements engine.Engine.
-func (e *Engine[F]) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
+func (e *rowOps[F]) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 	t := rowsTask[F]{
 		op:         opNormBackward,
 		y:          *mat[F](dx),
@@ -176,7 +181,7 @@ func (t *rowsTask[F]) normBackward(i int) {
 }
 
 // ReLUForward implements engine.Engine.
-func (e *Engine[F]) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
+func (e *rowOps[F]) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 	t := rowsTask[F]{op: opReLU, y: *mat[F](y), x: *mat[F](x)}
 	check("ReLUForward", "y", &t.y, t.x.rows, t.x.cols)
 	if positive != nil {
@@ -206,7 +211,7 @@ func (t *rowsTask[F]) relu(i int) {
 }
 
 // ReLUBackward implements engine.Engine.
-func (e *Engine[F]) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
+func (e *rowOps[F]) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
 	t := rowsTask[F]{op: opReLUBackward, y: *mat[F](dx), x: *mat[F](dy), mask: positive.(*mask)}
 	check("ReLUBackward", "dx", &t.y, t.x.rows, t.x.cols)
 	t.mask.check("ReLUBackward", t.x.rows, t.x.cols)
@@ -224,7 +229,7 @@ func (t *rowsTask[F]) reluBackward(i int) {
 }
 
 // GatedGELUForward implements engine.Engine.
-func (e *Engine[F]) GatedGELUForward(y, x engine.Tensor) {
+func (e *rowOps[F]) GatedGELUForward(y, x engine.Tensor) {
 	t := rowsTask[F]{op: opGatedGELU, y: *mat[F](y), x: *mat[F](x)}
 	check("GatedGELUForward", "x", &t.x, t.y.rows, 2*t.y.cols)
 	e.each(t.x.rows, 8*t.x.cols, t)
@@ -239,7 +244,7 @@ func (t *rowsTask[F]) gatedGELU(i int) {
 }
 
 // GatedGELUBackward implements engine.Engine.
-func (e *Engine[F]) GatedGELUBackward(dx, dy, x engine.Tensor) {
+func (e *rowOps[F]) GatedGELUBackward(dx, dy, x engine.Tensor) {
 	t := rowsTask[F]{op: opGatedGELUBackward, y: *mat[F](dx), x: *mat[F](dy), x2: *mat[F](x)}
 	check("GatedGELUBackward", "x", &t.x2, t.x.rows, 2*t.x.cols)
 	check("GatedGELUBackward", "dx", &t.y, t.x.rows, 2*t.x.cols)
@@ -257,7 +262,7 @@ func (t *rowsTask[F]) gatedGELUBackward(i int) {
 }
 
 // GatedSiLUForward implements engine.Engine.
-func (e *Engine[F]) GatedSiLUForward(y, x engine.Tensor) {
+func (e *rowOps[F]) GatedSiLUForward(y, x engine.Tensor) {
 	t := rowsTask[F]{op: opGatedSiLU, y: *mat[F](y), x: *mat[F](x)}
 	check("GatedSiLUForward", "x", &t.x, t.y.rows, 2*t.y.cols)
 	e.each(t.x.rows, 8*t.x.cols, t)
@@ -272,7 +277,7 @@ func (t *rowsTask[F]) gatedSiLU(i int) {
 }
 
 // GatedSiLUBackward implements engine.Engine.
-func (e *Engine[F]) GatedSiLUBackward(dx, dy, x engine.Tensor) {
+func (e *rowOps[F]) GatedSiLUBackward(dx, dy, x engine.Tensor) {
 	t := rowsTask[F]{op: opGatedSiLUBackward, y: *mat[F](dx), x: *mat[F](dy), x2: *mat[F](x)}
 	check("GatedSiLUBackward", "x", &t.x2, t.x.rows, 2*t.x.cols)
 	check("GatedSiLUBackward", "dx", &t.y, t.x.rows, 2*t.x.cols)
@@ -291,7 +296,7 @@ func (t *rowsTask[F]) gatedSiLUBackward(i int) {
 }
 
 // CrossEntropyForward implements engine.Engine.
-func (e *Engine[F]) CrossEntropyForward(loss, lse, logits engine.Tensor, targets engine.Index) {
+func (e *rowOps[F]) CrossEntropyForward(loss, lse, logits engine.Tensor, targets engine.Index) {
 	t := rowsTask[F]{
 		op:  opCrossEntropy,
 		y:   *mat[F](loss),
@@ -314,7 +319,7 @@ func (t *rowsTask[F]) crossEntropy(i int) {
 }
 
 // CrossEntropyBackward implements engine.Engine.
-func (e *Engine[F]) CrossEntropyBackward(dlogits, logits, lse engine.Tensor, targets engine.Index) {
+func (e *rowOps[F]) CrossEntropyBackward(dlogits, logits, lse engine.Tensor, targets engine.Index) {
 	t := rowsTask[F]{
 		op:  opCrossEntropyBackward,
 		y:   *mat[F](dlogits),

@@ -8,7 +8,13 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-var _ engine.Trainer = (*Engine[float32])(nil)
+// gradientOps implements the weight gradients.
+type gradientOps[F Float] struct {
+	*executor[F]
+	weight         weightGradientTask[F]
+	normWeightGrad normWeightGradientTask[F]
+	biasGrad       biasGradientTask[F]
+}
 
 // weightGradientTask adds dyᵀ·x to dw, a block of dw per part. Rows are summed in order.
 type weightGradientTask[F Float] struct {
@@ -17,7 +23,7 @@ type weightGradientTask[F Float] struct {
 }
 
 // LinearWeightGradient implements engine.Trainer.
-func (e *Engine[F]) LinearWeightGradient(dw, dy, x engine.Tensor) {
+func (e *gradientOps[F]) LinearWeightGradient(dw, dy, x engine.Tensor) {
 	t := weightGradientTask[F]{dw: *mat[F](dw), dy: *mat[F](dy), x: *mat[F](x)}
 	check("LinearWeightGradient", "dw", &t.dw, t.dy.cols, t.x.cols)
 	check("LinearWeightGradient", "x", &t.x, t.dy.rows, t.x.cols)
@@ -43,7 +49,7 @@ func (t *weightGradientTask[F]) Do(part, _ int) {
 type normWeightGradientTask[F Float] struct{ dg, dy, x, r matrix[F] }
 
 // NormWeightGradient implements engine.Trainer.
-func (e *Engine[F]) NormWeightGradient(dg, dy, x, r engine.Tensor) {
+func (e *gradientOps[F]) NormWeightGradient(dg, dy, x, r engine.Tensor) {
 	t := normWeightGradientTask[F]{dg: *mat[F](dg), dy: *mat[F](dy), x: *mat[F](x), r: *mat[F](r)}
 	check("NormWeightGradient", "dg", &t.dg, 1, t.x.cols)
 	check("NormWeightGradient", "dy", &t.dy, t.x.rows, t.x.cols)
@@ -71,14 +77,14 @@ type biasGradientTask[F Float] struct {
 }
 
 // AttentionBiasGradient implements engine.Trainer.
-func (e *Engine[F]) AttentionBiasGradient(
+func (e *gradientOps[F]) AttentionBiasGradient(
 	dbias, dout, out, lse, q, k, v engine.Tensor,
 	seg engine.Segments,
 	b engine.Bias,
 	heads int,
 ) {
 	t := biasGradientTask[F]{dbias: *mat[F](dbias), attentionTask: attentionTask[F]{
-		e: e, seg: seg.(*segments), bias: b.(*bias[F]), heads: heads,
+		e: e.executor, seg: seg.(*segments), bias: b.(*bias[F]), heads: heads,
 		q: *mat[F](q), k: *mat[F](k), v: *mat[F](v), out: *mat[F](out), lse: *mat[F](lse), dout: *mat[F](dout),
 	}}
 	t.d = t.q.cols / heads
@@ -150,36 +156,6 @@ func (t *biasGradientTask[F]) block(b queryBlock, worker int) {
 	}
 }
 
-// SetLinear implements engine.Trainer.
-func (e *Engine[F]) SetLinear(w engine.Linear, weights ...[]float32) error {
-	l := w.(*linear[F])
-	if err := engine.CheckLinear(l, weights); err != nil {
-		return err
-	}
-	l.fill(weights)
-	return nil
-}
-
-// SetTable implements engine.Trainer.
-func (e *Engine[F]) SetTable(t engine.Table, w []float32) error {
-	m := &t.(*table[F]).w
-	if len(w) != m.rows*m.cols {
-		return fmt.Errorf("table: %d new values, want %d×%d", len(w), m.rows, m.cols)
-	}
-	fill(m, w)
-	return nil
-}
-
-// SetNormWeight implements engine.Trainer.
-func (e *Engine[F]) SetNormWeight(g engine.NormWeight, w []float32) error {
-	return set("norm weight", g.(*normWeight[F]).w, w)
-}
-
-// SetBias implements engine.Trainer.
-func (e *Engine[F]) SetBias(b engine.Bias, values []float32) error {
-	return set("bias", b.(*bias[F]).values, values)
-}
-
 func set[F Float](what string, dst []F, src []float32) error {
 	if len(src) != len(dst) {
 		return fmt.Errorf("%s: %d new values, want %d", what, len(src), len(dst))
@@ -187,11 +163,5 @@ func set[F Float](what string, dst []F, src []float32) error {
 	for i, v := range src {
 		dst[i] = F(v)
 	}
-	return nil
-}
-
-// DownloadFloat32 implements engine.Trainer.
-func (e *Engine[F]) DownloadFloat32(dst []float32, src engine.Tensor) error {
-	download(mat[F](src), "DownloadFloat32", dst)
 	return nil
 }

@@ -3,10 +3,11 @@ package portable
 import (
 	"fmt"
 
-	"gonum.org/v1/gonum/blas"
-
 	"github.com/dptune/dpt/model/engine"
 )
+
+// weightStore creates and updates weights.
+type weightStore[F Float] struct{}
 
 // linear is a weight stored in one of two orientations. One direction of the layer uses dot
 // matmuls and the other uses axpy, which skips zero inputs. A weight that follows a ReLU is stored
@@ -22,7 +23,7 @@ func (l *linear[F]) Out() int { return l.out }
 func (l *linear[F]) In() int  { return l.in }
 
 // NewLinear copies the stacked weights.
-func (e *Engine[F]) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
+func (e *weightStore[F]) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
 	out := 0
 	for i, w := range spec.Weights {
 		if spec.In <= 0 || len(w)%spec.In != 0 {
@@ -63,30 +64,6 @@ func newMatrix[F Float](rows, cols int) matrix[F] {
 	return matrix[F]{rows: rows, cols: cols, ld: ld, data: aligned[F](rows * ld)}
 }
 
-// LinearForward implements engine.Engine.
-func (e *Engine[F]) LinearForward(y, x engine.Tensor, w engine.Linear) {
-	l, ym, xm := w.(*linear[F]), mat[F](y), mat[F](x)
-	check("LinearForward", "x", xm, xm.rows, l.in)
-	check("LinearForward", "y", ym, xm.rows, l.out)
-	tb := blas.Trans
-	if l.transposed {
-		tb = blas.NoTrans
-	}
-	e.multiply(gemmTask[F]{tb: tb, m: xm.rows, n: l.out, k: l.in, a: *xm, b: l.w, c: *ym})
-}
-
-// LinearBackward implements engine.Engine.
-func (e *Engine[F]) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
-	l, dxm, dym := w.(*linear[F]), mat[F](dx), mat[F](dy)
-	check("LinearBackward", "dy", dym, dym.rows, l.out)
-	check("LinearBackward", "dx", dxm, dym.rows, l.in)
-	tb := blas.NoTrans
-	if l.transposed {
-		tb = blas.Trans
-	}
-	e.multiply(gemmTask[F]{tb: tb, m: dym.rows, n: l.in, k: l.out, a: *dym, b: l.w, c: *dxm, accumulate: accumulate})
-}
-
 // table is an embedding table.
 type table[F Float] struct{ w matrix[F] }
 
@@ -94,7 +71,7 @@ func (t *table[F]) Rows() int { return t.w.rows }
 func (t *table[F]) Cols() int { return t.w.cols }
 
 // NewTable copies an embedding table.
-func (e *Engine[F]) NewTable(rows, cols int, w []float32) (engine.Table, error) {
+func (e *weightStore[F]) NewTable(rows, cols int, w []float32) (engine.Table, error) {
 	if len(w) != rows*cols {
 		return nil, fmt.Errorf("table: %d elements, want %d×%d", len(w), rows, cols)
 	}
@@ -114,7 +91,7 @@ func fill[F Float](m *matrix[F], src []float32) {
 }
 
 // TableLinear shares the table's memory.
-func (e *Engine[F]) TableLinear(t engine.Table) (engine.Linear, error) {
+func (e *weightStore[F]) TableLinear(t engine.Table) (engine.Linear, error) {
 	tb := t.(*table[F])
 	return &linear[F]{out: tb.w.rows, in: tb.w.cols, w: tb.w}, nil
 }
@@ -124,7 +101,7 @@ type normWeight[F Float] struct{ w []F }
 func (g *normWeight[F]) Len() int { return len(g.w) }
 
 // NewNormWeight copies the scale of a norm.
-func (e *Engine[F]) NewNormWeight(w []float32) (engine.NormWeight, error) {
+func (e *weightStore[F]) NewNormWeight(w []float32) (engine.NormWeight, error) {
 	g := &normWeight[F]{w: make([]F, len(w))}
 	for i, v := range w {
 		g.w[i] = F(v)
@@ -141,7 +118,7 @@ type bias[F Float] struct {
 func (b *bias[F]) Heads() int { return b.heads }
 
 // NewBias copies a bias table.
-func (e *Engine[F]) NewBias(heads, lo, hi int, values []float32) (engine.Bias, error) {
+func (e *weightStore[F]) NewBias(heads, lo, hi int, values []float32) (engine.Bias, error) {
 	if lo > 0 || hi < 0 || len(values) != heads*(hi-lo+1) {
 		return nil, fmt.Errorf("bias: %d values for %d heads and distances %d..%d, want %d",
 			len(values), heads, lo, hi, heads*(hi-lo+1))
@@ -173,4 +150,34 @@ func (b *bias[F]) add(h int, scores []F, pos int) {
 	for j := range scores[to:] {
 		scores[to+j] += v[span-1]
 	}
+}
+
+// SetLinear implements engine.Trainer.
+func (e *weightStore[F]) SetLinear(w engine.Linear, weights ...[]float32) error {
+	l := w.(*linear[F])
+	if err := engine.CheckLinear(l, weights); err != nil {
+		return err
+	}
+	l.fill(weights)
+	return nil
+}
+
+// SetTable implements engine.Trainer.
+func (e *weightStore[F]) SetTable(t engine.Table, w []float32) error {
+	m := &t.(*table[F]).w
+	if len(w) != m.rows*m.cols {
+		return fmt.Errorf("table: %d new values, want %d×%d", len(w), m.rows, m.cols)
+	}
+	fill(m, w)
+	return nil
+}
+
+// SetNormWeight implements engine.Trainer.
+func (e *weightStore[F]) SetNormWeight(g engine.NormWeight, w []float32) error {
+	return set("norm weight", g.(*normWeight[F]).w, w)
+}
+
+// SetBias implements engine.Trainer.
+func (e *weightStore[F]) SetBias(b engine.Bias, values []float32) error {
+	return set("bias", b.(*bias[F]).values, values)
 }

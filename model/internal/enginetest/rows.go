@@ -77,6 +77,17 @@ func rowOps(r *rand.Rand) []rowOp {
 				return []engine.Tensor{y, y2, x, dx, dy}
 			}
 		}},
+		{name: "LinearMasked", in: []operand{narrow(f), wide(out)}, make: func(e engine.Engine, r *rand.Rand) op {
+			w := must(e.NewLinear(engine.LinearSpec{In: f, Weights: [][]float32{random(r, out*f)}}))
+			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
+				x, dy := in[0], in[1]
+				dx, positive := ws.Tensor(engine.Narrow, x.Rows(), f), ws.Mask(x.Rows(), f)
+				e.ReLUForward(x, x, positive)
+				engine.LinearBackwardMasked(e, dx, dy, w, positive)
+				e.ReLUBackward(dx, dx, positive)
+				return []engine.Tensor{dx}
+			}
+		}},
 		{name: "GatedGELU", in: []operand{narrow(2 * f), narrow(f)}, make: func(e engine.Engine, r *rand.Rand) op {
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy := in[0], in[1]

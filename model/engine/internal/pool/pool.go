@@ -13,6 +13,12 @@ type Task interface {
 	Do(i, worker int)
 }
 
+// Func adapts a function to a Task.
+type Func func(i, worker int)
+
+// Do calls f.
+func (f Func) Do(i, worker int) { f(i, worker) }
+
 // Pool runs one task at a time on a fixed set of goroutines, including the caller's, without
 // allocating. Parts are assigned dynamically, so results must not depend on the worker.
 type Pool struct {

@@ -1,0 +1,97 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package cpu
+
+// #cgo CFLAGS: -Wall -I${SRCDIR}/../../internal/kernels
+// #include "kernels.h"
+import "C"
+
+import (
+	"fmt"
+
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/internal/kernels"
+)
+
+// Options configures the engine.
+type Options struct {
+	Threads int  // 0 or less means one per CPU that Go may use; results do not depend on it
+	BF16    bool // bfloat16 mode
+
+	// kernels selects among the supported instruction sets, fastest first. Only tests set it.
+	kernels int
+	// backend, if set, overrides the choice of the matmul implementation. Only tests set it.
+	backend func(*executor) (backend, error)
+}
+
+// Engine implements engine.Trainer by composing one component for each group of ops.
+type Engine struct {
+	*executor
+	weightStore
+	linearOps
+	attentionOps
+	rowOps
+	moveOps
+	gradientOps
+}
+
+var _ engine.Trainer = (*Engine)(nil)
+
+// New returns an engine that uses the CPU's widest vectors. It fails, naming the op, if the kernels
+// do not pass their known-answer test.
+func New(opt Options) (engine.Engine, error) {
+	if err := selfTest(opt); err != nil {
+		return nil, err
+	}
+	e, err := open(opt)
+	if err != nil {
+		return nil, err
+	}
+	return e, nil
+}
+
+func open(opt Options) (*Engine, error) {
+	if opt.backend == nil {
+		opt.backend = fastestBackend
+	}
+	exec := newExecutor((*C.dpt_kernels)(kernels.Tables()[opt.kernels]), opt)
+	b, err := opt.backend(exec)
+	if err != nil {
+		exec.close()
+		return nil, err
+	}
+	return &Engine{
+		executor:     exec,
+		weightStore:  weightStore{exec.memory},
+		linearOps:    linearOps{memory: exec.memory, backend: b},
+		attentionOps: attentionOps{executor: exec},
+		rowOps:       rowOps{exec},
+		moveOps:      moveOps{executor: exec},
+		gradientOps:  gradientOps{executor: exec},
+	}, nil
+}
+
+// Name returns a description such as "cpu/f32/avx2/2 threads".
+func (e *Engine) Name() string {
+	return fmt.Sprintf("cpu/%s/%s/%v", e.dtype(), e.kernelsName(), e.pool)
+}
+
+// Numerics returns a class such as "cpu/f32/01234567", which ends with a digest of the known
+// answers. In float32 it is the same on every CPU with fused multiply-add.
+func (e *Engine) Numerics() string {
+	class := fmt.Sprintf("cpu/%s/%08x", e.dtype(), answersDigest(e.fused()))
+	if !e.fused() {
+		class += "/nofma"
+	}
+	return class + e.backend.numerics()
+}
+
+// Memory reports the engine's allocations outside the Go heap.
+func (e *Engine) Memory() (blocks, bytes int) { return e.executor.memory.usage() }
+
+// Close ends the worker goroutines and frees all memory, that of tensors and weights included.
+func (e *Engine) Close() error {
+	e.backend.close()
+	e.close()
+	return nil
+}

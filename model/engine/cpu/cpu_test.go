@@ -1,0 +1,364 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package cpu
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/portable"
+	"github.com/dptune/dpt/model/internal/enginetest"
+	"github.com/dptune/dpt/model/internal/kernels"
+)
+
+func mustOpen(t testing.TB, opt Options) *Engine {
+	t.Helper()
+	e, err := open(opt)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
+// With bfloat16's unit roundoff u = 2⁻⁹, an attention score in the suite (d ≤ 20 terms) has a mean
+// error of sqrt(2d/3)·u = 7e-3, which carries over to the probabilities and outputs. The worst of a
+// few thousand elements is 4 to 5 times that, and the suite divides by the largest result, which is
+// at least twice the mean. That gives 2e-2. Other ops have smaller errors.
+const (
+	tolF32  enginetest.Tolerance = 1e-5
+	tolBF16 enginetest.Tolerance = 2e-2
+)
+
+// backends holds the matmul implementations of this build.
+var backends = map[string]func(*executor) (backend, error){"native": newNative}
+
+// eachMode runs f on a backend for every supported instruction set and dtype.
+func eachMode(t *testing.T, backend string, f func(t *testing.T, opt Options)) {
+	for i := range kernels.Tables() {
+		for _, b := range []bool{false, true} {
+			opt := Options{BF16: b, kernels: i, backend: backends[backend]}
+			e := mustOpen(t, opt)
+			name := e.kernelsName() + "/" + e.dtype() + "/" + backend
+			e.Close()
+			t.Run(name, func(t *testing.T) { f(t, opt) })
+		}
+	}
+}
+
+// extendedUnlessFastest leaves all but the fastest instruction set to the extended tests.
+func extendedUnlessFastest(t *testing.T, opt Options) {
+	if opt.kernels > 0 {
+		testutil.Extended(t)
+	}
+}
+
+func TestConformance(t *testing.T) {
+	for name := range backends {
+		eachMode(t, name, func(t *testing.T, opt Options) {
+			extendedUnlessFastest(t, opt)
+			tol := tolF32
+			if opt.BF16 {
+				tol = tolBF16
+			}
+			enginetest.Run(t, func(threads int) engine.Engine {
+				opt.Threads = threads
+				return mustOpen(t, opt)
+			}, tol)
+		})
+	}
+}
+
+// TestLongAttention: segments up to 2048 rows, at T5's head size.
+func TestLongAttention(t *testing.T) {
+	lengths := []int{1, 700, 2048, 97}
+	const d, rows = 64, 1 + 700 + 2048 + 97
+	r := rand.New(rand.NewPCG(1, 2))
+	var data [4][]float32
+	for i := range data {
+		data[i] = normal(r, rows*d)
+	}
+	for i := range data[0] {
+		data[0][i] /= 8 // scores of size 1, as in a trained T5
+	}
+	bias := normal(r, 257)
+	run := func(e engine.Engine) (out [5][]float64) {
+		ws := e.NewWorkspace()
+		var in, res [4]engine.Tensor
+		for i := range in {
+			in[i], res[i] = ws.Tensor(engine.Narrow, rows, d), ws.Tensor(engine.Narrow, rows, d)
+			e.Upload(in[i], data[i])
+		}
+		lse := ws.Tensor(engine.Wide, rows, 1)
+		var spec engine.SegmentSpec
+		for at, i := 0, 0; i < len(lengths); i++ {
+			spec.Q = append(spec.Q, engine.Span{Start: at, Len: lengths[i]})
+			at += lengths[i]
+		}
+		spec.KV = spec.Q
+		seg, b := ws.Segments(spec), must(e.NewBias(1, -128, 128, bias))
+		e.AttentionForward(res[3], lse, in[0], in[1], in[2], seg, b, 1)
+		e.AttentionBackward(res[0], res[1], res[2], in[3], res[3], lse, in[0], in[1], in[2], seg, b, 1)
+		for i, x := range []engine.Tensor{res[0], res[1], res[2], res[3], lse} {
+			out[i] = make([]float64, x.Rows()*x.Cols())
+			if err := e.Download(out[i], x); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return out
+	}
+	ref := portable.New[float64](2)
+	defer ref.Close()
+	want := run(ref)
+	for _, b := range []bool{false, true} {
+		e := mustOpen(t, Options{BF16: b})
+		tol := float64(tolF32)
+		if b {
+			tol = float64(tolBF16)
+		}
+		for i, got := range run(e) {
+			scale := 1.0
+			for _, w := range want[i] {
+				scale = max(scale, math.Abs(w))
+			}
+			for j, w := range want[i] {
+				if !(math.Abs(got[j]-w) <= tol*scale) {
+					t.Errorf("%s: result %d: element %d is %g, want %g within %g",
+						e.dtype(), i, j, got[j], w, tol*scale)
+					break
+				}
+			}
+		}
+		e.Close()
+	}
+}
+
+// TestFunctions: exp, log and sigmoid against float64's.
+func TestFunctions(t *testing.T) {
+	var x []float32
+	for v := -87.0; v < 88; v += 0.0137 {
+		x = append(x, float32(v))
+	}
+	for v := 1e-30; v < 1; v *= 1.01 {
+		x = append(x, float32(v), float32(-v))
+	}
+	sigmoid := func(x float64) float64 {
+		if x < -46 {
+			return 0 // The kernels flush negligible results.
+		}
+		return 1 / (1 + math.Exp(-x))
+	}
+	y := make([]float32, len(x))
+	for i := range kernels.Tables() {
+		e := mustOpen(t, Options{Threads: 1, kernels: i})
+		worst := func(f func(float64) float64) (worst float64) {
+			for i, v := range x {
+				want := f(float64(v))
+				worst = max(worst, math.Abs(float64(y[i])-want)/max(want, 1e-300))
+			}
+			return worst
+		}
+		e.exp(y, x)
+		if w := worst(math.Exp); !(w <= 1.5e-7) {
+			t.Errorf("%s: exp is off by %.2g, want 1.5e-7 at most", e.kernelsName(), w)
+		}
+		e.sigmoid(y, x)
+		if w := worst(sigmoid); !(w <= 4e-7) {
+			t.Errorf("%s: sigmoid is off by %.2g, want 4e-7 at most", e.kernelsName(), w)
+		}
+		var positive []float32
+		for v := 1e-37; v < 1e38; v *= 1.0137 {
+			positive = append(positive, float32(v))
+		}
+		for v := -0.3; v < 0.3; v += 0.00137 {
+			positive = append(positive, float32(1+v))
+		}
+		logs := make([]float32, len(positive))
+		e.log(logs, positive)
+		for i, v := range positive {
+			if want := math.Log(float64(v)); !(math.Abs(float64(logs[i])-want) <= 2e-7*max(1, math.Abs(want))) {
+				t.Errorf("%s: log of %v is %v, want %v", e.kernelsName(), v, logs[i], want)
+			}
+		}
+		nan, inf := float32(math.NaN()), float32(math.Inf(1))
+		odd, res := []float32{nan, -inf, -1000, 0}, make([]float32, 4)
+		e.exp(res, odd)
+		if res[0] == res[0] || res[1] > 2e-38 || res[2] > 2e-38 || res[3] != 1 {
+			t.Errorf("%s: exp of %v is %v", e.kernelsName(), odd, res)
+		}
+		e.log(res[:3], []float32{nan, inf, 1})
+		if res[0] == res[0] || res[1] != inf || res[2] != 0 {
+			t.Errorf("%s: log of NaN, Inf, 1 is %v", e.kernelsName(), res[:3])
+		}
+		e.sigmoid(res, []float32{nan, -inf, inf, 0})
+		if res[0] == res[0] || res[1] != 0 || res[2] != 1 || res[3] != 0.5 {
+			t.Errorf("%s: sigmoid of NaN, -Inf, Inf, 0 is %v", e.kernelsName(), res)
+		}
+		e.Close()
+	}
+}
+
+// TestAttentionScratch checks that the scratch size also covers shorter segments.
+func TestAttentionScratch(t *testing.T) {
+	for i := range kernels.Tables() {
+		e := mustOpen(t, Options{Threads: 1, kernels: i})
+		defer e.Close()
+		for _, d := range []int{4, 16, 24, 64, 256} {
+			for _, backward := range []bool{false, true} {
+				for _, peak := range []struct{ queries, keys int }{{100, 3}, {100, 16}, {100, 40}, {1000, 500}} {
+					want := e.attentionScratch(d, backward, peak.queries, peak.keys)
+					for queries := 1; queries <= peak.queries; queries++ {
+						if got := e.attentionScratch(d, backward, queries, peak.keys); got > want {
+							t.Fatalf("%s: %d keys of %d columns, backward %v: %d queries take %d bytes, %d queries %d",
+								e.kernelsName(), peak.keys, d, backward, queries, got, peak.queries, want)
+						}
+					}
+				}
+			}
+		}
+	}
+}
+
+// Splitting a weight into parts must not change results.
+func TestSplitWeights(t *testing.T) {
+	for name, b := range backends {
+		t.Run(name, func(t *testing.T) { checkLargeWeight(t, Options{Threads: 2, backend: b}) })
+	}
+}
+
+func checkLargeWeight(t *testing.T, opt Options) {
+	e, ref := mustOpen(t, opt), portable.New[float64](2)
+	defer e.Close()
+	defer ref.Close()
+	const rows, in, out = 19, 96, (1<<23)/96 + 300
+	r := rand.New(rand.NewPCG(1, 2))
+	weight, data, grad := normal(r, in*out), normal(r, rows*in), normal(r, rows*out)
+	run := func(e engine.Engine) (y, dx []float64) {
+		w := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{weight}}))
+		ws := e.NewWorkspace()
+		x := ws.Tensor(engine.Narrow, rows, in)
+		dyt := ws.Tensor(engine.Narrow, rows, out)
+		yt := ws.Tensor(engine.Wide, rows, out)
+		dxt := ws.Tensor(engine.Wide, rows, in)
+		e.Upload(x, data)
+		e.Upload(dyt, grad)
+		e.LinearForward(yt, x, w)
+		e.LinearBackward(dxt, dyt, w, false)
+		y, dx = make([]float64, rows*out), make([]float64, rows*in)
+		if err := e.Download(y, yt); err != nil {
+			t.Fatal(err)
+		}
+		if err := e.Download(dx, dxt); err != nil {
+			t.Fatal(err)
+		}
+		return y, dx
+	}
+	y, dx := run(e)
+	wantY, wantDX := run(ref)
+	for i := range y {
+		if !(math.Abs(y[i]-wantY[i]) <= 1e-5*50) {
+			t.Fatalf("forward: element %d is %g, want %g", i, y[i], wantY[i])
+		}
+	}
+	for i := range dx {
+		if !(math.Abs(dx[i]-wantDX[i]) <= 1e-5*1500) {
+			t.Fatalf("backward: element %d is %g, want %g", i, dx[i], wantDX[i])
+		}
+	}
+}
+
+// TestSteadyState checks that a repeated op does not allocate.
+func TestSteadyState(t *testing.T) {
+	e := mustOpen(t, Options{Threads: 2, BF16: true})
+	defer e.Close()
+	r := rand.New(rand.NewPCG(1, 2))
+	w := must(e.NewLinear(engine.LinearSpec{In: 64, Weights: [][]float32{normal(r, 64*192)}}))
+	ws := e.NewWorkspace()
+	data := normal(r, 300*64)
+	spans := []engine.Span{{Start: 0, Len: 101}, {Start: 101, Len: 199}}
+	step := func() {
+		ws.Reset()
+		x := ws.Tensor(engine.Narrow, 300, 64)
+		y := ws.Tensor(engine.Narrow, 300, 192)
+		dx := ws.Tensor(engine.Wide, 300, 64)
+		out, lse := ws.Tensor(engine.Narrow, 300, 64), ws.Tensor(engine.Wide, 300, 2)
+		e.Upload(x, data)
+		e.LinearForward(y, x, w)
+		seg := ws.Segments(engine.SegmentSpec{Q: spans, KV: spans})
+		e.AttentionForward(out, lse, ws.View(y, 0, 300, 0, 64), ws.View(y, 0, 300, 64, 64), ws.View(y, 0, 300, 128, 64),
+			seg, nil, 2)
+		e.LinearBackward(dx, y, w, false)
+		e.LinearBackward(dx, y, w, true)
+	}
+	step()
+	step()
+	blocks, bytes := e.Memory()
+	if n := testing.AllocsPerRun(5, step); n > 0 {
+		t.Errorf("a step allocates %v times", n)
+	}
+	if gotBlocks, gotBytes := e.Memory(); gotBlocks != blocks || gotBytes != bytes {
+		t.Errorf("a step allocates %d more blocks and %d more bytes", gotBlocks-blocks, gotBytes-bytes)
+	}
+}
+
+// Numerics must be equal if and only if results are, and float32 must have one class with FMA.
+func TestNumerics(t *testing.T) {
+	results, classes, fused := map[string]string{}, map[string]string{}, map[string]bool{}
+	eachNative(t, func(t *testing.T, opt Options) {
+		e := mustOpen(t, opt)
+		defer e.Close()
+		var result string
+		for _, a := range knownAnswers {
+			result += fmt.Sprintln(must(a.compute(e)))
+		}
+		class := e.Numerics()
+		if other, ok := results[class]; ok && other != result {
+			t.Errorf("results differ within the class %s", class)
+		}
+		if other, ok := classes[result]; ok && other != class {
+			t.Errorf("classes %s and %s have identical results", class, other)
+		}
+		results[class], classes[result] = result, class
+		if e.fused() && !opt.BF16 {
+			fused[class] = true
+		}
+	})
+	if len(fused) > 1 {
+		t.Errorf("got the float32 classes %v, want one", fused)
+	}
+}
+
+func TestSelfTest(t *testing.T) {
+	for name := range backends {
+		eachMode(t, name, func(t *testing.T, opt Options) {
+			if err := selfTest(opt); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// overwriting is a faulty backend that ignores requests to accumulate.
+type overwriting struct{ backend }
+
+func (b overwriting) multiply(p product) {
+	p.accumulate = false
+	b.backend.multiply(p)
+}
+
+func TestSelfTestDetectsFault(t *testing.T) {
+	opt := Options{backend: func(e *executor) (backend, error) { return overwriting{must(newNative(e))}, nil }}
+	e := mustOpen(t, opt)
+	defer e.Close()
+	if err := checkKnownAnswers(e); err == nil || !strings.HasPrefix(err.Error(), "matmul") {
+		t.Errorf("got %v, want an error that names the matmul", err)
+	}
+	opt.BF16 = true
+	if _, err := New(opt); err == nil || !strings.Contains(err.Error(), "integer matmul") {
+		t.Errorf("got %v, want an error that names the integer matmul", err)
+	}
+}

@@ -1,0 +1,132 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package cpu
+
+import (
+	"fmt"
+	"unsafe"
+
+	"github.com/dptune/dpt/model/engine"
+)
+
+// backend is an implementation of the matmuls with weights.
+type backend interface {
+	// pack allocates a weight and fills it with w [out, in].
+	pack(w []float32, out, in int) (*linear, error)
+	// fill replaces the values of l with w [out, in].
+	fill(l *linear, w []float32) error
+	// multiply computes a product of at least one row. It reports errors through executor.fail.
+	multiply(p product)
+	// numerics returns a suffix for the numerics class if results depend on the platform.
+	numerics() string
+	close()
+}
+
+// product describes y = x·w, or y += x·w, for each weight in a group.
+type product struct {
+	x, y         tensor // operands for the first weight
+	xStep, yStep int    // column offset between consecutive weights
+	w            []*packed
+	accumulate   bool
+}
+
+// packed is a weight [k, n] in a backend's layout, split along n into parts. If source is set, it
+// is a lazy transpose.
+type packed struct {
+	k, n     int
+	width    int              // columns of all parts but the last
+	memories []unsafe.Pointer // per part
+	handles  []unsafe.Pointer // oneDNN's handle for each part
+	source   *packed
+	cached   bool // memories holds the current transpose of source
+}
+
+// linear is a weight packed for both directions. The backward copy may be a lazy transpose.
+type linear struct {
+	out, in  int
+	forward  []*packed // a single [in, out] weight
+	backward []*packed // a single [out, in] weight
+}
+
+func (l *linear) Out() int { return l.out }
+func (l *linear) In() int  { return l.in }
+
+// linearOps implements the linear layers on a backend.
+type linearOps struct {
+	memory  *allocator
+	backend backend
+	stacked []float32 // buffer for SetLinear
+}
+
+func (e *linearOps) multiply(p product) {
+	if p.x.rows > 0 {
+		e.backend.multiply(p)
+	}
+}
+
+// NewLinear packs the stacked weights.
+func (e *linearOps) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
+	out := 0
+	for i, w := range spec.Weights {
+		if spec.In <= 0 || len(w)%spec.In != 0 {
+			return nil, fmt.Errorf("linear: weight %d has %d elements, want a multiple of the input size %d",
+				i, len(w), spec.In)
+		}
+		out += len(w) / spec.In
+	}
+	if out == 0 {
+		return nil, fmt.Errorf("linear: no weights")
+	}
+	if len(spec.Weights) == 1 {
+		return e.backend.pack(spec.Weights[0], out, spec.In)
+	}
+	size := out * spec.In
+	tmp := e.memory.alloc(4 * size)
+	if tmp == nil {
+		return nil, fmt.Errorf("linear: no memory for %d×%d weights", out, spec.In)
+	}
+	defer e.memory.free(tmp)
+	all := unsafe.Slice((*float32)(tmp), size)[:0]
+	for _, w := range spec.Weights {
+		all = append(all, w...)
+	}
+	return e.backend.pack(all, out, spec.In)
+}
+
+// TableLinear packs the table as a weight.
+func (e *linearOps) TableLinear(t engine.Table) (engine.Linear, error) {
+	w := t.(*table).w
+	return e.backend.pack(unsafe.Slice((*float32)(w.p), w.rows*w.cols), w.rows, w.cols)
+}
+
+// LinearForward implements engine.Engine.
+func (e *linearOps) LinearForward(y, x engine.Tensor, w engine.Linear) {
+	l, ym, xm := w.(*linear), mat(y), mat(x)
+	check("LinearForward", "x", xm, xm.rows, l.in)
+	check("LinearForward", "y", ym, xm.rows, l.out)
+	e.multiply(product{x: *xm, y: *ym, w: l.forward})
+}
+
+// LinearBackward implements engine.Engine.
+func (e *linearOps) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
+	l, dxm, dym := w.(*linear), mat(dx), mat(dy)
+	check("LinearBackward", "dy", dym, dym.rows, l.out)
+	check("LinearBackward", "dx", dxm, dym.rows, l.in)
+	e.multiply(product{x: *dym, y: *dxm, w: l.backward, accumulate: accumulate})
+}
+
+// SetLinear implements engine.Trainer.
+func (e *linearOps) SetLinear(w engine.Linear, weights ...[]float32) error {
+	l := w.(*linear)
+	if err := engine.CheckLinear(l, weights); err != nil {
+		return err
+	}
+	if len(weights) != 1 {
+		e.stacked = e.stacked[:0]
+		for _, v := range weights {
+			e.stacked = append(e.stacked, v...)
+		}
+		weights = [][]float32{e.stacked}
+	}
+	return e.backend.fill(l, weights[0])
+}

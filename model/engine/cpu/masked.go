@@ -1,0 +1,71 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package cpu
+
+// #include "kernels.h"
+//
+// static void dpt_masked_run(const dpt_kernels *k, const dpt_masked *a, long first, long rows,
+//		void *scratch) {
+//	k->masked(a, first, rows, scratch);
+// }
+//
+// static bool dpt_mask_is_dense(const dpt_kernels *k, const dpt_masked *a, long row) {
+//	return k->mask_is_dense(a, row);
+// }
+import "C"
+
+import "github.com/dptune/dpt/model/engine"
+
+var _ engine.Masker = (*Engine)(nil)
+
+// LinearBackwardMasked implements engine.Masker.
+func (e *linearOps) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, needed engine.Mask) {
+	b, ok := e.backend.(*native)
+	if !ok || b.bf16 {
+		e.LinearBackward(dx, dy, w, false)
+		return
+	}
+	l, dxm, dym, m := w.(*linear), mat(dx), mat(dy), needed.(*mask)
+	check("LinearBackwardMasked", "dy", dym, dym.rows, l.out)
+	check("LinearBackwardMasked", "dx", dxm, dym.rows, l.in)
+	m.check("LinearBackwardMasked", dym.rows, l.in)
+	b.multiplyMasked(dxm, dym, l, m)
+}
+
+// maskedTask computes one dot product per needed element, for one chunk of rows per part.
+type maskedTask struct {
+	e               *native
+	rows, chunkRows int
+	args            C.dpt_masked
+}
+
+func (e *native) multiplyMasked(dx, dy *tensor, l *linear, m *mask) {
+	size := min(maxRows, dy.rows/e.pool.Workers()+1)
+	e.masked = maskedTask{e, dy.rows, size, C.dpt_masked{
+		dx: dx.mat(), dy: dy.mat(), w: (*C.float)(l.forward[0].memories[0]),
+		in: C.long(l.in), out: C.long(l.out), needed: m.bits(),
+	}}
+
+	// Dense rows use the ordinary matmul. Each call reads all weights, so it spans short gaps of
+	// sparse rows, which the task then overwrites.
+	dense := func(row int) bool { return bool(C.dpt_mask_is_dense(e.kernels, &e.masked.args, C.long(row))) }
+	for first, end := 0, 0; first < dy.rows; first = end {
+		if end++; !dense(first) {
+			continue
+		}
+		for i := end; i < min(dy.rows, end+C.DPT_DENSE_GAP); i++ {
+			if dense(i) {
+				end = i + 1
+			}
+		}
+		e.multiply(product{x: dy.slice(first, end), y: dx.slice(first, end), w: l.backward})
+	}
+	e.reserve(int(e.kernels.matmul_scratch))
+	e.run((dy.rows+size-1)/size, dy.rows*l.in*l.out, &e.masked)
+}
+
+func (t *maskedTask) Do(part, worker int) {
+	first := part * t.chunkRows
+	C.dpt_masked_run(t.e.kernels, &t.args, C.long(first), C.long(min(t.chunkRows, t.rows-first)),
+		t.e.scratch[worker].p)
+}

@@ -1,0 +1,222 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package cpu
+
+import (
+	"bytes"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"unsafe"
+
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/engine"
+)
+
+// eachNative runs f in each mode that uses native matmuls.
+func eachNative(t *testing.T, f func(t *testing.T, opt Options)) {
+	eachMode(t, "native", f)
+}
+
+// panelIndex is the index of element (i, j) in a panel.
+func (e *native) panelIndex(i, j int) int {
+	v := 4 / e.operand.size()
+	return i/v*e.panelCols()*v + j*v + i%v
+}
+
+// put stores v as element i of p, in the matmul dtype.
+func (e *native) put(p unsafe.Pointer, i int, v float32) {
+	if e.operand == bf16 {
+		unsafe.Slice((*uint16)(p), i+1)[i] = toBF16(v)
+	} else {
+		unsafe.Slice((*float32)(p), i+1)[i] = v
+	}
+}
+
+// panelsOf is w packed in panels, element (i, j) of k×n being w[i*rs + j*cs].
+func panelsOf(e *native, w []float32, k, n, rs, cs int) []byte {
+	size, panelCols := e.panelBytes(k), e.panelCols()
+	out := make([]byte, (n+panelCols-1)/panelCols*size)
+	for j := range n {
+		panel := unsafe.Pointer(&out[j/panelCols*size])
+		for i := range k {
+			e.put(panel, e.panelIndex(i, j%panelCols), w[i*rs+j*cs])
+		}
+	}
+	return out
+}
+
+// TestPanels: weights are packed, and transposed, into the panels that the matmul reads.
+func TestPanels(t *testing.T) {
+	eachNative(t, func(t *testing.T, opt Options) {
+		for _, s := range [][2]int{{1, 1}, {16, 16}, {64, 96}, {192, 256}, {70, 130}, {33, 200}, {400, 17}} {
+			out, in := s[0], s[1]
+			owner := mustOpen(t, opt)
+			e := owner.backend.(*native)
+			w := normal(rand.New(rand.NewPCG(3, 4)), out*in)
+			l := must(e.pack(w, out, in))
+			want := panelsOf(e, w, in, out, 1, in)
+			if got := unsafe.Slice((*byte)(l.forward[0].memories[0]), len(want)); !bytes.Equal(got, want) {
+				t.Errorf("%d×%d: packed weights differ", out, in)
+			}
+			want = panelsOf(e, w, out, in, in, 1)
+			size := e.panelBytes(out)
+			m := e.memory.alloc(size)
+			got := unsafe.Slice((*byte)(m), size)
+			for i := range e.panels(in) {
+				for j := range got {
+					got[j] = 0xff
+				}
+				e.transpose(l.backward[0], i, m)
+				if !bytes.Equal(got, want[i*size:(i+1)*size]) {
+					t.Errorf("%d×%d: transposed panel %d differs", out, in, i)
+				}
+			}
+			owner.Close()
+		}
+	})
+}
+
+// TestPanelRows checks that results are independent of the batch size, the transposition strategy
+// and the thread count.
+func TestPanelRows(t *testing.T) {
+	const rows = 421
+	eachNative(t, func(t *testing.T, opt Options) {
+		for _, s := range [][2]int{
+			{130, 96}, {33, 65}, {640, 512}, {20000, 256},
+		} { // The last shape is transposed in two parts.
+			if s[0] > 1000 && (opt.kernels > 0 || opt.BF16) && !testutil.IsExtended() {
+				continue
+			}
+			r := rand.New(rand.NewPCG(1, 2))
+			w, x, dy := normal(r, s[0]*s[1]), normal(r, rows*s[1]), normal(r, rows*s[0])
+			run := func(threads, first, n int) (y, dx []float64) {
+				opt.Threads = threads
+				e := mustOpen(t, opt)
+				defer e.Close()
+				if first > 0 {
+					e.backend.(*native).cacheRoom = 0
+				}
+				l, ws := must(e.NewLinear(engine.LinearSpec{In: s[1], Weights: [][]float32{w}})), e.NewWorkspace()
+				xt, yt := ws.Tensor(engine.Narrow, n, s[1]), ws.Tensor(engine.Narrow, n, s[0])
+				dyt, dxt := ws.Tensor(engine.Wide, n, s[0]), ws.Tensor(engine.Wide, n, s[1])
+				e.Upload(xt, x[first*s[1]:(first+n)*s[1]])
+				e.Upload(dyt, dy[first*s[0]:(first+n)*s[0]])
+				e.LinearForward(yt, xt, l)
+				e.LinearBackward(dxt, dyt, l, false)
+				e.LinearBackward(dxt, dyt, l, true)
+				y, dx = make([]float64, n*s[0]), make([]float64, n*s[1])
+				for _, err := range []error{e.Download(y, yt), e.Download(dx, dxt)} {
+					if err != nil {
+						t.Fatal(err)
+					}
+				}
+				return y, dx
+			}
+			y, dx := run(2, 0, rows)
+			for _, c := range []struct{ threads, first, n int }{
+				{1, 0, rows}, {3, 1, rows - 1}, {2, 100, 1}, {2, 200, 5}, {2, 17, 150},
+			} {
+				gotY, gotDX := run(c.threads, c.first, c.n)
+				if !slices.Equal(gotY, y[c.first*s[0]:(c.first+c.n)*s[0]]) {
+					t.Errorf("%v, %+v: forward results differ", s, c)
+				}
+				if !slices.Equal(gotDX, dx[c.first*s[1]:(c.first+c.n)*s[1]]) {
+					t.Errorf("%v, %+v: backward results differ", s, c)
+				}
+			}
+		}
+	})
+}
+
+// TestSparseRows checks that the sparse path is correct and batch invariant.
+func TestSparseRows(t *testing.T) {
+	const rows, out = 70, 75
+	eachNative(t, func(t *testing.T, opt Options) {
+		extendedUnlessFastest(t, opt)
+		tol := 1e-6
+		if opt.BF16 {
+			tol = 1.0 / 128 // Both operands are rounded.
+		}
+		for _, in := range []int{1, 64, 130, 700, 10000, 17000} {
+			r := rand.New(rand.NewPCG(1, 2))
+			e := mustOpen(t, opt)
+			weights := normal(r, in*out)
+			w := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{weights}}))
+			some, mixed := sparse(r, rows*in, 0.05), normal(r, rows*in)
+			for i := 0; i < rows; i += 1 + i%4 {
+				copy(mixed[i*in:], some[i*in:(i+1)*in])
+			}
+			multiply := func(x []float32, accumulate bool) []float64 {
+				ws := e.NewWorkspace()
+				xt, yt := ws.Tensor(engine.Narrow, rows, in), ws.Tensor(engine.Wide, rows, out)
+				e.Upload(xt, x)
+				e.Upload(yt, make([]float32, rows*out))
+				e.multiply(product{x: *mat(xt), y: *mat(yt), w: w.(*linear).forward, accumulate: accumulate})
+				y := make([]float64, rows*out)
+				if err := e.Download(y, yt); err != nil {
+					t.Fatal(err)
+				}
+				return y
+			}
+			got, added, beside := multiply(some, false), multiply(some, true), multiply(mixed, false)
+			if !slices.Equal(added, got) {
+				t.Errorf("%d deep: accumulating into zeros changes the results", in)
+			}
+			for i := 0; i < rows; i += 1 + i%4 {
+				if !slices.Equal(beside[i*out:(i+1)*out], got[i*out:(i+1)*out]) {
+					t.Errorf("%d deep: row %d depends on its neighbors", in, i)
+				}
+			}
+			for i, v := range got {
+				var want, size float64
+				for k, x := range some[i/out*in : (i/out+1)*in] {
+					term := float64(x) * float64(weights[i%out*in+k])
+					want, size = want+term, size+math.Abs(term)
+				}
+				if math.Abs(v-want) > tol*size {
+					t.Fatalf("%d deep: element %d is %v, want %v", in, i, v, want)
+				}
+			}
+			e.Close()
+		}
+	})
+}
+
+// The masked backward pass must match the dense one and be batch invariant, for any mix of sparse
+// and dense rows.
+func TestMaskedRows(t *testing.T) {
+	const rows, in, out = 230, 700, 150
+	r := rand.New(rand.NewPCG(1, 2))
+	weights, values, grads := normal(r, in*out), sparse(r, rows*in, 0.15), normal(r, rows*out)
+	for _, i := range []int{0, 1, 5, 100, 191, 192, 229} {
+		copy(values[i*in:], normal(r, in))
+	}
+	eachNative(t, func(t *testing.T, opt Options) {
+		e := mustOpen(t, opt)
+		defer e.Close()
+		w, ws := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{weights}})), e.NewWorkspace()
+		run := func(e engine.Engine, first, n int) []float64 {
+			x, dy, positive := ws.Tensor(engine.Wide, n, in), ws.Tensor(engine.Wide, n, out), ws.Mask(n, in)
+			e.Upload(x, values[first*in:][:n*in])
+			e.Upload(dy, grads[first*out:][:n*out])
+			e.ReLUForward(x, x, positive)
+			engine.LinearBackwardMasked(e, x, dy, w, positive)
+			e.ReLUBackward(x, x, positive)
+			dx := make([]float64, n*in)
+			return must(dx, e.Download(dx, x))
+		}
+		got := run(e, 0, rows)
+		for i, want := range run(struct{ engine.Engine }{e}, 0, rows) { // The wrapper hides Masker.
+			if !(math.Abs(got[i]-want) < 1e-4) {
+				t.Fatalf("element %d is %v, want %v", i, got[i], want)
+			}
+		}
+		for i := range rows {
+			if !slices.Equal(run(e, i, 1), got[i*in:][:in]) {
+				t.Errorf("row %d depends on its neighbors", i)
+			}
+		}
+	})
+}

@@ -1,0 +1,94 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package cpu
+
+import (
+	"fmt"
+	"unsafe"
+
+	"github.com/dptune/dpt/model/engine"
+)
+
+// weightStore holds the weights that need no packing.
+type weightStore struct{ memory *allocator }
+
+// table is an embedding table, in float32: it feeds the residual stream.
+type table struct{ w tensor }
+
+func (t *table) Rows() int { return t.w.rows }
+func (t *table) Cols() int { return t.w.cols }
+
+// NewTable copies an embedding table.
+func (e *weightStore) NewTable(rows, cols int, w []float32) (engine.Table, error) {
+	if len(w) != rows*cols || rows < 1 || cols < 1 {
+		return nil, fmt.Errorf("table: %d elements, want %d×%d", len(w), rows, cols)
+	}
+	p, err := e.memory.keep(w)
+	if err != nil {
+		return nil, fmt.Errorf("table: %w", err)
+	}
+	return &table{tensor{rows: rows, cols: cols, ld: cols, dt: f32, p: p}}, nil
+}
+
+type normWeight struct {
+	n int
+	p unsafe.Pointer
+}
+
+func (g *normWeight) Len() int { return g.n }
+
+// NewNormWeight copies the scale of a norm.
+func (e *weightStore) NewNormWeight(w []float32) (engine.NormWeight, error) {
+	p, err := e.memory.keep(w)
+	if err != nil {
+		return nil, fmt.Errorf("norm weight: %w", err)
+	}
+	return &normWeight{len(w), p}, nil
+}
+
+// bias holds, per head, one value for each distance lo..hi.
+type bias struct {
+	heads, lo, hi int
+	p             unsafe.Pointer
+}
+
+func (b *bias) Heads() int { return b.heads }
+
+// NewBias copies a bias table.
+func (e *weightStore) NewBias(heads, lo, hi int, values []float32) (engine.Bias, error) {
+	if lo > 0 || hi < 0 || len(values) != heads*(hi-lo+1) {
+		return nil, fmt.Errorf("bias: %d values for %d heads and distances %d..%d, want %d",
+			len(values), heads, lo, hi, heads*(hi-lo+1))
+	}
+	p, err := e.memory.keep(values)
+	if err != nil {
+		return nil, fmt.Errorf("bias: %w", err)
+	}
+	return &bias{heads, lo, hi, p}, nil
+}
+
+// SetTable implements engine.Trainer.
+func (e *weightStore) SetTable(t engine.Table, w []float32) error {
+	m := t.(*table).w
+	return setFloats("table", m.p, m.rows*m.cols, w)
+}
+
+// SetNormWeight implements engine.Trainer.
+func (e *weightStore) SetNormWeight(g engine.NormWeight, w []float32) error {
+	gm := g.(*normWeight)
+	return setFloats("norm weight", gm.p, gm.n, w)
+}
+
+// SetBias implements engine.Trainer.
+func (e *weightStore) SetBias(b engine.Bias, values []float32) error {
+	bm := b.(*bias)
+	return setFloats("bias", bm.p, bm.heads*(bm.hi-bm.lo+1), values)
+}
+
+func setFloats(what string, p unsafe.Pointer, n int, src []float32) error {
+	if len(src) != n {
+		return fmt.Errorf("%s: %d new values, want %d", what, len(src), n)
+	}
+	copy(unsafe.Slice((*float32)(p), n), src)
+	return nil
+}

@@ -1,0 +1,176 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package cpu
+
+// #include "kernels.h"
+import "C"
+
+import (
+	"fmt"
+	"unsafe"
+
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/stack"
+)
+
+const (
+	alignment  = 64
+	chunkBytes = 1 << 18
+)
+
+// workspace is a bump allocator. Reset merges its chunks into one that exceeds the peak usage, so a
+// repeated step does not allocate.
+type workspace struct {
+	memory  *allocator
+	bf16    bool
+	chunks  []chunk
+	chunk   int // chunk in use
+	used    int // bytes allocated from that chunk
+	live    int // total bytes allocated
+	peak    int // maximum of live
+	tensors stack.Stack[tensor]
+	masks   stack.Stack[mask]
+	indexes stack.Stack[index]
+	segs    stack.Stack[segments]
+	marks   []mark
+}
+
+type mark struct{ chunk, used, live, tensors, masks, indexes, segs int }
+
+// NewWorkspace returns an empty workspace, whose memory is freed by Close.
+func (e *Engine) NewWorkspace() engine.Workspace {
+	return &workspace{memory: e.executor.memory, bf16: e.bf16}
+}
+
+func (w *workspace) Tensor(p engine.Precision, rows, cols int) engine.Tensor {
+	if rows < 0 || cols < 0 {
+		panic(fmt.Sprintf("cpu: tensor %d×%d", rows, cols))
+	}
+	dt := f32
+	if p == engine.Narrow && w.bf16 {
+		dt = bf16
+	}
+	t := w.tensors.Next()
+	*t = tensor{rows: rows, cols: cols, ld: cols, dt: dt, p: w.take(rows * cols * dt.size())}
+	return t
+}
+
+// take allocates n aligned bytes.
+func (w *workspace) take(n int) unsafe.Pointer {
+	size := (n + alignment - 1) &^ (alignment - 1)
+	for w.chunk < len(w.chunks) && w.used+size > w.chunks[w.chunk].size {
+		w.chunk++
+		w.used = 0
+	}
+	if w.chunk == len(w.chunks) {
+		w.chunks = append(w.chunks, w.memory.newChunk(max(size, chunkBytes)))
+	}
+	p := unsafe.Add(w.chunks[w.chunk].p, w.used)
+	w.used += size
+	w.live += size
+	w.peak = max(w.peak, w.live)
+	return p
+}
+
+func (w *workspace) View(t engine.Tensor, row, rows, col, cols int) engine.Tensor {
+	src := mat(t)
+	if row < 0 || rows < 0 || row+rows > src.rows || col < 0 || cols < 0 || col+cols > src.cols {
+		panic(fmt.Sprintf("cpu: view of rows %d+%d and columns %d+%d in %d×%d",
+			row, rows, col, cols, src.rows, src.cols))
+	}
+	v := w.tensors.Next()
+	*v = tensor{rows: rows, cols: cols, ld: src.ld, dt: src.dt, p: src.at(row, col)}
+	return v
+}
+
+// mask is a bit matrix whose rows are padded to 64 bits.
+type mask struct {
+	rows, cols, ld int // ld in bytes
+	p              unsafe.Pointer
+}
+
+func (m *mask) Rows() int { return m.rows }
+func (m *mask) Cols() int { return m.cols }
+
+func (m *mask) bits() C.dpt_bits { return C.dpt_bits{p: (*C.uint8_t)(m.p), ld: C.long(m.ld)} }
+
+// check panics unless m is rows × cols.
+func (m *mask) check(op string, rows, cols int) {
+	if m.rows != rows || m.cols != cols {
+		panic(fmt.Sprintf("cpu: %s: mask is %d×%d, want %d×%d", op, m.rows, m.cols, rows, cols))
+	}
+}
+
+func (w *workspace) Mask(rows, cols int) engine.Mask {
+	m := w.masks.Next()
+	ld := (cols + 63) / 64 * 8
+	*m = mask{rows: rows, cols: cols, ld: ld, p: w.take(rows * ld)}
+	return m
+}
+
+// index is an int32 vector with copies in Go and C memory.
+type index struct {
+	ids []int32
+	p   *C.int32_t
+}
+
+func (x *index) Len() int { return len(x.ids) }
+
+func (w *workspace) Index(ids []int32) engine.Index {
+	x := w.indexes.Next()
+	p := w.take(4 * max(len(ids), 1))
+	x.ids, x.p = unsafe.Slice((*int32)(p), len(ids)), (*C.int32_t)(p)
+	copy(x.ids, ids)
+	return x
+}
+
+// segments is a SegmentSpec in the kernels' format.
+type segments struct {
+	n          int
+	p          *C.long // five values per segment; see dpt_attn
+	causal     bool
+	work       int // cost estimate: Σ queries × keys
+	qEnd, kEnd int // minimum row counts of the query and key tensors
+	qMax, kMax int // longest spans
+}
+
+func (s *segments) Len() int { return s.n }
+
+func (w *workspace) Segments(spec engine.SegmentSpec) engine.Segments {
+	spec.Check()
+	s := w.segs.Next()
+	p := w.take(max(len(spec.Q), 1) * 5 * int(unsafe.Sizeof(C.long(0))))
+	*s = segments{n: len(spec.Q), p: (*C.long)(p), causal: spec.Causal}
+	rows := unsafe.Slice((*[5]C.long)(p), s.n)
+	for i, q := range spec.Q {
+		kv, off := spec.KV[i], spec.OffsetOf(i)
+		rows[i] = [5]C.long{C.long(q.Start), C.long(q.Len), C.long(kv.Start), C.long(kv.Len), C.long(off)}
+		s.work += q.Len * kv.Len
+		s.qEnd, s.kEnd = max(s.qEnd, q.Start+q.Len), max(s.kEnd, kv.Start+kv.Len)
+		s.qMax, s.kMax = max(s.qMax, q.Len), max(s.kMax, kv.Len)
+	}
+	return s
+}
+
+func (w *workspace) Mark() int {
+	w.marks = append(w.marks, mark{w.chunk, w.used, w.live, w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used})
+	return len(w.marks) - 1
+}
+
+func (w *workspace) Release(m int) {
+	at := w.marks[m]
+	w.marks = w.marks[:m]
+	w.chunk, w.used, w.live = at.chunk, at.used, at.live
+	w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used = at.tensors, at.masks, at.indexes, at.segs
+}
+
+func (w *workspace) Reset() {
+	if len(w.chunks) > 1 {
+		for _, c := range w.chunks {
+			w.memory.free(c.p)
+		}
+		w.chunks = append(w.chunks[:0], w.memory.newChunk(w.peak+w.peak/8)) // Leave some headroom.
+	}
+	w.chunk, w.used, w.live, w.marks = 0, 0, 0, w.marks[:0]
+	w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used = 0, 0, 0, 0
+}

@@ -1,0 +1,8 @@
+//go:build !(cgo && unix && (amd64 || arm64))
+
+package model
+
+// withoutCPU is appended to messages in builds without the cpu engine.
+const withoutCPU = "; the faster cpu engine needs a build with a C compiler on amd64 or arm64"
+
+func cpuEngines() []builtin { return nil }

@@ -1,0 +1,20 @@
+//go:build cgo && unix
+
+#include "kernels.h"
+
+#include <immintrin.h>
+#include <math.h>
+#include <string.h>
+
+#define TARGET "avx2,fma,avx512f,avx512bw,avx512dq,avx512vl,avx512bf16"
+#include "target_begin.h"
+
+#define TABLE dpt_kernels_avx512bf16
+#define NAME "avx512bf16"
+#define AVX512 1
+#define VL 16 // floats in a vector
+#define VECTORS 4 // tile width
+#define HAVE_DPBF16 1 // hardware bfloat16 dot products
+#include "kernels_impl.h"
+
+#include "target_end.h"

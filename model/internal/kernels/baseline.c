@@ -1,0 +1,24 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+// These kernels use the four-float vectors that every arm64 and x86-64 CPU supports.
+
+#include "kernels.h"
+
+#include <math.h>
+#include <string.h>
+
+#if defined(__aarch64__)
+#include <arm_neon.h>
+#define NAME "neon"
+#define NEON 1
+#define VECTORS 4 // tile width
+#else
+#include <emmintrin.h>
+#define NAME "sse2"
+#define FUSED 0 // Emulating fused multiply-add would be slower than the portable engine.
+#define VECTORS 2 // tile width
+#endif
+
+#define TABLE dpt_kernels_baseline
+#define VL 4
+#include "kernels_impl.h"

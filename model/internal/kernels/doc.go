@@ -1,0 +1,3 @@
+// Package kernels compiles the C kernels of the cpu engine for each instruction set, and selects
+// those that the CPU supports. GODEBUG=cpu.avx512f=off restricts an x86 CPU to AVX2.
+package kernels

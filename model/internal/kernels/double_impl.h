@@ -1,0 +1,66 @@
+// Matmul with float64 accumulators for the prompt graphs, included by kernels_impl.h. The product
+// of two floats is exact in float64, so fusing does not change the result.
+
+typedef double vd __attribute__((vector_size(4 * VL)));
+
+// widen loads VL/2 floats.
+INLINE vd widen(const float *p) {
+#if AVX512
+	return (vd)_mm512_cvtps_pd(_mm256_loadu_ps(p));
+#elif AVX2
+	return (vd)_mm256_cvtps_pd(_mm_loadu_ps(p));
+#else
+	typedef float half_vector __attribute__((vector_size(2 * VL), aligned(4), may_alias));
+	return __builtin_convertvector(*(const half_vector *)p, vd);
+#endif
+}
+
+INLINE vd madd_double(double a, vd b, vd c) {
+#if AVX512
+	return (vd)_mm512_fmadd_pd(_mm512_set1_pd(a), (__m512d)b, (__m512d)c);
+#elif AVX2
+	return (vd)_mm256_fmadd_pd(_mm256_set1_pd(a), (__m256d)b, (__m256d)c);
+#else
+	return a * b + c;
+#endif
+}
+
+// double_tile accumulates sums [DPT_DOUBLE_ROWS, VL] += a·b. It prefetches the next columns of b,
+// and the next rows of the left operand at `ahead`.
+NOINLINE void double_tile(vd sums[][2], const double *a, long lda, const float *b, long ldb, long depth, const float *ahead) {
+	enum { M = DPT_DOUBLE_ROWS, N = 2 };
+	vd s[M][N];
+	EACH_SUM s[i][j] = sums[i][j];
+	for (; depth > 0; depth--, a++, b += ldb, ahead += M) {
+		__builtin_prefetch(b + 32, 0, 2);
+		__builtin_prefetch(ahead, 0, 2);
+		EACH_SUM s[i][j] = madd_double(a[i * lda], widen(b + j * VL / 2), s[i][j]);
+	}
+	EACH_SUM sums[i][j] = s[i][j];
+}
+
+static void matmul_double(float *c, const float *a, const float *b, long rows, long depth, long cols, double *left) {
+	for (long first = 0; first < rows; first += DPT_DOUBLE_ROWS) {
+		long n = least(DPT_DOUBLE_ROWS, rows - first);
+		for (long i = 0; i < n * depth; i++) left[i] = a[i];
+		memset(left + n * depth, 0, (DPT_DOUBLE_ROWS - n) * depth * sizeof *left);
+		a += n * depth;
+		EACH(cols) {
+			// A partial vector extends into the following rows of b, so the last rows are copied.
+			long k = depth;
+			while (k > 0 && (k - 1) * cols + j + VL > depth * cols) k--;
+			vd sums[DPT_DOUBLE_ROWS][2] = {0};
+			double_tile(sums, left, depth, b + j, cols, k, a);
+			float buffer[VL];
+			for (; k < depth; k++) {
+				storef(buffer, 0, VL, loadf(b + k * cols, j, m));
+				double_tile(sums, left + k, depth, buffer, 0, 1, a);
+			}
+			for (long i = 0; i < n; i++) {
+				double sum[VL];
+				memcpy(sum, sums[i], sizeof sum);
+				for (long l = 0; l < m; l++) c[(first + i) * cols + j + l] = (float)sum[l];
+			}
+		}
+	}
+}

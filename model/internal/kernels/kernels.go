@@ -1,0 +1,40 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package kernels
+
+// // In ISO mode, GCC does not contract a*b+c into a fused multiply-add. Debug information would
+// // slow the compilation of the unrolled kernels considerably.
+// #cgo CFLAGS: -std=c11 -O3 -g0 -Wall
+// #include "kernels.h"
+// extern const dpt_kernels dpt_kernels_baseline;
+//
+// static void dpt_matmul_double(const dpt_kernels *t, float *c, const float *a, const float *b,
+//		long m, long k, long n, double *scratch) {
+//	t->matmul_double(c, a, b, m, k, n, scratch);
+// }
+import "C"
+
+import (
+	"slices"
+	"sync"
+	"unsafe"
+)
+
+var tables = append(wideTables(), unsafe.Pointer(&C.dpt_kernels_baseline))
+
+// Tables returns the dpt_kernels (see kernels.h) of each supported instruction set, fastest first.
+func Tables() []unsafe.Pointer { return tables }
+
+var scratchPool = sync.Pool{New: func() any { return new([]C.double) }}
+
+// Matmul sets the row-major c [m,n] to a [m,k] · b [k,n], for positive sizes. It accumulates in
+// float64, in order of increasing k.
+func Matmul(c, a, b []float32, m, k, n int) {
+	scratch := scratchPool.Get().(*[]C.double)
+	defer scratchPool.Put(scratch)
+	*scratch = slices.Grow(*scratch, C.DPT_DOUBLE_ROWS*k)
+	C.dpt_matmul_double((*C.dpt_kernels)(tables[0]), floats(c[:m*n]), floats(a[:m*k]), floats(b[:k*n]),
+		C.long(m), C.long(k), C.long(n), unsafe.SliceData(*scratch))
+}
+
+func floats(x []float32) *C.float { return (*C.float)(&x[0]) }

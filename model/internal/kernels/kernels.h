@@ -1,0 +1,170 @@
+// This header declares the native kernels. Each instruction set has its own function table,
+// compiled from kernels_impl.h.
+
+#ifndef DPT_KERNELS_H
+#define DPT_KERNELS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+enum { DPT_F32 = 0, DPT_BF16 = 1 };
+
+// dpt_layout describes packed weights b[k,n] of type dt. Element (i, j) is at index (j/nb)*kpad*nb
+// + (i/v)*nb*v + (j%nb)*v + i%v. Padding is zero.
+typedef struct {
+	long k, n, kpad, nb, v;
+	int dt;
+} dpt_layout;
+
+// dpt_mat is a matrix of type dt with element (i, j) at p[i*ld + j].
+typedef struct {
+	void *p;
+	long ld;
+	int dt;
+} dpt_mat;
+
+// dpt_bits is a bit matrix with a row stride of ld bytes, least significant bit first.
+typedef struct {
+	uint8_t *p;
+	long ld;
+} dpt_bits;
+
+enum {
+	DPT_COPY, // y = x
+	DPT_ADD, // y += x
+	DPT_ZERO,
+	DPT_SCALE, // y *= s
+	DPT_NORM,
+	DPT_ADD_NORM,
+	DPT_NORM_BACKWARD,
+	DPT_RELU,
+	DPT_RELU_BACKWARD,
+	DPT_GATED_GELU,
+	DPT_GATED_GELU_BACKWARD,
+	DPT_GATED_SILU,
+	DPT_GATED_SILU_BACKWARD,
+	DPT_CROSS_ENTROPY,
+	DPT_CROSS_ENTROPY_BACKWARD,
+	DPT_EMBED,
+	DPT_GATHER,
+	DPT_SCATTER,
+	DPT_ARGMAX,
+};
+
+// dpt_rows is a row-wise op; the op's function documents which members it uses. cols is the width
+// of its narrowest matrix operand.
+typedef struct {
+	int op;
+	long cols;
+	dpt_mat y, y2, x, x2;
+	dpt_mat r; // [rows, 1], float32
+	dpt_bits bits; // optional; p may be NULL
+	const float *weight;
+	const int32_t *ids;
+	int32_t *out;
+	double eps, s;
+} dpt_rows;
+
+// dpt_embed_backward is the sum of rows of dx into rows of dprompt.
+typedef struct {
+	dpt_mat dprompt, dx;
+	long prompt_rows, n;
+	const int32_t *ids;
+} dpt_embed_backward;
+
+// dpt_attn is attention over segments. lse is float32; bias, which may be NULL, holds hi-lo+1
+// values per head.
+typedef struct {
+	dpt_mat q, k, v, out, lse, dout, dq, dk, dv;
+	long heads, d;
+	const float *bias;
+	long lo, hi;
+	const long *segments; // per segment: first query, queries, first key, keys, offset
+	int causal, backward;
+	int shared; // backward adds the gradients of both k and v to dk
+} dpt_attn;
+
+// dpt_weight_gradient is dw [out,in] += dyᵀ·x over n rows; dw is float32.
+typedef struct {
+	dpt_mat dw, dy, x;
+	long out, in, n;
+	int bf16; // operands may be rounded to bfloat16
+} dpt_weight_gradient;
+
+// dpt_norm_weight_gradient is dg [1,·] += Σ dy∘x·r over n rows; dg and r are float32.
+typedef struct {
+	dpt_mat dg, dy, x, r;
+	long n;
+} dpt_norm_weight_gradient;
+
+// DPT_MATMUL_ROWS is the maximum number of rows in one matmul call.
+#define DPT_MATMUL_ROWS 192
+// A dense matmul reads all weights, so it spans fewer than DPT_DENSE_GAP sparse rows rather than stop.
+#define DPT_DENSE_GAP 24
+// DPT_DOUBLE_ROWS is the tile height of matmul_double.
+#define DPT_DOUBLE_ROWS 5
+
+// dpt_matmul describes y = x·w or y += x·w for weights w packed in consecutive panels. x has
+// the weights' type; bfloat16 rows are zero-padded to an even length. Accumulation is in float32.
+typedef struct {
+	dpt_mat y, x;
+	const void *w;
+	long k, n; // the shape of the whole weight
+	int add;
+	void *scratch; // matmul_scratch bytes, 64-byte aligned
+} dpt_matmul;
+
+// dpt_masked describes the needed elements of dx = dy·wᵀ in float32, for w [in,out] in panels.
+typedef struct {
+	dpt_mat dx, dy;
+	const float *w;
+	long in, out;
+	dpt_bits needed;
+} dpt_masked;
+
+typedef struct {
+	const char *name;
+	int fused; // whether multiply-adds round once
+	void (*rows)(const dpt_rows *a, long from, long to);
+	// Columns [from, to), at most 64 of them; scratch holds prompt_rows*64 floats.
+	void (*embed_backward)(const dpt_embed_backward *a, long from, long to, void *scratch);
+	// Part s*heads + h is head h of segment s.
+	void (*attention)(const dpt_attn *a, long part, void *scratch);
+	// Bytes of scratch memory, 64-byte aligned, for segments of at most that many queries and keys.
+	size_t (*attention_scratch)(const dpt_attn *a, long queries, long keys);
+	// Gradients of weights: see train_impl.h. Part i of weight_gradient is rows 96·i to 96·(i+1)
+	// of dw.
+	void (*weight_gradient)(const dpt_weight_gradient *a, long part, void *scratch);
+	size_t (*weight_gradient_scratch)(void);
+	void (*norm_weight_gradient)(const dpt_norm_weight_gradient *a, long from, long to);
+	void (*bias_gradient)(const dpt_attn *a, long head, long segments, void *scratch);
+	size_t (*bias_gradient_scratch)(const dpt_attn *a, long queries, long keys);
+	// pack packs columns [first, last), where column j starts at w + j*ld, and zeroes the padding.
+	// Both bounds must be multiples of nb, except that last may be n.
+	void (*pack)(const dpt_layout *to, void *dst, const float *w, long ld, long first, long last);
+	// This function sets dst(at+i, j) = src(i0+j, j0+i) for i < rows and all j. It leaves padding
+	// untouched, and the dtypes must match.
+	void (*transpose_packed)(const dpt_layout *from, const void *src, long i0, long j0, long rows, const dpt_layout *to, void *dst, long at);
+	// The native matmuls are indexed by weight dtype, and NULL if the CPU lacks it. Results are
+	// independent of the row count.
+	void (*matmul[2])(const dpt_matmul *p, long rows, long cols);
+	size_t matmul_scratch;
+	// masked computes at most DPT_MATMUL_ROWS rows, except those for which mask_is_dense is true.
+	void (*masked)(const dpt_masked *p, long first, long rows, void *scratch);
+	bool (*mask_is_dense)(const dpt_masked *p, long row);
+	long panel; // panel width in columns
+	// This function sets c [m,n] = a·b with float64 sums. scratch holds DPT_DOUBLE_ROWS·k doubles.
+	void (*matmul_double)(float *c, const float *a, const float *b, long m, long k, long n, double *scratch);
+	// For tests: y = exp(x), log(x), sigmoid(x).
+	void (*exp)(float *y, const float *x, long n);
+	void (*log)(float *y, const float *x, long n);
+	void (*sigmoid)(float *y, const float *x, long n);
+} dpt_kernels;
+
+static inline void dpt_pack_run(const dpt_kernels *k, const dpt_layout *to, void *dst, const float *w, long ld,
+		long first, long last) {
+	k->pack(to, dst, w, ld, first, last);
+}
+
+#endif

@@ -1,0 +1,210 @@
+// Small matmuls and operand packing for attention, included by kernels_impl.h.
+//
+// The right operand is packed in panels of NR columns, or fewer vectors in the last. Microkernels
+// cover at most TALL rows and one panel. Each element is reduced sequentially in one accumulator, so
+// it depends only on its row and column.
+//
+// With HAVE_DPBF16, bfloat16 operands are processed as 32-bit pairs that are adjacent in the
+// reduction dimension. Otherwise they are widened to float32 during packing.
+
+#define TALL 6
+#define NR (VECTORS * VL)
+
+#if HAVE_DPBF16
+#define PAIRED(a) ((a)->q.dt == DPT_BF16 && (a)->k.dt == DPT_BF16 && (a)->v.dt == DPT_BF16 && (a)->d % 2 == 0)
+#else
+#define PAIRED(a) 0
+#endif
+
+// broadcast_word fills a vector with the word at p.
+INLINE vf broadcast_word(const char *p) {
+	int32_t word;
+	memcpy(&word, p, 4);
+	vf a = (vf)((vi){0} + word);
+#if AVX512
+	__asm__("" : "+v"(a)); // Force a single load that all FMAs share.
+#endif
+	return a;
+}
+
+// dot_step adds the product of one word per lane to s: a float32, or a pair of bfloat16.
+INLINE vf dot_step(const int paired, vf a, vf b, vf s) {
+#if HAVE_DPBF16
+	if (paired) return (vf)_mm512_dpbf16_ps((__m512)s, (__m512bh)a, (__m512bh)b);
+#endif
+	return madd(a, b, s);
+}
+
+// EACH_SUM iterates over the accumulators of a tile of M rows and N vectors.
+#define EACH_SUM UNROLL for (int i = 0; i < M; i++) UNROLL for (int j = 0; j < N; j++)
+
+// tile_step adds the outer product of M words at a, `stride` bytes apart, and N vectors at b to s.
+INLINE void tile_step(const int M, const int N, const int paired, vf s[TALL][VECTORS], const char *a, long stride, const float *b) {
+	vf right[VECTORS];
+	UNROLL
+	for (int j = 0; j < N; j++) right[j] = loadf(b, j * VL, VL);
+	UNROLL
+	for (int i = 0; i < M; i++) {
+		vf left = broadcast_word(a + i * stride);
+		UNROLL
+		for (int j = 0; j < N; j++) s[i][j] = dot_step(paired, left, right[j], s[i][j]);
+	}
+}
+
+// micro sets or accumulates c [M, N vectors] = a·b, where a(i, k) = a[i*rs + k*cs] and b is a panel
+// [depth, ldb].
+INLINE void micro(const int M, const int N, const int paired, long depth, const float *a, long rs, long cs, const float *b, long ldb, float *c, long ldc, int add) {
+	vf s[TALL][VECTORS];
+	EACH_SUM s[i][j] = splat(0);
+	if (add) EACH_SUM s[i][j] = loadf(c + i * ldc, j * VL, VL);
+	for (; depth > 0; depth--, a += cs, b += ldb) tile_step(M, N, paired, s, (const char *)a, 4 * rs, b);
+	EACH_SUM storef(c + i * ldc, j * VL, VL, s[i][j]);
+}
+
+// This macro defines a single-panel matmul that sets or accumulates c [m, N vectors].
+#define MATMUL(name, N, paired) \
+	NOINLINE void name(long m, long depth, const float *a, long rs, long cs, const float *b, long ldb, float *c, long ldc, int add) { \
+		long i = 0; \
+		for (; i + TALL <= m; i += TALL) micro(TALL, N, paired, depth, a + i * rs, rs, cs, b, ldb, c + i * ldc, ldc, add); \
+		for (; i + 2 <= m; i += 2) micro(2, N, paired, depth, a + i * rs, rs, cs, b, ldb, c + i * ldc, ldc, add); \
+		if (i < m) micro(1, N, paired, depth, a + i * rs, rs, cs, b, ldb, c + i * ldc, ldc, add); \
+	}
+MATMUL(vector_f32, 1, 0)
+MATMUL(panel_f32, VECTORS, 0)
+#if HAVE_DPBF16
+MATMUL(vector_pair, 1, 1)
+MATMUL(panel_pair, VECTORS, 1)
+#endif
+
+// multiply: c [m, n], n a multiple of VL and at most NR, = or += a·b on float32 or, when paired,
+// on pairs; depth, rs, cs and ldb count words.
+NOINLINE void multiply(int paired, long m, long n, long depth, const void *a, long rs, long cs, const void *b, long ldb, float *c, long ldc, int add) {
+	__typeof__(&panel_f32) kernel = n == NR ? panel_f32 : vector_f32;
+#if HAVE_DPBF16
+	if (paired) kernel = n == NR ? panel_pair : vector_pair;
+#endif
+	for (long j = 0; j < n; j += n == NR ? NR : VL) kernel(m, depth, a, rs, cs, (const float *)b + j, ldb, c + j, ldc, add);
+}
+
+// store_sums writes or adds n sums to a row.
+NOINLINE void store_sums(row y, const float *sums, long n, int add) {
+	EACH(n) store(y, j, m, add ? load(y, j, m) + loadf(sums, j, m) : loadf(sums, j, m));
+}
+
+// prefetch prefetches one head of rows [from, to). The stride is too large for the hardware
+// prefetcher.
+INLINE void prefetch(const dpt_mat *m, long from, long to, long col, long d) {
+	for (long i = from; i < to; i++) {
+		const char *p = at(m, i, col).p;
+		for (long b = 0; b < d * (m->dt == DPT_F32 ? 4 : 2); b += 64) __builtin_prefetch(p + b, 0, 2);
+	}
+}
+
+// words loads words k to k+m ≤ k+VL of a row: float32, or pairs of bfloat16.
+INLINE vu words(row x, long k, long m, int paired) {
+	if (paired) return (vu)loadf(x.p, k, m);
+	return (vu)load(x, k, m);
+}
+
+// pack_rows copies one head of rows [first, first+n) of m into words [n, depth].
+NOINLINE void pack_rows(uint32_t *dst, long depth, const dpt_mat *m, long first, long n, long col, int paired) {
+	for (long i = 0; i < n; i++) {
+		row x = at(m, first + i, col);
+		if (paired)
+			memcpy(dst + i * depth, x.p, 4 * depth);
+		else
+			copy((row){dst + i * depth, DPT_F32}, x, depth);
+	}
+}
+
+// transpose transposes a VL × VL matrix in place.
+INLINE void transpose(vu t[VL]) {
+#define LOW(j, s) ((j) & (s) ? VL + ((j) ^ (s)) : (j))
+#define HIGH(j, s) ((j) & (s) ? VL + (j) : (j) | (s))
+#define STEP(s)                                                                \
+	UNROLL                                                                 \
+	for (int i = 0; i < VL; i++) {                                         \
+		if (i & (s)) continue;                                         \
+		vu a = t[i], b = t[(i | (s)) & (VL - 1)];                      \
+		t[i] = SHUFFLE(vu, a, b, LOW, s);                              \
+		t[(i | (s)) & (VL - 1)] = SHUFFLE(vu, a, b, HIGH, s);          \
+	}
+	STEP(1)
+	STEP(2)
+#if VL > 4
+	STEP(4)
+#endif
+#if VL > 8
+	STEP(8)
+#endif
+#undef STEP
+#undef LOW
+#undef HIGH
+}
+
+// columns_tile is pack_columns for VL columns and `wide` ≤ VL words of each from the k-th on.
+INLINE void columns_tile(uint32_t *dst, long w, const dpt_mat *m, long first, long n, long col, long k, long wide, const int paired, const int dt) {
+	vu t[VL];
+	UNROLL
+	for (int i = 0; i < VL; i++) {
+		row x = at(m, first + least(i, n - 1), col);
+		x.dt = dt;
+		t[i] = words(x, k, wide, paired);
+		if (i >= n) t[i] = (vu){0};
+	}
+	transpose(t);
+	UNROLL
+	for (int i = 0; i < VL; i++)
+		if (i < wide) storef((float *)dst + i * w, 0, VL, (vf)t[i]);
+}
+
+INLINE void pack_columns_of(uint32_t *dst, long w, const dpt_mat *m, long first, long n, long col, long depth, const int paired, const int dt) {
+	for (long c = 0; c < w; c += VL, first += VL, n -= VL) {
+		long k = 0;
+		for (; k + VL <= depth; k += VL) columns_tile(dst + k * w + c, w, m, first, n, col, k, VL, paired, dt);
+		if (k < depth) columns_tile(dst + k * w + c, w, m, first, n, col, k, depth - k, paired, dt);
+	}
+}
+
+// pack_columns makes a panel of w columns that are rows of m: word (k, j) is word k of row first+j.
+// Columns beyond n are 0; the last VL columns hold at least one that is not.
+NOINLINE void pack_columns(uint32_t *dst, long w, const dpt_mat *m, long first, long n, long col, long depth, int paired) {
+	if (HAVE_DPBF16 && paired)
+		pack_columns_of(dst, w, m, first, n, col, depth, 1, DPT_BF16);
+	else if (m->dt == DPT_BF16)
+		pack_columns_of(dst, w, m, first, n, col, depth, 0, DPT_BF16);
+	else
+		pack_columns_of(dst, w, m, first, n, col, depth, 0, DPT_F32);
+}
+
+// pack_panel makes a panel of w columns whose rows are n rows of m: element (i, j) is element col+j
+// of row first+i; columns beyond valid are 0. When paired, a panel's row holds two neighbouring
+// rows of m, interleaved; a missing last one is 0.
+NOINLINE void pack_panel(uint32_t *dst, long w, const dpt_mat *m, long first, long n, long col, long valid, int paired) {
+	if (m->dt == DPT_F32 && valid >= w) {
+		for (long i = 0; i < n; i++, dst += w) {
+			const float *x = at(m, first + i, col).p;
+			for (long j = 0; j < w; j += VL) storef((float *)dst, j, VL, loadf(x, j, VL));
+		}
+		return;
+	}
+	if (!paired) {
+		for (long i = 0; i < n; i++, dst += w) {
+			row x = at(m, first + i, col);
+			for (long j = 0; j < w; j += VL) storef((float *)dst, j, VL, j < valid ? load(x, j, least(VL, valid - j)) : splat(0));
+		}
+		return;
+	}
+	for (long i = 0; i < n; i += 2, dst += w) {
+		row x = at(m, first + i, col), y = at(m, first + i + (i + 1 < n), col);
+		for (long j = 0; j < w; j += VL) {
+			long wide = least(VL, valid - j);
+			vu low = {0}, high = {0};
+			if (wide > 0) {
+				low = (vu)loadh(x.p, j, wide) >> 16;
+				high = i + 1 < n ? (vu)loadh(y.p, j, wide) : high;
+			}
+			storef((float *)dst, j, VL, (vf)(low | high));
+		}
+	}
+}

@@ -1,0 +1,122 @@
+// Native matmul with packed weights, included by kernels_impl.h.
+//
+// Weights are stored in panels of PANEL columns (see dpt_layout). A tile of TALL rows by one panel
+// accumulates in registers. The reduction is hierarchical for accuracy: BLOCK steps per block,
+// GROUP blocks per group, then all groups. (A naive float32 sum of 32,128 terms has a relative
+// error of 4e-6.) Each element depends only on its row and column.
+//
+// Each step issues 24 FMAs for 10 loads with AVX-512, and 12 for 8 with AVX2, which keeps two
+// vector units busy.
+
+#define PANEL NR
+#define BLOCK 128
+#define GROUP (16 * BLOCK)
+#define SLICE (4 * BLOCK) // steps of a panel that are applied to all rows while they are cached
+
+// tile_sums holds a tile's partial sums of completed blocks and groups.
+typedef struct {
+	float blocks[TALL][PANEL], groups[TALL][PANEL];
+} tile_sums;
+
+// tile describes steps [from, to) of the product of a few rows and one panel. A step is one word.
+typedef struct {
+	long from, to, depth;
+	const char *x;  // the first row
+	long stride;    // bytes between rows of x
+	const float *w; // the panel
+	tile_sums *sums;
+	const char *ahead; // weights to prefetch, at `pace` bytes per step
+	long pace;
+	dpt_mat y; // receives the result after the last step
+	long cols;
+	int add;
+} tile;
+
+// dense_tile computes a tile of M rows and N vectors.
+INLINE void dense_tile(const int M, const int N, const int paired, const tile *t) {
+	vf s[TALL][VECTORS];
+	const char *x = t->x + 4 * t->from, *ahead = t->ahead;
+	const float *w = t->w + t->from * PANEL;
+	const long stride = t->stride, pace = t->pace;
+	tile_sums *sums = t->sums;
+	for (long start = t->from;; start += BLOCK) {
+		long end = least(start + BLOCK, t->depth);
+		if (end == t->depth) EACH_SUM __builtin_prefetch(at(&t->y, i, j * VL).p, 1, 2);
+		EACH_SUM s[i][j] = splat(0);
+		const char *stop = t->x + 4 * end;
+		do {
+			__builtin_prefetch(ahead, 0, 2);
+			tile_step(M, N, paired, s, x, stride, w);
+			x += 4, w += PANEL, ahead += pace;
+		} while (x != stop);
+		int group_ends = end == t->depth || end % GROUP == 0;
+		if (start % GROUP) EACH_SUM s[i][j] += loadf(sums->blocks[i], j * VL, VL);
+		if (group_ends && start >= GROUP) EACH_SUM s[i][j] += loadf(sums->groups[i], j * VL, VL);
+		if (end == t->depth && t->cols == N * VL && t->y.dt == DPT_F32) {
+			float *y = t->y.p;
+			long ld = t->y.ld;
+			if (t->add) EACH_SUM s[i][j] += loadf(y + i * ld, j * VL, VL);
+			EACH_SUM storef(y + i * ld, j * VL, VL, s[i][j]);
+			return;
+		}
+		float(*kept)[PANEL] = group_ends ? sums->groups : sums->blocks;
+		EACH_SUM storef(kept[i], j * VL, VL, s[i][j]);
+		if (end == t->to) break;
+	}
+	if (t->to < t->depth) return;
+	for (int i = 0; i < M; i++) store_sums(at(&t->y, i, 0), sums->groups[i], t->cols, t->add);
+}
+
+// tile_kernels holds the kernels for 1 to TALL rows of a panel at those indexes. Index 0 computes
+// TALL rows of a single vector, which is all that a LoRA factor needs.
+typedef void (*const tile_kernels[TALL + 1])(const tile *);
+
+#define TILE_KERNELS(name, paired)                                               \
+	static void name##_0(const tile *t) { dense_tile(TALL, 1, paired, t); }    \
+	static void name##_1(const tile *t) { dense_tile(1, VECTORS, paired, t); } \
+	static void name##_2(const tile *t) { dense_tile(2, VECTORS, paired, t); } \
+	static void name##_3(const tile *t) { dense_tile(3, VECTORS, paired, t); } \
+	static void name##_4(const tile *t) { dense_tile(4, VECTORS, paired, t); } \
+	static void name##_5(const tile *t) { dense_tile(5, VECTORS, paired, t); } \
+	static void name##_6(const tile *t) { dense_tile(6, VECTORS, paired, t); } \
+	static tile_kernels name = {name##_0, name##_1, name##_2, name##_3, name##_4, name##_5, name##_6};
+
+// dense multiplies rows [first, n). The tiles that use one slice of the weights share the work of
+// prefetching the next.
+static void dense(tile_kernels kernels, const dpt_matmul *p, long first, long n, long cols, tile_sums *sums) {
+	if (first == n) return;
+	int paired = p->x.dt == DPT_BF16;
+	long tiles = (n - first + TALL - 1) / TALL;
+	tile t = {
+		.depth = paired ? (p->k + 1) / 2 : p->k,
+		.stride = p->x.ld * (paired ? 2 : 4),
+		.w = p->w,
+		.pace = least(64, (4 * PANEL + tiles - 1) / tiles),
+		.y = p->y,
+		.add = p->add,
+	};
+	for (long j = 0; j < cols; j += PANEL, t.w += t.depth * PANEL) {
+		t.cols = least(PANEL, cols - j);
+		for (t.from = 0; t.from < t.depth; t.from = t.to) {
+			t.to = least(t.from + SLICE, t.depth);
+			t.ahead = (const char *)(t.w + t.to * PANEL);
+			for (long i = first; i < n; i += TALL, t.ahead += t.pace * (t.to - t.from)) {
+				long m = least(TALL, n - i);
+				t.x = at(&p->x, i, 0).p;
+				t.y.p = at(&p->y, i, j).p;
+				t.sums = t.depth > SLICE ? sums + i / TALL : sums;
+				kernels[m == TALL && t.cols <= VL ? 0 : m](&t);
+			}
+		}
+	}
+}
+
+TILE_KERNELS(tiles_f32, 0)
+#include "sparse_impl.h"
+#if HAVE_DPBF16
+TILE_KERNELS(tiles_bf16, 1)
+static void matmul_bf16(const dpt_matmul *p, long rows, long cols) { dense(tiles_bf16, p, 0, rows, cols, p->scratch); }
+#define MATMULS {matmul_f32, matmul_bf16}
+#else
+#define MATMULS {matmul_f32}
+#endif

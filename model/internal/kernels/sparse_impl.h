@@ -1,0 +1,170 @@
+// Matmuls that skip the zeros of a ReLU, included by native_impl.h.
+//
+// Most ReLU outputs of a trained T5 are zero. The nonzeros of a batch of rows are sorted by column,
+// so only the needed weights are read, once, while STRIP columns of the dense operand stay in the
+// cache. Whether a row is sparse, and its summation order, depend only on that row.
+
+#define STRIP 64
+#define SPARSE_DEPTH 16384 // the longest sparse row
+#define SPARSE_TERMS 512   // maximum nonzeros per row, which bounds the rounding error
+#define SPARSE_SHARE 6     // at most 1/SPARSE_SHARE of a sparse row is nonzero
+#define AHEAD 24           // prefetch distance in list entries
+#define DOTS 4096          // dot products in progress at a time
+
+// nonzero is an element of a batch. Its position is stored as two offsets in floats.
+typedef struct {
+	uint32_t weights; // column · PANEL
+	uint32_t strip;   // row · STRIP
+	float x;
+} nonzero;
+
+// matmul_memory is the scratch memory of a matmul. It is too large for the stacks of some platforms.
+typedef struct {
+	tile_sums tiles[DPT_MATMUL_ROWS / TALL];
+	float strip[DPT_MATMUL_ROWS * STRIP];
+	row_sum dots[DOTS];
+	uint32_t place[SPARSE_DEPTH + 1];
+	nonzero listed[DPT_MATMUL_ROWS * SPARSE_TERMS], sorted[DPT_MATMUL_ROWS * SPARSE_TERMS + AHEAD];
+} matmul_memory;
+
+// too_dense reports whether a row has too many nonzeros, n, in its first `seen` columns.
+INLINE int too_dense(long n, long seen, long depth) {
+	return depth < 64 || depth > SPARSE_DEPTH || n > SPARSE_TERMS || n * SPARSE_SHARE > least(depth, seen + 192);
+}
+
+// list_row lists the nonzeros of row i of a batch and returns their number, or -1 if it is dense.
+static long list_row(nonzero *list, long i, const float *x, long depth) {
+	long n = 0;
+	for (long k = 0; k < depth; k += 64) {
+		uint64_t bits = 0;
+		EACH(least(64, depth - k)) bits |= (uint64_t)lane_bits(loadf(x + k, j, m) != 0.0f) << j;
+		if (too_dense(n + __builtin_popcountll(bits), k + 64, depth)) return -1;
+		for (; bits; bits &= bits - 1) {
+			long col = k + __builtin_ctzll(bits);
+			list[n++] = (nonzero){col * PANEL, i * STRIP, x[col]};
+		}
+	}
+	return n;
+}
+
+// list_mask is list_row for row `first` + i of a mask. If list is NULL, it only counts.
+static long list_mask(nonzero *list, const dpt_masked *p, long first, long i) {
+	long n = 0;
+	for (long k = 0; k < p->in; k += 64) {
+		uint64_t bits;
+		memcpy(&bits, p->needed.p + (first + i) * p->needed.ld + k / 8, 8);
+		if (p->in - k < 64) bits &= (1ull << (p->in - k)) - 1;
+		n += __builtin_popcountll(bits);
+		if (too_dense(n, p->in, p->in)) return -1;
+		for (; list && bits; bits &= bits - 1) *list++ = (nonzero){(k + __builtin_ctzll(bits)) * PANEL, i * STRIP, 0};
+	}
+	return n;
+}
+
+// sort_nonzeros is a counting sort of n listed nonzeros by column.
+static void sort_nonzeros(matmul_memory *x, long n, long depth) {
+	memset(x->place, 0, (depth + 1) * sizeof *x->place);
+	for (long i = 0; i < n; i++) x->place[x->listed[i].weights / PANEL + 1]++;
+	for (long k = 0; k < depth; k++) x->place[k + 1] += x->place[k];
+	for (long i = 0; i < n; i++) x->sorted[x->place[x->listed[i].weights / PANEL]++] = x->listed[i];
+	memset(x->sorted + n, 0, AHEAD * sizeof *x->sorted);
+}
+
+// column is the address of column j of packed weights with `depth` rows.
+INLINE const float *column(const float *w, long depth, unsigned long j) {
+	return w + j / PANEL * depth * PANEL + j % PANEL;
+}
+
+INLINE void prefetch_strip(const float *w, long depth) {
+	for (int j = 0; j < STRIP; j += 16) __builtin_prefetch(column(w, depth, j), 0, 2);
+}
+
+// add_strip adds the product of n nonzeros and `cols` columns of w to x->strip.
+INLINE void add_strip(matmul_memory *x, long n, const float *w, long depth, const long cols) {
+	for (long i = 0; i < n; i++) {
+		nonzero e = x->sorted[i];
+		float *sums = x->strip + e.strip;
+		prefetch_strip(w + x->sorted[i + AHEAD].weights, depth);
+		UNROLL
+		for (int j = 0; j < STRIP; j += VL)
+			if (j < cols)
+				storef(sums, j, VL, madd(splat(e.x), loadf(column(w + e.weights, depth, j), 0, VL), loadf(sums, j, VL)));
+	}
+}
+
+// sparse multiplies the given rows, whose n nonzeros are listed.
+static void sparse(const dpt_matmul *p, const long *index, long rows, long n, long cols) {
+	matmul_memory *x = p->scratch;
+	sort_nonzeros(x, n, p->k);
+	for (long j = 0; j < cols; j += STRIP) {
+		memset(x->strip, 0, 4 * rows * STRIP);
+		if (cols - j >= STRIP)
+			add_strip(x, n, column(p->w, p->k, j), p->k, STRIP);
+		else
+			add_strip(x, n, column(p->w, p->k, j), p->k, cols - j);
+		for (long i = 0; i < rows; i++) store_sums(at(&p->y, index[i], j), x->strip + i * STRIP, least(STRIP, cols - j), p->add);
+	}
+}
+
+// matmul_f32 dispatches each row to sparse or dense. Listing does not pay off for narrow weights.
+static void matmul_f32(const dpt_matmul *p, long rows, long cols) {
+	matmul_memory *x = p->scratch;
+	long index[DPT_MATMUL_ROWS], batch = 0, listed = 0;
+	long from = 0, to = 0; // the current run of dense rows
+	for (long i = 0; i < rows; i++) {
+		long n = p->n < STRIP ? -1 : list_row(x->listed + listed, batch, at(&p->x, i, 0).p, p->k);
+		if (n >= 0) {
+			index[batch++] = i;
+			listed += n;
+			continue;
+		}
+		// A run may include sparse rows only if their results overwrite it.
+		if (from == to || i - to >= (p->add ? 1 : DPT_DENSE_GAP)) {
+			dense(tiles_f32, p, from, to, cols, x->tiles);
+			from = i;
+		}
+		to = i + 1;
+	}
+	dense(tiles_f32, p, from, to, cols, x->tiles);
+	if (batch) sparse(p, index, batch, listed, cols);
+}
+
+// dot_strip adds `cols` terms to each of n dot products of x->strip and w.
+INLINE void dot_strip(matmul_memory *x, const nonzero *list, long n, const float *w, long depth, const long cols) {
+	for (long i = 0; i < n; i++) {
+		row_sum s = x->dots[i];
+		const float *dy = x->strip + list[i].strip, *weights = w + list[i].weights;
+		prefetch_strip(w + list[i + AHEAD].weights, depth);
+		UNROLL
+		for (int j = 0; j < STRIP; j += VL)
+			if (j < cols) sum_madd(&s, loadf(dy, j, VL), loadf(column(weights, depth, j), 0, VL));
+		x->dots[i] = s;
+	}
+}
+
+static bool mask_is_dense(const dpt_masked *p, long i) { return list_mask(NULL, p, i, 0) < 0; }
+
+static void masked(const dpt_masked *p, long first, long rows, void *scratch) {
+	matmul_memory *x = scratch;
+	float *dx = at(&p->dx, first, 0).p;
+	long listed = 0;
+	for (long i = 0; i < rows; i++) {
+		if (mask_is_dense(p, first + i)) continue;
+		listed += list_mask(x->listed + listed, p, first, i);
+		memset(dx + i * p->dx.ld, 0, 4 * p->in);
+	}
+	if (listed) sort_nonzeros(x, listed, p->in);
+	for (long done = 0; done < listed; done += DOTS) {
+		const nonzero *list = x->sorted + done;
+		long n = least(DOTS, listed - done);
+		memset(x->dots, 0, n * sizeof *x->dots);
+		for (long c = 0; c < p->out; c += STRIP) {
+			pack_panel((uint32_t *)x->strip, STRIP, &p->dy, first, rows, c, p->out - c, 0);
+			if (p->out - c >= STRIP)
+				dot_strip(x, list, n, column(p->w, p->in, c), p->in, STRIP);
+			else
+				dot_strip(x, list, n, column(p->w, p->in, c), p->in, p->out - c);
+		}
+		for (long i = 0; i < n; i++) dx[list[i].strip / STRIP * p->dx.ld + list[i].weights / PANEL] = sum_total(x->dots[i]);
+	}
+}
