@@ -92,9 +92,7 @@ func (a *adapterTuning) lossGrads(params []float32, microBatches [][]model.Pair,
 			return nil, err
 		}
 		if a.prompt != nil {
-			_, dfactors, err := a.prompt.graph.Gradient(factors, func([]float32) (float64, []float32, error) {
-				return res.Loss, grad[:len(w.Prompt)], nil
-			})
+			dfactors, err := a.prompt.graph.Backward(factors, grad[:len(w.Prompt)])
 			if err != nil {
 				return nil, err
 			}

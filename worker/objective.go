@@ -97,26 +97,30 @@ type promptTuning struct {
 func (p *promptTuning) parameters() int { return p.conf.Size() }
 func (p *promptTuning) promptRows() int { return p.conf.Length }
 
-// lossGrads runs the backbone for all micro-batches when the first graph needs its gradient. This
-// is valid because every graph produces the same prompt.
+// lossGrads computes the prompt once and runs the backbone on all micro-batches together.
 func (p *promptTuning) lossGrads(params []float32, microBatches [][]model.Pair, _ []float32) ([]*contribution, error) {
+	if len(microBatches) == 0 {
+		return nil, nil
+	}
 	var results []model.Result
 	var grads [][]float32
-	list := make([]*contribution, len(microBatches))
-	for i := range microBatches {
-		loss, grad, err := p.graph.Gradient(params, func(rows []float32) (float64, []float32, error) {
-			if i == 0 {
-				var err error
-				if results, grads, err = p.backbone.LossGrads(rows, microBatches); err != nil {
-					return 0, nil, withoutIndex(err)
-				}
-			}
-			return results[i].Loss, grads[i], nil
-		})
-		if err != nil {
-			return nil, err
+	_, grad, err := p.graph.Gradient(params, func(rows []float32) (_ float64, _ []float32, err error) {
+		if results, grads, err = p.backbone.LossGrads(rows, microBatches); err != nil {
+			return 0, nil, withoutIndex(err)
 		}
-		list[i] = &contribution{grad: grad, loss: loss, tokens: results[i].Tokens}
+		return results[0].Loss, grads[0], nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	list := make([]*contribution, len(microBatches))
+	for i, res := range results {
+		if i > 0 {
+			if grad, err = p.graph.Backward(params, grads[i]); err != nil {
+				return nil, err
+			}
+		}
+		list[i] = &contribution{grad: grad, loss: res.Loss, tokens: res.Tokens}
 	}
 	return list, nil
 }

@@ -131,7 +131,7 @@ func factorGradients(p checkpoint.Adapter, grad []float32) ([]checkpoint.Tensor,
 	if err != nil {
 		return nil, err
 	}
-	_, factors, err := graph.Gradient(params, func([]float32) (float64, []float32, error) { return 0, grad, nil })
+	factors, err := graph.Backward(params, grad)
 	if err != nil {
 		return nil, err
 	}

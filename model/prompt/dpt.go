@@ -23,8 +23,11 @@ var decomposed = Method{
 			{Name: "A", Shape: []int{c.Dim, c.Bottleneck}}, {Name: "B", Shape: []int{c.Bottleneck, c.Length}},
 		}
 	},
-	build: func(_ Config, trained gorgonia.Nodes) (*gorgonia.Node, error) {
-		return matmul(trained[0], trained[1])
+	build: func(c Config, trained gorgonia.Nodes) (*gorgonia.Node, error) {
+		// Computing Pᵀ as Bᵀ·Aᵀ transposes only the small factors.
+		var g builder
+		at, bt := g.do(transpose(trained[0], c.Dim, c.Bottleneck)), g.do(transpose(trained[1], c.Bottleneck, c.Length))
+		return g.mul(bt, at), g.err
 	},
 	initialize: func(c Config, s Initializer, params [][]float32) error {
 		s.sample("A", params[0])

@@ -2,21 +2,27 @@ package prompt
 
 import (
 	"fmt"
+	"runtime/debug"
+	"slices"
 	"sync"
 
 	"gorgonia.org/gorgonia"
 	"gorgonia.org/tensor"
 )
 
+// Loss runs the frozen backbone. prompt is c×e row-major, a row per virtual
+// token, and may be read only until Loss returns. grad is the gradient of loss
+// with respect to prompt in the same layout.
+type Loss func(prompt []float32) (loss float64, grad []float32, err error)
+
 // Graph computes prompts and gradients for one Config. It is reusable but not safe for concurrent
 // use.
 type Graph struct {
-	cfg    Config
-	embed  *program
-	train  *program
-	frozen *frozen
-	prompt *gorgonia.Node
-	grads  gorgonia.Nodes
+	cfg      Config
+	embed    *program
+	backward *program // its last input is the gradient of the prompt
+	prompt   *gorgonia.Node
+	grads    gorgonia.Nodes
 }
 
 // program is a compiled graph with its input buffers.
@@ -39,20 +45,16 @@ func NewGraph(cfg Config) (g *Graph, err error) {
 	}
 	buildMu.Lock()
 	defer buildMu.Unlock()
-	g.frozen = &frozen{dim: cfg.Dim, length: cfg.Length, prompt: make([]float32, cfg.Dim*cfg.Length)}
-	var trained gorgonia.Nodes
-	var p *gorgonia.Node
-	if g.train, trained, p, err = build(cfg); err != nil {
+	backward, trained, p, err := build(cfg)
+	if err != nil {
 		return nil, err
 	}
-	loss, err := gorgonia.ApplyOp(g.frozen, p)
-	if err != nil {
-		return nil, fmt.Errorf("prompt: apply the backbone to P: %w", err)
-	}
-	if g.grads, err = gorgonia.Grad(loss, trained...); err != nil {
+	upstream := backward.input(p.Graph(), "dP", cfg.Length, cfg.Dim)
+	if g.grads, err = gorgonia.Backpropagate(gorgonia.Nodes{p}, gorgonia.Nodes{upstream}, trained); err != nil {
 		return nil, fmt.Errorf("prompt: differentiate the graph: %w", err)
 	}
-	g.train.compile(p)
+	backward.compile(g.grads...)
+	g.backward = backward
 	return g, nil
 }
 
@@ -87,15 +89,11 @@ func build(cfg Config) (*program, gorgonia.Nodes, *gorgonia.Node, error) {
 	prog := &program{}
 	var trained gorgonia.Nodes
 	for _, t := range cfg.Tensors() {
-		backing := make([]float32, t.Size())
 		shape := t.Shape
 		if len(shape) == 1 {
 			shape = []int{shape[0], 1}
 		}
-		value := tensor.New(tensor.WithShape(shape...), tensor.WithBacking(backing))
-		trained = append(trained, gorgonia.NewMatrix(eg, tensor.Float32,
-			gorgonia.WithName(t.Name), gorgonia.WithShape(shape...), gorgonia.WithValue(value)))
-		prog.inputs = append(prog.inputs, backing)
+		trained = append(trained, prog.input(eg, t.Name, shape[0], shape[1]))
 	}
 	p, err := find(cfg.Method).build(cfg, trained)
 	if err != nil {
@@ -104,7 +102,18 @@ func build(cfg Config) (*program, gorgonia.Nodes, *gorgonia.Node, error) {
 	return prog, trained, p, nil
 }
 
-func (p *program) compile(n *gorgonia.Node) { p.vm = gorgonia.NewTapeMachine(n.Graph()) }
+// input adds an input matrix to the graph.
+func (p *program) input(g *gorgonia.ExprGraph, name string, rows, cols int) *gorgonia.Node {
+	backing := make([]float32, rows*cols)
+	p.inputs = append(p.inputs, backing)
+	return gorgonia.NewMatrix(g, tensor.Float32, gorgonia.WithName(name), gorgonia.WithShape(rows, cols),
+		gorgonia.WithValue(tensor.New(tensor.WithShape(rows, cols), tensor.WithBacking(backing))))
+}
+
+// compile prepares only the nodes on which the outputs depend.
+func (p *program) compile(outputs ...*gorgonia.Node) {
+	p.vm = gorgonia.NewTapeMachine(outputs[0].Graph().ExactSubgraphRoots(outputs...))
+}
 
 // run computes the graph on the given flat parameters.
 func (p *program) run(params []float32) error {
@@ -125,40 +134,53 @@ func (g *Graph) Embeddings(params []float32) (rows []float32, err error) {
 		return nil, fmt.Errorf("prompt: compute P: %w", err)
 	}
 	p, err := floats(g.prompt.Value(), g.cfg.Dim*g.cfg.Length)
-	if err != nil {
-		return nil, err
-	}
-	rows = make([]float32, len(p))
-	transposeInto(rows, p, g.cfg.Dim, g.cfg.Length)
-	return rows, nil
+	return slices.Clone(p), err
 }
 
-// Gradient computes the prompt from params, calls loss once, and returns the loss and a newly
-// allocated gradient with respect to params. Errors and panics in loss are returned as errors.
+// Gradient computes the prompt from params, calls loss once, and returns the loss and the result of
+// Backward. Errors and panics in loss are returned as errors.
 func (g *Graph) Gradient(params []float32, loss Loss) (value float64, grad []float32, err error) {
-	if err := g.check(params); err != nil {
+	rows, err := g.Embeddings(params)
+	if err != nil {
 		return 0, nil, err
 	}
-	defer recoverTo(&err, "compute the gradient")
-	f := g.frozen
-	f.loss, f.err = loss, nil
-	defer func() { f.loss, f.grad, f.err = nil, nil, nil }()
-
-	if err := g.train.run(params); err != nil {
-		if f.err != nil {
-			err = f.err
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("prompt: the loss function panicked: %v\n%s", r, debug.Stack())
 		}
+	}()
+	if value, grad, err = loss(rows); err != nil {
 		return 0, nil, fmt.Errorf("prompt: compute the gradient: %w", err)
+	}
+	grad, err = g.Backward(params, grad)
+	return value, grad, err
+}
+
+// Backward returns a newly allocated gradient with respect to params, given the row-major c×e
+// gradient with respect to their Embeddings.
+func (g *Graph) Backward(params, upstream []float32) (grad []float32, err error) {
+	if err := g.check(params); err != nil {
+		return nil, err
+	}
+	in := g.backward.inputs[len(g.backward.inputs)-1]
+	if len(upstream) != len(in) {
+		return nil, fmt.Errorf("prompt: got a gradient of %d elements, want %d (%d×%d)",
+			len(upstream), len(in), g.cfg.Length, g.cfg.Dim)
+	}
+	copy(in, upstream)
+	defer recoverTo(&err, "compute the gradient")
+	if err := g.backward.run(params); err != nil {
+		return nil, fmt.Errorf("prompt: compute the gradient: %w", err)
 	}
 	grad = make([]float32, 0, len(params))
 	for i, t := range g.cfg.Tensors() {
 		d, err := floats(g.grads[i].Value(), t.Size())
 		if err != nil {
-			return 0, nil, fmt.Errorf("prompt: gradient of %s: %w", t.Name, err)
+			return nil, fmt.Errorf("prompt: gradient of %s: %w", t.Name, err)
 		}
 		grad = append(grad, d...)
 	}
-	return f.value, grad, nil
+	return grad, nil
 }
 
 func (g *Graph) check(params []float32) error {

@@ -8,6 +8,8 @@ import (
 	"github.com/chewxy/hm"
 	"gorgonia.org/gorgonia"
 	"gorgonia.org/tensor"
+
+	"github.com/dptune/dpt/model/internal/kernels"
 )
 
 // matmulOp is a deterministic matrix multiplication, A (m×k) · B (k×n). Methods must use it instead
@@ -60,31 +62,7 @@ func (op matmulOp) SymDiff(in gorgonia.Nodes, _, grad *gorgonia.Node) (gorgonia.
 // multiply accumulates in float64, in order of increasing k. The product of two float32 values is
 // exact in float64, so the result is the same with and without fused multiply-add.
 func (op matmulOp) multiply(a, b []float32) []float32 {
-	k, n := op.k, op.n
-	c, sums := make([]float32, op.m*n), make([]float64, n)
-	for i := range op.m {
-		clear(sums)
-		row, l := a[i*k:][:k], 0
-		for ; l+4 <= k; l += 4 { // Unrolling reduces loads and stores of sums.
-			x0, x1, x2, x3 := float64(row[l]), float64(row[l+1]), float64(row[l+2]), float64(row[l+3])
-			y0, y1, y2, y3 := b[l*n:][:n], b[(l+1)*n:][:n], b[(l+2)*n:][:n], b[(l+3)*n:][:n]
-			for j, s := range sums {
-				s += float64(x0 * float64(y0[j]))
-				s += float64(x1 * float64(y1[j]))
-				s += float64(x2 * float64(y2[j]))
-				s += float64(x3 * float64(y3[j]))
-				sums[j] = s
-			}
-		}
-		for ; l < k; l++ {
-			x := float64(row[l])
-			for j, y := range b[l*n:][:n] {
-				sums[j] += float64(x * float64(y))
-			}
-		}
-		for j, s := range sums {
-			c[i*n+j] = float32(s)
-		}
-	}
+	c := make([]float32, op.m*op.n)
+	kernels.Matmul(c, a, b, op.m, op.k, op.n)
 	return c
 }

@@ -25,7 +25,7 @@ type Method struct {
 
 	// tensors lists the trained tensors; Config.Tensors fills in their offsets.
 	tensors func(c Config) []Tensor
-	// build computes P (e×c) from one matrix per tensor. Vectors have shape n×1.
+	// build computes Pᵀ (c×e) from one matrix per tensor. Vectors have shape n×1.
 	build func(c Config, trained gorgonia.Nodes) (*gorgonia.Node, error)
 	// initialize fills the parameters, given one slice per tensor.
 	initialize func(c Config, s Initializer, params [][]float32) error

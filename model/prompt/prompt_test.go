@@ -306,7 +306,7 @@ func TestInit(t *testing.T) {
 
 // TestMatmul checks that matmulOp equals a sequential float64 dot product bit for bit.
 func TestMatmul(t *testing.T) {
-	for _, op := range []matmulOp{{1, 1, 1}, {3, 4, 5}, {5, 11, 2}} {
+	for _, op := range []matmulOp{{1, 1, 1}, {3, 4, 5}, {5, 11, 2}, {11, 40, 37}} {
 		a, b := make([]float32, op.m*op.k), make([]float32, op.k*op.n)
 		for _, x := range [][]float32{a, b} {
 			for i := range x {
@@ -325,6 +325,7 @@ func TestMatmul(t *testing.T) {
 	}
 }
 
+// BenchmarkGradient measures the graphs of one step with 16 micro-batches.
 func BenchmarkGradient(b *testing.B) {
 	for _, cfg := range []Config{dpt(64, 10, 20), dpt(1024, 10, 100)} {
 		b.Run(fmt.Sprintf("%dx%dx%d", cfg.Dim, cfg.Bottleneck, cfg.Length), func(b *testing.B) {
@@ -333,10 +334,13 @@ func BenchmarkGradient(b *testing.B) {
 			grad := make([]float32, cfg.Dim*cfg.Length)
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, _, err := g.Gradient(params, func([]float32) (float64, []float32, error) {
-					return 1, grad, nil
-				}); err != nil {
+				if _, err := g.Embeddings(params); err != nil {
 					b.Fatal(err)
+				}
+				for range 16 {
+					if _, err := g.Backward(params, grad); err != nil {
+						b.Fatal(err)
+					}
 				}
 			}
 		})

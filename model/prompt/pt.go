@@ -15,8 +15,8 @@ var promptTuning = Method{
 	tensors: func(c Config) []Tensor {
 		return []Tensor{{Name: "prompt", Shape: []int{c.Length, c.Dim}}}
 	},
-	build: func(c Config, trained gorgonia.Nodes) (*gorgonia.Node, error) {
-		return transpose(trained[0], c.Length, c.Dim)
+	build: func(_ Config, trained gorgonia.Nodes) (*gorgonia.Node, error) {
+		return trained[0], nil
 	},
 	initialize: func(_ Config, s Initializer, params [][]float32) error {
 		s.rows("prompt", params[0])

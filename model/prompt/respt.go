@@ -80,7 +80,10 @@ func buildResidual(c Config, trained gorgonia.Nodes) (p *gorgonia.Node, err erro
 	deviation := b.do(gorgonia.Sqrt(b.add(variance, filled(1, c.Length, normEpsilon))))
 	normed := b.do(gorgonia.HadamardDiv(centered, b.mul(spread, deviation)))
 	y = b.add(b.times(normed, b.mul(normWeight, all)), b.mul(normBias, all))
-	return b.add(x, y), b.err
+	if p = b.add(x, y); b.err != nil {
+		return nil, b.err
+	}
+	return transpose(p, c.Dim, c.Length)
 }
 
 // builder creates graph nodes and stops at the first error.

@@ -48,7 +48,11 @@ var rankProbe = Method{
 		if err != nil {
 			return nil, err
 		}
-		return matmul(u, scaled)
+		p, err := matmul(u, scaled)
+		if err != nil {
+			return nil, err
+		}
+		return transpose(p, c.Dim, c.Length)
 	},
 	initialize: func(_ Config, s Initializer, params [][]float32) error {
 		if s.Rows != nil {

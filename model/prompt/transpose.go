@@ -3,6 +3,7 @@ package prompt
 import (
 	"fmt"
 	"hash"
+	"hash/fnv"
 
 	"github.com/chewxy/hm"
 	"gorgonia.org/gorgonia"
@@ -16,6 +17,11 @@ type transposition struct{ rows, cols int }
 var _ gorgonia.SDOp = transposition{}
 
 func transpose(n *gorgonia.Node, rows, cols int) (*gorgonia.Node, error) {
+	if _, ok := n.Op().(transposition); ok { // Two transpositions cancel.
+		if operand := n.Graph().From(n.ID()); operand.Next() {
+			return operand.Node().(*gorgonia.Node), nil
+		}
+	}
 	return gorgonia.ApplyOp(transposition{rows, cols}, n)
 }
 
@@ -58,4 +64,46 @@ func filled(rows, cols int, v float32) *gorgonia.Node {
 	}
 	return gorgonia.NewConstant(tensor.New(tensor.WithShape(rows, cols), tensor.WithBacking(data)),
 		gorgonia.WithName(fmt.Sprintf("%v[%d %d]", v, rows, cols)))
+}
+
+var matrixType = gorgonia.TensorType{Dims: 2, Of: tensor.Float32}
+
+func hashcode(s string) uint32 {
+	h := fnv.New32a()
+	h.Write([]byte(s))
+	return h.Sum32()
+}
+
+// floats returns the data of v, which must have n elements.
+func floats(v gorgonia.Value, n int) ([]float32, error) {
+	switch d := v.Data().(type) {
+	case []float32:
+		if len(d) == n {
+			return d, nil
+		}
+		return nil, fmt.Errorf("prompt: value has %d elements, want %d", len(d), n)
+	case float32: // Gorgonia returns single-element tensors as scalars.
+		if n == 1 {
+			return []float32{d}, nil
+		}
+	}
+	return nil, fmt.Errorf("prompt: value is %T, want %d float32s", v.Data(), n)
+}
+
+// transposeInto writes the cols×rows transpose of the rows×cols matrix src.
+func transposeInto(dst, src []float32, rows, cols int) {
+	if rows > cols { // Make the inner loop the long one.
+		for j := range cols {
+			row := dst[j*rows:][:rows]
+			for i := range row {
+				row[i] = src[i*cols+j]
+			}
+		}
+		return
+	}
+	for i := range rows {
+		for j, v := range src[i*cols : (i+1)*cols] {
+			dst[j*rows+i] = v
+		}
+	}
 }

@@ -15,7 +15,7 @@
 #else
 #include <emmintrin.h>
 #define NAME "sse2"
-#define FUSED 0 // Emulating fused multiply-add would be slower than the portable engine.
+#define FUSED 0 // These CPUs lack fused multiply-add, and emulating it is slow.
 #define VECTORS 2 // tile width
 #endif
 

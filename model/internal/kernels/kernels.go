@@ -25,6 +25,9 @@ var tables = append(wideTables(), unsafe.Pointer(&C.dpt_kernels_baseline))
 // Tables returns the dpt_kernels (see kernels.h) of each supported instruction set, fastest first.
 func Tables() []unsafe.Pointer { return tables }
 
+// Register appends a dpt_kernels to Tables. Call it only during initialization.
+func Register(table unsafe.Pointer) { tables = append(tables, table) }
+
 var scratchPool = sync.Pool{New: func() any { return new([]C.double) }}
 
 // Matmul sets the row-major c [m,n] to a [m,k] · b [k,n], for positive sizes. It accumulates in

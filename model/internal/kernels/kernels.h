@@ -100,7 +100,7 @@ typedef struct {
 
 // DPT_MATMUL_ROWS is the maximum number of rows in one matmul call.
 #define DPT_MATMUL_ROWS 192
-// A dense matmul reads all weights, so it spans fewer than DPT_DENSE_GAP sparse rows rather than stop.
+// Each dense matmul reads all weights, so runs of dense rows with a smaller gap are merged.
 #define DPT_DENSE_GAP 24
 // DPT_DOUBLE_ROWS is the tile height of matmul_double.
 #define DPT_DOUBLE_ROWS 5

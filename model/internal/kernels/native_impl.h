@@ -46,6 +46,9 @@ INLINE void dense_tile(const int M, const int N, const int paired, const tile *t
 		const char *stop = t->x + 4 * end;
 		do {
 			__builtin_prefetch(ahead, 0, 2);
+#if AVX512 // A slice of these wide panels does not fit in the L1 cache.
+			for (int j = 0; j < N; j++) __builtin_prefetch(w + 8 * PANEL + j * VL);
+#endif
 			tile_step(M, N, paired, s, x, stride, w);
 			x += 4, w += PANEL, ahead += pace;
 		} while (x != stop);

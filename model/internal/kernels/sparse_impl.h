@@ -32,12 +32,19 @@ INLINE int too_dense(long n, long seen, long depth) {
 	return depth < 64 || depth > SPARSE_DEPTH || n > SPARSE_TERMS || n * SPARSE_SHARE > least(depth, seen + 192);
 }
 
+// nonzero_bits has a bit set for each nonzero among n ≤ 64 floats.
+INLINE uint64_t nonzero_bits(const float *x, const long n) {
+	uint64_t bits = 0;
+	for (int j = 0; j < 64; j += 16) __builtin_prefetch(x + 512 + j);
+	EACH(n) bits |= (uint64_t)lane_bits(loadf(x, j, m) != 0.0f) << j;
+	return bits;
+}
+
 // list_row lists the nonzeros of row i of a batch and returns their number, or -1 if it is dense.
 static long list_row(nonzero *list, long i, const float *x, long depth) {
 	long n = 0;
 	for (long k = 0; k < depth; k += 64) {
-		uint64_t bits = 0;
-		EACH(least(64, depth - k)) bits |= (uint64_t)lane_bits(loadf(x + k, j, m) != 0.0f) << j;
+		uint64_t bits = depth - k >= 64 ? nonzero_bits(x + k, 64) : nonzero_bits(x + k, depth - k);
 		if (too_dense(n + __builtin_popcountll(bits), k + 64, depth)) return -1;
 		for (; bits; bits &= bits - 1) {
 			long col = k + __builtin_ctzll(bits);
