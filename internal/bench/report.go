@@ -30,7 +30,9 @@ type Report struct {
 	TokensPerSecond   float64 `json:"tokens_per_second"`
 
 	// Matmul throughput is in GFLOP/s. Peak rates come from running each weight matmul in
-	// isolation.
+	// isolation. Sparse matmuls skip an unknown amount of work, so executed FLOPs and utilization
+	// exclude them.
+	SparseShare     float64 `json:"sparse_share"`      // fraction of the time in sparse matmuls
 	StandardGFLOPs  float64 `json:"gflops_standard"`   // based on the nominal FLOP count
 	DoneGFLOPs      float64 `json:"gflops_done"`       // based on the executed FLOPs
 	LimitGFLOPs     float64 `json:"gflops_limit"`      // peak, from median times
@@ -42,6 +44,8 @@ type Report struct {
 	LoadSeconds float64 `json:"load_seconds"`
 	PeakBytes   int64   `json:"peak_resident_bytes,omitempty"` // includes the weights
 	DeviceBytes int64   `json:"device_bytes,omitempty"`        // GPU memory used by all processes
+
+	StepSeconds []float64 `json:"step_seconds"` // every batch of every pass, in order
 
 	Parts   []Part     `json:"parts"`
 	Lengths [][][2]int `json:"lengths"` // source and target tokens of every example of every batch
@@ -59,7 +63,7 @@ type Part struct {
 func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report {
 	slices.Sort(times)
 	median := (times[(len(times)-1)/2] + times[len(times)/2]).Seconds() / 2
-	c := len(b.prompt) / b.Dim()
+	c := b.cfg.PromptLength
 	r := &Report{
 		Model: b.Name(), Engine: b.EngineName(), Numerics: b.Numerics(), Passes: len(times), PromptTokens: c,
 		PassSeconds: median, FastestSeconds: times[0].Seconds(), LoadSeconds: b.loaded.Seconds(),
@@ -78,6 +82,15 @@ func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report
 	n := float64(len(times))
 	r.ExamplesPerSecond, r.TokensPerSecond = float64(r.Examples)/median, float64(r.Tokens)/median
 	r.StandardGFLOPs, r.DoneGFLOPs = standard/median/1e9, b.meter.FLOPs()/n/median/1e9
+	var total time.Duration
+	for _, t := range times {
+		total += t
+	}
+	for _, e := range b.meter.Entries() {
+		if e.Kind == meter.Sparse {
+			r.SparseShare += e.Time.Seconds() / total.Seconds()
+		}
+	}
 	return r
 }
 
@@ -112,8 +125,9 @@ func (r *Report) setParts(entries []meter.Entry, times []time.Duration) {
 func (r *Report) setLimits(median, fastest float64) {
 	r.LimitGFLOPs, r.FastestGFLOPs = median/1e9, fastest/1e9
 	if median > 0 {
-		r.LimitShare = r.DoneGFLOPs / r.LimitGFLOPs
-		r.MedianOfFastest = r.DoneGFLOPs / r.FastestGFLOPs
+		dense := r.DoneGFLOPs / (1 - r.SparseShare)
+		r.LimitShare = dense / r.LimitGFLOPs
+		r.MedianOfFastest = dense / r.FastestGFLOPs
 		r.FastestShare = r.MedianOfFastest * r.PassSeconds / r.FastestSeconds
 	}
 }
@@ -132,7 +146,7 @@ func (r *Report) String() string {
 	line("pass", "%.4g s, median of %d; fastest %.4g s", r.PassSeconds, r.Passes, r.FastestSeconds)
 	line("examples/s", "%.4g", r.ExamplesPerSecond)
 	line("tokens/s", "%.4g, excluding the prompt", r.TokensPerSecond)
-	line("GFLOP/s executed", "%.4g", r.DoneGFLOPs)
+	line("GFLOP/s executed", "%.4g, excluding sparse matmuls", r.DoneGFLOPs)
 	line("GFLOP/s nominal", "%.4g, counting optimized-away work", r.StandardGFLOPs)
 	if r.LimitGFLOPs > 0 {
 		line("peak matmul rate", "%.4g GFLOP/s median, %.4g fastest",

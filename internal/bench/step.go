@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/meter"
+	"github.com/dptune/dpt/model/prompt"
 )
 
 // Config configures a training step benchmark.
@@ -37,13 +37,15 @@ type Config struct {
 // Runner is a loaded model with an instrumented engine.
 type Runner struct {
 	*model.Backbone
-	cfg    Config
-	meter  *meter.Engine
-	prompt []float32
-	loaded time.Duration
+	cfg       Config
+	meter     *meter.Engine
+	graph     *prompt.Graph
+	params    []float32
+	graphTime time.Duration // time in graph since the last reset
+	loaded    time.Duration
 }
 
-// Open loads the model and creates a random prompt. The caller must close the Runner.
+// Open loads the model and creates a random DPT prompt. The caller must close the Runner.
 func Open(cfg Config) (b *Runner, err error) {
 	if cfg.Progress == nil {
 		cfg.Progress = func(int64, int64, ...string) {}
@@ -63,12 +65,25 @@ func Open(cfg Config) (b *Runner, err error) {
 		return nil, err
 	}
 	b.loaded = time.Since(began)
-	r := rand.New(rand.NewPCG(1, 1))
-	b.prompt = make([]float32, cfg.PromptLength*b.Dim())
-	for i := range b.prompt {
-		b.prompt[i] = float32(r.NormFloat64())
+	conf := prompt.Config{Method: prompt.DPT, Dim: b.Dim(), Length: cfg.PromptLength}
+	conf.Bottleneck = prompt.DefaultBottleneck(conf.Method, conf.Dim, conf.Length)
+	if b.params, err = conf.Init(prompt.Initializer{Seed: 1, Std: 1}); err == nil {
+		b.graph, err = prompt.NewGraph(conf)
+	}
+	if err != nil {
+		return nil, errors.Join(err, b.Close())
 	}
 	return b, nil
+}
+
+func (b *Runner) reset() {
+	b.meter.Reset()
+	b.graphTime = 0
+}
+
+// entries returns the time breakdown since the last reset.
+func (b *Runner) entries() []meter.Entry {
+	return append(b.meter.Entries(), meter.Entry{Part: "prompt graph", Kind: meter.Other, Time: b.graphTime})
 }
 
 // Measure times repeated passes over batches. It first runs at least two warmup steps: one sizes
@@ -77,26 +92,30 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 	if len(batches) == 0 {
 		return nil, errors.New("no batches to measure")
 	}
+	var steps []float64
 	pass := func() (time.Duration, error) {
 		began := time.Now()
 		for i, pairs := range batches {
 			if ctx.Err() != nil {
 				return 0, context.Cause(ctx)
 			}
+			start := time.Now()
 			if err := b.step(pairs); err != nil {
 				return 0, fmt.Errorf("batch %d: %w", i, err)
 			}
+			steps = append(steps, time.Since(start).Seconds())
 		}
 		return time.Since(began), nil
 	}
 	usage.ResetPeak()
 	b.cfg.Progress(0, 0, "warming up")
-	for steps := 0; steps < 2; steps += len(batches) {
+	for len(steps) < 2 {
 		if _, err := pass(); err != nil {
 			return nil, err
 		}
 	}
-	b.meter.Reset()
+	b.reset()
+	steps = nil
 	passes := b.cfg.Passes
 	var times []time.Duration
 	var total time.Duration
@@ -136,21 +155,21 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 		isolated.Run(limit)
 	}
 	report := newReport(b, batches, times)
-	report.PeakBytes = peak
+	report.PeakBytes, report.StepSeconds = peak, steps
 	report.setLimits(isolated.Limits())
 	if !b.meter.Wait(true) {
-		report.setParts(b.meter.Entries(), times)
+		report.setParts(b.entries(), times)
 		return report, nil
 	}
 	// GPU ops are asynchronous, so the breakdown needs an extra synchronized pass.
 	defer b.meter.Wait(false)
 	report.DeviceBytes = b.DeviceMemory()
-	b.meter.Reset()
+	b.reset()
 	took, err := pass()
 	if err != nil {
 		return nil, err
 	}
-	report.setParts(b.meter.Entries(), []time.Duration{took})
+	report.setParts(b.entries(), []time.Duration{took})
 	return report, nil
 }
 
@@ -165,10 +184,24 @@ func (b *Runner) step(pairs []model.Pair) error {
 	if b.cfg.SeparatePasses {
 		perCall = 1
 	}
+	began := time.Now()
+	rows, err := b.graph.Embeddings(b.params)
+	if err != nil {
+		return err
+	}
+	b.graphTime += time.Since(began)
 	for call := range slices.Chunk(microBatches, perCall) {
-		if _, _, err := b.LossGrads(b.prompt, call); err != nil {
+		_, grads, err := b.LossGrads(rows, call)
+		if err != nil {
 			return err
 		}
+		began = time.Now()
+		for _, grad := range grads {
+			if _, err := b.graph.Backward(b.params, grad); err != nil {
+				return err
+			}
+		}
+		b.graphTime += time.Since(began)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ type Entry struct {
 	Kind  Kind
 	Calls int
 	Time  time.Duration
-	// FLOPs counts matmul operations, including those skipped because of sparsity.
+	// FLOPs counts matmul operations, and is 0 for Sparse ones, whose work depends on the data.
 	FLOPs float64
 }
 
@@ -162,7 +162,7 @@ type matmul struct {
 func (s shape) flops() float64 { return 2 * float64(s.rows) * float64(s.in) * float64(s.out) }
 
 // linear records a matmul between x [rows, in] and y [rows, out] and returns its FLOPs.
-func (m *Profile) linear(x, y engine.Tensor, w engine.Linear, backward, accumulate bool) float64 {
+func (m *Profile) linear(kind Kind, x, y engine.Tensor, w engine.Linear, backward, accumulate bool) float64 {
 	s := shape{
 		rows:       x.Rows(),
 		in:         x.Cols(),
@@ -171,6 +171,9 @@ func (m *Profile) linear(x, y engine.Tensor, w engine.Linear, backward, accumula
 		accumulate: accumulate,
 		x:          m.precision[x],
 		y:          m.precision[y],
+	}
+	if kind == Sparse {
+		return 0
 	}
 	p := m.shapes[s]
 	if p == nil {

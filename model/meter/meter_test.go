@@ -98,3 +98,32 @@ func TestMeasures(t *testing.T) {
 		t.Errorf("after Reset: %v, %v FLOPs, %d numbers", m.Entries(), m.FLOPs(), m.PeakElems())
 	}
 }
+
+// masker is an engine that claims to skip zeros.
+type masker struct{ engine.Engine }
+
+func (m masker) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, _ engine.Mask) {
+	m.LinearBackward(dx, dy, w, false)
+}
+
+// Work that an engine may skip must not count as executed.
+func TestSparseMatmuls(t *testing.T) {
+	m := meter.New(masker{portable.New[float32](1)})
+	defer m.Close()
+	w, err := m.NewLinear(engine.LinearSpec{In: 4, Weights: [][]float32{make([]float32, 16)}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ws := m.NewWorkspace()
+	x, y, positive := ws.Tensor(engine.Wide, 1, 4), ws.Tensor(engine.Wide, 1, 4), ws.Mask(1, 4)
+	m.Zero(y)
+	m.LinearForward(x, y, w)
+	m.ReLUForward(x, x, positive)
+	m.LinearForward(y, x, w)
+	m.LinearBackwardMasked(x, y, w, positive)
+	m.ReLUBackward(x, x, positive)
+	m.LinearBackward(y, x, w, false)
+	if got := m.FLOPs(); got != 32 {
+		t.Errorf("got %v FLOPs, want the first matmul's 32", got)
+	}
+}

@@ -78,19 +78,21 @@ func (m *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 func (m *Engine) LinearForward(y, x engine.Tensor, w engine.Linear) {
 	began := time.Now()
 	m.Engine.LinearForward(y, x, w)
-	m.record(m.kindOf(x), m.linear(x, y, w, false, false), began)
+	kind := m.kindOf(x)
+	m.record(kind, m.linear(kind, x, y, w, false, false), began)
 }
 
 func (m *Engine) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
 	began := time.Now()
 	m.Engine.LinearBackward(dx, dy, w, accumulate)
-	m.record(m.kindOf(dy), m.linear(dx, dy, w, true, accumulate), began)
+	kind := m.kindOf(dy)
+	m.record(kind, m.linear(kind, dx, dy, w, true, accumulate), began)
 }
 
 func (m *Engine) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, needed engine.Mask) {
 	began := time.Now()
 	engine.LinearBackwardMasked(m.Engine, dx, dy, w, needed)
-	m.record(m.sparse, 2*float64(dy.Rows())*float64(w.Out()*w.In()), began)
+	m.record(m.sparse, m.linear(m.sparse, dx, dy, w, true, false), began)
 }
 
 func (m *Engine) AttentionForward(out, lse, q, k, v engine.Tensor, seg engine.Segments, bias engine.Bias, heads int) {

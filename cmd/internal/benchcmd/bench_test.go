@@ -32,10 +32,10 @@ func TestBenchStep(t *testing.T) {
 		t.Errorf("2 passes of 3 examples of 30+2 tokens are reported as %+v", r)
 	}
 	if !cmdtest.Near(r.ExamplesPerSecond, 3/r.PassSeconds, 1e-9) || r.FastestSeconds > r.PassSeconds ||
-		!cmdtest.Near(r.LimitShare, r.DoneGFLOPs/r.LimitGFLOPs, 1e-9) || r.LimitGFLOPs <= 0 {
+		!cmdtest.Near(r.LimitShare, r.DoneGFLOPs/(1-r.SparseShare)/r.LimitGFLOPs, 1e-9) || r.LimitGFLOPs <= 0 {
 		t.Errorf("inconsistent report: %+v", r)
 	}
-	if !cmdtest.Near(r.MedianOfFastest, r.DoneGFLOPs/r.FastestGFLOPs, 1e-9) ||
+	if !cmdtest.Near(r.MedianOfFastest, r.DoneGFLOPs/(1-r.SparseShare)/r.FastestGFLOPs, 1e-9) ||
 		!cmdtest.Near(r.FastestShare*r.FastestSeconds, r.MedianOfFastest*r.PassSeconds, 1e-9) ||
 		r.FastestGFLOPs < r.LimitGFLOPs {
 		t.Errorf("fastest times do not fit: %+v", r)
@@ -47,7 +47,7 @@ func TestBenchStep(t *testing.T) {
 		parts[p.Part] = true
 	}
 	if !cmdtest.Near(share, 1, 1e-9) || !parts["encoder forward"] || !parts["encoder backward"] ||
-		!parts["decoder backward"] || !parts["loss"] {
+		!parts["decoder backward"] || !parts["loss"] || !parts["prompt graph"] || len(r.StepSeconds) != 2 {
 		t.Errorf("parts %+v are %v of the time, want all of it", r.Parts, share)
 	}
 	all := r.DoneGFLOPs * r.PassSeconds
