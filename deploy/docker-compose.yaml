@@ -6,11 +6,11 @@
 name: dpt
 services:
   coordinator:
-    image: dpt:onednn
+    image: dpt:cpu
     build:
       context: ..
       dockerfile: deploy/image/Dockerfile
-      target: onednn
+      target: cpu
     command:
       - dpt-coord
       - --insecure
@@ -33,7 +33,7 @@ services:
     tmpfs: [/tmp]
     restart: unless-stopped
   worker:
-    image: dpt:onednn
+    image: dpt:cpu
     command:
       - dpt-worker
       - --insecure

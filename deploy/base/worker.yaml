@@ -46,7 +46,7 @@ spec:
               app.kubernetes.io/component: worker
       containers:
         - name: worker
-          image: dpt:onednn
+          image: dpt:cpu
           command: [dpt-worker]
           args:
             - --coord=dpt-coord:7070

@@ -1,12 +1,13 @@
 # syntax=docker/dockerfile:1
 #
-#     docker build -f deploy/image/Dockerfile --target onednn -t dpt:onednn .
+#     docker buildx build -f deploy/image/Dockerfile --platform linux/amd64,linux/arm64 -t dpt:cpu .
 #
-# Targets: portable (one static file), onednn (fast on CPUs), gpu (NVIDIA GPUs, and CPUs). The images
-# hold the program and its libraries: no shell, no package manager.
+# The targets are cpu, the default, and gpu for NVIDIA GPUs. --build-arg TAGS=onednn adds oneDNN. The
+# images contain only the program and its libraries, without a shell or package manager.
 FROM golang:1.26-bookworm AS source
+ARG TAGS=""
 RUN apt-get update && \
-    apt-get install --yes --no-install-recommends libdnnl-dev python3-pip && \
+    apt-get install --yes --no-install-recommends ${TAGS:+libdnnl-dev} python3-pip && \
     rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY go.mod go.sum ./
@@ -14,12 +15,10 @@ RUN go mod download
 COPY . .
 ARG VERSION=""
 ARG REVISION=""
-ENV VERSION=$VERSION REVISION=$REVISION
+ENV VERSION=$VERSION REVISION=$REVISION TAGS=$TAGS
 
-FROM source AS portable-files
-RUN deploy/image/rootfs portable /image
-FROM source AS onednn-files
-RUN deploy/image/rootfs onednn /image
+FROM source AS cpu-files
+RUN deploy/image/rootfs cpu /image
 FROM source AS gpu-files
 RUN deploy/image/rootfs gpu /image
 
@@ -30,14 +29,8 @@ ENV PATH=/usr/local/bin LD_LIBRARY_PATH=/usr/local/lib \
 USER 65532:65532
 CMD ["dpt", "help"]
 
-FROM scratch AS portable
-COPY --from=portable-files /image /
-ENV PATH=/usr/local/bin
-USER 65532:65532
-CMD ["dpt", "help"]
-
-FROM scratch AS onednn
-COPY --from=onednn-files /image /
+FROM scratch AS cpu
+COPY --from=cpu-files /image /
 ENV PATH=/usr/local/bin
 USER 65532:65532
 CMD ["dpt", "help"]

@@ -7,7 +7,7 @@ spec:
     spec:
       initContainers:
         - name: data
-          image: dpt:onednn
+          image: dpt:cpu
           command: [dpt, data, get]
           args:
             - superglue

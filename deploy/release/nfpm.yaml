@@ -11,6 +11,8 @@ description: |
   Trains soft prompts for a frozen T5 on several machines, and works with them. dpt-coord and
   dpt-worker are dpt under other names.
 license: Apache-2.0
+depends:
+  - libc6 (>= ${GLIBC})
 contents:
   - {src: dist/content/dpt, dst: /usr/bin/dpt}
   - {src: dpt, dst: /usr/bin/dpt-coord, type: symlink}

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Build archives and Debian packages for amd64 and arm64, an SBOM and checksums in dist/. Run it
-# with "make release".
+# with "make release". It needs GCC for both architectures (Debian: crossbuild-essential-arm64).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -15,6 +15,11 @@ SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 DEB_VERSION=${VERSION#v}
 [[ $DEB_VERSION == [0-9]*.* ]] || DEB_VERSION=0.0.0~$DEB_VERSION
 export VERSION DEB_VERSION SOURCE_DATE_EPOCH
+
+declare -A compilers=([amd64]=x86_64-linux-gnu-gcc [arm64]=aarch64-linux-gnu-gcc)
+for compiler in "${compilers[@]}"; do
+  command -v "$compiler" >/dev/null || { echo "release: $compiler is not on PATH; install it" >&2; exit 1; }
+done
 
 rm -rf dist
 mkdir -p dist
@@ -49,7 +54,7 @@ for arch in amd64 arm64; do
   name=dpt_${VERSION}_linux_$arch
   echo "release: $name"
   mkdir "dist/$name"
-  CGO_ENABLED=0 GOOS=linux GOARCH=$arch go build -trimpath -buildvcs=false \
+  CGO_ENABLED=1 CC=${compilers[$arch]} GOOS=linux GOARCH=$arch go build -trimpath -buildvcs=false \
     -ldflags "-s -w -X $cli.version=$VERSION -X $cli.revision=$REVISION" -o "dist/$name/dpt" ./cmd/dpt
   ln -s dpt "dist/$name/dpt-coord"
   ln -s dpt "dist/$name/dpt-worker"
@@ -57,7 +62,8 @@ for arch in amd64 arm64; do
   tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
     -C dist -c "$name" | gzip -n >"dist/$name.tar.gz"
   ln -sfn "$name" dist/content
-  ARCH=$arch go run "$NFPM" package --config deploy/release/nfpm.yaml --packager deb --target dist/
+  glibc=$(readelf --version-info "dist/$name/dpt" | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1)
+  ARCH=$arch GLIBC=$glibc go run "$NFPM" package --config deploy/release/nfpm.yaml --packager deb --target dist/
   rm -r dist/content "dist/$name"
 done
 rm -r "$shared"

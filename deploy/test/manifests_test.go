@@ -34,7 +34,7 @@ import (
 )
 
 // images lists the images that deploy/image builds.
-var images = []string{"dpt:portable", "dpt:onednn", "dpt:gpu"}
+var images = []string{"dpt:cpu", "dpt:gpu"}
 
 // shellImage has the tar that kubectl cp needs.
 const shellImage = "docker.io/library/busybox:1.37"

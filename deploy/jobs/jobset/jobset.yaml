@@ -43,7 +43,7 @@ spec:
                   type: RuntimeDefault
               containers:
                 - name: coordinator
-                  image: dpt:onednn
+                  image: dpt:cpu
                   command: [dpt-coord]
                   args:
                     - --insecure
@@ -122,7 +122,7 @@ spec:
               tolerations: []
               containers:
                 - name: worker
-                  image: dpt:onednn
+                  image: dpt:cpu
                   command: [dpt-worker]
                   args:
                     - --insecure

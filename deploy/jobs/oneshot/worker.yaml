@@ -40,7 +40,7 @@ spec:
       tolerations: []
       containers:
         - name: worker
-          image: dpt:onednn
+          image: dpt:cpu
           command: [dpt-worker]
           env:
             # Keep this entry first: the tls-secret component replaces it by index.

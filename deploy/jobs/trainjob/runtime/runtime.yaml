@@ -51,7 +51,7 @@ spec:
                       type: RuntimeDefault
                   containers:
                     - name: node
-                      image: dpt:onednn
+                      image: dpt:cpu
                       command:
                         - dpt-coord
                         - --insecure
@@ -130,7 +130,7 @@ spec:
                   tolerations: []
                   containers:
                     - name: worker
-                      image: dpt:onednn
+                      image: dpt:cpu
                       command: [dpt-worker]
                       args:
                         - --insecure
