@@ -90,7 +90,7 @@ test: ## Run the unit and integration tests of every package, offline.
 	cd internal/e2e/importer && $(gotest) ./...
 
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
-SUITES := test lint extended race sim-test onednn-test gpu-test manifests browser-test k8s-test
+SUITES := test lint extended race sim-test cross-test onednn-test gpu-test manifests browser-test k8s-test
 
 .PHONY: test-all
 test-all: ## Run every test suite except those in SKIP.
@@ -128,6 +128,10 @@ race: ## Run the tests of all concurrent packages under the race detector.
 .PHONY: sim-test
 sim-test: ## Run the long simulation, deterministic replay and the injected bugs.
 	DPT_TEST_ALL=1 $(gotest) -tags injectbugs ./internal/sim/...
+
+.PHONY: cross-test
+cross-test: ## Check one training digest with GCC and Clang on amd64 and, under qemu-user, arm64.
+	GO='$(GO)' model/engine/cpu/cross-test.sh
 
 .PHONY: onednn-test
 onednn-test: ## Test the optional oneDNN backend. Needs libdnnl-dev.

@@ -1,8 +1,7 @@
 package t5
 
 import (
-	"math"
-
+	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -25,8 +24,8 @@ func bucket(distance int, bidirectional bool, buckets, maxDistance int) int {
 	if distance < exact {
 		return first + distance
 	}
-	l := float32(math.Log(float64(float32(distance) / float32(exact))))
-	l /= float32(math.Log(float64(maxDistance) / float64(exact)))
+	l := float32(gauss.Log(float64(float32(distance) / float32(exact))))
+	l /= float32(gauss.Log(float64(maxDistance) / float64(exact)))
 	l *= float32(buckets - exact)
 	return first + min(exact+int(l), buckets-1)
 }

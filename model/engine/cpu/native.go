@@ -214,7 +214,7 @@ func (t *panelTask) plan() {
 	rows, panels, workers := t.x.rows, t.to-t.from, t.e.pool.Workers()
 	t.chunks, t.chunkRows = splitRows(rows)
 	// Several parts per worker balance the load.
-	t.strips = min(max(1, panels*t.e.panelCols()/64), max(1, 16*(workers-1)/(t.chunks*len(t.w))))
+	t.strips = min(max(1, panels*t.e.panelCols()/64), max(1, 6*(workers-1)/(t.chunks*len(t.w))))
 	t.panels = (panels + t.strips - 1) / t.strips
 	t.strips = (panels + t.panels - 1) / t.panels
 }

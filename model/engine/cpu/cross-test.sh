@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Check the known answers and the training digest with GCC and Clang: natively on every instruction
+# set of this x86-64 CPU, as generic 16-lane vectors, and on NEON under qemu-user.
+# Debian packages: clang, gcc-aarch64-linux-gnu, libc6-dev-arm64-cross and qemu-user.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")"
+export CGO_ENABLED=1 QEMU_LD_PREFIX=/usr/aarch64-linux-gnu
+go=${GO:-go}
+
+check() {
+  echo "cross-test: $CC"
+  "$go" test -vet=off -count=1 -v -run '^Test(SelfTest|TrainingDigest)$/./f32' "$@" . | grep -v '^=== '
+}
+
+CC=gcc check -exec 'env GODEBUG=cpu.avx512f=off' # The prompt graphs use only the widest vectors.
+CC=gcc check -tags generic16
+CC=clang check -tags generic16
+export GOARCH=arm64
+CC='clang --target=aarch64-linux-gnu' check -exec qemu-aarch64
+export CC=aarch64-linux-gnu-gcc
+check -exec qemu-aarch64
+
+# On arm64, Go fuses x*y+z unless the product is converted explicitly. One digest could miss that.
+cd ../../..
+assembly=$("$go" build -gcflags=-S ./internal/gauss ./model/{adapter,optim,prompt} 2>&1)
+if grep -E '\sFN?M(ADD|SUB)[SD]\s' <<<"$assembly"; then
+  echo 'cross-test: wrap the products above in float32() or float64()' >&2
+  exit 1
+fi

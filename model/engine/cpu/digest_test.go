@@ -1,0 +1,144 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package cpu
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/internal/gauss"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/optim"
+	"github.com/dptune/dpt/model/prompt"
+	"github.com/dptune/dpt/model/t5"
+)
+
+// trainingDigest must be the same for every instruction set and compiler: see "make cross-test".
+const trainingDigest = "9ffdb827767b9653c324008da0163dc19a064431047308e700abf94865dc6b0c"
+
+// TestTrainingDigest initializes and trains every method on a ReLU model and a gated one.
+func TestTrainingDigest(t *testing.T) {
+	eachNative(t, func(t *testing.T, opt Options) {
+		e := mustOpen(t, opt)
+		defer e.Close()
+		if opt.BF16 || !e.fused() {
+			t.Skip("this mode has its own numerics class")
+		}
+		h := sha256.New()
+		for _, gated := range []bool{false, true} {
+			for _, digest := range newTraining(e, gated).all() {
+				h.Write(digest[:])
+			}
+		}
+		if got := fmt.Sprintf("%x", h.Sum(nil)); got != trainingDigest {
+			t.Errorf("got digest %s, want %s", got, trainingDigest)
+		}
+	})
+}
+
+// training is a small random model with one batch.
+type training struct {
+	cfg     t5.Config
+	weights []float32
+	trainer *t5.Trainer
+	frozen  *t5.Model
+	pairs   []t5.Pair
+}
+
+func newTraining(e *Engine, gated bool) *training {
+	r := &training{cfg: t5.Config{
+		ModelType: "t5", VocabSize: 75, DModel: 70, DKV: 18, DFF: 130, NumLayers: 2, NumDecoderLayers: 1, NumHeads: 2,
+		RelativeBuckets: 8, RelativeDistance: 20, LayerNormEpsilon: 1e-6, GatedGELU: gated, EOSTokenIDs: []int32{1},
+	}}
+	r.weights = must(t5.ReadAll(r.cfg, seededWeights{}))
+	r.trainer = must(t5.NewTrainer(e, r.cfg, true, r.weights))
+	r.frozen = must(t5.New(e, r.cfg, seededWeights{}, t5.Options{}))
+	r.pairs = []t5.Pair{
+		{Source: slices.Repeat([]int32{6, 12, 71}, 7), Target: []int32{2, 1}},
+		{Source: []int32{5, 9, 1}, Target: []int32{0, 40, 74, 1}},
+	}
+	return r
+}
+
+type seededWeights struct{}
+
+func (seededWeights) Has(name string) bool { return name == "shared.weight" }
+
+// Float32 shifts the means so that ReLUs produce both sparse and dense rows.
+func (seededWeights) Float32(name string, shape ...int) ([]float32, error) {
+	w := make([]float32, t5.Parameter{Shape: shape}.Size())
+	gauss.New(1, name).Fill(w, 0.1)
+	for i := range w {
+		if len(shape) == 1 || name == "shared.weight" {
+			w[i]++
+		} else if strings.HasSuffix(name, "wi.weight") {
+			w[i] -= 0.02
+		}
+	}
+	return w, nil
+}
+
+// all returns the digest of the final state of each method.
+func (r *training) all() (digests [][32]byte) {
+	losses, d := make([]float64, len(r.pairs)), r.cfg.DModel
+	train := func(params []float32, gradient func(params []float32) []float32) {
+		state := optim.NewState(params)
+		for step := range int64(2) {
+			grad := gradient(state.Params)
+			optim.ClipGlobalNorm(grad, 1)
+			must(0, optim.NewAdamW(0.01, 1e-5).Update(state, grad, optim.Linear{Total: 3}.Factor(step)))
+		}
+		digests = append(digests, state.Digest(), sha256.Sum256(fmt.Append(nil, losses)))
+	}
+
+	for _, method := range []string{prompt.DPT, prompt.PT, prompt.ResPT, prompt.SVD} {
+		conf, start := prompt.Config{Method: method, Dim: d, Length: 5}, prompt.Initializer{Seed: 1, Std: 1}
+		if method != prompt.PT {
+			conf.Bottleneck = 3
+		}
+		if method == prompt.DPT {
+			start.Rows = r.weights[:5*d] // This exercises the truncated SVD.
+		}
+		graph := must(prompt.NewGraph(conf))
+		train(must(conf.Init(start)), func(params []float32) []float32 {
+			w := adapter.Weights{Prompt: must(graph.Embeddings(params))}
+			return must(graph.Backward(params, must(r.frozen.AdapterLossGrad(w, r.pairs, losses, nil))))
+		})
+	}
+
+	train(slices.Clone(r.weights), func(params []float32) []float32 {
+		grad := make([]float32, len(params))
+		must(0, r.trainer.Set(params))
+		return must(grad, r.trainer.LossGrad(r.pairs, losses, grad))
+	})
+
+	// Train LoRA with the decoder, and with a head that starts from a discriminant analysis.
+	head := &adapter.HeadConfig{Classes: 3, Dim: d, FeatureScale: 0.9, ClassWeights: []float64{0.7, 1, 1.9}}
+	fitted, features := make([]float32, head.Size()), slices.Collect(slices.Chunk(widen(r.weights[:5*d]), d))
+	head.Fit(fitted, widen(head.Statistics(features, []int32{0, 1, 2, 0, 1})))
+	multiLabel := *head
+	multiLabel.MultiLabel = true
+	for _, head := range []*adapter.HeadConfig{nil, head, &multiLabel} {
+		conf := adapter.Config{LoRA: must(r.cfg.LoRA(3, 5, []string{t5.AllLinear}, head == nil)), Head: head}
+		pairs := slices.Clone(r.pairs)
+		for i := 0; head != nil && i < len(pairs); i++ {
+			pairs[i].Target = pairs[i].Target[:1]
+		}
+		train(append(conf.LoRA.Init(1), fitted[:head.Size()]...), func(params []float32) []float32 {
+			var w adapter.Weights
+			_, w.LoRA, w.Head = conf.Split(params)
+			return must(r.frozen.AdapterLossGrad(w, pairs, losses, nil))
+		})
+	}
+	return digests
+}
+
+func widen(x []float32) (wide []float64) {
+	for _, v := range x {
+		wide = append(wide, float64(v))
+	}
+	return wide
+}

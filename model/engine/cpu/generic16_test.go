@@ -1,0 +1,5 @@
+//go:build generic16 && cgo && unix && amd64
+
+package cpu
+
+import _ "github.com/dptune/dpt/model/internal/kernels/generic16"
