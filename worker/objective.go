@@ -3,6 +3,7 @@ package worker
 import (
 	"errors"
 	"fmt"
+	"runtime/debug"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/model"
@@ -98,29 +99,28 @@ func (p *promptTuning) parameters() int { return p.conf.Size() }
 func (p *promptTuning) promptRows() int { return p.conf.Length }
 
 // lossGrads computes the prompt once and runs the backbone on all micro-batches together.
-func (p *promptTuning) lossGrads(params []float32, microBatches [][]model.Pair, _ []float32) ([]*contribution, error) {
-	if len(microBatches) == 0 {
-		return nil, nil
-	}
-	var results []model.Result
-	var grads [][]float32
-	_, grad, err := p.graph.Gradient(params, func(rows []float32) (_ float64, _ []float32, err error) {
-		if results, grads, err = p.backbone.LossGrads(rows, microBatches); err != nil {
-			return 0, nil, withoutIndex(err)
+func (p *promptTuning) lossGrads(
+	params []float32, microBatches [][]model.Pair, _ []float32,
+) (list []*contribution, err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("the loss function panicked: %v\n%s", r, debug.Stack())
 		}
-		return results[0].Loss, grads[0], nil
-	})
+	}()
+	rows, err := p.graph.Embeddings(params)
 	if err != nil {
 		return nil, err
 	}
-	list := make([]*contribution, len(microBatches))
+	results, grads, err := p.backbone.LossGrads(rows, microBatches)
+	if err != nil {
+		return nil, withoutIndex(err)
+	}
 	for i, res := range results {
-		if i > 0 {
-			if grad, err = p.graph.Backward(params, grads[i]); err != nil {
-				return nil, err
-			}
+		grad, err := p.graph.Backward(params, grads[i])
+		if err != nil {
+			return nil, err
 		}
-		list[i] = &contribution{grad: grad, loss: res.Loss, tokens: res.Tokens}
+		list = append(list, &contribution{grad: grad, loss: res.Loss, tokens: res.Tokens})
 	}
 	return list, nil
 }

@@ -20,7 +20,8 @@ type Loss func(prompt []float32) (loss float64, grad []float32, err error)
 type Graph struct {
 	cfg      Config
 	embed    *program
-	backward *program // its last input is the gradient of the prompt
+	backward *program
+	upstream *gorgonia.Node // the gradient of the prompt, an input of backward
 	prompt   *gorgonia.Node
 	grads    gorgonia.Nodes
 }
@@ -49,8 +50,9 @@ func NewGraph(cfg Config) (g *Graph, err error) {
 	if err != nil {
 		return nil, err
 	}
-	upstream := backward.input(p.Graph(), "dP", cfg.Length, cfg.Dim)
-	if g.grads, err = gorgonia.Backpropagate(gorgonia.Nodes{p}, gorgonia.Nodes{upstream}, trained); err != nil {
+	g.upstream = gorgonia.NewMatrix(p.Graph(), tensor.Float32,
+		gorgonia.WithName("dP"), gorgonia.WithShape(cfg.Length, cfg.Dim))
+	if g.grads, err = gorgonia.Backpropagate(gorgonia.Nodes{p}, gorgonia.Nodes{g.upstream}, trained); err != nil {
 		return nil, fmt.Errorf("prompt: differentiate the graph: %w", err)
 	}
 	backward.compile(g.grads...)
@@ -162,13 +164,14 @@ func (g *Graph) Backward(params, upstream []float32) (grad []float32, err error)
 	if err := g.check(params); err != nil {
 		return nil, err
 	}
-	in := g.backward.inputs[len(g.backward.inputs)-1]
-	if len(upstream) != len(in) {
-		return nil, fmt.Errorf("prompt: got a gradient of %d elements, want %d (%d×%d)",
-			len(upstream), len(in), g.cfg.Length, g.cfg.Dim)
+	c, e := g.cfg.Length, g.cfg.Dim
+	if len(upstream) != c*e {
+		return nil, fmt.Errorf("prompt: got a gradient of %d elements, want %d (%d×%d)", len(upstream), c*e, c, e)
 	}
-	copy(in, upstream)
 	defer recoverTo(&err, "compute the gradient")
+	if err := gorgonia.Let(g.upstream, tensor.New(tensor.WithShape(c, e), tensor.WithBacking(upstream))); err != nil {
+		return nil, fmt.Errorf("prompt: bind the gradient: %w", err)
+	}
 	if err := g.backward.run(params); err != nil {
 		return nil, fmt.Errorf("prompt: compute the gradient: %w", err)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"hash"
+	"slices"
 
 	"github.com/chewxy/hm"
 	"gorgonia.org/gorgonia"
@@ -14,7 +15,10 @@ import (
 
 // matmulOp is a deterministic matrix multiplication, A (m×k) · B (k×n). Methods must use it instead
 // of gorgonia.Mul, whose BLAS sums in an order that depends on memory alignment.
-type matmulOp struct{ m, k, n int }
+type matmulOp struct {
+	m, k, n int
+	out     *buffer
+}
 
 var _ gorgonia.SDOp = matmulOp{}
 
@@ -23,7 +27,7 @@ func matmul(a, b *gorgonia.Node) (*gorgonia.Node, error) {
 	if len(as) != 2 || len(bs) != 2 || as[1] != bs[0] {
 		return nil, fmt.Errorf("cannot multiply shapes %v and %v", as, bs)
 	}
-	return gorgonia.ApplyOp(matmulOp{as[0], as[1], bs[1]}, a, b)
+	return gorgonia.ApplyOp(matmulOp{as[0], as[1], bs[1], new(buffer)}, a, b)
 }
 
 func (op matmulOp) Arity() int            { return 2 }
@@ -62,7 +66,15 @@ func (op matmulOp) SymDiff(in gorgonia.Nodes, _, grad *gorgonia.Node) (gorgonia.
 // multiply accumulates in float64, in order of increasing k. The product of two float32 values is
 // exact in float64, so the result is the same with and without fused multiply-add.
 func (op matmulOp) multiply(a, b []float32) []float32 {
-	c := make([]float32, op.m*op.n)
+	c := op.out.sized(op.m * op.n)
 	kernels.Matmul(c, a, b, op.m, op.k, op.n)
 	return c
+}
+
+// buffer holds the result of one node. It is allocated on first use, and each run overwrites it.
+type buffer []float32
+
+func (b *buffer) sized(n int) []float32 {
+	*b = slices.Grow((*b)[:0], n)[:n]
+	return *b
 }

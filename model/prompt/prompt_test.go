@@ -304,9 +304,28 @@ func TestInit(t *testing.T) {
 	}
 }
 
+// A reused graph must match a fresh one bit for bit, and must not modify its inputs.
+func TestBackwardReuse(t *testing.T) {
+	for _, m := range Methods() {
+		cfg := Config{Method: m.Name, Dim: 8, Length: 3, Bottleneck: DefaultBottleneck(m.Name, 8, 3)}
+		g := newGraph(t, cfg)
+		for seed := range uint64(3) {
+			params, upstream := initial(cfg, seed, 1), initial(Config{Method: PT, Dim: 8, Length: 3}, seed, 1)
+			got, err := g.Backward(params, upstream)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if want, err := newGraph(t, cfg).Backward(params, upstream); err != nil || !slices.Equal(got, want) {
+				t.Errorf("%s: gradient %d differs from that of a fresh graph (error: %v)", m.Name, seed, err)
+			}
+		}
+	}
+}
+
 // TestMatmul checks that matmulOp equals a sequential float64 dot product bit for bit.
 func TestMatmul(t *testing.T) {
-	for _, op := range []matmulOp{{1, 1, 1}, {3, 4, 5}, {5, 11, 2}, {11, 40, 37}} {
+	for _, s := range [][3]int{{1, 1, 1}, {3, 4, 5}, {5, 11, 2}, {11, 40, 37}} {
+		op := matmulOp{s[0], s[1], s[2], new(buffer)}
 		a, b := make([]float32, op.m*op.k), make([]float32, op.k*op.n)
 		for _, x := range [][]float32{a, b} {
 			for i := range x {
@@ -319,7 +338,7 @@ func TestMatmul(t *testing.T) {
 				want += float64(a[i/op.n*op.k+l]) * float64(b[l*op.n+i%op.n])
 			}
 			if got != float32(want) {
-				t.Errorf("%v: element %d is %v, want %v", op, i, got, want)
+				t.Errorf("%v: element %d is %v, want %v", s, i, got, want)
 			}
 		}
 	}

@@ -12,7 +12,10 @@ import (
 
 // transposition is an op that materializes the transpose of a rows×cols matrix. Gorgonia's
 // transpose changes only strides, which ops that read raw data would ignore.
-type transposition struct{ rows, cols int }
+type transposition struct {
+	rows, cols int
+	out        *buffer
+}
 
 var _ gorgonia.SDOp = transposition{}
 
@@ -22,7 +25,7 @@ func transpose(n *gorgonia.Node, rows, cols int) (*gorgonia.Node, error) {
 			return operand.Node().(*gorgonia.Node), nil
 		}
 	}
-	return gorgonia.ApplyOp(transposition{rows, cols}, n)
+	return gorgonia.ApplyOp(transposition{rows, cols, new(buffer)}, n)
 }
 
 func (t transposition) Arity() int                { return 1 }
@@ -44,7 +47,7 @@ func (t transposition) Do(in ...gorgonia.Value) (gorgonia.Value, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := make([]float32, len(x))
+	out := t.out.sized(len(x))
 	transposeInto(out, x, t.rows, t.cols)
 	return tensor.New(tensor.WithShape(t.cols, t.rows), tensor.WithBacking(out)), nil
 }
