@@ -1,11 +1,9 @@
-"""Measures an all-reduce of T5-Large's 11,240 parameters among 4 processes on loopback: dpt's, Gloo's (PyTorch's on CPUs) and Open
-MPI's over TCP, in alternation, and writes its section of BENCHMARKS.md.
+"""Benchmarks the all-reduce of dpt, Gloo and Open MPI over loopback, and updates BENCHMARKS.md.
 
     python bench_allreduce.py [--rounds 5] [--steps 2000]
 
-Run it by hand on a machine that does nothing else. It needs PyTorch (../../model/parity/requirements.txt), Go, and Open MPI with its compiler
-(Debian: openmpi-bin libopenmpi-dev). A round runs each of the three once, in fresh processes that do one all-reduce after another; the
-table gives medians over rounds of what rank 0 saw. dpt's sums are exact 128-bit integers, Gloo's and Open MPI's are of float32.
+Run it on an idle machine. It needs Go, PyTorch (../../model/parity/requirements.txt) and Open MPI
+(Debian: openmpi-bin and libopenmpi-dev). Each round runs every library once, in new processes.
 """
 
 import argparse
@@ -34,7 +32,7 @@ RANKS, LENGTH = 4, 11240 + 2  # with the loss and the token count
 def main():
     p = argparse.ArgumentParser(description=__doc__.split("\n\n")[0])
     p.add_argument("--rounds", type=int, default=5)
-    p.add_argument("--steps", type=int, default=2000, help="all-reduces that a round makes of each")
+    p.add_argument("--steps", type=int, default=2000, help="all-reduces per library and round")
     p.add_argument("--go", default="go")
     p.add_argument("--out", default=str(sections.FILE))
     args = p.parse_args()
@@ -114,19 +112,20 @@ def cpu_time():
 
 
 def report(args, got):
-    middle = {name: {key: statistics.median(g[key] for g in rounds) for key in ("p50", "p99", "cpu")} for name, rounds in got.items()}
+    medians = {name: {key: statistics.median(g[key] for g in rounds) for key in ("p50", "p99", "cpu")} for name, rounds in got.items()}
     lines = [
         "## All-reduce of T5-Large's prompt", "",
-        f"{datetime.date.today()}, {sections.cpu()}, {os.cpu_count()} threads. {LENGTH:,} numbers (11,240 parameters, loss and token count) among {RANKS} processes over",
-        f"loopback, {args.steps} one after another, in {args.rounds} rounds that alternate between the three; medians over rounds of what rank 0 saw. CPU time is of all",
-        "processes together. dpt sums 128-bit integers exactly, 57 KB a vector on the wire after its empty bytes are left out, and its messages carry checksums; the others sum 45 KB of",
-        "float32, to bits that depend on the number of processes. Open MPI's processes poll without sleeping. Made by", "",
+        f"{datetime.date.today()}, {sections.cpu()}, {os.cpu_count()} threads.",
+        f"{RANKS} processes reduce {LENGTH:,} elements over loopback {args.steps:,} times. Values are medians of",
+        f"{args.rounds} interleaved rounds at rank 0, and CPU time is summed over all processes. dpt",
+        "sends 57 KB of checksummed fixed-point values; the others send 45 KB of float32, with results that",
+        "depend on the world size. Open MPI busy-polls. Command:", "",
         f"    python allreduce/peers/bench_allreduce.py --rounds {args.rounds} --steps {args.steps}", "",
-        "| | p50 | p99 | CPU time | dpt's p50 is |", "|---|---|---|---|---|",
+        "| | p50 | p99 | CPU time | dpt's relative p50 |", "|---|---|---|---|---|",
     ]
-    for name, m in middle.items():
+    for name, m in medians.items():
         title = name if name == "dpt" else f"{name} ({got[name][0]['version']})"
-        times = "" if name == "dpt" else f"{middle['dpt']['p50'] / m['p50']:.2f} times its"
+        times = "" if name == "dpt" else f"{medians['dpt']['p50'] / m['p50']:.2f}x"
         lines.append(f"| {title} | {m['p50']:.3f} ms | {m['p99']:.2f} ms | {m['cpu']:.2f} ms | {times} |")
     return "\n".join(lines)
 

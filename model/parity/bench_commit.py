@@ -16,22 +16,23 @@ import sections
 
 def main():
     p = argparse.ArgumentParser(description=__doc__.split("\n\n")[0])
-    p.add_argument("--steps", type=int, default=300, help="steps of 300 ms")
+    p.add_argument("--steps", type=int, default=300, help="number of 300 ms steps")
     p.add_argument("--go", default="go")
     p.add_argument("--out", default=str(sections.FILE))
     args = p.parse_args()
     commit = bench(args.go, "^BenchmarkStepsWithCommit$", args.steps)["BenchmarkStepsWithCommit"]
     workers = bench(args.go, "^BenchmarkWorkers$", 50)
     lines = [
-        "## The coordinator", "", f"{datetime.date.today()}, {sections.cpu()}. Made by", "",
+        "## The coordinator", "", f"{datetime.date.today()}, {sections.cpu()}. Command:", "",
         f"    python model/parity/bench_commit.py --steps {args.steps}", "",
-        f"**Commits.** {args.steps} steps whose gradients take 300 ms and no processor, each committed with T5-Large's trainer state (135 KB) by 3 replicas in one process, over",
-        "loopback and on one disk, with `--commit-window 1` and 4 workers. Overhead is the time in which no gradient is computed.", "",
-        "| overhead of a step | commit, p50 | commit, p99 |", "|---|---|---|",
+        f"**Commits.** {args.steps} steps with a simulated gradient time of 300 ms, each committed with",
+        "T5-Large's trainer state (135 KB) by 3 replicas in one process, over loopback and on one disk,",
+        "with `--commit-window 1` and 4 workers. Overhead is the time in which no gradient is computed.", "",
+        "| step overhead | commit, p50 | commit, p99 |", "|---|---|---|",
         f"| {commit['overhead-%']:.2f}% | {commit['p50-ms']:.1f} ms | {commit['p99-ms']:.1f} ms |", "",
-        "**Many workers.** Processor time of a step at the leader, without the network: planning and tokenizing a micro-batch of one example of about 100 byte-level tokens for each worker, dealing,",
-        "reports, comparing digests, the log and garbage collection; encoding the plans, which the sessions do beside it; and the heap.", "",
-        "| workers | a step | encoding | heap |", "|---|---|---|---|",
+        "**Many workers.** This is the leader's CPU time per step, excluding the network, with one example",
+        "of about 100 tokens per worker. Plans are encoded concurrently and are listed separately.", "",
+        "| workers | step | encoding | heap |", "|---|---|---|---|",
     ]
     for name, m in workers.items():
         lines.append(f"| {name.split('/')[1]} | {m['cpu-ms']:.1f} ms | {m['wire-ms']:.1f} ms | {m['heap-MB']:.0f} MB |")
@@ -41,8 +42,8 @@ def main():
 
 
 def bench(go, pattern, times):
-    """The metrics of the benchmarks that match, by name and unit."""
-    out = subprocess.run([go, "test", "-run", "^$", "-bench", pattern, "-benchtime", f"{times}x", "-timeout", "60m", "./coordinator"],
+    """Returns the metrics of the matching benchmarks, by name and unit."""
+    out = subprocess.run([go, "test", "-run", "^$", "-bench", pattern, "-benchtime", f"{times}x", "-timeout", "60m", "./coordinator/internal/leader"],
                          cwd=sections.FILE.parent, check=True, stdout=subprocess.PIPE, text=True).stdout
     return {re.sub(r"-\d+$", "", line.split()[0]): {unit: float(value) for value, unit in re.findall(r"([0-9.e+-]+) (\S+)", line.split(None, 2)[2])}
             for line in out.splitlines() if line.startswith("Benchmark")}
