@@ -18,6 +18,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/theme"
 )
 
 //go:embed static
@@ -73,6 +74,7 @@ func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
 	if err != nil {
 		panic(err) // The directory is embedded.
 	}
+	handle(theme.Pattern, theme.Handler())
 	serve := http.StripPrefix("/static/", http.FileServerFS(files))
 	handle("GET /static/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "no-cache")

@@ -114,19 +114,11 @@ func (o *predictor) predict(ctx context.Context, job string, row map[string]stri
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("%s (the prompt after step %d)", formatPrediction(predictions[0]), found.Step), nil
-}
-
-// formatPrediction returns the generated text, or the label and all class probabilities.
-func formatPrediction(a pipeline.Prediction) string {
-	if a.Probabilities == nil {
-		return a.Text
+	text := fmt.Sprintf("%s (the prompt after step %d)", predictions[0], found.Step)
+	if input.Truncated {
+		text += fmt.Sprintf("; the input was truncated to %d tokens", input.Tokens())
 	}
-	var all []string
-	for _, p := range a.Probabilities {
-		all = append(all, fmt.Sprintf("%s %.1f %%", p.Label, 100*p.Value))
-	}
-	return a.Label + ": " + strings.Join(all, ", ")
+	return text, nil
 }
 
 // open loads the model unless it is already loaded. The caller must hold mu.

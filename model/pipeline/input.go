@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -53,8 +54,20 @@ type Input struct {
 	multiLabel bool
 }
 
-// ParseInput parses a JSON string, an object with a "source" string, or an object with the schema's
-// fields.
+// Message returns the input for a single text. If the task has one field, the text is its value. If
+// it has several, the text may be a JSON object that holds them. Any other text is used unchanged.
+func (p *Preprocessor) Message(schema *Schema, text string) (*Input, error) {
+	switch {
+	case len(schema.Fields) == 1:
+		return p.Row(schema, dataset.TextRow(map[string]string{schema.Fields[0]: text}))
+	case len(schema.Fields) > 1 && strings.HasPrefix(strings.TrimSpace(text), "{"):
+		return p.ParseInput(schema, []byte(text))
+	}
+	return p.Text(text), nil
+}
+
+// ParseInput parses an object with the schema's fields, an object with a raw "source" string, or a
+// JSON string, which it passes to Message.
 func (p *Preprocessor) ParseInput(schema *Schema, input []byte) (*Input, error) {
 	input = bytes.TrimSpace(input)
 	if !bytes.HasPrefix(input, []byte("{")) {
@@ -62,7 +75,7 @@ func (p *Preprocessor) ParseInput(schema *Schema, input []byte) (*Input, error) 
 		if err := json.Unmarshal(input, &text); err != nil || text == nil {
 			return nil, fmt.Errorf("found %s, want %s", abbreviate(input), schema.fieldList())
 		}
-		return p.Text(*text), nil
+		return p.Message(schema, *text)
 	}
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(input, &object); err != nil {

@@ -2,9 +2,12 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/model"
@@ -81,6 +84,25 @@ func (pred Prediction) Probability() float64 {
 		}
 	}
 	return 0
+}
+
+// Top returns the k most probable labels in descending order, or all labels if k is 0.
+func (pred Prediction) Top(k int) []Probability {
+	top := slices.Clone(pred.Probabilities)
+	slices.SortStableFunc(top, func(a, b Probability) int { return cmp.Compare(b.Value, a.Value) })
+	return top[:min(cmp.Or(k, len(top)), len(top))]
+}
+
+// String returns the generated text, or the label followed by the five highest probabilities.
+func (pred Prediction) String() string {
+	if pred.Probabilities == nil {
+		return pred.Text
+	}
+	var top []string
+	for _, p := range pred.Top(5) {
+		top = append(top, fmt.Sprintf("%s %.1f%%", p.Label, 100*p.Value))
+	}
+	return fmt.Sprintf("%s  (%s)", pred.Label, strings.Join(top, ", "))
 }
 
 // MarshalJSON encodes generated text as a string, and a classification as an object with the label

@@ -1,19 +1,17 @@
 package serving
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/t5"
 )
-
-// Backend runs batched inference with multiple prompts. [*model.Backbone] implements it.
-type Backend interface {
-	Infer(prompts [][]float32, queries []model.Query) ([]model.Reply, error)
-}
 
 // Query is an inference request: targets to score, text to generate, or both.
 type Query struct {
@@ -22,265 +20,212 @@ type Query struct {
 	Targets [][]int32     // sequences to score; each ends with </s>
 	MaxNew  int           // maximum number of tokens to generate
 	Search  *model.Search // nil selects greedy decoding
-}
 
-// tokens estimates the cost of the query in tokens.
-func (q Query) tokens() int {
-	n := len(q.Source) + q.MaxNew
-	if q.Search != nil {
-		n += (q.Search.Beams - 1) * q.MaxNew
-	}
-	if q.Prompt != nil {
-		n += q.Prompt.length
-	}
-	for _, t := range q.Targets {
-		n += len(t)
-	}
-	return n
+	// Stop, if set, receives the output whenever it grows, and ends generation by returning true.
+	// It runs on the scheduler's goroutine, so it must not block.
+	Stop func(output []int32) bool
 }
 
 // Limits configures a Batcher. Zero fields take their defaults.
 type Limits struct {
-	Waiting int // maximum queue length; default 1024
-	Batch   int // maximum queries per batch; default 64
-	Tokens  int // maximum tokens per batch, including prompts; a single query may exceed it; default 32768
+	Waiting int // maximum number of queries that have not started; default 1024
+	Batch   int // maximum queries per step; default 64
 }
+
+// maxTargets bounds the number of losses in the replies to one request.
+const maxTargets = 1 << 17
 
 // Errors returned by [Batcher.Infer].
 var (
-	ErrBusy   = errors.New("the request queue is full; try again later")
-	ErrClosed = errors.New("the server is stopping")
+	ErrBusy     = errors.New("the request queue is full; try again later")
+	ErrClosed   = errors.New("the server is stopping")
+	ErrTooLarge = errors.New("the request is too large")
 )
 
-// Batch holds the statistics of one executed batch.
+// Batch holds the statistics of one step.
 type Batch struct {
 	Queries int
 	Prompts int           // number of distinct prompts
-	Took    time.Duration // execution time
-	Waited  time.Duration // queueing time of the oldest query
+	Took    time.Duration // execution time, including the steps that preempted it
+	Waited  time.Duration // longest time since one of its requests arrived or last advanced
 }
 
-// Batcher groups queries into batches in FIFO order. Clients often send a new query as soon as they
-// get a reply, so after each batch it waits briefly for the same number of queries to arrive. It is
-// safe for concurrent use.
+// Batcher runs concurrent requests with continuous batching. It is safe for concurrent use.
 type Batcher struct {
-	backend Backend
+	session *t5.Session
 	limits  Limits
-	observe func(Batch)
-	cache   cache // This field and the next two belong to the run goroutine.
-	expect  int   // batch size to wait for
-	until   time.Time
+	waiting atomic.Int64
 	ended   chan struct{}
 
+	cacheMu sync.Mutex
+	cache   cache
+
 	mu      sync.Mutex
-	changed *sync.Cond // signals changes to waiting or closed
-	waiting []*pending
+	changed *sync.Cond // signals changes to arrived or closed
+	arrived []*request // requests that the scheduler has not seen
 	closed  bool
 }
 
-// pending is a queued or running query.
-type pending struct {
-	Query
-	ctx   context.Context
-	since time.Time
-	reply model.Reply
-	err   error
-	done  chan struct{} // closed once reply or err is set
+// request is one call of Stream. The scheduler owns it until it closes updates.
+type request struct {
+	ctx     context.Context
+	pending []*task // unfinished queries; those that have started come first
+	since   time.Time
+	running bool // whether it is part of a step in progress
+	err     error
+	updates chan update // has room for every token if the caller streams, and is unbuffered otherwise
 }
 
-// New starts a Batcher, which has exclusive use of the backend until Close returns. If observe is
-// not nil, it is called after each batch.
-func New(backend Backend, limits Limits, observe func(Batch)) *Batcher {
-	for _, l := range []struct {
-		value   *int
-		initial int
-	}{{&limits.Waiting, 1024}, {&limits.Batch, 64}, {&limits.Tokens, 32768}} {
-		if *l.value == 0 {
-			*l.value = l.initial
-		}
-	}
-	b := &Batcher{backend: backend, limits: limits, observe: observe, ended: make(chan struct{})}
+// task is a query and its progress.
+type task struct {
+	*t5.Sequence
+	query   Query
+	request *request
+	index   int
+	sent    int // length of the output that was last reported
+}
+
+type update struct {
+	index  int
+	output []int32
+}
+
+// New starts a Batcher, which has exclusive use of the backbone until Close returns. If observe is
+// not nil, it is called after each step.
+func New(backbone *model.Backbone, limits Limits, observe func(Batch)) *Batcher {
+	limits = Limits{Waiting: cmp.Or(limits.Waiting, 1024), Batch: cmp.Or(limits.Batch, 64)}
+	b := &Batcher{session: backbone.NewSession(), limits: limits, ended: make(chan struct{})}
 	b.changed = sync.NewCond(&b.mu)
-	go b.run()
+	go func() {
+		defer close(b.ended)
+		(&scheduler{batcher: b, session: b.session, observe: observe}).run()
+	}()
 	return b
 }
 
-// Infer enqueues the queries atomically and returns their replies in order. It returns ErrBusy if
-// they do not fit in the queue, and ErrClosed after Close. Canceling ctx drops queries that have
-// not started.
-func (b *Batcher) Infer(ctx context.Context, queries ...Query) ([]model.Reply, error) {
-	list := make([]*pending, len(queries))
-	for i, q := range queries {
-		list[i] = &pending{Query: q, ctx: ctx, since: time.Now(), done: make(chan struct{})}
+// CheckSize returns ErrTooLarge if no request can have that many queries with that many targets or
+// classes each. Callers can use it before they tokenize a request.
+func (b *Batcher) CheckSize(queries, targets int) error {
+	if queries > b.limits.Waiting {
+		return fmt.Errorf("%w: got %d inputs, want at most the queue limit of %d; split the request",
+			ErrTooLarge, queries, b.limits.Waiting)
 	}
-	if err := b.enqueue(list); err != nil {
+	if queries*targets > maxTargets {
+		return fmt.Errorf("%w: got %d inputs with %d targets or labels each, want at most %d pairs; split the request",
+			ErrTooLarge, queries, targets, maxTargets)
+	}
+	return nil
+}
+
+// Infer runs the queries as one request and returns their replies in order. It returns ErrTooLarge
+// if they can never run, ErrBusy if they do not fit in the queue now, and ErrClosed after Close.
+// Canceling ctx stops the work after the current step.
+func (b *Batcher) Infer(ctx context.Context, queries ...Query) ([]model.Reply, error) {
+	return b.Stream(ctx, queries, nil)
+}
+
+// Stream is like Infer, and calls progress on the caller's goroutine whenever the output of query i
+// grows. A slow callback does not delay inference.
+func (b *Batcher) Stream(
+	ctx context.Context, queries []Query, progress func(i int, output []int32),
+) ([]model.Reply, error) {
+	r, tokens := &request{ctx: ctx, since: time.Now()}, 0
+	sequences := make([]*t5.Sequence, len(queries))
+	for i, q := range queries {
+		err := b.CheckSize(len(queries), len(q.Targets))
+		if err != nil {
+			return nil, err
+		}
+		if sequences[i], err = b.newSequence(q); err != nil {
+			return nil, fmt.Errorf("input %d: %w", i, err)
+		}
+		r.pending = append(r.pending, &task{Sequence: sequences[i], query: q, request: r, index: i})
+		if progress != nil {
+			tokens += q.MaxNew
+		}
+	}
+	r.updates = make(chan update, tokens)
+	if err := b.enqueue(r); err != nil {
 		return nil, err
 	}
-	replies := make([]model.Reply, len(list))
-	for i, p := range list {
+	for open := true; open; {
+		var u update
 		select {
-		case <-p.done:
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
-		}
-		if p.err != nil {
-			if len(list) > 1 {
-				return nil, fmt.Errorf("input %d: %w", i, p.err)
+		case u, open = <-r.updates:
+			if open {
+				progress(u.index, u.output)
 			}
-			return nil, p.err
 		}
-		replies[i] = p.reply
+	}
+	if r.err != nil {
+		return nil, r.err
+	}
+	replies := make([]model.Reply, len(queries))
+	for i, s := range sequences {
+		replies[i] = s.Reply
 	}
 	return replies, nil
 }
 
-func (b *Batcher) enqueue(list []*pending) error {
+func (b *Batcher) newSequence(q Query) (*t5.Sequence, error) {
+	b.cacheMu.Lock()
+	embeddings, err := b.cache.get(q.Prompt)
+	b.cacheMu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	query := model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
+	if q.Prompt != nil {
+		query.LoRA, query.Head = q.Prompt.lora, q.Prompt.head
+	}
+	seq, err := b.session.NewSequence(embeddings, query)
+	if errors.Is(err, t5.ErrTooLarge) {
+		err = fmt.Errorf("%w: %w; use fewer tokens or beams, or give the server more memory", ErrTooLarge, err)
+	}
+	return seq, err
+}
+
+func (b *Batcher) enqueue(r *request) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	// A single query may overflow the queue, so that one large request cannot lock out all others.
+	limit := b.limits.Waiting
+	if len(r.pending) == 1 {
+		limit += limit / 8
+	}
 	switch {
 	case b.closed:
 		return ErrClosed
-	case len(b.waiting)+len(list) > b.limits.Waiting:
+	case b.Waiting()+len(r.pending) > limit:
 		return ErrBusy
 	}
-	b.waiting = append(b.waiting, list...)
+	b.waiting.Add(int64(len(r.pending)))
+	b.arrived = append(b.arrived, r)
 	b.changed.Signal()
 	return nil
 }
 
-// Waiting returns the queue length.
-func (b *Batcher) Waiting() int {
+// dequeue returns the new requests. If wait is set, it returns none only after Close.
+func (b *Batcher) dequeue(wait bool) (arrived []*request) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return len(b.waiting)
+	for wait && len(b.arrived) == 0 && !b.closed {
+		b.changed.Wait()
+	}
+	arrived, b.arrived = b.arrived, nil
+	return arrived
 }
 
-// Close rejects new queries and waits for queued ones to finish. It does not close the backend.
+// Waiting returns the number of queries that have not started.
+func (b *Batcher) Waiting() int { return int(b.waiting.Load()) }
+
+// Close rejects new queries and waits for queued ones to finish. It does not close the backbone.
 func (b *Batcher) Close() {
 	b.mu.Lock()
 	b.closed = true
 	b.changed.Signal()
 	b.mu.Unlock()
 	<-b.ended
-}
-
-func (b *Batcher) run() {
-	defer close(b.ended)
-	for {
-		batch := b.next()
-		if batch == nil {
-			return
-		}
-		began := time.Now()
-		prompts := b.execute(batch)
-		took := time.Since(began)
-		if b.observe != nil {
-			b.observe(Batch{len(batch), prompts, took, began.Sub(batch[0].since)})
-		}
-		b.expect, b.until = b.Waiting()+len(batch), time.Now().Add(batchDelay(took))
-		for _, p := range batch {
-			close(p.done)
-		}
-	}
-}
-
-// batchDelay returns how long to wait for more queries, given the previous batch's duration.
-func batchDelay(took time.Duration) time.Duration { return min(took/32, 100*time.Millisecond) }
-
-// awaitOthers waits until the expected number of queries is queued or the batch delay expires. The
-// caller must hold b.mu.
-func (b *Batcher) awaitOthers() {
-	moment := time.Until(b.until)
-	if moment <= 0 {
-		return
-	}
-	over := false
-	timer := time.AfterFunc(moment, func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		over = true
-		b.changed.Signal()
-	})
-	defer timer.Stop()
-	for !over && !b.closed && len(b.waiting) < min(b.expect, b.limits.Batch) {
-		b.changed.Wait()
-	}
-	b.until = time.Time{}
-}
-
-// next blocks until it can dequeue a batch. It returns nil once the Batcher is closed and drained.
-func (b *Batcher) next() (batch []*pending) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for {
-		if len(b.waiting) > 0 {
-			b.awaitOthers()
-		}
-		tokens, taken := 0, 0
-		for _, p := range b.waiting {
-			if p.ctx.Err() == nil {
-				n := p.tokens()
-				if len(batch) == b.limits.Batch || len(batch) > 0 && tokens+n > b.limits.Tokens {
-					break
-				}
-				tokens += n
-				batch = append(batch, p)
-			}
-			taken++
-		}
-		clear(b.waiting[:taken]) // Allow garbage collection.
-		b.waiting = b.waiting[taken:]
-		if len(batch) > 0 || b.closed {
-			return batch
-		}
-		b.changed.Wait()
-	}
-}
-
-// execute runs a batch and returns its number of distinct prompts. A failing query does not fail
-// the others.
-func (b *Batcher) execute(batch []*pending) (prompts int) {
-	var rows [][]float32
-	var queries []model.Query
-	var asked []*pending
-	index := map[*Prompt]int{}
-	for _, p := range batch {
-		at, ok := index[p.Prompt]
-		if !ok {
-			embeddings, err := b.cache.get(p.Prompt)
-			if err != nil {
-				p.err = err
-				continue
-			}
-			at = len(rows)
-			index[p.Prompt], rows = at, append(rows, embeddings)
-		}
-		asked = append(asked, p)
-		queries = append(queries, model.Query{
-			Prompt:  at,
-			Source:  p.Source,
-			Targets: p.Targets,
-			MaxNew:  p.MaxNew,
-			Search:  p.Search,
-		})
-		if q := &queries[len(queries)-1]; p.Prompt != nil {
-			q.LoRA, q.Head = p.Prompt.lora, p.Prompt.head
-		}
-	}
-	replies, err := b.backend.Infer(rows, queries)
-	for i, p := range asked {
-		if err == nil {
-			p.reply = replies[i]
-			continue
-		}
-		if len(asked) == 1 {
-			p.err = err
-			break
-		}
-		alone, err := b.backend.Infer(rows, queries[i:i+1])
-		if p.err = err; err == nil {
-			p.reply = alone[0]
-		}
-	}
-	return len(rows)
 }

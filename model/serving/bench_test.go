@@ -45,23 +45,20 @@ func BenchmarkMixedPass(b *testing.B) {
 	defer backbone.Close()
 	const queries = 64
 	prompts := benchPrompts(b, queries, backbone.Dim())
-	batcher := &Batcher{backend: backbone} // Bypass the queue to force a single batch.
+	batcher := New(backbone, Limits{}, nil)
+	defer batcher.Close()
 	pass := func(different int) time.Duration {
-		batch := make([]*pending, queries)
+		batch := make([]Query, queries)
 		for i := range batch {
 			source := make([]int32, 60)
 			for j := range source {
 				source[j] = int32(5 + (i*61+j*7)%30000)
 			}
-			batch[i] = &pending{Query: Query{
-				Prompt:  prompts[i%different],
-				Source:  source,
-				Targets: [][]int32{{10, 1}, {11, 1}, {12, 1}},
-			}}
+			batch[i] = Query{Prompt: prompts[i%different], Source: source, Targets: [][]int32{{10, 1}, {11, 1}, {12, 1}}}
 		}
 		began := time.Now()
-		if got := batcher.execute(batch); got != different || batch[0].err != nil {
-			b.Fatalf("%d prompts, want %d (%v)", got, different, batch[0].err)
+		if _, err := batcher.Infer(b.Context(), batch...); err != nil {
+			b.Fatal(err)
 		}
 		return time.Since(began)
 	}

@@ -7,6 +7,9 @@
 //	...
 //	replies, err := b.Infer(ctx, serving.Query{Prompt: p, Source: ids, MaxNew: 10})
 //
+// Queries join and leave the batch after every step. Requests of similar cost take turns, and a
+// light request preempts the step of a heavy one between layers.
+//
 // A reply is bitwise identical to running its query alone. Prompts are immutable, so replacing one
 // does not affect queries in flight.
 //

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 )
@@ -63,15 +62,7 @@ func (p *predictor) formatPrediction(ctx context.Context, row map[string]string)
 	if err != nil {
 		return "", err
 	}
-	a := predictions[0]
-	text := "-> " + a.Text
-	if a.Probabilities != nil {
-		var all []string
-		for _, l := range a.Probabilities {
-			all = append(all, fmt.Sprintf("%s %.1f%%", l.Label, 100*l.Value))
-		}
-		text = fmt.Sprintf("-> %s  (%s)", a.Label, strings.Join(all, ", "))
-	}
+	text := "-> " + predictions[0].String()
 	if p.showSource {
 		text = "source: " + input.Source + "\n" + text
 	}

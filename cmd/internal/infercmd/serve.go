@@ -82,7 +82,7 @@ func (f *serveFlags) command() *cli.Command {
 	g.Int(&f.maxBody, "max-request-size", "limit the request body size, in bytes", cli.AtLeast(1))
 	g.Int(&f.limits.Waiting, "max-waiting", "limit the number of queued inputs; further requests get HTTP 429",
 		cli.AtLeast(1))
-	g.Int(&f.limits.Batch, "max-batch", "limit the number of inputs per batch", cli.AtLeast(1))
+	g.Int(&f.limits.Batch, "max-batch", "limit the number of inputs per step", cli.AtLeast(1))
 	f.bindLengths(cmd)
 	f.http.Bind(cmd.Group("Health and metrics"))
 	f.Security.Bind(cmd.Group("Security"))

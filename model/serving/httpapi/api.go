@@ -109,6 +109,9 @@ func (s *Server) parseRequest(r *http.Request) (
 	if len(req.Inputs) == 0 {
 		return req, nil, nil, nil, badRequest(`no inputs, want "inputs": a list of texts or rows`)
 	}
+	if err := s.Batcher.CheckSize(len(req.Inputs), max(len(req.Targets), len(schema.Labels))); err != nil {
+		return req, nil, nil, nil, err
+	}
 	pre := s.Preprocessor.ForAdapter(p.Metadata)
 	if limit := max(pre.MaxTarget, s.Preprocessor.MaxTarget); req.MaxNewTokens < 0 || req.MaxNewTokens > limit {
 		return req, nil, nil, nil, badRequest("max_new_tokens is %d, want 1 to %d", req.MaxNewTokens, limit)
@@ -200,10 +203,10 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 		return badRequest(`no targets, want "targets": a list of texts`)
 	}
 	targets := make([][]int32, len(req.Targets))
+	limit := max(s.Preprocessor.ForAdapter(p.Metadata).MaxTarget, s.Preprocessor.MaxTarget)
 	for i, t := range req.Targets {
-		targets[i] = append(s.Preprocessor.Tokenizer.Encode(t), s.Preprocessor.Tokenizer.EOSID())
-		if len(targets[i]) > s.Preprocessor.MaxTarget {
-			return badRequest("target %d has %d tokens, want at most %d", i, len(targets[i]), s.Preprocessor.MaxTarget)
+		if targets[i] = s.Preprocessor.Encode(t, 0); len(targets[i]) > limit {
+			return badRequest("target %d has %d tokens, want at most %d", i, len(targets[i]), limit)
 		}
 	}
 	queries := make([]serving.Query, len(list))

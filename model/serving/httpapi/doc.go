@@ -7,6 +7,8 @@
 //	POST /v1/generate       generate text from texts or rows
 //	POST /v1/classify       predict labels and probabilities
 //	POST /v1/score          compute the losses of given targets
+//	POST /models/{name}     classify or generate text (Hugging Face Inference API)
+//	GET  /openapi.yaml      OpenAPI description
 //
 // A [Library] holds the prompts, [Files] reloads them from disk, and [Serve] starts the server.
 package httpapi

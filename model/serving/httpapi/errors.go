@@ -30,7 +30,7 @@ func statusOf(err error) int {
 	switch {
 	case errors.As(err, &own):
 		return own.code
-	case errors.As(err, &large):
+	case errors.As(err, &large), errors.Is(err, serving.ErrTooLarge):
 		return http.StatusRequestEntityTooLarge
 	case errors.Is(err, serving.ErrBusy):
 		return http.StatusTooManyRequests
@@ -59,7 +59,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) i
 	var body errorBody
 	body.Error.Message, body.Error.Type, body.Error.Code = err.Error(), "invalid_request_error", code
 	switch {
-	case code == http.StatusRequestEntityTooLarge:
+	case code == http.StatusRequestEntityTooLarge && !errors.Is(err, serving.ErrTooLarge):
 		body.Error.Message = fmt.Sprintf("the request is larger than %d bytes; send fewer inputs", s.MaxBody)
 	case code == http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", "Bearer")
@@ -70,6 +70,10 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) i
 		body.Error.Type = "server_error"
 		s.Logger.Error("request failed", "request", r.Method+" "+r.URL.Path, "client", r.RemoteAddr, "reason", err)
 	}
-	writeJSON(w, code, body)
+	if w.Header().Get("Content-Type") == eventStream { // The status has already been sent.
+		sendEvent(w, body)
+	} else {
+		writeJSON(w, code, body)
+	}
 	return code
 }

@@ -34,10 +34,10 @@ func NewMetrics() *Metrics {
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "dpt_serve_request_duration_seconds", Help: "Request latency.", Buckets: seconds,
 		}, []string{"request"}),
-		queries: histogram("dpt_serve_pass_queries", "Inputs per batch.", sizes),
-		prompts: histogram("dpt_serve_pass_prompts", "Distinct prompts per batch.", sizes),
-		passes:  histogram("dpt_serve_pass_duration_seconds", "Batch execution time.", seconds),
-		waits:   histogram("dpt_serve_wait_seconds", "Queueing time of the oldest input in a batch.", seconds),
+		queries: histogram("dpt_serve_pass_queries", "Inputs per step.", sizes),
+		prompts: histogram("dpt_serve_pass_prompts", "Distinct prompts per step.", sizes),
+		passes:  histogram("dpt_serve_pass_duration_seconds", "Step execution time.", seconds),
+		waits:   histogram("dpt_serve_wait_seconds", "Longest wait of a request for a step.", seconds),
 	}
 }
 

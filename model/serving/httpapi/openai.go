@@ -2,111 +2,186 @@ package httpapi
 
 import (
 	"cmp"
+	"crypto/rand"
 	"encoding/json"
+	"errors"
+	"io"
 	"net/http"
+	"strings"
+	"time"
 
-	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// modelEntry describes a prompt as an OpenAI model object, extended with its schema.
-type modelEntry struct {
-	ID      string   `json:"id"`
-	Object  string   `json:"object"`
-	Created int64    `json:"created"` // load time in Unix seconds
-	OwnedBy string   `json:"owned_by"`
-	Task    string   `json:"task,omitempty"`
-	Fields  []string `json:"fields,omitempty"`
-	Labels  []string `json:"labels,omitempty"`
-	Step    string   `json:"step,omitempty"` // training step of the prompt
-	Length  int      `json:"length"`         // virtual tokens
-	From    string   `json:"from"`
+// completion is the body of /v1/completions and /v1/chat/completions. Irrelevant fields such as
+// "user" are ignored, and unsupported features are rejected.
+type completion struct {
+	Model               string          `json:"model"`
+	Prompt              json.RawMessage `json:"prompt"` // a text or a list of texts
+	Messages            []message       `json:"messages"`
+	MaxTokens           *int            `json:"max_tokens"`
+	MaxCompletionTokens *int            `json:"max_completion_tokens"`
+	Temperature         float64         `json:"temperature"` // 0, the default, is greedy
+	TopP                *float64        `json:"top_p"`
+	Seed                *uint64         `json:"seed"`
+	Stop                json.RawMessage `json:"stop"`
+	Stream              bool            `json:"stream"`
+	StreamOptions       struct {
+		IncludeUsage bool `json:"include_usage"`
+	} `json:"stream_options"`
+
+	N                *int    `json:"n"`
+	BestOf           *int    `json:"best_of"`
+	Echo             bool    `json:"echo"`
+	Logprobs         any     `json:"logprobs"`
+	Suffix           *string `json:"suffix"`
+	FrequencyPenalty float64 `json:"frequency_penalty"`
+	PresencePenalty  float64 `json:"presence_penalty"`
 }
 
-func entryOf(p *Prompt) modelEntry {
-	e := modelEntry{
-		ID:      p.Name,
-		Object:  "model",
-		Created: p.Loaded.Unix(),
-		OwnedBy: "dpt",
-		Task:    p.Metadata["task"],
-		Step:    p.Metadata["step"],
-		Length:  p.Length(),
-		From:    p.From,
-	}
-	if f, err := p.Schema(""); err == nil {
-		e.Fields, e.Labels = f.Fields, f.Labels
-	}
-	return e
+type message struct {
+	Role    string  `json:"role,omitempty"`
+	Content content `json:"content"`
 }
 
-func (s *Server) listModels(w http.ResponseWriter, _ *http.Request) error {
-	list := struct {
-		Object string       `json:"object"`
-		Data   []modelEntry `json:"data"`
-	}{"list", []modelEntry{}}
-	for _, p := range s.Library.List() {
-		list.Data = append(list.Data, entryOf(p))
+// content is a string, which a request may split into a list of text parts.
+type content string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (c *content) UnmarshalJSON(data []byte) error {
+	var parts []struct{ Type, Text string }
+	if json.Unmarshal(data, &parts) != nil {
+		return json.Unmarshal(data, (*string)(c))
 	}
-	writeJSON(w, http.StatusOK, list)
+	var texts []string
+	for _, part := range parts {
+		if part.Type != "text" {
+			return errors.New("a message part is not text")
+		}
+		texts = append(texts, part.Text)
+	}
+	*c = content(strings.Join(texts, "\n"))
 	return nil
 }
 
-func (s *Server) showModel(w http.ResponseWriter, r *http.Request) error {
-	p, err := s.find(r.PathValue("name"))
+type choice struct {
+	Text         *string  `json:"text,omitempty"`
+	Message      *message `json:"message,omitempty"`
+	Delta        *message `json:"delta,omitempty"`
+	Index        int      `json:"index"`
+	Logprobs     *int     `json:"logprobs"` // always null
+	FinishReason *string  `json:"finish_reason"`
+}
+
+type completionResponse struct {
+	ID        string   `json:"id"`
+	Object    string   `json:"object"`
+	Created   int64    `json:"created"`
+	Model     string   `json:"model"`
+	Choices   []choice `json:"choices"`
+	Usage     usage    `json:"usage,omitzero"`
+	Truncated []int    `json:"truncated,omitempty"` // indices of truncated inputs
+}
+
+type usage struct {
+	Prompt     int `json:"prompt_tokens"`
+	Completion int `json:"completion_tokens"`
+	Total      int `json:"total_tokens"`
+}
+
+// request validates c and converts it.
+func (c *completion) request(chat bool) (t textRequest, err error) {
+	t.texts, err = stringList("prompt", c.Prompt)
+	switch {
+	case c.N != nil && *c.N != 1 || c.BestOf != nil && *c.BestOf != 1:
+		return t, badRequest("n and best_of must be 1")
+	case c.Echo || c.Suffix != nil || c.Logprobs != nil && c.Logprobs != any(false):
+		return t, badRequest("echo, suffix and logprobs are not supported; /v1/score gives the losses of targets")
+	case c.FrequencyPenalty != 0 || c.PresencePenalty != 0:
+		return t, badRequest("frequency_penalty and presence_penalty must be 0")
+	case chat && (len(c.Messages) != 1 || c.Messages[0].Role != "user"):
+		return t, badRequest("adapters do not support conversations; send exactly one user message")
+	case chat:
+		t.texts = []string{string(c.Messages[0].Content)}
+	case err != nil || len(t.texts) == 0:
+		return t, badRequest("prompt must be a string or a list of strings")
+	}
+	if c.Temperature != 0 { // The OpenAI API has no top_k, so that filter is disabled.
+		t.generation = pipeline.GenerationConfig{
+			DoSample: new(true), Temperature: &c.Temperature, TopK: new(0), TopP: c.TopP, Seed: c.Seed,
+		}
+	}
+	t.maxTokens = cmp.Or(c.MaxCompletionTokens, c.MaxTokens)
+	t.stops, err = stringList("stop", c.Stop)
+	return t, err
+}
+
+// complete serves completions and chat completions.
+func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
+	chat := r.URL.Path == "/v1/chat/completions"
+	var c completion
+	if err := readJSON(r, &c, false); err != nil {
+		return err
+	}
+	t, err := c.request(chat)
 	if err != nil {
 		return err
 	}
-	writeJSON(w, http.StatusOK, entryOf(p))
-	return nil
-}
-
-// completion is the body of /v1/completions. Irrelevant fields such as "user" are ignored, and
-// unsupported features are rejected.
-type completion struct {
-	Model       string          `json:"model"`
-	Prompt      json.RawMessage `json:"prompt"` // a text or a list of texts
-	MaxTokens   *int            `json:"max_tokens"`
-	Temperature *float64        `json:"temperature"` // 0, the default, is greedy
-	TopP        *float64        `json:"top_p"`
-	Seed        *uint64         `json:"seed"`
-	N           *int            `json:"n"`
-	BestOf      *int            `json:"best_of"`
-	Stream      bool            `json:"stream"`
-	Echo        bool            `json:"echo"`
-	Logprobs    *int            `json:"logprobs"`
-	Suffix      *string         `json:"suffix"`
-	Stop        json.RawMessage `json:"stop"`
-
-	Messages            []message `json:"messages"`
-	MaxCompletionTokens *int      `json:"max_completion_tokens"`
-}
-
-func (c *completion) check() error {
-	c.MaxTokens = cmp.Or(c.MaxCompletionTokens, c.MaxTokens)
-	switch {
-	case c.N != nil && *c.N != 1 || c.BestOf != nil && *c.BestOf != 1:
-		return badRequest("n and best_of must be 1")
-	case c.Echo || c.Suffix != nil || c.Logprobs != nil:
-		return badRequest("echo, suffix and logprobs are not supported; /v1/score gives the losses of targets")
-	case c.MaxTokens != nil && *c.MaxTokens < 1:
-		return badRequest("max_tokens is %d, want 1 or more", *c.MaxTokens)
+	if err := s.prepare(c.Model, &t); err != nil {
+		return err
 	}
-	return nil
-}
-
-// search returns the decoding strategy. The OpenAI API has no top_k, so that filter is disabled.
-func (c *completion) search() (*model.Search, error) {
-	if c.Temperature == nil || *c.Temperature == 0 {
-		return nil, nil
+	out := completionWriter{w: w, chat: chat, stream: c.Stream, role: "assistant", res: completionResponse{
+		ID: "cmpl-" + rand.Text(), Created: time.Now().Unix(), Model: t.prompt.Name, Truncated: truncated(t.inputs),
+	}}
+	var emit func(int, int32, string)
+	if c.Stream {
+		emit = func(i int, _ int32, text string) { out.add(i, text, nil) }
 	}
-	sample, all := true, 0
-	s := pipeline.GenerationConfig{
-		DoSample: &sample, Temperature: c.Temperature, TopK: &all, TopP: c.TopP, Seed: c.Seed,
-	}
-	search, err := s.Search()
+	results, err := s.run(r.Context(), &t, emit)
 	if err != nil {
-		return nil, badRequest("%v", err)
+		return err
 	}
-	return search, nil
+	var read, written int
+	for i, result := range results {
+		reason := "stop"
+		if result.atLimit {
+			reason = "length"
+		}
+		out.add(i, result.unsent, &reason)
+		read, written = read+t.inputs[i].Tokens(), written+result.tokens
+	}
+	out.res.Usage = usage{read, written, read + written}
+	if !c.Stream {
+		writeJSON(w, http.StatusOK, out.res)
+		return nil
+	}
+	if c.StreamOptions.IncludeUsage {
+		sendEvent(w, out.res)
+	}
+	_, _ = io.WriteString(w, "data: [DONE]\n\n") // The client may have disconnected.
+	return nil
+}
+
+// completionWriter collects the choices of a response, or streams each as a chunk.
+type completionWriter struct {
+	w            http.ResponseWriter
+	chat, stream bool
+	role         string // Only the first chunk has a role, because clients concatenate them.
+	res          completionResponse
+}
+
+func (c *completionWriter) add(index int, text string, finishReason *string) {
+	out, m := choice{Index: index, FinishReason: finishReason}, &message{c.role, content(text)}
+	switch {
+	case !c.chat:
+		c.res.Object, out.Text = "text_completion", &text
+	case c.stream:
+		c.res.Object, out.Delta = "chat.completion.chunk", m
+	default:
+		c.res.Object, out.Message = "chat.completion", m
+	}
+	if c.res.Choices = append(c.res.Choices, out); c.stream {
+		sendEvent(c.w, c.res)
+		c.role, c.res.Choices = "", []choice{}
+	}
 }

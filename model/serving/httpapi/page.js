@@ -1,85 +1,78 @@
 "use strict";
-// This script lists the prompts, renders the selected prompt's fields, and shows predictions.
+// This script lists the adapters, renders the selected adapter's fields, and shows predictions.
 
+const topLabels = 5;
 const by = (id) => document.getElementById(id);
 let prompts = [];
 
-async function ask(path, body) {
+async function request(path, body) {
   const headers = { "Content-Type": "application/json" };
   if (by("token").value) headers.Authorization = "Bearer " + by("token").value;
-  const answer = await fetch(path, body && { method: "POST", headers, body: JSON.stringify(body) } || { headers });
-  const data = await answer.json();
-  if (answer.status === 401) by("token-row").hidden = false;
-  if (!answer.ok) throw new Error(data.error.message);
+  const response = await fetch(path, { method: body ? "POST" : "GET", headers, body: JSON.stringify(body) });
+  by("login").hidden = response.status !== 401;
+  if (response.status === 401) throw new Error(by("token").value && "The token is not valid.");
+  const data = await response.json();
+  if (!response.ok) throw new Error(data.error.message);
   return data;
 }
 
-function element(name, text, className) {
-  const e = document.createElement(name);
-  if (text !== undefined) e.textContent = text;
-  if (className) e.className = className;
-  return e;
+function element(name, textContent = "", className = "") {
+  return Object.assign(document.createElement(name), { textContent, className });
+}
+
+// show displays the elements that action returns, or its error.
+async function show(action) {
+  by("answer").replaceChildren(...await action().catch((e) => e.message ? [element("p", e.message, "error")] : []));
 }
 
 async function list() {
-  try {
-    prompts = (await ask("v1/models")).data;
-    by("prompt").replaceChildren(...prompts.map((p) => element("option", p.id)));
-    by("answer").replaceChildren();
-    choose();
-  } catch (e) {
-    by("answer").replaceChildren(element("p", e.message, "error"));
-  }
+  prompts = (await request("v1/models")).data;
+  by("prompt").replaceChildren(...prompts.map((p) => element("option", p.id)));
+  return choose();
 }
 
-function choose() {
+async function choose() {
   const p = prompts[by("prompt").selectedIndex];
-  by("about").textContent = p
-    ? [p.task && "task " + p.task, p.length + " virtual tokens", p.step && "step " + p.step].filter(Boolean).join(", ")
-    : "There is no prompt yet.";
-  by("fields").replaceChildren(...((p && p.fields) || ["source"]).map((name) => {
-    const label = element("label", name + " ");
-    const area = element("textarea");
-    area.name = name;
-    label.append(area);
+  by("form").hidden = !p;
+  if (!p) throw new Error("No adapter is loaded yet. Reload this page later.");
+  const facts = [p.base_model?.split("@")[0], p.task && "task " + p.task, p.step && "step " + p.step];
+  by("about").textContent = facts.filter(Boolean).join(" · ");
+  by("fields").replaceChildren(...(p.fields ?? ["source"]).map((name) => {
+    const label = element("label", name);
+    label.append(Object.assign(element("textarea"), { name }));
     return label;
   }));
+  return [];
 }
 
-function show(output, milliseconds) {
-  const parts = [];
-  if (typeof output === "string") {
-    parts.push(element("p", output || "(nothing)", "text"));
-  } else {
-    parts.push(element("p", output.label, "text"));
-    const table = element("table");
-    for (const [label, value] of Object.entries(output.probabilities)) {
-      const row = table.insertRow();
-      row.insertCell().textContent = label;
-      const meter = element("meter");
-      meter.value = value;
-      row.insertCell().append(meter);
-      row.insertCell().textContent = (100 * value).toFixed(1) + " %";
-    }
-    parts.push(table);
-  }
-  parts.push(element("p", Math.round(milliseconds) + " ms", "time"));
-  by("answer").replaceChildren(...parts);
-}
-
-by("form").addEventListener("submit", async (event) => {
-  event.preventDefault();
+async function predict() {
   const p = prompts[by("prompt").selectedIndex];
-  if (!p) return list();
   const input = Object.fromEntries([...by("fields").querySelectorAll("textarea")].map((t) => [t.name, t.value]));
   const began = performance.now();
-  try {
-    const path = p.labels ? "v1/classify" : "v1/generate";
-    show((await ask(path, { prompt: p.id, inputs: [input] })).outputs[0], performance.now() - began);
-  } catch (e) {
-    by("answer").replaceChildren(element("p", e.message, "error"));
+  const response = await request(p.labels ? "v1/classify" : "v1/generate", { prompt: p.id, inputs: [input] });
+  let note = Math.round(performance.now() - began) + " ms";
+  const output = response.outputs[0];
+  const parts = [element("p", (output.label ?? output) || "(empty)", "text")];
+  if (response.truncated) parts.push(element("p", "The input was too long and was truncated.", "trouble"));
+  if (output.probabilities) {
+    const sorted = Object.entries(output.probabilities).sort((a, b) => b[1] - a[1]);
+    const shown = sorted.slice(0, Math.max(topLabels, output.labels?.length ?? 0));
+    const table = element("table");
+    for (const [label, value] of shown) {
+      const row = table.insertRow();
+      row.append(element("td", label), element("td"), element("td", (100 * value).toFixed(1) + "%", "n"));
+      row.cells[1].append(Object.assign(element("progress"), { value, ariaLabel: label }));
+    }
+    parts.push(table);
+    if (shown.length < sorted.length) note = `Top ${shown.length} of ${sorted.length} labels · ${note}`;
   }
-});
-by("prompt").addEventListener("change", choose);
-by("token").addEventListener("change", list);
-list();
+  return [...parts, element("small", note)];
+}
+
+for (const [id, type, action] of [["form", "submit", predict], ["login", "submit", list], ["prompt", "change", choose]]) {
+  by(id).addEventListener(type, (event) => {
+    event.preventDefault();
+    show(action);
+  });
+}
+show(list);

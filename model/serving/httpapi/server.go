@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/internal/connlimit"
 	"github.com/dptune/dpt/internal/httpguard"
+	"github.com/dptune/dpt/internal/theme"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 )
@@ -109,9 +110,9 @@ func (s *Server) Stop(grace time.Duration) error {
 	return err
 }
 
-func (s *Server) handler() http.Handler {
-	mux := http.NewServeMux()
-	for pattern, f := range map[string]func(w http.ResponseWriter, r *http.Request) error{
+// routes returns the API's handlers by pattern. openapi.yaml describes them.
+func (s *Server) routes() map[string]func(http.ResponseWriter, *http.Request) error {
+	return map[string]func(http.ResponseWriter, *http.Request) error{
 		"GET /v1/models":            s.listModels,
 		"GET /v1/models/{name}":     s.showModel,
 		"POST /v1/completions":      s.complete,
@@ -119,7 +120,15 @@ func (s *Server) handler() http.Handler {
 		"POST /v1/generate":         s.generate,
 		"POST /v1/classify":         s.classify,
 		"POST /v1/score":            s.score,
-	} {
+		"POST /models/{name}":       s.infer,
+		"POST /{$}":                 s.infer,
+	}
+}
+
+func (s *Server) handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle(theme.Pattern, theme.Handler())
+	for pattern, f := range s.routes() {
 		mux.Handle(pattern, s.endpoint(pattern, f))
 	}
 	for _, name := range pageFiles {

@@ -31,7 +31,7 @@ var modelDir string
 func TestMain(m *testing.M) { os.Exit(testmodel.Main(m, &modelDir)) }
 
 // newPrompt is a prompt for the tasks, drawn from a seed.
-func newPrompt(t *testing.T, seed uint64, tasks ...string) checkpoint.Adapter {
+func newPrompt(t testing.TB, seed uint64, tasks ...string) checkpoint.Adapter {
 	t.Helper()
 	c := prompt.Config{Method: "dpt", Dim: testmodel.DModel, Length: 5, Bottleneck: 3}
 	params, err := c.Init(prompt.Initializer{Seed: seed, Std: 0.7})
@@ -55,13 +55,13 @@ func newPrompt(t *testing.T, seed uint64, tasks ...string) checkpoint.Adapter {
 
 type fixture struct {
 	*Server
-	t        *testing.T
+	t        testing.TB
 	backbone *model.Backbone
 }
 
-func serve(t *testing.T, change func(*Options)) *fixture {
+func serve(t testing.TB, change func(*Options)) *fixture {
 	t.Helper()
-	b, err := model.Open(modelDir, model.Options{Threads: 1})
+	b, err := model.Open(modelDir, model.Options{Threads: 1, MaxMemory: 16 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,185 @@
+package serving
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/dptune/dpt/model/t5"
+)
+
+// classCosts divides requests into classes by the cost of advancing all their queries by one step,
+// in encoder tokens. A step batches requests of one class, and lighter classes preempt it.
+var classCosts = [t5.MaxDepth]int{64, 255, math.MaxInt}
+
+const (
+	// minStepCost is the cost at which a step is full, unless Limits.Batch needs more.
+	minStepCost = 256
+	// maxCredit bounds how long lighter classes can preempt a step without a pause.
+	maxCredit = 200 * time.Millisecond
+)
+
+// scheduler chooses the queries of each step. Only the Batcher's goroutine uses it.
+type scheduler struct {
+	batcher *Batcher
+	session *t5.Session
+	observe func(Batch)
+
+	active []*request // least recently served first
+	// starved is a request that could not start any query. Freed cache rows are kept for it.
+	starved *request
+	// credit is the time for which each class has run, minus the time for which it was preempted.
+	credit [t5.MaxDepth]time.Duration
+}
+
+func (s *scheduler) run() {
+	for {
+		if s.active = s.batcher.dequeue(true); len(s.active) == 0 {
+			return
+		}
+		for len(s.active) > 0 {
+			s.step(len(classCosts))
+		}
+	}
+}
+
+// step runs one step of the heaviest class below the given one that has work, and reports whether
+// there was any.
+func (s *scheduler) step(below int) bool {
+	s.active = slices.DeleteFunc(append(s.active, s.batcher.dequeue(false)...), s.retire)
+	for class := below - 1; class >= 0; class-- {
+		if batch := s.pick(class); len(batch) > 0 {
+			s.execute(class, batch)
+			return true
+		}
+	}
+	return false
+}
+
+// retire ends a request and returns true if it has finished, failed or been canceled.
+func (s *scheduler) retire(r *request) bool {
+	if r.err = cmp.Or(r.err, context.Cause(r.ctx)); r.running || r.err == nil && len(r.pending) > 0 {
+		return false
+	}
+	for _, t := range r.pending {
+		if !t.Started() {
+			s.batcher.waiting.Add(-1)
+		}
+		s.session.Release(t.Sequence)
+	}
+	if s.starved == r {
+		s.starved = nil
+	}
+	close(r.updates)
+	return true
+}
+
+func (r *request) class() (class int) {
+	for i, cost := 0, 0; i < len(r.pending) && class < len(classCosts)-1; i++ {
+		cost += r.pending[i].Cost()
+		class, _ = slices.BinarySearch(classCosts[:], cost)
+	}
+	return class
+}
+
+// pick takes one query from each request of a class in turn, until the step is full.
+func (s *scheduler) pick(class int) (batch []*task) {
+	limit := s.batcher.limits.Batch
+	cost, elems := max(minStepCost, limit*t5.DecoderCost), s.session.StepElems()
+	turn := slices.DeleteFunc(slices.Clone(s.active), func(r *request) bool { return r.running || r.class() != class })
+	for i := 0; len(turn) > 0; i++ {
+		var next []*request
+		for _, r := range turn {
+			t := r.pending[i]
+			if len(batch) == limit || cost <= 0 || t.StepElems() > elems {
+				return batch
+			}
+			if !t.Started() && !s.start(t) {
+				continue
+			}
+			batch, cost, elems = append(batch, t), cost-t.Cost(), elems-t.StepElems()
+			if i+1 < len(r.pending) {
+				next = append(next, r)
+			}
+		}
+		turn = next
+	}
+	return batch
+}
+
+// start allocates cache rows. Only a request without a started query may use the reserve.
+func (s *scheduler) start(t *task) bool {
+	r := t.request
+	first, shared := t == r.pending[0], s.starved == nil || s.starved == r
+	if shared && s.session.Start(t.Sequence, false) || first && s.session.Start(t.Sequence, true) {
+		s.batcher.waiting.Add(-1)
+		if shared {
+			s.starved = nil
+		}
+		return true
+	}
+	if first && shared {
+		s.starved = r
+	}
+	return false
+}
+
+// execute runs a step. Between its layers, lighter classes get up to half of the time.
+func (s *scheduler) execute(class int, batch []*task) {
+	began, stats, prompts := time.Now(), Batch{Queries: len(batch)}, map[*Prompt]bool{}
+	var sequences []*t5.Sequence
+	for _, t := range batch {
+		sequences, prompts[t.query.Prompt], t.request.running = append(sequences, t.Sequence), true, true
+		stats.Waited = max(stats.Waited, began.Sub(t.request.since))
+	}
+	resumed := began
+	err := s.session.Step(sequences, func() {
+		if class == 0 {
+			return
+		}
+		runtime.Gosched() // The engine may occupy every CPU, which would delay the handlers.
+		paused, credit := time.Now(), min(s.credit[class]+time.Since(resumed), maxCredit)
+		for more := true; more && time.Since(paused) <= credit; {
+			more = s.step(class)
+		}
+		resumed = time.Now()
+		s.credit[class] = credit - resumed.Sub(paused)
+	})
+	s.credit[class] += time.Since(resumed)
+	if stats.Prompts, stats.Took = len(prompts), time.Since(began); s.observe != nil {
+		s.observe(stats)
+	}
+	for _, t := range batch {
+		if r := t.request; r.running {
+			r.running, r.since = false, time.Now()
+			s.active = append(slices.DeleteFunc(s.active, func(other *request) bool { return other == r }), r)
+		}
+		s.advance(t, cmp.Or(err, t.Err))
+	}
+	s.active = slices.DeleteFunc(s.active, s.retire)
+}
+
+// advance reports a query's progress after a step, and releases it if it has ended.
+func (s *scheduler) advance(t *task, err error) {
+	r, done := t.request, t.Done()
+	if len(t.Output) > t.sent {
+		if t.sent = len(t.Output); cap(r.updates) > 0 {
+			r.updates <- update{t.index, slices.Clip(t.Output)}
+		}
+		done = t.query.Stop != nil && t.query.Stop(t.Output) || done
+	}
+	if done {
+		s.session.Release(t.Sequence)
+		r.pending = slices.DeleteFunc(r.pending, func(other *task) bool { return other == t })
+		if i := slices.IndexFunc(t.Losses, func(v float64) bool { return math.IsNaN(v) || math.IsInf(v, 0) }); i >= 0 {
+			err = fmt.Errorf("loss %d is %v, want a finite number", i, t.Losses[i])
+		}
+	}
+	if err != nil {
+		r.err = fmt.Errorf("input %d: %w", t.index, err)
+	}
+}
