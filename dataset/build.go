@@ -17,7 +17,7 @@ type Example struct {
 	// Source is the encoder input.
 	Source string
 	// Fields holds the byte ranges of the field values in Source, for [tokenizer.EncodeFields]. It
-	// is nil in the DPT authors' SuperGLUE templates, because their code truncates the end.
+	// is nil if [Task.TruncatesEnd] is true.
 	Fields []tokenizer.Span
 	// Target is the expected output, or "" in an unlabeled split. For ReCoRD evaluation it is the
 	// first of Answers. For WSC evaluation it is always the candidate noun, regardless of the
@@ -78,7 +78,7 @@ func (b *builder) parse(o object) {
 func (b *builder) render(value func(field string) string) Example {
 	e := Example{Label: -1}
 	e.Source, e.Fields = b.spec.templates[b.template].source.fill(value)
-	if b.spec.superGLUE && b.template != T5 {
+	if (Task{b.spec}).TruncatesEnd(b.template) {
 		e.Fields = nil
 	}
 	return e

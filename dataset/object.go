@@ -151,8 +151,11 @@ func (o object) objects(field string) []object {
 	return objects
 }
 
-// strings returns a field that is an array of strings.
+// strings returns a field that is an array of strings or, in a row of strings, holds one as JSON.
 func (o object) strings(field string) (texts []string) {
+	if o.loose && o.has(field) && json.Unmarshal([]byte(o.plain(field)), &texts) == nil {
+		return texts
+	}
 	raw, ok := o.get(field, "an array of strings", func(c byte) bool { return c == '[' })
 	if !ok {
 		return nil

@@ -132,6 +132,12 @@ func (t Task) Labels(tmpl Template) []string {
 	return slices.Clone(t.spec.labels(tmpl))
 }
 
+// TruncatesEnd reports whether a long source loses its end instead of part of its longest field.
+// That is the rule of the DPT authors' code, so it applies to their SuperGLUE templates.
+func (t Task) TruncatesEnd(tmpl Template) bool {
+	return t.spec != nil && t.spec.superGLUE && tmpl != T5
+}
+
 // LabelNames returns the display name of each class, in class order.
 func (t Task) LabelNames() []string {
 	if t.spec == nil {

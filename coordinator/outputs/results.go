@@ -166,11 +166,29 @@ func PromptFile(spec job.Spec, step ids.Step, params []float32) (checkpoint.Adap
 		return checkpoint.Adapter{}, fmt.Errorf("trainer state has %d parameters, want the prompt's %d",
 			len(params), want)
 	}
-	tasks, err := spec.Tasks()
+	metadata, err := metadataOf(spec, step)
 	if err != nil {
 		return checkpoint.Adapter{}, err
 	}
+	return spec.File(params, metadata)
+}
+
+// metadataOf describes how to run inference with the result of a job.
+func metadataOf(spec job.Spec, step ids.Step) (map[string]string, error) {
+	tasks, err := spec.Tasks()
+	if err != nil {
+		return nil, err
+	}
 	metadata := dataset.DescribeTasks(tasks, dataset.Template(spec.Template))
+	metadata["truncation"], metadata["decoding"] = "longest field", "greedy"
+	if tasks[0].TruncatesEnd(dataset.Template(spec.Template)) {
+		metadata["truncation"] = "end"
+	}
+	if spec.Head != nil {
+		metadata["decoding"] = "linear head"
+	} else if tasks[0].LabelNames() != nil {
+		metadata["decoding"] = "most probable label"
+	}
 	metadata["method"] = spec.Method
 	metadata["model_digest"] = spec.ModelDigest
 	if spec.Model != "" {
@@ -180,7 +198,7 @@ func PromptFile(spec job.Spec, step ids.Step, params []float32) (checkpoint.Adap
 	metadata["max_target_length"] = fmt.Sprint(spec.MaxTargetLength)
 	metadata["step"] = fmt.Sprint(step)
 	metadata["seed"] = fmt.Sprint(spec.Seed)
-	return spec.File(params, metadata)
+	return metadata, nil
 }
 
 // writeModel writes a fine-tuned model as a directory that Transformers loads, with the tokenizer's
@@ -194,5 +212,13 @@ func (w *writer) writeModel(name string, r result) error {
 	for _, p := range w.job.Layout {
 		tensors = append(tensors, checkpoint.F32(p.Name, p.Shape, params[p.Offset:p.Offset+p.Size()]))
 	}
-	return checkpoint.WriteModel(filepath.Join(w.dir, name), w.job.ModelConfig, tensors, w.job.ExportedFiles)
+	dir := filepath.Join(w.dir, name)
+	if err := checkpoint.WriteModel(dir, w.job.ModelConfig, tensors, w.job.ExportedFiles); err != nil {
+		return err
+	}
+	metadata, err := metadataOf(w.job.Spec, r.step)
+	if err != nil {
+		return err
+	}
+	return checkpoint.WriteFineTuned(dir, w.job.Spec.Dim, metadata)
 }

@@ -395,3 +395,11 @@ func FuzzHandlers(f *testing.F) {
 		})
 	})
 }
+
+func TestHubModelIsShownByName(t *testing.T) {
+	commit := strings.Repeat("a", 40)
+	spec := `{"method":"dpt","model":"/cache/models--o--little-t5/snapshots/` + commit + `"}`
+	if got, want := settingsOf([]byte(spec))[1].Value, "o/little-t5@"+commit; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

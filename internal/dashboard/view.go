@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/jobview"
+	"github.com/dptune/dpt/model/hub"
 )
 
 const (
@@ -124,6 +125,9 @@ func settingsOf(spec []byte) (list []setting) {
 		}
 		text := string(value)
 		_ = json.Unmarshal(value, &text) // Unquote strings and leave other values unchanged.
+		if name == "model" {
+			text = hub.NameOf(text)
+		}
 		list = append(list, setting{strings.ReplaceAll(name.(string), "_", " "), text})
 	}
 	return list
@@ -179,7 +183,7 @@ func (v *view) About() string {
 		}
 	}
 	if v.Job != nil && len(list) > 0 {
-		model := v.setting("model")
+		model, _, _ := strings.Cut(v.setting("model"), "@")
 		if model == "" {
 			model = "embedded T5"
 		}

@@ -37,6 +37,7 @@ type Adapter struct {
 	LoRA       *adapter.LoRA     // optional
 	Head       *adapter.Head     // optional
 	Metadata   map[string]string // free-form, as in a safetensors file
+	FineTuned  bool              // set if there are no tensors because the model itself was trained
 }
 
 // Factor is a trained tensor from which package prompt computes the embeddings, such as A or B in
@@ -62,7 +63,7 @@ func (p Adapter) Validate() error {
 	if err := errors.Join(p.LoRA.Validate(), p.Head.Validate(p.Dim)); err != nil {
 		return err
 	}
-	if p.Length < 0 || p.Length == 0 && p.LoRA == nil && p.Head == nil || p.Dim <= 0 {
+	if p.Length < 0 || p.Length == 0 && p.LoRA == nil && p.Head == nil && !p.FineTuned || p.Dim <= 0 {
 		return fmt.Errorf("prompt of length %d and dimension %d, want both positive", p.Length, p.Dim)
 	}
 	for _, t := range append([]Factor{{tensorPrompt, []int{p.Length, p.Dim}, p.Embeddings}}, p.Factors...) {
@@ -106,6 +107,9 @@ func ReadAdapter(path string) (Adapter, error) { return ReadAdapterIn(nil, path)
 // ReadAdapterIn is like [ReadAdapter], but reads only below the root directories, unless they are
 // nil.
 func ReadAdapterIn(roots fsutil.Roots, path string) (Adapter, error) {
+	if exists(fsutil.DirFS(path), fineTunedFile) {
+		return readFineTuned(roots, path)
+	}
 	var config *peftConfig
 	if dir, ok := adapterDir(path); ok {
 		var err error
@@ -147,7 +151,7 @@ func adapterDir(path string) (string, bool) {
 
 // IsAdapter reports whether dir contains PEFT adapter files.
 func IsAdapter(dir string) bool {
-	for _, name := range []string{adapterConfig, adapterWeights, adapterTorch} {
+	for _, name := range AdapterFiles() {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			return true
 		}

@@ -2,13 +2,23 @@ package checkpoint
 
 import (
 	"bytes"
+	"cmp"
+	_ "embed" // The Python snippet is embedded.
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"strings"
+	"text/template"
 )
 
 // adapterCard is the file name of the model card.
 const adapterCard = "README.md"
+
+// snippet is the template of Python code that defines predict(**fields).
+// model/parity/check_clients.py compares it with dpt predict.
+//
+//go:embed modelcard.py.tmpl
+var snippet string
 
 // Fact is a line of a model card, such as {"training data", "250 examples"}.
 type Fact struct{ Name, Value string }
@@ -21,12 +31,14 @@ var metadataFacts = []Fact{
 	{"step", "trained steps"},
 	{"max_source_length", "maximum source tokens"},
 	{"max_target_length", "maximum target tokens"},
+	{"truncation", "truncation"},
+	{"decoding", "decoding"},
 	{"seed", "seed"},
 	{"model_digest", "SHA-256 of the model's weights"},
 }
 
 // card renders a model card that describes the prompt and how to load it.
-func card(p Adapter, baseModel string, about []Fact) []byte {
+func card(p Adapter, baseModel string, revision *string, about []Fact) []byte {
 	var b strings.Builder
 	pipeline, tag, title := "text2text-generation", "prompt-tuning", "Soft prompt"
 	if p.Head != nil {
@@ -61,35 +73,36 @@ func card(p Adapter, baseModel string, about []Fact) []byte {
 		fmt.Fprintf(&b, "\n## Template and labels\n\nFormat inputs with `source`, or with the entry of `templates` "+
 			"named above.\n\n```json\n%s\n```\n", &tasks)
 	}
-	base := "the model that it was trained on"
-	if baseModel != "" {
-		base = baseModel
+	base := strconv.Quote(cmp.Or(baseModel, "MODEL"))
+	if revision != nil {
+		base += ", revision=" + strconv.Quote(*revision)
 	}
-	quoted, _ := json.Marshal(base) // a JSON string is a Python string
-	if p.Head != nil {
-		fmt.Fprintf(&b, "\n## How to use it\n\nReplace ADAPTER with this directory:\n\n```python\n%s```\n",
-			headSnippet(p, string(quoted)))
-		return []byte(b.String())
+	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory. Run `dpt predict ADAPTER`, or call " +
+		"`predict` with the template's fields:\n\n```python\n")
+	data := map[string]any{"Base": base, "LoRA": p.LoRA, "Head": p.Head, "Length": p.Length}
+	if err := template.Must(template.New("").Parse(snippet)).Execute(&b, data); err != nil {
+		panic(err) // The template is embedded, and writing to b cannot fail.
 	}
-	fmt.Fprintf(&b, `
-## How to use it
-
-With Transformers and PEFT, where ADAPTER is this directory:
-
-`+"```python"+`
-from peft import PeftModel
-from transformers import T5ForConditionalGeneration
-
-model = T5ForConditionalGeneration.from_pretrained(%s)
-model = PeftModel.from_pretrained(model, "ADAPTER")
-`+"```"+`
-
-With DPT: `+"`dpt predict --model MODEL --prompt ADAPTER`"+`.
-`, quoted)
+	b.WriteString("```\n")
 	return []byte(b.String())
 }
 
 // cell escapes text for a Markdown table.
 func cell(text string) string {
 	return strings.NewReplacer("|", `\|`, "\n", " ", "\r", " ").Replace(text)
+}
+
+// describe lists the parts of the adapter for its model card.
+func (p Adapter) describe() string {
+	var parts []string
+	if p.Length > 0 {
+		parts = append(parts, fmt.Sprintf("%d virtual tokens of dimension %d", p.Length, p.Dim))
+	}
+	if l := p.LoRA; l != nil {
+		parts = append(parts, fmt.Sprintf("LoRA of rank %d on %d modules", l.Rank, len(l.Modules)))
+	}
+	if p.Head != nil {
+		parts = append(parts, fmt.Sprintf("a linear head with %d classes", len(p.Head.Bias)))
+	}
+	return strings.Join(parts, " and ")
 }

@@ -103,7 +103,7 @@ func ExportPEFT(dir string, p Adapter, baseModel string, config []byte, about ..
 	if err := p.write(filepath.Join(dir, adapterWeights), p.Tensors(tensorPEFT), format); err != nil {
 		return err
 	}
-	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), card(p, baseModel, about)); err != nil {
+	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), card(p, baseModel, revision, about)); err != nil {
 		return err
 	}
 	if p.Length == 0 && p.LoRA == nil { // PEFT has no method for a head alone.

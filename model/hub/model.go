@@ -75,6 +75,31 @@ func (c *Client) unverified(r Repo, dir string, all bool) []string {
 	})
 }
 
+// Adapter returns the snapshot directory of an adapter, downloading it unless it is cached. For a
+// fine-tuned model it downloads only the metadata.
+func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
+	if commit, known := c.Commit(r); known {
+		if _, err := checkpoint.ReadAdapter(c.snapshot(r, commit)); err == nil {
+			return c.snapshot(r, commit), nil
+		}
+	}
+	if c.Offline {
+		return "", fmt.Errorf("adapter %s is not in the cache %s: %w", r, c.Cache, errOffline)
+	}
+	commit, files, err := c.Files(ctx, r)
+	if err != nil {
+		return "", err
+	}
+	files = slices.DeleteFunc(checkpoint.AdapterFiles(), func(name string) bool { return !slices.Contains(files, name) })
+	if len(files) == 0 {
+		return "", fmt.Errorf("%s has no adapter; load it as a model", r)
+	}
+	if dir, err = c.Fetch(ctx, r, commit, files); err != nil {
+		return "", err
+	}
+	return dir, c.saveRef(r, commit)
+}
+
 // Resolve returns the commit hash of a revision, from the cache if possible.
 func (c *Client) Resolve(ctx context.Context, r Repo) (commit string, err error) {
 	if commit, known := c.Commit(r); known {

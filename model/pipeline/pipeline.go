@@ -24,8 +24,8 @@ const (
 	NoTruncation           = -1 // valid for MaxSourceLength only
 )
 
-// batchSize is the number of inputs per call to the backbone. Results do not depend on it.
-const batchSize = 32
+// BatchSize is the number of inputs per call to the backbone. Results do not depend on it.
+const BatchSize = 256
 
 // Config configures a [Pipeline]. Only Model is required.
 type Config struct {
@@ -64,6 +64,7 @@ type Pipeline struct {
 	prompt   checkpoint.Adapter
 	schema   *Schema
 	logger   *slog.Logger
+	canceled func() error // the Err method of the current call's context, or nil
 }
 
 // Open loads the model, tokenizer and prompt, and checks that they are compatible. Canceling ctx
@@ -106,6 +107,10 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	}
 	if p.pre.Tokenizer, err = cfg.openTokenizer(); err != nil {
 		return nil, err
+	}
+	interrupted := cfg.Options.Interrupted
+	cfg.Options.Interrupted = func() bool {
+		return p.canceled != nil && p.canceled() != nil || interrupted != nil && interrupted()
 	}
 	if p.backbone, err = cfg.openBackbone(); err != nil {
 		return nil, err
@@ -170,7 +175,7 @@ func (p *Pipeline) SetPrompt(name string, prompt checkpoint.Adapter) error {
 func CheckPrompt(b *model.Backbone, name string, prompt checkpoint.Adapter) (*Schema, error) {
 	if prompt.Dim != b.Dim() {
 		return nil, fmt.Errorf("prompt %s: embedding size is %d, want %d, the d_model of model %s",
-			name, prompt.Dim, b.Dim(), b.Name())
+			name, prompt.Dim, b.Dim(), hub.NameOf(b.Name()))
 	}
 	schema, err := SchemaFromMetadata(prompt.Metadata, "")
 	if err = cmp.Or(err, prompt.Validate(), b.CheckLoRA(prompt.LoRA)); err != nil {
@@ -214,11 +219,12 @@ func (p *Pipeline) Row(fields map[string]string) (*Input, error) {
 }
 
 // Predict returns one prediction per input, in order. A prediction does not depend on the other
-// inputs. Cancellation takes effect between batches.
+// inputs. Cancellation takes effect between layers.
 func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction, error) {
+	defer p.interruptOn(ctx)()
 	truncated := 0
 	predictions := make([]Prediction, 0, len(inputs))
-	for batch := range slices.Chunk(inputs, batchSize) {
+	for batch := range slices.Chunk(inputs, BatchSize) {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -236,7 +242,7 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 		}
 		replies, err := p.backbone.Infer([][]float32{p.prompt.Embeddings}, queries)
 		if err != nil {
-			return nil, err
+			return nil, cmp.Or(context.Cause(ctx), err)
 		}
 		for i, reply := range replies {
 			predictions = append(predictions, batch[i].Prediction(reply))
@@ -244,6 +250,12 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 	}
 	p.warnTruncated(truncated, len(inputs))
 	return predictions, nil
+}
+
+// interruptOn makes the backbone poll ctx until the returned function is called.
+func (p *Pipeline) interruptOn(ctx context.Context) (stop func()) {
+	p.canceled = ctx.Err
+	return func() { p.canceled = nil }
 }
 
 func (p *Pipeline) warnTruncated(n, total int) {
@@ -261,11 +273,12 @@ type Evaluation struct {
 }
 
 // Evaluate computes the task's metrics on a split. Its predictions equal those of validation during
-// training, and of Predict with greedy decoding. Cancellation takes effect between batches.
+// training, and of Predict with greedy decoding. Cancellation takes effect between layers.
 func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evaluation, err error) {
 	if err := p.checkHead(split.Task); err != nil {
 		return e, err
 	}
+	defer p.interruptOn(ctx)()
 	tokens, decode := 0, p.pre.Tokenizer.Decode
 	labels := split.Task.Labels(split.Template)
 	choices := p.pre.encodeLabels(labels)
@@ -276,7 +289,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 			return labels[slices.IndexFunc(choices, func(c []int32) bool { return slices.Equal(c[:len(c)-1], ids) })]
 		}
 	}
-	for batch := range slices.Chunk(split.Eval, batchSize) {
+	for batch := range slices.Chunk(split.Eval, BatchSize) {
 		if ctx.Err() != nil {
 			return Evaluation{}, context.Cause(ctx)
 		}
@@ -297,7 +310,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 			}
 		}
 		outputs, result, err := p.backbone.AdapterEvaluate(p.prompt.Weights(), pairs, p.pre.MaxTarget)
-		if err != nil {
+		if err = cmp.Or(context.Cause(ctx), err); err != nil {
 			return Evaluation{}, fmt.Errorf("examples %s to %s: %w", batch[0].ID, batch[len(batch)-1].ID, err)
 		}
 		for _, ids := range outputs {

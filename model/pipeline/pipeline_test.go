@@ -85,7 +85,7 @@ func TestPredictMatchesEvaluate(t *testing.T) {
 	p := open(t, Config{MaxTargetLength: 3})
 	var split dataset.Split
 	var inputs []*Input
-	for i := range batchSize + 1 {
+	for i := range BatchSize + 1 {
 		split.Eval = append(split.Eval, dataset.Example{Source: fmt.Sprint(i), Target: "x"})
 		inputs = append(inputs, p.Text(fmt.Sprint(i)))
 	}

@@ -17,6 +17,7 @@ import (
 	"sync"
 
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/hub"
 )
 
 //go:embed data/config.json data/model.safetensors data/tokenizer_config.json
@@ -37,8 +38,8 @@ const Name = "embedded"
 
 var opened = sync.OnceValues(func() (*checkpoint.Model, error) { return checkpoint.OpenModelFS(FS(), Name) })
 
-// NameOf returns dir, or Name if dir is empty.
-func NameOf(dir string) string { return cmp.Or(dir, Name) }
+// NameOf names the model in dir for messages: Name if dir is empty, and otherwise [hub.NameOf].
+func NameOf(dir string) string { return cmp.Or(hub.NameOf(dir), Name) }
 
 // Open opens the embedded model. A process reads its weights and computes its digest once.
 func Open() (*checkpoint.Model, error) {

@@ -38,11 +38,9 @@ func Eval() *cli.Command {
 			"--submission.")
 	cmd.Short = "Evaluate a prompt on a dataset split"
 	cmd.Examples = []cli.Example{
-		{Command: "dpt eval --model ./t5-large --prompt runs/record/prompt.safetensors --task record " +
-			"--data ./superglue --split val"},
+		{Command: "dpt eval runs/cb --data ./superglue"},
 		{Text: "Write files for the SuperGLUE leaderboard:",
-			Command: "dpt eval --model ./t5-large --prompt runs/cb/prompt.safetensors --task cb --data ./superglue " +
-				"--split test --submission ./submission"},
+			Command: "dpt eval runs/cb --data ./superglue --split test --submission ./submission"},
 	}
 	cmd.MaxArgs = 1
 	f.bind(cmd)
@@ -66,7 +64,7 @@ func Eval() *cli.Command {
 	g.String(&f.submission, "submission", "write files for SuperGLUE's leaderboard, such as CB.jsonl, to `DIR`",
 		cli.NotEmpty)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := f.check(cmd); err != nil {
+		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}
 		if f.task == "" && f.prompt == "" {

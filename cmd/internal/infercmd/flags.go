@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"path/filepath"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/device"
@@ -12,6 +11,7 @@ import (
 	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
@@ -31,7 +31,7 @@ type pipelineFlags struct {
 func (f *pipelineFlags) bind(cmd *cli.Command) {
 	f.bindModel(cmd)
 	cmd.Group("Model").String(&f.prompt, "prompt",
-		"load the soft prompt from `PATH`: a prompt.safetensors file or a PEFT adapter", models.CheckPrompt)
+		"load `RUN`: a run directory, an adapter's file or directory, or a Hugging Face Hub name", models.CheckRun)
 }
 
 // bindModel is bind without --prompt.
@@ -43,8 +43,8 @@ func (f *pipelineFlags) bindModel(cmd *cli.Command) {
 	f.device.Bind(cmd.Group("Engine"))
 }
 
-// check validates the parsed flags.
-func (f *pipelineFlags) check(cmd *cli.Command) (err error) {
+// check validates the parsed flags and resolves RUN. Download progress goes to stderr.
+func (f *pipelineFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writer) (err error) {
 	if f.options, err = f.device.Options(cmd); err != nil {
 		return err
 	}
@@ -52,10 +52,16 @@ func (f *pipelineFlags) check(cmd *cli.Command) (err error) {
 		if f.prompt != "" {
 			return cmd.Usagef("unexpected argument %q; pass either RUN or --prompt", args[0])
 		}
-		f.prompt = adapterPath(args[0])
-		if err := models.CheckPrompt(f.prompt); err != nil {
+		f.prompt = args[0]
+		if err := models.CheckRun(f.prompt); err != nil {
 			return cmd.Usagef("%s: %s", args[0], err)
 		}
+	}
+	if f.prompt == "" {
+		return nil
+	}
+	if f.prompt, err = models.FindRun(ctx, f.prompt, stderr); err != nil {
+		return err
 	}
 	return f.defaultModel(f.prompt)
 }
@@ -65,17 +71,9 @@ func (f *pipelineFlags) defaultModel(adapter string) error {
 	if f.model != "" || adapter == "" {
 		return nil
 	}
-	p, err := checkpoint.ReadAdapter(adapter)
-	f.model = p.Metadata["base_model"]
+	base, err := checkpoint.BaseModel(adapter)
+	f.model = hub.NameOf(base)
 	return err
-}
-
-// adapterPath returns the best adapter of a run directory, and any other path unchanged.
-func adapterPath(run string) string {
-	if best := filepath.Join(run, "prompt.safetensors"); cli.ExistingFile(best) == nil {
-		return best
-	}
-	return run
 }
 
 // bindLengths adds the length limits of the commands that generate text.

@@ -2,14 +2,17 @@ package infercmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
 	"slices"
 	"strings"
+	"syscall"
 
 	"golang.org/x/term"
 
@@ -35,20 +38,19 @@ type predictFlags struct {
 func Predict() *cli.Command {
 	f := predictFlags{format: "jsonl", fields: map[string]*string{}}
 	cmd := cli.NewCommand("dpt predict", "[RUN [TEXT]] [--FIELD TEXT ...] [< inputs.jsonl]",
-		"Run inference on the fields given as flags, or on each line of standard input. For a JSON string or "+
-			`an object with the string "source", the result is the generated text as a JSON `+
-			"string. An object with the task's fields is formatted as in training; if the task has labels, the "+
-			"result is the most probable label and the probability of each label.")
+		"Run inference on the fields given as flags, or on each line of standard input. A line is an object with "+
+			"the task's fields, or a JSON string if the task has at most one. If the task has labels, the result is "+
+			"the most probable label and the probability of each label; otherwise it is the generated text. An "+
+			`object with the string "source" bypasses the template.`)
 	cmd.Short = "Predict labels or generate text"
 	cmd.Notes = "Each field of the task is available as a flag, such as --premise and --hypothesis for cb. On a " +
 		"terminal, the command prompts for the fields.\n\nWith --format csv or tsv, the header names the fields. " +
 		"Rows are written back with label and probability columns, or an output column.\n\nWithout --prompt, the " +
 		"base model is used on its own."
 	cmd.Examples = []cli.Example{
-		{Command: `dpt predict --model ./t5-large --prompt runs/cb/prompt.safetensors --premise "It rains." ` +
-			`--hypothesis "It is wet."`},
-		{Command: "dpt predict --model ./t5-large --prompt runs/cb/adapter --format csv < rows.csv > answers.csv"},
-		{Command: `echo '"is the sky blue?"' | dpt predict --model ./t5-large --prompt runs/r1/prompt.safetensors`},
+		{Command: `dpt predict runs/cb --premise "It rains." --hypothesis "It is wet."`},
+		{Command: "dpt predict runs/cb --format csv < rows.csv > answers.csv"},
+		{Command: `echo '"is the sky blue?"' | dpt predict --model ./t5-large`},
 	}
 	cmd.MaxArgs = 2
 	f.bind(cmd)
@@ -65,13 +67,13 @@ func Predict() *cli.Command {
 	var schema *pipeline.Schema
 	var schemaErr error
 	cmd.DynamicFlags = func(args []string) error {
-		if schema, schemaErr = f.bindFields(cmd, args); schemaErr != nil && flagValue(args, "prompt") != "" {
+		if schema, schemaErr = f.bindFields(cmd, args); schemaErr != nil && flagValue(args, "task") == "" {
 			return fmt.Errorf("read the fields of the prompt's task: %w", schemaErr)
 		}
 		return nil
 	}
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := f.check(cmd); err != nil {
+		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}
 		search, err := f.search.search(cmd)
@@ -91,10 +93,10 @@ func Predict() *cli.Command {
 		defer pipe.Close()
 		p := &predictor{Pipeline: pipe, showSource: f.showSource, out: std.Out}
 		if args := cmd.Args(); len(args) == 2 {
-			if len(schema.Fields) != 1 || f.givenFields(cmd) != nil {
+			if len(schema.Fields) > 1 || f.givenFields(cmd) != nil {
 				return cmd.Usagef("TEXT must be the task's only field; use field flags or standard input instead")
 			}
-			return p.predictRow(ctx, map[string]string{schema.Fields[0]: args[1]})
+			return p.predictRow(ctx, map[string]string{cmp.Or(cmp.Or(schema.Fields...), "source"): args[1]})
 		}
 		if row := f.givenFields(cmd); row != nil {
 			return p.predictRow(ctx, row)
@@ -113,8 +115,19 @@ func Predict() *cli.Command {
 // bindFields adds a flag for each task field. It must find the task in args before they are parsed.
 func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Schema, error) {
 	prompt := flagValue(args, "prompt")
+	if prompt == "" && len(args) > 0 && models.IsHubRun(args[0]) {
+		prompt = args[0]
+	}
+	if prompt != "" {
+		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+		defer stop()
+		var err error
+		if prompt, err = models.FindRun(ctx, prompt, io.Discard); err != nil {
+			return nil, err
+		}
+	}
 	for _, arg := range args { // RUN is the first argument that names an adapter.
-		if path := adapterPath(arg); prompt == "" && models.CheckPrompt(path) == nil {
+		if path := models.LocalRun(arg); prompt == "" && models.CheckPrompt(path) == nil {
 			if _, err := checkpoint.ReadAdapter(path); err == nil {
 				prompt = path
 			}
@@ -229,7 +242,7 @@ func (p *predictor) write(inputs []*pipeline.Input, predictions []pipeline.Predi
 }
 
 func (p *predictor) predictRow(ctx context.Context, row map[string]string) error {
-	input, err := p.Row(row)
+	input, err := p.rowInput(row)
 	if err != nil {
 		return err
 	}
@@ -244,7 +257,7 @@ func (p *predictor) predictRow(ctx context.Context, row map[string]string) error
 // and low latency for interactive pipes.
 func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 	var inputs []*pipeline.Input
-	tokens, pre := 0, p.Preprocessor()
+	pre := p.Preprocessor()
 	flush := func() error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -257,7 +270,7 @@ func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 			return fmt.Errorf("%s: lines %d to %d: %w", in.name, in.number-len(inputs)+1, in.number, err)
 		}
 		err = p.write(inputs, predictions)
-		inputs, tokens = inputs[:0], 0
+		inputs = inputs[:0]
 		return err
 	}
 	for {
@@ -275,8 +288,7 @@ func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 			return errors.Join(flush(), err)
 		}
 		inputs = append(inputs, input)
-		tokens += p.Prompt().Length + input.Tokens() + pre.MaxTarget
-		if len(inputs) >= maxBatchSize || tokens >= maxBatchTokens || in.wouldBlock() {
+		if len(inputs) == pipeline.BatchSize || in.wouldBlock() {
 			if err := flush(); err != nil {
 				return err
 			}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/dataset"
@@ -46,7 +47,7 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 	for {
 		var rows [][]string
 		var inputs []*pipeline.Input
-		for len(rows) < maxBatchSize {
+		for len(rows) < pipeline.BatchSize {
 			row, err := in.Read()
 			if errors.Is(err, io.EOF) {
 				break
@@ -55,7 +56,7 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 			}
 			fields := map[string]string{}
 			for i, name := range header {
-				fields[name] = row[i]
+				fields[strings.TrimPrefix(name, "\ufeff")] = row[i]
 			}
 			input, err := p.rowInput(fields)
 			if err != nil {

@@ -27,7 +27,7 @@ type scoreFlags struct {
 // Score returns the "dpt score" command.
 func Score() *cli.Command {
 	var f scoreFlags
-	cmd := cli.NewCommand("dpt score", "--model DIR --data pairs.jsonl [--prompt FILE] [--grad OUT] [--logits OUT]",
+	cmd := cli.NewCommand("dpt score", "[RUN] --data pairs.jsonl [--model DIR] [--grad OUT] [--logits OUT]",
 		`Read {"source", "target"} objects as JSON lines and print {"loss", "tokens"} for each: the mean token loss, `+
 			`as in Transformers, and the target length including </s>. A final line covers all target tokens.`)
 	cmd.Short = "Compute losses, logits and gradients of source-target pairs"
@@ -39,6 +39,7 @@ func Score() *cli.Command {
 		Command: "dpt score --model ./t5-large --data pairs.jsonl --prompt runs/r1/prompt.safetensors " +
 			"--grad grad.safetensors",
 	}}
+	cmd.MaxArgs = 1
 	f.bind(cmd)
 	g := cmd.Group("Data")
 	g.String(&f.data, "data", "read pairs from `FILE`; - is standard input", dataFile).Required()
@@ -51,7 +52,7 @@ func Score() *cli.Command {
 	g.String(&f.logits, "logits", "write the logits to `OUT`", cli.NewFile)
 	g.String(&f.weights, "weight-grad", "write the gradient with respect to all weights to `OUT`", cli.NewFile)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := f.check(cmd); err != nil {
+		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}
 		if f.grad != "" && f.prompt == "" {
@@ -77,7 +78,10 @@ func Score() *cli.Command {
 			return err
 		}
 		s := scorer{Pipeline: pipe, flags: &f, in: newLineReader(ctx, name, r), out: bufio.NewWriter(std.Out)}
-		return errors.Join(s.run(ctx), done())
+		if err = s.run(ctx); s.truncated > 0 {
+			cli.DefaultLog().Logger(std.Err).Warn("pairs were truncated", "truncated", s.truncated)
+		}
+		return errors.Join(err, done())
 	}
 	return cmd
 }
@@ -104,10 +108,11 @@ type scorer struct {
 	in    *lineReader
 	out   *bufio.Writer
 
-	loss   float64             // sum over all target tokens so far
-	tokens int                 // target tokens so far
-	grad   *pipeline.Gradient  // nil unless a gradient was requested
-	logits []checkpoint.Tensor // one for each pair so far; nil without --logits
+	loss      float64             // sum over all target tokens so far
+	tokens    int                 // target tokens so far
+	truncated int                 // pairs with a truncated source or target
+	grad      *pipeline.Gradient  // nil unless a gradient was requested
+	logits    []checkpoint.Tensor // one for each pair so far; nil without --logits
 }
 
 // score is a line of output.
@@ -186,6 +191,10 @@ func (s *scorer) read() ([]model.Pair, error) {
 		pair := model.Pair{Source: pre.Encode(*text.Source, s.flags.maxSource)}
 		if pair.Target, err = s.Target(*text.Target, s.flags.maxTarget); err != nil {
 			return nil, s.in.errorf("%v", err)
+		}
+		if len(pair.Source) < len(pre.Encode(*text.Source, 0)) ||
+			s.Prompt().Head == nil && len(pair.Target) < len(pre.Encode(*text.Target, 0)) {
+			s.truncated++
 		}
 		pairs = append(pairs, pair)
 		tokens += s.Prompt().Length + len(pair.Source) + len(pair.Target)

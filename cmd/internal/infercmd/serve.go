@@ -6,7 +6,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"os"
 	"path/filepath"
 	"runtime/debug"
 	"strings"
@@ -61,14 +63,14 @@ func (f *serveFlags) command() *cli.Command {
 		"it trains.\n\nWithout TLS, only loopback addresses are allowed unless --insecure is set. With TLS, clients " +
 		"need a certificate with the user role, or a token from --token-file."
 	cmd.Examples = []cli.Example{
-		{Command: "dpt serve --model ./t5-large --prompt cb=runs/cb/prompt.safetensors --prompt-dir runs"},
+		{Command: "dpt serve runs/cb --prompt-dir runs"},
 		{Text: "Send a request:", Command: `curl localhost:8080/v1/classify -d '{"prompt": "cb", "inputs": ` +
 			`[{"premise": "It rains.", "hypothesis": "It is wet."}]}'`},
 	}
 	cmd.MaxArgs = 1
 	f.bindModel(cmd)
 	g := cmd.Group("Prompts")
-	g.Strings(&f.prompts, "prompt", "serve a prompt file or PEFT adapter, given as `NAME=PATH`; may be repeated",
+	g.Strings(&f.prompts, "prompt", "serve a run, adapter or hub repository, given as `NAME=PATH`; may be repeated",
 		checkNamedPrompt)
 	g.String(&f.promptDir, "prompt-dir", "serve all prompts in `DIR`, named after their files", cli.ExistingDir)
 	g.Strings(&f.follow, "follow", "serve the best prompt of the job running on the coordinator at `ADDRESS,...`, "+
@@ -99,14 +101,14 @@ func checkNamedPrompt(v string) error {
 	if err := httpapi.CheckName(name); err != nil {
 		return err
 	}
-	return models.CheckPrompt(path)
+	return models.CheckRun(path)
 }
 
-func (f *serveFlags) check(cmd *cli.Command) error {
+func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
 	if len(cmd.Args()) == 0 && len(f.prompts) == 0 && f.promptDir == "" && len(f.follow) == 0 {
 		return cmd.Usagef("no prompt specified; pass --prompt NAME=PATH, --prompt-dir DIR or --follow ADDRESS")
 	}
-	if err := f.pipelineFlags.check(cmd); err != nil {
+	if err := f.pipelineFlags.check(ctx, cmd, stderr); err != nil {
 		return err
 	}
 	if f.prompt != "" { // RUN is served under its base name.
@@ -115,6 +117,9 @@ func (f *serveFlags) check(cmd *cli.Command) error {
 			return err
 		}
 		name := strings.TrimSuffix(filepath.Base(run), ".safetensors")
+		name = strings.Join(strings.FieldsFunc(name, func(c rune) bool {
+			return c == '=' || httpapi.CheckName(string(c)) != nil
+		}), "-")
 		if err := httpapi.CheckName(name); err != nil {
 			return cmd.Usagef("%s; pass --prompt NAME=PATH", err)
 		}
@@ -131,16 +136,28 @@ func (f *serveFlags) check(cmd *cli.Command) error {
 }
 
 // named maps the names given to --prompt to their paths.
-func (f *serveFlags) named(cmd *cli.Command) (map[string]string, error) {
+func (f *serveFlags) named(ctx context.Context, cmd *cli.Command, stderr io.Writer) (map[string]string, error) {
 	named := map[string]string{}
 	for _, v := range f.prompts {
 		name, path, _ := strings.Cut(v, "=")
 		if named[name] != "" {
 			return nil, cmd.Usagef("--prompt: the name %s is used twice; choose unique names", name)
 		}
+		path, err := models.FindRun(ctx, path, stderr)
+		if err != nil {
+			return nil, err
+		}
 		named[name] = filepath.Clean(path)
 		if err := f.defaultModel(path); err != nil {
 			return nil, err
+		}
+	}
+	if len(named) == 0 && f.promptDir != "" {
+		entries, _ := os.ReadDir(f.promptDir) // Loading the prompts reports errors.
+		for _, e := range entries {
+			if path := models.LocalRun(filepath.Join(f.promptDir, e.Name())); filepath.Base(path) != "model" {
+				_ = f.defaultModel(path)
+			}
 		}
 	}
 	return named, nil
@@ -155,10 +172,10 @@ func Serve() *cli.Command {
 	cmd := f.command()
 	cmd.Short = "Serve prompts over HTTP"
 	cmd.Run = func(ctx context.Context, std cli.IO) (err error) {
-		if err := f.check(cmd); err != nil {
+		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}
-		named, err := f.named(cmd)
+		named, err := f.named(ctx, cmd, std.Err)
 		if err != nil {
 			return err
 		}

@@ -57,6 +57,7 @@ func adapterIn(dir string) (string, error) {
 		{dir, "adapter_config.json"},
 		{dir, "config.json"},
 		{filepath.Join(dir, "adapter"), "adapter_config.json"},
+		{filepath.Join(dir, "adapter"), "adapter_model.safetensors"}, // A head alone has no PEFT config.
 		{filepath.Join(dir, "model"), "config.json"},
 	} {
 		_, err := os.Stat(filepath.Join(at.dir, at.file))

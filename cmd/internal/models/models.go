@@ -109,6 +109,44 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 	return r.String(), nil
 }
 
+// LocalRun returns the best adapter or fine-tuned model of a run directory, and any other path
+// unchanged.
+func LocalRun(run string) string {
+	for _, name := range []string{"prompt.safetensors", "model"} {
+		if best := filepath.Join(run, name); CheckPrompt(best) == nil {
+			return best
+		}
+	}
+	return run
+}
+
+// IsHubRun reports whether run is OWNER/NAME on a hub. If OWNER is a local directory, run is taken
+// to be a mistyped path.
+func IsHubRun(run string) bool { return hub.IsName(run) && cli.ExistingDir(filepath.Dir(run)) != nil }
+
+// FindRun is like LocalRun, but also downloads a hub adapter. It reports progress to w.
+func FindRun(ctx context.Context, run string, w io.Writer) (path string, err error) {
+	if !IsHubRun(run) {
+		return LocalRun(run), nil
+	}
+	err = withClient(hub.Models, run, cli.DefaultLog().Logger(w), w, func(client *hub.Client, r hub.Repo) (err error) {
+		path, err = client.Adapter(ctx, r)
+		return err
+	})
+	if err != nil {
+		return "", fmt.Errorf("%s is not a local path: %w", run, err)
+	}
+	return path, nil
+}
+
+// CheckRun accepts what FindRun can resolve.
+func CheckRun(run string) error {
+	if IsHubRun(run) {
+		return nil
+	}
+	return CheckPrompt(LocalRun(run))
+}
+
 // CheckPrompt checks for a file, or the directory of a PEFT adapter.
 func CheckPrompt(path string) error {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -101,7 +102,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	}
 	fmt.Fprintf(&b, "Details: %s\n", filepath.Join(res.Out, "{job.json,metrics.jsonl,eval.jsonl}"))
 	b.WriteString("Next:\n")
-	for _, command := range nextCommands(s, sum) {
+	for _, command := range nextCommands(s, res.Out, sum) {
 		b.WriteString("  " + command + "\n")
 	}
 	_, err := io.WriteString(w, b.String())
@@ -144,36 +145,23 @@ func describeTime(res *coordinator.Result, elapsed time.Duration) string {
 
 // nextCommands suggests commands that use the result. They assume that dpt is in the same directory
 // as this executable.
-func nextCommands(s job.Settings, sum Summary) []string {
+func nextCommands(s job.Settings, run string, sum Summary) []string {
 	dpt := filepath.Join(filepath.Dir(os.Args[0]), "dpt")
-	var model, trained, data []string
-	if m := cmp.Or(sum.Model, s.Model); m != "" {
-		model = []string{"--model", m}
+	flag := func(name, value string) []string {
+		if value == "" {
+			return nil
+		}
+		return []string{name, value}
 	}
-	if sum.Prompt != "" {
-		trained = []string{"--prompt", sum.Prompt}
+	data, tokenizer := flag("--data", s.Data), flag("--tokenizer", s.Tokenizer)
+	list := [][]string{
+		slices.Concat([]string{dpt, "eval", run}, tokenizer, data, flag("--split", cmp.Or(sum.EvalSplit, "train"))),
+		slices.Concat([]string{dpt, "predict", run}, tokenizer), // It prompts for the task's fields.
+		slices.Concat([]string{dpt, "serve", run}, tokenizer),
 	}
-	if s.Data != "" {
-		data = []string{"--data", s.Data}
-	}
-
-	eval := slices.Concat([]string{dpt, "eval"}, model, data, trained)
-	if sum.Prompt == "" {
-		eval = append(eval, "--task", s.Task)
-	}
-	eval = append(eval, "--split", cmp.Or(sum.EvalSplit, "train"))
-	list := [][]string{eval}
-	if fields := fieldFlags(s); sum.Prompt != "" && fields != nil {
-		list = append(list, slices.Concat([]string{dpt, "predict"}, model, trained, fields))
-	} else {
-		list = append(list, slices.Concat([]string{dpt, "predict"}, model, trained))
-	}
-	if sum.Prompt != "" {
-		name := strings.ReplaceAll(s.Task, ",", "+")
-		list = append(list, slices.Concat([]string{dpt, "serve"}, model, []string{"--prompt", name + "=" + sum.Prompt}))
-	}
-	if len(s.TaskConfigs) == 0 { // Suggest transfer to another built-in task.
-		list = append(list, slices.Concat([]string{dpt, "train", "--task", otherTask(s.Task)}, model, data,
+	if task := otherTask(s); task != "" {
+		model := flag("--model", cmp.Or(sum.Model, hub.NameOf(s.Model)))
+		list = append(list, slices.Concat([]string{dpt, "train", "--task", task}, model, tokenizer, data,
 			initFlags(s, sum)))
 	}
 	commands := make([]string, len(list))
@@ -181,26 +169,6 @@ func nextCommands(s job.Settings, sum Summary) []string {
 		commands[i] = cli.ShellJoin(words)
 	}
 	return commands
-}
-
-// fieldFlags returns the dpt predict flags for the first task's fields, or nil if a field is not a
-// valid flag name.
-func fieldFlags(s job.Settings) (flags []string) {
-	tasks, err := job.ParseTasks(s.Task, s.TaskConfigs...)
-	if err != nil {
-		return nil
-	}
-	fields, err := tasks[0].Fields(dataset.Template(s.Template))
-	if err != nil {
-		return nil
-	}
-	for _, name := range fields {
-		if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" {
-			return nil
-		}
-		flags = append(flags, "--"+name, "TEXT")
-	}
-	return flags
 }
 
 // initFlags returns the flags that initialize from the trained prompt, if the method supports it.
@@ -216,9 +184,14 @@ func initFlags(s job.Settings, sum Summary) []string {
 	return flags
 }
 
-func otherTask(task string) string {
-	if task == "cb" {
-		return "rte"
+// otherTask returns a built-in task in the job's data to which the result can be transferred, or "".
+func otherTask(s job.Settings) string {
+	name := "cb"
+	if s.Task == name {
+		name = "rte"
 	}
-	return "cb"
+	if s.Data != "" && cli.ExistingDir(filepath.Join(s.Data, strings.ToUpper(name))) != nil {
+		return ""
+	}
+	return name
 }

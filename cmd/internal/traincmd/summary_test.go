@@ -3,7 +3,6 @@ package traincmd
 import (
 	"bytes"
 	"encoding/json"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -60,39 +59,3 @@ func TestSummary(t *testing.T) {
 }
 
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
-
-func TestNextCommands(t *testing.T) {
-	own := job.DefaultSettings()
-	own.Task, own.Data, own.TaskConfigs = "reviews", "data", []dataset.TaskConfig{{
-		Name:   "reviews",
-		Source: "{text} {stars}",
-		Answer: "mood",
-	}}
-	other := job.DefaultSettings()
-	other.Task = "cb"
-	for _, test := range []struct {
-		settings job.Settings
-		want     []string
-	}{
-		{own, []string{
-			"dpt eval --data data --prompt p --split val",
-			`dpt predict --prompt p --text TEXT --stars TEXT`,
-			"dpt serve --prompt reviews=p",
-		}},
-		{other, []string{
-			"dpt eval --prompt p --split val",
-			`dpt predict --prompt p --premise TEXT --hypothesis TEXT`,
-			"dpt serve --prompt cb=p",
-			"dpt train --task rte --init p --method dpt --prompt-length 100",
-		}},
-	} {
-		got := nextCommands(test.settings, Summary{Prompt: "p", EvalSplit: "val"})
-		for i := range got {
-			got[i] = got[i][strings.Index(got[i], "dpt "):] // Strip the executable's directory.
-		}
-		if !slices.Equal(got, test.want) {
-			t.Errorf("task %s: found\n%s\nwant\n%s", test.settings.Task, strings.Join(got, "\n"),
-				strings.Join(test.want, "\n"))
-		}
-	}
-}

@@ -192,7 +192,7 @@ def parity():
         same = sum(json.loads(line)["label"] == card["predict"](text=x) for line, (x, _) in zip(out.splitlines(), rows))
         card["tensors"] = {n: t.double().requires_grad_() for n, t in card["tensors"].items()}
         tensors = card["tensors"] | to_float64(card["model"]) | {"prompt": card["tensors"].get("prompt_embeddings")}
-        loss = -sum(card["logits"](x).log_softmax(0)[card["labels"].index(y)] for x, y in rows[:8]) / 8
+        loss = -sum(card["logits"](text=x).log_softmax(0)[card["labels"].index(y)] for x, y in rows[:8]) / 8
         result[name] = {"equal_predictions": same, "of": len(rows)} | gradient_error(adapter, rows[:8], loss, tensors)
     return result | {"peft-round-trip": round_trip()}
 

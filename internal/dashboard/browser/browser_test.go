@@ -63,7 +63,7 @@ func TestDashboard(t *testing.T) {
 	// The prediction form works.
 	const ask = `document.querySelector('#ask form')`
 	b.retryUntil("("+ask+".elements['field.premise'].value = 'Jane sang.', "+ask+".requestSubmit())",
-		ask+"?.querySelector('output.answer')?.textContent.includes(' %')")
+		ask+"?.querySelector('output.answer')?.textContent.includes('%')")
 
 	// The checks detect injected faults.
 	expect := func(fault, want string, problems []string) {

@@ -134,11 +134,11 @@ func expectPrediction(t *testing.T, addr, out string) {
 		t.Fatal(err)
 	}
 	got := ask("run")
-	if !strings.HasPrefix(got, "200 OK "+want.Label+": ") || !strings.Contains(got, "after step ") {
+	if !strings.HasPrefix(got, "200 OK "+want.Label+"  (") || !strings.Contains(got, "after step ") {
 		t.Errorf("got prediction %q, want %v", got, want)
 	}
 	for label, p := range want.Probabilities {
-		if text := fmt.Sprintf("%s %.1f %%", label, 100*p); !strings.Contains(got, text) {
+		if text := fmt.Sprintf("%s %.1f%%", label, 100*p); !strings.Contains(got, text) {
 			t.Errorf("got prediction %q, want substring %s", got, text)
 		}
 	}

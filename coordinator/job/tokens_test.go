@@ -1,0 +1,39 @@
+package job
+
+import (
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+func TestDataChecks(t *testing.T) {
+	for _, c := range []struct {
+		a, b   string
+		labels bool
+		want   string
+	}{
+		{"a", "b", true, "training the embedded toy model"},
+		{"a", "<unk>", true, "has unknown tokens"},
+		{"longer1", "longer2", true, "same tokens as another label"},
+		{"a", "<unk>", false, "examples contain unknown tokens"},
+		{"a", "longer", false, "sources=0 targets=1"},
+		{"开", "关", false, "metrics do not support the script"},
+	} {
+		s, config := DefaultSettings(), dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y"}
+		if c.labels {
+			config.Labels = []dataset.Label{{Data: c.a}, {Data: c.b}}
+		}
+		s.Data, s.Task, s.TaskConfigs, s.MaxTargetLength = t.TempDir(), "t", []dataset.TaskConfig{config}, 4
+		testutil.WriteFile(t, filepath.Join(s.Data, "train.csv"), fmt.Appendf(nil, "x,y\n1,%s\n2,%s\n", c.a, c.b))
+		var log strings.Builder
+		_, err := Load(s, slog.New(slog.NewTextHandler(&log, nil)))
+		if got := fmt.Sprint(&log, err); !strings.Contains(got, c.want) {
+			t.Errorf("answers %q and %q: got %s, want %q", c.a, c.b, got, c.want)
+		}
+	}
+}

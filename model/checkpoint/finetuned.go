@@ -1,0 +1,81 @@
+package checkpoint
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"strings"
+
+	"github.com/dptune/dpt/internal/fsutil"
+)
+
+// fineTunedFile holds the metadata of a fully fine-tuned model, in its directory. [ReadAdapter]
+// reads such a directory as an adapter without tensors that fits only that model.
+const fineTunedFile = "dpt_metadata.json"
+
+type fineTuned struct {
+	Dim      int               `json:"d_model"`
+	Metadata map[string]string `json:"metadata"`
+}
+
+// AdapterFiles lists the files that ReadAdapter may read from a directory.
+func AdapterFiles() []string {
+	return []string{adapterConfig, adapterWeights, adapterTorch, fineTunedFile}
+}
+
+// WriteFineTuned stores adapter metadata in the directory of a fine-tuned model. It sets
+// metadata["model_digest"] to that of the model.
+func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
+	m, err := OpenModel(dir)
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	digest, err := m.Digest()
+	if err != nil {
+		return err
+	}
+	metadata["model_digest"] = fmt.Sprintf("%x", digest)
+	data, err := json.MarshalIndent(fineTuned{dim, metadata}, "", "  ")
+	if err != nil {
+		return err
+	}
+	return fsutil.WriteFileAtomic(filepath.Join(dir, fineTunedFile), data)
+}
+
+// readFineTuned reads fineTunedFile from dir.
+func readFineTuned(roots fsutil.Roots, dir string) (Adapter, error) {
+	var file fineTuned
+	data, err := roots.ReadFile(filepath.Join(dir, fineTunedFile))
+	if err = cmp.Or(err, json.Unmarshal(data, &file)); err != nil {
+		return Adapter{}, fmt.Errorf("read %s in %s: %w", fineTunedFile, dir, err)
+	}
+	p := Adapter{Dim: file.Dim, Metadata: map[string]string{}, FineTuned: true}
+	maps.Copy(p.Metadata, file.Metadata)
+	p.Metadata["base_model"] = dir
+	return p, p.Validate()
+}
+
+// BaseModel returns the directory or hub name of the model that the adapter at path needs, or "" if
+// it does not record one. Adapters of other tools name it in adapter_config.json.
+func BaseModel(path string) (string, error) {
+	p, err := ReadAdapter(path)
+	dir, isPEFT := adapterDir(path)
+	if err != nil || p.Metadata["base_model"] != "" || p.Metadata["model_digest"] != "" || !isPEFT {
+		return p.Metadata["base_model"], err
+	}
+	var config struct {
+		Name     string `json:"base_model_name_or_path"`
+		Revision string `json:"revision"`
+	}
+	data, err := fsutil.ReadFile(filepath.Join(dir, adapterConfig))
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	err = cmp.Or(err, json.Unmarshal(data, &config))
+	return strings.TrimSuffix(config.Name+"@"+config.Revision, "@"), err
+}
