@@ -169,7 +169,7 @@ func TestExportPEFT(t *testing.T) {
 	for _, want := range []string{
 		"---\nlibrary_name: peft\n",
 		"\nbase_model: \"google-t5/t5-small\"\n",
-		`from_pretrained("google-t5/t5-small")`,
+		`from_pretrained("google-t5/t5-small", revision=`,
 		"\n| data | 3 \\| 4 |\n",
 	} {
 		if !strings.Contains(string(card), want) {

@@ -199,12 +199,12 @@ def report(args, results, equal):
         "## Serving many prompts",
         "",
         textwrap.fill(
-            f"{datetime.date.today()}, {sections.cpu()}, {args.threads} threads. {args.clients} clients ask {args.name} for greedy "
-            f"answers to texts of {args.words + 1} tokens, each time behind another of {args.prompts} prompts of {LENGTH}, in "
-            f"float32. Medians of {args.rounds} rounds of {args.requests} requests in alternation, by "
-            "`model/parity/bench_serve.py`. PEFT cannot mix prompts in a batch, so its server switches for each request.", 100),
+            f"{datetime.date.today()}, {sections.cpu()}, {args.threads} threads. {args.clients} clients request "
+            f"greedy outputs from {args.name} in float32, with {args.words + 1}-token inputs and {args.prompts} different "
+            f"{LENGTH}-token prompts. Rounds: {args.rounds}, of {args.requests} requests each (`model/parity/bench_serve.py`). "
+            "PEFT cannot mix prompts in a batch, so its server switches adapters for each request.", 100),
         "",
-        "| tokens of an answer | server | requests/s | all rounds | processor time of a request |",
+        "| output tokens | server | median requests/s | all rounds | CPU time per request |",
         "|---|---|---|---|---|",
     ]
     times = []
@@ -215,8 +215,8 @@ def report(args, results, equal):
             used = statistics.median(v for _, v in rounds)
             lines.append(f"| {tokens} | {name} | {speeds[-1]:.2f} | {', '.join(f'{v:.2f}' for v, _ in rounds)} | {used:.2f} s |")
         times.append(f"{speeds[0] / speeds[1]:.1f}")
-    lines += ["", f"`dpt serve` answers {' / '.join(times)} times as many. Of {len(equal)} answers that were compared, "
-              f"{sum(equal)} are equal."]
+    lines += ["", f"`dpt serve` has {' / '.join(times)} times the throughput. "
+              f"{sum(equal)} of {len(equal)} compared outputs are equal."]
     return "\n".join(lines)
 
 

@@ -3,7 +3,6 @@ package cmdtest
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -27,9 +26,6 @@ var Root func() *cli.Command
 // Main runs the tests with an unreachable proxy configured, to verify that connections bypass it.
 func Main(m *testing.M, root func() *cli.Command) {
 	Root = root
-	if len(os.Args) > 1 && os.Args[1] == "worker" { // dpt train starts its own executable.
-		os.Exit(cli.Run(context.Background(), root(), os.Args[1:], cli.IO{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
-	}
 	os.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
 	os.Unsetenv("NO_PROXY")
 	os.Exit(testmodel.Main(m, &ModelDir))

@@ -5,6 +5,10 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/cmd/internal/rootcmd"
+	"github.com/dptune/dpt/cmd/internal/workercmd"
 )
 
-func TestMain(m *testing.M) { cmdtest.Main(m, rootcmd.New) }
+func TestMain(m *testing.M) {
+	workercmd.MainIfSubprocess() // dpt train starts its own executable.
+	cmdtest.Main(m, rootcmd.New)
+}

@@ -76,7 +76,8 @@ func (h *Hub) serve(w http.ResponseWriter, r *http.Request) {
 	if h.servePush(w, r) {
 		return
 	}
-	if r.URL.Path == "/api/models/o/n/revision/main" || r.URL.Path == "/api/datasets/o/n/revision/main" {
+	listing := strings.Replace(r.URL.Path, "/revision/"+h.Commit, "/revision/main", 1)
+	if listing == "/api/models/o/n/revision/main" || listing == "/api/datasets/o/n/revision/main" {
 		var siblings []map[string]string
 		for _, name := range slices.Sorted(maps.Keys(h.Files)) {
 			siblings = append(siblings, map[string]string{"rfilename": name})
