@@ -18,7 +18,8 @@ func TestJSONLayouts(t *testing.T) {
 		{"{x.t}", `[{"x":[{"t":"a"},{"t":1}],"y":"p"},{"x":{"t":"b"},"y":"q"}]`, nil},
 		{"{x}", "[\"a, 1\",\"p\"]\n[\"b\",\"q\"]", []string{"x", "y"}},
 	} {
-		task := must(NewTask(TaskConfig{Name: "t", Source: c.source, Answer: "y", Dialect: Dialect{Columns: c.columns}}))
+		dialect := Dialect{Columns: c.columns}
+		task := must(NewTask(TaskConfig{Name: "t", Source: c.source, Answer: "y", Dialect: dialect}))
 		split, err := Load(fstest.MapFS{"train.json": {Data: []byte(c.doc)}}, task, "train", DPT)
 		if err != nil {
 			t.Fatalf("%s: %v", c.doc, err)
@@ -30,5 +31,13 @@ func TestJSONLayouts(t *testing.T) {
 		if want := "a, 1=p;b=q;"; got != want {
 			t.Errorf("%s: got %q, want %q", c.doc, got, want)
 		}
+	}
+}
+
+func TestRunDirectoryDoesNotHideData(t *testing.T) {
+	files := fstest.MapFS{"train.csv": {Data: []byte("x,y\na,b\n")}, "t/eval.jsonl": {}}
+	task := must(NewTask(TaskConfig{Name: "t", Source: "{x}", Answer: "y"}))
+	if _, err := Load(files, task, "train", DPT); err != nil {
+		t.Error(err)
 	}
 }

@@ -135,7 +135,13 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 			return fsys, ".", func() {}, nil
 		}
 	}
-	if dir, err = taskDir(fsys, task); dir != "" || err != nil {
+	hasSplits := func(dir string) bool {
+		files, err := fs.ReadDir(fsys, dir)
+		return err == nil && slices.ContainsFunc(files, isSplitFile)
+	}
+	// A directory without data, such as a run that is named after its task, does not hide the root.
+	dir, err = taskDir(fsys, task)
+	if err != nil || dir != "" && (task.spec.Files != nil || hasSplits(dir) || !hasSplits(".")) {
 		return fsys, dir, func() {}, err
 	}
 	entries, err := fs.ReadDir(fsys, ".")
@@ -160,7 +166,7 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 		return fsys, ".", func() {}, nil
 	}
 	const inner = "data" // Many Hugging Face data sets use this directory.
-	if files, err := fs.ReadDir(fsys, inner); err == nil && slices.ContainsFunc(files, isSplitFile) {
+	if hasSplits(inner) {
 		return fsys, inner, func() {}, nil
 	}
 	if !task.spec.superGLUE {

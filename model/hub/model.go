@@ -90,7 +90,8 @@ func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
 	if err != nil {
 		return "", err
 	}
-	files = slices.DeleteFunc(checkpoint.AdapterFiles(), func(name string) bool { return !slices.Contains(files, name) })
+	missing := func(name string) bool { return !slices.Contains(files, name) }
+	files = slices.DeleteFunc(checkpoint.AdapterFiles(), missing)
 	if len(files) == 0 {
 		return "", fmt.Errorf("%s has no adapter; load it as a model", r)
 	}

@@ -45,6 +45,7 @@ def batch(dpt, model, converted, data, rounds=3):
         began = time.monotonic()
         out = subprocess.check_output(commands[name], input=stdin, text=True)
         times[name].append(time.monotonic() - began)
+        print(f"{name}: {times[name][-1]:.2f} s", file=sys.stderr)
         outputs[name] = [json.loads(line) for line in out.splitlines()]
     for name, seconds in times.items():
         equal = sum(a == b for a, b in zip(outputs[name], outputs["dpt predict"], strict=True))

@@ -54,7 +54,8 @@ func BenchmarkMixedPass(b *testing.B) {
 			for j := range source {
 				source[j] = int32(5 + (i*61+j*7)%30000)
 			}
-			batch[i] = Query{Prompt: prompts[i%different], Source: source, Targets: [][]int32{{10, 1}, {11, 1}, {12, 1}}}
+			labels := [][]int32{{10, 1}, {11, 1}, {12, 1}}
+			batch[i] = Query{Prompt: prompts[i%different], Source: source, Targets: labels}
 		}
 		began := time.Now()
 		if _, err := batcher.Infer(b.Context(), batch...); err != nil {

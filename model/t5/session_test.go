@@ -101,7 +101,7 @@ func TestEvaluateChoices(t *testing.T) {
 			p.Target = target
 			out, err := m.Evaluate(nil, []Pair{p}, 1, loss)
 			if err != nil || !slices.Equal(append(out[0], 1), p.Choices[best]) || i == 0 && loss[0] != losses[n-1] {
-				t.Errorf("%d choices, target %v: got %v, loss %v, %v; want %v", n, target, out, loss, err, p.Choices[best])
+				t.Errorf("target %v: got %v, loss %v, %v; want %v", target, out, loss, err, p.Choices[best])
 			}
 		}
 	}

@@ -119,7 +119,8 @@ func TestOwnDataWorkflow(t *testing.T) {
 			t.Setenv("HF_ENDPOINT", hubtest.New(t, files).URL)
 			t.Setenv("HF_HUB_CACHE", t.TempDir())
 			t.Setenv("HF_HUB_OFFLINE", "")
-			if _, got, log := cmdtest.RunExact(t, nil, "predict", "o/n", "--story", story, "--ask", "who"); got != want {
+			_, got, log := cmdtest.RunExact(t, nil, "predict", "o/n", "--story", story, "--ask", "who")
+			if got != want {
 				t.Errorf("got %q from the hub, want %q: %s", got, want, log)
 			}
 			if method == "ft" {

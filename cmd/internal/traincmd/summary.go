@@ -184,7 +184,7 @@ func initFlags(s job.Settings, sum Summary) []string {
 	return flags
 }
 
-// otherTask returns a built-in task in the job's data to which the result can be transferred, or "".
+// otherTask returns a built-in task in the job's data to transfer the result to, or "".
 func otherTask(s job.Settings) string {
 	name := "cb"
 	if s.Task == name {

@@ -26,7 +26,7 @@ func TestServePage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	run := filepath.Join(dir, "intents")
+	run := filepath.Join(t.TempDir(), "intents")
 	if err := start(t, "dpt", "train", "--task", dir+"/task.toml", "--out", run, "--steps", "1",
 		"--prompt-length", "2", "--max-source-length", "24").Wait(); err != nil {
 		t.Fatal(err)
@@ -42,7 +42,8 @@ func TestServePage(t *testing.T) {
 	visible := func(id string) string { return "document.getElementById('" + id + "').checkVisibility()" }
 	b := open(t, serve())
 	submit := func(field, text string) {
-		eval[any](b, "void Object.assign(document.querySelector('"+field+"'), {value: '"+text+"'}).form.requestSubmit()")
+		eval[any](b,
+			"void Object.assign(document.querySelector('"+field+"'), {value: '"+text+"'}).form.requestSubmit()")
 	}
 	predict := func() {
 		b.await(visible("form"))

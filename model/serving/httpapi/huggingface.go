@@ -57,7 +57,9 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 	if params.Temperature != nil || params.TopK != nil || params.TopP != nil {
 		params.DoSample = cmp.Or(params.DoSample, new(true))
 	}
-	t := textRequest{texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, generation: params.GenerationConfig}
+	t := textRequest{
+		texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, generation: params.GenerationConfig,
+	}
 	if err := s.prepare(r.PathValue("name"), &t); err != nil {
 		return err
 	}

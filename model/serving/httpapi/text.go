@@ -138,7 +138,7 @@ func finalPrefix(text string, stops []string) string {
 
 const eventStream = "text/event-stream"
 
-// sendEvent writes a server-sent event. It ignores errors, because a disconnect cancels the request.
+// sendEvent writes a server-sent event. It ignores errors: a disconnect cancels the request.
 func sendEvent(w http.ResponseWriter, event any) {
 	w.Header().Set("Content-Type", eventStream)
 	data, _ := json.Marshal(event)

@@ -22,7 +22,8 @@ func serveTexts(t testing.TB) *fixture {
 	}
 	notes := newPrompt(t, 1)
 	notes.Metadata = dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
-	if err := errors.Join(f.Library.Set("notes", "", notes), f.Library.Set("cb", "", newPrompt(t, 1, "cb"))); err != nil {
+	err = errors.Join(f.Library.Set("notes", "", notes), f.Library.Set("cb", "", newPrompt(t, 1, "cb")))
+	if err != nil {
 		t.Fatal(err)
 	}
 	return f
@@ -75,7 +76,9 @@ func TestStreamAndStop(t *testing.T) {
 }
 
 func TestFinalPrefix(t *testing.T) {
-	for text, want := range map[string]string{"a b": "a b", "do n '": "do", "a\uFFFD\uFFFD": "a", "a EN": "a", "ENx": "ENx"} {
+	for text, want := range map[string]string{
+		"a b": "a b", "do n '": "do", "a\uFFFD\uFFFD": "a", "a EN": "a", "ENx": "ENx",
+	} {
 		if got := finalPrefix(text, []string{"END", ""}); got != want {
 			t.Errorf("%q: got %q, want %q", text, got, want)
 		}
