@@ -6,6 +6,7 @@ Run it on an idle machine. BENCHMARKS.md describes the method.
 """
 
 import argparse
+import ctypes
 import datetime
 import json
 import os
@@ -36,6 +37,7 @@ def main():
     p.add_argument("--model", default="google-t5/t5-small")
     p.add_argument("--tasks", default="boolq,cb,copa,multirc,rte,wic,wsc", type=lambda s: s.split(","))
     p.add_argument("--steps", type=int, default=5, help="measured steps per task")
+    p.add_argument("--warmup-length", type=int, default=MAX_SOURCE, help="source length of PyTorch's warmup step")
     p.add_argument("--threads", type=int, default=2)
     p.add_argument("--lora", action="store_true", help="train LoRA and compare with PEFT")
     p.add_argument("--avx2", action="store_true", help="restrict both programs to AVX2")
@@ -44,8 +46,8 @@ def main():
     if args.avx2:
         os.environ.update(AVX2)
     peer = Peer(args)
+    peer.step([(args.warmup_length, 8)] * BATCH)
     batches, ours = run_lora(args) if args.lora else run_prompt(args)
-    peer.step(batches[0])  # Warm up.
     theirs = [peer.step(batch) for batch in batches]
     title = f"{args.model}, {'LoRA' if args.lora else 'DPT'}, {peer.isa}"
     text = report(args, title, peer.versions, ours, theirs)
@@ -95,6 +97,10 @@ class Peer:
         import torch
         import transformers
 
+        # Keep freed memory, as dpt does. Otherwise PyTorch would spend much of a step in page faults.
+        m_trim_threshold, m_mmap_max = -1, -4
+        ctypes.CDLL(None).mallopt(m_trim_threshold, -1)
+        ctypes.CDLL(None).mallopt(m_mmap_max, 0)
         torch.set_flush_denormal(True)  # Threads inherit this mode, so set it before any start.
         torch.set_num_threads(args.threads)
         torch.manual_seed(1)
