@@ -141,7 +141,7 @@ func (t *Tracker) Silent(since time.Time) (list []*Worker) {
 }
 
 // NumericsRemedy explains how to resolve a numerics mismatch.
-const NumericsRemedy = "use the same engine, dtype and CPU instruction set, " +
+const NumericsRemedy = "use the same engine, dtype and device type, " +
 	"or restart training with --allow-mixed-numerics to continue without bitwise reproducibility"
 
 // Incompatible maps the IDs of workers that cannot run the job to the reason. Before the first
