@@ -11,6 +11,7 @@ matplotlib.
 
 import collections
 import csv
+import functools
 import json
 import os
 import pathlib
@@ -26,21 +27,21 @@ MODEL = "google/flan-t5-small"
 HERE = pathlib.Path(__file__).resolve().parent
 os.environ["OMP_NUM_THREADS"] = "1"
 
-# Each run is a data set, training flags, and whether to score the test split.
+# Each run is a data set and training flags.
 SHORT = "--steps 300 --eval-every 300"
 RUNS = {
-    "banking77-dpt": ("banking77", "", True),
-    "banking77-lora": ("banking77", "--method lora", True),
-    "poem-dpt": ("poem", "", True),
-    "disfl-dpt": ("disfl", "", True),
-    "disfl-lora": ("disfl", "--method lora --steps 60 --eval-every -1 --micro-batch 16", False),
-    "search-head": ("banking77", f"--method head {SHORT}", False),
-    "search-dpt-a": ("banking77", f"--lr 0.1 --prompt-length 4 {SHORT}", False),
-    "search-dpt-b": ("banking77", f"--lr 1 --prompt-length 4 {SHORT}", False),
-    "search-dpt-c": ("banking77", f"--lr 0.3 --prompt-length 8 --init-from uniform {SHORT}", False),
-    "search-lora-a": ("banking77", f"--method lora --lr 2e-3 --lora-r 4 {SHORT}", False),
-    "search-lora-b": ("banking77", f"--method lora --lr 4e-3 --lora-r 8 {SHORT}", False),
-    **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags}", False)
+    "banking77-dpt": ("banking77", ""),
+    "banking77-lora": ("banking77", "--method lora"),
+    "poem-dpt": ("poem", ""),
+    "disfl-dpt": ("disfl", ""),
+    "disfl-lora": ("disfl", "--method lora --steps 60 --eval-every -1 --micro-batch 16"),
+    "search-head": ("banking77", f"--method head {SHORT}"),
+    "search-dpt-a": ("banking77", f"--lr 0.1 --prompt-length 4 {SHORT}"),
+    "search-dpt-b": ("banking77", f"--lr 1 --prompt-length 4 {SHORT}"),
+    "search-dpt-c": ("banking77", f"--lr 0.3 --prompt-length 8 --init-from uniform {SHORT}"),
+    "search-lora-a": ("banking77", f"--method lora --lr 2e-3 --lora-r 4 {SHORT}"),
+    "search-lora-b": ("banking77", f"--method lora --lr 4e-3 --lora-r 8 {SHORT}"),
+    **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags}")
        for data, size, flags in [("poem", "few", "--shots 32"), ("poem", "all", "--steps 56 --eval-every 56"),
                                  ("rte", "few", "--shots 256 --steps 16 --eval-every 16")]
        for head in ("linear", "lm")},
@@ -94,7 +95,7 @@ def lines(path):
 
 
 def train(name):
-    data, flags, test = RUNS[name]
+    data, flags = RUNS[name]
     task, out = prepare(data), WORK / "runs" / name
     shutil.rmtree(out, ignore_errors=True)
     summary, seconds = dpt("train", "--task", task, "--out", out, *flags.split())
@@ -105,10 +106,17 @@ def train(name):
         result["loss"] = lines(out / "eval.jsonl")[-1]["loss"]
     if untuned := json.loads((out / "job.json").read_text()).get("untuned"):
         result["untuned"] = untuned
-    if test:
-        scores, _ = dpt("eval", "--prompt", out / "prompt.safetensors", "--data", task.parent, "--split", "test")
-        result["test"] = {k: v for k, v in json.loads(scores).items() if isinstance(v, (int, float))}
     return result
+
+
+def test_scores(data, *flags):
+    scores, _ = dpt("eval", "--task", prepare(data), "--split", "test", *flags)
+    return {k: v for k, v in json.loads(scores).items() if isinstance(v, (int, float))}
+
+
+def test(name):
+    """Scores a finished run on the test split."""
+    return test_scores(RUNS[name][0], "--prompt", WORK / "runs" / name / "prompt.safetensors")
 
 
 def class_scores(predictions, rows, labels):
@@ -153,8 +161,8 @@ def baselines():
     losses = iter(s["loss"] * s["tokens"] for s in scores)
     ranked = [min((next(losses), y) for y in labels)[1] for _ in splits["test"]]
     result["poem-untuned"] = {"instruction": instruction, "test": class_scores(ranked, splits["test"], labels)}
-    rows = read("disfl")["val"]
-    return result | {"disfl-copy": {"val": text_scores([x for x, _ in rows], rows)}}
+    splits = read("disfl")
+    return result | {"disfl-copy": {s: text_scores([x for x, _ in splits[s]], splits[s]) for s in ("val", "test")}}
 
 
 def gradient_error(adapter, rows, loss, tensors):
@@ -294,7 +302,12 @@ def tables():
     (HERE / "README.md").write_text(text)
 
 
-OTHERS = {"baselines": baselines, "parity": parity, "disfl-peft": disfl_peft, "plot": plot, "tables": tables}
+OTHERS = {
+    **{f"test-{name}": functools.partial(test, name)
+       for name in ("banking77-dpt", "banking77-lora", "poem-dpt", "disfl-dpt")},
+    "test-disfl-untuned": lambda: test_scores("disfl"),
+    "baselines": baselines, "parity": parity, "disfl-peft": disfl_peft, "plot": plot, "tables": tables,
+}
 
 if __name__ == "__main__":
     if len(sys.argv) < 4:
