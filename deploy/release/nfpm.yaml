@@ -7,14 +7,13 @@ section: science
 priority: optional
 maintainer: The dpt authors
 description: |
-  Distributed prompt tuning that cannot lose a step.
-  Trains soft prompts for a frozen T5 on several machines, and works with them. dpt-coord and
-  dpt-worker are dpt under other names.
+  Fault-tolerant distributed prompt tuning for T5.
+  Trains, evaluates and serves soft prompts, LoRA adapters and classification heads.
 license: Apache-2.0
 depends:
   - libc6 (>= ${GLIBC})
 contents:
-  - {src: dist/content/dpt, dst: /usr/bin/dpt}
+  - {src: dist/content/bin/dpt, dst: /usr/bin/dpt}
   - {src: dpt, dst: /usr/bin/dpt-coord, type: symlink}
   - {src: dpt, dst: /usr/bin/dpt-worker, type: symlink}
   - {src: dist/content/man1/, dst: /usr/share/man/man1, type: tree}

@@ -8,7 +8,8 @@ NFPM=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 CYCLONEDX=github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 
 cli=github.com/dptune/dpt/cmd/internal/cli
-VERSION=${VERSION:-$(git describe --tags --always --dirty)}
+# The version defaults to the newest one in the changelog.
+VERSION=${VERSION:-$(grep -m 1 -oP '^## \K[0-9]\S+' CHANGELOG.md)}
 REVISION=${REVISION:-$(git rev-parse HEAD)}
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 # Debian's versions begin with a digit.
@@ -35,7 +36,7 @@ for program in dpt dpt-coord dpt-worker; do
   done
 done
 rm dist/dpt
-cp LICENSE README.md CHANGELOG.md "$shared"
+cp -r LICENSE ./*.md docs "$shared"
 
 # Include the licenses of all linked modules.
 go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}' ./cmd/dpt | sort -u |
@@ -53,16 +54,16 @@ go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end
 for arch in amd64 arm64; do
   name=dpt_${VERSION}_linux_$arch
   echo "release: $name"
-  mkdir "dist/$name"
+  mkdir -p "dist/$name/bin"
   CGO_ENABLED=1 CC=${compilers[$arch]} GOOS=linux GOARCH=$arch go build -trimpath -buildvcs=false \
-    -ldflags "-s -w -X $cli.version=$VERSION -X $cli.revision=$REVISION" -o "dist/$name/dpt" ./cmd/dpt
-  ln -s dpt "dist/$name/dpt-coord"
-  ln -s dpt "dist/$name/dpt-worker"
+    -ldflags "-s -w -X $cli.version=$VERSION -X $cli.revision=$REVISION" -o "dist/$name/bin/dpt" ./cmd/dpt
+  ln -s dpt "dist/$name/bin/dpt-coord"
+  ln -s dpt "dist/$name/bin/dpt-worker"
   cp -r "$shared"/. "dist/$name"
   tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
     -C dist -c "$name" | gzip -n >"dist/$name.tar.gz"
   ln -sfn "$name" dist/content
-  glibc=$(readelf --version-info "dist/$name/dpt" | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1)
+  glibc=$(readelf --version-info "dist/$name/bin/dpt" | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1)
   ARCH=$arch GLIBC=$glibc go run "$NFPM" package --config deploy/release/nfpm.yaml --packager deb --target dist/
   rm -r dist/content "dist/$name"
 done
