@@ -4,9 +4,9 @@
 Usage: reproduce.py DPT DATA WORK [EXPERIMENT...]
 
 DPT is the binary. DATA holds the published files in banking77/,
-poem-sentiment/ and disfl-qa/. WORK receives the runs. Each experiment writes EXPERIMENT.json next
-to this script. The baselines need torch, transformers, peft and scikit-learn, and the plot needs
-matplotlib.
+poem-sentiment/, disfl-qa/ and superglue/. WORK receives the runs. Each experiment writes
+EXPERIMENT.json next to this script. The baselines need torch, transformers, peft and scikit-learn,
+and the plot needs matplotlib.
 """
 
 import collections
@@ -36,10 +36,9 @@ RUNS = {
     "disfl-dpt": ("disfl", ""),
     "disfl-lora": ("disfl", "--method lora --steps 60 --eval-every -1 --micro-batch 16"),
     "search-head": ("banking77", f"--method head {SHORT}"),
-    "search-dpt-a": ("banking77", f"--lr 0.1 --prompt-length 4 {SHORT}"),
+    "search-dpt-a": ("banking77", "--steps 300 --eval-every 150"),
     "search-dpt-b": ("banking77", f"--lr 1 --prompt-length 4 {SHORT}"),
     "search-dpt-c": ("banking77", f"--lr 0.3 --prompt-length 8 --init-from uniform {SHORT}"),
-    "search-lora-a": ("banking77", f"--method lora --lr 2e-3 --lora-r 4 {SHORT}"),
     "search-lora-b": ("banking77", f"--method lora --lr 4e-3 --lora-r 8 {SHORT}"),
     **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags}")
        for data, size, flags in [("poem", "few", "--shots 32"), ("poem", "all", "--steps 56 --eval-every 56"),
@@ -101,7 +100,7 @@ def train(name):
     summary, seconds = dpt("train", "--task", task, "--out", out, *flags.split())
     print(summary, flush=True)
     result = {"flags": flags, "cpu_seconds": seconds, "steps": len(lines(out / "metrics.jsonl"))}
-    if (out / "eval.jsonl").exists():
+    if lines(out / "eval.jsonl"):
         result["validation"] = [{"step": e["step"], **e["metrics"]} for e in lines(out / "eval.jsonl")]
         result["loss"] = lines(out / "eval.jsonl")[-1]["loss"]
     if untuned := json.loads((out / "job.json").read_text()).get("untuned"):
@@ -267,7 +266,7 @@ def plot():
     import matplotlib.pyplot as plt
     plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "0"})
     _, ax = plt.subplots(figsize=(7, 3.5), layout="tight")
-    for path in sorted(HERE.glob("banking77-*.json")):
+    for path in [*sorted(HERE.glob("banking77-*.json")), *(HERE / f"search-{n}.json" for n in ("head", "lora-b"))]:
         run = json.loads(path.read_text())
         minutes = [run["cpu_seconds"] / 60 * e["step"] / run["steps"] for e in run["validation"]]
         ax.plot(minutes, [e["accuracy"] for e in run["validation"]], "o-", label=run["flags"] or "no flags (DPT)")
@@ -278,28 +277,48 @@ def plot():
     plt.savefig(HERE / "banking77.svg", metadata={"Date": None})
 
 
+TABLES = {
+    "banking77": ["val accuracy", "test accuracy"],
+    "earlier": ["val accuracy", "test accuracy"],
+    "poem": ["val f1_macro", "test f1_macro", "test accuracy"],
+    "disfl": ["val em", "val f1", "test em", "test f1"],
+    "search": ["val accuracy", "val loss"],
+    "heads": ["val accuracy", "val f1_macro"],
+}
+
+
+def table_rows():
+    """Merges the result files into one entry per system, with its scores by split."""
+    files = {p.stem: json.loads(p.read_text()) for p in sorted(HERE.glob("*.json"))}
+    rows = {name: {"steps": "not run"} for name in RUNS} | files | files["baselines"]
+    rows["disfl-untuned"] = {"val": files["disfl-dpt"]["untuned"]}
+    if peft := rows.get("disfl-peft"):
+        peft.update(val=peft["peft"], steps=rows["disfl-lora"]["steps"])
+        rows["disfl-lora"]["val"] = peft["ours"]
+    for name, r in rows.items():
+        if r.get("validation"):  # The best step has the highest mean of the metrics.
+            r["val"] = max(r["validation"], key=lambda e: sum(e.values()) - e["step"]) | {"loss": r.get("loss")}
+        if f"test-{name}" in files:
+            r["test"] = files[f"test-{name}"]
+    return rows
+
+
 def tables():
-    """Rewrites the marked tables of README.md from the result files."""
-    results = {p.stem: json.loads(p.read_text()) for p in HERE.glob("*.json")}
-    rows = {f"{name} `{flags}`" if flags else f"{name}, no flags": results.get(name)
-            for name, (_, flags, _) in RUNS.items()} | results["baselines"] | {"disfl-peft": results.get("disfl-peft")}
-    if peft := rows["disfl-peft"]:
-        peft["val"], results["disfl-lora"]["val"] = peft["peft"], peft["ours"]
-    text = (HERE / "README.md").read_text()
-    for data, columns in {"banking77": ["val accuracy", "test accuracy"], "disfl": ["val em", "val f1"],
-                          "poem": ["val f1_macro", "test f1_macro", "test accuracy"]}.items():
-        table = [["system", "steps", "CPU seconds", *columns], ["---"] + ["---:"] * (2 + len(columns))]
+    """Rewrites the marked tables of docs/results.md."""
+    page, rows = HERE.parents[1] / "results.md", table_rows()
+    text = page.read_text()
+    for group, columns in TABLES.items():
+        table = [["System", "Flags", "Steps", "CPU minutes", *columns], ["---"] * 2 + ["---:"] * (2 + len(columns))]
         for name, r in rows.items():
-            if not name.startswith(data):
-                continue
-            r = r or {"steps": "not run"}
-            if "validation" in r:  # The best step has the highest mean of the metrics.
-                r["val"] = max(r["validation"], key=lambda e: sum(e.values()) - e["step"])
-            scores = [f"{r[split][metric]:.1f}" if split in r else "" for split, metric in map(str.split, columns)]
-            table.append([name.removeprefix(data + "-"), r.get("steps", ""), r.get("cpu_seconds", ""), *scores])
+            if name.startswith(group):
+                table.append([
+                    name.removeprefix(group + "-"), f"`{r['flags']}`" if r.get("flags") else "", r.get("steps", ""),
+                    f"{r['cpu_seconds'] / 60:.1f}" if "cpu_seconds" in r else "",
+                    *(f"{r[split][metric]:.{3 if metric == 'loss' else 1}f}" if split in r else ""
+                      for split, metric in map(str.split, columns))])
         body = "".join("| " + " | ".join(map(str, row)) + " |\n" for row in table)
-        text = re.sub(f"(<!-- {data} -->\n).*?(<!-- end -->)", lambda m: m[1] + body + m[2], text, flags=re.S)
-    (HERE / "README.md").write_text(text)
+        text = re.sub(f"(?s)(<!-- generated: {group} -->\n).*?(<!-- end -->)", lambda m: m[1] + body + m[2], text)
+    page.write_text(text)
 
 
 OTHERS = {
