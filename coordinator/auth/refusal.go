@@ -52,8 +52,8 @@ func refusal(peer string, err error) *RefusedError {
 	// Package crypto/tls does not export the type of received alerts.
 	if remote, ok := errors.AsType[*net.OpError](err); ok && remote.Op == "remote error" {
 		what := "refused the connection"
-		if said, ok := alerts[remote.Err.Error()]; ok {
-			what += ": " + said
+		if reason, ok := alerts[remote.Err.Error()]; ok {
+			what += ": " + reason
 		}
 		r.Reason = fmt.Sprintf("%s (%v)", what, remote.Err)
 		return r

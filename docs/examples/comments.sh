@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes a small task in a directory: comments with a sentiment of three labels, as CSV files, and the
-# description of the task.
+# Generate a small sentiment task with three labels in a directory: one CSV file per split, and a
+# task config.
 #
 #     sh docs/examples/comments.sh DIRECTORY
 set -eu

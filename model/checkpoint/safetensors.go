@@ -304,7 +304,7 @@ func eachField(dec *json.Decoder, field func(key string) error) error {
 	return noEOF(err)
 }
 
-// decodeUints reads a JSON array of whole numbers in [0, MaxInt].
+// decodeUints reads a JSON array of integers in [0, MaxInt].
 func decodeUints(dec *json.Decoder) ([]uint64, error) {
 	tok, err := dec.Token()
 	if err != nil {
@@ -325,7 +325,7 @@ func decodeUints(dec *json.Decoder) ([]uint64, error) {
 		}
 		v, err := strconv.ParseUint(num.String(), 10, strconv.IntSize-1)
 		if err != nil {
-			return nil, fmt.Errorf("found %s, want a whole number from 0 to %d", num, uint64(1)<<(strconv.IntSize-1)-1)
+			return nil, fmt.Errorf("found %s, want an integer from 0 to %d", num, uint64(1)<<(strconv.IntSize-1)-1)
 		}
 		out = append(out, v)
 	}

@@ -134,11 +134,11 @@ func TestUsageErrors(t *testing.T) {
 		{"--prompt p --nodes", "--nodes has no value, want N (workers to wait for, N)"},
 		{"--prompt p stray", "unexpected argument stray, want flags only"},
 		{"--prompt p --nodes 0", "--nodes 0: want at least 1"},
-		{"--prompt p --nodes two", "--nodes two: want a whole number"},
-		{"--prompt p --nodes 99999999999999999999", "--nodes 99999999999999999999: want a whole number"},
-		{"--prompt p --nodes=", `--nodes "": want a whole number`},
+		{"--prompt p --nodes two", "--nodes two: want an integer"},
+		{"--prompt p --nodes 99999999999999999999", "--nodes 99999999999999999999: want an integer"},
+		{"--prompt p --nodes=", `--nodes "": want an integer`},
 		{"--prompt p --steps -1", "--steps -1: want at least 0"},
-		{"--prompt p --seed -1", "--seed -1: want a whole number from 0 to 18446744073709551615"},
+		{"--prompt p --seed -1", "--seed -1: want an integer from 0 to 18446744073709551615"},
 		{"--prompt p --lr 0", "--lr 0: want more than 0"},
 		{"--prompt p --lr NaN", "--lr NaN: want a finite number"},
 		{"--prompt p --lr 1e999", "--lr 1e999: want a finite number"},
@@ -273,7 +273,7 @@ unknown = 2
 		}
 	}
 	t.Setenv("DPT_FOURTH", "x")
-	if err := parse(); err == nil || !strings.Contains(err.Error(), "DPT_FOURTH: --fourth x: want a whole number") {
+	if err := parse(); err == nil || !strings.Contains(err.Error(), "DPT_FOURTH: --fourth x: want an integer") {
 		t.Errorf("a bad variable: %v", err)
 	}
 }

@@ -50,7 +50,7 @@ func (f *Flag) Alias(name string) *Flag {
 func (g *Group) Int(dst *int, name, usage string, checks ...Check[int]) *Flag {
 	return bind(g, dst, name, usage, "N", strconv.Itoa, func(s string) (int, error) {
 		v, err := strconv.Atoi(s)
-		return v, orWant(err, "want a whole number")
+		return v, orWant(err, "want an integer")
 	}, checks)
 }
 
@@ -59,7 +59,7 @@ func (g *Group) Int64(dst *int64, name, usage string, checks ...Check[int64]) *F
 	return bind(g, dst, name, usage, "N", func(v int64) string { return strconv.FormatInt(v, 10) },
 		func(s string) (int64, error) {
 			v, err := strconv.ParseInt(s, 10, 64)
-			return v, orWant(err, "want a whole number")
+			return v, orWant(err, "want an integer")
 		}, checks)
 }
 
@@ -68,7 +68,7 @@ func (g *Group) Uint64(dst *uint64, name, usage string, checks ...Check[uint64])
 	return bind(g, dst, name, usage, "N", func(v uint64) string { return strconv.FormatUint(v, 10) },
 		func(s string) (uint64, error) {
 			v, err := strconv.ParseUint(s, 10, 64)
-			return v, orWant(err, "want a whole number from 0 to 18446744073709551615")
+			return v, orWant(err, "want an integer from 0 to 18446744073709551615")
 		}, checks)
 }
 

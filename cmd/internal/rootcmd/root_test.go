@@ -34,7 +34,7 @@ func TestUsageErrors(t *testing.T) {
 		{"score --data " + file + " --grad " + dir + "/no/g", "want a directory to write in"},
 		{"score --data " + file + " --prompt " + file + " --grad g --logits g", "--grad and --logits are both g"},
 		{"score --data " + file + " --threads -1", "--threads -1: want at least 0"},
-		{"score --data " + file + " --max-source-length x", "--max-source-length x: want a whole number"},
+		{"score --data " + file + " --max-source-length x", "--max-source-length x: want an integer"},
 		{"score --data " + file + " --gpu 0 --cpu", "--gpu 0 and --cpu"},
 		{"score --data " + file + " --model " + file, "found a file, want a directory"},
 		{"eval", "dpt eval: --task is missing"},

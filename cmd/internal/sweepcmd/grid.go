@@ -20,7 +20,7 @@ import (
 func number(low uint64) cli.Check[string] {
 	return func(text string) error {
 		if n, err := strconv.ParseUint(text, 10, 63); err != nil || n < low {
-			return fmt.Errorf("want whole numbers of at least %d", low)
+			return fmt.Errorf("want integers of at least %d", low)
 		}
 		return nil
 	}
