@@ -13,9 +13,9 @@ import (
 
 // A worker reports its numerics class again when it reconnects, and may run any job after a LoRA
 // job.
-func TestLoRAMatchesPortableEngineAndLeavesNoState(t *testing.T) { checkLoRA(t, Options{}) }
+func TestLoRAMatchesPortableEngineAndLeavesNoState(t *testing.T) { checkLoRA(t, Options{}, 3) }
 
-func checkLoRA(t *testing.T, opt Options) {
+func checkLoRA(t *testing.T, opt Options, rank int) {
 	pairs := []Pair{{Source: []int32{5, 9, 7, 1}, Target: []int32{8, 1}}, {Source: []int32{6, 1}, Target: []int32{1}}}
 	gradient := func(opt Options) []float32 {
 		b, err := Open(goldenDir, opt)
@@ -23,7 +23,7 @@ func checkLoRA(t *testing.T, opt Options) {
 			t.Fatal(err)
 		}
 		defer b.Close()
-		conf, err := b.t5.Config().LoRA(3, 6, []string{t5.AllLinear}, true)
+		conf, err := b.t5.Config().LoRA(rank, 6, []string{t5.AllLinear}, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -33,10 +33,17 @@ func checkLoRA(t *testing.T, opt Options) {
 		_, grad, err := b.AdapterLossGrad(adapter.Weights{LoRA: conf.View(params)}, pairs, nil)
 		head := &adapter.Head{Weight: params[:2*b.Dim()], Bias: params[:2]}
 		w := adapter.Weights{Prompt: params[:b.Dim()], LoRA: conf.View(params), Head: head}
-		_, grad, errHead := b.AdapterLossGrad(w, pairs[1:], grad)
+		trained, grad, errHead := b.AdapterLossGrad(w, pairs[1:], grad)
+		_, classified, errClassify := b.Classify(w, pairs[1:])
 		after, errAfter := b.Score(nil, pairs)
-		if err := errors.Join(errBefore, err, errHead, errAfter); err != nil {
+		if err := errors.Join(errBefore, err, errHead, errClassify, errAfter); err != nil {
 			t.Fatal(err)
+		}
+		if !(math.Abs(classified.Loss-trained.Loss) < 1e-5) {
+			t.Errorf("got a head loss of %v in inference, want %v as in training", classified.Loss, trained.Loss)
+		}
+		if b.device != nil && b.device.Numerics() != numerics {
+			t.Errorf("LoRA changed the GPU's numerics to %s, want %s", b.device.Numerics(), numerics)
 		}
 		if !slices.Equal(before.Losses, after.Losses) || b.Numerics() != numerics {
 			t.Errorf("got %v in %s after LoRA, want %v in %s", after.Losses, b.Numerics(), before.Losses, numerics)

@@ -3,23 +3,33 @@
 package model
 
 import (
+	"cmp"
+	"log/slog"
+
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda"
+	"github.com/dptune/dpt/model/internal/selftest"
 )
 
 func gpuEngines() []builtin {
-	return []builtin{{name: "cuda", dtypes: []string{f32, bf16}, gpu: true,
-		open: func(o Options, dtype string) (engine.Engine, error) {
-			n := cuda.AnyGPU
-			if o.Device.kind == deviceGPU {
-				n = o.Device.gpu
-			}
-			return cuda.New(cuda.Options{GPU: n, BF16: dtype == bf16})
-		}}}
+	return []builtin{{name: "cuda", dtypes: []string{f32, bf16}, gpu: true, open: openCUDA}}
 }
 
-// checkGPU returns an error if GPU n does not exist.
-func checkGPU(n int) error { return cuda.Check(n) }
+// openCUDA opens a GPU and, if the model is known, verifies the kernels that it will use.
+func openCUDA(o Options, dtype string) (engine.Engine, error) {
+	opt := cuda.Options{GPU: cuda.AnyGPU, BF16: dtype == bf16, Logger: cmp.Or(o.Logger, slog.Default())}
+	if o.Device.kind == deviceGPU {
+		opt.GPU = o.Device.gpu
+	}
+	if o.architecture != nil {
+		cfg, tolerance := selftest.Shrink(*o.architecture), selftest.Float32
+		if opt.BF16 {
+			tolerance = selftest.BFloat16
+		}
+		opt.SelfTest = func(e engine.Trainer) error { return selftest.Run(e, cfg, randomWeights{cfg, 1}, tolerance) }
+	}
+	return cuda.New(opt)
+}
 
 // GPUs returns the number of visible GPUs.
 func GPUs() int {

@@ -4,7 +4,5 @@ package model
 
 func gpuEngines() []builtin { return nil }
 
-func checkGPU(int) error { return ErrNoCUDA }
-
 // GPUs returns the number of visible GPUs, which is always 0 without the CUDA engine.
 func GPUs() int { return 0 }

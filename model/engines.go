@@ -2,6 +2,7 @@ package model
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 
@@ -46,15 +47,29 @@ func Engines() []string {
 // of them.
 func DTypes() []string { return []string{f32, bf16} }
 
-// Check verifies that this build and machine support the options, without loading a model.
+// EngineError reports that loading failed because of the engine or its device, and not because of
+// the model's files.
+type EngineError struct {
+	Engine string
+	Err    error
+}
+
+func (e *EngineError) Error() string { return fmt.Sprintf("engine %s: %v", e.Engine, e.Err) }
+func (e *EngineError) Unwrap() error { return e.Err }
+
+// Check verifies that this build and machine support the options, without loading a model. If the
+// options require a GPU, it briefly opens that GPU.
 func (o Options) Check() error {
-	if _, _, err := o.candidates(); err != nil {
+	found, _, err := o.candidates()
+	if err != nil || slices.ContainsFunc(found, func(b builtin) bool { return !b.gpu }) {
 		return err
 	}
-	if o.Device.kind == deviceGPU {
-		return checkGPU(o.Device.gpu)
+	o.Logger = slog.New(slog.DiscardHandler) // Loading a model repeats any warnings.
+	e, err := OpenEngine(o)
+	if err != nil {
+		return err
 	}
-	return nil
+	return e.Close()
 }
 
 // candidates returns the matching engines, fastest first, and the dtype to use. "auto" never
@@ -126,7 +141,7 @@ func newEngine(o Options) (_ engine.Engine, why string, _ error) {
 	for _, b := range found {
 		e, err := b.open(o, dtype)
 		if err != nil {
-			failed = fmt.Errorf("engine %s: %w", b.name, err)
+			failed = &EngineError{b.name, err}
 			reason = fmt.Sprintf("fallback after %v", failed)
 			continue
 		}

@@ -3,6 +3,7 @@
 package model
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -13,9 +14,9 @@ import (
 )
 
 // On a GPU, micro-batch results are independent of how they are grouped into passes.
-func TestGPUBits(t *testing.T) {
+func TestGPUDeterminism(t *testing.T) {
 	emulated.Use(t)
-	for _, dtype := range DTypes() {
+	for _, dtype := range emulated.DTypes() {
 		t.Run(dtype, func(t *testing.T) { checkMicroBatches(t, goldenDir, Options{Device: GPU(0), DType: dtype}) })
 	}
 }
@@ -47,7 +48,7 @@ func TestGPUMemory(t *testing.T) {
 	t.Run("none", func(t *testing.T) {
 		emulated.Use(t, emulated.Setting{Name: emulated.Memory, Value: "100000"})
 		_, err := Open(goldenDir, Options{Device: GPU(0)})
-		if err == nil || !strings.Contains(err.Error(), "out of GPU memory") {
+		if !errors.As(err, new(*EngineError)) || !strings.Contains(err.Error(), "out of GPU memory") {
 			t.Errorf("a model on a GPU of 100 kB: %v", err)
 		}
 	})
@@ -115,6 +116,9 @@ func TestGPUNearCPU(t *testing.T) {
 		dtype           string
 		loss, direction float64 // relative, and 1 − cosine
 	}{{f32, 1e-5, 1e-8}, {bf16, 0.01, 0.001}} {
+		if !slices.Contains(emulated.DTypes(), c.dtype) {
+			continue
+		}
 		loss, got := gradient(Options{Device: GPU(0), DType: c.dtype})
 		var dot, n0, n1 float64
 		for i := range want {
@@ -133,7 +137,38 @@ func TestGPUNearCPU(t *testing.T) {
 
 func TestGPULoRA(t *testing.T) {
 	emulated.Use(t)
-	for _, dtype := range DTypes() {
-		t.Run(dtype, func(t *testing.T) { checkLoRA(t, Options{Device: GPU(0), DType: dtype}) })
+	for _, dtype := range emulated.DTypes() {
+		t.Run(dtype, func(t *testing.T) { checkLoRA(t, Options{Device: GPU(0), DType: dtype}, 3) })
 	}
+	t.Run("aligned rank", func(t *testing.T) { checkLoRA(t, Options{Device: GPU(0)}, 8) })
+}
+
+// A disabled kernel fails the self-test with the name of its op.
+func TestGPUSelfTestDetectsFaults(t *testing.T) {
+	for _, c := range []struct{ dtype, kernel, op string }{
+		{f32, "attention_keys_f32_64", "AttentionBackward"},
+		{bf16, "attention_keys_bf16_32", "AttentionBackward"},
+		{f32, "shared_keys_f32", "SharedAttentionBackward"},
+		{f32, "argmax", "Argmax"},
+	} {
+		t.Run(c.kernel, func(t *testing.T) {
+			emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: c.kernel})
+			_, err := Open(goldenDir, Options{Device: GPU(0), DType: c.dtype})
+			if !errors.As(err, new(*EngineError)) || !strings.Contains(err.Error(), " "+c.op) {
+				t.Errorf("got %v, want an EngineError that names %s", err, c.op)
+			}
+		})
+	}
+	emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: "norm_backward"})
+	name := openWith(t, goldenDir, Options{}).EngineName()
+	if strings.HasPrefix(name, "cuda") || !strings.Contains(name, "NormBackward differs") {
+		t.Errorf("got engine %q, want a CPU engine and the failed op", name)
+	}
+}
+
+// If cuBLASLt's backward matmuls return zeros, the gradients must still match the CPU's.
+func TestGPUFaultyCublasLt(t *testing.T) {
+	emulated.Use(t, emulated.Setting{Name: emulated.MatmulFault, Value: "zero backward"},
+		emulated.Setting{Name: emulated.Capability, Value: "75"})
+	checkLoRA(t, Options{Device: GPU(0)}, 3)
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"math"
 	"runtime"
 	"runtime/debug"
@@ -44,6 +45,10 @@ type Options struct {
 
 	// Wrap, if set, decorates the engine, for example to profile it.
 	Wrap func(engine.Engine) engine.Engine
+	// Logger receives the engine's warnings. Nil selects slog.Default.
+	Logger *slog.Logger
+
+	architecture *t5.Config // set by newBackbone for the GPU self-test
 }
 
 // ErrInterrupted is returned, possibly wrapped, when Options.Interrupted aborts a call.
@@ -191,7 +196,8 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 // pace the heap would grow to the model's size, and transparent huge pages would keep it resident.
 type collectingWeights struct {
 	t5.Weights
-	total, pending int // bytes read in total and since the last collection
+	total, pending int  // bytes read in total and since the last collection
+	failed         bool // a tensor could not be read
 }
 
 func (w *collectingWeights) Float32(name string, shape ...int) ([]float32, error) {
@@ -200,6 +206,7 @@ func (w *collectingWeights) Float32(name string, shape ...int) ([]float32, error
 		w.pending = 0
 	}
 	data, err := w.Weights.Float32(name, shape...)
+	w.failed = w.failed || err != nil
 	w.total += 4 * len(data)
 	w.pending += 4 * len(data)
 	return data, err
@@ -211,6 +218,7 @@ func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbo
 	if err != nil {
 		return nil, err
 	}
+	opt.architecture = &cfg
 	eng, why, err := newEngine(opt)
 	if err != nil {
 		return nil, err
@@ -221,13 +229,20 @@ func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbo
 	}
 	defer debug.FreeOSMemory()
 	b := &Backbone{name: name, why: why, eng: eng, device: device, opt: opt, tied: t5.Tied(w)}
-	b.t5, err = t5.New(eng, cfg, &collectingWeights{Weights: w}, options)
+	weights := &collectingWeights{Weights: w}
+	b.t5, err = t5.New(eng, cfg, weights, options)
 	if err == nil && device != nil {
 		err = b.boundMemory()
 	}
 	if err != nil {
+		if device != nil && !weights.failed && t5.Check(cfg, w) == nil {
+			err = &EngineError{eng.Name(), err}
+		}
 		eng.Close()
 		return nil, err
+	}
+	if d, ok := device.(interface{ FreezeNumerics() }); ok {
+		d.FreezeNumerics()
 	}
 	b.numerics = eng.Numerics()
 	return b, nil

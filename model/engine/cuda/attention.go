@@ -10,6 +10,9 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
+// attentionOps implements fused and unfused attention.
+type attentionOps struct{ *executor }
+
 // attention holds the operands that forward and backward share. out and q are [nq, heads·d], k and
 // v [nk, heads·d], lse is [nq, heads].
 type attention struct {
@@ -84,12 +87,13 @@ func (a *attention) grid(s attentionSpec) driver.Grid {
 
 // fused is a set of fused kernels, in kernels/attention.cu and attention_backward.cu.
 type fused struct {
-	name     string // kernel name suffix
-	size     int    // element size in bytes
-	width    int    // maximum head size
-	queries  int    // queries per forward block
-	keys     int    // keys per forward tile
-	backward int    // rows per backward tile
+	name      string // kernel name suffix
+	size      int    // element size in bytes
+	width     int    // maximum head size
+	queries   int    // queries per forward block
+	keys      int    // keys per forward tile
+	dqKeys    int    // keys per tile of attention_queries
+	dkQueries int    // queries per tile of attention_keys
 }
 
 // fewQueries is the block size of attention_few. All variants are bitwise identical, so each launch
@@ -97,10 +101,10 @@ type fused struct {
 const fewQueries = 16
 
 var fusedKernels = []fused{
-	{name: "bf16_32", size: 2, width: 32, queries: 128, keys: 64, backward: 64},
-	{name: "bf16_64", size: 2, width: 64, queries: 128, keys: 64, backward: 64},
-	{name: "bf16_128", size: 2, width: 128, queries: 64, keys: 64, backward: 32},
-	{name: "f32_64", size: 4, width: 64, queries: 64, keys: 32, backward: 32},
+	{name: "bf16_32", size: 2, width: 32, queries: 128, keys: 64, dqKeys: 64, dkQueries: 64},
+	{name: "bf16_64", size: 2, width: 64, queries: 128, keys: 64, dqKeys: 64, dkQueries: 64},
+	{name: "bf16_128", size: 2, width: 128, queries: 64, keys: 64, dqKeys: 32, dkQueries: 32},
+	{name: "f32_64", size: 4, width: 64, queries: 64, keys: 32, dqKeys: 32, dkQueries: 16},
 }
 
 // fused selects the kernels for the head size and dtype, or returns nil if the heads are too wide.
@@ -129,7 +133,9 @@ func (f *fused) shared(held, rows, cols int) int {
 }
 
 // AttentionForward implements engine.Engine.
-func (e *Engine) AttentionForward(out, lse, q, k, v engine.Tensor, seg engine.Segments, b engine.Bias, heads int) {
+func (e *attentionOps) AttentionForward(
+	out, lse, q, k, v engine.Tensor, seg engine.Segments, b engine.Bias, heads int,
+) {
 	a := newAttention("AttentionForward", out, lse, q, k, v, seg, b, heads)
 	if a.seg.Len() == 0 || a.q.cols == 0 {
 		return
@@ -146,12 +152,12 @@ func (e *Engine) AttentionForward(out, lse, q, k, v engine.Tensor, seg engine.Se
 		kernel, rows = "attention_few_", fewQueries
 	}
 	s := a.spec(a.seg.qMax, rows)
-	launchShared(e, kernel+f.name, a.grid(s), min(2*rows, 128), f.shared(rows+2*f.keys, rows, f.keys),
+	launchShared(e.executor, kernel+f.name, a.grid(s), min(2*rows, 128), f.shared(rows+2*f.keys, rows, f.keys),
 		attentionForwardArgs{a.out, a.lse, a.q, a.k, a.v, s})
 }
 
 // AttentionBackward implements engine.Engine.
-func (e *Engine) AttentionBackward(
+func (e *attentionOps) AttentionBackward(
 	dq, dk, dv, dout, out, lse, q, k, v engine.Tensor,
 	seg engine.Segments,
 	b engine.Bias,
@@ -177,47 +183,12 @@ func (e *Engine) AttentionBackward(
 	const rows = 64
 	sums := dense(e.temporary(4*int(a.q.rows)*heads), int(a.q.rows), heads)
 	s := a.spec(a.seg.qMax, rows)
-	launchShared(e, "attention_queries_"+f.name, a.grid(s), 128, f.shared(2*rows+2*f.backward, rows, f.backward),
+	launchShared(e.executor, "attention_queries_"+f.name, a.grid(s), 128, f.shared(2*rows+2*f.dqKeys, rows, f.dqKeys),
 		attentionQueriesArgs{g.dq, sums, g.dout, a.out, a.lse, a.q, a.k, a.v, s})
 	s = a.spec(a.seg.kMax, rows)
-	launchShared(e, "attention_keys_"+f.name, a.grid(s), 128, f.shared(2*rows+3*f.backward, rows, f.backward),
+	launchShared(e.executor, "attention_keys_"+f.name, a.grid(s), 128,
+		f.shared(2*rows+3*f.dkQueries, rows, f.dkQueries),
 		attentionKeysArgs{g.dk, g.dv, sums, g.dout, a.lse, a.q, a.k, a.v, s})
-}
-
-type attentionBiasArgs struct {
-	parts, q, k, dout, out, v, lse matrix
-	spec                           attentionSpec
-}
-
-type attentionBiasSumArgs struct {
-	dbias, parts matrix
-	segments     driver.Pointer
-	count, tiles int32
-}
-
-// AttentionBiasGradient implements engine.Trainer.
-func (e *Engine) AttentionBiasGradient(
-	dbias, dout, out, lse, q, k, v engine.Tensor,
-	seg engine.Segments,
-	b engine.Bias,
-	heads int,
-) {
-	const op = "AttentionBiasGradient"
-	a := newAttention(op, out, lse, q, k, v, seg, b, heads)
-	sum, dom := mat(dbias), mat(dout)
-	span := a.bias.hi - a.bias.lo + 1
-	sum.check(op, heads, span)
-	dom.check(op, q.Rows(), q.Cols())
-	if a.seg.Len() == 0 || a.q.cols == 0 {
-		return
-	}
-	s := a.spec(a.seg.qMax, 64)
-	grid := a.grid(s)
-	parts := dense(e.temporary(4*grid.X*heads*span), grid.X*heads, span)
-	kernel, size := typed("attention_bias_", a.out, a.q, a.k, a.v, dom)
-	launchShared(e, kernel, grid, 128, tiles64(4, size), attentionBiasArgs{parts, a.q, a.k, dom, a.out, a.v, a.lse, s})
-	launch(e, "attention_bias_sum", driver.Grid{X: blocks(span, 128), Y: heads}, 128,
-		attentionBiasSumArgs{sum, parts, a.seg.p, int32(a.seg.Len()), s.tiles})
 }
 
 // attentionGradients holds the gradients of attention's inputs and output.

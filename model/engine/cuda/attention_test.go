@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/model/engine/portable"
 )
 
-// headsCase is an attention of a T5: queries, keys and values are columns of one matrix.
+// headsCase holds multi-head attention inputs with a fused QKV matrix.
 type headsCase struct {
 	name      string
 	heads, d  int
@@ -35,7 +35,7 @@ func newHeadsCase(name string, heads, d int, causal bool, lengths ...int) *heads
 	c.spec.KV = c.spec.Q
 	r := rand.New(rand.NewPCG(uint64(heads*d), uint64(c.rows)))
 	c.qkv, c.dout, c.bias = normal(r, c.rows*3*heads*d), normal(r, c.rows*heads*d), normal(r, heads*(c.hi-c.lo+1))
-	for i := range c.rows { // scores of size 1, as a trained model's mostly are
+	for i := range c.rows { // Scale the scores to unit variance, which is typical of trained models.
 		for j := range heads * d {
 			c.qkv[i*3*heads*d+j] /= float32(math.Sqrt(float64(d)))
 		}
@@ -82,17 +82,17 @@ func checkClose(t *testing.T, what string, got, want []float64, tol float64) {
 		errors += (got[i] - w) * (got[i] - w)
 	}
 	if e := math.Sqrt(errors / squares); !(e <= tol) {
-		t.Errorf("%s: the error is %.2g of the size, want at most %g", what, e, tol)
+		t.Errorf("%s: got a relative error of %.2g, want at most %g", what, e, tol)
 	}
 }
 
-// TestAttentionWidths compares the shapes of real models, and every kernel's width, with float64.
+// TestAttentionWidths tests real models' shapes and every head size against float64.
 func TestAttentionWidths(t *testing.T) {
 	cases := []*headsCase{
-		newHeadsCase("an example of T5", 1, 64, false, 356, 100),
-		newHeadsCase("a decoder of T5", 2, 64, true, 1, 130, 4),
-		newHeadsCase("the embedded model", 4, 32, false, 140, 33),
-		newHeadsCase("T5 of 3 billion weights", 1, 128, false, 150, 65),
+		newHeadsCase("T5 encoder", 1, 64, false, 356, 100),
+		newHeadsCase("T5 decoder", 2, 64, true, 1, 130, 4),
+		newHeadsCase("embedded model", 4, 32, false, 140, 33),
+		newHeadsCase("T5-3B", 1, 128, false, 150, 65),
 		newHeadsCase("causal and wide", 2, 128, true, 150),
 		newHeadsCase("wider than any fused kernel", 2, 200, true, 70, 9),
 	}
@@ -107,7 +107,7 @@ func TestAttentionWidths(t *testing.T) {
 			t.Run(c.name, func(t *testing.T) {
 				for i, got := range c.run(t, e) {
 					result := []string{"out", "lse", "dqkv", "dbias"}[i]
-					checkClose(t, result, got, want[c.name][i], ofType(e, 1e-6, 5e-3))
+					checkClose(t, result, got, want[c.name][i], ofType(e.executor, 1e-6, 5e-3))
 				}
 			})
 		}
@@ -115,7 +115,7 @@ func TestAttentionWidths(t *testing.T) {
 }
 
 // Cached decoding must be bitwise identical to teacher forcing for every block size.
-func TestAttentionOfOneQuery(t *testing.T) {
+func TestAttentionDecoding(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		for _, d := range []int{7, 32, 64, 128, 144} {
 			c := newHeadsCase("", 2, d, true, 150)
@@ -147,7 +147,7 @@ func TestAttentionOfOneQuery(t *testing.T) {
 						t.Fatal(err)
 					}
 					if !slices.Equal(got, all[i][span.Start*cols:(span.Start+span.Len)*cols]) {
-						t.Errorf("heads of %d columns, queries %+v: %s has other bits than among all queries", d, span,
+						t.Errorf("head size %d, queries %+v: %s differs from the full sequence's", d, span,
 							[]string{"out", "lse"}[i])
 					}
 				}
@@ -163,14 +163,14 @@ func TestAttentionNaN(t *testing.T) {
 		c.qkv[70*3*32+32] = float32(math.NaN())
 		for i, x := range c.run(t, e)[:2] {
 			if slices.ContainsFunc(x, func(v float64) bool { return !math.IsNaN(v) }) {
-				t.Errorf("%s: found numbers where a key is NaN", []string{"out", "lse"}[i])
+				t.Errorf("%s: a NaN key did not propagate", []string{"out", "lse"}[i])
 			}
 		}
 	})
 }
 
-// TestAttentionOrders permutes the thread schedule to detect missing barriers.
-func TestAttentionOrders(t *testing.T) {
+// TestAttentionSchedules permutes the thread schedule to detect missing barriers.
+func TestAttentionSchedules(t *testing.T) {
 	c := newHeadsCase("", 2, 64, true, 90, 20)
 	var first [2][][]float64
 	for seed := range 4 {
@@ -188,7 +188,7 @@ func TestAttentionOrders(t *testing.T) {
 				}
 				for j, x := range got {
 					if !slices.Equal(x, first[i][j]) {
-						t.Errorf("%s: result %d has other bits than in the first order", e.dtype(), j)
+						t.Errorf("%s: result %d depends on the thread schedule", e.dtype(), j)
 					}
 				}
 			}

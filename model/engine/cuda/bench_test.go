@@ -6,19 +6,21 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"testing"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/cuda/emulated"
 )
 
 // BenchmarkLinear measures T5-Large's matmuls at encoder and decoder batch sizes, with the selected
 // plan and with the native kernels.
 func BenchmarkLinear(b *testing.B) {
-	rows, smaller := []int{64, 8}, 16 // enough to see it run on the emulated GPU
+	rows, smaller := []int{64, 8}, 16 // The emulator runs only a smoke test.
 	if os.Getenv("DPT_TEST_GPU") == "1" {
 		rows, smaller = []int{32 * 356, 32 * 4}, 1
 	}
-	e := mustOpen(b, Options{BF16: true})
+	e := mustOpen(b, Options{BF16: slices.Contains(emulated.DTypes(), "bf16")})
 	ws, r := e.NewWorkspace(), rand.New(rand.NewPCG(1, 2))
 	for _, s := range [][2]int{{3072, 1024}, {1024, 1024}, {5632, 1024}, {1024, 2816}} {
 		out, in := s[0]/smaller, s[1]/smaller
@@ -32,18 +34,21 @@ func BenchmarkLinear(b *testing.B) {
 		wm := w.(*linear).w
 		for _, direction := range []string{"forward", "backward"} {
 			forward := direction == "forward"
-			found, err := e.planFor(shapeOf(wm, forward, true))
+			found, err := e.planner.planFor(shapeOf(wm, forward, e.bf16))
+			if err == nil && found.extensible {
+				err = e.planner.extend(found, rows[0])
+			}
 			if err != nil {
 				b.Fatal(err)
 			}
 			for _, n := range rows {
-				for _, m := range []*matmulPlan{found, {shape: found.shape, own: true}} {
+				for _, m := range []*matmulPlan{found, {shape: found.shape, native: true}} {
 					from, to := mat(x).span(0, n), mat(y).span(0, n)
 					if !forward {
 						from, to = to, from
 					}
 					name := fmt.Sprintf("%s, %d to %d/%d rows/%s", direction, m.depth, m.cols, n, m.text())
-					b.Run(name, func(b *testing.B) { benchMethod(b, e, m, to, from, wm) })
+					b.Run(name, func(b *testing.B) { benchPlan(b, e, m, to, from, wm) })
 				}
 			}
 		}
@@ -53,21 +58,21 @@ func BenchmarkLinear(b *testing.B) {
 // text describes the plan.
 func (m *matmulPlan) text() string {
 	switch {
-	case m.own:
-		return "own kernels"
-	case m.most != unlimited:
-		return fmt.Sprintf("cublasLt with %d rows a launch", m.most)
+	case m.native:
+		return "native kernels"
+	case !m.extensible:
+		return fmt.Sprintf("cublasLt with %d rows per launch", m.maxRows)
 	case m.smallRows > 0:
-		return fmt.Sprintf("cublasLt with another algorithm up to %d rows", m.smallRows)
+		return fmt.Sprintf("cublasLt with a second algorithm up to %d rows", m.smallRows)
 	default:
-		return fmt.Sprintf("cublasLt from %d rows", m.least)
+		return fmt.Sprintf("cublasLt from %d rows", m.minRows)
 	}
 }
 
-func benchMethod(b *testing.B, e *Engine, m *matmulPlan, y, x, w matrix) {
+func benchPlan(b *testing.B, e *Engine, m *matmulPlan, y, x, w matrix) {
 	multiply := func(n int) {
 		for range n {
-			if err := e.run(m, y, x, w, false); err != nil {
+			if err := e.planner.run(m, y, x, w, false); err != nil {
 				b.Fatal(err)
 			}
 		}

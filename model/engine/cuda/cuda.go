@@ -3,9 +3,10 @@
 package cuda
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"unsafe"
+	"log/slog"
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
@@ -18,24 +19,23 @@ var _ engine.Trainer = (*Engine)(nil)
 type Options struct {
 	GPU  int  // zero-based index among the visible GPUs, or AnyGPU
 	BF16 bool // store Narrow tensors and matmul weights in bfloat16
+
+	// SelfTest, if set, verifies a temporary engine on the selected GPU and must not close it. If it
+	// fails, New retries without cuBLASLt and then returns its error.
+	SelfTest func(engine.Trainer) error
+	// Logger receives warnings about fallbacks. Nil discards them.
+	Logger *slog.Logger
 }
 
-// Engine implements engine.Trainer on one GPU.
+// Engine implements engine.Trainer on one GPU by composing one component for each group of ops.
 type Engine struct {
-	dev  *driver.Device
-	info driver.Info
-	bf16 bool
-	lt   *driver.Lt // nil if only native matmuls are used
-
-	plans map[shape]*matmulPlan // matmul plan for each weight shape
-
-	held          map[driver.Pointer]int // sizes of the weight and workspace allocations
-	allocFailures int                    // number of failed tensor allocations
-	staging       block                  // device buffer for dtype conversion
-	scratch       block                  // temporary memory of the current op
-	host          []float32              // host buffer for Download
-	best          []uint64               // Argmax's candidates
-	args          *[32]uint64            // kernel arguments; allocated separately to satisfy cgo's pointer rules
+	*executor
+	weightStore
+	linearOps
+	attentionOps
+	rowOps
+	moveOps
+	gradientOps
 }
 
 // New opens a GPU.
@@ -52,128 +52,98 @@ func open(opt Options) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Engine{
-		dev:   dev,
-		info:  dev.Info(),
-		bf16:  opt.BF16,
-		plans: map[shape]*matmulPlan{},
-		held:  map[driver.Pointer]int{},
-		args:  new([32]uint64),
-	}
-	image, err := kernels.Image(e.info.Major, e.info.Minor)
-	if err == nil {
-		err = dev.Load(image)
-	}
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("load the kernels on %s: %w", e.info.Name, err), dev.Close())
-	}
-	if e.lt, err = dev.Lt(); err != nil {
+	opt.Logger = cmp.Or(opt.Logger, slog.New(slog.DiscardHandler))
+	if err := loadKernels(dev, opt); err != nil {
 		return nil, errors.Join(err, dev.Close())
 	}
+	lt, err := dev.Lt()
+	if errors.Is(err, driver.ErrNoLt) {
+		opt.Logger.Warn("using slower native matmuls on the GPU", "reason", err)
+	} else if err != nil {
+		return nil, errors.Join(err, dev.Close())
+	}
+
+	err = selfTest(dev, lt, opt)
+	// Falling back for lack of memory would make the numerics class depend on other processes.
+	if err != nil && lt != nil && !errors.Is(err, driver.ErrOutOfMemory) {
+		opt.Logger.Warn("GPU self-test failed; retrying without cuBLASLt", "reason", err)
+		lt.Close()
+		lt, err = nil, selfTest(dev, nil, opt)
+	}
+	e := compose(dev, lt, opt)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("self-test on %s: %w", e.info.Name, err), e.Close())
+	}
 	return e, nil
+}
+
+func loadKernels(dev *driver.Device, opt Options) error {
+	info := dev.Info()
+	switch hasBF16 := info.Major >= 8; {
+	case opt.BF16 && !hasBF16:
+		return fmt.Errorf("%s has compute capability %d.%d, want 8.0 or later for bf16; use dtype f32",
+			info.Name, info.Major, info.Minor)
+	case !opt.BF16 && hasBF16:
+		opt.Logger.Info("dtype f32 does not use this GPU's tensor cores; consider bf16", "gpu", info.Name)
+	}
+	image, err := kernels.Image(info.Major, info.Minor)
+	if err != nil {
+		return err
+	}
+	return dev.Load(image)
+}
+
+// selfTest uses a temporary engine so that the test's weights affect neither memory nor Numerics.
+func selfTest(dev *driver.Device, lt *driver.Lt, opt Options) error {
+	if opt.SelfTest == nil {
+		return nil
+	}
+	e := compose(dev, lt, opt)
+	defer e.freeAll()
+	return cmp.Or(opt.SelfTest(e), dev.Synchronize())
+}
+
+func compose(dev *driver.Device, lt *driver.Lt, opt Options) *Engine {
+	exec := newExecutor(dev, opt.BF16)
+	matmuls := &planner{executor: exec, lt: lt, logger: opt.Logger, plans: map[shape]*matmulPlan{}}
+	return &Engine{
+		executor:     exec,
+		weightStore:  weightStore{exec},
+		linearOps:    linearOps{exec, matmuls},
+		attentionOps: attentionOps{exec},
+		rowOps:       rowOps{executor: exec},
+		moveOps:      moveOps{executor: exec},
+		gradientOps:  gradientOps{exec},
+	}
 }
 
 // Name returns a description such as "cuda/bf16/NVIDIA H100 80GB HBM3/79.1 GiB/CUDA 13.0/cublasLt
 // 13.0.2". The CUDA version is the newest that the driver supports.
 func (e *Engine) Name() string {
 	matmuls := "native"
-	if e.lt != nil {
-		matmuls = "cublasLt " + e.lt.Version()
+	if e.planner.lt != nil {
+		matmuls = "cublasLt " + e.planner.lt.Version()
 	}
 	return fmt.Sprintf("cuda/%s/%s/%.1f GiB/CUDA %d.%d/%s", e.dtype(), e.info.Name, float64(e.info.Memory)/(1<<30),
 		e.info.Driver/1000, e.info.Driver%1000/10, matmuls)
 }
 
 // Numerics returns a class such as "cuda/bf16/sm_90/0123456789abcdef/cublasLt
-// 12.9.1/0123456789abcdef", with digests of the kernels and of the matmul plans.
+// 12.9.1/0123456789abcdef", with digests of the kernels and of trial matmul results.
 func (e *Engine) Numerics() string {
 	return fmt.Sprintf("cuda/%s/sm_%d%d/%s/%s", e.dtype(), e.info.Major, e.info.Minor, kernels.Digest()[:16],
-		e.matmulNumerics())
+		e.planner.numerics())
 }
 
-func (e *Engine) dtype() string {
-	if e.bf16 {
-		return "bf16"
-	}
-	return "f32"
-}
+// FreezeNumerics makes weights of new shapes, such as LoRA factors, use the native kernels, so that
+// the current value of Numerics also identifies their results.
+func (e *Engine) FreezeNumerics() { e.planner.frozen = true }
 
 // Close frees all tensors and weights, and releases the GPU.
 func (e *Engine) Close() error {
-	if e.lt != nil {
-		e.lt.Close()
+	if e.planner.lt != nil {
+		e.planner.lt.Close()
 	}
-	for p := range e.held {
-		e.dev.Release(p)
-	}
-	clear(e.held)
+	e.freeAll()
 	return e.dev.Close()
-}
-
-// launch runs a kernel on a grid of blocks, each of `threads` threads. args is the kernel's one
-// argument, a struct with the same fields as in CUDA C++.
-func launch[A any](e *Engine, kernel string, grid driver.Grid, threads int, args A) {
-	launchShared(e, kernel, grid, threads, 0, args)
-}
-
-// launchShared is launch for a kernel whose blocks have `shared` bytes of dynamic shared memory.
-func launchShared[A any](e *Engine, kernel string, grid driver.Grid, threads, shared int, args A) {
-	if unsafe.Sizeof(args) > unsafe.Sizeof(*e.args) {
-		panic(fmt.Sprintf("cuda: kernel %s: arguments of %d bytes, want at most %d",
-			kernel, unsafe.Sizeof(args), unsafe.Sizeof(*e.args)))
-	}
-	p := unsafe.Pointer(e.args)
-	*(*A)(p) = args
-	e.dev.Launch(kernel, grid, threads, shared, p, unsafe.Sizeof(args))
-}
-
-// blocks returns ceil(n/size), and at least 1.
-func blocks(n, size int) int { return max((n+size-1)/size, 1) }
-
-// block is a growable device buffer. Growing discards its contents.
-type block struct {
-	p    driver.Pointer
-	size int
-}
-
-// reserve grows b to at least n bytes. The old memory is freed after pending ops finish.
-func (e *Engine) reserve(b *block, n int) (driver.Pointer, error) {
-	if n <= b.size {
-		return b.p, nil
-	}
-	if b.size > 0 {
-		e.free(b.p)
-		*b = block{}
-	}
-	p, err := e.alloc(n)
-	if err != nil {
-		return 0, err
-	}
-	*b = block{p, n}
-	return p, nil
-}
-
-// temporary returns n bytes that are valid until its next call. If allocation fails, launches
-// become no-ops and the next Download returns the error.
-func (e *Engine) temporary(n int) driver.Pointer {
-	p, err := e.reserve(&e.scratch, n)
-	if err != nil {
-		e.dev.Fail(fmt.Errorf("scratch memory: %w", err))
-	}
-	return p
-}
-
-// alloc allocates n bytes until free or Close.
-func (e *Engine) alloc(n int) (driver.Pointer, error) {
-	p, err := e.dev.Alloc(max(n, 1))
-	if err != nil {
-		return 0, err
-	}
-	e.held[p] = n
-	return p, nil
-}
-
-func (e *Engine) free(p driver.Pointer) {
-	delete(e.held, p)
-	e.dev.Release(p)
 }

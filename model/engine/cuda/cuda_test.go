@@ -3,9 +3,11 @@
 package cuda
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/dptune/dpt/model/engine"
@@ -20,8 +22,7 @@ const (
 	tolBF16 enginetest.Tolerance = 2e-2
 )
 
-// TestMain keeps a real GPU open: without that, each test would start and end its context, which
-// takes longer than most tests.
+// TestMain keeps a real GPU open, because creating a context takes longer than most tests.
 func TestMain(m *testing.M) {
 	if os.Getenv("DPT_TEST_GPU") == "1" {
 		if _, err := driver.Open(0); err != nil {
@@ -32,7 +33,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// mustOpen opens an engine for the test, which closes it.
+// mustOpen opens an engine and closes it when the test ends.
 func mustOpen(t testing.TB, opt Options) *Engine {
 	t.Helper()
 	emulated.Use(t)
@@ -50,8 +51,8 @@ func mustOpen(t testing.TB, opt Options) *Engine {
 
 // eachType runs f with an engine of each dtype.
 func eachType(t *testing.T, f func(t *testing.T, e *Engine)) {
-	for _, b := range []bool{false, true} {
-		e := mustOpen(t, Options{BF16: b})
+	for _, dtype := range emulated.DTypes() {
+		e := mustOpen(t, Options{BF16: dtype == "bf16"})
 		t.Run(e.dtype(), func(t *testing.T) { f(t, e) })
 	}
 }
@@ -66,19 +67,42 @@ func normal(r *rand.Rand, n int) []float32 {
 
 func TestConformance(t *testing.T) {
 	emulated.Use(t)
-	for _, c := range []struct {
-		name string
-		opt  Options
-		tol  enginetest.Tolerance
-	}{{"f32", Options{}, tolF32}, {"bf16", Options{BF16: true}, tolBF16}} {
-		t.Run(c.name, func(t *testing.T) {
+	tolerances := map[string]enginetest.Tolerance{"f32": tolF32, "bf16": tolBF16}
+	for _, dtype := range emulated.DTypes() {
+		t.Run(dtype, func(t *testing.T) {
 			enginetest.Run(t, func(int) engine.Engine {
-				e, err := New(c.opt)
+				e, err := New(Options{BF16: dtype == "bf16"})
 				if err != nil {
 					t.Fatal(err)
 				}
 				return e
-			}, c.tol)
+			}, tolerances[dtype])
 		})
+	}
+}
+
+// sm_75 has 64 KiB of shared memory, synchronous copies and no bfloat16. The first two affect
+// only attention.
+func TestTuring(t *testing.T) {
+	emulated.Use(t, emulated.Setting{Name: emulated.Capability, Value: "75"},
+		emulated.Setting{Name: emulated.Seed, Value: "3"})
+	t.Setenv("DPT_TEST_DTYPES", "f32")
+	t.Run("attention", TestAttentionWidths)
+	t.Run("decoding", TestAttentionDecoding)
+	if _, err := New(Options{BF16: true}); err == nil || !strings.Contains(err.Error(), "use dtype f32") {
+		t.Errorf("got %v for bf16, want advice to use f32", err)
+	}
+}
+
+func TestSelfTestFallsBackToNativeMatmuls(t *testing.T) {
+	e := mustOpen(t, Options{SelfTest: func(e engine.Trainer) error {
+		if strings.Contains(e.Numerics(), "cublasLt") {
+			return errors.New("mismatch")
+		}
+		_, err := e.NewLinear(engine.LinearSpec{In: 8, Weights: [][]float32{make([]float32, 64)}})
+		return err
+	}})
+	if !strings.HasSuffix(e.Numerics(), "/native") || len(e.planner.plans) > 0 {
+		t.Errorf("got %s with %d plans, want a new engine with native matmuls", e.Numerics(), len(e.planner.plans))
 	}
 }

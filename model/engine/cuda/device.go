@@ -14,9 +14,6 @@ const AnyGPU = -1
 // Count returns the number of GPUs. It does not open them.
 func Count() (int, error) { return driver.Count() }
 
-// Check verifies that the driver works and GPU n exists, without opening it.
-func Check(n int) error { return driver.Check(n) }
-
 // openDevice opens the GPU that Options.GPU names.
 func openDevice(gpu int) (*driver.Device, error) {
 	if gpu != AnyGPU {

@@ -5,10 +5,10 @@
 // runs on machines without one.
 //
 // cuBLASLt normally chooses a kernel by batch size, which changes rounding. The engine therefore
-// pins one algorithm per weight shape and tests at load time that it is batch invariant. If it is
-// not, the engine pads or splits batches, or falls back to native kernels. Small batches use a
-// second algorithm if it is bitwise identical (plan.go, trial.go). Other matmuls always use native
-// kernels, as do all matmuls if DPT_LIBCUBLASLT is "none".
+// pins one algorithm per weight shape and tests at load time that it is exact on integers and batch
+// invariant. If none is, the engine pads or splits batches, or falls back to native kernels. Small
+// batches use a second algorithm if it is bitwise identical (planner.go, trial.go). Other matmuls
+// always use native kernels, as do all matmuls if cuBLASLt is missing or DPT_LIBCUBLASLT is "none".
 //
 // Ops run asynchronously on a single stream. Download and Argmax synchronize and report errors.
 package cuda

@@ -11,7 +11,7 @@ import (
 )
 
 // EmbedForward implements engine.Engine.
-func (e *Engine) EmbedForward(dst engine.Tensor, t engine.Table, prompt engine.Tensor, ids engine.Index) {
+func (e *moveOps) EmbedForward(dst engine.Tensor, t engine.Table, prompt engine.Tensor, ids engine.Index) {
 	x := ids.(*index)
 	a := gatherArgs{mat(dst), t.(*table).w, optional(prompt), x.p}
 	a.dst.check("EmbedForward", x.Len(), t.Cols())
@@ -19,7 +19,7 @@ func (e *Engine) EmbedForward(dst engine.Tensor, t engine.Table, prompt engine.T
 		a.prompt.check("EmbedForward", prompt.Rows(), t.Cols())
 	}
 	x.check("EmbedForward", dst.Rows(), -int(a.prompt.rows), t.Rows())
-	chunked(e, "gather", a.dst.rows, a.dst.cols, a)
+	chunked(e.executor, "gather", a.dst.rows, a.dst.cols, a)
 }
 
 type sumGroupsArgs struct {
@@ -29,12 +29,12 @@ type sumGroupsArgs struct {
 }
 
 // EmbedBackward implements engine.Engine.
-func (e *Engine) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
+func (e *moveOps) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
 	x := ids.(*index)
 	a := sumGroupsArgs{mat(dprompt), mat(dx), x.group, x.order, int32(x.groups)}
 	a.x.check("EmbedBackward", x.Len(), dprompt.Cols())
 	x.check("EmbedBackward", dx.Rows(), -dprompt.Rows(), math.MaxInt)
-	chunked(e, "sum_groups", a.count, a.sum.cols, a)
+	chunked(e.executor, "sum_groups", a.count, a.sum.cols, a)
 }
 
 // grouping groups the rows of an index by the prompt row that they reference.

@@ -2,11 +2,17 @@
 
 package cuda
 
-import "github.com/dptune/dpt/model/engine"
+import (
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+)
+
+// gradientOps computes the gradients of weights.
+type gradientOps struct{ *executor }
 
 // LinearWeightGradient: dw [out,in] += dyᵀ·x for dy [n,out] and x [n,in]. Rows are summed in
 // order.
-func (e *Engine) LinearWeightGradient(dw, dy, x engine.Tensor) {
+func (e *gradientOps) LinearWeightGradient(dw, dy, x engine.Tensor) {
 	dwm, dym, xm := mat(dw), mat(dy), mat(x)
 	dwm.check("LinearWeightGradient", int(dym.cols), int(xm.cols))
 	xm.check("LinearWeightGradient", int(dym.rows), int(xm.cols))
@@ -21,4 +27,68 @@ func (e *Engine) LinearWeightGradient(dw, dy, x engine.Tensor) {
 		bTransposed: 1,
 		accumulate:  1,
 	}, 1)
+}
+
+// normWeightRows is the number of rows that each thread sums in NormWeightGradient.
+const normWeightRows = 64
+
+type normWeightPartsArgs struct {
+	parts, dy, x, r matrix
+	rows            int32
+}
+
+type addPartsArgs struct{ sum, parts matrix }
+
+// NormWeightGradient implements engine.Trainer. Rows are summed in order, normWeightRows at a time,
+// and then the sums.
+func (e *gradientOps) NormWeightGradient(dg, dy, x, r engine.Tensor) {
+	sum, a := mat(dg), normWeightPartsArgs{dy: mat(dy), x: mat(x), r: mat(r), rows: normWeightRows}
+	sum.check("NormWeightGradient", 1, x.Cols())
+	a.dy.check("NormWeightGradient", x.Rows(), x.Cols())
+	a.r.check("NormWeightGradient", x.Rows(), 1)
+	if x.Rows() == 0 || x.Cols() == 0 {
+		return
+	}
+	parts := blocks(x.Rows(), normWeightRows)
+	a.parts = dense(e.temporary(4*parts*x.Cols()), parts, x.Cols())
+	chunked(e.executor, "norm_weight_parts", a.parts.rows, a.parts.cols, a)
+	launch(e.executor, "add_parts", driver.Grid{X: blocks(x.Cols(), chunkThreads)}, chunkThreads,
+		addPartsArgs{sum, a.parts})
+}
+
+type attentionBiasArgs struct {
+	parts, q, k, dout, out, v, lse matrix
+	spec                           attentionSpec
+}
+
+type attentionBiasSumArgs struct {
+	dbias, parts matrix
+	segments     driver.Pointer
+	count, tiles int32
+}
+
+// AttentionBiasGradient implements engine.Trainer.
+func (e *gradientOps) AttentionBiasGradient(
+	dbias, dout, out, lse, q, k, v engine.Tensor,
+	seg engine.Segments,
+	b engine.Bias,
+	heads int,
+) {
+	const op = "AttentionBiasGradient"
+	a := newAttention(op, out, lse, q, k, v, seg, b, heads)
+	sum, dom := mat(dbias), mat(dout)
+	span := a.bias.hi - a.bias.lo + 1
+	sum.check(op, heads, span)
+	dom.check(op, q.Rows(), q.Cols())
+	if a.seg.Len() == 0 || a.q.cols == 0 {
+		return
+	}
+	s := a.spec(a.seg.qMax, 64)
+	grid := a.grid(s)
+	parts := dense(e.temporary(4*grid.X*heads*span), grid.X*heads, span)
+	kernel, size := typed("attention_bias_", a.out, a.q, a.k, a.v, dom)
+	launchShared(e.executor, kernel, grid, 128, pipelineBytes(size),
+		attentionBiasArgs{parts, a.q, a.k, dom, a.out, a.v, a.lse, s})
+	launch(e.executor, "attention_bias_sum", driver.Grid{X: blocks(span, 128), Y: heads}, 128,
+		attentionBiasSumArgs{sum, parts, a.seg.p, int32(a.seg.Len()), s.tiles})
 }

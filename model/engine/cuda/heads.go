@@ -19,7 +19,7 @@ func (h *heads) Dim() int   { return h.d }
 func (h *heads) In() int    { return int(h.w.cols) }
 
 // NewHeads copies w.
-func (e *Engine) NewHeads(n, in int, w []float32) (engine.Heads, error) {
+func (e *linearOps) NewHeads(n, in int, w []float32) (engine.Heads, error) {
 	if n <= 0 || in <= 0 || len(w) == 0 || len(w)%(n*in) != 0 {
 		return nil, fmt.Errorf("heads: weight has %d elements, want a multiple of %d heads of %d columns",
 			len(w), n, in)
@@ -33,7 +33,7 @@ func (e *Engine) NewHeads(n, in int, w []float32) (engine.Heads, error) {
 }
 
 // ExpandHeads: y [n·heads, in]; row i·heads+h = x[i, h·d:(h+1)·d]·w_h for x [n, heads·d].
-func (e *Engine) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
+func (e *linearOps) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
 	h, ym, xm := w.(*heads), mat(y), mat(x)
 	h.check("ExpandHeads", xm, ym)
 	e.multiply(matmul{
@@ -51,7 +51,7 @@ func (e *Engine) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
 }
 
 // ContractHeads: y [n, heads·d]; y[i, h·d:(h+1)·d] = x[i·heads+h]·w_hᵀ for x [n·heads, in].
-func (e *Engine) ContractHeads(y, x engine.Tensor, w engine.Heads) {
+func (e *linearOps) ContractHeads(y, x engine.Tensor, w engine.Heads) {
 	h, ym, xm := w.(*heads), mat(y), mat(x)
 	h.check("ContractHeads", ym, xm)
 	e.multiply(matmul{

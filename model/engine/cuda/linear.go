@@ -8,6 +8,12 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
+// linearOps stores matmul weights and multiplies by them.
+type linearOps struct {
+	*executor
+	planner *planner
+}
+
 // linear is a weight [out, in] in the matmul dtype, used in both directions.
 type linear struct{ w matrix }
 
@@ -15,7 +21,7 @@ func (l *linear) Out() int { return int(l.w.rows) }
 func (l *linear) In() int  { return int(l.w.cols) }
 
 // NewLinear copies the stacked weights.
-func (e *Engine) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
+func (e *linearOps) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
 	out := 0
 	for i, w := range spec.Weights {
 		if spec.In <= 0 || len(w)%spec.In != 0 {
@@ -36,18 +42,18 @@ func (e *Engine) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
 }
 
 // newLinear allocates an uninitialized weight.
-func (e *Engine) newLinear(out, in int) (*linear, error) {
+func (e *linearOps) newLinear(out, in int) (*linear, error) {
 	w, err := e.newWeight(out, in)
 	if err != nil {
 		return nil, fmt.Errorf("linear: %w", err)
 	}
 	l := &linear{w}
-	return l, e.prepare(l)
+	return l, e.planner.prepare(l.w)
 }
 
 // newWeight allocates a matrix in the matmul dtype with 16-byte aligned rows.
-func (e *Engine) newWeight(rows, cols int) (matrix, error) {
-	m := matrix{rows: int32(rows), cols: int32(cols), ld: int32(cols+7) &^ 7, bf16: ofType[int32](e, 0, 1)}
+func (e *linearOps) newWeight(rows, cols int) (matrix, error) {
+	m := matrix{rows: int32(rows), cols: int32(cols), ld: int32(cols+7) &^ 7, bf16: ofType[int32](e.executor, 0, 1)}
 	var err error
 	m.p, err = e.alloc(rows * int(m.ld) * m.size())
 	return m, err
@@ -57,7 +63,7 @@ func (e *Engine) newWeight(rows, cols int) (matrix, error) {
 const fillBytes = 8 << 20
 
 // fill copies stacked weights into w.
-func (e *Engine) fill(w matrix, weights [][]float32) {
+func (e *linearOps) fill(w matrix, weights [][]float32) {
 	row, cols := 0, int(w.cols)
 	for _, values := range weights {
 		for len(values) > 0 {
@@ -69,7 +75,7 @@ func (e *Engine) fill(w matrix, weights [][]float32) {
 }
 
 // SetLinear implements engine.Trainer.
-func (e *Engine) SetLinear(w engine.Linear, weights ...[]float32) error {
+func (e *linearOps) SetLinear(w engine.Linear, weights ...[]float32) error {
 	l := w.(*linear)
 	if err := engine.CheckLinear(l, weights); err != nil {
 		return err
@@ -79,11 +85,11 @@ func (e *Engine) SetLinear(w engine.Linear, weights ...[]float32) error {
 }
 
 // TableLinear implements engine.Engine. In float32, the weight shares the table's memory.
-func (e *Engine) TableLinear(t engine.Table) (engine.Linear, error) {
+func (e *linearOps) TableLinear(t engine.Table) (engine.Linear, error) {
 	w := t.(*table).w
 	if !e.bf16 {
 		l := &linear{w}
-		return l, e.prepare(l)
+		return l, e.planner.prepare(l.w)
 	}
 	l, err := e.newLinear(int(w.rows), int(w.cols))
 	if err != nil {
@@ -94,31 +100,17 @@ func (e *Engine) TableLinear(t engine.Table) (engine.Linear, error) {
 }
 
 // LinearForward: y [n,out] = x [n,in]·wᵀ.
-func (e *Engine) LinearForward(y, x engine.Tensor, w engine.Linear) {
+func (e *linearOps) LinearForward(y, x engine.Tensor, w engine.Linear) {
 	ym, xm, l := mat(y), mat(x), w.(*linear)
 	xm.check("LinearForward", int(xm.rows), l.In())
 	ym.check("LinearForward", int(xm.rows), l.Out())
-	e.multiplyFrozen(ym, xm, l.w, true, false)
+	e.planner.matmul(ym, xm, l.w, true, false)
 }
 
 // LinearBackward: dx [n,in] = dy [n,out]·w, or dx += dy·w.
-func (e *Engine) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
+func (e *linearOps) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
 	dxm, dym, l := mat(dx), mat(dy), w.(*linear)
 	dym.check("LinearBackward", int(dym.rows), l.Out())
 	dxm.check("LinearBackward", int(dym.rows), l.In())
-	e.multiplyFrozen(dxm, dym, l.w, false, accumulate)
-}
-
-// multiplyFrozen computes y = x·wᵀ, or x·w if w is not transposed, using the plan for its shape.
-func (e *Engine) multiplyFrozen(y, x, w matrix, transposed, accumulate bool) {
-	if y.rows == 0 {
-		return
-	}
-	m, err := e.planFor(shapeOf(w, transposed, y.bf16 == 1))
-	if err == nil {
-		err = e.run(m, y, x, w, accumulate)
-	}
-	if err != nil {
-		e.dev.Fail(err)
-	}
+	e.planner.matmul(dxm, dym, l.w, false, accumulate)
 }

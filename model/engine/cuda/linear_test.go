@@ -64,7 +64,7 @@ func (p *matmuls) checkRows(t *testing.T, e *Engine, rows int) {
 	for _, c := range [][3]int{{0, rows, 3}, {0, 1, 0}, {rows - 1, 1, 0}, {7, 150, 0}, {100, 99, 8}, {1, rows - 1, 0}} {
 		for i, got := range p.run(t, e, c[0], c[1], c[2]) {
 			if !slices.Equal(got, all[i][c[0]*cols[i]:(c[0]+c[1])*cols[i]]) {
-				t.Errorf("%d×%d: result %d has other bits for %d rows from row %d, %d columns into memory",
+				t.Errorf("%d×%d: result %d is not batch invariant for %d rows from row %d at column offset %d",
 					p.out, p.in, i, c[1], c[0], c[2])
 			}
 		}
@@ -114,8 +114,8 @@ func TestLinear(t *testing.T) {
 	})
 }
 
-// TestRowsOfT5 checks batch invariance at T5-Large's shapes, or smaller ones on the emulator.
-func TestRowsOfT5(t *testing.T) {
+// TestT5BatchInvariance uses T5-Large's shapes, or smaller ones on the emulator.
+func TestT5BatchInvariance(t *testing.T) {
 	shapes, rows := [][2]int{{96, 32}}, 700
 	if os.Getenv("DPT_TEST_GPU") == "1" {
 		shapes, rows = [][2]int{{3072, 1024}, {1024, 1024}, {5632, 1024}, {1024, 2816}}, 3000
@@ -154,7 +154,7 @@ func TestMatmulDoesNotAllocate(t *testing.T) {
 			t.Errorf("matmuls allocate %v times", n)
 		}
 		if len(e.held) != held {
-			t.Errorf("matmuls take %d more blocks of the GPU's memory", len(e.held)-held)
+			t.Errorf("matmuls made %d device allocations", len(e.held)-held)
 		}
 		if err := e.dev.Synchronize(); err != nil {
 			t.Error(err)

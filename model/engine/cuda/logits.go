@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	partCols    = 4096 // PART_COLS of kernels/classes.cu
+	partCols    = 4096 // PART_COLS of kernels/logits.cu
 	rowThreads  = 128  // block size of kernels with one warp per row
 	rowsOfBlock = rowThreads / 32
 )
@@ -29,7 +29,7 @@ type crossEntropyArgs struct {
 }
 
 // CrossEntropyForward implements engine.Engine.
-func (e *Engine) CrossEntropyForward(loss, lse, logits engine.Tensor, targets engine.Index) {
+func (e *rowOps) CrossEntropyForward(loss, lse, logits engine.Tensor, targets engine.Index) {
 	const op = "CrossEntropyForward"
 	x, ids := mat(logits), targets.(*index)
 	a := crossEntropyArgs{loss: mat(loss), lse: mat(lse), logits: x, targets: ids.p}
@@ -41,9 +41,10 @@ func (e *Engine) CrossEntropyForward(loss, lse, logits engine.Tensor, targets en
 	}
 	parts := blocks(logits.Cols(), partCols)
 	a.parts, a.count = e.temporary(8*logits.Rows()*parts), int32(parts)
-	launch(e, "sum_exp_parts", driver.Grid{X: logits.Rows(), Y: parts}, heldThreads(min(logits.Cols(), partCols)),
+	launch(e.executor, "sum_exp_parts", driver.Grid{X: logits.Rows(), Y: parts},
+		heldThreads(min(logits.Cols(), partCols)),
 		sumExpArgs{x, a.parts})
-	launch(e, "cross_entropy", driver.Grid{X: blocks(logits.Rows(), rowsOfBlock)}, rowThreads, a)
+	launch(e.executor, "cross_entropy", driver.Grid{X: blocks(logits.Rows(), rowsOfBlock)}, rowThreads, a)
 }
 
 type crossEntropyBackwardArgs struct {
@@ -52,14 +53,14 @@ type crossEntropyBackwardArgs struct {
 }
 
 // CrossEntropyBackward implements engine.Engine.
-func (e *Engine) CrossEntropyBackward(dlogits, logits, lse engine.Tensor, targets engine.Index) {
+func (e *rowOps) CrossEntropyBackward(dlogits, logits, lse engine.Tensor, targets engine.Index) {
 	const op = "CrossEntropyBackward"
 	ids := targets.(*index)
 	a := crossEntropyBackwardArgs{mat(dlogits), mat(logits), mat(lse), ids.p}
 	a.dlogits.check(op, logits.Rows(), logits.Cols())
 	a.lse.check(op, logits.Rows(), 1)
 	ids.check(op, logits.Rows(), 0, logits.Cols())
-	chunked(e, "cross_entropy_backward", a.logits.rows, a.logits.cols, a)
+	chunked(e.executor, "cross_entropy_backward", a.logits.rows, a.logits.cols, a)
 }
 
 type argmaxArgs struct {
@@ -68,7 +69,7 @@ type argmaxArgs struct {
 }
 
 // Argmax implements engine.Engine.
-func (e *Engine) Argmax(dst []int32, logits engine.Tensor) error {
+func (e *rowOps) Argmax(dst []int32, logits engine.Tensor) error {
 	x := mat(logits)
 	if len(dst) != int(x.rows) || x.cols == 0 {
 		panic(fmt.Sprintf("cuda: Argmax: %d results from %d×%d", len(dst), x.rows, x.cols))
@@ -79,12 +80,13 @@ func (e *Engine) Argmax(dst []int32, logits engine.Tensor) error {
 	parts := blocks(logits.Cols(), partCols)
 	e.best = slices.Grow(e.best[:0], len(dst)*parts)[:len(dst)*parts]
 	p := e.temporary(8 * len(e.best))
-	launch(e, "argmax", driver.Grid{X: len(dst), Y: parts}, heldThreads(min(logits.Cols(), partCols)), argmaxArgs{x, p})
+	launch(e.executor, "argmax", driver.Grid{X: len(dst), Y: parts},
+		heldThreads(min(logits.Cols(), partCols)), argmaxArgs{x, p})
 	if err := e.dev.Download(unsafe.Pointer(&e.best[0]), p, 8*len(e.best)); err != nil {
 		return err
 	}
 	for i := range dst {
-		var best uint64 // encoded as by rank_of in kernels/classes.cu
+		var best uint64 // encoded as by rank_of in kernels/logits.cu
 		for _, b := range e.best[i*parts : (i+1)*parts] {
 			best = max(best, b)
 		}

@@ -4,7 +4,7 @@ package cuda
 
 import "github.com/dptune/dpt/model/engine/cuda/internal/driver"
 
-// matmul mirrors struct Product in kernels/product.cu: c [rows,cols] = a·bᵀ, or c += a·bᵀ if
+// matmul mirrors struct Matmul in kernels/matmul.cu: c [rows,cols] = a·bᵀ, or c += a·bᵀ if
 // accumulate is 1. a is [rows,depth] and b is [cols,depth], unless stored transposed. Any matrix
 // may have either dtype; bfloat16 engines round the operands. c must not overlap them.
 //
@@ -17,7 +17,7 @@ type matmul struct {
 }
 
 // multiply computes a batch of n matmuls with the native kernels.
-func (e *Engine) multiply(p matmul, n int) {
+func (e *executor) multiply(p matmul, n int) {
 	if p.rows == 0 || p.cols == 0 || n == 0 {
 		return
 	}
@@ -26,16 +26,16 @@ func (e *Engine) multiply(p matmul, n int) {
 	// identical.
 	large, small := blocks(rows, 128)*blocks(cols, 128), blocks(rows, 64)*blocks(cols, 64)
 	if min(rows, cols) > 64 && large*n >= e.info.Multiprocessors && e.plain(p) {
-		launchShared(e, ofType(e, "product_f32_128", "product_bf16_128"), driver.Grid{X: large, Y: n}, 256,
+		launchShared(e, ofType(e, "matmul_f32_128", "matmul_bf16_128"), driver.Grid{X: large, Y: n}, 256,
 			ofType(e, 4*16*(128+4)*4, 4*128*(32+8)*2), p)
 		return
 	}
-	launchShared(e, ofType(e, "product_f32_64", "product_bf16_64"), driver.Grid{X: small, Y: n}, 128,
+	launchShared(e, ofType(e, "matmul_f32_64", "matmul_bf16_64"), driver.Grid{X: small, Y: n}, 128,
 		ofType(e, 4*16*(64+4)*4, 4*64*(32+8)*2), p)
 }
 
 // plain reports whether the kernels can read both operands in whole chunks of 16 bytes.
-func (e *Engine) plain(p matmul) bool {
+func (e *executor) plain(p matmul) bool {
 	whole := func(m matrix, step int64, cols int32) bool {
 		return m.bf16 == ofType[int32](e, 0, 1) && m.p%16 == 0 && m.ld%8 == 0 && step%8 == 0 && cols%8 == 0
 	}
@@ -50,7 +50,7 @@ func (e *Engine) plain(p matmul) bool {
 }
 
 // ofType returns the variant for the type of the engine's operands.
-func ofType[T any](e *Engine, f32, bf16 T) T {
+func ofType[T any](e *executor, f32, bf16 T) T {
 	if e.bf16 {
 		return bf16
 	}

@@ -3,7 +3,6 @@
 package cuda
 
 import (
-	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -20,13 +19,7 @@ func integers(r *rand.Rand, n int) []float32 {
 	return x
 }
 
-// roundBF16 rounds a finite x to bfloat16.
-func roundBF16(x float32) float32 {
-	u := math.Float32bits(x)
-	return math.Float32frombits((u + 0x7fff + u>>16&1) &^ 0xffff)
-}
-
-// operand is an operand of a matmul as it is stored, and as the matmul reads it.
+// operand holds a stored matmul operand and an accessor for its logical elements.
 type operand struct {
 	tensor     engine.Tensor
 	at         func(row, depth int) float32
@@ -52,11 +45,11 @@ func newOperand(
 	return operand{x, func(i, l int) float32 { return values[i*depth+l] }, 0}
 }
 
-// TestMatmul: native matmuls are exact, however their operands are stored.
+// Native matmuls are exact on integers for every operand layout.
 func TestMatmul(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		r := rand.New(rand.NewPCG(1, 2))
-		e.info.Multiprocessors = 1 // large tiles wherever they can be
+		e.info.Multiprocessors = 1 // Use large tiles wherever possible.
 		for _, s := range [][3]int{{1, 1, 1}, {64, 64, 32}, {65, 70, 33}, {130, 9, 100}, {130, 200, 72}, {3, 5, 0}} {
 			rows, cols, depth := s[0], s[1], s[2]
 			for i := range 16 {

@@ -22,25 +22,33 @@ func shapeOf(w matrix, transposed, bf16 bool) shape {
 	return shape{int(w.cols), int(w.rows), false, bf16}
 }
 
+// String names the op, for messages.
+func (s shape) String() string {
+	op := "LinearBackward"
+	if s.transposed {
+		op = "LinearForward"
+	}
+	return fmt.Sprintf("%s from %d to %d columns", op, s.depth, s.cols)
+}
+
 // matmulPlan is a batch-invariant way to compute a shape: a pinned cuBLASLt algorithm or the native
-// kernels. trial.go selects it.
+// kernels.
 type matmulPlan struct {
 	shape
-	own       bool
+	native    bool
 	algorithm driver.LtAlgorithm
-	// These fields bound the rows per launch. Smaller inputs are padded.
-	least, most int
+	// These fields bound the rows per launch to the tested range. Other inputs are padded or split.
+	minRows, maxRows int
+	extensible       bool // a larger trial may raise maxRows
 	// small is a bitwise identical algorithm with better occupancy for up to smallRows rows.
 	small     driver.LtAlgorithm
 	smallRows int
-	digest    uint64 // fingerprint of the algorithms and their results
+	digest    uint64 // fingerprint of the results; 0 for the native kernels
 }
 
-const unlimited = int(^uint32(0) >> 1)
-
 // run launches a matmul according to a plan.
-func (e *Engine) run(m *matmulPlan, y, x, w matrix, accumulate bool) error {
-	if m.own {
+func (e *planner) run(m *matmulPlan, y, x, w matrix, accumulate bool) error {
+	if m.native {
 		p := matmul{c: y, a: x, b: w, rows: y.rows, cols: y.cols, depth: x.cols}
 		if !m.transposed {
 			p.bTransposed = 1
@@ -51,8 +59,8 @@ func (e *Engine) run(m *matmulPlan, y, x, w matrix, accumulate bool) error {
 		e.multiply(p, 1)
 		return nil
 	}
-	for row := 0; row < int(y.rows); row += m.most {
-		n := min(int(y.rows)-row, m.most)
+	for row := 0; row < int(y.rows); row += m.maxRows {
+		n := min(int(y.rows)-row, m.maxRows)
 		if err := e.launchLt(m, y.span(row, n), x.span(row, n), w, accumulate); err != nil {
 			return err
 		}
@@ -62,8 +70,8 @@ func (e *Engine) run(m *matmulPlan, y, x, w matrix, accumulate bool) error {
 
 // launchLt multiplies with cuBLASLt. Operands with the wrong dtype, too few rows or unaligned rows
 // are copied through scratch memory.
-func (e *Engine) launchLt(m *matmulPlan, y, x, w matrix, accumulate bool) error {
-	rows, algorithm := max(y.rows, int32(m.least)), &m.algorithm
+func (e *planner) launchLt(m *matmulPlan, y, x, w matrix, accumulate bool) error {
+	rows, algorithm := max(y.rows, int32(m.minRows)), &m.algorithm
 	if int(y.rows) <= m.smallRows {
 		rows, algorithm = y.rows, &m.small
 	}

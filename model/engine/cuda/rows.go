@@ -7,6 +7,12 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
+// rowOps implements norms, activations and losses.
+type rowOps struct {
+	*executor
+	best []uint64 // Argmax's candidates
+}
+
 const (
 	chunkCols    = 8 // consecutive elements per vector load
 	chunkThreads = 128
@@ -15,7 +21,7 @@ const (
 )
 
 // chunked launches a kernel that has a thread for each chunk of rows × cols elements.
-func chunked[A any](e *Engine, kernel string, rows, cols int32, args A) {
+func chunked[A any](e *executor, kernel string, rows, cols int32, args A) {
 	if n := int(rows) * blocks(int(cols), chunkCols); n > 0 && cols > 0 {
 		launch(e, kernel, driver.Grid{X: blocks(n, chunkThreads)}, chunkThreads, args)
 	}
@@ -31,11 +37,11 @@ type normArgs struct {
 }
 
 // NormForward implements engine.Engine.
-func (e *Engine) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
+func (e *rowOps) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
 	a := normArgs{mat(y), mat(r), mat(x), g.(*normWeight).w, float32(eps)}
 	checkNorm("NormForward", a.y, a.r, a.x, g)
 	if a.x.rows > 0 {
-		launch(e, "norm_forward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
+		launch(e.executor, "norm_forward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
 	}
 }
 
@@ -45,13 +51,13 @@ type addNormArgs struct {
 }
 
 // AddNormForward implements engine.Engine.
-func (e *Engine) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
+func (e *rowOps) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
 	a := addNormArgs{mat(sum), mat(y), mat(r), mat(x), mat(delta), g.(*normWeight).w, float32(eps)}
 	checkNorm("AddNormForward", a.y, a.r, a.x, g)
 	a.sum.check("AddNormForward", x.Rows(), x.Cols())
 	a.delta.check("AddNormForward", x.Rows(), x.Cols())
 	if a.x.rows > 0 {
-		launch(e, "add_norm_forward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
+		launch(e.executor, "add_norm_forward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
 	}
 }
 
@@ -64,12 +70,12 @@ func checkNorm(op string, y, r, x matrix, g engine.NormWeight) {
 type normBackwardArgs struct{ dx, dy, x, r, normWeight matrix }
 
 // NormBackward implements engine.Engine.
-func (e *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
+func (e *rowOps) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 	a := normBackwardArgs{mat(dx), mat(dy), mat(x), mat(r), g.(*normWeight).w}
 	checkNorm("NormBackward", a.dx, a.r, a.x, g)
 	a.dy.check("NormBackward", x.Rows(), x.Cols())
 	if a.x.rows > 0 {
-		launch(e, "norm_backward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
+		launch(e.executor, "norm_backward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
 	}
 }
 
@@ -81,7 +87,7 @@ type reluArgs struct {
 }
 
 // ReLUForward implements engine.Engine.
-func (e *Engine) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
+func (e *rowOps) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 	a := reluArgs{y: mat(y), x: mat(x)}
 	a.y.check("ReLUForward", x.Rows(), x.Cols())
 	if positive != nil {
@@ -89,52 +95,52 @@ func (e *Engine) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 		m.check("ReLUForward", x.Rows(), x.Cols())
 		a.positive, a.bytes = m.p, int32(4*m.ld)
 	}
-	chunked(e, "relu", a.x.rows, a.x.cols, a)
+	chunked(e.executor, "relu", a.x.rows, a.x.cols, a)
 }
 
 // ReLUBackward implements engine.Engine.
-func (e *Engine) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
+func (e *rowOps) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
 	m := positive.(*mask)
 	a := reluArgs{mat(dx), mat(dy), m.p, int32(4 * m.ld)}
 	a.y.check("ReLUBackward", dy.Rows(), dy.Cols())
 	m.check("ReLUBackward", dy.Rows(), dy.Cols())
-	chunked(e, "relu_backward", a.x.rows, a.x.cols, a)
+	chunked(e.executor, "relu_backward", a.x.rows, a.x.cols, a)
 }
 
 // GatedGELUForward implements engine.Engine.
-func (e *Engine) GatedGELUForward(y, x engine.Tensor) { e.gated("gated_gelu", y, x) }
+func (e *rowOps) GatedGELUForward(y, x engine.Tensor) { e.gated("gated_gelu", y, x) }
 
 // GatedGELUBackward implements engine.Engine.
-func (e *Engine) GatedGELUBackward(dx, dy, x engine.Tensor) {
+func (e *rowOps) GatedGELUBackward(dx, dy, x engine.Tensor) {
 	e.gatedBackward("gated_gelu_backward", dx, dy, x)
 }
 
 // GatedSiLUForward implements engine.Engine.
-func (e *Engine) GatedSiLUForward(y, x engine.Tensor) { e.gated("gated_silu", y, x) }
+func (e *rowOps) GatedSiLUForward(y, x engine.Tensor) { e.gated("gated_silu", y, x) }
 
 // GatedSiLUBackward implements engine.Engine.
-func (e *Engine) GatedSiLUBackward(dx, dy, x engine.Tensor) {
+func (e *rowOps) GatedSiLUBackward(dx, dy, x engine.Tensor) {
 	e.gatedBackward("gated_silu_backward", dx, dy, x)
 }
 
 type gatedArgs struct{ y, gate, up matrix }
 
-func (e *Engine) gated(kernel string, y, x engine.Tensor) {
+func (e *rowOps) gated(kernel string, y, x engine.Tensor) {
 	ym, xm := mat(y), mat(x)
 	xm.check(kernel, y.Rows(), 2*y.Cols())
 	gate, up := xm.halves()
-	chunked(e, kernel, ym.rows, ym.cols, gatedArgs{ym, gate, up})
+	chunked(e.executor, kernel, ym.rows, ym.cols, gatedArgs{ym, gate, up})
 }
 
 type gatedBackwardArgs struct{ dgate, dup, dy, gate, up matrix }
 
-func (e *Engine) gatedBackward(kernel string, dx, dy, x engine.Tensor) {
+func (e *rowOps) gatedBackward(kernel string, dx, dy, x engine.Tensor) {
 	dxm, dym, xm := mat(dx), mat(dy), mat(x)
 	xm.check(kernel, dy.Rows(), 2*dy.Cols())
 	dxm.check(kernel, dy.Rows(), 2*dy.Cols())
 	dgate, dup := dxm.halves()
 	gate, up := xm.halves()
-	chunked(e, kernel, dym.rows, dym.cols, gatedBackwardArgs{dgate, dup, dym, gate, up})
+	chunked(e.executor, kernel, dym.rows, dym.cols, gatedBackwardArgs{dgate, dup, dym, gate, up})
 }
 
 // halves returns the left and the right half of m's columns.
@@ -144,30 +150,4 @@ func (m matrix) halves() (left, right matrix) {
 	right = left
 	right.p = m.at(0, int(left.cols))
 	return left, right
-}
-
-// normWeightRows is the number of rows that each thread sums in NormWeightGradient.
-const normWeightRows = 64
-
-type normWeightPartsArgs struct {
-	parts, dy, x, r matrix
-	rows            int32
-}
-
-type addPartsArgs struct{ sum, parts matrix }
-
-// NormWeightGradient implements engine.Trainer. Rows are summed in order, normWeightRows at a time,
-// and then the sums.
-func (e *Engine) NormWeightGradient(dg, dy, x, r engine.Tensor) {
-	sum, a := mat(dg), normWeightPartsArgs{dy: mat(dy), x: mat(x), r: mat(r), rows: normWeightRows}
-	sum.check("NormWeightGradient", 1, x.Cols())
-	a.dy.check("NormWeightGradient", x.Rows(), x.Cols())
-	a.r.check("NormWeightGradient", x.Rows(), 1)
-	if x.Rows() == 0 || x.Cols() == 0 {
-		return
-	}
-	parts := blocks(x.Rows(), normWeightRows)
-	a.parts = dense(e.temporary(4*parts*x.Cols()), parts, x.Cols())
-	chunked(e, "gain_parts", a.parts.rows, a.parts.cols, a)
-	launch(e, "add_parts", driver.Grid{X: blocks(x.Cols(), chunkThreads)}, chunkThreads, addPartsArgs{sum, a.parts})
 }

@@ -24,7 +24,7 @@ func download(t *testing.T, e *Engine, x engine.Tensor) []float32 {
 // TestLayouts checks that the aligned and unaligned code paths are bitwise identical.
 func TestLayouts(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
-		const n, cols = 5, 1104 // a row takes more than one warp, and halves of it are whole chunks
+		const n, cols = 5, 1104 // Rows span several warps, and each half consists of full chunks.
 		normWeight, err := e.NewNormWeight(normal(rand.New(rand.NewPCG(1, 1)), cols))
 		if err != nil {
 			t.Fatal(err)
@@ -67,13 +67,13 @@ func TestLayouts(t *testing.T) {
 		want := run(0)
 		for i, got := range run(3) {
 			if !slices.Equal(got, want[i]) {
-				t.Errorf("result %d has other bits where rows begin at an odd address", i)
+				t.Errorf("result %d differs for unaligned rows", i)
 			}
 		}
 	})
 }
 
-// TestLargeVocabulary: losses and maxima of rows that several blocks read.
+// TestLargeVocabulary tests cross-entropy and argmax on rows that span several blocks.
 func TestLargeVocabulary(t *testing.T) {
 	e := mustOpen(t, Options{})
 	const cols = 2*partCols + 1000
@@ -110,7 +110,7 @@ func TestLargeVocabulary(t *testing.T) {
 		t.Errorf("argmax is %v, want %v", got, want)
 	}
 
-	const rows = 4 // without infinities
+	const rows = 4 // These rows are finite.
 	x = ws.View(x, 0, rows, 0, cols)
 	loss, lse := ws.Tensor(engine.Wide, rows, 1), ws.Tensor(engine.Wide, rows, 1)
 	targets := []int32{0, partCols + 5, 2*partCols + 1, cols - 1}
@@ -123,7 +123,7 @@ func TestLargeVocabulary(t *testing.T) {
 		}
 		want := math.Log(sum)
 		if got := float64(lses[i]); !(math.Abs(got-want) < 2e-6) {
-			t.Errorf("row %d: log of the sum of exponentials is %v, want %v", i, got, want)
+			t.Errorf("row %d: got log-sum-exp %v, want %v", i, got, want)
 		}
 		want -= float64(data[i*cols+int(target)])
 		if got := float64(losses[i]); !(math.Abs(got-want) < 2e-6) {
@@ -132,7 +132,7 @@ func TestLargeVocabulary(t *testing.T) {
 	}
 }
 
-// TestEmbedBackwardOrder: rows are added to those of the prompt one by one, in order.
+// EmbedBackward accumulates rows sequentially.
 func TestEmbedBackwardOrder(t *testing.T) {
 	e := mustOpen(t, Options{})
 	const n, prompt, cols = 300, 7, 9
@@ -157,7 +157,7 @@ func TestEmbedBackwardOrder(t *testing.T) {
 		}
 	}
 	if !slices.Equal(download(t, e, sum), want) {
-		t.Error("the sum of rows differs from the sum in their order")
+		t.Error("the result differs from a sequential sum")
 	}
 }
 
@@ -166,7 +166,7 @@ func TestNormWeightTooLong(t *testing.T) {
 	e := mustOpen(t, Options{})
 	want := fmt.Sprintf("norm weight: %d elements, want at most %d for a norm on a GPU", maxNormCols+1, maxNormCols)
 	if _, err := e.NewNormWeight(make([]float32, maxNormCols+1)); err == nil || err.Error() != want {
-		t.Errorf("error %v, want %s", err, want)
+		t.Errorf("got %v, want %s", err, want)
 	}
 	longest, err := e.NewNormWeight(slices.Repeat([]float32{2}, maxNormCols))
 	if err != nil {
@@ -178,7 +178,7 @@ func TestNormWeightTooLong(t *testing.T) {
 	e.Upload(x, slices.Repeat([]float32{0.5}, maxNormCols))
 	e.NormForward(y, r, x, longest, 0)
 	if got := download(t, e, y); got[0] != 2 || got[maxNormCols-1] != 2 {
-		t.Errorf("the norm of equal elements is %v to %v, want 2", got[0], got[maxNormCols-1])
+		t.Errorf("got %v and %v for a constant row, want 2", got[0], got[maxNormCols-1])
 	}
 }
 
@@ -228,7 +228,7 @@ func TestSteadyState(t *testing.T) {
 			t.Errorf("a step allocates %v times", n)
 		}
 		if len(e.held) != held {
-			t.Errorf("a step takes %d more blocks of the GPU's memory", len(e.held)-held)
+			t.Errorf("a step made %d device allocations", len(e.held)-held)
 		}
 	})
 }

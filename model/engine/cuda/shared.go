@@ -38,11 +38,20 @@ func typed(kernel string, operands ...matrix) (string, int) {
 	return kernel + "bf16", 2
 }
 
-// tiles64 is the size of n tiles [64,64] in shared memory.
-func tiles64(n, size int) int { return n * 64 * (64*size + 16) }
+// tileBytes returns the shared memory of a tile [64,64] with the given element size.
+func tileBytes(size int) int { return 64 * (64*size + 16) }
+
+// pipelineBytes returns the shared memory of pipeline in kernels/tile.cuh. Only bfloat16 is double
+// buffered.
+func pipelineBytes(size int) int {
+	if size == 2 {
+		return 4 * tileBytes(size)
+	}
+	return 2 * tileBytes(size)
+}
 
 // SharedAttentionForward implements engine.Engine.
-func (e *Engine) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg engine.Segments) {
+func (e *attentionOps) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg engine.Segments) {
 	a := newAttention("SharedAttentionForward", out, lse, q, kv, kv, notCausal(seg), nil, 1)
 	if a.seg.Len() > 0 && a.q.cols > 0 {
 		e.wideForward(a)
@@ -50,7 +59,7 @@ func (e *Engine) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg engin
 }
 
 // SharedAttentionBackward implements engine.Engine.
-func (e *Engine) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.Tensor, seg engine.Segments) {
+func (e *attentionOps) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.Tensor, seg engine.Segments) {
 	const op = "SharedAttentionBackward"
 	a := newAttention(op, out, lse, q, kv, kv, notCausal(seg), nil, 1)
 	g := attentionGradients{dq: mat(dq), dk: mat(dkv), dout: mat(dout)}
@@ -71,7 +80,7 @@ func notCausal(seg engine.Segments) engine.Segments {
 
 // scores allocates one [queries, keys] matrix per element size, padded to whole tiles, and one
 // float32 per row.
-func (e *Engine) scores(a attention, sizes ...int) ([]matrix, driver.Pointer) {
+func (e *attentionOps) scores(a attention, sizes ...int) ([]matrix, driver.Pointer) {
 	rows, cols := a.seg.qEnd, blocks(a.seg.kMax, 64)*64
 	n := (4*rows + 15) &^ 15
 	for _, size := range sizes {
@@ -90,20 +99,21 @@ func (e *Engine) scores(a attention, sizes ...int) ([]matrix, driver.Pointer) {
 }
 
 // wideForward computes one head.
-func (e *Engine) wideForward(a attention) {
+func (e *attentionOps) wideForward(a attention) {
 	kernel, size := typed("shared_scores_", a.out, a.q, a.k, a.v)
 	m, _ := e.scores(a, 4, size)
 	scores, p := m[0], m[1]
 	s := a.spec(a.seg.qMax, 64)
 	grid := driver.Grid{X: a.seg.Len() * int(s.tiles), Y: blocks(a.seg.kMax, 64)}
-	launchShared(e, kernel, grid, 128, tiles64(4, size), sharedScoresArgs{scores: scores, q: a.q, k: a.k, spec: s})
+	launchShared(e.executor, kernel, grid, 128, pipelineBytes(size),
+		sharedScoresArgs{scores: scores, q: a.q, k: a.k, spec: s})
 	e.eachRow("shared_softmax", a.seg, sharedRowsArgs{x: scores, y: p, lse: a.lse})
 	e.sharedMatmul("shared_queries_", size, a.seg, a.seg.qMax, sharedMatmulArgs{y: a.out, p: p, x: a.v})
 }
 
 // wideBackward computes one head. If g.dv is empty, the key and value gradients are both added to
 // g.dk.
-func (e *Engine) wideBackward(a attention, g attentionGradients) {
+func (e *attentionOps) wideBackward(a attention, g attentionGradients) {
 	// dk and dv may have another type.
 	kernel, size := typed("shared_gradients_", a.out, a.q, a.k, a.v, g.dq, g.dout)
 	m, sums := e.scores(a, size, size)
@@ -111,7 +121,7 @@ func (e *Engine) wideBackward(a attention, g attentionGradients) {
 	e.eachRow("shared_sums", a.seg, sharedRowsArgs{x: g.dout, y: a.out, sums: sums})
 	s := a.spec(a.seg.qMax, 64)
 	grid := driver.Grid{X: a.seg.Len() * int(s.tiles), Y: blocks(a.seg.kMax, 64)}
-	launchShared(e, kernel, grid, 128, tiles64(4, size), sharedScoresArgs{
+	launchShared(e.executor, kernel, grid, 128, pipelineBytes(size), sharedScoresArgs{
 		p, ds, a.q, a.k, g.dout, a.v, a.lse.p, sums, int64(a.lse.ld), s,
 	})
 	e.sharedMatmul("shared_queries_", size, a.seg, a.seg.qMax, sharedMatmulArgs{y: g.dq, p: ds, x: a.k})
@@ -125,21 +135,21 @@ func (e *Engine) wideBackward(a attention, g attentionGradients) {
 }
 
 // eachRow launches a kernel with a warp for each query row of the segments.
-func (e *Engine) eachRow(kernel string, s *segments, args sharedRowsArgs) {
+func (e *attentionOps) eachRow(kernel string, s *segments, args sharedRowsArgs) {
 	tiles := blocks(s.qMax, rowsOfBlock)
 	args.segments, args.tiles = s.p, int32(tiles)
-	launch(e, kernel, driver.Grid{X: s.Len() * tiles}, rowThreads, args)
+	launch(e.executor, kernel, driver.Grid{X: s.Len() * tiles}, rowThreads, args)
 }
 
 // sharedMatmul launches a matmul whose output spans have at most `longest` rows.
-func (e *Engine) sharedMatmul(kernel string, size int, s *segments, longest int, args sharedMatmulArgs) {
-	tiles, held := blocks(longest, 64), 4
+func (e *attentionOps) sharedMatmul(kernel string, size int, s *segments, longest int, args sharedMatmulArgs) {
+	tiles, shared := blocks(longest, 64), pipelineBytes(size)
 	if size == 4 {
-		kernel, held = kernel+"f32", 5 // One extra tile holds the transposed operand.
+		kernel, shared = kernel+"f32", shared+tileBytes(size) // One extra tile holds the transposed operand.
 	} else {
 		kernel += "bf16"
 	}
 	args.segments, args.tiles = s.p, int32(tiles)
 	grid := driver.Grid{X: s.Len() * tiles, Y: blocks(int(args.y.cols), 64)}
-	launchShared(e, kernel, grid, 128, tiles64(held, size), args)
+	launchShared(e.executor, kernel, grid, 128, shared, args)
 }

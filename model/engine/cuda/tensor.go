@@ -64,7 +64,7 @@ func (m matrix) check(op string, rows, cols int) {
 	}
 }
 
-// mask is a matrix of bits, 32 to a word; a row is ld whole words.
+// mask is a bit matrix with a row stride of ld 32-bit words.
 type mask struct {
 	rows, cols, ld int
 	p              driver.Pointer

@@ -9,7 +9,9 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
-// Embedding tables, norm weights and biases are not matmul operands and stay in float32.
+// weightStore holds embedding tables, norm weights and biases. They are not matmul operands and
+// stay in float32.
+type weightStore struct{ *executor }
 
 // table is an embedding table.
 type table struct{ w matrix }
@@ -18,7 +20,7 @@ func (t *table) Rows() int { return int(t.w.rows) }
 func (t *table) Cols() int { return int(t.w.cols) }
 
 // NewTable copies an embedding table.
-func (e *Engine) NewTable(rows, cols int, w []float32) (engine.Table, error) {
+func (e *weightStore) NewTable(rows, cols int, w []float32) (engine.Table, error) {
 	if len(w) != rows*cols || rows < 1 || cols < 1 {
 		return nil, fmt.Errorf("table: %d elements, want %d×%d", len(w), rows, cols)
 	}
@@ -30,7 +32,7 @@ func (e *Engine) NewTable(rows, cols int, w []float32) (engine.Table, error) {
 }
 
 // keep copies w to the GPU.
-func (e *Engine) keep(w []float32) (driver.Pointer, error) {
+func (e *weightStore) keep(w []float32) (driver.Pointer, error) {
 	p, err := e.alloc(4 * len(w))
 	if err != nil {
 		return 0, err
@@ -44,7 +46,7 @@ type normWeight struct{ w matrix }
 func (g *normWeight) Len() int { return int(g.w.cols) }
 
 // NewNormWeight copies the scale of a norm.
-func (e *Engine) NewNormWeight(w []float32) (engine.NormWeight, error) {
+func (e *weightStore) NewNormWeight(w []float32) (engine.NormWeight, error) {
 	if len(w) > maxNormCols {
 		return nil, fmt.Errorf("norm weight: %d elements, want at most %d for a norm on a GPU", len(w), maxNormCols)
 	}
@@ -64,7 +66,7 @@ type bias struct {
 func (b *bias) Heads() int { return b.heads }
 
 // NewBias copies a bias table.
-func (e *Engine) NewBias(heads, lo, hi int, values []float32) (engine.Bias, error) {
+func (e *weightStore) NewBias(heads, lo, hi int, values []float32) (engine.Bias, error) {
 	if lo > 0 || hi < 0 || len(values) != heads*(hi-lo+1) {
 		return nil, fmt.Errorf("bias: %d values for %d heads and distances %d..%d, want %d",
 			len(values), heads, lo, hi, heads*(hi-lo+1))
@@ -77,23 +79,23 @@ func (e *Engine) NewBias(heads, lo, hi int, values []float32) (engine.Bias, erro
 }
 
 // SetTable replaces the values of a table.
-func (e *Engine) SetTable(t engine.Table, w []float32) error {
+func (e *weightStore) SetTable(t engine.Table, w []float32) error {
 	m := t.(*table).w
 	return e.set("table", m.p, int(m.rows)*int(m.cols), w)
 }
 
 // SetNormWeight implements engine.Trainer.
-func (e *Engine) SetNormWeight(g engine.NormWeight, w []float32) error {
+func (e *weightStore) SetNormWeight(g engine.NormWeight, w []float32) error {
 	return e.set("norm weight", g.(*normWeight).w.p, g.Len(), w)
 }
 
 // SetBias replaces the values of a bias.
-func (e *Engine) SetBias(b engine.Bias, values []float32) error {
+func (e *weightStore) SetBias(b engine.Bias, values []float32) error {
 	bm := b.(*bias)
 	return e.set("bias", bm.p, bm.heads*(bm.hi-bm.lo+1), values)
 }
 
-func (e *Engine) set(what string, p driver.Pointer, n int, w []float32) error {
+func (e *weightStore) set(what string, p driver.Pointer, n int, w []float32) error {
 	if len(w) != n {
 		return fmt.Errorf("%s: %d new values, want %d", what, len(w), n)
 	}

@@ -22,13 +22,13 @@ const (
 // After an allocation fails, ops are no-ops until Download or Argmax returns the error. Every
 // workspace then frees its memory at its next Reset, so that a smaller step can succeed.
 type workspace struct {
-	e       *Engine
+	e       *executor
 	chunks  []block
 	chunk   int // chunk in use
 	used    int // bytes allocated from that chunk
 	live    int // total bytes allocated
-	most    int // maximum of live
-	seen    int // Engine.shortages at the latest Reset
+	peak    int // maximum of live
+	seen    int // executor.allocFailures at the latest Reset
 	tensors stack.Stack[tensor]
 	masks   stack.Stack[mask]
 	indexes stack.Stack[index]
@@ -41,7 +41,7 @@ type workspace struct {
 type mark struct{ chunk, used, live, tensors, masks, indexes, segs int }
 
 // NewWorkspace returns an empty workspace, whose memory is freed by Close.
-func (e *Engine) NewWorkspace() engine.Workspace { return &workspace{e: e} }
+func (e *executor) NewWorkspace() engine.Workspace { return &workspace{e: e} }
 
 func (w *workspace) Tensor(p engine.Precision, rows, cols int) engine.Tensor {
 	if rows < 0 || cols < 0 {
@@ -80,7 +80,7 @@ func (w *workspace) take(n int) driver.Pointer {
 	p := w.chunks[w.chunk].p + driver.Pointer(w.used)
 	w.used += size
 	w.live += size
-	w.most = max(w.most, w.live)
+	w.peak = max(w.peak, w.live)
 	return p
 }
 
@@ -170,10 +170,10 @@ func (w *workspace) Reset() {
 	}
 	switch {
 	case short:
-		w.seen, w.most = w.e.allocFailures, 0
-	case len(w.chunks) == 0 && w.most > 0:
+		w.seen, w.peak = w.e.allocFailures, 0
+	case len(w.chunks) == 0 && w.peak > 0:
 		// Leave headroom for a slightly larger step. If this fails, take allocates on demand.
-		_ = w.grow(w.most + w.most/8)
+		_ = w.grow(w.peak + w.peak/8)
 	}
 	w.chunk, w.used, w.live, w.marks = 0, 0, 0, w.marks[:0]
 	w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used = 0, 0, 0, 0

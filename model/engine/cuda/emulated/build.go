@@ -85,7 +85,7 @@ type builder struct {
 
 func newBuilder(check bool) (*builder, error) {
 	if runtime.GOOS != "linux" {
-		return nil, fmt.Errorf("only Linux is supported, found %s", runtime.GOOS)
+		return nil, fmt.Errorf("only Linux is supported, got %s", runtime.GOOS)
 	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -232,7 +232,7 @@ func (b *builder) make(name string, content []byte, write func(to string) error)
 	return file, os.Rename(temporary, dir)
 }
 
-// run calls the compiler in the work folder.
+// run calls the compiler in the work directory.
 func (b *builder) run(args []string) error {
 	c := exec.Command(compiler()[0], append(compiler()[1:], args...)...)
 	c.Dir = b.work

@@ -17,7 +17,9 @@
 package emulated
 
 import (
+	"cmp"
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -27,7 +29,7 @@ type Libraries struct {
 	CublasLt string // libcublasLt.so.13
 }
 
-// Setting is a numeric environment variable that configures the emulated GPU.
+// Setting is an environment variable that configures the emulated GPU.
 type Setting struct{ Name, Value string }
 
 // Setting names, with their defaults.
@@ -45,7 +47,17 @@ const (
 	// Instability selects what unstable algorithms depend on: 0, whether there are over 100 rows;
 	// 1, the exact row count; 2, the row's position.
 	Instability = "DPT_EMULATED_INSTABILITY"
+
+	Multiprocessors = "DPT_EMULATED_MULTIPROCESSORS" // SM count: 4
+	DisabledKernel  = "DPT_EMULATED_DISABLED_KERNEL" // name of a kernel whose launches do nothing
+	// MatmulFault injects a fault into cuBLASLt. "zero backward" and "zero first" zero the results of
+	// backward matmuls and of the first algorithm. "reject large" and "reorder large" apply above
+	// 1,500 rows. "out of memory" fails every matmul.
+	MatmulFault = "DPT_EMULATED_MATMUL_FAULT"
 )
+
+// DTypes returns the dtypes to test. Set DPT_TEST_DTYPES=f32 for a GPU without bfloat16.
+func DTypes() []string { return strings.Split(cmp.Or(os.Getenv("DPT_TEST_DTYPES"), "f32,bf16"), ",") }
 
 // Use runs the test on the emulated GPU, or on a real one if DPT_TEST_GPU=1. It skips the test if
 // settings are requested on a real GPU, or if there is no C++ compiler.

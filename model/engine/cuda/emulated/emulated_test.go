@@ -57,7 +57,7 @@ func newProbe(t *testing.T, check bool) probe {
 	t.Helper()
 	testutil.Extended(t)
 	if !haveCompiler() {
-		t.Skip("found no C++ compiler")
+		t.Skip("no C++ compiler is installed")
 	}
 	program, err := buildProbe()
 	if err != nil {
@@ -94,7 +94,7 @@ func (p probe) run(t *testing.T, input []float32, args ...any) ([]float32, strin
 	return y, strings.TrimSpace(failure.String())
 }
 
-func TestNeighbours(t *testing.T) {
+func TestNeighbors(t *testing.T) {
 	want := make([]float32, 64)
 	for i := range want {
 		want[i] = float32((i + 1) % 64)
@@ -103,15 +103,15 @@ func TestNeighbours(t *testing.T) {
 		p := newProbe(t, check)
 		for seed := range 20 {
 			t.Setenv(Seed, fmt.Sprint(seed))
-			if got, failure := p.run(t, nil, "neighbours", 1, 64, 0, 64); failure != "" || !slices.Equal(got, want) {
-				t.Errorf("check %v, seed %d: found %v %s, want %v", check, seed, got, failure, want)
+			if got, failure := p.run(t, nil, "neighbors", 1, 64, 0, 64); failure != "" || !slices.Equal(got, want) {
+				t.Errorf("check %v, seed %d: got %v %s, want %v", check, seed, got, failure, want)
 			}
 		}
 	}
 }
 
-// The order of threads shows a missing barrier without any check.
-func TestMissingBarrierShows(t *testing.T) {
+// Permuting the thread schedule exposes a missing barrier without instrumentation.
+func TestScheduleExposesMissingBarrier(t *testing.T) {
 	p := newProbe(t, false)
 	results := map[string]bool{}
 	for seed := range 5 {
@@ -123,26 +123,26 @@ func TestMissingBarrierShows(t *testing.T) {
 		results[fmt.Sprint(y)] = true
 	}
 	if len(results) < 2 {
-		t.Errorf("all orders of threads gave %v", results)
+		t.Errorf("all thread schedules produced %v", results)
 	}
 }
 
-func TestFaultsOfKernels(t *testing.T) {
+func TestKernelFaults(t *testing.T) {
 	for _, test := range []struct {
 		kernel string
 		check  bool
 		want   string
 	}{
-		{"barrier_in_a_branch", false, "hangs: 48 threads wait at __syncthreads, 16 in warp functions, 0 have ended"},
+		{"barrier_in_a_branch", false, "hangs: 48 threads wait at __syncthreads, 16 in warp functions, 0 have exited"},
 		{"lane_not_in_mask", false, "calls a warp function without being in its mask"},
-		{"lane_that_ended", false, "waits for a lane that has ended"},
-		{"beyond_the_end", false, "behind the end of an allocation of 256 bytes"},
+		{"lane_that_ended", false, "waits for a lane that has exited"},
+		{"beyond_the_end", false, "past the end of an allocation of 256 bytes"},
 		{"misaligned", false, "misaligned"},
 
 		{"lanes", true, ""},
 		{"missing_barrier", true, "with no barrier between"},
 		{"blocks_race", true, "with no barrier between"},
-		{"just_beyond_the_end", true, "0 bytes behind the end of an allocation of 256 bytes"},
+		{"just_beyond_the_end", true, "0 bytes past the end of an allocation of 256 bytes"},
 		{"shared_beyond_the_end", true, "uses an index beyond the array's end"},
 		{"misaligned", true, "misaligned"},
 	} {
@@ -153,7 +153,7 @@ func TestFaultsOfKernels(t *testing.T) {
 			}
 			_, failure := newProbe(t, test.check).run(t, nil, test.kernel, blocks, 64, 0, 64)
 			if !strings.Contains(failure, test.want) || (failure == "") != (test.want == "") {
-				t.Errorf("found %q, want %q", failure, test.want)
+				t.Errorf("got %q, want %q", failure, test.want)
 			}
 			if failure != "" && !strings.Contains(failure, "kernel "+test.kernel) {
 				t.Errorf("the message does not name the kernel: %s", failure)
@@ -162,7 +162,7 @@ func TestFaultsOfKernels(t *testing.T) {
 	}
 }
 
-func TestFaultsOfCalls(t *testing.T) {
+func TestAPIErrors(t *testing.T) {
 	p := newProbe(t, false)
 	for _, test := range []struct{ act, variable, value, want string }{
 		{act: "open"},
@@ -172,12 +172,12 @@ func TestFaultsOfCalls(t *testing.T) {
 		{"source reused early", Memory, "255", "cuMemAlloc_v2: 2: out of memory"},
 		{act: "no context", want: "cuMemAlloc_v2: 201"},
 		{act: "not a module", want: "cuModuleLoadData: 200"},
-		{act: "wrong size", want: "kernel neighbours takes a struct of 24 bytes, found 8"},
-		{act: "too many threads", want: "kernel neighbours takes blocks of up to 64 threads, found 65"},
-		{act: "too much shared memory", want: "kernel neighbours may have 49152 bytes"},
+		{act: "wrong size", want: "kernel neighbors takes a struct of 24 bytes, got 8"},
+		{act: "too many threads", want: "kernel neighbors takes blocks of up to 64 threads, got 65"},
+		{act: "too much shared memory", want: "kernel neighbors may have 49152 bytes"},
 		{act: "copy beyond the end", want: "cuMemsetD8_v2: 1"},
-		{act: "freed memory", want: "memory that is free"},
-		{act: "wrong context", want: "kernel neighbours belongs to another context"},
+		{act: "freed memory", want: "which has been freed"},
+		{act: "wrong context", want: "kernel neighbors belongs to another context"},
 	} {
 		t.Run(test.act+test.variable, func(t *testing.T) {
 			if test.variable != "" {
@@ -185,7 +185,7 @@ func TestFaultsOfCalls(t *testing.T) {
 			}
 			_, failure := p.run(t, nil, test.act)
 			if !strings.Contains(failure, test.want) || (failure == "") != (test.want == "") {
-				t.Errorf("found %q, want %q", failure, test.want)
+				t.Errorf("got %q, want %q", failure, test.want)
 			}
 		})
 	}
@@ -195,14 +195,14 @@ func TestFaultsOfCalls(t *testing.T) {
 func TestAsynchronousCopy(t *testing.T) {
 	got, failure := newProbe(t, false).run(t, nil, "source reused early")
 	if failure != "" || !slices.Equal(got, []float32{2}) {
-		t.Errorf("found %v %s, want what the source held at last", got, failure)
+		t.Errorf("got %v %s, want the source's final value", got, failure)
 	}
 }
 
 func TestSharedMemoryStartsUndefined(t *testing.T) {
 	got, failure := newProbe(t, false).run(t, nil, "undefined_shared", 1, 64, 256, 64)
 	if failure != "" || !math.IsNaN(float64(got[0])) {
-		t.Errorf("found %v %s, want NaN", got, failure)
+		t.Errorf("got %v %s, want NaN", got, failure)
 	}
 }
 
@@ -231,7 +231,7 @@ func TestWarps(t *testing.T) {
 				want += x[i*16+k] * x[256+k*8+j]
 			}
 			if got[i*8+j] != want {
-				t.Errorf("mma16816: element %d,%d: found %v, want %v", i, j, got[i*8+j], want)
+				t.Errorf("mma16816: element %d,%d: got %v, want %v", i, j, got[i*8+j], want)
 			}
 		}
 	}

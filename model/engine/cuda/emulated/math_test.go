@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// distance returns how far got is from want, in units in the last place of a float32.
+// distance returns the error in float32 ULP.
 func distance(got float32, want float64) float64 {
 	if math.IsNaN(want) || math.IsInf(float64(float32(want)), 0) || want == 0 {
 		if got == float32(want) || math.IsNaN(want) && got != got {
@@ -17,7 +17,7 @@ func distance(got float32, want float64) float64 {
 	return math.Abs(float64(got)-want) / math.Ldexp(1, max(exponent, -125)-24)
 }
 
-// The functions of kernels/math.cuh against float64, over all magnitudes.
+// TestFunctions tests kernels/math.cuh against float64 at all magnitudes.
 func TestFunctions(t *testing.T) {
 	x := []float32{0, float32(math.Inf(1)), float32(math.Inf(-1)), float32(math.NaN()), 88.72, 88.73, -86.6, -200, -1}
 	for bits := uint32(1); bits < 0x7f800000; bits += 9973 {
@@ -47,15 +47,15 @@ func TestFunctions(t *testing.T) {
 			got, want := y[i*4+f], function.want(float64(x))
 			if function.except != nil && function.except(x) {
 				if got != 0 {
-					t.Errorf("%s(%v): found %v, want 0", function.name, x, got)
+					t.Errorf("%s(%v): got %v, want 0", function.name, x, got)
 				}
 			} else if d := distance(got, want); !(d <= worst) {
 				worst, at = d, x
 			}
 		}
-		t.Logf("%s: at most %.3f units in the last place, at %v", function.name, worst, at)
+		t.Logf("%s: maximum error of %.3f ULP at %v", function.name, worst, at)
 		if !(worst <= function.most) {
-			t.Errorf("%s(%v) is %.3f units in the last place off, want at most %v",
+			t.Errorf("%s(%v): got an error of %.3f ULP, want at most %v",
 				function.name, at, worst, function.most)
 		}
 	}

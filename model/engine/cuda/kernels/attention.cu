@@ -1,10 +1,9 @@
-// Fused attention: the scores of a tile of queries exist for one tile of keys at a time.
+// Fused attention, which materializes scores for one query tile and key tile at a time.
 //
-// A row's result depends on its query and the keys that it sees: keys come in tiles from the
-// segment's first on, each row has its own maximum and sum, and a tile of which it sees nothing
-// changes neither. So any number of queries may share a block. That one query of a cached decoding
-// and all queries of a loss get the same bits, whatever kernel takes them, is a matter of the
-// tiles' widths: all kernels of one type and width have the same KEYS.
+// Key tiles are aligned to the start of the segment, each row has its own running maximum and sum,
+// and a fully masked tile changes neither. A row's result is therefore independent of the other
+// queries. All kernels for one dtype and head size use the same KEYS, so cached decoding and
+// teacher forcing are bitwise identical.
 #include "attention.cuh"
 
 #define GROWTH 5.0f
@@ -14,14 +13,13 @@ struct AttentionForward {
 	AttentionSpec spec;
 };
 
-// attention_forward takes 16·M·WARPS queries a block. D is the width of a head or more. Dynamic
-// shared memory holds the queries, a tile of keys and one of values, and for float32 the warps'
-// probabilities.
+// attention_forward processes 16·M·WARPS queries per block. D is at least the head size. Dynamic
+// shared memory holds the queries, a key tile, a value tile and, in float32, the probabilities.
 template <class T, int D, int KEYS, int M, int WARPS>
 static __device__ inline void attention_forward(const AttentionForward &a) {
 	const int ROWS = 16 * M * WARPS, THREADS = 32 * WARPS, PITCH = pitch<T>(D);
 	DYNAMIC_SHARED(T, queries);
-	T *keys = queries + ROWS * PITCH, *values = keys + KEYS * PITCH, *room = values + KEYS * PITCH;
+	T *keys = queries + ROWS * PITCH, *values = keys + KEYS * PITCH, *scratch = values + KEYS * PITCH;
 	__shared__ float bias[ROWS + KEYS];
 
 	Segment s = a.spec.segments[blockIdx.x / a.spec.tiles];
@@ -30,8 +28,8 @@ static __device__ inline void attention_forward(const AttentionForward &a) {
 	int position = s.offset + first, end = a.spec.causal ? min(s.nk, position + min(s.nq - first, ROWS)) : s.nk;
 	int warp = threadIdx.x / 32, g = threadIdx.x % 32 / 4, t = threadIdx.x % 4, own = warp * 16 * M;
 	Matrix k = head_of(a.k), v = head_of(a.v);
-	room += warp * 16 * pitch<T>(KEYS);
-	// The bias of this lane's first column for its first row; others lie at fixed distances.
+	scratch += warp * 16 * pitch<T>(KEYS);
+	// This is the bias of the lane's first element. Its other elements are at constant offsets.
 	const float *near = bias + ROWS - 1 - own - g + 2 * t;
 
 	load_tile<T, ROWS, D, THREADS>(queries, head_of(a.q), s.q + first, s.nq - first);
@@ -49,7 +47,7 @@ static __device__ inline void attention_forward(const AttentionForward &a) {
 		for (int n = 0; n < D / 8; n++) out[m][n][0] = out[m][n][1] = out[m][n][2] = out[m][n][3] = 0;
 	}
 	for (int at = 0; at < end; at += KEYS) {
-		// The keys are there, and nobody reads the last values any more.
+		// The keys have arrived, and the previous values are no longer in use.
 		load_tile<T, KEYS, D, THREADS>(values, v, s.k + at, end - at);
 		float p[M][KEYS / 8][4];
 #pragma unroll
@@ -73,33 +71,32 @@ static __device__ inline void attention_forward(const AttentionForward &a) {
 #pragma unroll
 						for (int m = 0; m < M; m++) p[m][n][i] = p[m][n][i + 2] = MASKED;
 		}
-		// A row's sums are relative to its maximum so far, or to a lower score that is less than
-		// GROWTH away: then they need not change.
+		// Online softmax rescales a row only when its maximum grows by at least GROWTH.
 		float next[M][2];
 		bool grown = false;
 #pragma unroll
 		for (int m = 0; m < M; m++)
 #pragma unroll
 			for (int i = 0; i < 2; i++) {
-				float most = MASKED;
+				float largest = MASKED;
 #pragma unroll
 				for (int n = 0; n < KEYS / 8; n++)
-					most = max_or_nan(most, max_or_nan(p[m][n][2 * i], p[m][n][2 * i + 1]));
-				most = max_or_nan(most, __shfl_xor_sync(FULL_WARP, most, 1));
-				most = max_or_nan(most, __shfl_xor_sync(FULL_WARP, most, 2));
-				next[m][i] = most <= top[m][i] + GROWTH ? top[m][i] : max_or_nan(most, top[m][i]);
+					largest = max_or_nan(largest, max_or_nan(p[m][n][2 * i], p[m][n][2 * i + 1]));
+				largest = max_or_nan(largest, __shfl_xor_sync(FULL_WARP, largest, 1));
+				largest = max_or_nan(largest, __shfl_xor_sync(FULL_WARP, largest, 2));
+				next[m][i] = largest <= top[m][i] + GROWTH ? top[m][i] : max_or_nan(largest, top[m][i]);
 				grown |= !(next[m][i] == top[m][i]);
 			}
-		if (__any_sync(FULL_WARP, grown)) // other rows of the warp change by a factor of 1
+		if (__any_sync(FULL_WARP, grown)) // The warp's other rows are scaled by exactly 1.
 #pragma unroll
 			for (int m = 0; m < M; m++)
 #pragma unroll
 				for (int i = 0; i < 2; i++) {
-					float shrink = Base<T>::shrink(top[m][i], next[m][i]);
+					float rescale = Base<T>::rescale(top[m][i], next[m][i]);
 					top[m][i] = next[m][i];
-					sum[m][i] *= shrink;
+					sum[m][i] *= rescale;
 #pragma unroll
-					for (int n = 0; n < D / 8; n++) out[m][n][2 * i] *= shrink, out[m][n][2 * i + 1] *= shrink;
+					for (int n = 0; n < D / 8; n++) out[m][n][2 * i] *= rescale, out[m][n][2 * i + 1] *= rescale;
 				}
 #pragma unroll
 		for (int m = 0; m < M; m++)
@@ -112,14 +109,14 @@ static __device__ inline void attention_forward(const AttentionForward &a) {
 					for (int j = 2 * i; j < 2 * i + 2; j++) sum[m][i] += p[m][n][j] = base.exp(p[m][n][j]);
 			}
 		await_copies();
-		__syncthreads(); // the values are there, and nobody reads the keys any more
+		__syncthreads(); // The values have arrived, and the keys are no longer in use.
 		if (at + KEYS < end) {
 			load_tile<T, KEYS, D, THREADS>(keys, k, s.k + at + KEYS, end - at - KEYS);
 			load_bias<ROWS + KEYS, THREADS>(bias, a.spec, blockIdx.y, at + KEYS + 1 - ROWS - position);
 		}
 		Left<T, KEYS> left[M];
 #pragma unroll
-		for (int m = 0; m < M; m++) left[m].take(p[m], room);
+		for (int m = 0; m < M; m++) left[m].take(p[m], scratch);
 		multiply(out, left, values, PITCH);
 		await_copies();
 		__syncthreads();
@@ -146,12 +143,12 @@ static __device__ inline void attention_forward(const AttentionForward &a) {
 	}
 }
 
-// 128 or 64 queries a block, and 16 for the few of decoding.
-KERNEL(attention_forward_bf16_32, AttentionForward, 128) { attention_forward<uint16_t, 32, 64, 2, 4>(a); }
-KERNEL(attention_forward_bf16_64, AttentionForward, 128) { attention_forward<uint16_t, 64, 64, 2, 4>(a); }
-KERNEL(attention_forward_bf16_128, AttentionForward, 128) { attention_forward<uint16_t, 128, 64, 1, 4>(a); }
+// Blocks have 128 or 64 queries, or 16 for decoding.
+BF16_KERNEL(attention_forward_bf16_32, AttentionForward, 128) { attention_forward<uint16_t, 32, 64, 2, 4>(a); }
+BF16_KERNEL(attention_forward_bf16_64, AttentionForward, 128) { attention_forward<uint16_t, 64, 64, 2, 4>(a); }
+BF16_KERNEL(attention_forward_bf16_128, AttentionForward, 128) { attention_forward<uint16_t, 128, 64, 1, 4>(a); }
 KERNEL(attention_forward_f32_64, AttentionForward, 128) { attention_forward<float, 64, 32, 1, 4>(a); }
-KERNEL(attention_few_bf16_32, AttentionForward, 32) { attention_forward<uint16_t, 32, 64, 1, 1>(a); }
-KERNEL(attention_few_bf16_64, AttentionForward, 32) { attention_forward<uint16_t, 64, 64, 1, 1>(a); }
-KERNEL(attention_few_bf16_128, AttentionForward, 32) { attention_forward<uint16_t, 128, 64, 1, 1>(a); }
+BF16_KERNEL(attention_few_bf16_32, AttentionForward, 32) { attention_forward<uint16_t, 32, 64, 1, 1>(a); }
+BF16_KERNEL(attention_few_bf16_64, AttentionForward, 32) { attention_forward<uint16_t, 64, 64, 1, 1>(a); }
+BF16_KERNEL(attention_few_bf16_128, AttentionForward, 32) { attention_forward<uint16_t, 128, 64, 1, 1>(a); }
 KERNEL(attention_few_f32_64, AttentionForward, 32) { attention_forward<float, 64, 32, 1, 1>(a); }

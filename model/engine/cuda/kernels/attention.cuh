@@ -1,27 +1,27 @@
-// What the kernels of attention share: the spec, the bias by distance, and the exponential.
+// This header holds the definitions shared by the attention kernels.
 #pragma once
 #include "tile.cuh"
 
-// AttentionSpec describes an attention: head h has lo..hi of the bias from h·(hi−lo+1) on; without
-// bias the pointer is null. A block takes one of `tiles` parts of a segment: part blockIdx.x %
-// tiles of segment blockIdx.x / tiles, for head blockIdx.y.
+// AttentionSpec describes an attention call. bias is [heads, hi−lo+1] or null. Each segment is
+// split into `tiles` tiles, and a block processes tile blockIdx.x % tiles of segment blockIdx.x /
+// tiles for head blockIdx.y.
 struct AttentionSpec {
 	const Segment *segments;
 	const float *bias;
 	int lo, hi, causal, tiles;
 };
 
-// MASKED is the score of a key that is not seen. Unlike −∞ it has differences.
+// MASKED is the score of a masked key. It is finite so that subtraction does not produce NaN.
 #define MASKED (-1e30f)
 
-// head_of is the part of m that belongs to this block's head.
+// head_of returns the columns of m that belong to this block's head.
 static __device__ inline Matrix head_of(const Matrix &m) {
 	int d = m.cols / gridDim.y;
 	return columns(m, blockIdx.y * d, d);
 }
 
-// load_bias begins to copy a head's biases of N distances from `first` on, with MASKED where a
-// causal attention does not look.
+// load_bias starts copying a head's biases for N distances from `first`, with the causal mask
+// applied.
 template <int N, int THREADS>
 static __device__ inline void load_bias(float *to, const AttentionSpec &a, int head, int first) {
 	const float *bias = a.bias + (int64_t)head * (a.hi - a.lo + 1) - a.lo;
@@ -36,36 +36,35 @@ static __device__ inline void load_bias(float *to, const AttentionSpec &a, int h
 
 #define LOG2E 1.44269504f
 
-// Base is what a row's scores are taken relative to: its maximum or the log of its sum. Its two
-// forms differ in the exponential. That for bfloat16 operands is the card's own: with a polynomial
-// it would take more instructions than all else that happens to a score, tensor cores aside.
+// Base is the value subtracted from a row's scores: its maximum or log-sum-exp. The bfloat16
+// variant uses the hardware exponential, because a polynomial would dominate the per-score cost.
 template <class T> struct Base;
 
 template <> struct Base<float> {
 	float x;
 	__device__ Base(float x) : x(x) {}
 	__device__ float exp(float score) const { return exp32(score - x); }
-	static __device__ float shrink(float from, float to) { return exp32(from - to); }
+	static __device__ float rescale(float from, float to) { return exp32(from - to); }
 };
 
 template <> struct Base<uint16_t> {
 	float x;
 	__device__ Base(float x) : x(x * LOG2E) {}
 	__device__ float exp(float score) const { return exp2_fast(fmaf(score, LOG2E, -x)); }
-	// shrink is exactly 1 for equal ones.
-	static __device__ float shrink(float from, float to) { return exp2_fast((from - to) * LOG2E); }
+	// rescale returns exactly 1 if its arguments are equal.
+	static __device__ float rescale(float from, float to) { return exp2_fast((from - to) * LOG2E); }
 };
 
-// ABSENT is the log of a sum that makes all probabilities 0: that of rows that do not exist.
+// ABSENT is the log-sum-exp of padding rows. It makes all their probabilities 0.
 #define ABSENT 1e30f
 
-// row_sums writes the sums over dout∘out in each row to shared memory, and to `sums` if there is
-// one. Two threads take a row; those that do not exist have 0.
+// row_sums writes the row sums of dout∘out to shared memory and, optionally, to `sums`. It uses two
+// threads per row. Padding rows get 0.
 static __device__ inline void row_sums(
-    float *to, const Matrix &sums, const Matrix &dout, const Matrix &out, int first, int exist) {
+    float *to, const Matrix &sums, const Matrix &dout, const Matrix &out, int first, int valid) {
 	int row = threadIdx.x / 2;
 	float sum = 0;
-	if (row < exist)
+	if (row < valid)
 		for (int col = threadIdx.x % 2 * 8; col < out.cols; col += 16) {
 			float x[8], y[8];
 			load8(x, dout, first + row, col);
@@ -76,5 +75,5 @@ static __device__ inline void row_sums(
 	sum += __shfl_xor_sync(FULL_WARP, sum, 1);
 	if (threadIdx.x % 2) return;
 	to[row] = sum;
-	if (row < exist && sums.p) store(sums, first + row, 0, sum);
+	if (row < valid && sums.p) store(sums, first + row, 0, sum);
 }

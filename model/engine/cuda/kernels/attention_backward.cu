@@ -1,48 +1,48 @@
-// The backward of fused attention. With P the probabilities, dP = dout·vᵀ and D the row sums of
-// dout∘out, dS = P∘(dP − D), dq = dS·k, dk = dSᵀ·q, dv = Pᵀ·dout. One kernel takes queries and sums
-// over keys, another takes keys and sums over queries, so that each sum has one owner and one
-// order. Both compute the scores again.
+// This file implements the backward pass of fused attention. With probabilities P, dP = dout·vᵀ and
+// D the row sums of dout∘out, the gradients are dS = P∘(dP − D), dq = dS·k, dk = dSᵀ·q and dv =
+// Pᵀ·dout. One kernel reduces over keys and another over queries, which avoids atomics. Both
+// recompute the scores.
 #include "attention.cuh"
 
-// AttentionQueries: dq, and the row sums D [nq,heads] for the second kernel.
+// AttentionQueries has the outputs dq and sums, which is D [nq,heads] for attention_keys.
 struct AttentionQueries {
 	Matrix dq, sums, dout, out, lse, q, k, v;
 	AttentionSpec spec;
 };
 
-// attention_queries takes 64 queries a block. Dynamic shared memory holds them, their dout, a tile
-// of keys and one of values, and for float32 the warps' dS.
+// attention_queries processes 64 queries per block. Dynamic shared memory holds the queries, their
+// dout, a key tile, a value tile and, in float32, dS.
 template <class T, int D, int KEYS> static __device__ inline void attention_queries(const AttentionQueries &a) {
 	const int ROWS = 64, THREADS = 128, PITCH = pitch<T>(D);
 	DYNAMIC_SHARED(T, queries);
 	T *douts = queries + ROWS * PITCH, *keys = douts + ROWS * PITCH, *values = keys + KEYS * PITCH;
-	T *room = values + KEYS * PITCH;
+	T *scratch = values + KEYS * PITCH;
 	__shared__ float bias[ROWS + KEYS], sums[ROWS];
 
 	Segment s = a.spec.segments[blockIdx.x / a.spec.tiles];
 	int first = blockIdx.x % a.spec.tiles * ROWS;
 	if (first >= s.nq) return;
-	int exist = min(s.nq - first, ROWS), position = s.offset + first;
-	int end = a.spec.causal ? min(s.nk, position + exist) : s.nk;
+	int valid = min(s.nq - first, ROWS), position = s.offset + first;
+	int end = a.spec.causal ? min(s.nk, position + valid) : s.nk;
 	int warp = threadIdx.x / 32, g = threadIdx.x % 32 / 4, t = threadIdx.x % 4, own = warp * 16;
 	Matrix k = head_of(a.k), v = head_of(a.v), dout = head_of(a.dout), lse = head_of(a.lse);
-	room += own * pitch<T>(KEYS);
+	scratch += own * pitch<T>(KEYS);
 	const float *near = bias + ROWS - 1 - own - g + 2 * t;
 
-	load_tile<T, ROWS, D, THREADS>(queries, head_of(a.q), s.q + first, exist);
-	load_tile<T, ROWS, D, THREADS>(douts, dout, s.q + first, exist);
+	load_tile<T, ROWS, D, THREADS>(queries, head_of(a.q), s.q + first, valid);
+	load_tile<T, ROWS, D, THREADS>(douts, dout, s.q + first, valid);
 	load_tile<T, KEYS, D, THREADS>(values, v, s.k, end);
-	row_sums(sums, head_of(a.sums), dout, head_of(a.out), s.q + first, exist);
+	row_sums(sums, head_of(a.sums), dout, head_of(a.out), s.q + first, valid);
 	float dq[1][D / 8][4] = {}, logs[2];
 #pragma unroll
 	for (int i = 0; i < 2; i++) {
 		int row = own + g + i * 8;
-		logs[i] = row < exist ? load(lse, s.q + first + row, 0) : ABSENT;
+		logs[i] = row < valid ? load(lse, s.q + first + row, 0) : ABSENT;
 	}
 	Base<T> base[2] = {logs[0], logs[1]};
 	for (int at = 0; at < end; at += KEYS) {
 		await_copies();
-		__syncthreads(); // the values are there, and nobody reads the last keys any more
+		__syncthreads(); // The values have arrived, and the previous keys are no longer in use.
 		load_tile<T, KEYS, D, THREADS>(keys, k, s.k + at, end - at);
 		load_bias<ROWS + KEYS, THREADS>(bias, a.spec, blockIdx.y, at + 1 - ROWS - position);
 		float dp[1][KEYS / 8][4] = {}, p[1][KEYS / 8][4];
@@ -50,7 +50,7 @@ template <class T, int D, int KEYS> static __device__ inline void attention_quer
 		left[0].load(douts + own * PITCH, PITCH);
 		multiply_rows(dp, left, values, PITCH);
 		await_copies();
-		__syncthreads(); // the keys are there, and nobody reads the values any more
+		__syncthreads(); // The keys have arrived, and the values are no longer in use.
 		if (at + KEYS < end) load_tile<T, KEYS, D, THREADS>(values, v, s.k + at + KEYS, end - at - KEYS);
 #pragma unroll
 		for (int n = 0; n < KEYS / 8; n++)
@@ -68,68 +68,68 @@ template <class T, int D, int KEYS> static __device__ inline void attention_quer
 				p[0][n][i] = whole || at + n * 8 + t * 2 + i % 2 < end ? x : 0;
 			}
 		Left<T, KEYS> ds[1];
-		ds[0].take(p[0], room);
+		ds[0].take(p[0], scratch);
 		multiply(dq, ds, keys, PITCH);
 	}
 	__syncwarp();
 	put_rows(queries + own * PITCH, PITCH, dq[0]);
 	__syncwarp();
-	store_rows<T, D>(head_of(a.dq), s.q + first + own, exist - own, queries + own * PITCH);
+	store_rows<T, D>(head_of(a.dq), s.q + first + own, valid - own, queries + own * PITCH);
 }
 
-KERNEL(attention_queries_bf16_32, AttentionQueries, 128) { attention_queries<uint16_t, 32, 64>(a); }
-KERNEL(attention_queries_bf16_64, AttentionQueries, 128) { attention_queries<uint16_t, 64, 64>(a); }
-KERNEL(attention_queries_bf16_128, AttentionQueries, 128) { attention_queries<uint16_t, 128, 32>(a); }
+BF16_KERNEL(attention_queries_bf16_32, AttentionQueries, 128) { attention_queries<uint16_t, 32, 64>(a); }
+BF16_KERNEL(attention_queries_bf16_64, AttentionQueries, 128) { attention_queries<uint16_t, 64, 64>(a); }
+BF16_KERNEL(attention_queries_bf16_128, AttentionQueries, 128) { attention_queries<uint16_t, 128, 32>(a); }
 KERNEL(attention_queries_f32_64, AttentionQueries, 128) { attention_queries<float, 64, 32>(a); }
 
-// AttentionKeys: dk and dv.
+// AttentionKeys has the outputs dk and dv.
 struct AttentionKeys {
 	Matrix dk, dv, sums, dout, lse, q, k, v;
 	AttentionSpec spec;
 };
 
-// load_column begins to copy so many rows of m's first column, and writes `absent` behind them.
+// load_column starts copying the first column of m, padding with `absent`.
 template <int N>
-static __device__ inline void load_column(float *to, const Matrix &m, int first, int exist, float absent) {
+static __device__ inline void load_column(float *to, const Matrix &m, int first, int valid, float absent) {
 	int i = threadIdx.x;
 	if (i >= N) return;
-	if (i < exist) copy4(to + i, (const float *)m.p + (size_t)(first + i) * m.ld);
+	if (i < valid) copy4(to + i, (const float *)m.p + (size_t)(first + i) * m.ld);
 	else to[i] = absent;
 }
 
-// attention_keys takes 64 keys a block. Dynamic shared memory holds them, their values, two tiles
-// of queries, one of dout, and for float32 the warps' probabilities.
+// attention_keys processes 64 keys per block. Dynamic shared memory holds the keys, their values,
+// two query tiles, a dout tile and, in float32, the probabilities.
 template <class T, int D, int QUERIES> static __device__ inline void attention_keys(const AttentionKeys &a) {
 	const int ROWS = 64, THREADS = 128, PITCH = pitch<T>(D);
 	DYNAMIC_SHARED(T, keys);
 	T *values = keys + ROWS * PITCH, *queries = values + ROWS * PITCH, *douts = queries + 2 * QUERIES * PITCH;
-	T *room = douts + QUERIES * PITCH;
+	T *scratch = douts + QUERIES * PITCH;
 	__shared__ __align__(8) float bias[ROWS + QUERIES], logs[QUERIES], sums[QUERIES];
 
 	Segment s = a.spec.segments[blockIdx.x / a.spec.tiles];
 	int first = blockIdx.x % a.spec.tiles * ROWS;
 	if (first >= s.nk) return;
-	int exist = min(s.nk - first, ROWS), warp = threadIdx.x / 32, g = threadIdx.x % 32 / 4, t = threadIdx.x % 4;
+	int valid = min(s.nk - first, ROWS), warp = threadIdx.x / 32, g = threadIdx.x % 32 / 4, t = threadIdx.x % 4;
 	int own = warp * 16;
 	Matrix q = head_of(a.q), dout = head_of(a.dout), lse = head_of(a.lse), d = head_of(a.sums);
-	room += own * pitch<T>(QUERIES);
-	// Scores are turned here: a row is a key's.
+	scratch += own * pitch<T>(QUERIES);
+	// Scores are transposed here, with one row per key.
 	const float *near = bias + QUERIES - 1 + own + g - 2 * t;
 
-	// The first queries that see one of the keys; skipping the others changes no sum.
+	// Skip the query tiles that are fully masked.
 	int at = a.spec.causal ? max(first - s.offset, 0) / QUERIES * QUERIES : 0, now = 0;
 	auto load_queries = [&](int at, int to) {
 		load_tile<T, QUERIES, D, THREADS>(queries + to * QUERIES * PITCH, q, s.q + at, s.nq - at);
 		load_column<QUERIES>(logs, lse, s.q + at, s.nq - at, ABSENT);
 		load_bias<ROWS + QUERIES, THREADS>(bias, a.spec, blockIdx.y, first - s.offset - at + 1 - QUERIES);
 	};
-	load_tile<T, ROWS, D, THREADS>(keys, head_of(a.k), s.k + first, exist);
-	load_tile<T, ROWS, D, THREADS>(values, head_of(a.v), s.k + first, exist);
+	load_tile<T, ROWS, D, THREADS>(keys, head_of(a.k), s.k + first, valid);
+	load_tile<T, ROWS, D, THREADS>(values, head_of(a.v), s.k + first, valid);
 	load_queries(at, now);
 	float dk[1][D / 8][4] = {}, dv[1][D / 8][4] = {};
 	for (; at < s.nq; at += QUERIES, now ^= 1) {
 		await_copies();
-		__syncthreads(); // the queries are there, and nobody reads the last dout any more
+		__syncthreads(); // The queries have arrived, and the previous dout is no longer in use.
 		load_tile<T, QUERIES, D, THREADS>(douts, dout, s.q + at, s.nq - at);
 		load_column<QUERIES>(sums, d, s.q + at, s.nq - at, 0);
 		const T *tile = queries + now * QUERIES * PITCH;
@@ -150,30 +150,30 @@ template <class T, int D, int QUERIES> static __device__ inline void attention_k
 				p[0][n][j + 2] = base.exp(p[0][n][j + 2]);
 			}
 		await_copies();
-		__syncthreads(); // dout is there, and nobody reads the biases and logs any more
+		__syncthreads(); // dout has arrived, and the biases and log-sum-exps are no longer in use.
 		if (at + QUERIES < s.nq) load_queries(at + QUERIES, now ^ 1);
-		Left<T, QUERIES> turned[1];
-		turned[0].take(p[0], room);
-		multiply(dv, turned, douts, PITCH);
+		Left<T, QUERIES> transposed[1];
+		transposed[0].take(p[0], scratch);
+		multiply(dv, transposed, douts, PITCH);
 		left[0].load(values + own * PITCH, PITCH);
 		multiply_rows(dp, left, douts, PITCH);
 #pragma unroll
 		for (int n = 0; n < QUERIES / 8; n++)
 #pragma unroll
 			for (int i = 0; i < 4; i++) p[0][n][i] *= dp[0][n][i] - sums[n * 8 + t * 2 + i % 2];
-		turned[0].take(p[0], room);
-		multiply(dk, turned, tile, PITCH);
+		transposed[0].take(p[0], scratch);
+		multiply(dk, transposed, tile, PITCH);
 	}
 	await_copies();
-	__syncthreads(); // where no query sees the keys, they may still be on their way
+	__syncthreads(); // If the keys were fully masked, their copy may still be pending.
 	put_rows(keys + own * PITCH, PITCH, dk[0]);
 	put_rows(values + own * PITCH, PITCH, dv[0]);
 	__syncwarp();
-	store_rows<T, D>(head_of(a.dk), s.k + first + own, exist - own, keys + own * PITCH);
-	store_rows<T, D>(head_of(a.dv), s.k + first + own, exist - own, values + own * PITCH);
+	store_rows<T, D>(head_of(a.dk), s.k + first + own, valid - own, keys + own * PITCH);
+	store_rows<T, D>(head_of(a.dv), s.k + first + own, valid - own, values + own * PITCH);
 }
 
-KERNEL(attention_keys_bf16_32, AttentionKeys, 128) { attention_keys<uint16_t, 32, 64>(a); }
-KERNEL(attention_keys_bf16_64, AttentionKeys, 128, 3) { attention_keys<uint16_t, 64, 64>(a); }
-KERNEL(attention_keys_bf16_128, AttentionKeys, 128) { attention_keys<uint16_t, 128, 32>(a); }
-KERNEL(attention_keys_f32_64, AttentionKeys, 128) { attention_keys<float, 64, 32>(a); }
+BF16_KERNEL(attention_keys_bf16_32, AttentionKeys, 128) { attention_keys<uint16_t, 32, 64>(a); }
+BF16_KERNEL(attention_keys_bf16_64, AttentionKeys, 128, 3) { attention_keys<uint16_t, 64, 64>(a); }
+BF16_KERNEL(attention_keys_bf16_128, AttentionKeys, 128) { attention_keys<uint16_t, 128, 32>(a); }
+KERNEL(attention_keys_f32_64, AttentionKeys, 128) { attention_keys<float, 64, 16>(a); }

@@ -1,14 +1,12 @@
-// Two ways to share a matrix among threads, in chunks of 8 neighbouring columns.
+// This header distributes a matrix over threads in chunks of 8 consecutive columns.
 #pragma once
 
 #include "common.cuh"
 
-// EACH is a loop of n turns, a constant, written out: an array stays in registers only if all its
-// indexes are known.
+// EACH is a fully unrolled loop. Arrays stay in registers only if all indexes are constant.
 #define EACH(i, n) _Pragma("unroll") for (int i = 0; i < n; i++)
 
-// Chunk is where a thread works that takes one chunk of a matrix. Kernels that treat elements alone
-// run this way: many threads, whatever the shape.
+// Chunk is the position of a thread's chunk in an elementwise kernel.
 struct Chunk {
 	int row, col;
 	bool exists;
@@ -20,12 +18,11 @@ static __device__ inline Chunk chunk_of(int rows, int cols) {
 	return {(int)row, (int)(i - row * each) * 8, row < (uint32_t)rows};
 }
 
-// Layout is what a kernel may know about a matrix when it is compiled. Where it knows, all loads of
-// a thread are under way at once; where it does not, each ends before the next begins.
+// Layout is compile-time knowledge about a matrix. A known layout lets a thread's loads overlap.
 enum Layout {
 	ANY,
-	FLOATS, // float32 in whole chunks at multiples of 16 bytes
-	HALVES, // the same in bfloat16
+	FLOATS, // float32 in full, 16-byte aligned chunks
+	HALVES, // bfloat16 in full, 16-byte aligned chunks
 };
 
 static __device__ inline Layout layout(const Matrix &m) {
@@ -33,7 +30,7 @@ static __device__ inline Layout layout(const Matrix &m) {
 	return m.bf16 ? HALVES : FLOATS;
 }
 
-// load8 for a matrix of layout L.
+// This overload of load8 requires a matrix with layout L.
 template <Layout L> static __device__ inline void load8(float *x, const Matrix &m, int row, int col) {
 	if (L == ANY) {
 		load8(x, m, row, col);
@@ -50,15 +47,14 @@ template <Layout L> static __device__ inline void load8(float *x, const Matrix &
 		x[j] = L == FLOATS ? __uint_as_float(words[j]) : j % 2 ? high_bf16(words[j / 2]) : low_bf16(words[j / 2]);
 }
 
-// Kernels that sum a row have a block for it, or for a part of it. Each thread holds HELD chunks in
-// registers, so that memory is read once.
+// Row reductions use one block per row or slice of a row. Each thread keeps HELD chunks in
+// registers, so global memory is read once.
 #define HELD 2
 
 // held_col is the first column of a thread's i-th chunk.
 static __device__ inline int held_col(int i) { return (i * blockDim.x + threadIdx.x) * 8; }
 
-// block_sum returns to each thread the sum over the block: a tree in each warp, then the warps in
-// order.
+// block_sum is a block-wide all-reduce. It sums within each warp, and then over the warps in order.
 static __device__ inline float block_sum(float x) {
 	__shared__ float warps[32];
 	x = warp_sum(x);
@@ -67,11 +63,11 @@ static __device__ inline float block_sum(float x) {
 	__syncthreads();
 	x = warps[0];
 	for (int i = 1; i < blockDim.x / 32; i++) x += warps[i];
-	__syncthreads(); // the next sum writes there
+	__syncthreads(); // The next reduction reuses the buffer.
 	return x;
 }
 
-// block_max returns to each thread the maximum over the block, ignoring NaN.
+// block_max returns the block-wide maximum to every thread, ignoring NaN.
 static __device__ inline float block_max(float x) {
 	__shared__ float warps[32];
 	x = warp_max(x);

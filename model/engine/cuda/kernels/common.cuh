@@ -1,20 +1,19 @@
-// What all kernels share: their argument, matrices, and reductions over a warp.
+// This header defines kernel arguments, matrices and warp reductions.
 //
-// A kernel is written once for two compilers: NVRTC makes the images for cards, and a C++ compiler
-// makes the emulated card of package emulated, which has language.h in front of each file. Only
-// card.cuh knows a card's own instructions.
+// Kernels are compiled both by NVRTC and, with language.h, by a host compiler for the emulator.
+// Only intrinsics.cuh contains PTX.
 //
-// A kernel takes one struct by value, which the Go side repeats field by field; inside, it is `a`:
+// A kernel takes one struct, named `a`, which the Go code mirrors field by field:
 //
 //	struct Scale { Matrix y; float by; };
-//	KERNEL(scale, Scale, 128) { ... a.y ... threadIdx.x ... } // at most 128 threads a block
+//	KERNEL(scale, Scale, 128) { ... a.y ... threadIdx.x ... } // at most 128 threads per block
 //
-// Without contraction of a·b + c, and with the functions of math.cuh, card and CPU compute the same
-// bits. Write fmaf where one rounding is meant.
+// With FMA contraction disabled and the functions of math.cuh, GPU and CPU results are bitwise
+// identical. Call fmaf explicitly where fusion is intended.
 #pragma once
 
 #ifdef __CUDACC__
-#include "card.cuh"
+#include "intrinsics.cuh"
 #endif
 #include "math.cuh"
 
@@ -24,8 +23,8 @@ struct Matrix {
 	int rows, cols, ld, bf16;
 };
 
-// Segment is a part of an attention: its query row i is row q+i of its matrix and stands at position
-// offset+i; key row j, at position j, is row k+j.
+// Segment locates one sequence of a ragged batch. Query i is row q+i and has position offset+i. Key
+// j is row k+j and has position j.
 struct Segment {
 	int q, nq, k, nk, offset;
 };
@@ -47,8 +46,8 @@ static __device__ inline void store(const Matrix &m, int row, int col, float v) 
 
 static __device__ inline bool aligned16(const void *p) { return ((size_t)p & 15) == 0; }
 
-// load8 reads 8 neighbours, of which `count` exist; the others are 0. It reads 16 bytes at a time
-// where p allows.
+// load8 reads up to 8 consecutive elements and zeroes those beyond `count`. It uses 16-byte loads
+// if p is aligned.
 static __device__ inline void load8(float *v, const float *p, int count) {
 	if (count >= 8 && aligned16(p)) {
 		float4 lo = ((const float4 *)p)[0], hi = ((const float4 *)p)[1];
@@ -71,7 +70,7 @@ static __device__ inline void load8(float *v, const uint16_t *p, int count) {
 	for (int i = 0; i < 8; i++) v[i] = i < count ? from_bf16(p[i]) : 0;
 }
 
-// store8 writes the first `count` of 8 neighbours, all of them if count is larger.
+// store8 writes min(count, 8) consecutive elements.
 static __device__ inline void store8(float *p, const float *v, int count) {
 	if (count >= 8 && aligned16(p)) {
 		((float4 *)p)[0] = {v[0], v[1], v[2], v[3]};
@@ -93,7 +92,7 @@ static __device__ inline void store8(uint16_t *p, const float *v, int count) {
 		if (i < count) p[i] = to_bf16(v[i]);
 }
 
-// The elements of a row from col on, of which `count` exist.
+// This overload reads up to `count` elements of a row, starting at col.
 static __device__ inline void load8(float *v, const Matrix &m, int row, int col, int count) {
 	size_t i = (size_t)row * m.ld + col;
 	if (m.bf16) load8(v, (const uint16_t *)m.p + i, count);
@@ -106,7 +105,7 @@ static __device__ inline void store8(const Matrix &m, int row, int col, const fl
 	else store8((float *)m.p + i, v, count);
 }
 
-// The same up to the end of the row.
+// This overload stops at the end of the row.
 static __device__ inline void load8(float *v, const Matrix &m, int row, int col) {
 	load8(v, m, row, col, m.cols - col);
 }
@@ -115,17 +114,16 @@ static __device__ inline void store8(const Matrix &m, int row, int col, const fl
 	store8(m, row, col, v, m.cols - col);
 }
 
-// warp_sum returns to each lane the sum over all 32, added in a fixed tree: neighbours 16 apart
-// first, then 8, 4, 2 and 1. All lanes get the same bits.
+// warp_sum is a butterfly reduction that gives every lane a bitwise identical sum.
 static __device__ inline float warp_sum(float x) {
 #pragma unroll
-	for (int apart = 16; apart > 0; apart >>= 1) x += __shfl_xor_sync(FULL_WARP, x, apart);
+	for (int stride = 16; stride > 0; stride >>= 1) x += __shfl_xor_sync(FULL_WARP, x, stride);
 	return x;
 }
 
 // warp_max returns the maximum over all lanes, ignoring NaN.
 static __device__ inline float warp_max(float x) {
 #pragma unroll
-	for (int apart = 16; apart > 0; apart >>= 1) x = fmaxf(x, __shfl_xor_sync(FULL_WARP, x, apart));
+	for (int stride = 16; stride > 0; stride >>= 1) x = fmaxf(x, __shfl_xor_sync(FULL_WARP, x, stride));
 	return x;
 }

@@ -12,9 +12,11 @@ const Compiler = "nvidia-cuda-nvrtc-cu12==12.9.86"
 // Options returns the compiler flags. Multiply-adds are fused only where the source calls fmaf.
 func Options() []string { return []string{"--std=c++17", "--fmad=false"} }
 
-// Architectures returns the compute capabilities with precompiled cubins: A100; RTX 30 and A10; RTX
-// 40 and L4; H100 and H200; B200; RTX 50.
-func Architectures() [][2]int { return [][2]int{{8, 0}, {8, 6}, {8, 9}, {9, 0}, {10, 0}, {12, 0}} }
+// Architectures returns the compute capabilities with precompiled cubins: T4 and RTX 20 (float32
+// only); A100; RTX 30 and A10; Jetson Orin; RTX 40 and L4; H100 and H200; B200; RTX 50.
+func Architectures() [][2]int {
+	return [][2]int{{7, 5}, {8, 0}, {8, 6}, {8, 7}, {8, 9}, {9, 0}, {10, 0}, {12, 0}}
+}
 
 // SourcesDigest hashes the current sources. It equals Digest if the images are up to date.
 func SourcesDigest() string {
@@ -27,7 +29,7 @@ func SourcesDigest() string {
 	for _, name := range names {
 		text, err := fs.ReadFile(Sources, name)
 		if err != nil {
-			panic(err) // embedded files can be read
+			panic(err) // Embedded files are always readable.
 		}
 		fmt.Fprintf(h, "%s %x\n", name, sha256.Sum256(text))
 	}

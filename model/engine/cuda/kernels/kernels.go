@@ -27,7 +27,8 @@ var digest string
 // Digest identifies the sources that the images were compiled from, with compiler and options.
 func Digest() string { return strings.TrimSpace(digest) }
 
-// PTX is the name of the fallback image, which the driver JIT-compiles.
+// PTX is the name of the fallback image, which the driver JIT-compiles. It requires a driver for
+// CUDA 12.9, as does every GPU that is too new for the cubins.
 const PTX = "compute_80.ptx"
 
 // Cubin is the name of the image for GPUs of one compute capability.
@@ -38,26 +39,27 @@ func Cubin(major, minor int) string { return fmt.Sprintf("sm_%d%d.cubin", major,
 func Image(major, minor int) ([]byte, error) {
 	name := PTX
 	for _, a := range Architectures() {
-		if a[0] == major && a[1] <= minor {
+		tegra := a == [2]int{8, 7} // Tegra cubins are not compatible with other GPUs.
+		if a[0] == major && (a[1] == minor || a[1] < minor && !tegra) {
 			name = Cubin(a[0], a[1])
 		}
 	}
-	packed, err := images.ReadFile("images/" + name + ".gz")
+	compressed, err := images.ReadFile("images/" + name + ".gz")
 	if err != nil {
 		return nil, fmt.Errorf("kernels for compute capability %d.%d: %w: run make kernels", major, minor, err)
 	}
-	return Unpack(packed)
+	return Decompress(compressed)
 }
 
-// Unpack decompresses an image.
-func Unpack(packed []byte) ([]byte, error) {
-	r, err := gzip.NewReader(bytes.NewReader(packed))
+// Decompress decompresses an image.
+func Decompress(compressed []byte) ([]byte, error) {
+	r, err := gzip.NewReader(bytes.NewReader(compressed))
 	if err != nil {
-		return nil, fmt.Errorf("unpack kernels: %w", err)
+		return nil, fmt.Errorf("decompress kernels: %w", err)
 	}
 	image, err := io.ReadAll(r)
 	if err != nil {
-		return nil, fmt.Errorf("unpack kernels: %w", err)
+		return nil, fmt.Errorf("decompress kernels: %w", err)
 	}
 	return image, nil
 }

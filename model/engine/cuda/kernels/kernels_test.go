@@ -2,12 +2,42 @@ package kernels
 
 import (
 	"bytes"
+	"regexp"
 	"testing"
 )
 
-func TestImagesBelongToSources(t *testing.T) {
+func TestImagesMatchSources(t *testing.T) {
 	if got, want := Digest(), SourcesDigest(); got != want {
-		t.Fatalf("the images were compiled from other sources (%.12s…, want %.12s…): run make kernels", got, want)
+		t.Fatalf("the images are stale (source digest %.12s, want %.12s); run make kernels", got, want)
+	}
+}
+
+// Each image must record the current sources' digest and define exactly the kernels that its
+// architecture supports.
+func TestImageContents(t *testing.T) {
+	needsBF16 := map[string]bool{"sources_" + SourcesDigest(): false}
+	declaration := regexp.MustCompile(`(?m)^(BF16_)?KERNEL\((\w+)`)
+	for _, file := range Files() {
+		text, err := Sources.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range declaration.FindAllStringSubmatch(string(text), -1) {
+			needsBF16[m[2]] = m[1] != ""
+		}
+	}
+	for _, a := range append(Architectures(), [2]int{99, 0}) { // The last one selects PTX.
+		image, err := Image(a[0], a[1])
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, bf16 := range needsBF16 {
+			got := bytes.Contains(image, []byte(".text."+name+"\x00")) ||
+				bytes.Contains(image, []byte(".entry "+name+"("))
+			if want := a[0] >= 8 || !bf16; got != want {
+				t.Errorf("sm_%d%d defines %s: got %v, want %v; run make kernels", a[0], a[1], name, got, want)
+			}
+		}
 	}
 }
 
@@ -18,7 +48,7 @@ func TestImage(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.HasPrefix(image, []byte("\x7fELF")) {
-			t.Fatalf("compute capability %d.%d: found no cubin", a[0], a[1])
+			t.Fatalf("compute capability %d.%d: the image is not a cubin", a[0], a[1])
 		}
 		// The architecture is in the first or second byte of the ELF flags, depending on the ABI.
 		flags := image[48:]
@@ -26,7 +56,7 @@ func TestImage(t *testing.T) {
 			flags = flags[1:]
 		}
 		if got, want := int(flags[0]), a[0]*10+a[1]; got != want {
-			t.Errorf("compute capability %d.%d: found a cubin for sm_%d", a[0], a[1], got)
+			t.Errorf("compute capability %d.%d: got a cubin for sm_%d", a[0], a[1], got)
 		}
 	}
 	older, err := Image(10, 0)
@@ -34,13 +64,13 @@ func TestImage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if image, err := Image(10, 3); err != nil || !bytes.Equal(image, older) {
-		t.Errorf("compute capability 10.3: found another image than that for 10.0 (%v)", err)
+		t.Errorf("compute capability 10.3 does not use the cubin for 10.0 (%v)", err)
 	}
 	image, err := Image(13, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Contains(image, []byte(".target sm_80")) {
-		t.Errorf("compute capability 13.0: found no PTX for sm_80 and newer")
+		t.Errorf("compute capability 13.0 does not use the PTX image")
 	}
 }

@@ -1,13 +1,12 @@
-// Functions made of additions, multiplications, divisions and square roots in IEEE float32 alone, in
-// a fixed order: card and CPU compute the same bits. The errors named are in units in the last place;
-// the polynomials are those of least relative error.
+// These functions use only IEEE float32 arithmetic in a fixed order, so GPU and CPU results are
+// bitwise identical. They use minimax polynomials, and error bounds are in ULP.
 #pragma once
 
 static __device__ inline float from_bf16(uint16_t b) { return __uint_as_float((uint32_t)b << 16); }
 static __device__ inline float low_bf16(uint32_t pair) { return __uint_as_float(pair << 16); }
 static __device__ inline float high_bf16(uint32_t pair) { return __uint_as_float(pair & 0xffff0000u); }
 
-// exp32 is eˣ, within 1. Results below 2⁻¹²⁵ are 0.
+// exp32 computes eˣ within 1 ULP. Results below 2⁻¹²⁵ are flushed to 0.
 static __device__ inline float exp32(float x) {
 	x = x > 89 ? 89 : x;
 	// x = n·ln 2 + r with |r| ≤ ln 2 / 2. Adding 1.5·2²³ rounds to an integer in the low bits.
@@ -21,12 +20,12 @@ static __device__ inline float exp32(float x) {
 	p = fmaf(p, r, 4.99999934e-1f);
 	p = fmaf(p, r, 1);
 	p = fmaf(p, r, 1);
-	// Twice p times 2ⁿ⁻¹, since n may be 128.
+	// Compute 2p·2ⁿ⁻¹, because 2ⁿ overflows for n = 128.
 	float half = __uint_as_float((__float_as_uint(shifted) + 126u) << 23);
 	return x < -86.64f ? 0 : (p + p) * half;
 }
 
-// log32 is the natural logarithm, within 1: -∞ for 0, NaN for negative numbers.
+// log32 computes the natural logarithm within 1 ULP. It returns -∞ for 0 and NaN for x < 0.
 static __device__ inline float log32(float x) {
 	if (!(x > 0 && x < __uint_as_float(0x7f800000u)))
 		return x == 0 ? __uint_as_float(0xff800000u) : x < 0 ? __uint_as_float(0x7fffffffu) : x;
@@ -49,7 +48,7 @@ static __device__ inline float log32(float x) {
 	return fmaf(n, 0.693359375f, r + fmaf(r2, -0.5f, low));
 }
 
-// tanh32 is the hyperbolic tangent, within 2.
+// tanh32 computes the hyperbolic tangent within 2 ULP.
 static __device__ inline float tanh32(float x) {
 	float size = fabsf(x);
 	if (size < 0.6f) {
@@ -63,5 +62,5 @@ static __device__ inline float tanh32(float x) {
 	return copysignf(1 - 2 / (exp32(2 * size) + 1), x);
 }
 
-// rsqrt32 is 1/√x, within 1.5.
+// rsqrt32 computes 1/√x within 1.5 ULP.
 static __device__ inline float rsqrt32(float x) { return 1 / sqrtf(x); }

@@ -1,11 +1,11 @@
-// Kernels that copy and sum rows. A thread takes 8 neighbouring columns.
+// These kernels copy and sum rows. Each thread processes 8 consecutive columns.
 #include "chunk.cuh"
 
 struct Copy {
 	Matrix dst, src;
 };
 
-// copy: dst [n,m] = src, converted between their types.
+// copy sets dst [n,m] to src, converting the dtype.
 KERNEL(copy, Copy, 256) {
 	Chunk c = chunk_of(a.dst.rows, a.dst.cols);
 	if (!c.exists) return;
@@ -44,7 +44,8 @@ struct Gather {
 	const int *rows;
 };
 
-// gather: row i of dst [n,m] is row rows[i] of src, or, for rows[i] < 0, row ~rows[i] of prompt.
+// gather sets row i of dst [n,m] to row rows[i] of src or, if rows[i] < 0, to row ~rows[i] of
+// prompt.
 KERNEL(gather, Gather, 256) {
 	Chunk c = chunk_of(a.dst.rows, a.dst.cols);
 	if (!c.exists) return;
@@ -60,7 +61,7 @@ struct Scatter {
 	const int *rows;
 };
 
-// scatter: row rows[i] of dst is row i of src [n,m].
+// scatter copies row i of src [n,m] to row rows[i] of dst.
 KERNEL(scatter, Scatter, 256) {
 	Chunk c = chunk_of(a.src.rows, a.src.cols);
 	if (!c.exists) return;
@@ -69,7 +70,7 @@ KERNEL(scatter, Scatter, 256) {
 	store8(a.dst, a.rows[c.row], c.col, x);
 }
 
-// Group names the rows that are added to row `to`: order[from] to order[end-1].
+// Group specifies that rows order[from] to order[end-1] are added to row `to`.
 struct Group {
 	int to, from, end;
 };
@@ -96,8 +97,8 @@ template <Layout X> static __device__ inline void sum_groups(const SumGroups &a)
 	store8(a.sum, g.to, c.col, sum);
 }
 
-// sum_groups adds rows of x to those of sum, each group's in its order. A thread sums 8 columns of
-// a group.
+// sum_groups is a deterministic scatter-add of the rows of x into sum. Each thread reduces 8
+// columns of one group, in order.
 KERNEL(sum_groups, SumGroups, 128) {
 	switch (layout(a.x)) {
 	case FLOATS: sum_groups<FLOATS>(a); break;

@@ -1,16 +1,17 @@
-// Norms and activations.
+// This file implements RMSNorm and the activations.
 #include "chunk.cuh"
 
 struct Norm {
-	Matrix y, r, x, gain;
+	Matrix y, r, x, weight;
 	float eps;
 };
 
-// norm_row finishes a row of which the block holds x. L is the gain's layout.
+// norm_row normalizes a row that the block holds in x. L is the weight's layout.
 template <Layout L>
-static __device__ inline void norm_row(const Matrix &y, const Matrix &r, const float (*x)[8], const Matrix &gain, float eps) {
+static __device__ inline void norm_row(const Matrix &y, const Matrix &r, const float (*x)[8], const Matrix &weight,
+    float eps) {
 	float g[HELD][8], squares = 0;
-	EACH(i, HELD) load8<L>(g[i], gain, 0, held_col(i));
+	EACH(i, HELD) load8<L>(g[i], weight, 0, held_col(i));
 	EACH(i, HELD)
 		EACH(j, 8) squares = fmaf(x[i][j], x[i][j], squares);
 	float scale = rsqrt32(block_sum(squares) / y.cols + eps);
@@ -24,17 +25,17 @@ static __device__ inline void norm_row(const Matrix &y, const Matrix &r, const f
 template <Layout X> static __device__ inline void norm_forward(const Norm &a) {
 	float x[HELD][8];
 	EACH(i, HELD) load8<X>(x[i], a.x, blockIdx.x, held_col(i));
-	norm_row<X>(a.y, a.r, x, a.gain, a.eps);
+	norm_row<X>(a.y, a.r, x, a.weight, a.eps);
 }
 
-// norm_forward: y [n,m] = x·r ∘ gain with r [n,1] = 1/√(mean(x²) + eps).
+// norm_forward computes r [n,1] = 1/√(mean(x²) + eps) and y [n,m] = x·r ∘ weight.
 KERNEL(norm_forward, Norm, 512) {
-	if (layout(a.x) == FLOATS && layout(a.gain) == FLOATS) norm_forward<FLOATS>(a);
+	if (layout(a.x) == FLOATS && layout(a.weight) == FLOATS) norm_forward<FLOATS>(a);
 	else norm_forward<ANY>(a);
 }
 
 struct AddNorm {
-	Matrix sum, y, r, x, delta, gain;
+	Matrix sum, y, r, x, delta, weight;
 	float eps;
 };
 
@@ -47,16 +48,16 @@ template <Layout X, Layout Delta> static __device__ inline void add_norm_forward
 	EACH(i, HELD) {
 		EACH(j, 8) {
 			x[i][j] += delta[i][j];
-			if (a.sum.bf16) x[i][j] = from_bf16(to_bf16(x[i][j])); // the norm is that of the stored sum
+			if (a.sum.bf16) x[i][j] = from_bf16(to_bf16(x[i][j])); // Normalize the rounded sum.
 		}
 		store8(a.sum, blockIdx.x, held_col(i), x[i]);
 	}
-	norm_row<X>(a.y, a.r, x, a.gain, a.eps);
+	norm_row<X>(a.y, a.r, x, a.weight, a.eps);
 }
 
-// add_norm_forward: sum [n,m] = x + delta, and its norm.
+// add_norm_forward computes sum [n,m] = x + delta and normalizes it.
 KERNEL(add_norm_forward, AddNorm, 512) {
-	bool x = layout(a.x) == FLOATS && layout(a.gain) == FLOATS;
+	bool x = layout(a.x) == FLOATS && layout(a.weight) == FLOATS;
 	Layout delta = layout(a.delta);
 	if (x && delta == FLOATS) add_norm_forward<FLOATS, FLOATS>(a);
 	else if (x && delta == HALVES) add_norm_forward<FLOATS, HALVES>(a);
@@ -64,20 +65,20 @@ KERNEL(add_norm_forward, AddNorm, 512) {
 }
 
 struct NormBackward {
-	Matrix dx, dy, x, r, gain;
+	Matrix dx, dy, x, r, weight;
 };
 
 template <Layout X, Layout DY> static __device__ inline void norm_backward(const NormBackward &a) {
-	float x[HELD][8], dy[HELD][8], dx[HELD][8], gain[HELD][8], r = load(a.r, blockIdx.x, 0), dot = 0;
+	float x[HELD][8], dy[HELD][8], dx[HELD][8], weight[HELD][8], r = load(a.r, blockIdx.x, 0), dot = 0;
 	EACH(i, HELD) {
 		load8<X>(x[i], a.x, blockIdx.x, held_col(i));
 		load8<DY>(dy[i], a.dy, blockIdx.x, held_col(i));
 		load8<X>(dx[i], a.dx, blockIdx.x, held_col(i));
-		load8<X>(gain[i], a.gain, 0, held_col(i));
+		load8<X>(weight[i], a.weight, 0, held_col(i));
 	}
 	EACH(i, HELD) {
 		EACH(j, 8) {
-			dy[i][j] *= gain[i][j];
+			dy[i][j] *= weight[i][j];
 			dot = fmaf(x[i][j], dy[i][j], dot);
 		}
 	}
@@ -88,9 +89,9 @@ template <Layout X, Layout DY> static __device__ inline void norm_backward(const
 	}
 }
 
-// norm_backward: dx [n,m] += r·(gain∘dy) − x·r³·mean(x∘gain∘dy).
+// norm_backward computes dx [n,m] += r·(weight∘dy) − x·r³·mean(x∘weight∘dy).
 KERNEL(norm_backward, NormBackward, 512) {
-	bool x = layout(a.x) == FLOATS && layout(a.dx) == FLOATS && layout(a.gain) == FLOATS;
+	bool x = layout(a.x) == FLOATS && layout(a.dx) == FLOATS && layout(a.weight) == FLOATS;
 	Layout dy = layout(a.dy);
 	if (x && dy == FLOATS) norm_backward<FLOATS, FLOATS>(a);
 	else if (x && dy == HALVES) norm_backward<FLOATS, HALVES>(a);
@@ -99,11 +100,11 @@ KERNEL(norm_backward, NormBackward, 512) {
 
 struct ReLU {
 	Matrix y, x;
-	uint8_t *positive; // or null
-	int bytes;         // of a row of it
+	uint8_t *positive; // optional
+	int bytes;         // row stride of the mask
 };
 
-// relu: y = max(x, 0), and NaN for NaN. A chunk's bits of x > 0 are one byte.
+// relu computes y = max(x, 0) and propagates NaN. It stores the mask x > 0 in one byte per chunk.
 KERNEL(relu, ReLU, 256) {
 	Chunk c = chunk_of(a.x.rows, a.x.cols);
 	if (!c.exists) return;
@@ -134,7 +135,7 @@ KERNEL(relu_backward, ReLUBackward, 256) {
 	store8(a.dx, c.row, c.col, x);
 }
 
-// GELU is the tanh form of it. value returns gelu(x), and in slope its derivative.
+// GELU is the tanh approximation. value also stores the derivative in slope.
 struct GELU {
 	static __device__ inline float value(float x, float &slope) {
 		const float scale = 0.7978845608f, cubic = 0.044715f; // scale is √(2/π)
@@ -156,7 +157,7 @@ struct Gated {
 	Matrix y, gate, up;
 };
 
-// gated: y = F(gate) ∘ up.
+// gated computes y = F(gate) ∘ up.
 template <class F, Layout L> static __device__ inline void gated(const Gated &a) {
 	Chunk c = chunk_of(a.y.rows, a.y.cols);
 	if (!c.exists) return;
@@ -203,12 +204,12 @@ template <class F> static __device__ inline void gated_backward(const GatedBackw
 KERNEL(gated_gelu_backward, GatedBackward, 256) { gated_backward<GELU>(a); }
 KERNEL(gated_silu_backward, GatedBackward, 256) { gated_backward<SiLU>(a); }
 
-struct GainParts {
+struct NormWeightParts {
 	Matrix parts, dy, x, r;
-	int rows; // of x to a row of parts
+	int rows; // rows of x per partial sum
 };
 
-template <Layout X, Layout DY> static __device__ inline void gain_parts(const GainParts &a) {
+template <Layout X, Layout DY> static __device__ inline void norm_weight_parts(const NormWeightParts &a) {
 	Chunk c = chunk_of(a.parts.rows, a.parts.cols);
 	if (!c.exists) return;
 	float sum[8] = {0, 0, 0, 0, 0, 0, 0, 0};
@@ -223,19 +224,19 @@ template <Layout X, Layout DY> static __device__ inline void gain_parts(const Ga
 	store8(a.parts, c.row, c.col, sum);
 }
 
-// gain_parts: row p of parts is the sum of dy∘x·r over the p-th rows of x, in order.
-KERNEL(gain_parts, GainParts, 128) {
+// norm_weight_parts sums dy∘x·r over the p-th group of rows, in order, into row p of parts.
+KERNEL(norm_weight_parts, NormWeightParts, 128) {
 	Layout x = layout(a.x), dy = layout(a.dy);
-	if (x == FLOATS && dy == FLOATS) gain_parts<FLOATS, FLOATS>(a);
-	else if (x == FLOATS && dy == HALVES) gain_parts<FLOATS, HALVES>(a);
-	else gain_parts<ANY, ANY>(a);
+	if (x == FLOATS && dy == FLOATS) norm_weight_parts<FLOATS, FLOATS>(a);
+	else if (x == FLOATS && dy == HALVES) norm_weight_parts<FLOATS, HALVES>(a);
+	else norm_weight_parts<ANY, ANY>(a);
 }
 
 struct AddParts {
 	Matrix sum, parts;
 };
 
-// add_parts: sum [1,m] += the rows of parts, in order. A thread takes a column.
+// add_parts adds the rows of parts to sum [1,m] in order, with one thread per column.
 KERNEL(add_parts, AddParts, 128) {
 	int col = blockIdx.x * blockDim.x + threadIdx.x;
 	if (col >= a.sum.cols) return;

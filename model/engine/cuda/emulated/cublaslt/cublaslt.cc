@@ -12,7 +12,7 @@ extern "C" int emulated_later(void *stream, void (*run)(void *), void *data);
 
 namespace {
 
-enum Status { success = 0, invalid_value = 7, execution_failed = 13, not_supported = 15 };
+enum Status { success = 0, alloc_failed = 3, invalid_value = 7, execution_failed = 13, not_supported = 15 };
 enum Type { float32 = 0, bfloat16 = 14 };
 constexpr int compute_32f = 68, algorithms = 3, aligned_algorithms = 2;
 
@@ -30,7 +30,7 @@ struct Layout {
 };
 
 struct Algorithm {
-	uint64_t id; // from 1; 0 is no algorithm
+	uint64_t id; // one-based; 0 is invalid
 	uint32_t config[14];
 };
 static_assert(sizeof(Algorithm) == 64);
@@ -71,8 +71,14 @@ bool takes(uint64_t id, const Layout &a, const Layout &b, const Layout &c, const
 	    (id > aligned_algorithms || (a.aligned() && b.aligned() && c.aligned() && o.aligned()));
 }
 
+bool fault(const char *name) {
+	const char *value = getenv("DPT_EMULATED_MATMUL_FAULT");
+	return value && !strcmp(value, name);
+}
+
 Order order_of(uint64_t id, uint64_t columns) {
 	const char *unstable = getenv("DPT_EMULATED_UNSTABLE"), *how = getenv("DPT_EMULATED_INSTABILITY");
+	if (fault("reorder large") && columns > 1500) return {4, 0};
 	if (!unstable || id > (uint64_t)atoi(unstable)) return {(int)id, 0};
 	switch (how ? atoi(how) : 0) {
 	case 0: return {columns <= 100 ? 4 : 5, 0};
@@ -91,7 +97,7 @@ API Status cublasLtDestroy(void *handle) {
 	free(handle);
 	return success;
 }
-API const char *cublasLtGetStatusString(Status s) { return s == success ? "CUBLAS_STATUS_SUCCESS" : "a status of the emulated cublasLt"; }
+API const char *cublasLtGetStatusString(Status s) { return s == success ? "success" : "emulated cuBLASLt error"; }
 
 API size_t cublasLtGetVersion() { return 130002; }
 API size_t cublasLtGetCudartVersion() { return 13000; }
@@ -150,7 +156,8 @@ API Status cublasLtMatmulAlgoConfigSetAttribute(Algorithm *a, int attribute, con
 	memcpy(&a->config[attribute], value, size);
 	return success;
 }
-API Status cublasLtMatmulAlgoConfigGetAttribute(const Algorithm *a, int attribute, void *value, size_t size, size_t *written) {
+API Status cublasLtMatmulAlgoConfigGetAttribute(const Algorithm *a, int attribute, void *value, size_t size,
+    size_t *written) {
 	if (attribute < 0 || attribute >= 14) return invalid_value;
 	size_t has = attribute < 7 ? 4 : 2;
 	if (written) *written = has;
@@ -190,12 +197,15 @@ API Status cublasLtMatmul(void *, const Desc *desc, const float *alpha, const vo
 	uint64_t id = algorithm ? algorithm->id : aligned && takes(1, *la, *lb, *lc, *ld) ? 1 : algorithms;
 	if (!takes(id, *la, *lb, *lc, *ld) || (id <= aligned_algorithms && !aligned)) return not_supported;
 
+	if (fault("out of memory")) return alloc_failed;
+	if (fault("reject large") && ld->cols > 1500) return not_supported;
 	auto operand = [](const void *p, const Layout &l, bool transposed) {
 		return Operand{p, l.ld, l.type == bfloat16, transposed};
 	};
 	Work *work = new Work{ld->rows, ld->cols, desc->transposed[0] ? la->rows : la->cols, order_of(id, ld->cols), *alpha,
 	    *beta, operand(a, *la, desc->transposed[0]), operand(b, *lb, desc->transposed[1]), operand(c, *lc, false), d,
 	    ld->ld, ld->type == bfloat16};
+	if ((fault("zero backward") && !desc->transposed[0]) || (fault("zero first") && id == 1)) work->alpha = 0;
 	auto run = [](void *data) {
 		Work *w = (Work *)data;
 		auto from = [&](Operand x, size_t column) {

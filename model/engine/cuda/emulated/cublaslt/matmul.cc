@@ -8,7 +8,7 @@ extern "C" void emulated_parallel(size_t n, const std::function<void(size_t)> &r
 
 namespace {
 
-// A tile of the result is tall × wide; its sums fill the registers.
+// The accumulators of a tall × wide output tile fit in registers.
 constexpr size_t tall = 16, wide = 6;
 typedef float vector __attribute__((vector_size(32), aligned(32)));
 
@@ -25,7 +25,9 @@ uint16_t to_bf16(float f) {
 	return (u & 0x7fffffff) > 0x7f800000 ? 0x7fff : (u + 0x7fff + (u >> 16 & 1)) >> 16;
 }
 
-float element(const void *p, bool bf16, size_t i) { return bf16 ? from_bf16(((const uint16_t *)p)[i]) : ((const float *)p)[i]; }
+float element(const void *p, bool bf16, size_t i) {
+	return bf16 ? from_bf16(((const uint16_t *)p)[i]) : ((const float *)p)[i];
+}
 
 // pack stores rows [first, first+W) of x as k groups of W elements, padding with zeros beyond
 // `rows`.
@@ -50,7 +52,7 @@ template <size_t W> void pack(float *to, Operand x, size_t first, size_t rows, s
 	else pack<W>(to, (const float *)x.p, row, col, first, rows, k, [](float f) { return f; });
 }
 
-// tile adds up the matmuls of k groups of a and b.
+// tile accumulates k outer products of packed a and b.
 void tile(vector (&sum)[wide][2], const float *a, const float *b, size_t k) {
 	vector s[wide][2] = {};
 	for (size_t q = 0; q < k; q++, a += tall, b += wide) {

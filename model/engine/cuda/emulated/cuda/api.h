@@ -58,6 +58,10 @@ typedef std::lock_guard<std::recursive_mutex> Locked;
 // setting returns the value of the environment variable DPT_EMULATED_<name>.
 long setting(const char *name, long otherwise);
 
+// shared_limit returns the shared memory per block in bytes. From sm_80 on, it is the smallest
+// limit of any architecture.
+inline int shared_limit() { return (setting("CAPABILITY", 90) < 80 ? 64 : 99) << 10; }
+
 // current is the calling thread's context.
 extern thread_local Context *current;
 

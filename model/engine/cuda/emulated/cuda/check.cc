@@ -72,7 +72,8 @@ bool together(const Access &before, const Access &now, bool shared) {
 	return before.warp != now.warp || before.synchronizations == now.synchronizations;
 }
 
-[[noreturn]] void race(const char *does, const Access &now, const Access &other, const char *did, const void *p, bool shared) {
+[[noreturn]] void race(const char *does, const Access &now, const Access &other, const char *did, const void *p,
+    bool shared) {
 	char text[500], who[40] = "several threads";
 	if (other.thread != several) snprintf(who, sizeof who, "thread %d", other.thread);
 	snprintf(text, sizeof text, "%s (%s) %s that %s of block %zu %s (%s), with no barrier between", does,
@@ -89,7 +90,7 @@ void access(const void *p, size_t n, size_t alignment, bool writes, void *code) 
 	if (!shared && !on_device(p)) return; // thread-private or emulator memory
 	if ((uintptr_t)p % alignment) fail(("accesses a misaligned address (" + line_of(code) + ")").c_str());
 	if (!shared && !inside((DevicePointer)p, n))
-		fail(("touches " + describe(p) + " (" + line_of(code) + ")").c_str());
+		fail(("accesses " + describe(p) + " (" + line_of(code) + ")").c_str());
 	Access now{block.launch, block.number, block.barriers, t->warp->synchronizations, (int)t->warp_index,
 	    int(t->warp_index * 32 + t->lane), code};
 	for (size_t i = 0; i < n; i++) {
@@ -146,9 +147,9 @@ extern "C" void __tsan_init() {}
 	extern "C" void __ubsan_handle_##name##_abort(const Place *p, void *, void *) { fail_at(p, what); }
 UNDEFINED(out_of_bounds, "uses an index beyond the array's end")
 UNDEFINED(type_mismatch_v1, "accesses a misaligned address or one beyond an object's end")
-UNDEFINED(shift_out_of_bounds, "shifts by more bits than there are")
+UNDEFINED(shift_out_of_bounds, "shifts by an out-of-range count")
 UNDEFINED(divrem_overflow, "divides by zero")
 UNDEFINED(add_overflow, "adds integers whose sum overflows")
 UNDEFINED(sub_overflow, "subtracts integers whose difference overflows")
-UNDEFINED(mul_overflow, "multiplies integers whose matmul overflows")
+UNDEFINED(mul_overflow, "multiplies integers whose product overflows")
 UNDEFINED(negate_overflow, "negates the smallest integer")

@@ -122,9 +122,9 @@ API Result cuDeviceGetAttribute(int *value, int attribute, int device) {
 	    {1, 1024},                        // threads per block
 	    {2, 1024}, {3, 1024}, {4, 64},    // maximum block dimensions
 	    {5, 0x7fffffff}, {6, 65535}, {7, 65535}, // maximum grid dimensions
-	    {8, 48 << 10}, {97, 227 << 10},   // shared memory per block: default and opt-in
+	    {8, 48 << 10}, {97, shared_limit()}, // shared memory per block: default and opt-in
 	    {10, 32},                         // warp size
-	    {16, 4},                          // multiprocessors
+	    {16, (int)setting("MULTIPROCESSORS", 4)},
 	    {20, (int)setting("EXCLUSIVE", 0) ? 3 : 0}, // compute mode
 	    {33, device + 1}, {34, 0}, {50, 0}, // PCI address
 	    {41, 1},                          // unified addresses

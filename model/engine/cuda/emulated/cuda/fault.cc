@@ -38,7 +38,7 @@ void catch_fault(const std::function<void()> &run) {
 		back = outer;
 		std::string who = block.current ? where() : "a copy or matmul";
 		block.current = nullptr;
-		throw Failure{illegal_address, who + " touches " + describe(touched)};
+		throw Failure{illegal_address, who + " accesses " + describe(touched)};
 	}
 	back = &here;
 	struct Restore {

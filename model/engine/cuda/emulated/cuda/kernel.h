@@ -7,7 +7,7 @@ namespace emulated {
 
 struct Kernel {
 	const char *name;
-	size_t args;          // bytes of its argument
+	size_t args;          // argument size in bytes
 	unsigned threads;     // maximum block size
 	void (*run)(const void *args); // runs one thread
 	Kernel *next;
@@ -25,13 +25,13 @@ struct Kernel {
 	}
 };
 
-// threads_of is the first of __launch_bounds__' arguments.
+// threads_of returns the first argument of __launch_bounds__.
 constexpr unsigned threads_of(unsigned threads, unsigned = 0) { return threads; }
 
 // launch runs all blocks and rethrows a Failure.
 void launch(const Kernel &k, dim3 grid, dim3 size, size_t shared, const void *args);
 
-// multiply_tiles is c += a·b on a warp's tiles.
+// multiply_tiles computes c += a·b on a warp's fragments.
 void multiply_tiles(Warp &w);
 
 } // namespace emulated

@@ -21,6 +21,7 @@
 	static emulated::Kernel emulated_##name(#name, sizeof(Args), emulated::threads_of(__VA_ARGS__), \
 	    [](const void *a) { name(*(const Args *)a); });                                         \
 	static void name(const Args &a)
+#define BF16_KERNEL KERNEL
 #define DYNAMIC_SHARED(type, name) type *name = (type *)emulated::block.dynamic_shared
 
 #define threadIdx (emulated::block.current->index)
@@ -39,13 +40,7 @@ template <class T> static inline T max(T a, T b) { return a < b ? b : a; }
 static inline float __uint_as_float(uint32_t u) { float f; memcpy(&f, &u, 4); return f; }
 static inline uint32_t __float_as_uint(float f) { uint32_t u; memcpy(&u, &f, 4); return u; }
 
-static inline uint16_t to_bf16(float x) {
-	uint32_t u = __float_as_uint(x);
-	return (u & 0x7fffffff) > 0x7f800000 ? 0x7fff : (u + 0x7fff + (u >> 16 & 1)) >> 16;
-}
-static inline uint32_t pack_bf16(float first, float second) {
-	return to_bf16(first) | (uint32_t)to_bf16(second) << 16;
-}
+#include "software.cuh"
 
 void __syncthreads();
 static inline void __syncwarp(uint32_t mask = 0xffffffff) {
@@ -54,7 +49,7 @@ static inline void __syncwarp(uint32_t mask = 0xffffffff) {
 
 namespace emulated {
 
-// exchange gives each lane of mask the value of the lane that it names.
+// exchange implements shuffles: each lane in mask receives the value of lane `from`.
 template <class T> static inline T exchange(uint32_t mask, T value, int from) {
 	static_assert(sizeof(T) <= 8);
 	Thread *me = block.current;
@@ -103,11 +98,12 @@ static inline uint32_t __ballot_sync(uint32_t mask, int yes) {
 static inline int __any_sync(uint32_t mask, int yes) { return __ballot_sync(mask, yes) != 0; }
 static inline int __all_sync(uint32_t mask, int yes) { return __ballot_sync(mask, yes) == mask; }
 
-// mma16816 is described in card.cuh.
+// mma16816 is described in intrinsics.cuh.
 static inline void mma16816(float *d, const uint32_t *a, const uint32_t *b) {
 	emulated::Thread *me = emulated::block.current;
 	emulated::Warp *w = me->warp;
 	int l = me->lane;
+	if (emulated::block.capability < 80) emulated::fail("uses bfloat16 tensor cores, which require sm_80");
 	for (int i = 0; i < 4; i++) w->a[i][l] = a[i];
 	for (int i = 0; i < 2; i++) w->b[i][l] = b[i];
 	for (int i = 0; i < 4; i++) w->c[i / 2][l][i % 2] = d[i];
@@ -115,11 +111,11 @@ static inline void mma16816(float *d, const uint32_t *a, const uint32_t *b) {
 	for (int i = 0; i < 4; i++) d[i] = w->c[i / 2][l][i % 2];
 }
 
-// load_matrices and load_turned are described in card.cuh, as are the copies.
+// load_matrices and load_transposed are described in intrinsics.cuh, as are the copies.
 static inline void load_matrices(uint32_t *r, const void *row, bool transposed = false) {
 	emulated::Thread *me = emulated::block.current;
 	emulated::Warp *w = me->warp;
-	if ((uintptr_t)row % 16) emulated::fail("loads a row of a matrix that does not begin at a multiple of 16 bytes");
+	if ((uintptr_t)row % 16) emulated::fail("loads a matrix row that is not 16-byte aligned");
 	w->value[me->lane] = (uintptr_t)row;
 	emulated::meet(0xffffffff, transposed ? emulated::transpose : emulated::load, [transposed](emulated::Warp &w) {
 		for (int l = 0; l < 32; l++)
@@ -132,13 +128,17 @@ static inline void load_matrices(uint32_t *r, const void *row, bool transposed =
 	});
 	memcpy(r, w->loaded[me->lane], 16);
 }
-static inline void load_turned(uint32_t *r, const void *row) { load_matrices(r, row, true); }
+static inline void load_transposed(uint32_t *r, const void *row) { load_matrices(r, row, true); }
 
-// Copies are deferred as long as possible, so a thread that does not wait reads stale data.
+static inline void await_copies();
+
+// Asynchronous copies are deferred as long as possible, so a thread that does not wait reads stale
+// data. Before sm_80, copies complete immediately.
 static inline void copy_later(void *shared, const void *from, size_t size, bool exist) {
 	if (((uintptr_t)shared | (exist ? (uintptr_t)from : 0)) % size)
-		emulated::fail("copies to shared memory from or to an address that is not a multiple of the size");
+		emulated::fail("copies to shared memory with a misaligned address");
 	emulated::block.current->copies.push_back({shared, exist ? from : nullptr, size});
+	if (emulated::block.capability < 80) await_copies();
 }
 static inline void copy16(void *shared, const void *from, bool exist) { copy_later(shared, from, 16, exist); }
 static inline void copy4(void *shared, const void *from) { copy_later(shared, from, 4, true); }
@@ -154,5 +154,3 @@ static inline float exp2_fast(float x) {
 	float y = exp2f(x);
 	return y < 1.17549435e-38f ? 0 : y;
 }
-
-static inline float max_or_nan(float x, float y) { return x > y || x != x ? x : y; }

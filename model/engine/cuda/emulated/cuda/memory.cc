@@ -16,7 +16,7 @@ namespace emulated {
 constexpr size_t page = 4096, alignment = 256;
 constexpr size_t pattern_size = 16 << 20;
 
-// pages_of returns the pages of an allocation, the last of which is its guard.
+// pages_of returns the mapped size of an allocation, including its guard page.
 static size_t pages_of(size_t n) { return (n + page - 1) / page * page + page; }
 // where returns the allocation's offset in its first page.
 static size_t where(size_t n) { return (pages_of(n) - page - n) / alignment * alignment; }
@@ -98,13 +98,13 @@ std::string describe(const void *p) {
 	DevicePointer a = (DevicePointer)p;
 	auto i = holder(allocations(), a);
 	if (!on_device(p)) {
-		snprintf(text, sizeof text, "%p, which is not memory of the gpu", p);
+		snprintf(text, sizeof text, "%p, which is not device memory", p);
 	} else if (i == allocations().end() || a >= i->first + pages_of(i->second)) {
-		snprintf(text, sizeof text, "%p, memory that is free", p);
+		snprintf(text, sizeof text, "%p, which has been freed", p);
 	} else {
 		size_t at = a - i->first, n = i->second;
 		snprintf(text, sizeof text, "%p, %zu bytes %s an allocation of %zu bytes", p, at < n ? at : at - n,
-		    at < n ? "into" : "behind the end of", n);
+		    at < n ? "into" : "past the end of", n);
 	}
 	return text;
 }
@@ -141,7 +141,7 @@ API Result cuMemFree_v2(DevicePointer p) {
 	if (Result r = usable()) return r;
 	auto i = current->memory.find(p);
 	if (i == current->memory.end())
-		return refuse(invalid_value, "%#lx is no allocation of this context", (long)p);
+		return refuse(invalid_value, "%#lx was not allocated in this context", (long)p);
 	Result r = finish();
 	release(*current, p, i->second);
 	current->memory.erase(i);

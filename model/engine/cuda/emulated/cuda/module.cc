@@ -3,6 +3,7 @@
 #include "api.h"
 #include "kernel.h"
 #include <cstring>
+#include <elf.h>
 #include <vector>
 
 using namespace emulated;
@@ -10,17 +11,29 @@ using namespace emulated;
 struct Module {
 	Context *context;
 	std::map<std::string, struct Function> functions;
+	std::map<std::string, unsigned> static_shared; // bytes per kernel
 };
 
 struct Function {
 	Module *module;
 	const Kernel *kernel;
-	unsigned most_shared; // dynamic, in bytes
+	unsigned max_shared; // dynamic, in bytes
 };
 
-constexpr unsigned usual_shared = 48 << 10, most_shared = 227 << 10;
+constexpr unsigned default_shared = 48 << 10;
 
-// capability_of returns the compute capability that a cubin is for, 0 for PTX, and -1 for anything else.
+// read_static_shared reads each kernel's static shared memory size from a cubin's section headers.
+static void read_static_shared(Module &m, const char *image) {
+	const std::string prefix = ".nv.shared.";
+	auto *header = (const Elf64_Ehdr *)image;
+	auto *sections = (const Elf64_Shdr *)(image + header->e_shoff);
+	for (int i = 0; i < header->e_shnum; i++) {
+		std::string name = image + sections[header->e_shstrndx].sh_offset + sections[i].sh_name;
+		if (name.rfind(prefix, 0) == 0) m.static_shared[name.substr(prefix.size())] = sections[i].sh_size;
+	}
+}
+
+// capability_of returns a cubin's compute capability, 0 for PTX, or -1 for an invalid image.
 static int capability_of(const char *image) {
 	constexpr uint16_t cuda = 190; // EM_CUDA
 	if (!memcmp(image, "\177ELF", 4) && *(const uint16_t *)(image + 18) == cuda)
@@ -34,8 +47,9 @@ API Result cuModuleLoadData(Module **m, const char *image) {
 	int has = setting("CAPABILITY", 90), wants = capability_of(image);
 	if (wants < 0) return refuse(invalid_image, "found neither a cubin nor PTX");
 	if (wants && (wants / 10 != has / 10 || wants > has))
-		return refuse(no_binary_for_gpu, "found a cubin for sm_%d, the gpu is sm_%d", wants, has);
-	*m = new Module{current, {}};
+		return refuse(no_binary_for_gpu, "found a cubin for sm_%d, the GPU is sm_%d", wants, has);
+	*m = new Module{current, {}, {}};
+	if (wants) read_static_shared(**m, image);
 	return success;
 }
 
@@ -56,23 +70,24 @@ API Result cuModuleGetFunction(Function **f, Module *m, const char *name) {
 	Locked l(lock);
 	const Kernel *k = Kernel::find(name);
 	if (!k) return refuse(not_found, "there is no kernel %s", name);
-	*f = &m->functions.insert({name, {m, k, usual_shared}}).first->second;
+	*f = &m->functions.insert({name, {m, k, default_shared - m->static_shared[name]}}).first->second;
 	return success;
 }
 
 API Result cuFuncGetAttribute(int *value, int attribute, Function *f) {
 	Locked l(lock);
-	*value = attribute == 0 ? f->kernel->threads : attribute == 4 ? 64 : attribute == 8 ? f->most_shared : 0;
+	*value = attribute == 0 ? f->kernel->threads : attribute == 4 ? 64 : attribute == 8 ? f->max_shared : 0;
 	return success;
 }
 
 API Result cuFuncSetAttribute(Function *f, int attribute, int value) {
 	Locked l(lock);
 	if (attribute != 8) return success; // MAX_DYNAMIC_SHARED_SIZE_BYTES
-	if (value < 0 || (unsigned)value > most_shared)
-		return refuse(invalid_value, "kernel %s asks for %d bytes of shared memory, the gpu has %u",
-		    f->kernel->name, value, most_shared);
-	f->most_shared = value;
+	unsigned max_shared = shared_limit() - f->module->static_shared[f->kernel->name];
+	if (value < 0 || (unsigned)value > max_shared)
+		return refuse(invalid_value, "kernel %s asks for %d bytes of shared memory, the GPU has %u",
+		    f->kernel->name, value, max_shared);
+	f->max_shared = value;
 	return success;
 }
 
@@ -88,11 +103,11 @@ API Result cuLaunchKernel(Function *f, unsigned gx, unsigned gy, unsigned gz, un
 		return refuse(invalid_value, "kernel %s on a grid of %u×%u×%u blocks of %zu threads", k.name,
 		    gx, gy, gz, threads);
 	if (threads > k.threads)
-		return refuse(invalid_value, "kernel %s takes blocks of up to %u threads, found %zu", k.name,
+		return refuse(invalid_value, "kernel %s takes blocks of up to %u threads, got %zu", k.name,
 		    k.threads, threads);
-	if (shared > f->most_shared)
-		return refuse(invalid_value, "kernel %s may have %u bytes of dynamic shared memory, found %u",
-		    k.name, f->most_shared, shared);
+	if (shared > f->max_shared)
+		return refuse(invalid_value, "kernel %s may have %u bytes of dynamic shared memory, got %u",
+		    k.name, f->max_shared, shared);
 
 	const char *args = params ? (const char *)params[0] : nullptr;
 	size_t size = k.args;
@@ -101,8 +116,10 @@ API Result cuLaunchKernel(Function *f, unsigned gx, unsigned gy, unsigned gz, un
 		if (*extra == (void *)2) size = *(size_t *)extra[1];    // CU_LAUNCH_PARAM_BUFFER_SIZE
 	}
 	if (!args || size != k.args)
-		return refuse(invalid_value, "kernel %s takes a struct of %zu bytes, found %zu", k.name, k.args,
+		return refuse(invalid_value, "kernel %s takes a struct of %zu bytes, got %zu", k.name, k.args,
 		    args ? size : 0);
+	const char *disabled = getenv("DPT_EMULATED_DISABLED_KERNEL");
+	if (disabled && !strcmp(disabled, k.name)) return success;
 	return later(stream, [=, &k, copy = std::vector<char>(args, args + size)] {
 		launch(k, {gx, gy, gz}, {bx, by, bz}, shared, copy.data());
 	});

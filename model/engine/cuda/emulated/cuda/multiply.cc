@@ -24,9 +24,10 @@ void multiply_tiles(Warp &w) {
 		const pairs low{0, 1, 2, 3, 8, 9, 10, 11}, high{4, 5, 6, 7, 12, 13, 14, 15};
 		pairs x = __builtin_shuffle(p[0], p[1], even), y = __builtin_shuffle(p[2], p[3], even);
 		pairs z = __builtin_shuffle(p[0], p[1], odd), u = __builtin_shuffle(p[2], p[3], odd);
-		pairs transposed[4] = {__builtin_shuffle(x, y, low), __builtin_shuffle(x, y, high), __builtin_shuffle(z, u, low),
-		    __builtin_shuffle(z, u, high)};
-		for (int t = 0; t < 4; t++) b[i * 8 + t * 2] = first(transposed[t]), b[i * 8 + t * 2 + 1] = second(transposed[t]);
+		pairs transposed[4] = {__builtin_shuffle(x, y, low), __builtin_shuffle(x, y, high),
+		    __builtin_shuffle(z, u, low), __builtin_shuffle(z, u, high)};
+		for (int t = 0; t < 4; t++)
+			b[i * 8 + t * 2] = first(transposed[t]), b[i * 8 + t * 2 + 1] = second(transposed[t]);
 	}
 	row *c = (row *)w.c;
 	for (int i = 0; i < 16; i += 4) {

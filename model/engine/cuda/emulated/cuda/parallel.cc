@@ -14,7 +14,7 @@ struct Job {
 	const std::function<void(size_t)> *run;
 	size_t n;
 	std::atomic<size_t> next{0};
-	// Guarded by the pool:
+	// The pool's lock guards the remaining fields.
 	int helpers = 0;
 	std::optional<Failure> failure;
 };

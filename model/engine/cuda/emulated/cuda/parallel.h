@@ -3,6 +3,7 @@
 #include <cstddef>
 #include <functional>
 
-// emulated_parallel calls run(0) to run(n-1), on several threads if it takes long, and throws the first
-// Failure. The emulated cublasLt calls it too.
-extern "C" __attribute__((visibility("default"))) void emulated_parallel(size_t n, const std::function<void(size_t)> &run);
+// emulated_parallel calls run(0) to run(n-1), in parallel for long jobs, and rethrows the first
+// Failure. It is exported for the emulated cuBLASLt.
+extern "C" __attribute__((visibility("default"))) void emulated_parallel(size_t n,
+    const std::function<void(size_t)> &run);

@@ -111,7 +111,7 @@ API Result cuEventSynchronize(Event *e) {
 
 API Result cuEventQuery(Event *e) { return cuEventSynchronize(e); }
 
-API Result cuStreamWaitEvent(Stream *, Event *, unsigned) { return success; } // all streams are one queue
+API Result cuStreamWaitEvent(Stream *, Event *, unsigned) { return success; } // All streams share one queue.
 
 API Result cuEventElapsedTime(float *ms, Event *from, Event *to) {
 	Locked l(lock);

@@ -67,10 +67,10 @@ emulated_switch_stack:
 )");
 constexpr int saved_words = 20, return_word = 11, entered = 0;
 #else
-#error "the emulated gpu runs on amd64 and arm64"
+#error "the emulated GPU runs on amd64 and arm64"
 #endif
 
-// new_stack prepares a stack that ends at top for a first switch to it, which calls entry.
+// new_stack initializes the stack below top so that the first switch to it calls entry.
 static inline void *new_stack(char *top, void (*entry)()) {
 	void **sp = (void **)((uintptr_t)top & ~(uintptr_t)15) - entered - saved_words;
 	for (int i = 0; i < saved_words; i++) sp[i] = nullptr;

@@ -24,19 +24,19 @@ bool in_shared(const void *p) {
 	    (a >= block.dynamic_shared && a < block.dynamic_shared + block.dynamic_size);
 }
 
-constexpr unsigned most_threads = 1024;
+constexpr unsigned max_threads = 1024;
 // Stacks are an odd number of cache lines apart, to avoid cache set conflicts.
 constexpr size_t stack_size = (64 << 10) + 9 * 64;
 
-// Runner runs blocks on one thread of the host.
+// Runner executes blocks on one host thread.
 struct Runner {
 	const Kernel *kernel;
 	const void *args;
 
-	Thread threads[most_threads];
-	Warp warps[most_threads / 32];
+	Thread threads[max_threads];
+	Warp warps[max_threads / 32];
 	unsigned count, started;      // total and started threads of the block
-	unsigned order[most_threads]; // start order
+	unsigned order[max_threads]; // start order
 
 	char *stacks;
 	unsigned stacks_used;
@@ -50,12 +50,12 @@ struct Runner {
 	std::string message; // why the block failed
 
 	Runner() {
-		stacks = (char *)mmap(nullptr, most_threads * stack_size, PROT_READ | PROT_WRITE,
+		stacks = (char *)mmap(nullptr, max_threads * stack_size, PROT_READ | PROT_WRITE,
 		    MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
 		if (stacks == MAP_FAILED) abort();
-		idle.reserve(most_threads);
+		idle.reserve(max_threads);
 	}
-	~Runner() { munmap(stacks, most_threads * stack_size); }
+	~Runner() { munmap(stacks, max_threads * stack_size); }
 };
 
 namespace {
@@ -89,7 +89,7 @@ void open_barrier() {
 	block.ready.append(block.barrier);
 }
 
-// end_thread notes that the current thread has returned: a barrier does not wait for it.
+// end_thread marks the current thread as exited, which excludes it from barriers.
 void end_thread() {
 	Thread *t = block.current;
 	if (!t->copies.empty()) fail("ends without waiting for its copies to shared memory");
@@ -127,7 +127,7 @@ void *take_stack(Runner &r) {
 	return new_stack(r.stack, run_threads);
 }
 
-// prepare makes the calling thread's runner ready for blocks of the launch.
+// prepare initializes the calling thread's runner for a launch.
 void prepare(const Launch &l) {
 	if (!block.runner) block.runner = new Runner;
 	Runner &r = *block.runner;
@@ -147,6 +147,7 @@ void prepare(const Launch &l) {
 	r.permuted = l.seed;
 	block.kernel = l.kernel.name;
 	block.launch = l.number;
+	block.capability = setting("CAPABILITY", 90);
 	block.dynamic_shared = (char *)r.shared.data();
 	block.dynamic_size = l.shared;
 	block.size = l.size;
@@ -165,9 +166,10 @@ void run_block(Runner &r, dim3 index) {
 	}
 	if (r.permuted)
 		for (unsigned i = r.count; i > 1; i--) std::swap(r.order[i - 1], r.order[r.random() % i]);
-	// Shared memory starts undefined: as NaN.
+	// Poison shared memory with NaN.
 	memset(r.shared.data(), 0xff, r.shared.size() * sizeof r.shared[0]);
-	if (&__start_emulated_shared) memset(&__start_emulated_shared, 0xff, &__stop_emulated_shared - &__start_emulated_shared);
+	if (&__start_emulated_shared)
+		memset(&__start_emulated_shared, 0xff, &__stop_emulated_shared - &__start_emulated_shared);
 	r.started = r.stacks_used = 0;
 	r.idle.clear();
 	r.message.clear();
@@ -176,7 +178,7 @@ void run_block(Runner &r, dim3 index) {
 	if (r.message.empty() && block.alive) {
 		char text[300];
 		snprintf(text, sizeof text,
-		    "kernel %s: block (%u,%u,%u) hangs: %u threads wait at __syncthreads, %u in warp functions, %u have ended",
+		    "kernel %s: block (%u,%u,%u) hangs: %u threads wait at __syncthreads, %u in warp functions, %u have exited",
 		    block.kernel, index.x, index.y, index.z, block.at_barrier, block.alive - block.at_barrier,
 		    r.count - block.alive);
 		r.message = text;

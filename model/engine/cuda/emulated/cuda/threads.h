@@ -66,7 +66,7 @@ struct Rendezvous {
 };
 
 struct alignas(64) Warp {
-	uint32_t ended; // lanes that have returned, and those that the block does not have
+	uint32_t ended; // mask of exited or nonexistent lanes
 	unsigned synchronizations;
 	int meetings;
 	Rendezvous meeting[32];
@@ -75,7 +75,7 @@ struct alignas(64) Warp {
 	alignas(32) uint64_t result[32];
 	int from[32];
 	uint32_t loaded[32][4];
-	alignas(32) uint32_t a[4][32], b[2][32]; // mma16816's operands, as the lanes hold them
+	alignas(32) uint32_t a[4][32], b[2][32]; // fragments of mma16816
 	alignas(32) float c[2][32][2];
 };
 
@@ -86,6 +86,7 @@ struct Block {
 	Thread *current; // nullptr while no kernel runs
 	dim3 index, size, grid;
 	uint64_t launch;
+	int capability; // 75 for sm_75
 	size_t number; // index in the grid
 	char *dynamic_shared;
 	size_t dynamic_size;
@@ -99,7 +100,7 @@ struct Block {
 // variable has its own library, separate from the kernels' shared memory.
 extern __thread Block block __attribute__((tls_model("initial-exec"), visibility("default")));
 
-// in_shared reports whether an address is in the block's shared memory, as far as that is known.
+// in_shared reports whether p is in shared memory. Only instrumented builds track static variables.
 bool in_shared(const void *p);
 
 // pause suspends the current thread until it is added to the ready list.
@@ -108,7 +109,7 @@ void pause();
 // where names the kernel and the current thread, for messages.
 std::string where();
 
-// fail ends the block, and the launch, with a message about the current thread.
+// fail aborts the launch with a message about the current thread.
 [[noreturn]] void fail(const char *what);
 
 // meet synchronizes the lanes in mask. The last to arrive runs `all` before any lane continues.
@@ -116,7 +117,7 @@ template <class All> static inline void meet(uint32_t mask, Operation operation,
 	Thread *me = block.current;
 	Warp *w = me->warp;
 	if (!(mask >> me->lane & 1)) fail("calls a warp function without being in its mask");
-	if (mask & w->ended) fail("waits for a lane that has ended");
+	if (mask & w->ended) fail("waits for a lane that has exited");
 	Rendezvous *m = w->meeting, *end = m + w->meetings;
 	while (m < end && (m->mask != mask || m->operation != operation)) m++;
 	if (m == end) {

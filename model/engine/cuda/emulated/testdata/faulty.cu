@@ -1,75 +1,75 @@
 // These correct and deliberately faulty kernels test the emulated GPU.
 #include "common.cuh"
 
-struct Planted {
+struct ProbeArgs {
 	float *y; // [n]
 	const float *x;
 	int n;
 };
 
-// neighbours: y[i] = the index of the next thread.
-KERNEL(neighbours, Planted, 64) {
+// neighbors sets y[i] to the index of the next thread.
+KERNEL(neighbors, ProbeArgs, 64) {
 	__shared__ float s[64];
 	s[threadIdx.x] = threadIdx.x;
 	__syncthreads();
 	a.y[threadIdx.x] = s[(threadIdx.x + 1) % 64];
 }
 
-KERNEL(missing_barrier, Planted, 64) {
+KERNEL(missing_barrier, ProbeArgs, 64) {
 	__shared__ float s[64];
 	s[threadIdx.x] = threadIdx.x;
 	a.y[threadIdx.x] = s[(threadIdx.x + 1) % 64];
 }
 
-// lanes: the same within a warp, by __syncwarp.
-KERNEL(lanes, Planted, 64) {
+// lanes exchanges values within a warp, using __syncwarp.
+KERNEL(lanes, ProbeArgs, 64) {
 	__shared__ float s[64];
 	s[threadIdx.x] = threadIdx.x;
 	__syncwarp();
 	a.y[threadIdx.x] = s[threadIdx.x ^ 1];
 }
 
-KERNEL(barrier_in_a_branch, Planted, 64) {
+KERNEL(barrier_in_a_branch, ProbeArgs, 64) {
 	if (threadIdx.x < 48) __syncthreads();
 	else __syncwarp();
 }
 
-KERNEL(lane_not_in_mask, Planted, 64) { a.y[threadIdx.x] = __shfl_sync(0xffff, 1.0f, 0); }
+KERNEL(lane_not_in_mask, ProbeArgs, 64) { a.y[threadIdx.x] = __shfl_sync(0xffff, 1.0f, 0); }
 
-KERNEL(lane_that_ended, Planted, 64) {
+KERNEL(lane_that_ended, ProbeArgs, 64) {
 	if (threadIdx.x % 32 == 5) return;
 	a.y[threadIdx.x] = warp_sum(1);
 }
 
-KERNEL(beyond_the_end, Planted, 64) { a.y[a.n + threadIdx.x * 64] = 0; }
+KERNEL(beyond_the_end, ProbeArgs, 64) { a.y[a.n + threadIdx.x * 64] = 0; }
 
-KERNEL(just_beyond_the_end, Planted, 64) { a.y[a.n - 63 + threadIdx.x] = 0; }
+KERNEL(just_beyond_the_end, ProbeArgs, 64) { a.y[a.n - 63 + threadIdx.x] = 0; }
 
-KERNEL(shared_beyond_the_end, Planted, 64) {
+KERNEL(shared_beyond_the_end, ProbeArgs, 64) {
 	__shared__ float s[32];
 	s[threadIdx.x] = 0;
 	a.y[threadIdx.x] = s[threadIdx.x % 32];
 }
 
-KERNEL(misaligned, Planted, 64) { *(float4 *)(a.y + 1) = {0, 0, 0, 0}; }
+KERNEL(misaligned, ProbeArgs, 64) { *(float4 *)(a.y + 1) = {0, 0, 0, 0}; }
 
-KERNEL(blocks_race, Planted, 64) { a.y[threadIdx.x] = blockIdx.x; }
+KERNEL(blocks_race, ProbeArgs, 64) { a.y[threadIdx.x] = blockIdx.x; }
 
-KERNEL(undefined_shared, Planted, 64) {
+KERNEL(undefined_shared, ProbeArgs, 64) {
 	DYNAMIC_SHARED(float, s);
 	a.y[threadIdx.x] = s[threadIdx.x];
 }
 
-// functions: of each x four results: exp, log, tanh, 1/√.
-KERNEL(functions, Planted, 64) {
+// functions computes exp, log, tanh and rsqrt of each x.
+KERNEL(functions, ProbeArgs, 64) {
 	int i = blockIdx.x * 64 + threadIdx.x;
 	if (i * 4 >= a.n) return;
 	float x = a.x[i];
 	a.y[i * 4] = exp32(x), a.y[i * 4 + 1] = log32(x), a.y[i * 4 + 2] = tanh32(x), a.y[i * 4 + 3] = rsqrt32(x);
 }
 
-// trees: warp_sum and warp_max beside the shuffles that define them.
-KERNEL(trees, Planted, 64) {
+// trees compares warp_sum and warp_max with explicit shuffles.
+KERNEL(trees, ProbeArgs, 64) {
 	float x = a.x[threadIdx.x], sum = x, most = x;
 	for (int apart = 16; apart > 0; apart /= 2) {
 		sum += __shfl_xor_sync(FULL_WARP, sum, apart);
@@ -78,8 +78,8 @@ KERNEL(trees, Planted, 64) {
 	a.y[threadIdx.x] = sum == warp_sum(x) && most == warp_max(x);
 }
 
-// tile: y [16,8] = x [16,16] · the first half of x's next 256 elements [16,8].
-KERNEL(tile, Planted, 32) {
+// tile computes y [16,8] = x [16,16]·w [16,8], where w follows x in memory.
+KERNEL(tile, ProbeArgs, 32) {
 	int g = threadIdx.x / 4, t = threadIdx.x % 4 * 2;
 	const float *x = a.x, *w = a.x + 256;
 	uint32_t fa[4], fb[2];

@@ -1,9 +1,10 @@
-// Calls the emulated driver as an engine does:
+// This program is a test client of the emulated driver:
 //
 //	probe LIBCUDA KERNEL BLOCKS THREADS SHARED N
+//	probe LIBCUDA SCENARIO
 //
-// runs a faulty kernel on N floats and those of standard input, and writes the N floats. Or it does what
-// a name without the other arguments says. What fails is written to standard error.
+// The first form runs a kernel on the floats from standard input and writes N floats. The second
+// runs a named sequence of API calls. Errors go to standard error.
 #include <cstdint>
 #include <cstdio>
 #include <cstdlib>
@@ -23,13 +24,13 @@ template <class... A> static void call(const char *name, A... a) {
 	exit(1);
 }
 
-struct Planted {
+struct ProbeArgs {
 	uint64_t y, x;
 	int n;
 };
 
 static void *context, *module;
-static const char ptx[] = ".version 8.8 .target sm_80 .entry neighbours";
+static const char ptx[] = ".version 8.8 .target sm_80 .entry neighbors";
 
 static void open() {
 	call("cuInit", 0u);
@@ -44,8 +45,8 @@ static uint64_t allocate(size_t floats) {
 	return p;
 }
 
-static void launch(const char *name, unsigned blocks, unsigned threads, unsigned shared, Planted args,
-    size_t size = sizeof(Planted)) {
+static void launch(const char *name, unsigned blocks, unsigned threads, unsigned shared, ProbeArgs args,
+    size_t size = sizeof(ProbeArgs)) {
 	void *function, *extra[] = {(void *)1, &args, (void *)2, &size, nullptr};
 	call("cuModuleGetFunction", &function, module, name);
 	call("cuLaunchKernel", function, blocks, 1u, 1u, threads, 1u, 1u, shared, (void *)0, (void *)0, extra);
@@ -55,7 +56,7 @@ static void run(char **v) {
 	std::vector<float> y(atoi(v[4])), x;
 	for (float f; fread(&f, 4, 1, stdin) == 1;) x.push_back(f);
 	open();
-	Planted a{allocate(y.size()), x.empty() ? 0 : allocate(x.size()), (int)y.size()};
+	ProbeArgs a{allocate(y.size()), x.empty() ? 0 : allocate(x.size()), (int)y.size()};
 	if (a.x) call("cuMemcpyHtoD_v2", a.x, x.data(), x.size() * 4);
 	launch(v[0], atoi(v[1]), atoi(v[2]), atoi(v[3]), a);
 	call("cuMemcpyDtoH_v2", y.data(), a.y, y.size() * 4);
@@ -70,21 +71,21 @@ static void act(const std::string &what) {
 	}
 	open();
 	if (what == "open") return;
-	if (what == "not a module") call("cuModuleLoadData", &module, "\177ELF, but of no GPU at all ............................");
+	if (what == "not a module") call("cuModuleLoadData", &module, "\177ELF, but not a cubin: e_machine is wrong");
 	p = allocate(64);
-	if (what == "wrong size") launch("neighbours", 1, 64, 0, {p, 0, 64}, 8);
-	if (what == "too many threads") launch("neighbours", 1, 65, 0, {p, 0, 64});
-	if (what == "too much shared memory") launch("neighbours", 1, 64, 49153, {p, 0, 64});
+	if (what == "wrong size") launch("neighbors", 1, 64, 0, {p, 0, 64}, 8);
+	if (what == "too many threads") launch("neighbors", 1, 65, 0, {p, 0, 64});
+	if (what == "too much shared memory") launch("neighbors", 1, 64, 49153, {p, 0, 64});
 	if (what == "copy beyond the end") call("cuMemsetD8_v2", p, 0, (size_t)257);
 	if (what == "freed memory") {
 		call("cuMemFree_v2", p);
-		launch("neighbours", 1, 64, 0, {p, 0, 64});
+		launch("neighbors", 1, 64, 0, {p, 0, 64});
 		call("cuCtxSynchronize");
 	}
 	if (what == "wrong context") {
 		void *other;
 		call("cuCtxCreate_v2", &other, 0u, 0);
-		launch("neighbours", 1, 64, 0, {p, 0, 64});
+		launch("neighbors", 1, 64, 0, {p, 0, 64});
 	}
 	if (what == "source reused early") {
 		float *pinned, copied;

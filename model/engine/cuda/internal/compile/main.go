@@ -25,16 +25,24 @@ import (
 func main() {
 	dir := flag.String("o", "model/engine/cuda/kernels/images", "write the images to `dir`")
 	cache := flag.String("compiler", "bin/cuda/nvrtc", "cache the compiler in `dir`")
+	check := flag.String("check", "", "recompile `image`, such as sm_75.cubin, and compare it instead of writing")
 	flag.Parse()
-	if err := run(*dir, *cache); err != nil {
+	if err := run(*dir, *cache, *check); err != nil {
 		fmt.Fprintln(os.Stderr, "compile:", err)
 		os.Exit(1)
 	}
 }
 
-func run(dir, cache string) error {
+func run(dir, cache, check string) error {
 	c, err := openCompiler(cache)
 	if err != nil {
+		return err
+	}
+	if check != "" {
+		image, _, err := c.compile(program(), sources(), check)
+		if err == nil && !upToDate(filepath.Join(dir, check+".gz"), image) {
+			err = fmt.Errorf("%s does not match the kernel sources; run make kernels", check)
+		}
 		return err
 	}
 	targets := []string{kernels.PTX}
@@ -74,9 +82,10 @@ func openCompiler(dir string) (*compiler, error) {
 	return open(library)
 }
 
-// program includes all files with kernels.
+// program includes all kernel files. An empty kernel's name records their digest in the image.
 func program() string {
 	var text strings.Builder
+	fmt.Fprintf(&text, "extern \"C\" __global__ void sources_%s() {}\n", kernels.SourcesDigest())
 	for _, name := range kernels.Files() {
 		fmt.Fprintf(&text, "#include %q\n", name)
 	}
@@ -93,16 +102,24 @@ func sources() map[string]string {
 	return all
 }
 
+// upToDate reports whether the file holds the compressed image.
+func upToDate(name string, image []byte) bool {
+	compressed, err := os.ReadFile(name)
+	if err != nil {
+		return false
+	}
+	old, err := kernels.Decompress(compressed)
+	return err == nil && bytes.Equal(old, image)
+}
+
 // write compresses an image. It skips unchanged images, because gzip output can differ between Go
 // versions.
 func write(name string, image []byte) error {
-	if packed, err := os.ReadFile(name); err == nil {
-		if old, err := kernels.Unpack(packed); err == nil && bytes.Equal(old, image) {
-			return nil
-		}
+	if upToDate(name, image) {
+		return nil
 	}
-	var packed bytes.Buffer
-	w, err := gzip.NewWriterLevel(&packed, gzip.BestCompression)
+	var compressed bytes.Buffer
+	w, err := gzip.NewWriterLevel(&compressed, gzip.BestCompression)
 	if err != nil {
 		return err
 	}
@@ -115,5 +132,5 @@ func write(name string, image []byte) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
 		return err
 	}
-	return os.WriteFile(name, packed.Bytes(), 0o666)
+	return os.WriteFile(name, compressed.Bytes(), 0o666)
 }

@@ -26,7 +26,7 @@ func printUsage(w io.Writer, targets, logs []string) {
 		var kernel, spill string
 		for line := range strings.Lines(log) {
 			if m := entryLine.FindStringSubmatch(line); m != nil {
-				kernel, spill = m[1], ""
+				kernel, spill = fmt.Sprintf("%.30s", m[1]), ""
 				if cells[kernel] == nil {
 					cells[kernel] = make([]string, len(targets))
 				}

@@ -2,34 +2,72 @@
 
 package driver
 
+// #include "lt.h"
+import "C"
+
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"unsafe"
 )
 
-// openCublasLt loads cuBLASLt and returns its handle and path. It uses DPT_LIBCUBLASLT if set, and
-// otherwise the newest compatible version from the system path, a CUDA toolkit or Python's
-// site-packages.
-func openCublasLt(driver int) (library unsafe.Pointer, name string, _ error) {
-	if name := os.Getenv("DPT_LIBCUBLASLT"); name != "" {
-		library, _, err := openLibrary(name)
+// ErrNoLt indicates that the search found no working cuBLASLt.
+var ErrNoLt = errors.New("no usable cuBLASLt")
+
+// Lt opens the cuBLASLt that DPT_LIBCUBLASLT names, or returns nil if that variable is "none". By
+// default, it opens the newest working library from the loader's search path, a CUDA toolkit, conda
+// or Python's site-packages.
+func (d *Device) Lt() (*Lt, error) {
+	name := os.Getenv("DPT_LIBCUBLASLT")
+	if name == "none" {
+		return nil, nil
+	}
+	if name != "" {
+		lt, err := d.newestLt(name)
 		if err != nil {
-			return nil, "", fmt.Errorf("found no cublasLt in DPT_LIBCUBLASLT: %w", err)
+			return nil, fmt.Errorf("DPT_LIBCUBLASLT: %w", err)
 		}
-		return library, name, nil
+		return lt, nil
 	}
-	library, name, err := openLibrary(cublasLtNames(driver)...)
+	lt, err := d.newestLt(cublasLtNames(d.info.Driver)...)
 	if err != nil {
-		return nil, "", fmt.Errorf("found no cublasLt (%w): run pip install nvidia-cublas-cu12, or set "+
-			"DPT_LIBCUBLASLT to its path; DPT_LIBCUBLASLT=none uses slower native kernels", err)
+		return nil, fmt.Errorf("%w (%w); install nvidia-cublas-cu12 with pip in an active virtual environment, or "+
+			"set DPT_LIBCUBLASLT to the library's path", ErrNoLt, err)
 	}
-	return library, name, nil
+	return lt, nil
 }
 
-// cublasLtNames returns the candidate libraries for a driver version, in order of preference.
+// ltLibrary is a loaded copy of cuBLASLt.
+type ltLibrary struct {
+	name    string
+	handle  unsafe.Pointer
+	version int // 120901 for 12.9.1
+}
+
+// newestLt loads all candidates, because file names give only the major version, and starts the
+// newest that works.
+func (d *Device) newestLt(names ...string) (*Lt, error) {
+	var libraries []ltLibrary
+	var first error
+	for _, name := range names {
+		handle, _, err := openLibrary(name)
+		if first = cmp.Or(first, err); err == nil {
+			libraries = append(libraries, ltLibrary{name, handle, int(C.lt_version(handle))})
+		}
+	}
+	if len(libraries) == 0 {
+		return nil, first
+	}
+	slices.SortStableFunc(libraries, func(a, b ltLibrary) int { return b.version - a.version })
+	return d.startLt(libraries)
+}
+
+// cublasLtNames returns the candidate libraries for a driver version.
 func cublasLtNames(driver int) []string {
 	versions := []string{"libcublasLt.so.12"}
 	if driver >= 13000 {
@@ -38,7 +76,7 @@ func cublasLtNames(driver int) []string {
 	var names []string
 	for _, version := range versions {
 		names = append(names, version)
-		for _, dir := range libraryFolders() {
+		for _, dir := range libraryDirs() {
 			found, _ := filepath.Glob(filepath.Join(dir, version)) // the only error is a bad pattern
 			names = append(names, found...)
 		}
@@ -46,8 +84,8 @@ func cublasLtNames(driver int) []string {
 	return names
 }
 
-// libraryFolders returns glob patterns for non-system directories that may hold NVIDIA libraries.
-func libraryFolders() []string {
+// libraryDirs returns glob patterns for non-system directories that may hold NVIDIA libraries.
+func libraryDirs() []string {
 	var dirs []string
 	for _, toolkit := range []string{os.Getenv("CUDA_HOME"), "/usr/local/cuda", "/usr/local/cuda-*", "/opt/cuda"} {
 		if toolkit != "" {
@@ -69,7 +107,8 @@ func libraryFolders() []string {
 		"/usr/local", "/usr")
 	for _, prefix := range prefixes {
 		if prefix != "" {
-			dirs = append(dirs, filepath.Join(prefix, "lib", "python3*", "*-packages", "nvidia", "*", "lib"))
+			dirs = append(dirs, filepath.Join(prefix, "lib"),
+				filepath.Join(prefix, "lib", "python3*", "*-packages", "nvidia", "*", "lib"))
 		}
 	}
 	return dirs

@@ -6,7 +6,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { LT_SUCCESS = 0, LT_NOT_SUPPORTED = 15 }; // cublasStatus_t
+enum { LT_SUCCESS = 0, LT_ALLOC_FAILED = 3, LT_NOT_SUPPORTED = 15 }; // cublasStatus_t
 enum { LT_R_32F = 0, LT_R_16BF = 14 };          // cudaDataType_t
 enum { LT_COMPUTE_32F = 68 };                   // cublasComputeType_t
 enum { LT_OP_T = 1 };                           // cublasOperation_t
@@ -48,7 +48,7 @@ typedef struct {
 	F(int, MatmulPreferenceDestroy, (void *preference)) \
 	F(int, MatmulPreferenceSetAttribute, (void *preference, int attribute, const void *value, size_t size)) \
 	F(int, MatmulAlgoGetHeuristic, (void *handle, void *desc, void *a, void *b, void *c, void *d, \
-		void *preference, int most, lt_result *results, int *count)) \
+		void *preference, int limit, lt_result *results, int *count)) \
 	F(int, Matmul, (void *handle, void *desc, const void *alpha, const void *a, void *a_layout, const void *b, \
 		void *b_layout, const void *beta, const void *c, void *c_layout, void *d, void *d_layout, \
 		const lt_algorithm *algorithm, void *workspace, size_t workspace_size, void *stream))

@@ -69,15 +69,7 @@ func count() (int, error) {
 	return n, nil
 }
 
-// Check verifies that the driver works and the GPU with the zero-based index exists, without
-// opening it.
-func Check(index int) error {
-	connection.Lock()
-	defer connection.Unlock()
-	return find(index)
-}
-
-// find implements Check. The caller must hold the connection lock.
+// find verifies that the driver works and the GPU exists. The caller must hold the connection lock.
 func find(index int) error {
 	if err := connect(); err != nil {
 		return err
@@ -107,8 +99,8 @@ func Open(index int) (*Device, error) {
 	if d.info, err = describe(d.device); err != nil {
 		return nil, fmt.Errorf("describe GPU %d: %w", index, known(err))
 	}
-	if d.info.Major < 8 {
-		return nil, fmt.Errorf("GPU %d (%s) has compute capability %d.%d, want 8.0 or later: A100, RTX 30 or newer",
+	if d.info.Major*10+d.info.Minor < 75 {
+		return nil, fmt.Errorf("GPU %d (%s) has compute capability %d.%d, want 7.5 or later: T4, RTX 20 or newer",
 			index, d.info.Name, d.info.Major, d.info.Minor)
 	}
 	if d.context, err = d.device.RetainPrimaryCtx(); err != nil {

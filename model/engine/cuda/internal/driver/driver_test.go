@@ -4,7 +4,9 @@ package driver
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -36,7 +38,7 @@ func open(t *testing.T, settings ...emulated.Setting) *Device {
 	return d
 }
 
-// matrix and copyArgs are the arguments of the kernel copy.
+// matrix and copyArgs are the arguments of the copy kernel.
 type matrix struct {
 	p                    Pointer
 	rows, cols, ld, bf16 int32
@@ -44,7 +46,7 @@ type matrix struct {
 
 type copyArgs struct{ dst, src matrix }
 
-// launchCopy copies n numbers by a kernel whose threads take 8 each.
+// launchCopy copies n elements with the copy kernel.
 func launchCopy(d *Device, dst, src Pointer, n int) {
 	a := copyArgs{matrix{dst, 1, int32(n), int32(n), 0}, matrix{src, 1, int32(n), int32(n), 0}}
 	d.Launch("copy", Grid{X: (n + 255) / 256}, 32, 0, unsafe.Pointer(&a), unsafe.Sizeof(a))
@@ -77,8 +79,8 @@ func count32(n, from int) []float32 {
 func TestInfo(t *testing.T) {
 	d := open(t)
 	info := d.Info()
-	if info.Name == "" || info.Major < 8 || info.Multiprocessors < 1 || info.Driver < 12000 {
-		t.Errorf("found %+v", info)
+	if info.Name == "" || info.Major < 7 || info.Multiprocessors < 1 || info.Driver < 12000 {
+		t.Errorf("got %+v", info)
 	}
 	if !regexp.MustCompile(`^GPU-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`).MatchString(info.UUID) {
 		t.Errorf("UUID %q", info.UUID)
@@ -87,12 +89,12 @@ func TestInfo(t *testing.T) {
 		t.Errorf("PCI address %q", info.PCI)
 	}
 	if free, total, err := d.Free(); err != nil || free <= 0 || free > total || total > info.Memory {
-		t.Errorf("%d bytes free of %d, of a gpu of %d: %v", free, total, info.Memory, err)
+		t.Errorf("got %d of %d bytes free on a GPU with %d: %v", free, total, info.Memory, err)
 	}
 }
 
-// Uploads go three times around the ring, in pieces that do not divide its segments, and the source
-// is overwritten right after each.
+// The uploads wrap around the ring buffer three times and straddle its segments. The source is
+// overwritten immediately after each.
 func TestUploadReusesSource(t *testing.T) {
 	d := open(t)
 	const piece = 300_001
@@ -110,7 +112,7 @@ func TestUploadReusesSource(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !slices.Equal(got, count32(piece, i)) {
-			t.Fatalf("piece %d arrived changed", i)
+			t.Fatalf("upload %d was corrupted", i)
 		}
 	}
 }
@@ -121,7 +123,7 @@ func TestLargeUpload(t *testing.T) {
 	p := alloc(t, d, len(want))
 	upload(d, p, want)
 	if got, err := download(d, p, len(want)); err != nil || !slices.Equal(got, want) {
-		t.Fatalf("arrived changed: %v", err)
+		t.Fatalf("the upload was corrupted: %v", err)
 	}
 }
 
@@ -139,14 +141,14 @@ func TestOrder(t *testing.T) {
 	want := count32(n, 1)
 	want[0], want[1] = 5, 0
 	if got, err := download(d, b, n); err != nil || !slices.Equal(got, want) {
-		t.Errorf("found %v… (%v), want %v…", got[:4], err, want[:4])
+		t.Errorf("got %v… (%v), want %v…", got[:4], err, want[:4])
 	}
 	if got, err := download(d, a, n); err != nil || slices.Max(got) != 0 {
 		t.Errorf("fill left %v (%v)", slices.Max(got), err)
 	}
 }
 
-// Goroutines move between threads, and several may use the GPU.
+// Goroutines may migrate between threads and use the GPU concurrently.
 func TestGoroutines(t *testing.T) {
 	d := open(t)
 	var group sync.WaitGroup
@@ -167,7 +169,7 @@ func TestGoroutines(t *testing.T) {
 				upload(d, p, want)
 				launchCopy(d, q, p, 1000)
 				if got, err := download(d, q, 1000); err != nil || !slices.Equal(got, want) {
-					t.Errorf("arrived changed: %v", err)
+					t.Errorf("the data was corrupted: %v", err)
 				}
 				d.Release(p)
 				d.Release(q)
@@ -182,7 +184,7 @@ func TestOutOfMemory(t *testing.T) {
 	p := alloc(t, d, 100_000)
 	_, err := d.Alloc(700_000)
 	if !errors.Is(err, ErrOutOfMemory) || !strings.Contains(err.Error(), "want 0.7 MiB, found 0.6 MiB free") {
-		t.Fatalf("found %v", err)
+		t.Fatalf("got %v", err)
 	}
 
 	// After a failed allocation, ops are no-ops until the next synchronization.
@@ -193,12 +195,12 @@ func TestOutOfMemory(t *testing.T) {
 	d.Fill(p, 0, 4)
 	launchCopy(d, p, p+4, 1)
 	if _, got := download(d, p, 1); got != err {
-		t.Errorf("download: found %v, want the first failure", got)
+		t.Errorf("download: got %v, want the first failure", got)
 	}
 
-	// Then the GPU works again.
+	// The error is cleared once it is reported.
 	if got, err := download(d, p, 1); err != nil || got[0] != 1 {
-		t.Errorf("found %v (%v), want 1", got, err)
+		t.Errorf("got %v (%v), want 1", got, err)
 	}
 	d.Release(p)
 	if _, err := d.Alloc(700_000); err != nil {
@@ -206,8 +208,8 @@ func TestOutOfMemory(t *testing.T) {
 	}
 }
 
-// A launch that the driver refuses is an error of that launch alone.
-func TestRefusedLaunch(t *testing.T) {
+// A rejected launch does not affect later ones.
+func TestRejectedLaunch(t *testing.T) {
 	d := open(t)
 	p := alloc(t, d, 8)
 	var a copyArgs
@@ -222,39 +224,39 @@ func TestRefusedLaunch(t *testing.T) {
 	} {
 		launch()
 		if err := d.Synchronize(); err == nil || !regexp.MustCompile(want).MatchString(err.Error()) {
-			t.Errorf("found %v, want %s", err, want)
+			t.Errorf("got %v, want %s", err, want)
 		}
 		upload(d, p, []float32{3})
 		if got, err := download(d, p, 1); err != nil || got[0] != 3 {
-			t.Errorf("after %s: found %v (%v), want 3", want, got, err)
+			t.Errorf("after %s: got %v (%v), want 3", want, got, err)
 		}
 	}
 }
 
-// A block may have more than the usual 48 KB of shared memory.
+// A kernel can opt in to more than the default 48 KiB of shared memory.
 func TestSharedMemory(t *testing.T) {
 	d := open(t)
 	p := alloc(t, d, 8)
 	upload(d, p, []float32{1, 2})
 	a := copyArgs{matrix{p, 1, 1, 1, 0}, matrix{p + 4, 1, 1, 1, 0}}
-	d.Launch("copy", Grid{}, 32, 96<<10, unsafe.Pointer(&a), unsafe.Sizeof(a))
+	d.Launch("copy", Grid{}, 32, 60<<10, unsafe.Pointer(&a), unsafe.Sizeof(a))
 	if got, err := download(d, p, 1); err != nil || got[0] != 2 {
-		t.Errorf("found %v (%v), want 2", got, err)
+		t.Errorf("got %v (%v), want 2", got, err)
 	}
 }
 
 // An invalid memory access causes a sticky error until the GPU is reopened.
-func TestBrokenContext(t *testing.T) {
+func TestStickyError(t *testing.T) {
 	d := open(t, emulated.Setting{Name: emulated.Devices, Value: "1"})
 	p := alloc(t, d, 8)
 	launchCopy(d, p, 64, 1)
 	for range 2 {
 		_, err := download(d, p, 1)
 		if err == nil || !strings.Contains(err.Error(), "CUDA error 700") || !strings.Contains(err.Error(), `"copy"`) {
-			t.Errorf("download: found %v, want an illegal access in kernel copy", err)
+			t.Errorf("download: got %v, want an illegal access in kernel copy", err)
 		}
 		if again := d.Synchronize(); again != err {
-			t.Errorf("synchronize: found %v, want %v", again, err)
+			t.Errorf("synchronize: got %v, want %v", again, err)
 		}
 	}
 	d.Close()
@@ -262,7 +264,7 @@ func TestBrokenContext(t *testing.T) {
 	p = alloc(t, d, 8)
 	upload(d, p, []float32{3})
 	if got, err := download(d, p, 1); err != nil || got[0] != 3 {
-		t.Errorf("after opening again: found %v (%v), want 3", got, err)
+		t.Errorf("after reopening: got %v (%v), want 3", got, err)
 	}
 }
 
@@ -311,7 +313,7 @@ func TestOpenErrors(t *testing.T) {
 		{3, emulated.Devices, "2", `^GPU 3: this machine has 2 GPUs; the first is 0$`},
 		{1, emulated.Devices, "1", `^GPU 1: this machine has 1 GPU; the first is 0$`},
 		{-1, emulated.Devices, "1", `^GPU -1: this machine has 1 GPU`},
-		{0, emulated.Capability, "75", `^GPU 0 \(.*\) has compute capability 7.5, want 8.0 or later`},
+		{0, emulated.Capability, "70", `^GPU 0 \(.*\) has compute capability 7.0, want 7.5 or later`},
 		{0, emulated.Exclusive, "1", `^GPU 0 \(.*\) is in exclusive mode and another process has it \(CUDA error 46`},
 		{0, emulated.Memory, "0", `^GPU 0 \(.*\): out of GPU memory: other processes hold all of it`},
 	} {
@@ -322,7 +324,7 @@ func TestOpenErrors(t *testing.T) {
 				d.Close()
 			}
 			if err == nil || !regexp.MustCompile(c.want).MatchString(err.Error()) {
-				t.Errorf("found %v, want %s", err, c.want)
+				t.Errorf("got %v, want %s", err, c.want)
 			}
 		})
 	}
@@ -331,28 +333,47 @@ func TestOpenErrors(t *testing.T) {
 func TestCount(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "5"})
 	if n, err := Count(); n != 5 || err != nil {
-		t.Errorf("found %d (%v), want 5", n, err)
+		t.Errorf("got %d (%v), want 5", n, err)
 	}
 	t.Setenv("DPT_LIBCUDA", "/nowhere/libcuda.so.1")
 	if _, err := Count(); err == nil {
-		t.Error("found GPUs without a driver")
+		t.Error("Count succeeded without a driver")
 	}
 }
 
-func TestOpenCublasLt(t *testing.T) {
-	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "1"})
-	file := os.Getenv("DPT_LIBCUBLASLT")
-	if _, name, err := openCublasLt(13000); err != nil || name != file {
-		t.Errorf("found %s (%v), want %s", name, err, file)
+// fakeLt builds a library that overrides the emulated cuBLASLt's version. If broken is set, it
+// lacks all other functions.
+func fakeLt(t *testing.T, version int, broken bool) string {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "fake.so")
+	c := exec.Command("g++", "-shared", "-fPIC", "-o", name, "-x", "c", "-")
+	if lt := os.Getenv("DPT_LIBCUBLASLT"); !broken {
+		c.Args = append(c.Args, "-x", "none", "-Wl,--no-as-needed,-rpath,"+filepath.Dir(lt), lt)
 	}
-	t.Setenv("DPT_LIBCUBLASLT", "/nowhere/libcublasLt.so.12")
-	_, _, err := openCublasLt(13000)
-	if err == nil || !strings.HasPrefix(err.Error(), "found no cublasLt in DPT_LIBCUBLASLT: /nowhere/") {
-		t.Errorf("found %v", err)
+	c.Stdin = strings.NewReader(fmt.Sprintf("long cublasLtGetVersion(void) { return %d; }", version))
+	if out, err := c.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return name
+}
+
+func TestNewestWorkingLt(t *testing.T) {
+	d := open(t, emulated.Setting{Name: emulated.Capability, Value: "120"})
+	old := fakeLt(t, 120103, false)
+	lt, err := d.newestLt("/nowhere", old, fakeLt(t, 120800, false), fakeLt(t, 130100, true), fakeLt(t, 120902, false))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lt.Close()
+	if lt.Version() != "12.9.2" {
+		t.Errorf("got version %s, want 12.9.2", lt.Version())
+	}
+	if _, err := d.newestLt(old); err == nil || !strings.Contains(err.Error(), "12.1.3, want 12.8 or later") {
+		t.Errorf("got %v, want an error about the version", err)
 	}
 }
 
-// The library is found in site-packages and in a toolkit.
+// The library is found in site-packages, in a toolkit and in a conda environment.
 func TestCublasLtNames(t *testing.T) {
 	python, toolkit := t.TempDir(), t.TempDir()
 	t.Setenv("VIRTUAL_ENV", python)
@@ -369,8 +390,10 @@ func TestCublasLtNames(t *testing.T) {
 	recent := touch(packages, "cu13", "lib", "libcublasLt.so.13")
 	installed := touch(toolkit, "lib64", "libcublasLt.so.12")
 
+	t.Setenv("CONDA_PREFIX", t.TempDir())
+	conda := touch(os.Getenv("CONDA_PREFIX"), "lib", "libcublasLt.so.12")
 	names := cublasLtNames(13000)
-	if names[0] != "libcublasLt.so.13" || !inOrder(names, recent, "libcublasLt.so.12", installed, old) {
+	if names[0] != "libcublasLt.so.13" || !inOrder(names, recent, "libcublasLt.so.12", installed, old, conda) {
 		t.Errorf("driver for CUDA 13: %q", names)
 	}
 	if names := cublasLtNames(12000); names[0] != "libcublasLt.so.12" || !inOrder(names, installed, old) ||
@@ -379,7 +402,7 @@ func TestCublasLtNames(t *testing.T) {
 	}
 }
 
-// inOrder reports whether all has the names, in that order.
+// inOrder reports whether names is a subsequence of all.
 func inOrder(all []string, names ...string) bool {
 	for _, name := range all {
 		if len(names) > 0 && name == names[0] {

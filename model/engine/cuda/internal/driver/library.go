@@ -22,7 +22,11 @@ import (
 // oldestDriver is CUDA 12.0 (driver 525), the minimum for the kernels and cuBLASLt 12.
 const oldestDriver = 12000
 
-const loadingVariable = "CUDA_MODULE_LOADING"
+// driverLibraries lists the loader's search path, and then the locations on WSL2, on GKE and in
+// containers on RPM-based hosts.
+var driverLibraries = []string{
+	"libcuda.so.1", "/usr/lib/wsl/lib/libcuda.so.1", "/usr/local/nvidia/lib64/libcuda.so.1", "/usr/lib64/libcuda.so.1",
+}
 
 // openLibrary loads the first available library with dlopen. If none loads, it returns the first
 // error.
@@ -50,7 +54,7 @@ var connection struct {
 
 // connect loads and initializes the driver. The caller must hold the connection lock.
 func connect() error {
-	names := []string{"libcuda.so.1", "/usr/lib/wsl/lib/libcuda.so.1"}
+	names := driverLibraries
 	if name := os.Getenv("DPT_LIBCUDA"); name != "" {
 		names = []string{name}
 	}
@@ -62,13 +66,6 @@ func connect() error {
 	if library != connection.library {
 		if connection.devices > 0 {
 			return fmt.Errorf("driver %s: another one is in use: close its GPUs first", name)
-		}
-		// Drivers before CUDA 12.2 eagerly load hundreds of megabytes of cuBLASLt kernels by
-		// default.
-		if _, set := os.LookupEnv(loadingVariable); !set {
-			if err := os.Setenv(loadingVariable, "LAZY"); err != nil {
-				return err
-			}
 		}
 		C.gpu_connect(library)
 		connection.library = library

@@ -52,7 +52,10 @@ void lt_close(gpu *c, lt *l) {
 	free(l);
 }
 
-size_t lt_version(lt *l) { return l->GetVersion(); }
+size_t lt_version(void *library) {
+	size_t (*version)(void) = dlsym(library, "cublasLtGetVersion");
+	return version ? version() : 0;
+}
 
 const char *lt_reason(lt *l, int status) { return l->GetStatusString(status); }
 
@@ -95,10 +98,10 @@ static int prefer(lt *l, void **preference) {
 	return status;
 }
 
-int lt_algorithms(gpu *c, lt *l, const lt_matmul *p, lt_algorithm *found, int most, int *count) {
+int lt_algorithms(gpu *c, lt *l, const lt_matmul *p, lt_algorithm *found, int limit, int *count) {
 	layouts o;
 	void *preference = NULL;
-	lt_result results[LT_MOST];
+	lt_result results[LT_LIMIT] = {0}; // Algorithms are compared bytewise.
 	int n = 0;
 	*count = 0;
 	cuCtxSetCurrent(c->context);
@@ -107,7 +110,7 @@ int lt_algorithms(gpu *c, lt *l, const lt_matmul *p, lt_algorithm *found, int mo
 		status = prefer(l, &preference);
 	if (!status)
 		status = l->MatmulAlgoGetHeuristic(l->handle, o.desc, o.w, o.x, o.y, o.y, preference,
-			most < LT_MOST ? most : LT_MOST, results, &n);
+			limit < LT_LIMIT ? limit : LT_LIMIT, results, &n);
 	for (int i = 0; i < n && !status; i++)
 		if (results[i].status == LT_SUCCESS && results[i].workspace == 0)
 			found[(*count)++] = results[i].algorithm;

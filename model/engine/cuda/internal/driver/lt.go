@@ -8,8 +8,8 @@ package driver
 import "C"
 
 import (
+	"cmp"
 	"fmt"
-	"os"
 	"unsafe"
 )
 
@@ -36,28 +36,25 @@ type LtMatmul struct {
 // LtAlgorithm is an opaque algorithm descriptor, valid for one version of cuBLASLt.
 type LtAlgorithm [64]byte
 
-// noLibrary is the value of DPT_LIBCUBLASLT that disables cuBLASLt.
-const noLibrary = "none"
-
-// Lt opens cublasLt: the library that DPT_LIBCUBLASLT names, or else the newest that is installed
-// and runs with the driver. It returns nil if DPT_LIBCUBLASLT is none.
-func (d *Device) Lt() (*Lt, error) {
-	if os.Getenv("DPT_LIBCUBLASLT") == noLibrary {
-		return nil, nil
-	}
-	library, name, err := openCublasLt(d.info.Driver)
-	if err != nil {
-		return nil, err
-	}
+// startLt creates a handle with the first library that works on this GPU.
+func (d *Device) startLt(libraries []ltLibrary) (*Lt, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	var reason [512]C.char
-	lt := C.lt_open(&d.gpu, library, &reason[0], C.size_t(len(reason)))
-	if lt == nil {
-		return nil, fmt.Errorf("start %s on %s: %s", name, d.info.Name, C.GoString(&reason[0]))
+	var first error
+	for _, l := range libraries {
+		version := fmt.Sprintf("%d.%d.%d", l.version/10000, l.version/100%100, l.version%100)
+		if d.info.Major >= 10 && l.version < 120800 {
+			first = cmp.Or(first, fmt.Errorf("%s has version %s, want 12.8 or later for %s",
+				l.name, version, d.info.Name))
+			continue
+		}
+		var reason [512]C.char
+		if lt := C.lt_open(&d.gpu, l.handle, &reason[0], C.size_t(len(reason))); lt != nil {
+			return &Lt{d: d, lt: lt, version: version}, nil
+		}
+		first = cmp.Or(first, fmt.Errorf("start %s on %s: %s", l.name, d.info.Name, C.GoString(&reason[0])))
 	}
-	v := int(C.lt_version(lt)) // 120901 for 12.9.1
-	return &Lt{d: d, lt: lt, version: fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100)}, nil
+	return nil, first
 }
 
 // Version returns a version such as "12.9.1".
@@ -75,10 +72,10 @@ func (l *Lt) Close() {
 func (l *Lt) Algorithms(p LtMatmul) ([]LtAlgorithm, error) {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
-	var found [C.LT_MOST]LtAlgorithm
+	var found [C.LT_LIMIT]LtAlgorithm
 	var count C.int
 	c := p.c()
-	status := C.lt_algorithms(&l.d.gpu, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(&found)), C.LT_MOST, &count)
+	status := C.lt_algorithms(&l.d.gpu, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(&found)), C.LT_LIMIT, &count)
 	if status != 0 && status != C.LT_NOT_SUPPORTED {
 		return nil, l.error(p, status)
 	}
@@ -103,6 +100,9 @@ func (l *Lt) Multiply(p LtMatmul, a *LtAlgorithm, y, x, w Pointer) error {
 }
 
 func (l *Lt) error(p LtMatmul, status C.int) error {
+	if status == C.LT_ALLOC_FAILED {
+		return fmt.Errorf("cublasLt %s: %w", l.version, ErrOutOfMemory)
+	}
 	return fmt.Errorf("cublasLt %s rejected a matmul of %d×%d and %d×%d: status %d (%s)",
 		l.version, p.Rows, p.Depth, p.Depth, p.Cols, int(status), C.GoString(C.lt_reason(l.lt, status)))
 }

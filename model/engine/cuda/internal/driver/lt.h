@@ -22,15 +22,17 @@ typedef struct {
 // lt_open creates a handle. On failure it returns NULL and writes the reason.
 lt *lt_open(gpu *c, void *library, char *reason, size_t size);
 void lt_close(gpu *c, lt *l);
-size_t lt_version(lt *l);
+
+// lt_version returns a library's version, such as 120901 for 12.9.1, or 0 if it is not cuBLASLt.
+size_t lt_version(void *library);
 
 // lt_reason is the library's text for a status.
 const char *lt_reason(lt *l, int status);
 
-// lt_algorithms returns at most LT_MOST algorithms, best first. They use neither a workspace nor
+// lt_algorithms returns at most LT_LIMIT algorithms, best first. They use neither a workspace nor
 // split-K, and require 16-byte aligned rows.
-enum { LT_MOST = 16 };
-int lt_algorithms(gpu *c, lt *l, const lt_matmul *p, lt_algorithm *found, int most, int *count);
+enum { LT_LIMIT = 16 };
+int lt_algorithms(gpu *c, lt *l, const lt_matmul *p, lt_algorithm *found, int limit, int *count);
 
 // lt_multiply launches a matmul with an algorithm that may have been selected for a different row
 // count.

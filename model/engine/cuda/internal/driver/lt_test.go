@@ -8,16 +8,18 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // cublasltCheck compiles only if cublaslt.h agrees with NVIDIA's header.
 const cublasltCheck = `
-#include <cublasLt.h>
 #include <type_traits>
 #include "cublaslt.h"
 
 #define EQUAL(ours, theirs) static_assert((int)ours == (int)theirs, #ours);
 EQUAL(LT_SUCCESS, CUBLAS_STATUS_SUCCESS)
+EQUAL(LT_ALLOC_FAILED, CUBLAS_STATUS_ALLOC_FAILED)
 EQUAL(LT_NOT_SUPPORTED, CUBLAS_STATUS_NOT_SUPPORTED)
 EQUAL(LT_R_32F, CUDA_R_32F)
 EQUAL(LT_R_16BF, CUDA_R_16BF)
@@ -37,7 +39,7 @@ EQUAL(sizeof(lt_result), sizeof(cublasLtMatmulHeuristicResult_t))
 EQUAL(offsetof(lt_result, workspace), offsetof(cublasLtMatmulHeuristicResult_t, workspaceSize))
 EQUAL(offsetof(lt_result, status), offsetof(cublasLtMatmulHeuristicResult_t, state))
 
-// Functions are alike if their results and parameters are pointers or numbers of the same size.
+// Functions match if their results and parameters are pointers or integers of the same size.
 template <class A, class B>
 constexpr bool same = sizeof(A) == sizeof(B) && std::is_pointer<A>::value == std::is_pointer<B>::value;
 template <class R, class... A, class Q, class... B> constexpr bool alike(R (*)(A...), Q (*)(B...)) {
@@ -48,29 +50,19 @@ template <class R, class... A, class Q, class... B> constexpr bool alike(R (*)(A
 LT_FUNCTIONS(FUNCTION)
 `
 
-// TestDeclarations compares cublaslt.h with NVIDIA's header: that of a toolkit, or that in the
-// folders that DPT_TEST_CUBLAS_INCLUDE names.
+// TestDeclarations checks cublaslt.h against each CUDA include directory in DPT_TEST_CUDA_INCLUDE.
 func TestDeclarations(t *testing.T) {
-	folders := filepath.SplitList(os.Getenv("DPT_TEST_CUBLAS_INCLUDE"))
-	if len(folders) == 0 {
-		folders = []string{"/usr/local/cuda/include"}
+	testutil.Extended(t)
+	dirs := strings.Fields(os.Getenv("DPT_TEST_CUDA_INCLUDE"))
+	if len(dirs) == 0 {
+		t.Fatal("DPT_TEST_CUDA_INCLUDE is not set; run make gpu-test, which downloads NVIDIA's headers")
 	}
-	args := []string{"-std=c++17", "-fsyntax-only", "-x", "c++", "-I."}
-	found := false
-	for _, dir := range folders {
-		args = append(args, "-isystem", dir, "-isystem", filepath.Join(dir, "cccl")) // as CUDA 13 has it
-		_, err := os.Stat(filepath.Join(dir, "cublasLt.h"))
-		found = found || err == nil
-	}
-	if !found {
-		t.Skipf("found no cublasLt.h in %v: name the folders of NVIDIA's headers in DPT_TEST_CUBLAS_INCLUDE", folders)
-	}
-	if _, err := exec.LookPath("g++"); err != nil {
-		t.Skip("found no g++ to compare the headers with")
-	}
-	c := exec.Command("g++", append(args, "-")...)
-	c.Stdin = strings.NewReader(cublasltCheck)
-	if out, err := c.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+	for _, dir := range dirs {
+		c := exec.Command("g++", "-std=c++17", "-fsyntax-only", "-x", "c++", "-I.",
+			"-isystem", dir, "-isystem", filepath.Join(dir, "cccl"), "-include", filepath.Join(dir, "cublasLt.h"), "-")
+		c.Stdin = strings.NewReader(cublasltCheck)
+		if out, err := c.CombinedOutput(); err != nil {
+			t.Errorf("%s: %v\n%s", dir, err, out)
+		}
 	}
 }

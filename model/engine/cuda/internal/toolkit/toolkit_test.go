@@ -10,7 +10,7 @@ import (
 // With only the stub library, cuInit succeeds and all other functions report a missing driver.
 func TestLibrary(t *testing.T) {
 	if _, err := exec.LookPath("gcc"); err != nil {
-		t.Skip("found no gcc, want one to build libcuda.a with")
+		t.Skip("gcc is not installed")
 	}
 	t.Setenv("CC", "gcc")
 	dir := t.TempDir()
@@ -37,7 +37,7 @@ int main(void) {
 		t.Error(err)
 	}
 
-	// It is built once.
+	// A second call reuses the library.
 	before, err := os.Stat(filepath.Join(dir, "libcuda.a"))
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ int main(void) {
 		t.Fatal(err)
 	}
 	if after, err := os.Stat(filepath.Join(dir, "libcuda.a")); err != nil || !after.ModTime().Equal(before.ModTime()) {
-		t.Errorf("built again: %v", err)
+		t.Errorf("the library was rebuilt: %v", err)
 	}
 }
 

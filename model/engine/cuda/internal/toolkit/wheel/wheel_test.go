@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// python stands in for Python with pip, and "downloads" the wheel.
+// python installs a fake interpreter whose pip copies the given wheel.
 func python(t *testing.T, wheel string) {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "python")
@@ -51,10 +51,10 @@ func TestUnpack(t *testing.T) {
 		t.Fatal(err)
 	}
 	if files, _ := filepath.Glob(filepath.Join(dir, "*")); len(files) != 1 {
-		t.Errorf("found %q, want cuda.h alone", files)
+		t.Errorf("got %q, want only cuda.h", files)
 	}
 	if text, err := os.ReadFile(filepath.Join(dir, "cuda.h")); string(text) != "text of nvidia/include/cuda.h" {
-		t.Errorf("found %q (%v)", text, err)
+		t.Errorf("got %q (%v)", text, err)
 	}
 
 	for requirement, want := range map[string]string{
@@ -62,11 +62,11 @@ func TestUnpack(t *testing.T) {
 		"gone==2":  "pip: exit status 1: ERROR: No matching distribution found for gone==2",
 	} {
 		if err := Unpack(requirement, "nothing/*", dir); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: found %v, want %s", requirement, err, want)
+			t.Errorf("%s: got %v, want %s", requirement, err, want)
 		}
 	}
 	t.Setenv("PYTHON", "/nowhere/python3")
 	if err := Unpack("there==1", "*", dir); err == nil || !strings.Contains(err.Error(), "found no /nowhere/python3") {
-		t.Errorf("found %v", err)
+		t.Errorf("got %v", err)
 	}
 }

@@ -1,9 +1,9 @@
-// Cross-entropy and argmax over large vocabularies. A row is cut into parts of 4,096 columns, each
-// a block's, so that few rows keep a card busy. The cuts depend on the number of columns alone.
+// Cross-entropy and argmax over large vocabularies. Each block handles 4,096 columns of a row,
+// which keeps occupancy high for small batches. The split depends only on the column count.
 #include "chunk.cuh"
 
 #define PART_COLS 4096
-#define LOWEST -3.402823466e38f // and not -∞, since ∞ − ∞ is NaN
+#define LOWEST -3.402823466e38f // This is finite because ∞ − ∞ is NaN.
 
 struct SumExp {
 	float top, sum; // Σ exp(x − top)
@@ -35,11 +35,11 @@ struct CrossEntropy {
 	Matrix loss, lse, logits;
 	const SumExp *parts;
 	const int *targets;
-	int count; // parts of a row
+	int count; // partial sums per row
 };
 
-// cross_entropy: lse [n,1] = log Σ exp(logits), loss [n,1] = lse − the target's logit. A warp takes
-// a row.
+// cross_entropy computes lse [n,1] = log Σ exp(logits) and loss [n,1] = lse − logits[target], with
+// one warp per row.
 KERNEL(cross_entropy, CrossEntropy, 128) {
 	int row = blockIdx.x * (blockDim.x / 32) + threadIdx.x / 32, lane = threadIdx.x % 32;
 	if (row >= a.logits.rows) return;
@@ -51,7 +51,7 @@ KERNEL(cross_entropy, CrossEntropy, 128) {
 	sum = log32(warp_sum(sum));
 	if (lane) return;
 	store(a.lse, row, 0, top + sum);
-	// The difference of near numbers is exact, so that a small loss is as precise as a large one.
+	// Subtracting nearby values is exact, which keeps small losses accurate.
 	store(a.loss, row, 0, top - load(a.logits, row, a.targets[row]) + sum);
 }
 
@@ -60,7 +60,7 @@ struct CrossEntropyBackward {
 	const int *targets;
 };
 
-// cross_entropy_backward: dlogits [n,m] = exp(logits − lse), less 1 at the target.
+// cross_entropy_backward computes dlogits [n,m] = exp(logits − lse) − onehot(target).
 KERNEL(cross_entropy_backward, CrossEntropyBackward, 256) {
 	Chunk c = chunk_of(a.logits.rows, a.logits.cols);
 	if (!c.exists) return;
@@ -71,8 +71,8 @@ KERNEL(cross_entropy_backward, CrossEntropyBackward, 256) {
 	store8(a.dlogits, c.row, c.col, x);
 }
 
-// rank_of orders candidates for the maximum of a row: by value, then the first column, and a NaN, as
-// column -1, above all. The column is the complement of the low half.
+// rank_of returns a sort key for argmax, with the complemented column in its low 32 bits. Ties go
+// to the first column. NaN ranks highest and has column -1.
 static __device__ inline uint64_t rank_of(float x, int col) {
 	if (x != x) return 0xffffffff00000000ull;
 	uint32_t bits = __float_as_uint(x + 0.0f); // -0 becomes 0
@@ -97,7 +97,7 @@ KERNEL(argmax, Argmax, 256) {
 			if (col + j < a.logits.cols) best = max(best, rank_of(x[j], col + j));
 	}
 #pragma unroll
-	for (int apart = 16; apart > 0; apart >>= 1) best = max(best, __shfl_xor_sync(FULL_WARP, best, apart));
+	for (int stride = 16; stride > 0; stride >>= 1) best = max(best, __shfl_xor_sync(FULL_WARP, best, stride));
 	if (threadIdx.x % 32 == 0) warps[threadIdx.x / 32] = best;
 	__syncthreads();
 	if (threadIdx.x) return;

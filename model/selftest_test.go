@@ -1,0 +1,39 @@
+package model
+
+import (
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/portable"
+	"github.com/dptune/dpt/model/internal/selftest"
+)
+
+// scaledKeys is an engine whose key gradients are off by a factor.
+type scaledKeys struct {
+	engine.Trainer
+	factor float64
+}
+
+func (e scaledKeys) AttentionBackward(
+	dq, dk, dv, dout, out, lse, q, k, v engine.Tensor, seg engine.Segments, bias engine.Bias, heads int,
+) {
+	e.Trainer.AttentionBackward(dq, dk, dv, dout, out, lse, q, k, v, seg, bias, heads)
+	e.Scale(dk, e.factor)
+}
+
+func TestSelfTestChecksNormAndDirection(t *testing.T) {
+	cfg := selftest.Shrink(openWith(t, goldenDir, Options{Device: CPU}).t5.Config())
+	e, w := portable.New[float64](1), randomWeights{cfg, 1}
+	defer e.Close()
+	if err := selftest.Run(e, cfg, w, selftest.Float32); err != nil {
+		t.Error(err)
+	}
+	for _, factor := range []float64{1.04, -1, math.NaN()} {
+		err := selftest.Run(scaledKeys{e, factor}, cfg, w, selftest.BFloat16)
+		if err == nil || !strings.HasPrefix(err.Error(), "AttentionBackward differs") {
+			t.Errorf("factor %v: got %v, want an error that names AttentionBackward", factor, err)
+		}
+	}
+}
