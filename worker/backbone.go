@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -56,6 +57,8 @@ func (s *session) loadBackbone(ctx context.Context, name string, want ids.Digest
 	switch {
 	case err == nil && s.backbone.Digest() == want:
 		return nil
+	case errors.As(err, new(*model.EngineError)): // Another copy of the files would not help.
+		return err
 	case s.Cache == nil && errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%w (this is the coordinator's path; set the worker's model path to a local copy)", err)
 	case s.Cache == nil:
@@ -88,6 +91,9 @@ func (s *session) loadCached(ctx context.Context, want ids.Digest) error {
 		if err == nil && s.backbone.Digest() == want {
 			s.copy = entry
 			return nil
+		}
+		if errors.As(err, new(*model.EngineError)) {
+			return errors.Join(err, entry.Close())
 		}
 		if err == nil {
 			err = fmt.Errorf("the model in %s has digest %s, want %s",

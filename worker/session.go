@@ -21,6 +21,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -315,11 +316,14 @@ func (s *session) prepareJob(ctx context.Context, w *coordpb.Welcome) (*trainer,
 		return nil, &localError{fmt.Errorf("coordinator %s: model %w", s.addr, err)}
 	}
 	err = s.loadBackbone(ctx, w.ModelName, want)
+	var engineErr *model.EngineError
 	switch {
 	case errors.Is(err, errSuperseded) || errors.Is(err, errModelDownload):
 		return nil, err
 	case err != nil && ctx.Err() != nil:
 		return nil, context.Cause(ctx)
+	case errors.As(err, &engineErr): // It quotes no files, so the coordinator may see it.
+		return nil, &localError{engineErr}
 	case err != nil:
 		return nil, &localError{redact.Contents("model "+tiny.NameOf(w.ModelName), err)}
 	}

@@ -141,6 +141,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	}
 	cfg.Version = cmp.Or(cfg.Version, "unknown")
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	cfg.Options.Logger = cmp.Or(cfg.Options.Logger, cfg.Logger)
 	w := &worker{Config: cfg}
 	w.Options.Interrupted = w.interrupted.Load
 	if w.hostname, err = os.Hostname(); err != nil {

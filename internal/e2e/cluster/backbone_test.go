@@ -20,6 +20,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/modelref"
+	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -149,6 +150,27 @@ func TestModelDownloadFailures(t *testing.T) {
 		if err := endOf(t, ended); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the worker ends with %v, want %q", err, want)
 		}
+	}
+}
+
+// An engine error is reported as such, and the downloaded model stays in the cache.
+func TestEngineErrorKeepsCachedModel(t *testing.T) {
+	c, cache := startCoordinator(t, settings(), 1, t.TempDir(), ""), t.TempDir()
+	failure := &model.EngineError{Engine: "cuda", Err: errors.New("out of GPU memory")}
+	_, ended := c.startWorker("w", func(cfg *worker.Config) {
+		elsewhere(tinyModel, cache)(cfg)
+		cfg.Open = func(path string, _ model.Options) (worker.Backbone, error) {
+			if path == tinyModel {
+				return nil, fs.ErrNotExist
+			}
+			return nil, failure
+		}
+	})
+	if err := endOf(t, ended); err == nil || !strings.HasSuffix(redact.Message(err), failure.Error()) {
+		t.Errorf("got %v, want the unredacted error %q", err, failure)
+	}
+	if _, err := os.Stat(filepath.Join(cache, digestOf(t, tinyModel), "model.safetensors")); err != nil {
+		t.Error(err)
 	}
 }
 

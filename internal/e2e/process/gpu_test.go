@@ -42,3 +42,24 @@ func TestGPUMissing(t *testing.T) {
 		t.Errorf("got %q, want %q", w.stderr.String(), want)
 	}
 }
+
+// An unusable GPU is reported at startup, before the worker waits for a coordinator.
+func TestGPUUnsupportedDType(t *testing.T) {
+	emulated.Use(t, emulated.Setting{Name: emulated.Capability, Value: "75"})
+	w := start(t, "dpt-worker", "--gpu", "0", "--dtype", "bf16")
+	w.mustEnd(1)
+	if want := "use dtype f32"; !strings.Contains(w.stderr.String(), want) {
+		t.Errorf("got %q, want %q", w.stderr.String(), want)
+	}
+}
+
+// A faulty kernel fails the job with the name of its op, and the model's files are not blamed.
+func TestGPUFaultyKernel(t *testing.T) {
+	emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: "attention_keys_f32_64"})
+	p := start(t, "dpt-coord", smallJob(filepath.Join(t.TempDir(), "run"), "--local", "--gpus", "1")...)
+	p.mustEnd(1)
+	if log := p.stderr.String(); !strings.Contains(log, "AttentionBackward differs from the CPU") ||
+		strings.Contains(log, "downloading") {
+		t.Errorf("want the failed op and no download in the log:\n%s", log)
+	}
+}
