@@ -24,7 +24,8 @@ RUN deploy/image/rootfs gpu /image
 
 FROM scratch AS gpu
 COPY --from=gpu-files /image /
-ENV PATH=/usr/local/bin LD_LIBRARY_PATH=/usr/local/lib \
+ENV PATH=/usr/local/bin LD_LIBRARY_PATH=/usr/local/lib:/usr/local/nvidia/lib64:/usr/lib64 \
+    CUDA_MODULE_LOADING=LAZY \
     NVIDIA_VISIBLE_DEVICES=all NVIDIA_DRIVER_CAPABILITIES=compute,utility
 USER 65532:65532
 CMD ["dpt", "help"]

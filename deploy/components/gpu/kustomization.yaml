@@ -1,4 +1,9 @@
 # Each worker uses one NVIDIA GPU in bfloat16. The nodes need the NVIDIA device plugin.
+# Depending on the cluster, also patch the workers as follows:
+#   - With several GPU types, select one with a nodeSelector such as nvidia.com/gpu.product.
+#   - On T4 nodes, append --dtype=f32 to the arguments.
+#   - With the mixed MIG strategy, replace nvidia.com/gpu with a name such as nvidia.com/mig-3g.40gb.
+#   - If NVIDIA's container runtime is not the default, set runtimeClassName: nvidia.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
@@ -18,6 +23,10 @@ patches:
       - op: add
         path: /spec/template/spec/containers/0/resources/limits/nvidia.com~1gpu
         value: 1
+      # The GPU idles unless the host has cores for kernel launches and the optimizer.
+      - op: add
+        path: /spec/template/spec/containers/0/resources/requests/cpu
+        value: "2"
       - op: add
         path: /spec/template/spec/tolerations/-
         value:
