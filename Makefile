@@ -142,9 +142,21 @@ onednn-test: ## Test the optional oneDNN backend. Needs libdnnl-dev.
 gpu_packages = $(GO) list -tags gpu -test -f '{{.ImportPath}} {{.Deps}}' ./... | \
   sed -nE 's,^([^ ]+)\.test .*/model/engine/cuda/emulated[] ].*,\1,p' | grep -v /model/engine/cuda
 
+# conda-forge packages NVIDIA's headers separately from the libraries, whose wheel has 580 MB.
+cuda_headers := bin/cuda/headers-12.9 bin/cuda/headers-13.0
+conda_platform = linux-$(if $(filter aarch64,$(shell uname -m)),aarch64,64)
+
+bin/cuda/headers-%/include:
+	rm -rf $(@D)
+	micromamba create --quiet --yes --no-deps --prefix '$(CURDIR)/$(@D)' --channel conda-forge cuda-version=$* \
+	  libcublas-dev $(addsuffix _$(conda_platform),cuda-cudart-dev cuda-crt-dev cuda-cccl)
+	cd $(@D) && ln -s targets/*/include include
+
 .PHONY: gpu-test
-gpu-test: cuda ## Test the CUDA engine on an emulated GPU. Needs a C++ compiler.
+gpu-test: export DPT_TEST_CUDA_INCLUDE := $(cuda_headers:%=$(CURDIR)/%/include)
+gpu-test: cuda $(cuda_headers:=/include) ## Test the CUDA engine on an emulated GPU. Needs g++ and micromamba.
 	$$($(GO) env CXX) --version >/dev/null
+	PYTHON='$(PYTHON)' $(GO) run ./model/engine/cuda/internal/compile -check sm_75.cubin
 	. bin/cuda/env && export DPT_TEST_ALL=1 && $(gotest) -tags '$(gpu_tags)' ./model/engine/cuda/... && \
 	  $(gotest) -tags '$(gpu_tags)' -run GPU $$($(gpu_packages))
 
@@ -221,7 +233,7 @@ gpu-check-files: cuda ## Bundle gpu-check in bin/gpu-check for a machine without
 	  $(GO) test -c -tags gpu -o bin/gpu-check/model.test ./model
 	mkdir -p bin/gpu-check/model/parity
 	cp -r model/parity/testdata bin/gpu-check/model/parity/
-	cp model/parity/gpu_check.py model/engine/cuda/internal/driver/cublaslt.h bin/gpu-check/
+	cp model/parity/gpu_check.py bin/gpu-check/
 
 .PHONY: gpu-check
 gpu-check: gpu-check-files ## Check conformance, memory safety and speed on a real GPU.

@@ -1,12 +1,11 @@
-"""Tests the CUDA engine on a real GPU, benchmarks it against Transformers, and writes a report
-within four minutes.
+"""Tests the CUDA engine on a real GPU, benchmarks it against Transformers, and writes a report.
 
     make gpu-check                          # builds bin/gpu-check and runs it here
     python3 gpu_check.py [--out report.md]  # in a copy of bin/gpu-check, on a machine without Go
 
-It runs the engine's tests, matmul and step benchmarks, compute-sanitizer, the PyTorch benchmarks
-and a determinism check, in that order. Missing tools are skipped and noted in the report. The
-exit status is 1 if a check fails.
+Correctness checks run first. The exit status is 1 if any check or dpt benchmark fails or times out.
+compute-sanitizer and PyTorch are optional, and the report notes their absence. GPUs without
+bfloat16, such as the T4, are checked in float32.
 """
 
 import argparse
@@ -16,8 +15,10 @@ import os
 import pathlib
 import re
 import shutil
+import signal
 import subprocess
 import sys
+import tempfile
 import time
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -27,8 +28,9 @@ SHAPES = {  # the published config.json files
     "t5-v1_1-small": dict(d_model=512, d_ff=1024, num_heads=6, num_layers=8),
 }
 PROMPT, SOURCE, TARGET = 100, 256, 4
-FOR_BITS = 30  # seconds reserved for the last check
-PRODUCT = re.compile(r"^BenchmarkLinear/(\w+),_(\d+)_to_(\d+)/(\d+)_rows/(\S+?)(?:-\d+)?\s+\d+\s+([\d.]+) ns/op\s+([\d.e+-]+) TFLOP/s", re.M)
+MATMUL = re.compile(
+    r"^BenchmarkLinear/(\w+),_(\d+)_to_(\d+)/(\d+)_rows/(\S+?)(?:-\d+)?\s+\d+\s+([\d.]+) ns/op\s+([\d.e+-]+) TFLOP/s",
+    re.M)
 
 
 def main():
@@ -36,22 +38,20 @@ def main():
         peer(json.loads(sys.argv[2]))
         return
     p = argparse.ArgumentParser(description=__doc__.split("\n\n")[0])
-    p.add_argument("--gpu", type=int, default=0)
-    p.add_argument("--out", type=pathlib.Path, default=HERE / "report.md")
-    p.add_argument("--shapes", default="t5-v1_1-large,t5-v1_1-xl", help="architectures whose steps are measured")
-    p.add_argument("--batch", type=int, default=32)
-    p.add_argument("--seconds", type=float, default=240, help="for everything together")
+    p.add_argument("--gpu", type=int, default=0, help="check the visible GPU with this index")
+    p.add_argument("--out", type=pathlib.Path, default=HERE / "report.md", help="write the report to this file")
+    p.add_argument("--shapes", help="benchmark these comma-separated architectures (default: depends on the GPU)")
+    p.add_argument("--batch", type=int, default=32, help="benchmark this batch size")
+    p.add_argument("--timeout", type=float, default=600, help="fail a check after this many seconds")
+    p.add_argument("--peer-seconds", type=float, default=120, help="stop the PyTorch benchmarks after this time")
     args = p.parse_args()
+    began = time.monotonic()
     check = Check(args)
-    check.card()
-    if check.starts():
-        check.tests()
-        check.products()
-        check.steps()
-        check.sanitizer()
-        check.peers()
-        check.bits()
-    check.say(f"\nTook {time.time() - check.began:.0f} s.")
+    check.describe_gpu()
+    for stage in (check.smoke_test, check.tests, check.sanitizer, check.matmuls, check.steps, check.peers):
+        if not check.failed:
+            stage()
+    check.report(f"\n{'FAILED' if check.failed else 'Passed'} after {time.monotonic() - began:.0f} s.")
     print(f"report: {args.out}")
     sys.exit(1 if check.failed else 0)
 
@@ -59,166 +59,175 @@ def main():
 class Check:
     def __init__(self, args):
         self.args = args
-        self.began = time.time()
         self.failed = False
-        self.reserve = FOR_BITS
-        self.rows = []  # used in the matmul benchmarks
+        self.dtype = "f32"  # The smoke test selects bf16 if the GPU supports it.
+        self.matmul_shapes = []
+        self.step_tflop = {}
         args.out.write_text("")
         # Use the real GPU, and allow cuBLASLt from this Python's site-packages.
-        self.env = dict(os.environ, PATH=f"{pathlib.Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}")
+        self.env = dict(os.environ, PATH=os.pathsep.join([os.path.dirname(sys.executable), *os.get_exec_path()]))
         self.env.setdefault("DPT_TEST_GPU", "1")
-        self.env.setdefault("CUDA_VISIBLE_DEVICES", str(args.gpu))
+        visible = self.env.get("CUDA_VISIBLE_DEVICES")
+        self.env["CUDA_VISIBLE_DEVICES"] = (
+            str(args.gpu) if visible is None else "".join(visible.split(",")[args.gpu:args.gpu + 1]))
 
-    def left(self):
-        return self.args.seconds - self.reserve - (time.time() - self.began)
-
-    def say(self, text):
+    def report(self, text):
         print(text, flush=True)
         with self.args.out.open("a") as f:
             f.write(text + "\n")
 
-    def run(self, command, seconds, env=(), **more):
-        """Returns the exit code (None on timeout) and the output."""
-        seconds = min(seconds, self.left())
-        if seconds < 5:
-            return None, "no time left"
-        try:
-            r = subprocess.run([str(c) for c in command], env=self.env | dict(env), timeout=seconds, text=True, errors="replace",
-                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **more)
-            return r.returncode, r.stdout
-        except subprocess.TimeoutExpired as e:
-            out = e.stdout or b""
-            return None, (out.decode(errors="replace") if isinstance(out, bytes) else out) + f"\nended after {seconds:.0f} s"
+    def row(self, *cells):
+        self.report("| " + " | ".join(map(str, cells)) + " |")
 
-    def result(self, what, code, output, lines=15):
-        self.failed |= code not in (0, None)
-        state = {0: "holds", None: "not finished"}.get(code, f"FAILS (exit code {code})")
-        self.say(f"- {what}: {state}")
-        if code != 0:
-            text = output.splitlines()
-            wrong = [line for line in text[:-lines] if re.search(r"--- FAIL|panic|_test.go:\d+: ", line)]
-            self.say("\n" + "\n".join("      " + line[:300] for line in wrong[:lines] + text[-lines:]) + "\n")
+    def table(self, *headers):
+        self.report("")
+        self.row(*headers)
+        self.row(*["---"] * len(headers))
 
-    def test(self, what, binary, seconds, *flags, folder=HERE):
-        began = time.time()
-        code, out = self.run([HERE / binary, "-test.v", *flags], seconds, cwd=folder)
-        self.result(f"{what}, {time.time() - began:.0f} s", code, out)
+    def run(self, command, seconds, env=(), cwd=HERE):
+        """Returns the exit code, or None on timeout, and the output."""
+        with tempfile.TemporaryFile("w+", errors="replace") as out:
+            process = subprocess.Popen([str(c) for c in command], env=self.env | dict(env), cwd=cwd,
+                                       stdout=out, stderr=out, start_new_session=True)
+            try:
+                code = process.wait(seconds)
+            except subprocess.TimeoutExpired:
+                code = None
+            finally:
+                if process.returncode is None:  # Child processes must not keep the GPU busy.
+                    os.killpg(process.pid, signal.SIGKILL)
+            out.seek(0)
+            return code, out.read()
 
-    def card(self):
-        self.say(f"# The CUDA engine on a GPU, {datetime.date.today()}\n")
+    def require(self, what, command, **options):
+        """Runs a command that must succeed. Returns its output, or an empty string on failure."""
+        began = time.monotonic()
+        code, out = self.run(command, self.args.timeout, **options)
+        state = {0: "passed", None: "FAILED (timed out)"}.get(code, f"FAILED (exit code {code})")
+        self.report(f"- {what}: {state}, {time.monotonic() - began:.0f} s")
+        lines = out.splitlines()
+        if code == 0:
+            details = [line for line in lines if "WARN" in line][:3]
+        else:
+            self.failed = True
+            failures = [line for line in lines[:-15] if re.search(r"--- FAIL|panic|_test.go:\d+: ", line)]
+            details = failures[:15] + lines[-15:]
+        if details:
+            self.report("\n" + "\n".join("      " + line[:400] for line in details) + "\n")
+        return out if code == 0 else ""
+
+    def bench_step(self, what, *flags):
+        out = self.require(what, [HERE / "dpt", "bench", "step", "--gpu", 0, "--dtype", self.dtype, "--json", *flags])
+        return json.loads(out.strip().splitlines()[-1]) if out else None
+
+    def describe_gpu(self):
+        self.report(f"# CUDA engine check, {datetime.date.today()}\n")
         if shutil.which("nvidia-smi"):
-            _, out = self.run(["nvidia-smi", "--query-gpu=name,driver_version,memory.total,clocks.max.sm", "--format=csv,noheader"], 20)
-            self.say(out.strip() + "\n")
+            query = "--query-gpu=name,driver_version,memory.total,clocks.max.sm"
+            self.report(self.run(["nvidia-smi", query, "--format=csv,noheader"], 20)[1].strip() + "\n")
 
-    def starts(self):
-        """Reports whether the engine computes at all. The first start may load libraries for a while."""
-        self.say("## Correct\n")
-        began = time.time()
-        code, out = self.run([HERE / "dpt", "bench", "step", "--gpu", 0, "--dtype", "bf16", "--shape", "tiny", "--batch", 2, "--source-length", 20,
-                              "--passes", 1, "--json"], 60)
-        self.result(f"the embedded model computes, {time.time() - began:.0f} s", code, out)
-        self.failed |= code != 0
-        return code == 0
+    def smoke_test(self):
+        self.report("## Correctness\n")
+        result = self.bench_step("Self-test and one training step",
+                                 "--shape", "tiny", "--batch", 2, "--source-length", 20, "--passes", 1)
+        if result and "/sm_75/" in result["numerics"]:
+            self.env["DPT_TEST_DTYPES"] = "f32"
+            self.report("- This GPU does not support bfloat16, so only float32 is checked.")
+        else:
+            self.dtype = "bf16"
 
     def tests(self):
-        self.test("the driver layer's tests", "driver.test", 30)
-        self.test("the engine's tests", "cuda.test", 70)
-
-    def products(self):
-        """Reports the selected matmul plan and its speed for each weight shape."""
-        self.say("\n## Matmuls\n\nT5-Large weights in bfloat16, forward and backward, with the selected plan and the native kernels.\n")
-        code, out = self.run([HERE / "cuda.test", "-test.run", "^$", "-test.bench", "Linear", "-test.benchtime", "30x"], 40, cwd=HERE)
-        found = PRODUCT.findall(out)
-        self.rows = [[int(rows), int(depth), int(cols)] for _, depth, cols, rows, method, _, _ in found if method != "own_kernels"]
-        self.say("| product | rows | method | µs | TFLOP/s |\n|---|---|---|---|---|")
-        for direction, depth, cols, rows, method, ns, tflops in found:
-            self.say(f"| {direction}, {depth} to {cols} | {rows} | {method.replace('_', ' ')} | {float(ns) / 1e3:.1f} | {float(tflops):.4g} |")
-        self.say("")
-        if code != 0:
-            self.result("all products measured", code, out)
-
-    def steps(self):
-        args = self.args
-        self.say(f"\n## Speed\n\nTraining steps in bfloat16: loss and the prompt's gradient, batch {args.batch}, {PROMPT} + {SOURCE} tokens, targets of "
-                 f"{TARGET}. TFLOP/s are those of the standard algorithm.\n")
-        self.tflop = {}  # of a step
-        for shape in args.shapes.split(","):
-            code, out = self.run([HERE / "dpt", "bench", "step", "--gpu", 0, "--dtype", "bf16", "--shape", shape, "--batch", args.batch,
-                                  "--prompt-length", PROMPT, "--source-length", SOURCE, "--target-length", TARGET, "--time", "3s", "--json"], 80)
-            if code != 0:
-                self.result(f"{shape}: dpt bench step", code, out)
-                continue
-            ours = json.loads(out.strip().splitlines()[-1])
-            self.tflop[shape] = ours["gflops_standard"] * ours["pass_seconds"] / 1e3
-            self.say(f"### {shape}\n\n`{ours['engine']}`, `{ours['numerics']}`, loaded in {ours['load_seconds']:.0f} s\n")
-            self.say("| | ms a step | examples/s | TFLOP/s |\n|---|---|---|---|")
-            self.row("dpt", shape, ours["pass_seconds"])
-            self.say(f"\ndpt makes {ours['gflops_done'] / 1e3:.3g} TFLOP/s of the products that it really computes, {100 * ours['limit_share']:.0f}% of "
-                     f"the same products by themselves. GPU memory in use: {ours.get('device_bytes', 0) / 2**30:.1f} GiB. A pass that waits for each op:\n")
-            self.say("| part | kind | ms | TFLOP/s |\n|---|---|---|---|")
-            for part in ours["parts"]:
-                self.say(f"| {part['part']} | {part['kind']} | {1e3 * part['seconds']:.2f} | {part['gflops'] / 1e3:.3g} |")
-            self.say("")
-
-    def row(self, name, shape, seconds):
-        self.say(f"| {name} | {1e3 * seconds:.1f} | {self.args.batch / seconds:.0f} | {self.tflop[shape] / seconds:.3g} |")
+        self.require("Agreement with the CPU, LoRA, heads and determinism",
+                     [HERE / "model.test", "-test.v", "-test.run", "TestGPU(NearCPU|LoRA|Determinism)"],
+                     cwd=HERE / "model")
+        self.require("Driver tests", [HERE / "driver.test", "-test.v"])
+        self.require("Engine tests, including batch invariance", [HERE / "cuda.test", "-test.v"])
 
     def sanitizer(self):
-        self.say("\n## Memory accesses and races\n")
         toolkits = sorted(str(d) for d in pathlib.Path("/usr/local").glob("cuda*/bin"))
         tool = shutil.which("compute-sanitizer", path=os.pathsep.join([self.env["PATH"], *toolkits]))
         if not tool:
-            self.say("- compute-sanitizer is not installed: neither is checked")
+            self.report("- compute-sanitizer is not installed, so memory accesses and races are not checked.")
             return
+        tests = "TestAttentionWidths|TestLayouts|TestMatmul$|TestLinear|TestLargeVocabulary"
         for kind in ("memcheck", "racecheck"):
             # Disable cuBLASLt so that only native kernels are checked.
-            code, out = self.run([tool, "--tool", kind, "--report-api-errors", "no", "--error-exitcode", "9", HERE / "cuda.test",
-                                  "-test.run", "TestAttentionWidths|TestLayouts|TestMatmul$|TestLinear|TestLargeVocabulary"], 20,
-                                 env={"DPT_LIBCUBLASLT": "none"}, cwd=HERE)
-            summary = re.findall(r"=+ (?:ERROR|RACECHECK) SUMMARY.*", out)
-            self.result(f"compute-sanitizer, {kind}{': ' + summary[-1].strip('= ') if summary else ''}", code, out)
+            self.require(f"compute-sanitizer {kind}",
+                         [tool, "--tool", kind, "--report-api-errors", "no", "--error-exitcode", "9",
+                          HERE / "cuda.test", "-test.run", tests], env={"DPT_LIBCUBLASLT": "none"})
+
+    def matmuls(self):
+        """Reports the selected matmul plan and its speed for each weight shape."""
+        self.report("\n## Matmuls\n")
+        out = self.require(f"T5-Large shapes in {self.dtype}",
+                           [HERE / "cuda.test", "-test.run", "^$", "-test.bench", "Linear", "-test.benchtime", "30x"])
+        self.table("Matmul", "Rows", "Plan", "µs", "TFLOP/s")
+        for direction, depth, cols, rows, plan, ns, tflops in MATMUL.findall(out):
+            self.row(f"{direction}, {depth} to {cols}", rows, plan.replace("_", " "),
+                     f"{float(ns) / 1e3:.1f}", f"{float(tflops):.4g}")
+            if plan == "native_kernels":
+                self.matmul_shapes.append([int(rows), int(depth), int(cols)])
+
+    def steps(self):
+        self.report(f"\n## Training steps\n\nSteps use {self.dtype}, batch size {self.args.batch}, {PROMPT} prompt, "
+                    f"{SOURCE} source and {TARGET} target tokens. Step TFLOP/s are based on the nominal FLOP count.")
+        default = "t5-v1_1-large,t5-v1_1-xl" if self.dtype == "bf16" else "t5-v1_1-small"
+        for shape in (self.args.shapes or default).split(","):
+            self.report(f"\n### {shape}\n")
+            r = self.bench_step("dpt bench step", "--shape", shape, "--batch", self.args.batch, "--time", "3s",
+                                "--prompt-length", PROMPT, "--source-length", SOURCE, "--target-length", TARGET)
+            if not r:
+                continue
+            self.step_tflop[shape] = r["gflops_standard"] * r["pass_seconds"] / 1e3
+            self.report(f"- `{r['engine']}`, `{r['numerics']}`, loaded in {r['load_seconds']:.0f} s")
+            self.table("", "ms/step", "Examples/s", "TFLOP/s")
+            self.step_row("dpt", shape, r["pass_seconds"])
+            self.report(f"\nExecuted matmuls reach {r['gflops_done'] / 1e3:.3g} TFLOP/s, {r['limit_share']:.0%} of "
+                        f"their rate in isolation. {r.get('device_bytes', 0) / 2**30:.1f} GiB of GPU memory is in use. "
+                        "This profile synchronizes after each op:")
+            self.table("Part", "Kind", "ms", "TFLOP/s")
+            for part in r["parts"]:
+                self.row(part["part"], part["kind"], f"{1e3 * part['seconds']:.2f}", f"{part['gflops'] / 1e3:.3g}")
+
+    def step_row(self, name, shape, seconds):
+        self.row(name, f"{1e3 * seconds:.1f}", f"{self.args.batch / seconds:.0f}",
+                 f"{self.step_tflop[shape] / seconds:.3g}")
 
     def peers(self):
-        """Runs the PyTorch benchmarks in one process, compiled variants last, and keeps partial
-        results on timeout.
-        """
-        self.say("\n## PyTorch and Transformers\n")
-        shapes = list(self.tflop)
-        steps = [(s, a, False) for s in shapes for a in ("sdpa", "eager")] + [(s, "sdpa", True) for s in shapes]
-        code, out = self.run([sys.executable, __file__, "peer", json.dumps(dict(products=self.rows, steps=steps, batch=self.args.batch))], self.left())
-        lines = [json.loads(line) for line in out.splitlines() if line.startswith('{"')]
-        if not lines:
-            self.say(f"- not measured: {(out.strip().splitlines() or ['no output'])[-1][:200]}")
+        """Runs the PyTorch benchmarks, compiled variants last, and keeps partial results on timeout."""
+        self.report("\n## PyTorch and Transformers")
+        steps = [(s, a, False) for s in self.step_tflop for a in ("sdpa", "eager")]
+        steps += [(s, "sdpa", True) for s in self.step_tflop]
+        job = dict(matmuls=self.matmul_shapes, steps=steps, batch=self.args.batch, dtype=self.dtype)
+        code, out = self.run([sys.executable, HERE / "gpu_check.py", "peer", json.dumps(job)], self.args.peer_seconds)
+        results = [json.loads(line) for line in out.splitlines() if line.startswith('{"')]
+        if not results:
+            self.report(f"\nNot measured: {(out.strip().splitlines() or ['no output'])[-1][:200]}")
             return
-        self.say("| by PyTorch, which is free to choose | rows | µs | TFLOP/s |\n|---|---|---|---|")
-        for r in lines:
+        self.table("PyTorch matmul (not batch invariant)", "Rows", "µs", "TFLOP/s")
+        for r in results:
             if "rows" in r:
-                self.say(f"| {r['depth']} to {r['cols']} | {r['rows']} | {1e6 * r['seconds']:.1f} | "
-                         f"{2e-12 * r['rows'] * r['depth'] * r['cols'] / r['seconds']:.4g} |")
-        self.say("\n| by Transformers | ms a step | examples/s | TFLOP/s |\n|---|---|---|---|")
-        for r in lines:
+                self.row(f"{r['depth']} to {r['cols']}", r["rows"], f"{1e6 * r['seconds']:.1f}",
+                         f"{2e-12 * r['rows'] * r['depth'] * r['cols'] / r['seconds']:.4g}")
+        self.table("Transformers", "ms/step", "Examples/s", "TFLOP/s")
+        for r in results:
             if "shape" in r:
                 name = f"{r['shape']}, {r['attention']}{', compiled' if r['compiled'] else ''}"
                 if "seconds" in r:
-                    self.row(f"{name} ({r['versions']})", r["shape"], r["seconds"])
+                    self.step_row(f"{name} ({r['versions']})", r["shape"], r["seconds"])
                 else:
-                    self.say(f"| {name}: not measured: {r['error']} | | | |")
+                    self.row(f"{name}: not measured: {r['error']}", "", "", "")
         if code is None:
-            self.say("\nThe time ended before the others.")
-
-    def bits(self):
-        self.reserve = 0
-        self.say("\n## Equal bits\n")
-        self.test("T5-Large's matmuls are batch invariant", "cuda.test", 20, "-test.run", "TestRowsOfT5")
-        self.test("micro-batches have the same bits in one pass, in several, and alone; models agree with the CPU", "model.test", 20,
-                  "-test.run", "TestGPUBits|TestGPUNearCPU", folder=HERE / "model")
+            self.report("\nThe remaining benchmarks exceeded --peer-seconds.")
 
 
 def peer(job):
-    """Writes a line of JSON for each measurement."""
+    """Runs the PyTorch benchmarks and prints one JSON line per measurement."""
     import torch
 
-    def say(result):
+    dtype = {"f32": torch.float32, "bf16": torch.bfloat16}[job["dtype"]]
+
+    def emit(result):
         print(json.dumps(result), flush=True)
 
     def median(f, warmup, runs):
@@ -233,34 +242,35 @@ def peer(job):
             times.append(time.perf_counter() - began)
         return sorted(times)[runs // 2]
 
-    for rows, depth, cols in job["products"]:
-        x, w = (torch.randn(n, depth, device="cuda", dtype=torch.bfloat16) for n in (rows, cols))
+    for rows, depth, cols in job["matmuls"]:
+        x, w = (torch.randn(n, depth, device="cuda", dtype=dtype) for n in (rows, cols))
 
-        def products():
+        def matmuls():
             for _ in range(30):
                 torch.mm(x, w.t())
 
-        say(dict(rows=rows, depth=depth, cols=cols, seconds=median(products, 1, 3) / 30))
+        emit(dict(rows=rows, depth=depth, cols=cols, seconds=median(matmuls, 1, 3) / 30))
     for shape, attention, compiled in job["steps"]:
         result = dict(shape=shape, attention=attention, compiled=compiled)
         try:
-            say(result | transformer(job["batch"], shape, attention, compiled, median))
-        except Exception as e:  # an old Transformers, too little memory
-            say(result | dict(error=" ".join(str(e).split())[:150]))
+            emit(result | transformer(job["batch"], shape, attention, compiled, dtype, median))
+        except Exception as e:  # Transformers may be too old, or the GPU too small.
+            emit(result | dict(error=" ".join(str(e).split())[:150]))
         torch.cuda.empty_cache()
 
 
-def transformer(batch, shape, attention, compiled, median):
-    """The same step by Transformers, with weights of bfloat16."""
+def transformer(batch, shape, attention, compiled, dtype, median):
+    """Times the same training step in Transformers."""
     import torch
     import transformers
 
     torch.manual_seed(1)
-    config = transformers.T5Config(vocab_size=32128, d_kv=64, feed_forward_proj="gated-gelu", tie_word_embeddings=False, dropout_rate=0.0,
-                                   decoder_start_token_id=0, use_cache=False, attn_implementation=attention, **SHAPES[shape])
+    config = transformers.T5Config(
+        vocab_size=32128, d_kv=64, feed_forward_proj="gated-gelu", tie_word_embeddings=False, dropout_rate=0.0,
+        decoder_start_token_id=0, use_cache=False, attn_implementation=attention, **SHAPES[shape])
     with torch.device("cuda"):
-        model = transformers.T5ForConditionalGeneration(config).to(torch.bfloat16).eval().requires_grad_(False)
-        prompt = torch.randn(PROMPT, config.d_model, dtype=torch.bfloat16, requires_grad=True)
+        model = transformers.T5ForConditionalGeneration(config).to(dtype).eval().requires_grad_(False)
+        prompt = torch.randn(PROMPT, config.d_model, dtype=dtype, requires_grad=True)
         ids, labels = torch.randint(2, 32000, (batch, SOURCE)), torch.randint(2, 32000, (batch, TARGET))
         mask = torch.ones(batch, PROMPT + SOURCE, dtype=torch.long)
 

@@ -3,8 +3,13 @@
 package parity_test
 
 import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
 	"testing"
 
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 )
@@ -19,4 +24,26 @@ func TestGPU(t *testing.T) {
 	t.Run("variants", TestVariants)
 	t.Run("weight gradients", TestWeightGradients)
 	t.Run("fine-tuning", TestFineTuning)
+}
+
+func TestGPUCheckFailsOnHang(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "model"), 0o777); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{
+		"gpu_check.py": string(testutil.ReadFile(t, "gpu_check.py")),
+		"dpt":          "#!/bin/sh\necho '{\"numerics\": \"cuda/f32/sm_75/\"}'",
+		"model.test":   "#!/bin/sh\n",
+		"driver.test":  "#!/bin/sh\n",
+		"cuda.test":    "#!/bin/sh\nsleep 3600",
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o777); err != nil {
+			t.Fatal(err)
+		}
+	}
+	out, err := exec.Command("python3", filepath.Join(dir, "gpu_check.py"), "--timeout", "1").CombinedOutput()
+	if err == nil || !regexp.MustCompile(`(?s)FAILED \(timed out\).*FAILED after`).Match(out) {
+		t.Errorf("got %v, want a failure that reports the timeout:\n%s", err, out)
+	}
 }
