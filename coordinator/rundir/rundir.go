@@ -206,7 +206,7 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 	} else if jobs, err = stoppedRuns(filepath.Join(r.Dir, sweep.RunsDir), results); err != nil {
 		return nil, err
 	}
-	o := sweep.NewOverview(grid, results, jobs, filepath.Base(r.Dir)+".")
+	o := sweep.NewOverview(grid, results, jobs, sweep.JobPrefix(r.Dir))
 
 	s := &Status{Jobs: o.Runs, Cluster: list.GetCluster()}
 	for i := range o.Runs {

@@ -112,6 +112,7 @@ type Grid struct {
 	Shots   []int    `json:"shots"` // Zero shots selects the full training set.
 	Seeds   []uint64 `json:"seeds"`
 
+	Shard    Shard        `json:"shard,omitzero"`    // Shard restricts Due, Total and Brackets.
 	Halving  *Halving     `json:"halving,omitempty"` // If Halving is nil, every run has the full budget.
 	Settings job.Settings `json:"settings"`          // Each Run overrides its own fields of Settings.
 }
@@ -156,6 +157,10 @@ func (g Grid) Validate() error {
 		}
 		seen[r.Key()] = r
 	}
+	if s := g.Shard; s != (Shard{}) && !s.valid() {
+		return fmt.Errorf("got shard %d of %d, want an index from 0 to the count minus 1", s.Index, s.Count)
+	}
+	g.Shard = Shard{} // Halving must be feasible for the whole grid, not for each shard.
 	return g.validateHalving()
 }
 

@@ -95,7 +95,7 @@ func (g Grid) Brackets() (list []Bracket) {
 			}
 		}
 	}
-	return list
+	return selectShard(g.Shard, list)
 }
 
 // candidateRuns returns a candidate's runs in a rung, one per seed.
@@ -109,7 +109,7 @@ func (g Grid) candidateRuns(c Bracket, candidate Prompt, rung int) (runs []Run) 
 // Due returns the completed and the runnable runs, given the results by key.
 func (g Grid) Due(results map[string]Result) (runs []Run) {
 	if g.Halving == nil {
-		return g.Runs()
+		return selectShard(g.Shard, g.Runs())
 	}
 	for _, c := range g.Brackets() {
 		for _, r := range g.RungsOf(c, results) {
@@ -204,10 +204,10 @@ func (r Rung) best(n int) []Prompt {
 	return list
 }
 
-// Total is the number of runs of the whole sweep.
+// Total is the number of runs in the sweep or its shard, including all rungs.
 func (g Grid) Total() (runs int) {
 	if g.Halving == nil {
-		return len(g.Runs())
+		return len(g.Due(nil))
 	}
 	for _, c := range g.Brackets() {
 		n := len(c.prompts)

@@ -311,6 +311,13 @@ func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services
 			}) {
 				t.Errorf("%s: found %s and no service with this name and port", o.GetName(), arg)
 			}
+		case "--shard":
+			job, ok := o.(*batchv1.Job)
+			if !ok || job.Spec.CompletionMode == nil || *job.Spec.CompletionMode != batchv1.IndexedCompletion {
+				t.Errorf("%s: found %s, want an Indexed Job", o.GetName(), arg)
+			} else if want := fmt.Sprintf("$(JOB_COMPLETION_INDEX)/%d", *job.Spec.Completions); value != want {
+				t.Errorf("%s: got shard %s, want %s", o.GetName(), value, want)
+			}
 		case "--replicas":
 			if s, ok := o.(*appsv1.StatefulSet); ok && strconv.Itoa(int(*s.Spec.Replicas)) != value {
 				t.Errorf("%s: found %s and %d pods, want them to agree", o.GetName(), arg, *s.Spec.Replicas)

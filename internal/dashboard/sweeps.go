@@ -145,7 +145,7 @@ func (s *sweeps) overview(jobs []*coordpb.Job) (*sweep.Overview, error) {
 	if err != nil {
 		return nil, err
 	}
-	return sweep.NewOverview(grid, results, jobs, filepath.Base(s.dir)+"."), nil
+	return sweep.NewOverview(grid, results, jobs, sweep.JobPrefix(s.dir)), nil
 }
 
 // figureName matches the files that may be served as figures.

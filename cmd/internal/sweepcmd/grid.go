@@ -113,6 +113,11 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 	} else if cmd.Changed("rungs") {
 		return g, cmd.Usagef("--rungs requires --halving")
 	}
+	if f.shard != "" {
+		if g.Shard, err = sweep.ParseShard(f.shard); err != nil {
+			return g, cmd.Usagef("--shard: %s", err)
+		}
+	}
 	s.Model, s.Task, s.Method, s.Shots, s.Seed = "", "", "", 0, 0 // These vary by run.
 	g.Settings = s
 	if err := g.Validate(); err != nil {

@@ -12,7 +12,7 @@ import (
 func Report() *cli.Command {
 	cmd := cli.NewCommand("dpt report", "DIR",
 		"Render a sweep's results as a self-contained report.html, report.md, tables.csv, and SVG and PNG figures. "+
-			"For a running sweep, the report covers the completed runs.")
+			"The shards in DIR are merged. For a running sweep, the report covers the completed runs.")
 	cmd.Short = "Render a sweep's tables and figures"
 	cmd.Examples = []cli.Example{{Text: "After a sweep, or while it runs:", Command: "dpt report runs/table1"}}
 	cmd.MaxArgs = 1

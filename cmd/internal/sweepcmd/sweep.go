@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"time"
@@ -31,7 +30,7 @@ const pollInterval = 500 * time.Millisecond
 
 type sweepFlags struct {
 	flags.Coordinator
-	preset, out                        string
+	preset, out, shard                 string
 	models, tasks, methods             []string
 	seeds, shots, lengths, bottlenecks []string
 	lrs                                []string
@@ -88,6 +87,8 @@ func Sweep() *cli.Command {
 	f.Addrs = nil
 	g.Int(&f.nodes, "nodes", "start `N` local workers, unless --coord is set", cli.Between(1, 1<<8)).
 		Alias("workers")
+	g.String(&f.shard, "shard", "run only shard `I/N` of the grid, counting from 0, in a subdirectory of --out; "+
+		"dpt report merges the shards", cli.NotEmpty).DefaultText("the whole grid")
 	f.devices.Bind(g)
 	f.Security.Bind(cmd.Group("Security"))
 	shared := jobflags.BindShared(cmd, &s)
@@ -149,6 +150,11 @@ func (f *sweepFlags) prepare(
 
 // run executes the unfinished runs of grid and renders the report.
 func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid, std cli.IO) error {
+	if grid.Total() == 0 {
+		f.log.Logger(std.Err).Warn("this shard has no runs; use fewer shards", "shard", f.shard)
+		return nil
+	}
+	f.out = grid.Shard.Dir(f.out)
 	if err := sweep.WriteGrid(f.out, grid); err != nil {
 		return err
 	}
@@ -189,7 +195,7 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 		},
 	}
 	if remote {
-		runner.Prefix = filepath.Base(f.out) + "."
+		runner.Prefix = sweep.JobPrefix(f.out)
 	}
 	runErr := runner.Run(ctx)
 	if errors.Is(runErr, context.Cause(ctx)) && ctx.Err() != nil {

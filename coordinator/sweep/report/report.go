@@ -11,13 +11,9 @@ import (
 )
 
 // Write renders the sweep in dir as report.html, as report.md with SVG and PNG figures, and as
-// tables.csv, replacing earlier versions. It returns the path of report.html.
+// tables.csv, replacing earlier versions. It merges any shards and returns the path of report.html.
 func Write(dir string) (string, error) {
-	g, err := sweep.ReadGrid(dir)
-	if err != nil {
-		return "", err
-	}
-	results, err := sweep.Read(dir)
+	g, results, err := sweep.Load(dir)
 	if err != nil {
 		return "", err
 	}

@@ -1,0 +1,78 @@
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: dpt-sweep
+  labels:
+    app.kubernetes.io/name: dpt
+    app.kubernetes.io/component: sweep
+spec:
+  completionMode: Indexed
+  completions: 2 # Keep this equal to the shard count in --shard.
+  parallelism: 2
+  backoffLimit: 5
+  podFailurePolicy:
+    rules:
+      # Preemptions do not count toward backoffLimit.
+      - action: Ignore
+        onPodConditions:
+          - type: DisruptionTarget
+      # Do not retry usage errors or permanent failures.
+      - action: FailJob
+        onExitCodes:
+          operator: In
+          values: [2, 3]
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: dpt
+        app.kubernetes.io/component: sweep
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: sweep
+          image: dpt:cpu
+          command: [dpt, sweep]
+          env:
+            - name: HOME # Downloaded models are cached below this directory.
+              value: /tmp
+          args:
+            - --shard=$(JOB_COMPLETION_INDEX)/2
+            - --out=/run/dpt/out
+            - --nodes=1
+            - --preset=custom
+            - --tasks=cb
+            - --methods=dpt,pt
+            - --seeds=1,2
+            - --steps=4
+          resources:
+            requests:
+              cpu: 250m
+              memory: 512Mi
+            limits:
+              memory: 4Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - name: tmp
+              mountPath: /tmp
+            - name: run
+              mountPath: /run/dpt
+      volumes:
+        - name: run
+          persistentVolumeClaim:
+            claimName: dpt-sweep
+        - name: tmp
+          emptyDir: {}
