@@ -20,7 +20,8 @@
 //
 // Small vectors, including prompt gradients, are latency-bound and use recursive doubling: log2(n)
 // hops of the whole vector. Large vectors use the ring algorithm: a reduce-scatter and an
-// all-gather, with 2(n-1) hops of one chunk. The choice does not affect the result.
+// all-gather, with 2(n-1) hops of one chunk. [Ring.SetAlgorithm] overrides the choice, which does
+// not affect the result.
 //
 // A member keeps one unidirectional gRPC stream to each peer that it sends to. Messages carry the
 // job, generation, step, phase, hop and a checksum. A lossless encoding shrinks typical gradients

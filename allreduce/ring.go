@@ -37,6 +37,8 @@ type Ring struct {
 
 	// roundsPlan caches the latest multi-round schedule. It is guarded by mu.
 	roundsPlan schedule
+	// algorithm is guarded by mu.
+	algorithm Algorithm
 
 	life     context.Context         // life is canceled when the ring ends.
 	end      context.CancelCauseFunc // end cancels life. It is called under mu.

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -69,6 +70,9 @@ type Config struct {
 	CommitEvery int64
 	// CommitWindow is the number of steps that workers may run ahead of the commit.
 	CommitWindow int
+	// AllReduce is the algorithm with which workers sum their gradients, one of
+	// [AllReduceAlgorithms]. It defaults to "auto".
+	AllReduce string
 	// HeartbeatTimeout is how long a worker may be unresponsive before it is dropped. It defaults
 	// to [DefaultHeartbeatTimeout].
 	HeartbeatTimeout time.Duration
@@ -144,9 +148,14 @@ func (c *Config) setDefaults() error {
 		return fmt.Errorf("got a commit window of %d steps, want at least 0", c.CommitWindow)
 	case !(c.Audit >= 0 && c.Audit <= 1):
 		return fmt.Errorf("got an audit fraction of %v, want 0 to 1", c.Audit)
+	case c.AllReduce != "" && !slices.Contains(AllReduceAlgorithms(), c.AllReduce):
+		return fmt.Errorf("got all-reduce algorithm %q, want one of %q", c.AllReduce, AllReduceAlgorithms())
 	}
 	return nil
 }
+
+// AllReduceAlgorithms returns the values of Config.AllReduce, which package allreduce documents.
+func AllReduceAlgorithms() []string { return []string{"auto", "ring", "doubling"} }
 
 // HalfPlan is the crash point at which half of the workers have been sent a step's plan.
 const HalfPlan = leader.HalfPlan

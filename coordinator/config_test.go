@@ -20,6 +20,7 @@ func TestInvalidConfig(t *testing.T) {
 		"Config.Out":        func(c *coordinator.Config) { c.Out = "" },
 		"minimum of 3":      func(c *coordinator.Config) { c.Nodes, c.MinNodes = 2, 3 },
 		"heartbeat timeout": func(c *coordinator.Config) { c.HeartbeatTimeout = -1 },
+		"all-reduce":        func(c *coordinator.Config) { c.AllReduce = "tree" },
 		"commit window":     func(c *coordinator.Config) { c.CommitWindow = -1 },
 		"audit fraction":    func(c *coordinator.Config) { c.Audit = 2 },
 	} {

@@ -59,7 +59,7 @@ func (p *process) runTerm(ctx context.Context) error {
 		Queue: cfg.Queue, Out: cfg.Out, Overwrite: cfg.Overwrite, Version: cfg.Version,
 		WorkerAddr: cfg.workerAddr(), InlineLimit: cfg.Storage.inline(),
 		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Audit: cfg.Audit, AllowMixedNumerics: cfg.AllowMixedNumerics,
-		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow,
+		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow, AllReduce: cfg.AllReduce,
 		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout,
 		OnGeneration: cfg.Observer.GenerationStarted, OnCommit: cfg.Observer.Committed, Mark: cfg.Mark,
 	}

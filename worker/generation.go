@@ -27,6 +27,7 @@ type generation struct {
 	number    allreduce.Generation
 	rank      allreduce.Rank
 	members   []allreduce.Member
+	algorithm allreduce.Algorithm
 	resume    int64    // The committed step from which the generation resumes.
 	stateBlob ids.Blob // The initial state, if it is a blob.
 
@@ -42,14 +43,15 @@ type generation struct {
 // newGeneration returns the generation that a message describes, not yet started.
 func newGeneration(s *session, t *trainer, m *coordpb.StartGeneration) *generation {
 	g := &generation{
-		session: s,
-		trainer: t,
-		number:  allreduce.Generation(m.Generation),
-		rank:    allreduce.Rank(m.Rank),
-		resume:  m.ResumeStep,
-		state:   m.State,
-		queue:   make(chan *coordpb.CoordinatorMessage, queueSize),
-		done:    make(chan struct{}),
+		session:   s,
+		trainer:   t,
+		number:    allreduce.Generation(m.Generation),
+		rank:      allreduce.Rank(m.Rank),
+		algorithm: allreduce.Algorithm(m.AllReduce),
+		resume:    m.ResumeStep,
+		state:     m.State,
+		queue:     make(chan *coordpb.CoordinatorMessage, queueSize),
+		done:      make(chan struct{}),
 	}
 	if m.StateSize > 0 {
 		g.stateBlob = ids.Blob{Digest: ids.Digest(m.StateDigest), Size: m.StateSize}
@@ -104,6 +106,7 @@ func (g *generation) run(stopped context.Context) {
 			fail(err)
 			return
 		}
+		r.SetAlgorithm(g.algorithm)
 		ring = r
 		g.session.mark(afterJoin)
 		g.session.Logger.Debug("generation joined", "generation", uint64(g.number), "rank", int(g.rank),

@@ -1283,6 +1283,7 @@ type StartGeneration struct {
 	State         []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`                                // The trainer state after resume_step steps; empty if it is a blob.
 	StateSize     int64                  `protobuf:"varint,6,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`      // The size in bytes if the state is a blob, and otherwise 0.
 	StateDigest   []byte                 `protobuf:"bytes,7,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // The digest of that blob.
+	AllReduce     string                 `protobuf:"bytes,8,opt,name=all_reduce,json=allReduce,proto3" json:"all_reduce,omitempty"`       // The algorithm: "auto", "ring" or "doubling". Empty means "auto".
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1364,6 +1365,13 @@ func (x *StartGeneration) GetStateDigest() []byte {
 		return x.StateDigest
 	}
 	return nil
+}
+
+func (x *StartGeneration) GetAllReduce() string {
+	if x != nil {
+		return x.AllReduce
+	}
+	return ""
 }
 
 type Example struct {
@@ -2732,7 +2740,7 @@ const file_coord_proto_rawDesc = "" +
 	"\x04text\x18\x01 \x01(\tR\x04text\"5\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
-	"\tring_addr\x18\x02 \x01(\tR\bringAddr\"\xee\x01\n" +
+	"\tring_addr\x18\x02 \x01(\tR\bringAddr\"\x8d\x02\n" +
 	"\x0fStartGeneration\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2744,7 +2752,9 @@ const file_coord_proto_rawDesc = "" +
 	"\x05state\x18\x05 \x01(\fR\x05state\x12\x1d\n" +
 	"\n" +
 	"state_size\x18\x06 \x01(\x03R\tstateSize\x12!\n" +
-	"\fstate_digest\x18\a \x01(\fR\vstateDigest\"y\n" +
+	"\fstate_digest\x18\a \x01(\fR\vstateDigest\x12\x1d\n" +
+	"\n" +
+	"all_reduce\x18\b \x01(\tR\tallReduce\"y\n" +
 	"\aExample\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06source\x18\x02 \x03(\x05R\x06source\x12\x16\n" +

@@ -68,7 +68,7 @@ type binder func(*job.Settings, *coordinator.Config, *options, *cli.Log) (*cli.C
 
 func defaults() (coordinator.Config, options) {
 	cfg := coordinator.Config{
-		Nodes: 1, MinNodes: 1, CommitEvery: 1, CommitWindow: 1,
+		Nodes: 1, MinNodes: 1, CommitEvery: 1, CommitWindow: 1, AllReduce: "auto",
 		HeartbeatTimeout: coordinator.DefaultHeartbeatTimeout, StepTimeout: coordinator.DefaultStepTimeout,
 	}
 	return cfg, options{listen: "127.0.0.1:7070", replicas: defaultReplicas, election: replica.DefaultElectionTimeout}
@@ -286,6 +286,8 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 	g.String(&o.listen, "listen", "listen for workers and clients on `ADDRESS`; port 0 picks a free port",
 		cli.HostPort).
 		DefaultText("127.0.0.1:7070, or a free port with --local")
+	g.Choice(&cfg.AllReduce, "allreduce", "select the all-reduce algorithm; the results are identical",
+		coordinator.AllReduceAlgorithms()...)
 	g.Int64(&cfg.CommitEvery, "commit-every", "commit every `N` steps; uncommitted steps are repeated after a failure",
 		cli.Between(int64(1), int64(1024)))
 	g.Int(&cfg.CommitWindow, "commit-window", "allow `N` steps to run ahead of the commit", cli.Between(0, 16))

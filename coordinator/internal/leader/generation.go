@@ -81,7 +81,8 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 	}
 	jr.started, jr.expected, jr.rejections = true, 0, nil
 	status := jr.node.Status()
-	for r, m := range startGenerationMessages(jr.gen.number, members, resume, status.State, status.Blob) {
+	messages := startGenerationMessages(jr.gen.number, members, resume, status.State, status.Blob, jr.cfg.AllReduce)
+	for r, m := range messages {
 		w := members[r]
 		jr.gen.rankOf[w] = r
 		w.Send(m)
@@ -90,6 +91,7 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 	jr.lastStep = time.Now()
 	jr.logger.Info("generation started",
 		"generation", jr.gen.number, "workers", len(members), "after_step", e.ResumeStep)
+	jr.warnIfIdle(len(members))
 	if e.Mixed {
 		jr.logger.Warn("numerics are mixed; the job is not bitwise reproducible", "from_step", status.MixedFrom)
 	}

@@ -55,7 +55,7 @@ func welcomeMessage(cfg *Options, jobID string, j *job.Job) *coordpb.Coordinator
 // startGenerationMessages returns one message per rank. Each carries the trainer state after step
 // resume, either inline or as a blob reference.
 func startGenerationMessages(number ids.Generation, ranks []*tracker.Worker, resume ids.Step,
-	state []byte, blob ids.Blob) []*coordpb.CoordinatorMessage {
+	state []byte, blob ids.Blob, algorithm string) []*coordpb.CoordinatorMessage {
 	members := make([]*coordpb.Member, len(ranks))
 	for r, w := range ranks {
 		members[r] = &coordpb.Member{Id: w.ID, RingAddr: w.Addr}
@@ -68,6 +68,7 @@ func startGenerationMessages(number ids.Generation, ranks []*tracker.Worker, res
 			Members:    members,
 			ResumeStep: int64(resume),
 			State:      state,
+			AllReduce:  algorithm,
 		}
 		if blob.Size > 0 {
 			m.StateSize, m.StateDigest = blob.Size, blob.Digest[:]

@@ -29,6 +29,7 @@ type Options struct {
 	HeartbeatTimeout time.Duration
 	StepTimeout      time.Duration
 	Audit            float64
+	AllReduce        string
 
 	AllowMixedNumerics bool
 

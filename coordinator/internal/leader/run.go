@@ -42,6 +42,7 @@ type jobRun struct {
 	lastReduce        time.Duration // The duration of that step's all-reduce and update.
 	finishing         bool          // JobFinished has been proposed.
 	failing           bool          // JobFailed has been proposed.
+	warnedIdle        bool          // The warning about idle workers has been logged.
 }
 
 // newRun initializes a run from the log. j is nil for the idle period between jobs.

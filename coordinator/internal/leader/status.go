@@ -112,6 +112,22 @@ const (
 	workersInterval = 30 * time.Second
 )
 
+// warnIfIdle logs, once per job, that a batch has too few micro-batches to occupy all workers.
+func (jr *jobRun) warnIfIdle(workers int) {
+	batch, micro := jr.job.Spec.BatchSize, jr.job.Spec.MicroBatch
+	microBatches := (batch + micro - 1) / micro
+	if workers <= microBatches || jr.warnedIdle {
+		return
+	}
+	jr.warnedIdle = true
+	remedy := fmt.Sprintf("raise the batch size to %d", workers*micro)
+	if batch >= workers {
+		remedy = fmt.Sprintf("lower the micro-batch size to %d or %s", batch/workers, remedy)
+	}
+	jr.logger.Warn("more workers than micro-batches, so some are idle; "+remedy,
+		"workers", workers, "micro_batches", microBatches)
+}
+
 // warnIfWaiting periodically logs that the job needs more workers.
 func (l *Leader) warnIfWaiting(now time.Time) {
 	need := l.run.requiredWorkers()

@@ -201,6 +201,15 @@ func TestWorkersWithoutWork(t *testing.T) {
 	c.startWorkers(5, nil)
 	c.finish()
 	c.mustEqual(prompt, job)
+	warnings := 0
+	for len(c.logged) > 0 {
+		if m := <-c.logged; strings.Contains(m, "some are idle") && strings.Contains(m, "raise the batch size to 10") {
+			warnings++
+		}
+	}
+	if warnings != 1 {
+		t.Errorf("got %d warnings about idle workers, want 1", warnings)
+	}
 }
 
 // A worker that hangs but still sends heartbeats is suspended. The others take over without
