@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -29,6 +30,9 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	if flag.Parse(); *benchRole != "" {
+		os.Exit(m.Run()) // The benchmark's helper processes need no programs.
+	}
 	dir, err := os.MkdirTemp("", "dpt-programs")
 	if err != nil {
 		panic(err)
