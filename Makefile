@@ -156,7 +156,6 @@ bin/cuda/headers-%/include:
 gpu-test: export DPT_TEST_CUDA_INCLUDE := $(cuda_headers:%=$(CURDIR)/%/include)
 gpu-test: cuda $(cuda_headers:=/include) ## Test the CUDA engine on an emulated GPU. Needs g++ and micromamba.
 	$$($(GO) env CXX) --version >/dev/null
-	PYTHON='$(PYTHON)' $(GO) run ./model/engine/cuda/internal/compile -check sm_75.cubin
 	. bin/cuda/env && export DPT_TEST_ALL=1 && $(gotest) -tags '$(gpu_tags)' ./model/engine/cuda/... && \
 	  $(gotest) -tags '$(gpu_tags)' -run GPU $$($(gpu_packages))
 

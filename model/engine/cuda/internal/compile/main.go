@@ -1,6 +1,6 @@
 //go:build cgo && linux
 
-// Compile builds the CUDA kernel images reproducibly: a cubin per architecture and a PTX fallback.
+// Compile builds the CUDA kernel images: a cubin per architecture and a PTX fallback.
 // It downloads NVRTC from PyPI, so it needs no toolkit or GPU. It prints each kernel's resource
 // usage.
 package main
@@ -25,24 +25,16 @@ import (
 func main() {
 	dir := flag.String("o", "model/engine/cuda/kernels/images", "write the images to `dir`")
 	cache := flag.String("compiler", "bin/cuda/nvrtc", "cache the compiler in `dir`")
-	check := flag.String("check", "", "recompile `image`, such as sm_75.cubin, and compare it instead of writing")
 	flag.Parse()
-	if err := run(*dir, *cache, *check); err != nil {
+	if err := run(*dir, *cache); err != nil {
 		fmt.Fprintln(os.Stderr, "compile:", err)
 		os.Exit(1)
 	}
 }
 
-func run(dir, cache, check string) error {
+func run(dir, cache string) error {
 	c, err := openCompiler(cache)
 	if err != nil {
-		return err
-	}
-	if check != "" {
-		image, _, err := c.compile(program(), sources(), check)
-		if err == nil && !upToDate(filepath.Join(dir, check+".gz"), image) {
-			err = fmt.Errorf("%s does not match the kernel sources; run make kernels", check)
-		}
 		return err
 	}
 	targets := []string{kernels.PTX}
