@@ -56,6 +56,8 @@ demo: build ## Train two prompts for the embedded model on four local workers (D
 	bin/dpt-coord --nodes 4 --local --http 127.0.0.1:0 --out '$(DEMO_OUT)/dpt' --method dpt $(DEMO_FLAGS)
 	@echo
 	bin/dpt-coord --nodes 4 --local --http 127.0.0.1:0 --out '$(DEMO_OUT)/pt' --method pt $(DEMO_FLAGS)
+	@printf '\n%s\n  %s\n' 'To download a published T5 and train it on a public data set, run:' \
+	  'sh docs/examples/banking77.sh'
 
 PREFIX ?= /usr/local
 prefix = $(DESTDIR)$(PREFIX)
@@ -239,6 +241,10 @@ gpu-check: gpu-check-files ## Check conformance, memory safety and speed on a re
 	$(PYTHON) bin/gpu-check/gpu_check.py $(GPU_CHECK_FLAGS)
 
 # Generated files
+
+.PHONY: docs
+docs: ## Regenerate the command-line reference.
+	$(gotest) ./cmd/internal/rootcmd -run TestReference -update
 
 .PHONY: proto
 proto: ## Regenerate the protobuf and gRPC code. Needs protoc.

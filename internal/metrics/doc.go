@@ -1,7 +1,7 @@
 // Package metrics exports coordinator and worker activity to Prometheus.
 //
-// docs/metrics.md lists all metrics. Durations are in seconds. Job gauges have exactly the values
-// in metrics.jsonl and eval.jsonl, and are absent until there is a value.
+// docs/reference/metrics.md lists all metrics. Durations are in seconds. Job gauges have exactly
+// the values in metrics.jsonl and eval.jsonl, and are absent until there is a value.
 package metrics
 
 import "github.com/prometheus/client_golang/prometheus"

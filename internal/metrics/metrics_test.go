@@ -41,7 +41,7 @@ func filled() (*Coordinator, *Worker) {
 	return c, w
 }
 
-// TestConventions checks the metrics against Prometheus conventions and docs/metrics.md.
+// TestConventions checks the metrics against Prometheus conventions and docs/reference/metrics.md.
 func TestConventions(t *testing.T) {
 	r := prometheus.NewPedanticRegistry()
 	c, w := filled()
@@ -62,7 +62,7 @@ func TestConventions(t *testing.T) {
 		want = append(want, f.GetName())
 	}
 	slices.Sort(want)
-	page, err := os.ReadFile("../../docs/metrics.md")
+	page, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func TestConventions(t *testing.T) {
 	}
 	slices.Sort(got)
 	if !slices.Equal(got, want) {
-		t.Errorf("docs/metrics.md lists\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+		t.Errorf("docs/reference/metrics.md lists\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 
 	// The Grafana dashboard and the alerts use only these metrics.
@@ -88,7 +88,7 @@ func TestConventions(t *testing.T) {
 		for _, metric := range asked {
 			family := regexp.MustCompile("_(bucket|sum|count)$").ReplaceAllString(metric, "")
 			if !slices.Contains(want, family) {
-				t.Errorf("%s queries %s, want a metric of docs/metrics.md", name, metric)
+				t.Errorf("%s queries %s, want a metric of docs/reference/metrics.md", name, metric)
 			}
 		}
 	}

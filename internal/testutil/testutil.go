@@ -124,7 +124,7 @@ func DataPath(t testing.TB, parts ...string) string {
 	t.Helper()
 	root := os.Getenv("DPT_TEST_DATA")
 	if root == "" {
-		t.Skip("requires public data sets; set DPT_TEST_DATA as described in docs/testing.md")
+		t.Skip("requires public data sets; set DPT_TEST_DATA as described in docs/design/testing.md")
 	}
 	path := filepath.Join(append([]string{root}, parts...)...)
 	if _, err := os.Stat(path); err != nil {

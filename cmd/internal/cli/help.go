@@ -101,10 +101,25 @@ func formatExamples(examples []Example, width int) string {
 			writeWrapped(b, e.Text, 2, width)
 		}
 		for line := range strings.SplitSeq(e.Command, "\n") {
-			b.WriteString("    " + line + "\n")
+			writeCommand(b, line, width)
 		}
 	}
 	return b.String()
+}
+
+// writeCommand writes an indented shell command, with line continuations before flags that do not
+// fit.
+func writeCommand(b *strings.Builder, command string, width int) {
+	parts := strings.Split(command, " -")
+	line := "    " + parts[0]
+	for _, flag := range parts[1:] {
+		if len(line)+len(flag)+len(` - \`) > width {
+			b.WriteString(line + " \\\n")
+			line = "     "
+		}
+		line += " -" + flag
+	}
+	b.WriteString(line + "\n")
 }
 
 // maxHead is the width above which a flag's description starts on the next line.

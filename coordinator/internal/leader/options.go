@@ -39,7 +39,7 @@ type Options struct {
 	Mark         func(point string)
 }
 
-// Timeouts and thresholds. docs/fault-tolerance.md describes how they interact.
+// Timeouts and thresholds. docs/design/fault-tolerance.md describes how they interact.
 const (
 	// beatsPerTimeout is the number of heartbeats sent per heartbeat timeout.
 	beatsPerTimeout = 5

@@ -41,7 +41,7 @@ RUNS = {
     "search-dpt-c": ("banking77", f"--lr 0.3 --prompt-length 8 --init-from uniform {SHORT}"),
     "search-lora-b": ("banking77", f"--method lora --lr 4e-3 --lora-r 8 {SHORT}"),
     **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags}")
-       for data, size, flags in [("poem", "few", "--shots 32"), ("poem", "all", "--steps 56 --eval-every 56"),
+       for data, size, flags in [("poem", "few", "--shots 32"),
                                  ("rte", "few", "--shots 256 --steps 16 --eval-every 16")]
        for head in ("linear", "lm")},
 }

@@ -1,0 +1,108 @@
+package process
+
+import (
+	"bytes"
+	"encoding/csv"
+	"encoding/json"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/hub/hubtest"
+)
+
+// realHub restores the variables that TestMain overrides.
+var realHub = []string{"HF_ENDPOINT=" + os.Getenv("HF_ENDPOINT"), "HF_HOME=" + os.Getenv("HF_HOME")}
+
+// documentedCommands returns the commands in a file of the repository that start with "bin/".
+func documentedCommands(t *testing.T, file string) (commands []string) {
+	t.Helper()
+	text := strings.ReplaceAll(string(testutil.ReadFile(t, "../../..", file)), "\\\n", "")
+	for _, line := range regexp.MustCompile(`(?m)^ *bin/.*$`).FindAllString(text, -1) {
+		commands = append(commands, strings.Join(strings.Fields(line), " "))
+	}
+	return commands
+}
+
+// banking77Hub serves the first four intents of Banking77 in the layout of mteb/banking77.
+func banking77Hub(t *testing.T) *hubtest.Hub {
+	t.Helper()
+	type row struct {
+		Text      string `parquet:"text"`
+		Label     int    `parquet:"label"`
+		LabelText string `parquet:"label_text"`
+	}
+	var labels []string
+	files := map[string][]byte{}
+	for _, split := range []string{"train", "test"} {
+		data := testutil.ReadFile(t, testutil.DataPath(t, "banking77", split+".csv"))
+		table, err := csv.NewReader(bytes.NewReader(data)).ReadAll()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var rows []row
+		for _, r := range table[1:] {
+			if len(labels) < 4 && !slices.Contains(labels, r[1]) {
+				labels = append(labels, r[1])
+			}
+			if label := slices.Index(labels, r[1]); label >= 0 {
+				rows = append(rows, row{r[0], label, r[1]})
+			}
+		}
+		var file bytes.Buffer
+		if err := parquet.Write(&file, rows); err != nil {
+			t.Fatal(err)
+		}
+		files["data/"+split+"-00000-of-00001.parquet"] = file.Bytes()
+	}
+	hub := hubtest.New(t, files)
+	hub.Mu.Lock()
+	defer hub.Mu.Unlock()
+	hub.Fault = func(_ http.ResponseWriter, r *http.Request) bool {
+		r.URL.Path = strings.Replace(r.URL.Path, "/mteb/banking77/", "/o/n/", 1)
+		return false
+	}
+	return hub
+}
+
+// TestTutorial runs the tutorial's commands as written, on the published checkpoint.
+func TestTutorial(t *testing.T) {
+	testutil.Extended(t)
+	t.Parallel()
+	const script = "docs/examples/banking77.sh"
+	commands := documentedCommands(t, "docs/tutorial.md")
+	if len(commands) != 5 || !slices.Equal(commands[:3], documentedCommands(t, script)) {
+		t.Fatalf("got commands %q, want those of %s, predict and serve", commands, script)
+	}
+	hub, dir := banking77Hub(t), t.TempDir()
+	if err := os.Symlink(programs, filepath.Join(dir, "bin")); err != nil {
+		t.Fatal(err)
+	}
+	shell := func(command string, env ...string) *process {
+		return startIn(t, slices.Concat(realHub, env), "/bin/sh", "-c", `cd "$0" && exec `+command, dir)
+	}
+	shell(commands[0], "HF_ENDPOINT="+hub.URL).mustEnd(0)
+	shell(commands[1]).mustEnd(0)
+
+	eval := shell(commands[2])
+	eval.mustEnd(0)
+	var scores struct{ Accuracy float64 }
+	if err := json.Unmarshal([]byte(eval.stdout.String()), &scores); err != nil || scores.Accuracy < 90 {
+		t.Errorf("got %s (%v), want an accuracy of at least 90", eval.stdout.String(), err)
+	}
+	predict := shell(commands[3])
+	predict.mustEnd(0)
+	if got := predict.stdout.String(); !strings.Contains(got, `"label":"card_arrival"`) {
+		t.Errorf("got %s, want the label card_arrival", got)
+	}
+	if serve := shell(commands[4], "DPT_LISTEN=127.0.0.1:0"); !serve.stderr.Await("address=") {
+		t.Errorf("the server did not start: %s", serve.stderr.String())
+	}
+}
