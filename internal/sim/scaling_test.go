@@ -1,0 +1,84 @@
+package sim
+
+import (
+	"encoding/json"
+	"flag"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model"
+)
+
+var scalingFile = flag.String("scaling", "", "write the simulated scaling curves to this JSON Lines file")
+
+// TestWeakScaling checks that the protocol adds little to a step beyond the hops of the all-reduce.
+// On the fake clock, only the model, network latency and log appends take time.
+func TestWeakScaling(t *testing.T) {
+	const compute, rtt, hops = time.Second, 80 * time.Millisecond, 2
+	want := (compute + hops*rtt/2).Seconds()
+	if got := simulatedStepSeconds(t, 1<<hops, compute, rtt); got < 0.98*want || got > 1.02*want {
+		t.Errorf("got %.3f s per step, want %.3f s within 2%%", got, want)
+	}
+}
+
+// TestScalingCurves generates the simulated curves in BENCHMARKS.md.
+func TestScalingCurves(t *testing.T) {
+	if *scalingFile == "" {
+		t.Skip("pass -scaling FILE to generate the curves")
+	}
+	f, err := os.Create(*scalingFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	for _, compute := range []time.Duration{75 * time.Millisecond, time.Second} {
+		for _, rtt := range []time.Duration{200 * time.Microsecond, 10 * time.Millisecond, 80 * time.Millisecond} {
+			for workers := 1; workers <= 64; workers *= 2 {
+				err := json.NewEncoder(f).Encode(map[string]any{
+					"workers": workers, "compute_ms": compute.Milliseconds(), "rtt_ms": 1000 * rtt.Seconds(),
+					"step_ms": 1000 * simulatedStepSeconds(t, workers, compute, rtt),
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+	}
+}
+
+// simulatedStepSeconds returns the mean step time with one micro-batch per worker, three replicas
+// and the same round-trip time on all links.
+func simulatedStepSeconds(t *testing.T, workers int, compute, rtt time.Duration) (mean float64) {
+	t.Helper()
+	const skipped, measured = 4, 8
+	plan := Plan{Seed: 1, Replicas: 3, Workers: workers, CommitEvery: 1, CommitWindow: 1}
+	options := Options{
+		Settings: func(s *job.Settings) {
+			s.Task, s.Data, s.BatchSize, s.Shots, s.Epochs = "boolq", "", workers, workers, skipped+measured
+		},
+		ComputeTime: func(string, []model.Pair) time.Duration { return compute },
+	}
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(plan, options, t.TempDir())
+		var err error
+		if w.dim, w.model, err = embedded(); err != nil {
+			t.Fatal(err)
+		}
+		hosts := append(plan.coordinators(), plan.workers()...)
+		w.net.createLinks(hosts)
+		for _, host := range hosts {
+			w.net.changeLinks(host, "", true, func(l *link) { l.base, l.jitter = rtt/2, time.Microsecond })
+		}
+		w.runScript()
+		if len(w.report.Violations) > 0 || len(w.report.References) != 1 {
+			t.Fatalf("%q\n%q", w.report.Violations, w.report.Trace)
+		}
+		for _, result := range w.report.References {
+			mean = seconds(result.Steps[skipped:]) / measured
+		}
+	})
+	return mean
+}
