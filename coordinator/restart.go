@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
@@ -63,7 +64,7 @@ func startOver(cfg *Config, j *job.Job) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
-		return err
+		return fmt.Errorf("%w; an unreadable log is never overwritten, so use another state directory", err)
 	}
 	defer log.Close()
 	m := log.Machine

@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/csv"
@@ -9,6 +10,10 @@ import (
 	"io"
 	"strings"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/htmlindex"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/dptune/dpt/internal/sysmem"
 )
@@ -40,27 +45,71 @@ func openDelimited(r io.Reader, sep string, opt readOptions) (rowReader, error) 
 	if size != len(sep) {
 		return nil, fmt.Errorf("delimiter is %s, want one character", clip(sep))
 	}
-	if opt.Quoting != "" && opt.Quoting != "csv" && opt.Quoting != "none" {
-		return nil, fmt.Errorf("quoting is %s, want csv or none", clip(opt.Quoting))
-	}
-	if opt.Quoting == "none" || opt.Quoting == "" && comma == '\t' {
-		data, err := io.ReadAll(sysmem.LimitReader(r))
-		if err != nil {
-			return nil, err
-		}
-		data = bytes.TrimPrefix(data, []byte("\ufeff"))
-		literal := opt.Quoting == "none"
-		if !literal {
-			if literal, err = hasLiteralQuotes(data); err != nil {
-				return nil, err
-			}
-		}
-		if literal {
-			data = quoteFields(data, sep)
-		}
-		r = bytes.NewReader(data)
+	r, err := normalizeQuotes(r, comma, opt.Quoting)
+	if err != nil {
+		return nil, err
 	}
 	return openCSV(r, comma, opt.maxRow, opt.Columns...)
+}
+
+// NewTableReader returns a reader for a CSV or TSV stream with a header. It handles byte order
+// marks and TSV quoting like [Load]. Fields are separated by the task's delimiter if the header
+// contains it, and by comma otherwise. TSV input may be read into memory to detect its quoting.
+func (t Task) NewTableReader(r io.Reader, comma rune) (*csv.Reader, error) {
+	lines := bufio.NewReader(must(decodeText(r, "")))
+	header, err := lines.ReadString('\n')
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	d := t.Config().Dialect
+	if d.Delimiter != "" && strings.Contains(header, d.Delimiter) {
+		comma, _ = utf8.DecodeRuneInString(d.Delimiter)
+	} else if comma != '\t' {
+		d.Quoting = ""
+	}
+	if r, err = normalizeQuotes(io.MultiReader(strings.NewReader(header), lines), comma, d.Quoting); err != nil {
+		return nil, err
+	}
+	table := csv.NewReader(r)
+	table.Comma = comma
+	return table, nil
+}
+
+// decodeText converts r to UTF-8. A byte order mark overrides the encoding and is removed.
+func decodeText(r io.Reader, encoding string) (io.Reader, error) {
+	var decoder transform.Transformer = transform.Nop // A UTF-8 decoder would hide invalid bytes.
+	if encoding != "" {
+		enc, err := htmlindex.Get(encoding)
+		if err != nil {
+			return nil, fmt.Errorf("unknown encoding %s, want a name such as latin1 or utf-16le", clip(encoding))
+		}
+		if enc != unicode.UTF8 {
+			decoder = enc.NewDecoder()
+		}
+	}
+	return transform.NewReader(r, unicode.BOMOverride(decoder)), nil
+}
+
+// normalizeQuotes converts a table with the given [Dialect.Quoting] to RFC 4180.
+func normalizeQuotes(r io.Reader, comma rune, quoting string) (io.Reader, error) {
+	if quoting == "csv" || quoting == "" && comma != '\t' {
+		return r, nil
+	}
+	literal := quoting == "none"
+	if !literal && quoting != "" {
+		return nil, fmt.Errorf("quoting is %s, want csv or none", clip(quoting))
+	}
+	data, err := io.ReadAll(sysmem.LimitReader(r))
+	if err == nil && !literal {
+		literal, err = hasLiteralQuotes(data)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if literal {
+		data = quoteFields(data, string(comma))
+	}
+	return bytes.NewReader(data), nil
 }
 
 // hasLiteralQuotes reports whether TSV data violates RFC 4180. It fails if a quoted field spans

@@ -29,7 +29,6 @@ func openJSON(f fs.File, r io.Reader, opt readOptions) (rowReader, error) {
 	if err != nil {
 		return nil, err
 	}
-	data = bytes.TrimPrefix(data, []byte("\ufeff"))
 	dec := json.NewDecoder(bytes.NewReader(data))
 	var doc json.RawMessage
 	err = dec.Decode(&doc)

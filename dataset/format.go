@@ -1,7 +1,6 @@
 package dataset
 
 import (
-	"bufio"
 	"bytes"
 	"compress/gzip"
 	"encoding/csv"
@@ -16,7 +15,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/klauspost/compress/zstd"
-	"golang.org/x/text/encoding/htmlindex"
 
 	"github.com/dptune/dpt/internal/sysmem"
 )
@@ -79,12 +77,11 @@ func openRows(f fs.File, name string, opt readOptions) (rowReader, error) {
 		}
 		f, r = nil, sysmem.LimitReader(plain)
 	}
-	if opt.Encoding != "" && format != ".parquet" {
-		enc, err := htmlindex.Get(opt.Encoding)
-		if err != nil {
-			return nil, fmt.Errorf("unknown encoding %s, want a name such as latin1 or utf-16le", clip(opt.Encoding))
+	if format != ".parquet" {
+		var err error
+		if r, err = decodeText(r, opt.Encoding); err != nil {
+			return nil, err
 		}
-		r = enc.NewDecoder().Reader(r)
 	}
 	return formats[format](f, r, opt)
 }
@@ -124,11 +121,7 @@ type csvRows struct {
 
 // openCSV reads the column names from the first line unless they are given.
 func openCSV(r io.Reader, comma rune, maxRow int, names ...string) (_ rowReader, err error) {
-	buffered := bufio.NewReader(r)
-	if head, _ := buffered.Peek(3); string(head) == "\ufeff" {
-		_, _ = buffered.Discard(3)
-	}
-	input := &recordLimit{r: buffered, maxRow: maxRow}
+	input := &recordLimit{r: r, maxRow: maxRow}
 	input.reset()
 	c := &csvRows{r: csv.NewReader(input), line: 1, input: input}
 	c.r.Comma = comma
@@ -142,7 +135,7 @@ func openCSV(r io.Reader, comma rune, maxRow int, names ...string) (_ rowReader,
 		return nil, csvError(err)
 	}
 	for i, name := range names {
-		if slices.Contains(names[:i], name) {
+		if name != "" && slices.Contains(names[:i], name) { // Spreadsheets export unnamed columns.
 			return nil, fmt.Errorf("duplicate column name %s", clip(name))
 		}
 	}

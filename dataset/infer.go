@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/prng"
 )
@@ -16,10 +17,14 @@ func IsDataFile(name string) bool {
 	return ok
 }
 
-// WithFile returns a task that reads a whole split from a file in the root of the data directory.
+// WithFile returns a task that reads a split from a file in the root of the data directory. If the
+// task holds out its validation split, "train" and "val" are the two parts of that file.
 func (t Task) WithFile(split, name string) Task {
 	s := *t.spec
-	s.Files, s.Holdout = map[string]string{split: "./" + name}, false
+	if s.Holdout = s.Holdout && split != splitTest; s.Holdout {
+		split = splitTrain
+	}
+	s.Files = map[string]string{split: "./" + name}
 	return Task{&s}
 }
 
@@ -60,9 +65,10 @@ func InferConfig(fsys fs.FS, d TaskConfig, file string, classify bool) (TaskConf
 		d.MultiLabel = d.MultiLabel || isList
 		for _, item := range items {
 			label, _ := plainText(item)
-			if labels[label] = true; label == "" {
-				o.fail("column %q is %s, want a label", d.Answer, describe(item))
+			if problem := labelProblem(label, labels, isList); problem != "" {
+				o.fail("column %q has %s, which %s", d.Answer, describe(item), problem)
 			}
+			labels[label] = true
 		}
 		if len(labels) > maxInferredLabels {
 			o.fail("column %q has more than %d labels; use it as a free-text target", d.Answer, maxInferredLabels)
@@ -80,14 +86,33 @@ func InferConfig(fsys fs.FS, d TaskConfig, file string, classify bool) (TaskConf
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
 		d.Labels = append(d.Labels, Label{Data: label})
 	}
-	hasVal, err := HasSplit(fsys, task, splitVal)
-	if err != nil {
-		return d, err
+	// Unless the file is named "train", a validation file in its directory may be unrelated.
+	hasVal := false
+	if stem, _, _, _ := formatOf(file); file == "" || stem == splitTrain {
+		if hasVal, err = HasSplit(fsys, task, splitVal); err != nil {
+			return d, err
+		}
 	}
-	// A validation file beside a file with another name than "train" may be unrelated to it.
-	stem, _, _, _ := formatOf(file)
-	d.Holdout = held && (!hasVal || file != "" && stem != splitTrain)
+	d.Holdout = held && !hasVal
 	return d.complete()
+}
+
+// labelProblem explains why label cannot be added to the known labels, or returns "".
+func labelProblem(label string, known map[string]bool, multiLabel bool) string {
+	integer, isFloat := strings.CutSuffix(label, ".0")
+	switch {
+	case label == "":
+		return "is not a label; label or remove the row"
+	case strings.TrimFunc(label, pythonSpace) != label:
+		return "has leading or trailing white space; trim it"
+	case known[label+".0"] || isFloat && known[integer]:
+		return `occurs both with and without ".0"; use one spelling`
+	case strings.HasPrefix(label, "['") && strings.HasSuffix(label, "']"):
+		return "is a Python list; write multi-label rows as JSON lists"
+	case multiLabel && strings.Contains(label, ","):
+		return "contains a comma; rename the label or give it a target in a task config"
+	}
+	return ""
 }
 
 // labelItems returns the elements of a JSON list or of a string that holds one, or else raw itself.

@@ -23,6 +23,13 @@ func TestInferConfigReadsLayouts(t *testing.T) {
 		{"literal.tsv", "\"a\" b\t-1\nb\t1\n", named, `"a" b`},
 		{"span.tsv", "t\tl\n\"a\ty\nb\"\tn\n", Dialect{}, "span.tsv: line 2: a quoted field"},
 		{"span.tsv", "t\tl\n\"a\ty\nb\"\tn\n", Dialect{Quoting: "none"}, `"a`},
+		{"utf16.csv", "\xff\xfe" + strings.Join(strings.Split("t,l\na,y\nb,n", ""), "\x00") + "\x00", Dialect{}, "a"},
+		{"bom.json", "\ufeff[" + a + "," + b + "]", Dialect{Encoding: "latin1"}, "é"},
+		{"bad.csv", "t,l\n\xe9,y\nb,n\n", Dialect{Encoding: "utf-8"}, `bad.csv:2: field "t" is not valid UTF-8`},
+		{"unnamed.csv", "t,l,,\né,y,,\nb,n,,\n", Dialect{}, "é"},
+		{"space.csv", "t,l\na,y\nb, n\n", Dialect{}, `space.csv:3: column "l" has the string " n"`},
+		{"float.csv", "t,l\na,1\nb,1.0\n", Dialect{}, `float.csv:3: column "l" has the string "1.0"`},
+		{"python.csv", "t,l\na,['y']\nb,['n']\n", Dialect{}, `python.csv:2: column "l" has the string "['y']"`},
 		{"bare.csv", "a,y\nb,n\n", Dialect{}, `bare.csv:2: column "l" is missing`},
 		{"\u023a", "", Dialect{}, "cannot open the train split"},
 	} {
@@ -65,5 +72,22 @@ func TestHoldoutIsStratifiedAndDisjoint(t *testing.T) {
 	}
 	if got := train.Sample(20).Eval; len(got) != 20 || got[19].Label == 0 {
 		t.Errorf("got sample %v, want 20 rows from the whole file", got)
+	}
+}
+
+func TestNewTableReader(t *testing.T) {
+	task := must(NewTask(TaskConfig{Name: "x", Source: "{t}", Answer: "l", Dialect: Dialect{Delimiter: ";"}}))
+	for _, tt := range []struct {
+		comma      rune
+		data, want string
+	}{
+		{',', "\ufeff\"i\",t\n1,a;b\n", "[[i t] [1 a;b]]"},
+		{',', "i;t\n1;a,b\n", "[[i t] [1 a,b]]"},
+		{'\t', "i\tt\n1\t\"a\n2\tb\n", `[[i t] [1 "a] [2 b]]`},
+	} {
+		got, err := must(task.NewTableReader(strings.NewReader(tt.data), tt.comma)).ReadAll()
+		if err != nil || fmt.Sprint(got) != tt.want {
+			t.Errorf("%q: got %v, %v, want %s", tt.data, got, err, tt.want)
+		}
 	}
 }

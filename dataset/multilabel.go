@@ -75,7 +75,8 @@ func (b *builder) addMultiLabelExample(o object, e Example) {
 		o.fields = map[string]json.RawMessage{field: item}
 		class := int32(o.class(field, b.spec.TaskConfig.Labels))
 		if class < 0 || slices.Contains(classes, class) {
-			o.fail("field %q lists %s, want distinct labels", o.name(field), describe(item))
+			o.fail("field %q lists %s, want distinct labels; convert multi-hot vectors to lists of labels",
+				o.name(field), describe(item))
 		}
 		classes = append(classes, class)
 	}

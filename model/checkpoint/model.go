@@ -53,7 +53,7 @@ type source struct {
 // OpenModel opens a model directory as Transformers' save_pretrained writes it:
 // config.json, and the first of model.safetensors, the shards that
 // model.safetensors.index.json names, pytorch_model.bin, and the shards that
-// pytorch_model.bin.index.json names. Weights are mapped, not read.
+// pytorch_model.bin.index.json names. Weights are memory-mapped.
 func OpenModel(dir string) (*Model, error) { return OpenModelIn(nil, dir) }
 
 // OpenModelIn is like [OpenModel], but reads only below the root directories, unless they are nil.

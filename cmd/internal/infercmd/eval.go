@@ -74,13 +74,8 @@ func Eval() *cli.Command {
 		if err != nil {
 			return err
 		}
-		for _, task := range tasks {
-			if _, err := task.Fields(dataset.Template(f.template)); err != nil {
-				return cmd.Usagef("--template %s: %s", f.template, err)
-			}
-		}
-		if dataset.IsDataFile(f.data) && !cmd.Changed("split") {
-			f.split = "test"
+		if err := f.checkData(cmd, tasks, std); err != nil {
+			return err
 		}
 		splits, err := f.load(tasks)
 		if err != nil {
@@ -108,6 +103,32 @@ func Eval() *cli.Command {
 		return nil
 	}
 	return cmd
+}
+
+// checkData validates the data flags and selects the default split of a single file.
+func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task, std cli.IO) error {
+	isFile := dataset.IsDataFile(f.data)
+	if isFile && !cmd.Changed("split") {
+		f.split = "test"
+	}
+	for _, task := range tasks {
+		if _, err := task.Fields(dataset.Template(f.template)); err != nil {
+			return cmd.Usagef("--template %s: %s", f.template, err)
+		}
+		if f.data == "" && !task.Embedded() {
+			return cmd.Usagef("--data is missing; pass the file or directory to evaluate")
+		}
+		if isFile && f.split != "test" && task.Config().Holdout {
+			cli.DefaultLog().Logger(std.Err).Info(
+				"splitting the file as in training; omit --split to evaluate all rows", "split", f.split)
+		}
+	}
+	if out, err := os.Stat(f.predictions); err == nil {
+		if in, err := os.Stat(f.data); err == nil && os.SameFile(in, out) {
+			return cmd.Usagef("--predictions would overwrite --data; choose another file")
+		}
+	}
+	return nil
 }
 
 // report writes the submission file, if requested, and prints the metrics of a labeled split.

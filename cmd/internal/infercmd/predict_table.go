@@ -8,7 +8,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
-	"strings"
+	"unicode/utf8"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/dataset"
@@ -17,11 +17,16 @@ import (
 
 // predictTable copies a CSV or TSV file with a header, appending prediction columns.
 func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string) error {
-	in, out := csv.NewReader(cli.ContextReader(ctx, r)), csv.NewWriter(p.out)
+	comma := ','
 	if format == "tsv" {
-		in.Comma, out.Comma = '\t', '\t'
-		in.LazyQuotes = true
+		comma = '\t'
 	}
+	in, err := p.Schema().Task.NewTableReader(cli.ContextReader(ctx, r), comma)
+	if err != nil {
+		return fmt.Errorf("standard input: %w", err)
+	}
+	out := csv.NewWriter(p.out)
+	out.Comma = in.Comma
 	header, err := in.Read()
 	if errors.Is(err, io.EOF) {
 		return errors.New("standard input is empty, want a header line with the field names")
@@ -56,7 +61,7 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 			}
 			fields := map[string]string{}
 			for i, name := range header {
-				fields[strings.TrimPrefix(name, "\ufeff")] = row[i]
+				fields[name] = row[i]
 			}
 			input, err := p.rowInput(fields)
 			if err != nil {
@@ -67,7 +72,8 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 			rows, inputs = append(rows, row), append(inputs, input)
 		}
 		if len(rows) == 0 {
-			return nil
+			out.Flush()
+			return out.Error()
 		}
 		if err := p.writeRecords(ctx, out, rows, inputs); err != nil {
 			return err
@@ -77,6 +83,11 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 
 // rowInput builds an input from the task's fields, or from the "source" field if there is no task.
 func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) {
+	for name, text := range fields {
+		if !utf8.ValidString(text) {
+			return nil, fmt.Errorf("field %q is not valid UTF-8; convert the input to UTF-8", name)
+		}
+	}
 	if p.Schema().Task == (dataset.Task{}) {
 		source, ok := fields["source"]
 		if !ok {

@@ -39,6 +39,24 @@ func TestRunDirectory(t *testing.T) {
 	if !strings.HasPrefix(got, "text,label,predicted_label,probability\n") {
 		t.Errorf("got %s, want distinct columns", got)
 	}
+	for input, lines := range map[string]int{"text\n": 1, "text\n\"a\nb\n": 3} {
+		got = cmdtest.MustRun(t, strings.NewReader(input), "predict", run, "--format", "tsv")
+		if strings.Count(got, "\t") != 2*lines {
+			t.Errorf("got %q for %q, want %d lines with two added columns", got, input, lines)
+		}
+	}
+	train := []string{"train", "--model", cmdtest.ModelDir, "--data", rows, "--label-column", "label", "--text-column"}
+	for want, args := range map[string][]string{
+		"--data is missing": {"eval", run},
+		"would overwrite":   {"eval", run, "--data", rows, "--predictions", rows},
+		"not valid UTF-8":   {"predict", run, "caf\xe9"},
+		"both an input":     append(train, "label"),
+		"without braces":    append(train, "{text}"),
+	} {
+		if code, _, stderr := cmdtest.Run(t, nil, args...); code == 0 || !strings.Contains(stderr, want) {
+			t.Errorf("%q: got exit code %d and %q, want an error with %q", args, code, stderr, want)
+		}
+	}
 
 	p.Metadata["base_model"] = filepath.Join(run, "moved-model")
 	cmdtest.WritePrompt(t, run, "prompt.safetensors", p)

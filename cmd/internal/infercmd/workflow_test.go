@@ -92,6 +92,18 @@ func TestSuggestedTransfer(t *testing.T) {
 		`{"premise":"a","hypothesis":"b"}`, 4)
 }
 
+func TestSuggestedEvalUsesHeldOutRows(t *testing.T) {
+	t.Chdir(t.TempDir())
+	rows := "text\ty\n"
+	for i := range 40 {
+		rows += fmt.Sprintf("%d\t%d\n", i, i%2)
+	}
+	cmdtest.WriteFile(t, ".", "reviews.csv", rows)
+	cmdtest.WriteFile(t, ".", "dev.txt", "unrelated")
+	trainAndFollow(t, `--data reviews.csv --delimiter \t --text-column text --label-column y --method head --model `+
+		cmdtest.ModelDir, `{"text":"a"}`, 3)
+}
+
 func TestOwnDataWorkflow(t *testing.T) {
 	const story = "The road goes on and on and on."
 	for _, method := range []string{"dpt --head lm", "head", "ft"} {

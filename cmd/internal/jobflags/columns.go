@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/dataset"
 )
 
@@ -45,6 +46,13 @@ func (f *Flags) inferTask() error {
 		return f.cmd.Usagef("pass --data, --text-column, and either --label-column or --target-column")
 	case s.Model == "":
 		return f.cmd.Usagef("--model is missing; pass a pretrained model, such as google/flan-t5-small")
+	case slices.Contains(c.text, c.label+c.target):
+		return f.cmd.Usagef("column %q is both an input and the answer; choose different columns", c.label+c.target)
+	case strings.ContainsAny(strings.Join(c.text, ""), "{}"):
+		return f.cmd.Usagef("--text-column needs a name without braces; rename the column")
+	}
+	if c.dialect.Delimiter == `\t` {
+		c.dialect.Delimiter = "\t"
 	}
 	d := dataset.TaskConfig{Name: "custom", Answer: cmp.Or(c.label, c.target), Dialect: c.dialect}
 	var parts []string
@@ -60,6 +68,9 @@ func (f *Flags) inferTask() error {
 	file := ""
 	if dataset.IsDataFile(s.Data) {
 		s.Data, file = filepath.Dir(s.Data), filepath.Base(s.Data)
+	} else if cli.ExistingFile(s.Data) == nil && !strings.EqualFold(filepath.Ext(s.Data), ".zip") {
+		return f.cmd.Usagef("--data %s has an unknown format; use the extension .csv, .tsv, .json, .jsonl or .parquet",
+			s.Data)
 	}
 	fsys, err := dataset.OpenDir(s.Data)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// byteExtraIDs is how many <extra_id_N> ByT5 has, which makes its vocabulary 384.
+// byteExtraIDs is the number of <extra_id_N> tokens in ByT5's vocabulary of 384.
 const byteExtraIDs = 125
 
 // BindTokenizer adds --tokenizer: a file, a directory, or the word "byte".

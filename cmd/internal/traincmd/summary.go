@@ -154,8 +154,10 @@ func nextCommands(s job.Settings, run string, sum Summary) []string {
 		return []string{name, value}
 	}
 	data, tokenizer := flag("--data", s.Data), flag("--tokenizer", s.Tokenizer)
+	split := cmp.Or(sum.EvalSplit, "train")
 	list := [][]string{
-		slices.Concat([]string{dpt, "eval", run}, tokenizer, data, flag("--split", cmp.Or(sum.EvalSplit, "train"))),
+		slices.Concat([]string{dpt, "eval", run}, tokenizer,
+			flag("--data", splitPath(s, split)), flag("--split", split)),
 		slices.Concat([]string{dpt, "predict", run}, tokenizer), // It prompts for the task's fields.
 		slices.Concat([]string{dpt, "serve", run}, tokenizer),
 	}
@@ -169,6 +171,21 @@ func nextCommands(s job.Settings, run string, sum Summary) []string {
 		commands[i] = cli.ShellJoin(words)
 	}
 	return commands
+}
+
+// splitPath returns the file of a split if the task config names it, because adapters do not record
+// file names. Otherwise it returns the data directory.
+func splitPath(s job.Settings, split string) string {
+	for _, d := range s.TaskConfigs {
+		file := d.Files[split]
+		if d.Holdout {
+			file = d.Files["train"]
+		}
+		if path := filepath.Join(s.Data, file); d.Name == s.Task && cli.ExistingFile(path) == nil {
+			return path
+		}
+	}
+	return s.Data
 }
 
 // initFlags returns the flags that initialize from the trained prompt, if the method supports it.

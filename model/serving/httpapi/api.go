@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
@@ -59,6 +60,10 @@ func readJSON(r *http.Request, into any, strict bool) error {
 		return err
 	case r.Context().Err() != nil:
 		return r.Context().Err()
+	}
+	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		field := e.Field[strings.LastIndex(e.Field, ".")+1:] // The path includes embedded Go types.
+		return badRequest("%s cannot be a JSON %s; see /openapi.yaml", cmp.Or(field, "the request body"), e.Value)
 	}
 	return badRequest("invalid request body: %s, want a JSON object",
 		strings.TrimPrefix(err.Error(), "json: "))

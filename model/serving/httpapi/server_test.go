@@ -262,6 +262,8 @@ func TestBadRequests(t *testing.T) {
 		{"v1/generate", `{"prompt":"cb","inputs":["a"],"num_beams":65}`, 400, "want 1 to 64"},
 		{"v1/completions", `{"model":"cb","prompt":7}`, 400, "must be a string or a list of strings"},
 		{"v1/generate", `{"prompt":"cb","inputs":["` + strings.Repeat("a", 5000) + `"]}`, 413, "than 4096 bytes"},
+		{"v1/completions", `{"model":"cb","prompt":[null]}`, 400, "must be a string or a list of strings"},
+		{"v1/classify", `{"inputs":"a"}`, 400, "inputs cannot be a JSON string"},
 		{"v1/no", `{}`, 404, ""},
 	} {
 		code, text := f.send("POST", test.path, test.body)

@@ -148,7 +148,11 @@ func sendEvent(w http.ResponseWriter, event any) {
 
 // stringList decodes a string, a list of strings, null or nothing.
 func stringList(name string, raw json.RawMessage) (list []string, err error) {
-	if len(raw) == 0 || json.Unmarshal(raw, &list) == nil {
+	var items []*string
+	if len(raw) == 0 || json.Unmarshal(raw, &items) == nil && !slices.Contains(items, nil) {
+		for _, item := range items {
+			list = append(list, *item)
+		}
 		return list, nil
 	}
 	var one string
