@@ -1,0 +1,68 @@
+"""Trains T5-Large's decomposed prompt with PyTorch DDP over Gloo, with a delay in place of T5.
+
+Usage: ddp.py DIR STEPS SECONDS [--checkpoint], with the environment that torchrun sets.
+"""
+
+import hashlib
+import json
+import os
+import pathlib
+import sys
+import time
+
+import torch
+import torch.distributed as dist
+
+
+class Prompt(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.a = torch.nn.Parameter(torch.randn(1024, 10))
+        self.b = torch.nn.Parameter(torch.randn(10, 100))
+
+    def forward(self):
+        return self.a @ self.b
+
+
+def train(out, steps, delay, checkpoint=False):
+    """Runs one rank. Rank 0 logs each step to out/metrics.jsonl and may save a checkpoint."""
+    torch.set_num_threads(1)
+    torch.manual_seed(1)
+    # Isolate each attempt from the peer addresses that earlier ones left in torchrun's store.
+    store, rank, size = next(dist.rendezvous("env://"))
+    store = dist.PrefixStore(os.environ.get("TORCHELASTIC_RESTART_COUNT", "0"), store)
+    dist.init_process_group("gloo", store=store, rank=rank, world_size=size)
+    (out / f"pid{rank}").write_text(str(os.getpid()))
+    model = torch.nn.parallel.DistributedDataParallel(Prompt())
+    optimizer = torch.optim.AdamW(model.parameters(), lr=0.3, fused=True)
+    done, saved = 0, out / "checkpoint.pt"
+    if saved.exists():
+        done, weights, moments = torch.load(saved)
+        model.load_state_dict(weights)
+        optimizer.load_state_dict(moments)
+    previous = time.monotonic()
+    for step in range(done + 1, steps + 1):
+        prompt = model()
+        deadline = time.monotonic() + delay
+        gradient = prompt.detach() - (31 * step + rank) % 256 / 256
+        time.sleep(max(0, deadline - time.monotonic()))
+        prompt.backward(gradient)
+        torch.nn.utils.clip_grad_norm_(model.parameters(), 1.0)
+        optimizer.step()
+        optimizer.zero_grad()
+        if rank > 0:
+            continue
+        if checkpoint:
+            torch.save((step, model.state_dict(), optimizer.state_dict()), out / "checkpoint.tmp")
+            os.replace(out / "checkpoint.tmp", saved)
+        now = time.monotonic()
+        digest = hashlib.sha256(b"".join(p.detach().numpy().tobytes() for p in model.parameters())).hexdigest()
+        with open(out / "metrics.jsonl", "a") as f:
+            print(json.dumps({"step": step, "seconds": now - previous, "workers": size, "state_digest": digest}),
+                  file=f)
+        previous = now
+    dist.destroy_process_group()
+
+
+if __name__ == "__main__":
+    train(pathlib.Path(sys.argv[1]), int(sys.argv[2]), float(sys.argv[3]), "--checkpoint" in sys.argv)
