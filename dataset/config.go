@@ -45,6 +45,9 @@ type TaskConfig struct {
 	// Files maps the splits "train", "val" and "test" to files below the data directory, overriding
 	// the default names.
 	Files map[string]string `toml:"files" json:"files,omitempty"`
+	// StrictLabels rejects class indices in place of labels. It is set for inferred labels, whose
+	// order is arbitrary.
+	StrictLabels bool `toml:"strict_labels" json:"strict_labels,omitempty"`
 	// Holdout uses a tenth of the training rows, stratified by label, as the validation split.
 	Holdout bool `toml:"holdout" json:"holdout,omitempty"`
 	Dialect

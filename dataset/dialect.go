@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/htmlindex"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -83,11 +84,28 @@ func decodeText(r io.Reader, encoding string) (io.Reader, error) {
 		if err != nil {
 			return nil, fmt.Errorf("unknown encoding %s, want a name such as latin1 or utf-16le", clip(encoding))
 		}
+		if _, singleByte := enc.(*charmap.Charmap); singleByte {
+			// Any byte sequence is valid in such an encoding, so the decoder cannot detect a mismatch.
+			buffered := bufio.NewReaderSize(r, 1<<20)
+			if r = buffered; startsAsUTF8(buffered) {
+				return nil, fmt.Errorf("the text is UTF-8, but the encoding is %s; convert the file or add a "+
+					"byte order mark", clip(encoding))
+			}
+		}
 		if enc != unicode.UTF8 {
 			decoder = enc.NewDecoder()
 		}
 	}
 	return transform.NewReader(r, unicode.BOMOverride(decoder)), nil
+}
+
+// startsAsUTF8 reports whether the first read of r returns non-ASCII UTF-8 without a byte order
+// mark. It does not wait for more input, because r may be interactive.
+func startsAsUTF8(r *bufio.Reader) bool {
+	_, _ = r.Peek(1) // A later read reports the error again.
+	head, _ := r.Peek(r.Buffered())
+	head = head[:bytes.LastIndexByte(head, '\n')+1]
+	return utf8.Valid(head) && utf8.RuneCount(head) < len(head) && !bytes.HasPrefix(head, []byte("\ufeff"))
 }
 
 // normalizeQuotes converts a table with the given [Dialect.Quoting] to RFC 4180.

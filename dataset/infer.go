@@ -93,7 +93,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, file string, classify bool) (TaskConf
 			return d, err
 		}
 	}
-	d.Holdout = held && !hasVal
+	d.Holdout, d.StrictLabels = held && !hasVal, classify
 	return d.complete()
 }
 

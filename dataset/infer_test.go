@@ -26,6 +26,7 @@ func TestInferConfigReadsLayouts(t *testing.T) {
 		{"utf16.csv", "\xff\xfe" + strings.Join(strings.Split("t,l\na,y\nb,n", ""), "\x00") + "\x00", Dialect{}, "a"},
 		{"bom.json", "\ufeff[" + a + "," + b + "]", Dialect{Encoding: "latin1"}, "é"},
 		{"bad.csv", "t,l\n\xe9,y\nb,n\n", Dialect{Encoding: "utf-8"}, `bad.csv:2: field "t" is not valid UTF-8`},
+		{"utf8.csv", "t,l\né,y\nb,n\n", Dialect{Encoding: "latin1"}, "utf8.csv: the text is UTF-8"},
 		{"unnamed.csv", "t,l,,\né,y,,\nb,n,,\n", Dialect{}, "é"},
 		{"space.csv", "t,l\na,y\nb, n\n", Dialect{}, `space.csv:3: column "l" has the string " n"`},
 		{"float.csv", "t,l\na,1\nb,1.0\n", Dialect{}, `float.csv:3: column "l" has the string "1.0"`},
@@ -45,6 +46,17 @@ func TestInferConfigReadsLayouts(t *testing.T) {
 		if got := must(Load(fsys, must(NewTask(d)), "train", "")).Train; len(got) != 2 || got[0].Source != tt.want {
 			t.Errorf("%s: got %v, want two examples, starting with %s", tt.file, got, tt.want)
 		}
+	}
+}
+
+func TestInferredLabelsRejectIndices(t *testing.T) {
+	fsys := fstest.MapFS{
+		"train.csv": {Data: []byte("t,l\na,spam\nb,wanted\n")},
+		"test.csv":  {Data: []byte("t,l\na,1\n")},
+	}
+	task := must(NewTask(must(InferConfig(fsys, TaskConfig{Name: "x", Source: "{t}", Answer: "l"}, "", true))))
+	if _, err := Load(fsys, task, "test", ""); err == nil || !strings.Contains(err.Error(), "want spam or wanted") {
+		t.Errorf("got %v, want an error that lists the labels", err)
 	}
 }
 

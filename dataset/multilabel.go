@@ -73,7 +73,7 @@ func (b *builder) addMultiLabelExample(o object, e Example) {
 	var classes []int32
 	for _, item := range items {
 		o.fields = map[string]json.RawMessage{field: item}
-		class := int32(o.class(field, b.spec.TaskConfig.Labels))
+		class := int32(o.class(field, &b.spec.TaskConfig))
 		if class < 0 || slices.Contains(classes, class) {
 			o.fail("field %q lists %s, want distinct labels; convert multi-hot vectors to lists of labels",
 				o.name(field), describe(item))

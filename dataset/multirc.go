@@ -58,7 +58,7 @@ func parseMultiRCAnswer(b *builder, o object) {
 func (b *builder) addMultiRCAnswer(o object, group string, idx int, question, answer, paragraph string) {
 	class := -1
 	if !b.inference {
-		class = o.class("label", b.spec.TaskConfig.Labels)
+		class = o.class("label", &b.spec.TaskConfig)
 	}
 	b.checkLabel(o, "label", class >= 0, wantBit)
 	if !o.ok() {

@@ -285,7 +285,8 @@ func (o object) answers(field string) []string {
 // class returns the index of the label in a field, or -1 if the row is unlabeled. The field may
 // hold a Label.Data value or, as in Hugging Face datasets, a class index with -1 for unlabeled.
 // Booleans map to 1 and 0.
-func (o object) class(field string, labels []Label) int {
+func (o object) class(field string, task *TaskConfig) int {
+	labels := task.Labels
 	raw, ok := o.find(field)
 	if !ok || string(raw) == "null" {
 		return -1
@@ -316,7 +317,7 @@ func (o object) class(field string, labels []Label) int {
 	switch {
 	case isNumeral && err == nil && n == -1, o.loose && text == "":
 		return -1
-	case isNumeral && err == nil && !numbered && n >= 0 && n < len(labels):
+	case isNumeral && err == nil && !numbered && !task.StrictLabels && n >= 0 && n < len(labels):
 		return n
 	}
 	o.fail("field %q is %s, want %s", o.name(field), describe(raw), wantLabel(labels))
@@ -326,7 +327,7 @@ func (o object) class(field string, labels []Label) int {
 // binary returns the class of a label that is true or false.
 func (o object) binary(field string) int { return o.class(field, trueOrFalse) }
 
-var trueOrFalse = []Label{{Data: "false"}, {Data: "true"}}
+var trueOrFalse = &TaskConfig{Labels: []Label{{Data: "false"}, {Data: "true"}}}
 
 func isNumber(c byte) bool { return c == '-' || '0' <= c && c <= '9' }
 

@@ -25,7 +25,7 @@ func parseRow(b *builder, o object) {
 		return
 	}
 	if len(s.TaskConfig.Labels) > 0 {
-		class := o.class(s.Answer, s.TaskConfig.Labels)
+		class := o.class(s.Answer, &s.TaskConfig)
 		b.checkLabel(o, s.Answer, class >= 0, wantLabel(s.TaskConfig.Labels))
 		if o.ok() {
 			b.addClassExample(e, class)

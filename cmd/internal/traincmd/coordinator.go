@@ -266,7 +266,7 @@ func (o *options) openListeners(
 func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command, *jobflags.Flags) {
 	cmd := cli.NewCommand("dpt-coord", "[flags]",
 		"Coordinate distributed prompt tuning of a frozen T5: wait for workers, assign batches, commit each step to "+
-			"the raft log, evaluate, and write the prompt. The defaults follow the Decomposed Prompt Tuning paper. "+
+			"the raft log, evaluate, and write the prompt. The defaults depend on --recipe. "+
 			"Without --model and --data, an embedded tiny model and dataset are used.")
 	cmd.Short = "Coordinate distributed training"
 	cmd.Engines = model.Engines()

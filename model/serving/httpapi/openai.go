@@ -101,6 +101,8 @@ func (c *completion) request(chat bool) (t textRequest, err error) {
 		return t, badRequest("frequency_penalty and presence_penalty must be 0")
 	case chat && (len(c.Messages) != 1 || c.Messages[0].Role != "user"):
 		return t, badRequest("adapters do not support conversations; send exactly one user message")
+	case chat && c.Messages[0].Content == "":
+		return t, badRequest("the message has no content")
 	case chat:
 		t.texts = []string{string(c.Messages[0].Content)}
 	case err != nil || len(t.texts) == 0:
