@@ -61,7 +61,7 @@ func listen(places int) *Listener {
 func TestEviction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := listen(4)
-		admitted, admitted := visit(t, l, "[2001:db8::1]:1")
+		trusted, admitted := visit(t, l, "[2001:db8::1]:1")
 		Admit(admitted.RemoteAddr())
 		alone, _ := visit(t, l, "192.0.2.1:1")
 		var crowd []net.Conn // These addresses share a prefix.
@@ -71,9 +71,9 @@ func TestEviction(t *testing.T) {
 		}
 		for i := range 20 {
 			c, _ := visit(t, l, "[2001:db8::4]:1")
-			if !isOpen(c) || !isOpen(alone) || !isOpen(admitted) {
+			if !isOpen(c) || !isOpen(alone) || !isOpen(trusted) {
 				t.Fatalf("attempt %d: new, pending and admitted connections open: %v, %v, %v, want all",
-					i, isOpen(c), isOpen(alone), isOpen(admitted))
+					i, isOpen(c), isOpen(alone), isOpen(trusted))
 			}
 			crowd = append(crowd, c)
 			open := 0
@@ -88,14 +88,14 @@ func TestEviction(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if isOpen(alone) || !isOpen(admitted) {
+		if isOpen(alone) || !isOpen(trusted) {
 			t.Error("want only the unauthenticated connection closed after a minute")
 		}
 		late, _ := visit(t, l, "192.0.2.1:2")
 		if err := l.Close(); err != nil {
 			t.Error(err)
 		}
-		if isOpen(late) || !isOpen(admitted) {
+		if isOpen(late) || !isOpen(trusted) {
 			t.Error("want only the pending connection closed with the listener")
 		}
 	})
