@@ -77,7 +77,7 @@ def runs():
     ])
 
 
-def search():
+def held_out():
     return table(["Flags", "Held-out accuracy", "Held-out loss", "CPU minutes"], [
         [f"`{r['flags']}`", f"{curve(r)[-1]:.1f}", f"{r['evaluations'][-1]['loss']:.4f}",
          f"{r['cpu_seconds'] / 60:.1f}"]
@@ -115,7 +115,7 @@ def plot():
 def render():
     page = HERE.parents[1] / "results.md"
     text = page.read_text()
-    for section in (scores, runs, search):
+    for section in (scores, runs, held_out):
         marker = f"<!-- generated: {section.__name__} -->\n"
         text = re.sub(f"(?s){marker}.*?<!-- end -->", lambda _: f"{marker}{section()}<!-- end -->", text)
     page.write_text(text)
