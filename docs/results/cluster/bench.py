@@ -131,7 +131,8 @@ class Cluster(contextlib.ExitStack):
     def start_worker(self, rank, delay_ms):
         return self.start(REPLICAS + rank, HELPER + [
             "-bench.role=worker", f"-bench.host={address(REPLICAS + rank)}", f"-bench.delay={delay_ms}ms",
-            f"-bench.certs={self.dir}/certs", "-bench.coord=" + ",".join(f"{address(i)}:7070" for i in range(REPLICAS))])
+            f"-bench.certs={self.dir}/certs",
+            "-bench.coord=" + ",".join(f"{address(i)}:7070" for i in range(REPLICAS))])
 
     def follow(self, steps, timeout=90):
         """Yields the records of all steps so far at each poll, until there are enough."""
