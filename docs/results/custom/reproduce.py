@@ -42,7 +42,8 @@ RUNS = {
     "search-lora-b": ("banking77", f"--method lora --lr 4e-3 --lora-r 8 {SHORT}"),
     **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags}")
        for data, size, flags in [("poem", "few", "--shots 32"),
-                                 ("rte", "few", "--shots 256 --steps 16 --eval-every 16")]
+                                 ("poem", "few-longer", "--shots 32 --steps 60 --eval-every 60"),
+                                 ("entailment", "few", "--shots 256 --steps 16 --eval-every 16")]
        for head in ("linear", "lm")},
 }
 
@@ -59,7 +60,7 @@ def read(name):
         rows = {s: [line.rstrip("\n").split("\t") for line in open(DATA / f"poem-sentiment/{f}.tsv")]
                 for s, f in files.items()}
         return {s: [(text, words[label]) for _, text, label in r] for s, r in rows.items()}
-    if name == "rte":  # These text pairs are held out of the training set.
+    if name == "entailment":  # These text pairs are held out of the training set.
         question = "{premise} Does this imply that {hypothesis}?"
         rows = [(question.format(**r), "yes" if r["label"] == "entailment" else "no")
                 for r in lines(DATA / "superglue/RTE/train.jsonl")]
