@@ -132,7 +132,7 @@ func TestDashboard(t *testing.T) {
 		form.requestSubmit();
 	})()`
 	b.retryUntil(fmt.Sprintf(fill, "--steps -1"),
-		`document.querySelector('#submit output').textContent.includes('--steps')`)
+		`document.querySelector('#submit output').textContent.includes('steps: -1, want at least 0')`)
 	b.retryUntil(fmt.Sprintf(fill, "--steps 5"), fmt.Sprintf(row, "more")+`?.querySelector('.pill.queued')`)
 	b.mustBeQuiet()
 }
