@@ -174,6 +174,7 @@ func (w *world) checkEnd(winner *process) {
 			w.history.blockable = append(w.history.blockable, f.Job)
 		}
 	}
+	w.history.blockable = append(w.history.blockable, w.Blockable...)
 	if !w.history.linearizable() {
 		w.violationLocked("the client history is not linearizable")
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/model"
 )
 
 // TestCallsAsJobStarts has users cancel and overtake the first job at each moment around its start.
@@ -60,5 +61,43 @@ func TestOutputsAfterLateStorage(t *testing.T) {
 	rep := runPlan(t, plan, Options{}) // Without references, every finished job must be recorded.
 	if len(rep.Violations) > 0 || len(rep.References) != 1 || rep.Took < 14*time.Second {
 		t.Errorf("%q\n%s", rep.Violations, strings.Join(rep.Trace, "\n"))
+	}
+}
+
+// The only worker is killed 30 times before it can finish a step. The job must outlast that, and in
+// a queue it must let another job try meanwhile.
+func TestRepeatedlyFailingGenerations(t *testing.T) {
+	const kills, interval = 30, 7 * time.Second
+	for _, users := range [][][]Call{nil, {{{Method: Submit, Job: "b"}, {Method: Submit, Job: "c"}}}} {
+		plan := ReferencePlan(false)
+		plan.Users = users
+		for i := range time.Duration(kills) {
+			plan.Faults = append(plan.Faults, Fault{At: (i + 1) * interval, For: time.Second, Kind: Crash, Host: "w1"})
+		}
+		var start time.Time
+		rep := runPlan(t, plan, Options{
+			References: references(t),
+			Log:        true,
+			Blockable:  []string{"b"},
+			ComputeTime: func(string, []model.Pair) time.Duration {
+				if start.IsZero() {
+					start = time.Now()
+				}
+				if time.Since(start) < kills*interval {
+					return interval
+				}
+				return time.Millisecond
+			},
+		})
+		trace := strings.Join(rep.Trace, "\n")
+		if len(rep.Violations) > 0 || len(rep.References) != max(1, len(slices.Concat(users...))) {
+			t.Fatalf("%d jobs finished: %q\n%s", len(rep.References), rep.Violations, trace)
+		}
+		if blocked := strings.Contains(trace, "job blocked"); blocked != plan.usesQueue() {
+			t.Errorf("got blocked = %v, want %v:\n%s", blocked, plan.usesQueue(), trace)
+		}
+		if strings.Contains(trace, "without a committed step") != plan.usesQueue() {
+			t.Errorf("the coordinator gave up on a standalone job, or blocked a job without a reason:\n%s", trace)
+		}
 	}
 }

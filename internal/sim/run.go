@@ -26,6 +26,9 @@ type Options struct {
 	// Log adds all log lines of all processes to the trace.
 	Log bool
 
+	// Blockable names the jobs that others may overtake although their files have no flaw.
+	Blockable []string
+
 	// Settings changes the plan's job, if it is not nil.
 	Settings func(*job.Settings)
 	// ComputeTime, if not nil, overrides the random duration of a model call.

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
@@ -105,23 +106,25 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 func (jr *jobRun) endGeneration(reason error) {
 	jr.logger.Warn("generation ended", "generation", jr.gen.number, "reason", reason)
 	jr.emit("ended", nil, reason.Error())
-	jr.lastGen, jr.gen = jr.gen, nil
+	jr.lastGen, jr.lastGenError, jr.gen = jr.gen, reason, nil
 	jr.failedGenerations++
 	delay := regroupDelay << min(jr.failedGenerations-1, 10)
 	jr.notBefore = time.Now().Add(min(delay, maxRegroupDelay))
 	if jr.eval != nil {
 		jr.eval.requeue()
 	}
-	if jr.failedGenerations > maxFailedGenerations {
-		jr.fail("%d consecutive generations ended without a committed step; last error: %w",
-			jr.failedGenerations, reason)
-	}
+}
+
+// describeFailures explains why the job is not advancing after several failed generations.
+func (jr *jobRun) describeFailures() error {
+	return fmt.Errorf("%d consecutive generations ended without a committed step; last error: %w",
+		jr.failedGenerations, jr.lastGenError)
 }
 
 // regroupNow skips the backoff when the leader itself ended the generation, so that no failure
 // reports are expected.
 func (jr *jobRun) regroupNow() {
-	if jr.failedGenerations <= 3 {
+	if jr.failedGenerations <= fewFailedGenerations {
 		jr.notBefore = time.Now()
 	}
 }

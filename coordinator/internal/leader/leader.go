@@ -282,6 +282,9 @@ func (l *Leader) onTick() {
 	}
 	l.workers.Tick(now)
 	l.blockIfIncompatible(now)
+	if l.run.failedGenerations > maxFailedGenerations {
+		l.blockRun(l.run.describeFailures())
+	}
 	l.run.rejoin()
 	l.warnIfWaiting(now)
 	l.publishStatus(now)

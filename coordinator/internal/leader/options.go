@@ -51,8 +51,9 @@ const (
 	// regroupDelay lets all reports of a failure arrive before a new ring is formed. It doubles
 	// with each generation that commits no step, up to maxRegroupDelay.
 	regroupDelay, maxRegroupDelay = 200 * time.Millisecond, 5 * time.Second
-	// maxFailedGenerations limits the consecutive generations that commit no step.
-	maxFailedGenerations = 20
+	// After more than fewFailedGenerations consecutive generations without a committed step, the
+	// status reports why. After maxFailedGenerations, a queued job lets the others overtake it.
+	fewFailedGenerations, maxFailedGenerations = 3, 20
 	// rejoinGrace is how long a new leader waits for the previous leader's workers.
 	rejoinGrace = 1500 * time.Millisecond
 	// tieBreakTimeout is how long the job waits for another worker when the connected ones disagree

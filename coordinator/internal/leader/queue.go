@@ -99,6 +99,18 @@ func (l *Leader) block(q fsm.Queued, reason error) {
 	l.logger.Warn("job blocked; retrying", "job", q.Name, "after", job.RetryDelay(n), "reason", reason)
 }
 
+// blockRun blocks the running job and releases its workers. It does nothing for a standalone job,
+// which keeps retrying, or while a generation or a proposal is in progress.
+func (l *Leader) blockRun(reason error) {
+	if !l.cfg.Queue || l.run.gen != nil || l.inFlight > 0 {
+		return
+	}
+	var q fsm.Queued
+	l.node.View(func(m *fsm.Machine) { q = m.Request() })
+	l.block(q, reason)
+	l.endRun()
+}
+
 func (l *Leader) unblock(id string) {
 	delete(l.blocked, id)
 	l.statusCache.Blocked.Delete(id)

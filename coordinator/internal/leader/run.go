@@ -31,6 +31,7 @@ type jobRun struct {
 	incompatibleSince time.Time               // Zero unless too few workers are compatible.
 	tie               *tie                    // Non-nil while waiting for a tie-breaker.
 	lastGen           *generation             // The last generation that failed.
+	lastGenError      error                   // Why lastGen failed.
 	failures          []tracker.FailureReport // The failure reports from lastGen.
 
 	started           bool          // A generation has run, so MinNodes workers suffice.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/internal/format"
 )
@@ -73,6 +74,8 @@ func (l *Leader) waitReason() string {
 	switch {
 	case l.loading != "":
 		return "loading the next job's model and data"
+	case missing <= 0 && l.run.failedGenerations > fewFailedGenerations:
+		return entry.TruncateReason(l.run.describeFailures().Error())
 	case l.run.job == nil || l.run.gen != nil || missing <= 0:
 		return ""
 	}

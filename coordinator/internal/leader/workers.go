@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/model/tiny"
@@ -113,12 +112,9 @@ func (l *Leader) blockIfIncompatible(now time.Time) {
 	if jr.incompatibleSince.IsZero() {
 		jr.incompatibleSince = now
 	}
-	if l.cfg.Queue && l.inFlight == 0 && now.Sub(jr.incompatibleSince) >= tieBreakTimeout {
-		var q fsm.Queued
-		l.node.View(func(m *fsm.Machine) { q = m.Request() })
-		l.block(q, fmt.Errorf("%d of %d %w, and %d are required: %s",
+	if now.Sub(jr.incompatibleSince) >= tieBreakTimeout {
+		l.blockRun(fmt.Errorf("%d of %d %w, and %d are required: %s",
 			len(incompatible), all, errIncompatible, need, jr.describeRejections()))
-		l.endRun()
 	}
 }
 
