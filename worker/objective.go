@@ -115,12 +115,11 @@ func (p *promptTuning) lossGrads(
 	if err != nil {
 		return nil, withoutIndex(err)
 	}
+	if grads, err = p.graph.BackwardAll(params, grads); err != nil {
+		return nil, err
+	}
 	for i, res := range results {
-		grad, err := p.graph.Backward(params, grads[i])
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, &contribution{grad: grad, loss: res.Loss, tokens: res.Tokens})
+		list = append(list, &contribution{grad: grads[i], loss: res.Loss, tokens: res.Tokens})
 	}
 	return list, nil
 }

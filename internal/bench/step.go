@@ -196,10 +196,8 @@ func (b *Runner) step(pairs []model.Pair) error {
 			return err
 		}
 		began = time.Now()
-		for _, grad := range grads {
-			if _, err := b.graph.Backward(b.params, grad); err != nil {
-				return err
-			}
+		if _, err := b.graph.BackwardAll(b.params, grads); err != nil {
+			return err
 		}
 		b.graphTime += time.Since(began)
 	}

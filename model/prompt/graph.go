@@ -2,10 +2,12 @@ package prompt
 
 import (
 	"fmt"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"sync"
 
+	"golang.org/x/sync/errgroup"
 	"gorgonia.org/gorgonia"
 	"gorgonia.org/tensor"
 )
@@ -20,44 +22,59 @@ type Loss func(prompt []float32) (loss float64, grad []float32, err error)
 type Graph struct {
 	cfg      Config
 	embed    *program
-	backward *program
-	upstream *gorgonia.Node // the gradient of the prompt, an input of backward
 	prompt   *gorgonia.Node
+	backward []*backwardProgram // Each goroutine of BackwardAll has its own.
+}
+
+// backwardProgram computes the gradients of the trained tensors from the gradient of the prompt.
+type backwardProgram struct {
+	*program
+	upstream *gorgonia.Node
 	grads    gorgonia.Nodes
 }
 
-// program is a compiled graph with its input buffers.
+// program evaluates a graph on the calling goroutine. Gorgonia's tape machine switches OS threads
+// for every run, which costs about as much as these small matmuls.
 type program struct {
-	vm     gorgonia.VM
-	inputs [][]float32
+	inputs   [][]float32
+	order    gorgonia.Nodes // Each node follows its operands.
+	operands map[*gorgonia.Node]gorgonia.Nodes
+	values   map[*gorgonia.Node]gorgonia.Value // The results of the last run.
 }
 
 // buildMu serializes graph construction, which updates unsynchronized globals in gorgonia.
 var buildMu sync.Mutex
 
 // NewGraph builds and differentiates the graph of cfg.
-func NewGraph(cfg Config) (g *Graph, err error) {
-	if err := cfg.Validate(); err != nil {
-		return nil, err
-	}
-	defer recoverTo(&err, "build the graph")
-	if g, err = newEmbedding(cfg); err != nil {
-		return nil, err
-	}
-	buildMu.Lock()
-	defer buildMu.Unlock()
-	backward, trained, p, err := build(cfg)
+func NewGraph(cfg Config) (*Graph, error) {
+	g, err := newEmbedding(cfg)
 	if err != nil {
 		return nil, err
 	}
-	g.upstream = gorgonia.NewMatrix(p.Graph(), tensor.Float32,
-		gorgonia.WithName("dP"), gorgonia.WithShape(cfg.Length, cfg.Dim))
-	if g.grads, err = gorgonia.Backpropagate(gorgonia.Nodes{p}, gorgonia.Nodes{g.upstream}, trained); err != nil {
-		return nil, fmt.Errorf("prompt: differentiate the graph: %w", err)
+	if err := g.addBackward(); err != nil {
+		return nil, err
 	}
-	backward.compile(g.grads...)
-	g.backward = backward
 	return g, nil
+}
+
+// addBackward builds one more backward program.
+func (g *Graph) addBackward() (err error) {
+	defer recoverTo(&err, "build the graph")
+	buildMu.Lock()
+	defer buildMu.Unlock()
+	prog, trained, p, err := build(g.cfg)
+	if err != nil {
+		return err
+	}
+	upstream := gorgonia.NewMatrix(p.Graph(), tensor.Float32,
+		gorgonia.WithName("dP"), gorgonia.WithShape(g.cfg.Length, g.cfg.Dim))
+	grads, err := gorgonia.Backpropagate(gorgonia.Nodes{p}, gorgonia.Nodes{upstream}, trained)
+	if err != nil {
+		return fmt.Errorf("prompt: differentiate the graph: %w", err)
+	}
+	prog.compile(grads...)
+	g.backward = append(g.backward, &backwardProgram{prog, upstream, grads})
+	return nil
 }
 
 // newEmbedding builds a forward-only graph.
@@ -88,7 +105,7 @@ func Embeddings(cfg Config, params []float32) ([]float32, error) {
 // build creates the subgraph that computes P from the trained tensors.
 func build(cfg Config) (*program, gorgonia.Nodes, *gorgonia.Node, error) {
 	eg := gorgonia.NewGraph()
-	prog := &program{}
+	prog := &program{operands: map[*gorgonia.Node]gorgonia.Nodes{}, values: map[*gorgonia.Node]gorgonia.Value{}}
 	var trained gorgonia.Nodes
 	for _, t := range cfg.Tensors() {
 		shape := t.Shape
@@ -112,18 +129,46 @@ func (p *program) input(g *gorgonia.ExprGraph, name string, rows, cols int) *gor
 		gorgonia.WithValue(tensor.New(tensor.WithShape(rows, cols), tensor.WithBacking(backing))))
 }
 
-// compile prepares only the nodes on which the outputs depend.
+// compile schedules the outputs and the nodes on which they depend.
 func (p *program) compile(outputs ...*gorgonia.Node) {
-	p.vm = gorgonia.NewTapeMachine(outputs[0].Graph().ExactSubgraphRoots(outputs...))
+	for _, n := range outputs {
+		if _, scheduled := p.operands[n]; scheduled {
+			continue
+		}
+		p.operands[n] = operandsOf(n)
+		p.compile(p.operands[n]...)
+		p.order = append(p.order, n)
+	}
+}
+
+// operandsOf returns the inputs of a node's op, in order.
+func operandsOf(n *gorgonia.Node) (operands gorgonia.Nodes) {
+	if n.Op() == nil || n.Op().Arity() == 0 {
+		return nil
+	}
+	for from := n.Graph().From(n.ID()); from.Next(); {
+		operands = append(operands, from.Node().(*gorgonia.Node))
+	}
+	return operands
 }
 
 // run computes the graph on the given flat parameters.
-func (p *program) run(params []float32) error {
+func (p *program) run(params []float32) (err error) {
 	for _, in := range p.inputs {
 		params = params[copy(in, params):]
 	}
-	defer p.vm.Reset()
-	return p.vm.RunAll()
+	for _, n := range p.order {
+		var operands []gorgonia.Value
+		for _, operand := range p.operands[n] {
+			operands = append(operands, p.values[operand])
+		}
+		if operands == nil {
+			p.values[n] = n.Value()
+		} else if p.values[n], err = n.Op().Do(operands...); err != nil {
+			return fmt.Errorf("%v: %w", n.Op(), err)
+		}
+	}
+	return nil
 }
 
 // Embeddings returns the prompt, c×e row-major: a row per virtual token.
@@ -135,7 +180,7 @@ func (g *Graph) Embeddings(params []float32) (rows []float32, err error) {
 	if err := g.embed.run(params); err != nil {
 		return nil, fmt.Errorf("prompt: compute P: %w", err)
 	}
-	p, err := floats(g.prompt.Value(), g.cfg.Dim*g.cfg.Length)
+	p, err := floats(g.embed.values[g.prompt], g.cfg.Dim*g.cfg.Length)
 	return slices.Clone(p), err
 }
 
@@ -160,7 +205,36 @@ func (g *Graph) Gradient(params []float32, loss Loss) (value float64, grad []flo
 
 // Backward returns a newly allocated gradient with respect to params, given the row-major c×e
 // gradient with respect to their Embeddings.
-func (g *Graph) Backward(params, upstream []float32) (grad []float32, err error) {
+func (g *Graph) Backward(params, upstream []float32) ([]float32, error) {
+	return g.runBackward(g.backward[0], params, upstream)
+}
+
+// maxParallelBackward bounds the goroutines of BackwardAll, each of which has a copy of the graph.
+const maxParallelBackward = 4
+
+// BackwardAll returns the result of Backward for each upstream gradient. It uses several cores,
+// because a GPU is idle until the host has finished.
+func (g *Graph) BackwardAll(params []float32, upstreams [][]float32) ([][]float32, error) {
+	n := min(len(upstreams), runtime.GOMAXPROCS(0), maxParallelBackward)
+	for len(g.backward) < n {
+		if err := g.addBackward(); err != nil {
+			return nil, err
+		}
+	}
+	grads := make([][]float32, len(upstreams))
+	var group errgroup.Group
+	for first, b := range g.backward[:n] {
+		group.Go(func() (err error) {
+			for i := first; i < len(upstreams) && err == nil; i += n {
+				grads[i], err = g.runBackward(b, params, upstreams[i])
+			}
+			return err
+		})
+	}
+	return grads, group.Wait()
+}
+
+func (g *Graph) runBackward(b *backwardProgram, params, upstream []float32) (grad []float32, err error) {
 	if err := g.check(params); err != nil {
 		return nil, err
 	}
@@ -169,15 +243,15 @@ func (g *Graph) Backward(params, upstream []float32) (grad []float32, err error)
 		return nil, fmt.Errorf("prompt: got a gradient of %d elements, want %d (%d×%d)", len(upstream), c*e, c, e)
 	}
 	defer recoverTo(&err, "compute the gradient")
-	if err := gorgonia.Let(g.upstream, tensor.New(tensor.WithShape(c, e), tensor.WithBacking(upstream))); err != nil {
+	if err := gorgonia.Let(b.upstream, tensor.New(tensor.WithShape(c, e), tensor.WithBacking(upstream))); err != nil {
 		return nil, fmt.Errorf("prompt: bind the gradient: %w", err)
 	}
-	if err := g.backward.run(params); err != nil {
+	if err := b.run(params); err != nil {
 		return nil, fmt.Errorf("prompt: compute the gradient: %w", err)
 	}
 	grad = make([]float32, 0, len(params))
 	for i, t := range g.cfg.Tensors() {
-		d, err := floats(g.grads[i].Value(), t.Size())
+		d, err := floats(b.values[b.grads[i]], t.Size())
 		if err != nil {
 			return nil, fmt.Errorf("prompt: gradient of %s: %w", t.Name, err)
 		}

@@ -344,22 +344,46 @@ func TestMatmul(t *testing.T) {
 	}
 }
 
+func TestBackwardAllEqualsBackward(t *testing.T) {
+	cfg := dpt(24, 3, 5)
+	g, params := newGraph(t, cfg), initial(cfg, 1, 1)
+	upstreams := make([][]float32, 2*maxParallelBackward+1)
+	for i := range upstreams {
+		upstreams[i] = make([]float32, cfg.Dim*cfg.Length)
+		upstreams[i][7*i] = 1
+	}
+	got, err := g.BackwardAll(params, upstreams)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, upstream := range upstreams {
+		if want, err := g.Backward(params, upstream); err != nil || !slices.Equal(got[i], want) {
+			t.Errorf("gradient %d: got %v, want %v (%v)", i, got[i], want, err)
+		}
+	}
+	upstreams[3] = nil
+	if _, err := g.BackwardAll(params, upstreams); err == nil {
+		t.Error("a gradient of the wrong size was accepted")
+	}
+}
+
 // BenchmarkGradient measures the graphs of one step with 16 micro-batches.
 func BenchmarkGradient(b *testing.B) {
 	for _, cfg := range []Config{dpt(64, 10, 20), dpt(1024, 10, 100)} {
 		b.Run(fmt.Sprintf("%dx%dx%d", cfg.Dim, cfg.Bottleneck, cfg.Length), func(b *testing.B) {
 			g := newGraph(b, cfg)
 			params := initial(cfg, 1, 1)
-			grad := make([]float32, cfg.Dim*cfg.Length)
+			grads := make([][]float32, 16)
+			for i := range grads {
+				grads[i] = slices.Repeat([]float32{float32(i)}, cfg.Dim*cfg.Length)
+			}
 			b.ReportAllocs()
 			for b.Loop() {
 				if _, err := g.Embeddings(params); err != nil {
 					b.Fatal(err)
 				}
-				for range 16 {
-					if _, err := g.Backward(params, grad); err != nil {
-						b.Fatal(err)
-					}
+				if _, err := g.BackwardAll(params, grads); err != nil {
+					b.Fatal(err)
 				}
 			}
 		})

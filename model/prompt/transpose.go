@@ -21,9 +21,7 @@ var _ gorgonia.SDOp = transposition{}
 
 func transpose(n *gorgonia.Node, rows, cols int) (*gorgonia.Node, error) {
 	if _, ok := n.Op().(transposition); ok { // Two transpositions cancel.
-		if operand := n.Graph().From(n.ID()); operand.Next() {
-			return operand.Node().(*gorgonia.Node), nil
-		}
+		return operandsOf(n)[0], nil
 	}
 	return gorgonia.ApplyOp(transposition{rows, cols, new(buffer)}, n)
 }
