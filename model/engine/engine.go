@@ -32,7 +32,10 @@
 // An Engine and the values it creates are not safe for concurrent use.
 package engine
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+)
 
 // Precision tells an engine how accurately a Tensor must be stored.
 type Precision int
@@ -121,6 +124,22 @@ type LinearSpec struct {
 	Weights [][]float32
 	// SparseInput is a hint that many elements of x are zero because x comes out of a ReLU.
 	SparseInput bool
+}
+
+// Out returns the total number of rows. It fails if there are none, or if a row is incomplete.
+func (s LinearSpec) Out() (int, error) {
+	out := 0
+	for i, w := range s.Weights {
+		if s.In <= 0 || len(w)%s.In != 0 {
+			return 0, fmt.Errorf("linear: weight %d has %d elements, want a multiple of the input size %d",
+				i, len(w), s.In)
+		}
+		out += len(w) / s.In
+	}
+	if out == 0 {
+		return 0, errors.New("linear: no weights")
+	}
+	return out, nil
 }
 
 // Heads is a frozen weight with one block W_h [d, in] per head: the rows of a projection to

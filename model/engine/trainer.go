@@ -31,16 +31,9 @@ type Trainer interface {
 
 // CheckLinear validates the arguments of Trainer.SetLinear.
 func CheckLinear(w Linear, weights [][]float32) error {
-	size := 0
-	for i, v := range weights {
-		if len(v)%w.In() != 0 {
-			return fmt.Errorf("linear: new weight %d has %d elements, want a multiple of the input size %d",
-				i, len(v), w.In())
-		}
-		size += len(v)
+	out, err := LinearSpec{In: w.In(), Weights: weights}.Out()
+	if err == nil && out != w.Out() {
+		return fmt.Errorf("linear: %d new values, want %d×%d", out*w.In(), w.Out(), w.In())
 	}
-	if size != w.Out()*w.In() {
-		return fmt.Errorf("linear: %d new values, want %d×%d", size, w.Out(), w.In())
-	}
-	return nil
+	return err
 }

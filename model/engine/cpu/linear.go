@@ -66,16 +66,9 @@ func (e *linearOps) multiply(p product) {
 
 // NewLinear packs the stacked weights.
 func (e *linearOps) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
-	out := 0
-	for i, w := range spec.Weights {
-		if spec.In <= 0 || len(w)%spec.In != 0 {
-			return nil, fmt.Errorf("linear: weight %d has %d elements, want a multiple of the input size %d",
-				i, len(w), spec.In)
-		}
-		out += len(w) / spec.In
-	}
-	if out == 0 {
-		return nil, fmt.Errorf("linear: no weights")
+	out, err := spec.Out()
+	if err != nil {
+		return nil, err
 	}
 	if len(spec.Weights) == 1 {
 		return e.backend.pack(spec.Weights[0], out, spec.In)

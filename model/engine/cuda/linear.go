@@ -22,16 +22,9 @@ func (l *linear) In() int  { return int(l.w.cols) }
 
 // NewLinear copies the stacked weights.
 func (e *linearOps) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
-	out := 0
-	for i, w := range spec.Weights {
-		if spec.In <= 0 || len(w)%spec.In != 0 {
-			return nil, fmt.Errorf("linear: weight %d has %d elements, want a multiple of the input size %d",
-				i, len(w), spec.In)
-		}
-		out += len(w) / spec.In
-	}
-	if out == 0 {
-		return nil, fmt.Errorf("linear: no weights")
+	out, err := spec.Out()
+	if err != nil {
+		return nil, err
 	}
 	l, err := e.newLinear(out, spec.In)
 	if err != nil {

@@ -24,13 +24,9 @@ func (l *linear[F]) In() int  { return l.in }
 
 // NewLinear copies the stacked weights.
 func (e *weightStore[F]) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
-	out := 0
-	for i, w := range spec.Weights {
-		if spec.In <= 0 || len(w)%spec.In != 0 {
-			return nil, fmt.Errorf("linear: weight %d has %d elements, want a multiple of the input size %d",
-				i, len(w), spec.In)
-		}
-		out += len(w) / spec.In
+	out, err := spec.Out()
+	if err != nil {
+		return nil, err
 	}
 	l := &linear[F]{out: out, in: spec.In, transposed: spec.SparseInput}
 	if l.transposed {
