@@ -1,4 +1,4 @@
-"""Updates the marker-delimited sections of BENCHMARKS.md."""
+"""Updates the marker-delimited sections of BENCHMARKS.md and docs/results.md."""
 
 import pathlib
 
@@ -20,6 +20,13 @@ def write(name, text, path=FILE):
     else:
         whole = whole.rstrip("\n") + "\n\n" + section
     path.write_text(whole)
+
+
+def write_table(name, header, rows, path=FILE):
+    """Replaces a section with a Markdown table."""
+    lines = ["| " + " | ".join(map(str, row)) + " |" for row in [header, *rows]]
+    lines.insert(1, "|---" * len(header) + "|")
+    write(name, "\n".join(lines), path)
 
 
 def cpu():

@@ -29,12 +29,6 @@ def read(name):
     return [json.loads(line) for line in (HERE / f"{name}.jsonl").read_text().splitlines()]
 
 
-def write_table(name, header, rows):
-    lines = ["| " + " | ".join(map(str, row)) + " |" for row in [header, *rows]]
-    lines.insert(1, "|---" * len(header) + "|")
-    sections.write(name, "\n".join(lines))
-
-
 def save(figure, name):
     figure.savefig(ROOT / f"docs/images/{name}.svg", metadata={"Date": None})
 
@@ -54,10 +48,10 @@ def scaling():
     runs = [r | {"step_ms": statistics.mean(r["steps_ms"])} for r in read("scaling")]
     standard = {key(r): r for r in runs if (r["mtu"], r["tcp"], r["idle_restart"]) == (9000, "cubic", 1)}
     times = {key(r): r["step_ms"] for r in [*standard.values(), *read("simulation")]}
-    write_table("scaling", ["Delay, ms", "RTT, ms", "Workers", "Doubling", "Ring", "DDP", "Simulated", "CPU, ms"], [
+    sections.write_table("scaling", ["Delay, ms", "RTT, ms", "Workers", "Doubling", "Ring", "DDP", "Simulated", "CPU, ms"], [
         [c, f"{rtt:g}", n, *(cell(times.get((s, c, rtt, n)), s, c) for s in SCALING), r["cpu_ms"]]
         for (system, c, rtt, n), r in sorted(standard.items()) if system == "doubling"])
-    write_table("tcp", ["MTU", "`tcp_slow_start_after_idle`", "Step, ms"], [
+    sections.write_table("tcp", ["MTU", "`tcp_slow_start_after_idle`", "Step, ms"], [
         [r["mtu"], r["idle_restart"], cell(r["step_ms"], "doubling", 1000)]
         for r in runs if key(r) == ("doubling", 1000, 80, 16)])
 
@@ -95,7 +89,7 @@ def preemption():
     ax.set(xlabel="Time, s", ylabel="Cumulative time lost, s")
     ax.legend(loc="upper left", framealpha=1)
     save(figure, "preemption")
-    write_table("preemption",
+    sections.write_table("preemption",
                 ["System", "Undisturbed, s", "With kills, s", "Lost per kill, s", "Goodput", "Identical result"], rows)
 
 

@@ -26,6 +26,8 @@ import time
 MODEL = "google/flan-t5-small"
 HERE = pathlib.Path(__file__).resolve().parent
 os.environ["OMP_NUM_THREADS"] = "1"
+sys.path.insert(0, str(HERE.parents[2] / "model/parity"))
+import sections  # noqa: E402
 
 # Each run is a data set and training flags.
 SHORT = "--steps 300 --eval-every 300"
@@ -306,10 +308,9 @@ def table_rows():
 
 def tables():
     """Rewrites the marked tables of docs/results.md."""
-    page, rows = HERE.parents[1] / "results.md", table_rows()
-    text = page.read_text()
+    rows = table_rows()
     for group, columns in TABLES.items():
-        table = [["System", "Flags", "Steps", "CPU minutes", *columns], ["---"] * 2 + ["---:"] * (2 + len(columns))]
+        table = []
         for name, r in rows.items():
             if name.startswith(group):
                 table.append([
@@ -317,9 +318,8 @@ def tables():
                     f"{r['cpu_seconds'] / 60:.1f}" if "cpu_seconds" in r else "",
                     *(f"{r[split][metric]:.{3 if metric == 'loss' else 1}f}" if split in r else ""
                       for split, metric in map(str.split, columns))])
-        body = "".join("| " + " | ".join(map(str, row)) + " |\n" for row in table)
-        text = re.sub(f"(?s)(<!-- generated: {group} -->\n).*?(<!-- end -->)", lambda m: m[1] + body + m[2], text)
-    page.write_text(text)
+        header = ["System", "Flags", "Steps", "CPU minutes", *columns]
+        sections.write_table(group, header, table, HERE.parents[1] / "results.md")
 
 
 OTHERS = {
