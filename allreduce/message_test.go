@@ -152,11 +152,11 @@ func FuzzDecodeMessage(f *testing.F) {
 	f.Add(sealed(header{kind: kindReduce, count: blockSize + 8}, twoBlocks))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		// The checksum rejects most mutations, so recompute it and decode again.
-		mended := bytes.Clone(data)
-		if len(mended) >= headerSize {
-			seal(mended)
+		resealed := bytes.Clone(data)
+		if len(resealed) >= headerSize {
+			seal(resealed)
 		}
-		for _, b := range [][]byte{data, mended} {
+		for _, b := range [][]byte{data, resealed} {
 			m, err := decodeMessage(b)
 			if err != nil {
 				continue

@@ -38,14 +38,14 @@ func TestMarkPronoun(t *testing.T) {
 	}
 }
 
-func TestWSCSpanIsMended(t *testing.T) {
+func TestWSCSpanIsCorrected(t *testing.T) {
 	for _, c := range []struct{ name, text, span, want string }{
 		{"already there", "Ann and the Dog", "the Dog", "the Dog"},
 		{"lower case in the text", "In the sun", "The sun", "the sun"},
 		{"upper case in the text", "In The sun", "the sun", "The sun"},
 		{"full stop", "In the sun he sat", "The sun.", "the sun"},
 		{"line end", "In the sun he", "The\nsun", "the sun"},
-		{"beyond mending", "In the big sun", "The sun", "The sun"},
+		{"not correctable", "In the big sun", "The sun", "The sun"},
 	} {
 		o := parseLine([]byte(`{"span1_text": ` + strconv.Quote(c.span) + `, "span1_index": 1}`))
 		if got := wscSpan(o, "span1", c.text); got.text != c.want || !o.ok() {

@@ -190,7 +190,7 @@ func TestRingRejectionIsReported(t *testing.T) {
 		cfg.Credentials.RingServer = auth.Plain(log.Logger()).ServerCredentials("the ring")
 		_ = worker.Run(ctx, cfg)
 	})
-	told := func() bool {
+	logged := func() bool {
 		for line := range strings.Lines(log.String()) {
 			if strings.Contains(line, `msg="generation ended"`) && strings.Contains(line, "does not speak TLS") {
 				return true
@@ -198,7 +198,7 @@ func TestRingRejectionIsReported(t *testing.T) {
 		}
 		return false
 	}
-	testutil.Eventually(t, "the reason in the coordinator's log", told)
+	testutil.Eventually(t, "the reason in the coordinator's log", logged)
 	if !log.Await(`msg="connection refused" to="the ring neighbor"`) {
 		t.Errorf("the worker does not log it: %s", &log)
 	}

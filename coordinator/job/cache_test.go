@@ -76,7 +76,7 @@ func TestCacheErrorNamesTheJob(t *testing.T) {
 		}
 	}
 	// A failed load is retried.
-	if _, err := c.Load(t.Context(), "b", "mended", request(t, func(*job.Settings) {})); err != nil {
+	if _, err := c.Load(t.Context(), "b", "repaired", request(t, func(*job.Settings) {})); err != nil {
 		t.Error(err)
 	}
 }

@@ -179,7 +179,7 @@ func (s *replicaSet) mustHave(step int64) {
 // mustWait waits for a replica's Waiting message and checks its contents.
 func (s *replicaSet) mustWait(id string, words ...string) {
 	s.t.Helper()
-	eventually(s.t, id+" says whom it waits for", func() bool { return s.open[id].Waiting() != "" })
+	eventually(s.t, id+" reports which replicas it waits for", func() bool { return s.open[id].Waiting() != "" })
 	for _, w := range words {
 		if got := s.open[id].Waiting(); !strings.Contains(got, w) {
 			s.t.Errorf("%s reports %q, want substring %q", id, got, w)

@@ -30,13 +30,13 @@ const (
 	// Mutation changes a field of some of its messages to any value.
 	Mutation Byzantine = "mutation"
 	// DroppedMessages drops some of its messages.
-	DroppedMessages Byzantine = "silence"
+	DroppedMessages Byzantine = "dropped messages"
 	// FalseFailure sends false reports of neighbor failures and invalid examples.
-	FalseFailure Byzantine = "accusation"
+	FalseFailure Byzantine = "false failure"
 	// StalledReduce sometimes hangs between computing its shard and the all-reduce.
-	StalledReduce Byzantine = "standstill"
+	StalledReduce Byzantine = "stalled all-reduce"
 	// FakeSlowness exaggerates its compute time, and sometimes hangs while computing.
-	FakeSlowness Byzantine = "sloth"
+	FakeSlowness Byzantine = "fake slowness"
 )
 
 var badKinds = []Byzantine{

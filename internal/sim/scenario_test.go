@@ -54,7 +54,7 @@ func TestScenarios(t *testing.T) {
 			at(1050*ms, 500*ms, Crash, "c1"),
 			at(1900*ms, 700*ms, Partition, Leader),
 			at(2800*ms, 300*ms, Crash, "c2", "w1")),
-		"a disk is lost while an answer to the founders is late": cluster(3, 1, slow,
+		"a disk is lost while a bootstrap response is late": cluster(3, 1, slow,
 			at(0, 2500*ms, Hang, "c2"),
 			at(1000*ms, 300*ms, LostDisk, "c1")),
 		"bits flip on one disk after the other": cluster(3, 2,

@@ -25,7 +25,7 @@ func TestSimulation(t *testing.T) {
 	from, n, bug := envNumber(t, "SIM_FROM", 1), envNumber(t, "SIM_SEEDS", usual), os.Getenv("SIM_BUG")
 	g := newChildRunner(t, bug)
 	began := time.Now()
-	told := began // when the last line of progress was logged
+	lastReport := began
 	var seeds, failed, commits, calls, processes, redone, most int
 	var took float64
 	crashed := map[string]int{}
@@ -44,8 +44,8 @@ func TestSimulation(t *testing.T) {
 			t.Errorf("seed %d (again: %s): %s\n%s", o.Seed, replayCommand(o.Seed, bug),
 				strings.Join(o.Violations, "\n"), strings.Join(o.Trace, "\n"))
 		}
-		if now := time.Now(); now.Sub(told) >= progressEvery {
-			told = now
+		if now := time.Now(); now.Sub(lastReport) >= progressEvery {
+			lastReport = now
 			t.Logf("%d of %d seeds, %.1f a second, %d failed",
 				seeds, n, float64(seeds)/now.Sub(began).Seconds(), failed)
 		}

@@ -167,7 +167,7 @@ func (w *world) shutDown() {
 		case <-p.done:
 		case <-time.After(finishTimeout):
 			// Its goroutines would run forever, and so would the bubble.
-			panic(fmt.Sprintf("simulation: seed %d: %v does not end %v after it was told to; what happened before:\n%s",
+			panic(fmt.Sprintf("simulation: seed %d: %v is still running %v after its shutdown; trace:\n%s",
 				w.plan.Seed, p, finishTimeout, strings.Join(w.report.Trace, "\n")))
 		}
 	}

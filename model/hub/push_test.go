@@ -49,8 +49,8 @@ func TestPush(t *testing.T) {
 		t.Errorf("without a token: %v", err)
 	}
 	c.Token = "mine"
-	var told int64
-	c.Progress = func(_ string, written, _ int64) { told = max(told, written) }
+	var reported int64
+	c.Progress = func(_ string, written, _ int64) { reported = max(reported, written) }
 	at, err := c.Push(t.Context(), repo, dir, "first", true)
 	if err != nil {
 		t.Fatal(err)
@@ -58,8 +58,8 @@ func TestPush(t *testing.T) {
 	if want := h.URL + "/o/n/commit/" + hubtest.Commit2; at != want {
 		t.Errorf("the commit is at %s, want %s", at, want)
 	}
-	if told != 5000 {
-		t.Errorf("progress reported %d bytes, want 5000", told)
+	if reported != 5000 {
+		t.Errorf("progress reported %d bytes, want 5000", reported)
 	}
 	if want := slices.Sorted(maps.Keys(files)); !slices.Equal(slices.Sorted(maps.Keys(h.Files)), want) {
 		t.Errorf("the hub has %v, want %v", slices.Sorted(maps.Keys(h.Files)), want)

@@ -27,7 +27,7 @@ func TestStallDiagnosis(t *testing.T) {
 			continue
 		}
 		if m.GetStallQuery().GetStep() != 1 {
-			t.Fatalf("message %v, want the question whom worker %d waits for", m, i)
+			t.Fatalf("message %v, want a stall query for worker %d", m, i)
 		}
 	}
 	// The second one sends nothing: the third waits for it, the first for the third.
@@ -59,8 +59,8 @@ func TestStallDiagnosis(t *testing.T) {
 	f.leader.run.recordFailure(f.sessions[0], g, &coordpb.Failure{PeerId: f.sessions[3].ID, Propagated: true})
 	f.leader.workers.QuarantineSuspects(f.leader.run.failures, false)
 	for i, w := range f.sessions {
-		if rests := w.State(now) != tracker.Ready; rests != (i == 1) {
-			t.Errorf("worker %d is quarantined: %v", i, rests)
+		if quarantined := w.State(now) != tracker.Ready; quarantined != (i == 1) {
+			t.Errorf("worker %d is quarantined: %v", i, quarantined)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func TestAuditDetectsWrongGradient(t *testing.T) {
 				s.Epochs = 8
 			}
 			k := startCoordinatorWith(t, s, c.good+1, t.TempDir(), "", withAudit(c.share))
-			told := make(chan string, 1)
+			notices := make(chan string, 1)
 			go func() {
 				all, err := k.watch(&coordpb.WatchJob{}, nil)
 				text := fmt.Sprint(err)
@@ -58,7 +58,7 @@ func TestAuditDetectsWrongGradient(t *testing.T) {
 						text += " " + e.Kind
 					}
 				}
-				told <- text
+				notices <- text
 			}()
 			for i := range c.good {
 				k.startWorker([]string{"x", "y", "z"}[i], nil)
@@ -69,7 +69,7 @@ func TestAuditDetectsWrongGradient(t *testing.T) {
 				k.mustEqual(prompt, job)
 			}
 			mustFail(t, "the bad worker", <-bad, "worker bad (", "this machine computes differently", "micro-batch ")
-			text := <-told // on a slow machine it may leave and join between the two
+			text := <-notices // on a slow machine it may leave and join between the two
 			if _, after, _ := strings.Cut(text, " disputed"); !strings.Contains(after, " evicted") {
 				t.Errorf("the watcher received %q for the bad worker, want a dispute and an eviction", text)
 			}

@@ -174,8 +174,8 @@ func TestEngineErrorKeepsCachedModel(t *testing.T) {
 	}
 }
 
-// liar is a coordinator that serves different files than it advertises.
-type liar struct {
+// faultyServer is a coordinator that serves different files than it advertises.
+type faultyServer struct {
 	coordpb.UnimplementedCoordinatorServer
 	coordpb.UnimplementedModelsServer
 	files []*coordpb.ModelFile
@@ -183,7 +183,7 @@ type liar struct {
 	end   bool   // once only
 }
 
-func (l *liar) Session(stream coordpb.Coordinator_SessionServer) error {
+func (l *faultyServer) Session(stream coordpb.Coordinator_SessionServer) error {
 	if _, err := stream.Recv(); err != nil {
 		return err
 	}
@@ -202,11 +202,11 @@ func (l *liar) Session(stream coordpb.Coordinator_SessionServer) error {
 	return nil
 }
 
-func (l *liar) Describe(context.Context, *coordpb.DescribeModel) (*coordpb.ModelFiles, error) {
+func (l *faultyServer) Describe(context.Context, *coordpb.DescribeModel) (*coordpb.ModelFiles, error) {
 	return &coordpb.ModelFiles{Files: l.files}, nil
 }
 
-func (l *liar) Fetch(_ *coordpb.FetchModel, stream grpc.ServerStreamingServer[coordpb.ModelChunk]) error {
+func (l *faultyServer) Fetch(_ *coordpb.FetchModel, stream grpc.ServerStreamingServer[coordpb.ModelChunk]) error {
 	for {
 		if err := stream.Send(&coordpb.ModelChunk{Data: l.give}); err != nil || l.end {
 			return err
@@ -219,7 +219,7 @@ func TestMaliciousModelServer(t *testing.T) {
 	weights := func(name string, size int64) []*coordpb.ModelFile {
 		return []*coordpb.ModelFile{{Name: name, Size: size}}
 	}
-	for want, l := range map[string]*liar{
+	for want, l := range map[string]*faultyServer{
 		"at least 1000 bytes, want 999":        {files: weights("model.safetensors", 999), give: make([]byte, 500)},
 		"exceeds the capacity of 1.1 GB":       {files: weights("model.safetensors", 1<<60)},
 		`file "../model.safetensors" (9 bytes`: {files: weights("../model.safetensors", 9)},

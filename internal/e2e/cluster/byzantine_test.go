@@ -120,26 +120,26 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 		}
 	}
 	type lie struct {
-		liar, others func(*worker.Config)
-		named        string // A substring of the expected error.
+		faulty, others func(*worker.Config)
+		named          string // A substring of the expected error.
 	}
 	lies := map[string]lie{
 		"gradients": {
-			liar: alteringResults(func(_ []float32, _ []model.Pair, _ *model.Result, grad []float32) {
+			faulty: alteringResults(func(_ []float32, _ []model.Pair, _ *model.Result, grad []float32) {
 				grad[0] = math.Nextafter32(grad[0], 2)
 			}),
 			named: "this machine computes differently",
 		},
 		"reports: the state": {
-			liar:  sending(func(_ *coordpb.WorkerMessage, r *coordpb.Report) { r.StateDigest[0]++ }),
-			named: "step 2",
+			faulty: sending(func(_ *coordpb.WorkerMessage, r *coordpb.Report) { r.StateDigest[0]++ }),
+			named:  "step 2",
 		},
 		"reports: the loss": {
-			liar:  sending(func(_ *coordpb.WorkerMessage, r *coordpb.Report) { r.LossSum *= 2 }),
-			named: "step 2",
+			faulty: sending(func(_ *coordpb.WorkerMessage, r *coordpb.Report) { r.LossSum *= 2 }),
+			named:  "step 2",
 		},
 		"claims: another contribution": {
-			liar: sending(func(_ *coordpb.WorkerMessage, r *coordpb.Report) {
+			faulty: sending(func(_ *coordpb.WorkerMessage, r *coordpb.Report) {
 				for _, c := range r.Contributions {
 					c.Digest[0]++
 				}
@@ -147,7 +147,7 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 			named: "this machine computes differently",
 		},
 		"claims: an example cannot be computed": {
-			liar: sending(func(m *coordpb.WorkerMessage, r *coordpb.Report) {
+			faulty: sending(func(m *coordpb.WorkerMessage, r *coordpb.Report) {
 				m.Body = &coordpb.WorkerMessage_Failure{Failure: &coordpb.Failure{
 					Generation: r.Generation,
 					Step:       r.Step,
@@ -164,7 +164,7 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 	lied := make(chan struct{})
 	tell := sync.OnceFunc(func() { close(lied) })
 	lies["evaluations"] = lie{
-		liar: withBackbone(func(b worker.Backbone) worker.Backbone {
+		faulty: withBackbone(func(b worker.Backbone) worker.Backbone {
 			return &lyingEvaluation{b, func(outputs [][]int32, res *model.Result) {
 				outputs[0], res.Losses[0] = []int32{7}, res.Losses[0]/2
 				tell()
@@ -180,9 +180,9 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := startCoordinatorWith(t, s, 4, t.TempDir(), "", withAudit(1))
 			c.startWorkers(3, l.others)
-			_, ended := c.startWorker("liar", l.liar)
+			_, ended := c.startWorker("faulty", l.faulty)
 			c.finish()
-			mustFail(t, "the liar", <-ended, "worker liar (", l.named)
+			mustFail(t, "the faulty worker", <-ended, "worker faulty (", l.named)
 			got := resultFiles(t, c.out)
 			for name := range want {
 				if got[name] != want[name] {

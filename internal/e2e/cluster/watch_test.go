@@ -110,13 +110,13 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 	}
 	for i, l := range steps {
 		got := all.Steps[i]
-		told := outputs.StepLine{
+		streamed := outputs.StepLine{
 			Step: got.Step, Epoch: got.Epoch, Loss: got.Loss, LR: got.LearningRate, GradNorm: got.GradNorm,
 			TokensPerSec: got.TokensPerSecond, Seconds: got.Seconds, Generation: got.Generation,
 			Workers: int(got.Workers), StateDigest: l.StateDigest,
 		}
 		l.Examples = nil
-		if a, b := mustJSON(t, told), mustJSON(t, l); a != b {
+		if a, b := mustJSON(t, streamed), mustJSON(t, l); a != b {
 			t.Errorf("got %s\nwant %s", a, b)
 		}
 	}

@@ -27,11 +27,15 @@ func readme(t *testing.T, heading string) (first string, commands []string) {
 	if m := regexp.MustCompile("`(sh [^`]*)`").FindStringSubmatch(section); m != nil {
 		first = m[1]
 	}
-	section = strings.ReplaceAll(section, "\\\n", " ")
-	for _, m := range regexp.MustCompile(`(?m)^    (bin/.*)$`).FindAllStringSubmatch(section, -1) {
-		commands = append(commands, m[1])
+	return first, commandsIn(section)
+}
+
+// commandsIn returns the commands in a document or script that start with "bin/".
+func commandsIn(text string) (commands []string) {
+	for _, line := range regexp.MustCompile(`(?m)^ *bin/.*$`).FindAllString(strings.ReplaceAll(text, "\\\n", ""), -1) {
+		commands = append(commands, strings.Join(strings.Fields(line), " "))
 	}
-	return first, commands
+	return commands
 }
 
 // This runs the README's custom data commands with fewer steps and a smaller model. CSV, JSON Lines

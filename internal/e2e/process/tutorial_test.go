@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -20,16 +19,6 @@ import (
 
 // realHub restores the variables that TestMain overrides.
 var realHub = []string{"HF_ENDPOINT=" + os.Getenv("HF_ENDPOINT"), "HF_HOME=" + os.Getenv("HF_HOME")}
-
-// documentedCommands returns the commands in a file of the repository that start with "bin/".
-func documentedCommands(t *testing.T, file string) (commands []string) {
-	t.Helper()
-	text := strings.ReplaceAll(string(testutil.ReadFile(t, "../../..", file)), "\\\n", "")
-	for _, line := range regexp.MustCompile(`(?m)^ *bin/.*$`).FindAllString(text, -1) {
-		commands = append(commands, strings.Join(strings.Fields(line), " "))
-	}
-	return commands
-}
 
 // banking77Hub serves the first four intents of Banking77 in the layout of mteb/banking77.
 func banking77Hub(t *testing.T) *hubtest.Hub {
@@ -77,8 +66,9 @@ func TestTutorial(t *testing.T) {
 	testutil.Extended(t)
 	t.Parallel()
 	const script = "docs/examples/banking77.sh"
-	commands := documentedCommands(t, "docs/tutorial.md")
-	if len(commands) != 5 || !slices.Equal(commands[:3], documentedCommands(t, script)) {
+	read := func(file string) []string { return commandsIn(string(testutil.ReadFile(t, "../../..", file))) }
+	commands := read("docs/tutorial.md")
+	if len(commands) != 5 || !slices.Equal(commands[:3], read(script)) {
 		t.Fatalf("got commands %q, want those of %s, predict and serve", commands, script)
 	}
 	hub, dir := banking77Hub(t), t.TempDir()
