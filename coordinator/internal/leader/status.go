@@ -78,6 +78,8 @@ func (l *Leader) waitReason() string {
 		return entry.TruncateReason(l.run.describeFailures().Error())
 	case l.run.job == nil || l.run.gen != nil || missing <= 0:
 		return ""
+	case l.workers.Loading() >= missing:
+		return fmt.Sprintf("waiting for %s to load the model", format.Count(missing, "worker"))
 	}
 	reason := fmt.Sprintf("waiting for %s; start one with dpt-worker --coord %s",
 		format.Count(missing, "worker"), l.cfg.WorkerAddr)
@@ -142,6 +144,10 @@ func (l *Leader) warnIfWaiting(now time.Time) {
 		return
 	}
 	l.nextWarning = now.Add(workersInterval)
+	if len(l.run.available())+l.workers.Loading() >= need {
+		l.logger.Info(l.waitReason())
+		return
+	}
 	l.logger.Warn("waiting for workers; start one with dpt-worker --coord "+l.cfg.WorkerAddr,
 		"ready", len(l.run.available()), "want", need, "step", l.committedStep())
 }

@@ -166,3 +166,15 @@ func TestMissingWorkersWarning(t *testing.T) {
 			got, want, workersWait, workersInterval, &log)
 	}
 }
+
+// The status must not ask for more workers while enough of them are loading the model.
+func TestWaitingForLoadingWorkers(t *testing.T) {
+	j := fleetJob(t, 2)
+	f := emptyFleet(t, j, fleetNode(t, j), 2)
+	for i, want := range []string{"waiting for 2 workers; start one", "waiting for 2 workers to load the model"} {
+		f.connect(i, &coordpb.Ready{JobId: "another job", Engine: "e", Numerics: "n"})
+		if got := f.leader.waitReason(); !strings.HasPrefix(got, want) {
+			t.Errorf("with %d loading workers, got %q, want %q", i+1, got, want)
+		}
+	}
+}

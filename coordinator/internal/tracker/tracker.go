@@ -32,6 +32,16 @@ func (t *Tracker) All() map[string]*Worker { return t.workers }
 // Ready returns the admitted workers, sorted by ID. The caller must not modify the slice.
 func (t *Tracker) Ready() []*Worker { return t.ready }
 
+// Loading returns the number of workers in the Loading state.
+func (t *Tracker) Loading() (n int) {
+	for _, w := range t.workers {
+		if w.state == Loading {
+			n++
+		}
+	}
+	return n
+}
+
 // IsReady reports whether the worker with the given ID is connected and admitted.
 func (t *Tracker) IsReady(id string) bool { return t.workers[id] != nil && t.workers[id].IsReady() }
 
