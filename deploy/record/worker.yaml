@@ -10,6 +10,6 @@ spec:
           resources:
             requests:
               cpu: "4"
-              memory: 6Gi
+              memory: 7Gi
             limits:
               memory: 12Gi

@@ -1,22 +1,27 @@
-"""Generate the SuperGLUE tables and figures of docs/results.md from the result files.
+"""Generates the SuperGLUE tables and figures of docs/results.md from the result files.
 
     render.py                           Update docs/results.md and the figures. Needs matplotlib.
     render.py collect RUN OUT FLAGS...  Summarize a run directory. run.sh calls this.
+
+A result is named SYSTEM-TASK-SEED.json, where SYSTEM is fast, paper, paper-pt, base or rank.
 """
 
 import json
-import re
 import sys
 from pathlib import Path
 from statistics import mean
 
-HERE = Path(__file__).parent
+HERE = Path(__file__).resolve().parent
+sys.path.insert(0, str(HERE.parents[2] / "model/parity"))
+import sections  # noqa: E402
+
 TASKS = dict(wsc="WSC", wic="WiC", boolq="BoolQ", cb="CB", copa="COPA", multirc="MultiRC", rte="RTE")
-# These are the T5-Small rows of Table 1 in Xiao et al. (2023).
+# These are the T5-Small rows of Table 1 in Xiao et al. (2023), and T5-Base's scores on CB.
 PAPER = {
     "pt": [63.14, 59.29, 66.78, 74.99, 58.33, 64.89, 59.92],
     "dpt": [63.78, 64.31, 71.74, 79.16, 58.00, 64.89, 70.51],
 }
+PAPER_BASE = {"pt": 70.23, "dpt": 78.56}
 
 
 def collect(run, out, *flags):
@@ -44,81 +49,112 @@ def curve(run):
     return [first(e["metrics"]) for e in run["evaluations"]]
 
 
-def table(head, rows):
-    return "".join("| " + " | ".join(map(str, row)) + " |\n" for row in [head, ["---"] * len(head), *rows])
+def majority(run):
+    return first(run["majority"])
+
+
+def untuned(run):
+    return first(run["untuned"])
+
+
+def best(run):
+    return max(curve(run))
+
+
+def final(run):
+    return curve(run)[-1]
+
+
+def minutes(run):
+    return run["cpu_seconds"] / 60
+
+
+def average(system, task, value):
+    runs = load(f"{system}-{task}-*")
+    return mean(map(value, runs)) if runs else None
+
+
+def cells(values):
+    return ["not run" if v is None else f"{v:.1f}" for v in values]
 
 
 def scores():
     def row(name, values):
-        values = [*values, None if None in values else mean(values)]
-        return [name, *("not run" if v is None else f"{v:.1f}" for v in values)]
+        return [name, *cells([*values, None if None in values else mean(values)])]
 
-    def ours(prefix, value):
-        return [mean(map(value, runs)) if (runs := load(f"{prefix}-{task}-*")) else None for task in TASKS]
+    def ours(system, value):
+        return [average(system, task, value) for task in TASKS]
 
-    return table(["T5-Small", *TASKS.values(), "Mean"], [
-        row("Majority class", ours("fast", lambda r: first(r["majority"]))),
-        row("Untuned model", ours("fast", lambda r: first(r["untuned"]))),
+    return ["T5-Small", *TASKS.values(), "Mean"], [
+        row("Majority class", ours("fast", majority)),
+        row("Untuned model", ours("fast", untuned)),
         row("Paper: prompt tuning", PAPER["pt"]),
         row("Paper: DPT", PAPER["dpt"]),
-        row("Ours: `paper`, prompt tuning", ours("paper-pt", lambda r: max(curve(r)))),
-        row("Ours: `paper`, DPT", ours("paper", lambda r: max(curve(r)))),
-        row("Ours: `fast`, best", ours("fast", lambda r: max(curve(r)))),
-        row("Ours: `fast`, final", ours("fast", lambda r: curve(r)[-1])),
+        row("Ours: `paper`, prompt tuning", ours("paper-pt", best)),
+        row("Ours: `paper`, DPT, best", ours("paper", best)),
+        row("Ours: `paper`, DPT, final", ours("paper", final)),
+        row("Ours: `fast`, best", ours("fast", best)),
+        row("Ours: `fast`, final", ours("fast", final)),
+        row("CPU minutes of `fast`", ours("fast", minutes)),
         ["Seeds of `fast`", *(len(load(f"fast-{task}-*")) for task in TASKS), ""],
-    ])
+    ]
+
+
+def base():
+    header = ["T5-Base", "Majority", "Untuned", "Paper: prompt tuning", "Paper: DPT", "`fast`, best", "`fast`, final"]
+    ours = [average("base", "cb", value) for value in (majority, untuned, best, final)]
+    return header, [["CB", *cells([*ours[:2], *PAPER_BASE.values(), *ours[2:]])]]
 
 
 def runs():
-    return table(["Flags", "Untuned", "Best", "Final", "Steps", "Share of the paper's steps", "CPU minutes"], [
-        [f"`{r['flags']}`", f"{first(r['untuned']):.1f}", f"{max(curve(r)):.1f}", f"{curve(r)[-1]:.1f}", r["steps"],
-         f"{r['steps'] / r['steps_per_epoch']:.2g}%", f"{r['cpu_seconds'] / 60:.1f}"]
+    return ["Flags", "Untuned", "Best", "Final", "Steps", "Share of the paper's steps", "CPU minutes"], [
+        [f"`{r['flags']}`", *cells([untuned(r), best(r), final(r)]), r["steps"],
+         f"{r['steps'] / r['steps_per_epoch']:.3g}%", *cells([minutes(r)])]
         for r in load("*")
-    ])
+    ]
 
 
 def held_out():
-    return table(["Flags", "Held-out accuracy", "Held-out loss", "CPU minutes"], [
-        [f"`{r['flags']}`", f"{curve(r)[-1]:.1f}", f"{r['evaluations'][-1]['loss']:.4f}",
-         f"{r['cpu_seconds'] / 60:.1f}"]
-        for r in load("search/*")
-    ])
+    def row(r):
+        flags = r["flags"].removeprefix("--model google-t5/t5-small --recipe fast ")
+        return [f"`{flags}`", *cells([final(r)]), f"{r['evaluations'][-1]['loss']:.4f}", *cells([minutes(r)])]
+
+    return ["Flags", "Held-out accuracy", "Held-out loss", "CPU minutes"], list(map(row, load("search/*")))
 
 
 def plot():
     import matplotlib.pyplot as plt
 
     plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "font.size": 9})
-    figure, axes = plt.subplots(2, 4, figsize=(11, 5), layout="constrained")
-    axes = list(axes.flat)
-    for (task, title), paper in zip(TASKS.items(), PAPER["dpt"]):
-        if not (results := load(f"fast-{task}-*")):
-            continue
-        ax = axes.pop(0)
-        for r in results:
-            ax.plot([e["step"] for e in r["evaluations"]], curve(r), "o-", color="#0072B2", label="fast")
-        ax.axhline(paper, color="#D55E00", label="paper")
-        ax.axhline(first(r["untuned"]), color="black", linestyle="--", label="untuned")
-        ax.axhline(first(r["majority"]), color="gray", linestyle=":", label="majority")
-        ax.set(title=title, xlabel="step", ylabel="validation score", xlim=(0, None))
-    legend = {label: handle for handle, label in zip(*ax.get_legend_handles_labels())}
+    figure, axes = plt.subplots(3, 3, figsize=(10, 7.5), layout="constrained")
+    axes, legend = list(axes.flat), {}
+    for system, style in (("fast", "o-"), ("paper", "-")):
+        for (task, title), paper in zip(TASKS.items(), PAPER["dpt"]):
+            if not (results := load(f"{system}-{task}-*")):
+                continue
+            ax = axes.pop(0)
+            for r in results:
+                ax.plot([e["step"] for e in r["evaluations"]], curve(r), style, color="#0072B2", label="ours")
+            ax.axhline(paper, color="#D55E00", label="paper")
+            ax.axhline(untuned(r), color="black", linestyle="--", label="untuned")
+            ax.axhline(majority(r), color="gray", linestyle=":", label="majority")
+            ax.set(title=f"{title}, {system} recipe", xlabel="step", ylabel="validation score", xlim=(0, None))
+            legend |= {label: handle for handle, label in zip(*ax.get_legend_handles_labels())}
     figure.legend(legend.values(), legend.keys(), loc="outside upper center", ncols=4, frameon=False)
     for r in load("rank-*"):
         ax = axes.pop(0)
-        ax.plot(*zip(*((e["step"], e["probe"]["rank"]) for e in r["evaluations"])), "o-", color="#009E73")
-        ax.set(title="Rank probe on CB", xlabel="step", ylabel="rank of the prompt")
+        for sign, color in (("positive", "#009E73"), ("negative", "#CC79A7")):
+            ax.plot(*zip(*((e["step"], e["probe"][sign]) for e in r["evaluations"])), "o-", color=color, label=sign)
+        ax.set(title="CB, rank probe", xlabel="step", ylabel="diagonal entries of Σ")
+        ax.legend(frameon=False)
     for ax in axes:
         ax.remove()
     figure.savefig(HERE / "curves.svg", metadata={"Date": None})
 
 
 def render():
-    page = HERE.parents[1] / "results.md"
-    text = page.read_text()
-    for section in (scores, runs, held_out):
-        marker = f"<!-- generated: {section.__name__} -->\n"
-        text = re.sub(f"(?s){marker}.*?<!-- end -->", lambda _: f"{marker}{section()}<!-- end -->", text)
-    page.write_text(text)
+    for table in (scores, base, runs, held_out):
+        sections.write_table(table.__name__, *table(), HERE.parents[1] / "results.md")
     plot()
 
 
