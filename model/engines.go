@@ -1,6 +1,7 @@
 package model
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -56,6 +57,11 @@ type EngineError struct {
 
 func (e *EngineError) Error() string { return fmt.Sprintf("engine %s: %v", e.Engine, e.Err) }
 func (e *EngineError) Unwrap() error { return e.Err }
+
+// IsDeviceError reports whether a call failed because of the GPU, and not because of its inputs.
+func IsDeviceError(err error) bool {
+	return errors.As(err, new(*engine.DeviceError)) || errors.Is(err, engine.ErrOutOfMemory)
+}
 
 // Check verifies that this build and machine support the options, without loading a model. If the
 // options require a GPU, it briefly opens that GPU.

@@ -185,10 +185,17 @@ func (t *trainer) lossGrads(microBatches ...[]model.Pair) ([]*contribution, erro
 }
 
 // blameExample identifies the example that makes a micro-batch fail. Computation is deterministic,
-// so it would fail on every worker.
+// so it would fail on every worker. A GPU failure is returned as it is, which ends this worker
+// instead of the job.
 func (t *trainer) blameExample(mb *coordpb.MicroBatch, limit float64, cause error) error {
+	if model.IsDeviceError(cause) {
+		return cause
+	}
 	for _, e := range mb.Examples {
 		list, err := t.lossGrads(pairsOf([]*coordpb.Example{e}))
+		if model.IsDeviceError(err) {
+			return err
+		}
 		if err == nil {
 			c := list[0]
 			probe := allreduce.NewAccumulator(len(c.grad) + 1)

@@ -6,12 +6,18 @@ import "errors"
 // succeed.
 var ErrOutOfMemory = errors.New("out of GPU memory")
 
+// DeviceError reports that an accelerator failed to run an op. The inputs are not at fault.
+type DeviceError struct{ Err error }
+
+func (e *DeviceError) Error() string { return e.Err.Error() }
+func (e *DeviceError) Unwrap() error { return e.Err }
+
 // Accelerator is an Engine that runs ops asynchronously on a device with its own memory. Wrappers
 // hide this interface, so check for it before wrapping.
 type Accelerator interface {
 	Engine
 	// Synchronize waits for all pending ops and returns the first error since the previous
-	// synchronization.
+	// synchronization. The error is a *DeviceError, as is that of a download.
 	Synchronize() error
 	// Memory returns the free and total device memory in bytes.
 	Memory() (free, total int64, err error)

@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -135,5 +136,34 @@ func TestFailedJobEndsAllReplicas(t *testing.T) {
 	}
 	for i, e := range ended {
 		mustFail(t, fmt.Sprint("worker ", i), <-e, "the job failed at step 2: "+text)
+	}
+}
+
+// failingDevice is a backbone whose GPU has failed.
+type failingDevice struct {
+	worker.Backbone
+	err error
+}
+
+func (b failingDevice) LossGrads([]float32, [][]model.Pair) ([]model.Result, [][]float32, error) {
+	return nil, nil, b.err
+}
+
+// A GPU failure ends the only worker without blaming the data, and another one finishes the job.
+func TestDeviceFailureDoesNotFailJob(t *testing.T) {
+	s := settings()
+	s.Steps, s.EvalEvery = 1, -1
+	c := startCoordinator(t, s, 1, t.TempDir(), "")
+	for i, failure := range []error{&engine.DeviceError{Err: errors.New("CUDA error 719")}, engine.ErrOutOfMemory} {
+		_, ended := c.startWorker(fmt.Sprint("gpu", i), withBackbone(func(b worker.Backbone) worker.Backbone {
+			return failingDevice{b, failure}
+		}))
+		if err := <-ended; !errors.Is(err, failure) {
+			t.Fatalf("the worker ended with %v, want %v", err, failure)
+		}
+	}
+	c.startWorker("replacement", nil)
+	if got := c.finish(); got.Steps != 1 {
+		t.Errorf("got %d steps, want 1", got.Steps)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"unsafe"
 
+	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 	"github.com/dptune/dpt/model/engine/cuda/kernels"
 )
@@ -254,6 +255,9 @@ func TestStickyError(t *testing.T) {
 		_, err := download(d, p, 1)
 		if err == nil || !strings.Contains(err.Error(), "CUDA error 700") || !strings.Contains(err.Error(), `"copy"`) {
 			t.Errorf("download: got %v, want an illegal access in kernel copy", err)
+		}
+		if !errors.As(err, new(*engine.DeviceError)) {
+			t.Errorf("got %v, want a DeviceError", err)
 		}
 		if again := d.Synchronize(); again != err {
 			t.Errorf("synchronize: got %v, want %v", again, err)

@@ -8,10 +8,13 @@ package driver
 import "C"
 
 import (
+	"errors"
 	"fmt"
 	"unsafe"
 
 	"gorgonia.org/cu"
+
+	"github.com/dptune/dpt/model/engine"
 )
 
 // Grid holds the grid dimensions of a launch. Zero means 1.
@@ -98,6 +101,9 @@ func (d *Device) Synchronize() error {
 	if broken != nil && d.err == nil {
 		d.err = fmt.Errorf("the GPU failed: %w: the last kernel launched was %q; "+
 			"with CUDA_LAUNCH_BLOCKING=1 the error names the one that failed", broken, d.last)
+	}
+	if d.err != nil && !errors.As(d.err, new(*engine.DeviceError)) {
+		d.err = &engine.DeviceError{Err: d.err}
 	}
 	err := d.err
 	if broken == nil {

@@ -16,6 +16,8 @@ import (
 	"unsafe"
 
 	"gorgonia.org/cu"
+
+	"github.com/dptune/dpt/model/engine"
 )
 
 // ringBytes is the maximum size of pending uploads.
@@ -136,5 +138,5 @@ func (d *Device) Download(dst unsafe.Pointer, src Pointer, n int) error {
 	if err := d.Synchronize(); err != nil { // An earlier launch failed.
 		return err
 	}
-	return fmt.Errorf("copy %d bytes from the GPU: %w", n, failed)
+	return &engine.DeviceError{Err: fmt.Errorf("copy %d bytes from the GPU: %w", n, failed)}
 }
