@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,6 +24,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
@@ -42,6 +44,7 @@ const (
 // predictor runs inference with jobs' prompts. It loads a model on demand and unloads it when idle.
 type predictor struct {
 	prompts atomic.Pointer[coordpb.PromptsClient]
+	roots   fsutil.Roots // roots confines the models' files, unless it is nil.
 
 	mu       sync.Mutex // mu serializes predictions.
 	key      pipelineKey
@@ -53,6 +56,15 @@ type predictor struct {
 type pipelineKey struct {
 	dir                  string
 	maxSource, maxTarget int
+}
+
+// Confine restricts the prediction form to models below the roots or in the hub cache. Nil roots
+// allow any model. Call it before Register.
+func (d *Dashboard) Confine(roots []string) {
+	d.predictor.roots = roots
+	if client, err := hub.FromEnvironment(nil); err == nil && roots != nil {
+		d.predictor.roots = append(slices.Clip(roots), client.Cache)
+	}
 }
 
 // WatchPrompts sets the service that provides prompts, which enables the prediction form.
@@ -137,15 +149,18 @@ func (o *predictor) open(ctx context.Context, name string, maxSource, maxTarget 
 	if err := sysmem.Check(sizeOf(dir)); err != nil {
 		return err
 	}
-	o.pipeline, err = modelref.OpenPipeline(ctx, pipeline.Config{
+	cfg := pipeline.Config{
 		Model:           dir,
 		MaxSourceLength: cmp.Or(maxSource, pipeline.NoTruncation),
 		MaxTargetLength: maxTarget,
 		Options:         model.Options{Threads: 1}, // Workers may share this machine.
 		Logger:          logger,
-	})
-	if err != nil {
-		return err
+	}
+	if o.roots != nil {
+		cfg.ModelFS = o.roots.DirFS(dir)
+	}
+	if o.pipeline, err = modelref.OpenPipeline(ctx, cfg); err != nil {
+		return redact.Contents("model "+tiny.NameOf(name), err)
 	}
 	o.key = key
 	o.idle = time.AfterFunc(modelIdleTimeout, func() {

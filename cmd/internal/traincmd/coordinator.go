@@ -188,6 +188,9 @@ func (o *options) run(
 		port.Register(replica)
 		port.AddCheck("replica", replica.Ready)
 		cfg.Observer = replica.Observer()
+		if cfg.Queue {
+			page.Confine(cfg.DataRoots)
+		}
 		page.Register(port.Handle)
 		cfg.Replicas, cfg.Prompts = page.WatchReplicas, page.WatchPrompts
 		cfg.Logger.Info("watch in a browser", "address", port.URL())
