@@ -148,12 +148,8 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 	if err != nil {
 		return nil, "", nil, err
 	}
-	for _, e := range entries {
-		stem, zipped := strings.CutSuffix(strings.ToLower(e.Name()), ".zip")
-		if !zipped || !task.named(stem) {
-			continue
-		}
-		archive, done, err := openZip(fsys, e.Name())
+	if i := slices.IndexFunc(entries, task.isArchive); i >= 0 {
+		archive, done, err := openZip(fsys, entries[i].Name())
 		if err != nil {
 			return nil, "", nil, err
 		}
@@ -174,6 +170,18 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 	}
 	return nil, "", nil, fmt.Errorf("no data for task %s: found no directory %s, want it to hold %s.jsonl, %s.jsonl, "+
 		"%s.jsonl", task.Name(), displayPath(fsys, task.Dir()), splitTrain, splitVal, splitTest)
+}
+
+// isArchive reports whether e is a zip archive that is named after the task.
+func (t Task) isArchive(e fs.DirEntry) bool {
+	stem, zipped := strings.CutSuffix(strings.ToLower(e.Name()), ".zip")
+	return zipped && t.named(stem)
+}
+
+// HasArchive reports whether [HasSplit] may have to parse a zip archive to find the task in fsys.
+func HasArchive(fsys fs.FS, task Task) bool {
+	entries, _ := fs.ReadDir(fsys, ".") // HasSplit reports the error.
+	return slices.ContainsFunc(entries, task.isArchive)
 }
 
 // named reports whether name is the task's name or title, ignoring case.

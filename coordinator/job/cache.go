@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"runtime/debug"
@@ -30,6 +31,11 @@ func (e UnavailableError) Unwrap() error { return e.error }
 func IsUnavailable(err error) bool {
 	_, ok := errors.AsType[UnavailableError](err)
 	return ok
+}
+
+// IsEnvironmental reports whether err comes from a missing file or a failed system call.
+func IsEnvironmental(err error) bool {
+	return errors.As(err, new(syscall.Errno)) || errors.Is(err, fs.ErrNotExist)
 }
 
 // RetryDelay returns how long to wait after a job was unavailable n times in a row.
@@ -89,6 +95,9 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (*Job
 		spec = c.CommittedSpec(id)
 	}
 	j, err := c.loadShared(ctx, id, name, request, spec)
+	if IsEnvironmental(err) {
+		return nil, UnavailableError{err}
+	}
 	if err != nil || spec == nil || injected.Enabled(injected.SkipFileComparison) {
 		return j, err
 	}
@@ -209,9 +218,9 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (j *Job, err err
 			return nil, err
 		}
 	}
-	missing := s.CheckFiles(roots) != nil // The job passed this check when it was submitted.
-	j, err = loadIn(roots, s, c.Logger)
-	if _, system := errors.AsType[syscall.Errno](err); err != nil && (missing || system) {
+	// The job passed CheckFiles when it was submitted, so a failure means that files have vanished.
+	missing := s.CheckFiles(roots) != nil || s.lacksModelFiles(roots)
+	if j, err = loadIn(roots, s, c.Logger); err != nil && missing {
 		return nil, UnavailableError{err}
 	}
 	return j, err

@@ -4,15 +4,20 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
 )
 
-// CheckFiles checks that the files and directories in the settings exist. It does not read them or
-// contact the hub; Load reports those errors. Nil roots allow any path.
+// CheckFiles checks that the files and directories in the settings exist. It runs outside the
+// trial load, so it parses no file, not even the index of an archive, and does not contact the hub.
+// Nil roots allow any path.
 func (s Settings) CheckFiles(roots fsutil.Roots) error {
 	if s.Model != "" && !hub.IsName(s.Model) {
 		if err := wantFile(roots, "model", s.Model, "config.json"); err != nil {
@@ -26,15 +31,21 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 			}
 		}
 	}
-	data, err := dataset.OpenDirIn(roots, s.Data)
-	if err != nil {
-		return err
-	}
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
 		return err
 	}
+	if strings.EqualFold(filepath.Ext(s.Data), ".zip") {
+		return wantFile(roots, "data", s.Data, "")
+	}
+	data, err := dataset.OpenDirIn(roots, s.Data)
+	if err != nil {
+		return err
+	}
 	for _, task := range tasks {
+		if dataset.HasArchive(data, task) {
+			continue
+		}
 		exists, err := dataset.HasSplit(data, task, "train")
 		if err != nil {
 			return errors.New(redact.Message(err))
@@ -45,6 +56,20 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 		}
 	}
 	return nil
+}
+
+// lacksModelFiles reports whether the weights or the tokenizer are absent, as while they are being
+// copied.
+func (s Settings) lacksModelFiles(roots fsutil.Roots) bool {
+	if s.Model == "" {
+		return false
+	}
+	has := func(name string) bool {
+		_, err := roots.Stat(filepath.Join(s.Model, name))
+		return err == nil
+	}
+	_, _, err := checkpoint.FindWeights(has)
+	return err != nil || s.Tokenizer == "" && !slices.ContainsFunc(tokenizer.Files(), has)
 }
 
 // wantFile checks that path exists and, if file is not empty, that it is a directory containing

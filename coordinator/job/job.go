@@ -34,7 +34,8 @@ type Job struct {
 
 	// Roots confines every read of the job's files, unless it is nil.
 	Roots fsutil.Roots
-	// ExportedFiles holds the tokenizer and generation files that accompany a fine-tuned model.
+	// ExportedFiles holds the tokenizer and generation files that accompany the model when a
+	// worker downloads it or a fine-tuned copy is saved.
 	ExportedFiles map[string][]byte
 
 	vocabulary int

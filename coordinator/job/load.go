@@ -68,7 +68,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 	if s.Bottleneck == 0 {
 		job.Spec.Bottleneck = prompt.DefaultBottleneck(s.Method, config.DModel, s.PromptLength)
 	}
-	if job.Spec.FineTunes() {
+	if job.Spec.FineTunes() || s.Model != "" {
 		if err := job.readExportedFiles(); err != nil {
 			return nil, err
 		}

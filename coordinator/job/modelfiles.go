@@ -11,9 +11,9 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// TokenizerFiles returns the files in a model directory that parse as its tokenizer. Other content
+// tokenizerFiles returns the files in a model directory that parse as its tokenizer. Other content
 // under the same names, such as a link to a key, is left out.
-func TokenizerFiles(dir fs.FS) (map[string][]byte, error) {
+func tokenizerFiles(dir fs.FS) (map[string][]byte, error) {
 	from := parsedFiles{all: fstest.MapFS{}, read: map[string][]byte{}}
 	for _, name := range tokenizer.Files() {
 		if data, err := fs.ReadFile(dir, name); err == nil {
@@ -46,13 +46,14 @@ func (p parsedFiles) Open(name string) (fs.File, error) {
 	return p.all.Open(name)
 }
 
-// readExportedFiles sets ExportedFiles while the job loads, so that they cannot be swapped later.
+// readExportedFiles sets ExportedFiles while the job loads, so that the trial load covers their
+// parsers and they cannot be swapped later.
 func (j *Job) readExportedFiles() (err error) {
 	var dir fs.FS = tiny.FS()
 	if j.ModelPath != "" {
 		dir = j.Roots.DirFS(j.ModelPath)
 	}
-	if j.ExportedFiles, err = TokenizerFiles(dir); err != nil {
+	if j.ExportedFiles, err = tokenizerFiles(dir); err != nil {
 		return err
 	}
 	const name = "generation_config.json"

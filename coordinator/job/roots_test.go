@@ -6,7 +6,9 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/fstest"
 
@@ -41,7 +43,7 @@ func TestTokenizerFilesAreParsed(t *testing.T) {
 	for _, name := range tokenizer.Files() {
 		dir := fstest.MapFS{"tokenizer_config.json": {Data: []byte(`{"tokenizer_class":"ByT5Tokenizer"}`)}}
 		dir[name] = &fstest.MapFile{Data: []byte("PRIVATE KEY")}
-		if files, err := TokenizerFiles(dir); err != nil || files[name] != nil {
+		if files, err := tokenizerFiles(dir); err != nil || files[name] != nil {
 			t.Errorf("%s: got %q, %v", name, files, err)
 		}
 	}
@@ -132,5 +134,64 @@ func TestStartedJobWaitsForItsFiles(t *testing.T) {
 	testutil.WriteFile(t, root+"/ȺȺȺȺȺȺȺȺ", nil) // This unrelated name is longer in lower case.
 	if _, err := loadThrough(t, c, s); err != nil {
 		t.Error(err)
+	}
+}
+
+// A job that has not started is unavailable, and not invalid, while its environment is broken.
+func TestNewJobWaitsForItsEnvironment(t *testing.T) {
+	remove := func(dir string, names ...string) (err error) {
+		for _, name := range names {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+		}
+		return err
+	}
+	for name, breakIt := range map[string]func(*Cache, *Settings) error{
+		"weights": func(_ *Cache, s *Settings) error { return remove(s.Model, "model.safetensors") },
+		"tokenizer": func(_ *Cache, s *Settings) error {
+			s.Tokenizer = ""
+			return remove(s.Model, tokenizer.Files()...)
+		},
+		"evaluation split": func(_ *Cache, s *Settings) error { s.EvalSplit, s.EvalEvery = "val", 0; return nil },
+		"crash log":        func(c *Cache, s *Settings) error { c.CrashLog = s.Data; return nil },
+		"trial load": func(c *Cache, _ *Settings) error {
+			c.TrialLoad = func(context.Context, Settings) error { return syscall.EMFILE }
+			return nil
+		},
+	} {
+		c, s := new(Cache), filesIn(t, t.TempDir())
+		if err := breakIt(c, &s); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := loadThrough(t, c, s); !IsUnavailable(err) {
+			t.Errorf("%s: got %v, want an unavailable job", name, err)
+		}
+	}
+}
+
+// Submission does not parse archives. Loading does, and an invalid one fails the job.
+func TestCheckFilesOpensNoArchive(t *testing.T) {
+	dir := t.TempDir()
+	testutil.WriteFile(t, dir+"/RTE.zip", []byte("not an archive"))
+	for _, data := range []string{dir, dir + "/RTE.zip"} {
+		s := DefaultSettings()
+		s.Data = data
+		if err := s.CheckFiles(nil); err != nil {
+			t.Error(err)
+		}
+		if _, err := loadThrough(t, new(Cache), s); err == nil || IsUnavailable(err) {
+			t.Errorf("%s: got %v, want an invalid job", data, err)
+		}
+	}
+}
+
+// Workers receive the tokenizer files that were parsed during loading.
+func TestLoadParsesExportedFiles(t *testing.T) {
+	s := filesIn(t, t.TempDir())
+	j, err := loadThrough(t, new(Cache), s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !slices.ContainsFunc(tokenizer.Files(), func(name string) bool { return j.ExportedFiles[name] != nil }) {
+		t.Errorf("got %d files, want the tokenizer's among them", len(j.ExportedFiles))
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
 	"time"
@@ -56,6 +57,8 @@ type model struct {
 	fs.FS
 	dir   string // Empty for the embedded model.
 	roots fsutil.Roots
+	// parsed holds the files that were parsed when the job was loaded.
+	parsed map[string][]byte
 }
 
 // openWeights opens a file at an offset.
@@ -87,7 +90,7 @@ func (s *Server) find(digest []byte) (m model, err error) {
 	if j.ModelPath == "" {
 		return model{FS: tiny.FS()}, nil
 	}
-	return model{j.Roots.DirFS(j.ModelPath), j.ModelPath, j.Roots}, nil
+	return model{j.Roots.DirFS(j.ModelPath), j.ModelPath, j.Roots, j.ExportedFiles}, nil
 }
 
 // Describe implements coordpb.ModelsServer.
@@ -105,17 +108,15 @@ func (s *Server) Describe(_ context.Context, m *coordpb.DescribeModel) (*coordpb
 }
 
 // describe lists the files of a model and of its tokenizer.
-func describe(dir fs.FS) (*coordpb.ModelFiles, error) {
+func describe(dir model) (*coordpb.ModelFiles, error) {
 	weights, others, err := checkpoint.ModelFiles(dir)
 	if err != nil {
 		return nil, err
 	}
 	list := &coordpb.ModelFiles{}
 	total := int64(0)
-	small, err := job.TokenizerFiles(dir)
-	if err != nil {
-		return nil, err
-	}
+	small := map[string][]byte{}
+	maps.Copy(small, dir.parsed)
 	for _, name := range others {
 		if small[name], err = fs.ReadFile(dir, name); err != nil {
 			return nil, err

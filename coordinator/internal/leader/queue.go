@@ -143,7 +143,11 @@ func (l *Leader) onLoaded(loaded *loadedJob) {
 	case running:
 		l.startRun(loaded.job)
 	default:
-		if err := l.checkOutputDir(q); err != nil {
+		if err := l.checkOutputDir(q); job.IsEnvironmental(err) {
+			l.cfg.Jobs.Survived(q.ID)
+			l.block(q, err)
+			return
+		} else if err != nil {
 			l.rejectJob(q, err)
 			return
 		}
@@ -170,6 +174,9 @@ func (l *Leader) onStartRejected(j *job.Job, reason error) {
 func (l *Leader) checkOutputDir(q fsm.Queued) error {
 	dir := filepath.Join(l.cfg.Out, q.Name)
 	other, err := outputs.OtherOwner(dir, q.ID)
+	if job.IsEnvironmental(err) {
+		return err
+	}
 	if err == nil && other != nil {
 		err = fmt.Errorf("output directory %s holds another job's outputs", dir)
 	}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -11,7 +13,10 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
 )
 
 // A worker joins once any peer reaches it, and is quarantined if none does.
@@ -176,5 +181,22 @@ func TestWaitingForLoadingWorkers(t *testing.T) {
 		if got := f.leader.waitReason(); !strings.HasPrefix(got, want) {
 			t.Errorf("with %d loading workers, got %q, want %q", i+1, got, want)
 		}
+	}
+}
+
+// An unreadable output directory blocks a queued job instead of failing it.
+func TestUnreadableOutputsBlockJob(t *testing.T) {
+	j, n := fleetJob(t, 1), replicatest.OpenLeader(t, t.TempDir())
+	defer n.Close()
+	replicatest.Commit(t, n, entry.JobQueued(j.ID, "name", []byte("{}")))
+	l := fleetLeader(t, nil, n, 1)
+	l.ctx, l.cfg.Queue, l.cfg.Out, l.cfg.Jobs = t.Context(), true, t.TempDir(), new(job.Cache)
+	if err := os.MkdirAll(filepath.Join(l.cfg.Out, "name", "job.json"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	q, _ := l.nextJob()
+	l.onLoaded(&loadedJob{queued: q, job: j})
+	if l.blocked[j.ID].reason == nil || l.inFlight > 0 {
+		t.Errorf("got the reason %v and %d proposals, want a blocked job", l.blocked[j.ID].reason, l.inFlight)
 	}
 }
