@@ -23,6 +23,7 @@ type generation struct {
 	offer        *fsmpb.StepCommitted   // A completed step whose blob is being replicated.
 	free         []time.Time            // When each rank last became idle.
 	madeProgress bool                   // At least one step was completed.
+	timedOut     bool                   // An all-reduce has exceeded reduceTimeout.
 	regroup      bool                   // A worker is waiting to join after the planned steps.
 }
 
@@ -108,6 +109,9 @@ func (jr *jobRun) endGeneration(reason error) {
 	jr.emit("ended", nil, reason.Error())
 	jr.lastGen, jr.lastGenError, jr.gen = jr.gen, reason, nil
 	jr.failedGenerations++
+	if jr.lastGen.timedOut {
+		jr.reduceTimeouts++
+	}
 	delay := regroupDelay << min(jr.failedGenerations-1, 10)
 	jr.notBefore = time.Now().Add(min(delay, maxRegroupDelay))
 	if jr.eval != nil {

@@ -338,7 +338,7 @@ func (l *Leader) onApplied(a *proposal) {
 		l.unblock(l.run.jobID)
 		l.run.onGeneration(b.GenerationStarted, a.members)
 	case *fsmpb.Entry_StepCommitted:
-		l.run.failedGenerations = 0
+		l.run.failedGenerations, l.run.reduceTimeouts = 0, 0
 		l.statusCache.MarkCommitted(l.run.jobID, b.StepCommitted.Step)
 		committed := func(t ids.Step) bool { return t <= ids.Step(b.StepCommitted.Step) }
 		maps.DeleteFunc(l.run.holders, func(t ids.Step, _ map[int]holder) bool { return committed(t) })

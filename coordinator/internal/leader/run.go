@@ -39,6 +39,7 @@ type jobRun struct {
 	forming           bool          // GenerationStarted has been proposed.
 	notBefore         time.Time     // The earliest start of the next generation.
 	failedGenerations int           // Generations ended since the last commit.
+	reduceTimeouts    int           // Those among them whose all-reduce timed out.
 	lastStep          time.Time     // When the previous step completed.
 	lastReduce        time.Duration // The duration of that step's all-reduce and update.
 	finishing         bool          // JobFinished has been proposed.

@@ -21,10 +21,10 @@ type stall struct {
 }
 
 // reduceTimeout returns the time allowed for the all-reduce and the update. It grows with the state
-// size, the previous step's duration and the number of failed generations.
+// size, the previous step's duration and the number of generations that it has ended.
 func (g *generation) reduceTimeout() time.Duration {
 	size := time.Duration(float64(g.run.job.Spec.StateSize()) / minBandwidth * float64(time.Second))
-	grace := min(reportGrace<<min(g.run.failedGenerations, 10), maxReduceTimeout)
+	grace := min(reportGrace<<min(g.run.reduceTimeouts, 10), maxReduceTimeout)
 	return max(grace, stragglerFactor*g.run.lastReduce) + size
 }
 
@@ -57,6 +57,7 @@ func (g *generation) checkStall(now time.Time) {
 	if now.Sub(since) <= g.reduceTimeout() {
 		return
 	}
+	g.timedOut = true
 	reports.stall = &stall{since: now, pending: map[int]bool{}}
 	for r, s := range g.ranks {
 		if reports.reports[r] == nil {

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"errors"
 	"math"
 	"testing"
 	"time"
@@ -130,5 +131,24 @@ func TestClaimsAboutSpeed(t *testing.T) {
 				t.Errorf("it counts as %v rows an hour, want %v", got, c.want)
 			}
 		})
+	}
+}
+
+// Only a timeout suggests a slow network. Crashes must not let a worker that withholds its report
+// stall the job for longer.
+func TestReduceTimeoutGrowsOnlyAfterTimeouts(t *testing.T) {
+	for timedOut, growth := range map[bool]time.Duration{false: 0, true: reportGrace} {
+		f := newFleet(t, 2)
+		g := f.leader.run.gen
+		before := g.reduceTimeout()
+		if timedOut {
+			_, reports := g.oldestStep()
+			reports.computed, reports.waitingSince = []bool{true, true}, time.Now()
+			g.checkStall(time.Now().Add(2 * before))
+		}
+		f.leader.run.endGeneration(errors.New("failure"))
+		if got := g.reduceTimeout(); got != before+growth {
+			t.Errorf("timed out %v: got %v, want %v", timedOut, got, before+growth)
+		}
 	}
 }
