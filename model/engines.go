@@ -58,9 +58,12 @@ type EngineError struct {
 func (e *EngineError) Error() string { return fmt.Sprintf("engine %s: %v", e.Engine, e.Err) }
 func (e *EngineError) Unwrap() error { return e.Err }
 
+// ErrOutOfMemory reports that even a single example does not fit in GPU memory.
+var ErrOutOfMemory = engine.ErrOutOfMemory
+
 // IsDeviceError reports whether a call failed because of the GPU, and not because of its inputs.
 func IsDeviceError(err error) bool {
-	return errors.As(err, new(*engine.DeviceError)) || errors.Is(err, engine.ErrOutOfMemory)
+	return errors.As(err, new(*engine.DeviceError)) || errors.Is(err, ErrOutOfMemory)
 }
 
 // Check verifies that this build and machine support the options, without loading a model. If the

@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/model"
 )
 
 // queueSize limits the plans and evaluation chunks queued for a generation.
@@ -248,6 +249,8 @@ func (g *generation) reportFailure(err error) {
 		f.PeerId, f.Propagated = peer.ID, peer.Aborted
 	case errors.As(err, &data):
 		f.Fatal, f.MicroBatch = true, data.microBatch
+	case errors.Is(err, model.ErrOutOfMemory):
+		// The worker remains useful for smaller micro-batches and other jobs.
 	default:
 		// Neither a neighbor nor the data is at fault, so this worker is.
 		defer g.session.abort(&localError{err})

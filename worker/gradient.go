@@ -185,8 +185,8 @@ func (t *trainer) lossGrads(microBatches ...[]model.Pair) ([]*contribution, erro
 }
 
 // blameExample identifies the example that makes a micro-batch fail. Computation is deterministic,
-// so it would fail on every worker. A GPU failure is returned as it is, which ends this worker
-// instead of the job.
+// so it would fail on every worker. A GPU failure is returned as it is, so that it does not fail
+// the job.
 func (t *trainer) blameExample(mb *coordpb.MicroBatch, limit float64, cause error) error {
 	if model.IsDeviceError(cause) {
 		return cause

@@ -139,28 +139,32 @@ func TestFailedJobEndsAllReplicas(t *testing.T) {
 	}
 }
 
-// failingDevice is a backbone whose GPU has failed.
+// failingDevice is a backbone that returns errs in order, and then repeats the last one.
 type failingDevice struct {
 	worker.Backbone
-	err error
+	errs []error
 }
 
-func (b failingDevice) LossGrads([]float32, [][]model.Pair) ([]model.Result, [][]float32, error) {
-	return nil, nil, b.err
+func (b *failingDevice) LossGrads([]float32, [][]model.Pair) ([]model.Result, [][]float32, error) {
+	err := b.errs[0]
+	if len(b.errs) > 1 {
+		b.errs = b.errs[1:]
+	}
+	return nil, nil, err
 }
 
-// A GPU failure ends the only worker without blaming the data, and another one finishes the job.
+// The only worker survives a lack of GPU memory and exits when its GPU fails. Neither is blamed on
+// the data, so another worker finishes the job.
 func TestDeviceFailureDoesNotFailJob(t *testing.T) {
 	s := settings()
-	s.Steps, s.EvalEvery = 1, -1
+	s.Steps, s.EvalEvery, s.MicroBatch = 1, -1, s.BatchSize
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
-	for i, failure := range []error{&engine.DeviceError{Err: errors.New("CUDA error 719")}, engine.ErrOutOfMemory} {
-		_, ended := c.startWorker(fmt.Sprint("gpu", i), withBackbone(func(b worker.Backbone) worker.Backbone {
-			return failingDevice{b, failure}
-		}))
-		if err := <-ended; !errors.Is(err, failure) {
-			t.Fatalf("the worker ended with %v, want %v", err, failure)
-		}
+	failure := &engine.DeviceError{Err: errors.New("CUDA error 719")}
+	_, ended := c.startWorker("gpu", withBackbone(func(b worker.Backbone) worker.Backbone {
+		return &failingDevice{b, []error{model.ErrOutOfMemory, failure}}
+	}))
+	if err := <-ended; !errors.Is(err, failure) {
+		t.Fatalf("the worker ended with %v, want %v", err, failure)
 	}
 	c.startWorker("replacement", nil)
 	if got := c.finish(); got.Steps != 1 {
