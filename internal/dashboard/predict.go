@@ -24,7 +24,6 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
@@ -44,7 +43,7 @@ const (
 // predictor runs inference with jobs' prompts. It loads a model on demand and unloads it when idle.
 type predictor struct {
 	prompts atomic.Pointer[coordpb.PromptsClient]
-	roots   fsutil.Roots // roots confines the models' files, unless it is nil.
+	roots   []string // roots confines the models' files, unless it is nil.
 
 	mu       sync.Mutex // mu serializes predictions.
 	key      pipelineKey
@@ -149,17 +148,15 @@ func (o *predictor) open(ctx context.Context, name string, maxSource, maxTarget 
 	if err := sysmem.Check(sizeOf(dir)); err != nil {
 		return err
 	}
-	cfg := pipeline.Config{
+	o.pipeline, err = modelref.OpenPipeline(ctx, pipeline.Config{
 		Model:           dir,
+		ModelRoots:      o.roots,
 		MaxSourceLength: cmp.Or(maxSource, pipeline.NoTruncation),
 		MaxTargetLength: maxTarget,
 		Options:         model.Options{Threads: 1}, // Workers may share this machine.
 		Logger:          logger,
-	}
-	if o.roots != nil {
-		cfg.ModelFS = o.roots.DirFS(dir)
-	}
-	if o.pipeline, err = modelref.OpenPipeline(ctx, cfg); err != nil {
+	})
+	if err != nil {
 		return redact.Contents("model "+tiny.NameOf(name), err)
 	}
 	o.key = key

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
@@ -34,6 +35,8 @@ type Config struct {
 	Model string
 	// ModelFS, if set, supplies the model's files. Model is then only a name for messages.
 	ModelFS fs.FS
+	// ModelRoots, if not nil, restricts the model's files to these directories, even through links.
+	ModelRoots []string
 	// Prompt is the path of a prompt file or a PEFT adapter. If empty, no soft prompt is used.
 	Prompt string
 	// Tokenizer overrides the model's tokenizer.
@@ -149,14 +152,15 @@ func (cfg Config) openTokenizer() (tokenizer.Tokenizer, error) {
 	case cfg.ModelFS != nil:
 		return tokenizer.OpenFS(cfg.ModelFS, cfg.Model)
 	}
-	return tokenizer.Open(cfg.Model)
+	return tokenizer.OpenFS(fsutil.Roots(cfg.ModelRoots).DirFS(cfg.Model), cfg.Model)
 }
 
 func (cfg Config) openBackbone() (*model.Backbone, error) {
 	if cfg.ModelFS != nil {
 		return model.OpenFS(cfg.ModelFS, cfg.Model, cfg.Options)
 	}
-	return model.Open(cfg.Model, cfg.Options)
+	open := func() (*checkpoint.Model, error) { return checkpoint.OpenModelIn(cfg.ModelRoots, cfg.Model) }
+	return model.Load(open, cfg.Options)
 }
 
 // SetPrompt replaces the soft prompt, and the schema with the one in its metadata, without
