@@ -36,13 +36,13 @@ for program in dpt dpt-coord dpt-worker; do
   done
 done
 rm dist/dpt
-cp -r LICENSE ./*.md docs "$shared"
+git archive HEAD LICENSE ':(glob)*.md' docs deploy ':!deploy/test' ':!deploy/release' | tar -x -C "$shared"
 
 # Include the licenses of all linked modules.
 go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}' ./cmd/dpt | sort -u |
   while read -r module dir; do
     found=0
-    for file in "$dir"/{LICENSE,LICENCE,COPYING,NOTICE,license}*; do
+    for file in "$dir"/{LICENSE,LICENCE,License,license,COPYING,NOTICE}*; do
       [ -f "$file" ] || continue
       found=1
       mkdir -p "$shared/licenses/$module"
