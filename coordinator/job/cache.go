@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/hub"
@@ -35,7 +36,7 @@ func IsUnavailable(err error) bool {
 
 // IsEnvironmental reports whether err comes from a missing file or a failed system call.
 func IsEnvironmental(err error) bool {
-	return errors.As(err, new(syscall.Errno)) || errors.Is(err, fs.ErrNotExist)
+	return errors.As(err, new(syscall.Errno)) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fsutil.ErrIncomplete)
 }
 
 // RetryDelay returns how long to wait after a job was unavailable n times in a row.
@@ -219,7 +220,7 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (j *Job, err err
 		}
 	}
 	// The job passed CheckFiles when it was submitted, so a failure means that files have vanished.
-	missing := s.CheckFiles(roots) != nil || s.lacksModelFiles(roots)
+	missing := s.CheckFiles(roots) != nil
 	if j, err = loadIn(roots, s, c.Logger); err != nil && missing {
 		return nil, UnavailableError{err}
 	}

@@ -4,14 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
-	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -56,20 +53,6 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 		}
 	}
 	return nil
-}
-
-// lacksModelFiles reports whether the weights or the tokenizer are absent, as while they are being
-// copied.
-func (s Settings) lacksModelFiles(roots fsutil.Roots) bool {
-	if s.Model == "" {
-		return false
-	}
-	has := func(name string) bool {
-		_, err := roots.Stat(filepath.Join(s.Model, name))
-		return err == nil
-	}
-	_, _, err := checkpoint.FindWeights(has)
-	return err != nil || s.Tokenizer == "" && !slices.ContainsFunc(tokenizer.Files(), has)
 }
 
 // wantFile checks that path exists and, if file is not empty, that it is a directory containing

@@ -151,6 +151,15 @@ func TestNewJobWaitsForItsEnvironment(t *testing.T) {
 			s.Tokenizer = ""
 			return remove(s.Model, tokenizer.Files()...)
 		},
+		"vocabulary": func(_ *Cache, s *Settings) error {
+			config := []byte(`{"tokenizer_class": "T5Tokenizer"}`)
+			return os.WriteFile(s.Tokenizer+"/tokenizer_config.json", config, 0o600)
+		},
+		"shard": func(_ *Cache, s *Settings) error {
+			index := []byte(`{"weight_map": {"a": "1.safetensors"}}`)
+			testutil.WriteFile(t, s.Model+"/model.safetensors.index.json", index)
+			return remove(s.Model, "model.safetensors")
+		},
 		"evaluation split": func(_ *Cache, s *Settings) error { s.EvalSplit, s.EvalEvery = "val", 0; return nil },
 		"crash log":        func(c *Cache, s *Settings) error { c.CrashLog = s.Data; return nil },
 		"trial load": func(c *Cache, _ *Settings) error {

@@ -242,8 +242,11 @@ func isRequeued(n *replica.Node, q fsm.Queued) (found bool) {
 	return found
 }
 
-// isDiskError reports whether err indicates a full, failed or read-only disk.
+// isDiskError reports whether err indicates a full, failed or read-only output disk.
 func isDiskError(err error) bool {
+	if job.IsUnavailable(err) {
+		return false // The storage of the job's inputs has failed.
+	}
 	for _, e := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, syscall.EROFS} {
 		if errors.Is(err, e) {
 			return true

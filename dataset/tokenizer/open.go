@@ -98,10 +98,10 @@ func openFS(fsys fs.FS) (Tokenizer, error) {
 		return cfg.byteLevel()
 	}
 	if !haveConfig {
-		return nil, fmt.Errorf("found none of %s, %s and %s", modelFile, jsonFile, configFile)
+		return nil, fmt.Errorf("%w: found none of %s, %s and %s", fsutil.ErrIncomplete, modelFile, jsonFile, configFile)
 	}
-	return nil, fmt.Errorf("found neither %s nor %s, and %s has tokenizer_class %q, which needs one; only %s does not",
-		modelFile, jsonFile, configFile, cfg.Class, byT5Class)
+	return nil, fmt.Errorf("%w: found neither %s nor %s, and %s has tokenizer_class %q, which needs one; "+
+		"only %s does not", fsutil.ErrIncomplete, modelFile, jsonFile, configFile, cfg.Class, byT5Class)
 }
 
 // OpenFile reads a spiece.model or tokenizer.json, detecting the format from its contents. A

@@ -119,3 +119,6 @@ func checkSize(path string, f *os.File) error {
 	}
 	return nil
 }
+
+// ErrIncomplete reports that a directory lacks a required file, as while it is being copied.
+const ErrIncomplete = redact.SafeError("incomplete directory")

@@ -140,7 +140,7 @@ func (m *Model) load(src source) error {
 					other, weightsFile, indexFile)
 			}
 		}
-		return err
+		return fmt.Errorf("%w: %w", fsutil.ErrIncomplete, err)
 	case index != "":
 		return m.loadIndex(src, index)
 	}
@@ -180,7 +180,8 @@ func (m *Model) loadShards(src source, index string, weightMap map[string]string
 		f := m.shards[shard]
 		if f == nil {
 			if !src.has(shard) {
-				return fmt.Errorf("shard %s is missing: %s says it holds tensor %s", shard, index, name)
+				return fmt.Errorf("%w: shard %s is missing: %s says it holds tensor %s",
+					fsutil.ErrIncomplete, shard, index, name)
 			}
 			var err error
 			if f, err = src.open(shard); err != nil {
