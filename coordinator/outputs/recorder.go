@@ -374,14 +374,22 @@ func (r *recorder) checkJob() error {
 		return fmt.Errorf("job %s in the log differs from the one that this replica has loaded: %s; "+
 			"every replica needs the same data and models", r.job.ID, diff)
 	case r.opts.Node.Alone() && failure != nil:
-		return fmt.Errorf("state directory %s holds a different job, which failed at step %d (%s): %s; use another "+
+		return mismatchf("state directory %s holds a different job, which failed at step %d (%s): %s; use another "+
 			"output or state directory, or delete %s",
 			r.opts.StateDir, failure.Step, failure.Reason, diff, r.opts.StateDir)
 	case r.opts.Node.Alone():
-		return fmt.Errorf("state directory %s holds another job: %s; restore the original settings, enable "+
+		return mismatchf("state directory %s holds another job: %s; restore the original settings, enable "+
 			"overwrite to start over, enable resume to add steps, or use another output or state directory",
 			r.opts.StateDir, diff)
 	}
-	return fmt.Errorf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
+	return mismatchf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
 		"needs the same settings, data and model", r.opts.StateDir, r.opts.Node.ID(), diff)
 }
+
+// mismatchError reports that the log holds another job than the configured one.
+type mismatchError struct{ error }
+
+// Permanent reports that a retry with the same settings would fail again.
+func (mismatchError) Permanent() bool { return true }
+
+func mismatchf(format string, args ...any) error { return mismatchError{fmt.Errorf(format, args...)} }

@@ -7,6 +7,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 )
 
@@ -48,6 +49,10 @@ func Submit() *cli.Command {
 		j, err := c.Submit(ctx, name, s)
 		if err != nil {
 			return err
+		}
+		if j.Status == string(fsm.Cancelled) || j.Status == string(fsm.Failed) {
+			log.Logger(std.Err).Warn("the job has already ended; continue it with dpt resume, or use another name",
+				"job", j.Name, "status", j.Status)
 		}
 		if _, err = fmt.Fprintln(std.Out, j.Id); err != nil || !wait && fetch == "" {
 			return err
