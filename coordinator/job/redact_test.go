@@ -22,7 +22,9 @@ func TestErrorsAreRedacted(t *testing.T) {
 	}
 	const unusable = " is invalid; see the log of the process that read it for details"
 	for name, secret := range secrets {
-		for _, file := range []string{"data/RTE/train.jsonl", "model/config.json", "prompt", "tokenizer"} {
+		for _, file := range []string{
+			"data/RTE/train.jsonl", "model/config.json", "model/model.safetensors", "prompt", "tokenizer",
+		} {
 			if err := os.MkdirAll(filepath.Dir(at(file)), 0o700); err != nil {
 				t.Fatal(err)
 			}
