@@ -64,7 +64,7 @@ func startOver(cfg *Config, j *job.Job) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
-		return fmt.Errorf("%w; an unreadable log is never overwritten, so delete it or use another state directory", err)
+		return fmt.Errorf("%w; an unreadable log is not overwritten, so delete it or use another state directory", err)
 	}
 	defer log.Close()
 	m := log.Machine
