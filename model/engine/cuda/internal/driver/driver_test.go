@@ -195,7 +195,7 @@ func TestOutOfMemory(t *testing.T) {
 	upload(d, p, []float32{2})
 	d.Fill(p, 0, 4)
 	launchCopy(d, p, p+4, 1)
-	if _, got := download(d, p, 1); got != err {
+	if _, got := download(d, p, 1); !errors.Is(got, err) {
 		t.Errorf("download: got %v, want the first failure", got)
 	}
 
