@@ -126,7 +126,9 @@ def plot():
     import matplotlib.pyplot as plt
 
     plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "font.size": 9})
-    figure, axes = plt.subplots(3, 3, figsize=(10, 7.5), layout="constrained")
+    panels = sum(bool(load(f"{s}-{task}-*")) for s in ("fast", "paper") for task in TASKS) + len(load("rank-*"))
+    rows = (panels + 3) // 4
+    figure, axes = plt.subplots(rows, 4, figsize=(11, 2.5 * rows), layout="constrained")
     axes, legend = list(axes.flat), {}
     for system, style in (("fast", "o-"), ("paper", "-")):
         for (task, title), paper in zip(TASKS.items(), PAPER["dpt"]):
