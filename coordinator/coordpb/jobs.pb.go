@@ -313,6 +313,8 @@ type Job struct {
 	Seconds     float64                `protobuf:"fixed64,9,opt,name=seconds,proto3" json:"seconds,omitempty"`                          // The total time of committed steps and evaluations.
 	Evaluations []*JobEvaluation       `protobuf:"bytes,10,rep,name=evaluations,proto3" json:"evaluations,omitempty"`                   // Set only if ListJobs.evaluations is true.
 	Best        *JobEvaluation         `protobuf:"bytes,11,opt,name=best,proto3" json:"best,omitempty"`                                 // Absent before the first evaluation.
+	Majority    []byte                 `protobuf:"bytes,14,opt,name=majority,proto3" json:"majority,omitempty"`                         // The majority class's metrics as JSON; empty without classes.
+	Untuned     []byte                 `protobuf:"bytes,15,opt,name=untuned,proto3" json:"untuned,omitempty"`                           // The untuned model's metrics as JSON; empty unless it has been evaluated.
 	// The remaining fields are set only for a running job.
 	Last          *JobStep `protobuf:"bytes,12,opt,name=last,proto3" json:"last,omitempty"`                                    // The last committed step; absent before the first.
 	SecondsLeft   float64  `protobuf:"fixed64,13,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"` // The estimated remaining time, or 0 if unknown.
@@ -423,6 +425,20 @@ func (x *Job) GetEvaluations() []*JobEvaluation {
 func (x *Job) GetBest() *JobEvaluation {
 	if x != nil {
 		return x.Best
+	}
+	return nil
+}
+
+func (x *Job) GetMajority() []byte {
+	if x != nil {
+		return x.Majority
+	}
+	return nil
+}
+
+func (x *Job) GetUntuned() []byte {
+	if x != nil {
+		return x.Untuned
 	}
 	return nil
 }
@@ -1875,7 +1891,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12/\n" +
 	"\acluster\x18\x04 \x01(\v2\x15.dpt.coord.v1.ClusterR\acluster\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\x9d\x03\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xd3\x03\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1889,7 +1905,9 @@ const file_jobs_proto_rawDesc = "" +
 	"\aseconds\x18\t \x01(\x01R\aseconds\x12=\n" +
 	"\vevaluations\x18\n" +
 	" \x03(\v2\x1b.dpt.coord.v1.JobEvaluationR\vevaluations\x12/\n" +
-	"\x04best\x18\v \x01(\v2\x1b.dpt.coord.v1.JobEvaluationR\x04best\x12)\n" +
+	"\x04best\x18\v \x01(\v2\x1b.dpt.coord.v1.JobEvaluationR\x04best\x12\x1a\n" +
+	"\bmajority\x18\x0e \x01(\fR\bmajority\x12\x18\n" +
+	"\auntuned\x18\x0f \x01(\fR\auntuned\x12)\n" +
 	"\x04last\x18\f \x01(\v2\x15.dpt.coord.v1.JobStepR\x04last\x12!\n" +
 	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\"\xe1\x01\n" +
 	"\rJobEvaluation\x12\x12\n" +

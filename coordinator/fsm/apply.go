@@ -100,6 +100,7 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 		TotalSteps:    e.TotalSteps,
 		StepsPerEpoch: e.StepsPerEpoch,
 		Patience:      e.Patience,
+		Majority:      e.Majority,
 	}
 	if resumed {
 		return nil

@@ -215,6 +215,15 @@ func (m *Machine) Failure() *Failure { return m.failure }
 // Untuned returns the evaluation of the model without an adapter, or nil.
 func (m *Machine) Untuned() *Evaluation { return m.untuned }
 
+// Baselines returns the baselines that the current job has committed so far.
+func (m *Machine) Baselines() Baselines {
+	b := Baselines{Majority: m.job.GetMajority()}
+	if m.untuned != nil {
+		b.Untuned = m.untuned.Metrics
+	}
+	return b
+}
+
 // Evaluated reports whether the state after step has been evaluated.
 func (m *Machine) Evaluated(step ids.Step) bool {
 	n := len(m.evaluations)

@@ -54,6 +54,7 @@ type Ended struct {
 	StateDigest ids.Digest // The digest of the trainer state after Step.
 	Seconds     float64    // The total time of committed steps and evaluations.
 	Evaluations []Evaluation
+	Baselines   Baselines
 
 	archive *Machine
 }
@@ -174,6 +175,7 @@ func (m *Machine) archiveJob() {
 		StateDigest: m.stateDigest,
 		Seconds:     m.seconds,
 		Evaluations: m.evaluations,
+		Baselines:   m.Baselines(),
 	}
 	if m.failure != nil {
 		e.Reason = m.failure.Reason
@@ -257,6 +259,8 @@ func (e *Ended) proto() (*fsmpb.JobEnded, error) {
 		Spec:        e.Spec,
 		StateDigest: e.StateDigest[:],
 		Seconds:     e.Seconds,
+		Majority:    e.Baselines.Majority,
+		Untuned:     e.Baselines.Untuned,
 	}
 	if e.archive != nil {
 		var err error
@@ -279,6 +283,7 @@ func endedOf(p *fsmpb.JobEnded) (*Ended, error) {
 		TotalSteps: ids.Step(p.TotalSteps),
 		Spec:       p.Spec,
 		Seconds:    p.Seconds,
+		Baselines:  Baselines{Majority: p.Majority, Untuned: p.Untuned},
 	}
 	if e.ID == "" || e.Status != Finished && e.Status != Failed && e.Status != Cancelled {
 		return nil, fmt.Errorf("ended job %q with status %q, want an id and finished, failed or cancelled",

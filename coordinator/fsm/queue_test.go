@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -106,6 +107,25 @@ func TestArchiveRetention(t *testing.T) {
 				t.Errorf("job %d remembered with %d steps in %v s", i, e.Step, e.Seconds)
 			}
 		}
+	}
+}
+
+func TestBaselinesOutliveTheJob(t *testing.T) {
+	want := Baselines{Majority: []byte(`{"accuracy":40}`), Untuned: []byte(`{"accuracy":50}`)}
+	start, untuned := started("a", 1), evaluation(0, 50)
+	start.GetJobStarted().Majority, untuned.GetEvaluationCommitted().Untuned = want.Majority, true
+	m := New()
+	mustApply(t, m, queued("a"), start, generation(1, 0, "w"), untuned)
+	if got := restored(t, m).Baselines(); !reflect.DeepEqual(got, want) {
+		t.Errorf("running job: got %s, want %s", got, want)
+	}
+	mustApply(t, m, step(1, 1), finish(), queued("b"), started("b", 1))
+	m = restored(t, m)
+	if got := m.Ended()[0].Baselines; !reflect.DeepEqual(got, want) {
+		t.Errorf("ended job: got %s, want %s", got, want)
+	}
+	if got := m.Baselines(); !reflect.DeepEqual(got, Baselines{}) {
+		t.Errorf("next job: got %s, want none", got)
 	}
 }
 

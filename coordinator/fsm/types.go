@@ -29,6 +29,13 @@ type Evaluation struct {
 	Untuned  bool    // The model was evaluated without its adapter.
 }
 
+// Baselines holds the metrics that a job's result is compared with. Each is a JSON object of
+// percentages on the evaluation split, or empty if the job has no such baseline.
+type Baselines struct {
+	Majority []byte // The best constant prediction.
+	Untuned  []byte // The model without an adapter.
+}
+
 // Failure describes a permanent job failure.
 type Failure struct {
 	Step   ids.Step // The step being trained or evaluated.

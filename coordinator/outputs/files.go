@@ -5,7 +5,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/dataset"
 )
 
 // StepLine is a line of metrics.jsonl.
@@ -60,7 +59,7 @@ type JobFile struct {
 	// Seconds is the total time of the steps and evaluations through Step.
 	Seconds float64 `json:"seconds,omitempty"`
 	// Majority and Untuned are the metrics of the two baselines on the evaluation split.
-	Majority dataset.Metrics `json:"majority,omitempty"`
+	Majority json.RawMessage `json:"majority,omitempty"`
 	Untuned  json.RawMessage `json:"untuned,omitempty"`
 	// Numerics is the numerics class that the job started with. MixedFrom, if not zero, is the step
 	// from which other classes took part, so that the job is not bitwise reproducible.

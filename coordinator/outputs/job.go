@@ -45,6 +45,8 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		Step:        f.Step,
 		TotalSteps:  f.Settings.Steps,
 		StateDigest: f.StateDigest,
+		Majority:    f.Majority,
+		Untuned:     f.Untuned,
 	}
 	if j.Spec, err = json.Marshal(f.Settings); err != nil {
 		return nil, fmt.Errorf("%s: job.json: %w", dir, err)

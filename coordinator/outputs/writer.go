@@ -198,6 +198,8 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 		StateDigest:   m.StateDigest().String(),
 		HistoryDigest: m.History().String(),
 		Seconds:       m.Seconds(),
+		Majority:      m.Baselines().Majority,
+		Untuned:       m.Baselines().Untuned,
 		Flags:         o.Flags,
 		Request:       o.Request,
 		Numerics:      m.Numerics(),
@@ -210,10 +212,6 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 	f.PromptStep = int64(best.step)
 	if best.evaluation != nil {
 		f.BestScore = best.evaluation.Score
-	}
-	f.Majority = w.job.Majority
-	if e := m.Untuned(); e != nil {
-		f.Untuned = e.Metrics
 	}
 	if stopping && !m.Over() {
 		f.Status = Stopped

@@ -2,6 +2,7 @@
 package jobview
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -42,9 +43,27 @@ func Event(e *coordpb.ClusterEvent) string {
 
 // Score formats an evaluation's metrics, as in "accuracy 87.5, f1 80.1", or else its score.
 func Score(e *coordpb.JobEvaluation) string {
+	return cmp.Or(metricsText(e.Metrics), fmt.Sprintf("score %.1f", e.Score))
+}
+
+// Baselines formats a job's baselines, as in "majority class: accuracy 50.0; untuned model:
+// accuracy 75.0". It returns "" if the job has none.
+func Baselines(j *coordpb.Job) string {
+	var parts []string
+	if text := metricsText(j.Majority); text != "" {
+		parts = append(parts, "majority class: "+text)
+	}
+	if text := metricsText(j.Untuned); text != "" {
+		parts = append(parts, "untuned model: "+text)
+	}
+	return strings.Join(parts, "; ")
+}
+
+// metricsText formats a JSON object of metrics. It returns "" if data is not one.
+func metricsText(data []byte) string {
 	var metrics dataset.Metrics
-	if err := json.Unmarshal(e.Metrics, &metrics); err != nil || len(metrics) == 0 {
-		return fmt.Sprintf("score %.1f", e.Score)
+	if json.Unmarshal(data, &metrics) != nil {
+		return ""
 	}
 	parts := make([]string, len(metrics))
 	for i, m := range metrics {

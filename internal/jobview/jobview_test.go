@@ -13,6 +13,9 @@ func TestFormatting(t *testing.T) {
 		{Event(&coordpb.ClusterEvent{Kind: "left", Worker: "w", Host: "h", Reason: "EOF"}), "worker w on h left: EOF"},
 		{Score(&coordpb.JobEvaluation{Metrics: []byte(`{"f1":80,"accuracy":87.5}`)}), "f1 80.0, accuracy 87.5"},
 		{Score(&coordpb.JobEvaluation{Score: 5}), "score 5.0"},
+		{Baselines(&coordpb.Job{Majority: []byte(`{"f1":0}`), Untuned: []byte(`{"f1":75}`)}),
+			"majority class: f1 0.0; untuned model: f1 75.0"},
+		{Baselines(&coordpb.Job{}), ""},
 		{Cluster(nil), "0 workers ready"},
 		{Cluster(&coordpb.Cluster{Workers: []*coordpb.Worker{{}}, Waiting: "loading"}), "1 worker connected; loading"},
 	} {

@@ -82,6 +82,9 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	if j.Best != nil {
 		row("Best", "%s at step %d", jobview.Score(j.Best), j.Best.Step)
 	}
+	if baselines := jobview.Baselines(j); baselines != "" {
+		row("Baselines", "%s", baselines)
+	}
 	if runs {
 		row("Cluster", "%s", jobview.Cluster(s.Cluster))
 	}

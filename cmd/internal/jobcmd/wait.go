@@ -94,6 +94,9 @@ func describeEnd(j *coordpb.Job) string {
 		format.Duration(j.Seconds))
 	if j.Best != nil {
 		text += fmt.Sprintf("; best %s at step %d", jobview.Score(j.Best), j.Best.Step)
+		if baselines := jobview.Baselines(j); baselines != "" {
+			text += " (" + baselines + ")"
+		}
 	}
 	if j.Reason != "" {
 		text += "; " + j.Reason

@@ -277,6 +277,7 @@ type JobStarted struct {
 	Patience      int64                  `protobuf:"varint,7,opt,name=patience,proto3" json:"patience,omitempty"`                         // Evaluations without improvement before stopping early; 0 disables it.
 	StateSize     int64                  `protobuf:"varint,8,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`      // The size in bytes if the state is a blob, and otherwise 0.
 	Blocked       []string               `protobuf:"bytes,9,rep,name=blocked,proto3" json:"blocked,omitempty"`                            // The jobs that this one may overtake, including a running one.
+	Majority      []byte                 `protobuf:"bytes,10,opt,name=majority,proto3" json:"majority,omitempty"`                         // The majority class's metrics as JSON; empty without classes.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -370,6 +371,13 @@ func (x *JobStarted) GetStateSize() int64 {
 func (x *JobStarted) GetBlocked() []string {
 	if x != nil {
 		return x.Blocked
+	}
+	return nil
+}
+
+func (x *JobStarted) GetMajority() []byte {
+	if x != nil {
+		return x.Majority
 	}
 	return nil
 }
@@ -1261,6 +1269,8 @@ type JobEnded struct {
 	StateDigest   []byte                 `protobuf:"bytes,8,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // SHA-256 of the final trainer state.
 	Seconds       float64                `protobuf:"fixed64,9,opt,name=seconds,proto3" json:"seconds,omitempty"`                          // The total time of committed steps and evaluations.
 	Evaluations   []*EvaluationCommitted `protobuf:"bytes,10,rep,name=evaluations,proto3" json:"evaluations,omitempty"`
+	Majority      []byte                 `protobuf:"bytes,11,opt,name=majority,proto3" json:"majority,omitempty"` // The majority class's metrics as JSON, if any.
+	Untuned       []byte                 `protobuf:"bytes,12,opt,name=untuned,proto3" json:"untuned,omitempty"`   // The untuned model's metrics as JSON, if any.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1361,6 +1371,20 @@ func (x *JobEnded) GetSeconds() float64 {
 func (x *JobEnded) GetEvaluations() []*EvaluationCommitted {
 	if x != nil {
 		return x.Evaluations
+	}
+	return nil
+}
+
+func (x *JobEnded) GetMajority() []byte {
+	if x != nil {
+		return x.Majority
+	}
+	return nil
+}
+
+func (x *JobEnded) GetUntuned() []byte {
+	if x != nil {
+		return x.Untuned
 	}
 	return nil
 }
@@ -1698,7 +1722,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\x0fjob_prioritized\x18\v \x01(\v2\x1a.dpt.fsm.v1.JobPrioritizedH\x00R\x0ejobPrioritized\x129\n" +
 	"\vjob_resumed\x18\f \x01(\v2\x16.dpt.fsm.v1.JobResumedH\x00R\n" +
 	"jobResumedB\x06\n" +
-	"\x04body\"\x8e\x02\n" +
+	"\x04body\"\xaa\x02\n" +
 	"\n" +
 	"JobStarted\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x12\n" +
@@ -1711,7 +1735,9 @@ const file_fsm_proto_rawDesc = "" +
 	"\bpatience\x18\a \x01(\x03R\bpatience\x12\x1d\n" +
 	"\n" +
 	"state_size\x18\b \x01(\x03R\tstateSize\x12\x18\n" +
-	"\ablocked\x18\t \x03(\tR\ablocked\"=\n" +
+	"\ablocked\x18\t \x03(\tR\ablocked\x12\x1a\n" +
+	"\bmajority\x18\n" +
+	" \x01(\fR\bmajority\"=\n" +
 	"\n" +
 	"JobResumed\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x18\n" +
@@ -1785,7 +1811,7 @@ const file_fsm_proto_rawDesc = "" +
 	"workerAddr\">\n" +
 	"\tEpochStat\x12\x19\n" +
 	"\bloss_sum\x18\x01 \x01(\x01R\alossSum\x12\x16\n" +
-	"\x06tokens\x18\x02 \x01(\x03R\x06tokens\"\xc6\x02\n" +
+	"\x06tokens\x18\x02 \x01(\x03R\x06tokens\"\xfc\x02\n" +
 	"\bJobEnded\x12'\n" +
 	"\x03job\x18\x01 \x01(\v2\x15.dpt.fsm.v1.JobQueuedR\x03job\x12\x16\n" +
 	"\x06status\x18\x02 \x01(\tR\x06status\x12\x16\n" +
@@ -1798,7 +1824,9 @@ const file_fsm_proto_rawDesc = "" +
 	"\fstate_digest\x18\b \x01(\fR\vstateDigest\x12\x18\n" +
 	"\aseconds\x18\t \x01(\x01R\aseconds\x12A\n" +
 	"\vevaluations\x18\n" +
-	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\"\x91\n" +
+	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\x12\x1a\n" +
+	"\bmajority\x18\v \x01(\fR\bmajority\x12\x18\n" +
+	"\auntuned\x18\f \x01(\fR\auntuned\"\x91\n" +
 	"\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12(\n" +

@@ -2,6 +2,7 @@
 package entry
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 
@@ -20,6 +21,12 @@ func JobStarted(id string, j *job.Job, inline int) (*fsmpb.Entry, error) {
 		TotalSteps:    j.Spec.Steps,
 		StepsPerEpoch: j.Spec.StepsPerEpoch,
 		Patience:      int64(j.Spec.Patience),
+	}
+	if j.Majority != nil {
+		var err error
+		if e.Majority, err = json.Marshal(j.Majority); err != nil {
+			return nil, fmt.Errorf("majority baseline: %w", err)
+		}
 	}
 	if j.Spec.NeedsBlobs(inline) {
 		e.StateSize, e.StateDigest = j.InitialBlob.Size, j.InitialBlob.Digest[:]

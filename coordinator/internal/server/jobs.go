@@ -232,6 +232,8 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				TotalSteps: int64(e.TotalSteps),
 				Spec:       e.Spec,
 				Seconds:    e.Seconds,
+				Majority:   e.Baselines.Majority,
+				Untuned:    e.Baselines.Untuned,
 			}
 			if j.Reason == "" {
 				j.Reason = e.StoppedEarly()
@@ -253,6 +255,8 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				Spec:        m.Spec(),
 				StateDigest: m.StateDigest().String(),
 				Seconds:     m.Seconds(),
+				Majority:    m.Baselines().Majority,
+				Untuned:     m.Baselines().Untuned,
 				Reason:      blocked(id),
 				SecondsLeft: secondsLeft(m),
 			}
