@@ -69,6 +69,27 @@ func TestTemplates(t *testing.T) {
 		}},
 		{"wsc", DPT, [][3]string{{"6", "Ann thanked the girls because * they * helped.", "the girls"}}},
 		{"wsc", T5, [][3]string{{"6", "wsc: Ann thanked the girls because *they* helped.", "the girls"}}},
+
+		{"boolq", Paper, [][3]string{{"7", "superglue-boolq question: is it  far passage: Hill -- It is far.", "1"}}},
+		{"cb", Paper, [][3]string{{"3", "superglue-cb premise: Ann may come. hypothesis: Ann comes", "2"}}},
+		{"copa", Paper, [][3]string{
+			{"9", "superglue-copa premise: It rained. choice1: It was wet. choice2: It was hot.", "0"},
+		}},
+		{"multirc", Paper, [][3]string{
+			{"2/4/5", "superglue-multirc question: Who ran? answer: Ann paragraph: Sent 1: Ann ran. Bob sat.", "1"},
+			{"2/4/6", "superglue-multirc question: Who ran? answer: Bob  paragraph: Sent 1: Ann ran. Bob sat.", "0"},
+		}},
+		{"record", Paper, [][3]string{
+			{"8/1/0", "superglue-record " + recordSource, "Zo"},
+			{"8/1/1", "superglue-record " + recordSource, "Zoë"},
+		}},
+		{"rte", Paper, [][3]string{{"0", "rte sentence1: All ran. sentence2: Ann ran.", "0"}}},
+		{"wic", Paper, [][3]string{
+			{"1", "superglue-wic sentence1: The bank lends. sentence2: The banks flood. word: bank", "0"},
+		}},
+		{"wsc", Paper, [][3]string{
+			{"6", "superglue-wsc.fixed text: Ann thanked the girls because * they * helped.", "the girls"},
+		}},
 	} {
 		s := mustLoadLines(t, c.task, "train", c.template, lineOf[c.task])
 		var got [][3]string

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -40,6 +41,46 @@ func TestRecipeSelection(t *testing.T) {
 		err := s.ApplyRecipe(func(name string) bool { return name == c.explicit })
 		if got := s.Recipe + " " + s.Template + " " + s.InitFrom; err != nil || got != c.want {
 			t.Errorf("%+v: got %q (%v)", c, got, err)
+		}
+	}
+}
+
+// TestRecipeEvaluation checks that label tasks rank their labels, and that only the paper recipe
+// truncates the end of a source instead of its longest field.
+func TestRecipeEvaluation(t *testing.T) {
+	for recipe, want := range map[string]struct {
+		labels       []string
+		truncatesEnd bool
+	}{
+		"paper": {[]string{"0", "1"}, true},
+		"fast":  {[]string{"False", "True"}, false},
+	} {
+		s := job.DefaultSettings()
+		s.Recipe, s.Task = recipe, "boolq"
+		if err := s.ApplyRecipe(nil); err != nil {
+			t.Fatal(err)
+		}
+		example := func(maxLength int) (*job.Job, *coordpb.Example) {
+			s.MaxSourceLength = maxLength
+			j, err := job.Load(s, slog.New(slog.DiscardHandler))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return j, j.Eval.Examples(0, 1)[0]
+		}
+		j, whole := example(256)
+		var labels []string
+		for _, c := range whole.Choices {
+			labels = append(labels, j.Tokenizer.Decode(c.Tokens))
+		}
+		if !slices.Equal(labels, want.labels) {
+			t.Errorf("%s: got the choices %q, want %q", recipe, labels, want.labels)
+		}
+		n := len(whole.Source) - 2
+		_, short := example(n)
+		if got := slices.Equal(short.Source[:n-1], whole.Source[:n-1]); got != want.truncatesEnd {
+			t.Errorf("%s: truncated %q to %q", recipe,
+				j.Tokenizer.Decode(whole.Source), j.Tokenizer.Decode(short.Source))
 		}
 	}
 }
