@@ -30,16 +30,17 @@
 //
 // # SuperGLUE preprocessing
 //
-// The [Paper] template follows the DPT reference implementation at publication, [DPT] its later
-// commits, and [T5] T5's super_glue_*_v102 tasks. Their quirks are preserved because published
-// scores depend on them. For example, only T5 tells whether COPA asks for a cause or an effect.
+// The [Paper] template follows the DPT reference implementation at publication, [DPT] is a variant
+// without task prefixes, and [T5] follows T5's super_glue_*_v102 tasks. Their quirks are preserved
+// because published scores depend on them. For example, only T5 tells whether COPA asks for a cause
+// or an effect.
 //
 //   - ReCoRD: Answers and entities are deduplicated and sorted, and highlights are joined as in T5.
 //     Each answer is a training example. Evaluation compares one prediction with all answers.
 //   - MultiRC: HTML tags are removed. Each answer is an example, grouped by its question.
 //   - WSC: Spans are corrected as in wsc.fixed. Training uses only the positive rows, with the noun
 //     as the target. Evaluation scores all rows with T5's wsc_simple, whereas the DPT reference
-//     implementation scores only the positive rows. If a pronoun's index is wrong, its nearest
+//     implementation selects only the positive rows. If a pronoun's index is wrong, its nearest
 //     occurrence is marked.
 //   - No verbalizer is prepended to the source, and unlabeled examples have an empty target.
 //

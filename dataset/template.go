@@ -5,7 +5,8 @@ type Template string
 
 const (
 	// DPT is the default template. For SuperGLUE it follows later commits of the DPT reference
-	// implementation, which dropped the task prefixes. The targets are class indices.
+	// implementation, which dropped the task prefixes, except that RTE uses SuperGLUE's field
+	// names. The targets are class indices.
 	DPT Template = "dpt"
 	// Paper is the SuperGLUE format of the DPT reference implementation at publication (commit
 	// 7611fc3): DPT with task prefixes, and with GLUE's format for RTE.
