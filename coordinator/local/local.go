@@ -59,20 +59,22 @@ func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 	workerCtx, stopWorkers := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopWorkers()
 	addr := dial.LocalAddr(cfg.Listener.Addr())
-	for i := range cfg.Nodes {
-		running.Go(func() {
-			if err := cfg.RunWorker(workerCtx, i, addr); err != nil {
-				abort(fmt.Errorf("local worker %d: %w", i, err))
-			}
-		})
-	}
-	if next := cfg.Jobs; cfg.OnUpdate != nil {
-		cfg.Jobs = func(jobs coordpb.JobsClient) {
+	// Workers start once the job has loaded. Until then, their connections would time out.
+	next := cfg.Jobs
+	cfg.Jobs = func(jobs coordpb.JobsClient) {
+		for i := range cfg.Nodes {
+			running.Go(func() {
+				if err := cfg.RunWorker(workerCtx, i, addr); err != nil {
+					abort(fmt.Errorf("local worker %d: %w", i, err))
+				}
+			})
+		}
+		if cfg.OnUpdate != nil {
 			w := &client.Watcher{OnUpdate: cfg.OnUpdate}
 			running.Go(func() { w.Follow(context.WithoutCancel(ctx), jobs) })
-			if next != nil {
-				next(jobs)
-			}
+		}
+		if next != nil {
+			next(jobs)
 		}
 	}
 

@@ -27,6 +27,21 @@ func TestIncompleteConfig(t *testing.T) {
 	}
 }
 
+func TestWorkersStartAfterTheJobLoads(t *testing.T) {
+	s := job.DefaultSettings()
+	s.Data = filepath.Join(t.TempDir(), "missing")
+	_, err := Train(t.Context(), Config{
+		Config: coordinator.Config{Settings: s, Out: t.TempDir()},
+		RunWorker: func(context.Context, int, string) error {
+			t.Error("a worker started for a job that did not load")
+			return nil
+		},
+	})
+	if _, ok := errors.AsType[*coordinator.LoadError](err); !ok {
+		t.Errorf("got %v, want a LoadError", err)
+	}
+}
+
 func TestWorkerFailureEndsTraining(t *testing.T) {
 	failure := errors.New("out of memory")
 	for _, queue := range []bool{false, true} {

@@ -32,7 +32,11 @@ const (
 const Command = "worker"
 
 // Runner returns a function that runs one of n workers in a subprocess and restarts it if it dies.
-func Runner(n int, devices *Devices, security *flags.TLS, log cli.Log, stderr io.Writer) local.WorkerFunc {
+// The workers' output is discarded once cmdCtx is done, because they outlive the coordinator and
+// would warn that it is unavailable.
+func Runner(
+	cmdCtx context.Context, n int, devices *Devices, security *flags.TLS, log cli.Log, stderr io.Writer,
+) local.WorkerFunc {
 	if n := model.GPUs(); n > 0 && devices.gpus == 0 {
 		log.Logger(stderr).Info("workers are using the CPU; set --gpus to give each a GPU", "gpus", n)
 	}
@@ -44,7 +48,8 @@ func Runner(n int, devices *Devices, security *flags.TLS, log cli.Log, stderr io
 			Command, "--coord", addr, "--quiet", "--log-format", log.For(stderr).Format,
 			"--id", fmt.Sprint("local-", i),
 		}
-		return supervise(ctx, slices.Concat(args, security.Args(), devices.args(i, n)), stderr)
+		return supervise(ctx, slices.Concat(args, security.Args(), devices.args(i, n)),
+			muted{cmdCtx, muted{ctx, stderr}})
 	}
 }
 
@@ -56,7 +61,7 @@ func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 	}
 	for quickExits := 0; ; {
 		start := time.Now()
-		output := &lastLine{w: stderr, ctx: ctx}
+		output := &lastLine{w: stderr}
 		cmd := exec.CommandContext(ctx, self, args...)
 		cmd.Stderr = output
 		cmd.SysProcAttr = childAttr()
@@ -84,7 +89,6 @@ func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 // lastLine forwards a worker's standard error and retains the last line.
 type lastLine struct {
 	w    io.Writer
-	ctx  context.Context // Output is discarded after ctx is done, to hide shutdown messages.
 	last []byte
 }
 
@@ -92,10 +96,20 @@ func (l *lastLine) Write(p []byte) (int, error) {
 	if trimmed := bytes.TrimRight(p, "\n"); len(trimmed) > 0 {
 		l.last = append(l.last[:0], trimmed[bytes.LastIndexByte(trimmed, '\n')+1:]...)
 	}
-	if l.ctx.Err() != nil {
-		return len(p), nil
-	}
 	return l.w.Write(p)
 }
 
 func (l *lastLine) line() string { return string(l.last) }
+
+// muted discards writes after ctx is done, to hide shutdown messages.
+type muted struct {
+	ctx context.Context
+	w   io.Writer
+}
+
+func (m muted) Write(p []byte) (int, error) {
+	if m.ctx.Err() != nil {
+		return len(p), nil
+	}
+	return m.w.Write(p)
+}

@@ -39,7 +39,7 @@ func (f *sweepFlags) startLocalQueue(
 			Out: filepath.Join(f.out, sweep.RunsDir), StateDir: filepath.Join(f.out, "state"),
 			Version: cli.Version(), Logger: logger.With("from", "coordinator"),
 		},
-		RunWorker: localworkers.Runner(f.nodes, &f.devices, &f.Security, f.log, stderr),
+		RunWorker: localworkers.Runner(ctx, f.nodes, &f.devices, &f.Security, f.log, stderr),
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup

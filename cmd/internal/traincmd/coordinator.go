@@ -229,7 +229,7 @@ func (o *options) serve(
 	if err := checkLocal(secure, addr); err != nil {
 		return nil, err
 	}
-	runWorker := localworkers.Runner(cfg.Nodes, &o.devices, &o.security, log, stderr)
+	runWorker := localworkers.Runner(ctx, cfg.Nodes, &o.devices, &o.security, log, stderr)
 	return local.Train(ctx, local.Config{Config: cfg, RunWorker: runWorker})
 }
 
