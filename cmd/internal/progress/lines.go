@@ -11,8 +11,12 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// lineInterval is the minimum time between logged steps.
-const lineInterval = 5 * time.Second
+const (
+	// lineInterval is the minimum time between logged steps.
+	lineInterval = 5 * time.Second
+	// evaluationInterval is the minimum time between progress lines during an evaluation.
+	evaluationInterval = 30 * time.Second
+)
 
 // Lines logs a job's start, its evaluations, a step every few seconds, and the final step.
 type Lines struct {
@@ -24,6 +28,7 @@ type Lines struct {
 
 	state
 	lastLogged time.Time
+	evaluating time.Time // When the current evaluation began or was last logged, or zero.
 	hinted     string
 }
 
@@ -51,9 +56,23 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		(now.Sub(l.lastLogged) >= lineInterval || u.Steps[n-1].Step == l.job.GetTotalSteps()) {
 		l.lastLogged = now
 		s := u.Steps[n-1]
-		l.Logger.Info("step", "step", s.Step, "of", l.job.GetTotalSteps(), "epoch", s.Epoch, "loss", round(s.Loss, 4),
+		args := []any{
+			"step", s.Step, "of", l.job.GetTotalSteps(), "epoch", s.Epoch, "loss", round(s.Loss, 4),
 			"lr", round(s.LearningRate, 5), "grad_norm", round(s.GradNorm, 4), "tokens_per_s", int64(s.TokensPerSecond),
-			"left", time.Duration(l.job.GetSecondsLeft()*float64(time.Second)).Round(time.Second))
+		}
+		if left := l.job.GetSecondsLeft(); left > 0 {
+			args = append(args, "left", time.Duration(left*float64(time.Second)).Round(time.Second))
+		}
+		l.Logger.Info("step", args...)
+	}
+	switch e := l.cluster.GetEvaluation(); {
+	case e == nil:
+		l.evaluating = time.Time{}
+	case l.evaluating.IsZero():
+		l.evaluating = now
+	case now.Sub(l.evaluating) >= evaluationInterval:
+		l.evaluating = now
+		l.Logger.Info("evaluating", "step", e.Step, "examples", e.Done, "of", e.Examples)
 	}
 	switch waiting := l.cluster.GetWaiting(); {
 	case waiting == "":

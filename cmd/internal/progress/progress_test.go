@@ -99,6 +99,21 @@ func TestLinesOfAJob(t *testing.T) {
 	}
 }
 
+func TestLinesOfALongEvaluation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out bytes.Buffer
+		l := &Lines{Logger: slog.New(slog.NewTextHandler(&out, nil))}
+		for done := range int64(4) {
+			e := &coordpb.EvaluationProgress{Step: 7, Done: done, Examples: 4}
+			l.Show(&coordpb.JobUpdate{Cluster: &coordpb.Cluster{Evaluation: e}})
+			time.Sleep(evaluationInterval / 2)
+		}
+		if log := out.String(); strings.Count(log, "\n") != 1 || !strings.Contains(log, "step=7 examples=2 of=4") {
+			t.Errorf("got %q, want one line after two examples", log)
+		}
+	})
+}
+
 func TestDuration(t *testing.T) {
 	for seconds, want := range map[float64]string{
 		0.04: "0.0s", 9.94: "9.9s", 59: "59s", 61: "1m01s", 3723: "1h02m", 1e6: "11d13h", 1e300: "years",

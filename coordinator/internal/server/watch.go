@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"path/filepath"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 )
 
@@ -244,15 +246,15 @@ func pointsOf(asked int32) int {
 }
 
 // secondsLeft estimates the remaining time from recent step times and the evaluation overhead so
-// far.
+// far. It returns 0 if there is no estimate.
 func secondsLeft(m *fsm.Machine) float64 {
 	recent := m.Recent()
 	recent = recent[max(0, len(recent)-recentSteps):]
+	if len(recent) > 0 && recent[0].Step == 1 && hasHead(m.Spec()) {
+		recent = recent[1:] // Step 1 fits the head, which takes much longer than training.
+	}
 	if len(recent) == 0 {
 		return 0
-	}
-	if len(recent) > 1 && recent[0].Step == 1 {
-		recent = recent[1:] // Step 1 is much longer if it fits a head.
 	}
 	var steps, evaluations float64
 	for _, r := range recent {
@@ -265,6 +267,12 @@ func secondsLeft(m *fsm.Machine) float64 {
 	}
 	each := steps/float64(len(recent)) + evaluations/float64(m.Step())
 	return each * float64(m.TotalSteps()-m.Step())
+}
+
+// hasHead reports whether an encoded spec has a linear head.
+func hasHead(spec []byte) bool {
+	var s job.Spec
+	return json.Unmarshal(spec, &s) == nil && s.Head != nil
 }
 
 // Trace implements coordpb.JobsServer.

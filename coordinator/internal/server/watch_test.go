@@ -11,6 +11,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/entry"
 )
 
 // slowWatcher delays each update.
@@ -41,4 +45,37 @@ func TestStalledWatcherIsDisconnected(t *testing.T) {
 		}
 		end()
 	})
+}
+
+func TestSecondsLeftIgnoresTheHeadFit(t *testing.T) {
+	state := []byte("state")
+	digest := ids.Sum(state)
+	for spec, want := range map[string][]float64{`{}`: {900, 408}, `{"head":{}}`: {0, 16}} {
+		m := fsm.New()
+		apply := func(e *fsmpb.Entry) {
+			data, err := fsm.Encode(e)
+			if err == nil {
+				_, err = m.Apply(data)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		apply(entry.JobQueued("id", "name", []byte(`{}`)))
+		apply(&fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: &fsmpb.JobStarted{
+			JobId: "id", Spec: []byte(spec), TotalSteps: 10, StepsPerEpoch: 10, State: state, StateDigest: digest[:],
+		}}})
+		apply(&fsmpb.Entry{Body: &fsmpb.Entry_GenerationStarted{GenerationStarted: &fsmpb.GenerationStarted{
+			Generation: 1, Members: []*fsmpb.Member{{Id: "w"}},
+		}}})
+		for i, seconds := range []float64{100, 2} {
+			apply(&fsmpb.Entry{Body: &fsmpb.Entry_StepCommitted{StepCommitted: &fsmpb.StepCommitted{
+				Generation: 1, Step: int64(i + 1), Tokens: 1, Workers: 1, Seconds: seconds,
+				BatchDigest: digest[:], State: state, StateDigest: digest[:],
+			}}})
+			if got := secondsLeft(m); got != want[i] {
+				t.Errorf("spec %s, step %d: got %v s, want %v", spec, i+1, got, want[i])
+			}
+		}
+	}
 }
