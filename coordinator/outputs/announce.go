@@ -20,13 +20,13 @@ type announcement struct {
 // Announce publishes the coordinator's addresses in dir, which it creates if necessary, until
 // withdraw is called.
 func Announce(dir string, coord []string) (withdraw func(), err error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, fmt.Errorf("output directory: %w", err)
-	}
 	// Lock the file before renaming it, so that readers never see it unlocked.
-	f, err := os.CreateTemp(dir, announcementName+"-*")
+	var f *os.File
+	if err = os.MkdirAll(dir, 0o755); err == nil {
+		f, err = os.CreateTemp(dir, announcementName+"-*")
+	}
 	if err != nil {
-		return nil, fmt.Errorf("output directory: %w", err)
+		return nil, fmt.Errorf("output directory: %w; choose a writable directory", err)
 	}
 	path := filepath.Join(dir, announcementName)
 	held, err := lock(f.Name())

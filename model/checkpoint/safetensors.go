@@ -18,6 +18,8 @@ import (
 // maxHeader is the reference implementation's limit on a header, in bytes.
 const maxHeader = 100_000_000
 
+var errTruncated = errors.New("the file is truncated; download or copy it again")
+
 // File is an open safetensors or torch.save file. It is safe for concurrent use, except for Close,
 // which invalidates all returned data.
 type File struct {
@@ -117,7 +119,7 @@ func (f *File) parse(data []byte) error {
 		return fmt.Errorf("header length %d exceeds the limit of %d: not a safetensors file", n, maxHeader)
 	}
 	if n > uint64(len(data)-8) {
-		return fmt.Errorf("header of %d bytes does not fit the file's %d: the file is truncated", n, len(data))
+		return fmt.Errorf("header of %d bytes does not fit the file's %d: %w", n, len(data), errTruncated)
 	}
 	header := data[8 : 8+n]
 	f.data = data[8+n:]
@@ -250,8 +252,8 @@ func (f *File) checkLayout() error {
 				name, e.begin, e.end, e.end-e.begin, size, e.dtype, e.shape)
 		case e.end > area:
 			return fmt.Errorf(
-				"tensor %s: data_offsets [%d %d] end beyond the file's %d bytes of tensors: the file is truncated",
-				name, e.begin, e.end, area)
+				"tensor %s: data_offsets [%d %d] end beyond the file's %d bytes of tensors: %w",
+				name, e.begin, e.end, area, errTruncated)
 		}
 		at = e.end
 	}

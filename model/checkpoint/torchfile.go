@@ -131,16 +131,16 @@ func locate(z *zip.File, s pickleStorage, fileSize int64) (uint64, error) {
 	}
 	size := dtypes[s.dtype].bits / 8
 	if s.numel > z.UncompressedSize64/size {
-		return 0, fmt.Errorf("its storage %.100s is %d bytes, want %d elements of %d: the file is truncated",
-			z.Name, z.UncompressedSize64, s.numel, size)
+		return 0, fmt.Errorf("its storage %.100s is %d bytes, want %d elements of %d: %w",
+			z.Name, z.UncompressedSize64, s.numel, size, errTruncated)
 	}
 	start, err := z.DataOffset()
 	if err != nil {
 		return 0, fmt.Errorf("its storage %.100s: %w", z.Name, err)
 	}
 	if start < 0 || start > fileSize || s.numel > uint64(fileSize-start)/size {
-		return 0, fmt.Errorf("its storage %.100s ends beyond the file's %d bytes: the file is truncated",
-			z.Name, fileSize)
+		return 0, fmt.Errorf("its storage %.100s ends beyond the file's %d bytes: %w",
+			z.Name, fileSize, errTruncated)
 	}
 	return uint64(start), nil
 }

@@ -50,8 +50,8 @@ func (f *File) parseLegacy() error {
 		}
 		size := dtypes[s.dtype].bits / 8
 		if err != nil || s.numel > uint64(len(f.data)-u.at)/size {
-			return fmt.Errorf("storage %.40s of %d elements ends beyond the file's %d bytes: the file is truncated",
-				key, s.numel, len(f.data))
+			return fmt.Errorf("storage %.40s of %d elements ends beyond the file's %d bytes: %w",
+				key, s.numel, len(f.data), errTruncated)
 		}
 		begins[key] = uint64(u.at)
 		u.at += int(s.numel * size)

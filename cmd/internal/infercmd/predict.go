@@ -93,8 +93,12 @@ func Predict() *cli.Command {
 		defer pipe.Close()
 		p := &predictor{Pipeline: pipe, showSource: f.showSource, out: std.Out}
 		if args := cmd.Args(); len(args) == 2 {
-			if len(schema.Fields) > 1 || f.givenFields(cmd) != nil {
-				return cmd.Usagef("TEXT must be the task's only field; use field flags or standard input instead")
+			if len(schema.Fields) > 1 {
+				return cmd.Usagef("task %s has several fields; replace TEXT with --%s, or with JSON on standard input",
+					schema.Task.Name(), strings.Join(schema.Fields, " and --"))
+			}
+			if f.givenFields(cmd) != nil {
+				return cmd.Usagef("TEXT and --%s are mutually exclusive", schema.Fields[0])
 			}
 			return p.predictRow(ctx, map[string]string{cmp.Or(cmp.Or(schema.Fields...), "source"): args[1]})
 		}

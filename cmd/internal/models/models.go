@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -143,6 +144,9 @@ func FindRun(ctx context.Context, run string, w io.Writer) (path string, err err
 func CheckRun(run string) error {
 	if IsHubRun(run) {
 		return nil
+	}
+	if _, err := os.Stat(run); errors.Is(err, fs.ErrNotExist) {
+		return errors.New("does not exist, want a file, the output directory of a run, or an adapter on the hub")
 	}
 	return CheckPrompt(LocalRun(run))
 }

@@ -44,6 +44,7 @@ func TestUsageErrors(t *testing.T) {
 		{"eval --task rte --limit -1", "--limit -1: want at least 0"},
 		{"eval --task rte --max-target-length 0", "--max-target-length 0: want at least 1"},
 		{"predict --max-target-length 0", "--max-target-length 0: want at least 1"},
+		{"eval " + dir + "/no", "does not exist, want a file, the output directory of a run"},
 		{"predict --prompt " + dir, "found a directory, want a file"},
 		{"predict --promt x", "unknown flag --promt, did you mean --prompt?"},
 		{"export --out x", "dpt export: no prompt specified"},
