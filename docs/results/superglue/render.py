@@ -90,7 +90,8 @@ def scores():
         row("Untuned model", ours("fast", untuned)),
         row("Paper: prompt tuning", PAPER["pt"]),
         row("Paper: DPT", PAPER["dpt"]),
-        row("Ours: `paper`, prompt tuning", ours("paper-pt", best)),
+        row("Ours: `paper`, prompt tuning, best", ours("paper-pt", best)),
+        row("Ours: `paper`, prompt tuning, final", ours("paper-pt", final)),
         row("Ours: `paper`, DPT, best", ours("paper", best)),
         row("Ours: `paper`, DPT, final", ours("paper", final)),
         row("Ours: `fast`, best", ours("fast", best)),
@@ -126,22 +127,30 @@ def plot():
     import matplotlib.pyplot as plt
 
     plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "font.size": 9})
-    panels = sum(bool(load(f"{s}-{task}-*")) for s in ("fast", "paper") for task in TASKS) + len(load("rank-*"))
-    rows = (panels + 3) // 4
+    panels = [
+        (f"{title}, {name}", results, paper[task])
+        for system, name, paper in (
+            ("fast", "fast recipe", dict(zip(TASKS, PAPER["dpt"]))),
+            ("base", "fast recipe, T5-Base", {"cb": PAPER_BASE["dpt"]}),
+            ("paper", "paper recipe", dict(zip(TASKS, PAPER["dpt"]))),
+            ("paper-pt", "paper recipe, prompt tuning", dict(zip(TASKS, PAPER["pt"]))),
+        )
+        for task, title in TASKS.items()
+        if (results := load(f"{system}-{task}-*"))
+    ]
+    rows = (len(panels) + len(load("rank-*")) + 3) // 4
     figure, axes = plt.subplots(rows, 4, figsize=(11, 2.5 * rows), layout="constrained")
     axes, legend = list(axes.flat), {}
-    for system, style in (("fast", "o-"), ("paper", "-")):
-        for (task, title), paper in zip(TASKS.items(), PAPER["dpt"]):
-            if not (results := load(f"{system}-{task}-*")):
-                continue
-            ax = axes.pop(0)
-            for r in results:
-                ax.plot([e["step"] for e in r["evaluations"]], curve(r), style, color="#0072B2", label="ours")
-            ax.axhline(paper, color="#D55E00", label="paper")
-            ax.axhline(untuned(r), color="black", linestyle="--", label="untuned")
-            ax.axhline(majority(r), color="gray", linestyle=":", label="majority")
-            ax.set(title=f"{title}, {system} recipe", xlabel="step", ylabel="validation score", xlim=(0, None))
-            legend |= {label: handle for handle, label in zip(*ax.get_legend_handles_labels())}
+    for title, results, paper in panels:
+        ax = axes.pop(0)
+        for r in results:
+            steps = [e["step"] for e in r["evaluations"]]
+            ax.plot(steps, curve(r), "o-" if len(steps) < 20 else "-", color="#0072B2", label="ours")
+        ax.axhline(paper, color="#D55E00", label="paper")
+        ax.axhline(untuned(r), color="black", linestyle="--", label="untuned")
+        ax.axhline(majority(r), color="gray", linestyle=":", label="majority")
+        ax.set(title=title, xlabel="step", ylabel="validation score", xlim=(0, None))
+        legend |= {label: handle for handle, label in zip(*ax.get_legend_handles_labels())}
     figure.legend(legend.values(), legend.keys(), loc="outside upper center", ncols=4, frameon=False)
     for r in load("rank-*"):
         ax = axes.pop(0)
