@@ -96,7 +96,11 @@ func TestStatusOffline(t *testing.T) {
 		!strings.Contains(out, "evaluation after step 2: accuracy 70.0") || !strings.Contains(out, "two is stopped") {
 		t.Errorf("logs of a run that was killed:\n%s", out)
 	}
+	if out := cmdtest.MustRun(t, nil, "wait", "--out", runs, "one"); !strings.HasPrefix(out, "one is finished") {
+		t.Errorf("wait for a finished run: %s", out)
+	}
 	for args, want := range map[string]string{
+		"wait --out " + runs + " two":              "no coordinator is running",
 		"status --out " + table + " 4":             `no job has the name or id "4"`,
 		"status --out " + t.TempDir():              "no run or sweep found",
 		"status --out " + table + " --coord h:1":   "--coord and --out are mutually exclusive",

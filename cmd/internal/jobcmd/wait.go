@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/jobview"
 )
@@ -32,6 +33,11 @@ func Wait() *cli.Command {
 	bindFetch(cmd.Group("Coordinator"), &fetch)
 	log.Bind(cmd.Group("Logging"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if offline, err := isOffline(&f); err != nil {
+			return err
+		} else if offline && fetch == "" {
+			return reportStopped(ctx, cmd, &f, std.Out)
+		}
 		c, err := f.Connect(cmd)
 		if err != nil {
 			return err
@@ -62,19 +68,35 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 	if err != nil {
 		return fmt.Errorf("%w; the job is not affected", err)
 	}
-	if j.Status != string(fsm.Finished) {
-		if j.Reason != "" {
-			return cli.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
-		}
-		return cli.Permanent(fmt.Errorf("job %s is %s", j.Name, j.Status))
-	}
-	if _, err := fmt.Fprintln(cli.Printable(std.Out), describeEnd(j)); err != nil {
+	if err := reportEnd(std.Out, j); err != nil || fetch == "" {
 		return err
 	}
-	if fetch == "" {
-		return nil
-	}
 	return fetchJob(ctx, f, j.Id, fetch, log, std)
+}
+
+// reportStopped reports the outcome of a job from the files in --out.
+func reportStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, w io.Writer) error {
+	s, err := readDir(ctx, cmd, f)
+	if err != nil {
+		return err
+	}
+	j := s.Latest()
+	if j == nil || j.Status == outputs.Stopped || j.Status == string(fsm.Waiting) {
+		return fmt.Errorf("--out %s: no coordinator is running; rerun the training command to resume", f.Dir)
+	}
+	return reportEnd(w, j)
+}
+
+// reportEnd prints the outcome of a finished job. For any other, it returns a permanent error.
+func reportEnd(w io.Writer, j *coordpb.Job) error {
+	switch {
+	case j.Status == string(fsm.Finished):
+		_, err := fmt.Fprintln(cli.Printable(w), describeEnd(j))
+		return err
+	case j.Reason != "":
+		return cli.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
+	}
+	return cli.Permanent(fmt.Errorf("job %s is %s", j.Name, j.Status))
 }
 
 // newDisplay returns a progress bar on a terminal and a logging display otherwise.
