@@ -127,6 +127,8 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 		if t.linearHead && template != dataset.T5 {
 			j.Untuned.instruct(tasks[0].Labels(template))
 		}
+	} else if s.EvalUntuned && j.Eval.Len() > 0 {
+		logger.Info("skipping the untuned baseline, which requires mutually exclusive labels", "max_labels", fewLabels)
 	}
 
 	// The mixture defaults apply only to multi-task jobs.
