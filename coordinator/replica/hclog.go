@@ -2,11 +2,13 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"slices"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
 // hclogTo forwards raft's log to slog. Errors become warnings because raft retries, and everything
@@ -35,8 +37,15 @@ var unreachable = []string{
 // Accept implements hclog.SinkAdapter.
 func (s *slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	to := slog.LevelDebug
-	if level >= hclog.Error && !slices.Contains(unreachable, msg) {
+	if level >= hclog.Error && !slices.Contains(unreachable, msg) && !slices.ContainsFunc(args, isIdleSnapshot) {
 		to = slog.LevelWarn
 	}
 	s.logger.Log(context.Background(), to, msg, args...)
+}
+
+// isIdleSnapshot reports whether a log argument is the error of a snapshot without new entries,
+// which is expected when a replica stops right after it starts.
+func isIdleSnapshot(arg any) bool {
+	err, _ := arg.(error)
+	return errors.Is(err, raft.ErrNothingNewToSnapshot)
 }
