@@ -159,14 +159,20 @@ func (f *Flags) Check() error {
 
 // FirstChanged returns the name of the first job flag that was set, or "".
 func (f *Flags) FirstChanged() string {
-	for _, g := range f.groups {
-		for _, name := range g.Names() {
-			if f.cmd.Changed(name) {
-				return name
-			}
+	for _, name := range f.Names() {
+		if f.cmd.Changed(name) {
+			return name
 		}
 	}
 	return ""
+}
+
+// Names returns the names of all job flags.
+func (f *Flags) Names() (names []string) {
+	for _, g := range f.groups {
+		names = append(names, g.Names()...)
+	}
+	return names
 }
 
 // Absolute prepares settings for a remote coordinator: it makes paths absolute and pins the

@@ -2,6 +2,7 @@ package progress
 
 import (
 	"log/slog"
+	"slices"
 	"strconv"
 	"time"
 
@@ -23,8 +24,8 @@ type Lines struct {
 	Logger *slog.Logger
 	// LogWaits also logs why the job is blocked. A coordinator already logs this itself.
 	LogWaits bool
-	// Previous, if not nil, is the job as an earlier process left it. Its evaluations are not logged.
-	Previous *coordpb.Job
+	// Previous holds jobs as an earlier process left them. Their evaluations are not logged again.
+	Previous []*coordpb.Job
 
 	state
 	lastLogged time.Time
@@ -42,8 +43,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 			"batch", l.spec.BatchSize, "step", l.job.Step, "steps", l.job.TotalSteps)
 	}
 	for i, e := range u.Evaluations {
-		if old := l.Previous.GetEvaluations(); len(old) > 0 && e.Step <= old[len(old)-1].Step &&
-			fsm.OriginalID(l.Previous.Id) == fsm.OriginalID(l.job.GetId()) {
+		if l.loggedBefore(e) {
 			continue
 		}
 		if first && i < len(u.Evaluations)-1 {
@@ -81,6 +81,14 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		l.hinted = waiting
 		l.Logger.Warn(waiting)
 	}
+}
+
+// loggedBefore reports whether an earlier process committed an evaluation of the current job.
+func (l *Lines) loggedBefore(e *coordpb.JobEvaluation) bool {
+	return slices.ContainsFunc(l.Previous, func(j *coordpb.Job) bool {
+		n := len(j.Evaluations)
+		return n > 0 && e.Step <= j.Evaluations[n-1].Step && fsm.OriginalID(j.Id) == fsm.OriginalID(l.job.GetId())
+	})
 }
 
 // Stop implements Display.

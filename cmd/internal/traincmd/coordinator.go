@@ -57,6 +57,7 @@ type options struct {
 	local      bool
 	devices    localworkers.Devices
 	dryRun     bool
+	unused     []string         // unused names the flags that do not apply, which job.json omits.
 	resumed    *outputs.JobFile // resumed is the run that ResumeRun continues, or nil.
 }
 
@@ -92,6 +93,9 @@ func build(bind binder) *cli.Command {
 func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, s *job.Settings, cfg *coordinator.Config) error {
 	if name := jobFlags.FirstChanged(); cfg.Queue && name != "" {
 		return cmd.Usagef("--queue does not accept --%s; pass job settings to dpt submit or dpt sweep", name)
+	}
+	if cfg.Queue {
+		o.unused = jobFlags.Names()
 	}
 	if err := jobFlags.Check(); err != nil {
 		return err
@@ -201,6 +205,8 @@ func (o *options) run(
 	res, err := o.serve(ctx, cfg, secure, log, std.Err)
 	watchers.Wait()
 	switch stopped, ok := errors.AsType[*coordinator.StoppedError](err); {
+	case ok && stopped.Total == 0:
+		return errors.New("stopped before the job started")
 	case ok:
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
 			stopped.Step, stopped.Total, again)
@@ -382,8 +388,28 @@ func newDisplay(std *cli.IO, log cli.Log, cfg *coordinator.Config) (progress.Dis
 		return bar, log.Logger(std.Err)
 	}
 	logger := log.Logger(std.Err)
-	previous, _ := outputs.ReadJob(cfg.Out) // The coordinator reports unreadable outputs.
-	return &progress.Lines{Logger: logger, Previous: previous}, logger
+	return &progress.Lines{Logger: logger, Previous: previousJobs(cfg)}, logger
+}
+
+// previousJobs returns the jobs in the output directory that this process may resume. It ignores
+// unreadable outputs, which the coordinator reports.
+func previousJobs(cfg *coordinator.Config) (jobs []*coordpb.Job) {
+	dirs := []string{cfg.Out}
+	if cfg.Queue {
+		entries, _ := os.ReadDir(cfg.Out)
+		for _, e := range entries {
+			dir := filepath.Join(cfg.Out, e.Name())
+			if f, _ := outputs.ReadJobFile(dir); f != nil && !f.Finished {
+				dirs = append(dirs, dir)
+			}
+		}
+	}
+	for _, dir := range dirs {
+		if j, _ := outputs.ReadJob(dir); j != nil {
+			jobs = append(jobs, j)
+		}
+	}
+	return jobs
 }
 
 // defaultRoots confines remote users to the working directory, unless that is the file system's

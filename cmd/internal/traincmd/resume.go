@@ -88,6 +88,9 @@ func readResumable(dir string) (*outputs.JobFile, error) {
 // another working directory. It returns the command that continues the run after an interruption.
 func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (again string, err error) {
 	cfg.Version, cfg.Flags, again = cli.Version(), cmd.Values(), cmd.CommandLine()
+	for _, name := range o.unused {
+		delete(cfg.Flags, name)
+	}
 	if o.resumed != nil {
 		cfg.Flags, again = o.resumed.Flags, cli.ShellJoin([]string{"dpt", "resume", cfg.Out})
 	}
