@@ -6,6 +6,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -30,7 +31,12 @@ func batchesCommand() *cli.Command {
 		if err := flags.Check(); err != nil {
 			return err
 		}
-		plan, err := job.Plans(s, log.Logger(std.Err))
+		logger := log.Logger(std.Err)
+		var err error
+		if s.Model, err = models.Find(ctx, s.Model, logger, std.Err); err != nil {
+			return err
+		}
+		plan, err := job.Plans(s, logger)
 		if err != nil {
 			return err
 		}

@@ -40,6 +40,10 @@ func TestModelsByName(t *testing.T) {
 	if got := cmdtest.MustRun(t, strings.NewReader(question), "predict", "--model", "o/n"); got != want {
 		t.Errorf("hub model: got %q, want the exported model's %q", got, want)
 	}
+	batches := cmdtest.MustRun(t, nil, "data", "batches", "--task", "cb", "--model", dir)
+	if got := cmdtest.MustRun(t, nil, "data", "batches", "--task", "cb", "--model", "o/n"); got != batches {
+		t.Error("the hub model's batches differ from the exported model's")
+	}
 	snapshot := filepath.Join(home, "hub", "models--o--n", "snapshots", hubtest.Commit1)
 	if got := cmdtest.MustRun(t, nil, "model", "get", "o/n"); got != snapshot+"\n" {
 		t.Errorf("model get prints %q, want %s", got, snapshot)
