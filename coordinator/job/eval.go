@@ -71,6 +71,21 @@ const (
 	metricFirst = "first" // The paper selects by a task's first metric.
 )
 
+// validateMetric checks that every task has the metric that selects the best state.
+func (s Settings) validateMetric() error {
+	if s.MetricForBest == "" {
+		return nil
+	}
+	tasks, _ := ParseTasks(s.Task, s.TaskConfigs...) // Load reports an invalid task.
+	for _, task := range tasks {
+		if valid := append(task.Metrics(), metricFirst, metricMean); !slices.Contains(valid, s.MetricForBest) {
+			want := fmt.Sprintf("one of %s for task %s", strings.Join(valid, ", "), task)
+			return &SettingError{Name: "metric-for-best", Found: s.MetricForBest, Want: want}
+		}
+	}
+	return nil
+}
+
 // EvalSet holds the evaluation examples of a job's tasks in one template. It is not safe for
 // concurrent use, except for Len and Score.
 type EvalSet struct {
@@ -88,11 +103,6 @@ type EvalSet struct {
 func (j *Job) loadEvalSet(fsys fs.FS, tmpl dataset.Template, s *Settings, logger *slog.Logger) (*EvalSet, error) {
 	set := &EvalSet{job: j}
 	for _, task := range j.Tasks {
-		valid := append(task.Metrics(), metricFirst, metricMean)
-		if s.MetricForBest != "" && !slices.Contains(valid, s.MetricForBest) {
-			want := fmt.Sprintf("one of %s for task %s", strings.Join(valid, ", "), task)
-			return nil, &SettingError{Name: "metric-for-best", Found: s.MetricForBest, Want: want}
-		}
 		split, err := loadEval(fsys, task, tmpl, s, logger)
 		if err != nil {
 			return nil, err

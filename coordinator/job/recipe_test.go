@@ -50,15 +50,19 @@ func TestRecipeSelection(t *testing.T) {
 func TestRecipeEvaluation(t *testing.T) {
 	for recipe, want := range map[string]struct {
 		labels       []string
+		maxSource    int
 		truncatesEnd bool
 	}{
-		"paper": {[]string{"0", "1"}, true},
-		"fast":  {[]string{"False", "True"}, false},
+		"paper": {[]string{"0", "1"}, 256, true},
+		"fast":  {[]string{"False", "True"}, 512, false},
 	} {
 		s := job.DefaultSettings()
 		s.Recipe, s.Task = recipe, "boolq"
 		if err := s.ApplyRecipe(nil); err != nil {
 			t.Fatal(err)
+		}
+		if s.MaxSourceLength != want.maxSource {
+			t.Errorf("%s: got a source limit of %d, want %d", recipe, s.MaxSourceLength, want.maxSource)
 		}
 		example := func(maxLength int) (*job.Job, *coordpb.Example) {
 			s.MaxSourceLength = maxLength
@@ -117,6 +121,9 @@ func TestPaperRecipe(t *testing.T) {
 	s.MetricForBest = "bleu"
 	if _, err := job.Load(s, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "f1_macro") {
 		t.Errorf("got %v, want an error that lists the task's metrics", err)
+	}
+	if _, err := s.Request(); err == nil || !strings.Contains(err.Error(), "f1_macro") {
+		t.Errorf("got %v, want the same error before the job is submitted", err)
 	}
 }
 

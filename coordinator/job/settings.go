@@ -60,7 +60,8 @@ type Settings struct {
 	WeightDecay float64
 	MaxGradNorm float64 // MaxGradNorm clips the global gradient norm. Zero disables clipping.
 
-	MaxSourceLength int // MaxSourceLength is in tokens, including </s> but not the prompt.
+	// MaxSourceLength is in tokens, including </s> but not the prompt.
+	MaxSourceLength int `toml:"max-source-length"`
 	MaxTargetLength int // MaxTargetLength is in tokens, including </s>.
 	Seed            uint64
 	EvalEvery       int64 // EvalEvery is in steps. Zero evaluates every epoch, and -1 never.
@@ -178,7 +179,7 @@ func (s Settings) Validate() error {
 		},
 		{s.MixtureLimit >= 0, "mixture-limit", s.MixtureLimit, "at least 0"},
 	})
-	return cmp.Or(err, s.validateInit(), s.validateAdapter())
+	return cmp.Or(err, s.validateInit(), s.validateAdapter(), s.validateMetric())
 }
 
 // rule is a condition on a setting, with the parts of its SettingError.

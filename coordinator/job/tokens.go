@@ -75,7 +75,8 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 		log.Warn("examples contain unknown tokens", "examples", unknown)
 	}
 	if sources+targets > 0 {
-		log.Warn("examples are truncated", "sources", sources, "targets", targets)
+		log.Warn("examples are truncated; increase --max-source-length or --max-target-length",
+			"sources", sources, "targets", targets)
 	}
 	if names := task.UnsuitableMetrics(references.String()); names != nil {
 		log.Warn("metrics do not support the script of the targets; use em", "metrics", strings.Join(names, ","))

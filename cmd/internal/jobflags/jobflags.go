@@ -120,7 +120,7 @@ func (f *Flags) bindTraining() {
 	g.Float(&s.WeightDecay, "weight-decay", "set the AdamW weight decay", cli.AtLeast(0.0))
 	g.Float(&s.MaxGradNorm, "max-grad-norm", "clip the global gradient norm; 0 disables clipping", cli.AtLeast(0.0))
 	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens, including </s> but not the prompt",
-		cli.AtLeast(1))
+		cli.AtLeast(1)).DefaultText("512 with --recipe fast, otherwise 256")
 	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets and generated outputs to `N` tokens",
 		cli.AtLeast(1))
 
