@@ -191,6 +191,20 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 	}
 }
 
+func TestPageShowsBaselines(t *testing.T) {
+	job := &coordpb.Job{
+		Id: "1", Name: "cb", Status: "running", Step: 1, TotalSteps: 2,
+		Majority: []byte(`{"accuracy":50}`), Untuned: []byte(`{"accuracy":75}`),
+	}
+	_, page := get(t, serve(t, &service{
+		list:    &coordpb.JobList{Jobs: []*coordpb.Job{job}},
+		streams: []stream{{updates: []*coordpb.JobUpdate{{Job: job}}}},
+	}))
+	if want := "majority class: accuracy 50.0; untuned model: accuracy 75.0"; !strings.Contains(page, want) {
+		t.Errorf("the page lacks %q:\n%s", want, page)
+	}
+}
+
 // messages yields the server-sent events from url.
 func messages(t *testing.T, url string) func(func(message) bool) {
 	return func(yield func(message) bool) {

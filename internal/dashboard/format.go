@@ -20,16 +20,17 @@ var parts = []string{
 }
 
 var functions = template.FuncMap{
-	"number":   number,
-	"exact":    func(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) },
-	"duration": duration,
-	"bytes":    format.Bytes,
-	"seconds":  func(s float64) string { return duration(time.Duration(s * float64(time.Second))) },
-	"count":    format.Count[int],
-	"event":    jobview.Event,
-	"clock":    func(ns int64) string { return time.Unix(0, ns).Format("15:04:05") },
-	"instant":  func(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) },
-	"metrics":  metricsText,
+	"number":    number,
+	"exact":     func(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) },
+	"duration":  duration,
+	"bytes":     format.Bytes,
+	"seconds":   func(s float64) string { return duration(time.Duration(s * float64(time.Second))) },
+	"count":     format.Count[int],
+	"event":     jobview.Event,
+	"clock":     func(ns int64) string { return time.Unix(0, ns).Format("15:04:05") },
+	"instant":   func(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) },
+	"metrics":   metricsText,
+	"baselines": jobview.Baselines,
 	"short": func(text string) string { // This strips a trailing parenthetical.
 		text, _, _ = strings.Cut(text, " (")
 		return text
