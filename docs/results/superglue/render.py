@@ -3,7 +3,7 @@
     render.py                           Update docs/results.md and the figures. Needs matplotlib.
     render.py collect RUN OUT FLAGS...  Summarize a run directory. run.sh calls this.
 
-A result is named SYSTEM-TASK-SEED.json, where SYSTEM is fast, paper, paper-pt, base or rank.
+A result is named SYSTEM-TASK-SEED.json. docs/results.md lists the systems.
 """
 
 import json
@@ -85,6 +85,9 @@ def scores():
     def ours(system, value):
         return [average(system, task, value) for task in TASKS]
 
+    def seeds(name, system):
+        return [name, *(len(load(f"{system}-{task}-*")) for task in TASKS), ""]
+
     return ["T5-Small", *TASKS.values(), "Mean"], [
         row("Majority class", ours("fast", majority)),
         row("Untuned model", ours("fast", untuned)),
@@ -96,8 +99,10 @@ def scores():
         row("Ours: `paper`, DPT, final", ours("paper", final)),
         row("Ours: `fast`, best", ours("fast", best)),
         row("Ours: `fast`, final", ours("fast", final)),
+        row("CPU minutes of `paper`, DPT", ours("paper", minutes)),
         row("CPU minutes of `fast`", ours("fast", minutes)),
-        ["Seeds of `fast`", *(len(load(f"fast-{task}-*")) for task in TASKS), ""],
+        seeds("Seeds of `paper`, DPT", "paper"),
+        seeds("Seeds of `fast`", "fast"),
     ]
 
 
@@ -105,6 +110,25 @@ def base():
     header = ["T5-Base", "Majority", "Untuned", "Paper: prompt tuning", "Paper: DPT", "`fast`, best", "`fast`, final"]
     ours = [average("base", "cb", value) for value in (majority, untuned, best, final)]
     return header, [["CB", *cells([*ours[:2], *PAPER_BASE.values(), *ours[2:]])]]
+
+
+def wsc():
+    """Compares the variants of the paper recipe on WSC. Means exclude the 10 warm-up epochs."""
+
+    def row(name, run, epochs):
+        evaluations = run["evaluations"][:epochs]
+        accuracies = curve(run)[:epochs]
+        loss = mean(e["loss"] for e in evaluations[10:])
+        return [name, epochs, *cells([max(accuracies), mean(accuracies[10:])]), f"{loss:.2f}"]
+
+    (plain,), (dropout,), (shots,) = map(load, ("paper-wsc-1", "dropout/wsc-1", "shots-wsc-1"))
+    epochs = len(dropout["evaluations"])
+    return ["WSC, seed 1", "Epochs", "Best accuracy", "Mean accuracy", "Mean loss"], [
+        row("`paper`", plain, 100),
+        row("`paper` with `--shots 32`", shots, 100),
+        row("`paper`, first epochs", plain, epochs),
+        row("`paper` with dropout, first epochs", dropout, epochs),
+    ]
 
 
 def runs():
@@ -128,11 +152,12 @@ def plot():
 
     plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "font.size": 9})
     panels = [
-        (f"{title}, {name}", results, paper[task])
+        (f"{title}, {name}", results, paper[task], load(f"dropout/{task}-*") if system == "paper" else [])
         for system, name, paper in (
             ("fast", "fast recipe", dict(zip(TASKS, PAPER["dpt"]))),
             ("base", "fast recipe, T5-Base", {"cb": PAPER_BASE["dpt"]}),
             ("paper", "paper recipe", dict(zip(TASKS, PAPER["dpt"]))),
+            ("shots", "paper recipe, 32 rows", dict(zip(TASKS, PAPER["dpt"]))),
             ("paper-pt", "paper recipe, prompt tuning", dict(zip(TASKS, PAPER["pt"]))),
         )
         for task, title in TASKS.items()
@@ -141,17 +166,18 @@ def plot():
     rows = (len(panels) + len(load("rank-*")) + 3) // 4
     figure, axes = plt.subplots(rows, 4, figsize=(11, 2.5 * rows), layout="constrained")
     axes, legend = list(axes.flat), {}
-    for title, results, paper in panels:
+    for title, results, paper, with_dropout in panels:
         ax = axes.pop(0)
-        for r in results:
-            steps = [e["step"] for e in r["evaluations"]]
-            ax.plot(steps, curve(r), "o-" if len(steps) < 20 else "-", color="#0072B2", label="ours")
+        for label, color, group in (("ours", "#0072B2", results), ("with dropout", "#E69F00", with_dropout)):
+            for r in group:
+                steps = [e["step"] for e in r["evaluations"]]
+                ax.plot(steps, curve(r), "o-" if len(steps) < 20 else "-", color=color, label=label)
         ax.axhline(paper, color="#D55E00", label="paper")
-        ax.axhline(untuned(r), color="black", linestyle="--", label="untuned")
-        ax.axhline(majority(r), color="gray", linestyle=":", label="majority")
+        ax.axhline(untuned(results[0]), color="black", linestyle="--", label="untuned")
+        ax.axhline(majority(results[0]), color="gray", linestyle=":", label="majority")
         ax.set(title=title, xlabel="step", ylabel="validation score", xlim=(0, None))
         legend |= {label: handle for handle, label in zip(*ax.get_legend_handles_labels())}
-    figure.legend(legend.values(), legend.keys(), loc="outside upper center", ncols=4, frameon=False)
+    figure.legend(legend.values(), legend.keys(), loc="outside upper center", ncols=5, frameon=False)
     for r in load("rank-*"):
         ax = axes.pop(0)
         for sign, color in (("positive", "#009E73"), ("negative", "#CC79A7")):
@@ -164,7 +190,7 @@ def plot():
 
 
 def render():
-    for table in (scores, base, runs, held_out):
+    for table in (scores, wsc, base, runs, held_out):
         sections.write_table(table.__name__, *table(), HERE.parents[1] / "results.md")
     plot()
 
