@@ -1,6 +1,6 @@
-"""Generates the SuperGLUE tables and figures of docs/results.md from the result files.
+"""Generates the SuperGLUE tables and figures of docs/results.md and README.md from the result files.
 
-    render.py                           Update docs/results.md and the figures. Needs matplotlib.
+    render.py                           Update the tables and the figures. Needs matplotlib.
     render.py collect RUN OUT FLAGS...  Summarize a run directory. run.sh calls this.
 
 A result is named SYSTEM-TASK-SEED.json. docs/results.md lists the systems.
@@ -106,6 +106,13 @@ def scores():
     ]
 
 
+def summary():
+    """Selects the rows of the score table that the README shows."""
+    header, rows = scores()
+    shown = ("Majority class", "Untuned model", "Paper: DPT", "Ours: `fast`, best", "Ours: `fast`, final")
+    return header, [row for row in rows if row[0] in shown]
+
+
 def base():
     header = ["T5-Base", "Majority", "Untuned", "Paper: prompt tuning", "Paper: DPT", "`fast`, best", "`fast`, final"]
     ours = [average("base", "cb", value) for value in (majority, untuned, best, final)]
@@ -192,6 +199,7 @@ def plot():
 def render():
     for table in (scores, wsc, base, runs, held_out):
         sections.write_table(table.__name__, *table(), HERE.parents[1] / "results.md")
+    sections.write_table("superglue", *summary(), HERE.parents[2] / "README.md")
     plot()
 
 
