@@ -1,4 +1,4 @@
-"""Generates the SuperGLUE tables and figures of docs/results.md and README.md from the result files.
+"""Generates the SuperGLUE tables and figures of docs/results.md and README.md from result files.
 
     render.py                           Update the tables and the figures. Needs matplotlib.
     render.py collect RUN OUT FLAGS...  Summarize a run directory. run.sh calls this.
