@@ -99,7 +99,7 @@ func (s *session) loadCached(ctx context.Context, want ids.Digest) error {
 			err = fmt.Errorf("the model in %s has digest %s, want %s",
 				entry.Dir, ids.Digest(s.backbone.Digest()).Short(), want.Short())
 		}
-		if err := errors.Join(s.closeBackbone(), entry.Discard()); err != nil {
+		if err := errors.Join(s.closeBackbone(), entry.Discard(ctx)); err != nil {
 			return err
 		}
 		if try == 2 {

@@ -18,21 +18,25 @@ import (
 // Cache is an LRU cache of downloaded directories, such as models, shared between processes. An
 // open entry is never evicted.
 //
-// The directory NAME is a complete entry, NAME.incomplete is being filled, and NAME.lock is locked
-// by the processes that fill or use it.
+// The directory NAME is a complete entry, and NAME.incomplete is being filled. A process holds the
+// exclusive lock NAME.lock while it opens, fills or removes the entry, and the shared lock
+// NAME/.in-use while it has the entry open. The locks are separate because an entry may stay open
+// indefinitely, so no process may wait for its users.
 type Cache struct {
 	Dir    string // Dir is created on first use.
 	Max    int64  // Max is the capacity in bytes.
 	Logger *slog.Logger
 }
 
-const lockSuffix = ".lock"
+const (
+	lockSuffix = ".lock"
+	inUseFile  = ".in-use"
+)
 
 // Entry is an open entry of a cache.
 type Entry struct {
-	Dir  string // Dir holds the entry's files.
-	name string
-	lock *os.File
+	Dir   string // Dir holds the entry's files.
+	inUse *os.File
 }
 
 // Open returns the named entry; name must be a valid file name. On a miss it calls fill with a
@@ -44,42 +48,25 @@ func (c *Cache) Open(ctx context.Context, name string,
 		return nil, fmt.Errorf("cache: %w", err)
 	}
 	path := filepath.Join(c.Dir, name)
-	for {
-		// A shared lock prevents eviction.
-		lock, err := c.lock(ctx, name, true)
-		if err != nil {
-			return nil, err
-		}
-		if _, err := os.Stat(path); err == nil {
-			now := time.Now()
-			_ = os.Chtimes(lock.Name(), now, now) // A read-only cache is still usable.
-			return &Entry{Dir: path, name: name, lock: lock}, nil
-		}
-		if err := lock.Close(); err != nil {
-			return nil, err
-		}
-
-		// Fill the entry unless another process has done so, and then retry.
-		if lock, err = c.lock(ctx, name, false); err != nil {
-			return nil, err
-		}
-		if _, err = os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			err = c.fill(name, fill)
-		}
-		if err := errors.Join(err, lock.Close()); err != nil {
-			return nil, err
-		}
-	}
-}
-
-func (c *Cache) lock(ctx context.Context, name string, shared bool) (*os.File, error) {
-	lock, err := Lock(ctx, filepath.Join(c.Dir, name+lockSuffix), shared, func() {
-		c.Logger.Info("waiting for another process to finish the download", "into", filepath.Join(c.Dir, name))
+	lock, err := Lock(ctx, path+lockSuffix, false, func() {
+		c.Logger.Info("waiting for another process to finish the download", "into", path)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("cache: %w", err)
 	}
-	return lock, nil
+	defer lock.Close()
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		if err := c.fill(name, fill); err != nil {
+			return nil, err
+		}
+	}
+	inUse, err := Lock(ctx, filepath.Join(path, inUseFile), true, nil)
+	if err != nil {
+		return nil, fmt.Errorf("cache: %w", err)
+	}
+	now := time.Now()
+	_ = os.Chtimes(lock.Name(), now, now) // This fails if another user owns the cache.
+	return &Entry{Dir: path, inUse: inUse}, nil
 }
 
 // fill creates an entry. The caller must hold its exclusive lock.
@@ -192,35 +179,50 @@ func sizeOf(dir string) (size int64, err error) {
 	return size, err
 }
 
-// removeUnused removes an entry unless a process has it open.
+// removeUnused removes an entry unless a process is filling it or has it open.
 func (c *Cache) removeUnused(name string) (removed bool, err error) {
 	path := filepath.Join(c.Dir, name)
-	f, err := os.OpenFile(path+lockSuffix, os.O_RDWR, 0)
+	entryLock, err := os.OpenFile(path+lockSuffix, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
 	} else if err != nil {
 		return false, err
 	}
-	if err := lock(f, false); err != nil || !isAt(f, path+lockSuffix) {
-		return false, f.Close()
+	defer entryLock.Close()
+	if lock(entryLock, false) != nil || !isAt(entryLock, path+lockSuffix) {
+		return false, nil
 	}
-	return true, errors.Join(removeEntry(path), f.Close())
+	if inUse, err := os.OpenFile(filepath.Join(path, inUseFile), os.O_RDWR, 0); err == nil {
+		// No process can open the entry while entryLock is held, so a single probe suffices.
+		if busy, err := lock(inUse, false) != nil, inUse.Close(); busy || err != nil {
+			return false, err
+		}
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	return true, removeEntry(path)
 }
 
-// removeEntry removes an entry's directories and then its lock file.
+// removeEntry removes an entry's directories and then its lock file, which the caller must hold.
 func removeEntry(path string) error {
 	return errors.Join(os.RemoveAll(path), os.RemoveAll(path+incomplete), os.Remove(path+lockSuffix))
 }
 
 // Close releases the entry, which allows its eviction.
-func (e *Entry) Close() error { return e.lock.Close() }
+func (e *Entry) Close() error { return e.inUse.Close() }
 
 // Discard removes and closes a corrupt entry, so that the next Open fills it again. Files that
-// other processes have open remain readable.
-func (e *Entry) Discard() error {
-	var err error
-	if isAt(e.lock, e.lock.Name()) { // Otherwise another process has discarded it.
-		err = removeEntry(e.Dir)
+// other processes have open remain readable. If another process is already refilling the entry,
+// Discard waits for it and keeps the new copy.
+func (e *Entry) Discard(ctx context.Context) error {
+	defer e.Close()
+	lock, err := Lock(ctx, e.Dir+lockSuffix, false, nil)
+	if err != nil {
+		return fmt.Errorf("cache: %w", err)
 	}
-	return errors.Join(err, e.Close())
+	defer lock.Close()
+	if !isAt(e.inUse, e.inUse.Name()) {
+		return nil
+	}
+	return removeEntry(e.Dir)
 }

@@ -1,6 +1,7 @@
 package download
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"os"
@@ -121,47 +122,94 @@ func TestCacheFills(t *testing.T) {
 			t.Errorf("filled %d times, want %d", fills, want+1)
 		}
 		// Both discard the entry. The second must not remove the refilled one.
-		if err := one.Discard(); err != nil {
+		if err := one.Discard(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		three, err := c.Open(t.Context(), "a", filler(10))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := two.Discard(); err != nil {
+		if err := two.Discard(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := os.Stat(filepath.Join(three.Dir, "file")); err != nil {
 			t.Error(err)
 		}
-		if err := three.Discard(); err != nil {
+		if err := three.Discard(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-func TestCacheIsShared(t *testing.T) {
-	c := newCache(t, 100)
-	var fills atomic.Int32
+// concurrently calls f(0) to f(n-1) in separate goroutines and waits for them.
+func concurrently(n int, f func(i int)) {
 	var wg sync.WaitGroup
-	for range 8 {
-		wg.Go(func() {
-			e, err := c.Open(t.Context(), "a", func(dir string, makeRoom func(int64) error) error {
+	for i := range n {
+		wg.Go(func() { f(i) })
+	}
+	wg.Wait()
+}
+
+// Workers that start together fill an entry once and then keep it open. If it is corrupt, they all
+// discard it, and one of them fills it again.
+func TestCacheIsShared(t *testing.T) {
+	for range 10 {
+		c := newCache(t, 100)
+		var fills atomic.Int32
+		entries := make([]*Entry, 8)
+		open := func(i int) {
+			var err error
+			entries[i], err = c.Open(t.Context(), "a", func(dir string, makeRoom func(int64) error) error {
 				fills.Add(1)
 				return filler(10)(dir, makeRoom)
 			})
 			if err != nil {
 				t.Error(err)
-				return
 			}
+		}
+		concurrently(len(entries), open)
+		if n := fills.Load(); n != 1 || t.Failed() {
+			t.Fatalf("filled %d times, want once", n)
+		}
+		concurrently(len(entries), func(i int) {
+			if err := entries[i].Discard(t.Context()); err != nil {
+				t.Error(err)
+			}
+			open(i)
+		})
+		if n := fills.Load(); n != 2 || t.Failed() {
+			t.Fatalf("filled %d times after discarding, want twice", n)
+		}
+		for _, e := range entries {
 			if _, err := os.Stat(filepath.Join(e.Dir, "file")); err != nil {
 				t.Error(err)
 			}
 			e.Close()
-		})
+		}
 	}
-	wg.Wait()
-	if n := fills.Load(); n != 1 {
-		t.Errorf("filled %d times, want once", n)
+}
+
+// A miss never waits for a process that merely has the entry open, because that process may run
+// indefinitely.
+func TestCacheRefillsDeletedEntryInUse(t *testing.T) {
+	c := newCache(t, 100)
+	first, err := c.Open(t.Context(), "a", filler(10))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer first.Close()
+	if err := os.RemoveAll(first.Dir); err != nil {
+		t.Fatal(err)
+	}
+	// With a canceled context, Open fails if it has to wait.
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	second, err := c.Open(ctx, "a", filler(10))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer second.Close()
+	if _, err := os.Stat(filepath.Join(second.Dir, "file")); err != nil {
+		t.Error(err)
 	}
 }
