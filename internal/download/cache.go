@@ -20,8 +20,9 @@ import (
 //
 // The directory NAME is a complete entry, and NAME.incomplete is being filled. A process holds the
 // exclusive lock NAME.lock while it opens, fills or removes the entry, and the shared lock
-// NAME/.in-use while it has the entry open. The locks are separate because an entry may stay open
-// indefinitely, so no process may wait for its users.
+// NAME.in-use while it has the entry open. The locks are separate because an entry may stay open
+// indefinitely, so no process may wait for its users. Neither is inside NAME, because NFS cannot
+// remove a directory that contains an open file.
 type Cache struct {
 	Dir    string // Dir is created on first use.
 	Max    int64  // Max is the capacity in bytes.
@@ -29,8 +30,9 @@ type Cache struct {
 }
 
 const (
-	lockSuffix = ".lock"
-	inUseFile  = ".in-use"
+	lockSuffix   = ".lock"
+	inUseSuffix  = ".in-use"
+	evictionLock = ".eviction"
 )
 
 // Entry is an open entry of a cache.
@@ -56,11 +58,11 @@ func (c *Cache) Open(ctx context.Context, name string,
 	}
 	defer lock.Close()
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		if err := c.fill(name, fill); err != nil {
+		if err := c.fill(ctx, name, fill); err != nil {
 			return nil, err
 		}
 	}
-	inUse, err := Lock(ctx, filepath.Join(path, inUseFile), true, nil)
+	inUse, err := Lock(ctx, path+inUseSuffix, true, nil)
 	if err != nil {
 		return nil, fmt.Errorf("cache: %w", err)
 	}
@@ -70,12 +72,12 @@ func (c *Cache) Open(ctx context.Context, name string,
 }
 
 // fill creates an entry. The caller must hold its exclusive lock.
-func (c *Cache) fill(name string, fill func(string, func(int64) error) error) error {
+func (c *Cache) fill(ctx context.Context, name string, fill func(string, func(int64) error) error) error {
 	path := filepath.Join(c.Dir, name)
 	if err := os.MkdirAll(path+incomplete, 0o755); err != nil {
 		return fmt.Errorf("cache: %w", err)
 	}
-	if err := fill(path+incomplete, func(size int64) error { return c.makeRoom(name, size) }); err != nil {
+	if err := fill(path+incomplete, func(size int64) error { return c.makeRoom(ctx, name, size) }); err != nil {
 		return err
 	}
 	if err := os.Rename(path+incomplete, path); err != nil {
@@ -92,11 +94,17 @@ type stored struct {
 }
 
 // makeRoom evicts unused entries, least recently used first, until size bytes fit.
-func (c *Cache) makeRoom(name string, size int64) error {
+func (c *Cache) makeRoom(ctx context.Context, name string, size int64) error {
 	if size > c.Max {
 		return fmt.Errorf("cache %s: the download of %s exceeds the capacity of %s",
 			c.Dir, format.Bytes(size), format.Bytes(c.Max))
 	}
+	// Without this lock, an entry that another process is evicting would count as in use.
+	evicting, err := Lock(ctx, filepath.Join(c.Dir, evictionLock), false, nil)
+	if err != nil {
+		return fmt.Errorf("cache: %w", err)
+	}
+	defer evicting.Close()
 	list, err := c.list()
 	if err != nil {
 		return fmt.Errorf("cache: %w", err)
@@ -192,7 +200,7 @@ func (c *Cache) removeUnused(name string) (removed bool, err error) {
 	if lock(entryLock, false) != nil || !isAt(entryLock, path+lockSuffix) {
 		return false, nil
 	}
-	if inUse, err := os.OpenFile(filepath.Join(path, inUseFile), os.O_RDWR, 0); err == nil {
+	if inUse, err := os.OpenFile(path+inUseSuffix, os.O_RDWR, 0); err == nil {
 		// No process can open the entry while entryLock is held, so a single probe suffices.
 		if busy, err := lock(inUse, false) != nil, inUse.Close(); busy || err != nil {
 			return false, err
@@ -203,9 +211,10 @@ func (c *Cache) removeUnused(name string) (removed bool, err error) {
 	return true, removeEntry(path)
 }
 
-// removeEntry removes an entry's directories and then its lock file, which the caller must hold.
+// removeEntry removes an entry's files. The caller must hold NAME.lock, which is removed last.
 func removeEntry(path string) error {
-	return errors.Join(os.RemoveAll(path), os.RemoveAll(path+incomplete), os.Remove(path+lockSuffix))
+	return errors.Join(os.RemoveAll(path), os.RemoveAll(path+incomplete), os.RemoveAll(path+inUseSuffix),
+		os.Remove(path+lockSuffix))
 }
 
 // Close releases the entry, which allows its eviction.

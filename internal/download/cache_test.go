@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -185,6 +186,29 @@ func TestCacheIsShared(t *testing.T) {
 				t.Error(err)
 			}
 			e.Close()
+		}
+	}
+}
+
+// Processes that need the same entry evicted do not mistake each other for its users.
+func TestCacheEvictsConcurrently(t *testing.T) {
+	for range 10 {
+		c := newCache(t, 100)
+		old, err := c.Open(t.Context(), "old", filler(100))
+		if err != nil {
+			t.Fatal(err)
+		}
+		old.Close()
+		concurrently(4, func(i int) {
+			e, err := c.Open(t.Context(), strconv.Itoa(i), filler(10))
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			e.Close()
+		})
+		if got, want := c.entries(t), []string{"0", "1", "2", "3"}; !slices.Equal(got, want) {
+			t.Fatalf("the cache has %v, want %v", got, want)
 		}
 	}
 }

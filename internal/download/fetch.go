@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"hash"
 	"io"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -277,13 +276,13 @@ func (t *transfer) report() {
 	}
 }
 
-// drop removes the partial download.
+// drop removes the partial download. Once it is gone, its name may belong to another process.
 func (t *transfer) drop() error {
 	t.written = 0
-	if err := os.Remove(t.file.Name()); !errors.Is(err, fs.ErrNotExist) {
-		return err
+	if !isAt(t.file, t.file.Name()) {
+		return nil
 	}
-	return nil
+	return os.Remove(t.file.Name())
 }
 
 // publish renames the completed file to its destination.
