@@ -116,6 +116,9 @@ func link(blob, path string) error {
 	if err != nil {
 		return err
 	}
+	if current, _ := os.Readlink(path); current == to {
+		return nil // Another process may be loading the file through this link.
+	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) { // Remove a dangling link.
 		return err
 	}

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/dptune/dpt/model/hub/hubtest"
 )
 
@@ -340,5 +342,22 @@ func TestFromEnvironment(t *testing.T) {
 	}
 	if _, err := os.Stat("/c"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("looking leaves a cache: %v", err)
+	}
+}
+
+// A process that waited for another one's download must not replace the link, even briefly.
+func TestLinkKeepsValidLink(t *testing.T) {
+	dir := t.TempDir()
+	blob, path := filepath.Join(dir, "blob"), filepath.Join(dir, "config.json")
+	// The second name keeps the link's inode from being reused.
+	first := filepath.Join(dir, "first")
+	if err := errors.Join(os.WriteFile(blob, nil, 0o600), link(blob, path),
+		unix.Linkat(unix.AT_FDCWD, path, unix.AT_FDCWD, first, 0), link(blob, path)); err != nil {
+		t.Fatal(err)
+	}
+	before, err1 := os.Lstat(first)
+	after, err2 := os.Lstat(path)
+	if err := errors.Join(err1, err2); err != nil || !os.SameFile(before, after) {
+		t.Errorf("the link was replaced (error %v)", err)
 	}
 }
