@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/gofrs/flock"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 )
@@ -62,11 +64,13 @@ const File = "results.jsonl"
 type Results struct {
 	path  string
 	file  *os.File
+	lock  *flock.Flock
 	size  int64 // size is the length of the complete lines in bytes.
 	byKey map[string]Result
 }
 
 // Open opens or creates the results in dir. It truncates an incomplete last line left by a crash.
+// It fails if another process has the results open.
 func Open(dir string) (*Results, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("sweep directory: %w", err)
@@ -76,14 +80,19 @@ func Open(dir string) (*Results, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sweep results: %w", err)
 	}
+	lock := flock.New(path, flock.SetFlag(os.O_RDWR))
+	if locked, err := lock.TryLock(); err == nil && !locked { // Some file systems have no locks.
+		return nil, errors.Join(fmt.Errorf("sweep directory %s is in use by another sweep; "+
+			"wait for it to end or use another directory", dir), file.Close())
+	}
 	list, size, err := read(path)
 	if err == nil {
 		err = file.Truncate(size)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("sweep results: %w", err), file.Close())
+		return nil, errors.Join(fmt.Errorf("sweep results: %w", err), file.Close(), lock.Close())
 	}
-	r := &Results{path: path, file: file, size: size, byKey: map[string]Result{}}
+	r := &Results{path: path, file: file, lock: lock, size: size, byKey: map[string]Result{}}
 	for _, x := range list {
 		r.byKey[x.Key] = x
 	}
@@ -122,8 +131,8 @@ func (r *Results) Add(x Result) error {
 	return nil
 }
 
-// Close closes the file.
-func (r *Results) Close() error { return r.file.Close() }
+// Close closes the file and releases its lock.
+func (r *Results) Close() error { return errors.Join(r.file.Close(), r.lock.Close()) }
 
 // Read reads dir's results in the order in which they were added.
 func Read(dir string) ([]Result, error) {

@@ -211,6 +211,23 @@ func TestResultsAfterAKill(t *testing.T) {
 	}
 }
 
+// Two writers would overwrite each other's lines.
+func TestResultsHaveOneWriter(t *testing.T) {
+	dir := t.TempDir()
+	for range 2 {
+		results, err := Open(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), "in use by another sweep") {
+			t.Errorf("second writer: got %v, want it to be rejected", err)
+		}
+		if err := results.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func TestReadRefuses(t *testing.T) {
 	const line = `{"task":"rte","method":"dpt","seed":1,"key":"embedded-rte-dpt-seed1"}` + "\n"
 	for _, c := range []struct{ name, data, want string }{
