@@ -72,10 +72,11 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	}
 	log = log.With("task", task.Name(), "checked", n)
 	if unknown > 0 {
-		log.Warn("examples contain unknown tokens", "examples", unknown)
+		log.Warn("examples contain unknown tokens; if the text that they replace matters, "+
+			"use a model whose tokenizer covers it, such as mT5 or ByT5", "examples", unknown)
 	}
 	if sources+targets > 0 {
-		log.Warn("examples are truncated; increase --max-source-length or --max-target-length",
+		log.Warn("examples are truncated; increase max-source-length or max-target-length",
 			"sources", sources, "targets", targets)
 	}
 	if names := task.UnsuitableMetrics(references.String()); names != nil {
