@@ -133,6 +133,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--prompt p ---nodes", "bad flag ---nodes, want --name or --name=value"},
 		{"--prompt p --nodes", "--nodes has no value, want N (workers to wait for, N)"},
 		{"--prompt p stray", "unexpected argument stray, want flags only"},
+		{"--prompt p False", "unexpected argument False; write a Boolean flag as --name=false"},
 		{"--prompt p --nodes 0", "--nodes 0: want at least 1"},
 		{"--prompt p --nodes two", "--nodes two: want an integer"},
 		{"--prompt p --nodes 99999999999999999999", "--nodes 99999999999999999999: want an integer"},

@@ -151,6 +151,9 @@ func (c *Command) validate() error {
 	}
 	if c.set.NArg() > c.MaxArgs {
 		extra := c.set.Arg(c.MaxArgs)
+		if strings.EqualFold(extra, "true") || strings.EqualFold(extra, "false") {
+			return c.Usagef("unexpected argument %s; write a Boolean flag as --name=%s", extra, strings.ToLower(extra))
+		}
 		if c.MaxArgs == 0 {
 			return c.Usagef("unexpected argument %s, want flags only", quoteIfNeeded(extra))
 		}
