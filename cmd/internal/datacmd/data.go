@@ -1,11 +1,13 @@
 package datacmd
 
 import (
+	"cmp"
 	"io/fs"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 )
 
@@ -24,25 +26,30 @@ func New() *cli.Command {
 
 // dataFlags selects the tasks, their data and the template.
 type dataFlags struct {
-	task, data, template string
+	settings job.Settings
 
 	tasks []dataset.Task
 	fsys  fs.FS
 }
 
-func (f *dataFlags) bind(cmd *cli.Command) {
+// bind adds the data flags and returns the template's.
+func (f *dataFlags) bind(cmd *cli.Command) *cli.Flag {
+	f.settings = job.DefaultSettings()
+	s := &f.settings
+	s.Task = ""
 	g := cmd.Group("Data")
-	g.String(&f.task, "task", "one of "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+", or a task config "+
+	g.String(&s.Task, "task", "one of "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+", or a task config "+
 		"FILE.toml; `TASK` may be a comma-separated list", jobflags.CheckTasks).Required()
-	g.String(&f.data, "data", "read the splits from `DIR` or its per-task subdirectories", cli.Existing).
+	g.String(&s.Data, "data", "read the splits from `DIR` or its per-task subdirectories", cli.Existing).
 		DefaultText("the embedded dataset, or the directory of FILE.toml")
-	f.template = string(dataset.DPT)
-	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config")
+	return g.String(&s.Template, "template",
+		"format examples with template `NAME`: dpt, paper, t5, or one from the task config")
 }
 
 // open reads the task configs and opens the data directory.
 func (f *dataFlags) open(cmd *cli.Command) error {
-	list, err := jobflags.ReadTasks(f.task)
+	s := &f.settings
+	list, err := jobflags.ReadTasks(s.Task)
 	if err != nil {
 		return err
 	}
@@ -50,14 +57,12 @@ func (f *dataFlags) open(cmd *cli.Command) error {
 		return err
 	}
 	for _, task := range f.tasks {
-		if _, err := task.Fields(dataset.Template(f.template)); err != nil {
-			return cmd.Usagef("--template %s: %s", f.template, err)
+		if _, err := task.Fields(dataset.Template(s.Template)); err != nil {
+			return cmd.Usagef("--template %s: %s", s.Template, err)
 		}
 	}
-	if f.data == "" {
-		f.data = list.Dir
-	}
-	f.fsys, err = dataset.OpenDir(f.data)
+	s.Task, s.TaskConfigs, s.Data = list.Names, list.TaskConfigs, cmp.Or(s.Data, list.Dir)
+	f.fsys, err = dataset.OpenDir(s.Data)
 	return err
 }
 
@@ -71,9 +76,9 @@ func (f *dataFlags) examples(task dataset.Task, split string) (examples, error) 
 		return nil, err
 	}
 	if split == "train" {
-		return dataset.LoadTraining(f.fsys, task, dataset.Template(f.template))
+		return dataset.LoadTraining(f.fsys, task, dataset.Template(f.settings.Template))
 	}
-	s, err := dataset.Load(f.fsys, task, split, dataset.Template(f.template))
+	s, err := dataset.Load(f.fsys, task, split, dataset.Template(f.settings.Template))
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testmodel"
 )
 
 const reviewsTask = `
@@ -54,6 +55,24 @@ reviews test: not found
 `
 	if out != want {
 		t.Errorf("preview is\n%swant\n%s", out, want)
+	}
+}
+
+// The preview shows what training would use, which depends on the default recipe.
+func TestDataPreviewFollowsRecipe(t *testing.T) {
+	model, reviews, rte := testmodel.Dir(t), reviewsFiles(t), t.TempDir()
+	cmdtest.WriteFile(t, filepath.Dir(reviews), "train.csv", "text,rating\n"+strings.Repeat("x", 600)+",good\n")
+	cmdtest.WriteFile(t, rte, "train.jsonl", `{"idx":0,"premise":"p","hypothesis":"h","label":"entailment"}`)
+	for want, flags := range map[string][]string{
+		"truncated to 512":          {"--task", reviews},
+		"truncated to 300":          {"--task", reviews, "--max-source-length", "300"},
+		"source  rte sentence1: p ": {"--task", "rte", "--data", rte},
+		"source  rte hypothesis: h": {"--task", "rte", "--data", rte, "--template", "t5"},
+	} {
+		out := cmdtest.MustRun(t, nil, append([]string{"data", "preview", "--model", model}, flags...)...)
+		if !strings.Contains(out, want) {
+			t.Errorf("the preview with %q lacks %q:\n%s", flags, want, out)
+		}
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/format"
@@ -18,41 +17,44 @@ import (
 
 type previewFlags struct {
 	dataFlags
-	model, tokenizer     string
-	show                 int
-	maxSource, maxTarget int
+	show int
 }
 
 // measuredExamples is the maximum sample size for length statistics.
 const measuredExamples = 10000
 
 func previewCommand() *cli.Command {
-	defaults := job.DefaultSettings()
-	f := previewFlags{show: 3, maxSource: defaults.MaxSourceLength, maxTarget: defaults.MaxTargetLength}
+	f := previewFlags{show: 3}
+	s := &f.settings
 	cmd := cli.NewCommand("dpt data preview", "--task TASK [--data DIR] [--model MODEL]",
 		"Show the first training examples as text and tokens. Then report each split's token lengths, truncation "+
-			"rate, label distribution, duplicates and overlap with the training split.")
+			"rate, label distribution, duplicates and overlap with the training split. The template and lengths "+
+			"default to those that dpt train would use with the same flags.")
 	cmd.Short = "Show examples, token lengths and label counts"
 	cmd.Examples = []cli.Example{{Command: "dpt data preview --task reviews/reviews.toml --model ./t5-base"}}
-	f.bind(cmd)
+	f.bind(cmd).DefaultText("the default recipe's")
 	g := cmd.Group("Model")
-	g.String(&f.model, "model", "use the tokenizer of "+models.Usage, models.Check).
+	g.String(&s.Model, "model", "use the tokenizer of "+models.Usage, models.Check).
 		DefaultText("the embedded tiny T5")
-	models.BindTokenizer(g, &f.tokenizer).DefaultText("the model's")
+	models.BindTokenizer(g, &s.Tokenizer).DefaultText("the model's")
 	g = cmd.Group("Examples")
 	g.Int(&f.show, "examples", "show the first `N` examples", cli.AtLeast(0))
-	g.Int(&f.maxSource, "max-source-length", "truncate sources to `N` tokens, including </s>", cli.AtLeast(1))
-	g.Int(&f.maxTarget, "max-target-length", "truncate targets to `N` tokens, including </s>", cli.AtLeast(1))
+	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens, including </s>", cli.AtLeast(1)).
+		DefaultText("the default recipe's")
+	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets to `N` tokens, including </s>", cli.AtLeast(1))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.open(cmd); err != nil {
 			return err
 		}
-		var err error
-		logger := cli.DefaultLog().Logger(std.Err)
-		if f.model, err = models.Find(ctx, f.model, logger, std.Err); err != nil {
+		err := s.ApplyRecipe(cmd.Changed)
+		if err != nil {
 			return err
 		}
-		tok, err := models.OpenTokenizer(f.tokenizer, f.model)
+		logger := cli.DefaultLog().Logger(std.Err)
+		if s.Model, err = models.Find(ctx, s.Model, logger, std.Err); err != nil {
+			return err
+		}
+		tok, err := models.OpenTokenizer(s.Tokenizer, s.Model)
 		if err != nil {
 			return err
 		}
@@ -88,7 +90,7 @@ func (f *previewFlags) preview(ctx context.Context, task dataset.Task, tok token
 				}
 			}
 		}
-		s := summary{maxSource: f.maxSource, maxTarget: f.maxTarget, trained: trained,
+		s := summary{maxSource: f.settings.MaxSourceLength, maxTarget: f.settings.MaxTargetLength, trained: trained,
 			labels: map[int]int{}, seen: map[uint64]bool{}}
 		stride := (split.Len()-1)/measuredExamples + 1
 		for i := range split.Len() {
@@ -123,7 +125,10 @@ func (f *previewFlags) formatExample(e dataset.Example, tok tokenizer.Tokenizer)
 		name, text string
 		limit      int
 		fields     []tokenizer.Span
-	}{{"source", e.Source, f.maxSource, e.Fields}, {"target", e.Target, f.maxTarget, nil}} {
+	}{
+		{"source", e.Source, f.settings.MaxSourceLength, e.Fields},
+		{"target", e.Target, f.settings.MaxTargetLength, nil},
+	} {
 		ids := models.Encode(tok, text.text, 0)
 		fmt.Fprintf(&b, "  %s  %s\n  tokens  %s\n", text.name, text.text, tokenList(tok, ids))
 		if _, removed := tokenizer.EncodeFields(tok, text.text, text.fields, text.limit); len(removed) > 0 {
