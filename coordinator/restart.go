@@ -61,9 +61,12 @@ func (p *process) committedSpec(id string) (spec []byte) {
 // run of j is kept, so that repeating a command never loses its progress.
 func startOver(cfg *Config, j *job.Job) error {
 	log, err := replica.OpenStopped(cfg.StateDir, cfg.Logger)
-	if errors.Is(err, fs.ErrNotExist) {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	} else if err != nil {
+	case errors.Is(err, replica.ErrLocked):
+		return err
+	case err != nil:
 		return fmt.Errorf("%w; an unreadable log is not overwritten, so delete it or use another state directory", err)
 	}
 	defer log.Close()

@@ -18,15 +18,8 @@ type announcement struct {
 }
 
 // Announce publishes the coordinator's addresses in dir, which it creates if necessary, until
-// withdraw is called. It publishes nothing if another process is writing a job to dir, so that a
-// duplicate command, which is about to be rejected, does not hide the running one.
+// withdraw is called.
 func Announce(dir string, coord []string) (withdraw func(), err error) {
-	probe, err := lock(filepath.Join(dir, "metrics.jsonl"))
-	probe.Close()
-	if errors.Is(err, errInUse) {
-		return func() {}, nil
-	}
-
 	// Lock the file before renaming it, so that readers never see it unlocked.
 	var f *os.File
 	if err = os.MkdirAll(dir, 0o755); err == nil {

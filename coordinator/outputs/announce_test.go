@@ -41,29 +41,3 @@ func TestAnnounce(t *testing.T) {
 	}
 	check("after a process was killed")
 }
-
-func TestDuplicateCommandKeepsAnnouncement(t *testing.T) {
-	dir, want := t.TempDir(), []string{"127.0.0.1:1"}
-	withdraw, err := Announce(dir, want)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer withdraw()
-	metrics := filepath.Join(dir, "metrics.jsonl")
-	if err := os.WriteFile(metrics, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	writing, err := lock(metrics)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer writing.Close()
-	withdrawDuplicate, err := Announce(dir, []string{"127.0.0.1:2"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	withdrawDuplicate()
-	if got, err := Announced(dir); err != nil || !slices.Equal(got, want) {
-		t.Errorf("found %q and error %v, want %q", got, err, want)
-	}
-}

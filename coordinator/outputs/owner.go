@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"github.com/gofrs/flock"
 
@@ -31,6 +32,24 @@ func lock(path string) (*flock.Flock, error) {
 		return l, errInUse
 	}
 	return l, nil
+}
+
+// Claim creates dir if necessary and reserves it for this process until release is called. A
+// command must claim its output directory before it changes anything there, so that a duplicate
+// command cannot disturb a running one. On file systems that cannot lock directories, such as NFS,
+// Claim succeeds and only the locks of individual files apply.
+func Claim(dir string) (release func(), err error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, fmt.Errorf("output directory: %w; choose a writable directory", err)
+	}
+	l := flock.New(dir, flock.SetFlag(os.O_RDONLY))
+	for range 50 { // A process that was just killed may hold the lock for a moment.
+		if locked, err := l.TryLock(); locked || err != nil {
+			return func() { l.Close() }, nil
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+	return nil, fmt.Errorf("output directory %s: %w", dir, errInUse)
 }
 
 // isLocked reports whether a file is locked, and assumes so if that cannot be determined.

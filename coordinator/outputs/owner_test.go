@@ -77,3 +77,19 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 	// job.json is the recorder's next file.
 	expect("written over", func(name string) bool { return name == "notes.tmp" || name == "job.json" })
 }
+
+func TestClaim(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "runs", "cb")
+	release, err := Claim(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Claim(dir); !errors.Is(err, errInUse) {
+		t.Errorf("a second claim: %v, want %v", err, errInUse)
+	}
+	release()
+	if release, err = Claim(dir); err != nil {
+		t.Fatalf("after the release: %v", err)
+	}
+	release()
+}

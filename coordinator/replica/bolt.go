@@ -53,11 +53,14 @@ func checkBolt(path string, options *bbolt.Options) (err error) {
 	return withBolt(path, options, checkPages)
 }
 
+// ErrLocked reports that a running coordinator has the raft log open.
+var ErrLocked = errors.New("locked by another coordinator")
+
 // withBolt opens a bolt file and runs check on it.
 func withBolt(path string, options *bbolt.Options, check func(path string, db *bbolt.DB) error) (err error) {
 	db, err := bbolt.Open(path, 0o600, options)
 	if errors.Is(err, bbolterrors.ErrTimeout) {
-		return fmt.Errorf("raft log %s is locked by another coordinator; stop it or use another state directory", path)
+		return fmt.Errorf("raft log %s is %w; stop it or use another state directory", path, ErrLocked)
 	} else if err != nil {
 		return fmt.Errorf("raft log %s: %w: %w", path, errCorrupt, err)
 	}

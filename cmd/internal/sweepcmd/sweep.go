@@ -155,6 +155,14 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 		return nil
 	}
 	f.out = grid.Shard.Dir(f.out)
+	release, err := outputs.Claim(f.out)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if run, _ := outputs.ReadJobFile(f.out); run != nil {
+		return fmt.Errorf("--out %s holds a training run; use another directory", f.out)
+	}
 	if err := sweep.WriteGrid(f.out, grid); err != nil {
 		return err
 	}

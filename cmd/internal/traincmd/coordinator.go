@@ -218,11 +218,16 @@ func (o *options) run(
 	return summarize(std.Out, s, res, time.Since(start), log.JSON())
 }
 
-// serve publishes the coordinator's address in the output directory and runs it.
+// serve claims the output directory, publishes the coordinator's address there, and runs it.
 func (o *options) serve(
 	ctx context.Context, cfg coordinator.Config, secure *auth.Transport, log cli.Log, stderr io.Writer,
 ) (*coordinator.Result, error) {
 	defer cfg.Listener.Close()
+	release, err := outputs.Claim(cfg.Out)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	addr := dial.LocalAddr(cfg.Listener.Addr())
 	withdraw, err := outputs.Announce(cfg.Out, []string{addr})
 	if err != nil {
