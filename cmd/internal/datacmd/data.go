@@ -32,8 +32,7 @@ type dataFlags struct {
 	fsys  fs.FS
 }
 
-// bind adds the data flags and returns the template's.
-func (f *dataFlags) bind(cmd *cli.Command) *cli.Flag {
+func (f *dataFlags) bind(cmd *cli.Command) {
 	f.settings = job.DefaultSettings()
 	s := &f.settings
 	s.Task = ""
@@ -42,7 +41,7 @@ func (f *dataFlags) bind(cmd *cli.Command) *cli.Flag {
 		"FILE.toml; `TASK` may be a comma-separated list", jobflags.CheckTasks).Required()
 	g.String(&s.Data, "data", "read the splits from `DIR` or its per-task subdirectories", cli.Existing).
 		DefaultText("the embedded dataset, or the directory of FILE.toml")
-	return g.String(&s.Template, "template",
+	g.String(&s.Template, "template",
 		"format examples with template `NAME`: dpt, paper, t5, or one from the task config")
 }
 
@@ -53,7 +52,14 @@ func (f *dataFlags) open(cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	if f.tasks, err = list.List(); err != nil {
+	s.Task, s.TaskConfigs, s.Data = list.Names, list.TaskConfigs, cmp.Or(s.Data, list.Dir)
+	return f.load(cmd)
+}
+
+// load parses the tasks of the resolved settings and opens their data directory.
+func (f *dataFlags) load(cmd *cli.Command) (err error) {
+	s := &f.settings
+	if f.tasks, err = job.ParseTasks(s.Task, s.TaskConfigs...); err != nil {
 		return err
 	}
 	for _, task := range f.tasks {
@@ -61,7 +67,6 @@ func (f *dataFlags) open(cmd *cli.Command) error {
 			return cmd.Usagef("--template %s: %s", s.Template, err)
 		}
 	}
-	s.Task, s.TaskConfigs, s.Data = list.Names, list.TaskConfigs, cmp.Or(s.Data, list.Dir)
 	f.fsys, err = dataset.OpenDir(s.Data)
 	return err
 }

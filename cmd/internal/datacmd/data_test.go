@@ -67,7 +67,8 @@ func TestDataPreviewFollowsRecipe(t *testing.T) {
 		"truncated to 512":          {"--task", reviews},
 		"truncated to 300":          {"--task", reviews, "--max-source-length", "300"},
 		"source  rte sentence1: p ": {"--task", "rte", "--data", rte},
-		"source  rte hypothesis: h": {"--task", "rte", "--data", rte, "--template", "t5"},
+		"source  rte hypothesis: h": {"--task", "rte", "--data", rte, "--recipe", "fast"},
+		"source  xxx":               {"--data", filepath.Dir(reviews), "--text-column", "text", "--target-column", "rating"},
 	} {
 		out := cmdtest.MustRun(t, nil, append([]string{"data", "preview", "--model", model}, flags...)...)
 		if !strings.Contains(out, want) {

@@ -9,7 +9,9 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/format"
@@ -24,30 +26,21 @@ type previewFlags struct {
 const measuredExamples = 10000
 
 func previewCommand() *cli.Command {
-	f := previewFlags{show: 3}
+	f := previewFlags{dataFlags: dataFlags{settings: job.DefaultSettings()}, show: 3}
 	s := &f.settings
-	cmd := cli.NewCommand("dpt data preview", "--task TASK [--data DIR] [--model MODEL]",
+	cmd := cli.NewCommand("dpt data preview", "--task TASK [--data DIR] [--model MODEL] [job flags]",
 		"Show the first training examples as text and tokens. Then report each split's token lengths, truncation "+
 			"rate, label distribution, duplicates and overlap with the training split. The template and lengths "+
-			"default to those that dpt train would use with the same flags.")
+			"are those that training would use with the same flags.")
 	cmd.Short = "Show examples, token lengths and label counts"
 	cmd.Examples = []cli.Example{{Command: "dpt data preview --task reviews/reviews.toml --model ./t5-base"}}
-	f.bind(cmd).DefaultText("the default recipe's")
-	g := cmd.Group("Model")
-	g.String(&s.Model, "model", "use the tokenizer of "+models.Usage, models.Check).
-		DefaultText("the embedded tiny T5")
-	models.BindTokenizer(g, &s.Tokenizer).DefaultText("the model's")
-	g = cmd.Group("Examples")
-	g.Int(&f.show, "examples", "show the first `N` examples", cli.AtLeast(0))
-	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens, including </s>", cli.AtLeast(1)).
-		DefaultText("the default recipe's")
-	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets to `N` tokens, including </s>", cli.AtLeast(1))
-	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := f.open(cmd); err != nil {
+	cmd.Group("Examples").Int(&f.show, "examples", "show the first `N` examples", cli.AtLeast(0))
+	flags := jobflags.Bind(cmd, s)
+	cmd.Run = func(ctx context.Context, std cli.IO) (err error) {
+		if err := flags.Check(); err != nil {
 			return err
 		}
-		err := s.ApplyRecipe(cmd.Changed)
-		if err != nil {
+		if err := f.load(cmd); err != nil {
 			return err
 		}
 		logger := cli.DefaultLog().Logger(std.Err)
