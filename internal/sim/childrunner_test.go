@@ -399,7 +399,7 @@ func (g *childRunner) runSeeds(t *testing.T, from, n uint64, tell func(outcome) 
 						stop()
 					}
 					return ctx.Err() == nil
-				}); err != nil {
+				}); err != nil && ctx.Err() == nil { // Stopping interrupts children that are starting or printing.
 					t.Error(err)
 				}
 			}
