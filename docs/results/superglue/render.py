@@ -122,20 +122,15 @@ def base():
 def wsc():
     """Compares the variants of the paper recipe on WSC. Means exclude the 10 warm-up epochs."""
 
-    def row(name, run, epochs):
-        evaluations = run["evaluations"][:epochs]
-        accuracies = curve(run)[:epochs]
-        loss = mean(e["loss"] for e in evaluations[10:])
-        return [name, epochs, *cells([max(accuracies), mean(accuracies[10:])]), f"{loss:.2f}"]
+    def row(run, dropout):
+        accuracies, losses = curve(run), [e["loss"] for e in run["evaluations"]]
+        scores = cells([best(run), mean(accuracies[10:]), final(run)])
+        rows, seed = 32 if "--shots 32" in run["flags"] else 259, run["flags"].split("--seed ")[1]
+        return [rows, seed, dropout, len(accuracies), *scores, f"{mean(losses[10:]):.2f}"]
 
-    (plain,), (dropout,), (shots,) = map(load, ("paper-wsc-1", "dropout/wsc-1", "shots-wsc-1"))
-    epochs = len(dropout["evaluations"])
-    return ["WSC, seed 1", "Epochs", "Best accuracy", "Mean accuracy", "Mean loss"], [
-        row("`paper`", plain, 100),
-        row("`paper` with `--shots 32`", shots, 100),
-        row("`paper`, first epochs", plain, epochs),
-        row("`paper` with dropout, first epochs", dropout, epochs),
-    ]
+    plain = [row(run, "no") for run in load("paper-wsc-*") + load("shots-wsc-*")]
+    rows = sorted(plain + [row(run, "yes") for run in load("dropout/*wsc-*")], key=lambda r: (-r[0], r[1:3]))
+    return ["Training rows", "Seed", "Dropout", "Epochs", "Best", "Mean", "Last", "Mean loss"], rows
 
 
 def runs():
@@ -159,7 +154,7 @@ def plot():
 
     plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "font.size": 9})
     panels = [
-        (f"{title}, {name}", results, paper[task], load(f"dropout/{task}-*") if system == "paper" else [])
+        (f"{title}, {name}", results, paper[task], load(f"dropout/{system}-{task}-*"))
         for system, name, paper in (
             ("fast", "fast recipe", dict(zip(TASKS, PAPER["dpt"]))),
             ("base", "fast recipe, T5-Base", {"cb": PAPER_BASE["dpt"]}),
