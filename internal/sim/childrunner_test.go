@@ -399,7 +399,7 @@ func (g *childRunner) runSeeds(t *testing.T, from, n uint64, tell func(outcome) 
 						stop()
 					}
 					return ctx.Err() == nil
-				}); err != nil && ctx.Err() == nil { // Stopping interrupts children that are starting or printing.
+				}); err != nil && ctx.Err() == nil { // Stopping also interrupts the other children.
 					t.Error(err)
 				}
 			}

@@ -61,14 +61,15 @@ reviews test: not found
 // The preview shows what training would use, which depends on the default recipe.
 func TestDataPreviewFollowsRecipe(t *testing.T) {
 	model, reviews, rte := testmodel.Dir(t), reviewsFiles(t), t.TempDir()
-	cmdtest.WriteFile(t, filepath.Dir(reviews), "train.csv", "text,rating\n"+strings.Repeat("x", 600)+",good\n")
+	dir := filepath.Dir(reviews)
+	cmdtest.WriteFile(t, dir, "train.csv", "text,rating\n"+strings.Repeat("x", 600)+",good\n")
 	cmdtest.WriteFile(t, rte, "train.jsonl", `{"idx":0,"premise":"p","hypothesis":"h","label":"entailment"}`)
 	for want, flags := range map[string][]string{
 		"truncated to 512":          {"--task", reviews},
 		"truncated to 300":          {"--task", reviews, "--max-source-length", "300"},
 		"source  rte sentence1: p ": {"--task", "rte", "--data", rte},
 		"source  rte hypothesis: h": {"--task", "rte", "--data", rte, "--recipe", "fast"},
-		"source  xxx":               {"--data", filepath.Dir(reviews), "--text-column", "text", "--target-column", "rating"},
+		"source  xxx":               {"--data", dir, "--text-column", "text", "--target-column", "rating"},
 	} {
 		out := cmdtest.MustRun(t, nil, append([]string{"data", "preview", "--model", model}, flags...)...)
 		if !strings.Contains(out, want) {
