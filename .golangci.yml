@@ -13,56 +13,78 @@ linters:
     # These rules enforce the layering in ARCHITECTURE.md. Tests are exempt.
     depguard:
       rules:
-        utilities:
+        internal:
           list-mode: lax
-          files:
-            - "**/internal/{connlimit,dial,download,format,fsutil,gauss,redact,sysmem,testutil}/*.go"
-            - "${base-path}/allreduce/**"
-            - "!$test"
-          allow: [github.com/dptune/dpt/internal]
+          files: ["${base-path}/internal/**", "!$test"]
+          allow:
+            - github.com/dptune/dpt/internal/
           deny: &upward
             - pkg: github.com/dptune/dpt
-              desc: this import violates the layering in ARCHITECTURE.md
+              desc: a top-level directory imports only those below it; see ARCHITECTURE.md
         dataset:
           list-mode: lax
           files: ["${base-path}/dataset/**", "!$test"]
-          allow: [github.com/dptune/dpt/dataset, github.com/dptune/dpt/internal]
+          allow:
+            - github.com/dptune/dpt/dataset
+            - github.com/dptune/dpt/internal/
           deny: *upward
         model:
           list-mode: lax
           files: ["${base-path}/model/**", "!$test"]
-          allow: [github.com/dptune/dpt/dataset, github.com/dptune/dpt/internal, github.com/dptune/dpt/model]
+          allow:
+            - github.com/dptune/dpt/model
+            - github.com/dptune/dpt/dataset
+            - github.com/dptune/dpt/internal/
           deny: *upward
-        engines:
+        allreduce:
           list-mode: lax
-          files: ["${base-path}/model/engine/**", "!$test"]
-          deny:
-            - pkg: github.com/dptune/dpt/model/t5
-              desc: engines must not depend on T5
-        t5:
+          files: ["${base-path}/allreduce/**", "!$test"]
+          allow:
+            - github.com/dptune/dpt/allreduce
+            - github.com/dptune/dpt/internal/
+          deny: *upward
+        coordinator:
           list-mode: lax
-          files: ["${base-path}/model/t5/**", "!$test"]
-          deny:
-            - pkg: github.com/dptune/dpt/model/engine/
-              desc: T5 must not depend on a specific engine
+          files: ["${base-path}/coordinator/**", "!$test"]
+          allow:
+            - github.com/dptune/dpt/coordinator
+            - github.com/dptune/dpt/model
+            - github.com/dptune/dpt/dataset
+            - github.com/dptune/dpt/internal/
+          deny: *upward
         worker:
           list-mode: lax
           files: ["${base-path}/worker/**", "!$test"]
+          allow:
+            - github.com/dptune/dpt/worker
+            - github.com/dptune/dpt/coordinator
+            - github.com/dptune/dpt/allreduce
+            - github.com/dptune/dpt/model
+            - github.com/dptune/dpt/dataset
+            - github.com/dptune/dpt/internal/
+          deny: *upward
+        registry:
+          list-mode: lax
+          files: [$all, "!${base-path}/model/registry.go", "!${base-path}/model/modeltest/**", "!$test"]
+          deny:
+            - pkg: github.com/dptune/dpt/model/t5
+              desc: only the registry in package model imports an architecture
+        architectures:
+          list-mode: lax
+          files: ["${base-path}/model/{nn,t5}/**", "!$test"]
+          deny:
+            - pkg: github.com/dptune/dpt/model/engine/
+              desc: an architecture must not depend on a specific engine
+        protocol:
+          list-mode: lax
+          files: ["${base-path}/worker/*.go", "!$test"]
           allow: [github.com/dptune/dpt/coordinator/coordpb, github.com/dptune/dpt/coordinator/ids]
           deny:
             - pkg: github.com/dptune/dpt/coordinator
-              desc: workers depend only on the coordinator's protocol
-        coordinator:
-          list-mode: lax
-          files: ["${base-path}/coordinator/**", "!**/coordinator/local/*.go", "!$test"]
-          deny:
-            - pkg: github.com/dptune/dpt/worker
-              desc: only coordinator/local starts workers
-            - pkg: github.com/dptune/dpt/allreduce
-              desc: only workers exchange gradients
+              desc: a worker depends only on the coordinator's protocol
         raft:
           list-mode: lax
-          files: [$all, "!**/coordinator/replica/*.go", "!**/internal/sim/*.go", "!$test"]
+          files: [$all, "!**/coordinator/replica/*.go", "!$test"]
           deny:
             - pkg: github.com/hashicorp/raft
               desc: only coordinator/replica uses raft

@@ -4,10 +4,10 @@ import (
 	"os"
 	"testing"
 
-	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // tinyModel is the directory of a model of a few layers.
 var tinyModel string
 
-func TestMain(m *testing.M) { os.Exit(testmodel.Main(m, &tinyModel)) }
+func TestMain(m *testing.M) { os.Exit(modeltest.Main(m, &tinyModel)) }

@@ -17,8 +17,8 @@ import (
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/optim"
 )
 
@@ -66,7 +66,7 @@ func (s *scriptedStream) CloseSend() error { return nil }
 // The first byte selects a valid prefix (welcome, generation, plan). Length-prefixed messages
 // follow.
 func FuzzCoordinatorMessages(f *testing.F) {
-	backbone, err := model.Open(testmodel.Dir(f), model.Options{Threads: 1})
+	backbone, err := model.Open(modeltest.Dir(f), model.Options{Threads: 1})
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -5,7 +5,8 @@ import (
 	"net"
 
 	"github.com/dptune/dpt/internal/dial"
-	"github.com/dptune/dpt/internal/modelref"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // The simulation crashes workers at these points, which are passed to Config.Mark.
@@ -64,7 +65,7 @@ func (w *worker) open(dir string) (Backbone, error) {
 	if w.Open != nil {
 		return w.Open(dir, w.Options)
 	}
-	b, err := modelref.Open(dir, w.Options)
+	b, err := model.Load(tiny.Opener(dir), w.Options)
 	if err != nil {
 		return nil, err // Returning b would produce a non-nil interface.
 	}

@@ -15,9 +15,9 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -25,7 +25,7 @@ import (
 func quickJob(t *testing.T) job.Settings {
 	t.Helper()
 	s := job.DefaultSettings()
-	s.Model = testmodel.Dir(t)
+	s.Model = modeltest.Dir(t)
 	s.Task, s.PromptLength, s.Bottleneck, s.Shots, s.Epochs, s.BatchSize, s.MicroBatch = "rte", 4, 2, 12, 4, 4, 1
 	s.MaxSourceLength, s.MaxTargetLength, s.EvalEvery = 32, 4, -1
 	return s

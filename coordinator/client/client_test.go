@@ -9,14 +9,14 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/coordtest"
 	"github.com/dptune/dpt/internal/dial"
-	"github.com/dptune/dpt/internal/testcoord"
 )
 
 // Only the name's last address accepts connections, and proxy variables must be ignored.
 func TestResolvesNames(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
-	addr, raft := testcoord.Start(t, "a", false)
+	addr, raft := coordtest.Start(t, "a", false)
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		t.Fatal(err)
@@ -45,8 +45,8 @@ func TestResolvesNames(t *testing.T) {
 // The client can reach only a follower, as with kubectl port-forward.
 func TestRelaysThroughFollower(t *testing.T) {
 	const inside = "127.0.0.1:1" // This address refuses connections.
-	leader, _ := testcoord.Start(t, "a", false, func(c *coordinator.Config) { c.Replication.WorkerAddr = inside })
-	other, raft := testcoord.Start(t, "b", true, func(c *coordinator.Config) {
+	leader, _ := coordtest.Start(t, "a", false, func(c *coordinator.Config) { c.Replication.WorkerAddr = inside })
+	other, raft := coordtest.Start(t, "b", true, func(c *coordinator.Config) {
 		c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			if addr == inside {
 				addr = leader

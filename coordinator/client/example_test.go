@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/local"
+	"github.com/dptune/dpt/worker/local"
 )
 
 // This example submits a job, waits for it and downloads its outputs.

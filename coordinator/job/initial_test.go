@@ -8,13 +8,13 @@ import (
 
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/prompt"
 )
 
 // dim is the model's d_model.
-const dim = testmodel.DModel
+const dim = modeltest.DModel
 
 // embeddingOf returns the rows of the model's table of embeddings.
 func embeddingOf(t *testing.T) (row func(id int) []float32) {
@@ -24,7 +24,7 @@ func embeddingOf(t *testing.T) (row func(id int) []float32) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { m.Close() })
-	data, err := m.Float32("shared.weight", testmodel.VocabSize, dim)
+	data, err := m.Float32("shared.weight", modeltest.VocabSize, dim)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestStartFromVocabulary(t *testing.T) {
 		got := params(t, func(s *job.Settings) { s.Method, s.PromptLength, s.Seed = "pt", 40, seed })
 		for i := range 40 {
 			id := -1
-			for k := range testmodel.VocabSize {
+			for k := range modeltest.VocabSize {
 				if slices.Equal(row(k), got[i*dim:(i+1)*dim]) {
 					id = k
 				}

@@ -9,14 +9,14 @@ import (
 
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // tinyDir is the directory of a tiny model with one file changed.
 func tinyDir(t *testing.T, file string, change func([]byte) []byte) string {
 	t.Helper()
-	dir := testmodel.Dir(t)
+	dir := modeltest.Dir(t)
 	path := filepath.Join(dir, file)
 	data, err := os.ReadFile(path)
 	if err != nil {

@@ -13,9 +13,9 @@ import (
 	"testing/fstest"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 func TestCheckRoots(t *testing.T) {
@@ -54,7 +54,7 @@ func filesIn(t *testing.T, dir string) Settings {
 	s := DefaultSettings()
 	s.Task, s.Method, s.PromptLength, s.EvalEvery = "pairs", "pt", 1, -1
 	s.Model, s.Tokenizer, s.Data = dir+"/model", dir+"/tokenizer", dir
-	model := os.DirFS(testmodel.Dir(t))
+	model := os.DirFS(modeltest.Dir(t))
 	testutil.WriteFile(t, dir+"/train.jsonl", []byte(`{"source":"a","target":"b"}`))
 	if err := errors.Join(os.CopyFS(s.Model, model), os.CopyFS(s.Tokenizer, model)); err != nil {
 		t.Fatal(err)

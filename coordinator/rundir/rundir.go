@@ -16,10 +16,10 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/internal/format"
-	"github.com/dptune/dpt/internal/jobview"
 )
 
 // ErrNoRuns reports that a directory contains neither a run nor a sweep.

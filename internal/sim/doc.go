@@ -19,7 +19,7 @@
 //
 // # Runs
 //
-// [PlanOf] derives a cluster, a job and a fault schedule from a seed, and [Run] executes it. Every
+// PlanOf derives a cluster, a job and a fault schedule from a seed, and Run executes it. Every
 // fault is eventually repaired, after which the job must finish within a bounded time.
 //
 // # Invariants

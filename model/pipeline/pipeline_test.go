@@ -12,14 +12,14 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 func open(t *testing.T, cfg Config) *Pipeline {
 	t.Helper()
-	cfg.Model, cfg.Options.Threads = testmodel.Dir(t), 1
+	cfg.Model, cfg.Options.Threads = modeltest.Dir(t), 1
 	p, err := Open(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func open(t *testing.T, cfg Config) *Pipeline {
 func TestOpenErrors(t *testing.T) {
 	t.Setenv("HF_HUB_CACHE", t.TempDir())
 	t.Setenv("HF_HUB_OFFLINE", "1")
-	dir := testmodel.Dir(t)
+	dir := modeltest.Dir(t)
 	for want, cfg := range map[string]Config{
 		"no model specified": {},
 		"MaxSourceLength":    {Model: dir, MaxSourceLength: -2},

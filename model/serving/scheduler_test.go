@@ -7,10 +7,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/meter"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // stepper runs a Batcher one step at a time. Time stands still in its synctest bubble.
@@ -130,7 +130,7 @@ func TestLimits(t *testing.T) {
 				t.Errorf("%s: got %v, want %v", name, err, c.want)
 			}
 		}
-		if _, err := s.Infer(t.Context(), Query{Source: []int32{testmodel.VocabSize}}); err == nil {
+		if _, err := s.Infer(t.Context(), Query{Source: []int32{modeltest.VocabSize}}); err == nil {
 			t.Error("an invalid token was accepted")
 		}
 		s.drain()
@@ -145,7 +145,7 @@ func TestMemoryLimit(t *testing.T) {
 	const limit = 4 << 20
 	var eng *meter.Engine
 	wrap := func(e engine.Engine) engine.Engine { eng = meter.New(e); return eng }
-	backbone, err := model.Open(testmodel.Dir(t), model.Options{Threads: 1, MaxMemory: limit, Wrap: wrap})
+	backbone, err := model.Open(modeltest.Dir(t), model.Options{Threads: 1, MaxMemory: limit, Wrap: wrap})
 	if err != nil {
 		t.Fatal(err)
 	}

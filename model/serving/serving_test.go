@@ -10,15 +10,15 @@ import (
 	"testing"
 	"weak"
 
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/prompt"
 )
 
 func open(t *testing.T) *model.Backbone {
 	t.Helper()
-	b, err := model.Open(testmodel.Dir(t), model.Options{Threads: 1, MaxMemory: 16 << 20})
+	b, err := model.Open(modeltest.Dir(t), model.Options{Threads: 1, MaxMemory: 16 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func files(t *testing.T, n int) []checkpoint.Adapter {
 	list := make([]checkpoint.Adapter, n)
 	for i := range list {
 		method := []string{"dpt", "pt"}[i%2]
-		c := prompt.Config{Method: method, Dim: testmodel.DModel, Length: 3 + i%3}
+		c := prompt.Config{Method: method, Dim: modeltest.DModel, Length: 3 + i%3}
 		if method == "dpt" {
 			c.Bottleneck = 2
 		}

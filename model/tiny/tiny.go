@@ -49,3 +49,12 @@ func Open() (*checkpoint.Model, error) {
 	}
 	return m.Reopen(m.Name()), nil
 }
+
+// Opener returns a function that opens the checkpoint in dir, or the embedded checkpoint if dir is
+// empty. Keeping that default here lets programs use package model without linking these weights.
+func Opener(dir string) func() (*checkpoint.Model, error) {
+	if dir == "" {
+		return Open
+	}
+	return func() (*checkpoint.Model, error) { return checkpoint.OpenModel(dir) }
+}

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/cmd/internal/bench"
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/device"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
-	"github.com/dptune/dpt/internal/bench"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/t5"
 )
@@ -41,7 +41,7 @@ type benchFlags struct {
 	bench.Config
 	batch   int
 	without []string
-	device  device.Flags
+	device  flags.Device
 	json    bool
 	line    *progress.Line
 }

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dptune/dpt/cmd/internal/bench"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
-	"github.com/dptune/dpt/internal/bench"
 )
 
 func benchJSON(t *testing.T, args ...string) bench.Report {

@@ -5,15 +5,15 @@ import (
 	"encoding/json"
 	"io"
 
+	"github.com/dptune/dpt/cmd/internal/bench"
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/device"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/models"
-	"github.com/dptune/dpt/internal/bench"
 )
 
 func loadCommand() *cli.Command {
 	var dir string
-	var flags device.Flags
+	var flags flags.Device
 	loads, asJSON := 3, false
 	cmd := cli.NewCommand("dpt bench load", "--model MODEL",
 		"Benchmark model loading: mapping the files, then hashing and packing the weights concurrently. An "+

@@ -8,12 +8,12 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
-	"github.com/dptune/dpt/internal/testcoord"
+	"github.com/dptune/dpt/coordinator/coordtest"
 )
 
 func TestCoordAddAndRemove(t *testing.T) {
-	workA, raftA := testcoord.Start(t, "a", false)
-	workB, raftB := testcoord.Start(t, "b", true)
+	workA, raftA := coordtest.Start(t, "a", false)
+	workB, raftB := coordtest.Start(t, "b", true)
 	alone := "a\t" + raftA + "\tleader\n"
 	learns, votes := alone+"b\t"+raftB+"\tlearner", alone+"b\t"+raftB+"\tvoter\n"
 	got := cmdtest.Await(t, "", "coord", "add", "--coord", workA, "--id", "b", "--addr", raftB)

@@ -19,7 +19,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/testcoord"
+	"github.com/dptune/dpt/coordinator/coordtest"
 )
 
 func TestDoctorFindings(t *testing.T) {
@@ -76,7 +76,7 @@ func TestDoctorFindings(t *testing.T) {
 }
 
 func TestDoctorWithCoordinator(t *testing.T) {
-	work, _ := testcoord.Start(t, "a", false)
+	work, _ := coordtest.Start(t, "a", false)
 	cmdtest.Await(t, "waiting for 1 worker", "status", "--coord", work)
 	// Only the client uses TLS.
 	dir := t.TempDir()

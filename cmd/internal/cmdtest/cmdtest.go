@@ -14,9 +14,9 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -28,7 +28,7 @@ func Main(m *testing.M, root func() *cli.Command) {
 	Root = root
 	os.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
 	os.Unsetenv("NO_PROXY")
-	os.Exit(testmodel.Main(m, &ModelDir))
+	os.Exit(modeltest.Main(m, &ModelDir))
 }
 
 // ModelDir holds a small model with random weights.
@@ -76,7 +76,7 @@ func WriteFile(t *testing.T, dir, name, text string) string {
 // NewPrompt returns a small, deterministic DPT prompt for the model in ModelDir.
 func NewPrompt(t *testing.T) checkpoint.Adapter {
 	t.Helper()
-	return NewPromptWithDim(t, testmodel.DModel)
+	return NewPromptWithDim(t, modeltest.DModel)
 }
 
 func NewPromptWithDim(t *testing.T, dim int) checkpoint.Adapter {

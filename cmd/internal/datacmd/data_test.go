@@ -8,7 +8,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 const reviewsTask = `
@@ -60,7 +60,7 @@ reviews test: not found
 
 // The preview shows what training would use, which depends on the default recipe.
 func TestDataPreviewFollowsRecipe(t *testing.T) {
-	model, reviews, rte := testmodel.Dir(t), reviewsFiles(t), t.TempDir()
+	model, reviews, rte := modeltest.Dir(t), reviewsFiles(t), t.TempDir()
 	dir := filepath.Dir(reviews)
 	cmdtest.WriteFile(t, dir, "train.csv", "text,rating\n"+strings.Repeat("x", 600)+",good\n")
 	cmdtest.WriteFile(t, rte, "train.jsonl", `{"idx":0,"premise":"p","hypothesis":"h","label":"entailment"}`)

@@ -10,12 +10,11 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
-	"github.com/dptune/dpt/internal/modelref"
-	"github.com/dptune/dpt/internal/usage"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/tiny"
@@ -51,7 +50,7 @@ func Run(
 		return nil, err
 	}
 	usage.ResetPeak()
-	b, err := modelref.Open(s.Model, options)
+	b, err := model.Load(tiny.Opener(s.Model), options)
 	if err != nil {
 		return nil, err
 	}

@@ -6,14 +6,14 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // tinyModel is the directory of the model that is measured.
 var tinyModel string
 
-func TestMain(m *testing.M) { testmodel.Main(m, &tinyModel) }
+func TestMain(m *testing.M) { modeltest.Main(m, &tinyModel) }
 
 func TestRun(t *testing.T) {
 	s := job.DefaultSettings()

@@ -6,8 +6,8 @@ import (
 	"net"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/httpserver"
 	"github.com/dptune/dpt/coordinator/auth"
-	"github.com/dptune/dpt/internal/httpserver"
 )
 
 // HTTP holds the flags of the monitoring server.

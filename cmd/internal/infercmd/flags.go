@@ -6,9 +6,8 @@ import (
 	"io"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/device"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/models"
-	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
@@ -20,7 +19,7 @@ type pipelineFlags struct {
 	model     string
 	tokenizer string
 	prompt    string
-	device    device.Flags
+	device    flags.Device
 	options   model.Options
 	maxSource int
 	maxTarget int
@@ -107,5 +106,5 @@ func (f *pipelineFlags) open(ctx context.Context, cfg pipeline.Config, stderr io
 	if f.lengths != nil && !f.lengths.Changed("max-target-length") {
 		cfg.MaxTargetLength = 0
 	}
-	return modelref.OpenPipeline(ctx, cfg)
+	return models.OpenPipeline(ctx, cfg)
 }

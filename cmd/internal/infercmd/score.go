@@ -10,10 +10,10 @@ import (
 	"io"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/pipeline"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 type scoreFlags struct {
@@ -126,7 +126,7 @@ func (s *scorer) run(ctx context.Context) error {
 		s.grad = s.PromptGradient()
 	}
 	if s.flags.weights != "" {
-		ckpt, err := modelref.OpenCheckpoint(s.flags.model)
+		ckpt, err := tiny.Opener(s.flags.model)()
 		if err != nil {
 			return err
 		}

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -85,7 +85,7 @@ func TestScoreLogits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := []int{i%5 + 1, testmodel.VocabSize}; !slices.Equal(tensor.Shape, want) || tensor.DType != "F32" {
+		if want := []int{i%5 + 1, modeltest.VocabSize}; !slices.Equal(tensor.Shape, want) || tensor.DType != "F32" {
 			t.Errorf("%s is %s %v, want F32 %v", tensor.Name, tensor.DType, tensor.Shape, want)
 		}
 	}
@@ -95,7 +95,7 @@ func TestScoreLogits(t *testing.T) {
 func TestScoreGradient(t *testing.T) {
 	dir := t.TempDir()
 	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", manyPairs(maxBatchSize+1))
-	const dim = testmodel.DModel
+	const dim = modeltest.DModel
 	loss := func(p checkpoint.Adapter, more ...string) float64 {
 		path := cmdtest.WritePrompt(t, dir, "p.safetensors", p)
 		out := cmdtest.MustRun(t, nil, append([]string{"score", "--data", data, "--prompt", path}, more...)...)

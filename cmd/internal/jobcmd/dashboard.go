@@ -10,11 +10,11 @@ import (
 	"path/filepath"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/dashboard"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/httpserver"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/sweep"
-	"github.com/dptune/dpt/internal/dashboard"
-	"github.com/dptune/dpt/internal/httpserver"
 )
 
 // Dashboard returns the "dpt dashboard" command.

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/internal/testcoord"
+	"github.com/dptune/dpt/coordinator/coordtest"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -56,7 +56,7 @@ func getPage(t *testing.T, c *http.Client, url string) (int, string) {
 // The dashboard requires its key, skips unreachable replicas, and can be open several times in one
 // browser.
 func TestDashboard(t *testing.T) {
-	addr, _ := testcoord.Start(t, "a", false)
+	addr, _ := coordtest.Start(t, "a", false)
 	printed := openDashboard(t, "--coord", "127.0.0.1:1,"+addr)
 	address, _, _ := strings.Cut(printed, "?")
 	jar, err := cookiejar.New(nil)

@@ -16,9 +16,9 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/internal/format"
-	"github.com/dptune/dpt/internal/jobview"
 )
 
 // Describe returns the "dpt describe" command.

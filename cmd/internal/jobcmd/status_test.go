@@ -9,11 +9,11 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/coordinator/coordtest"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/internal/testcoord"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -116,7 +116,7 @@ func TestStatusOffline(t *testing.T) {
 
 // With --out, commands query the coordinator that writes to the directory.
 func TestStatusOfLocalRun(t *testing.T) {
-	work, _ := testcoord.Start(t, "a", false)
+	work, _ := coordtest.Start(t, "a", false)
 	cmdtest.Await(t, "waiting for 1 worker", "status", "--coord", work)
 	dir := filepath.Join(t.TempDir(), "cb")
 	withdraw, err := outputs.Announce(dir, []string{work})

@@ -7,10 +7,10 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/trace"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/internal/trace"
 )
 
 // Trace returns the "dpt trace" command.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
-	"github.com/dptune/dpt/coordinator/local"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/worker/local"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/internal/format"
-	"github.com/dptune/dpt/internal/jobview"
 )
 
 // hintDelay is how long a job must be blocked before the remedy is shown.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
-	"github.com/dptune/dpt/internal/jobview"
+	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/model/tiny"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
-	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 func TestUsageErrors(t *testing.T) {
@@ -66,7 +66,7 @@ func TestUsageErrors(t *testing.T) {
 
 func TestFailures(t *testing.T) {
 	dir := t.TempDir()
-	const dim = testmodel.DModel
+	const dim = modeltest.DModel
 	misfit := fmt.Sprintf("embedding size is %d, want %d, the d_model of model", dim/2, dim)
 	good := `{"source":"a","target":"b"}` + "\n"
 	other := cmdtest.WritePrompt(t, dir, "other.safetensors", cmdtest.NewPromptWithDim(t, dim/2))

@@ -16,8 +16,8 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/local"
 	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/worker/local"
 )
 
 // startLocalQueue runs a coordinator with local workers until stop is called, and points f at it.

@@ -15,10 +15,13 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/dashboard"
 	"github.com/dptune/dpt/cmd/internal/dryrun"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/cmd/internal/kubeflow"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
+	"github.com/dptune/dpt/cmd/internal/metrics"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/cmd/internal/trialload"
@@ -27,15 +30,12 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/local"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
-	"github.com/dptune/dpt/internal/dashboard"
 	"github.com/dptune/dpt/internal/dial"
-	"github.com/dptune/dpt/internal/kubeflow"
-	"github.com/dptune/dpt/internal/metrics"
 	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/worker/local"
 )
 
 // raftProtocol is the ALPN name for raft. It makes the raft port reject misdirected gRPC clients.

@@ -16,12 +16,11 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/device"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
+	"github.com/dptune/dpt/cmd/internal/metrics"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/internal/download"
-	"github.com/dptune/dpt/internal/metrics"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
 )
@@ -61,7 +60,7 @@ type workerFlags struct {
 	cacheGB            float64
 	security           flags.TLS
 	monitor            flags.HTTP
-	engine             device.Flags
+	engine             flags.Device
 	log                cli.Log
 }
 

@@ -9,14 +9,14 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // Model is the directory of the model while Main runs.
 var Model string
 
 // Main creates the model, runs the tests and returns the exit status. Call it from TestMain.
-func Main(m *testing.M) int { return testmodel.Main(m, &Model) }
+func Main(m *testing.M) int { return modeltest.Main(m, &Model) }
 
 // Settings returns the default settings with Model.
 func Settings() job.Settings {

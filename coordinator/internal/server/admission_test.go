@@ -13,8 +13,8 @@ import (
 
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/dptune/dpt/coordinator/blobsync"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/blobsync"
 	"github.com/dptune/dpt/coordinator/internal/leader"
 )
 

@@ -19,11 +19,11 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/download"
-	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/internal/redact"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
+	"github.com/dptune/dpt/model/tiny"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -35,7 +35,7 @@ func elsewhere(coordinatorsModel, dir string) func(*worker.Config) {
 			if path == coordinatorsModel {
 				return nil, fs.ErrNotExist
 			}
-			return modelref.Open(path, options)
+			return model.Load(tiny.Opener(path), options)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func spoil(dir string) error {
 // A digest mismatch or a full cache stops the worker with a clear error.
 func TestModelDownloadFailures(t *testing.T) {
 	s := settings()
-	s.Model = testmodel.Dir(t)
+	s.Model = modeltest.Dir(t)
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
 	openSession(t, c.addr) // the coordinator has loaded the model
 	if err := spoil(s.Model); err != nil {

@@ -18,13 +18,13 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordtest"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/internal/joboutputs"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -287,7 +287,7 @@ func readJob(t *testing.T, out string) (f outputs.JobFile) {
 // mustEqual fails the test unless the result is bitwise identical to the reference run.
 func (c *cluster) mustEqual(prompt []byte, job outputs.JobFile) {
 	c.t.Helper()
-	got, err := joboutputs.Read(c.out)
+	got, err := coordtest.ReadOutputs(c.out)
 	if err != nil {
 		c.t.Fatalf("outputs: %v", err)
 	}
@@ -477,7 +477,7 @@ func TestIncompatibleWorkersAreRejected(t *testing.T) {
 // otherModel returns the directory of the tiny model with one weight changed.
 func otherModel(t *testing.T) string {
 	t.Helper()
-	dir := testmodel.Dir(t)
+	dir := modeltest.Dir(t)
 	path := filepath.Join(dir, "model.safetensors")
 	data := readFile(t, path)
 	data[len(data)-1] ^= 1

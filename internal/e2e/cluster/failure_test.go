@@ -10,9 +10,9 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/tiny"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -20,7 +20,7 @@ import (
 func withBackbone(wrap func(worker.Backbone) worker.Backbone) func(*worker.Config) {
 	return func(cfg *worker.Config) {
 		cfg.Open = func(dir string, options model.Options) (worker.Backbone, error) {
-			b, err := modelref.Open(dir, options)
+			b, err := model.Load(tiny.Opener(dir), options)
 			if err != nil {
 				return nil, err
 			}

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/dataset/mini"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 var (
@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 		os.Exit(1)
 	}
 	smallData = dir
-	code := testmodel.Main(m, &tinyModel)
+	code := modeltest.Main(m, &tinyModel)
 	os.RemoveAll(dir)
 	os.Exit(code)
 }

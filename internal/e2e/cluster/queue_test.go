@@ -20,9 +20,9 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/tiny"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -288,7 +288,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 			if path == absent.Model {
 				return nil, fmt.Errorf("open model %s: %w", path, os.ErrNotExist)
 			}
-			return modelref.Open(path, options)
+			return model.Load(tiny.Opener(path), options)
 		}
 	})
 	request, err := settings().Request()

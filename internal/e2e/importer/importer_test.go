@@ -13,9 +13,9 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/local"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/tiny"
+	"github.com/dptune/dpt/worker/local"
 )
 
 func TestTrainSubmitAndPredict(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/auth"
-	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/tiny"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -87,7 +87,7 @@ func runDelayedWorker(t *testing.T) {
 			RingClient:  secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbor", true),
 		},
 		Open: func(dir string, options model.Options) (worker.Backbone, error) {
-			b, err := modelref.Open(dir, options)
+			b, err := model.Load(tiny.Opener(dir), options)
 			return delayedBackbone{b, *benchDelay}, err
 		},
 	})

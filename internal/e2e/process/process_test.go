@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // These tests run the real programs as processes and send them real signals.
@@ -51,7 +51,7 @@ func TestMain(m *testing.M) {
 	hub := httptest.NewServer(http.NotFoundHandler())
 	os.Setenv("HF_ENDPOINT", hub.URL)
 	os.Setenv("HF_HOME", filepath.Join(dir, "hub"))
-	code := testmodel.Main(m, &tinyModel)
+	code := modeltest.Main(m, &tinyModel)
 	hub.Close()
 	os.RemoveAll(dir)
 	os.Exit(code)

@@ -17,10 +17,10 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/testmodel"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/serving"
@@ -28,12 +28,12 @@ import (
 
 var modelDir string
 
-func TestMain(m *testing.M) { os.Exit(testmodel.Main(m, &modelDir)) }
+func TestMain(m *testing.M) { os.Exit(modeltest.Main(m, &modelDir)) }
 
 // newPrompt is a prompt for the tasks, drawn from a seed.
 func newPrompt(t testing.TB, seed uint64, tasks ...string) checkpoint.Adapter {
 	t.Helper()
-	c := prompt.Config{Method: "dpt", Dim: testmodel.DModel, Length: 5, Bottleneck: 3}
+	c := prompt.Config{Method: "dpt", Dim: modeltest.DModel, Length: 5, Bottleneck: 3}
 	params, err := c.Init(prompt.Initializer{Seed: seed, Std: 0.7})
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package device
+package flags
 
 import (
 	"strings"
@@ -8,9 +8,9 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-func TestOptions(t *testing.T) {
+func TestDeviceOptions(t *testing.T) {
 	parse := func(args string) (model.Options, error) {
-		var f Flags
+		var f Device
 		cmd := cli.NewCommand("test", "", "")
 		f.Bind(cmd.Group("Engine"))
 		if err := cmd.Parse(strings.Fields(args)); err != nil {

@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-var bin = flag.String("bin", "../../../bin", "directory of the programs")
+var bin = flag.String("bin", "../../../../bin", "directory of the programs")
 
 // process is one of the project's programs.
 type process struct {

@@ -19,12 +19,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/internal/modelref"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
@@ -148,7 +148,7 @@ func (o *predictor) open(ctx context.Context, name string, maxSource, maxTarget 
 	if err := sysmem.Check(sizeOf(dir)); err != nil {
 		return err
 	}
-	o.pipeline, err = modelref.OpenPipeline(ctx, pipeline.Config{
+	o.pipeline, err = models.OpenPipeline(ctx, pipeline.Config{
 		Model:           dir,
 		ModelRoots:      o.roots,
 		MaxSourceLength: cmp.Or(maxSource, pipeline.NoTruncation),

@@ -8,13 +8,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/internal/format"
-	"github.com/dptune/dpt/internal/modelref"
-	"github.com/dptune/dpt/internal/usage"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/meter"
 	"github.com/dptune/dpt/model/prompt"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // Config configures a training step benchmark.
@@ -59,7 +59,7 @@ func Open(cfg Config) (b *Runner, err error) {
 	if cfg.Model == "" && cfg.Shape != "" {
 		b.Backbone, err = model.OpenRandom(cfg.Shape, 1, cfg.Options)
 	} else {
-		b.Backbone, err = modelref.Open(cfg.Model, cfg.Options)
+		b.Backbone, err = model.Load(tiny.Opener(cfg.Model), cfg.Options)
 	}
 	if err != nil {
 		return nil, err

@@ -62,7 +62,7 @@ func TestConventions(t *testing.T) {
 		want = append(want, f.GetName())
 	}
 	slices.Sort(want)
-	page, err := os.ReadFile("../../docs/reference/metrics.md")
+	page, err := os.ReadFile("../../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestConventions(t *testing.T) {
 
 	// The Grafana dashboard and the alerts use only these metrics.
 	for _, name := range []string{"dpt.json", "alerts.yaml"} {
-		text, err := os.ReadFile(filepath.Join("../../deploy/components/monitoring", name))
+		text, err := os.ReadFile(filepath.Join("../../../deploy/components/monitoring", name))
 		if err != nil {
 			t.Fatal(err)
 		}

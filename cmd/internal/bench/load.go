@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/internal/format"
-	"github.com/dptune/dpt/internal/modelref"
-	"github.com/dptune/dpt/internal/usage"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // LoadReport holds median model loading times. Hashing and packing overlap.
@@ -39,7 +39,7 @@ func MeasureLoads(ctx context.Context, dir string, loads int, options model.Opti
 			usage.ResetPeak()
 		}
 		before := usage.CPUTime()
-		b, err := modelref.Open(dir, options)
+		b, err := model.Load(tiny.Opener(dir), options)
 		if err != nil {
 			return nil, err
 		}

@@ -18,10 +18,10 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/coordinator/sweep/report"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/internal/jobview"
 )
 
 // sweeps renders sweep tables and caches them for all browsers, because a sweep may have thousands

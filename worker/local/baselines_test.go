@@ -10,8 +10,8 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/internal/jobview"
 )
 
 // TestBaselines compares the untuned baseline of a prompt with a new LoRA adapter, which leaves the

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/dptune/dpt/coordinator/coordtest"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/joboutputs"
 )
 
 // References holds the results of fault-free runs, keyed by specKey.
@@ -198,7 +198,7 @@ func (w *world) checkEnd(winner *process) {
 
 // checkOutputs compares a finished job's outputs with the committed steps and the reference run.
 func (l *ledger) checkOutputs(dir, state string) error {
-	o, err := joboutputs.Read(dir)
+	o, err := coordtest.ReadOutputs(dir)
 	if err != nil {
 		return fmt.Errorf("outputs: %w", err)
 	}

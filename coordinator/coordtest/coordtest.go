@@ -1,5 +1,5 @@
-// Package testcoord starts coordinator replicas for tests of their clients.
-package testcoord
+// Package coordtest starts coordinator replicas and validates job outputs for tests.
+package coordtest
 
 import (
 	"context"

@@ -1,13 +1,12 @@
-// Package device defines the flags that select an engine and a device.
-package device
+package flags
 
 import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/model"
 )
 
-// Flags holds --gpu, --cpu, --engine, --dtype, --threads and --max-memory.
-type Flags struct {
+// Device holds --gpu, --cpu, --engine, --dtype, --threads and --max-memory.
+type Device struct {
 	gpu     int
 	cpu     bool
 	engine  string
@@ -17,7 +16,7 @@ type Flags struct {
 }
 
 // Bind adds the flags to the group.
-func (f *Flags) Bind(g *cli.Group) {
+func (f *Device) Bind(g *cli.Group) {
 	f.gpu, f.engine, f.dtype = -1, "auto", "auto"
 	g.Int(&f.gpu, "gpu", "use GPU `N`, a zero-based index into CUDA_VISIBLE_DEVICES; requires a GPU build (make gpu)",
 		cli.AtLeast(0)).
@@ -33,7 +32,7 @@ func (f *Flags) Bind(g *cli.Group) {
 }
 
 // Options returns the selected options, or an error if this build does not support them.
-func (f *Flags) Options(cmd *cli.Command) (model.Options, error) {
+func (f *Device) Options(cmd *cli.Command) (model.Options, error) {
 	o := model.Options{
 		Device: model.Auto, Engine: f.engine, DType: f.dtype, Threads: f.threads, MaxMemory: int64(f.memory) << 20,
 	}

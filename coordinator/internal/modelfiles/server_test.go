@@ -17,7 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/testmodel"
+	"github.com/dptune/dpt/model/modeltest"
 )
 
 // reader is the client end of an unbuffered stream.
@@ -49,7 +49,7 @@ func fetch(ctx context.Context, s *Server, m *coordpb.FetchModel) (*reader, <-ch
 }
 
 func serve(t *testing.T) (*Server, *job.Job) {
-	j := &job.Job{ModelPath: testmodel.Dir(t), ModelDigest: ids.Digest{1}}
+	j := &job.Job{ModelPath: modeltest.Dir(t), ModelDigest: ids.Digest{1}}
 	return NewServer(func() *job.Job { return j }, slog.New(slog.DiscardHandler)), j
 }
 

@@ -1,4 +1,4 @@
-package testmodel
+package modeltest
 
 import (
 	"encoding/hex"

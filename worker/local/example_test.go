@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/local"
+	"github.com/dptune/dpt/worker/local"
 )
 
 // This example trains the embedded demo model. Set settings.Model and settings.Data for a real one.

@@ -1,11 +1,11 @@
-// Package testmodel generates a random T5 for tests, small enough that a training step takes
+// Package modeltest generates a random T5 for tests, small enough that a training step takes
 // milliseconds.
 //
 // It is a T5 v1.0 with two encoder and two decoder layers, d_model 64 and ByT5's vocabulary, stored
 // in the Transformers format. The seeded weights follow Transformers' initialization with an
 // initializer_factor of 1.5; at 1.0, the logits are too flat for any prompt to reduce the loss
 // below about 2.
-package testmodel
+package modeltest
 
 import (
 	"fmt"

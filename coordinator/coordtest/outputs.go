@@ -1,5 +1,4 @@
-// Package joboutputs reads and validates a finished job's outputs for tests.
-package joboutputs
+package coordtest
 
 import (
 	"bytes"
@@ -18,9 +17,9 @@ type Outputs struct {
 	Steps  []outputs.StepLine // metrics.jsonl, by step from 1
 }
 
-// Read reads a job's output directory. It returns an error unless the job has finished, each step
+// ReadOutputs reads an output directory. It returns an error unless the job has finished, each step
 // appears exactly once, and each example was used exactly once per epoch.
-func Read(dir string) (*Outputs, error) {
+func ReadOutputs(dir string) (*Outputs, error) {
 	o := new(Outputs)
 	data, err := os.ReadFile(filepath.Join(dir, "job.json"))
 	if err == nil {
