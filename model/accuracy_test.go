@@ -53,7 +53,7 @@ func TestGradientAccuracy(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer b.Close()
-		_, got, err := b.LossGrad(prompt, pairs)
+		_, got, err := b.LossGrad(soft(prompt), pairs)
 		if err != nil {
 			t.Fatal(err)
 		}

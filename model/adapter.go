@@ -4,42 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/dptune/dpt/model/adapter"
 )
 
 // CheckLoRA checks that a LoRA, which may be nil, fits the model. It is safe for concurrent use.
 func (b *Backbone) CheckLoRA(l *adapter.LoRA) error { return b.t5.CheckLoRA(l) }
-
-// WithLoRA applies a valid LoRA, which may be nil, to the calls that f makes, except for those that
-// name their own.
-func (b *Backbone) WithLoRA(l *adapter.LoRA, f func() error) (err error) {
-	if err := b.t5.SetLoRA(l); err != nil {
-		return err
-	}
-	return errors.Join(f(), b.t5.SetLoRA(nil))
-}
-
-// AdapterLossGrad returns the losses of pairs and appends the gradient of their sum to grad; see
-// [t5.Model.AdapterLossGrad] for the layout. With a head, each pair counts as one token. It runs in
-// a single pass and ignores Options.MaxMemory.
-func (b *Backbone) AdapterLossGrad(w adapter.Weights, pairs []Pair, grad []float32) (Result, []float32, error) {
-	res := newAdapterResult(w, pairs)
-	err := b.WithLoRA(w.LoRA, func() (err error) {
-		grad, err = b.t5.AdapterLossGrad(w, pairs, res.Losses, grad)
-		return err
-	})
-	if err = cmp.Or(err, res.finish()); err != nil {
-		return Result{}, nil, err
-	}
-	for i, g := range grad {
-		if g-g != 0 {
-			return Result{}, nil, fmt.Errorf("gradient of parameter %d is %v, want a finite number", i, g)
-		}
-	}
-	return res, grad, nil
-}
 
 // Classify runs the encoder and w.Head on the pairs, whose targets are class indices. The result
 // holds unweighted losses and counts each pair as one token.
@@ -55,7 +25,7 @@ func (b *Backbone) Classify(w adapter.Weights, pairs []Pair) ([]Reply, Result, e
 	if err != nil {
 		return nil, Result{}, err
 	}
-	res := newAdapterResult(w, pairs)
+	res := newResult(w, pairs)
 	for i, r := range replies {
 		res.Losses[i] = w.Head.Loss(r.Features, pairs[i].Target)
 	}
@@ -63,27 +33,112 @@ func (b *Backbone) Classify(w adapter.Weights, pairs []Pair) ([]Reply, Result, e
 	return replies, res, err
 }
 
-// AdapterEvaluate is like Evaluate for any adapter. With a head, targets and outputs are class
-// indices.
-func (b *Backbone) AdapterEvaluate(w adapter.Weights, pairs []Pair, maxNew int) (out [][]int32, res Result, err error) {
-	if w.Head == nil {
-		err = b.WithLoRA(w.LoRA, func() (err error) {
-			out, res, err = b.Evaluate(w.Prompt, pairs, maxNew)
-			return err
-		})
-		return out, res, err
+// LossGrads returns the losses of each micro-batch and the gradient of their sum: first for the
+// prompt, then for A and B of each LoRA module, then for the head's weight and bias. With a head,
+// targets are class indices and each pair counts as one token.
+//
+// Micro-batches share passes, but each result is bitwise independent of the others and of
+// Options.MaxMemory. If any pair fails, it returns a [*MicroBatchError] and no results.
+func (b *Backbone) LossGrads(w adapter.Weights, microBatches [][]Pair) ([]Result, [][]float32, error) {
+	if err := cmp.Or(checkFinite(w.Prompt), b.t5.Check(w.Prompt, nil)); err != nil {
+		return nil, nil, err
 	}
-	replies, res, err := b.Classify(w, pairs)
-	for _, r := range replies {
-		out = append(out, w.Head.Predict(r.Losses))
+	results, losses := make([]Result, len(microBatches)), make([][]float64, len(microBatches))
+	for i, pairs := range microBatches {
+		if err := b.t5.CheckPairs(w, pairs); err != nil {
+			return nil, nil, &MicroBatchError{i, err}
+		}
+		results[i] = newResult(w, pairs)
+		losses[i] = results[i].Losses
 	}
-	return out, res, err
+	grads := make([][]float32, len(microBatches))
+	if err := b.withinMemory(func() error { return b.t5.Gradients(w, microBatches, losses, grads) }); err != nil {
+		return nil, nil, err
+	}
+	for i, pairs := range microBatches {
+		if !finite(losses[i]) || firstNonFinite(grads[i]) >= 0 {
+			return nil, nil, &MicroBatchError{i, b.nonFinitePair(w, pairs)}
+		}
+		results[i].sum()
+	}
+	return results, grads, nil
 }
 
-func newAdapterResult(w adapter.Weights, pairs []Pair) Result {
-	res := newResult(pairs)
+// nonFinitePair recomputes the pairs individually and returns an error that identifies the first
+// one with a non-finite loss or gradient.
+func (b *Backbone) nonFinitePair(w adapter.Weights, pairs []Pair) error {
+	losses, grads := [][]float64{{0}}, make([][]float32, 1)
+	for i := range pairs {
+		if err := b.t5.Gradients(w, [][]Pair{pairs[i : i+1]}, losses, grads); err != nil {
+			return fmt.Errorf("pair %d: %w", i, err)
+		}
+		if loss := losses[0][0]; !isFinite(loss) {
+			return fmt.Errorf("pair %d: loss is %v, want a finite number", i, loss)
+		}
+		if j := firstNonFinite(grads[0]); j >= 0 {
+			what := fmt.Sprintf("parameter %d", j)
+			if j < len(w.Prompt) {
+				what = fmt.Sprintf("prompt row %d", j/b.Dim())
+			}
+			return fmt.Errorf("pair %d: gradient of %s is %v, want a finite number", i, what, grads[0][j])
+		}
+	}
+	return fmt.Errorf("the summed gradient of %d pairs is not finite in float32", len(pairs))
+}
+
+// Evaluate returns an output for each pair and the loss of its target, and runs the encoder once.
+//
+// With a head, targets and outputs are class indices. Otherwise the output is the most probable of
+// the pair's Choices or, if it has none, at most maxNew greedily decoded tokens, and it omits the
+// end-of-sequence token. An empty target then has zero loss and zero tokens.
+func (b *Backbone) Evaluate(w adapter.Weights, pairs []Pair, maxNew int) (out [][]int32, res Result, err error) {
+	if err := checkFinite(w.Prompt); err != nil {
+		return nil, Result{}, err
+	}
 	if w.Head != nil {
-		res.Counts = slices.Repeat([]int{1}, len(pairs))
+		replies, res, err := b.Classify(w, pairs)
+		for _, r := range replies {
+			out = append(out, w.Head.Predict(r.Losses))
+		}
+		return out, res, err
+	}
+	res = newResult(w, pairs)
+	err = b.withinMemory(func() (err error) {
+		if err = b.t5.SetLoRA(w.LoRA); err == nil {
+			out, err = b.t5.Evaluate(w.Prompt, pairs, maxNew, res.Losses)
+		}
+		return err
+	})
+	if err = cmp.Or(err, res.finish()); err != nil {
+		return nil, Result{}, err
+	}
+	return out, res, nil
+}
+
+// Logits returns each pair's logits, [target length × VocabSize] row-major, given its target as
+// the decoder's input.
+func (b *Backbone) Logits(w adapter.Weights, pairs []Pair) (logits [][]float32, err error) {
+	if w.Head != nil {
+		return nil, errors.New("an adapter with a linear head has no token logits; use its class probabilities")
+	}
+	if err := checkFinite(w.Prompt); err != nil {
+		return nil, err
+	}
+	err = b.withinMemory(func() (err error) {
+		if err = b.t5.SetLoRA(w.LoRA); err == nil {
+			logits, err = b.t5.Logits(w.Prompt, pairs)
+		}
+		return err
+	})
+	return logits, err
+}
+
+func newResult(w adapter.Weights, pairs []Pair) Result {
+	res := Result{Losses: make([]float64, len(pairs)), Counts: make([]int, len(pairs))}
+	for i, p := range pairs {
+		if res.Counts[i] = len(p.Target); w.Head != nil {
+			res.Counts[i] = 1
+		}
 	}
 	return res
 }

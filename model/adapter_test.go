@@ -29,13 +29,13 @@ func checkLoRA(t *testing.T, opt Options, rank int) {
 		}
 		params, numerics := make([]float32, conf.Size()), b.Numerics()
 		gauss.New(1, "lora").Fill(params, 0.02)
-		before, errBefore := b.Score(nil, pairs)
-		_, grad, err := b.AdapterLossGrad(adapter.Weights{LoRA: conf.View(params)}, pairs, nil)
+		_, before, errBefore := b.Evaluate(soft(nil), pairs, 0)
+		_, grad, err := b.LossGrad(adapter.Weights{LoRA: conf.View(params)}, pairs)
 		head := &adapter.Head{Weight: params[:2*b.Dim()], Bias: params[:2]}
 		w := adapter.Weights{Prompt: params[:b.Dim()], LoRA: conf.View(params), Head: head}
-		trained, grad, errHead := b.AdapterLossGrad(w, pairs[1:], grad)
+		trained, withHead, errHead := b.LossGrad(w, pairs[1:])
 		_, classified, errClassify := b.Classify(w, pairs[1:])
-		after, errAfter := b.Score(nil, pairs)
+		_, after, errAfter := b.Evaluate(soft(nil), pairs, 0)
 		if err := errors.Join(errBefore, err, errHead, errClassify, errAfter); err != nil {
 			t.Fatal(err)
 		}
@@ -48,7 +48,7 @@ func checkLoRA(t *testing.T, opt Options, rank int) {
 		if !slices.Equal(before.Losses, after.Losses) || b.Numerics() != numerics {
 			t.Errorf("got %v in %s after LoRA, want %v in %s", after.Losses, b.Numerics(), before.Losses, numerics)
 		}
-		return grad
+		return append(grad, withHead...)
 	}
 	opt.Threads = 1
 	got, want := gradient(opt), gradient(Options{Device: CPU, Engine: "portable"})

@@ -37,7 +37,7 @@ func TestBF16AtT5Base(t *testing.T) {
 				prompt[i] = float32(r.NormFloat64())
 			}
 		}
-		res, grad, err := b.LossGrad(prompt, pairs)
+		res, grad, err := b.LossGrad(soft(prompt), pairs)
 		if err != nil {
 			t.Fatal(err)
 		}

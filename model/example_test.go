@@ -6,6 +6,7 @@ import (
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -28,7 +29,7 @@ func Example() {
 	}
 
 	// Without a prompt.
-	outputs, err := backbone.Generate(nil, [][]int32{pair.Source}, 30)
+	outputs, _, err := backbone.Evaluate(adapter.Weights{}, []model.Pair{pair}, 30)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -36,14 +37,14 @@ func Example() {
 
 	// A prompt of two virtual tokens, at first all zeros.
 	prompt := make([]float32, 2*backbone.Dim())
-	before, gradient, err := backbone.LossGrad(prompt, []model.Pair{pair})
+	before, gradient, err := backbone.LossGrad(adapter.Weights{Prompt: prompt}, []model.Pair{pair})
 	if err != nil {
 		log.Fatal(err)
 	}
 	for i, g := range gradient {
 		prompt[i] -= 0.1 * g
 	}
-	after, err := backbone.Score(prompt, []model.Pair{pair})
+	_, after, err := backbone.Evaluate(adapter.Weights{Prompt: prompt}, []model.Pair{pair}, 0)
 	if err != nil {
 		log.Fatal(err)
 	}

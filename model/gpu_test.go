@@ -29,7 +29,7 @@ func TestGPUMemory(t *testing.T) {
 		emulated.Use(t, emulated.Setting{Name: emulated.Memory, Value: fmt.Sprint(memory << 20)})
 		// Lift the automatic limit so that the GPU runs out of memory.
 		b := openWith(t, goldenDir, Options{Device: GPU(0), MaxMemory: most})
-		res, grad, err := b.LossGrad(randomPrompt(5, b.Dim()), randomPairs(24, b.VocabSize()))
+		res, grad, err := b.LossGrad(soft(randomPrompt(5, b.Dim())), randomPairs(24, b.VocabSize()))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,7 +105,7 @@ func TestGPUNearCPU(t *testing.T) {
 	emulated.Use(t)
 	gradient := func(o Options) (float64, []float32) {
 		b := openWith(t, "tiny/data", o)
-		res, grad, err := b.LossGrad(randomPrompt(5, b.Dim()), randomPairs(3, b.VocabSize()))
+		res, grad, err := b.LossGrad(soft(randomPrompt(5, b.Dim())), randomPairs(3, b.VocabSize()))
 		if err != nil {
 			t.Fatal(err)
 		}

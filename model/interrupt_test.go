@@ -20,11 +20,11 @@ func TestInterruptedCalls(t *testing.T) {
 			pairs, prompt := randomPairs(4, b.VocabSize()), randomPrompt(9, b.Dim())
 			calls := map[string]func() ([]float32, error){
 				"LossGrads": func() ([]float32, error) {
-					_, grads, err := b.LossGrads(prompt, [][]Pair{pairs[:2], pairs[2:]})
+					_, grads, err := b.LossGrads(soft(prompt), [][]Pair{pairs[:2], pairs[2:]})
 					return slices.Concat(grads...), err
 				},
 				"Evaluate": func() ([]float32, error) {
-					out, res, err := b.Evaluate(prompt, pairs, 5)
+					out, res, err := b.Evaluate(soft(prompt), pairs, 5)
 					var all []float32
 					for i, ids := range out {
 						all = append(all, float32(res.Losses[i]))

@@ -46,7 +46,7 @@ func checkMicroBatches(t *testing.T, dir string, o Options) {
 	var want []Result
 	var wantGrads [][]float32
 	for _, pairs := range microBatches {
-		res, grad, err := alone.LossGrad(prompt, pairs)
+		res, grad, err := alone.LossGrad(soft(prompt), pairs)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,7 +55,7 @@ func checkMicroBatches(t *testing.T, dir string, o Options) {
 	for _, bytes := range []int64{0, 1, 600_000, 2_000_000} {
 		o.MaxMemory = bytes
 		b := openWith(t, dir, o)
-		results, grads, err := b.LossGrads(prompt, microBatches)
+		results, grads, err := b.LossGrads(soft(prompt), microBatches)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,22 +82,22 @@ func TestLossGradsNamesTheMicroBatch(t *testing.T) {
 		{Pair{Source: []int32{5, 200, 1}, Target: []int32{7, 1}}, "micro-batch 2: pair 1: "},
 		{Pair{Target: []int32{1}}, "micro-batch 2: pair 1: source is empty"},
 	} {
-		_, _, err := b.LossGrads(prompt, [][]Pair{{good, good}, {good}, {good, c.bad}})
+		_, _, err := b.LossGrads(soft(prompt), [][]Pair{{good, good}, {good}, {good, c.bad}})
 		var failed *MicroBatchError
 		if !errors.As(err, &failed) || failed.Index != 2 || !strings.HasPrefix(err.Error(), c.want) {
 			t.Errorf("LossGrads: %v, want %q", err, c.want)
 		}
-		if _, _, err := b.LossGrad(prompt, []Pair{good, c.bad}); err == nil ||
+		if _, _, err := b.LossGrad(soft(prompt), []Pair{good, c.bad}); err == nil ||
 			strings.Contains(err.Error(), "micro-batch") {
 			t.Errorf("LossGrad: %v, want an error about a pair", err)
 		}
 	}
 	prompt[3] = float32(math.Inf(1))
-	if _, _, err := b.LossGrads(prompt, [][]Pair{{good}}); err == nil ||
+	if _, _, err := b.LossGrads(soft(prompt), [][]Pair{{good}}); err == nil ||
 		!strings.HasPrefix(err.Error(), "prompt element 3 is +Inf") {
 		t.Errorf("LossGrads of an infinite prompt: %v", err)
 	}
-	if res, grads, err := b.LossGrads(nil, nil); err != nil || len(res) != 0 || len(grads) != 0 {
+	if res, grads, err := b.LossGrads(soft(nil), nil); err != nil || len(res) != 0 || len(grads) != 0 {
 		t.Errorf("LossGrads of an empty batch: %v %v %v", res, grads, err)
 	}
 }

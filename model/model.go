@@ -12,9 +12,11 @@ import (
 	"math"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/t5"
@@ -101,11 +103,6 @@ type Backbone struct {
 	eng      engine.Engine
 	device   engine.Accelerator // the unwrapped engine; nil on a CPU
 	t5       *t5.Model
-
-	// LossGrads reuses these buffers.
-	pairs []Pair
-	sizes []int
-	grads []float64
 
 	opt  Options
 	tied bool          // the output projection is the embedding table
@@ -277,10 +274,10 @@ func (b *Backbone) Loading() Loading { return b.loading }
 // Close releases the engine. The Backbone must not be used afterwards.
 func (b *Backbone) Close() error { return errors.Join(b.full.close(), b.eng.Close()) }
 
-// LossGrad returns the losses of pairs and the gradient of their sum with respect to prompt. If a
+// LossGrad returns the losses of pairs and the gradient of their sum with respect to w. If a
 // pair is invalid or has a non-finite loss or gradient, the error includes its index.
-func (b *Backbone) LossGrad(prompt []float32, pairs []Pair) (Result, []float32, error) {
-	results, grads, err := b.LossGrads(prompt, [][]Pair{pairs})
+func (b *Backbone) LossGrad(w adapter.Weights, pairs []Pair) (Result, []float32, error) {
+	results, grads, err := b.LossGrads(w, [][]Pair{pairs})
 	if err != nil {
 		var failed *MicroBatchError
 		if errors.As(err, &failed) {
@@ -299,129 +296,6 @@ type MicroBatchError struct {
 
 func (e *MicroBatchError) Error() string { return fmt.Sprintf("micro-batch %d: %v", e.Index, e.Err) }
 func (e *MicroBatchError) Unwrap() error { return e.Err }
-
-// LossGrads returns a result and a gradient for each micro-batch. It is bitwise identical to
-// calling LossGrad on each, but faster for small micro-batches. If any pair fails, it returns a
-// [*MicroBatchError] and no results.
-func (b *Backbone) LossGrads(prompt []float32, microBatches [][]Pair) ([]Result, [][]float32, error) {
-	if err := checkFinite(prompt); err != nil {
-		return nil, nil, err
-	}
-	if err := b.t5.Check(prompt, nil); err != nil {
-		return nil, nil, err
-	}
-	b.pairs, b.sizes = b.pairs[:0], b.sizes[:0]
-	for i, pairs := range microBatches {
-		if err := b.t5.Check(prompt, pairs); err != nil {
-			return nil, nil, &MicroBatchError{i, err}
-		}
-		b.pairs, b.sizes = append(b.pairs, pairs...), append(b.sizes, len(pairs))
-	}
-	n := len(prompt)
-	if cap(b.grads) < n*len(microBatches) {
-		b.grads = make([]float64, n*len(microBatches))
-	}
-	sums := b.grads[:n*len(microBatches)]
-	all := newResult(b.pairs)
-	err := b.withinMemory(func() error {
-		clear(sums)
-		return b.t5.LossGrads(prompt, b.pairs, b.sizes, all.Losses, sums)
-	})
-	if err != nil {
-		return nil, nil, err
-	}
-
-	// Split the results by micro-batch and check that they are finite.
-	results, grads := make([]Result, len(microBatches)), make([][]float32, len(microBatches))
-	first := 0
-	for i, pairs := range microBatches {
-		end := first + len(pairs)
-		results[i] = Result{Losses: all.Losses[first:end:end], Counts: all.Counts[first:end:end]}
-		results[i].sum()
-		grads[i] = make([]float32, n)
-		if !finite(results[i].Losses) || !toFloat32(grads[i], sums[i*n:(i+1)*n]) {
-			return nil, nil, &MicroBatchError{i, b.nonFinitePair(prompt, pairs)}
-		}
-		first = end
-	}
-	return results, grads, nil
-}
-
-// toFloat32 rounds src into dst and reports whether all results are finite.
-func toFloat32(dst []float32, src []float64) bool {
-	for i, v := range src {
-		dst[i] = float32(v)
-		if !isFinite(float64(dst[i])) {
-			return false
-		}
-	}
-	return true
-}
-
-// Score returns the losses of pairs.
-func (b *Backbone) Score(prompt []float32, pairs []Pair) (Result, error) {
-	res, err := b.begin(prompt, pairs)
-	if err != nil {
-		return Result{}, err
-	}
-	if err := b.withinMemory(func() error { return b.t5.Score(prompt, pairs, res.Losses) }); err != nil {
-		return Result{}, err
-	}
-	if err := res.finish(); err != nil {
-		return Result{}, err
-	}
-	return res, nil
-}
-
-// Logits returns each pair's logits, [target length × VocabSize] row-major, given its target as
-// the decoder's input.
-func (b *Backbone) Logits(prompt []float32, pairs []Pair) ([][]float32, error) {
-	if _, err := b.begin(prompt, pairs); err != nil {
-		return nil, err
-	}
-	var logits [][]float32
-	err := b.withinMemory(func() (err error) {
-		logits, err = b.t5.Logits(prompt, pairs)
-		return err
-	})
-	return logits, err
-}
-
-// Generate greedily decodes at most maxNew tokens per source, omitting the end-of-sequence token.
-// Each output is independent of the other sources.
-func (b *Backbone) Generate(prompt []float32, sources [][]int32, maxNew int) ([][]int32, error) {
-	if err := checkFinite(prompt); err != nil {
-		return nil, err
-	}
-	var ids [][]int32
-	err := b.withinMemory(func() (err error) {
-		ids, err = b.t5.Generate(prompt, sources, maxNew)
-		return err
-	})
-	return ids, err
-}
-
-// Evaluate is bitwise identical to Generate followed by Score, but runs the encoder once. A pair
-// with an empty target has zero loss and zero tokens. The output of a pair with Choices is its most
-// probable choice; see [t5.Model.Evaluate].
-func (b *Backbone) Evaluate(prompt []float32, pairs []Pair, maxNew int) ([][]int32, Result, error) {
-	if err := checkFinite(prompt); err != nil {
-		return nil, Result{}, err
-	}
-	res := newResult(pairs)
-	var out [][]int32
-	err := b.withinMemory(func() (err error) {
-		out, err = b.t5.Evaluate(prompt, pairs, maxNew, res.Losses)
-		return err
-	})
-	if err == nil {
-		err = res.finish()
-	}
-	if err != nil {
-		return nil, Result{}, err
-	}
-	return out, res, nil
-}
 
 // Query and Reply are the input and output of [Backbone.Infer].
 type (
@@ -457,25 +331,6 @@ func (b *Backbone) Infer(prompts [][]float32, queries []Query) ([]Reply, error) 
 // NewSession returns a session for continuous batching within Options.MaxMemory.
 func (b *Backbone) NewSession() *t5.Session { return t5.NewSession(b.t5) }
 
-// begin checks a call's arguments and returns its empty result.
-func (b *Backbone) begin(prompt []float32, pairs []Pair) (Result, error) {
-	if err := checkFinite(prompt); err != nil {
-		return Result{}, err
-	}
-	if err := b.t5.Check(prompt, pairs); err != nil {
-		return Result{}, err
-	}
-	return newResult(pairs), nil
-}
-
-func newResult(pairs []Pair) Result {
-	res := Result{Losses: make([]float64, len(pairs)), Counts: make([]int, len(pairs))}
-	for i, p := range pairs {
-		res.Counts[i] = len(p.Target)
-	}
-	return res
-}
-
 // finish checks the losses and adds them up.
 func (r *Result) finish() error {
 	for i, l := range r.Losses {
@@ -494,36 +349,6 @@ func (r *Result) sum() {
 	}
 }
 
-// nonFinitePair recomputes the pairs individually and returns an error that identifies the first
-// one with a non-finite loss or gradient.
-func (b *Backbone) nonFinitePair(prompt []float32, pairs []Pair) error {
-	loss := make([]float64, 1)
-	for i := range pairs {
-		clear(b.grads)
-		if err := b.t5.LossGrad(prompt, pairs[i:i+1], loss, b.grads[:len(prompt)]); err != nil {
-			return fmt.Errorf("pair %d: %w", i, err)
-		}
-		if !isFinite(loss[0]) {
-			return fmt.Errorf("pair %d: loss is %v, want a finite number", i, loss[0])
-		}
-		for j, g := range b.grads[:len(prompt)] {
-			if !isFinite(g) {
-				return fmt.Errorf("pair %d: gradient of prompt row %d is %v, want a finite number", i, j/b.Dim(), g)
-			}
-		}
-	}
-	return fmt.Errorf("the summed gradient of %d pairs is not finite in float32", len(pairs))
-}
-
-func checkFinite(prompt []float32) error {
-	for i, v := range prompt {
-		if !isFinite(float64(v)) {
-			return fmt.Errorf("prompt element %d is %v, want a finite number", i, v)
-		}
-	}
-	return nil
-}
-
 func finite(x []float64) bool {
 	for _, v := range x {
 		if !isFinite(v) {
@@ -534,3 +359,15 @@ func finite(x []float64) bool {
 }
 
 func isFinite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }
+
+func checkFinite(prompt []float32) error {
+	if i := firstNonFinite(prompt); i >= 0 {
+		return fmt.Errorf("prompt element %d is %v, want a finite number", i, prompt[i])
+	}
+	return nil
+}
+
+// firstNonFinite returns the index of the first NaN or infinity, or -1.
+func firstNonFinite(x []float32) int {
+	return slices.IndexFunc(x, func(v float32) bool { return v-v != 0 })
+}

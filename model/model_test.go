@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -55,6 +56,9 @@ func randomPairs(n, vocab int) []Pair {
 	return pairs
 }
 
+// soft returns an adapter that has only a soft prompt.
+func soft(prompt []float32) adapter.Weights { return adapter.Weights{Prompt: prompt} }
+
 func randomPrompt(rows, dim int) []float32 {
 	r := rand.New(rand.NewPCG(3, 4))
 	p := make([]float32, rows*dim)
@@ -74,31 +78,31 @@ func TestBatchInvariance(t *testing.T) {
 func checkNeighbours(t *testing.T, one, three *Backbone) {
 	pairs := randomPairs(20, one.VocabSize())
 	prompt := randomPrompt(9, one.Dim())
-	sources := make([][]int32, len(pairs))
+	sources := make([]Pair, len(pairs))
 	for i, p := range pairs {
-		sources[i] = p.Source
+		sources[i].Source = p.Source
 	}
-	res1, grad1, err := one.LossGrad(prompt, pairs)
+	res1, grad1, err := one.LossGrad(soft(prompt), pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
-	res3, grad3, err := three.LossGrad(prompt, pairs)
+	res3, grad3, err := three.LossGrad(soft(prompt), pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !slices.Equal(res1.Losses, res3.Losses) || !slices.Equal(grad1, grad3) {
 		t.Error("results differ between 1 and 3 threads")
 	}
-	gen, err := three.Generate(prompt, sources, 7)
+	gen, _, err := three.Evaluate(soft(prompt), sources, 7)
 	if err != nil {
 		t.Fatal(err)
 	}
-	logits, err := three.Logits(prompt, pairs)
+	logits, err := three.Logits(soft(prompt), pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range pairs {
-		alone, _, err := one.LossGrad(prompt, pairs[i:i+1])
+		alone, _, err := one.LossGrad(soft(prompt), pairs[i:i+1])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,14 +110,14 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 			alone.Counts[0] != res1.Counts[i] {
 			t.Errorf("pair %d: alone %+v, in the batch loss %v of %d tokens", i, alone, res1.Losses[i], res1.Counts[i])
 		}
-		l, err := one.Logits(prompt, pairs[i:i+1])
+		l, err := one.Logits(soft(prompt), pairs[i:i+1])
 		if err != nil {
 			t.Fatal(err)
 		}
 		if !slices.Equal(l[0], logits[i]) {
 			t.Errorf("pair %d: logits differ between alone and the batch", i)
 		}
-		g, err := one.Generate(prompt, sources[i:i+1], 7)
+		g, _, err := one.Evaluate(soft(prompt), sources[i:i+1], 7)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -124,7 +128,7 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 	// Reversing the batch changes every pair's position.
 	reversed := slices.Clone(pairs)
 	slices.Reverse(reversed)
-	back, err := three.Score(prompt, reversed)
+	_, back, err := three.Evaluate(soft(prompt), reversed, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,19 +136,19 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 	if !slices.Equal(back.Losses, res1.Losses) {
 		t.Error("reversing the pairs changes their losses")
 	}
-	again, grad, err := one.LossGrad(prompt, pairs)
+	again, grad, err := one.LossGrad(soft(prompt), pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !slices.Equal(again.Losses, res1.Losses) || !slices.Equal(grad, grad1) {
 		t.Error("the result depends on earlier calls")
 	}
-	score, err := three.Score(prompt, pairs)
+	_, score, err := three.Evaluate(soft(prompt), pairs, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if score.Loss != res1.Loss || score.Tokens != res1.Tokens {
-		t.Errorf("Score: loss %v of %d tokens, LossGrad: %v of %d", score.Loss, score.Tokens, res1.Loss, res1.Tokens)
+		t.Errorf("Evaluate: loss %v of %d tokens, LossGrad: %v of %d", score.Loss, score.Tokens, res1.Loss, res1.Tokens)
 	}
 }
 
@@ -153,35 +157,35 @@ func TestMemoryLimitInvariance(t *testing.T) {
 	for _, dir := range goldenDirs {
 		whole := open(t, dir, 2)
 		pairs, prompt := randomPairs(20, whole.VocabSize()), randomPrompt(9, whole.Dim())
-		want, wantGrad, err := whole.LossGrad(prompt, pairs)
+		want, wantGrad, err := whole.LossGrad(soft(prompt), pairs)
 		if err != nil {
 			t.Fatal(err)
 		}
-		outputs, _, err := whole.Evaluate(prompt, pairs, 40)
+		outputs, _, err := whole.Evaluate(soft(prompt), pairs, 40)
 		if err != nil {
 			t.Fatal(err)
 		}
-		logits, err := whole.Logits(prompt, pairs)
+		logits, err := whole.Logits(soft(prompt), pairs)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, bytes := range []int64{1, 600_000, 2_000_000} {
 			b := openWith(t, dir, Options{Device: CPU, Threads: 2, MaxMemory: bytes})
-			res, grad, err := b.LossGrad(prompt, pairs)
+			res, grad, err := b.LossGrad(soft(prompt), pairs)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if !slices.Equal(res.Losses, want.Losses) || !slices.Equal(grad, wantGrad) {
 				t.Errorf("%s: a limit of %d bytes changes the losses or the gradient", dir, bytes)
 			}
-			out, scored, err := b.Evaluate(prompt, pairs, 40)
+			out, scored, err := b.Evaluate(soft(prompt), pairs, 40)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if !slices.Equal(scored.Losses, want.Losses) || !slices.EqualFunc(out, outputs, slices.Equal) {
 				t.Errorf("%s: a limit of %d bytes changes the evaluation", dir, bytes)
 			}
-			l, err := b.Logits(prompt, pairs)
+			l, err := b.Logits(soft(prompt), pairs)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -195,19 +199,19 @@ func TestMemoryLimitInvariance(t *testing.T) {
 	}
 }
 
-// TestEvaluate: losses are Score's and outputs are Generate's, whether or not pairs have targets.
+// TestEvaluate: scoring and generating together equals doing each alone.
 func TestEvaluate(t *testing.T) {
 	b := open(t, goldenDir, 2)
 	pairs, prompt := randomPairs(12, b.VocabSize()), randomPrompt(5, b.Dim())
-	sources := make([][]int32, len(pairs))
+	sources := make([]Pair, len(pairs))
 	for i, p := range pairs {
-		sources[i] = p.Source
+		sources[i].Source = p.Source
 	}
-	scored, err := b.Score(prompt, pairs)
+	_, scored, err := b.Evaluate(soft(prompt), pairs, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	generated, err := b.Generate(prompt, sources, 40)
+	generated, _, err := b.Evaluate(soft(prompt), sources, 40)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -216,7 +220,7 @@ func TestEvaluate(t *testing.T) {
 		pairs[i].Target, want.Losses[i], want.Counts[i] = nil, 0, 0
 	}
 	want.sum()
-	out, got, err := b.Evaluate(prompt, pairs, 40)
+	out, got, err := b.Evaluate(soft(prompt), pairs, 40)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -227,14 +231,14 @@ func TestEvaluate(t *testing.T) {
 	if !slices.EqualFunc(out, generated, slices.Equal) {
 		t.Errorf("Evaluate: outputs %v, Generate's %v", out, generated)
 	}
-	if out, res, err := b.Evaluate(nil, pairs, 0); err != nil || len(out) != len(pairs) || len(out[3]) != 0 ||
+	if out, res, err := b.Evaluate(soft(nil), pairs, 0); err != nil || len(out) != len(pairs) || len(out[3]) != 0 ||
 		res.Tokens != want.Tokens {
 		t.Errorf("Evaluate with 0 new tokens: %v %+v %v", out, res, err)
 	}
-	if out, res, err := b.Evaluate(nil, nil, 3); err != nil || len(out) != 0 || res.Tokens != 0 {
+	if out, res, err := b.Evaluate(soft(nil), nil, 3); err != nil || len(out) != 0 || res.Tokens != 0 {
 		t.Errorf("Evaluate of an empty batch: %v %+v %v", out, res, err)
 	}
-	if _, _, err := b.Evaluate(prompt, []Pair{{Source: []int32{1}}, {Target: []int32{1}}}, 3); err == nil ||
+	if _, _, err := b.Evaluate(soft(prompt), []Pair{{Source: []int32{1}}, {Target: []int32{1}}}, 3); err == nil ||
 		!strings.Contains(err.Error(), "pair 1: source is empty") {
 		t.Errorf("Evaluate of an empty source: %v", err)
 	}
@@ -261,26 +265,19 @@ func TestBadInput(t *testing.T) {
 		{"prompt not finite", bad, []Pair{good}, "prompt element 40 is NaN"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, _, err := b.LossGrad(c.prompt, c.pairs)
+			_, _, err := b.LossGrad(soft(c.prompt), c.pairs)
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("LossGrad: %v, want %q", err, c.want)
 			}
-			if _, err := b.Score(c.prompt, c.pairs); err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("Score: %v, want %q", err, c.want)
-			}
-			if _, err := b.Logits(c.prompt, c.pairs); err == nil || !strings.Contains(err.Error(), c.want) {
+			if _, err := b.Logits(soft(c.prompt), c.pairs); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("Logits: %v, want %q", err, c.want)
 			}
 		})
 	}
-	if _, err := b.Generate(nil, [][]int32{{1}, {}}, 3); err == nil ||
-		!strings.Contains(err.Error(), "source 1: source is empty") {
-		t.Errorf("Generate of an empty source: %v", err)
+	if _, _, err := b.Evaluate(soft(nil), []Pair{good}, -1); err == nil {
+		t.Error("Evaluate of -1 tokens: no error")
 	}
-	if _, err := b.Generate(nil, [][]int32{{1}}, -1); err == nil {
-		t.Error("Generate of -1 tokens: no error")
-	}
-	if res, grad, err := b.LossGrad(nil, nil); err != nil || res.Tokens != 0 || len(grad) != 0 {
+	if res, grad, err := b.LossGrad(soft(nil), nil); err != nil || res.Tokens != 0 || len(grad) != 0 {
 		t.Errorf("LossGrad of an empty batch: %+v %v %v", res, grad, err)
 	}
 }
@@ -310,22 +307,23 @@ func TestNotFiniteNamesThePair(t *testing.T) {
 	good := Pair{Source: []int32{5, 1}, Target: []int32{7, 1}}
 	pairs := []Pair{good, good, good, {Source: []int32{5, 200, 1}, Target: []int32{7, 1}}}
 	prompt := randomPrompt(2, b.Dim())
-	if _, _, err := b.LossGrad(prompt, pairs); err == nil || !strings.Contains(err.Error(), "pair 3: ") {
+	if _, _, err := b.LossGrad(soft(prompt), pairs); err == nil || !strings.Contains(err.Error(), "pair 3: ") {
 		t.Errorf("LossGrad: %v, want an error about pair 3", err)
 	}
-	if _, err := b.Score(prompt, pairs); err == nil || !strings.Contains(err.Error(), "pair 3: ") {
-		t.Errorf("Score: %v, want an error about pair 3", err)
+	if _, _, err := b.Evaluate(soft(prompt), pairs, 0); err == nil ||
+		!strings.Contains(err.Error(), "pair 3: ") {
+		t.Errorf("Evaluate: %v, want an error about pair 3", err)
 	}
-	if _, _, err := b.Evaluate(prompt, []Pair{pairs[3], pairs[0]}, 2); err == nil ||
+	if _, _, err := b.Evaluate(soft(prompt), []Pair{pairs[3], pairs[0]}, 2); err == nil ||
 		!strings.Contains(err.Error(), "0: ") {
 		t.Errorf("Evaluate: %v, want an error about the first pair", err)
 	}
-	if _, _, err := b.LossGrad(prompt, pairs[:3]); err != nil {
+	if _, _, err := b.LossGrad(soft(prompt), pairs[:3]); err != nil {
 		t.Errorf("LossGrad of good pairs: %v", err)
 	}
-	if _, err := b.Generate(prompt, [][]int32{{5, 1}, {5, 200, 1}}, 2); err == nil ||
+	if _, _, err := b.Evaluate(soft(prompt), pairs[2:], 2); err == nil ||
 		!strings.Contains(err.Error(), "source 1: ") {
-		t.Errorf("Generate: %v, want an error about source 1", err)
+		t.Errorf("Evaluate: %v, want an error about source 1", err)
 	}
 }
 
@@ -363,7 +361,7 @@ func TestSteadyStateMemory(t *testing.T) {
 	pairs := randomPairs(10, b.VocabSize())
 	prompt := randomPrompt(5, b.Dim())
 	step := func() {
-		if _, _, err := b.LossGrad(prompt, pairs); err != nil {
+		if _, _, err := b.LossGrad(soft(prompt), pairs); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -386,7 +384,7 @@ func TestEmbeddedModel(t *testing.T) {
 	}
 	pairs := randomPairs(4, b.VocabSize())
 	prompt := randomPrompt(4, b.Dim())
-	before, grad, err := b.LossGrad(prompt, pairs)
+	before, grad, err := b.LossGrad(soft(prompt), pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -397,7 +395,7 @@ func TestEmbeddedModel(t *testing.T) {
 	for i := range prompt {
 		prompt[i] -= grad[i] * float32(0.01/math.Sqrt(norm))
 	}
-	after, err := b.Score(prompt, pairs)
+	_, after, err := b.Evaluate(soft(prompt), pairs, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

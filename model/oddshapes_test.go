@@ -89,11 +89,11 @@ func TestOddShapes(t *testing.T) {
 func checkOddShape(t *testing.T, b, reference *Backbone, maxNew int) {
 	pairs := randomPairs(9, b.VocabSize())
 	prompt := randomPrompt(3, b.Dim())
-	res, grad, err := b.LossGrad(prompt, pairs)
+	res, grad, err := b.LossGrad(soft(prompt), pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, wantGrad, err := reference.LossGrad(prompt, pairs)
+	want, wantGrad, err := reference.LossGrad(soft(prompt), pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,11 +111,11 @@ func checkOddShape(t *testing.T, b, reference *Backbone, maxNew int) {
 		t.Errorf("the gradient differs by %v of %v", math.Sqrt(diff), math.Sqrt(norm))
 	}
 
-	sources := make([][]int32, len(pairs))
+	sources := make([]Pair, len(pairs))
 	for i, p := range pairs {
-		sources[i] = p.Source
+		sources[i].Source = p.Source
 	}
-	out, err := b.Generate(prompt, sources, maxNew)
+	out, _, err := b.Evaluate(soft(prompt), sources, maxNew)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func checkOddShape(t *testing.T, b, reference *Backbone, maxNew int) {
 		if len(ids) < maxNew {
 			target = append(target, 1)
 		}
-		logits, err := b.Logits(prompt, []Pair{{Source: sources[i], Target: target}})
+		logits, err := b.Logits(soft(prompt), []Pair{{Source: sources[i].Source, Target: target}})
 		if err != nil {
 			t.Fatal(err)
 		}

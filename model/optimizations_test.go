@@ -21,7 +21,7 @@ func TestOptimizations(t *testing.T) {
 		if prompt == nil {
 			prompt = randomPrompt(5, b.Dim())
 		}
-		res, grad, err := b.LossGrad(prompt, pairs)
+		res, grad, err := b.LossGrad(soft(prompt), pairs)
 		if err != nil {
 			t.Fatal(err)
 		}

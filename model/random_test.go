@@ -17,7 +17,8 @@ func TestOpenRandom(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	res, grad, err := b.LossGrad(randomPrompt(3, b.Dim()), []Pair{{Source: []int32{5, 9, 1}, Target: []int32{7, 1}}})
+	pairs := []Pair{{Source: []int32{5, 9, 1}, Target: []int32{7, 1}}}
+	res, grad, err := b.LossGrad(soft(randomPrompt(3, b.Dim())), pairs)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/t5"
 )
@@ -33,7 +34,7 @@ func (b *Backbone) WeightsLossGrad(weights []float32, pairs []Pair, into []float
 	if err != nil {
 		return Result{}, nil, err
 	}
-	res, grad := newResult(pairs), into
+	res, grad := newResult(adapter.Weights{}, pairs), into
 	if len(grad) != len(weights) {
 		grad = make([]float32, len(weights))
 	}
@@ -57,7 +58,7 @@ func (b *Backbone) WeightsEvaluate(weights []float32, pairs []Pair, maxNew int) 
 	if err != nil {
 		return nil, Result{}, err
 	}
-	res := newResult(pairs)
+	res := newResult(adapter.Weights{}, pairs)
 	out, err := f.trainer.Model().Evaluate(nil, pairs, maxNew, res.Losses)
 	if err == nil {
 		err = res.finish()

@@ -28,7 +28,7 @@ func TestWeights(t *testing.T) {
 	pairs := []Pair{
 		{Source: []int32{70, 80, 90, 1}, Target: []int32{60, 1}}, {Source: []int32{99, 1}, Target: []int32{5, 6, 7, 1}},
 	}
-	frozen, err := b.Score(nil, pairs)
+	_, frozen, err := b.Evaluate(soft(nil), pairs, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestWeights(t *testing.T) {
 	if err != nil || len(outputs) != len(pairs) || after.Loss >= res.Loss {
 		t.Errorf("after a step downhill: loss %v (%v), want less than %v", after.Loss, err, res.Loss)
 	}
-	again, err := b.Score(nil, pairs)
+	_, again, err := b.Evaluate(soft(nil), pairs, 0)
 	if err != nil || !slices.Equal(again.Losses, frozen.Losses) {
 		t.Errorf("the frozen model's losses are %v (%v), want %v", again.Losses, err, frozen.Losses)
 	}

@@ -17,8 +17,6 @@ import (
 // documents the methods.
 type adaptableBackbone interface {
 	Backbone
-	AdapterLossGrad(w adapter.Weights, pairs []model.Pair, grad []float32) (model.Result, []float32, error)
-	AdapterEvaluate(w adapter.Weights, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error)
 	Classify(w adapter.Weights, pairs []model.Pair) ([]model.Reply, model.Result, error)
 }
 
@@ -85,12 +83,13 @@ func (a *adapterTuning) lossGrads(params []float32, microBatches [][]model.Pair,
 	if err != nil {
 		return nil, err
 	}
+	results, grads, err := a.backbone.LossGrads(w, microBatches)
+	if err != nil {
+		return nil, withoutIndex(err)
+	}
 	list := make([]*contribution, len(microBatches))
-	for i, pairs := range microBatches {
-		res, grad, err := a.backbone.AdapterLossGrad(w, pairs, make([]float32, 0, a.size+len(w.Prompt)))
-		if err != nil {
-			return nil, err
-		}
+	for i, res := range results {
+		grad := grads[i]
 		if a.prompt != nil {
 			dfactors, err := a.prompt.graph.Backward(factors, grad[:len(w.Prompt)])
 			if err != nil {
@@ -140,11 +139,11 @@ func (a *adapterTuning) evaluate(params []float32, pairs []model.Pair, maxNew in
 	if err != nil {
 		return nil, model.Result{}, err
 	}
-	return a.backbone.AdapterEvaluate(w, pairs, maxNew)
+	return a.backbone.Evaluate(w, pairs, maxNew)
 }
 
 func (a *adapterTuning) evaluateUntuned(_ []float32, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error) {
-	return a.backbone.Evaluate(nil, pairs, maxNew)
+	return a.backbone.Evaluate(adapter.Weights{}, pairs, maxNew)
 }
 
 // fitting returns the objective if the next step fits its head in closed form, and otherwise nil.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -19,8 +20,8 @@ type Backbone interface {
 	EngineName() string
 	Digest() [32]byte
 	Numerics() string
-	LossGrads(prompt []float32, microBatches [][]model.Pair) ([]model.Result, [][]float32, error)
-	Evaluate(prompt []float32, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error)
+	LossGrads(w adapter.Weights, microBatches [][]model.Pair) ([]model.Result, [][]float32, error)
+	Evaluate(w adapter.Weights, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error)
 	Close() error
 }
 
@@ -111,7 +112,7 @@ func (p *promptTuning) lossGrads(
 	if err != nil {
 		return nil, err
 	}
-	results, grads, err := p.backbone.LossGrads(rows, microBatches)
+	results, grads, err := p.backbone.LossGrads(adapter.Weights{Prompt: rows}, microBatches)
 	if err != nil {
 		return nil, withoutIndex(err)
 	}
@@ -142,11 +143,11 @@ func (p *promptTuning) evaluate(
 	if err != nil {
 		return nil, model.Result{}, err
 	}
-	return p.backbone.Evaluate(rows, pairs, maxNew)
+	return p.backbone.Evaluate(adapter.Weights{Prompt: rows}, pairs, maxNew)
 }
 
 func (p *promptTuning) evaluateUntuned(_ []float32, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error) {
-	return p.backbone.Evaluate(nil, pairs, maxNew)
+	return p.backbone.Evaluate(adapter.Weights{}, pairs, maxNew)
 }
 
 // fullFineTuning trains the backbone's own weights, without a prompt.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -126,10 +127,10 @@ type corruptingBackbone struct {
 }
 
 // LossGrads implements worker.Backbone.
-func (b *corruptingBackbone) LossGrads(prompt []float32, microBatches [][]model.Pair) (
+func (b *corruptingBackbone) LossGrads(w adapter.Weights, microBatches [][]model.Pair) (
 	[]model.Result, [][]float32, error,
 ) {
-	results, grads, err := b.Backbone.LossGrads(prompt, microBatches)
+	results, grads, err := b.Backbone.LossGrads(w, microBatches)
 	if err == nil && b.kind == WrongGradient && b.now() {
 		grads[0][0] = math.Nextafter32(grads[0][0], 2)
 	}
@@ -137,10 +138,10 @@ func (b *corruptingBackbone) LossGrads(prompt []float32, microBatches [][]model.
 }
 
 // Evaluate implements worker.Backbone.
-func (b *corruptingBackbone) Evaluate(prompt []float32, pairs []model.Pair, maxNew int) (
+func (b *corruptingBackbone) Evaluate(w adapter.Weights, pairs []model.Pair, maxNew int) (
 	[][]int32, model.Result, error,
 ) {
-	outputs, res, err := b.Backbone.Evaluate(prompt, pairs, maxNew)
+	outputs, res, err := b.Backbone.Evaluate(w, pairs, maxNew)
 	if err == nil && b.kind == WrongEvaluation && b.now() {
 		outputs[0], res.Losses[0] = pairs[0].Target, 0
 	}
@@ -154,11 +155,11 @@ type slowBackbone struct {
 }
 
 // LossGrads implements worker.Backbone.
-func (b *slowBackbone) LossGrads(prompt []float32, microBatches [][]model.Pair) (
+func (b *slowBackbone) LossGrads(w adapter.Weights, microBatches [][]model.Pair) (
 	[]model.Result, [][]float32, error,
 ) {
 	b.pause()
-	return b.Backbone.LossGrads(prompt, microBatches)
+	return b.Backbone.LossGrads(w, microBatches)
 }
 
 // mutate changes one field of a message, or of a message in it, to any value.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // The reference runs use referenceNumerics. A backbone with otherNumerics rounds differently.
@@ -48,10 +49,10 @@ func target(p model.Pair) func(i int) float64 {
 }
 
 // LossGrads returns the losses and the gradient of each micro-batch.
-func (b *backbone) LossGrads(prompt []float32, microBatches [][]model.Pair) ([]model.Result, [][]float32, error) {
+func (b *backbone) LossGrads(w adapter.Weights, microBatches [][]model.Pair) ([]model.Result, [][]float32, error) {
 	results, grads := make([]model.Result, len(microBatches)), make([][]float32, len(microBatches))
 	for i, pairs := range microBatches {
-		if results[i], grads[i] = b.lossGrad(prompt, pairs); b.interrupted() {
+		if results[i], grads[i] = b.lossGrad(w.Prompt, pairs); b.interrupted() {
 			return nil, nil, model.ErrInterrupted
 		}
 	}
@@ -91,15 +92,15 @@ func (b *backbone) lossGrad(prompt []float32, pairs []model.Pair) (model.Result,
 // Evaluate outputs a pair's Target if the first elements of the prompt and the target vector have
 // the same sign, and nothing otherwise.
 func (b *backbone) Evaluate(
-	prompt []float32, pairs []model.Pair, maxNew int,
+	w adapter.Weights, pairs []model.Pair, maxNew int,
 ) ([][]int32, model.Result, error) {
-	res, _ := b.lossGrad(prompt, pairs)
+	res, _ := b.lossGrad(w.Prompt, pairs)
 	if b.interrupted() {
 		return nil, model.Result{}, model.ErrInterrupted
 	}
 	out := make([][]int32, len(pairs))
 	for k, p := range pairs {
-		if (len(prompt) > 0 && prompt[0] < 0) == (target(p)(0) < 0) && len(p.Target) > 0 {
+		if (len(w.Prompt) > 0 && w.Prompt[0] < 0) == (target(p)(0) < 0) && len(p.Target) > 0 {
 			out[k] = p.Target[:min(len(p.Target)-1, maxNew)]
 		}
 	}

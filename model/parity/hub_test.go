@@ -6,6 +6,7 @@ import (
 
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/pipeline"
 )
@@ -64,12 +65,12 @@ func checkPublished(t *testing.T, want hubGolden) {
 		}
 		pairs, inputs = append(pairs, pair), append(inputs, p.Text(e.Source))
 	}
-	result, grad, err := b.LossGrad(prompt.Embeddings, pairs)
+	result, grad, err := b.LossGrad(adapter.Weights{Prompt: prompt.Embeddings}, pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	within(t, "gradient", relativeNorm(grad, want.Gradient), gradientBound)
-	outputs, _, err := b.Evaluate(prompt.Embeddings, pairs, want.MaxNewTokens)
+	outputs, _, err := b.Evaluate(adapter.Weights{Prompt: prompt.Embeddings}, pairs, want.MaxNewTokens)
 	if err != nil {
 		t.Fatal(err)
 	}

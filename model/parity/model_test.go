@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -58,24 +59,24 @@ func TestForward(t *testing.T) {
 				for _, p := range pairs {
 					rows += len(p.Target)
 				}
-				logits, err := b.Logits(soft, pairs)
+				logits, err := b.Logits(adapter.Weights{Prompt: soft}, pairs)
 				if err != nil {
 					t.Fatal(err)
 				}
 				wantLogits := tensors(t, name+"/expected.safetensors")(mode+".logits", rows, b.VocabSize())
 				within(t, "logits", farthest(slices.Concat(logits...), wantLogits), logitBound)
 
-				score, err := b.Score(soft, pairs)
+				_, score, err := b.Evaluate(adapter.Weights{Prompt: soft}, pairs, 0)
 				if err != nil {
 					t.Fatal(err)
 				}
 				checkResult(t, score, want)
 
-				sources := make([][]int32, len(pairs))
+				sources := make([]model.Pair, len(pairs))
 				for i, p := range pairs {
-					sources[i] = p.Source
+					sources[i].Source = p.Source
 				}
-				outputs, err := b.Generate(soft, sources, in.MaxNewTokens)
+				outputs, _, err := b.Evaluate(adapter.Weights{Prompt: soft}, sources, in.MaxNewTokens)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -165,7 +166,7 @@ func parameters(t *testing.T, cfg prompt.Config, values map[string][]float32) []
 // also stores in last unless that is nil.
 func meanLoss(b *model.Backbone, pairs []model.Pair, last *[]float32) prompt.Loss {
 	return func(soft []float32) (float64, []float32, error) {
-		result, grad, err := b.LossGrad(soft, pairs)
+		result, grad, err := b.LossGrad(adapter.Weights{Prompt: soft}, pairs)
 		if err != nil {
 			return 0, nil, err
 		}
@@ -194,7 +195,7 @@ func TestGoldensDetectChanges(t *testing.T) {
 			longest := len(in.Pairs) - 1
 			in.Pairs[longest].Source[0] ^= 1 // the farthest token, which only the outermost bucket reaches
 
-			result, err := b.Score(soft, in.pairs())
+			_, result, err := b.Evaluate(adapter.Weights{Prompt: soft}, in.pairs(), 0)
 			if err != nil {
 				t.Fatal(err)
 			}

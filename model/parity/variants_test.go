@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // variants are the models of testdata/variants: relatives of T5 v1.0 and v1.1.
@@ -35,20 +36,20 @@ func checkVariant(t *testing.T, dir, engine string) {
 	}
 	defer b.Close()
 	tokens := 0
-	var sources [][]int32
+	var sources []model.Pair
 	for _, p := range want.Pairs {
 		tokens += len(p.Target)
-		sources = append(sources, p.Source)
+		sources = append(sources, model.Pair{Source: p.Source})
 	}
 	get := tensors(t, filepath.Join(dir, "expected.safetensors"))
 	prompt := get("prompt", 3, b.Dim())
 
-	logits, err := b.Logits(prompt, want.Pairs)
+	logits, err := b.Logits(adapter.Weights{Prompt: prompt}, want.Pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	within(t, "logits", farthest(slices.Concat(logits...), get("logits", tokens, b.VocabSize())), logitBound)
-	res, grad, err := b.LossGrad(prompt, want.Pairs)
+	res, grad, err := b.LossGrad(adapter.Weights{Prompt: prompt}, want.Pairs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +60,7 @@ func checkVariant(t *testing.T, dir, engine string) {
 		grad[i] /= float32(tokens)
 	}
 	within(t, "dP", relativeNorm(grad, get("dP", 3, b.Dim())), gradientBound)
-	out, err := b.Generate(prompt, sources, want.Max)
+	out, _, err := b.Evaluate(adapter.Weights{Prompt: prompt}, sources, want.Max)
 	if err != nil {
 		t.Fatal(err)
 	}

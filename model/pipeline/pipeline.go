@@ -313,7 +313,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 				pairs[i].Target = split.Task.Classes(split.Template, example)
 			}
 		}
-		outputs, result, err := p.backbone.AdapterEvaluate(p.prompt.Weights(), pairs, p.pre.MaxTarget)
+		outputs, result, err := p.backbone.Evaluate(p.prompt.Weights(), pairs, p.pre.MaxTarget)
 		if err = cmp.Or(context.Cause(ctx), err); err != nil {
 			return Evaluation{}, fmt.Errorf("examples %s to %s: %w", batch[0].ID, batch[len(batch)-1].ID, err)
 		}

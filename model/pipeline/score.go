@@ -27,15 +27,8 @@ func (p *Pipeline) Target(text string, limit int) ([]int32, error) {
 }
 
 // Logits returns the vocabulary logits of each pair; see [model.Backbone.Logits].
-func (p *Pipeline) Logits(pairs []model.Pair) (logits [][]float32, err error) {
-	if p.prompt.Head != nil {
-		return nil, errors.New("an adapter with a linear head has no token logits; use its class probabilities")
-	}
-	err = p.backbone.WithLoRA(p.prompt.LoRA, func() (err error) {
-		logits, err = p.backbone.Logits(p.prompt.Embeddings, pairs)
-		return err
-	})
-	return logits, err
+func (p *Pipeline) Logits(pairs []model.Pair) ([][]float32, error) {
+	return p.backbone.Logits(p.prompt.Weights(), pairs)
 }
 
 // Gradient accumulates the gradient of the mean token loss over any number of batches.
@@ -57,10 +50,7 @@ func (p *Pipeline) PromptGradient() *Gradient {
 	return &Gradient{
 		sum: make([]float64, size),
 		lossGrad: func(pairs []model.Pair) (model.Result, []float32, error) {
-			if file.LoRA != nil || file.Head != nil {
-				return p.backbone.AdapterLossGrad(file.Weights(), pairs, nil)
-			}
-			return p.backbone.LossGrad(file.Embeddings, pairs)
+			return p.backbone.LossGrad(file.Weights(), pairs)
 		},
 		split: func(mean []float32) ([]checkpoint.Tensor, error) { return factorGradients(file, mean) },
 	}

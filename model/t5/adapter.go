@@ -3,6 +3,7 @@ package t5
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
@@ -122,4 +123,33 @@ func appendScaled(dst []float32, src []float64, scale float64) []float32 {
 		dst = append(dst, float32(scale*v))
 	}
 	return dst
+}
+
+// CheckPairs validates a micro-batch for Gradients.
+func (m *Model) CheckPairs(w adapter.Weights, pairs []Pair) error {
+	if w.Head == nil || len(pairs) == 0 {
+		return m.cfg.check(w.Prompt, pairs, false)
+	}
+	return m.cfg.checkAdapterLoss(w, pairs, make([]float64, len(pairs)))
+}
+
+// Gradients sets the losses and the gradient of each micro-batch; see AdapterLossGrad.
+func (m *Model) Gradients(w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32) error {
+	err := m.SetLoRA(w.LoRA)
+	if w.LoRA != nil || w.Head != nil {
+		for i := 0; i < len(microBatches) && err == nil; i++ {
+			grads[i], err = m.AdapterLossGrad(w, microBatches[i], losses[i], nil)
+		}
+		return err
+	}
+	pairs, sizes, n := slices.Concat(microBatches...), make([]int, len(microBatches)), len(w.Prompt)
+	for i := range sizes {
+		sizes[i] = len(microBatches[i])
+	}
+	all, sums := make([]float64, len(pairs)), make([]float64, len(sizes)*n)
+	err = m.LossGrads(w.Prompt, pairs, sizes, all, sums)
+	for i := range sizes {
+		all, grads[i] = all[copy(losses[i], all):], appendScaled(make([]float32, 0, n), sums[i*n:][:n], 1)
+	}
+	return err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/meter"
 	"github.com/dptune/dpt/model/prompt"
@@ -191,7 +192,7 @@ func (b *Runner) step(pairs []model.Pair) error {
 	}
 	b.graphTime += time.Since(began)
 	for call := range slices.Chunk(microBatches, perCall) {
-		_, grads, err := b.LossGrads(rows, call)
+		_, grads, err := b.LossGrads(adapter.Weights{Prompt: rows}, call)
 		if err != nil {
 			return err
 		}

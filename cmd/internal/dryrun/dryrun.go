@@ -111,7 +111,7 @@ func measureSteps(
 			pairs[k] = pairsOf(mb.Examples)
 		}
 		start := time.Now()
-		if err := lossGrads(b, w, pairs); err != nil {
+		if _, _, err := b.LossGrads(w, pairs); err != nil {
 			return 0, fmt.Errorf("training step: %w", err)
 		}
 		elapsed += time.Since(start)
@@ -122,18 +122,6 @@ func measureSteps(
 		mean *= 1 + float64(h.FitExamples)/float64(2*j.Spec.BatchSize)/float64(j.Spec.Steps)
 	}
 	return time.Duration(mean), nil
-}
-
-// lossGrads computes the gradients of a step as a worker does.
-func lossGrads(b *model.Backbone, w adapter.Weights, microBatches [][]model.Pair) (err error) {
-	if w.LoRA == nil && w.Head == nil {
-		_, _, err = b.LossGrads(w.Prompt, microBatches)
-		return err
-	}
-	for i := 0; i < len(microBatches) && err == nil; i++ {
-		_, _, err = b.AdapterLossGrad(w, microBatches[i], nil)
-	}
-	return err
 }
 
 // measureEvaluation times a sample of the evaluation split and extrapolates to all of it.
@@ -154,7 +142,7 @@ func measureEvaluation(
 		from := at * chunk
 		to := min(from+chunk, j.Eval.Len())
 		start := time.Now()
-		_, _, err := b.AdapterEvaluate(w, pairsOf(j.Eval.Examples(from, to)), j.Spec.MaxTargetLength)
+		_, _, err := b.Evaluate(w, pairsOf(j.Eval.Examples(from, to)), j.Spec.MaxTargetLength)
 		if err != nil {
 			return 0, fmt.Errorf("evaluation: %w", err)
 		}

@@ -209,7 +209,7 @@ func (s *scorer) pass(pairs []model.Pair) error {
 	if s.grad != nil {
 		result, err = s.grad.Add(pairs)
 	} else {
-		_, result, err = s.Backbone().AdapterEvaluate(s.Prompt().Weights(), pairs, 0)
+		_, result, err = s.Backbone().Evaluate(s.Prompt().Weights(), pairs, 0)
 	}
 	if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -83,10 +84,10 @@ type lyingEvaluation struct {
 	alter func(outputs [][]int32, res *model.Result)
 }
 
-func (b *lyingEvaluation) Evaluate(prompt []float32, pairs []model.Pair, maxNew int) (
+func (b *lyingEvaluation) Evaluate(w adapter.Weights, pairs []model.Pair, maxNew int) (
 	[][]int32, model.Result, error,
 ) {
-	outputs, res, err := b.Backbone.Evaluate(prompt, pairs, maxNew)
+	outputs, res, err := b.Backbone.Evaluate(w, pairs, maxNew)
 	if err == nil {
 		b.alter(outputs, &res)
 	}
@@ -279,10 +280,10 @@ type blockingEvaluation struct {
 }
 
 func (b *blockingEvaluation) Evaluate(
-	prompt []float32, pairs []model.Pair, maxNew int,
+	w adapter.Weights, pairs []model.Pair, maxNew int,
 ) ([][]int32, model.Result, error) {
 	<-b.release
-	return b.Backbone.Evaluate(prompt, pairs, maxNew)
+	return b.Backbone.Evaluate(w, pairs, maxNew)
 }
 
 // A worker that hangs in an evaluation delays neither the evaluation nor the step after it.

@@ -24,6 +24,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/worker"
 )
@@ -342,17 +343,17 @@ type callCounter struct {
 	largest *atomic.Int64
 }
 
-func (b *callCounter) LossGrads(prompt []float32, microBatches [][]model.Pair) (
+func (b *callCounter) LossGrads(w adapter.Weights, microBatches [][]model.Pair) (
 	results []model.Result, grads [][]float32, err error,
 ) {
 	if n := int64(len(microBatches)); n > b.largest.Load() {
 		b.largest.Store(n)
 	}
 	if !b.single {
-		return b.Backbone.LossGrads(prompt, microBatches)
+		return b.Backbone.LossGrads(w, microBatches)
 	}
 	for i := range microBatches {
-		res, grad, err := b.Backbone.LossGrads(prompt, microBatches[i:i+1])
+		res, grad, err := b.Backbone.LossGrads(w, microBatches[i:i+1])
 		if err != nil {
 			return nil, nil, err
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/tiny"
 	"github.com/dptune/dpt/worker"
@@ -38,13 +39,13 @@ type alteredBackbone struct {
 	alter alteration
 }
 
-func (b *alteredBackbone) LossGrads(prompt []float32, microBatches [][]model.Pair) (
+func (b *alteredBackbone) LossGrads(w adapter.Weights, microBatches [][]model.Pair) (
 	[]model.Result, [][]float32, error,
 ) {
-	results, grads, err := b.Backbone.LossGrads(prompt, microBatches)
+	results, grads, err := b.Backbone.LossGrads(w, microBatches)
 	if err == nil {
 		for i, pairs := range microBatches {
-			b.alter(prompt, pairs, &results[i], grads[i])
+			b.alter(w.Prompt, pairs, &results[i], grads[i])
 		}
 	}
 	return results, grads, err
@@ -145,7 +146,7 @@ type failingDevice struct {
 	errs []error
 }
 
-func (b *failingDevice) LossGrads([]float32, [][]model.Pair) ([]model.Result, [][]float32, error) {
+func (b *failingDevice) LossGrads(adapter.Weights, [][]model.Pair) ([]model.Result, [][]float32, error) {
 	err := b.errs[0]
 	if len(b.errs) > 1 {
 		b.errs = b.errs[1:]

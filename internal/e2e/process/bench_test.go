@@ -14,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/tiny"
 	"github.com/dptune/dpt/worker"
 )
@@ -104,7 +105,9 @@ type delayedBackbone struct {
 
 // LossGrads returns dense gradients that depend on the prompt and the examples, so that a lost or
 // repeated micro-batch changes the final state.
-func (b delayedBackbone) LossGrads(prompt []float32, microBatches [][]model.Pair) ([]model.Result, [][]float32, error) {
+func (b delayedBackbone) LossGrads(w adapter.Weights, microBatches [][]model.Pair) (
+	[]model.Result, [][]float32, error,
+) {
 	done := time.After(time.Duration(len(microBatches)) * b.delay)
 	results, grads := make([]model.Result, len(microBatches)), make([][]float32, len(microBatches))
 	for i, pairs := range microBatches {
@@ -115,8 +118,8 @@ func (b delayedBackbone) LossGrads(prompt []float32, microBatches [][]model.Pair
 				hash = 31*hash + uint8(token)
 			}
 		}
-		grad, target := make([]float32, len(prompt)), float32(hash)/256
-		for k, v := range prompt {
+		grad, target := make([]float32, len(w.Prompt)), float32(hash)/256
+		for k, v := range w.Prompt {
 			grad[k] = v - target
 		}
 		results[i].Loss, grads[i] = 1, grad

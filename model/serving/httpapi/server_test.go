@@ -186,7 +186,8 @@ func TestEndpoints(t *testing.T) {
 
 	// Greedy outputs, in both interfaces.
 	tok := f.Preprocessor.Tokenizer
-	ids, err := f.backbone.Generate(file.Embeddings, [][]int32{append(tok.Encode("abc"), tok.EOSID())}, 3)
+	pairs := []model.Pair{{Source: append(tok.Encode("abc"), tok.EOSID())}}
+	ids, _, err := f.backbone.Evaluate(file.Weights(), pairs, 3)
 	if err != nil {
 		t.Fatal(err)
 	}
