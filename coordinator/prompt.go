@@ -20,7 +20,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
 )
 
@@ -59,7 +59,7 @@ func ReadStoppedPrompt(dir string, m *coordpb.GetPrompt, logger *slog.Logger) (p
 
 // TrainedPrompt converts a Prompts.Get response to the contents of prompt.safetensors, the job's
 // settings and the facts for its model card.
-func TrainedPrompt(p *coordpb.JobPrompt) (file checkpoint.Adapter, spec job.Spec, about []checkpoint.Fact, err error) {
+func TrainedPrompt(p *coordpb.JobPrompt) (file adapter.File, spec job.Spec, about []adapter.Fact, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("prompt of job %s after step %d: %w", p.Name, p.Step, err)

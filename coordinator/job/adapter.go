@@ -164,9 +164,9 @@ func (t *training) classes(e dataset.Example) []int32 { return t.parts[0].Task.C
 // initialAdapter returns the initial parameters of the LoRA and the head. A head in Settings.Init
 // is used only if it has the job's labels.
 func (j *Job) initialAdapter(s Settings) (params []float32, err error) {
-	var saved checkpoint.Adapter
+	var saved adapter.File
 	if s.Init != "" {
-		if saved, err = checkpoint.ReadAdapterIn(j.Roots, s.Init); err != nil {
+		if saved, err = adapter.ReadIn(j.Roots, s.Init); err != nil {
 			return nil, err
 		}
 	}
@@ -197,7 +197,7 @@ func (j *Job) initialAdapter(s Settings) (params []float32, err error) {
 func (s Spec) Adapter() adapter.Config { return adapter.Config{LoRA: s.LoRA, Head: s.Head} }
 
 // File converts trainable parameters to an adapter. It does not support full fine-tuning.
-func (s Spec) File(params []float32, metadata map[string]string) (file checkpoint.Adapter, err error) {
+func (s Spec) File(params []float32, metadata map[string]string) (file adapter.File, err error) {
 	if err := s.Adapter().Validate(s.Dim); err != nil {
 		return file, err
 	}
@@ -206,7 +206,7 @@ func (s Spec) File(params []float32, metadata map[string]string) (file checkpoin
 	}
 	factors, lora, head := s.Adapter().Split(params)
 	if s.PromptLength > 0 {
-		file, err = s.Prompt().File(factors, nil)
+		file, err = adapter.PromptFile(s.Prompt(), factors, nil)
 	}
 	file.Dim, file.Metadata, file.LoRA, file.Head = s.Dim, metadata, lora, head
 	return file, err

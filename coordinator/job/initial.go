@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
@@ -165,11 +166,11 @@ func (j *Job) initialPrompt(s Settings, conf prompt.Config, m *checkpoint.Model)
 	case prompt.InitUniform:
 		start.Std, start.Uniform = 0, uniformRange
 	case prompt.InitFile:
-		p, err := checkpoint.ReadAdapterIn(j.Roots, s.Init)
+		p, err := adapter.ReadIn(j.Roots, s.Init)
 		if err != nil {
 			return nil, redact.Contents("initial prompt "+s.Init, err)
 		}
-		if params, err = conf.InitFromFile(p, start); err != nil {
+		if params, err = adapter.InitFromFile(conf, p, start); err != nil {
 			return nil, redact.Contents("initial prompt "+s.Init, fmt.Errorf("initial prompt %s: %w", s.Init, err))
 		}
 		return params, nil

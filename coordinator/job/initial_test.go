@@ -8,6 +8,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/prompt"
@@ -154,12 +155,12 @@ func TestStartFromFile(t *testing.T) {
 	files := map[string]string{}
 	for _, method := range []string{"dpt", "pt", "respt", "svd"} {
 		j := load(t, func(s *job.Settings) { s.Method, s.Seed = method, 9 })
-		p, err := j.Spec.Prompt().File(j.Initial.Params, nil)
+		p, err := adapter.PromptFile(j.Spec.Prompt(), j.Initial.Params, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		files[method] = filepath.Join(dir, method)
-		if err := checkpoint.WriteAdapter(files[method], p); err != nil {
+		if err := adapter.Write(files[method], p); err != nil {
 			t.Fatal(err)
 		}
 		again := params(t, func(s *job.Settings) { s.Method, s.Init = method, files[method] })
@@ -167,7 +168,7 @@ func TestStartFromFile(t *testing.T) {
 			t.Errorf("%s does not continue its own file", method)
 		}
 	}
-	p, err := checkpoint.ReadAdapter(files["dpt"])
+	p, err := adapter.Read(files["dpt"])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,11 +187,11 @@ func TestStartRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := cfg.File(initial, nil)
+	p, err := adapter.PromptFile(cfg, initial, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := checkpoint.WriteAdapter(file, p); err != nil {
+	if err := adapter.Write(file, p); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {

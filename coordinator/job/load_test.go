@@ -9,7 +9,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 )
 
@@ -38,8 +38,8 @@ const rteLine = `{"premise":"a","hypothesis":"b","label":"entailment","idx":1}`
 func TestLoadRefuses(t *testing.T) {
 	malformed := jobtest.RTE(t, rteLine, `{"premise":7}`)
 	init := filepath.Join(t.TempDir(), "init.safetensors")
-	misshapen := checkpoint.Adapter{Length: 2, Dim: 3, Embeddings: make([]float32, 6)}
-	if err := checkpoint.WriteAdapter(init, misshapen); err != nil {
+	misshapen := adapter.File{Length: 2, Dim: 3, Embeddings: make([]float32, 6)}
+	if err := adapter.Write(init, misshapen); err != nil {
 		t.Fatal(err)
 	}
 	half := func(b []byte) []byte { return b[:len(b)/2] }

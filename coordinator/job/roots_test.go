@@ -14,7 +14,7 @@ import (
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 )
 
@@ -64,8 +64,8 @@ func filesIn(t *testing.T, dir string) Settings {
 		t.Fatal(err)
 	}
 	s.Init = dir + "/init.safetensors"
-	init := checkpoint.Adapter{Length: 1, Dim: j.Spec.Dim, Embeddings: make([]float32, j.Spec.Dim)}
-	if err := checkpoint.WriteAdapter(s.Init, init); err != nil {
+	init := adapter.File{Length: 1, Dim: j.Spec.Dim, Embeddings: make([]float32, j.Spec.Dim)}
+	if err := adapter.Write(s.Init, init); err != nil {
 		t.Fatal(err)
 	}
 	return s

@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -102,7 +103,7 @@ func (w *writer) writeResults(best, last result) error {
 	if err != nil {
 		return err
 	}
-	if err := checkpoint.WriteAdapter(filepath.Join(w.dir, "final.safetensors"), final); err != nil {
+	if err := adapter.Write(filepath.Join(w.dir, "final.safetensors"), final); err != nil {
 		return err
 	}
 	return w.writePrompt(best)
@@ -114,7 +115,7 @@ func (w *writer) writePrompt(best result) error {
 	if err != nil {
 		return err
 	}
-	if err := checkpoint.WriteAdapter(filepath.Join(w.dir, "prompt.safetensors"), p); err != nil {
+	if err := adapter.Write(filepath.Join(w.dir, "prompt.safetensors"), p); err != nil {
 		return err
 	}
 	about, err := About(w.job.Spec, best.evaluation)
@@ -122,7 +123,7 @@ func (w *writer) writePrompt(best result) error {
 		return err
 	}
 	base := hub.NameOf(w.job.Spec.Model)
-	err = checkpoint.ExportPEFT(filepath.Join(w.dir, "adapter"), p, base, w.job.ModelConfig, about...)
+	err = adapter.ExportPEFT(filepath.Join(w.dir, "adapter"), p, base, w.job.ModelConfig, about...)
 	if err != nil {
 		return err
 	}
@@ -131,8 +132,8 @@ func (w *writer) writePrompt(best result) error {
 }
 
 // About returns the training facts for a prompt's model card. evaluation may be nil.
-func About(spec job.Spec, evaluation *fsm.Evaluation) ([]checkpoint.Fact, error) {
-	about := []checkpoint.Fact{
+func About(spec job.Spec, evaluation *fsm.Evaluation) ([]adapter.Fact, error) {
+	about := []adapter.Fact{
 		{Name: "training data", Value: fmt.Sprintf("%d examples, SHA-256 %s", spec.TrainExamples, spec.TrainDigest)},
 		{Name: "training", Value: fmt.Sprintf("batches of %d, learning rate %v, at most %d source tokens",
 			spec.BatchSize, spec.LR, spec.MaxSourceLength)},
@@ -144,31 +145,31 @@ func About(spec job.Spec, evaluation *fsm.Evaluation) ([]checkpoint.Fact, error)
 	if err != nil {
 		return nil, err
 	}
-	return append(about, checkpoint.Fact{
+	return append(about, adapter.Fact{
 		Name:  "evaluation",
 		Value: fmt.Sprintf("%v, on the %d examples of %s", metrics, evaluation.Examples, evaluation.Split),
 	}), nil
 }
 
 // prompt reads the prompt out of a trainer state.
-func (w *writer) prompt(r result) (checkpoint.Adapter, error) {
+func (w *writer) prompt(r result) (adapter.File, error) {
 	params, err := w.blobs.Params(r.state, r.blob, w.job.Spec.Parameters)
 	if err != nil {
-		return checkpoint.Adapter{}, err
+		return adapter.File{}, err
 	}
 	return PromptFile(w.job.Spec, r.step, params)
 }
 
 // PromptFile returns the content of prompt.safetensors for the given parameters. It is
 // deterministic, so clients and replicas produce identical files.
-func PromptFile(spec job.Spec, step ids.Step, params []float32) (checkpoint.Adapter, error) {
+func PromptFile(spec job.Spec, step ids.Step, params []float32) (adapter.File, error) {
 	if want := spec.Parameters; len(params) != want {
-		return checkpoint.Adapter{}, fmt.Errorf("trainer state has %d parameters, want the prompt's %d",
+		return adapter.File{}, fmt.Errorf("trainer state has %d parameters, want the prompt's %d",
 			len(params), want)
 	}
 	metadata, err := metadataOf(spec, step)
 	if err != nil {
-		return checkpoint.Adapter{}, err
+		return adapter.File{}, err
 	}
 	return spec.File(params, metadata)
 }
@@ -220,5 +221,5 @@ func (w *writer) writeModel(name string, r result) error {
 	if err != nil {
 		return err
 	}
-	return checkpoint.WriteFineTuned(dir, w.job.Spec.Dim, metadata)
+	return adapter.WriteFineTuned(dir, w.job.Spec.Dim, metadata)
 }

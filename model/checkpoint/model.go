@@ -70,7 +70,7 @@ func OpenModelIn(roots fsutil.Roots, dir string) (*Model, error) {
 	fsys := roots.DirFS(dir)
 	return openModel(dir, source{
 		read: func(file string) ([]byte, error) { return readSmall(fsys, file) },
-		open: func(file string) (*File, error) { return openIn(roots, filepath.Join(dir, filepath.FromSlash(file))) },
+		open: func(file string) (*File, error) { return OpenIn(roots, filepath.Join(dir, filepath.FromSlash(file))) },
 		has:  func(file string) bool { return exists(fsys, file) },
 	})
 }
@@ -322,7 +322,7 @@ func readSmall(fsys fs.FS, file string) ([]byte, error) {
 	}
 	data, err := fs.ReadFile(fsys, file)
 	if err == nil {
-		err = checkLFS(data)
+		err = CheckLFS(data)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", file, fsutil.StripPath(err))

@@ -42,9 +42,10 @@ type entry struct {
 // Open maps the safetensors file at path, or a state dictionary that torch.save
 // of PyTorch 1.6 or later wrote, into memory and checks it. The file must not be
 // truncated in place while it is open.
-func Open(path string) (*File, error) { return openIn(nil, path) }
+func Open(path string) (*File, error) { return OpenIn(nil, path) }
 
-func openIn(roots fsutil.Roots, path string) (*File, error) {
+// OpenIn is like [Open], but reads only below the root directories, unless they are nil.
+func OpenIn(roots fsutil.Roots, path string) (*File, error) {
 	data, unmap, err := mapFile(roots, path)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
@@ -108,7 +109,7 @@ func (f *File) Close() error {
 // and enforces the reference implementation's rules: tensors fill the area
 // without gap or overlap, and each is as long as its dtype and shape require.
 func (f *File) parse(data []byte) error {
-	if err := checkLFS(data); err != nil {
+	if err := CheckLFS(data); err != nil {
 		return err
 	}
 	if len(data) < 8 {

@@ -25,7 +25,7 @@ const maxPickle = 64 << 20
 // parseWeights detects whether data is a torch.save or safetensors file and parses it.
 func parseWeights(name string, data []byte) (*File, error) {
 	if !bytes.HasPrefix(data, zipMagic) && !bytes.HasPrefix(data, legacyMagic) {
-		if strings.HasSuffix(name, ".bin") && checkLFS(data) == nil {
+		if strings.HasSuffix(name, ".bin") && CheckLFS(data) == nil {
 			return nil, fmt.Errorf("read %s: not a torch.save archive", name)
 		}
 		return Parse(name, data)
@@ -37,8 +37,8 @@ func parseWeights(name string, data []byte) (*File, error) {
 	return f, nil
 }
 
-// checkLFS returns an error if data is a pointer of Git LFS in place of the file itself.
-func checkLFS(data []byte) error {
+// CheckLFS returns an error if data is a pointer of Git LFS in place of the file itself.
+func CheckLFS(data []byte) error {
 	if bytes.HasPrefix(data, lfsMagic) {
 		return errors.New("is a Git LFS pointer, not the file itself: fetch it with git lfs pull")
 	}

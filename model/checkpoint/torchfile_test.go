@@ -245,36 +245,3 @@ func readAll(t *testing.T, f *File, size int) {
 		}
 	}
 }
-
-// TestTorchAdapter reads the encoder rows of a pickled PEFT adapter, and rejects other adapter
-// types.
-func TestTorchAdapter(t *testing.T) {
-	dir := filepath.Join(torchDir, "two-submodules")
-	for _, path := range []string{dir, filepath.Join(dir, "adapter_model.bin")} {
-		p, err := ReadAdapter(path)
-		if err != nil || p.Length != 3 || p.Dim != 8 {
-			t.Errorf("%s: prompt of %d×%d (%v), want 3×8", path, p.Length, p.Dim, err)
-		}
-	}
-	lora := filepath.Join(torchDir, "lora")
-	for _, path := range []string{lora, filepath.Join(lora, "adapter_model.bin")} {
-		p, err := ReadAdapter(path)
-		if err != nil || p.Dim != 8 || p.LoRA.Rank != 2 || p.LoRA.Alpha != 8 {
-			t.Errorf("%s: got %+v, %v; want a LoRA of rank 2 and alpha 8", path, p, err)
-		}
-	}
-	if _, err := ReadAdapter(t.TempDir()); err == nil ||
-		!strings.Contains(err.Error(), "found neither adapter_model.safetensors nor adapter_model.bin") {
-		t.Errorf("an empty directory: error %v", err)
-	}
-
-	// Without the configuration, an even number of rows may be of two submodules.
-	data, err := os.ReadFile(filepath.Join(dir, "adapter_model.bin"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	alone := write(t, map[string][]byte{"adapter_model.bin": data})
-	if _, err := ReadAdapter(alone); err == nil || !strings.Contains(err.Error(), "adapter_config.json is missing") {
-		t.Errorf("without its configuration: error %v", err)
-	}
-}

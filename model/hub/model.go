@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
@@ -79,7 +80,7 @@ func (c *Client) unverified(r Repo, dir string, all bool) []string {
 // fine-tuned model it downloads only the metadata.
 func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
 	if commit, known := c.Commit(r); known {
-		if _, err := checkpoint.ReadAdapter(c.snapshot(r, commit)); err == nil {
+		if _, err := adapter.Read(c.snapshot(r, commit)); err == nil {
 			return c.snapshot(r, commit), nil
 		}
 	}
@@ -91,7 +92,7 @@ func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
 		return "", err
 	}
 	missing := func(name string) bool { return !slices.Contains(files, name) }
-	files = slices.DeleteFunc(checkpoint.AdapterFiles(), missing)
+	files = slices.DeleteFunc(adapter.FileNames(), missing)
 	if len(files) == 0 {
 		return "", fmt.Errorf("%s has no adapter; load it as a model", r)
 	}

@@ -7,7 +7,6 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
@@ -49,7 +48,7 @@ func checkPublished(t *testing.T, want hubGolden) {
 	}
 	defer p.Close()
 	b, pre := p.Backbone(), p.Preprocessor()
-	prompt := checkpoint.Adapter{Length: want.PromptLength, Dim: b.Dim()}
+	prompt := adapter.File{Length: want.PromptLength, Dim: b.Dim()}
 	for i := range prompt.Length * prompt.Dim {
 		prompt.Embeddings = append(prompt.Embeddings, float32(i*37%101-50)/8)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -64,7 +65,7 @@ type Config struct {
 type Pipeline struct {
 	backbone *model.Backbone
 	pre      Preprocessor
-	prompt   checkpoint.Adapter
+	prompt   adapter.File
 	schema   *Schema
 	logger   *slog.Logger
 	canceled func() error // the Err method of the current call's context, or nil
@@ -85,9 +86,9 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	if err != nil {
 		return nil, err
 	}
-	var prompt checkpoint.Adapter
+	var prompt adapter.File
 	if cfg.Prompt != "" {
-		if prompt, err = checkpoint.ReadAdapter(cfg.Prompt); err != nil {
+		if prompt, err = adapter.Read(cfg.Prompt); err != nil {
 			return nil, err
 		}
 	}
@@ -165,7 +166,7 @@ func (cfg Config) openBackbone() (*model.Backbone, error) {
 
 // SetPrompt replaces the soft prompt, and the schema with the one in its metadata, without
 // reloading the model. The name identifies the prompt in messages.
-func (p *Pipeline) SetPrompt(name string, prompt checkpoint.Adapter) error {
+func (p *Pipeline) SetPrompt(name string, prompt adapter.File) error {
 	schema, err := CheckPrompt(p.backbone, name, prompt)
 	if err != nil {
 		return err
@@ -176,7 +177,7 @@ func (p *Pipeline) SetPrompt(name string, prompt checkpoint.Adapter) error {
 
 // CheckPrompt verifies that a prompt is valid for a model and returns the schema of its first task.
 // A prompt that was trained on different weights is an error.
-func CheckPrompt(b *model.Backbone, name string, prompt checkpoint.Adapter) (*Schema, error) {
+func CheckPrompt(b *model.Backbone, name string, prompt adapter.File) (*Schema, error) {
 	if prompt.Dim != b.Dim() {
 		return nil, fmt.Errorf("prompt %s: embedding size is %d, want %d, the d_model of model %s",
 			name, prompt.Dim, b.Dim(), hub.NameOf(b.Name()))
@@ -205,7 +206,7 @@ func (p *Pipeline) Backbone() *model.Backbone { return p.backbone }
 func (p *Pipeline) Preprocessor() Preprocessor { return p.pre }
 
 // Prompt returns the soft prompt, or the zero value if there is none. Callers must not modify it.
-func (p *Pipeline) Prompt() checkpoint.Adapter { return p.prompt }
+func (p *Pipeline) Prompt() adapter.File { return p.prompt }
 
 // Schema returns the input fields and labels of the pipeline's task.
 func (p *Pipeline) Schema() *Schema { return p.schema }

@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 )
 
@@ -61,11 +61,11 @@ func TestSetPrompt(t *testing.T) {
 	if _, err := p.Row(row); err == nil {
 		t.Error("Row succeeded without a task")
 	}
-	if err := p.SetPrompt("p", checkpoint.Adapter{Length: 1, Dim: 1, Embeddings: []float32{0}}); err == nil {
+	if err := p.SetPrompt("p", adapter.File{Length: 1, Dim: 1, Embeddings: []float32{0}}); err == nil {
 		t.Error("a prompt with the wrong embedding size was accepted")
 	}
 	dim := p.Backbone().Dim()
-	prompt := checkpoint.Adapter{
+	prompt := adapter.File{
 		Length: 1, Dim: dim, Embeddings: make([]float32, dim),
 		Metadata: map[string]string{dataset.TaskKey: "cb", "model_digest": "00"},
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/t5"
@@ -106,14 +107,14 @@ func (g *Gradient) Tensors() ([]checkpoint.Tensor, error) {
 
 // factorGradients backpropagates the gradient of the embeddings to the prompt's factors, using the
 // same graph as training.
-func factorGradients(p checkpoint.Adapter, grad []float32) ([]checkpoint.Tensor, error) {
+func factorGradients(p adapter.File, grad []float32) ([]checkpoint.Tensor, error) {
 	var tensors []checkpoint.Tensor
 	rest := grad
 	for _, t := range p.Tensors("prompt") {
 		tensors, rest = append(tensors, checkpoint.F32(t.Name, t.Shape, rest[:len(t.Data)])), rest[len(t.Data):]
 	}
 	grad = grad[:len(p.Embeddings)]
-	cfg, params, ok := prompt.FromFile(p)
+	cfg, params, ok := p.Prompt()
 	if !ok || len(p.Factors) == 0 {
 		return tensors, nil
 	}

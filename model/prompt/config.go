@@ -110,9 +110,9 @@ func (c Config) Size() int {
 	return n
 }
 
-// detect infers the configuration of a length×dim prompt from its tensors' names and shapes. It
+// Detect infers the configuration of a length×dim prompt from its tensors' names and shapes. It
 // returns false if no method matches.
-func detect(dim, length int, shapes map[string][]int) (Config, bool) {
+func Detect(dim, length int, shapes map[string][]int) (Config, bool) {
 	for _, m := range registry {
 		c := Config{Method: m.Name, Dim: dim, Length: length}
 		if b := m.Bottleneck; b != nil {

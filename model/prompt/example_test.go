@@ -3,10 +3,7 @@ package prompt_test
 import (
 	"fmt"
 	"log"
-	"os"
-	"path/filepath"
 
-	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -66,39 +63,4 @@ func ExampleLookup() {
 	// Residual PT starts from vocabulary
 	// the width of respt's MLP is 400
 	// 462736 numbers
-}
-
-// A prompt file holds the prompt and the tensors that were trained, so that training can continue
-// from it.
-func ExampleConfig_InitFromFile() {
-	cfg := prompt.Config{Method: prompt.DPT, Dim: 4, Length: 3, Bottleneck: 2}
-	params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 0.5})
-	if err != nil {
-		log.Fatal(err)
-	}
-	file, err := cfg.File(params, map[string]string{"task": "rte"})
-	if err != nil {
-		log.Fatal(err)
-	}
-	dir, err := os.MkdirTemp("", "prompt")
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer os.RemoveAll(dir)
-	path := filepath.Join(dir, "prompt.safetensors")
-	if err := checkpoint.WriteAdapter(path, file); err != nil {
-		log.Fatal(err)
-	}
-
-	read, err := checkpoint.ReadAdapter(path)
-	if err != nil {
-		log.Fatal(err)
-	}
-	again, err := cfg.InitFromFile(read, prompt.Initializer{Seed: 2, Std: 0.5})
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println(read.Metadata["task"], len(read.Factors), again[0] == params[0])
-
-	// Output: rte 2 true
 }

@@ -14,7 +14,7 @@ const (
 	InitVocabulary = "vocabulary" // embeddings of randomly sampled tokens
 	InitLabels     = "labels"     // embeddings of the task's labels in the first rows
 	InitText       = "text"       // embeddings of a text
-	InitFile       = "file"       // a saved prompt; see Config.InitFromFile
+	InitFile       = "file"       // a saved prompt
 )
 
 // allInits is for methods that can be initialized from arbitrary embeddings.

@@ -43,7 +43,7 @@ type Bottleneck struct {
 	// Default returns the authors' choice for a length×dim prompt.
 	Default func(dim, length int) int
 
-	// FromFile reads the bottleneck size from this tensor and axis.
+	// Detect reads the bottleneck size from this tensor and axis.
 	tensor string
 	axis   int
 }

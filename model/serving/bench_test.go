@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -24,7 +25,7 @@ func benchPrompts(b *testing.B, n, dim int) []*Prompt {
 		if err != nil {
 			b.Fatal(err)
 		}
-		file, err := c.File(params, nil)
+		file, err := adapter.PromptFile(c, params, nil)
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -3,7 +3,7 @@
 //
 //	b := serving.New(backbone, serving.Limits{}, nil)
 //	defer b.Close()
-//	p, err := serving.NewPrompt(file) // from checkpoint.ReadAdapter
+//	p, err := serving.NewPrompt(file) // from adapter.Read
 //	...
 //	replies, err := b.Infer(ctx, serving.Query{Prompt: p, Source: ids, MaxNew: 10})
 //

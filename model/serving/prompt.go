@@ -6,7 +6,6 @@ import (
 	"weak"
 
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -22,12 +21,12 @@ type Prompt struct {
 }
 
 // NewPrompt validates and copies a prompt. It shares the LoRA and the head, which must not change.
-func NewPrompt(file checkpoint.Adapter) (*Prompt, error) {
+func NewPrompt(file adapter.File) (*Prompt, error) {
 	if err := file.Validate(); err != nil {
 		return nil, err
 	}
 	p := &Prompt{length: file.Length, dim: file.Dim, lora: file.LoRA, head: file.Head}
-	if config, params, ok := prompt.FromFile(file); ok && len(params) < len(file.Embeddings) {
+	if config, params, ok := file.Prompt(); ok && len(params) < len(file.Embeddings) {
 		// The stored embeddings are authoritative, so use the factors only if they reproduce them
 		// exactly.
 		if rows, err := prompt.Embeddings(config, params); err == nil && slices.Equal(rows, file.Embeddings) {

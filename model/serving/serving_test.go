@@ -11,7 +11,7 @@ import (
 	"weak"
 
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -27,9 +27,9 @@ func open(t *testing.T) *model.Backbone {
 }
 
 // files are prompt files of several methods.
-func files(t *testing.T, n int) []checkpoint.Adapter {
+func files(t *testing.T, n int) []adapter.File {
 	t.Helper()
-	list := make([]checkpoint.Adapter, n)
+	list := make([]adapter.File, n)
 	for i := range list {
 		method := []string{"dpt", "pt"}[i%2]
 		c := prompt.Config{Method: method, Dim: modeltest.DModel, Length: 3 + i%3}
@@ -40,7 +40,7 @@ func files(t *testing.T, n int) []checkpoint.Adapter {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if list[i], err = c.File(params, nil); err != nil {
+		if list[i], err = adapter.PromptFile(c, params, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -116,7 +116,7 @@ func TestConcurrentQueries(t *testing.T) {
 	list := files(t, 5)
 	type question struct {
 		Query
-		file checkpoint.Adapter
+		file adapter.File
 	}
 	r := rand.New(rand.NewPCG(1, 2))
 	ids := func(n int) []int32 {

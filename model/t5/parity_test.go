@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/engine/portable"
 )
@@ -56,7 +57,7 @@ func openGolden(t *testing.T, version string) golden {
 	}
 	g.maxNew = batch.Max
 	readJSON(t, filepath.Join(g.dir, "expected.json"), &g.want)
-	p, err := checkpoint.ReadAdapter(filepath.Join(g.dir, "prompt.safetensors"))
+	p, err := adapter.Read(filepath.Join(g.dir, "prompt.safetensors"))
 	if err != nil {
 		t.Fatal(err)
 	}

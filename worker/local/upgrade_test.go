@@ -18,7 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 var updateFixture = flag.Bool("update-fixture", false, "regenerate the upgrade fixture")
@@ -44,7 +44,7 @@ func TestUpgrade(t *testing.T) {
 		must(os.RemoveAll(fixture + "/tensorboard")) // Its file names contain the host name.
 	}
 	for _, name := range []string{"prompt.safetensors", "adapter"} {
-		_, err := checkpoint.ReadAdapter(filepath.Join(fixture, name))
+		_, err := adapter.Read(filepath.Join(fixture, name))
 		must(err)
 	}
 	out := t.TempDir()
@@ -74,7 +74,7 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 	out := t.TempDir()
 	copyErr := os.CopyFS(out, os.DirFS(fixture))
 	f, readErr := outputs.ReadJobFile(out)
-	_, adapterErr := checkpoint.ReadAdapter(out + "/prompt.safetensors")
+	_, adapterErr := adapter.Read(out + "/prompt.safetensors")
 	var want []float64
 	err := json.Unmarshal(testutil.ReadFile(t, out, "losses.json"), &want)
 	if err := errors.Join(copyErr, readErr, adapterErr, err); err != nil {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -74,12 +74,12 @@ func WriteFile(t *testing.T, dir, name, text string) string {
 }
 
 // NewPrompt returns a small, deterministic DPT prompt for the model in ModelDir.
-func NewPrompt(t *testing.T) checkpoint.Adapter {
+func NewPrompt(t *testing.T) adapter.File {
 	t.Helper()
 	return NewPromptWithDim(t, modeltest.DModel)
 }
 
-func NewPromptWithDim(t *testing.T, dim int) checkpoint.Adapter {
+func NewPromptWithDim(t *testing.T, dim int) adapter.File {
 	t.Helper()
 	cfg := prompt.Config{Method: "dpt", Dim: dim, Length: 5, Bottleneck: 3}
 	params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 0.7})
@@ -89,19 +89,19 @@ func NewPromptWithDim(t *testing.T, dim int) checkpoint.Adapter {
 	return PromptFromParams(t, cfg, params)
 }
 
-func PromptFromParams(t *testing.T, cfg prompt.Config, params []float32) checkpoint.Adapter {
+func PromptFromParams(t *testing.T, cfg prompt.Config, params []float32) adapter.File {
 	t.Helper()
-	p, err := cfg.File(params, map[string]string{"task": "copa", "template": "t5"})
+	p, err := adapter.PromptFile(cfg, params, map[string]string{"task": "copa", "template": "t5"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return p
 }
 
-func WritePrompt(t *testing.T, dir, name string, p checkpoint.Adapter) string {
+func WritePrompt(t *testing.T, dir, name string, p adapter.File) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
-	if err := checkpoint.WriteAdapter(path, p); err != nil {
+	if err := adapter.Write(path, p); err != nil {
 		t.Fatal(err)
 	}
 	return path

@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
@@ -176,7 +176,7 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 // metadata.
 func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error) {
 	if f.prompt != "" {
-		p, err := checkpoint.ReadAdapter(f.prompt)
+		p, err := adapter.Read(f.prompt)
 		if err != nil {
 			return nil, err
 		}

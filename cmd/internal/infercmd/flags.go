@@ -9,7 +9,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/pipeline"
 )
@@ -66,11 +66,11 @@ func (f *pipelineFlags) check(ctx context.Context, cmd *cli.Command, stderr io.W
 }
 
 // defaultModel selects the adapter's base model unless a model is already chosen.
-func (f *pipelineFlags) defaultModel(adapter string) error {
-	if f.model != "" || adapter == "" {
+func (f *pipelineFlags) defaultModel(path string) error {
+	if f.model != "" || path == "" {
 		return nil
 	}
-	base, err := checkpoint.BaseModel(adapter)
+	base, err := adapter.BaseModel(path)
 	f.model = hub.NameOf(base)
 	return err
 }

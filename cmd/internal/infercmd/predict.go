@@ -20,7 +20,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
@@ -132,7 +132,7 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 	}
 	for _, arg := range args { // RUN is the first argument that names an adapter.
 		if path := models.LocalRun(arg); prompt == "" && models.CheckPrompt(path) == nil {
-			if _, err := checkpoint.ReadAdapter(path); err == nil {
+			if _, err := adapter.Read(path); err == nil {
 				prompt = path
 			}
 		}
@@ -172,7 +172,7 @@ func flagValue(args []string, name string) (value string) {
 func loadSchema(prompt, task, template string) (*pipeline.Schema, error) {
 	var metadata map[string]string
 	if prompt != "" && models.CheckPrompt(prompt) == nil {
-		p, err := checkpoint.ReadAdapter(prompt)
+		p, err := adapter.Read(prompt)
 		if err != nil {
 			return nil, err
 		}

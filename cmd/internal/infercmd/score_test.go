@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/prompt"
@@ -96,14 +97,14 @@ func TestScoreGradient(t *testing.T) {
 	dir := t.TempDir()
 	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", manyPairs(maxBatchSize+1))
 	const dim = modeltest.DModel
-	loss := func(p checkpoint.Adapter, more ...string) float64 {
+	loss := func(p adapter.File, more ...string) float64 {
 		path := cmdtest.WritePrompt(t, dir, "p.safetensors", p)
 		out := cmdtest.MustRun(t, nil, append([]string{"score", "--data", data, "--prompt", path}, more...)...)
 		scores := cmdtest.JSONLines[score](t, out)
 		return scores[len(scores)-1].Loss
 	}
 	// slope checks that the directional derivative along the gradient equals its squared norm.
-	slope := func(what string, grad, from []float32, at func(params []float32) checkpoint.Adapter) {
+	slope := func(what string, grad, from []float32, at func(params []float32) adapter.File) {
 		t.Helper()
 		var norm2 float64
 		for _, v := range grad {
@@ -132,11 +133,11 @@ func TestScoreGradient(t *testing.T) {
 		out := filepath.Join(dir, cfg.Method+".safetensors")
 		loss(p, "--grad", out)
 		grad := readTensors(t, out)
-		want := []checkpoint.Factor{{Name: "prompt", Shape: []int{p.Length, p.Dim}}}
+		want := []adapter.Factor{{Name: "prompt", Shape: []int{p.Length, p.Dim}}}
 		var all []float32
 		for _, part := range cfg.Tensors() {
 			if part.Name != "prompt" {
-				want = append(want, checkpoint.Factor{Name: "d" + part.Name, Shape: part.Shape})
+				want = append(want, adapter.Factor{Name: "d" + part.Name, Shape: part.Shape})
 				all = append(all, grad["d"+part.Name].Data...)
 			}
 		}
@@ -148,25 +149,25 @@ func TestScoreGradient(t *testing.T) {
 				t.Fatalf("%s: %s has shape %v, want %v", cfg.Method, w.Name, got.Shape, w.Shape)
 			}
 		}
-		slope(cfg.Method+", prompt", grad["prompt"].Data, p.Embeddings, func(rows []float32) checkpoint.Adapter {
-			return checkpoint.Adapter{Length: p.Length, Dim: p.Dim, Embeddings: rows}
+		slope(cfg.Method+", prompt", grad["prompt"].Data, p.Embeddings, func(rows []float32) adapter.File {
+			return adapter.File{Length: p.Length, Dim: p.Dim, Embeddings: rows}
 		})
 		if len(all) > 0 {
 			slope(cfg.Method+", all that is trained", all, params,
-				func(params []float32) checkpoint.Adapter { return cmdtest.PromptFromParams(t, cfg, params) })
+				func(params []float32) adapter.File { return cmdtest.PromptFromParams(t, cfg, params) })
 		}
 	}
 }
 
 // readTensors reads a safetensors file of float32s.
-func readTensors(t *testing.T, path string) map[string]checkpoint.Factor {
+func readTensors(t *testing.T, path string) map[string]adapter.Factor {
 	t.Helper()
 	f, err := checkpoint.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	out := map[string]checkpoint.Factor{}
+	out := map[string]adapter.Factor{}
 	for _, name := range f.Names() {
 		tensor, err := f.Tensor(name)
 		if err != nil {
@@ -176,7 +177,7 @@ func readTensors(t *testing.T, path string) map[string]checkpoint.Factor {
 		if err != nil {
 			t.Fatal(err)
 		}
-		out[name] = checkpoint.Factor{Name: name, Shape: tensor.Shape, Data: slices.Clone(v)}
+		out[name] = adapter.Factor{Name: name, Shape: tensor.Shape, Data: slices.Clone(v)}
 	}
 	return out
 }

@@ -16,11 +16,11 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // newTaskPrompt is newPrompt for a task.
-func newTaskPrompt(t *testing.T, name string) checkpoint.Adapter {
+func newTaskPrompt(t *testing.T, name string) adapter.File {
 	t.Helper()
 	task, err := dataset.Lookup(name)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -105,7 +106,7 @@ func Export() *cli.Command {
 				return err
 			}
 		}
-		return f.writeDir(func(dir string) error { return checkpoint.ExportPEFT(dir, p, name, config, about...) })
+		return f.writeDir(func(dir string) error { return adapter.ExportPEFT(dir, p, name, config, about...) })
 	}
 	return cmd
 }
@@ -135,9 +136,9 @@ func (f *exportFlags) check(cmd *cli.Command) error {
 // read returns the prompt, its base model's name and the facts for its model card.
 func (f *exportFlags) read(
 	ctx context.Context, std cli.IO,
-) (p checkpoint.Adapter, baseModel string, about []checkpoint.Fact, err error) {
+) (p adapter.File, baseModel string, about []adapter.Fact, err error) {
 	if f.prompt != "" {
-		p, err = checkpoint.ReadAdapter(f.prompt)
+		p, err = adapter.Read(f.prompt)
 		return p, "", nil, err
 	}
 	var answer *coordpb.JobPrompt
@@ -158,7 +159,7 @@ func (f *exportFlags) read(
 }
 
 // writePrompt writes a prompt file to --out.
-func (f *exportFlags) writePrompt(p checkpoint.Adapter) error {
+func (f *exportFlags) writePrompt(p adapter.File) error {
 	info, err := os.Stat(f.out)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -169,7 +170,7 @@ func (f *exportFlags) writePrompt(p checkpoint.Adapter) error {
 	case !f.force:
 		return fmt.Errorf("export to %s: the file exists; choose a new file or pass --force", f.out)
 	}
-	return checkpoint.WriteAdapter(f.out, p)
+	return adapter.Write(f.out, p)
 }
 
 // writeDir creates --out atomically. With --force, a non-empty directory is updated in place.

@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 func TestExport(t *testing.T) {
@@ -82,7 +82,7 @@ func TestExportRequiresOneSource(t *testing.T) {
 	}
 }
 
-func checkAdapter(t *testing.T, dir string, p checkpoint.Adapter, base string) {
+func checkAdapter(t *testing.T, dir string, p adapter.File, base string) {
 	t.Helper()
 	data := testutil.ReadFile(t, dir, "adapter_config.json")
 	var config struct {
@@ -97,7 +97,7 @@ func checkAdapter(t *testing.T, dir string, p checkpoint.Adapter, base string) {
 	if config.Base != base || config.Type != "PROMPT_TUNING" || config.Tokens != p.Length || config.Dim != p.Dim {
 		t.Errorf("adapter_config.json: %+v", config)
 	}
-	got, err := checkpoint.ReadAdapter(filepath.Join(dir, "adapter_model.safetensors"))
+	got, err := adapter.Read(filepath.Join(dir, "adapter_model.safetensors"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/progress"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -156,7 +156,7 @@ func CheckPrompt(path string) error {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		return cli.ExistingFile(path)
 	}
-	if !checkpoint.IsAdapter(path) {
+	if !adapter.IsPEFT(path) {
 		return errors.New("found a directory, want a file or the directory of a PEFT adapter")
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -38,11 +38,11 @@ func TestMethodsTrain(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p, err := checkpoint.ReadAdapter(filepath.Join(one, "final.safetensors"))
+			p, err := adapter.Read(filepath.Join(one, "final.safetensors"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			cfg, params, ok := prompt.FromFile(p)
+			cfg, params, ok := p.Prompt()
 			if !ok || cfg != own.Spec.Prompt() || len(params) != own.Spec.Parameters {
 				t.Fatalf("the file holds %+v (%v), want %+v", cfg, ok, own.Spec.Prompt())
 			}
@@ -55,7 +55,7 @@ func TestMethodsTrain(t *testing.T) {
 					t.Errorf("%s is as it was before training", part.Name)
 				}
 			}
-			adapter, err := checkpoint.ReadAdapter(filepath.Join(one, "adapter"))
+			adapter, err := adapter.Read(filepath.Join(one, "adapter"))
 			if err != nil || adapter.Length != s.PromptLength {
 				t.Errorf("adapter: %v", err)
 			}

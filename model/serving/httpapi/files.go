@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // PollInterval is how often Watch checks for changed files.
@@ -168,7 +168,7 @@ func (f *Files) read(name, path string) error {
 	if filepath.Base(file) == "prompt.safetensors" {
 		from = file
 	}
-	p, err := checkpoint.ReadAdapter(from)
+	p, err := adapter.Read(from)
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 )
@@ -79,7 +79,7 @@ func CheckName(name string) error {
 }
 
 // Set adds or replaces a prompt. Requests in flight keep using the previous version.
-func (l *Library) Set(name, from string, file checkpoint.Adapter) error {
+func (l *Library) Set(name, from string, file adapter.File) error {
 	if err := CheckName(name); err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/prompt"
@@ -31,7 +31,7 @@ var modelDir string
 func TestMain(m *testing.M) { os.Exit(modeltest.Main(m, &modelDir)) }
 
 // newPrompt is a prompt for the tasks, drawn from a seed.
-func newPrompt(t testing.TB, seed uint64, tasks ...string) checkpoint.Adapter {
+func newPrompt(t testing.TB, seed uint64, tasks ...string) adapter.File {
 	t.Helper()
 	c := prompt.Config{Method: "dpt", Dim: modeltest.DModel, Length: 5, Bottleneck: 3}
 	params, err := c.Init(prompt.Initializer{Seed: seed, Std: 0.7})
@@ -46,7 +46,7 @@ func newPrompt(t testing.TB, seed uint64, tasks ...string) checkpoint.Adapter {
 		}
 		list = append(list, task)
 	}
-	p, err := c.File(params, dataset.DescribeTasks(list, dataset.DPT))
+	p, err := adapter.PromptFile(c, params, dataset.DescribeTasks(list, dataset.DPT))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +138,7 @@ const cbRow = `{"premise":"It rains.","hypothesis":"It is wet."}`
 func TestEndpoints(t *testing.T) {
 	f := serve(t, nil)
 	file := newPrompt(t, 1, "cb")
-	for name, p := range map[string]checkpoint.Adapter{
+	for name, p := range map[string]adapter.File{
 		"one": file, "two": newPrompt(t, 2, "cb", "rte"), "free": newPrompt(t, 3),
 	} {
 		if err := f.Library.Set(name, "test", p); err != nil {
@@ -233,7 +233,7 @@ func TestEndpoints(t *testing.T) {
 
 func TestBadRequests(t *testing.T) {
 	f := serve(t, nil)
-	for name, p := range map[string]checkpoint.Adapter{"cb": newPrompt(t, 1, "cb", "rte"), "free": newPrompt(t, 3)} {
+	for name, p := range map[string]adapter.File{"cb": newPrompt(t, 1, "cb", "rte"), "free": newPrompt(t, 3)} {
 		if err := f.Library.Set(name, "test", p); err != nil {
 			t.Fatal(err)
 		}
@@ -309,12 +309,12 @@ func TestTokens(t *testing.T) {
 func TestFiles(t *testing.T) {
 	f := serve(t, nil)
 	dir := t.TempDir()
-	write := func(name string, p checkpoint.Adapter) {
+	write := func(name string, p adapter.File) {
 		t.Helper()
 		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := checkpoint.WriteAdapter(filepath.Join(dir, name), p); err != nil {
+		if err := adapter.Write(filepath.Join(dir, name), p); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -324,7 +324,7 @@ func TestFiles(t *testing.T) {
 	testutil.WriteFile(t, filepath.Join(dir, "notes.txt"), []byte("no prompt"))
 	testutil.WriteFile(t, filepath.Join(dir, "bad.safetensors"), []byte("no prompt"))
 	config := fmt.Appendf(nil, `{"d_model":%d}`, first.Dim)
-	if err := checkpoint.ExportPEFT(filepath.Join(dir, "adapter"), first, "", config); err != nil {
+	if err := adapter.ExportPEFT(filepath.Join(dir, "adapter"), first, "", config); err != nil {
 		t.Fatal(err)
 	}
 	named := map[string]string{"b": filepath.Join(dir, "a.safetensors")}

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // stress is the duration of the stress test. By default each client sends three requests.
@@ -25,7 +25,7 @@ var stress = flag.Duration("stress", 0, "how long stress clients ask (0: three t
 // invalid data. With a duration, memory growth is checked too.
 func TestStress(t *testing.T) {
 	f := serve(t, nil)
-	versions := []checkpoint.Adapter{newPrompt(t, 1, "cb"), newPrompt(t, 2, "cb")}
+	versions := []adapter.File{newPrompt(t, 1, "cb"), newPrompt(t, 2, "cb")}
 	wanted := map[string]bool{}
 	body := `{"prompt":"p","inputs":[` + cbRow + `]}`
 	for _, p := range versions {

@@ -1,4 +1,4 @@
-package checkpoint
+package adapter
 
 import (
 	"errors"
@@ -6,26 +6,24 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-
-	"github.com/dptune/dpt/model/adapter"
 )
 
 func TestAdapterPartsRoundTrip(t *testing.T) {
-	lora := &adapter.LoRA{Rank: 1, Alpha: 2.5, Modules: []adapter.Module{
+	lora := &LoRA{Rank: 1, Alpha: 2.5, Modules: []Module{
 		{Name: "encoder.block.0.layer.0.SelfAttention.o", Out: 2, In: 3, A: []float32{1, 2, 3}, B: []float32{4, 5}},
 	}}
-	head := &adapter.Head{Weight: []float32{1, 2, 3, 4}, Bias: []float32{5, 6}, MultiLabel: true}
-	for _, want := range []Adapter{
+	head := &Head{Weight: []float32{1, 2, 3, 4}, Bias: []float32{5, 6}, MultiLabel: true}
+	for _, want := range []File{
 		{Dim: 2, LoRA: lora}, {Dim: 2, Head: head}, {Dim: 2, LoRA: lora, Head: head},
 		{Dim: 2, Length: 1, Embeddings: []float32{7, 8}, Head: head},
 	} {
 		dir, file := t.TempDir(), filepath.Join(t.TempDir(), "prompt.safetensors")
-		err := errors.Join(WriteAdapter(file, want), ExportPEFT(dir, want, "", []byte(`{"d_model":2}`)))
+		err := errors.Join(Write(file, want), ExportPEFT(dir, want, "", []byte(`{"d_model":2}`)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, path := range []string{file, dir} {
-			got, err := ReadAdapter(path)
+			got, err := Read(path)
 			if got.Metadata = nil; err != nil || !reflect.DeepEqual(got, want) {
 				t.Errorf("%s in %s: got %+v, %v", want.describe(), path, got, err)
 			}

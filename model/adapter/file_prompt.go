@@ -1,46 +1,42 @@
-package prompt
+package adapter
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/prompt"
 )
 
-// rowsTensor names the embeddings in prompt files, and the tensor of methods that train them
-// directly.
-const rowsTensor = "prompt"
-
-// File converts params to a saveable prompt that holds both the embeddings and the trained tensors.
-func (c Config) File(params []float32, metadata map[string]string) (checkpoint.Adapter, error) {
-	rows, err := Embeddings(c, params)
+// PromptFile converts params to a saveable prompt that holds both the embeddings and the trained tensors.
+func PromptFile(c prompt.Config, params []float32, metadata map[string]string) (File, error) {
+	rows, err := prompt.Embeddings(c, params)
 	if err != nil {
-		return checkpoint.Adapter{}, err
+		return File{}, err
 	}
-	p := checkpoint.Adapter{Length: c.Length, Dim: c.Dim, Embeddings: rows, Metadata: metadata}
+	p := File{Length: c.Length, Dim: c.Dim, Embeddings: rows, Metadata: metadata}
 	for _, t := range c.Tensors() {
-		if t.Name != rowsTensor {
+		if t.Name != tensorPrompt {
 			data := params[t.Offset : t.Offset+t.Size()]
-			p.Factors = append(p.Factors, checkpoint.Factor{Name: t.Name, Shape: t.Shape, Data: data})
+			p.Factors = append(p.Factors, Factor{Name: t.Name, Shape: t.Shape, Data: data})
 		}
 	}
-	slices.SortFunc(p.Factors, func(a, b checkpoint.Factor) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(p.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
 	return p, nil
 }
 
-// FromFile finds the method whose tensors a prompt file holds, and returns its
+// Prompt finds the method whose tensors a prompt file holds, and returns its
 // configuration and parameters. A file with embeddings alone is "pt". It returns
 // false if no method has the file's factors.
-func FromFile(p checkpoint.Adapter) (c Config, params []float32, ok bool) {
+func (p File) Prompt() (c prompt.Config, params []float32, ok bool) {
 	shapes := map[string][]int{}
 	for _, f := range p.Factors {
 		shapes[f.Name] = f.Shape
 	}
 	if len(shapes) == 0 {
-		shapes[rowsTensor] = []int{p.Length, p.Dim}
+		shapes[tensorPrompt] = []int{p.Length, p.Dim}
 	}
-	if c, ok = detect(p.Dim, p.Length, shapes); !ok {
+	if c, ok = prompt.Detect(p.Dim, p.Length, shapes); !ok {
 		return c, nil, false
 	}
 	for _, t := range c.Tensors() {
@@ -55,12 +51,12 @@ func FromFile(p checkpoint.Adapter) (c Config, params []float32, ok bool) {
 
 // InitFromFile returns initial parameters from a saved prompt. If its method and sizes match c, its
 // parameters are used unchanged. Otherwise its embeddings are passed to Init.
-func (c Config) InitFromFile(p checkpoint.Adapter, s Initializer) ([]float32, error) {
+func InitFromFile(c prompt.Config, p File, s prompt.Initializer) ([]float32, error) {
 	if p.Dim != c.Dim || p.Length != c.Length {
 		return nil, fmt.Errorf("prompt is [%d %d], want [%d %d] (prompt length, d_model)",
 			p.Length, p.Dim, c.Length, c.Dim)
 	}
-	have, params, ok := FromFile(p)
+	have, params, ok := p.Prompt()
 	if ok && have == c {
 		return params, nil
 	}

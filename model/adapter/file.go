@@ -1,4 +1,4 @@
-package checkpoint
+package adapter
 
 import (
 	"errors"
@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/checkpoint"
 )
 
 // Names of the tensors in prompt.safetensors, and of the prompt in an adapter
@@ -27,15 +27,15 @@ const (
 // misread an adapter. Files without a version, such as PEFT's, have version 1.
 const keyVersion, adapterVersion = "dpt_format", "1"
 
-// Adapter adapts a frozen model whose d_model is Dim (e). It has at least one of three parts: a
-// soft prompt of Length (c) embeddings, LoRA factors and a classification head.
-type Adapter struct {
+// File is a saved adapter for a model whose d_model is Dim (e). It has at least one of three parts:
+// a soft prompt of Length (c) embeddings, LoRA factors and a classification head.
+type File struct {
 	Length     int
 	Dim        int
 	Embeddings []float32         // c×e, row-major: row i is virtual token i
 	Factors    []Factor          // sorted by name; nil if the embeddings themselves were trained
-	LoRA       *adapter.LoRA     // optional
-	Head       *adapter.Head     // optional
+	LoRA       *LoRA             // optional
+	Head       *Head             // optional
 	Metadata   map[string]string // free-form, as in a safetensors file
 	FineTuned  bool              // set if there are no tensors because the model itself was trained
 }
@@ -49,7 +49,7 @@ type Factor struct {
 }
 
 // Factor returns the named factor.
-func (p Adapter) Factor(name string) (Factor, bool) {
+func (p File) Factor(name string) (Factor, bool) {
 	for _, f := range p.Factors {
 		if f.Name == name {
 			return f, true
@@ -59,7 +59,7 @@ func (p Adapter) Factor(name string) (Factor, bool) {
 }
 
 // Validate checks that the sizes are consistent and all values are finite.
-func (p Adapter) Validate() error {
+func (p File) Validate() error {
 	if err := errors.Join(p.LoRA.Validate(), p.Head.Validate(p.Dim)); err != nil {
 		return err
 	}
@@ -90,41 +90,41 @@ func (p Adapter) Validate() error {
 	return nil
 }
 
-// WriteAdapter writes p to path as safetensors, atomically: "prompt" [c,e] and
+// Write writes p to path as safetensors, atomically: "prompt" [c,e] and
 // the factors under their names.
-func WriteAdapter(path string, p Adapter) error {
+func Write(path string, p File) error {
 	if err := p.Validate(); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	return p.write(path, append(p.Tensors(tensorPrompt), p.Factors...), nil)
 }
 
-// ReadAdapter reads a file written by WriteAdapter. It also accepts a file with only "prompt", a
+// Read reads a file written by Write. It also accepts a file with only "prompt", a
 // file with only "A" and "B", and a PEFT prompt-tuning or LoRA adapter (its directory or weights
 // file). Tensors may be F32, F16, BF16 or F64.
-func ReadAdapter(path string) (Adapter, error) { return ReadAdapterIn(nil, path) }
+func Read(path string) (File, error) { return ReadIn(nil, path) }
 
-// ReadAdapterIn is like [ReadAdapter], but reads only below the root directories, unless they are
+// ReadIn is like [Read], but reads only below the root directories, unless they are
 // nil.
-func ReadAdapterIn(roots fsutil.Roots, path string) (Adapter, error) {
-	if exists(fsutil.DirFS(path), fineTunedFile) {
+func ReadIn(roots fsutil.Roots, path string) (File, error) {
+	if _, err := os.Stat(filepath.Join(path, fineTunedFile)); err == nil {
 		return readFineTuned(roots, path)
 	}
 	var config *peftConfig
 	if dir, ok := adapterDir(path); ok {
 		var err error
 		if config, err = readAdapterConfig(roots, dir); err != nil {
-			return Adapter{}, fmt.Errorf("read %s: %w", path, err)
+			return File{}, fmt.Errorf("read %s: %w", path, err)
 		}
 		if dir == path {
 			if path, err = adapterFile(dir); err != nil {
-				return Adapter{}, err
+				return File{}, err
 			}
 		}
 	}
-	f, err := openIn(roots, path)
+	f, err := checkpoint.OpenIn(roots, path)
 	if err != nil {
-		return Adapter{}, err
+		return File{}, err
 	}
 	p, err := readAdapter(f, config)
 	if err == nil && f.Has(tensorPEFT) {
@@ -134,7 +134,7 @@ func ReadAdapterIn(roots fsutil.Roots, path string) (Adapter, error) {
 		err = p.Validate()
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
-		return Adapter{}, fmt.Errorf("read %s: %w", path, err)
+		return File{}, fmt.Errorf("read %s: %w", path, err)
 	}
 	return p, nil
 }
@@ -149,9 +149,9 @@ func adapterDir(path string) (string, bool) {
 	return filepath.Dir(path), base == adapterWeights || base == adapterTorch
 }
 
-// IsAdapter reports whether dir contains PEFT adapter files.
-func IsAdapter(dir string) bool {
-	for _, name := range AdapterFiles() {
+// IsPEFT reports whether dir contains PEFT adapter files.
+func IsPEFT(dir string) bool {
+	for _, name := range FileNames() {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			return true
 		}
@@ -171,14 +171,14 @@ func adapterFile(dir string) (string, error) {
 		dir, adapterWeights, adapterTorch)
 }
 
-func readAdapter(f *File, config *peftConfig) (Adapter, error) {
-	p := Adapter{Metadata: maps.Clone(f.Metadata())}
+func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
+	p := File{Metadata: maps.Clone(f.Metadata())}
 	if version, ok := p.Metadata[keyVersion]; ok && version != adapterVersion {
 		return p, fmt.Errorf("got adapter format %.20q, want %q; upgrade dpt to read it", version, adapterVersion)
 	}
 	delete(p.Metadata, keyVersion)
 	names, err := p.readParts(f, config)
-	if err != nil || len(names) == 0 && len(f.names) > 0 {
+	if err != nil || len(names) == 0 && len(f.Names()) > 0 {
 		return p, err
 	}
 	rows := tensorPrompt
@@ -190,10 +190,10 @@ func readAdapter(f *File, config *peftConfig) (Adapter, error) {
 	factors := f.Has(tensorA) && f.Has(tensorB)
 	if !f.Has(rows) && !factors {
 		return p, fmt.Errorf("found the tensors %q, want %q, %q or both %q and %q",
-			f.names, tensorPrompt, tensorPEFT, tensorA, tensorB)
+			f.Names(), tensorPrompt, tensorPEFT, tensorA, tensorB)
 	}
 	if f.Has(tensorA) != f.Has(tensorB) {
-		return p, fmt.Errorf("found the tensors %q, want both %q and %q or neither", f.names, tensorA, tensorB)
+		return p, fmt.Errorf("found the tensors %q, want both %q and %q or neither", f.Names(), tensorA, tensorB)
 	}
 	if f.Has(rows) {
 		m, err := readFactor(f, rows)
@@ -246,7 +246,7 @@ func readAdapter(f *File, config *peftConfig) (Adapter, error) {
 }
 
 // readFactor returns a copy of a tensor, which outlives the file.
-func readFactor(f *File, name string) (Factor, error) {
+func readFactor(f *checkpoint.File, name string) (Factor, error) {
 	t, err := f.Tensor(name)
 	if err != nil {
 		return Factor{}, err
@@ -279,7 +279,7 @@ func product(a, b []float32, e, k, c int) []float32 {
 }
 
 // withMetadata returns a copy of p's metadata with extra added.
-func (p Adapter) withMetadata(extra map[string]string) map[string]string {
+func (p File) withMetadata(extra map[string]string) map[string]string {
 	m := maps.Clone(p.Metadata)
 	if m == nil {
 		m = make(map[string]string)

@@ -1,4 +1,4 @@
-package checkpoint
+package adapter
 
 import (
 	"cmp"
@@ -11,9 +11,10 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/model/checkpoint"
 )
 
-// fineTunedFile holds the metadata of a fully fine-tuned model, in its directory. [ReadAdapter]
+// fineTunedFile holds the metadata of a fully fine-tuned model, in its directory. [Read]
 // reads such a directory as an adapter without tensors that fits only that model.
 const fineTunedFile = "dpt_metadata.json"
 
@@ -22,15 +23,15 @@ type fineTuned struct {
 	Metadata map[string]string `json:"metadata"`
 }
 
-// AdapterFiles lists the files that ReadAdapter may read from a directory.
-func AdapterFiles() []string {
+// FileNames lists the files that Read may read from a directory.
+func FileNames() []string {
 	return []string{adapterConfig, adapterWeights, adapterTorch, fineTunedFile}
 }
 
 // WriteFineTuned stores adapter metadata in the directory of a fine-tuned model. It sets
 // metadata["model_digest"] to that of the model.
 func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
-	m, err := OpenModel(dir)
+	m, err := checkpoint.OpenModel(dir)
 	if err != nil {
 		return err
 	}
@@ -48,13 +49,13 @@ func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
 }
 
 // readFineTuned reads fineTunedFile from dir.
-func readFineTuned(roots fsutil.Roots, dir string) (Adapter, error) {
+func readFineTuned(roots fsutil.Roots, dir string) (File, error) {
 	var file fineTuned
 	data, err := roots.ReadFile(filepath.Join(dir, fineTunedFile))
 	if err = cmp.Or(err, json.Unmarshal(data, &file)); err != nil {
-		return Adapter{}, fmt.Errorf("read %s in %s: %w", fineTunedFile, dir, err)
+		return File{}, fmt.Errorf("read %s in %s: %w", fineTunedFile, dir, err)
 	}
-	p := Adapter{Dim: file.Dim, Metadata: map[string]string{}, FineTuned: true}
+	p := File{Dim: file.Dim, Metadata: map[string]string{}, FineTuned: true}
 	maps.Copy(p.Metadata, file.Metadata)
 	p.Metadata["base_model"] = dir
 	return p, p.Validate()
@@ -63,7 +64,7 @@ func readFineTuned(roots fsutil.Roots, dir string) (Adapter, error) {
 // BaseModel returns the directory or hub name of the model that the adapter at path needs, or "" if
 // it does not record one. Adapters of other tools name it in adapter_config.json.
 func BaseModel(path string) (string, error) {
-	p, err := ReadAdapter(path)
+	p, err := Read(path)
 	dir, isPEFT := adapterDir(path)
 	if err != nil || p.Metadata["base_model"] != "" || p.Metadata["model_digest"] != "" || !isPEFT {
 		return p.Metadata["base_model"], err

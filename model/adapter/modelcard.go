@@ -1,4 +1,4 @@
-package checkpoint
+package adapter
 
 import (
 	"bytes"
@@ -38,7 +38,7 @@ var metadataFacts = []Fact{
 }
 
 // card renders a model card that describes the prompt and how to load it.
-func card(p Adapter, baseModel string, revision *string, about []Fact) []byte {
+func card(p File, baseModel string, revision *string, about []Fact) []byte {
 	var b strings.Builder
 	pipeline, tag, title := "text2text-generation", "prompt-tuning", "Soft prompt"
 	if p.Head != nil {
@@ -93,7 +93,7 @@ func cell(text string) string {
 }
 
 // describe lists the parts of the adapter for its model card.
-func (p Adapter) describe() string {
+func (p File) describe() string {
 	var parts []string
 	if p.Length > 0 {
 		parts = append(parts, fmt.Sprintf("%d virtual tokens of dimension %d", p.Length, p.Dim))

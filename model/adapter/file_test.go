@@ -1,4 +1,4 @@
-package checkpoint
+package adapter
 
 import (
 	"bytes"
@@ -13,11 +13,16 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/checkpoint"
 )
 
+type tensorList = []checkpoint.Tensor
+
+var f32 = checkpoint.F32
+
 // dpt returns a 3×2 prompt with bottleneck 1.
-func dpt() Adapter {
-	return Adapter{
+func dpt() File {
+	return File{
 		Length: 3, Dim: 2,
 		Factors:    []Factor{{"A", []int{2, 1}, []float32{2, 3}}, {"B", []int{1, 3}, []float32{1, 10, 100}}},
 		Embeddings: []float32{2, 3, 20, 30, 200, 300},
@@ -31,11 +36,11 @@ func TestPromptRoundTrip(t *testing.T) {
 	plain.Factors = nil
 	other := plain
 	other.Factors = []Factor{{"mlp.bias", []int{4}, []float32{1, 2, 3, 4}}, {"table", []int{1, 2}, []float32{5, 6}}}
-	for _, want := range []Adapter{dpt(), plain, other} {
-		if err := WriteAdapter(path, want); err != nil {
+	for _, want := range []File{dpt(), plain, other} {
+		if err := Write(path, want); err != nil {
 			t.Fatal(err)
 		}
-		got, err := ReadAdapter(path)
+		got, err := Read(path)
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("read %+v, want %+v (%v)", got, want, err)
 		}
@@ -44,36 +49,36 @@ func TestPromptRoundTrip(t *testing.T) {
 
 func TestReadPromptForms(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "p.safetensors")
-	a, b := F32("A", []int{2, 1}, []float32{2, 3}), F32("B", []int{1, 3}, []float32{1, 10, 100})
+	a, b := f32("A", []int{2, 1}, []float32{2, 3}), f32("B", []int{1, 3}, []float32{1, 10, 100})
 	rows := []float32{2, 3, 20, 30, 200, 300}
 	for _, c := range []struct {
 		name    string
-		tensors []Tensor
+		tensors []checkpoint.Tensor
 		factors int
 		err     string
 	}{
-		{"factors alone", []Tensor{a, b}, 2, ""},
-		{"PEFT", []Tensor{F32("prompt_embeddings", []int{3, 2}, rows)}, 0, ""},
-		{"bfloat16", []Tensor{{Name: "prompt", DType: BFloat16, Shape: []int{3, 2}, Data: bf16(rows)}}, 0, ""},
-		{"nothing", []Tensor{F32("lora_A", []int{1, 1}, rows[:1])}, 0,
+		{"factors alone", tensorList{a, b}, 2, ""},
+		{"PEFT", tensorList{f32("prompt_embeddings", []int{3, 2}, rows)}, 0, ""},
+		{"bfloat16", tensorList{{Name: "prompt", DType: checkpoint.BFloat16, Shape: []int{3, 2}, Data: bf16(rows)}}, 0, ""},
+		{"nothing", tensorList{f32("lora_A", []int{1, 1}, rows[:1])}, 0,
 			`found the tensors ["lora_A"], want "prompt", "prompt_embeddings" or both "A" and "B"`},
-		{"half", []Tensor{a, F32("prompt", []int{3, 2}, rows)}, 0, `want both "A" and "B" or neither`},
-		{"no product", []Tensor{a, F32("B", []int{2, 1}, rows[:2])}, 0,
+		{"half", tensorList{a, f32("prompt", []int{3, 2}, rows)}, 0, `want both "A" and "B" or neither`},
+		{"no product", tensorList{a, f32("B", []int{2, 1}, rows[:2])}, 0,
 			"tensors A [2 1] and B [2 1] cannot be multiplied"},
-		{"other prompt", []Tensor{a, b, F32("prompt", []int{2, 3}, rows)}, 0,
+		{"other prompt", tensorList{a, b, f32("prompt", []int{2, 3}, rows)}, 0,
 			"tensors A [2 1] and B [1 3] do not make a prompt of shape [2 3]"},
-		{"vector", []Tensor{F32("prompt", []int{6}, rows)}, 0, "tensor prompt: shape [6], want a matrix"},
-		{"empty", []Tensor{F32("prompt", []int{0, 2}, nil)}, 0, "tensor prompt: shape [0 2], want a matrix"},
-		{"integers", []Tensor{{Name: "prompt", DType: "I64", Shape: []int{1, 1}, Data: make([]byte, 8)}}, 0,
+		{"vector", tensorList{f32("prompt", []int{6}, rows)}, 0, "tensor prompt: shape [6], want a matrix"},
+		{"empty", tensorList{f32("prompt", []int{0, 2}, nil)}, 0, "tensor prompt: shape [0 2], want a matrix"},
+		{"integers", tensorList{{Name: "prompt", DType: "I64", Shape: []int{1, 1}, Data: make([]byte, 8)}}, 0,
 			"tensor prompt: dtype I64, want F32"},
-		{"not finite", []Tensor{F32("prompt", []int{1, 2}, []float32{1, float32(math.Inf(1))})}, 0,
+		{"not finite", tensorList{f32("prompt", []int{1, 2}, []float32{1, float32(math.Inf(1))})}, 0,
 			"tensor prompt: element 1 is +Inf, want a finite value"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if err := Write(path, c.tensors, nil); err != nil {
+			if err := checkpoint.Write(path, c.tensors, nil); err != nil {
 				t.Fatal(err)
 			}
-			p, err := ReadAdapter(path)
+			p, err := Read(path)
 			if c.err != "" {
 				if err == nil || !strings.Contains(err.Error(), c.err) ||
 					!strings.HasPrefix(err.Error(), "read "+path+": ") {
@@ -91,7 +96,7 @@ func TestReadPromptForms(t *testing.T) {
 
 // bf16 converts exactly representable values to bfloat16.
 func bf16(v []float32) []byte {
-	full := F32("", nil, v).Data
+	full := f32("", nil, v).Data
 	var out []byte
 	for i := 0; i < len(full); i += 4 {
 		out = append(out, full[i+2], full[i+3])
@@ -101,17 +106,17 @@ func bf16(v []float32) []byte {
 
 func TestWritePromptRefuses(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "p.safetensors")
-	for want, change := range map[string]func(*Adapter){
-		"tensor prompt: 6 elements, want 8": func(p *Adapter) { p.Length = 4 },
-		"tensor A: 2 elements, want 4":      func(p *Adapter) { p.Factors[0].Shape = []int{2, 2} },
-		"tensor A: factors must be sorted":  func(p *Adapter) { slices.Reverse(p.Factors) },
-		"tensor prompt: factors must be":    func(p *Adapter) { p.Factors[1].Name = "prompt" },
-		"want both positive":                func(p *Adapter) { p.Dim = 0 },
-		"element 0 is NaN":                  func(p *Adapter) { p.Factors[1].Data[0] = float32(math.NaN()) },
+	for want, change := range map[string]func(*File){
+		"tensor prompt: 6 elements, want 8": func(p *File) { p.Length = 4 },
+		"tensor A: 2 elements, want 4":      func(p *File) { p.Factors[0].Shape = []int{2, 2} },
+		"tensor A: factors must be sorted":  func(p *File) { slices.Reverse(p.Factors) },
+		"tensor prompt: factors must be":    func(p *File) { p.Factors[1].Name = "prompt" },
+		"want both positive":                func(p *File) { p.Dim = 0 },
+		"element 0 is NaN":                  func(p *File) { p.Factors[1].Data[0] = float32(math.NaN()) },
 	} {
 		p := dpt()
 		change(&p)
-		if err := WriteAdapter(path, p); err == nil || !strings.Contains(err.Error(), want) {
+		if err := Write(path, p); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want one with %q", err, want)
 		}
 	}
@@ -153,7 +158,7 @@ func TestExportPEFT(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("configuration %v, want %v", got, want)
 	}
-	back, err := ReadAdapter(filepath.Join(dir, "adapter_model.safetensors"))
+	back, err := Read(filepath.Join(dir, "adapter_model.safetensors"))
 	if err != nil || !slices.Equal(back.Embeddings, p.Embeddings) || back.Length != 3 ||
 		back.Metadata["format"] != "pt" {
 		t.Errorf("read back %+v (%v)", back, err)
@@ -206,16 +211,14 @@ func TestImportPEFT(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			rows := []float32{2, 3, 20, 30, 200, 300, 0, 0, 0, 0, 0, 0}
-			data, err := encode([]Tensor{F32("prompt_embeddings", []int{6, 2}, rows)}, nil)
-			if err != nil {
+			dir := t.TempDir()
+			tensors := tensorList{f32("prompt_embeddings", []int{6, 2}, rows)}
+			if err := checkpoint.Write(filepath.Join(dir, "adapter_model.safetensors"), tensors, nil); err != nil {
 				t.Fatal(err)
 			}
-			dir := write(t, map[string][]byte{
-				"adapter_model.safetensors": data,
-				"adapter_config.json":       []byte(c.config),
-			})
+			testutil.WriteFile(t, filepath.Join(dir, "adapter_config.json"), []byte(c.config))
 			for _, path := range []string{dir, filepath.Join(dir, "adapter_model.safetensors")} {
-				p, err := ReadAdapter(path)
+				p, err := Read(path)
 				if c.err != "" {
 					if err == nil || !strings.Contains(err.Error(), c.err) {
 						t.Errorf("error %v, want one with %q", err, c.err)
@@ -232,12 +235,48 @@ func TestImportPEFT(t *testing.T) {
 
 func TestUnknownAdapterVersion(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "prompt.safetensors")
-	if err := WriteAdapter(path, Adapter{Length: 1, Dim: 1, Embeddings: []float32{1}}); err != nil {
+	if err := Write(path, File{Length: 1, Dim: 1, Embeddings: []float32{1}}); err != nil {
 		t.Fatal(err)
 	}
 	newer := bytes.Replace(testutil.ReadFile(t, path), []byte(`"dpt_format":"1"`), []byte(`"dpt_format":"2"`), 1)
 	testutil.WriteFile(t, path, newer)
-	if _, err := ReadAdapter(path); err == nil || !strings.Contains(err.Error(), `adapter format "2"`) {
+	if _, err := Read(path); err == nil || !strings.Contains(err.Error(), `adapter format "2"`) {
 		t.Errorf("got %v, want an unknown format", err)
+	}
+}
+
+var torchDir = filepath.Join("..", "parity", "testdata", "torch")
+
+// TestTorchAdapter reads the encoder rows of a pickled PEFT adapter, and rejects other adapter
+// types.
+func TestTorchAdapter(t *testing.T) {
+	dir := filepath.Join(torchDir, "two-submodules")
+	for _, path := range []string{dir, filepath.Join(dir, "adapter_model.bin")} {
+		p, err := Read(path)
+		if err != nil || p.Length != 3 || p.Dim != 8 {
+			t.Errorf("%s: prompt of %d×%d (%v), want 3×8", path, p.Length, p.Dim, err)
+		}
+	}
+	lora := filepath.Join(torchDir, "lora")
+	for _, path := range []string{lora, filepath.Join(lora, "adapter_model.bin")} {
+		p, err := Read(path)
+		if err != nil || p.Dim != 8 || p.LoRA.Rank != 2 || p.LoRA.Alpha != 8 {
+			t.Errorf("%s: got %+v, %v; want a LoRA of rank 2 and alpha 8", path, p, err)
+		}
+	}
+	if _, err := Read(t.TempDir()); err == nil ||
+		!strings.Contains(err.Error(), "found neither adapter_model.safetensors nor adapter_model.bin") {
+		t.Errorf("an empty directory: error %v", err)
+	}
+
+	// Without the configuration, an even number of rows may be of two submodules.
+	data, err := os.ReadFile(filepath.Join(dir, "adapter_model.bin"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	alone := t.TempDir()
+	testutil.WriteFile(t, filepath.Join(alone, "adapter_model.bin"), data)
+	if _, err := Read(alone); err == nil || !strings.Contains(err.Error(), "adapter_config.json is missing") {
+		t.Errorf("without its configuration: error %v", err)
 	}
 }

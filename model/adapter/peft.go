@@ -1,4 +1,4 @@
-package checkpoint
+package adapter
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/model/checkpoint"
 )
 
 // Names of the files of a PEFT adapter.
@@ -47,7 +48,7 @@ type peftConfig struct {
 // config is its config.json, which supplies the layer and head counts. The model card lists about
 // and the prompt's metadata. adapter_config.json is written after the weights, so PEFT never sees
 // an incomplete adapter.
-func ExportPEFT(dir string, p Adapter, baseModel string, config []byte, about ...Fact) error {
+func ExportPEFT(dir string, p File, baseModel string, config []byte, about ...Fact) error {
 	if err := p.Validate(); err != nil {
 		return fmt.Errorf("export adapter %s: %w", dir, err)
 	}
@@ -120,7 +121,7 @@ func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
 		return nil, nil
 	}
 	if err == nil {
-		err = checkLFS(data)
+		err = checkpoint.CheckLFS(data)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", adapterConfig, fsutil.StripPath(err))
@@ -149,7 +150,7 @@ func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
 // encoderRows drops the unused decoder rows that PEFT stores in prompt_embeddings by default. Only
 // adapter_config.json records whether they are present. Without it, the prompt is accepted only if
 // ExportPEFT wrote it or its row count is odd.
-func (p *Adapter) encoderRows(a *peftConfig) error {
+func (p *File) encoderRows(a *peftConfig) error {
 	if a == nil {
 		if p.Length%2 == 0 && p.Metadata["model_digest"] == "" {
 			return fmt.Errorf("%s is missing; add it to specify whether the %d rows of %s include decoder rows",

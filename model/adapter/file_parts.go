@@ -1,4 +1,4 @@
-package checkpoint
+package adapter
 
 import (
 	"cmp"
@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/checkpoint"
 )
 
 // LoRA tensors have PEFT's names in every file.
@@ -27,13 +27,13 @@ const (
 )
 
 // Weights returns the tensors that a model needs to apply the adapter.
-func (p Adapter) Weights() adapter.Weights {
-	return adapter.Weights{Prompt: p.Embeddings, LoRA: p.LoRA, Head: p.Head}
+func (p File) Weights() Weights {
+	return Weights{Prompt: p.Embeddings, LoRA: p.LoRA, Head: p.Head}
 }
 
 // Tensors returns the embeddings under the given name, the LoRA factors and the head, in the order
 // of a gradient.
-func (p Adapter) Tensors(embeddings string) (tensors []Factor) {
+func (p File) Tensors(embeddings string) (tensors []Factor) {
 	if p.Length > 0 {
 		tensors = append(tensors, Factor{embeddings, []int{p.Length, p.Dim}, p.Embeddings})
 	}
@@ -52,7 +52,7 @@ func (p Adapter) Tensors(embeddings string) (tensors []Factor) {
 }
 
 // write writes tensors with p's metadata, extra, and the settings of the LoRA and the head.
-func (p Adapter) write(path string, tensors []Factor, extra map[string]string) error {
+func (p File) write(path string, tensors []Factor, extra map[string]string) error {
 	metadata := p.withMetadata(extra)
 	metadata[keyVersion] = adapterVersion
 	if p.LoRA != nil {
@@ -61,17 +61,17 @@ func (p Adapter) write(path string, tensors []Factor, extra map[string]string) e
 	if p.Head != nil && p.Head.MultiLabel {
 		metadata[keyProblemType] = multiLabel
 	}
-	var list []Tensor
+	var list []checkpoint.Tensor
 	for _, t := range tensors {
-		list = append(list, F32(t.Name, t.Shape, t.Data))
+		list = append(list, checkpoint.F32(t.Name, t.Shape, t.Data))
 	}
-	return Write(path, list, metadata)
+	return checkpoint.Write(path, list, metadata)
 }
 
 // readParts reads the LoRA and the head, if any, and returns the names of the other tensors. config
 // may be nil.
-func (p *Adapter) readParts(f *File, config *peftConfig) (rest []string, err error) {
-	for _, name := range slices.Sorted(slices.Values(f.names)) {
+func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string, err error) {
+	for _, name := range slices.Sorted(slices.Values(f.Names())) {
 		switch {
 		case name == headWeight:
 			err = p.readHead(f)
@@ -100,25 +100,25 @@ func (p *Adapter) readParts(f *File, config *peftConfig) (rest []string, err err
 	return rest, err
 }
 
-func (p *Adapter) readHead(f *File) error {
+func (p *File) readHead(f *checkpoint.File) error {
 	w, err := readFactor(f, headWeight)
 	b, errBias := readFactor(f, headBias)
 	if err := cmp.Or(err, errBias, w.wantMatrix()); err != nil {
 		return err
 	}
 	p.Dim = w.Shape[1]
-	p.Head = &adapter.Head{Weight: w.Data, Bias: b.Data, MultiLabel: p.Metadata[keyProblemType] == multiLabel}
+	p.Head = &Head{Weight: w.Data, Bias: b.Data, MultiLabel: p.Metadata[keyProblemType] == multiLabel}
 	return nil
 }
 
-func (p *Adapter) readModule(f *File, name string) error {
+func (p *File) readModule(f *checkpoint.File, name string) error {
 	a, errA := readFactor(f, name+loraA)
 	b, errB := readFactor(f, name+loraB)
 	if err := cmp.Or(errA, errB, a.wantMatrix(), b.wantMatrix()); err != nil {
 		return err
 	}
-	p.LoRA = cmp.Or(p.LoRA, &adapter.LoRA{Rank: a.Shape[0]})
-	m := adapter.Module{Name: strings.TrimPrefix(name, loraPrefix), Out: b.Shape[0], In: a.Shape[1]}
+	p.LoRA = cmp.Or(p.LoRA, &LoRA{Rank: a.Shape[0]})
+	m := Module{Name: strings.TrimPrefix(name, loraPrefix), Out: b.Shape[0], In: a.Shape[1]}
 	m.A, m.B = a.Data, b.Data
 	p.LoRA.Modules = append(p.LoRA.Modules, m)
 	if p.Dim = m.In; strings.HasSuffix(name, ".o") || strings.HasSuffix(name, ".wo") {
@@ -131,7 +131,7 @@ const peftLoRA = "LORA"
 
 // loraConfig returns the adapter_config.json of a LoRA. It lists modules by their full names, which
 // describes any subset of the layers.
-func (p Adapter) loraConfig(base, revision *string) map[string]any {
+func (p File) loraConfig(base, revision *string) map[string]any {
 	var targets []string
 	for _, m := range p.LoRA.Modules {
 		targets = append(targets, m.Name)
