@@ -14,11 +14,6 @@ PROTOC_GEN_GO_GRPC := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
 # Builds and tests use the same flags so that they share the build cache.
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 
-# TAGS holds the build tags. TAGS=onednn adds oneDNN (Debian: libdnnl-dev) for bfloat16 matmuls.
-TAGS ?=
-comma := ,
-gpu_tags = $(if $(TAGS),$(TAGS)$(comma))gpu
-
 # VERSION and REVISION set the output of --version outside a Git checkout.
 BUILDVCS := $(shell git rev-parse HEAD >/dev/null 2>&1 && echo auto || echo false)
 cli := github.com/dptune/dpt/cmd/internal/cli
@@ -36,8 +31,8 @@ help: ## List the targets.
 # Building
 
 .PHONY: build
-build: ## Build dpt, dpt-coord and dpt-worker in bin/ (TAGS).
-	$(call build,$(TAGS))
+build: ## Build dpt, dpt-coord and dpt-worker in bin/.
+	$(call build,)
 
 .PHONY: cuda
 cuda: ## Download cuda.h with pip and write the CUDA build environment to bin/cuda/env.
@@ -45,7 +40,7 @@ cuda: ## Download cuda.h with pip and write the CUDA build environment to bin/cu
 
 .PHONY: gpu
 gpu: cuda ## Build the programs with the CUDA engine. No toolkit, driver or GPU is needed.
-	. bin/cuda/env && $(call build,$(gpu_tags))
+	. bin/cuda/env && $(call build,gpu)
 
 DEMO_OUT ?= runs/demo
 DEMO_FLAGS ?= --task cb --prompt-length 20 --steps 60 --eval-every 20 --max-target-length 8
@@ -92,7 +87,7 @@ test: ## Run the unit and integration tests of every package, offline.
 	cd internal/e2e/importer && $(gotest) ./...
 
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
-SUITES := test lint extended race sim-test cross-test onednn-test gpu-test manifests browser-test k8s-test
+SUITES := test lint extended race sim-test cross-test gpu-test manifests browser-test k8s-test
 
 .PHONY: test-all
 test-all: ## Run every test suite except those in SKIP.
@@ -102,8 +97,8 @@ test-all: ## Run every test suite except those in SKIP.
 	@$(if $(SKIP),echo 'Skipped suites: $(SKIP)')
 
 .PHONY: lint
-lint: cuda ## Check formatting, line lengths, import rules, vet and staticcheck. Needs libdnnl-dev.
-	. bin/cuda/env && $(GOLANGCI_LINT) run --build-tags gpu,onednn
+lint: cuda ## Check formatting, line lengths, import rules, vet and staticcheck.
+	. bin/cuda/env && $(GOLANGCI_LINT) run --build-tags gpu
 	@if git grep -nP '(*UTF8)^(?!\||.*https?://).{101}' -- '*.md' ':!*/testdata/*' || \
 	  git grep -nP '(*UTF8)^\t*// (?!.*https?://).{98}' -- '*.go' ':!*.pb.go'; then \
 	  echo 'lint: wrap the prose above at 100 columns' >&2; exit 1; fi
@@ -111,11 +106,11 @@ lint: cuda ## Check formatting, line lengths, import rules, vet and staticcheck.
 # The extended tests of these protocol packages run under the race detector, and those of the
 # simulation in sim-test.
 protocol := /(allreduce|coordinator/replica|internal/e2e/cluster)$$
-packages = $(GO) list -tags '$(TAGS)' ./...
+packages = $(GO) list ./...
 
 .PHONY: extended
 extended: ## Run the expensive tests and those that download real checkpoints (DPT_TEST_DATA).
-	DPT_TEST_ALL=1 $(gotest) -tags '$(TAGS)' $$($(packages) | grep -vE '$(protocol)|/internal/sim')
+	DPT_TEST_ALL=1 $(gotest) $$($(packages) | grep -vE '$(protocol)|/internal/sim')
 
 # A package is concurrent if it imports a synchronization package or net/http, or starts a goroutine.
 concurrent = $(GO) list -f '{{range .GoFiles}}{{$$.Dir}}/{{.}}{{"\n"}}{{end}}' ./... | \
@@ -135,11 +130,6 @@ sim-test: ## Run the long simulation, deterministic replay and the injected bugs
 cross-test: ## Check one training digest with GCC and Clang on amd64 and, under qemu-user, arm64.
 	GO='$(GO)' model/engine/cpu/cross-test.sh
 
-.PHONY: onednn-test
-onednn-test: ## Test the optional oneDNN backend. Needs libdnnl-dev.
-	DPT_TEST_ALL=1 $(gotest) -tags onednn ./model/engine/cpu
-	DPT_TEST_ALL=1 $(gotest) -tags onednn -run 'BF16|Numerics|MicroBatches|OddShapes|SteadyState' ./model
-
 # Outside the CUDA engine, tests that use the emulator have GPU in their names.
 gpu_packages = $(GO) list -tags gpu -test -f '{{.ImportPath}} {{.Deps}}' ./... | \
   sed -nE 's,^([^ ]+)\.test .*/model/engine/cuda/emulated[] ].*,\1,p' | grep -v /model/engine/cuda
@@ -158,8 +148,8 @@ bin/cuda/headers-%/include:
 gpu-test: export DPT_TEST_CUDA_INCLUDE := $(cuda_headers:%=$(CURDIR)/%/include)
 gpu-test: cuda $(cuda_headers:=/include) ## Test the CUDA engine on an emulated GPU. Needs g++ and micromamba.
 	$$($(GO) env CXX) --version >/dev/null
-	. bin/cuda/env && export DPT_TEST_ALL=1 && $(gotest) -tags '$(gpu_tags)' ./model/engine/cuda/... && \
-	  $(gotest) -tags '$(gpu_tags)' -run GPU $$($(gpu_packages))
+	. bin/cuda/env && export DPT_TEST_ALL=1 && $(gotest) -tags 'gpu' ./model/engine/cuda/... && \
+	  $(gotest) -tags 'gpu' -run GPU $$($(gpu_packages))
 
 # The manifests are outside the test's module, so Go's test cache would miss changes to them.
 .PHONY: manifests
@@ -204,7 +194,7 @@ BENCHTIME ?= 1s
 
 .PHONY: bench
 bench: ## Run the Go benchmarks that match BENCH, each for BENCHTIME.
-	$(GO) test -tags '$(TAGS)' -run '^$$' -bench '$(BENCH)' -benchtime '$(BENCHTIME)' -benchmem ./...
+	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime '$(BENCHTIME)' -benchmem ./...
 
 # CHAOS_FLAGS accepts -chaos.calm (one fault at a time), -chaos.events=N (at least N faults of each
 # kind), -chaos.net (network faults; needs root) and -chaos.heartbeat=DURATION.
@@ -221,7 +211,7 @@ parity: build ## Compare with Transformers, PyTorch and PEFT. Needs model/parity
 
 .PHONY: check-kernels
 check-kernels: cuda ## Test the CUDA engine on an emulated GPU that checks every memory access.
-	. bin/cuda/env && DPT_TEST_ALL=1 DPT_EMULATED_CHECK=1 $(gotest) -count=1 -tags '$(gpu_tags)' ./model/engine/cuda
+	. bin/cuda/env && DPT_TEST_ALL=1 DPT_EMULATED_CHECK=1 $(gotest) -count=1 -tags 'gpu' ./model/engine/cuda
 
 .PHONY: gpu-check-files
 gpu-check-files: cuda ## Bundle gpu-check in bin/gpu-check for a machine without Go.

@@ -2,12 +2,11 @@
 #
 #     docker buildx build -f deploy/image/Dockerfile --platform linux/amd64,linux/arm64 -t dpt:cpu .
 #
-# The targets are cpu, the default, and gpu for NVIDIA GPUs. --build-arg TAGS=onednn adds oneDNN. The
-# images contain only the program and its libraries, without a shell or package manager.
+# The targets are cpu, the default, and gpu for NVIDIA GPUs. The images contain only the program
+# and its libraries, without a shell or package manager.
 FROM golang:1.26-bookworm AS source
-ARG TAGS=""
 RUN apt-get update && \
-    apt-get install --yes --no-install-recommends ${TAGS:+libdnnl-dev} python3-pip && \
+    apt-get install --yes --no-install-recommends python3-pip && \
     rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY go.mod go.sum ./
@@ -15,7 +14,7 @@ RUN go mod download
 COPY . .
 ARG VERSION=""
 ARG REVISION=""
-ENV VERSION=$VERSION REVISION=$REVISION TAGS=$TAGS
+ENV VERSION=$VERSION REVISION=$REVISION
 
 FROM source AS cpu-files
 RUN deploy/image/rootfs cpu /image

@@ -71,7 +71,7 @@ func must[T any](v T, err error) T {
 // BenchmarkLinear is a frozen layer at T5-Base's shapes.
 func BenchmarkLinear(b *testing.B) {
 	for _, half := range []bool{false, true} {
-		e := mustOpen(b, Options{BF16: half})
+		e := open(Options{BF16: half})
 		for _, s := range []struct{ in, out int }{{768, 2304}, {768, 768}, {768, 3072}, {3072, 768}} {
 			ws := e.NewWorkspace()
 			r := rand.New(rand.NewPCG(1, 2))
@@ -97,7 +97,7 @@ func BenchmarkLinear(b *testing.B) {
 // BenchmarkReLUOutput measures the layer after a ReLU at T5-Base's shape, where about 5% of inputs
 // are nonzero.
 func BenchmarkReLUOutput(b *testing.B) {
-	e := mustOpen(b, Options{})
+	e := open(Options{})
 	defer e.Close()
 	const in, out = 3072, 768
 	ws, r := e.NewWorkspace(), rand.New(rand.NewPCG(1, 2))
@@ -123,7 +123,7 @@ func sparse(r *rand.Rand, n int, share float64) []float32 {
 func BenchmarkAttention(b *testing.B) {
 	const heads, d = 12, 64
 	for _, half := range []bool{false, true} {
-		e := mustOpen(b, Options{BF16: half})
+		e := open(Options{BF16: half})
 		ws := e.NewWorkspace()
 		r := rand.New(rand.NewPCG(1, 2))
 		qkv, dqkv := ws.Tensor(engine.Narrow, benchRows, 3*heads*d), ws.Tensor(engine.Narrow, benchRows, 3*heads*d)
@@ -160,7 +160,7 @@ func BenchmarkAttention(b *testing.B) {
 func BenchmarkAbsorbed(b *testing.B) {
 	const heads, d, in, targets = 12, 64, 768, 4
 	for _, half := range []bool{false, true} {
-		e := mustOpen(b, Options{BF16: half})
+		e := open(Options{BF16: half})
 		ws := e.NewWorkspace()
 		r := rand.New(rand.NewPCG(1, 2))
 		const n = benchExamples * targets

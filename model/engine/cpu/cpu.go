@@ -20,8 +20,8 @@ type Options struct {
 
 	// kernels selects among the supported instruction sets, fastest first. Only tests set it.
 	kernels int
-	// backend, if set, overrides the choice of the matmul implementation. Only tests set it.
-	backend func(*executor) (backend, error)
+	// backend, if set, replaces the matmul implementation. Only tests set it.
+	backend func(*executor) backend
 }
 
 // Engine implements engine.Trainer by composing one component for each group of ops.
@@ -43,32 +43,23 @@ func New(opt Options) (engine.Engine, error) {
 	if err := selfTest(opt); err != nil {
 		return nil, err
 	}
-	e, err := open(opt)
-	if err != nil {
-		return nil, err
-	}
-	return e, nil
+	return open(opt), nil
 }
 
-func open(opt Options) (*Engine, error) {
+func open(opt Options) *Engine {
 	if opt.backend == nil {
-		opt.backend = fastestBackend
+		opt.backend = newNative
 	}
 	exec := newExecutor((*C.dpt_kernels)(kernels.Tables()[opt.kernels]), opt)
-	b, err := opt.backend(exec)
-	if err != nil {
-		exec.close()
-		return nil, err
-	}
 	return &Engine{
 		executor:     exec,
 		weightStore:  weightStore{exec.memory},
-		linearOps:    linearOps{memory: exec.memory, backend: b},
+		linearOps:    linearOps{memory: exec.memory, backend: opt.backend(exec)},
 		attentionOps: attentionOps{executor: exec},
 		rowOps:       rowOps{exec},
 		moveOps:      moveOps{executor: exec},
 		gradientOps:  gradientOps{executor: exec},
-	}, nil
+	}
 }
 
 // Name returns a description such as "cpu/f32/avx2/2 threads".
@@ -91,7 +82,6 @@ func (e *Engine) Memory() (blocks, bytes int) { return e.executor.memory.usage()
 
 // Close ends the worker goroutines and frees all memory, that of tensors and weights included.
 func (e *Engine) Close() error {
-	e.backend.close()
 	e.close()
 	return nil
 }

@@ -16,15 +16,6 @@ import (
 	"github.com/dptune/dpt/model/internal/kernels"
 )
 
-func mustOpen(t testing.TB, opt Options) *Engine {
-	t.Helper()
-	e, err := open(opt)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
-}
-
 // With bfloat16's unit roundoff u = 2⁻⁹, an attention score in the suite (d ≤ 20 terms) has a mean
 // error of sqrt(2d/3)·u = 7e-3, which carries over to the probabilities and outputs. The worst of a
 // few thousand elements is 4 to 5 times that, and the suite divides by the largest result, which is
@@ -34,16 +25,13 @@ const (
 	tolBF16 enginetest.Tolerance = 2e-2
 )
 
-// backends holds the matmul implementations of this build.
-var backends = map[string]func(*executor) (backend, error){"native": newNative}
-
-// eachMode runs f on a backend for every supported instruction set and dtype.
-func eachMode(t *testing.T, backend string, f func(t *testing.T, opt Options)) {
+// eachMode runs f for every supported instruction set and dtype.
+func eachMode(t *testing.T, f func(t *testing.T, opt Options)) {
 	for i := range kernels.Tables() {
 		for _, b := range []bool{false, true} {
-			opt := Options{BF16: b, kernels: i, backend: backends[backend]}
-			e := mustOpen(t, opt)
-			name := e.kernelsName() + "/" + e.dtype() + "/" + backend
+			opt := Options{BF16: b, kernels: i}
+			e := open(opt)
+			name := e.kernelsName() + "/" + e.dtype()
 			e.Close()
 			t.Run(name, func(t *testing.T) { f(t, opt) })
 		}
@@ -58,19 +46,17 @@ func extendedUnlessFastest(t *testing.T, opt Options) {
 }
 
 func TestConformance(t *testing.T) {
-	for name := range backends {
-		eachMode(t, name, func(t *testing.T, opt Options) {
-			extendedUnlessFastest(t, opt)
-			tol := tolF32
-			if opt.BF16 {
-				tol = tolBF16
-			}
-			enginetest.Run(t, func(threads int) engine.Engine {
-				opt.Threads = threads
-				return mustOpen(t, opt)
-			}, tol)
-		})
-	}
+	eachMode(t, func(t *testing.T, opt Options) {
+		extendedUnlessFastest(t, opt)
+		tol := tolF32
+		if opt.BF16 {
+			tol = tolBF16
+		}
+		enginetest.Run(t, func(threads int) engine.Engine {
+			opt.Threads = threads
+			return open(opt)
+		}, tol)
+	})
 }
 
 // TestLongAttention: segments up to 2048 rows, at T5's head size.
@@ -115,7 +101,7 @@ func TestLongAttention(t *testing.T) {
 	defer ref.Close()
 	want := run(ref)
 	for _, b := range []bool{false, true} {
-		e := mustOpen(t, Options{BF16: b})
+		e := open(Options{BF16: b})
 		tol := float64(tolF32)
 		if b {
 			tol = float64(tolBF16)
@@ -154,7 +140,7 @@ func TestFunctions(t *testing.T) {
 	}
 	y := make([]float32, len(x))
 	for i := range kernels.Tables() {
-		e := mustOpen(t, Options{Threads: 1, kernels: i})
+		e := open(Options{Threads: 1, kernels: i})
 		worst := func(f func(float64) float64) (worst float64) {
 			for i, v := range x {
 				want := f(float64(v))
@@ -205,7 +191,7 @@ func TestFunctions(t *testing.T) {
 // TestAttentionScratch checks that the scratch size also covers shorter segments.
 func TestAttentionScratch(t *testing.T) {
 	for i := range kernels.Tables() {
-		e := mustOpen(t, Options{Threads: 1, kernels: i})
+		e := open(Options{Threads: 1, kernels: i})
 		defer e.Close()
 		for _, d := range []int{4, 16, 24, 64, 256} {
 			for _, backward := range []bool{false, true} {
@@ -223,15 +209,10 @@ func TestAttentionScratch(t *testing.T) {
 	}
 }
 
-// Splitting a weight into parts must not change results.
-func TestSplitWeights(t *testing.T) {
-	for name, b := range backends {
-		t.Run(name, func(t *testing.T) { checkLargeWeight(t, Options{Threads: 2, backend: b}) })
-	}
-}
-
-func checkLargeWeight(t *testing.T, opt Options) {
-	e, ref := mustOpen(t, opt), portable.New[float64](2)
+// A weight too large to transpose at once must give the reference's results.
+func TestLargeWeight(t *testing.T) {
+	opt := Options{Threads: 2}
+	e, ref := open(opt), portable.New[float64](2)
 	defer e.Close()
 	defer ref.Close()
 	const rows, in, out = 19, 96, (1<<23)/96 + 300
@@ -273,7 +254,7 @@ func checkLargeWeight(t *testing.T, opt Options) {
 
 // TestSteadyState checks that a repeated op does not allocate.
 func TestSteadyState(t *testing.T) {
-	e := mustOpen(t, Options{Threads: 2, BF16: true})
+	e := open(Options{Threads: 2, BF16: true})
 	defer e.Close()
 	r := rand.New(rand.NewPCG(1, 2))
 	w := must(e.NewLinear(engine.LinearSpec{In: 64, Weights: [][]float32{normal(r, 64*192)}}))
@@ -308,8 +289,8 @@ func TestSteadyState(t *testing.T) {
 // Numerics must be equal if and only if results are, and float32 must have one class with FMA.
 func TestNumerics(t *testing.T) {
 	results, classes, fused := map[string]string{}, map[string]string{}, map[string]bool{}
-	eachNative(t, func(t *testing.T, opt Options) {
-		e := mustOpen(t, opt)
+	eachMode(t, func(t *testing.T, opt Options) {
+		e := open(opt)
 		defer e.Close()
 		var result string
 		for _, a := range knownAnswers {
@@ -333,13 +314,11 @@ func TestNumerics(t *testing.T) {
 }
 
 func TestSelfTest(t *testing.T) {
-	for name := range backends {
-		eachMode(t, name, func(t *testing.T, opt Options) {
-			if err := selfTest(opt); err != nil {
-				t.Error(err)
-			}
-		})
-	}
+	eachMode(t, func(t *testing.T, opt Options) {
+		if err := selfTest(opt); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // overwriting is a faulty backend that ignores requests to accumulate.
@@ -351,8 +330,8 @@ func (b overwriting) multiply(p product) {
 }
 
 func TestSelfTestDetectsFault(t *testing.T) {
-	opt := Options{backend: func(e *executor) (backend, error) { return overwriting{must(newNative(e))}, nil }}
-	e := mustOpen(t, opt)
+	opt := Options{backend: func(e *executor) backend { return overwriting{newNative(e)} }}
+	e := open(opt)
 	defer e.Close()
 	if err := checkKnownAnswers(e); err == nil || !strings.HasPrefix(err.Error(), "matmul") {
 		t.Errorf("got %v, want an error that names the matmul", err)

@@ -21,8 +21,8 @@ const trainingDigest = "9ffdb827767b9653c324008da0163dc19a064431047308e700abf948
 
 // TestTrainingDigest initializes and trains every method on a ReLU model and a gated one.
 func TestTrainingDigest(t *testing.T) {
-	eachNative(t, func(t *testing.T, opt Options) {
-		e := mustOpen(t, opt)
+	eachMode(t, func(t *testing.T, opt Options) {
+		e := open(opt)
 		defer e.Close()
 		if opt.BF16 || !e.fused() {
 			t.Skip("this mode has its own numerics class")

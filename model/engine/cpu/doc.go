@@ -1,6 +1,5 @@
 // Package cpu is the default engine. Its C kernels, in model/internal/kernels, are vectorized for
-// AVX2, AVX-512 and NEON and need only cgo. With -tags onednn, bfloat16 matmuls can use
-// oneDNN 2 or 3 (Debian: libdnnl-dev).
+// AVX2, AVX-512 and NEON and need only cgo.
 //
 // # Matmuls
 //
@@ -11,16 +10,12 @@
 //
 // # Precision
 //
-// In bfloat16 mode, narrow tensors are bfloat16, and so are packed weights if the backend can
-// multiply them. Accumulators, the residual stream, norms and softmax statistics are always
-// float32.
+// In bfloat16 mode, narrow tensors are bfloat16, and so are packed weights if the CPU can multiply
+// them. Accumulators, the residual stream, norms and softmax statistics are always float32.
 //
 // # Determinism
 //
 // Float32 results are bitwise identical for every instruction set with fused multiply-add, and for
 // GCC and Clang; kernels_impl.h lists the rules. [New] verifies this with a known-answer test.
-//
-// oneDNN matmuls run single-threaded on blocks of a few fixed sizes. A size other than the base
-// size is used only if a load-time probe shows bitwise identical results. With either backend, a
-// row's result is independent of the batch and the thread count.
+// A row's result is independent of the batch and the thread count.
 package cpu

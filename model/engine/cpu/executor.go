@@ -7,7 +7,6 @@ import "C"
 
 import (
 	"runtime"
-	"sync"
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine/internal/pool"
@@ -21,9 +20,6 @@ type executor struct {
 	memory  *allocator
 	scratch []chunk // per worker
 	rows    rowsTask
-
-	errMu sync.Mutex
-	err   error // first unreported matmul error
 }
 
 func newExecutor(kernels *C.dpt_kernels, opt Options) *executor {
@@ -76,20 +72,4 @@ func (e *executor) run(parts, work int, t pool.Task) {
 	for i := range parts {
 		t.Do(i, 0)
 	}
-}
-
-// fail keeps the first failure until it is reported.
-func (e *executor) fail(err error) {
-	e.errMu.Lock()
-	defer e.errMu.Unlock()
-	if e.err == nil {
-		e.err = err
-	}
-}
-
-// takeError returns and clears the pending error.
-func (e *executor) takeError() error {
-	err := e.err
-	e.err = nil
-	return err
 }

@@ -9,17 +9,16 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// backend is an implementation of the matmuls with weights.
+// backend computes the matmuls with weights. Tests replace it to inject faults.
 type backend interface {
 	// pack allocates a weight and fills it with w [out, in].
 	pack(w []float32, out, in int) (*linear, error)
 	// fill replaces the values of l with w [out, in].
 	fill(l *linear, w []float32) error
-	// multiply computes a product of at least one row. It reports errors through executor.fail.
+	// multiply computes a product of at least one row.
 	multiply(p product)
 	// numerics returns a suffix for the numerics class if results depend on the platform.
 	numerics() string
-	close()
 }
 
 // product describes y = x·w, or y += x·w, for each weight in a group.
@@ -30,15 +29,12 @@ type product struct {
 	accumulate   bool
 }
 
-// packed is a weight [k, n] in a backend's layout, split along n into parts. If source is set, it
-// is a lazy transpose.
+// packed is a weight [k, n] stored as panels. If source is set, it is a lazy transpose.
 type packed struct {
-	k, n     int
-	width    int              // columns of all parts but the last
-	memories []unsafe.Pointer // per part
-	handles  []unsafe.Pointer // oneDNN's handle for each part
-	source   *packed
-	cached   bool // memories holds the current transpose of source
+	k, n   int
+	memory unsafe.Pointer
+	source *packed
+	cached bool // memory holds the current transpose of source
 }
 
 // linear is a weight packed for both directions. The backward copy may be a lazy transpose.

@@ -78,7 +78,7 @@ func download[F float32 | float64](e *executor, op string, dst []F, src engine.T
 			row[j] = F(math.Float32frombits(uint32(v) << 16))
 		}
 	}
-	return e.takeError()
+	return nil
 }
 
 // Zero implements engine.Engine.

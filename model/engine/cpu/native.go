@@ -41,12 +41,12 @@ type native struct {
 // T5-Small. The remaining weights of a larger model are transposed on each use.
 const transposeCacheBytes = 256 << 20
 
-func newNative(exec *executor) (backend, error) {
+func newNative(exec *executor) backend {
 	e := &native{executor: exec, cacheRoom: transposeCacheBytes}
 	if e.bf16 && e.kernels.matmul[bf16] != nil {
 		e.operand = bf16
 	}
-	return e, nil
+	return e
 }
 
 func (e *native) numerics() string {
@@ -55,8 +55,6 @@ func (e *native) numerics() string {
 	}
 	return ""
 }
-
-func (e *native) close() {}
 
 // panelCols returns the width of a weight panel for the native matmul.
 func (e *native) panelCols() int { return int(e.kernels.panel) }
@@ -89,8 +87,8 @@ func (e *native) pack(w []float32, out, in int) (*linear, error) {
 	if m == nil {
 		return nil, fmt.Errorf("linear: no memory for %d×%d weights", out, in)
 	}
-	forward := &packed{k: in, n: out, width: out, memories: []unsafe.Pointer{m}}
-	backward := &packed{k: out, n: in, width: in, source: forward}
+	forward := &packed{k: in, n: out, memory: m}
+	backward := &packed{k: out, n: in, source: forward}
 	l := &linear{out: out, in: in, forward: []*packed{forward}, backward: []*packed{backward}}
 	return l, e.fill(l, w)
 }
@@ -99,7 +97,7 @@ func (e *native) fill(l *linear, w []float32) error {
 	l.backward[0].cached = false
 	layout, cols := e.panelLayout(l.in, l.out), e.panelCols()
 	e.run(e.panels(l.out), 2*len(w), pool.Func(func(i, _ int) {
-		C.dpt_pack_run(e.kernels, &layout, l.forward[0].memories[0], floats(w), C.long(l.in),
+		C.dpt_pack_run(e.kernels, &layout, l.forward[0].memory, floats(w), C.long(l.in),
 			C.long(i*cols), C.long(min(l.out, (i+1)*cols)))
 	}))
 	return nil
@@ -113,7 +111,7 @@ func (e *native) materialize(group []*packed) bool {
 			continue
 		}
 		panels, bytes := e.panels(w.n), e.panelBytes(w.k)
-		if w.memories == nil {
+		if w.memory == nil {
 			if panels*bytes > e.cacheRoom {
 				return false
 			}
@@ -121,10 +119,10 @@ func (e *native) materialize(group []*packed) bool {
 			if m == nil {
 				return false
 			}
-			w.memories = []unsafe.Pointer{m}
+			w.memory = m
 			e.cacheRoom -= panels * bytes
 		}
-		e.run(panels, 2*w.k*w.n, pool.Func(func(i, _ int) { e.transpose(w, i, unsafe.Add(w.memories[0], i*bytes)) }))
+		e.run(panels, 2*w.k*w.n, pool.Func(func(i, _ int) { e.transpose(w, i, unsafe.Add(w.memory, i*bytes)) }))
 		w.cached = true
 	}
 	return true
@@ -256,7 +254,7 @@ func (t *panelTask) Do(part, worker int) {
 	}
 	var weights unsafe.Pointer
 	if t.transposeBuf == nil {
-		weights = unsafe.Add(t.w[member].memories[0], first*bytes)
+		weights = unsafe.Add(t.w[member].memory, first*bytes)
 	} else {
 		weights = unsafe.Add(t.transposeBuf, member*t.perWeight+(first-t.from)*bytes)
 	}
@@ -275,7 +273,7 @@ func (t *panelTask) multiply(x tensor, row, member, first, last int, weights, sc
 // transpose writes panel i of the lazy transpose w to memory.
 func (e *native) transpose(w *packed, i int, memory unsafe.Pointer) {
 	cols := e.panelCols()
-	C.dpt_transpose_panel(e.kernels, e.panelLayout(w.n, w.k), w.source.memories[0], C.long(i*cols),
+	C.dpt_transpose_panel(e.kernels, e.panelLayout(w.n, w.k), w.source.memory, C.long(i*cols),
 		C.long(min(cols, w.n-i*cols)), memory)
 }
 

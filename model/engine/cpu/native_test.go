@@ -14,11 +14,6 @@ import (
 	"github.com/dptune/dpt/model/engine"
 )
 
-// eachNative runs f in each mode that uses native matmuls.
-func eachNative(t *testing.T, f func(t *testing.T, opt Options)) {
-	eachMode(t, "native", f)
-}
-
 // panelIndex is the index of element (i, j) in a panel.
 func (e *native) panelIndex(i, j int) int {
 	v := 4 / e.operand.size()
@@ -49,15 +44,15 @@ func panelsOf(e *native, w []float32, k, n, rs, cs int) []byte {
 
 // TestPanels: weights are packed, and transposed, into the panels that the matmul reads.
 func TestPanels(t *testing.T) {
-	eachNative(t, func(t *testing.T, opt Options) {
+	eachMode(t, func(t *testing.T, opt Options) {
 		for _, s := range [][2]int{{1, 1}, {16, 16}, {64, 96}, {192, 256}, {70, 130}, {33, 200}, {400, 17}} {
 			out, in := s[0], s[1]
-			owner := mustOpen(t, opt)
+			owner := open(opt)
 			e := owner.backend.(*native)
 			w := normal(rand.New(rand.NewPCG(3, 4)), out*in)
 			l := must(e.pack(w, out, in))
 			want := panelsOf(e, w, in, out, 1, in)
-			if got := unsafe.Slice((*byte)(l.forward[0].memories[0]), len(want)); !bytes.Equal(got, want) {
+			if got := unsafe.Slice((*byte)(l.forward[0].memory), len(want)); !bytes.Equal(got, want) {
 				t.Errorf("%d×%d: packed weights differ", out, in)
 			}
 			want = panelsOf(e, w, out, in, in, 1)
@@ -82,7 +77,7 @@ func TestPanels(t *testing.T) {
 // and the thread count.
 func TestPanelRows(t *testing.T) {
 	const rows = 421
-	eachNative(t, func(t *testing.T, opt Options) {
+	eachMode(t, func(t *testing.T, opt Options) {
 		for _, s := range [][2]int{
 			{130, 96}, {33, 65}, {640, 512}, {20000, 256},
 		} { // The last shape is transposed in two parts.
@@ -93,7 +88,7 @@ func TestPanelRows(t *testing.T) {
 			w, x, dy := normal(r, s[0]*s[1]), normal(r, rows*s[1]), normal(r, rows*s[0])
 			run := func(threads, first, n int) (y, dx []float64) {
 				opt.Threads = threads
-				e := mustOpen(t, opt)
+				e := open(opt)
 				defer e.Close()
 				if first > 0 {
 					e.backend.(*native).cacheRoom = 0
@@ -133,7 +128,7 @@ func TestPanelRows(t *testing.T) {
 // TestSparseRows checks that the sparse path is correct and batch invariant.
 func TestSparseRows(t *testing.T) {
 	const rows, out = 70, 75
-	eachNative(t, func(t *testing.T, opt Options) {
+	eachMode(t, func(t *testing.T, opt Options) {
 		extendedUnlessFastest(t, opt)
 		tol := 1e-6
 		if opt.BF16 {
@@ -141,7 +136,7 @@ func TestSparseRows(t *testing.T) {
 		}
 		for _, in := range []int{1, 64, 130, 700, 10000, 17000} {
 			r := rand.New(rand.NewPCG(1, 2))
-			e := mustOpen(t, opt)
+			e := open(opt)
 			weights := normal(r, in*out)
 			w := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{weights}}))
 			some, mixed := sparse(r, rows*in, 0.05), normal(r, rows*in)
@@ -193,8 +188,8 @@ func TestMaskedRows(t *testing.T) {
 	for _, i := range []int{0, 1, 5, 100, 191, 192, 229} {
 		copy(values[i*in:], normal(r, in))
 	}
-	eachNative(t, func(t *testing.T, opt Options) {
-		e := mustOpen(t, opt)
+	eachMode(t, func(t *testing.T, opt Options) {
+		e := open(opt)
 		defer e.Close()
 		w, ws := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{weights}})), e.NewWorkspace()
 		run := func(e engine.Engine, first, n int) []float64 {

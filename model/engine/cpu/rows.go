@@ -211,5 +211,5 @@ func (e *rowOps) Argmax(dst []int32, logits engine.Tensor) error {
 	e.each(m.rows, m.cols,
 		C.dpt_rows{op: C.DPT_ARGMAX, cols: C.long(m.cols), x: m.mat(), out: (*C.int32_t)(e.scratch[0].p)})
 	copy(dst, out)
-	return e.takeError()
+	return nil
 }

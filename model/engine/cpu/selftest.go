@@ -62,10 +62,7 @@ func answersDigest(fused bool) (digest uint32) {
 func selfTest(opt Options) error {
 	run := func(opt Options, check func(*Engine) error) error {
 		opt.Threads = 1
-		e, err := open(opt)
-		if err != nil {
-			return err
-		}
+		e := open(opt)
 		defer e.Close()
 		if err := check(e); err != nil {
 			return fmt.Errorf("self-test of the %s kernels failed: %w; "+
