@@ -6,6 +6,7 @@
 package sweep
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -30,7 +31,6 @@ type Run struct {
 	Shots        int     `json:"shots,omitempty"`
 	Seed         uint64  `json:"seed"`
 	LR           float64 `json:"lr,omitempty"`
-	Rung         int     `json:"rung,omitempty"` // Rung is the halving round, or 0 for the full budget.
 }
 
 // Key returns a unique name for the run that is safe to use as a file name.
@@ -49,9 +49,6 @@ func (r Run) Key() string {
 		parts = append(parts, "lr"+strconv.FormatFloat(r.LR, 'f', -1, 64))
 	}
 	parts = append(parts, fmt.Sprintf("seed%d", r.Seed))
-	if r.Rung > 0 {
-		parts = append(parts, fmt.Sprintf("rung%d", r.Rung))
-	}
 	return strings.Join(parts, "-")
 }
 
@@ -65,7 +62,7 @@ type JobName struct {
 }
 
 var jobName = regexp.MustCompile(`^((.*)-([^-]+)-((?:` + strings.Join(job.MethodNames(), "|") + `)(?:-[cbk][0-9]+)*` +
-	`(?:-lr[0-9.]+)?)-seed([0-9]+)(-rung[0-9]+)?)(?:\.[0-9]+)?$`)
+	`(?:-lr[0-9.]+)?)-seed([0-9]+))(?:\.[0-9]+)?$`)
 
 // ParseJobName parses the name of a job submitted by Runner and reports whether it is valid.
 func ParseJobName(name string) (n JobName, is bool) {
@@ -73,7 +70,7 @@ func ParseJobName(name string) (n JobName, is bool) {
 	if m == nil {
 		return n, false
 	}
-	method := strings.ReplaceAll(m[4]+m[6], "-", " ")
+	method := strings.ReplaceAll(m[4], "-", " ")
 	return JobName{Key: m[1], Table: m[2], Task: m[3], Method: method, Seed: m[5]}, true
 }
 
@@ -112,12 +109,11 @@ type Grid struct {
 	Shots   []int    `json:"shots"` // Zero shots selects the full training set.
 	Seeds   []uint64 `json:"seeds"`
 
-	Shard    Shard        `json:"shard,omitzero"`    // Shard restricts Due, Total and Brackets.
-	Halving  *Halving     `json:"halving,omitempty"` // If Halving is nil, every run has the full budget.
-	Settings job.Settings `json:"settings"`          // Each Run overrides its own fields of Settings.
+	Shard    Shard        `json:"shard,omitzero"` // Shard restricts ShardRuns and Total.
+	Settings job.Settings `json:"settings"`       // Each Run overrides its own fields of Settings.
 }
 
-// Runs lists the full-budget runs. Seeds vary fastest, so table cells complete one at a time.
+// Runs lists the runs of all shards. Seeds vary fastest, so table cells complete one at a time.
 func (g Grid) Runs() []Run {
 	var runs []Run
 	for _, m := range g.Models {
@@ -134,14 +130,36 @@ func (g Grid) Runs() []Run {
 	return runs
 }
 
+// ShardRuns lists the runs of g.Shard, which are all runs if it is the zero value.
+func (g Grid) ShardRuns() []Run { return selectShard(g.Shard, g.Runs()) }
+
+// Total is the number of runs in the sweep or its shard.
+func (g Grid) Total() int { return len(g.ShardRuns()) }
+
+// settings returns the job settings for a run.
+func (g Grid) settings(run Run) job.Settings {
+	s := g.Settings
+	s.Model, s.Task, s.Method, s.Shots, s.Seed = run.Model, run.Task, run.Method, run.Shots, run.Seed
+	if run.PromptLength > 0 {
+		s.PromptLength = run.PromptLength
+	}
+	s.Bottleneck = run.Bottleneck
+	// The shared settings are already resolved, except for those that depend on the method. An
+	// invalid task is reported when the job is submitted.
+	customLR := s.LR != job.DefaultSettings().LR
+	s.InitFrom = ""
+	_ = s.ApplyRecipe(func(name string) bool { return name != "init-from" && (name != "lr" || customLR) })
+	s.LR = cmp.Or(run.LR, s.LR)
+	return s
+}
+
 // run returns r with p's hyperparameters.
 func (p Prompt) run(r Run) Run {
 	r.Method, r.PromptLength, r.Bottleneck, r.LR = p.Method, p.Length, p.Bottleneck, p.LR
 	return r
 }
 
-// Validate checks that the grid is not empty, that its keys are unique and that its halving is
-// feasible.
+// Validate checks that the grid is not empty and that its keys are unique.
 func (g Grid) Validate() error {
 	runs := g.Runs()
 	if len(runs) == 0 {
@@ -160,8 +178,7 @@ func (g Grid) Validate() error {
 	if s := g.Shard; s != (Shard{}) && !s.valid() {
 		return fmt.Errorf("got shard %d of %d, want an index from 0 to the count minus 1", s.Index, s.Count)
 	}
-	g.Shard = Shard{} // Halving must be feasible for the whole grid, not for each shard.
-	return g.validateHalving()
+	return nil
 }
 
 const (

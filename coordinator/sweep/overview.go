@@ -13,10 +13,9 @@ import (
 
 // Overview summarizes the progress of a sweep.
 type Overview struct {
-	// Runs lists the known runs as jobs named by Run.Key, in grid order or, with halving, in order
-	// of completion.
+	// Runs lists the runs as jobs named by Run.Key, in grid order.
 	Runs []*coordpb.Job
-	// Total includes the runs that halving has not selected yet.
+	// Total is the number of runs.
 	Total int
 	// SecondsLeft estimates the remaining time. It is 0 until the first run finishes.
 	SecondsLeft float64
@@ -29,17 +28,8 @@ var attempt = regexp.MustCompile(`\.[0-9]+$`)
 // include unrelated jobs. prefix is the optional prefix of the sweep's job names.
 func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *Overview {
 	byKey := map[string]Result{}
-	var runs []Run
 	for _, r := range results {
 		byKey[r.Key] = r
-		if g.Halving != nil {
-			runs = append(runs, r.Run)
-		}
-	}
-	for _, r := range g.Due(byKey) {
-		if _, done := byKey[r.Key()]; !done || g.Halving == nil {
-			runs = append(runs, r)
-		}
 	}
 	latest := map[string]*coordpb.Job{} // This holds the latest attempt of each run.
 	for _, j := range jobs {
@@ -49,7 +39,7 @@ func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *
 	o := &Overview{Total: g.Total()}
 	var seconds float64
 	var running *coordpb.Job
-	for _, r := range runs {
+	for _, r := range g.ShardRuns() {
 		key := r.Key()
 		j := &coordpb.Job{Name: key, Status: string(fsm.Waiting)}
 		if x, done := byKey[key]; done {

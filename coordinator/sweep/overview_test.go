@@ -29,25 +29,19 @@ func TestOverview(t *testing.T) {
 		{Name: "mine." + key(3), Status: "failed"}, {Name: "mine." + key(3) + ".2", Status: "running", SecondsLeft: 30},
 		{Name: "mine." + key(4), Status: "failed"},
 	}
-	for _, halving := range []*Halving{nil, {Eta: 2, Rungs: 2}} {
-		g.Halving = halving
-		o := NewOverview(g, results, jobs, "mine.")
-		var found []string
-		for _, j := range o.Runs {
-			found = append(found, fmt.Sprintf("%s %s %v", j.Name, j.Status, j.Best.GetScore()))
-		}
-		want := []string{
-			key(1) + " finished 10", key(2) + " finished 20", key(3) + " running 0", key(4) + " failed 0",
-			key(5) + " queued 0",
-		}
-		if halving != nil {
-			want[0], want[1] = want[1], want[0]
-		}
-		if !slices.Equal(found, want) {
-			t.Errorf("halving %v: runs\n%q, want\n%q", halving, found, want)
-		}
-		if o.Total != 5 || o.SecondsLeft != 230 { // 30 for the third run, 100 for each of two more
-			t.Errorf("halving %v: %d runs, %v s left, want 5 and 230", halving, o.Total, o.SecondsLeft)
-		}
+	o := NewOverview(g, results, jobs, "mine.")
+	var found []string
+	for _, j := range o.Runs {
+		found = append(found, fmt.Sprintf("%s %s %v", j.Name, j.Status, j.Best.GetScore()))
+	}
+	want := []string{
+		key(1) + " finished 10", key(2) + " finished 20", key(3) + " running 0", key(4) + " failed 0",
+		key(5) + " queued 0",
+	}
+	if !slices.Equal(found, want) {
+		t.Errorf("runs\n%q, want\n%q", found, want)
+	}
+	if o.Total != 5 || o.SecondsLeft != 230 { // 30 for the third run, 100 for each of two more
+		t.Errorf("%d runs, %v s left, want 5 and 230", o.Total, o.SecondsLeft)
 	}
 }

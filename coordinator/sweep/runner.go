@@ -68,24 +68,14 @@ func (r *Runner) Run(ctx context.Context) error {
 	t := &tally{started: time.Now(), before: n, done: n, total: r.Grid.Total()}
 	r.Logger.Info("sweep", "preset", r.Grid.Preset, "runs", t.total, "done", t.done)
 	outstanding := map[string]Run{} // The key is the job name.
-	submitted := map[string]bool{}  // The key is Run.Key.
-	for {
-		// New results may unlock the next rung.
-		var todo []Run
-		for _, run := range r.Grid.Due(r.Results.byKey) {
-			if !r.Results.Has(run) && !submitted[run.Key()] {
-				todo = append(todo, run)
-			}
-		}
-		if len(todo) == 0 && len(outstanding) == 0 {
-			break
-		}
-		for _, run := range todo[:min(len(todo), maxOutstanding-len(outstanding))] {
-			name, err := r.submit(ctx, run)
+	todo := slices.DeleteFunc(r.Grid.ShardRuns(), r.Results.Has)
+	for len(todo) > 0 || len(outstanding) > 0 {
+		for ; len(todo) > 0 && len(outstanding) < maxOutstanding; todo = todo[1:] {
+			name, err := r.submit(ctx, todo[0])
 			if err != nil {
-				return fmt.Errorf("run %s: %w", run.Key(), err)
+				return fmt.Errorf("run %s: %w", todo[0].Key(), err)
 			}
-			outstanding[name], submitted[run.Key()] = run, true
+			outstanding[name] = todo[0]
 		}
 
 		jobs, err := r.Jobs.List(ctx, slices.Sorted(maps.Keys(outstanding)))

@@ -13,9 +13,8 @@ import (
 	"strings"
 )
 
-// Shard selects one of Count disjoint parts of a grid. Runs are assigned round-robin. With
-// successive halving, whole brackets are assigned instead, so that no shard depends on another's
-// results. The zero value selects the whole grid.
+// Shard selects one of Count disjoint parts of a grid. Runs are assigned round-robin. The
+// zero value selects the whole grid.
 type Shard struct {
 	Index int `json:"index"` // Index counts from 0, like the index of a Kubernetes Job.
 	Count int `json:"count"`
@@ -95,7 +94,7 @@ func Load(dir string) (Grid, []Result, error) {
 		}
 	}
 	position := map[string]int{}
-	for i, run := range merged.Due(byKey) {
+	for i, run := range merged.ShardRuns() {
 		position[run.Key()] = i
 	}
 	return merged, slices.SortedFunc(maps.Values(byKey), func(a, b Result) int {

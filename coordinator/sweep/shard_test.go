@@ -1,11 +1,41 @@
 package sweep
 
 import (
+	"math"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/dptune/dpt/coordinator/job"
 )
+
+// contestGrid has nine learning rates of dpt and one of pt on two tasks, with two seeds.
+func contestGrid() Grid {
+	g := Grid{
+		Preset:  "custom",
+		Models:  []string{""},
+		Tasks:   []string{"rte", "cb"},
+		Prompts: []Prompt{dpt, pt},
+		Shots:   []int{0},
+		Seeds:   []uint64{1, 2},
+	}
+	g.Settings = job.DefaultSettings()
+	g.Settings.Epochs = 20
+	rates := []Rate{{"pt", 0.3}}
+	for i := range 9 {
+		rates = append(rates, Rate{"dpt", float64(i+1) / 10})
+	}
+	g.VaryLearningRates(rates)
+	return g
+}
+
+// contestScore is best for rte at a learning rate of 0.4 and for cb at 0.7. Seeds 1 and 2 are far
+// apart, and more epochs always help.
+func contestScore(s job.Settings) float64 {
+	best := map[string]float64{"rte": 0.4, "cb": 0.7}[s.Task]
+	return 60 - 10*math.Abs(s.LR-best) + 5*float64(s.Seed) + float64(s.Epochs)/100
+}
 
 // runShard runs one shard of g below root and returns the number of jobs that it submitted.
 func runShard(t *testing.T, g Grid, s Shard, root string) int {
@@ -27,29 +57,26 @@ func runShard(t *testing.T, g Grid, s Shard, root string) int {
 // Shards run every job once and merge into the results of the unsharded sweep.
 func TestShardsMerge(t *testing.T) {
 	t.Parallel()
-	plain := contestGrid()
-	plain.Halving = nil
-	for _, g := range []Grid{plain, contestGrid()} {
-		whole, sharded := t.TempDir(), t.TempDir()
-		runShard(t, g, Shard{}, whole)
-		wantGrid, want, err := Load(whole)
-		if err != nil {
-			t.Fatal(err)
+	g := contestGrid()
+	whole, sharded := t.TempDir(), t.TempDir()
+	runShard(t, g, Shard{}, whole)
+	wantGrid, want, err := Load(whole)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The second pass repeats all runs.
+	for _, count := range []int{3, 5} {
+		jobs := 0
+		for i := range count {
+			jobs += runShard(t, g, Shard{i, count}, sharded)
 		}
-		// The second pass repeats all runs. With halving, one of its shards is empty.
-		for _, count := range []int{3, 5} {
-			jobs := 0
-			for i := range count {
-				jobs += runShard(t, g, Shard{i, count}, sharded)
-			}
-			gotGrid, got, err := Load(sharded)
-			if err != nil || jobs != g.Total() || !reflect.DeepEqual(gotGrid, wantGrid) {
-				t.Fatalf("%d shards: got %d jobs, grid %+v and error %v, want %d jobs and grid %+v",
-					count, jobs, gotGrid, err, g.Total(), wantGrid)
-			}
-			if !slices.EqualFunc(got, want, func(a, b Result) bool { return a.Key == b.Key && a.Score == b.Score }) {
-				t.Errorf("%d shards: got results %v, want %v", count, got, want)
-			}
+		gotGrid, got, err := Load(sharded)
+		if err != nil || jobs != g.Total() || !reflect.DeepEqual(gotGrid, wantGrid) {
+			t.Fatalf("%d shards: got %d jobs, grid %+v and error %v, want %d jobs and grid %+v",
+				count, jobs, gotGrid, err, g.Total(), wantGrid)
+		}
+		if !slices.EqualFunc(got, want, func(a, b Result) bool { return a.Key == b.Key && a.Score == b.Score }) {
+			t.Errorf("%d shards: got results %v, want %v", count, got, want)
 		}
 	}
 }

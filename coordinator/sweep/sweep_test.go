@@ -90,7 +90,7 @@ func TestKeys(t *testing.T) {
 		}
 	}
 	for name, want := range map[string]string{
-		"t5-cb-dpt-c100-b10-k16-lr0.3-seed1-rung2": "dpt c100 b10 k16 lr0.3 rung2", "lr-0.3": "", "my-dpt-run": "",
+		"t5-cb-dpt-c100-b10-k16-lr0.3-seed1": "dpt c100 b10 k16 lr0.3", "lr-0.3": "", "my-dpt-run": "",
 	} {
 		if n, is := ParseJobName(name); n.Method != want || is != (want != "") {
 			t.Errorf("the job %s is %+v, %v", name, n, is)

@@ -23,11 +23,11 @@ import (
 // New returns the "dpt bench" command.
 func New() *cli.Command {
 	cmd := cli.NewParent("dpt bench",
-		"Benchmark training steps (forward and backward passes) or model loading. Step benchmarks also report a "+
-			"time breakdown and the engine's peak throughput on the same matmuls.")
-	cmd.Short = "Benchmark training steps and model loading"
+		"Benchmark training steps (forward and backward passes), with a time breakdown and the engine's "+
+			"peak throughput on the same matmuls.")
+	cmd.Short = "Benchmark training steps"
 	cmd.Examples = []cli.Example{{Command: "dpt bench step --shape t5-base --batch 8 --source-length 256"}}
-	cmd.Add("Commands", stepCommand(), dataCommand(), loadCommand())
+	cmd.Add("Commands", stepCommand(), dataCommand())
 	return cmd
 }
 

@@ -108,11 +108,6 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 		rates = append(rates, sweep.Rate{Method: job.FineTuning, LR: embeddedFineTuningLR})
 	}
 	g.VaryLearningRates(rates)
-	if f.halving > 0 {
-		g.Halving = &sweep.Halving{Eta: f.halving, Rungs: f.rungs}
-	} else if cmd.Changed("rungs") {
-		return g, cmd.Usagef("--rungs requires --halving")
-	}
 	if f.shard != "" {
 		if g.Shard, err = sweep.ParseShard(f.shard); err != nil {
 			return g, cmd.Usagef("--shard: %s", err)

@@ -34,7 +34,6 @@ type sweepFlags struct {
 	models, tasks, methods             []string
 	seeds, shots, lengths, bottlenecks []string
 	lrs                                []string
-	halving, rungs                     int
 	nodes                              int
 	devices                            localworkers.Devices
 	log                                cli.Log
@@ -42,7 +41,7 @@ type sweepFlags struct {
 
 // Sweep returns the "dpt sweep" command.
 func Sweep() *cli.Command {
-	f := sweepFlags{preset: "table1", log: cli.DefaultLog(), nodes: max(1, runtime.NumCPU()/2), rungs: 3}
+	f := sweepFlags{preset: "table1", log: cli.DefaultLog(), nodes: max(1, runtime.NumCPU()/2)}
 	s := job.DefaultSettings()
 	cmd := cli.NewCommand("dpt sweep", "--preset NAME --out DIR [flags]",
 		"Run one of the paper's experiments or a custom grid. Jobs run sequentially on the same workers, which load "+
@@ -76,11 +75,6 @@ func Sweep() *cli.Command {
 		number(1)).DefaultText("the preset's")
 	g.Strings(&f.lrs, "lrs", "try the learning rates `[METHOD=]X,...`, for all methods or for one",
 		checkRate).DefaultText("--lr")
-	g.Int(&f.halving, "halving", "apply successive halving to each method's sizes and learning rates, promoting the "+
-		"best 1/`ETA` at each rung; 0 disables it", cli.Between(0, 64))
-	g.Int(&f.rungs, "rungs",
-		"use `N` halving rungs; the first has 1/ETA^(N-1) of the training budget and the last all of it",
-		cli.Between(2, 16))
 	g.String(&f.out, "out", "write the results and the report to `DIR`", cli.NotEmpty).Required()
 	g = cmd.Group("Cluster")
 	f.BindAddrs(g)

@@ -1,4 +1,4 @@
-// Package usage reports the memory and CPU usage of this process.
+// Package usage reports the memory usage of this process.
 package usage
 
 import (
@@ -6,8 +6,6 @@ import (
 	"os"
 	"runtime/debug"
 	"strconv"
-	"syscall"
-	"time"
 )
 
 // ResetPeak returns free memory to the OS and resets the peak RSS, if the kernel permits it.
@@ -32,13 +30,4 @@ func PeakResident() int64 {
 		}
 	}
 	return 0
-}
-
-// CPUTime returns the process's user and system time, or 0 if it is unknown.
-func CPUTime() time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

@@ -3,7 +3,6 @@ package report
 import (
 	"fmt"
 	"path/filepath"
-	"slices"
 
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/internal/format"
@@ -23,14 +22,7 @@ func Write(dir string) (string, error) {
 	d := document{
 		Title: "Sweep " + g.Preset, Intro: fmt.Sprintf("%d of %d runs are finished.", len(results), g.Total()),
 	}
-	whole := results
-	if g.Halving != nil {
-		d.Sections = append(d.Sections, halvingSection(g, results))
-		whole = slices.DeleteFunc(slices.Clone(results), func(r sweep.Result) bool { return r.Rung > 0 })
-	}
-	if len(whole) == 0 {
-		d.Intro += " No run with the whole budget is finished yet."
-	} else if err := d.addScores(dir, g.Preset, newGrid(whole)); err != nil {
+	if err := d.addScores(dir, g.Preset, newGrid(results)); err != nil {
 		return "", err
 	}
 	d.Sections = append(d.Sections, section{Title: "All runs", Table: runsTable(results), Long: true})

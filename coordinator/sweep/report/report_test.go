@@ -210,12 +210,11 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// TestHalving checks that the tables contain only full-budget runs, and that the report lists the
-// rungs and the training settings.
-func TestHalving(t *testing.T) {
+// The report lists the training settings.
+func TestSettings(t *testing.T) {
 	t.Parallel()
 	g := preset(t, "custom")
-	g.Tasks, g.Halving, g.Settings.Epochs = []string{"cb"}, &sweep.Halving{Eta: 2, Rungs: 2}, 10
+	g.Tasks = []string{"cb"}
 	g.VaryLearningRates([]sweep.Rate{{LR: 0.1}, {LR: 0.5}})
 	dir := t.TempDir()
 	if err := sweep.WriteGrid(dir, g); err != nil {
@@ -225,44 +224,25 @@ func TestHalving(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	byKey := map[string]sweep.Result{}
-	for i := range g.Total() {
-		for _, r := range g.Due(byKey) {
-			if out.Has(r) {
-				continue
-			}
-			score := 100*r.LR + float64(r.Seed)
-			x := sweep.Result{
-				Run:        r,
-				Key:        r.Key(),
-				Parameters: 640,
-				Metrics:    dataset.Metrics{{Name: "accuracy", Value: score}},
-				Score:      score,
-				Settings: &job.Spec{
-					Epochs:        5,
-					LR:            r.LR,
-					TrainExamples: 250,
-					TrainDigest:   "0123456789abcdef",
-					ModelDigest:   "fedcba",
-					BatchSize:     16,
-				},
-			}
-			if r.Rung == 0 {
-				x.Settings.Epochs = 10
-			}
-			if err := out.Add(x); err != nil {
-				t.Fatal(err)
-			}
-			byKey[x.Key] = x
-			break
+	for _, r := range g.Runs() {
+		score := 100*r.LR + float64(r.Seed)
+		x := sweep.Result{
+			Run:        r,
+			Key:        r.Key(),
+			Parameters: 640,
+			Metrics:    dataset.Metrics{{Name: "accuracy", Value: score}},
+			Score:      score,
+			Settings: &job.Spec{
+				Epochs:        5,
+				LR:            r.LR,
+				TrainExamples: 250,
+				TrainDigest:   "0123456789abcdef",
+				ModelDigest:   "fedcba",
+				BatchSize:     16,
+			},
 		}
-		if i > 0 {
-			continue
-		}
-		text := render(t, dir)
-		if !strings.Contains(text, "No run with the whole budget is finished yet.") ||
-			strings.Contains(text, "## Scores") {
-			t.Errorf("report of the first run of the first rung:\n%s", text)
+		if err := out.Add(x); err != nil {
+			t.Fatal(err)
 		}
 	}
 	if err := out.Close(); err != nil {
@@ -270,24 +250,18 @@ func TestHalving(t *testing.T) {
 	}
 	text := render(t, dir)
 	for _, want := range []string{
-		"9 of 9 runs are finished",
+		"6 of 6 runs are finished",
 		"| model | models/t5-base, SHA-256 fedcba |",
 		"| training data | cb: 250 examples, SHA-256 0123456789ab |",
-		"| epochs | 5 in rung 1; 10 |",
+		"| epochs | 5 |",
 		"| learning rate | DPT 0.1; DPT 0.5 |",
 		"| batch size | 16 |",
-		"| cb | DPT, c = 100, b = 10, lr = 0.1, models/t5-base | 1 | 5 epochs | 12.00 |",
-		"| cb | DPT, c = 100, b = 10, lr = 0.5, models/t5-base | 1 | 5 epochs | 52.00 |",
-		"| cb | DPT, c = 100, b = 10, lr = 0.5, models/t5-base | last | 10 epochs | 52.00 |",
-		"| DPT | 640 | 52.00 | 52.00 |",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("report lacks %q:\n%s", want, text)
 		}
 	}
-	if strings.Contains(text, "| DPT, lr = 0.1") {
-		t.Errorf("the tables contain a partial-budget run:\n%s", text)
-	}
+
 }
 
 func TestWriteWithoutResults(t *testing.T) {
