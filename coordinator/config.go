@@ -97,9 +97,8 @@ type Config struct {
 	// client routes calls to the leader with this replica's credentials, and is valid until Run
 	// returns.
 	Jobs func(coordpb.JobsClient)
-	// Replicas and Prompts are like Jobs, for the other two services.
+	// Replicas is like Jobs, for the Replicas service.
 	Replicas func(coordpb.ReplicasClient)
-	Prompts  func(coordpb.PromptsClient)
 
 	// The remaining fields let the cluster simulation replace the environment. Leave them unset.
 	Storage Storage            // Replaces the files in StateDir.

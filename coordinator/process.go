@@ -190,7 +190,7 @@ func start(f func() error) *task {
 
 // run starts the server, the recorder and blob replication, and stops them when supervise returns.
 func (p *process) run(ctx context.Context) error {
-	if p.cfg.Jobs != nil || p.cfg.Replicas != nil || p.cfg.Prompts != nil {
+	if p.cfg.Jobs != nil || p.cfg.Replicas != nil {
 		conn, err := p.server.Connect()
 		if err != nil {
 			return err
@@ -200,9 +200,6 @@ func (p *process) run(ctx context.Context) error {
 		}
 		if p.cfg.Replicas != nil {
 			p.cfg.Replicas(coordpb.NewReplicasClient(conn))
-		}
-		if p.cfg.Prompts != nil {
-			p.cfg.Prompts(coordpb.NewPromptsClient(conn))
 		}
 	}
 	serving := start(func() error { return p.server.Serve(p.cfg.Listener, p.cfg.Nodes) })

@@ -940,265 +940,6 @@ func (x *StepList) GetSteps() []*JobStep {
 	return nil
 }
 
-type TraceSteps struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Limit         int32                  `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"` // The number of recent steps to return; 0 means all.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *TraceSteps) Reset() {
-	*x = TraceSteps{}
-	mi := &file_jobs_proto_msgTypes[12]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *TraceSteps) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*TraceSteps) ProtoMessage() {}
-
-func (x *TraceSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[12]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use TraceSteps.ProtoReflect.Descriptor instead.
-func (*TraceSteps) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *TraceSteps) GetLimit() int32 {
-	if x != nil {
-		return x.Limit
-	}
-	return 0
-}
-
-// StepTraces uses the leader's clock, in Unix nanoseconds.
-type StepTraces struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Steps         []*StepTrace           `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"` // Oldest first, at most 128.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StepTraces) Reset() {
-	*x = StepTraces{}
-	mi := &file_jobs_proto_msgTypes[13]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StepTraces) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StepTraces) ProtoMessage() {}
-
-func (x *StepTraces) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[13]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StepTraces.ProtoReflect.Descriptor instead.
-func (*StepTraces) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{13}
-}
-
-func (x *StepTraces) GetSteps() []*StepTrace {
-	if x != nil {
-		return x.Steps
-	}
-	return nil
-}
-
-// StepTrace is the timeline of one step.
-type StepTrace struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Job           string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"` // The job ID.
-	Step          int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
-	Generation    uint64                 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
-	Completed     int64                  `protobuf:"varint,4,opt,name=completed,proto3" json:"completed,omitempty"` // When the last worker reported.
-	Committed     int64                  `protobuf:"varint,5,opt,name=committed,proto3" json:"committed,omitempty"` // When the step was committed, or 0.
-	Workers       []*WorkerTrace         `protobuf:"bytes,6,rep,name=workers,proto3" json:"workers,omitempty"`      // By rank.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StepTrace) Reset() {
-	*x = StepTrace{}
-	mi := &file_jobs_proto_msgTypes[14]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StepTrace) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StepTrace) ProtoMessage() {}
-
-func (x *StepTrace) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[14]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StepTrace.ProtoReflect.Descriptor instead.
-func (*StepTrace) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{14}
-}
-
-func (x *StepTrace) GetJob() string {
-	if x != nil {
-		return x.Job
-	}
-	return ""
-}
-
-func (x *StepTrace) GetStep() int64 {
-	if x != nil {
-		return x.Step
-	}
-	return 0
-}
-
-func (x *StepTrace) GetGeneration() uint64 {
-	if x != nil {
-		return x.Generation
-	}
-	return 0
-}
-
-func (x *StepTrace) GetCompleted() int64 {
-	if x != nil {
-		return x.Completed
-	}
-	return 0
-}
-
-func (x *StepTrace) GetCommitted() int64 {
-	if x != nil {
-		return x.Committed
-	}
-	return 0
-}
-
-func (x *StepTrace) GetWorkers() []*WorkerTrace {
-	if x != nil {
-		return x.Workers
-	}
-	return nil
-}
-
-// WorkerTrace is one worker's timeline within a step.
-type WorkerTrace struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
-	Began         int64                  `protobuf:"varint,3,opt,name=began,proto3" json:"began,omitempty"`       // The start of the gradient computation.
-	Computed      int64                  `protobuf:"varint,4,opt,name=computed,proto3" json:"computed,omitempty"` // Its end, which is followed by the all-reduce and the update.
-	Reported      int64                  `protobuf:"varint,5,opt,name=reported,proto3" json:"reported,omitempty"`
-	Rows          int64                  `protobuf:"varint,6,opt,name=rows,proto3" json:"rows,omitempty"` // The source, prompt and target tokens computed.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *WorkerTrace) Reset() {
-	*x = WorkerTrace{}
-	mi := &file_jobs_proto_msgTypes[15]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *WorkerTrace) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*WorkerTrace) ProtoMessage() {}
-
-func (x *WorkerTrace) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[15]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use WorkerTrace.ProtoReflect.Descriptor instead.
-func (*WorkerTrace) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{15}
-}
-
-func (x *WorkerTrace) GetId() string {
-	if x != nil {
-		return x.Id
-	}
-	return ""
-}
-
-func (x *WorkerTrace) GetHost() string {
-	if x != nil {
-		return x.Host
-	}
-	return ""
-}
-
-func (x *WorkerTrace) GetBegan() int64 {
-	if x != nil {
-		return x.Began
-	}
-	return 0
-}
-
-func (x *WorkerTrace) GetComputed() int64 {
-	if x != nil {
-		return x.Computed
-	}
-	return 0
-}
-
-func (x *WorkerTrace) GetReported() int64 {
-	if x != nil {
-		return x.Reported
-	}
-	return 0
-}
-
-func (x *WorkerTrace) GetRows() int64 {
-	if x != nil {
-		return x.Rows
-	}
-	return 0
-}
-
 type ListFiles struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"` // The job's ID or name.
@@ -1208,7 +949,7 @@ type ListFiles struct {
 
 func (x *ListFiles) Reset() {
 	*x = ListFiles{}
-	mi := &file_jobs_proto_msgTypes[16]
+	mi := &file_jobs_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +961,7 @@ func (x *ListFiles) String() string {
 func (*ListFiles) ProtoMessage() {}
 
 func (x *ListFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[16]
+	mi := &file_jobs_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +974,7 @@ func (x *ListFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFiles.ProtoReflect.Descriptor instead.
 func (*ListFiles) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{16}
+	return file_jobs_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListFiles) GetJob() string {
@@ -1255,7 +996,7 @@ type JobFile struct {
 
 func (x *JobFile) Reset() {
 	*x = JobFile{}
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1008,7 @@ func (x *JobFile) String() string {
 func (*JobFile) ProtoMessage() {}
 
 func (x *JobFile) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1021,7 @@ func (x *JobFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFile.ProtoReflect.Descriptor instead.
 func (*JobFile) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{17}
+	return file_jobs_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *JobFile) GetPath() string {
@@ -1315,7 +1056,7 @@ type ReadJobFile struct {
 
 func (x *ReadJobFile) Reset() {
 	*x = ReadJobFile{}
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1068,7 @@ func (x *ReadJobFile) String() string {
 func (*ReadJobFile) ProtoMessage() {}
 
 func (x *ReadJobFile) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1081,7 @@ func (x *ReadJobFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadJobFile.ProtoReflect.Descriptor instead.
 func (*ReadJobFile) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{18}
+	return file_jobs_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadJobFile) GetJob() string {
@@ -1373,7 +1114,7 @@ type FileChunk struct {
 
 func (x *FileChunk) Reset() {
 	*x = FileChunk{}
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1126,7 @@ func (x *FileChunk) String() string {
 func (*FileChunk) ProtoMessage() {}
 
 func (x *FileChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1398,7 +1139,7 @@ func (x *FileChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileChunk.ProtoReflect.Descriptor instead.
 func (*FileChunk) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{19}
+	return file_jobs_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FileChunk) GetData() []byte {
@@ -1424,7 +1165,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1436,7 +1177,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1449,7 +1190,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{20}
+	return file_jobs_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Cluster) GetGeneration() uint64 {
@@ -1505,7 +1246,7 @@ type EvaluationProgress struct {
 
 func (x *EvaluationProgress) Reset() {
 	*x = EvaluationProgress{}
-	mi := &file_jobs_proto_msgTypes[21]
+	mi := &file_jobs_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1517,7 +1258,7 @@ func (x *EvaluationProgress) String() string {
 func (*EvaluationProgress) ProtoMessage() {}
 
 func (x *EvaluationProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[21]
+	mi := &file_jobs_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1530,7 +1271,7 @@ func (x *EvaluationProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationProgress.ProtoReflect.Descriptor instead.
 func (*EvaluationProgress) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{21}
+	return file_jobs_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EvaluationProgress) GetStep() int64 {
@@ -1579,7 +1320,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_jobs_proto_msgTypes[22]
+	mi := &file_jobs_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1591,7 +1332,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[22]
+	mi := &file_jobs_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1604,7 +1345,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{22}
+	return file_jobs_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Worker) GetId() string {
@@ -1718,7 +1459,7 @@ type ClusterEvent struct {
 
 func (x *ClusterEvent) Reset() {
 	*x = ClusterEvent{}
-	mi := &file_jobs_proto_msgTypes[23]
+	mi := &file_jobs_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1730,7 +1471,7 @@ func (x *ClusterEvent) String() string {
 func (*ClusterEvent) ProtoMessage() {}
 
 func (x *ClusterEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[23]
+	mi := &file_jobs_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1743,7 +1484,7 @@ func (x *ClusterEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterEvent.ProtoReflect.Descriptor instead.
 func (*ClusterEvent) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{23}
+	return file_jobs_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ClusterEvent) GetTime() int64 {
@@ -1820,7 +1561,7 @@ type ResumeJob struct {
 
 func (x *ResumeJob) Reset() {
 	*x = ResumeJob{}
-	mi := &file_jobs_proto_msgTypes[24]
+	mi := &file_jobs_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1832,7 +1573,7 @@ func (x *ResumeJob) String() string {
 func (*ResumeJob) ProtoMessage() {}
 
 func (x *ResumeJob) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[24]
+	mi := &file_jobs_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1845,7 +1586,7 @@ func (x *ResumeJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJob.ProtoReflect.Descriptor instead.
 func (*ResumeJob) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{24}
+	return file_jobs_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ResumeJob) GetJob() string {
@@ -1952,29 +1693,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\athrough\x18\x03 \x01(\x03R\athrough\x12\x16\n" +
 	"\x06points\x18\x04 \x01(\x05R\x06points\"7\n" +
 	"\bStepList\x12+\n" +
-	"\x05steps\x18\x01 \x03(\v2\x15.dpt.coord.v1.JobStepR\x05steps\"\"\n" +
-	"\n" +
-	"TraceSteps\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\x05R\x05limit\";\n" +
-	"\n" +
-	"StepTraces\x12-\n" +
-	"\x05steps\x18\x01 \x03(\v2\x17.dpt.coord.v1.StepTraceR\x05steps\"\xc2\x01\n" +
-	"\tStepTrace\x12\x10\n" +
-	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
-	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x1e\n" +
-	"\n" +
-	"generation\x18\x03 \x01(\x04R\n" +
-	"generation\x12\x1c\n" +
-	"\tcompleted\x18\x04 \x01(\x03R\tcompleted\x12\x1c\n" +
-	"\tcommitted\x18\x05 \x01(\x03R\tcommitted\x123\n" +
-	"\aworkers\x18\x06 \x03(\v2\x19.dpt.coord.v1.WorkerTraceR\aworkers\"\x93\x01\n" +
-	"\vWorkerTrace\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +
-	"\x05began\x18\x03 \x01(\x03R\x05began\x12\x1a\n" +
-	"\bcomputed\x18\x04 \x01(\x03R\bcomputed\x12\x1a\n" +
-	"\breported\x18\x05 \x01(\x03R\breported\x12\x12\n" +
-	"\x04rows\x18\x06 \x01(\x03R\x04rows\"\x1d\n" +
+	"\x05steps\x18\x01 \x03(\v2\x15.dpt.coord.v1.JobStepR\x05steps\"\x1d\n" +
 	"\tListFiles\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\"I\n" +
 	"\aJobFile\x12\x12\n" +
@@ -2033,7 +1752,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\tResumeJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x14\n" +
 	"\x05steps\x18\x02 \x01(\x03R\x05steps\x12\x16\n" +
-	"\x06epochs\x18\x03 \x01(\x05R\x06epochs2\xcd\x04\n" +
+	"\x06epochs\x18\x03 \x01(\x05R\x06epochs2\x90\x04\n" +
 	"\x04Jobs\x124\n" +
 	"\x06Submit\x12\x17.dpt.coord.v1.SubmitJob\x1a\x11.dpt.coord.v1.Job\x125\n" +
 	"\x04List\x12\x16.dpt.coord.v1.ListJobs\x1a\x15.dpt.coord.v1.JobList\x124\n" +
@@ -2042,8 +1761,7 @@ const file_jobs_proto_rawDesc = "" +
 	"Prioritize\x12\x1b.dpt.coord.v1.PrioritizeJob\x1a\x11.dpt.coord.v1.Job\x124\n" +
 	"\x06Resume\x12\x17.dpt.coord.v1.ResumeJob\x1a\x11.dpt.coord.v1.Job\x12:\n" +
 	"\x05Watch\x12\x16.dpt.coord.v1.WatchJob\x1a\x17.dpt.coord.v1.JobUpdate0\x01\x128\n" +
-	"\x05Steps\x12\x17.dpt.coord.v1.ListSteps\x1a\x16.dpt.coord.v1.StepList\x12;\n" +
-	"\x05Trace\x12\x18.dpt.coord.v1.TraceSteps\x1a\x18.dpt.coord.v1.StepTraces\x129\n" +
+	"\x05Steps\x12\x17.dpt.coord.v1.ListSteps\x1a\x16.dpt.coord.v1.StepList\x129\n" +
 	"\x05Files\x12\x17.dpt.coord.v1.ListFiles\x1a\x15.dpt.coord.v1.JobFile0\x01\x12@\n" +
 	"\bReadFile\x12\x19.dpt.coord.v1.ReadJobFile\x1a\x17.dpt.coord.v1.FileChunk0\x01B+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
 
@@ -2059,7 +1777,7 @@ func file_jobs_proto_rawDescGZIP() []byte {
 	return file_jobs_proto_rawDescData
 }
 
-var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_jobs_proto_goTypes = []any{
 	(*SubmitJob)(nil),          // 0: dpt.coord.v1.SubmitJob
 	(*ListJobs)(nil),           // 1: dpt.coord.v1.ListJobs
@@ -2073,61 +1791,53 @@ var file_jobs_proto_goTypes = []any{
 	(*JobStep)(nil),            // 9: dpt.coord.v1.JobStep
 	(*ListSteps)(nil),          // 10: dpt.coord.v1.ListSteps
 	(*StepList)(nil),           // 11: dpt.coord.v1.StepList
-	(*TraceSteps)(nil),         // 12: dpt.coord.v1.TraceSteps
-	(*StepTraces)(nil),         // 13: dpt.coord.v1.StepTraces
-	(*StepTrace)(nil),          // 14: dpt.coord.v1.StepTrace
-	(*WorkerTrace)(nil),        // 15: dpt.coord.v1.WorkerTrace
-	(*ListFiles)(nil),          // 16: dpt.coord.v1.ListFiles
-	(*JobFile)(nil),            // 17: dpt.coord.v1.JobFile
-	(*ReadJobFile)(nil),        // 18: dpt.coord.v1.ReadJobFile
-	(*FileChunk)(nil),          // 19: dpt.coord.v1.FileChunk
-	(*Cluster)(nil),            // 20: dpt.coord.v1.Cluster
-	(*EvaluationProgress)(nil), // 21: dpt.coord.v1.EvaluationProgress
-	(*Worker)(nil),             // 22: dpt.coord.v1.Worker
-	(*ClusterEvent)(nil),       // 23: dpt.coord.v1.ClusterEvent
-	(*ResumeJob)(nil),          // 24: dpt.coord.v1.ResumeJob
+	(*ListFiles)(nil),          // 12: dpt.coord.v1.ListFiles
+	(*JobFile)(nil),            // 13: dpt.coord.v1.JobFile
+	(*ReadJobFile)(nil),        // 14: dpt.coord.v1.ReadJobFile
+	(*FileChunk)(nil),          // 15: dpt.coord.v1.FileChunk
+	(*Cluster)(nil),            // 16: dpt.coord.v1.Cluster
+	(*EvaluationProgress)(nil), // 17: dpt.coord.v1.EvaluationProgress
+	(*Worker)(nil),             // 18: dpt.coord.v1.Worker
+	(*ClusterEvent)(nil),       // 19: dpt.coord.v1.ClusterEvent
+	(*ResumeJob)(nil),          // 20: dpt.coord.v1.ResumeJob
 }
 var file_jobs_proto_depIdxs = []int32{
 	5,  // 0: dpt.coord.v1.JobList.jobs:type_name -> dpt.coord.v1.Job
-	20, // 1: dpt.coord.v1.JobList.cluster:type_name -> dpt.coord.v1.Cluster
+	16, // 1: dpt.coord.v1.JobList.cluster:type_name -> dpt.coord.v1.Cluster
 	6,  // 2: dpt.coord.v1.Job.evaluations:type_name -> dpt.coord.v1.JobEvaluation
 	6,  // 3: dpt.coord.v1.Job.best:type_name -> dpt.coord.v1.JobEvaluation
 	9,  // 4: dpt.coord.v1.Job.last:type_name -> dpt.coord.v1.JobStep
 	5,  // 5: dpt.coord.v1.JobUpdate.job:type_name -> dpt.coord.v1.Job
 	9,  // 6: dpt.coord.v1.JobUpdate.steps:type_name -> dpt.coord.v1.JobStep
 	6,  // 7: dpt.coord.v1.JobUpdate.evaluations:type_name -> dpt.coord.v1.JobEvaluation
-	20, // 8: dpt.coord.v1.JobUpdate.cluster:type_name -> dpt.coord.v1.Cluster
-	23, // 9: dpt.coord.v1.JobUpdate.events:type_name -> dpt.coord.v1.ClusterEvent
+	16, // 8: dpt.coord.v1.JobUpdate.cluster:type_name -> dpt.coord.v1.Cluster
+	19, // 9: dpt.coord.v1.JobUpdate.events:type_name -> dpt.coord.v1.ClusterEvent
 	9,  // 10: dpt.coord.v1.StepList.steps:type_name -> dpt.coord.v1.JobStep
-	14, // 11: dpt.coord.v1.StepTraces.steps:type_name -> dpt.coord.v1.StepTrace
-	15, // 12: dpt.coord.v1.StepTrace.workers:type_name -> dpt.coord.v1.WorkerTrace
-	22, // 13: dpt.coord.v1.Cluster.workers:type_name -> dpt.coord.v1.Worker
-	21, // 14: dpt.coord.v1.Cluster.evaluation:type_name -> dpt.coord.v1.EvaluationProgress
-	0,  // 15: dpt.coord.v1.Jobs.Submit:input_type -> dpt.coord.v1.SubmitJob
-	1,  // 16: dpt.coord.v1.Jobs.List:input_type -> dpt.coord.v1.ListJobs
-	2,  // 17: dpt.coord.v1.Jobs.Cancel:input_type -> dpt.coord.v1.CancelJob
-	3,  // 18: dpt.coord.v1.Jobs.Prioritize:input_type -> dpt.coord.v1.PrioritizeJob
-	24, // 19: dpt.coord.v1.Jobs.Resume:input_type -> dpt.coord.v1.ResumeJob
-	7,  // 20: dpt.coord.v1.Jobs.Watch:input_type -> dpt.coord.v1.WatchJob
-	10, // 21: dpt.coord.v1.Jobs.Steps:input_type -> dpt.coord.v1.ListSteps
-	12, // 22: dpt.coord.v1.Jobs.Trace:input_type -> dpt.coord.v1.TraceSteps
-	16, // 23: dpt.coord.v1.Jobs.Files:input_type -> dpt.coord.v1.ListFiles
-	18, // 24: dpt.coord.v1.Jobs.ReadFile:input_type -> dpt.coord.v1.ReadJobFile
-	5,  // 25: dpt.coord.v1.Jobs.Submit:output_type -> dpt.coord.v1.Job
-	4,  // 26: dpt.coord.v1.Jobs.List:output_type -> dpt.coord.v1.JobList
-	5,  // 27: dpt.coord.v1.Jobs.Cancel:output_type -> dpt.coord.v1.Job
-	5,  // 28: dpt.coord.v1.Jobs.Prioritize:output_type -> dpt.coord.v1.Job
-	5,  // 29: dpt.coord.v1.Jobs.Resume:output_type -> dpt.coord.v1.Job
-	8,  // 30: dpt.coord.v1.Jobs.Watch:output_type -> dpt.coord.v1.JobUpdate
-	11, // 31: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
-	13, // 32: dpt.coord.v1.Jobs.Trace:output_type -> dpt.coord.v1.StepTraces
-	17, // 33: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
-	19, // 34: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
-	25, // [25:35] is the sub-list for method output_type
-	15, // [15:25] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	18, // 11: dpt.coord.v1.Cluster.workers:type_name -> dpt.coord.v1.Worker
+	17, // 12: dpt.coord.v1.Cluster.evaluation:type_name -> dpt.coord.v1.EvaluationProgress
+	0,  // 13: dpt.coord.v1.Jobs.Submit:input_type -> dpt.coord.v1.SubmitJob
+	1,  // 14: dpt.coord.v1.Jobs.List:input_type -> dpt.coord.v1.ListJobs
+	2,  // 15: dpt.coord.v1.Jobs.Cancel:input_type -> dpt.coord.v1.CancelJob
+	3,  // 16: dpt.coord.v1.Jobs.Prioritize:input_type -> dpt.coord.v1.PrioritizeJob
+	20, // 17: dpt.coord.v1.Jobs.Resume:input_type -> dpt.coord.v1.ResumeJob
+	7,  // 18: dpt.coord.v1.Jobs.Watch:input_type -> dpt.coord.v1.WatchJob
+	10, // 19: dpt.coord.v1.Jobs.Steps:input_type -> dpt.coord.v1.ListSteps
+	12, // 20: dpt.coord.v1.Jobs.Files:input_type -> dpt.coord.v1.ListFiles
+	14, // 21: dpt.coord.v1.Jobs.ReadFile:input_type -> dpt.coord.v1.ReadJobFile
+	5,  // 22: dpt.coord.v1.Jobs.Submit:output_type -> dpt.coord.v1.Job
+	4,  // 23: dpt.coord.v1.Jobs.List:output_type -> dpt.coord.v1.JobList
+	5,  // 24: dpt.coord.v1.Jobs.Cancel:output_type -> dpt.coord.v1.Job
+	5,  // 25: dpt.coord.v1.Jobs.Prioritize:output_type -> dpt.coord.v1.Job
+	5,  // 26: dpt.coord.v1.Jobs.Resume:output_type -> dpt.coord.v1.Job
+	8,  // 27: dpt.coord.v1.Jobs.Watch:output_type -> dpt.coord.v1.JobUpdate
+	11, // 28: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
+	13, // 29: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
+	15, // 30: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
+	22, // [22:31] is the sub-list for method output_type
+	13, // [13:22] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_jobs_proto_init() }
@@ -2141,7 +1851,7 @@ func file_jobs_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_jobs_proto_rawDesc), len(file_jobs_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

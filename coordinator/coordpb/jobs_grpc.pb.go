@@ -28,7 +28,6 @@ const (
 	Jobs_Resume_FullMethodName     = "/dpt.coord.v1.Jobs/Resume"
 	Jobs_Watch_FullMethodName      = "/dpt.coord.v1.Jobs/Watch"
 	Jobs_Steps_FullMethodName      = "/dpt.coord.v1.Jobs/Steps"
-	Jobs_Trace_FullMethodName      = "/dpt.coord.v1.Jobs/Trace"
 	Jobs_Files_FullMethodName      = "/dpt.coord.v1.Jobs/Files"
 	Jobs_ReadFile_FullMethodName   = "/dpt.coord.v1.Jobs/ReadFile"
 )
@@ -60,8 +59,6 @@ type JobsClient interface {
 	Watch(ctx context.Context, in *WatchJob, opts ...grpc.CallOption) (grpc.ServerStreamingClient[JobUpdate], error)
 	// Steps returns a range of a job's steps, downsampled if necessary.
 	Steps(ctx context.Context, in *ListSteps, opts ...grpc.CallOption) (*StepList, error)
-	// Trace returns per-worker timelines of the most recent steps.
-	Trace(ctx context.Context, in *TraceSteps, opts ...grpc.CallOption) (*StepTraces, error)
 	// Files streams the names and digests of a job's output files. It returns ABORTED until the job
 	// has ended.
 	Files(ctx context.Context, in *ListFiles, opts ...grpc.CallOption) (grpc.ServerStreamingClient[JobFile], error)
@@ -156,16 +153,6 @@ func (c *jobsClient) Steps(ctx context.Context, in *ListSteps, opts ...grpc.Call
 	return out, nil
 }
 
-func (c *jobsClient) Trace(ctx context.Context, in *TraceSteps, opts ...grpc.CallOption) (*StepTraces, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(StepTraces)
-	err := c.cc.Invoke(ctx, Jobs_Trace_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *jobsClient) Files(ctx context.Context, in *ListFiles, opts ...grpc.CallOption) (grpc.ServerStreamingClient[JobFile], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Jobs_ServiceDesc.Streams[1], Jobs_Files_FullMethodName, cOpts...)
@@ -231,8 +218,6 @@ type JobsServer interface {
 	Watch(*WatchJob, grpc.ServerStreamingServer[JobUpdate]) error
 	// Steps returns a range of a job's steps, downsampled if necessary.
 	Steps(context.Context, *ListSteps) (*StepList, error)
-	// Trace returns per-worker timelines of the most recent steps.
-	Trace(context.Context, *TraceSteps) (*StepTraces, error)
 	// Files streams the names and digests of a job's output files. It returns ABORTED until the job
 	// has ended.
 	Files(*ListFiles, grpc.ServerStreamingServer[JobFile]) error
@@ -268,9 +253,6 @@ func (UnimplementedJobsServer) Watch(*WatchJob, grpc.ServerStreamingServer[JobUp
 }
 func (UnimplementedJobsServer) Steps(context.Context, *ListSteps) (*StepList, error) {
 	return nil, status.Error(codes.Unimplemented, "method Steps not implemented")
-}
-func (UnimplementedJobsServer) Trace(context.Context, *TraceSteps) (*StepTraces, error) {
-	return nil, status.Error(codes.Unimplemented, "method Trace not implemented")
 }
 func (UnimplementedJobsServer) Files(*ListFiles, grpc.ServerStreamingServer[JobFile]) error {
 	return status.Error(codes.Unimplemented, "method Files not implemented")
@@ -418,24 +400,6 @@ func _Jobs_Steps_Handler(srv interface{}, ctx context.Context, dec func(interfac
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Jobs_Trace_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(TraceSteps)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(JobsServer).Trace(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Jobs_Trace_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(JobsServer).Trace(ctx, req.(*TraceSteps))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Jobs_Files_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ListFiles)
 	if err := stream.RecvMsg(m); err != nil {
@@ -488,10 +452,6 @@ var Jobs_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Steps",
 			Handler:    _Jobs_Steps_Handler,
-		},
-		{
-			MethodName: "Trace",
-			Handler:    _Jobs_Trace_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -118,12 +118,12 @@ func (w *writer) writePrompt(best result) error {
 	if err := adapter.Write(filepath.Join(w.dir, "prompt.safetensors"), p); err != nil {
 		return err
 	}
-	about, err := About(w.job.Spec, best.evaluation)
+	facts, err := about(w.job.Spec, best.evaluation)
 	if err != nil {
 		return err
 	}
 	base := hub.NameOf(w.job.Spec.Model)
-	err = adapter.ExportPEFT(filepath.Join(w.dir, "adapter"), p, base, w.job.ModelConfig, about...)
+	err = adapter.ExportPEFT(filepath.Join(w.dir, "adapter"), p, base, w.job.ModelConfig, facts...)
 	if err != nil {
 		return err
 	}
@@ -131,8 +131,8 @@ func (w *writer) writePrompt(best result) error {
 	return nil
 }
 
-// About returns the training facts for a prompt's model card. evaluation may be nil.
-func About(spec job.Spec, evaluation *fsm.Evaluation) ([]adapter.Fact, error) {
+// about returns the training facts for a prompt's model card. evaluation may be nil.
+func about(spec job.Spec, evaluation *fsm.Evaluation) ([]adapter.Fact, error) {
 	about := []adapter.Fact{
 		{Name: "training data", Value: fmt.Sprintf("%d examples, SHA-256 %s", spec.TrainExamples, spec.TrainDigest)},
 		{Name: "training", Value: fmt.Sprintf("batches of %d, learning rate %v, at most %d source tokens",

@@ -8,7 +8,6 @@ import (
 	"html/template"
 	"io/fs"
 	"net/http"
-	"net/url"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -43,11 +42,10 @@ const requestTimeout = 10 * time.Second
 
 // Dashboard serves the web UI. It is safe for concurrent use.
 type Dashboard struct {
-	jobs      atomic.Pointer[coordpb.JobsClient]
-	replicas  atomic.Pointer[coordpb.ReplicasClient]
-	list      jobList
-	sweeps    sweeps
-	predictor predictor
+	jobs     atomic.Pointer[coordpb.JobsClient]
+	replicas atomic.Pointer[coordpb.ReplicasClient]
+	list     jobList
+	sweeps   sweeps
 }
 
 // Watch sets the jobs service. Until then, the page reports that the coordinator is starting.
@@ -84,7 +82,6 @@ func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
 	handle("GET /events", http.HandlerFunc(d.serveEvents))
 	handle("GET /steps", http.HandlerFunc(d.serveSteps))
 	handle("GET /figures/{name}", http.HandlerFunc(d.sweeps.serveFigure))
-	handle("POST /ask", http.HandlerFunc(d.predictor.servePrediction))
 	handle("POST /jobs/cancel", d.change(func(ctx context.Context, jobs coordpb.JobsClient, job string) error {
 		_, err := jobs.Cancel(ctx, &coordpb.CancelJob{Job: job})
 		return err
@@ -93,7 +90,6 @@ func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
 		_, err := jobs.Prioritize(ctx, &coordpb.PrioritizeJob{Job: job})
 		return err
 	}))
-	handle("POST /jobs/submit", http.HandlerFunc(d.submit))
 }
 
 // servePage renders the complete page.
@@ -198,32 +194,6 @@ func (d *Dashboard) change(do func(ctx context.Context, jobs coordpb.JobsClient,
 		d.list.invalidate()
 		http.Redirect(w, r, "/", http.StatusSeeOther)
 	})
-}
-
-// submit queues a job and redirects to its page.
-func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
-	defer cancel()
-	var request []byte
-	settings, err := parseSubmitForm(r)
-	if err == nil {
-		request, err = settings.Request()
-	}
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-	name := r.PostFormValue("name")
-	jobs, err := d.client()
-	if err == nil {
-		_, err = jobs.Submit(ctx, &coordpb.SubmitJob{Name: name, Settings: request})
-	}
-	if err != nil {
-		fail(w, err)
-		return
-	}
-	d.list.invalidate()
-	http.Redirect(w, r, "/?"+url.Values{"job": {name}}.Encode(), http.StatusSeeOther)
 }
 
 // fail writes a gRPC error as an HTTP response.

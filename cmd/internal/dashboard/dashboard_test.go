@@ -21,7 +21,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/job"
 )
 
 // service is a scripted jobs service. The browser tests cover the real one.
@@ -35,7 +34,6 @@ type service struct {
 	steps     *coordpb.ListSteps
 	cancelled string
 	next      string
-	submitted *coordpb.SubmitJob
 }
 
 // stream is a scripted update stream.
@@ -93,11 +91,6 @@ func (s *service) Cancel(_ context.Context, m *coordpb.CancelJob, _ ...grpc.Call
 
 func (s *service) Prioritize(_ context.Context, m *coordpb.PrioritizeJob, _ ...grpc.CallOption) (*coordpb.Job, error) {
 	s.next = m.Job
-	return &coordpb.Job{}, nil
-}
-
-func (s *service) Submit(_ context.Context, m *coordpb.SubmitJob, _ ...grpc.CallOption) (*coordpb.Job, error) {
-	s.submitted = m
 	return &coordpb.Job{}, nil
 }
 
@@ -336,9 +329,6 @@ func TestForms(t *testing.T) {
 		{"/jobs/cancel", url.Values{"job": {"7"}}, 303, ""},
 		{"/jobs/next", url.Values{"job": {"8"}}, 303, ""},
 		{"/jobs/cancel", url.Values{"job": {"over"}}, 409, "job over is finished"},
-		{"/jobs/submit", url.Values{"name": {"cb-1"}, "task": {"cb"}, "steps": {"9"}}, 303, ""},
-		{"/jobs/submit", url.Values{"name": {"cb-2"}, "steps": {"many"}}, 400, `steps`},
-		{"/jobs/submit", url.Values{"name": {"cb-2"}, "flags": {"--config /dev/zero"}}, 400, `unknown setting`},
 	} {
 		r, err := c.PostForm(addr+f.path, f.form)
 		if err != nil {
@@ -353,33 +343,17 @@ func TestForms(t *testing.T) {
 	if s.cancelled != "7" || s.next != "8" {
 		t.Errorf("cancelled %q and prioritized %q, want 7 and 8", s.cancelled, s.next)
 	}
-	if settings, err := job.ParseRequest(s.submitted.Settings); err != nil || s.submitted.Name != "cb-1" ||
-		settings.Task != "cb" || settings.Steps != 9 || settings.LR != job.DefaultSettings().LR {
-		t.Errorf("submitted %v, %v", s.submitted, err)
-	}
-	for _, path := range []string{"/jobs/cancel?job=8", "/jobs/next?job=9", "/jobs/submit?name=x"} {
-		if r, _ := get(t, addr+path); r.StatusCode != 405 || s.cancelled != "7" || s.submitted.Name != "cb-1" {
+	for _, path := range []string{"/jobs/cancel?job=8", "/jobs/next?job=9"} {
+		if r, _ := get(t, addr+path); r.StatusCode != 405 || s.cancelled != "7" || s.next != "8" {
 			t.Errorf("a link to %s changes something: %s", path, r.Status)
 		}
 	}
 }
 
-func FuzzSubmitForm(f *testing.F) {
-	f.Add("name=a&task=cb&steps=9&lr=1e-3")
-	f.Add("task=/etc/x.toml&method=%00&seed=null")
-	f.Fuzz(func(t *testing.T, form string) {
-		r, w := httptest.NewRequest("POST", "/jobs/submit", strings.NewReader(form)), httptest.NewRecorder()
-		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-		if new(Dashboard).submit(w, r); w.Code != 400 && w.Code != 503 {
-			t.Errorf("got status %d, want 400 or 503", w.Code)
-		}
-	})
-}
-
 // No request causes an internal error or is reflected as markup, and only POST changes a job.
 func FuzzHandlers(f *testing.F) {
 	for _, path := range []string{
-		"/", "/events", "/steps", "/figures/a.svg", "/static/../x", "/ask", "/jobs/cancel", "/jobs/next",
+		"/", "/events", "/steps", "/figures/a.svg", "/static/../x", "/jobs/cancel", "/jobs/next",
 	} {
 		f.Add(path, "job=<fuzz>&after=-1&points=99999999999", false)
 		f.Add(path, "job=7&text=<fuzz>", true)
@@ -403,7 +377,7 @@ func FuzzHandlers(f *testing.F) {
 			if w.Code == 500 || html && strings.Contains(w.Body.String(), "<fuzz") {
 				t.Errorf("got status %d and %s", w.Code, w.Body)
 			}
-			if !post && (s.cancelled != "" || s.next != "" || s.submitted != nil) {
+			if !post && (s.cancelled != "" || s.next != "") {
 				t.Error("a GET request changed a job")
 			}
 		})

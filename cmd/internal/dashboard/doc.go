@@ -1,14 +1,11 @@
 // Package dashboard is the web UI for monitoring jobs. It depends only on the coordinator's gRPC
 // clients, so any replica or remote client can serve it.
 //
-// ↵       GET  /              the page; ?job=NAME selects a job and &with=NAME overlays another
-//
+//	GET  /              the page; ?job=NAME selects a job and &with=NAME overlays another
 //	GET  /events        updates as server-sent events
 //	GET  /steps         a range of steps, for zoomed charts
 //	GET  /figures/NAME  a figure from a sweep's report
 //	GET  /static/       styles and scripts
-//	POST /ask           run inference with a job's best prompt
-//	POST /jobs/submit   queue a job
 //	POST /jobs/cancel   cancel a job
 //	POST /jobs/next     move a job to the front of the queue
 //

@@ -15,7 +15,7 @@ import (
 
 // parts lists the templates that are updated live. Each replaces the element with the same ID.
 var parts = []string{
-	"head", "summary", "figures", "ask", "grids", "workers", "replicas", "jobs", "settings", "evaluations", "events",
+	"head", "summary", "figures", "grids", "workers", "replicas", "jobs", "settings", "evaluations", "events",
 	"report",
 }
 

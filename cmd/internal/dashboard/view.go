@@ -43,8 +43,6 @@ type view struct {
 	otherSteps []*coordpb.JobStep
 	otherSent  bool
 	sweeps     *sweeps
-	fields     []string // fields lists the inputs of the prediction form.
-	canPredict bool
 }
 
 // setting is a row of the table of settings.
@@ -55,11 +53,10 @@ func (s setting) IsDigest() bool { return strings.HasSuffix(s.Name, " digest") }
 
 func (d *Dashboard) newView(r *http.Request) *view {
 	return &view{
-		Selected:   r.FormValue("job"),
-		With:       r.FormValue("with"),
-		now:        time.Now(),
-		sweeps:     &d.sweeps,
-		canPredict: d.predictor.prompts.Load() != nil,
+		Selected: r.FormValue("job"),
+		With:     r.FormValue("with"),
+		now:      time.Now(),
+		sweeps:   &d.sweeps,
 	}
 }
 
@@ -67,11 +64,11 @@ func (d *Dashboard) newView(r *http.Request) *view {
 func (v *view) add(u *coordpb.JobUpdate) {
 	if u.Job != nil {
 		if u.Job.Id != v.Job.GetId() {
-			v.Settings, v.fields, v.Last, v.Evaluations = nil, nil, nil, nil
+			v.Settings, v.Last, v.Evaluations = nil, nil, nil
 		}
 		v.Job = u.Job
 		if len(u.Job.Spec) > 0 {
-			v.Settings, v.fields = settingsOf(u.Job.Spec), fieldsOf(u.Job.Spec)
+			v.Settings = settingsOf(u.Job.Spec)
 		}
 	}
 	if n := len(u.Steps); n > 0 {
@@ -251,14 +248,6 @@ func (v *view) MoreJobs() int { return max(0, len(v.list.GetJobs())-shownJobs) }
 
 // Sweeps returns the rendered sweep tables.
 func (v *view) Sweeps() template.HTML { return v.sweeps.get(v.list) }
-
-// InputFields returns the fields of the prediction form, or nil if prediction is unavailable.
-func (v *view) InputFields() []string {
-	if v.Job.GetBest() == nil || !v.canPredict {
-		return nil
-	}
-	return v.fields
-}
 
 // Leader returns the leader's ID.
 func (v *view) Leader() string { return v.list.GetLeader() }

@@ -27,10 +27,9 @@ import (
 
 type serveFlags struct {
 	pipelineFlags
-	flags.Coordinator // used by --follow; its TLS settings apply to all ports
-	prompts           []string
-	promptDir         string
-	follow            []string
+	security  flags.TLS
+	prompts   []string
+	promptDir string
 
 	listen    string
 	tokens    string
@@ -55,7 +54,7 @@ func newServeFlags() *serveFlags {
 }
 
 func (f *serveFlags) command() *cli.Command {
-	cmd := cli.NewCommand("dpt serve", "[RUN] [--prompt NAME=PATH ...] [--prompt-dir DIR] [--follow ADDRESS]",
+	cmd := cli.NewCommand("dpt serve", "[RUN] [--prompt NAME=PATH ...] [--prompt-dir DIR]",
 		"Serve any number of prompts on one model over HTTP. Requests for different prompts are batched together, "+
 			"and results are bitwise identical to dpt predict.")
 	cmd.Notes = "Prompts are reloaded when their files change, without affecting requests in flight. --prompt-dir " +
@@ -73,8 +72,6 @@ func (f *serveFlags) command() *cli.Command {
 	g.Strings(&f.prompts, "prompt", "serve a run, adapter or hub repository, given as `NAME=PATH`; may be repeated",
 		checkNamedPrompt)
 	g.String(&f.promptDir, "prompt-dir", "serve all prompts in `DIR`, named after their files", cli.ExistingDir)
-	g.Strings(&f.follow, "follow", "serve the best prompt of the job running on the coordinator at `ADDRESS,...`, "+
-		"named after the job or its task", cli.HostPort)
 	g = cmd.Group("Server")
 	g.String(&f.listen, "listen", "listen on `ADDRESS`; port 0 picks a free port", cli.HostPort)
 	g.String(&f.tokens, "token-file", "require a bearer token from `FILE`, which lists one per line", cli.ExistingFile)
@@ -87,7 +84,7 @@ func (f *serveFlags) command() *cli.Command {
 	g.Int(&f.limits.Batch, "max-batch", "limit the number of inputs per step", cli.AtLeast(1))
 	f.bindLengths(cmd)
 	f.http.Bind(cmd.Group("Health and metrics"))
-	f.Security.Bind(cmd.Group("Security"))
+	f.security.Bind(cmd.Group("Security"))
 	f.log.Bind(cmd.Group("Logging"))
 	return cmd
 }
@@ -105,8 +102,8 @@ func checkNamedPrompt(v string) error {
 }
 
 func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
-	if len(cmd.Args()) == 0 && len(f.prompts) == 0 && f.promptDir == "" && len(f.follow) == 0 {
-		return cmd.Usagef("no prompt specified; pass --prompt NAME=PATH, --prompt-dir DIR or --follow ADDRESS")
+	if len(cmd.Args()) == 0 && len(f.prompts) == 0 && f.promptDir == "" {
+		return cmd.Usagef("no prompt specified; pass --prompt NAME=PATH or --prompt-dir DIR")
 	}
 	if err := f.pipelineFlags.check(ctx, cmd, stderr); err != nil {
 		return err
@@ -125,14 +122,10 @@ func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writ
 		}
 		f.prompts, f.prompt = append(f.prompts, name+"="+f.prompt), ""
 	}
-	addresses := []flags.Address{{Flag: "listen", Addr: f.listen}}
-	for _, a := range f.follow {
-		addresses = append(addresses, flags.Address{Flag: "follow", Addr: a})
-	}
-	if err := f.Security.Check(cmd, addresses...); err != nil {
+	if err := f.security.Check(cmd, flags.Address{Flag: "listen", Addr: f.listen}); err != nil {
 		return err
 	}
-	return f.http.Check(cmd, &f.Security)
+	return f.http.Check(cmd, &f.security)
 }
 
 // named maps the names given to --prompt to their paths.
@@ -180,7 +173,7 @@ func Serve() *cli.Command {
 			return err
 		}
 		logger := f.log.Logger(std.Err)
-		secure, err := f.Security.Open(logger)
+		secure, err := f.security.Open(logger)
 		if err != nil {
 			return err
 		}
@@ -193,7 +186,7 @@ func Serve() *cli.Command {
 
 		// Listen before loading the model, so that a bad address fails fast and probes work during
 		// startup.
-		port, err := f.http.Open("dpt-serve", secure, &f.Security, logger)
+		port, err := f.http.Open("dpt-serve", secure, &f.security, logger)
 		if err != nil {
 			return err
 		}
@@ -264,10 +257,6 @@ func Serve() *cli.Command {
 		defer watchers.Wait()
 		defer stopWatching()
 		watchers.Go(func() { files.Watch(watching) })
-		if len(f.follow) > 0 {
-			f.Addrs = f.follow
-			watchers.Go(func() { f.followJobs(watching, library, logger) })
-		}
 		select {
 		case <-ctx.Done():
 		case err = <-server.Failed():

@@ -79,6 +79,5 @@ func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinato
 	}
 	page.Watch(coordpb.NewJobsClient(c))
 	page.WatchReplicas(coordpb.NewReplicasClient(c))
-	page.WatchPrompts(coordpb.NewPromptsClient(c))
 	return nil
 }

@@ -113,7 +113,7 @@ func TestDashboardOffline(t *testing.T) {
 		"steps?job=..%2Fone": "found no run",
 	} {
 		_, text := getPage(t, user, address+path)
-		if !strings.Contains(text, want) || strings.Contains(text, "/jobs/submit") {
+		if !strings.Contains(text, want) || strings.Contains(text, "dpt submit") {
 			t.Errorf("%s has no %s, or a queue:\n%s", path, want, text)
 		}
 	}

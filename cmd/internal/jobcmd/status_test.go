@@ -2,6 +2,8 @@ package jobcmd
 
 import (
 	"encoding/json"
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,9 +11,11 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/coordtest"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
@@ -104,7 +108,6 @@ func TestStatusOffline(t *testing.T) {
 		"status --out " + table + " 4":             `no job has the name or id "4"`,
 		"status --out " + t.TempDir():              "no run or sweep found",
 		"status --out " + table + " --coord h:1":   "--coord and --out are mutually exclusive",
-		"top --out " + table:                       "no coordinator is running",
 		"logs --out " + table:                      "no coordinator is running",
 		"status --out " + filepath.Join(runs, "x"): "does not exist",
 	} {
@@ -135,4 +138,55 @@ func TestStatusOfLocalRun(t *testing.T) {
 	if out := cmdtest.Await(t, "", "logs", "--out", dir); !strings.Contains(out, "is running") {
 		t.Errorf("unexpected output of logs:\n%s", out)
 	}
+}
+
+// Names and reasons come from untrusted workers.
+func TestTerminalEscapesAreSanitized(t *testing.T) {
+	const evil = "\x1b]0;evil\a\x1b[2J\u202e"
+	j := &coordpb.Job{Id: "1", Name: evil, Status: "running", Reason: evil, Step: 1, TotalSteps: 2}
+	cluster := &coordpb.Cluster{Workers: []*coordpb.Worker{{
+		Id: evil, Host: evil, State: "incompatible", Reason: evil, Engine: evil,
+	}}}
+	s := &rundir.Status{Jobs: []*coordpb.Job{j}, Cluster: cluster, Summary: evil}
+	event := &coordpb.ClusterEvent{Kind: "joined", Worker: evil, Host: evil, Reason: evil}
+	for name, write := range map[string]func(w io.Writer) error{
+		"status":   func(w io.Writer) error { return writeJobs(w, s) },
+		"describe": func(w io.Writer) error { return writeJob(w, j, s) },
+		"logs": func(w io.Writer) error {
+			p := newLogPrinter(w)
+			p.print(&coordpb.JobUpdate{Job: j, Cluster: cluster, Events: []*coordpb.ClusterEvent{event}})
+			return p.err
+		},
+	} {
+		var b strings.Builder
+		if err := write(&b); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(b.String(), "evil") || strings.ContainsAny(b.String(), "\x1b\a\u202e") {
+			t.Errorf("dpt %s prints %q, want the name without control characters", name, b.String())
+		}
+	}
+}
+
+// writeRun writes a run directory in which each letter stands for one step's state digest.
+func writeRun(t *testing.T, name string, lr float64, states string) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), name)
+	data, err := json.Marshal(outputs.JobFile{
+		Settings: job.Spec{Task: "cb", LR: lr, EvalSplit: "val", Steps: 8},
+		Status:   "finished", Step: int64(len(states)), PromptStep: 2, BestScore: 100 * lr,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	testutil.WriteFile(t, filepath.Join(dir, "job.json"), data)
+	var lines strings.Builder
+	for i, state := range states {
+		fmt.Fprintf(&lines, `{"step":%d,"loss":%g,"seconds":0.5,"state_digest":"%c"}`+"\n", i+1, lr, state)
+	}
+	testutil.WriteFile(t, filepath.Join(dir, "metrics.jsonl"), []byte(lines.String()))
+	return dir
 }

@@ -1,15 +1,12 @@
 package modelcmd
 
 import (
-	"bytes"
 	"encoding/json"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
-	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
@@ -20,7 +17,7 @@ func TestExport(t *testing.T) {
 	p := cmdtest.NewPrompt(t)
 	file := cmdtest.WritePrompt(t, dir, "prompt.safetensors", p)
 	out := filepath.Join(dir, "deep", "adapter")
-	cmdtest.MustRun(t, nil, "export", "--prompt", file, "--format", "peft", "--out", out, "--base-model", "some/model")
+	cmdtest.MustRun(t, nil, "export", "--prompt", file, "--out", out, "--base-model", "some/model")
 	checkAdapter(t, out, p, "some/model")
 	if names := listDir(t, filepath.Dir(out)); !slices.Equal(names, []string{"adapter"}) {
 		t.Errorf("unexpected files next to the adapter: %v", names)
@@ -43,43 +40,9 @@ func TestExport(t *testing.T) {
 		t.Errorf("after --force: %v", names)
 	}
 
-	// The other format is the file that a run writes.
-	again := filepath.Join(dir, "again.safetensors")
-	cmdtest.MustRun(t, nil, "export", "--prompt", file, "--format", "prompt", "--out", again)
-	if !bytes.Equal(testutil.ReadFile(t, again), testutil.ReadFile(t, file)) {
-		t.Error("the exported prompt differs from the original")
-	}
-	if code, _, errs := cmdtest.Run(t, nil, "export", "--prompt", file, "--format", "prompt", "--out",
-		again); code != 1 ||
-		!strings.Contains(errs, "choose a new file or pass --force") {
-		t.Errorf("existing file: exit %d, stderr %q, want 1", code, errs)
-	}
-
 	// PEFT's own file reads as a prompt.
 	cmdtest.MustRun(t, nil, "predict", "--prompt", filepath.Join(out, "adapter_model.safetensors"))
 	cmdtest.MustRun(t, nil, "predict", "--prompt", out)
-}
-
-func TestExportRequiresOneSource(t *testing.T) {
-	file := cmdtest.WritePrompt(t, t.TempDir(), "prompt.safetensors", cmdtest.NewPrompt(t))
-	for _, test := range []struct {
-		args []string
-		want string
-	}{
-		{nil, "pass --prompt FILE, --coord ADDRESS or --state DIR"},
-		{[]string{"--prompt", file, "--state", "."}, "--prompt and --state are mutually exclusive"},
-		{[]string{"--state", ".", "--best", "--step", "3"}, "--best and --step 3"},
-		{[]string{"--prompt", file, "--job", "j"}, "require --coord or --state"},
-	} {
-		code, _, errs := cmdtest.Run(t, nil, append([]string{"export", "--out", "x"}, test.args...)...)
-		if code != cli.ExitUsage || !strings.Contains(errs, test.want) {
-			t.Errorf("%v: exit %d, %s, want %d and %q", test.args, code, errs, cli.ExitUsage, test.want)
-		}
-	}
-	code, _, errs := cmdtest.Run(t, nil, "export", "--out", "x", "--state", t.TempDir())
-	if code != cli.ExitFailed || !strings.Contains(errs, "found no raft log") {
-		t.Errorf("a directory without a log: exit %d, %s", code, errs)
-	}
 }
 
 func checkAdapter(t *testing.T, dir string, p adapter.File, base string) {

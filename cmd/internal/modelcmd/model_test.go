@@ -55,7 +55,6 @@ func TestModelsByName(t *testing.T) {
 
 	for _, args := range [][]string{
 		{"data", "preview", "--task", "cb", "--examples", "0"},
-		{"bench", "load", "--loads", "1"},
 		{"bench", "step", "--passes", "1", "--batch", "1", "--no-limit"},
 	} {
 		cmdtest.MustRun(t, nil, append(args, "--model", "o/n")...)

@@ -31,9 +31,9 @@ func New() *cli.Command {
 	cmd.Add("Models and data", modelcmd.New(), modelcmd.Export(), modelcmd.Push(), datacmd.New(), infercmd.Tokenize())
 	cmd.Add("Job queue", jobcmd.Submit(), jobcmd.Wait(), jobcmd.Fetch(), jobcmd.Next(), jobcmd.Cancel(),
 		jobcmd.Resume())
-	cmd.Add("Monitoring", jobcmd.Status(), jobcmd.Describe(), jobcmd.Logs(), jobcmd.Top(), jobcmd.Dashboard())
+	cmd.Add("Monitoring", jobcmd.Status(), jobcmd.Describe(), jobcmd.Logs(), jobcmd.Dashboard())
 	cmd.Add("Cluster management", clustercmd.Coord(), clustercmd.Certs())
-	cmd.Add("Troubleshooting", clustercmd.Doctor(), jobcmd.Diff(), jobcmd.Trace(), benchcmd.New())
+	cmd.Add("Troubleshooting", clustercmd.Doctor(), benchcmd.New())
 	cmd.Add("Shell integration", completionCommand(), manCommand())
 	return cmd
 }

@@ -192,11 +192,8 @@ func (o *options) run(
 		port.Register(replica)
 		port.AddCheck("replica", replica.Ready)
 		cfg.Observer = replica.Observer()
-		if cfg.Queue {
-			page.Confine(cfg.DataRoots)
-		}
 		page.Register(port.Handle)
-		cfg.Replicas, cfg.Prompts = page.WatchReplicas, page.WatchPrompts
+		cfg.Replicas = page.WatchReplicas
 		cfg.Logger.Info("watch in a browser", "address", port.URL())
 	}
 	if err := o.openListeners(ctx, cmd, &cfg, secure); err != nil {

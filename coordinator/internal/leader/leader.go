@@ -339,7 +339,6 @@ func (l *Leader) onApplied(a *proposal) {
 		l.run.onGeneration(b.GenerationStarted, a.members)
 	case *fsmpb.Entry_StepCommitted:
 		l.run.failedGenerations, l.run.reduceTimeouts = 0, 0
-		l.statusCache.MarkCommitted(l.run.jobID, b.StepCommitted.Step)
 		committed := func(t ids.Step) bool { return t <= ids.Step(b.StepCommitted.Step) }
 		maps.DeleteFunc(l.run.holders, func(t ids.Step, _ map[int]holder) bool { return committed(t) })
 		maps.DeleteFunc(l.run.assigned, func(t ids.Step, _ map[*tracker.Worker][]int) bool { return committed(t) })

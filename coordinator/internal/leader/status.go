@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/internal/format"
@@ -87,28 +86,6 @@ func (l *Leader) waitReason() string {
 		reason += "; rejected: " + rejections
 	}
 	return reason
-}
-
-// trace publishes the timeline of a completed step.
-func (g *generation) trace(t ids.Step, reports *stepReports) {
-	p := &coordpb.StepTrace{
-		Job: g.run.jobID, Step: int64(t), Generation: uint64(g.number), Completed: time.Now().UnixNano(),
-	}
-	for r, s := range g.ranks {
-		w := &coordpb.WorkerTrace{
-			Id:       s.ID,
-			Host:     s.Host,
-			Computed: reports.computedAt[r].UnixNano(),
-			Reported: reports.reportedAt[r].UnixNano(),
-		}
-		// The worker may have computed its shard in an earlier generation.
-		w.Began = min(reports.beganAt[r].UnixNano(), w.Computed)
-		for _, i := range reports.assigned[r] {
-			w.Rows += int64(reports.costs[i])
-		}
-		p.Workers = append(p.Workers, w)
-	}
-	g.statusCache.AddTrace(p)
 }
 
 const (

@@ -31,8 +31,6 @@ type stepReports struct {
 	computed     []bool // All assigned micro-batches are computed.
 	computedAt   []time.Time
 	waitingSince time.Time // The latest value in computedAt.
-	beganAt      []time.Time
-	reportedAt   []time.Time
 
 	reports     []*coordpb.Report // Nil until the rank reports.
 	applyErrors []string          // Empty unless the update failed.
@@ -51,8 +49,6 @@ func newStepReports(p *job.StepPlan, ranks int) *stepReports {
 		done:        make([]int, ranks),
 		computed:    make([]bool, ranks),
 		computedAt:  make([]time.Time, ranks),
-		beganAt:     make([]time.Time, ranks),
-		reportedAt:  make([]time.Time, ranks),
 		reports:     make([]*coordpb.Report, ranks),
 		applyErrors: make([]string, ranks),
 	}
@@ -219,8 +215,7 @@ func (g *generation) onReport(w *tracker.Worker, r *coordpb.Report) {
 // addReport stores a rank's report and completes the step if it was the last one.
 func (g *generation) addReport(t ids.Step, reports *stepReports, rank int, r *coordpb.Report) {
 	g.recordProgress(t, reports, rank, len(reports.assigned[rank]), 0)
-	reports.beganAt[rank], reports.reportedAt[rank] = g.computingSince(reports, rank), time.Now()
-	g.free[rank] = reports.reportedAt[rank]
+	g.free[rank] = time.Now()
 	reports.reports[rank] = r
 	if reports.count == 0 {
 		reports.firstReport = time.Now()
@@ -237,7 +232,6 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 		return
 	}
 	g.updateWorkerStats(reports)
-	g.trace(t, reports)
 	g.run.lastReduce = max(0, reports.firstReport.Sub(reports.waitingSince))
 	attach := g.attachingRank(t)
 	first := reports.reports[max(0, attach)]

@@ -15,7 +15,6 @@ func TestEveryMethodRequiresRole(t *testing.T) {
 		coordpb.Jobs_ServiceDesc,
 		coordpb.Blobs_ServiceDesc,
 		coordpb.Models_ServiceDesc,
-		coordpb.Prompts_ServiceDesc,
 	} {
 		var names []string
 		for _, m := range Server.Methods {

@@ -34,7 +34,6 @@ func (srv *Server) serveInProcess() (*inProcessConn, error) {
 	s := &inProcessConn{link: &srv.link, local: local, server: grpc.NewServer()}
 	coordpb.RegisterJobsServer(s.server, srv)
 	coordpb.RegisterReplicasServer(s.server, srv)
-	coordpb.RegisterPromptsServer(s.server, srv)
 	go func() { _ = s.server.Serve(l) }()
 	return s, nil
 }

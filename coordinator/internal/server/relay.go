@@ -66,7 +66,6 @@ func (l *leaderLink) close() {
 // the admin role.
 func relays(method string) bool {
 	return strings.HasPrefix(method, "/"+coordpb.Jobs_ServiceDesc.ServiceName+"/") ||
-		strings.HasPrefix(method, "/"+coordpb.Prompts_ServiceDesc.ServiceName+"/") ||
 		method == coordpb.Replicas_Members_FullMethodName
 }
 

@@ -70,7 +70,6 @@ type Server struct {
 	coordpb.UnimplementedCoordinatorServer
 	coordpb.UnimplementedReplicasServer
 	coordpb.UnimplementedJobsServer
-	coordpb.UnimplementedPromptsServer
 
 	opts         Options
 	node         *replica.Node
@@ -163,7 +162,6 @@ func (srv *Server) newGRPCServer() *grpc.Server {
 	coordpb.RegisterCoordinatorServer(gs, srv)
 	coordpb.RegisterReplicasServer(gs, srv)
 	coordpb.RegisterJobsServer(gs, srv)
-	coordpb.RegisterPromptsServer(gs, srv)
 	coordpb.RegisterBlobsServer(gs, srv.blobs)
 	coordpb.RegisterModelsServer(gs, modelfiles.NewServer(srv.opts.LoadedJob, srv.opts.Logger))
 	return gs

@@ -274,11 +274,3 @@ func hasHead(spec []byte) bool {
 	var s job.Spec
 	return json.Unmarshal(spec, &s) == nil && s.Head != nil
 }
-
-// Trace implements coordpb.JobsServer.
-func (srv *Server) Trace(ctx context.Context, m *coordpb.TraceSteps) (*coordpb.StepTraces, error) {
-	if err := srv.requireLeader(ctx, false); err != nil {
-		return nil, err
-	}
-	return &coordpb.StepTraces{Steps: srv.opts.Status.Traces(int(m.Limit))}, nil
-}

@@ -9,7 +9,6 @@ import (
 	"io"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -214,17 +213,6 @@ func TestWatchersOfAQueue(t *testing.T) {
 	c.startWorker("a", nil)
 	watching.Wait()
 	c.checkFiles("first")
-	traces, err := jobs.Trace(t.Context(), &coordpb.TraceSteps{Limit: 3})
-	if err != nil || len(traces.Steps) != 3 {
-		t.Fatalf("traces %v, %v, want those of 3 steps", traces, err)
-	}
-	for _, s := range traces.Steps {
-		w := s.Workers[0]
-		times := []int64{w.Began, w.Computed, w.Reported, s.Completed}
-		if w.Id != "a" || w.Rows < 1 || !slices.IsSorted(times) || s.Committed > 0 && s.Committed < s.Completed {
-			t.Errorf("the course of a step is %v", s)
-		}
-	}
 
 	cancelled := false // Earlier updates may still arrive.
 	all, err := c.watch(&coordpb.WatchJob{Job: "long", AfterStep: 5, IntervalMs: 50}, func(u *coordpb.JobUpdate) {

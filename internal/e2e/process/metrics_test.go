@@ -3,10 +3,8 @@ package process
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -106,47 +104,6 @@ func expectOnDashboard(t *testing.T, addr, job string, page map[string]float64, 
 	}
 }
 
-// expectPrediction compares the dashboard's prediction with dpt predict.
-func expectPrediction(t *testing.T, addr, out string) {
-	t.Helper()
-	ask := func(job string) string {
-		r, err := http.PostForm(addr+"/ask", url.Values{
-			"job": {job}, "field.premise": {"Jane sang."}, "field.hypothesis": {"Gus sang."},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer r.Body.Close()
-		text, err := io.ReadAll(r.Body)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return r.Status + " " + string(text)
-	}
-	predict := start(t, "dpt", "predict", "--model", tinyModel, "--prompt", filepath.Join(out, "prompt.safetensors"),
-		"--premise", "Jane sang.", "--hypothesis", "Gus sang.", "--max-source-length", "32")
-	predict.mustEnd(0)
-	var want struct {
-		Label         string
-		Probabilities map[string]float64
-	}
-	if err := json.Unmarshal([]byte(predict.stdout.String()), &want); err != nil {
-		t.Fatal(err)
-	}
-	got := ask("run")
-	if !strings.HasPrefix(got, "200 OK "+want.Label+"  (") || !strings.Contains(got, "after step ") {
-		t.Errorf("got prediction %q, want %v", got, want)
-	}
-	for label, p := range want.Probabilities {
-		if text := fmt.Sprintf("%s %.1f%%", label, 100*p); !strings.Contains(got, text) {
-			t.Errorf("got prediction %q, want substring %s", got, text)
-		}
-	}
-	if got := ask("other"); !strings.HasPrefix(got, "404 ") {
-		t.Errorf("got prediction %q for an unknown job", got)
-	}
-}
-
 // expectInTensorBoard checks a run's float32 values in its event file.
 func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, evals []outputs.EvalLine) {
 	t.Helper()
@@ -241,7 +198,6 @@ func TestMetrics(t *testing.T) {
 		"best-score":  samples["dpt_job_best_score"],
 	}, lines)
 	expectInTensorBoard(t, filepath.Join(out, "run"), lines, evals)
-	expectPrediction(t, coord, filepath.Join(out, "run"))
 	samples = scrape(t, w)
 	if samples["dpt_worker_step"] != 7 || samples["dpt_worker_step_duration_seconds_count"] != 7 {
 		t.Errorf("the worker's last step is %v of %v, want 7 of 7",

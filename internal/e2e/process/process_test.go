@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -18,7 +19,9 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 )
 
@@ -208,17 +211,17 @@ func checkStopped(t *testing.T, out string) {
 		t.Errorf("job.json of a stopped job: %s at step %d with the prompt of step %d, want %s and the last step's",
 			job.Status, job.Step, job.PromptStep, outputs.Stopped)
 	}
-	dir := t.TempDir()
-	for step := job.Step - 1; step <= job.Step; step++ {
-		start(t, "dpt", "export", "--state", filepath.Join(out, "state"), "--step", fmt.Sprint(step),
-			"--format", "prompt", "--out", filepath.Join(dir, fmt.Sprint(step))).mustEnd(0)
+	log, err := replica.OpenStopped(filepath.Join(out, "state"), slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
 	}
-	want := testutil.ReadFile(t, out, "prompt.safetensors")
-	if !bytes.Equal(testutil.ReadFile(t, dir, fmt.Sprint(job.Step)), want) {
-		t.Error("prompt.safetensors of a stopped job is not the last step's in the log")
+	defer log.Close()
+	written, err := adapter.Read(filepath.Join(out, "prompt.safetensors"))
+	if err != nil {
+		t.Fatal(err)
 	}
-	if bytes.Equal(testutil.ReadFile(t, dir, fmt.Sprint(job.Step-1)), want) {
-		t.Error("the prompts of two steps are equal")
+	if got, want := written.Metadata["step"], fmt.Sprint(log.Machine.Step()); got != want {
+		t.Errorf("a stopped job wrote the adapter of step %s, want the log's last step, %s", got, want)
 	}
 	start(t, "dpt", "predict", "--model", tinyModel, "--prompt", filepath.Join(out, "adapter")).mustEnd(0)
 }

@@ -193,27 +193,6 @@ func TestQueue(t *testing.T) {
 			t.Errorf("dpt %v: exit code %d, want %d and %q:\n%s", c.args, code, c.code, c.want, text)
 		}
 	}
-	exported := filepath.Join(t.TempDir(), "exported")
-	if text, err := dpt("export", "--job", "short", "--format", "prompt", "--out", exported); err != nil {
-		t.Fatalf("export: %v: %s", err, text)
-	}
-	if text, err := dpt("export", "--job", "long", "--step", "999999", "--out", exported+"2"); err == nil ||
-		!strings.Contains(text, "long") {
-		t.Errorf("export a step that never was: %v: %s", err, text)
-	}
-	if !bytes.Equal(testutil.ReadFile(t, exported), testutil.ReadFile(t, out, "short", "prompt.safetensors")) {
-		t.Error("the exported prompt is not the job's prompt.safetensors")
-	}
-
-	// A server loads the prompt from the coordinator and shuts down cleanly.
-	server := start(t, "dpt", "serve", "--model", tinyModel, "--follow", addr, "--listen", "127.0.0.1:0")
-	if !server.stderr.Await(`msg="prompt loaded" prompt=short`) {
-		t.Errorf("dpt serve --follow: %s", server.stderr.String())
-	}
-	if err := server.Process.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
-	server.mustEnd(0)
 	if err := c.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}

@@ -60,11 +60,6 @@ func TestDashboard(t *testing.T) {
 		t.Error("the hostile name has become an element")
 	}
 
-	// The prediction form works.
-	const ask = `document.querySelector('#ask form')`
-	b.retryUntil("("+ask+".elements['field.premise'].value = 'Jane sang.', "+ask+".requestSubmit())",
-		ask+"?.querySelector('output.answer')?.textContent.includes('%')")
-
 	// The checks detect injected faults.
 	expect := func(fault, want string, problems []string) {
 		t.Helper()
@@ -121,18 +116,9 @@ func TestDashboard(t *testing.T) {
 		t.Error("the page was loaded again")
 	}
 
-	// Jobs are cancelled and submitted by the page's forms.
+	// The page's button cancels a job.
 	const row = `[...document.querySelectorAll('#jobs tr')].find((r) => r.textContent.includes(%q))`
 	last := fmt.Sprintf(row, "last")
 	b.retryUntil(last+"?.querySelector('button')?.click()", last+"?.querySelector('.pill.cancelled')")
-	const fill = `(() => {
-		const form = document.querySelector('#submit form');
-		form.elements.name.value = 'more';
-		for (const [, name, value] of %q.matchAll(/--(\S+) (\S+)/g)) form.elements[name].value = value;
-		form.requestSubmit();
-	})()`
-	b.retryUntil(fmt.Sprintf(fill, "--steps -1"),
-		`document.querySelector('#submit output').textContent.includes('steps: -1, want at least 0')`)
-	b.retryUntil(fmt.Sprintf(fill, "--steps 5"), fmt.Sprintf(row, "more")+`?.querySelector('.pill.queued')`)
 	b.mustBeQuiet()
 }

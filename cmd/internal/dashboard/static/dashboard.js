@@ -25,7 +25,7 @@ function morph(old, next) {
     }
     if (a.nodeType === Node.ELEMENT_NODE) {
       for (const { name } of [...a.attributes]) {
-        if (!b.hasAttribute(name) && name !== 'open') a.removeAttribute(name); // Keep <details> expanded.
+        if (!b.hasAttribute(name)) a.removeAttribute(name);
       }
       for (const { name, value } of b.attributes) if (a.getAttribute(name) !== value) a.setAttribute(name, value);
       morph(a, b);
@@ -377,7 +377,7 @@ const keys = {
   '[': () => magnify(1, -0.25), ']': () => magnify(1, 0.25),
 };
 document.addEventListener('keydown', (event) => {
-  if (event.ctrlKey || event.metaKey || event.altKey || event.target.matches?.('input, textarea, select')) return;
+  if (event.ctrlKey || event.metaKey || event.altKey) return;
   keys[event.key]?.();
 });
 
@@ -389,19 +389,12 @@ document.addEventListener('submit', (event) => {
 
 // send submits a form and shows any error. Changes arrive through the event stream.
 async function send(form) {
-  const show = (text) => { (form.querySelector('output') ?? $('live')).textContent = text; };
+  const show = (text) => { $('live').textContent = text; };
   try {
     const body = new URLSearchParams(new FormData(form));
-    if (form.hasAttribute('data-answer')) show('…');
     const response = await fetch(form.action, { method: 'POST', body, redirect: 'manual' });
-    if (form.hasAttribute('data-answer')) {
-      show(await response.text());
-      form.querySelector('output').classList.toggle('answer', response.ok);
-      return;
-    }
     if (response.type !== 'opaqueredirect') throw new Error(await response.text());
     show('');
-    form.reset();
   } catch (error) {
     show(error.message);
   }

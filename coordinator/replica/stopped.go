@@ -14,55 +14,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/dptune/dpt/coordinator/fsm"
-	"github.com/dptune/dpt/coordinator/ids"
 )
-
-// The log retains the trainer states of the last few hundred steps, whereas the state machine keeps
-// only the latest and the best.
-
-// LoggedStates calls f for each trainer state in the log, newest first, until f returns false. Some
-// may be uncommitted, so callers must match digests against the state machine.
-func (n *Node) LoggedStates(f func(d ids.Digest, state []byte) bool) error {
-	return n.log.states(f)
-}
-
-func (l *checkedLog) states(f func(d ids.Digest, state []byte) bool) error {
-	var first, last uint64
-	err := l.guard(func() (err error) {
-		if first, err = l.store.FirstIndex(); err == nil {
-			last, err = l.store.LastIndex()
-		}
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("raft log %s: %w", l.path, err)
-	}
-	for at := last; at > 0 && at >= first; at-- {
-		// Bypass checkedLog.GetLog, because a failure of this optional read must not stop the
-		// replica.
-		var entry raft.Log
-		err := l.guard(func() error { return l.store.GetLog(at, &entry) })
-		if errors.Is(err, raft.ErrLogNotFound) {
-			return nil // The remaining entries were compacted.
-		}
-		if err != nil {
-			return fmt.Errorf("raft log %s: entry %d: %w", l.path, at, err)
-		}
-		if entry.Type != raft.LogCommand {
-			continue
-		}
-		e, err := fsm.Decode(entry.Data)
-		if err != nil {
-			return fmt.Errorf("raft log %s: entry %d: %w", l.path, at, err)
-		}
-		if s := e.GetStepCommitted(); len(s.GetState()) > 0 {
-			if d := ids.Sum(s.State); !f(d, s.State) {
-				return nil
-			}
-		}
-	}
-	return nil
-}
 
 // Stopped is a read-only view of the log of a replica that is not running.
 type Stopped struct {
@@ -157,9 +109,6 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 	}
 	return nil
 }
-
-// LoggedStates is Node.LoggedStates.
-func (s *Stopped) LoggedStates(f func(d ids.Digest, state []byte) bool) error { return s.log.states(f) }
 
 // Close closes the log.
 func (s *Stopped) Close() error { return s.log.close() }
