@@ -146,7 +146,8 @@ func (j *Job) specifyAdapter(s Settings, train *training, config t5.Config, m *c
 func balancedWeights(train *training, head *adapter.HeadConfig) []float64 {
 	weights, n := make([]float64, head.Classes), float64(train.size())
 	for i := range train.size() {
-		for _, class := range train.classes(train.example(i)) {
+		e, o := train.example(i)
+		for _, class := range o.Target(e).IDs {
 			weights[class]++
 		}
 	}
@@ -157,9 +158,6 @@ func balancedWeights(train *training, head *adapter.HeadConfig) []float64 {
 	}
 	return weights
 }
-
-// classes returns an example's target for a linear head.
-func (t *training) classes(e dataset.Example) []int32 { return t.parts[0].Task.Classes(t.template, e) }
 
 // initialAdapter returns the initial parameters of the LoRA and the head. A head in Settings.Init
 // is used only if it has the job's labels.

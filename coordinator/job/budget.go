@@ -1,9 +1,7 @@
 package job
 
-import "github.com/dptune/dpt/dataset/tokenizer"
-
 // totalSteps returns the length of the job: s.Steps, or s.Epochs within the step and token limits.
-func (t *training) totalSteps(s Settings, tok tokenizer.Tokenizer, stepsPerEpoch int64) int64 {
+func (t *training) totalSteps(s Settings, stepsPerEpoch int64) int64 {
 	if s.Steps > 0 {
 		return s.Steps
 	}
@@ -12,20 +10,20 @@ func (t *training) totalSteps(s Settings, tok tokenizer.Tokenizer, stepsPerEpoch
 		return steps
 	}
 	if s.TokenLimit > 0 {
-		steps = min(steps, max(1, s.TokenLimit/t.tokensPerStep(s, tok)))
+		steps = min(steps, max(1, s.TokenLimit/t.tokensPerStep(s)))
 	}
 	return min(steps, s.StepLimit)
 }
 
 // tokensPerStep estimates the prompt, source and target tokens of a batch from an evenly spaced
 // sample of the examples.
-func (t *training) tokensPerStep(s Settings, tok tokenizer.Tokenizer) int64 {
+func (t *training) tokensPerStep(s Settings) int64 {
 	tokens, n := 0, min(256, t.size())
 	for i := range n {
-		e := t.example(i * t.size() / n)
-		tokens += s.PromptLength + min(len(tok.Encode(e.Source))+1, s.MaxSourceLength)
-		if !t.linearHead {
-			tokens += min(len(tok.Encode(e.Target))+1, s.MaxTargetLength)
+		e, o := t.example(i * t.size() / n)
+		tokens += s.PromptLength + len(o.Source(e).IDs)
+		if target := o.Target(e); target.Text != "" { // Class indices are not tokens.
+			tokens += len(target.IDs)
 		}
 	}
 	return int64(tokens) * int64(s.BatchSize) / int64(n)

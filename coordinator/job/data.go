@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/model/objective"
 )
 
 // These are the values of Settings.Mixture.
@@ -36,7 +37,8 @@ type training struct {
 	mixture  string // mixture is empty for a single task.
 	limit    int    // limit is set only for a proportional mixture.
 
-	linearHead bool // linearHead makes the targets class indices.
+	linearHead bool
+	objectives []objective.Objective // objectives has one entry per task.
 }
 
 // ParseTasks resolves a comma-separated list such as "rte,cb". Each name refers to one of configs
@@ -99,36 +101,21 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 		}
 		t.parts, names = append(t.parts, train), append(names, task.Name())
 		t.template = train.Template
+		t.objectives = append(t.objectives, j.objective(s, task, t.template, t.linearHead))
 		digests = append(digests, train.Digest)
 	}
 	t.name, t.digest = strings.Join(names, ","), digestOf(digests)
 
-	if j.Eval, err = j.loadEvalSet(fsys, t.template, s, logger); err != nil {
+	if j.Eval, err = j.loadEvalSet(fsys, t.template, t.linearHead, s, logger); err != nil {
 		return nil, err
 	}
 	if j.Majority, err = j.Eval.majority(); err != nil {
 		return nil, err
 	}
-	j.Eval.linearHead = t.linearHead
-	// The untuned model needs the decoder. With many labels, that costs more than training a head.
-	affordable := !t.linearHead || len(tasks[0].LabelNames()) <= fewLabels && !tasks[0].MultiLabel()
-	if s.EvalUntuned && j.Eval.Len() > 0 && affordable {
-		// Published checkpoints know T5's format, so any other template would understate the baseline.
-		j.Untuned = j.Eval
-		template := t.template
-		if allHaveTemplate(tasks, dataset.T5) {
-			template = dataset.T5
+	if s.EvalUntuned && j.Eval.Len() > 0 {
+		if j.Untuned, err = j.loadUntuned(fsys, t, s, logger); err != nil {
+			return nil, err
 		}
-		if template != t.template || t.linearHead {
-			if j.Untuned, err = j.loadEvalSet(fsys, template, s, logger); err != nil {
-				return nil, err
-			}
-		}
-		if t.linearHead && template != dataset.T5 {
-			j.Untuned.instruct(tasks[0].Labels(template))
-		}
-	} else if s.EvalUntuned && j.Eval.Len() > 0 {
-		logger.Info("skipping the untuned baseline, which requires mutually exclusive labels", "max_labels", fewLabels)
 	}
 
 	// The mixture defaults apply only to multi-task jobs.
@@ -141,6 +128,18 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 	return t, nil
 }
 
+// objective returns the objective of a task for an adapter with or without a linear head.
+func (j *Job) objective(s *Settings, task dataset.Task, template dataset.Template, head bool) objective.Objective {
+	enc := objective.Encoder{Tokenizer: j.Tokenizer, MaxSource: s.MaxSourceLength, MaxTarget: s.MaxTargetLength}
+	return objective.New(objective.Select(task, head), enc, task, template)
+}
+
+// Objective returns the kind of objective with which the settings train one of their tasks.
+func (s Settings) Objective(task dataset.Task) objective.Kind {
+	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
+	return objective.Select(task, err == nil && s.linearHead(tasks)) // Load reports an invalid task.
+}
+
 // size is the number of examples of all tasks.
 func (t *training) size() (n int) {
 	for _, p := range t.parts {
@@ -149,13 +148,13 @@ func (t *training) size() (n int) {
 	return n
 }
 
-// example returns example i of the concatenated tasks.
-func (t *training) example(i int) dataset.Example {
+// example returns example i of the concatenated tasks, and its objective.
+func (t *training) example(i int) (dataset.Example, objective.Objective) {
 	p := 0
 	for ; i >= t.parts[p].Len(); p++ {
 		i -= t.parts[p].Len()
 	}
-	return named(t.parts[p].At(i), t.parts[p].Task, len(t.parts))
+	return named(t.parts[p].At(i), t.parts[p].Task, len(t.parts)), t.objectives[p]
 }
 
 // named prefixes an example's ID with its task in a multi-task job, where IDs may collide.

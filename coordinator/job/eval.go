@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/model/objective"
 )
 
 // loadEval reads a task's evaluation split. It returns nil if evaluation is disabled or the data
@@ -92,15 +93,17 @@ type EvalSet struct {
 	Splits []*dataset.Split // Splits has one entry per task.
 
 	job        *Job
-	linearHead bool // linearHead makes the targets and outputs class indices.
+	objectives []objective.Objective // objectives has one entry per split.
 	examples   []dataset.Example
-	choices    [][]*coordpb.Choice // choices holds the tokenized labels of each split.
+	choices    [][]*coordpb.Choice // choices holds the sequences that each objective scores.
 	splitOf    []int               // splitOf holds the index in Splits of each example.
 	tokens     []*coordpb.Example  // tokens caches the tokenized examples.
 }
 
 // loadEvalSet reads the evaluation splits of the job's tasks. The set is empty without evaluation.
-func (j *Job) loadEvalSet(fsys fs.FS, tmpl dataset.Template, s *Settings, logger *slog.Logger) (*EvalSet, error) {
+func (j *Job) loadEvalSet(
+	fsys fs.FS, tmpl dataset.Template, head bool, s *Settings, logger *slog.Logger,
+) (*EvalSet, error) {
 	set := &EvalSet{job: j}
 	for _, task := range j.Tasks {
 		split, err := loadEval(fsys, task, tmpl, s, logger)
@@ -110,8 +113,10 @@ func (j *Job) loadEvalSet(fsys fs.FS, tmpl dataset.Template, s *Settings, logger
 		if split != nil {
 			set.splitOf = append(set.splitOf, slices.Repeat([]int{len(set.Splits)}, len(split.Eval))...)
 			var choices []*coordpb.Choice
-			for _, label := range task.Labels(tmpl) {
-				tokens, _ := tokenizer.EncodeFields(j.Tokenizer, label, nil, 0)
+			o := j.objective(s, task, tmpl, head)
+			set.objectives = append(set.objectives, o)
+			sequences, _ := o.Request()
+			for _, tokens := range sequences {
 				choices = append(choices, &coordpb.Choice{Tokens: tokens})
 			}
 			set.Splits, set.choices = append(set.Splits, split), append(set.choices, choices)
@@ -122,6 +127,30 @@ func (j *Job) loadEvalSet(fsys fs.FS, tmpl dataset.Template, s *Settings, logger
 	}
 	set.tokens = make([]*coordpb.Example, len(set.examples))
 	return set, nil
+}
+
+// loadUntuned returns the input of the untuned baseline, which has no head, or nil.
+func (j *Job) loadUntuned(fsys fs.FS, t *training, s *Settings, logger *slog.Logger) (*EvalSet, error) {
+	// Published checkpoints know T5's format, so any other template would understate the baseline.
+	template, task := t.template, j.Tasks[0]
+	if allHaveTemplate(j.Tasks, dataset.T5) {
+		template = dataset.T5
+	}
+	if !t.linearHead {
+		if template == t.template {
+			return j.Eval, nil
+		}
+		return j.loadEvalSet(fsys, template, false, s, logger)
+	}
+	if len(task.LabelNames()) > fewLabels || task.MultiLabel() { // Ranking would cost more than training.
+		logger.Info("skipping the untuned baseline, which requires mutually exclusive labels", "max_labels", fewLabels)
+		return nil, nil
+	}
+	set, err := j.loadEvalSet(fsys, template, false, s, logger)
+	if err == nil && template != dataset.T5 {
+		set.instruct(task.Labels(template))
+	}
+	return set, err
 }
 
 // instruct prefixes each source with the labels. A head's input is usually bare text, from which
@@ -142,36 +171,17 @@ func (s *EvalSet) Len() int { return len(s.examples) }
 
 // Examples returns the tokenized examples in [from, to). The caller must not modify them.
 func (s *EvalSet) Examples(from, to int) []*coordpb.Example {
-	j := s.job
 	for i := from; i < to; i++ {
 		if s.tokens[i] == nil {
-			e := s.examples[i]
-			s.tokens[i] = &coordpb.Example{
-				Id:     e.ID,
-				Target: tokenizer.EncodeTruncated(j.Tokenizer, e.Target, j.Spec.MaxTargetLength),
-			}
-			s.tokens[i].Source, _ = tokenizer.EncodeFields(j.Tokenizer, e.Source, e.Fields, j.Spec.MaxSourceLength)
-			if s.linearHead {
-				s.tokens[i].Target = j.Tasks[0].Classes(s.Splits[0].Template, e)
-			} else {
-				s.tokens[i].Choices = s.choices[s.splitOf[i]]
-			}
+			s.tokens[i] = encode(s.examples[i], s.Objective(i))
+			s.tokens[i].Choices = s.choices[s.splitOf[i]]
 		}
 	}
 	return s.tokens[from:to]
 }
 
-// Decode converts a worker's valid output for example i to a prediction for Score.
-func (s *EvalSet) Decode(i int, output []int32) string {
-	if s.linearHead {
-		return s.job.Tasks[0].ClassText(s.Splits[0].Template, output)
-	}
-	split := s.Splits[s.splitOf[i]]
-	if class := coordpb.ChoiceIndex(s.choices[s.splitOf[i]], output); class >= 0 {
-		return split.Task.Labels(split.Template)[class] // Decoding would normalize the label.
-	}
-	return s.job.Tokenizer.Decode(output)
-}
+// Objective returns the objective of example i, which decodes its output for Score.
+func (s *EvalSet) Objective(i int) objective.Objective { return s.objectives[s.splitOf[i]] }
 
 // Score takes one prediction per example and returns the metrics and the score that selects the
 // best state. In a multi-task job, metric names are prefixed with the task, as in "rte.accuracy",

@@ -11,7 +11,8 @@ import (
 // TrainExamples are the examples that the job's plans choose from.
 func (j *Job) TrainExamples() (all []dataset.Example) {
 	for i := range j.Spec.TrainExamples {
-		all = append(all, j.planner.example(i))
+		e, _ := j.planner.example(i)
+		all = append(all, e)
 	}
 	return all
 }

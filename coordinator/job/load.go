@@ -50,11 +50,11 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 	if err := job.checkTokens(s, train, logger); err != nil {
 		return nil, err
 	}
-	if job.planner, err = newPlanner(s, train, job.Tokenizer); err != nil {
+	if job.planner, err = newPlanner(s, train); err != nil {
 		return nil, err
 	}
 
-	job.Spec = resolveSpec(s, train, job.Tokenizer, job.planner.sampler.StepsPerEpoch())
+	job.Spec = resolveSpec(s, train, job.planner.sampler.StepsPerEpoch())
 	job.Spec.TaskConfigs = describe(job.Tasks)
 	job.Spec.Model, job.Spec.ModelDigest = job.ModelPath, job.ModelDigest.String()
 	job.Spec.TokenizerDigest = ids.Digest(job.Tokenizer.Digest()).String()
@@ -118,8 +118,8 @@ func openTokenizer(roots fsutil.Roots, s Settings) (tokenizer.Tokenizer, error) 
 }
 
 // resolveSpec returns the part of the spec that the settings and the training data determine.
-func resolveSpec(s Settings, train *training, tok tokenizer.Tokenizer, stepsPerEpoch int64) Spec {
-	total := train.totalSteps(s, tok, stepsPerEpoch)
+func resolveSpec(s Settings, train *training, stepsPerEpoch int64) Spec {
+	total := train.totalSteps(s, stepsPerEpoch)
 	adam := optim.NewAdamW(s.LR, s.WeightDecay)
 	return Spec{
 		Task:            train.name,

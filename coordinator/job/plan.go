@@ -9,42 +9,31 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model/objective"
 )
 
 // planner builds global batches. The batch of a step is a pure function of the data, the settings
 // and the step, independent of the number of workers. It is not safe for concurrent use.
 type planner struct {
-	example      func(i int) dataset.Example
-	tokenizer    tokenizer.Tokenizer
+	example      func(i int) (dataset.Example, objective.Objective)
 	sampler      sampler
-	maxSource    int // All lengths are in tokens.
-	maxTarget    int
 	promptLength int
-
-	classes     func(dataset.Example) []int32 // classes is nil without a linear head.
-	fitExamples int                           // See adapter.HeadConfig.FitExamples.
+	fitExamples  int // See adapter.HeadConfig.FitExamples.
 }
 
-func newPlanner(s Settings, train *training, tok tokenizer.Tokenizer) (*planner, error) {
+func newPlanner(s Settings, train *training) (*planner, error) {
 	sampler, err := train.sampler(s)
 	if err != nil {
 		return nil, err
 	}
-	var classes func(dataset.Example) []int32
-	if train.linearHead {
-		classes = train.classes
-	}
 	return &planner{
-		classes:      classes,
-		fitExamples:  s.fitExamples(train),
-		example:      train.example,
-		tokenizer:    tok,
-		sampler:      sampler,
-		maxSource:    s.MaxSourceLength,
-		maxTarget:    s.MaxTargetLength,
-		promptLength: s.PromptLength,
+		example: train.example, sampler: sampler, promptLength: s.PromptLength, fitExamples: s.fitExamples(train),
 	}, nil
+}
+
+// encode returns an example as workers receive it.
+func encode(e dataset.Example, o objective.Objective) *coordpb.Example {
+	return &coordpb.Example{Id: e.ID, Source: o.Source(e).IDs, Target: o.Target(e).IDs}
 }
 
 // Plans returns a function that builds the plan of a step, counted from 1. Unlike Load, it does not
@@ -58,11 +47,11 @@ func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, erro
 		return nil, err
 	}
 	s.EvalEvery = -1 // Skip the evaluation split.
-	train, err := (&Job{}).loadData(&s, logger)
+	train, err := (&Job{Tokenizer: tok}).loadData(&s, logger)
 	if err != nil {
 		return nil, err
 	}
-	p, err := newPlanner(s, train, tok)
+	p, err := newPlanner(s, train)
 	if err != nil {
 		return nil, err
 	}
@@ -101,15 +90,7 @@ func (p *planner) plan(t ids.Step) *StepPlan {
 		cost := 0
 		word(len(group))
 		for _, at := range group {
-			e := p.example(at)
-			x := &coordpb.Example{
-				Id:     e.ID,
-				Target: tokenizer.EncodeTruncated(p.tokenizer, e.Target, p.maxTarget),
-			}
-			x.Source, _ = tokenizer.EncodeFields(p.tokenizer, e.Source, e.Fields, p.maxSource)
-			if p.classes != nil {
-				x.Target = p.classes(e)
-			}
+			x := encode(p.example(at))
 			mb.Examples = append(mb.Examples, x)
 			rows := len(x.Source) + len(x.Target)
 			plan.Tokens += rows

@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model/objective"
 )
 
 func testPlanner(t *testing.T, n, batch, micro int, seed uint64) *planner {
@@ -17,15 +18,11 @@ func testPlanner(t *testing.T, n, batch, micro int, seed uint64) *planner {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &planner{
-		tokenizer:    tokenizer.NewByteLevel(125),
-		sampler:      sampler,
-		maxSource:    12,
-		maxTarget:    4,
-		promptLength: 5,
-	}
-	p.example = func(i int) dataset.Example {
-		return dataset.Example{ID: fmt.Sprint(i), Source: strings.Repeat("x", i), Target: "1"}
+	enc := objective.Encoder{Tokenizer: tokenizer.NewByteLevel(125), MaxSource: 12, MaxTarget: 4}
+	o := objective.New(objective.Generate, enc, dataset.Task{}, "")
+	p := &planner{sampler: sampler, promptLength: 5}
+	p.example = func(i int) (dataset.Example, objective.Objective) {
+		return dataset.Example{ID: fmt.Sprint(i), Source: strings.Repeat("x", i), Target: "1"}, o
 	}
 	return p
 }

@@ -1,28 +1,20 @@
 package job
 
 import (
-	"fmt"
+	"cmp"
 	"log/slog"
-	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model/objective"
 )
 
-// checkTokens rejects labels that the decoder cannot generate or distinguish, and warns about data
+// checkTokens rejects labels that the model cannot predict or distinguish, and warns about data
 // that the model or the metrics cannot fully use.
 func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
-	for _, task := range j.Tasks {
-		seen := map[string]bool{}
-		for _, label := range task.Labels(t.template) {
-			ids := tokenizer.EncodeTruncated(j.Tokenizer, label, s.MaxTargetLength)
-			key := fmt.Sprint(ids)
-			if !t.linearHead && (seen[key] || slices.Contains(ids, j.Tokenizer.UnkID())) {
-				return fmt.Errorf("label %q has unknown tokens or, within the maximum target length, the same tokens "+
-					"as another label; give it another target or use a linear head", label)
-			}
-			seen[key] = true
+	for _, o := range t.objectives {
+		if err := o.CheckLabels(); err != nil {
+			return err
 		}
 	}
 	if s.Data == "" {
@@ -50,20 +42,20 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	var unknown, sources, targets int
 	var references strings.Builder
 	tok, n := j.Tokenizer, min(checkedExamples, size)
+	// Sources are not truncated, which would tokenize them several times.
+	enc := objective.Encoder{Tokenizer: tok, MaxTarget: s.MaxTargetLength}
+	o := objective.New(s.Objective(task), enc, task, dataset.Template(cmp.Or(s.Template, string(dataset.DPT))))
 	for i := range n {
 		e := at(i * size / n)
-		source, target := tok.Encode(e.Source), []int32(nil)
-		if !j.Eval.linearHead {
-			target = tok.Encode(e.Target)
-			references.WriteString(e.Target)
-		}
-		if slices.Contains(source, tok.UnkID()) || slices.Contains(target, tok.UnkID()) {
+		source, target := o.Source(e), o.Target(e)
+		references.WriteString(target.Text)
+		if source.Unknown || target.Unknown {
 			unknown++
 		}
-		if len(source) >= s.MaxSourceLength {
+		if len(source.IDs) > s.MaxSourceLength {
 			sources++
 		}
-		if len(target) >= s.MaxTargetLength {
+		if target.Truncated() {
 			targets++
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/objective"
 )
 
 // blobPoll is the polling interval while waiting for a finished job's blob.
@@ -181,15 +182,11 @@ func metadataOf(spec job.Spec, step ids.Step) (map[string]string, error) {
 		return nil, err
 	}
 	metadata := dataset.DescribeTasks(tasks, dataset.Template(spec.Template))
-	metadata["truncation"], metadata["decoding"] = "longest field", "greedy"
+	metadata["truncation"] = "longest field"
 	if tasks[0].TruncatesEnd(dataset.Template(spec.Template)) {
 		metadata["truncation"] = "end"
 	}
-	if spec.Head != nil {
-		metadata["decoding"] = "linear head"
-	} else if tasks[0].LabelNames() != nil {
-		metadata["decoding"] = "most probable label"
-	}
+	metadata["decoding"] = string(objective.Select(tasks[0], spec.Head != nil))
 	metadata["method"] = spec.Method
 	metadata["model_digest"] = spec.ModelDigest
 	if spec.Model != "" {

@@ -58,7 +58,7 @@ func checkPublished(t *testing.T, want hubGolden) {
 	var pairs []model.Pair
 	var inputs []*pipeline.Input
 	for _, e := range want.Examples {
-		pair := model.Pair{Source: pre.Encode(e.Source, 0), Target: pre.Encode(e.Target, 0)}
+		pair := model.Pair{Source: pre.Output(e.Source, 0).IDs, Target: pre.Output(e.Target, 0).IDs}
 		if !slices.Equal(pair.Source, e.SourceIDs) || !slices.Equal(pair.Target, e.TargetIDs) {
 			t.Fatalf("%q: got tokens %v, want %v and %v", e.Source, pair, e.SourceIDs, e.TargetIDs)
 		}

@@ -10,17 +10,15 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/objective"
 	"github.com/dptune/dpt/model/serving"
 )
 
 // Preprocessor converts text and rows to model inputs. It is safe for concurrent use.
 type Preprocessor struct {
-	Tokenizer tokenizer.Tokenizer
-	MaxSource int           // maximum source tokens, including </s>; 0 disables truncation
-	MaxTarget int           // maximum generated tokens
-	Search    *model.Search // nil selects greedy decoding
+	objective.Encoder
+	Search *model.Search // nil selects greedy decoding
 
 	defaultSource, defaultTarget bool // An adapter's lengths override only defaults.
 }
@@ -44,15 +42,16 @@ func (p Preprocessor) ForAdapter(metadata map[string]string) Preprocessor {
 
 // Input is a tokenized classification or generation request.
 type Input struct {
-	Source    string   // encoder input text, before truncation
-	Labels    []string // candidate labels; nil for generation
-	Truncated bool     // whether Source exceeds the length limit
+	Source    string // encoder input text, before truncation
+	Truncated bool   // whether Source exceeds the length limit
 	pre       *Preprocessor
+	schema    *Schema
+	objective objective.Objective
 	ids       []int32
-	targets   []string
-
-	multiLabel bool
 }
+
+// Prediction is either generated text or a label with class probabilities.
+type Prediction = objective.Prediction
 
 // Message returns the input for a single text. If the task has one field, the text is its value. If
 // it has several, the text may be a JSON object that holds them. Any other text is used unchanged.
@@ -63,7 +62,7 @@ func (p *Preprocessor) Message(schema *Schema, text string) (*Input, error) {
 	case len(schema.Fields) > 1 && strings.HasPrefix(strings.TrimSpace(text), "{"):
 		return p.ParseInput(schema, []byte(text))
 	}
-	return p.Text(text), nil
+	return p.Text(schema, text), nil
 }
 
 // ParseInput parses an object with the schema's fields, an object with a raw "source" string, or a
@@ -86,7 +85,7 @@ func (p *Preprocessor) ParseInput(schema *Schema, input []byte) (*Input, error) 
 		if err := json.Unmarshal(object["source"], &text); err != nil || text == nil {
 			return nil, fmt.Errorf("field source: found %s, want a string", abbreviate(object["source"]))
 		}
-		return p.Text(*text), nil
+		return p.Text(schema, *text), nil
 	}
 	if schema.Task == (dataset.Task{}) {
 		return nil, fmt.Errorf("found an object without \"source\", want %s", schema.fieldList())
@@ -140,12 +139,17 @@ func abbreviate(value []byte) string {
 	return string(value)
 }
 
-// Text returns a generation input for raw text.
-func (p *Preprocessor) Text(text string) *Input { return p.example(dataset.Example{Source: text}) }
+// Text returns an input for raw text. It generates text unless the schema's adapter cannot.
+func (p *Preprocessor) Text(schema *Schema, text string) *Input {
+	return p.input(schema, schema.kind.Text(), dataset.Example{Source: text})
+}
 
-func (p *Preprocessor) example(e dataset.Example) *Input {
-	ids, removed := tokenizer.EncodeFields(p.Tokenizer, e.Source, e.Fields, p.MaxSource)
-	return &Input{Source: e.Source, Truncated: len(removed) > 0, pre: p, ids: ids}
+func (p *Preprocessor) input(schema *Schema, kind objective.Kind, e dataset.Example) *Input {
+	in := &Input{Source: e.Source, pre: p, schema: schema}
+	in.use(kind)
+	source := in.objective.Source(e)
+	in.ids, in.Truncated = source.IDs, source.Truncated()
+	return in
 }
 
 // Row formats a row with the schema's template. It returns a classification input if the task has
@@ -158,34 +162,22 @@ func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 	if err != nil {
 		return nil, fmt.Errorf("task %s: %w", schema.Task.Name(), err)
 	}
-	in := p.example(e)
-	if schema.Labels != nil {
-		in.Classify(schema)
-	}
-	return in, nil
+	return p.input(schema, schema.kind, e), nil
 }
 
-// Generate switches the input to text generation.
-func (in *Input) Generate() { in.Labels, in.targets = nil, nil }
-
-// Classify switches the input to classification. The schema must have labels.
-func (in *Input) Classify(schema *Schema) {
-	in.Labels, in.targets, in.multiLabel = schema.Labels, schema.targets, schema.Task.MultiLabel()
+func (in *Input) use(kind objective.Kind) {
+	in.objective = objective.New(kind, in.pre.Encoder, in.schema.Task, in.schema.Template)
 }
 
-// Encode tokenizes text and appends </s>. If limit is positive, the result is truncated to limit
-// tokens, including </s>.
-func (p *Preprocessor) Encode(text string, limit int) []int32 {
-	ids, _ := tokenizer.EncodeFields(p.Tokenizer, text, nil, limit)
-	return ids
-}
+// Generate switches the input to text generation. Its schema must pass [Schema.CheckText].
+func (in *Input) Generate() { in.use(objective.Generate) }
 
-// encodeLabels tokenizes the targets of labels, which are never truncated.
-func (p *Preprocessor) encodeLabels(targets []string) (ids [][]int32) {
-	for _, t := range targets {
-		ids = append(ids, p.Encode(t, 0))
-	}
-	return ids
+// Classify switches the input to classification. Its schema must have labels.
+func (in *Input) Classify() { in.use(in.schema.kind) }
+
+// Prediction decodes the model's reply to the input's query.
+func (in *Input) Prediction(r model.Reply) Prediction {
+	return in.objective.Predict(r.Output, r.Losses)
 }
 
 // Tokens returns the source length after truncation, including </s>.
@@ -194,12 +186,8 @@ func (in *Input) Tokens() int { return len(in.ids) }
 // Query returns the input as a request for a [serving.Batcher]. The prompt may be nil.
 func (in *Input) Query(p *serving.Prompt) serving.Query {
 	query := serving.Query{Prompt: p, Source: in.ids}
-	switch {
-	case p.HasHead():
-	case in.Labels != nil:
-		query.Targets = in.pre.encodeLabels(in.targets)
-	default:
-		query.MaxNew, query.Search = in.pre.MaxTarget, in.pre.Search
+	if query.Targets, query.MaxNew = in.objective.Request(); query.MaxNew > 0 {
+		query.Search = in.pre.Search
 		if s := query.Search; s != nil && s.Sample && s.Seed == 0 {
 			seeded := *s
 			seeded.Seed = rand.Uint64()

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/objective"
 )
 
 // Length limits for [Config], in tokens including </s>.
@@ -96,9 +97,11 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 		schema: &Schema{},
 		logger: cmp.Or(cfg.Logger, slog.Default()),
 		pre: Preprocessor{
-			MaxSource: max(0, cmp.Or(cfg.MaxSourceLength, DefaultMaxSourceLength)),
-			MaxTarget: cmp.Or(cfg.MaxTargetLength, DefaultMaxTargetLength),
-			Search:    search,
+			Encoder: objective.Encoder{
+				MaxSource: max(0, cmp.Or(cfg.MaxSourceLength, DefaultMaxSourceLength)),
+				MaxTarget: cmp.Or(cfg.MaxTargetLength, DefaultMaxTargetLength),
+			},
+			Search: search,
 
 			defaultSource: cfg.MaxSourceLength == 0,
 			defaultTarget: cfg.MaxTargetLength == 0,
@@ -125,25 +128,19 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 		err = p.SetPrompt(cfg.Prompt, prompt)
 	}
 	if err == nil && cfg.Schema != nil {
-		err = p.checkHead(cfg.Schema.Task)
+		schema := *cfg.Schema
+		schema.kind, err = p.objectiveFor(schema.Task)
+		p.schema = &schema
 	}
 	if err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
-	p.schema = cmp.Or(cfg.Schema, p.schema)
 	return p, nil
 }
 
-// checkHead checks that the adapter's head, or its absence, suits a task.
-func (p *Pipeline) checkHead(task dataset.Task) error {
-	switch head := p.prompt.Head; {
-	case head == nil && task.MultiLabel():
-		return fmt.Errorf("multi-label task %s needs an adapter with a linear head", task)
-	case head != nil && (head.MultiLabel != task.MultiLabel() || !slices.Equal(task.LabelNames(), p.schema.Labels)):
-		return fmt.Errorf("the adapter's head does not predict the labels of task %s; use its own task, %s",
-			task, p.schema.Task)
-	}
-	return nil
+// objectiveFor returns the kind of objective with which the adapter predicts a task.
+func (p *Pipeline) objectiveFor(task dataset.Task) (objective.Kind, error) {
+	return objective.ForAdapter(p.prompt.Head, p.schema.Task, task)
 }
 
 func (cfg Config) openTokenizer() (tokenizer.Tokenizer, error) {
@@ -186,9 +183,8 @@ func CheckPrompt(b *model.Backbone, name string, prompt adapter.File) (*Schema, 
 	if err = cmp.Or(err, prompt.Validate(), b.CheckLoRA(prompt.LoRA)); err != nil {
 		return nil, fmt.Errorf("prompt %s: %w", name, err)
 	}
-	if h := prompt.Head; h != nil && len(h.Bias) != len(schema.Labels) {
-		return nil, fmt.Errorf("prompt %s: head has %d classes, want its task's %d",
-			name, len(h.Bias), len(schema.Labels))
+	if schema.kind, err = objective.ForAdapter(prompt.Head, schema.Task, schema.Task); err != nil {
+		return nil, fmt.Errorf("prompt %s: %w", name, err)
 	}
 	digest := b.Digest()
 	trained, loaded := prompt.Metadata["model_digest"], hex.EncodeToString(digest[:])
@@ -215,7 +211,7 @@ func (p *Pipeline) Schema() *Schema { return p.schema }
 func (p *Pipeline) Close() error { return p.backbone.Close() }
 
 // Text returns an input that passes text to the encoder without applying a template.
-func (p *Pipeline) Text(text string) *Input { return p.pre.Text(text) }
+func (p *Pipeline) Text(text string) *Input { return p.pre.Text(p.schema, text) }
 
 // Row returns an input that formats the fields with the task's template, as in training. It fails
 // if the pipeline has no task or a field is missing.
@@ -235,9 +231,6 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 		}
 		queries := make([]model.Query, len(batch))
 		for i, in := range batch {
-			if p.prompt.Head != nil {
-				in.Classify(p.schema)
-			}
 			if in.Truncated {
 				truncated++
 			}
@@ -280,46 +273,31 @@ type Evaluation struct {
 // Evaluate computes the task's metrics on a split. Its predictions equal those of validation during
 // training, and of Predict with greedy decoding. Cancellation takes effect between layers.
 func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evaluation, err error) {
-	if err := p.checkHead(split.Task); err != nil {
+	kind, err := p.objectiveFor(split.Task)
+	if err != nil {
 		return e, err
 	}
 	defer p.interruptOn(ctx)()
-	tokens, decode := 0, p.pre.Tokenizer.Decode
-	labels := split.Task.Labels(split.Template)
-	choices := p.pre.encodeLabels(labels)
-	if p.prompt.Head != nil {
-		decode = func(classes []int32) string { return split.Task.ClassText(split.Template, classes) }
-	} else if labels != nil {
-		decode = func(ids []int32) string {
-			return labels[slices.IndexFunc(choices, func(c []int32) bool { return slices.Equal(c[:len(c)-1], ids) })]
-		}
-	}
+	tokens, o := 0, objective.New(kind, p.pre.Encoder, split.Task, split.Template)
+	choices, _ := o.Request()
 	for batch := range slices.Chunk(split.Eval, BatchSize) {
 		if ctx.Err() != nil {
 			return Evaluation{}, context.Cause(ctx)
 		}
 		pairs := make([]model.Pair, len(batch))
 		for i, example := range batch {
-			in := p.pre.example(example)
-			if in.Truncated {
+			source := o.Source(example)
+			if source.Truncated() {
 				e.Truncated++
 			}
-			pairs[i] = model.Pair{
-				Choices: choices,
-				Source:  in.ids,
-				Target:  p.pre.Encode(example.Target, p.pre.MaxTarget),
-			}
-			if p.prompt.Head != nil {
-				example.Label = max(example.Label, 0) // The loss of an unlabeled split is not used.
-				pairs[i].Target = split.Task.Classes(split.Template, example)
-			}
+			pairs[i] = model.Pair{Source: source.IDs, Target: o.Target(example).IDs, Choices: choices}
 		}
 		outputs, result, err := p.backbone.Evaluate(p.prompt.Weights(), pairs, p.pre.MaxTarget)
 		if err = cmp.Or(context.Cause(ctx), err); err != nil {
 			return Evaluation{}, fmt.Errorf("examples %s to %s: %w", batch[0].ID, batch[len(batch)-1].ID, err)
 		}
 		for _, ids := range outputs {
-			e.Outputs = append(e.Outputs, decode(ids))
+			e.Outputs = append(e.Outputs, o.Decode(ids))
 		}
 		e.Loss += result.Loss
 		tokens += result.Tokens

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,9 +11,9 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
+	"github.com/dptune/dpt/model/objective"
 )
 
 func open(t *testing.T, cfg Config) *Pipeline {
@@ -76,7 +75,7 @@ func TestSetPrompt(t *testing.T) {
 	if err := p.SetPrompt("p", prompt); err != nil {
 		t.Fatal(err)
 	}
-	if in, err := p.Row(row); err != nil || len(in.Labels) != 3 {
+	if in, err := p.Row(row); err != nil || len(in.Query(nil).Targets) != 3 {
 		t.Errorf("got %v, %v; want an input with the labels of cb", in, err)
 	}
 }
@@ -104,14 +103,6 @@ func TestPredictMatchesEvaluate(t *testing.T) {
 	}
 }
 
-func TestProbabilitiesDoNotUnderflow(t *testing.T) {
-	in := Input{Labels: []string{"a", "b"}}
-	got := in.Prediction(model.Reply{Losses: []float64{1000 + math.Log(3), 1000}})
-	if got.Label != "b" || !(math.Abs(got.Probability()-0.75) < 1e-9) {
-		t.Errorf("got %+v, want b with probability 0.75", got)
-	}
-}
-
 func FuzzParseInput(f *testing.F) {
 	for _, seed := range []string{`"a"`, `{"source":"a"}`, `{"premise":"a","hypothesis":"b","idx":1}`, `null`, `{`} {
 		f.Add([]byte(seed))
@@ -120,7 +111,7 @@ func FuzzParseInput(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	pre := Preprocessor{Tokenizer: tokenizer.NewByteLevel(0), MaxSource: 8}
+	pre := Preprocessor{Encoder: objective.Encoder{Tokenizer: tokenizer.NewByteLevel(0), MaxSource: 8}}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if in, err := pre.ParseInput(schema, data); err == nil && (in.Tokens() < 1 || in.Tokens() > 8) {
 			t.Errorf("got %d tokens, want 1 to 8", in.Tokens())

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/objective"
 )
 
 // Schema describes the input fields and labels of a task. The zero value accepts only raw text.
@@ -14,15 +15,13 @@ type Schema struct {
 	Template dataset.Template
 	Fields   []string // required fields, in template order
 	Labels   []string // class names; nil for generation tasks
-	targets  []string // target text of each class
+
+	kind objective.Kind // the objective of the task's rows
 }
 
 // NewSchema returns the schema of a task and template.
 func NewSchema(task dataset.Task, template dataset.Template) (*Schema, error) {
-	schema := &Schema{Task: task, Template: template, Labels: task.LabelNames(), targets: task.Labels(template)}
-	if len(schema.targets) != len(schema.Labels) || len(schema.targets) == 0 {
-		schema.Labels, schema.targets = nil, nil
-	}
+	schema := &Schema{Task: task, Template: template, Labels: task.LabelNames(), kind: objective.Select(task, false)}
 	var err error
 	schema.Fields, err = task.Fields(template)
 	return schema, err
@@ -54,6 +53,9 @@ func SchemaFromMetadata(metadata map[string]string, name string) (*Schema, error
 	}
 	return NewSchema(tasks[i], template)
 }
+
+// CheckText returns an error if the schema's adapter cannot generate or score text.
+func (schema *Schema) CheckText() error { return schema.kind.CheckText() }
 
 // fieldList describes the accepted inputs for error messages.
 func (schema *Schema) fieldList() string {

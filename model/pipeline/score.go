@@ -3,28 +3,24 @@ package pipeline
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/objective"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/t5"
 )
 
-// Target encodes a target for scoring: as at most limit tokens or, if the adapter has a head, as
-// class indices.
-func (p *Pipeline) Target(text string, limit int) ([]int32, error) {
-	if p.prompt.Head == nil {
-		return p.pre.Encode(text, limit), nil
-	}
-	task, template := p.schema.Task, p.schema.Template
-	classes := task.Classes(template, dataset.Example{Target: text, Label: slices.Index(task.Labels(template), text)})
-	if p.prompt.Head.CheckClasses(classes) != nil || task.ClassText(template, classes) != text {
-		return nil, fmt.Errorf("target %q, want one of the labels %q", text, task.Labels(template))
-	}
-	return classes, nil
+// Pair encodes raw texts for scoring, and reports whether either was truncated. If the adapter has
+// a head, the target must be a label. A maximum length of 0 disables truncation.
+func (p *Pipeline) Pair(source, target string, maxSource, maxTarget int) (_ model.Pair, truncated bool, _ error) {
+	enc := objective.Encoder{Tokenizer: p.pre.Tokenizer, MaxSource: maxSource, MaxTarget: maxTarget}
+	o := objective.New(p.schema.kind.Text(), enc, p.schema.Task, p.schema.Template)
+	in := o.Source(dataset.Example{Source: source})
+	out, err := o.ParseTarget(target)
+	return model.Pair{Source: in.IDs, Target: out.IDs}, in.Truncated() || out.Truncated(), err
 }
 
 // Logits returns the vocabulary logits of each pair; see [model.Backbone.Logits].

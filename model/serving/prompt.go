@@ -41,9 +41,6 @@ func NewPrompt(file adapter.File) (*Prompt, error) {
 // Length returns the number of virtual tokens.
 func (p *Prompt) Length() int { return p.length }
 
-// HasHead reports whether p, which may be nil, classifies with a linear head instead of decoding.
-func (p *Prompt) HasHead() bool { return p != nil && p.head != nil }
-
 // Dim returns the embedding size.
 func (p *Prompt) Dim() int { return p.dim }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/objective"
 )
 
 type benchDataFlags struct {
@@ -121,9 +122,8 @@ func (f *benchDataFlags) load(tok tokenizer.Tokenizer) ([][]model.Pair, error) {
 }
 
 func (f *benchDataFlags) pair(tok tokenizer.Tokenizer, e dataset.Example) model.Pair {
-	p := model.Pair{
-		Source: models.Encode(tok, e.Source, f.maxSource), Target: models.Encode(tok, e.Target, f.maxTarget),
-	}
+	enc := objective.Encoder{Tokenizer: tok, MaxSource: f.maxSource}
+	p := model.Pair{Source: enc.Source(e).IDs, Target: enc.Output(e.Target, f.maxTarget).IDs}
 	for f.padded() && len(p.Source) < f.maxSource {
 		p.Source = append(p.Source, tok.PadID())
 	}

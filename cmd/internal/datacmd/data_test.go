@@ -34,7 +34,7 @@ func TestDataPreview(t *testing.T) {
 	const want = `example 0
   source  review: a long text
   tokens  117 "r", 104 "e", 121 "v", 108 "i", 104 "e", 122 "w", 61 ":", 35 " ", 100 "a", 35 " ", 111 "l", 114 "o", ` +
-		`and 8 more
+		`and 2 more
   truncated 6 of 20 tokens: g text
   target  good
   tokens  106 "g", 114 "o", 114 "o", 103 "d", 1 ""

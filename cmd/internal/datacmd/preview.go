@@ -1,6 +1,7 @@
 package datacmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/maphash"
@@ -15,6 +16,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/model/objective"
 )
 
 type previewFlags struct {
@@ -65,6 +67,11 @@ func previewCommand() *cli.Command {
 func (f *previewFlags) preview(ctx context.Context, task dataset.Task, tok tokenizer.Tokenizer, w io.Writer) error {
 	var trained map[uint64]bool
 	seed := maphash.MakeSeed()
+	kind, template := f.settings.Objective(task), cmp.Or(dataset.Template(f.settings.Template), dataset.DPT)
+	enc := objective.Encoder{Tokenizer: tok}
+	whole := objective.New(kind, enc, task, template)
+	enc.MaxSource, enc.MaxTarget = f.settings.MaxSourceLength, f.settings.MaxTargetLength
+	truncated := objective.New(kind, enc, task, template)
 	for _, name := range splitNames {
 		split, err := f.examples(task, name)
 		if err != nil {
@@ -78,7 +85,7 @@ func (f *previewFlags) preview(ctx context.Context, task dataset.Task, tok token
 		}
 		if trained == nil { // Only the first split's examples are shown.
 			for i := range min(f.show, split.Len()) {
-				if _, err := io.WriteString(w, f.formatExample(split.At(i), tok)); err != nil {
+				if _, err := io.WriteString(w, formatExample(split.At(i), truncated, tok)); err != nil {
 					return err
 				}
 			}
@@ -93,8 +100,10 @@ func (f *previewFlags) preview(ctx context.Context, task dataset.Task, tok token
 			e := split.At(i)
 			s.count(e, maphash.String(seed, e.Source))
 			if i%stride == 0 {
-				s.sources = append(s.sources, len(models.Encode(tok, e.Source, 0)))
-				s.targets = append(s.targets, len(models.Encode(tok, e.Target, 0)))
+				s.sources = append(s.sources, len(whole.Source(e).IDs))
+				if target := whole.Target(e); target.Text != "" {
+					s.targets = append(s.targets, len(target.IDs))
+				}
 			}
 		}
 		if name == "train" {
@@ -111,23 +120,20 @@ func (f *previewFlags) preview(ctx context.Context, task dataset.Task, tok token
 }
 
 // formatExample renders an example's text, its tokens and any truncated part.
-func (f *previewFlags) formatExample(e dataset.Example, tok tokenizer.Tokenizer) string {
+func formatExample(e dataset.Example, o objective.Objective, tok tokenizer.Tokenizer) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "example %s\n", e.ID)
-	for _, text := range []struct {
-		name, text string
-		limit      int
-		fields     []tokenizer.Span
-	}{
-		{"source", e.Source, f.settings.MaxSourceLength, e.Fields},
-		{"target", e.Target, f.settings.MaxTargetLength, nil},
-	} {
-		ids := models.Encode(tok, text.text, 0)
-		fmt.Fprintf(&b, "  %s  %s\n  tokens  %s\n", text.name, text.text, tokenList(tok, ids))
-		if _, removed := tokenizer.EncodeFields(tok, text.text, text.fields, text.limit); len(removed) > 0 {
-			fmt.Fprintf(&b, "  truncated %d of %d tokens: %s\n", len(removed), len(ids), tok.Decode(removed))
+	write := func(name, text string, t objective.Tokens) {
+		fmt.Fprintf(&b, "  %s  %s\n", name, text)
+		if t.Text != "" {
+			fmt.Fprintf(&b, "  tokens  %s\n", tokenList(tok, t.IDs))
+		}
+		if n := len(t.Removed); n > 0 {
+			fmt.Fprintf(&b, "  truncated %d of %d tokens: %s\n", n, n+len(t.IDs), tok.Decode(t.Removed))
 		}
 	}
+	write("source", e.Source, o.Source(e))
+	write("target", e.Target, o.Target(e))
 	b.WriteByte('\n')
 	return b.String()
 }
@@ -174,7 +180,7 @@ func (s *summary) count(e dataset.Example, source uint64) {
 func (s *summary) text(task dataset.Task) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "  source tokens  %s\n", lengths(s.sources, s.maxSource))
-	if slices.Max(s.targets) > 1 { // Unlabeled targets contain only </s>.
+	if len(s.targets) > 0 {
 		fmt.Fprintf(&b, "  target tokens  %s\n", lengths(s.targets, s.maxTarget))
 	}
 	if names := task.LabelNames(); len(names) > 0 && len(s.labels) > 0 {

@@ -165,7 +165,6 @@ func (s *scorer) run(ctx context.Context) error {
 // read returns the next batch, which is empty at the end of the input.
 func (s *scorer) read() ([]model.Pair, error) {
 	var pairs []model.Pair
-	pre := s.Preprocessor()
 	for tokens := 0; len(pairs) < maxBatchSize && tokens < maxBatchTokens; {
 		line, err := s.in.next()
 		if err == io.EOF {
@@ -188,12 +187,11 @@ func (s *scorer) read() ([]model.Pair, error) {
 			}
 			return nil, s.in.errorf("no %q, want %s", missing, want)
 		}
-		pair := model.Pair{Source: pre.Encode(*text.Source, s.flags.maxSource)}
-		if pair.Target, err = s.Target(*text.Target, s.flags.maxTarget); err != nil {
+		pair, truncated, err := s.Pair(*text.Source, *text.Target, s.flags.maxSource, s.flags.maxTarget)
+		if err != nil {
 			return nil, s.in.errorf("%v", err)
 		}
-		if len(pair.Source) < len(pre.Encode(*text.Source, 0)) ||
-			s.Prompt().Head == nil && len(pair.Target) < len(pre.Encode(*text.Target, 0)) {
+		if truncated {
 			s.truncated++
 		}
 		pairs = append(pairs, pair)

@@ -27,15 +27,6 @@ func BindTokenizer(g *cli.Group, spec *string) *cli.Flag {
 		})
 }
 
-// Encode tokenizes text and appends </s>. If max is positive, it truncates the result to max
-// tokens.
-func Encode(tok tokenizer.Tokenizer, text string, max int) []int32 {
-	if max > 0 {
-		return tokenizer.EncodeTruncated(tok, text, max)
-	}
-	return append(tok.Encode(text), tok.EOSID())
-}
-
 // OpenTokenizer opens the tokenizer that --tokenizer names or, if spec is empty, the model's.
 func OpenTokenizer(spec, modelDir string) (tokenizer.Tokenizer, error) {
 	switch {

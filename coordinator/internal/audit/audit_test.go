@@ -81,22 +81,25 @@ func TestVerdict(t *testing.T) {
 // Outputs that are impossible for the examples are rejected.
 func TestOutputsAreChecked(t *testing.T) {
 	j := jobtest.Load(t, func(*job.Settings) {})
-	examples := []*coordpb.Example{{Target: []int32{5, 6, 1}}, {}}
+	examples := j.Eval.Examples(0, 2)
 	vocabulary := int32(j.Vocabulary())
 	winner := func() []*coordpb.Output {
-		return []*coordpb.Output{{Tokens: []int32{0, vocabulary - 1}, LossSum: 2, LossTokens: 3}, {}}
+		return []*coordpb.Output{
+			{Tokens: []int32{0, vocabulary - 1}, LossSum: 2, LossTokens: int64(len(examples[0].Target))},
+			{LossTokens: int64(len(examples[1].Target))},
+		}
 	}
-	if err := CheckOutputs(j, examples, winner()); err != nil {
+	if err := CheckOutputs(j.Eval, 0, 2, j.Vocabulary(), winner()); err != nil {
 		t.Error(err)
 	}
-	if err := CheckOutputs(j, examples, winner()[:1]); err == nil {
+	if err := CheckOutputs(j.Eval, 0, 2, j.Vocabulary(), winner()[:1]); err == nil {
 		t.Error("too few outputs were accepted")
 	}
 	for i, spoil := range []func(o *coordpb.Output){
 		func(o *coordpb.Output) { o.LossSum = math.NaN() },
 		func(o *coordpb.Output) { o.LossSum = math.Inf(-1) },
 		func(o *coordpb.Output) { o.LossSum = math.MaxFloat64 },
-		func(o *coordpb.Output) { o.LossTokens = 2 },
+		func(o *coordpb.Output) { o.LossTokens-- },
 		func(o *coordpb.Output) { o.Tokens[0] = -5 },
 		func(o *coordpb.Output) { o.Tokens[0] = vocabulary },
 		func(o *coordpb.Output) { o.Tokens = make([]int32, j.Spec.MaxTargetLength+1) },
@@ -104,7 +107,7 @@ func TestOutputsAreChecked(t *testing.T) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			outputs := winner()
 			spoil(outputs[0])
-			if err := CheckOutputs(j, examples, outputs); err == nil {
+			if err := CheckOutputs(j.Eval, 0, 2, j.Vocabulary(), outputs); err == nil {
 				t.Errorf("%v was accepted", outputs[0])
 			}
 		})

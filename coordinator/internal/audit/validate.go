@@ -34,42 +34,23 @@ func CheckReport(r *coordpb.Report) error {
 	return nil
 }
 
-// CheckOutputs rejects evaluation outputs that the model could not produce for the examples.
-func CheckOutputs(j *job.Job, examples []*coordpb.Example, outputs []*coordpb.Output) error {
-	if len(outputs) != len(examples) {
-		return fmt.Errorf("%d outputs, want %d", len(outputs), len(examples))
+// CheckOutputs rejects evaluation outputs that the model could not produce for the examples of set
+// in [from, to).
+func CheckOutputs(set *job.EvalSet, from, to, vocabulary int, outputs []*coordpb.Output) error {
+	if len(outputs) != to-from {
+		return fmt.Errorf("%d outputs, want %d", len(outputs), to-from)
 	}
-	for i, o := range outputs {
-		target := int64(len(examples[i].Target))
-		limit := float64(max(1, target)) * math.MaxFloat32 // The bound keeps the total loss finite.
-		switch {
-		case len(o.Tokens) > j.Spec.MaxTargetLength && coordpb.ChoiceIndex(examples[i].Choices, o.Tokens) < 0:
-			return fmt.Errorf("an output of %d tokens, want at most %d", len(o.Tokens), j.Spec.MaxTargetLength)
-		case o.LossTokens != target:
-			return fmt.Errorf("a loss over %d tokens, want %d", o.LossTokens, target)
+	for i, e := range set.Examples(from, to) {
+		o, objective := outputs[i], set.Objective(from+i)
+		terms := int64(objective.LossTerms(e.Target))
+		limit := float64(max(1, terms)) * math.MaxFloat32 // The bound keeps the total loss finite.
+		switch err := objective.CheckOutput(o.Tokens, vocabulary); {
+		case err != nil:
+			return err
+		case o.LossTokens != terms:
+			return fmt.Errorf("a loss over %d tokens, want %d", o.LossTokens, terms)
 		case !(math.Abs(o.LossSum) <= limit): // The negation also catches NaN.
 			return fmt.Errorf("a loss of %v, want a finite float32 for each token", o.LossSum)
-		}
-		for _, id := range o.Tokens {
-			if id < 0 || int(id) >= j.Vocabulary() {
-				return fmt.Errorf("the token id %d, want 0 to %d", id, j.Vocabulary()-1)
-			}
-		}
-	}
-	return nil
-}
-
-// CheckClasses is like CheckOutputs for the outputs of the job's linear head.
-func CheckClasses(j *job.Job, examples []*coordpb.Example, outputs []*coordpb.Output) error {
-	if len(outputs) != len(examples) {
-		return fmt.Errorf("%d outputs, want %d", len(outputs), len(examples))
-	}
-	for _, o := range outputs {
-		if o.LossTokens != 1 || !(math.Abs(o.LossSum) <= math.MaxFloat32) {
-			return fmt.Errorf("a loss of %v over %d examples, want a finite float32 for one", o.LossSum, o.LossTokens)
-		}
-		if err := j.Spec.Head.CheckClasses(o.Tokens); err != nil {
-			return err
 		}
 	}
 	return nil

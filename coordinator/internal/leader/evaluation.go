@@ -213,11 +213,7 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 	since := h.holders[at].since
 	h.holders = slices.Delete(h.holders, at, at+1)
 	from, to := e.bounds(chunk)
-	check := audit.CheckOutputs
-	if e.run.job.Spec.Head != nil && !e.untuned {
-		check = audit.CheckClasses
-	}
-	if err := check(e.run.job, e.set.Examples(from, to), r.Outputs); err != nil {
+	if err := audit.CheckOutputs(e.set, from, to, e.run.job.Vocabulary(), r.Outputs); err != nil {
 		e.run.evict(w, "%s returns evaluation chunk %d of step %d with %v", w, chunk, r.Step, err)
 		return
 	}
@@ -245,7 +241,7 @@ func (e *evaluation) proposeEvaluation() {
 	var loss float64
 	var tokens int64
 	for i, o := range e.outputs {
-		texts[i] = e.set.Decode(i, o.Tokens)
+		texts[i] = e.set.Objective(i).Decode(o.Tokens)
 		loss += o.LossSum
 		tokens += o.LossTokens
 	}

@@ -162,8 +162,8 @@ func (s *Server) respond(
 
 // checkDecoder rejects an adapter that cannot generate or score text.
 func (p *Prompt) checkDecoder() error {
-	if p.HasHead() {
-		return badRequest("prompt %s has a linear head and no text output; use /v1/classify", p.Name)
+	if err := p.schemas[""].CheckText(); err != nil {
+		return badRequest("%s: %v; use /v1/classify", p.Name, err)
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (s *Server) classify(w http.ResponseWriter, r *http.Request) error {
 		return badRequest("prompt %s has no labels; use /v1/generate", p.Name)
 	}
 	for _, q := range list {
-		q.Classify(schema)
+		q.Classify()
 	}
 	return s.respond(w, r, req, p, list)
 }
@@ -210,7 +210,7 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	targets := make([][]int32, len(req.Targets))
 	limit := max(s.Preprocessor.ForAdapter(p.Metadata).MaxTarget, s.Preprocessor.MaxTarget)
 	for i, t := range req.Targets {
-		if targets[i] = s.Preprocessor.Encode(t, 0); len(targets[i]) > limit {
+		if targets[i] = s.Preprocessor.Output(t, 0).IDs; len(targets[i]) > limit {
 			return badRequest("target %d has %d tokens, want at most %d", i, len(targets[i]), limit)
 		}
 	}

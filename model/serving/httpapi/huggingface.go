@@ -100,7 +100,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 // inferLabels responds with the top_k labels of each input, most probable first.
 func (s *Server) inferLabels(w http.ResponseWriter, r *http.Request, t *textRequest) error {
 	for _, in := range t.inputs {
-		in.Classify(t.prompt.schemas[""])
+		in.Classify()
 	}
 	results, err := s.run(r.Context(), t, nil)
 	if err != nil {

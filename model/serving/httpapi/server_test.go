@@ -21,6 +21,7 @@ import (
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
+	"github.com/dptune/dpt/model/objective"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/serving"
@@ -76,7 +77,7 @@ func serve(t testing.TB, change func(*Options)) *fixture {
 	logger := slog.New(slog.DiscardHandler)
 	o := Options{
 		Library:      NewLibrary(b, logger),
-		Preprocessor: pipeline.Preprocessor{Tokenizer: tok, MaxSource: 64, MaxTarget: 4},
+		Preprocessor: pipeline.Preprocessor{Encoder: objective.Encoder{Tokenizer: tok, MaxSource: 64, MaxTarget: 4}},
 		MaxBody:      4096,
 		Timeout:      time.Minute,
 		Metrics:      NewMetrics(),

@@ -66,9 +66,6 @@ func (s *Server) prepare(name string, t *textRequest) (err error) {
 		if err != nil {
 			return badRequest("input %d: %v", i, err)
 		}
-		if t.prompt.HasHead() {
-			in.Classify(schema)
-		}
 		t.inputs = append(t.inputs, in)
 	}
 	return nil

@@ -1,4 +1,4 @@
-package pipeline
+package objective
 
 import (
 	"bytes"
@@ -9,9 +9,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-
-	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/adapter"
 )
 
 // Prediction is either generated text or a label with class probabilities.
@@ -28,44 +25,25 @@ type Probability struct {
 	Value float64 // normalized over all labels, unless the task is multi-label
 }
 
-// Prediction decodes the model's reply to the input's query.
-func (in *Input) Prediction(r model.Reply) Prediction {
-	if in.Labels == nil {
-		return Prediction{Text: in.pre.Tokenizer.Decode(r.Output)}
-	}
-	if in.multiLabel {
-		return in.labelSet(r.Losses)
-	}
+// mostProbable predicts the label with the lowest loss.
+func mostProbable(labels []string, losses []float64) Prediction {
 	// Compute softmax(-loss), subtracting the smallest loss for numerical stability.
 	best := 0
-	for i, loss := range r.Losses {
-		if loss < r.Losses[best] {
+	for i, loss := range losses {
+		if loss < losses[best] {
 			best = i
 		}
 	}
-	pred := Prediction{Label: in.Labels[best], Probabilities: make([]Probability, len(in.Labels))}
+	pred := Prediction{Label: labels[best], Probabilities: make([]Probability, len(labels))}
 	var sum float64
-	for i, loss := range r.Losses {
-		p := math.Exp(r.Losses[best] - loss)
-		pred.Probabilities[i] = Probability{in.Labels[i], p}
+	for i, loss := range losses {
+		p := math.Exp(losses[best] - loss)
+		pred.Probabilities[i] = Probability{labels[i], p}
 		sum += p
 	}
 	for i := range pred.Probabilities {
 		pred.Probabilities[i].Value /= sum
 	}
-	return pred
-}
-
-// labelSet predicts every label whose probability exceeds one half.
-func (in *Input) labelSet(losses []float64) Prediction {
-	pred := Prediction{Labels: []string{}}
-	for i, loss := range losses {
-		pred.Probabilities = append(pred.Probabilities, Probability{in.Labels[i], math.Exp(-loss)})
-	}
-	for _, class := range (&adapter.Head{MultiLabel: true}).Predict(losses) {
-		pred.Labels = append(pred.Labels, in.Labels[class])
-	}
-	pred.Label = strings.Join(pred.Labels, ", ")
 	return pred
 }
 

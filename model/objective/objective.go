@@ -1,0 +1,105 @@
+// Package objective converts examples to token IDs and model outputs to predictions. Training,
+// validation and inference share it, so they treat a row identically.
+//
+// An [Objective] generates text, ranks the texts of a task's labels, or classifies with a linear
+// head. It is independent of the backbone, whose tokenizer adds the special tokens.
+package objective
+
+import (
+	"slices"
+
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
+)
+
+// Kind selects an [Objective]. Its value is recorded as "decoding" in an adapter's metadata.
+type Kind string
+
+// These are the kinds of objectives.
+const (
+	Generate Kind = "greedy"              // Generate text with the language modeling head.
+	Rank     Kind = "most probable label" // Choose the label whose text has the lowest loss.
+	Classify Kind = "linear head"         // Classify the pooled hidden states.
+)
+
+// Select returns the kind of objective for a task and an adapter with or without a linear head.
+func Select(task dataset.Task, head bool) Kind {
+	switch {
+	case head:
+		return Classify
+	case task.LabelNames() != nil:
+		return Rank
+	}
+	return Generate
+}
+
+// Objective encodes the examples of one task and template, and decodes the model's outputs. It is
+// safe for concurrent use.
+type Objective interface {
+	// Source returns the model's input.
+	Source(e dataset.Example) Tokens
+	// Target returns the expected output: token IDs, or class indices in ascending order.
+	Target(e dataset.Example) Tokens
+	// ParseTarget is like Target for a text that Decode could have returned.
+	ParseTarget(text string) (Tokens, error)
+	// CheckLabels reports labels that the model could not predict or distinguish.
+	CheckLabels() error
+
+	// Request returns the work that a prediction needs besides reading the source: the sequences to
+	// score, and the maximum number of tokens to generate. The caller must not modify choices.
+	Request() (choices [][]int32, maxNew int)
+	// Predict converts the generated tokens, or the loss of each choice or class, to a prediction.
+	Predict(output []int32, losses []float64) Prediction
+
+	// CheckOutput reports an output of evaluation that a model with the given vocabulary size could
+	// not produce. The output consists of the generated tokens or the best choice, without the
+	// end-of-sequence token, or of the predicted classes.
+	CheckOutput(output []int32, vocabulary int) error
+	// Decode converts a valid output of evaluation to a prediction for [dataset.Split.Score].
+	Decode(output []int32) string
+	// LossTerms returns the number of terms in the summed loss of a target.
+	LossTerms(target []int32) int
+}
+
+// New returns an objective. The task may be zero if kind is Generate.
+func New(kind Kind, enc Encoder, task dataset.Task, template dataset.Template) Objective {
+	switch kind {
+	case Classify:
+		return classifier{enc, task, template}
+	case Rank:
+		return newRanker(enc, task, template)
+	}
+	return generator{enc}
+}
+
+// Encoder tokenizes texts. Its limits count special tokens, and 0 disables truncation.
+type Encoder struct {
+	Tokenizer tokenizer.Tokenizer
+	MaxSource int
+	MaxTarget int // MaxTarget also limits generation.
+}
+
+// Tokens is an encoded source or target.
+type Tokens struct {
+	IDs     []int32
+	Removed []int32 // Removed holds the tokens that truncation removed.
+	Text    string  // Text is the tokenized text. It is empty if IDs holds class indices.
+	Unknown bool    // Unknown reports whether the tokenizer lacks a token for part of Text.
+}
+
+// Truncated reports whether the text exceeds its limit.
+func (t Tokens) Truncated() bool { return len(t.Removed) > 0 }
+
+// Source returns the model's input for an example.
+func (c Encoder) Source(e dataset.Example) Tokens { return c.encode(e.Source, e.Fields, c.MaxSource) }
+
+// Output returns the tokens with which the model would generate text, including the end-of-sequence
+// token. If limit is positive, they are truncated to that length.
+func (c Encoder) Output(text string, limit int) Tokens { return c.encode(text, nil, limit) }
+
+func (c Encoder) encode(text string, fields []tokenizer.Span, limit int) Tokens {
+	t, unknown := Tokens{Text: text}, c.Tokenizer.UnkID()
+	t.IDs, t.Removed = tokenizer.EncodeFields(c.Tokenizer, text, fields, limit)
+	t.Unknown = slices.Contains(t.IDs, unknown) || slices.Contains(t.Removed, unknown)
+	return t
+}
