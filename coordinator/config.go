@@ -163,7 +163,7 @@ const HalfPlan = leader.HalfPlan
 func Marks() []string {
 	return []string{
 		leader.BeforePropose, leader.AfterPropose, leader.AfterCommit, leader.HalfGeneration, leader.HalfPlan,
-		outputs.BeforeOutput, outputs.AfterOutput, outputs.BeforePrompts, outputs.AfterPrompts,
+		outputs.BeforeOutput, outputs.AfterOutput, outputs.BeforeResults, outputs.AfterResults,
 	}
 }
 
@@ -226,8 +226,8 @@ type Result struct {
 	Untuned *fsm.Evaluation
 	// Spec holds the resolved settings.
 	Spec job.Spec
-	// PromptStep is the step that prompt.safetensors was taken from.
-	PromptStep  ids.Step
+	// AdapterStep is the step that adapter.safetensors was taken from.
+	AdapterStep ids.Step
 	Out         string
 	StateDigest ids.Digest
 	// AlreadyDone reports that the job had finished before Run was called.

@@ -58,14 +58,14 @@ func TestStandaloneJobWithDefaults(t *testing.T) {
 		t.Errorf("queue mode: got %v, want the state directory rejected", err)
 	}
 
-	prompt := testutil.ReadFile(t, cfg.Out, "prompt.safetensors")
-	testutil.RemoveFile(t, cfg.Out, "prompt.safetensors")
+	prompt := testutil.ReadFile(t, cfg.Out, "adapter.safetensors")
+	testutil.RemoveFile(t, cfg.Out, "adapter.safetensors")
 	cfg.Listener, cfg.Queue = testutil.Listen(t), false
 	second, err := coordinator.Run(t.Context(), cfg)
 	if err != nil || !second.AlreadyDone || second.StateDigest != first.StateDigest {
 		t.Fatalf("second run: got %+v, %v; want the finished job", second, err)
 	}
-	if !bytes.Equal(prompt, testutil.ReadFile(t, cfg.Out, "prompt.safetensors")) {
+	if !bytes.Equal(prompt, testutil.ReadFile(t, cfg.Out, "adapter.safetensors")) {
 		t.Error("the second run did not restore the prompt")
 	}
 }

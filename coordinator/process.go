@@ -351,9 +351,9 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 		}
 		res.StateDigest = m.StateDigest()
 		res.StoppedEarly = m.StoppedEarly()
-		res.PromptStep = m.Step()
+		res.AdapterStep = m.Step()
 		if b := m.Best(); b != nil {
-			res.PromptStep = b.Step
+			res.AdapterStep = b.Step
 		}
 	})
 	var failed *FailedError

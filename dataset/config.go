@@ -266,7 +266,7 @@ func checkTargets(targets []string, labels int) error {
 	return nil
 }
 
-// These keys of a prompt's metadata record its input format.
+// These keys of an adapter's metadata record its input format.
 const (
 	// TasksKey holds the task configs as a JSON array.
 	TasksKey = "tasks"
@@ -276,7 +276,7 @@ const (
 	TemplateKey = "template"
 )
 
-// DescribeTasks returns the metadata of a prompt trained on tasks with the given template.
+// DescribeTasks returns the metadata of an adapter trained on tasks with the given template.
 func DescribeTasks(tasks []Task, tmpl Template) map[string]string {
 	names := make([]string, len(tasks))
 	var list bytes.Buffer
@@ -303,7 +303,7 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 	if list := metadata[TasksKey]; list != "" {
 		var configs []TaskConfig
 		if err := json.Unmarshal([]byte(list), &configs); err != nil {
-			return nil, "", fmt.Errorf("parse the prompt's task configs: %w", err)
+			return nil, "", fmt.Errorf("parse the adapter's task configs: %w", err)
 		}
 		for _, d := range configs {
 			// A built-in task may have gained templates since the adapter was written.
@@ -312,7 +312,7 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 			}
 			t, err := NewTask(d)
 			if err != nil {
-				return nil, "", fmt.Errorf("the prompt's config for task %s: %w", clip(d.Name), err)
+				return nil, "", fmt.Errorf("the adapter's config for task %s: %w", clip(d.Name), err)
 			}
 			tasks = append(tasks, t)
 		}
@@ -320,7 +320,7 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 		for _, name := range strings.Split(names, ",") {
 			t, err := Lookup(name)
 			if err != nil {
-				return nil, "", fmt.Errorf("the prompt's task: %w", err)
+				return nil, "", fmt.Errorf("the adapter's task: %w", err)
 			}
 			tasks = append(tasks, t)
 		}

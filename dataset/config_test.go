@@ -147,8 +147,8 @@ func TestInvalidTaskConfig(t *testing.T) {
 	}
 }
 
-// A prompt's metadata identifies its tasks, by config or by name.
-func TestPromptDescribesItsTasks(t *testing.T) {
+// An adapter's metadata identifies its tasks, by config or by name.
+func TestAdapterDescribesItsTasks(t *testing.T) {
 	mine := newTask(t, sentiment)
 	tasks, tmpl, err := DescribedTasks(DescribeTasks([]Task{lookup(t, "wsc"), mine}, DPT))
 	if err != nil || tmpl != DPT || len(tasks) != 2 || tasks[0] != lookup(t, "wsc") ||
@@ -183,7 +183,8 @@ func TestReadTaskConfig(t *testing.T) {
 	}
 }
 
-// FuzzParseTaskConfig checks that an accepted config survives a round trip through prompt metadata.
+// FuzzParseTaskConfig checks that an accepted config survives a round trip through adapter
+// metadata.
 func FuzzParseTaskConfig(f *testing.F) {
 	f.Add([]byte(sentiment))
 	entries, err := configs.ReadDir("tasks")

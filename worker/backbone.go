@@ -175,7 +175,7 @@ func (s *session) fetchModel(ctx context.Context, want ids.Digest, dir string, m
 
 // fetchWeights downloads one weights file. Its content is verified later, by the backbone's digest.
 func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb.ModelFile, path string) error {
-	word := time.Now()
+	lastReport := time.Now()
 	source := func(ctx context.Context, offset int64) (io.ReadCloser, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		stream, err := s.models.Fetch(ctx, &coordpb.FetchModel{Digest: model[:], Name: f.Name, Offset: offset})
@@ -190,8 +190,8 @@ func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb
 		Logger:   s.Logger,
 		Volatile: true,
 		Progress: func(downloaded int64) {
-			if time.Since(word) >= fetchLogInterval {
-				word = time.Now()
+			if time.Since(lastReport) >= fetchLogInterval {
+				lastReport = time.Now()
 				s.Logger.Info("downloading the model", "file", f.Name, "downloaded", format.Bytes(downloaded),
 					"of", format.Bytes(f.Size))
 			}

@@ -112,7 +112,7 @@ func (cache *contributionCache) put(k contributionKey, c *contribution) {
 	if cache.bytes+size > maxCacheBytes {
 		cache.dropThroughLocked(k.step - 1)
 	}
-	if _, downloaded := cache.entries[k]; downloaded || cache.bytes+size > maxCacheBytes {
+	if _, cached := cache.entries[k]; cached || cache.bytes+size > maxCacheBytes {
 		return
 	}
 	cache.entries[k], c.cached = c, true

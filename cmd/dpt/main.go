@@ -1,4 +1,4 @@
-// Command dpt trains, evaluates and serves soft prompts, and manages the jobs of a coordinator.
+// Command dpt trains, evaluates and serves adapters, and manages the jobs of a coordinator.
 // When it is invoked as dpt-coord or dpt-worker, as in the container image, it acts as that
 // program.
 package main

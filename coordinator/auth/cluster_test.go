@@ -89,7 +89,7 @@ func (r *run) prompt() []byte {
 	if err := await(r.t, r.ended, "the job to end"); err != nil {
 		r.t.Fatalf("coordinator: %v", err)
 	}
-	return testutil.ReadFile(r.t, r.out, "prompt.safetensors")
+	return testutil.ReadFile(r.t, r.out, "adapter.safetensors")
 }
 
 // await receives a value, with a generous timeout to detect hangs.
@@ -143,7 +143,7 @@ func TestTLSDoesNotChangeResults(t *testing.T) {
 	// The job may finish before the new worker joins.
 	r.work(auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, "d", auth.Start), ca), c, &log), "d", log.Logger())
 	if got := r.prompt(); !bytes.Equal(got, want) {
-		t.Error("prompt.safetensors differs from that of a run without TLS")
+		t.Error("adapter.safetensors differs from that of a run without TLS")
 	}
 	for _, ended := range workers {
 		if err := await(t, ended, "a worker"); err != nil {

@@ -12,9 +12,9 @@ import (
 
 // Outputs are a job's outputs.
 type Outputs struct {
-	Job    outputs.JobFile    // job.json
-	Prompt []byte             // prompt.safetensors
-	Steps  []outputs.StepLine // metrics.jsonl, by step from 1
+	Job     outputs.JobFile    // job.json
+	Adapter []byte             // adapter.safetensors
+	Steps   []outputs.StepLine // metrics.jsonl, by step from 1
 }
 
 // ReadOutputs reads an output directory. It returns an error unless the job has finished, each step
@@ -31,7 +31,7 @@ func ReadOutputs(dir string) (*Outputs, error) {
 	if !o.Job.Finished {
 		return nil, fmt.Errorf("job.json: the job has status %q, want it finished", o.Job.Status)
 	}
-	if o.Prompt, err = os.ReadFile(filepath.Join(dir, "prompt.safetensors")); err != nil {
+	if o.Adapter, err = os.ReadFile(filepath.Join(dir, "adapter.safetensors")); err != nil {
 		return nil, err
 	}
 	if data, err = os.ReadFile(filepath.Join(dir, "metrics.jsonl")); err != nil {

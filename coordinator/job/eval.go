@@ -34,7 +34,7 @@ func loadEval(
 			return nil, redact.Contents(fmt.Sprintf("split val of %s in %s", task.Name(), s.Data), err)
 		}
 		if !exists {
-			logger.Warn("no validation split; evaluation is disabled and the final prompt is saved",
+			logger.Warn("no validation split; evaluation is disabled and the final adapter is saved",
 				"task", task.Name())
 			return nil, nil
 		}

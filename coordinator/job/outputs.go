@@ -4,12 +4,14 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // OutputNames are the files and directories that a job writes to its output directory.
 var OutputNames = []string{
 	"job.json", "metrics.jsonl", "eval.jsonl", "tensorboard", "trainer_state.json",
-	"prompt.safetensors", "final.safetensors", "adapter", "model", "final",
+	adapter.FileName, adapter.LegacyFileName, "final.safetensors", "adapter", "model", "final",
 }
 
 // IsOutput reports whether a slash-separated relative path can name one of a job's outputs.

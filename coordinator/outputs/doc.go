@@ -1,8 +1,8 @@
 // Package outputs writes and reads a job's output directory:
 //
-//	prompt.safetensors   the best prompt and its factors, or the last without evaluations
-//	final.safetensors    the prompt after the last step
-//	adapter/             prompt.safetensors as a Hugging Face PEFT adapter
+//	adapter.safetensors  the best adapter, or the last without evaluations
+//	final.safetensors    the adapter after the last step
+//	adapter/             adapter.safetensors in the format of Hugging Face PEFT
 //	model/, final/       for full fine-tuning, the best and last model instead of the above
 //	metrics.jsonl        one line per committed step
 //	eval.jsonl           one line per evaluation

@@ -54,8 +54,8 @@ type JobFile struct {
 	Step          int64    `json:"step"`                    // The last committed step.
 	StateDigest   string   `json:"state_digest"`            // The digest of the trainer state after Step.
 	HistoryDigest string   `json:"history_digest"`
-	PromptStep    int64    `json:"prompt_step"`          // The step of prompt.safetensors.
-	BestScore     float64  `json:"best_score,omitempty"` // The evaluation score at PromptStep.
+	AdapterStep   int64    `json:"adapter_step"`         // The step of adapter.safetensors.
+	BestScore     float64  `json:"best_score,omitempty"` // The evaluation score at AdapterStep.
 	// Seconds is the total time of the steps and evaluations through Step.
 	Seconds float64 `json:"seconds,omitempty"`
 	// Majority and Untuned are the metrics of the two baselines on the evaluation split.

@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // An output directory belongs to the job named in its job.json. The process that writes to it holds
@@ -61,7 +62,7 @@ func isLocked(path string) bool {
 }
 
 // resultNames are the outputs that hold trained parameters.
-var resultNames = []string{"prompt.safetensors", "final.safetensors", "adapter", "model", "final"}
+var resultNames = []string{adapter.FileName, adapter.LegacyFileName, "final.safetensors", "adapter", "model", "final"}
 
 // OtherOwner returns the job.json in dir if it belongs to a different job, and nil otherwise.
 func OtherOwner(dir, jobID string) (*JobFile, error) {

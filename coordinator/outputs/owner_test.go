@@ -19,12 +19,12 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 	files := map[string]string{
 		"metrics.jsonl":                     `{"step":1,"loss":1}` + "\n",
 		"eval.jsonl":                        "{}\n",
-		"prompt.safetensors":                "prompt",
+		"adapter.safetensors":               "prompt",
 		"adapter/adapter_model.safetensors": "adapter",
 		"job.json":                          `{"job_id":"a","status":"finished","step":1,"settings":{"task":"cb"}}`,
 
-		"notes.tmp":                                      "the user's own",
-		".prompt.safetensors1234567890123456789":         "half written",
+		"notes.tmp": "the user's own",
+		".adapter.safetensors1234567890123456789":        "half written",
 		"adapter/.adapter_config.json123456789012345678": "half written",
 	}
 	for name, text := range files {

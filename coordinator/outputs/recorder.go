@@ -20,10 +20,10 @@ const (
 	BeforeOutput = "coordinator: before a metrics line"
 	// AfterOutput is reached after the append and before OnStep is called.
 	AfterOutput = "coordinator: after a metrics line"
-	// BeforePrompts is reached when the job has finished and the results are not yet written.
-	BeforePrompts = "coordinator: before the prompts"
-	// AfterPrompts is reached when the results are written.
-	AfterPrompts = "coordinator: after the prompts"
+	// BeforeResults is reached when the job has finished and the results are not yet written.
+	BeforeResults = "coordinator: before the results"
+	// AfterResults is reached when the results are written.
+	AfterResults = "coordinator: after the results"
 )
 
 // Synced, followed by the output directory, is passed to Options.Mark once the metrics are on disk.
@@ -111,7 +111,7 @@ type recorder struct {
 
 // run writes the job's outputs until it ends. It returns nil if the job finished, a *FailedError if
 // it failed, and the cause of ctx if it is canceled. On cancellation, it first writes all committed
-// results, including the best prompt so far.
+// results, including the best adapter so far.
 func (r *recorder) run(ctx context.Context) (err error) {
 	defer func() {
 		if r.writer != nil {
@@ -211,7 +211,7 @@ func (r *recorder) catchUp(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	if s.status == fsm.Running {
-		return false, r.refreshPrompt()
+		return false, r.refreshAdapter()
 	}
 	return r.recordEnd(ctx, s)
 }
@@ -236,7 +236,8 @@ func (r *recorder) open(s jobState) (err error) {
 		r.opts.Logger.Info("resuming job from its committed step",
 			"step", s.step, "of", s.total, "state_dir", r.opts.StateDir)
 	}
-	// The spec covers the data and the tokenizer, but not how a build formats and truncates examples.
+	// The spec covers the data and the tokenizer, but not how a build formats and truncates
+	// examples.
 	const checkedSteps = 4
 	differs := func(rec fsm.StepRecord) bool { return r.job.Plan(rec.Step).Digest != rec.BatchDigest }
 	if slices.ContainsFunc(s.recent[max(0, len(s.recent)-checkedSteps):], differs) {
@@ -294,11 +295,11 @@ func (r *recorder) recordEvaluations(s jobState) error {
 // recordEnd writes the final outputs of a job that has ended.
 func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err error) {
 	if s.finished {
-		r.opts.mark(BeforePrompts)
+		r.opts.mark(BeforeResults)
 		if err := r.writeResults(ctx); err != nil {
 			return false, err
 		}
-	} else if err := r.refreshPrompt(); err != nil {
+	} else if err := r.refreshAdapter(); err != nil {
 		return false, err
 	}
 	// Sync first: once job.json marks a queued job as ended, its files are never rewritten.
@@ -310,7 +311,7 @@ func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 	err = r.writeJobFile()
 	switch {
 	case s.finished:
-		r.opts.mark(AfterPrompts)
+		r.opts.mark(AfterResults)
 		if s.stoppedEarly != "" && !r.alreadyOver {
 			r.opts.Logger.Info("job stopped early",
 				"step", s.step, "of", s.total, "best", s.best, "patience", r.job.Spec.Patience)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -45,21 +47,21 @@ func resultsOf(m *fsm.Machine) (best, last result) {
 	return best, last
 }
 
-// refreshPrompt writes the best prompt so far and job.json, if they are out of date. Without
-// evaluations, it writes the latest prompt when the recorder starts and stops. Missing blobs are
+// refreshAdapter writes the best adapter so far and job.json, if they are out of date. Without
+// evaluations, it writes the latest adapter when the recorder starts and stops. Missing blobs are
 // retried on the next call. Fine-tuned models are large and are written only at the end.
-func (r *recorder) refreshPrompt() error {
+func (r *recorder) refreshAdapter() error {
 	var best result
 	if !r.view(func(m *fsm.Machine) { best, _ = resultsOf(m) }) {
 		return errCompacted
 	}
-	due := best.evaluation != nil || r.writer.promptStep < 0 || r.stopping
-	if r.job.Spec.FineTunes() || !due || best.step == r.writer.promptStep || !r.opts.Blobs.Has(best.blob) {
+	due := best.evaluation != nil || r.writer.adapterStep < 0 || r.stopping
+	if r.job.Spec.FineTunes() || !due || best.step == r.writer.adapterStep || !r.opts.Blobs.Has(best.blob) {
 		return nil
 	}
-	err := r.writer.writePrompt(best)
+	err := r.writer.writeAdapter(best)
 	if errors.Is(err, blobs.ErrCorrupt) || errors.Is(err, blobs.ErrMissing) {
-		r.opts.Logger.Warn("best prompt not written yet", "step", best.step, "reason", err)
+		r.opts.Logger.Warn("best adapter not written yet", "step", best.step, "reason", err)
 		return nil
 	}
 	if err != nil {
@@ -100,23 +102,27 @@ func (w *writer) writeResults(best, last result) error {
 		return w.writeModel("final", last)
 	}
 
-	final, err := w.prompt(last)
+	final, err := w.adapter(last)
 	if err != nil {
 		return err
 	}
 	if err := adapter.Write(filepath.Join(w.dir, "final.safetensors"), final); err != nil {
 		return err
 	}
-	return w.writePrompt(best)
+	return w.writeAdapter(best)
 }
 
-// writePrompt writes prompt.safetensors and the adapter.
-func (w *writer) writePrompt(best result) error {
-	p, err := w.prompt(best)
+// writeAdapter writes adapter.safetensors and its PEFT directory.
+func (w *writer) writeAdapter(best result) error {
+	p, err := w.adapter(best)
 	if err != nil {
 		return err
 	}
-	if err := adapter.Write(filepath.Join(w.dir, "prompt.safetensors"), p); err != nil {
+	if err := adapter.Write(filepath.Join(w.dir, adapter.FileName), p); err != nil {
+		return err
+	}
+	// A resumed run of version 0.1.0 must not keep an outdated adapter under the former name.
+	if err := os.Remove(filepath.Join(w.dir, adapter.LegacyFileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	facts, err := about(w.job.Spec, best.evaluation)
@@ -128,51 +134,41 @@ func (w *writer) writePrompt(best result) error {
 	if err != nil {
 		return err
 	}
-	w.promptStep = best.step
+	w.adapterStep = best.step
 	return nil
 }
 
-// about returns the training facts for a prompt's model card. evaluation may be nil.
+// about returns the training facts for an adapter's model card. evaluation may be nil.
 func about(spec job.Spec, evaluation *fsm.Evaluation) ([]adapter.Fact, error) {
-	about := []adapter.Fact{
+	facts := []adapter.Fact{
 		{Name: "training data", Value: fmt.Sprintf("%d examples, SHA-256 %s", spec.TrainExamples, spec.TrainDigest)},
 		{Name: "training", Value: fmt.Sprintf("batches of %d, learning rate %v, at most %d source tokens",
 			spec.BatchSize, spec.LR, spec.MaxSourceLength)},
 	}
 	if evaluation == nil {
-		return about, nil
+		return facts, nil
 	}
 	metrics, err := metricsOf(*evaluation)
 	if err != nil {
 		return nil, err
 	}
-	return append(about, adapter.Fact{
+	return append(facts, adapter.Fact{
 		Name:  "evaluation",
 		Value: fmt.Sprintf("%v, on the %d examples of %s", metrics, evaluation.Examples, evaluation.Split),
 	}), nil
 }
 
-// prompt reads the prompt out of a trainer state.
-func (w *writer) prompt(r result) (adapter.File, error) {
+// adapter reads the adapter out of a trainer state.
+func (w *writer) adapter(r result) (adapter.File, error) {
 	params, err := w.blobs.Params(r.state, r.blob, w.job.Spec.Parameters)
 	if err != nil {
 		return adapter.File{}, err
 	}
-	return PromptFile(w.job.Spec, r.step, params)
-}
-
-// PromptFile returns the content of prompt.safetensors for the given parameters. It is
-// deterministic, so clients and replicas produce identical files.
-func PromptFile(spec job.Spec, step ids.Step, params []float32) (adapter.File, error) {
-	if want := spec.Parameters; len(params) != want {
-		return adapter.File{}, fmt.Errorf("trainer state has %d parameters, want the prompt's %d",
-			len(params), want)
-	}
-	metadata, err := metadataOf(spec, step)
+	metadata, err := metadataOf(w.job.Spec, r.step)
 	if err != nil {
 		return adapter.File{}, err
 	}
-	return spec.File(params, metadata)
+	return w.job.Spec.File(params, metadata)
 }
 
 // metadataOf describes how to run inference with the result of a job.

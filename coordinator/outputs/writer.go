@@ -26,7 +26,7 @@ type writer struct {
 	metrics     *os.File
 	size        int64    // The length of metrics.jsonl through its last complete line.
 	last        ids.Step // The step of that line, or 0.
-	promptStep  ids.Step // The step of prompt.safetensors, or -1 until it is written.
+	adapterStep ids.Step // The step of adapter.safetensors, or -1 until it is written.
 	lock        io.Closer
 	trackers    *trackers
 }
@@ -44,7 +44,7 @@ func openWriter(o *Options, j *job.Job, jobID string, committed ids.Step) (_ *wr
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
 	held, err := lock(path)
-	w := &writer{lock: held, dir: dir, job: j, blobs: o.Blobs, logExamples: o.LogExamples, metrics: f, promptStep: -1}
+	w := &writer{lock: held, dir: dir, job: j, blobs: o.Blobs, logExamples: o.LogExamples, metrics: f, adapterStep: -1}
 	defer func() {
 		if err != nil {
 			f.Close()
@@ -206,10 +206,10 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 		MixedFrom:     int64(m.MixedFrom()),
 	}
 	best, _ := resultsOf(m)
-	if w.promptStep >= 0 && w.promptStep != best.step { // The best state has not been downloaded yet.
-		best = result{step: w.promptStep}
+	if w.adapterStep >= 0 && w.adapterStep != best.step { // The best state has not been downloaded yet.
+		best = result{step: w.adapterStep}
 	}
-	f.PromptStep = int64(best.step)
+	f.AdapterStep = int64(best.step)
 	if best.evaluation != nil {
 		f.BestScore = best.evaluation.Score
 	}

@@ -18,7 +18,7 @@ type References map[string]*Reference
 type Reference struct {
 	Steps     []fsm.StepRecord
 	History   string // Digest over all steps.
-	Prompt    string // Digest of prompt.safetensors.
+	Adapter   string // Digest of adapter.safetensors.
 	Different bool   // The job was trained on DifferentData.
 }
 
@@ -205,7 +205,7 @@ func (l *ledger) checkOutputs(dir, state string) error {
 	if o.Job.StateDigest != state {
 		return fmt.Errorf("job.json has state %s, want %s", o.Job.StateDigest, state)
 	}
-	l.got = &Reference{History: o.Job.HistoryDigest, Prompt: ids.Sum(o.Prompt).String()}
+	l.got = &Reference{History: o.Job.HistoryDigest, Adapter: ids.Sum(o.Adapter).String()}
 	for _, line := range o.Steps {
 		r, ok := l.steps[ids.Step(line.Step)]
 		if !ok {
@@ -235,8 +235,8 @@ func (l *ledger) checkOutputs(dir, state string) error {
 	switch last := l.want.Steps[len(l.want.Steps)-1].StateDigest.String(); {
 	case l.got.History != l.want.History:
 		return fmt.Errorf("history %s, the reference run has %s", l.got.History, l.want.History)
-	case l.got.Prompt != l.want.Prompt:
-		return errors.New("prompt.safetensors differs from the reference run's")
+	case l.got.Adapter != l.want.Adapter:
+		return errors.New("adapter.safetensors differs from the reference run's")
 	case state != last:
 		return fmt.Errorf("final state %s, the reference run has %s", state, last)
 	}

@@ -28,7 +28,7 @@
 //   - No step is skipped, and no restart loses a step that was reported as committed.
 //   - A failure repeats at most the commit interval plus the commit window.
 //   - No process exits unexpectedly, and only the Byzantine worker is evicted.
-//   - The final state, history digest and prompt file match the reference run.
+//   - The final state, history digest and adapter file match the reference run.
 //   - metrics.jsonl has each step once, and each example once per epoch.
 //   - Queue operations are linearizable, a job fails only because of its own files, and every
 //     replica with intact files writes its outputs.

@@ -219,7 +219,7 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 		} else {
 			f.Point = pick(r, coordinator.Marks())
 		}
-		if f.Point == outputs.BeforePrompts || f.Point == outputs.AfterPrompts {
+		if f.Point == outputs.BeforeResults || f.Point == outputs.AfterResults {
 			f.Count = 1 // A process reaches this point only once.
 		}
 	case SlowCompute:

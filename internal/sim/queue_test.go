@@ -55,7 +55,7 @@ func TestOutputsAfterLateStorage(t *testing.T) {
 	plan := ReferencePlan(false)
 	plan.Users = [][]Call{{{Method: Submit, Job: "b"}}}
 	plan.Faults = []Fault{
-		{For: 5 * time.Second, Kind: CrashAtPoint, Host: "c1", Point: outputs.BeforePrompts, Count: 1},
+		{For: 5 * time.Second, Kind: CrashAtPoint, Host: "c1", Point: outputs.BeforeResults, Count: 1},
 	}
 	plan.Flaws = []Flaw{{At: 4 * time.Second, For: 10 * time.Second, Kind: Missing, Host: "c1", Job: "b"}}
 	rep := runPlan(t, plan, Options{}) // Without references, every finished job must be recorded.

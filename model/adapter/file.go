@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
-// Names of the tensors in prompt.safetensors, and of the prompt in an adapter
+// Names of the tensors in adapter.safetensors, and of the prompt in an adapter
 // that PEFT wrote.
 const (
 	tensorA      = "A"

@@ -68,7 +68,7 @@ def main():
 
 def commands(args, directory):
     return {
-        "dpt serve": [args.dpt, "serve", "--model", args.model, "--prompt-dir", directory, "--threads", str(args.threads),
+        "dpt serve": [args.dpt, "serve", "--model", args.model, "--adapter-dir", directory, "--threads", str(args.threads),
                       "--listen", "127.0.0.1:8181", "--timeout", "1h", *args.dpt_flags.split()],
         "PEFT": [sys.executable, __file__, "peft", args.model, directory, str(args.threads)],
     }
@@ -113,7 +113,7 @@ def serve_peft(model, adapters, threads):
             request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             source = tokenizer(request["inputs"], return_tensors="pt")
             with lock, torch.inference_mode():
-                prompted.set_adapter(request["prompt"])
+                prompted.set_adapter(request["adapter"])
                 ids = prompted.generate(**source, max_new_tokens=request["max_new_tokens"])
             self.answer({"outputs": tokenizer.batch_decode(ids, skip_special_tokens=True)})
 
@@ -179,7 +179,7 @@ class Client:
 
     def ask(self):
         text = " ".join(self.random.choices(WORDS, k=self.args.words))
-        body = dict(prompt=f"p{self.random.randrange(self.args.prompts)}", inputs=[text], max_new_tokens=self.tokens)
+        body = dict(adapter=f"p{self.random.randrange(self.args.prompts)}", inputs=[text], max_new_tokens=self.tokens)
         self.connection.request("POST", "/v1/generate", json.dumps(body), {"Content-Type": "application/json"})
         response = self.connection.getresponse()
         answer = response.read()

@@ -81,8 +81,8 @@ def check_hub(url, text, want):
 def check_openapi(url, text, _):
     spec = yaml.safe_load(urllib.request.urlopen(url + "openapi.yaml"))
     openapi_spec_validator.validate(spec)
-    for path, schema, body in [("v1/classify", "Response", dict(prompt="head", inputs=[text])),
-                               ("v1/score", "Response", dict(prompt="text", inputs=[text], targets=["a"])),
+    for path, schema, body in [("v1/classify", "Response", dict(adapter="head", inputs=[text])),
+                               ("v1/score", "Response", dict(adapter="text", inputs=[text], targets=["a"])),
                                ("v1/completions", "Completion", dict(model="labels", prompt=text)),
                                ("models/labels", "Inference", dict(inputs=text))]:
         jsonschema.validate(bench_inference.post(url + path, body), spec | {"$ref": "#/components/schemas/" + schema})
@@ -91,7 +91,7 @@ def check_openapi(url, text, _):
 with tempfile.TemporaryDirectory() as directory:
     predictions = {name: train(pathlib.Path(directory), name) for name in RUNS}
     print("model cards: ok", predictions)
-    with bench_inference.serve(DPT, "--prompt-dir", directory + "/runs") as (address, _):
+    with bench_inference.serve(DPT, "--adapter-dir", directory + "/runs") as (address, _):
         for check in check_openai, check_hub, check_openapi:
             check(address, ROWS[0][0], predictions)
             print(check.__name__ + ": ok")

@@ -248,7 +248,7 @@ def predict(bench):
 def _predict(bench, what, name, front, soft, sources, limit, max_source=256):
     args = ["predict", "--model", bench.model(name), "--max-target-length", limit, "--max-source-length", max_source, "--cpu",
             "--threads", bench.programs.threads]
-    got = bench.programs.dpt(*args, *([] if front is None else ["--prompt", front]), lines=sources)
+    got = bench.programs.dpt(*args, *([] if front is None else ["--adapter", front]), lines=sources)
     ids = [bench.ids(s, max_source) for s in sources]
     outputs, margin = reference.greedy(bench.reference(name), soft, ids, limit)
     fast = tokenizers.Tokenizer.from_file(str(bench.tokenizer / "tokenizer.json"))
@@ -273,15 +273,15 @@ def train(bench):
         out = bench.work / "runs" / f"record-{workers}"
         shutil.rmtree(out, ignore_errors=True)
         metrics = bench.programs.train(out, workers, *flags)
-        files[workers] = (out / "prompt.safetensors").read_bytes()
+        files[workers] = (out / "adapter.safetensors").read_bytes()
         if workers == 2:
             soft = reference.Decomposed(A, B)
             _compare(bench, "train, ReCoRD, 2 workers: ", metrics, steps, bench.replay("v1.0", "record", metrics, soft, max_source, max_target))
-            got = load_file(out / "prompt.safetensors")
+            got = load_file(out / "adapter.safetensors")
             # Adam divides by small second moments, so the parameters drift apart sooner than the losses.
             bench.report.within("train, ReCoRD, 2 workers: final prompt", distance(got["prompt"], soft().detach()), 1e-2)
     for workers in (1, 4):
-        bench.report.equal(f"train, ReCoRD: prompt.safetensors of {workers} and of 2 workers", int(files[workers] != files[2]), 1)
+        bench.report.equal(f"train, ReCoRD: adapter.safetensors of {workers} and of 2 workers", int(files[workers] != files[2]), 1)
 
 
 def methods(bench):
@@ -334,7 +334,7 @@ def export(bench):
         path, soft = bench.soft("v1.0", method, length=100, bottleneck=bottleneck, std=0.3)
         out = bench.work / "adapter"
         shutil.rmtree(out, ignore_errors=True)
-        bench.programs.dpt("export", "--prompt", path, "--out", out, "--model", bench.model("v1.0"))
+        bench.programs.dpt("export", "--adapter", path, "--out", out, "--model", bench.model("v1.0"))
         peft = PeftModel.from_pretrained(reference.load(bench.model("v1.0")), out).eval()
         with torch.no_grad():
             logits = peft(input_ids=ids, attention_mask=mask, labels=reference.labels([t for _, t in pairs])).logits
@@ -344,7 +344,7 @@ def export(bench):
         for what, rows in (("PyTorch", want), ("dpt score", ours)):
             farthest = max((logits[i, : len(w)] - w).abs().max().item() for i, w in enumerate(rows))
             bench.report.within(f"export, {method}, PEFT's logits and those of {what}", farthest, LOGITS)
-        lines = bench.programs.dpt("predict", "--model", bench.model("v1.0"), "--prompt", path, "--max-target-length", limit,
+        lines = bench.programs.dpt("predict", "--model", bench.model("v1.0"), "--adapter", path, "--max-target-length", limit,
                                    "--max-source-length", width, "--cpu", "--threads", bench.programs.threads, lines=[s for s, _ in texts])
         spoken = [fast.decode(row.tolist(), skip_special_tokens=True) for row in outputs]
         bench.report.equal(f"export, {method}, PEFT's greedy outputs and those of dpt predict", sum(a != b for a, b in zip(spoken, lines)), len(texts))
@@ -366,7 +366,7 @@ def tasks(bench):
         _compare(bench, f"{task}: ", metrics, steps, bench.replay("quick", task, metrics, reference.Decomposed(A, B), max_source, max_target))
 
         prompt = out / "final.safetensors"
-        scores = bench.programs.dpt("eval", "--model", bench.model("quick"), "--prompt", prompt, "--task", task, "--data", bench.data,
+        scores = bench.programs.dpt("eval", "--model", bench.model("quick"), "--adapter", prompt, "--task", task, "--data", bench.data,
                                     "--split", "train", "--max-target-length", max_target, "--cpu", "--threads", bench.programs.threads)[0]
         evaluations = [json.loads(line) for line in (out / "eval.jsonl").read_text().splitlines()]
         want = {**evaluations[-1]["metrics"], "loss": evaluations[-1]["loss"], "examples": evaluations[-1]["examples"]}
@@ -383,7 +383,7 @@ def tasks(bench):
 
 def _accuracy(bench, task, prompt, max_source):
     """dpt eval's accuracy of one-token answers, of which some are right even for a random model."""
-    got = bench.programs.dpt("eval", "--model", bench.model("quick"), "--prompt", prompt, "--task", task, "--data", bench.data,
+    got = bench.programs.dpt("eval", "--model", bench.model("quick"), "--adapter", prompt, "--task", task, "--data", bench.data,
                              "--split", "train", "--max-source-length", max_source, "--max-target-length", 1, "--cpu",
                              "--threads", bench.programs.threads)[0]["accuracy"]
     examples = superglue.train(bench.data, task)

@@ -219,7 +219,7 @@ def _check(bench, name, fields, number, directory):
     _, gradient = reference.prompt_gradient(model, prompt, pairs)
     loss = max(abs(p["loss"] * p["tokens"] / want - 1) for p, want in zip(printed, losses))
     off = ((grad["prompt"] - gradient).norm() / gradient.norm()).item()
-    got = bench.programs.dpt("predict", "--model", directory, "--prompt", path, "--max-target-length", LIMIT, "--cpu",
+    got = bench.programs.dpt("predict", "--model", directory, "--adapter", path, "--max-target-length", LIMIT, "--cpu",
                              "--threads", bench.programs.threads, lines=[s for s, _ in TEXTS])
     want = [tokenizer.decode(o, skip_special_tokens=True) for o in outputs]
     wrong = sum(g != w for g, w in zip(got, want))

@@ -41,7 +41,7 @@ class Programs:
         data.write_text("".join(json.dumps({"source": s, "target": t}) + "\n" for s, t in pairs))
         args = ["score", "--model", model, "--data", data, "--logits", logits, "--cpu", "--threads", self.threads]
         if prompt is not None:
-            args += ["--prompt", prompt, "--grad", grad]
+            args += ["--adapter", prompt, "--grad", grad]
         printed = self.dpt(*args)
         rows = load_file(logits)
         return printed, load_file(grad) if prompt is not None else None, [rows[f"logits.{i}"] for i in range(len(pairs))]

@@ -34,9 +34,9 @@ func ExampleTrain() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("saved the prompt of step", result.PromptStep)
+	fmt.Println("saved the adapter of step", result.AdapterStep)
 	// Output:
 	// step 1
 	// step 2
-	// saved the prompt of step 2
+	// saved the adapter of step 2
 }

@@ -27,7 +27,7 @@ type Estimate struct {
 	Steps       int64
 	StepTime    time.Duration // StepTime is the mean duration of a step.
 	Evaluations int64
-	EvalTime    time.Duration // EvalTime is one evaluation of the initial prompt.
+	EvalTime    time.Duration // EvalTime is one evaluation of the initial adapter.
 	Memory      int64         // Memory is the peak RSS in bytes, or 0 if unknown.
 }
 

@@ -36,7 +36,7 @@ func Eval() *cli.Command {
 		"Predict a split and print one JSON object per task with its metrics, in percent, and the mean "+
 			"token loss. Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or "+
 			"--submission.")
-	cmd.Short = "Evaluate a prompt on a dataset split"
+	cmd.Short = "Evaluate an adapter on a dataset split"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt eval runs/cb --data ./superglue"},
 		{Text: "Write files for the SuperGLUE leaderboard:",
@@ -47,13 +47,13 @@ func Eval() *cli.Command {
 	g := cmd.Group("Data")
 	g.String(&f.task, "task", "evaluate `TASK`: "+strings.Join(dataset.Tasks(), ", ")+
 		", a task config FILE.toml, or a "+
-		"comma-separated list", jobflags.CheckTasks).DefaultText("the prompt's task")
+		"comma-separated list", jobflags.CheckTasks).DefaultText("the adapter's task")
 	g.String(&f.data, "data", "read `PATH`: a data file, or a directory with splits or one subdirectory per task",
 		cli.Existing).DefaultText("the embedded dataset, or the directory of FILE.toml")
 	g.Choice(&f.split, "split", "evaluate `SPLIT`: train, val, validation or test",
 		"train", "val", "validation", "test")
 	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config").
-		DefaultText("the prompt's template, or dpt")
+		DefaultText("the adapter's template, or dpt")
 	g.Int(&f.limit, "limit", "evaluate a fixed random sample of `N` examples; 0 means all", cli.AtLeast(0))
 	f.bindLengths(cmd)
 	g = cmd.Group("Output")
@@ -67,7 +67,7 @@ func Eval() *cli.Command {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}
-		if f.task == "" && f.prompt == "" {
+		if f.task == "" && f.adapter == "" {
 			return cmd.Usagef("--task is missing; choose one of %s", strings.Join(dataset.Tasks(), ", "))
 		}
 		tasks, err := f.readTasks(cmd)
@@ -172,17 +172,17 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 	return fsutil.WriteFileAtomic(filepath.Join(f.submission, split.Task.SubmissionFile()), data)
 }
 
-// readTasks returns the tasks to evaluate. The tasks and the template default to the prompt's
+// readTasks returns the tasks to evaluate. The tasks and the template default to the adapter's
 // metadata.
 func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error) {
-	if f.prompt != "" {
-		p, err := adapter.Read(f.prompt)
+	if f.adapter != "" {
+		p, err := adapter.Read(f.adapter)
 		if err != nil {
 			return nil, err
 		}
 		var template dataset.Template
 		if tasks, template, err = dataset.DescribedTasks(p.Metadata); err != nil {
-			return nil, fmt.Errorf("%s: %w", f.prompt, err)
+			return nil, fmt.Errorf("%s: %w", f.adapter, err)
 		}
 		if f.template == "" {
 			f.template = string(template)
@@ -199,7 +199,7 @@ func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error
 		return list.List()
 	}
 	if len(tasks) == 0 {
-		return nil, cmd.Usagef("--task is missing and %s does not record its task; pass --task TASK", f.prompt)
+		return nil, cmd.Usagef("--task is missing and %s does not record its task; pass --task TASK", f.adapter)
 	}
 	return tasks, nil
 }

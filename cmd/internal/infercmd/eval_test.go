@@ -49,8 +49,8 @@ func TestEval(t *testing.T) {
 
 // The task and template default to the prompt's metadata.
 func TestEvalTakesTaskFromPrompt(t *testing.T) {
-	p := cmdtest.WritePrompt(t, t.TempDir(), "prompt.safetensors", cmdtest.NewPrompt(t))
-	out := cmdtest.MustRun(t, nil, "eval", "--prompt", p, "--limit", "2", "--max-target-length", "2", "--split",
+	p := cmdtest.WritePrompt(t, t.TempDir(), "adapter.safetensors", cmdtest.NewPrompt(t))
+	out := cmdtest.MustRun(t, nil, "eval", "--adapter", p, "--limit", "2", "--max-target-length", "2", "--split",
 		"train")
 	if !strings.Contains(out, `"task":"copa","split":"train","template":"t5","examples":2`) {
 		t.Errorf("report %s, want COPA's train split in the t5 template", out)
@@ -63,7 +63,7 @@ func TestEvalSeveralTasks(t *testing.T) {
 	p.Metadata["task"] = "copa,cb"
 	dir := t.TempDir()
 	predictions := filepath.Join(dir, "p.jsonl")
-	out := cmdtest.MustRun(t, nil, "eval", "--prompt", cmdtest.WritePrompt(t, dir, "prompt.safetensors", p),
+	out := cmdtest.MustRun(t, nil, "eval", "--adapter", cmdtest.WritePrompt(t, dir, "adapter.safetensors", p),
 		"--limit", "2",
 		"--max-target-length", "2", "--predictions", predictions)
 	lines := strings.Split(strings.TrimSpace(out), "\n")

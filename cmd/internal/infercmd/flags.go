@@ -18,7 +18,7 @@ import (
 type pipelineFlags struct {
 	model     string
 	tokenizer string
-	prompt    string
+	adapter   string
 	device    flags.Device
 	options   model.Options
 	maxSource int
@@ -29,11 +29,12 @@ type pipelineFlags struct {
 
 func (f *pipelineFlags) bind(cmd *cli.Command) {
 	f.bindModel(cmd)
-	cmd.Group("Model").String(&f.prompt, "prompt",
-		"load `RUN`: a run directory, an adapter's file or directory, or a Hugging Face Hub name", models.CheckRun)
+	cmd.Group("Model").String(&f.adapter, "adapter",
+		"load `RUN`: a run directory, an adapter's file or directory, or a Hugging Face Hub name", models.CheckRun).
+		FormerName("prompt")
 }
 
-// bindModel is bind without --prompt.
+// bindModel is bind without --adapter.
 func (f *pipelineFlags) bindModel(cmd *cli.Command) {
 	g := cmd.Group("Model")
 	g.String(&f.model, "model", "load "+models.Usage, models.Check).
@@ -48,21 +49,21 @@ func (f *pipelineFlags) check(ctx context.Context, cmd *cli.Command, stderr io.W
 		return err
 	}
 	if args := cmd.Args(); len(args) > 0 {
-		if f.prompt != "" {
-			return cmd.Usagef("unexpected argument %q; pass either RUN or --prompt", args[0])
+		if f.adapter != "" {
+			return cmd.Usagef("unexpected argument %q; pass either RUN or --adapter", args[0])
 		}
-		f.prompt = args[0]
-		if err := models.CheckRun(f.prompt); err != nil {
+		f.adapter = args[0]
+		if err := models.CheckRun(f.adapter); err != nil {
 			return cmd.Usagef("%s: %s", args[0], err)
 		}
 	}
-	if f.prompt == "" {
+	if f.adapter == "" {
 		return nil
 	}
-	if f.prompt, err = models.FindRun(ctx, f.prompt, stderr); err != nil {
+	if f.adapter, err = models.FindRun(ctx, f.adapter, stderr); err != nil {
 		return err
 	}
-	return f.defaultModel(f.prompt)
+	return f.defaultModel(f.adapter)
 }
 
 // defaultModel selects the adapter's base model unless a model is already chosen.
@@ -98,7 +99,7 @@ func (f *pipelineFlags) open(ctx context.Context, cfg pipeline.Config, stderr io
 			return nil, err
 		}
 	}
-	cfg.Model, cfg.Prompt, cfg.Options = f.model, f.prompt, f.options
+	cfg.Model, cfg.Prompt, cfg.Options = f.model, f.adapter, f.options
 	cfg.MaxSourceLength, cfg.MaxTargetLength = cmp.Or(f.maxSource, pipeline.NoTruncation), f.maxTarget
 	if f.lengths != nil && !f.lengths.Changed("max-source-length") {
 		cfg.MaxSourceLength = 0

@@ -45,7 +45,7 @@ func Predict() *cli.Command {
 	cmd.Short = "Predict labels or generate text"
 	cmd.Notes = "Each field of the task is available as a flag, such as --premise and --hypothesis for cb. On a " +
 		"terminal, the command prompts for the fields.\n\nWith --format csv or tsv, the header names the fields. " +
-		"Rows are written back with label and probability columns, or an output column.\n\nWithout --prompt, the " +
+		"Rows are written back with label and probability columns, or an output column.\n\nWithout --adapter, the " +
 		"base model is used on its own."
 	cmd.Examples = []cli.Example{
 		{Command: `dpt predict runs/cb --premise "It rains." --hypothesis "It is wet."`},
@@ -56,9 +56,9 @@ func Predict() *cli.Command {
 	f.bind(cmd)
 	g := cmd.Group("Task")
 	g.String(&f.task, "task", "use `TASK`: "+strings.Join(dataset.Tasks(), ", ")+", or a task config FILE.toml",
-		jobflags.CheckTasks).DefaultText("the prompt's task")
+		jobflags.CheckTasks).DefaultText("the adapter's task")
 	g.String(&f.template, "template", "format rows with template `NAME`: dpt, t5, or one from the task config").
-		DefaultText("the prompt's template, or dpt")
+		DefaultText("the adapter's template, or dpt")
 	g = cmd.Group("Input and output")
 	g.Choice(&f.format, "format", "set the input and output format", "jsonl", "csv", "tsv")
 	g.Bool(&f.showSource, "show-source", "include the encoder input in the output")
@@ -68,7 +68,7 @@ func Predict() *cli.Command {
 	var schemaErr error
 	cmd.DynamicFlags = func(args []string) error {
 		if schema, schemaErr = f.bindFields(cmd, args); schemaErr != nil && flagValue(args, "task") == "" {
-			return fmt.Errorf("read the fields of the prompt's task: %w", schemaErr)
+			return fmt.Errorf("read the fields of the adapter's task: %w", schemaErr)
 		}
 		return nil
 	}
@@ -81,7 +81,7 @@ func Predict() *cli.Command {
 			return err
 		}
 		if schemaErr == nil { // bindFields saw only unparsed arguments.
-			schema, schemaErr = loadSchema(f.prompt, f.task, f.template)
+			schema, schemaErr = loadSchema(f.adapter, f.task, f.template)
 		}
 		if schemaErr != nil {
 			return schemaErr
@@ -118,26 +118,26 @@ func Predict() *cli.Command {
 
 // bindFields adds a flag for each task field. It must find the task in args before they are parsed.
 func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Schema, error) {
-	prompt := flagValue(args, "prompt")
-	if prompt == "" && len(args) > 0 && models.IsHubRun(args[0]) {
-		prompt = args[0]
+	run := cmp.Or(flagValue(args, "adapter"), flagValue(args, "prompt"))
+	if run == "" && len(args) > 0 && models.IsHubRun(args[0]) {
+		run = args[0]
 	}
-	if prompt != "" {
+	if run != "" {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
 		var err error
-		if prompt, err = models.FindRun(ctx, prompt, io.Discard); err != nil {
+		if run, err = models.FindRun(ctx, run, io.Discard); err != nil {
 			return nil, err
 		}
 	}
 	for _, arg := range args { // RUN is the first argument that names an adapter.
-		if path := models.LocalRun(arg); prompt == "" && models.CheckPrompt(path) == nil {
+		if path := models.LocalRun(arg); run == "" && models.CheckAdapter(path) == nil {
 			if _, err := adapter.Read(path); err == nil {
-				prompt = path
+				run = path
 			}
 		}
 	}
-	schema, err := loadSchema(prompt, flagValue(args, "task"), flagValue(args, "template"))
+	schema, err := loadSchema(run, flagValue(args, "task"), flagValue(args, "template"))
 	if err != nil {
 		return nil, err
 	}
@@ -168,11 +168,11 @@ func flagValue(args []string, name string) (value string) {
 	return value
 }
 
-// loadSchema resolves the task and template. Empty values default to the prompt's metadata.
-func loadSchema(prompt, task, template string) (*pipeline.Schema, error) {
+// loadSchema resolves the task and template. Empty values default to the adapter's metadata.
+func loadSchema(run, task, template string) (*pipeline.Schema, error) {
 	var metadata map[string]string
-	if prompt != "" && models.CheckPrompt(prompt) == nil {
-		p, err := adapter.Read(prompt)
+	if run != "" && models.CheckAdapter(run) == nil {
+		p, err := adapter.Read(run)
 		if err != nil {
 			return nil, err
 		}
@@ -195,7 +195,7 @@ func loadSchema(prompt, task, template string) (*pipeline.Schema, error) {
 		}
 	}
 	if len(tasks) == 0 {
-		return nil, errors.New("--template requires --task or a prompt that records its task")
+		return nil, errors.New("--template requires --task or an adapter that records its task")
 	}
 	if template != "" {
 		own = dataset.Template(template)

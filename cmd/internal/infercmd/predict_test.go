@@ -11,8 +11,8 @@ import (
 
 func TestPredictKeepsOrder(t *testing.T) {
 	dir := t.TempDir()
-	p := cmdtest.WritePrompt(t, dir, "prompt.safetensors", cmdtest.NewPrompt(t))
-	args := []string{"predict", "--prompt", p, "--max-target-length", "6"}
+	p := cmdtest.WritePrompt(t, dir, "adapter.safetensors", cmdtest.NewPrompt(t))
+	args := []string{"predict", "--adapter", p, "--max-target-length", "6"}
 	n := 2*maxBatchSize + 5
 	var in strings.Builder
 	showSource := make([]string, n)
@@ -55,7 +55,8 @@ func TestPredictKeepsOrder(t *testing.T) {
 func TestPredictRows(t *testing.T) {
 	dir := t.TempDir()
 	p := cmdtest.WritePrompt(t, dir, "cb.safetensors", newTaskPrompt(t, "cb"))
-	byFlags := cmdtest.MustRun(t, nil, "predict", "--prompt", p, "--premise", "It rains.", "--hypothesis", "It is wet.")
+	byFlags := cmdtest.MustRun(t, nil, "predict", "--adapter", p, "--premise", "It rains.",
+		"--hypothesis", "It is wet.")
 	var got struct {
 		Label         string
 		Probabilities map[string]float64
@@ -69,11 +70,11 @@ func TestPredictRows(t *testing.T) {
 		}
 	}
 	row := `{"hypothesis":"It is wet.","premise":"It rains.","idx":7}`
-	if line := cmdtest.MustRun(t, strings.NewReader(row), "predict", "--prompt", p); line != byFlags {
+	if line := cmdtest.MustRun(t, strings.NewReader(row), "predict", "--adapter", p); line != byFlags {
 		t.Errorf("as JSON %s, by flags %s", line, byFlags)
 	}
 	table := cmdtest.MustRun(t, strings.NewReader("premise,hypothesis\nIt rains.,It is wet.\n\"a, b\",c\n"),
-		"predict", "--prompt", p, "--format", "csv")
+		"predict", "--adapter", p, "--format", "csv")
 	lines := strings.Split(table, "\n")
 	if len(lines) != 4 || lines[0] != "premise,hypothesis,label,probability" ||
 		!strings.HasPrefix(lines[1], "It rains.,It is wet.,"+got.Label+",0.") ||
@@ -82,12 +83,12 @@ func TestPredictRows(t *testing.T) {
 	}
 
 	// Override the prompt's task and show the encoder input.
-	shown := cmdtest.MustRun(t, nil, "predict", "--prompt", p, "--task", "wic", "--template", "t5", "--show-source",
+	shown := cmdtest.MustRun(t, nil, "predict", "--adapter", p, "--task", "wic", "--template", "t5", "--show-source",
 		"--sentence1", "a", "--sentence2", "b", "--word", "c")
 	if !strings.HasPrefix(shown, `{"source":"wic sentence1: a sentence2: b word: c","answer":{"label":`) {
 		t.Errorf("with --show-source: %s", shown)
 	}
-	if code, _, errs := cmdtest.Run(t, nil, "predict", "--prompt", p, "--premise", "a"); code != 1 ||
+	if code, _, errs := cmdtest.Run(t, nil, "predict", "--adapter", p, "--premise", "a"); code != 1 ||
 		!strings.Contains(errs, "hypothesis") {
 		t.Errorf("without a field: exit %d, %s", code, errs)
 	}

@@ -20,7 +20,7 @@ func TestRunDirectory(t *testing.T) {
 	run, p := t.TempDir(), cmdtest.NewPrompt(t)
 	p.Metadata = dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
 	p.Metadata["max_source_length"], p.Metadata["max_target_length"] = "8", "2"
-	cmdtest.WritePrompt(t, run, "prompt.safetensors", p)
+	cmdtest.WritePrompt(t, run, "adapter.safetensors", p)
 
 	const text, table = "The lamp is on and the road goes on.", "text,label\na,late\n"
 	got := cmdtest.MustRun(t, nil, "predict", run, text)
@@ -59,7 +59,7 @@ func TestRunDirectory(t *testing.T) {
 	}
 
 	p.Metadata["base_model"] = filepath.Join(run, "moved-model")
-	cmdtest.WritePrompt(t, run, "prompt.safetensors", p)
+	cmdtest.WritePrompt(t, run, "adapter.safetensors", p)
 	if code, _, stderr := cmdtest.RunExact(t, nil, "predict", run, text); code == 0 ||
 		!strings.Contains(stderr, "moved-model") {
 		t.Errorf("got exit code %d and %q, want an error that names the base model", code, stderr)

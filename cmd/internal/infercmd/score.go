@@ -33,10 +33,10 @@ func Score() *cli.Command {
 	cmd.Short = "Compute losses, logits and gradients of source-target pairs"
 	cmd.Notes = `All outputs are float32 safetensors. --grad writes the gradient of the overall loss: "prompt" ` +
 		`[c, e] and one tensor per trained factor, such as "dA" [e, b] and "dB" [b, c]. --weight-grad writes one ` +
-		`tensor per model weight and cannot be used with --prompt. --logits writes "logits.0", "logits.1", ... ` +
+		`tensor per model weight and cannot be used with --adapter. --logits writes "logits.0", "logits.1", ... ` +
 		`[target tokens, vocabulary], one per input line.`
 	cmd.Examples = []cli.Example{{
-		Command: "dpt score --model ./t5-large --data pairs.jsonl --prompt runs/r1/prompt.safetensors " +
+		Command: "dpt score --model ./t5-large --data pairs.jsonl --adapter runs/r1/adapter.safetensors " +
 			"--grad grad.safetensors",
 	}}
 	cmd.MaxArgs = 1
@@ -55,15 +55,15 @@ func Score() *cli.Command {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}
-		if f.grad != "" && f.prompt == "" {
-			return cmd.Usagef("--grad %s requires --prompt FILE", f.grad)
+		if f.grad != "" && f.adapter == "" {
+			return cmd.Usagef("--grad %s requires --adapter FILE", f.grad)
 		}
 		if f.grad != "" && f.grad == f.logits {
 			return cmd.Usagef("--grad and --logits are both %s; use different files", f.grad)
 		}
-		if f.weights != "" && f.prompt != "" {
-			return cmd.Usagef("--weight-grad %s cannot be combined with --prompt %s",
-				f.weights, f.prompt)
+		if f.weights != "" && f.adapter != "" {
+			return cmd.Usagef("--weight-grad %s cannot be combined with --adapter %s",
+				f.weights, f.adapter)
 		}
 		if f.weights != "" && f.weights == f.logits {
 			return cmd.Usagef("--weight-grad and --logits are both %s; use different files", f.weights)

@@ -29,8 +29,8 @@ func TestScore(t *testing.T) {
 	n := maxBatchSize + 3
 	text := manyPairs(n)
 	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", text)
-	p := cmdtest.WritePrompt(t, dir, "prompt.safetensors", cmdtest.NewPrompt(t))
-	for _, with := range [][]string{nil, {"--prompt", p}} {
+	p := cmdtest.WritePrompt(t, dir, "adapter.safetensors", cmdtest.NewPrompt(t))
+	for _, with := range [][]string{nil, {"--adapter", p}} {
 		scores := cmdtest.JSONLines[score](t, cmdtest.MustRun(t, nil, append([]string{"score", "--data", data},
 			with...)...))
 		if len(scores) != n+1 {
@@ -99,7 +99,7 @@ func TestScoreGradient(t *testing.T) {
 	const dim = modeltest.DModel
 	loss := func(p adapter.File, more ...string) float64 {
 		path := cmdtest.WritePrompt(t, dir, "p.safetensors", p)
-		out := cmdtest.MustRun(t, nil, append([]string{"score", "--data", data, "--prompt", path}, more...)...)
+		out := cmdtest.MustRun(t, nil, append([]string{"score", "--data", data, "--adapter", path}, more...)...)
 		scores := cmdtest.JSONLines[score](t, out)
 		return scores[len(scores)-1].Loss
 	}

@@ -58,7 +58,7 @@ func TestScoreWeightGrad(t *testing.T) {
 		}
 	}
 	for _, bad := range [][]string{
-		{"--prompt", cmdtest.WritePrompt(t, dir, "p.safetensors", cmdtest.NewPrompt(t))},
+		{"--adapter", cmdtest.WritePrompt(t, dir, "p.safetensors", cmdtest.NewPrompt(t))},
 		{"--logits", filepath.Join(dir, "x")},
 	} {
 		args := append([]string{"score", "--data", once, "--weight-grad", filepath.Join(dir, "x")}, bad...)

@@ -27,9 +27,9 @@ import (
 
 type serveFlags struct {
 	pipelineFlags
-	security  flags.TLS
-	prompts   []string
-	promptDir string
+	security   flags.TLS
+	adapters   []string
+	adapterDir string
 
 	listen    string
 	tokens    string
@@ -54,24 +54,25 @@ func newServeFlags() *serveFlags {
 }
 
 func (f *serveFlags) command() *cli.Command {
-	cmd := cli.NewCommand("dpt serve", "[RUN] [--prompt NAME=PATH ...] [--prompt-dir DIR]",
-		"Serve any number of prompts on one model over HTTP. Requests for different prompts are batched together, "+
+	cmd := cli.NewCommand("dpt serve", "[RUN] [--adapter NAME=PATH ...] [--adapter-dir DIR]",
+		"Serve any number of adapters on one model over HTTP. Requests for different adapters are batched together, "+
 			"and results are bitwise identical to dpt predict.")
-	cmd.Notes = "Prompts are reloaded when their files change, without affecting requests in flight. --prompt-dir " +
-		"may contain NAME.safetensors files, PEFT adapters and run directories; a run's best prompt is served while " +
+	cmd.Notes = "Adapters are reloaded when their files change, without affecting requests in flight. --adapter-dir " +
+		"may contain NAME.safetensors files, PEFT adapters and run directories; a run's best adapter is served while " +
 		"it trains.\n\nWithout TLS, only loopback addresses are allowed unless --insecure is set. With TLS, clients " +
 		"need a certificate with the user role, or a token from --token-file."
 	cmd.Examples = []cli.Example{
-		{Command: "dpt serve runs/cb --prompt-dir runs"},
-		{Text: "Send a request:", Command: `curl localhost:8080/v1/classify -d '{"prompt": "cb", "inputs": ` +
+		{Command: "dpt serve runs/cb --adapter-dir runs"},
+		{Text: "Send a request:", Command: `curl localhost:8080/v1/classify -d '{"adapter": "cb", "inputs": ` +
 			`[{"premise": "It rains.", "hypothesis": "It is wet."}]}'`},
 	}
 	cmd.MaxArgs = 1
 	f.bindModel(cmd)
-	g := cmd.Group("Prompts")
-	g.Strings(&f.prompts, "prompt", "serve a run, adapter or hub repository, given as `NAME=PATH`; may be repeated",
-		checkNamedPrompt)
-	g.String(&f.promptDir, "prompt-dir", "serve all prompts in `DIR`, named after their files", cli.ExistingDir)
+	g := cmd.Group("Adapters")
+	g.Strings(&f.adapters, "adapter", "serve a run, adapter or hub repository, given as `NAME=PATH`; may be repeated",
+		checkNamedAdapter).FormerName("prompt")
+	g.String(&f.adapterDir, "adapter-dir", "serve all adapters in `DIR`, named after their files", cli.ExistingDir).
+		FormerName("prompt-dir")
 	g = cmd.Group("Server")
 	g.String(&f.listen, "listen", "listen on `ADDRESS`; port 0 picks a free port", cli.HostPort)
 	g.String(&f.tokens, "token-file", "require a bearer token from `FILE`, which lists one per line", cli.ExistingFile)
@@ -89,8 +90,8 @@ func (f *serveFlags) command() *cli.Command {
 	return cmd
 }
 
-// checkNamedPrompt checks for NAME=PATH.
-func checkNamedPrompt(v string) error {
+// checkNamedAdapter checks for NAME=PATH.
+func checkNamedAdapter(v string) error {
 	name, path, ok := strings.Cut(v, "=")
 	if !ok {
 		return errors.New("found no name, want NAME=PATH")
@@ -102,13 +103,13 @@ func checkNamedPrompt(v string) error {
 }
 
 func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
-	if len(cmd.Args()) == 0 && len(f.prompts) == 0 && f.promptDir == "" {
-		return cmd.Usagef("no prompt specified; pass --prompt NAME=PATH or --prompt-dir DIR")
+	if len(cmd.Args()) == 0 && len(f.adapters) == 0 && f.adapterDir == "" {
+		return cmd.Usagef("no adapter specified; pass --adapter NAME=PATH or --adapter-dir DIR")
 	}
 	if err := f.pipelineFlags.check(ctx, cmd, stderr); err != nil {
 		return err
 	}
-	if f.prompt != "" { // RUN is served under its base name.
+	if f.adapter != "" { // RUN is served under its base name.
 		run, err := filepath.Abs(cmd.Args()[0])
 		if err != nil {
 			return err
@@ -118,9 +119,9 @@ func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writ
 			return c == '=' || httpapi.CheckName(string(c)) != nil
 		}), "-")
 		if err := httpapi.CheckName(name); err != nil {
-			return cmd.Usagef("%s; pass --prompt NAME=PATH", err)
+			return cmd.Usagef("%s; pass --adapter NAME=PATH", err)
 		}
-		f.prompts, f.prompt = append(f.prompts, name+"="+f.prompt), ""
+		f.adapters, f.adapter = append(f.adapters, name+"="+f.adapter), ""
 	}
 	if err := f.security.Check(cmd, flags.Address{Flag: "listen", Addr: f.listen}); err != nil {
 		return err
@@ -128,13 +129,13 @@ func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writ
 	return f.http.Check(cmd, &f.security)
 }
 
-// named maps the names given to --prompt to their paths.
+// named maps the names given to --adapter to their paths.
 func (f *serveFlags) named(ctx context.Context, cmd *cli.Command, stderr io.Writer) (map[string]string, error) {
 	named := map[string]string{}
-	for _, v := range f.prompts {
+	for _, v := range f.adapters {
 		name, path, _ := strings.Cut(v, "=")
 		if named[name] != "" {
-			return nil, cmd.Usagef("--prompt: the name %s is used twice; choose unique names", name)
+			return nil, cmd.Usagef("--adapter: the name %s is used twice; choose unique names", name)
 		}
 		path, err := models.FindRun(ctx, path, stderr)
 		if err != nil {
@@ -145,10 +146,10 @@ func (f *serveFlags) named(ctx context.Context, cmd *cli.Command, stderr io.Writ
 			return nil, err
 		}
 	}
-	if len(named) == 0 && f.promptDir != "" {
-		entries, _ := os.ReadDir(f.promptDir) // Loading the prompts reports errors.
+	if len(named) == 0 && f.adapterDir != "" {
+		entries, _ := os.ReadDir(f.adapterDir) // Loading the adapters reports errors.
 		for _, e := range entries {
-			if path := models.LocalRun(filepath.Join(f.promptDir, e.Name())); filepath.Base(path) != "model" {
+			if path := models.LocalRun(filepath.Join(f.adapterDir, e.Name())); filepath.Base(path) != "model" {
 				_ = f.defaultModel(path)
 			}
 		}
@@ -163,7 +164,7 @@ const serveGCPercent = 20
 func Serve() *cli.Command {
 	f := newServeFlags()
 	cmd := f.command()
-	cmd.Short = "Serve prompts over HTTP"
+	cmd.Short = "Serve adapters over HTTP"
 	cmd.Run = func(ctx context.Context, std cli.IO) (err error) {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
@@ -194,7 +195,7 @@ func Serve() *cli.Command {
 		var state atomic.Pointer[string] // the reason for not being ready, or nil
 		await := func(what string) { state.Store(&what) }
 		await("loading the model")
-		port.AddCheck("prompts", func() error {
+		port.AddCheck("adapters", func() error {
 			if what := state.Load(); what != nil {
 				return errors.New(*what)
 			}
@@ -211,11 +212,11 @@ func Serve() *cli.Command {
 			return err
 		}
 		defer pipe.Close()
-		// Loading prompts creates garbage of several times their size. Frequent collection is cheap
-		// compared with inference.
+		// Loading adapters creates garbage of several times their size. Frequent collection is
+		// cheap compared with inference.
 		defer debug.SetGCPercent(debug.SetGCPercent(serveGCPercent))
 		library := httpapi.NewLibrary(pipe.Backbone(), logger)
-		files := httpapi.NewFiles(library, named, f.promptDir, logger)
+		files := httpapi.NewFiles(library, named, f.adapterDir, logger)
 		if err := files.Load(); err != nil {
 			return err
 		}
@@ -248,10 +249,10 @@ func Serve() *cli.Command {
 			return err
 		}
 		state.Store(nil)
-		logger.Info("serving prompts", "address", server.URL(), "prompts", library.Len(),
+		logger.Info("serving adapters", "address", server.URL(), "adapters", library.Len(),
 			"engine", pipe.Backbone().EngineName())
 
-		// Reload prompts until the server stops.
+		// Reload adapters until the server stops.
 		watching, stopWatching := context.WithCancel(ctx)
 		var watchers sync.WaitGroup
 		defer watchers.Wait()

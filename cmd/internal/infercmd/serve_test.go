@@ -19,7 +19,7 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
-// newTaskPrompt is newPrompt for a task.
+// newTaskPrompt is newAdapter for a task.
 func newTaskPrompt(t *testing.T, name string) adapter.File {
 	t.Helper()
 	task, err := dataset.Lookup(name)
@@ -41,20 +41,20 @@ func TestServeMatchesPredict(t *testing.T) {
 	defer stop()
 	var log testutil.Output
 	ended := make(chan int, 1)
-	args := []string{"serve", "--model", cmdtest.ModelDir, "--prompt", "named=" + cb, "--prompt-dir", dir,
+	args := []string{"serve", "--model", cmdtest.ModelDir, "--adapter", "named=" + cb, "--adapter-dir", dir,
 		"--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--max-target-length", "5"}
 	go func() {
 		ended <- cli.Run(ctx, cmdtest.Root(), args,
 			cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: &log})
 	}()
-	if !log.Await("serving prompts") {
+	if !log.Await("serving adapters") {
 		t.Fatalf("it does not serve: %s", log.String())
 	}
-	url := regexp.MustCompile(`msg="serving prompts" address=(\S+)`).FindStringSubmatch(log.String())[1]
+	url := regexp.MustCompile(`msg="serving adapters" address=(\S+)`).FindStringSubmatch(log.String())[1]
 	port := regexp.MustCompile(`msg="serving health.*" address=(\S+)`).FindStringSubmatch(log.String())[1]
 
 	row := `{"premise":"Gus <knows> that Jane sang.","hypothesis":"Jane sang."}`
-	for _, test := range []struct{ path, prompt, input, search, flags string }{
+	for _, test := range []struct{ path, adapter, input, search, flags string }{
 		{"v1/classify", "named", row, "", ""},
 		{"v1/classify", "cb", row, "", ""},
 		{"v1/generate", "cb", `"Jane sang."`, "", ""},
@@ -64,7 +64,7 @@ func TestServeMatchesPredict(t *testing.T) {
 		{"v1/generate", "copa", `"Jane sang."`, `"do_sample":true,"top_k":9,"top_p":0.9,"temperature":2,"seed":7,`,
 			"--do-sample --top-k=9 --top-p=0.9 --temperature=2 --seed=7"},
 	} {
-		body := fmt.Sprintf(`{%s"prompt":%q,"inputs":[%s]}`, test.search, test.prompt, test.input)
+		body := fmt.Sprintf(`{%s"adapter":%q,"inputs":[%s]}`, test.search, test.adapter, test.input)
 		res, err := http.Post(url+test.path, "application/json", strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
@@ -75,11 +75,11 @@ func TestServeMatchesPredict(t *testing.T) {
 		if err != nil || len(resp.Outputs) != 1 {
 			t.Fatalf("%s: %s (%v)", test.path, res.Status, err)
 		}
-		file := filepath.Join(dir, strings.Replace(test.prompt, "named", "cb", 1)+".safetensors")
-		want := cmdtest.MustRun(t, strings.NewReader(test.input), append([]string{"predict", "--prompt", file,
+		file := filepath.Join(dir, strings.Replace(test.adapter, "named", "cb", 1)+".safetensors")
+		want := cmdtest.MustRun(t, strings.NewReader(test.input), append([]string{"predict", "--adapter", file,
 			"--max-target-length", "5"}, strings.Fields(test.flags)...)...)
 		if !bytes.Equal(append(resp.Outputs[0], '\n'), []byte(want)) {
-			t.Errorf("%s %s: served %s, predicted %s", test.path, test.prompt, resp.Outputs[0], want)
+			t.Errorf("%s %s: served %s, predicted %s", test.path, test.adapter, resp.Outputs[0], want)
 		}
 	}
 
@@ -89,8 +89,8 @@ func TestServeMatchesPredict(t *testing.T) {
 	}
 	metrics, err := io.ReadAll(res.Body)
 	_ = res.Body.Close()
-	if err != nil || !strings.Contains(string(metrics), "dpt_serve_prompts 3\n") {
-		t.Errorf("metrics (%v) lack the 3 prompts:\n%.2000s", err, metrics)
+	if err != nil || !strings.Contains(string(metrics), "dpt_serve_adapters 3\n") {
+		t.Errorf("metrics (%v) lack the 3 adapters:\n%.2000s", err, metrics)
 	}
 	stop()
 	if code := <-ended; code != 0 {
@@ -98,12 +98,12 @@ func TestServeMatchesPredict(t *testing.T) {
 	}
 }
 
-func TestServeRequiresPrompts(t *testing.T) {
+func TestServeRequiresAdapters(t *testing.T) {
 	for _, test := range []struct{ args, want string }{
-		{"serve", "no prompt specified"},
-		{"serve --prompt x", "found no name, want NAME=PATH"},
-		{"serve --prompt-dir . --listen 0.0.0.0:0", "non-loopback address without TLS"},
-		{"serve --prompt a/b=x", `invalid prompt name "a/b"`},
+		{"serve", "no adapter specified"},
+		{"serve --adapter x", "found no name, want NAME=PATH"},
+		{"serve --adapter-dir . --listen 0.0.0.0:0", "non-loopback address without TLS"},
+		{"serve --adapter a/b=x", `invalid adapter name "a/b"`},
 	} {
 		if code, _, errs := cmdtest.RunExact(t, nil, strings.Fields(test.args)...); code != cli.ExitUsage ||
 			!strings.Contains(errs, test.want) {

@@ -21,7 +21,7 @@ func Fetch() *cli.Command {
 	out := ""
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt fetch", "--coord ADDRESS JOB --out DIR",
-		"Download the prompt, adapter, metrics and settings of a completed job and verify their SHA-256 digests. "+
+		"Download the adapters, metrics and settings of a completed job and verify their SHA-256 digests. "+
 			"Existing files are skipped and interrupted downloads resume.")
 	cmd.Short = "Download a job's output files"
 	cmd.MaxArgs = 1

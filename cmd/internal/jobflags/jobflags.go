@@ -30,7 +30,7 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 		DefaultText("an embedded tiny T5").Alias("model-name-or-path")
 	f.bindData(g)
 	g.String(&s.Task, "task", "`TASK`: "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+" (source and "+
-		"target columns), or a task config FILE.toml; a comma-separated list trains one prompt on a mixture",
+		"target columns), or a task config FILE.toml; a comma-separated list trains one adapter on a mixture",
 		CheckTasks)
 	g.Choice(&s.Mixture, "mixture",
 		"sample multiple tasks in proportion to their sizes, or equally",
@@ -40,7 +40,7 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 		cli.AtLeast(1)).DefaultText("262144")
 	g.Int(&s.Shots, "shots", "train on `K` randomly sampled examples (the paper uses 8, 16 and 32); 0 uses all",
 		cli.AtLeast(0))
-	g.Uint64(&s.Seed, "seed", "seed the prompt initialization and the data order")
+	g.Uint64(&s.Seed, "seed", "seed the initialization and the data order")
 
 	f.bindColumns()
 
@@ -133,7 +133,7 @@ func (f *Flags) bindTraining() {
 	g = f.group("Evaluation")
 	g.Int64(&s.EvalEvery, "eval-every", "evaluate every `N` steps; 0 evaluates every epoch and -1 never",
 		cli.AtLeast(int64(-1))).Alias("eval-steps")
-	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best prompt on `SPLIT`: val or train",
+	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
 	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
 		"(the task's first metric) or mean", cli.NotEmpty).DefaultText("the recipe's").Alias("metric-for-best-model")

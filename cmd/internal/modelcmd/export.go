@@ -16,7 +16,7 @@ import (
 )
 
 type exportFlags struct {
-	prompt    string
+	adapter   string
 	out       string
 	model     string
 	baseModel string
@@ -26,15 +26,16 @@ type exportFlags struct {
 // Export returns the "dpt export" command.
 func Export() *cli.Command {
 	var f exportFlags
-	cmd := cli.NewCommand("dpt export", "--prompt FILE --out DIR",
+	cmd := cli.NewCommand("dpt export", "--adapter FILE --out DIR",
 		"Export an adapter in the format of Hugging Face PEFT.")
 	cmd.Short = "Export an adapter to PEFT"
 	cmd.Notes = "A non-empty --out requires --force, which overwrites the adapter's files and keeps all others."
 	cmd.Examples = []cli.Example{{
-		Command: "dpt export --prompt runs/r1/prompt.safetensors --out adapter --base-model google-t5/t5-large",
+		Command: "dpt export --adapter runs/r1/final.safetensors --out final --base-model google-t5/t5-large",
 	}}
 	g := cmd.Group("Export")
-	g.String(&f.prompt, "prompt", "read the adapter from `FILE` or from a PEFT directory", models.CheckPrompt).Required()
+	g.String(&f.adapter, "adapter", "read the adapter from `FILE` or from a PEFT directory", models.CheckAdapter).
+		FormerName("prompt").Required()
 	g.String(&f.out, "out", "write to `DIR`", cli.NotEmpty).Required()
 	g.String(&f.model, "model", "read the layer and head counts from "+models.Usage,
 		models.Check)
@@ -42,7 +43,7 @@ func Export() *cli.Command {
 		cli.NotEmpty).DefaultText("--model")
 	g.Bool(&f.force, "force", "overwrite existing files")
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		p, err := adapter.Read(f.prompt)
+		p, err := adapter.Read(f.adapter)
 		if err != nil {
 			return err
 		}

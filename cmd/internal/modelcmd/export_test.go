@@ -15,9 +15,9 @@ import (
 func TestExport(t *testing.T) {
 	dir := t.TempDir()
 	p := cmdtest.NewPrompt(t)
-	file := cmdtest.WritePrompt(t, dir, "prompt.safetensors", p)
+	file := cmdtest.WritePrompt(t, dir, "adapter.safetensors", p)
 	out := filepath.Join(dir, "deep", "adapter")
-	cmdtest.MustRun(t, nil, "export", "--prompt", file, "--out", out, "--base-model", "some/model")
+	cmdtest.MustRun(t, nil, "export", "--adapter", file, "--out", out, "--base-model", "some/model")
 	checkAdapter(t, out, p, "some/model")
 	if names := listDir(t, filepath.Dir(out)); !slices.Equal(names, []string{"adapter"}) {
 		t.Errorf("unexpected files next to the adapter: %v", names)
@@ -28,12 +28,12 @@ func TestExport(t *testing.T) {
 	if err := os.Mkdir(empty, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	cmdtest.MustRun(t, nil, "export", "--prompt", file, "--out", empty)
+	cmdtest.MustRun(t, nil, "export", "--adapter", file, "--out", empty)
 	cmdtest.WriteFile(t, empty, "notes.txt", "mine")
-	if code, _, errs := cmdtest.Run(t, nil, "export", "--prompt", file, "--out", empty); code != 1 {
+	if code, _, errs := cmdtest.Run(t, nil, "export", "--adapter", file, "--out", empty); code != 1 {
 		t.Errorf("into a directory with files: exit %d, stderr %q, want 1", code, errs)
 	}
-	cmdtest.MustRun(t, nil, "export", "--prompt", file, "--out", empty, "--force", "--base-model", "other")
+	cmdtest.MustRun(t, nil, "export", "--adapter", file, "--out", empty, "--force", "--base-model", "other")
 	checkAdapter(t, empty, p, "other")
 	want := []string{"README.md", "adapter_config.json", "adapter_model.safetensors", "notes.txt"}
 	if names := listDir(t, empty); !slices.Equal(names, want) {
@@ -41,8 +41,8 @@ func TestExport(t *testing.T) {
 	}
 
 	// PEFT's own file reads as a prompt.
-	cmdtest.MustRun(t, nil, "predict", "--prompt", filepath.Join(out, "adapter_model.safetensors"))
-	cmdtest.MustRun(t, nil, "predict", "--prompt", out)
+	cmdtest.MustRun(t, nil, "predict", "--adapter", filepath.Join(out, "adapter_model.safetensors"))
+	cmdtest.MustRun(t, nil, "predict", "--adapter", out)
 }
 
 func checkAdapter(t *testing.T, dir string, p adapter.File, base string) {

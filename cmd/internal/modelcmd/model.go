@@ -81,7 +81,7 @@ func exportCommand() *cli.Command {
 	var name, out string
 	cmd := cli.NewCommand("dpt model export", "--out DIR [--model MODEL]",
 		"Copy a model and its tokenizer to a directory that Transformers can load. By default this exports the "+
-			"embedded tiny T5, so that its prompts can be used from Python.")
+			"embedded tiny T5, so that its adapters can be used from Python.")
 	cmd.Short = "Export a model for Transformers"
 	cmd.Examples = []cli.Example{{Command: "dpt model export --out ./tiny-t5"}}
 	g := cmd.Group("Model")

@@ -18,7 +18,7 @@ func Push() *cli.Command {
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt push", "DIR OWNER/NAME[@BRANCH]",
 		"Upload an adapter and its model card to the Hugging Face Hub as one commit, and print the commit URL. DIR "+
-			"is an adapter, a model, or a run directory, whose best prompt is used. The repository is "+
+			"is an adapter, a model, or a run directory, whose best adapter is used. The repository is "+
 			"created if needed.")
 	cmd.Short = "Upload an adapter to the Hugging Face Hub"
 	cmd.MaxArgs = 2

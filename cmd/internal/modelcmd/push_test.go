@@ -15,8 +15,8 @@ import (
 // TestPush uploads an exported adapter from a run directory.
 func TestPush(t *testing.T) {
 	run := t.TempDir()
-	prompt := cmdtest.WritePrompt(t, run, "prompt.safetensors", cmdtest.NewPrompt(t))
-	cmdtest.MustRun(t, nil, "export", "--prompt", prompt, "--model", cmdtest.ModelDir, "--out",
+	prompt := cmdtest.WritePrompt(t, run, "adapter.safetensors", cmdtest.NewPrompt(t))
+	cmdtest.MustRun(t, nil, "export", "--adapter", prompt, "--model", cmdtest.ModelDir, "--out",
 		filepath.Join(run, "adapter"))
 	h := hubtest.New(t, nil)
 	h.Token = "mine"

@@ -113,10 +113,11 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 // LocalRun returns the best adapter or fine-tuned model of a run directory, and any other path
 // unchanged.
 func LocalRun(run string) string {
-	for _, name := range []string{"prompt.safetensors", "model"} {
-		if best := filepath.Join(run, name); CheckPrompt(best) == nil {
-			return best
-		}
+	if best := adapter.InRun(run); best != "" {
+		return best
+	}
+	if best := filepath.Join(run, "model"); CheckAdapter(best) == nil {
+		return best
 	}
 	return run
 }
@@ -148,11 +149,11 @@ func CheckRun(run string) error {
 	if _, err := os.Stat(run); errors.Is(err, fs.ErrNotExist) {
 		return errors.New("does not exist, want a file, the output directory of a run, or an adapter on the hub")
 	}
-	return CheckPrompt(LocalRun(run))
+	return CheckAdapter(LocalRun(run))
 }
 
-// CheckPrompt checks for a file, or the directory of a PEFT adapter.
-func CheckPrompt(path string) error {
+// CheckAdapter checks for a file, or the directory of a PEFT adapter.
+func CheckAdapter(path string) error {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		return cli.ExistingFile(path)
 	}

@@ -17,13 +17,13 @@ import (
 
 // New returns the dpt command. A command can be run only once.
 func New() *cli.Command {
-	cmd := cli.NewParent("dpt", "Train, evaluate and serve soft prompts for a frozen T5 model.")
-	cmd.Short = "Train, evaluate and serve soft prompts"
+	cmd := cli.NewParent("dpt", "Train, evaluate and serve adapters for a frozen T5 model.")
+	cmd.Short = "Train, evaluate and serve adapters"
 	cmd.Notes = "Commands use the embedded tiny T5 unless --model is set, " +
 		"and the embedded dataset unless --data is set."
 	cmd.Examples = []cli.Example{
 		{Command: "dpt train --task cb --out runs/cb"},
-		{Command: "dpt eval --prompt runs/cb/prompt.safetensors"},
+		{Command: "dpt eval runs/cb"},
 	}
 	cmd.Engines = model.Engines()
 	cmd.Add("Training", traincmd.Train(), sweepcmd.Sweep(), sweepcmd.Report())

@@ -30,9 +30,9 @@ func TestUsageErrors(t *testing.T) {
 		{"tokenize --tokenizer byte --eos=2", "--eos 2: want true or false"},
 		{"score", "dpt score: --data is missing"},
 		{"score --data " + dir, "found a directory, want a file"},
-		{"score --data " + file + " --grad g", "--grad g requires --prompt"},
+		{"score --data " + file + " --grad g", "--grad g requires --adapter"},
 		{"score --data " + file + " --grad " + dir + "/no/g", "want a directory to write in"},
-		{"score --data " + file + " --prompt " + file + " --grad g --logits g", "--grad and --logits are both g"},
+		{"score --data " + file + " --adapter " + file + " --grad g --logits g", "--grad and --logits are both g"},
 		{"score --data " + file + " --threads -1", "--threads -1: want at least 0"},
 		{"score --data " + file + " --max-source-length x", "--max-source-length x: want an integer"},
 		{"score --data " + file + " --gpu 0 --cpu", "--gpu 0 and --cpu"},
@@ -45,15 +45,14 @@ func TestUsageErrors(t *testing.T) {
 		{"eval --task rte --max-target-length 0", "--max-target-length 0: want at least 1"},
 		{"predict --max-target-length 0", "--max-target-length 0: want at least 1"},
 		{"eval " + dir + "/no", "does not exist, want a file, the output directory of a run"},
-		{"predict --prompt " + dir, "found a directory, want a file"},
-		{"predict --promt x", "unknown flag --promt, did you mean --prompt?"},
-		{"export --out x", "dpt export: no prompt specified"},
+		{"predict --adapter " + dir, "found a directory, want a file"},
+		{"predict --adaptr x", "unknown flag --adaptr, did you mean --adapter?"},
+		{"export --out x", "dpt export: --adapter is missing"},
 		{"certs a", "dpt certs: --out is missing"},
 		{"certs --out x", "dpt certs: no host given"},
 		{"certs --out x a b,c:7", `host "c:7" in b,c:7: found a port, want a DNS name or an IP address`},
 		{"certs --out x a --days 0", "--days 0: want 1 to 36500"},
-		{"export --prompt " + file, "dpt export: --out is missing"},
-		{"export --prompt " + file + " --out x --format onnx", "--format onnx: want peft"},
+		{"export --adapter " + file, "dpt export: --out is missing"},
 	} {
 		code, out, errs := cmdtest.Run(t, nil, strings.Fields(test.args)...)
 		if code != cli.ExitUsage || out != "" || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, test.want) ||
@@ -88,10 +87,10 @@ func TestFailures(t *testing.T) {
 			"line 1: field source: found number"},
 		{"pairs: empty line", good + "\n" + good, []string{"score", "--data", "-"}, "line 2: found an empty line"},
 		{"pairs: none", "", []string{"score", "--data", "-"}, "standard input: no lines"},
-		{"prompt: other model", "", []string{"score", "--data", pairs, "--prompt", other}, misfit},
-		{"prompt: other model", "", []string{"predict", "--prompt", other}, misfit},
-		{"prompt: not one", "", []string{"predict", "--prompt", pairs}, pairs},
-		{"prompt: not one, and a field", "", []string{"predict", "--prompt", pairs, "--premise", "a"}, pairs},
+		{"prompt: other model", "", []string{"score", "--data", pairs, "--adapter", other}, misfit},
+		{"prompt: other model", "", []string{"predict", "--adapter", other}, misfit},
+		{"prompt: not one", "", []string{"predict", "--adapter", pairs}, pairs},
+		{"prompt: not one, and a field", "", []string{"predict", "--adapter", pairs, "--premise", "a"}, pairs},
 		{"source: number", "\"a\"\n5\n", []string{"predict"},
 			"standard input: line 2: found 5, want a text"},
 		{"source: null", "null", []string{"predict"}, "line 1: found null, want a text"},
@@ -101,8 +100,8 @@ func TestFailures(t *testing.T) {
 		{"tokenize: cut off", `"a`, []string{"tokenize", "--tokenizer", "byte"},
 			"line 1: unexpected end of JSON input"},
 		{"eval: no data", "", []string{"eval", "--task", "rte", "--data", dir}, "RTE"},
-		{"export: not a prompt", "", []string{"export", "--prompt", pairs, "--out", filepath.Join(dir, "x")}, pairs},
-		{"export: not empty", "", []string{"export", "--prompt", fits, "--out", dir},
+		{"export: not a prompt", "", []string{"export", "--adapter", pairs, "--out", filepath.Join(dir, "x")}, pairs},
+		{"export: not empty", "", []string{"export", "--adapter", fits, "--out", dir},
 			"choose an empty or new directory, or pass --force"},
 		{"no such GPU", "", []string{"predict", "--gpu", "99"}, "gpu"},
 	} {
@@ -112,7 +111,7 @@ func TestFailures(t *testing.T) {
 			t.Errorf("%s: exit %d, stderr %q; want exit 1 and one line with %q", test.name, code, errs, test.want)
 		}
 	}
-	code, _, errs := cmdtest.Run(t, nil, "eval", "--prompt", cmdtest.WritePrompt(t, dir, "notask.safetensors", noTask))
+	code, _, errs := cmdtest.Run(t, nil, "eval", "--adapter", cmdtest.WritePrompt(t, dir, "notask.safetensors", noTask))
 	if code != cli.ExitUsage || !strings.Contains(errs, "does not record its task") {
 		t.Errorf("eval with a prompt of no task: exit %d, stderr %q", code, errs)
 	}

@@ -276,8 +276,8 @@ func (o *options) openListeners(
 
 func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command, *jobflags.Flags) {
 	cmd := cli.NewCommand("dpt-coord", "[flags]",
-		"Coordinate distributed prompt tuning of a frozen T5: wait for workers, assign batches, commit each step to "+
-			"the raft log, evaluate, and write the prompt. The defaults depend on --recipe. "+
+		"Coordinate distributed training on a frozen T5: wait for workers, assign batches, commit each step to "+
+			"the raft log, evaluate, and write the adapter. The defaults depend on --recipe. "+
 			"Without --model and --data, an embedded tiny model and dataset are used.")
 	cmd.Short = "Coordinate distributed training"
 	cmd.Engines = model.Engines()
@@ -350,7 +350,7 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 
 func bindOutput(cmd *cli.Command, cfg *coordinator.Config, o *options, log *cli.Log) {
 	g := cmd.Group("Output")
-	g.String(&cfg.Out, "out", "write the prompt, adapter, metrics and job.json to `DIR`").
+	g.String(&cfg.Out, "out", "write the adapter, metrics and job.json to `DIR`").
 		DefaultText("runs/TASK").Alias("output-dir")
 	g.String(&cfg.StateDir, "state-dir",
 		"store the raft log and large trainer states in `DIR`; reuse it to resume").

@@ -46,7 +46,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 	var report dataset.Report
 	for _, e := range res.Evaluations {
 		switch e.Step {
-		case res.PromptStep:
+		case res.AdapterStep:
 			best = rowOf(fmt.Sprintf("best (step %d)", e.Step), e)
 			trained = append(trained, best)
 			if len(e.Report) > 0 {

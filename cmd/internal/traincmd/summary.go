@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -33,10 +34,10 @@ type Summary struct {
 	EvalMajority    dataset.Metrics `json:"eval_majority,omitempty"`
 	EvalUntuned     json.RawMessage `json:"eval_untuned,omitempty"`
 	EvalFinal       json.RawMessage `json:"eval_final,omitempty"`
-	PromptStep      int64           `json:"prompt_step"`
-	Prompt          string          `json:"prompt,omitempty"`
-	Adapter         string          `json:"adapter,omitempty"`
-	Model           string          `json:"model,omitempty"` // Model is set for full fine-tuning.
+	AdapterStep     int64           `json:"adapter_step"`
+	AdapterFile     string          `json:"adapter_file,omitempty"`
+	Adapter         string          `json:"adapter,omitempty"` // Adapter is the PEFT directory.
+	Model           string          `json:"model,omitempty"`   // Model is set for full fine-tuning.
 	StateDigest     string          `json:"state_digest"`
 	Seconds         float64         `json:"seconds"` // Seconds is this process's wall time.
 }
@@ -49,8 +50,8 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		Steps:          int64(res.Steps),
 		StoppedEarly:   res.StoppedEarly,
 		TrainLossAfter: last.Mean(),
-		PromptStep:     int64(res.PromptStep),
-		Prompt:         filepath.Join(res.Out, "prompt.safetensors"),
+		AdapterStep:    int64(res.AdapterStep),
+		AdapterFile:    filepath.Join(res.Out, adapter.FileName),
 		Adapter:        filepath.Join(res.Out, "adapter"),
 		StateDigest:    res.StateDigest.String(),
 		Seconds:        elapsed.Seconds(),
@@ -59,13 +60,13 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		sum.TrainLossBefore = first.Mean()
 	}
 	if s.Method == job.FineTuning {
-		sum.Prompt, sum.Adapter, sum.Model = "", "", filepath.Join(res.Out, "model")
+		sum.AdapterFile, sum.Adapter, sum.Model = "", "", filepath.Join(res.Out, "model")
 	}
 	for _, e := range res.Evaluations {
 		if e.Step == 0 {
 			sum.EvalBefore = e.Metrics
 		}
-		if e.Step == res.PromptStep {
+		if e.Step == res.AdapterStep {
 			sum.EvalAfter = e.Metrics
 		}
 		sum.EvalSplit, sum.EvalFinal, sum.EvalMajority = e.Split, e.Metrics, res.Majority
@@ -98,7 +99,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	if sum.Model != "" {
 		fmt.Fprintf(&b, "Model:   %s (for Transformers)\n", sum.Model)
 	} else {
-		fmt.Fprintf(&b, "Prompt:  %s\nAdapter: %s (for Hugging Face PEFT)\n", sum.Prompt, sum.Adapter)
+		fmt.Fprintf(&b, "Adapter: %s\nPEFT:    %s (for Hugging Face PEFT)\n", sum.AdapterFile, sum.Adapter)
 	}
 	fmt.Fprintf(&b, "Details: %s\n", filepath.Join(res.Out, "{job.json,metrics.jsonl,eval.jsonl}"))
 	b.WriteString("Next:\n")
@@ -194,7 +195,7 @@ func initFlags(s job.Settings, sum Summary) []string {
 	if err != nil || method.Prompt == nil || !slices.Contains(method.Prompt.Inits, prompt.InitFile) {
 		return nil
 	}
-	flags := []string{"--init", sum.Prompt, "--method", s.Method, "--prompt-length", fmt.Sprint(s.PromptLength)}
+	flags := []string{"--init", sum.AdapterFile, "--method", s.Method, "--prompt-length", fmt.Sprint(s.PromptLength)}
 	if s.Bottleneck > 0 {
 		flags = append(flags, "--bottleneck", fmt.Sprint(s.Bottleneck))
 	}

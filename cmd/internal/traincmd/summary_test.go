@@ -16,7 +16,7 @@ import (
 // The summary compares the best metrics with the initial ones and the majority baseline.
 func TestSummary(t *testing.T) {
 	res := &coordinator.Result{
-		Steps: 40, PromptStep: 20, Out: "out", Epochs: []fsm.EpochStat{{}},
+		Steps: 40, AdapterStep: 20, Out: "out", Epochs: []fsm.EpochStat{{}},
 		Evaluations: []fsm.Evaluation{
 			{Step: 0, Split: "val", Examples: 8, Loss: 2, Metrics: json.RawMessage(`{"accuracy":25}`)},
 			{Step: 20, Split: "val", Examples: 8, Loss: 1, Metrics: json.RawMessage(`{"accuracy":87.5}`)},

@@ -118,7 +118,7 @@ def test_scores(data, *flags):
 
 def test(name):
     """Scores a finished run on the test split."""
-    return test_scores(RUNS[name][0], "--prompt", WORK / "runs" / name / "prompt.safetensors")
+    return test_scores(RUNS[name][0], "--adapter", WORK / "runs" / name / "adapter.safetensors")
 
 
 def class_scores(predictions, rows, labels):
@@ -171,7 +171,7 @@ def gradient_error(adapter, rows, loss, tensors):
     """Compares dpt score --grad with the float64 gradients of loss, by relative L2 error."""
     import torch
     from safetensors.torch import load_file
-    total = score(rows, "--prompt", adapter, "--grad", WORK / "grad.safetensors")[-1]
+    total = score(rows, "--adapter", adapter, "--grad", WORK / "grad.safetensors")[-1]
     ours = load_file(WORK / "grad.safetensors")
     theirs = torch.autograd.grad(loss, [tensors[name] for name in ours])
     errors = torch.stack([(a - b).norm() for a, b in zip(ours.values(), theirs)])
@@ -194,11 +194,11 @@ def parity():
     result = {}
     for name in ("poem-dpt", "banking77-lora"):
         adapter, rows, card = WORK / "export" / name, read(RUNS[name][0])["val"][:32], {}
-        subprocess.run([DPT, "export", "--prompt", WORK / "runs" / name / "prompt.safetensors", "--base-model", MODEL,
+        subprocess.run([DPT, "export", "--adapter", WORK / "runs" / name / "adapter.safetensors", "--base-model", MODEL,
                         "--out", adapter, "--force"], check=True)
         code = re.search(r"```python\n(.*?)```", (adapter / "README.md").read_text(), re.S)[1]
         exec(code.replace("ADAPTER", str(adapter)), card)
-        out, _ = dpt("predict", "--prompt", adapter, stdin="".join(json.dumps({"text": x}) + "\n" for x, _ in rows))
+        out, _ = dpt("predict", "--adapter", adapter, stdin="".join(json.dumps({"text": x}) + "\n" for x, _ in rows))
         same = sum(json.loads(line)["label"] == card["predict"](text=x) for line, (x, _) in zip(out.splitlines(), rows))
         card["tensors"] = {n: t.double().requires_grad_() for n, t in card["tensors"].items()}
         tensors = card["tensors"] | to_float64(card["model"]) | {"prompt": card["tensors"].get("prompt_embeddings")}
@@ -229,7 +229,7 @@ def round_trip():
                              init_lora_weights=False)
     theirs, ours, rows = WORK / "export/peft", WORK / "export/back", read("disfl")["val"][:4]
     peft.get_peft_model(base, config).save_pretrained(theirs)
-    subprocess.run([DPT, "export", "--prompt", theirs, "--out", ours, "--force"], check=True)
+    subprocess.run([DPT, "export", "--adapter", theirs, "--out", ours, "--force"], check=True)
     model = peft.PeftModel.from_pretrained(load_base()[0], ours)
     tensors = to_float64(model)
     return gradient_error(theirs, rows, seq2seq_loss(model, tokenizer, rows), tensors)
@@ -259,7 +259,7 @@ def disfl_peft():
     print(result, flush=True)
     model.save_pretrained(theirs)
     for name, adapter in (("peft", theirs), ("ours", ours / "adapter")):
-        scores = json.loads(dpt("eval", "--prompt", adapter, "--task", prepare("disfl"), "--split", "val")[0])
+        scores = json.loads(dpt("eval", "--adapter", adapter, "--task", prepare("disfl"), "--split", "val")[0])
         result[name] = {k: scores[k] for k in ("em", "f1", "loss")}
     return result
 

@@ -45,7 +45,7 @@ def backward(model, soft, batch):
 def main(work, name, epochs, *flags):
     # The first step of a warm-up has a learning rate of 0, so this run saves the initial prompt.
     dpt("train", *flags, "--steps", 1, "--warmup", 2, "--eval-every", -1, "--threads", 1, "--out", work)
-    with safe_open(work / "prompt.safetensors", "pt") as f:
+    with safe_open(work / "adapter.safetensors", "pt") as f:
         soft, metadata = reference.Decomposed(f.get_tensor("A"), f.get_tensor("B")), f.metadata()
     settings = json.loads((work / "job.json").read_text())["settings"]
     per_epoch = settings["steps_per_epoch"]

@@ -130,9 +130,9 @@ func TestFalseEvaluationIsDetected(t *testing.T) {
 			}))
 			k.finish()
 			k.mustEqual(prompt, job)
-			if got := readJob(t, k.out); got.PromptStep != job.PromptStep || got.BestScore != job.BestScore {
+			if got := readJob(t, k.out); got.AdapterStep != job.AdapterStep || got.BestScore != job.BestScore {
 				t.Errorf("the best prompt is that of step %d with %v, undisturbed %d with %v",
-					got.PromptStep, got.BestScore, job.PromptStep, job.BestScore)
+					got.AdapterStep, got.BestScore, job.AdapterStep, job.BestScore)
 			}
 			mustFail(t, "the bad worker", <-bad, "worker bad (", c.want)
 		})

@@ -66,7 +66,7 @@ func TestLargeStatesPreserveResult(t *testing.T) {
 	next := startCoordinatorWith(t, s, 2, out, c.addr, statesAsBlobs)
 	next.finish()
 	next.mustEqual(prompt, job)
-	if job.PromptStep == job.Step {
+	if job.AdapterStep == job.Step {
 		t.Error("the best state is the last: the test does not show whether it is kept")
 	}
 	got := readJob(t, out)
@@ -185,7 +185,7 @@ func TestQueueOfLargeStates(t *testing.T) {
 		if got := next.await(name, "finished"); got.StateDigest != alone.StateDigest {
 			t.Errorf("%s ended with state %s, alone with %s", name, got.StateDigest, alone.StateDigest)
 		}
-		path := filepath.Join(out, name, "prompt.safetensors")
+		path := filepath.Join(out, name, "adapter.safetensors")
 		awaitRecorded(t, filepath.Join(out, name))
 		if !bytes.Equal(readFile(t, path), prompt) {
 			t.Errorf("%s has another prompt than alone", name)

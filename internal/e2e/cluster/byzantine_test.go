@@ -101,7 +101,7 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 	alone.finish()
 	want := resultFiles(t, alone.out)
 	for _, name := range []string{
-		"prompt.safetensors", "final.safetensors", "metrics.jsonl", "eval.jsonl", "job.json",
+		"adapter.safetensors", "final.safetensors", "metrics.jsonl", "eval.jsonl", "job.json",
 	} {
 		if want[name] == "" {
 			t.Fatalf("the reference run leaves no %s", name)

@@ -274,7 +274,7 @@ func reference(t *testing.T, s job.Settings) (prompt []byte, job outputs.JobFile
 	if err := <-ended; err != nil {
 		t.Fatalf("worker: %v", err)
 	}
-	return readFile(t, c.out, "prompt.safetensors"), readJob(t, c.out)
+	return readFile(t, c.out, "adapter.safetensors"), readJob(t, c.out)
 }
 
 func readJob(t *testing.T, out string) (f outputs.JobFile) {
@@ -292,8 +292,8 @@ func (c *cluster) mustEqual(prompt []byte, job outputs.JobFile) {
 	if err != nil {
 		c.t.Fatalf("outputs: %v", err)
 	}
-	if !bytes.Equal(prompt, got.Prompt) {
-		c.t.Error("prompt.safetensors differs from the reference run's")
+	if !bytes.Equal(prompt, got.Adapter) {
+		c.t.Error("adapter.safetensors differs from the reference run's")
 	}
 	if got.Job.HistoryDigest != job.HistoryDigest || got.Job.StateDigest != job.StateDigest {
 		c.t.Errorf("history %s, state %s, want %s, %s",
@@ -309,7 +309,7 @@ func TestResultIsIndependentOfWorldSize(t *testing.T) {
 	s := settings()
 	s.EvalEvery = 0
 	prompt, job := reference(t, s)
-	if job.PromptStep == 0 && job.BestScore == 0 && job.Settings.EvalExamples == 0 {
+	if job.AdapterStep == 0 && job.BestScore == 0 && job.Settings.EvalExamples == 0 {
 		t.Error("nothing was evaluated")
 	}
 	for _, n := range []int{2, 4} {
@@ -373,7 +373,7 @@ func TestMicroBatchesOfAShardShareCalls(t *testing.T) {
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
 	c.startWorker("single", counting(true))
 	c.finish()
-	prompt, job := readFile(t, c.out, "prompt.safetensors"), readJob(t, c.out)
+	prompt, job := readFile(t, c.out, "adapter.safetensors"), readJob(t, c.out)
 	for _, n := range []int{1, 2, 3} {
 		largest.Store(0)
 		c := startCoordinatorWith(t, s, n, t.TempDir(), "", withAudit(0.3))

@@ -45,10 +45,10 @@ func TestEarlyStop(t *testing.T) {
 	s := earlyStopSettings(t)
 	prompt, job := reference(t, s)
 	if job.Status != "finished" || job.StoppedEarly == "" || job.Step >= job.Settings.Steps ||
-		job.Step != job.PromptStep+2*int64(s.Patience) {
+		job.Step != job.AdapterStep+2*int64(s.Patience) {
 		t.Fatalf("job ended %s at step %d of %d with the best prompt of step %d (%s), "+
 			"want it stopped four evaluations after the best",
-			job.Status, job.Step, job.Settings.Steps, job.PromptStep, job.StoppedEarly)
+			job.Status, job.Step, job.Settings.Steps, job.AdapterStep, job.StoppedEarly)
 	}
 	t.Run("the schedule is that of all steps", func(t *testing.T) {
 		whole := s
@@ -71,7 +71,7 @@ func TestEarlyStop(t *testing.T) {
 		c := startCoordinator(t, s, 2, out, "")
 		c.startWorker("a", nil)
 		c.startWorker("b", nil)
-		c.awaitStep(ids.Step(job.PromptStep + 3)) // Some evaluations have already failed to improve.
+		c.awaitStep(ids.Step(job.AdapterStep + 3)) // Some evaluations have already failed to improve.
 		c.stop()
 		var stopped *coordinator.StoppedError
 		if o := <-c.result; !errors.As(o.err, &stopped) {
@@ -98,7 +98,7 @@ func TestEarlyStop(t *testing.T) {
 		c.startWorkers(2, nil)
 		c.start("a", "b", "c")
 		id := c.leads("")
-		c.awaitStep(id, ids.Step(job.PromptStep+3))
+		c.awaitStep(id, ids.Step(job.AdapterStep+3))
 		c.kill(id)
 		c.leads(id)
 		c.start(id)

@@ -93,7 +93,7 @@ func TestMixtureTrains(t *testing.T) {
 	var first []byte
 	for _, workers := range []int{1, 2} {
 		out := train(t, s, workers)
-		if got := readFile(t, out, "prompt.safetensors"); first == nil {
+		if got := readFile(t, out, "adapter.safetensors"); first == nil {
 			first = got
 		} else if !bytes.Equal(first, got) {
 			t.Error("one and two workers end with different bytes")

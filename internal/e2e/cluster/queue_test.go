@@ -193,7 +193,7 @@ func TestQueue(t *testing.T) {
 	if o := <-c2.result; o.err != nil {
 		t.Fatalf("stopped: %v", o.err)
 	}
-	for _, file := range []string{"prompt.safetensors", "final.safetensors"} {
+	for _, file := range []string{"adapter.safetensors", "final.safetensors"} {
 		a, err := os.ReadFile(filepath.Join(alone.out, file))
 		if err != nil {
 			t.Fatal(err)

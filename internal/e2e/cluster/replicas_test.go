@@ -35,12 +35,12 @@ func TestReplicasAllHoldTheResult(t *testing.T) {
 		}
 	}
 	t.Run("a replica that starts after the end has it too", func(t *testing.T) {
-		if err := os.RemoveAll(filepath.Join(c.members["b"].out, "prompt.safetensors")); err != nil {
+		if err := os.RemoveAll(filepath.Join(c.members["b"].out, "adapter.safetensors")); err != nil {
 			t.Fatal(err)
 		}
 		c.t = t
 		c.start("b", "a")
-		awaitFile(t, filepath.Join(c.members["b"].out, "prompt.safetensors"))
+		awaitFile(t, filepath.Join(c.members["b"].out, "adapter.safetensors"))
 		c.start("c") // Otherwise the others would wait for it.
 		c.finish(prompt, job, "b")
 	})

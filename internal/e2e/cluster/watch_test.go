@@ -134,10 +134,10 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if j := all.Job; j.Status != file.Status || j.Step != file.Step || j.StateDigest != file.StateDigest ||
-		j.Best.Score != file.BestScore || j.Best.Step != file.PromptStep {
+		j.Best.Score != file.BestScore || j.Best.Step != file.AdapterStep {
 		t.Errorf("got job %v, want %+v", j, file)
 	}
-	readFile(t, c.out, "prompt.safetensors")
+	readFile(t, c.out, "adapter.safetensors")
 
 	if want := "waiting for 2 workers; start one with dpt-worker --coord " + c.addr; waiting != want {
 		t.Errorf("got status %q, want %q", waiting, want)
@@ -274,7 +274,7 @@ func (c *cluster) checkFiles(name string) {
 	if !errors.Is(err, io.EOF) {
 		c.t.Errorf("the list of files ended with %v", err)
 	}
-	for _, want := range []string{"prompt.safetensors", "adapter/adapter_config.json", "metrics.jsonl", "job.json"} {
+	for _, want := range []string{"adapter.safetensors", "adapter/adapter_config.json", "metrics.jsonl", "job.json"} {
 		if !seen[want] {
 			c.t.Errorf("found files %v, want %s among them", seen, want)
 		}

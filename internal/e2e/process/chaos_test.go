@@ -89,7 +89,7 @@ func newChaos(t *testing.T, steps int) *chaos {
 	t.Logf("seed %d", seed)
 	c := &chaos{
 		t: t, rng: rand.New(rand.NewPCG(seed, 0)), dir: dir, steps: steps,
-		reference: testutil.ReadFile(t, dir, "whole", "prompt.safetensors"),
+		reference: testutil.ReadFile(t, dir, "whole", "adapter.safetensors"),
 		digests:   stepDigests(t, filepath.Join(dir, "whole")),
 		did:       map[string]int{},
 		times:     map[string][]time.Duration{},
@@ -160,8 +160,8 @@ func (c *chaos) checkOutputs(id string) {
 	if code := v.cmd.ProcessState.ExitCode(); code != 0 {
 		c.fatal("coordinator %s ended with exit code %d", id, code)
 	}
-	if !bytes.Equal(c.reference, testutil.ReadFile(c.t, c.dir, id, "prompt.safetensors")) {
-		c.t.Errorf("prompt.safetensors of replica %s differs from the reference run's", id)
+	if !bytes.Equal(c.reference, testutil.ReadFile(c.t, c.dir, id, "adapter.safetensors")) {
+		c.t.Errorf("adapter.safetensors of replica %s differs from the reference run's", id)
 	}
 	got := stepDigests(c.t, filepath.Join(c.dir, id))
 	if len(got) != c.steps {

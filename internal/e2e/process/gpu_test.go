@@ -23,7 +23,7 @@ func TestGPUJob(t *testing.T) {
 		out := filepath.Join(t.TempDir(), gpus)
 		p := start(t, "dpt-coord", smallJob(out, "--local", "--gpus", gpus, "--dtype", "bf16", "--steps", "5")...)
 		p.mustEnd(0)
-		prompts = append(prompts, testutil.ReadFile(t, out, "prompt.safetensors"))
+		prompts = append(prompts, testutil.ReadFile(t, out, "adapter.safetensors"))
 		if log := p.stderr.String(); !strings.Contains(log, "cuda/bf16/Emulated GPU") {
 			t.Errorf("the log does not name the GPU:\n%s", log)
 		}

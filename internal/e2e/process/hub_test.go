@@ -56,7 +56,7 @@ func TestTrainFromHub(t *testing.T) {
 		args := append([]string{"train"}, smallJob(out, "--steps", "2", "--model", model)...)
 		startIn(t, env, "dpt", args...).mustEnd(0)
 		// The adapter records the name of its base model. Everything else must be identical.
-		a, err := adapter.Read(filepath.Join(out, "prompt.safetensors"))
+		a, err := adapter.Read(filepath.Join(out, "adapter.safetensors"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -159,8 +159,8 @@ func TestMultiCallExecutable(t *testing.T) {
 		"--listen", "127.0.0.1:0")...)
 	start(t, filepath.Join(dir, "dpt-worker"), "--coord", workerAddrOf(t, coord)).mustEnd(0)
 	coord.mustEnd(0)
-	if !bytes.Equal(testutil.ReadFile(t, alone, "prompt.safetensors"),
-		testutil.ReadFile(t, joined, "prompt.safetensors")) {
+	if !bytes.Equal(testutil.ReadFile(t, alone, "adapter.safetensors"),
+		testutil.ReadFile(t, joined, "adapter.safetensors")) {
 		t.Error("the prompts of two runs differ")
 	}
 }
@@ -172,7 +172,7 @@ func TestResumeIsBitwiseIdentical(t *testing.T) {
 	reference := start(t, "dpt-coord", smallJob(whole, "--steps", "60", "--local", "--nodes", "1")...)
 	reference.mustEnd(0)
 	if out := reference.stdout.String(); !strings.Contains(out, "training loss") ||
-		!strings.Contains(out, filepath.Join(whole, "prompt.safetensors")) {
+		!strings.Contains(out, filepath.Join(whole, "adapter.safetensors")) {
 		t.Errorf("the summary lacks the loss or the prompt's path:\n%s", out)
 	}
 
@@ -193,9 +193,9 @@ func TestResumeIsBitwiseIdentical(t *testing.T) {
 		checkStopped(t, cut)
 	}
 	start(t, "dpt-coord", args...).mustEnd(0)
-	if !bytes.Equal(testutil.ReadFile(t, whole, "prompt.safetensors"),
-		testutil.ReadFile(t, cut, "prompt.safetensors")) {
-		t.Error("prompt.safetensors of the interrupted run differs")
+	if !bytes.Equal(testutil.ReadFile(t, whole, "adapter.safetensors"),
+		testutil.ReadFile(t, cut, "adapter.safetensors")) {
+		t.Error("adapter.safetensors of the interrupted run differs")
 	}
 }
 
@@ -207,23 +207,23 @@ func checkStopped(t *testing.T, out string) {
 	if err := json.Unmarshal(testutil.ReadFile(t, out, "job.json"), &job); err != nil {
 		t.Fatal(err)
 	}
-	if job.Status != outputs.Stopped || job.Finished || job.PromptStep != job.Step {
+	if job.Status != outputs.Stopped || job.Finished || job.AdapterStep != job.Step {
 		t.Errorf("job.json of a stopped job: %s at step %d with the prompt of step %d, want %s and the last step's",
-			job.Status, job.Step, job.PromptStep, outputs.Stopped)
+			job.Status, job.Step, job.AdapterStep, outputs.Stopped)
 	}
 	log, err := replica.OpenStopped(filepath.Join(out, "state"), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	written, err := adapter.Read(filepath.Join(out, "prompt.safetensors"))
+	written, err := adapter.Read(filepath.Join(out, "adapter.safetensors"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got, want := written.Metadata["step"], fmt.Sprint(log.Machine.Step()); got != want {
 		t.Errorf("a stopped job wrote the adapter of step %s, want the log's last step, %s", got, want)
 	}
-	start(t, "dpt", "predict", "--model", tinyModel, "--prompt", filepath.Join(out, "adapter")).mustEnd(0)
+	start(t, "dpt", "predict", "--model", tinyModel, "--adapter", filepath.Join(out, "adapter")).mustEnd(0)
 }
 
 // Training and evaluation work without --model and --data.
@@ -236,7 +236,7 @@ func TestEverythingEmbedded(t *testing.T) {
 	if lines := bytes.Count(testutil.ReadFile(t, out, "metrics.jsonl"), []byte("\n")); lines != 2 {
 		t.Errorf("%d lines of metrics, want one for each of 2 steps", lines)
 	}
-	eval := start(t, "dpt", "eval", "--prompt", filepath.Join(out, "prompt.safetensors"), "--limit", "2",
+	eval := start(t, "dpt", "eval", "--adapter", filepath.Join(out, "adapter.safetensors"), "--limit", "2",
 		"--max-target-length", "2")
 	eval.mustEnd(0)
 	printed, warned := eval.stdout.String(), eval.stderr.String()
@@ -270,9 +270,9 @@ func TestWorkerCrashesDoNotChangeResults(t *testing.T) {
 	}
 	coord.mustEnd(0)
 	second.mustEnd(0)
-	if !bytes.Equal(testutil.ReadFile(t, whole, "prompt.safetensors"),
-		testutil.ReadFile(t, hurt, "prompt.safetensors")) {
-		t.Error("prompt.safetensors of the run with killed workers differs")
+	if !bytes.Equal(testutil.ReadFile(t, whole, "adapter.safetensors"),
+		testutil.ReadFile(t, hurt, "adapter.safetensors")) {
+		t.Error("adapter.safetensors of the run with killed workers differs")
 	}
 }
 

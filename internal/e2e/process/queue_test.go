@@ -141,8 +141,8 @@ func TestQueue(t *testing.T) {
 		!strings.Contains(text, "short is finished: step 3 of 3 in ") {
 		t.Errorf("wait: %v: %s", err, text)
 	}
-	if !bytes.Equal(testutil.ReadFile(t, fetched, "prompt.safetensors"),
-		testutil.ReadFile(t, out, "short", "prompt.safetensors")) {
+	if !bytes.Equal(testutil.ReadFile(t, fetched, "adapter.safetensors"),
+		testutil.ReadFile(t, out, "short", "adapter.safetensors")) {
 		t.Error("the prompt that was fetched differs from the coordinator's")
 	}
 	archive := start(t, "dpt", "fetch", "--coord", addr, "--out", "-", "short")
@@ -155,8 +155,8 @@ func TestQueue(t *testing.T) {
 	if text, err := tar.CombinedOutput(); err != nil {
 		t.Fatalf("tar: %v: %s", err, text)
 	}
-	if !bytes.Equal(testutil.ReadFile(t, unpacked, "short", "prompt.safetensors"),
-		testutil.ReadFile(t, out, "short", "prompt.safetensors")) {
+	if !bytes.Equal(testutil.ReadFile(t, unpacked, "short", "adapter.safetensors"),
+		testutil.ReadFile(t, out, "short", "adapter.safetensors")) {
 		t.Error("the prompt in the archive differs from the coordinator's")
 	}
 

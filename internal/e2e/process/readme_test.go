@@ -68,11 +68,11 @@ func TestReadmeCustomData(t *testing.T) {
 	shell(train).mustEnd(0)
 
 	// Repeat with the other formats.
-	want := testutil.ReadFile(t, dir, "runs/comments/prompt.safetensors")
+	want := testutil.ReadFile(t, dir, "runs/comments/adapter.safetensors")
 	for _, format := range []string{"jsonl", "parquet"} {
 		convertComments(t, filepath.Join(dir, "comments"), filepath.Join(dir, format), format)
 		shell(strings.NewReplacer("comments/", format+"/", "runs/comments", "runs/"+format).Replace(train)).mustEnd(0)
-		if !bytes.Equal(testutil.ReadFile(t, dir, "runs/"+format+"/prompt.safetensors"), want) {
+		if !bytes.Equal(testutil.ReadFile(t, dir, "runs/"+format+"/adapter.safetensors"), want) {
 			t.Errorf("%s and CSV with the same rows produced different prompts", format)
 		}
 	}
@@ -90,12 +90,12 @@ func TestReadmeCustomData(t *testing.T) {
 	}
 
 	serve := shell(commands[3])
-	if !serve.stderr.Await("serving prompts") {
+	if !serve.stderr.Await("serving adapters") {
 		t.Fatalf("%s does not serve: %s", commands[3], serve.stderr.String())
 	}
 	url := regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(serve.stderr.String())[1]
 	res, err := http.Post(url+"v1/classify", "application/json", strings.NewReader(
-		`{"prompt":"comments","inputs":[{"comment":"Eli hopes that Ada ran.","about":"Ada ran"}]}`))
+		`{"adapter":"comments","inputs":[{"comment":"Eli hopes that Ada ran.","about":"Ada ran"}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}

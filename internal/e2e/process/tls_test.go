@@ -40,9 +40,9 @@ func TestTLS(t *testing.T) {
 	// TLS permits a non-loopback address, and local workers inherit the certificate.
 	start(t, "dpt-coord", smallJob(secure, append(ours,
 		"--steps", "8", "--local", "--nodes", "2", "--listen", "0.0.0.0:0")...)...).mustEnd(0)
-	want, got := testutil.ReadFile(t, plain, "prompt.safetensors"), testutil.ReadFile(t, secure, "prompt.safetensors")
+	want, got := testutil.ReadFile(t, plain, "adapter.safetensors"), testutil.ReadFile(t, secure, "adapter.safetensors")
 	if !bytes.Equal(want, got) {
-		t.Error("prompt.safetensors differs under TLS")
+		t.Error("adapter.safetensors differs under TLS")
 	}
 
 	coord := start(t, "dpt-coord", smallJob(filepath.Join(dir, "third"), append(ours,

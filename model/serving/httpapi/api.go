@@ -15,9 +15,9 @@ import (
 
 // request is the body of /v1/generate, /v1/classify and /v1/score.
 type request struct {
-	// prompt name; optional if only one is served
-	Prompt                    string            `json:"prompt"`
-	Task                      string            `json:"task"`           // defaults to the prompt's first task
+	Adapter                   string            `json:"adapter"`        // optional if only one is served
+	Prompt                    string            `json:"prompt"`         // former name of Adapter
+	Task                      string            `json:"task"`           // defaults to the adapter's first task
 	Inputs                    []json.RawMessage `json:"inputs"`         // texts, or rows of the task's fields
 	MaxNewTokens              int               `json:"max_new_tokens"` // 0 selects the server's limit
 	Targets                   []string          `json:"targets"`        // for /v1/score
@@ -26,8 +26,8 @@ type request struct {
 }
 
 type response struct {
-	Prompt  string                `json:"prompt"`
-	Step    string                `json:"step,omitempty"` // training step of the prompt
+	Adapter string                `json:"adapter"`
+	Step    string                `json:"step,omitempty"` // training step of the adapter
 	Outputs []pipeline.Prediction `json:"outputs,omitempty"`
 	Scores  [][]score             `json:"scores,omitempty"` // per input and target
 	Sources []string              `json:"sources,omitempty"`
@@ -83,29 +83,32 @@ func writeJSON(w http.ResponseWriter, code int, body any) {
 	_, _ = w.Write(b.Bytes()) // The client may have disconnected.
 }
 
-// find returns the named prompt. The name may be empty if only one prompt is served.
-func (s *Server) find(name string) (*Prompt, error) {
+// find returns the named adapter. The name may be empty if only one adapter is served.
+func (s *Server) find(name string) (*Adapter, error) {
 	if name == "" {
 		if all := s.Library.List(); len(all) == 1 {
 			return all[0], nil
 		}
-		return nil, badRequest("no prompt specified; GET /v1/models lists the prompts")
+		return nil, badRequest("no adapter specified; GET /v1/models lists the adapters")
 	}
 	if p := s.Library.Get(name); p != nil {
 		return p, nil
 	}
 	return nil, &statusError{http.StatusNotFound,
-		"unknown prompt " + strings.ToValidUTF8(name, "?") + "; GET /v1/models lists the prompts"}
+		"unknown adapter " + strings.ToValidUTF8(name, "?") + "; GET /v1/models lists the adapters"}
 }
 
 // parseRequest decodes and validates a request, and tokenizes its inputs.
 func (s *Server) parseRequest(r *http.Request) (
-	req request, p *Prompt, schema *pipeline.Schema, list []*pipeline.Input, err error,
+	req request, p *Adapter, schema *pipeline.Schema, list []*pipeline.Input, err error,
 ) {
 	if err = readJSON(r, &req, true); err != nil {
 		return req, nil, nil, nil, err
 	}
-	if p, err = s.find(req.Prompt); err != nil {
+	if req.Adapter != "" && req.Prompt != "" {
+		return req, nil, nil, nil, badRequest(`"prompt" is the former name of "adapter"; pass only "adapter"`)
+	}
+	if p, err = s.find(cmp.Or(req.Adapter, req.Prompt)); err != nil {
 		return req, nil, nil, nil, err
 	}
 	if schema, err = p.Schema(req.Task); err != nil {
@@ -139,7 +142,7 @@ func (s *Server) parseRequest(r *http.Request) (
 
 // respond runs inference and writes the response.
 func (s *Server) respond(
-	w http.ResponseWriter, r *http.Request, req request, p *Prompt, list []*pipeline.Input,
+	w http.ResponseWriter, r *http.Request, req request, p *Adapter, list []*pipeline.Input,
 ) error {
 	queries := make([]serving.Query, len(list))
 	for i, q := range list {
@@ -149,7 +152,7 @@ func (s *Server) respond(
 	if err != nil {
 		return err
 	}
-	res := response{Prompt: p.Name, Step: p.Metadata["step"], Truncated: truncated(list)}
+	res := response{Adapter: p.Name, Step: p.Metadata["step"], Truncated: truncated(list)}
 	for i, q := range list {
 		res.Outputs = append(res.Outputs, q.Prediction(replies[i]))
 		if req.ShowSource {
@@ -161,7 +164,7 @@ func (s *Server) respond(
 }
 
 // checkDecoder rejects an adapter that cannot generate or score text.
-func (p *Prompt) checkDecoder() error {
+func (p *Adapter) checkDecoder() error {
 	if err := p.schemas[""].CheckText(); err != nil {
 		return badRequest("%s: %v; use /v1/classify", p.Name, err)
 	}
@@ -188,7 +191,7 @@ func (s *Server) classify(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if schema.Labels == nil {
-		return badRequest("prompt %s has no labels; use /v1/generate", p.Name)
+		return badRequest("adapter %s has no labels; use /v1/generate", p.Name)
 	}
 	for _, q := range list {
 		q.Classify()
@@ -224,7 +227,7 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	res := response{Prompt: p.Name, Step: p.Metadata["step"], Truncated: truncated(list)}
+	res := response{Adapter: p.Name, Step: p.Metadata["step"], Truncated: truncated(list)}
 	for i, q := range list {
 		scores := make([]score, len(targets))
 		for j, loss := range replies[i].Losses {

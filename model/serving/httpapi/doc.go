@@ -1,8 +1,8 @@
-// Package httpapi serves named soft prompts on one model over HTTP with JSON.
+// Package httpapi serves named adapters on one model over HTTP with JSON.
 //
 //	GET  /                  interactive test page
-//	GET  /v1/models         list prompts (OpenAI-compatible)
-//	POST /v1/completions    generate text (OpenAI-compatible; "model" is the prompt name)
+//	GET  /v1/models         list adapters (OpenAI-compatible)
+//	POST /v1/completions    generate text (OpenAI-compatible; "model" is the adapter name)
 //	POST /v1/chat/completions  the same for one user message
 //	POST /v1/generate       generate text from texts or rows
 //	POST /v1/classify       predict labels and probabilities
@@ -10,5 +10,5 @@
 //	POST /models/{name}     classify or generate text (Hugging Face Inference API)
 //	GET  /openapi.yaml      OpenAPI description
 //
-// A [Library] holds the prompts, [Files] reloads them from disk, and [Serve] starts the server.
+// A [Library] holds the adapters, [Files] reloads them from disk, and [Serve] starts the server.
 package httpapi

@@ -19,7 +19,7 @@ import (
 // PollInterval is how often Watch checks for changed files.
 const PollInterval = time.Second
 
-// Files keeps a Library in sync with prompt files. It is not safe for concurrent use.
+// Files keeps a Library in sync with adapter files. It is not safe for concurrent use.
 type Files struct {
 	library *Library
 	logger  *slog.Logger
@@ -28,19 +28,19 @@ type Files struct {
 	seen    map[string]seenFile // by name
 }
 
-// seenFile records the state of a prompt file at its last load.
+// seenFile records the state of an adapter file at its last load.
 type seenFile struct {
 	path string
 	info fs.FileInfo // nil if the file was missing
 }
 
-// NewFiles returns a loader for the named paths and, if dir is not empty, for the prompts in dir:
+// NewFiles returns a loader for the named paths and, if dir is not empty, for the adapters in dir:
 // NAME.safetensors files, PEFT adapter directories and run directories.
 func NewFiles(l *Library, named map[string]string, dir string, logger *slog.Logger) *Files {
 	return &Files{library: l, logger: logger, named: named, dir: dir, seen: map[string]seenFile{}}
 }
 
-// Load performs the initial load. An invalid named prompt is an error; an invalid prompt in the
+// Load performs the initial load. An invalid named adapter is an error; an invalid adapter in the
 // directory is logged and skipped.
 func (f *Files) Load() error {
 	for _, name := range slices.Sorted(maps.Keys(f.named)) {
@@ -64,7 +64,7 @@ func (f *Files) Watch(ctx context.Context) {
 		}
 		err := f.Poll()
 		if err != nil && err.Error() != failed {
-			f.logger.Error("prompt directory scan failed", "reason", err)
+			f.logger.Error("adapter directory scan failed", "reason", err)
 		}
 		failed = ""
 		if err != nil {
@@ -73,7 +73,7 @@ func (f *Files) Watch(ctx context.Context) {
 	}
 }
 
-// Poll reloads changed files and removes prompts that were deleted from the directory. If a new
+// Poll reloads changed files and removes adapters that were deleted from the directory. If a new
 // version is invalid, the previous one is kept.
 func (f *Files) Poll() error {
 	paths := maps.Clone(f.named)
@@ -83,12 +83,12 @@ func (f *Files) Poll() error {
 	if f.dir != "" {
 		entries, err := os.ReadDir(f.dir)
 		if err != nil {
-			return fmt.Errorf("read prompt directory: %w", err)
+			return fmt.Errorf("read adapter directory: %w", err)
 		}
 		for _, e := range entries {
 			name := strings.TrimSuffix(e.Name(), ".safetensors")
 			path := filepath.Join(f.dir, e.Name())
-			if strings.HasPrefix(name, ".") || paths[name] != "" || promptFile(path) == "" {
+			if strings.HasPrefix(name, ".") || paths[name] != "" || adapterFile(path) == "" {
 				continue
 			}
 			paths[name] = path
@@ -100,21 +100,21 @@ func (f *Files) Poll() error {
 		}
 		if err := f.read(name, paths[name]); err != nil {
 			kept := f.library.Get(name) != nil
-			f.logger.Error("prompt not loaded", "prompt", name, "reason", err, "kept_previous", kept)
+			f.logger.Error("adapter not loaded", "adapter", name, "reason", err, "kept_previous", kept)
 		}
 	}
 	for name := range f.seen {
 		if paths[name] == "" {
 			delete(f.seen, name)
 			f.library.Remove(name)
-			f.logger.Info("prompt removed because its file was deleted", "prompt", name)
+			f.logger.Info("adapter removed because its file was deleted", "adapter", name)
 		}
 	}
 	return nil
 }
 
-// promptFile returns the file to watch for the prompt at path, or "" if path holds no prompt.
-func promptFile(path string) string {
+// adapterFile returns the file to watch for the adapter at path, or "" if path holds no adapter.
+func adapterFile(path string) string {
 	info, err := os.Stat(path)
 	if err != nil {
 		return ""
@@ -125,7 +125,10 @@ func promptFile(path string) string {
 		}
 		return ""
 	}
-	for _, name := range []string{"prompt.safetensors", "adapter_model.safetensors", "adapter_model.bin"} {
+	if best := adapter.InRun(path); best != "" {
+		return best
+	}
+	for _, name := range []string{"adapter_model.safetensors", "adapter_model.bin"} {
 		file := filepath.Join(path, name)
 		if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() {
 			return file
@@ -134,16 +137,16 @@ func promptFile(path string) string {
 	return ""
 }
 
-// changed reports whether a prompt's file changed since it was last loaded.
+// changed reports whether an adapter's file changed since it was last loaded.
 func (f *Files) changed(name, path string) bool {
 	old, ok := f.seen[name]
-	file := promptFile(path)
+	file := adapterFile(path)
 	if file == "" {
 		file = path
 	}
 	info, err := os.Stat(file)
 	if errors.Is(err, fs.ErrNotExist) && ok {
-		return false // Keep serving a named prompt whose file was deleted.
+		return false // Keep serving a named adapter whose file was deleted.
 	}
 	return !ok || old.path != file || err != nil || old.info == nil || !sameFile(old.info, info)
 }
@@ -155,7 +158,7 @@ func sameFile(old, now fs.FileInfo) bool {
 
 func (f *Files) read(name, path string) error {
 	// Stat before reading, so that a concurrent change triggers another reload.
-	file := promptFile(path)
+	file := adapterFile(path)
 	if file == "" {
 		file = path
 	}
@@ -165,7 +168,7 @@ func (f *Files) read(name, path string) error {
 		return err
 	}
 	from := path
-	if filepath.Base(file) == "prompt.safetensors" {
+	if file == adapter.InRun(path) {
 		from = file
 	}
 	p, err := adapter.Read(from)
@@ -176,6 +179,6 @@ func (f *Files) read(name, path string) error {
 	if err := f.library.Set(name, from, p); err != nil {
 		return err
 	}
-	f.logger.Info("prompt loaded", "prompt", name, "from", from, "step", p.Metadata["step"], "reload", reload)
+	f.logger.Info("adapter loaded", "adapter", name, "from", from, "step", p.Metadata["step"], "reload", reload)
 	return nil
 }

@@ -42,7 +42,7 @@ type streamToken struct {
 }
 
 // infer serves text classification and text generation, which the API sends to the same URL. A
-// prompt with labels classifies, unless the request has an option that only generation has.
+// adapter with labels classifies, unless the request has an option that only generation has.
 func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 	var req inference
 	if err := readJSON(r, &req, true); err != nil {
@@ -64,7 +64,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	generates := req.Stream != nil || params.MaxNewTokens != nil || params.Stop != nil || params.Details
-	if t.prompt.schemas[""].Labels != nil && !generates {
+	if t.adapter.schemas[""].Labels != nil && !generates {
 		return s.inferLabels(w, r, &t)
 	}
 	var emit func(int, int32, string)

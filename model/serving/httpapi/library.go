@@ -15,8 +15,8 @@ import (
 	"github.com/dptune/dpt/model/serving"
 )
 
-// Prompt is an immutable entry of a Library.
-type Prompt struct {
+// Adapter is an immutable entry of a Library.
+type Adapter struct {
 	*serving.Prompt
 	Name     string
 	Metadata map[string]string
@@ -26,59 +26,61 @@ type Prompt struct {
 }
 
 // Schema returns the schema of the named task, or of the first task if the name is empty.
-func (p *Prompt) Schema(task string) (*pipeline.Schema, error) {
+func (p *Adapter) Schema(task string) (*pipeline.Schema, error) {
 	if f, ok := p.schemas[task]; ok {
 		return f, nil
 	}
 	return pipeline.SchemaFromMetadata(p.Metadata, task)
 }
 
-// Library holds prompts by name. It is safe for concurrent use.
+// Library holds adapters by name. It is safe for concurrent use.
 type Library struct {
-	backbone *model.Backbone // used only to validate prompts
+	backbone *model.Backbone // used only to validate adapters
 	logger   *slog.Logger
 
-	mu      sync.RWMutex
-	prompts map[string]*Prompt
+	mu       sync.RWMutex
+	adapters map[string]*Adapter
 }
 
-// NewLibrary returns an empty library of prompts for a model.
+// NewLibrary returns an empty library of adapters for a model.
 func NewLibrary(b *model.Backbone, logger *slog.Logger) *Library {
-	return &Library{backbone: b, logger: logger, prompts: map[string]*Prompt{}}
+	return &Library{backbone: b, logger: logger, adapters: map[string]*Adapter{}}
 }
 
-// Get returns the named prompt, or nil.
-func (l *Library) Get(name string) *Prompt {
+// Get returns the named adapter, or nil.
+func (l *Library) Get(name string) *Adapter {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return l.prompts[name]
+	return l.adapters[name]
 }
 
-// List returns the prompts sorted by name.
-func (l *Library) List() []*Prompt {
+// List returns the adapters sorted by name.
+func (l *Library) List() []*Adapter {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return slices.SortedFunc(maps.Values(l.prompts), func(a, b *Prompt) int { return strings.Compare(a.Name, b.Name) })
+	return slices.SortedFunc(maps.Values(l.adapters), func(a, b *Adapter) int {
+		return strings.Compare(a.Name, b.Name)
+	})
 }
 
-// Len returns the number of prompts.
+// Len returns the number of adapters.
 func (l *Library) Len() int {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return len(l.prompts)
+	return len(l.adapters)
 }
 
-// CheckName verifies that a prompt name is safe to use in URLs and JSON.
+// CheckName verifies that an adapter name is safe to use in URLs and JSON.
 func CheckName(name string) error {
 	bad := func(c rune) bool { return c <= ' ' || c == 0x7f || strings.ContainsRune(`"\/?#%`, c) }
 	if name == "" || len(name) > 128 || strings.ContainsFunc(name, bad) {
-		return fmt.Errorf("invalid prompt name %q; use 1 to 128 printable characters other than spaces and "+
+		return fmt.Errorf("invalid adapter name %q; use 1 to 128 printable characters other than spaces and "+
 			`"\/?#%%`, name)
 	}
 	return nil
 }
 
-// Set adds or replaces a prompt. Requests in flight keep using the previous version.
+// Set adds or replaces an adapter. Requests in flight keep using the previous version.
 func (l *Library) Set(name, from string, file adapter.File) error {
 	if err := CheckName(name); err != nil {
 		return err
@@ -89,9 +91,9 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 	}
 	small, err := serving.NewPrompt(file)
 	if err != nil {
-		return fmt.Errorf("prompt %s: %w", from, err)
+		return fmt.Errorf("adapter %s: %w", from, err)
 	}
-	p := &Prompt{Prompt: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
+	p := &Adapter{Prompt: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
 	p.schemas = map[string]*pipeline.Schema{"": first}
 	if task := first.Task.Name(); task != "" {
 		p.schemas[task] = first
@@ -99,13 +101,13 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.prompts[name] = p
+	l.adapters[name] = p
 	return nil
 }
 
-// Remove deletes the named prompt.
+// Remove deletes the named adapter.
 func (l *Library) Remove(name string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.prompts, name)
+	delete(l.adapters, name)
 }

@@ -14,7 +14,7 @@ type Metrics struct {
 	requests *prometheus.CounterVec
 	duration *prometheus.HistogramVec
 	queries  prometheus.Histogram
-	prompts  prometheus.Histogram
+	adapters prometheus.Histogram
 	passes   prometheus.Histogram
 	waits    prometheus.Histogram
 }
@@ -34,17 +34,17 @@ func NewMetrics() *Metrics {
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "dpt_serve_request_duration_seconds", Help: "Request latency.", Buckets: seconds,
 		}, []string{"request"}),
-		queries: histogram("dpt_serve_pass_queries", "Inputs per step.", sizes),
-		prompts: histogram("dpt_serve_pass_prompts", "Distinct prompts per step.", sizes),
-		passes:  histogram("dpt_serve_pass_duration_seconds", "Step execution time.", seconds),
-		waits:   histogram("dpt_serve_wait_seconds", "Longest wait of a request for a step.", seconds),
+		queries:  histogram("dpt_serve_pass_queries", "Inputs per step.", sizes),
+		adapters: histogram("dpt_serve_pass_adapters", "Distinct adapters per step.", sizes),
+		passes:   histogram("dpt_serve_pass_duration_seconds", "Step execution time.", seconds),
+		waits:    histogram("dpt_serve_wait_seconds", "Longest wait of a request for a step.", seconds),
 	}
 }
 
 // Observe records the statistics of a batch.
 func (m *Metrics) Observe(b serving.Batch) {
 	m.queries.Observe(float64(b.Queries))
-	m.prompts.Observe(float64(b.Prompts))
+	m.adapters.Observe(float64(b.Prompts))
 	m.passes.Observe(b.Took.Seconds())
 	m.waits.Observe(b.Waited.Seconds())
 }
@@ -61,8 +61,8 @@ func (m *Metrics) Collectors(l *Library, b *serving.Batcher) []prometheus.Collec
 			func() float64 { return float64(value()) })
 	}
 	return []prometheus.Collector{
-		m.requests, m.duration, m.queries, m.prompts, m.passes, m.waits,
-		gauge("dpt_serve_prompts", "Number of loaded prompts.", l.Len),
+		m.requests, m.duration, m.queries, m.adapters, m.passes, m.waits,
+		gauge("dpt_serve_adapters", "Number of loaded adapters.", l.Len),
 		gauge("dpt_serve_waiting", "Number of queued inputs.", b.Waiting),
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"net/http"
 )
 
-// modelEntry describes a prompt as an OpenAI model object, extended with its schema.
+// modelEntry describes an adapter as an OpenAI model object, extended with its schema.
 type modelEntry struct {
 	ID      string   `json:"id"`
 	Object  string   `json:"object"`
@@ -14,12 +14,12 @@ type modelEntry struct {
 	Task    string   `json:"task,omitempty"`
 	Fields  []string `json:"fields,omitempty"`
 	Labels  []string `json:"labels,omitempty"`
-	Step    string   `json:"step,omitempty"` // training step of the prompt
+	Step    string   `json:"step,omitempty"` // training step of the adapter
 	Length  int      `json:"length"`         // virtual tokens
 	From    string   `json:"from"`
 }
 
-func entryOf(p *Prompt) modelEntry {
+func entryOf(p *Adapter) modelEntry {
 	e := modelEntry{
 		ID:      p.Name,
 		Object:  "model",

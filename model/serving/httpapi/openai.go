@@ -133,7 +133,7 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	out := completionWriter{w: w, chat: chat, stream: c.Stream, role: "assistant", res: completionResponse{
-		ID: "cmpl-" + rand.Text(), Created: time.Now().Unix(), Model: t.prompt.Name, Truncated: truncated(t.inputs),
+		ID: "cmpl-" + rand.Text(), Created: time.Now().Unix(), Model: t.adapter.Name, Truncated: truncated(t.inputs),
 	}}
 	var emit func(int, int32, string)
 	if c.Stream {

@@ -177,16 +177,17 @@ components:
       allOf: [{$ref: "#/components/schemas/Generation"}]
       required: [inputs]
       properties:
-        prompt: {type: string, description: Name of the adapter; optional if there is only one}
+        adapter: {type: string, description: Name of the adapter; optional if there is only one}
+        prompt: {type: string, deprecated: true, description: Former name of adapter}
         task: {type: string, description: Task of a multi-task adapter}
         inputs: {type: array, items: {type: [string, object]}, description: Texts or rows}
         targets: {type: array, items: {type: string}, description: Required for scoring}
         show_source: {type: boolean}
     Response:
       type: object
-      required: [prompt]
+      required: [adapter]
       properties:
-        prompt: {type: string}
+        adapter: {type: string}
         step: {type: string}
         outputs:
           type: array

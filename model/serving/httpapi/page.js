@@ -3,7 +3,7 @@
 
 const topLabels = 5;
 const by = (id) => document.getElementById(id);
-let prompts = [];
+let adapters = [];
 
 async function request(path, body) {
   const headers = { "Content-Type": "application/json" };
@@ -26,13 +26,13 @@ async function show(action) {
 }
 
 async function list() {
-  prompts = (await request("v1/models")).data;
-  by("prompt").replaceChildren(...prompts.map((p) => element("option", p.id)));
+  adapters = (await request("v1/models")).data;
+  by("adapter").replaceChildren(...adapters.map((p) => element("option", p.id)));
   return choose();
 }
 
 async function choose() {
-  const p = prompts[by("prompt").selectedIndex];
+  const p = adapters[by("adapter").selectedIndex];
   by("form").hidden = !p;
   if (!p) throw new Error("No adapter is loaded yet. Reload this page later.");
   const facts = [p.base_model?.split("@")[0], p.task && "task " + p.task, p.step && "step " + p.step];
@@ -46,10 +46,10 @@ async function choose() {
 }
 
 async function predict() {
-  const p = prompts[by("prompt").selectedIndex];
+  const p = adapters[by("adapter").selectedIndex];
   const input = Object.fromEntries([...by("fields").querySelectorAll("textarea")].map((t) => [t.name, t.value]));
   const began = performance.now();
-  const response = await request(p.labels ? "v1/classify" : "v1/generate", { prompt: p.id, inputs: [input] });
+  const response = await request(p.labels ? "v1/classify" : "v1/generate", { adapter: p.id, inputs: [input] });
   let note = Math.round(performance.now() - began) + " ms";
   const output = response.outputs[0];
   const parts = [element("p", (output.label ?? output) || "(empty)", "text")];
@@ -69,7 +69,7 @@ async function predict() {
   return [...parts, element("small", note)];
 }
 
-for (const [id, type, action] of [["form", "submit", predict], ["login", "submit", list], ["prompt", "change", choose]]) {
+for (const [id, type, action] of [["form", "submit", predict], ["login", "submit", list], ["adapter", "change", choose]]) {
   by(id).addEventListener(type, (event) => {
     event.preventDefault();
     show(action);

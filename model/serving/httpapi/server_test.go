@@ -31,8 +31,8 @@ var modelDir string
 
 func TestMain(m *testing.M) { os.Exit(modeltest.Main(m, &modelDir)) }
 
-// newPrompt is a prompt for the tasks, drawn from a seed.
-func newPrompt(t testing.TB, seed uint64, tasks ...string) adapter.File {
+// newAdapter is an adapter for the tasks, drawn from a seed.
+func newAdapter(t testing.TB, seed uint64, tasks ...string) adapter.File {
 	t.Helper()
 	c := prompt.Config{Method: "dpt", Dim: modeltest.DModel, Length: 5, Bottleneck: 3}
 	params, err := c.Init(prompt.Initializer{Seed: seed, Std: 0.7})
@@ -138,9 +138,9 @@ const cbRow = `{"premise":"It rains.","hypothesis":"It is wet."}`
 
 func TestEndpoints(t *testing.T) {
 	f := serve(t, nil)
-	file := newPrompt(t, 1, "cb")
+	file := newAdapter(t, 1, "cb")
 	for name, p := range map[string]adapter.File{
-		"one": file, "two": newPrompt(t, 2, "cb", "rte"), "free": newPrompt(t, 3),
+		"one": file, "two": newAdapter(t, 2, "cb", "rte"), "free": newAdapter(t, 3),
 	} {
 		if err := f.Library.Set(name, "test", p); err != nil {
 			t.Fatal(err)
@@ -155,7 +155,7 @@ func TestEndpoints(t *testing.T) {
 		}
 		Sources []string
 	}
-	f.mustAsk("v1/classify", `{"prompt":"one","inputs":[`+cbRow+`],"show_source":true}`, &classified)
+	f.mustAsk("v1/classify", `{"adapter":"one","inputs":[`+cbRow+`],"show_source":true}`, &classified)
 	source := "premise: It rains. hypothesis: It is wet."
 	if !slices.Equal(classified.Sources, []string{source}) {
 		t.Errorf("sources %q, want %q", classified.Sources, source)
@@ -166,7 +166,7 @@ func TestEndpoints(t *testing.T) {
 			Tokens int
 		}
 	}
-	f.mustAsk("v1/score", fmt.Sprintf(`{"prompt":"one","inputs":[%q],"targets":["0","1","2"]}`, source), &scored)
+	f.mustAsk("v1/score", fmt.Sprintf(`{"adapter":"one","inputs":[%q],"targets":["0","1","2"]}`, source), &scored)
 	least := 0
 	for i, s := range scored.Scores[0] {
 		if s.Tokens != 2 {
@@ -194,7 +194,7 @@ func TestEndpoints(t *testing.T) {
 	}
 	want := tok.Decode(ids[0])
 	var generated struct{ Outputs []string }
-	f.mustAsk("v1/generate", `{"prompt":"one","inputs":["abc",{"source":"abc"}],"max_new_tokens":3}`, &generated)
+	f.mustAsk("v1/generate", `{"adapter":"one","inputs":["abc",{"source":"abc"}],"max_new_tokens":3}`, &generated)
 	if !slices.Equal(generated.Outputs, []string{want, want}) {
 		t.Errorf("generated %q, want %q twice", generated.Outputs, want)
 	}
@@ -222,7 +222,7 @@ func TestEndpoints(t *testing.T) {
 		t.Errorf("got %q, %v; want the text before the earliest stop sequence", got, stopped)
 	}
 
-	// List the prompts.
+	// List the adapters.
 	code, text := f.send("GET", "v1/models", "")
 	if code != 200 || strings.Count(text, `"id"`) != 3 || !strings.Contains(text, `"fields":["premise","hypothesis"]`) {
 		t.Errorf("models: %d %s", code, text)
@@ -234,7 +234,7 @@ func TestEndpoints(t *testing.T) {
 
 func TestBadRequests(t *testing.T) {
 	f := serve(t, nil)
-	for name, p := range map[string]adapter.File{"cb": newPrompt(t, 1, "cb", "rte"), "free": newPrompt(t, 3)} {
+	for name, p := range map[string]adapter.File{"cb": newAdapter(t, 1, "cb", "rte"), "free": newAdapter(t, 3)} {
 		if err := f.Library.Set(name, "test", p); err != nil {
 			t.Fatal(err)
 		}
@@ -248,22 +248,24 @@ func TestBadRequests(t *testing.T) {
 		{"v1/classify", "\x00\xff{", 400, "want a JSON object"},
 		{"v1/classify", `{} {}`, 400, "unexpected data after the JSON object"},
 		{"v1/classify", `{"promt":"cb"}`, 400, `unknown field \"promt\"`},
-		{"v1/classify", `{"inputs":["a"]}`, 400, "no prompt specified"},
-		{"v1/classify", `{"prompt":"no","inputs":["a"]}`, 404, "unknown prompt no"},
-		{"v1/classify", `{"prompt":"cb"}`, 400, "no inputs"},
-		{"v1/classify", `{"prompt":"cb","inputs":[{"premise":"a"}]}`, 400, "hypothesis"},
-		{"v1/classify", `{"prompt":"cb","inputs":[3]}`, 400, "input 0: found 3, want a text"},
-		{"v1/classify", `{"prompt":"cb","task":"wic","inputs":["a"]}`, 400, "cb, rte"},
-		{"v1/classify", `{"prompt":"free","inputs":["a"]}`, 400, "no labels"},
-		{"v1/generate", `{"prompt":"free","inputs":["a"],"max_new_tokens":5}`, 400, "want 1 to 4"},
-		{"v1/score", `{"prompt":"cb","inputs":["a"]}`, 400, "no targets"},
+		{"v1/classify", `{"inputs":["a"]}`, 400, "no adapter specified"},
+		{"v1/classify", `{"adapter":"no","inputs":["a"]}`, 404, "unknown adapter no"},
+		{"v1/classify", `{"prompt":"no","inputs":["a"]}`, 404, "unknown adapter no"},
+		{"v1/classify", `{"adapter":"cb","prompt":"free","inputs":["a"]}`, 400, "former name"},
+		{"v1/classify", `{"adapter":"cb"}`, 400, "no inputs"},
+		{"v1/classify", `{"adapter":"cb","inputs":[{"premise":"a"}]}`, 400, "hypothesis"},
+		{"v1/classify", `{"adapter":"cb","inputs":[3]}`, 400, "input 0: found 3, want a text"},
+		{"v1/classify", `{"adapter":"cb","task":"wic","inputs":["a"]}`, 400, "cb, rte"},
+		{"v1/classify", `{"adapter":"free","inputs":["a"]}`, 400, "no labels"},
+		{"v1/generate", `{"adapter":"free","inputs":["a"],"max_new_tokens":5}`, 400, "want 1 to 4"},
+		{"v1/score", `{"adapter":"cb","inputs":["a"]}`, 400, "no targets"},
 		{"v1/completions", `{"model":"cb","prompt":"a","temperature":-1}`, 400, "temperature is -1, want more than 0"},
-		{"v1/generate", `{"prompt":"cb","inputs":["a"],"top_k":3}`, 400, "require do_sample"},
-		{"v1/generate", `{"prompt":"cb","inputs":["a"],"early_stopping":true}`, 400, "require num_beams"},
-		{"v1/generate", `{"prompt":"cb","inputs":["a"],"num_beams":2,"do_sample":true}`, 400, "use either sampling"},
-		{"v1/generate", `{"prompt":"cb","inputs":["a"],"num_beams":65}`, 400, "want 1 to 64"},
+		{"v1/generate", `{"adapter":"cb","inputs":["a"],"top_k":3}`, 400, "require do_sample"},
+		{"v1/generate", `{"adapter":"cb","inputs":["a"],"early_stopping":true}`, 400, "require num_beams"},
+		{"v1/generate", `{"adapter":"cb","inputs":["a"],"num_beams":2,"do_sample":true}`, 400, "use either sampling"},
+		{"v1/generate", `{"adapter":"cb","inputs":["a"],"num_beams":65}`, 400, "want 1 to 64"},
 		{"v1/completions", `{"model":"cb","prompt":7}`, 400, "must be a string or a list of strings"},
-		{"v1/generate", `{"prompt":"cb","inputs":["` + strings.Repeat("a", 5000) + `"]}`, 413, "than 4096 bytes"},
+		{"v1/generate", `{"adapter":"cb","inputs":["` + strings.Repeat("a", 5000) + `"]}`, 413, "than 4096 bytes"},
 		{"v1/completions", `{"model":"cb","prompt":[null]}`, 400, "must be a string or a list of strings"},
 		{"v1/classify", `{"inputs":"a"}`, 400, "inputs cannot be a JSON string"},
 		{"v1/no", `{}`, 404, ""},
@@ -273,7 +275,7 @@ func TestBadRequests(t *testing.T) {
 			t.Errorf("%s %.50q: %d %s, want %d and %q", test.path, test.body, code, text, test.code, test.want)
 		}
 	}
-	code, _ := f.send("POST", "v1/generate", `{"prompt":"cb","inputs":["a"]}`, "Origin", "http://evil.example")
+	code, _ := f.send("POST", "v1/generate", `{"adapter":"cb","inputs":["a"]}`, "Origin", "http://evil.example")
 	if code != http.StatusForbidden {
 		t.Errorf("a request of another website: %d, want 403", code)
 	}
@@ -306,7 +308,7 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestFiles checks that prompts follow their files and that an invalid file is ignored.
+// TestFiles checks that adapters follow their files and that an invalid file is ignored.
 func TestFiles(t *testing.T) {
 	f := serve(t, nil)
 	dir := t.TempDir()
@@ -319,11 +321,11 @@ func TestFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	first, second := newPrompt(t, 1, "cb"), newPrompt(t, 2, "cb")
+	first, second := newAdapter(t, 1, "cb"), newAdapter(t, 2, "cb")
 	write("a.safetensors", first)
-	write("run/prompt.safetensors", first)
-	testutil.WriteFile(t, filepath.Join(dir, "notes.txt"), []byte("no prompt"))
-	testutil.WriteFile(t, filepath.Join(dir, "bad.safetensors"), []byte("no prompt"))
+	write("run/"+adapter.LegacyFileName, first)
+	testutil.WriteFile(t, filepath.Join(dir, "notes.txt"), []byte("no adapter"))
+	testutil.WriteFile(t, filepath.Join(dir, "bad.safetensors"), []byte("no adapter"))
 	config := fmt.Appendf(nil, `{"d_model":%d}`, first.Dim)
 	if err := adapter.ExportPEFT(filepath.Join(dir, "adapter"), first, "", config); err != nil {
 		t.Fatal(err)
@@ -349,14 +351,14 @@ func TestFiles(t *testing.T) {
 	if err := files.Poll(); err != nil || f.Library.Get("run") != before {
 		t.Errorf("a file that has not changed is read again (%v)", err)
 	}
-	write("run/prompt.safetensors", second)
+	write("run/adapter.safetensors", second)
 	if err := files.Poll(); err != nil || f.Library.Get("run") == before {
-		t.Errorf("a new prompt is not served (%v)", err)
+		t.Errorf("a new adapter is not served (%v)", err)
 	}
-	testutil.WriteFile(t, filepath.Join(dir, "run", "prompt.safetensors"), bytes.Repeat([]byte("?"), 99))
+	testutil.WriteFile(t, filepath.Join(dir, "run", "adapter.safetensors"), bytes.Repeat([]byte("?"), 99))
 	before = f.Library.Get("run")
 	if err := files.Poll(); err != nil || f.Library.Get("run") != before {
-		t.Errorf("a file that is no prompt changes what is served (%v)", err)
+		t.Errorf("a file that is no adapter changes what is served (%v)", err)
 	}
 	if err := os.Remove(filepath.Join(dir, "a.safetensors")); err != nil {
 		t.Fatal(err)
@@ -364,9 +366,9 @@ func TestFiles(t *testing.T) {
 	if err := files.Poll(); err != nil {
 		t.Fatal(err)
 	}
-	expect("adapter", "b", "run") // Explicitly named prompts are kept.
+	expect("adapter", "b", "run") // Explicitly named adapters are kept.
 	bad := map[string]string{"x": filepath.Join(dir, "bad.safetensors")}
 	if err := NewFiles(f.Library, bad, "", f.Logger).Load(); err == nil {
-		t.Error("a named prompt that cannot be read is no error")
+		t.Error("a named adapter that cannot be read is no error")
 	}
 }

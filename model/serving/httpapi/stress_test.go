@@ -21,13 +21,13 @@ import (
 // stress is the duration of the stress test. By default each client sends three requests.
 var stress = flag.Duration("stress", 0, "how long stress clients ask (0: three times each)")
 
-// Valid requests must succeed while prompts are replaced and other clients disconnect or send
+// Valid requests must succeed while adapters are replaced and other clients disconnect or send
 // invalid data. With a duration, memory growth is checked too.
 func TestStress(t *testing.T) {
 	f := serve(t, nil)
-	versions := []adapter.File{newPrompt(t, 1, "cb"), newPrompt(t, 2, "cb")}
+	versions := []adapter.File{newAdapter(t, 1, "cb"), newAdapter(t, 2, "cb")}
 	wanted := map[string]bool{}
-	body := `{"prompt":"p","inputs":[` + cbRow + `]}`
+	body := `{"adapter":"p","inputs":[` + cbRow + `]}`
 	for _, p := range versions {
 		if err := f.Library.Set("p", "test", p); err != nil {
 			t.Fatal(err)
@@ -39,7 +39,7 @@ func TestStress(t *testing.T) {
 		wanted[text] = true
 	}
 	if len(wanted) != 2 {
-		t.Fatal("both prompts give one answer: this test cannot tell them apart")
+		t.Fatal("both adapters give one answer: this test cannot tell them apart")
 	}
 
 	swapping, stop := context.WithCancel(t.Context())
@@ -61,7 +61,7 @@ func TestStress(t *testing.T) {
 				switch i % 4 {
 				case 0, 1:
 					if code, text := f.send("POST", "v1/classify", body); code != http.StatusOK || !wanted[text] {
-						t.Errorf("%d %s, want the answer of one of the prompts", code, text)
+						t.Errorf("%d %s, want the answer of one of the adapters", code, text)
 					}
 					proper.Add(1)
 				case 2:

@@ -26,9 +26,9 @@ type textRequest struct {
 	generation   pipeline.GenerationConfig
 
 	// prepare sets the remaining fields.
-	prompt *Prompt
-	pre    pipeline.Preprocessor
-	inputs []*pipeline.Input
+	adapter *Adapter
+	pre     pipeline.Preprocessor
+	inputs  []*pipeline.Input
 }
 
 // textResult is the result for one text.
@@ -40,15 +40,15 @@ type textResult struct {
 	stopped, atLimit bool
 }
 
-// prepare validates a request for the named prompt and applies the task's template.
+// prepare validates a request for the named adapter and applies the task's template.
 func (s *Server) prepare(name string, t *textRequest) (err error) {
-	if t.prompt, err = s.find(name); err != nil {
+	if t.adapter, err = s.find(name); err != nil {
 		return err
 	}
 	if len(t.stops) > maxStops || slices.ContainsFunc(t.stops, func(s string) bool { return len(s) > maxStopBytes }) {
 		return badRequest("too many or too long stop sequences, want at most %d of %d bytes", maxStops, maxStopBytes)
 	}
-	if t.pre = s.Preprocessor.ForAdapter(t.prompt.Metadata); t.maxTokens != nil {
+	if t.pre = s.Preprocessor.ForAdapter(t.adapter.Metadata); t.maxTokens != nil {
 		t.pre.MaxTarget = min(max(t.pre.MaxTarget, s.Preprocessor.MaxTarget), *t.maxTokens)
 	}
 	if t.pre.MaxTarget < 1 {
@@ -57,7 +57,7 @@ func (s *Server) prepare(name string, t *textRequest) (err error) {
 	if t.pre.Search, err = t.generation.Search(); err != nil {
 		return badRequest("%v", err)
 	}
-	schema := t.prompt.schemas[""]
+	schema := t.adapter.schemas[""]
 	if err := s.Batcher.CheckSize(len(t.texts), len(schema.Labels)); err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (s *Server) run(ctx context.Context, t *textRequest, emit func(i int, token
 	decode := func(output []int32) (string, bool) { return cutAtStop(t.pre.Tokenizer.Decode(output), t.stops) }
 	queries, sent := make([]serving.Query, len(t.inputs)), make([]string, len(t.inputs))
 	for i, in := range t.inputs {
-		if queries[i] = in.Query(t.prompt.Prompt); len(t.stops) > 0 {
+		if queries[i] = in.Query(t.adapter.Prompt); len(t.stops) > 0 {
 			queries[i].Stop = func(output []int32) bool { _, stopped := decode(output); return stopped }
 		}
 	}

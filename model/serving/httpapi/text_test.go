@@ -20,9 +20,9 @@ func serveTexts(t testing.TB) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	notes := newPrompt(t, 1)
+	notes := newAdapter(t, 1)
 	notes.Metadata = dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
-	err = errors.Join(f.Library.Set("notes", "", notes), f.Library.Set("cb", "", newPrompt(t, 1, "cb")))
+	err = errors.Join(f.Library.Set("notes", "", notes), f.Library.Set("cb", "", newAdapter(t, 1, "cb")))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestAPIsAgreeOnLabels(t *testing.T) {
 	f := serveTexts(t)
 	row := `{"premise":"` + strings.Repeat("It rains. ", 9) + `","hypothesis":"It is wet."}`
 	type outputs struct{ Outputs []struct{ Label string } }
-	want := post[outputs](f, "v1/classify", `{"prompt":"cb","inputs":[`+row+`]}`)[0].Outputs[0].Label
+	want := post[outputs](f, "v1/classify", `{"adapter":"cb","inputs":[`+row+`]}`)[0].Outputs[0].Label
 	top := post[[][]labelScore](f, "models/cb", fmt.Sprintf(`{"inputs":%q,"parameters":{"top_k":2}}`, row))[0][0]
 	if len(top) != 2 || top[0].Label != want || top[0].Score < top[1].Score || !top[0].Truncated {
 		t.Errorf("got %v, want two labels of a truncated input, starting with %s", top, want)
@@ -98,7 +98,7 @@ func TestAPIsAgreeOnLabels(t *testing.T) {
 	if *res.Choices[0].Text != want || len(res.Truncated) != 1 {
 		t.Errorf("got %q with truncated inputs %v, want %q and [0]", *res.Choices[0].Text, res.Truncated, want)
 	}
-	code, text := f.send("POST", "v1/classify", `{"prompt":"cb","inputs":[""`+strings.Repeat(`,""`, 1024)+`]}`)
+	code, text := f.send("POST", "v1/classify", `{"adapter":"cb","inputs":[""`+strings.Repeat(`,""`, 1024)+`]}`)
 	if code != 413 || !strings.Contains(text, "queue limit of 1024") {
 		t.Errorf("got %d %s, want 413 with the limit", code, text)
 	}
@@ -120,8 +120,8 @@ func FuzzHandlers(f *testing.F) {
 	s := serveTexts(f)
 	handler, routes := s.handler(), slices.Sorted(maps.Keys(s.routes()))
 	for _, seed := range []string{
-		`{"prompt":"cb","inputs":[` + cbRow + `],"targets":["a",""],"show_source":true}`,
-		`{"prompt":"notes","inputs":["a"],"num_beams":2,"length_penalty":1e308,"max_new_tokens":2}`,
+		`{"adapter":"cb","inputs":[` + cbRow + `],"targets":["a",""],"show_source":true}`,
+		`{"adapter":"notes","inputs":["a"],"num_beams":2,"length_penalty":1e308,"max_new_tokens":2}`,
 		`{"model":"notes","prompt":["a",""],"messages":[{"role":"user"}],"stream":true,"stop":"a","max_tokens":2}`,
 		`{"inputs":"a","stream":true,"parameters":{"temperature":1e-320,"top_k":1,"max_new_tokens":2}}`,
 		`{"inputs":["{"],"parameters":{"top_k":-1}}`, `{"logprobs":[]}`, `null`,

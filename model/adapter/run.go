@@ -1,0 +1,24 @@
+package adapter
+
+import (
+	"os"
+	"path/filepath"
+)
+
+const (
+	// FileName is the name of the best adapter in a run's output directory.
+	FileName = "adapter.safetensors"
+	// LegacyFileName is the name that version 0.1.0 used instead of FileName.
+	LegacyFileName = "prompt.safetensors"
+)
+
+// InRun returns the path of the best adapter in a run's output directory, or "" if it has none.
+func InRun(dir string) string {
+	for _, name := range []string{FileName, LegacyFileName} {
+		path := filepath.Join(dir, name)
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
+			return path
+		}
+	}
+	return ""
+}
