@@ -167,7 +167,7 @@ func adapterFile(dir string) (string, error) {
 			return path, nil
 		}
 	}
-	return "", fmt.Errorf("read %s: found neither %s nor %s, want a prompt or the directory of a PEFT adapter",
+	return "", fmt.Errorf("read %s: found neither %s nor %s, want an adapter file or a PEFT directory",
 		dir, adapterWeights, adapterTorch)
 }
 

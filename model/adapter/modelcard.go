@@ -23,7 +23,7 @@ var snippet string
 // Fact is a line of a model card, such as {"training data", "250 examples"}.
 type Fact struct{ Name, Value string }
 
-// metadataFacts maps prompt metadata keys to model card labels.
+// metadataFacts maps metadata keys to model card labels.
 var metadataFacts = []Fact{
 	{"task", "task"},
 	{"template", "template"},
@@ -37,7 +37,7 @@ var metadataFacts = []Fact{
 	{"model_digest", "SHA-256 of the model's weights"},
 }
 
-// card renders a model card that describes the prompt and how to load it.
+// card renders a model card that describes the adapter and how to load it.
 func card(p File, baseModel string, revision *string, about []Fact) []byte {
 	var b strings.Builder
 	pipeline, tag, title := "text2text-generation", "prompt-tuning", "Soft prompt"

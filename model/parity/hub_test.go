@@ -52,7 +52,7 @@ func checkPublished(t *testing.T, want hubGolden) {
 	for i := range prompt.Length * prompt.Dim {
 		prompt.Embeddings = append(prompt.Embeddings, float32(i*37%101-50)/8)
 	}
-	if err := p.SetPrompt("golden", prompt); err != nil {
+	if err := p.SetAdapter("golden", prompt); err != nil {
 		t.Fatal(err)
 	}
 	var pairs []model.Pair

@@ -1,11 +1,11 @@
-// Package pipeline runs inference with a T5 model and a trained soft prompt: text in, prediction
+// Package pipeline runs inference with a T5 model and a trained adapter: text in, prediction
 // out. The eval, predict and serve commands and the dashboard are built on it.
 //
 // [Open] loads a model from a directory or the Hugging Face Hub. [Pipeline.Predict] accepts two
 // kinds of input:
 //
 //   - [Pipeline.Text] passes text to the encoder unchanged. The prediction is generated text.
-//   - [Pipeline.Row] formats named fields with the template that the prompt was trained with. If
+//   - [Pipeline.Row] formats named fields with the template that the adapter was trained with. If
 //     the task has labels, the prediction is the most probable label. A label's probability is the
 //     likelihood of its whole target text, normalized over all labels.
 //

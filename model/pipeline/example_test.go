@@ -11,7 +11,7 @@ import (
 )
 
 // This example classifies a row with the embedded demo model. For a published checkpoint, use
-// Config{Model: "google-t5/t5-small", Prompt: "runs/cb/prompt.safetensors"}: a trained prompt
+// Config{Model: "google-t5/t5-small", Adapter: "runs/cb/adapter.safetensors"}: a trained adapter
 // records its task, so it needs no Schema.
 func Example() {
 	ctx := context.Background()

@@ -156,7 +156,7 @@ func (p *Preprocessor) input(schema *Schema, kind objective.Kind, e dataset.Exam
 // labels, and a generation input otherwise.
 func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 	if schema.Task == (dataset.Task{}) {
-		return nil, errors.New("no task is configured; pass plain text, or use a prompt that records its task")
+		return nil, errors.New("no task is configured; pass plain text, or use an adapter that records its task")
 	}
 	e, err := schema.Task.Example(schema.Template, row)
 	if err != nil {
@@ -183,9 +183,9 @@ func (in *Input) Prediction(r model.Reply) Prediction {
 // Tokens returns the source length after truncation, including </s>.
 func (in *Input) Tokens() int { return len(in.ids) }
 
-// Query returns the input as a request for a [serving.Batcher]. The prompt may be nil.
-func (in *Input) Query(p *serving.Prompt) serving.Query {
-	query := serving.Query{Prompt: p, Source: in.ids}
+// Query returns the input as a request for a [serving.Batcher]. The adapter may be nil.
+func (in *Input) Query(p *serving.Adapter) serving.Query {
+	query := serving.Query{Adapter: p, Source: in.ids}
 	if query.Targets, query.MaxNew = in.objective.Request(); query.MaxNew > 0 {
 		query.Search = in.pre.Search
 		if s := query.Search; s != nil && s.Sample && s.Seed == 0 {

@@ -12,10 +12,8 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/objective"
 )
@@ -37,13 +35,11 @@ type Config struct {
 	Model string
 	// ModelFS, if set, supplies the model's files. Model is then only a name for messages.
 	ModelFS fs.FS
-	// ModelRoots, if not nil, restricts the model's files to these directories, even through links.
-	ModelRoots []string
-	// Prompt is the path of a prompt file or a PEFT adapter. If empty, no soft prompt is used.
-	Prompt string
+	// Adapter is the path of an adapter file or a PEFT directory. If empty, the base model is used.
+	Adapter string
 	// Tokenizer overrides the model's tokenizer.
 	Tokenizer tokenizer.Tokenizer
-	// Schema overrides the task and template that are stored in the prompt's metadata.
+	// Schema overrides the task and template that are stored in the adapter's metadata.
 	Schema *Schema
 
 	// MaxSourceLength is the length to which sources are truncated. Zero selects the
@@ -61,18 +57,18 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Pipeline combines a model, its tokenizer and an optional soft prompt. It is not safe for
+// Pipeline combines a model, its tokenizer and an optional adapter. It is not safe for
 // concurrent use; package serving batches concurrent requests.
 type Pipeline struct {
 	backbone *model.Backbone
 	pre      Preprocessor
-	prompt   adapter.File
+	adapter  adapter.File
 	schema   *Schema
 	logger   *slog.Logger
 	canceled func() error // the Err method of the current call's context, or nil
 }
 
-// Open loads the model, tokenizer and prompt, and checks that they are compatible. Canceling ctx
+// Open loads the model, tokenizer and adapter, and checks that they are compatible. Canceling ctx
 // aborts a download. The caller must close the pipeline.
 func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	switch {
@@ -87,9 +83,9 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	if err != nil {
 		return nil, err
 	}
-	var prompt adapter.File
-	if cfg.Prompt != "" {
-		if prompt, err = adapter.Read(cfg.Prompt); err != nil {
+	var file adapter.File
+	if cfg.Adapter != "" {
+		if file, err = adapter.Read(cfg.Adapter); err != nil {
 			return nil, err
 		}
 	}
@@ -124,8 +120,8 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	}
 	if got, limit := p.pre.Tokenizer.VocabSize(), p.backbone.VocabSize(); got > limit {
 		err = fmt.Errorf("tokenizer: %d ids, want at most %d, the vocab_size of model %s", got, limit, cfg.Model)
-	} else if cfg.Prompt != "" {
-		err = p.SetPrompt(cfg.Prompt, prompt)
+	} else if cfg.Adapter != "" {
+		err = p.SetAdapter(cfg.Adapter, file)
 	}
 	if err == nil && cfg.Schema != nil {
 		schema := *cfg.Schema
@@ -140,7 +136,7 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 
 // objectiveFor returns the kind of objective with which the adapter predicts a task.
 func (p *Pipeline) objectiveFor(task dataset.Task) (objective.Kind, error) {
-	return objective.ForAdapter(p.prompt.Head, p.schema.Task, task)
+	return objective.ForAdapter(p.adapter.Head, p.schema.Task, task)
 }
 
 func (cfg Config) openTokenizer() (tokenizer.Tokenizer, error) {
@@ -150,47 +146,46 @@ func (cfg Config) openTokenizer() (tokenizer.Tokenizer, error) {
 	case cfg.ModelFS != nil:
 		return tokenizer.OpenFS(cfg.ModelFS, cfg.Model)
 	}
-	return tokenizer.OpenFS(fsutil.Roots(cfg.ModelRoots).DirFS(cfg.Model), cfg.Model)
+	return tokenizer.Open(cfg.Model)
 }
 
 func (cfg Config) openBackbone() (*model.Backbone, error) {
 	if cfg.ModelFS != nil {
 		return model.OpenFS(cfg.ModelFS, cfg.Model, cfg.Options)
 	}
-	open := func() (*checkpoint.Model, error) { return checkpoint.OpenModelIn(cfg.ModelRoots, cfg.Model) }
-	return model.Load(open, cfg.Options)
+	return model.Open(cfg.Model, cfg.Options)
 }
 
-// SetPrompt replaces the soft prompt, and the schema with the one in its metadata, without
-// reloading the model. The name identifies the prompt in messages.
-func (p *Pipeline) SetPrompt(name string, prompt adapter.File) error {
-	schema, err := CheckPrompt(p.backbone, name, prompt)
+// SetAdapter replaces the adapter, and the schema with the one in its metadata, without
+// reloading the model. The name identifies the adapter in messages.
+func (p *Pipeline) SetAdapter(name string, file adapter.File) error {
+	schema, err := CheckAdapter(p.backbone, name, file)
 	if err != nil {
 		return err
 	}
-	p.prompt, p.schema, p.pre = prompt, schema, p.pre.ForAdapter(prompt.Metadata)
+	p.adapter, p.schema, p.pre = file, schema, p.pre.ForAdapter(file.Metadata)
 	return nil
 }
 
-// CheckPrompt verifies that a prompt is valid for a model and returns the schema of its first task.
-// A prompt that was trained on different weights is an error.
-func CheckPrompt(b *model.Backbone, name string, prompt adapter.File) (*Schema, error) {
-	if prompt.Dim != b.Dim() {
-		return nil, fmt.Errorf("prompt %s: embedding size is %d, want %d, the d_model of model %s",
-			name, prompt.Dim, b.Dim(), hub.NameOf(b.Name()))
+// CheckAdapter verifies that an adapter is valid for a model and returns the schema of its first
+// task. An adapter that was trained on different weights is an error.
+func CheckAdapter(b *model.Backbone, name string, file adapter.File) (*Schema, error) {
+	if file.Dim != b.Dim() {
+		return nil, fmt.Errorf("adapter %s: embedding size is %d, want %d, the d_model of model %s",
+			name, file.Dim, b.Dim(), hub.NameOf(b.Name()))
 	}
-	schema, err := SchemaFromMetadata(prompt.Metadata, "")
-	if err = cmp.Or(err, prompt.Validate(), b.CheckLoRA(prompt.LoRA)); err != nil {
-		return nil, fmt.Errorf("prompt %s: %w", name, err)
+	schema, err := SchemaFromMetadata(file.Metadata, "")
+	if err = cmp.Or(err, file.Validate(), b.CheckLoRA(file.LoRA)); err != nil {
+		return nil, fmt.Errorf("adapter %s: %w", name, err)
 	}
-	if schema.kind, err = objective.ForAdapter(prompt.Head, schema.Task, schema.Task); err != nil {
-		return nil, fmt.Errorf("prompt %s: %w", name, err)
+	if schema.kind, err = objective.ForAdapter(file.Head, schema.Task, schema.Task); err != nil {
+		return nil, fmt.Errorf("adapter %s: %w", name, err)
 	}
 	digest := b.Digest()
-	trained, loaded := prompt.Metadata["model_digest"], hex.EncodeToString(digest[:])
+	trained, loaded := file.Metadata["model_digest"], hex.EncodeToString(digest[:])
 	if trained != "" && trained != loaded {
-		return nil, fmt.Errorf("prompt %s was trained on another model than %s; load %s", name, hub.NameOf(b.Name()),
-			cmp.Or(prompt.Metadata["base_model"], "the model with digest "+trained))
+		return nil, fmt.Errorf("adapter %s was trained on another model than %s; load %s", name, hub.NameOf(b.Name()),
+			cmp.Or(file.Metadata["base_model"], "the model with digest "+trained))
 	}
 	return schema, nil
 }
@@ -201,8 +196,8 @@ func (p *Pipeline) Backbone() *model.Backbone { return p.backbone }
 // Preprocessor returns the pipeline's tokenizer, length limits and decoding strategy.
 func (p *Pipeline) Preprocessor() Preprocessor { return p.pre }
 
-// Prompt returns the soft prompt, or the zero value if there is none. Callers must not modify it.
-func (p *Pipeline) Prompt() adapter.File { return p.prompt }
+// Adapter returns the adapter, or the zero value if there is none. Callers must not modify it.
+func (p *Pipeline) Adapter() adapter.File { return p.adapter }
 
 // Schema returns the input fields and labels of the pipeline's task.
 func (p *Pipeline) Schema() *Schema { return p.schema }
@@ -236,9 +231,9 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 			}
 			q := in.Query(nil)
 			queries[i] = model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
-			queries[i].LoRA, queries[i].Head = p.prompt.LoRA, p.prompt.Head
+			queries[i].LoRA, queries[i].Head = p.adapter.LoRA, p.adapter.Head
 		}
-		replies, err := p.backbone.Infer([][]float32{p.prompt.Embeddings}, queries)
+		replies, err := p.backbone.Infer([][]float32{p.adapter.Embeddings}, queries)
 		if err != nil {
 			return nil, cmp.Or(context.Cause(ctx), err)
 		}
@@ -292,7 +287,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 			}
 			pairs[i] = model.Pair{Source: source.IDs, Target: o.Target(example).IDs, Choices: choices}
 		}
-		outputs, result, err := p.backbone.Evaluate(p.prompt.Weights(), pairs, p.pre.MaxTarget)
+		outputs, result, err := p.backbone.Evaluate(p.adapter.Weights(), pairs, p.pre.MaxTarget)
 		if err = cmp.Or(context.Cause(ctx), err); err != nil {
 			return Evaluation{}, fmt.Errorf("examples %s to %s: %w", batch[0].ID, batch[len(batch)-1].ID, err)
 		}

@@ -36,7 +36,7 @@ func TestOpenErrors(t *testing.T) {
 		"MaxSourceLength":    {Model: dir, MaxSourceLength: -2},
 		"MaxTargetLength":    {Model: dir, MaxTargetLength: -1},
 		"do_sample":          {Model: dir, Generation: GenerationConfig{TopK: new(5)}},
-		"no such file":       {Model: dir, Prompt: filepath.Join(dir, "missing.safetensors")},
+		"no such file":       {Model: dir, Adapter: filepath.Join(dir, "missing.safetensors")},
 		"vocab_size":         {Model: dir, Tokenizer: tokenizer.NewByteLevel(1000)},
 		"not in the cache":   {Model: "owner/name"},
 	} {
@@ -54,25 +54,25 @@ func TestTruncation(t *testing.T) {
 	}
 }
 
-func TestSetPrompt(t *testing.T) {
+func TestSetAdapter(t *testing.T) {
 	p := open(t, Config{})
 	row := map[string]string{"premise": "a", "hypothesis": "b"}
 	if _, err := p.Row(row); err == nil {
 		t.Error("Row succeeded without a task")
 	}
-	if err := p.SetPrompt("p", adapter.File{Length: 1, Dim: 1, Embeddings: []float32{0}}); err == nil {
-		t.Error("a prompt with the wrong embedding size was accepted")
+	if err := p.SetAdapter("p", adapter.File{Length: 1, Dim: 1, Embeddings: []float32{0}}); err == nil {
+		t.Error("an adapter with the wrong embedding size was accepted")
 	}
 	dim := p.Backbone().Dim()
-	prompt := adapter.File{
+	file := adapter.File{
 		Length: 1, Dim: dim, Embeddings: make([]float32, dim),
 		Metadata: map[string]string{dataset.TaskKey: "cb", "model_digest": "00"},
 	}
-	if err := p.SetPrompt("p", prompt); err == nil || !strings.Contains(err.Error(), "another model") {
+	if err := p.SetAdapter("p", file); err == nil || !strings.Contains(err.Error(), "another model") {
 		t.Errorf("got %v, want an error about the base model", err)
 	}
-	delete(prompt.Metadata, "model_digest")
-	if err := p.SetPrompt("p", prompt); err != nil {
+	delete(file.Metadata, "model_digest")
+	if err := p.SetAdapter("p", file); err != nil {
 		t.Fatal(err)
 	}
 	if in, err := p.Row(row); err != nil || len(in.Query(nil).Targets) != 3 {

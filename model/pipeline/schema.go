@@ -27,8 +27,8 @@ func NewSchema(task dataset.Task, template dataset.Template) (*Schema, error) {
 	return schema, err
 }
 
-// SchemaFromMetadata returns the schema of the named task in a prompt's metadata, or of the first
-// task if name is empty. A prompt without tasks has the zero Schema.
+// SchemaFromMetadata returns the schema of the named task in an adapter's metadata, or of the first
+// task if name is empty. An adapter without tasks has the zero Schema.
 func SchemaFromMetadata(metadata map[string]string, name string) (*Schema, error) {
 	tasks, template, err := dataset.DescribedTasks(metadata)
 	if err != nil {
@@ -49,7 +49,7 @@ func SchemaFromMetadata(metadata map[string]string, name string) (*Schema, error
 		if names == nil {
 			names = []string{"none"}
 		}
-		return nil, fmt.Errorf("found task %q, want one of the prompt's: %s", name, strings.Join(names, ", "))
+		return nil, fmt.Errorf("found task %q, want one of the adapter's: %s", name, strings.Join(names, ", "))
 	}
 	return NewSchema(tasks[i], template)
 }

@@ -25,7 +25,7 @@ func (p *Pipeline) Pair(source, target string, maxSource, maxTarget int) (_ mode
 
 // Logits returns the vocabulary logits of each pair; see [model.Backbone.Logits].
 func (p *Pipeline) Logits(pairs []model.Pair) ([][]float32, error) {
-	return p.backbone.Logits(p.prompt.Weights(), pairs)
+	return p.backbone.Logits(p.adapter.Weights(), pairs)
 }
 
 // Gradient accumulates the gradient of the mean token loss over any number of batches.
@@ -40,7 +40,7 @@ type Gradient struct {
 // for each trained factor such as A, a tensor "dA" of the same shape. Gradients of LoRA factors
 // and of a head have the names of their tensors.
 func (p *Pipeline) PromptGradient() *Gradient {
-	file, size := p.prompt, 0
+	file, size := p.adapter, 0
 	for _, t := range file.Tensors("prompt") {
 		size += len(t.Data)
 	}
@@ -54,7 +54,7 @@ func (p *Pipeline) PromptGradient() *Gradient {
 }
 
 // WeightGradient returns an accumulator for all weights of ckpt, which must have the architecture
-// of the pipeline's model. No prompt is used. Its tensors are named after the weights.
+// of the pipeline's model. No adapter is used. Its tensors are named after the weights.
 func (p *Pipeline) WeightGradient(ckpt *checkpoint.Model) (*Gradient, error) {
 	cfg, err := t5.ParseConfig(ckpt.Config())
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 
 // Query is an inference request: targets to score, text to generate, or both.
 type Query struct {
-	Prompt  *Prompt       // nil runs the model without a prompt
+	Adapter *Adapter      // nil runs the model without an adapter
 	Source  []int32       // ends with </s>
 	Targets [][]int32     // sequences to score; each ends with </s>
 	MaxNew  int           // maximum number of tokens to generate
@@ -44,10 +44,10 @@ var (
 
 // Batch holds the statistics of one step.
 type Batch struct {
-	Queries int
-	Prompts int           // number of distinct prompts
-	Took    time.Duration // execution time, including the steps that preempted it
-	Waited  time.Duration // longest time since one of its requests arrived or last advanced
+	Queries  int
+	Adapters int           // number of distinct adapters
+	Took     time.Duration // execution time, including the steps that preempted it
+	Waited   time.Duration // longest time since one of its requests arrived or last advanced
 }
 
 // Batcher runs concurrent requests with continuous batching. It is safe for concurrent use.
@@ -171,14 +171,14 @@ func (b *Batcher) Stream(
 
 func (b *Batcher) newSequence(q Query) (*t5.Sequence, error) {
 	b.cacheMu.Lock()
-	embeddings, err := b.cache.get(q.Prompt)
+	embeddings, err := b.cache.get(q.Adapter)
 	b.cacheMu.Unlock()
 	if err != nil {
 		return nil, err
 	}
 	query := model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
-	if q.Prompt != nil {
-		query.LoRA, query.Head = q.Prompt.lora, q.Prompt.head
+	if q.Adapter != nil {
+		query.LoRA, query.Head = q.Adapter.lora, q.Adapter.head
 	}
 	seq, err := b.session.NewSequence(embeddings, query)
 	if errors.Is(err, t5.ErrTooLarge) {

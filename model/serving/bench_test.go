@@ -15,11 +15,11 @@ import (
 // benchShape is the model of the benchmarks, with random weights.
 var benchShape = flag.String("shape", "t5-small", "`SHAPE` of the benchmarks' model, such as t5-base")
 
-// benchPrompts are prompts of 100 virtual tokens as Decomposed Prompt Tuning trains them.
-func benchPrompts(b *testing.B, n, dim int) []*Prompt {
+// benchAdapters are adapters of 100 virtual tokens as Decomposed Prompt Tuning trains them.
+func benchAdapters(b *testing.B, n, dim int) []*Adapter {
 	b.Helper()
 	c := prompt.Config{Method: "dpt", Dim: dim, Length: 100, Bottleneck: 10}
-	list := make([]*Prompt, n)
+	list := make([]*Adapter, n)
 	for i := range list {
 		params, err := c.Init(prompt.Initializer{Seed: uint64(i), Std: 0.5})
 		if err != nil {
@@ -29,14 +29,14 @@ func benchPrompts(b *testing.B, n, dim int) []*Prompt {
 		if err != nil {
 			b.Fatal(err)
 		}
-		if list[i], err = NewPrompt(file); err != nil {
+		if list[i], err = NewAdapter(file); err != nil {
 			b.Fatal(err)
 		}
 	}
 	return list
 }
 
-// BenchmarkMixedPass compares a batch of 64 queries for one prompt with one for 64 prompts. Each
+// BenchmarkMixedPass compares a batch of 64 queries for one adapter with one for 64 adapters. Each
 // query has 60 tokens and three labels. It reports the fastest pass to reduce noise.
 func BenchmarkMixedPass(b *testing.B) {
 	backbone, err := model.OpenRandom(*benchShape, 1, model.Options{})
@@ -45,7 +45,7 @@ func BenchmarkMixedPass(b *testing.B) {
 	}
 	defer backbone.Close()
 	const queries = 64
-	prompts := benchPrompts(b, queries, backbone.Dim())
+	adapters := benchAdapters(b, queries, backbone.Dim())
 	batcher := New(backbone, Limits{}, nil)
 	defer batcher.Close()
 	pass := func(different int) time.Duration {
@@ -56,7 +56,7 @@ func BenchmarkMixedPass(b *testing.B) {
 				source[j] = int32(5 + (i*61+j*7)%30000)
 			}
 			labels := [][]int32{{10, 1}, {11, 1}, {12, 1}}
-			batch[i] = Query{Prompt: prompts[i%different], Source: source, Targets: labels}
+			batch[i] = Query{Adapter: adapters[i%different], Source: source, Targets: labels}
 		}
 		began := time.Now()
 		if _, err := batcher.Infer(b.Context(), batch...); err != nil {
@@ -68,18 +68,18 @@ func BenchmarkMixedPass(b *testing.B) {
 	for b.Loop() {
 		one, mixed = min(one, pass(1)), min(mixed, pass(queries))
 	}
-	b.ReportMetric(one.Seconds(), "s/one-prompt")
-	b.ReportMetric(mixed.Seconds(), "s/64-prompts")
+	b.ReportMetric(one.Seconds(), "s/one-adapter")
+	b.ReportMetric(mixed.Seconds(), "s/64-adapters")
 	b.ReportMetric(mixed.Seconds()/one.Seconds(), "mixed/one")
 }
 
-// BenchmarkPromptMemory reports the bytes that a prompt of T5-Base's shape keeps.
+// BenchmarkPromptMemory reports the bytes that an adapter of T5-Base's shape keeps.
 func BenchmarkPromptMemory(b *testing.B) {
 	const n = 1000
 	for b.Loop() {
 		before := heap()
-		list := benchPrompts(b, n, 768)
-		b.ReportMetric(float64(heap()-before)/n, "B/prompt")
+		list := benchAdapters(b, n, 768)
+		b.ReportMetric(float64(heap()-before)/n, "B/adapter")
 		runtime.KeepAlive(list)
 	}
 }

@@ -130,10 +130,10 @@ func (s *scheduler) start(t *task) bool {
 
 // execute runs a step. Between its layers, lighter classes get up to half of the time.
 func (s *scheduler) execute(class int, batch []*task) {
-	began, stats, prompts := time.Now(), Batch{Queries: len(batch)}, map[*Prompt]bool{}
+	began, stats, adapters := time.Now(), Batch{Queries: len(batch)}, map[*Adapter]bool{}
 	var sequences []*t5.Sequence
 	for _, t := range batch {
-		sequences, prompts[t.query.Prompt], t.request.running = append(sequences, t.Sequence), true, true
+		sequences, adapters[t.query.Adapter], t.request.running = append(sequences, t.Sequence), true, true
 		stats.Waited = max(stats.Waited, began.Sub(t.request.since))
 	}
 	resumed := began
@@ -150,7 +150,7 @@ func (s *scheduler) execute(class int, batch []*task) {
 		s.credit[class] = credit - resumed.Sub(paused)
 	})
 	s.credit[class] += time.Since(resumed)
-	if stats.Prompts, stats.Took = len(prompts), time.Since(began); s.observe != nil {
+	if stats.Adapters, stats.Took = len(adapters), time.Since(began); s.observe != nil {
 		s.observe(stats)
 	}
 	for _, t := range batch {

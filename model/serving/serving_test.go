@@ -26,7 +26,7 @@ func open(t *testing.T) *model.Backbone {
 	return b
 }
 
-// files are prompt files of several methods.
+// files are adapter files of several methods.
 func files(t *testing.T, n int) []adapter.File {
 	t.Helper()
 	list := make([]adapter.File, n)
@@ -47,18 +47,18 @@ func files(t *testing.T, n int) []adapter.File {
 	return list
 }
 
-func TestPromptIsLossless(t *testing.T) {
+func TestAdapterIsLossless(t *testing.T) {
 	for i, file := range files(t, 4) {
-		p, err := NewPrompt(file)
+		p, err := NewAdapter(file)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if decomposed := i%2 == 0; decomposed != (p.params != nil) {
-			t.Errorf("prompt %d: holds factors: %v, want %v", i, p.params != nil, decomposed)
+			t.Errorf("adapter %d: holds factors: %v, want %v", i, p.params != nil, decomposed)
 		}
 		rows, err := p.embeddings()
 		if err != nil || !slices.Equal(rows, file.Embeddings) {
-			t.Errorf("prompt %d: other embeddings than the file's (%v)", i, err)
+			t.Errorf("adapter %d: other embeddings than the file's (%v)", i, err)
 		}
 		if i > 0 {
 			continue
@@ -66,7 +66,7 @@ func TestPromptIsLossless(t *testing.T) {
 		// Embeddings that were rounded differently elsewhere are preserved.
 		file.Embeddings = slices.Clone(file.Embeddings)
 		file.Embeddings[5] = math.Nextafter32(file.Embeddings[5], 9)
-		if p, err = NewPrompt(file); err != nil {
+		if p, err = NewAdapter(file); err != nil {
 			t.Fatal(err)
 		}
 		if rows, err := p.embeddings(); err != nil || !slices.Equal(rows, file.Embeddings) {
@@ -79,33 +79,33 @@ func TestPromptIsLossless(t *testing.T) {
 func TestCache(t *testing.T) {
 	c := prompt.Config{Method: "dpt", Dim: 4096, Length: 256, Bottleneck: 1}
 	var cache cache
-	prompts := make([]*Prompt, cacheBytes/(4*c.Dim*c.Length)+2)
-	for i := range prompts {
+	adapters := make([]*Adapter, cacheBytes/(4*c.Dim*c.Length)+2)
+	for i := range adapters {
 		params, err := c.Init(prompt.Initializer{Seed: uint64(i), Std: 0.5})
 		if err != nil {
 			t.Fatal(err)
 		}
-		prompts[i] = &Prompt{length: c.Length, dim: c.Dim, config: c, params: params}
-		for _, p := range []*Prompt{prompts[0], prompts[i]} {
+		adapters[i] = &Adapter{length: c.Length, dim: c.Dim, config: c, params: params}
+		for _, p := range []*Adapter{adapters[0], adapters[i]} {
 			want, _ := p.embeddings()
 			if rows, err := cache.get(p); err != nil || !slices.Equal(rows, want) {
-				t.Fatalf("prompt %d: other embeddings than its own (%v)", i, err)
+				t.Fatalf("adapter %d: other embeddings than its own (%v)", i, err)
 			}
 		}
 	}
-	has := func(i int) bool { return cache.entries[weak.Make(prompts[i])] != nil }
-	last := len(prompts) - 1
+	has := func(i int) bool { return cache.entries[weak.Make(adapters[i])] != nil }
+	last := len(adapters) - 1
 	if cache.bytes > cacheBytes || len(cache.entries) != last-1 || !has(0) || has(1) || has(2) || !has(last) {
-		t.Errorf("%d of %d prompts in %d bytes, among them 0: %v, 1: %v, 2: %v, %d: %v; want all but 1 and 2",
-			len(cache.entries), len(prompts), cache.bytes, has(0), has(1), has(2), last, has(last))
+		t.Errorf("%d of %d adapters in %d bytes, among them 0: %v, 1: %v, 2: %v, %d: %v; want all but 1 and 2",
+			len(cache.entries), len(adapters), cache.bytes, has(0), has(1), has(2), last, has(last))
 	}
 
-	kept := prompts[0]
-	clear(prompts)
+	kept := adapters[0]
+	clear(adapters)
 	runtime.GC()
 	cache.makeRoom(0)
 	if len(cache.entries) != 1 || cache.bytes != 4*c.Dim*c.Length {
-		t.Errorf("%d prompts in %d bytes once all but one are gone", len(cache.entries), cache.bytes)
+		t.Errorf("%d adapters in %d bytes once all but one are gone", len(cache.entries), cache.bytes)
 	}
 	runtime.KeepAlive(kept)
 }
@@ -126,10 +126,10 @@ func TestConcurrentQueries(t *testing.T) {
 		}
 		return append(x, 1)
 	}
-	prompts := make([]*Prompt, len(list))
+	adapters := make([]*Adapter, len(list))
 	for i := range list {
 		var err error
-		if prompts[i], err = NewPrompt(list[i]); err != nil {
+		if adapters[i], err = NewAdapter(list[i]); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -137,7 +137,7 @@ func TestConcurrentQueries(t *testing.T) {
 	want := make([]model.Reply, len(questions))
 	for i := range questions {
 		at := r.IntN(len(list))
-		q := Query{Prompt: prompts[at], Source: ids(1 + r.IntN(20)), MaxNew: r.IntN(5)}
+		q := Query{Adapter: adapters[at], Source: ids(1 + r.IntN(20)), MaxNew: r.IntN(5)}
 		for range r.IntN(3) {
 			q.Targets = append(q.Targets, ids(2))
 		}
@@ -153,8 +153,8 @@ func TestConcurrentQueries(t *testing.T) {
 	observed := 0
 	b := New(backbone, Limits{Batch: 7}, func(p Batch) {
 		observed += p.Queries
-		if p.Queries < 1 || p.Queries > 7 || p.Prompts > len(list) {
-			t.Errorf("a pass of %d queries for %d prompts", p.Queries, p.Prompts)
+		if p.Queries < 1 || p.Queries > 7 || p.Adapters > len(list) {
+			t.Errorf("a pass of %d queries for %d adapters", p.Queries, p.Adapters)
 		}
 	})
 	var asking sync.WaitGroup

@@ -95,7 +95,7 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 func checkInference(t *testing.T, s job.Settings, path string, loss float64) {
 	t.Helper()
 	p, err := pipeline.Open(t.Context(), pipeline.Config{
-		Model: "tiny", ModelFS: tiny.FS(), Prompt: path, MaxTargetLength: s.MaxTargetLength,
+		Model: "tiny", ModelFS: tiny.FS(), Adapter: path, MaxTargetLength: s.MaxTargetLength,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -109,7 +109,7 @@ func checkInference(t *testing.T, s job.Settings, path string, loss float64) {
 	if err != nil || math.Abs(e.Loss-loss) > 1e-9 {
 		t.Fatalf("got a loss of %v (%v), want %v", e.Loss, err, loss)
 	}
-	for i := 0; i < len(split.Eval) && p.Prompt().Head != nil; i++ {
+	for i := 0; i < len(split.Eval) && p.Adapter().Head != nil; i++ {
 		got, err := p.Predict(t.Context(), p.Text(split.Eval[i].Source))
 		if err != nil || got[0].Label != e.Outputs[i] {
 			t.Errorf("example %d: got %v (%v), want %q", i, got, err, e.Outputs[i])

@@ -99,7 +99,7 @@ func (f *pipelineFlags) open(ctx context.Context, cfg pipeline.Config, stderr io
 			return nil, err
 		}
 	}
-	cfg.Model, cfg.Prompt, cfg.Options = f.model, f.adapter, f.options
+	cfg.Model, cfg.Adapter, cfg.Options = f.model, f.adapter, f.options
 	cfg.MaxSourceLength, cfg.MaxTargetLength = cmp.Or(f.maxSource, pipeline.NoTruncation), f.maxTarget
 	if f.lengths != nil && !f.lengths.Changed("max-source-length") {
 		cfg.MaxSourceLength = 0

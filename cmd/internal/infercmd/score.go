@@ -195,7 +195,7 @@ func (s *scorer) read() ([]model.Pair, error) {
 			s.truncated++
 		}
 		pairs = append(pairs, pair)
-		tokens += s.Prompt().Length + len(pair.Source) + len(pair.Target)
+		tokens += s.Adapter().Length + len(pair.Source) + len(pair.Target)
 	}
 	return pairs, nil
 }
@@ -207,7 +207,7 @@ func (s *scorer) pass(pairs []model.Pair) error {
 	if s.grad != nil {
 		result, err = s.grad.Add(pairs)
 	} else {
-		_, result, err = s.Backbone().Evaluate(s.Prompt().Weights(), pairs, 0)
+		_, result, err = s.Backbone().Evaluate(s.Adapter().Weights(), pairs, 0)
 	}
 	if err != nil {
 		return err

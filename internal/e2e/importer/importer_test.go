@@ -63,7 +63,7 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	}
 
 	p, err := pipeline.Open(ctx, pipeline.Config{
-		Model: tiny.Name, ModelFS: tiny.FS(), Prompt: filepath.Join(dir, "download", "adapter.safetensors"),
+		Model: tiny.Name, ModelFS: tiny.FS(), Adapter: filepath.Join(dir, "download", "adapter.safetensors"),
 	})
 	if err != nil {
 		t.Fatal(err)

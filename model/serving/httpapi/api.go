@@ -146,7 +146,7 @@ func (s *Server) respond(
 ) error {
 	queries := make([]serving.Query, len(list))
 	for i, q := range list {
-		queries[i] = q.Query(p.Prompt)
+		queries[i] = q.Query(p.Adapter)
 	}
 	replies, err := s.Batcher.Infer(r.Context(), queries...)
 	if err != nil {
@@ -220,7 +220,7 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	queries := make([]serving.Query, len(list))
 	for i, q := range list {
 		q.Generate()
-		queries[i] = q.Query(p.Prompt)
+		queries[i] = q.Query(p.Adapter)
 		queries[i].MaxNew, queries[i].Targets = 0, targets
 	}
 	replies, err := s.Batcher.Infer(r.Context(), queries...)

@@ -17,7 +17,7 @@ import (
 
 // Adapter is an immutable entry of a Library.
 type Adapter struct {
-	*serving.Prompt
+	*serving.Adapter
 	Name     string
 	Metadata map[string]string
 	From     string // source file or job
@@ -85,15 +85,15 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 	if err := CheckName(name); err != nil {
 		return err
 	}
-	first, err := pipeline.CheckPrompt(l.backbone, from, file)
+	first, err := pipeline.CheckAdapter(l.backbone, from, file)
 	if err != nil {
 		return err
 	}
-	small, err := serving.NewPrompt(file)
+	small, err := serving.NewAdapter(file)
 	if err != nil {
 		return fmt.Errorf("adapter %s: %w", from, err)
 	}
-	p := &Adapter{Prompt: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
+	p := &Adapter{Adapter: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
 	p.schemas = map[string]*pipeline.Schema{"": first}
 	if task := first.Task.Name(); task != "" {
 		p.schemas[task] = first

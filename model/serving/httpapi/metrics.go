@@ -44,7 +44,7 @@ func NewMetrics() *Metrics {
 // Observe records the statistics of a batch.
 func (m *Metrics) Observe(b serving.Batch) {
 	m.queries.Observe(float64(b.Queries))
-	m.adapters.Observe(float64(b.Prompts))
+	m.adapters.Observe(float64(b.Adapters))
 	m.passes.Observe(b.Took.Seconds())
 	m.waits.Observe(b.Waited.Seconds())
 }

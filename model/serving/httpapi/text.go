@@ -79,7 +79,7 @@ func (s *Server) run(ctx context.Context, t *textRequest, emit func(i int, token
 	decode := func(output []int32) (string, bool) { return cutAtStop(t.pre.Tokenizer.Decode(output), t.stops) }
 	queries, sent := make([]serving.Query, len(t.inputs)), make([]string, len(t.inputs))
 	for i, in := range t.inputs {
-		if queries[i] = in.Query(t.adapter.Prompt); len(t.stops) > 0 {
+		if queries[i] = in.Query(t.adapter.Adapter); len(t.stops) > 0 {
 			queries[i].Stop = func(output []int32) bool { _, stopped := decode(output); return stopped }
 		}
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// Prompt is an immutable soft prompt. To save memory, it stores the trained factors if they are
-// smaller than the embeddings.
-type Prompt struct {
+// Adapter is a trained adapter, ready for inference. It is immutable. To save memory, it stores a
+// soft prompt as its trained factors if they are smaller than the embeddings.
+type Adapter struct {
 	length, dim int
 	config      prompt.Config
 	params      []float32 // trained parameters; nil if rows holds the embeddings
@@ -20,12 +20,13 @@ type Prompt struct {
 	head        *adapter.Head
 }
 
-// NewPrompt validates and copies a prompt. It shares the LoRA and the head, which must not change.
-func NewPrompt(file adapter.File) (*Prompt, error) {
+// NewAdapter validates and copies an adapter. It shares the LoRA and the head, which must not
+// change.
+func NewAdapter(file adapter.File) (*Adapter, error) {
 	if err := file.Validate(); err != nil {
 		return nil, err
 	}
-	p := &Prompt{length: file.Length, dim: file.Dim, lora: file.LoRA, head: file.Head}
+	p := &Adapter{length: file.Length, dim: file.Dim, lora: file.LoRA, head: file.Head}
 	if config, params, ok := file.Prompt(); ok && len(params) < len(file.Embeddings) {
 		// The stored embeddings are authoritative, so use the factors only if they reproduce them
 		// exactly.
@@ -39,13 +40,13 @@ func NewPrompt(file adapter.File) (*Prompt, error) {
 }
 
 // Length returns the number of virtual tokens.
-func (p *Prompt) Length() int { return p.length }
+func (p *Adapter) Length() int { return p.length }
 
 // Dim returns the embedding size.
-func (p *Prompt) Dim() int { return p.dim }
+func (p *Adapter) Dim() int { return p.dim }
 
 // embeddings returns the prompt's rows, which the caller must not change.
-func (p *Prompt) embeddings() ([]float32, error) {
+func (p *Adapter) embeddings() ([]float32, error) {
 	if p.params == nil {
 		return p.rows, nil
 	}
@@ -59,10 +60,10 @@ func (p *Prompt) embeddings() ([]float32, error) {
 // cacheBytes is the capacity of the embedding cache.
 const cacheBytes = 32 << 20
 
-// cache is an LRU cache of prompt embeddings. Its keys are weak, so replaced prompts can be garbage
-// collected. It is not safe for concurrent use.
+// cache is an LRU cache of prompt embeddings. Its keys are weak, so replaced adapters can be
+// garbage collected. It is not safe for concurrent use.
 type cache struct {
-	entries map[weak.Pointer[Prompt]]*cached
+	entries map[weak.Pointer[Adapter]]*cached
 	bytes   int
 	uses    int
 }
@@ -73,7 +74,7 @@ type cached struct {
 }
 
 // get returns the embeddings of p, or nil if p is nil.
-func (c *cache) get(p *Prompt) ([]float32, error) {
+func (c *cache) get(p *Adapter) ([]float32, error) {
 	if p == nil || p.params == nil {
 		if p == nil {
 			return nil, nil
@@ -92,17 +93,17 @@ func (c *cache) get(p *Prompt) ([]float32, error) {
 	}
 	c.makeRoom(4 * len(rows))
 	if c.entries == nil {
-		c.entries = map[weak.Pointer[Prompt]]*cached{}
+		c.entries = map[weak.Pointer[Adapter]]*cached{}
 	}
 	c.entries[key] = &cached{rows, c.uses}
 	c.bytes += 4 * len(rows)
 	return rows, nil
 }
 
-// makeRoom removes the entries of collected prompts, then evicts least recently used entries until
+// makeRoom removes the entries of collected adapters, then evicts least recently used entries until
 // bytes more fit.
 func (c *cache) makeRoom(bytes int) {
-	drop := func(key weak.Pointer[Prompt]) {
+	drop := func(key weak.Pointer[Adapter]) {
 		c.bytes -= 4 * len(c.entries[key].rows)
 		delete(c.entries, key)
 	}
@@ -112,7 +113,7 @@ func (c *cache) makeRoom(bytes int) {
 		}
 	}
 	for len(c.entries) > 0 && c.bytes+bytes > cacheBytes {
-		var oldest weak.Pointer[Prompt]
+		var oldest weak.Pointer[Adapter]
 		used := c.uses
 		for key, e := range c.entries {
 			if e.used < used {
