@@ -1,0 +1,88 @@
+package rootcmd_test
+
+import (
+	"archive/zip"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
+)
+
+// Runs of version 0.1.0 give the same predictions, and can be exported and extended. That version
+// wrote the archive, which must not be regenerated:
+//
+//	flags="--task cb --shots 4 --batch-size 2 --max-source-length 24 --max-target-length 2"
+//	dpt train $flags --out dpt --steps 2 --eval-every 2 --prompt-length 2 \
+//		--bottleneck 1 --head linear
+//	dpt train $flags --out lora --steps 1 --eval-every -1 --method lora \
+//		--lora-r 1 --target-modules q
+//
+// RUN.predict.json is its prediction for the input below, and RUN.extended.jsonl is metrics.jsonl
+// after dpt resume --steps 5.
+func TestRunsOfVersion010(t *testing.T) {
+	archive, err := zip.OpenReader("testdata/runs-0.1.0.zip")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer archive.Close()
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, archive); err != nil {
+		t.Fatal(err)
+	}
+	// The tolerance allows for engines of another numerics class.
+	near := func(a, b float64) bool { return cmdtest.Near(a, b, 1e-4) }
+	for _, name := range []string{"dpt", "lora"} {
+		t.Run(name, func(t *testing.T) {
+			dpt := func(args ...string) string {
+				t.Helper()
+				code, out, errs := cmdtest.RunExact(t, nil, args...)
+				if code != 0 {
+					t.Fatalf("dpt %s: exit %d: %s", strings.Join(args, " "), code, errs)
+				}
+				return out
+			}
+			run, exported := filepath.Join(dir, name), filepath.Join(dir, name+"-exported")
+			legacy := filepath.Join(run, "prompt.safetensors")
+			dpt("export", "--prompt", legacy, "--out", exported)
+
+			type prediction struct{ Probabilities map[string]float64 }
+			want := cmdtest.JSONLines[prediction](t, string(testutil.ReadFile(t, run+".predict.json")))[0]
+			for _, source := range [][]string{
+				{run}, {"--prompt", legacy}, {"--adapter", filepath.Join(run, "adapter")}, {exported},
+			} {
+				input := []string{"--premise", "Jane sang.", "--hypothesis", "Gus sang."}
+				got := cmdtest.JSONLines[prediction](t, dpt(slices.Concat([]string{"predict"}, source, input)...))[0]
+				if len(got.Probabilities) != 3 || !maps.EqualFunc(got.Probabilities, want.Probabilities, near) {
+					t.Errorf("predict %v: got %v, want %v", source, got, want)
+				}
+			}
+
+			dpt("resume", "--steps", "5", "--allow-mixed-numerics", run)
+			losses := func(path string) (list []float64) {
+				for _, l := range cmdtest.JSONLines[outputs.StepLine](t, string(testutil.ReadFile(t, path))) {
+					list = append(list, l.Loss)
+				}
+				return list
+			}
+			gotLosses, wantLosses := losses(filepath.Join(run, "metrics.jsonl")), losses(run+".extended.jsonl")
+			if len(gotLosses) != 5 || !slices.EqualFunc(gotLosses, wantLosses, near) {
+				t.Errorf("got the losses %v, want %v", gotLosses, wantLosses)
+			}
+			if _, err := adapter.Read(filepath.Join(run, "adapter.safetensors")); err != nil {
+				t.Error(err)
+			}
+			if _, err := os.Stat(legacy); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("the outdated %s remains: %v", legacy, err)
+			}
+		})
+	}
+}
