@@ -3,6 +3,7 @@ package dataset
 import (
 	"fmt"
 
+	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/sysmem"
 )
@@ -62,7 +63,7 @@ func newBuilder(s *spec, tmpl Template, split string) *builder {
 }
 
 // parse adds the examples of a row.
-func (b *builder) parse(o object) {
+func (b *builder) parse(o rows.Object) {
 	b.rows++
 	if b.spec.rules.check != nil && !b.inference {
 		b.spec.rules.check(o)
@@ -102,7 +103,7 @@ func (b *builder) id(base string) string {
 
 // checkLabel checks that training and validation rows have a label, and that either all or no test
 // rows do. has tells whether this row has one; want describes a valid label for the error message.
-func (b *builder) checkLabel(o object, field string, has bool, want string) {
+func (b *builder) checkLabel(o rows.Object, field string, has bool, want string) {
 	if b.inference {
 		return
 	}
@@ -110,15 +111,15 @@ func (b *builder) checkLabel(o object, field string, has bool, want string) {
 		b.labeled = &has
 	}
 	switch {
-	case has == *b.labeled || !o.ok():
+	case has == *b.labeled || !o.OK():
 	case has:
-		o.fail("field %q is present, but earlier examples have none, want all or none to have it", o.name(field))
+		o.Fail("field %q is present, but earlier examples have none, want all or none to have it", o.Path(field))
 	case b.split == splitTest:
-		o.fail("field %q is missing, but earlier examples have it, want all or none to have it", o.name(field))
-	case o.has(field):
-		o.fail("field %q is %s, which means unlabeled, want %s", o.name(field), describe(o.fields[field]), want)
+		o.Fail("field %q is missing, but earlier examples have it, want all or none to have it", o.Path(field))
+	case o.Has(field):
+		o.Fail("field %q is %s, which means unlabeled, want %s", o.Path(field), rows.Describe(o.Fields[field]), want)
 	default:
-		o.fail("field %q is missing, want %s", o.name(field), want)
+		o.Fail("field %q is missing, want %s", o.Path(field), want)
 	}
 }
 

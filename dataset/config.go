@@ -13,6 +13,8 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"github.com/dptune/dpt/dataset/internal/rows"
+	"github.com/dptune/dpt/dataset/internal/textmetric"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 )
@@ -55,6 +57,9 @@ type TaskConfig struct {
 	// template "dpt".
 	Templates map[Template]TemplateConfig `toml:"templates" json:"templates,omitempty"`
 }
+
+// Dialect describes how text files are parsed.
+type Dialect = rows.Dialect
 
 // Label is a class. In TOML, a plain string sets all three fields.
 type Label struct {
@@ -125,9 +130,9 @@ func ParseTaskConfig(data []byte) (TaskConfig, error) {
 	meta, err := toml.Decode(string(data), &d)
 	if err != nil {
 		if at, ok := errors.AsType[toml.ParseError](err); ok {
-			return d, fmt.Errorf("line %d: %s", at.Position.Line, oneLine(at.Message))
+			return d, fmt.Errorf("line %d: %s", at.Position.Line, rows.OneLine(at.Message))
 		}
-		return d, errors.New(oneLine(err.Error()))
+		return d, errors.New(rows.OneLine(err.Error()))
 	}
 	if unknown := meta.Undecoded(); len(unknown) > 0 {
 		return d, fmt.Errorf("unknown key %q, want name, title, source, answer, labels, metrics, id, files or "+
@@ -136,16 +141,13 @@ func ParseTaskConfig(data []byte) (TaskConfig, error) {
 	return d.complete()
 }
 
-// oneLine joins the lines of a text.
-func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
-
 // complete applies the defaults and validates the config.
 func (d TaskConfig) complete() (TaskConfig, error) {
 	if d.Name == "" || strings.Trim(d.Name, nameCharacters) != "" || len(d.Name) > 64 {
-		return d, fmt.Errorf("name is %s, want 1 to 64 letters, digits, - and _", clip(d.Name))
+		return d, fmt.Errorf("name is %s, want 1 to 64 letters, digits, - and _", rows.Clip(d.Name))
 	}
 	if strings.ContainsAny(d.Title, "/\\\n") {
-		return d, fmt.Errorf("title is %s, want one line without / and \\", clip(d.Title))
+		return d, fmt.Errorf("title is %s, want one line without / and \\", rows.Clip(d.Title))
 	}
 	if d.Answer == "" {
 		return d, errors.New("answer is missing, want the name of the field that holds the answer")
@@ -205,7 +207,7 @@ func compile(d TaskConfig) (*spec, error) {
 		r, ok := rules[d.Rules]
 		if !ok {
 			return nil, fmt.Errorf("rules is %s, want none or one of %s",
-				clip(d.Rules), strings.Join(slices.Sorted(maps.Keys(rules)), ", "))
+				rows.Clip(d.Rules), strings.Join(slices.Sorted(maps.Keys(rules)), ", "))
 		}
 		s.rules = r
 	}
@@ -213,14 +215,14 @@ func compile(d TaskConfig) (*spec, error) {
 	for i, l := range d.Labels {
 		targets[i] = l.Target
 		if slices.ContainsFunc(d.Labels[:i], func(o Label) bool { return o.Data == l.Data }) {
-			return nil, fmt.Errorf("duplicate label %s", clip(l.Data))
+			return nil, fmt.Errorf("duplicate label %s", rows.Clip(l.Data))
 		}
 	}
 	templates := map[Template]TemplateConfig{DPT: {d.Source, targets}}
 	for name, w := range d.Templates {
 		if name == DPT || name == "" || strings.Trim(string(name), nameCharacters) != "" {
 			return nil, fmt.Errorf("template %s, want a name of letters, digits, - and _ other than %q",
-				clip(string(name)), DPT)
+				rows.Clip(string(name)), DPT)
 		}
 		if w.Targets == nil {
 			w.Targets = targets
@@ -256,11 +258,11 @@ func checkTargets(targets []string, labels int) error {
 		return fmt.Errorf("%d targets, want %d, one for each label", len(targets), labels)
 	}
 	for i, t := range targets {
-		if strings.TrimFunc(t, pythonSpace) != t || t == "" {
-			return fmt.Errorf("target %s is empty or has leading or trailing white space", clip(t))
+		if strings.TrimFunc(t, textmetric.IsSpace) != t || t == "" {
+			return fmt.Errorf("target %s is empty or has leading or trailing white space", rows.Clip(t))
 		}
 		if slices.Contains(targets[:i], t) {
-			return fmt.Errorf("target %s is used by two labels", clip(t))
+			return fmt.Errorf("target %s is used by two labels", rows.Clip(t))
 		}
 	}
 	return nil
@@ -312,7 +314,7 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 			}
 			t, err := NewTask(d)
 			if err != nil {
-				return nil, "", fmt.Errorf("the adapter's config for task %s: %w", clip(d.Name), err)
+				return nil, "", fmt.Errorf("the adapter's config for task %s: %w", rows.Clip(d.Name), err)
 			}
 			tasks = append(tasks, t)
 		}

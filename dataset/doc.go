@@ -1,5 +1,5 @@
-// Package dataset converts rows of data into source and target texts, samples training batches, and
-// scores predictions.
+// Package dataset converts rows of data into source and target texts, and scores predictions.
+// Package sampler selects the batches.
 //
 //	fsys, err := dataset.OpenDir("superglue")
 //	task, err := dataset.Lookup("record")

@@ -42,19 +42,3 @@ func Example() {
 	// -> not_entailment
 	// accuracy 50.00
 }
-
-// The seed determines the examples of each step.
-func ExampleSampler() {
-	sampler, err := dataset.NewSampler(10, 4, 2, 42)
-	if err != nil {
-		log.Fatal(err)
-	}
-	for t := range sampler.StepsPerEpoch() {
-		epoch, micro := sampler.Step(t)
-		fmt.Println(epoch, micro)
-	}
-	// Output:
-	// 0 [[7 0] [3 2]]
-	// 0 [[4 5] [8 6]]
-	// 0 [[1 9]]
-}

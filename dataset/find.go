@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/internal/redact"
 )
 
@@ -73,8 +74,9 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 		if known, err := resolveSplit(name); err != nil || known != split {
 			continue
 		}
-		if _, _, _, ok := formatOf(file); !ok {
-			return nil, fmt.Errorf("%s: unknown format, want %s", displayPath(fsys, path.Join(dir, file)), wantFormats)
+		if _, _, _, ok := rows.FormatOf(file); !ok {
+			return nil, fmt.Errorf("%s: unknown format, want %s",
+				displayPath(fsys, path.Join(dir, file)), rows.WantFormats)
 		}
 		return []string{path.Join(dir, file)}, nil
 	}
@@ -89,7 +91,7 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 	for _, name := range splitNames[split] {
 		shards := map[string][]string{} // Shards are grouped by format.
 		for _, e := range entries {
-			stem, format, compression, ok := formatOf(e.Name())
+			stem, format, compression, ok := rows.FormatOf(e.Name())
 			shard := shardName.FindStringSubmatch(stem)
 			switch {
 			case shard != nil && strings.EqualFold(shard[1], name) && ok:
@@ -118,7 +120,7 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 		return nil, fmt.Errorf("found both %s and %s, want one of them",
 			displayPath(fsys, found[0][0]), displayPath(fsys, found[1][0]))
 	case unknown != "":
-		return nil, fmt.Errorf("%s: unknown format, want %s", displayPath(fsys, unknown), wantFormats)
+		return nil, fmt.Errorf("%s: unknown format, want %s", displayPath(fsys, unknown), rows.WantFormats)
 	}
 	return nil, &fs.PathError{Op: "open", Path: displayPath(fsys, path.Join(dir, split+".jsonl")), Err: fs.ErrNotExist}
 }
@@ -212,7 +214,7 @@ func taskDir(fsys fs.FS, task Task) (string, error) {
 
 // isSplitFile reports whether e has the name of a split file.
 func isSplitFile(e fs.DirEntry) bool {
-	stem, _, _, ok := formatOf(e.Name())
+	stem, _, _, ok := rows.FormatOf(e.Name())
 	if shard := shardName.FindStringSubmatch(stem); shard != nil {
 		stem = shard[1]
 	}

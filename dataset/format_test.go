@@ -292,17 +292,6 @@ func TestZipAsDataDirectory(t *testing.T) {
 	}
 }
 
-// An unclosed quote must not buffer the whole file.
-func TestUnclosedQuote(t *testing.T) {
-	rows, err := openCSV(strings.NewReader("a\n\""+strings.Repeat("x\n", 1<<20)), ',', 1000)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := rows.next(); err == nil || !strings.Contains(err.Error(), "longer than 1000 bytes") {
-		t.Errorf("error is %v, want one about the length of the row", err)
-	}
-}
-
 // fuzzFile checks that a reader terminates and returns single-line errors.
 func fuzzFile(f *testing.F, name string, seeds ...[]byte) {
 	task := newTask(f, reviews)

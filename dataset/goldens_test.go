@@ -6,6 +6,8 @@ import (
 	"os"
 	"slices"
 	"testing"
+
+	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
 
 // goldens is testdata/metrics_goldens.json, which make_metrics_goldens.py beside it writes; its
@@ -78,9 +80,10 @@ func TestScoreGoldens(t *testing.T) {
 }
 
 func TestSquadGoldens(t *testing.T) {
+	squadF1, squadExact := bestReference(textmetric.TokenF1), bestReference(textmetric.ExactMatch)
 	g := readGoldens(t)
 	for _, w := range g.Words {
-		if got := normalizeSQuAD(w.Text); !slices.Equal(got, w.Words) {
+		if got := textmetric.Normalize(w.Text); !slices.Equal(got, w.Words) {
 			t.Errorf("words of %q are %q, want %q", w.Text, got, w.Words)
 		}
 	}

@@ -1,7 +1,6 @@
 package dataset
 
 import (
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -9,11 +8,13 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/prng"
+	"github.com/dptune/dpt/dataset/internal/rows"
+	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
 
 // IsDataFile reports whether name has the extension of a supported format.
 func IsDataFile(name string) bool {
-	_, _, _, ok := formatOf(name)
+	_, _, _, ok := rows.FormatOf(name)
 	return ok
 }
 
@@ -47,36 +48,36 @@ func InferConfig(fsys fs.FS, d TaskConfig, file string, classify bool) (TaskConf
 		return d, err
 	}
 	defer files.close()
-	labels, rows, held := map[string]bool{}, holdout{}, false
+	labels, strata, held := map[string]bool{}, holdout{}, false
 	r := newSplitReader(task, splitTrain, DPT, nil)
-	r.keep = func(o object) bool {
-		raw, ok := o.find(d.Answer)
+	r.keep = func(o rows.Object) bool {
+		raw, ok := o.Find(d.Answer)
 		if !ok {
-			o.fail("column %q is missing; the row has %s; if the file has no header, set columns; if it "+
+			o.Fail("column %q is missing; the row has %s; if the file has no header, set columns; if it "+
 				"has another separator, set delimiter",
-				d.Answer, o.fieldNames())
+				d.Answer, o.FieldNames())
 			return false
 		}
-		held = rows.next(o, d.Answer, classify) || held
+		held = strata.next(o, d.Answer, classify) || held
 		if !classify {
 			return false
 		}
-		items, isList := labelItems(raw)
+		items, isList := rows.Items(raw)
 		d.MultiLabel = d.MultiLabel || isList
 		for _, item := range items {
-			label, _ := plainText(item)
+			label, _ := rows.PlainText(item)
 			if problem := labelProblem(label, labels, isList); problem != "" {
-				o.fail("column %q has %s, which %s", d.Answer, describe(item), problem)
+				o.Fail("column %q has %s, which %s", d.Answer, rows.Describe(item), problem)
 			}
 			labels[label] = true
 		}
 		if len(labels) > maxInferredLabels {
-			o.fail("column %q has more than %d labels; use it as a free-text target", d.Answer, maxInferredLabels)
+			o.Fail("column %q has more than %d labels; use it as a free-text target", d.Answer, maxInferredLabels)
 		}
 		return false
 	}
 	for _, name := range files.names {
-		if err := r.readFile(files.fsys, name, maxLine); err != nil {
+		if err := r.readFile(files.fsys, name, rows.MaxRow); err != nil {
 			return d, err
 		}
 	}
@@ -88,7 +89,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, file string, classify bool) (TaskConf
 	}
 	// Unless the file is named "train", a validation file in its directory may be unrelated.
 	hasVal := false
-	if stem, _, _, _ := formatOf(file); file == "" || stem == splitTrain {
+	if stem, _, _, _ := rows.FormatOf(file); file == "" || stem == splitTrain {
 		if hasVal, err = HasSplit(fsys, task, splitVal); err != nil {
 			return d, err
 		}
@@ -103,7 +104,7 @@ func labelProblem(label string, known map[string]bool, multiLabel bool) string {
 	switch {
 	case label == "":
 		return "is not a label; label or remove the row"
-	case strings.TrimFunc(label, pythonSpace) != label:
+	case strings.TrimFunc(label, textmetric.IsSpace) != label:
 		return "has leading or trailing white space; trim it"
 	case known[label+".0"] || isFloat && known[integer]:
 		return `occurs both with and without ".0"; use one spelling`
@@ -115,28 +116,16 @@ func labelProblem(label string, known map[string]bool, multiLabel bool) string {
 	return ""
 }
 
-// labelItems returns the elements of a JSON list or of a string that holds one, or else raw itself.
-func labelItems(raw json.RawMessage) (items []json.RawMessage, isList bool) {
-	list := raw
-	if text, ok := plainText(raw); ok {
-		list = []byte(text)
-	}
-	if json.Unmarshal(list, &items) == nil && items != nil {
-		return items, true
-	}
-	return []json.RawMessage{raw}, false
-}
-
 // holdout counts the rows of each stratum. It selects one random row of every ten, with a fixed
 // seed so that all runs share the split. The first row of a stratum always stays in training.
 type holdout map[string]int
 
 // next reports whether o is a validation row.
-func (h holdout) next(o object, answer string, stratify bool) bool {
+func (h holdout) next(o rows.Object, answer string, stratify bool) bool {
 	const block = 10
 	stratum := ""
-	if raw, ok := o.find(answer); ok && stratify {
-		stratum, _ = plainText(raw)
+	if raw, ok := o.Find(answer); ok && stratify {
+		stratum, _ = rows.PlainText(raw)
 	}
 	n := h[stratum]
 	h[stratum]++

@@ -97,7 +97,7 @@ func TestNewTableReader(t *testing.T) {
 		{',', "i;t\n1;a,b\n", "[[i t] [1 a,b]]"},
 		{'\t', "i\tt\n1\t\"a\n2\tb\n", `[[i t] [1 "a] [2 b]]`},
 	} {
-		got, err := must(task.NewTableReader(strings.NewReader(tt.data), tt.comma)).ReadAll()
+		got, err := must(task.Config().NewTableReader(strings.NewReader(tt.data), tt.comma)).ReadAll()
 		if err != nil || fmt.Sprint(got) != tt.want {
 			t.Errorf("%q: got %v, %v, want %s", tt.data, got, err, tt.want)
 		}

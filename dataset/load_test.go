@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -209,7 +210,7 @@ func (r failingReader) Read([]byte) (int, error) { return 0, r.err }
 
 func TestReadFailure(t *testing.T) {
 	broken := errors.New("disk on fire")
-	if _, err := read(failingReader{broken}, "f", lookup(t, "rte"), "val", DPT, maxLine); !errors.Is(err, broken) {
+	if _, err := read(failingReader{broken}, "f", lookup(t, "rte"), "val", DPT, rows.MaxRow); !errors.Is(err, broken) {
 		t.Errorf("error is %v, want %v in its chain", err, broken)
 	}
 }

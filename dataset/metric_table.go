@@ -6,6 +6,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unicode"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
+	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
 
 // metric scores predictions.
@@ -43,17 +47,17 @@ var metricTable = map[string][]metric{
 		{heading: "F1", needs: twoClasses, compute: func(s *Split, p []string) float64 {
 			return s.f1(s.classesOf(p), 1)
 		}},
-		{heading: "F1", needs: freeText, compute: squadF1},
+		{heading: "F1", needs: freeText, compute: bestReference(textmetric.TokenF1)},
 	},
 	"f1a": {{heading: "F1", needs: twoClasses, compute: answerF1}},
 	"em": {
 		{heading: "EM", needs: classes, compute: groupExactMatch},
-		{heading: "EM", needs: freeText, compute: squadExact},
+		{heading: "EM", needs: freeText, compute: bestReference(textmetric.ExactMatch)},
 	},
-	"rouge1":    {{heading: "R-1", needs: freeText, compute: rouge(rougeN(1))}},
-	"rouge2":    {{heading: "R-2", needs: freeText, compute: rouge(rougeN(2))}},
-	"rougeL":    {{heading: "R-L", needs: freeText, compute: rouge(rougeL)}},
-	"rougeLsum": {{heading: "R-Lsum", needs: freeText, compute: rouge(rougeLsum)}},
+	"rouge1":    {{heading: "R-1", needs: freeText, compute: bestReference(textmetric.RougeN(1))}},
+	"rouge2":    {{heading: "R-2", needs: freeText, compute: bestReference(textmetric.RougeN(2))}},
+	"rougeL":    {{heading: "R-L", needs: freeText, compute: bestReference(textmetric.RougeL)}},
+	"rougeLsum": {{heading: "R-Lsum", needs: freeText, compute: bestReference(textmetric.RougeLsum)}},
 	"bleu":      {{heading: "BLEU", needs: freeText, compute: bleu}},
 }
 
@@ -64,7 +68,8 @@ func MetricNames() []string { return slices.Sorted(maps.Keys(metricTable)) }
 func lookupMetric(name string, s *spec) (metric, error) {
 	variants, ok := metricTable[name]
 	if !ok {
-		return metric{}, fmt.Errorf("unknown metric %s, want one of %s", clip(name), strings.Join(MetricNames(), ", "))
+		return metric{}, fmt.Errorf("unknown metric %s, want one of %s",
+			rows.Clip(name), strings.Join(MetricNames(), ", "))
 	}
 	labels := len(s.TaskConfig.Labels)
 	for _, m := range variants {
@@ -130,32 +135,51 @@ func groupExactMatch(s *Split, predictions []string) float64 {
 	return percent(right, len(wrong))
 }
 
-// squadF1 returns the mean token F1 after SQuAD normalization, using the best reference for each
-// prediction.
-func squadF1(s *Split, predictions []string) float64 {
-	var sum float64
-	for i, p := range predictions {
-		prediction := normalizeSQuAD(p)
-		var best float64
-		for _, a := range s.Eval[i].Answers {
-			best = max(best, wordF1(normalizeSQuAD(a), prediction))
+// bestReference returns a metric that averages a score between 0 and 1 over the predictions, using
+// the best reference for each.
+func bestReference(score func(answer, prediction string) float64) func(*Split, []string) float64 {
+	return func(s *Split, predictions []string) float64 {
+		var sum float64
+		for i, p := range predictions {
+			var best float64
+			for _, a := range s.Eval[i].Answers {
+				best = max(best, score(a, p))
+			}
+			sum += best
 		}
-		sum += best
+		return 100 * sum / float64(len(predictions))
 	}
-	return 100 * sum / float64(len(predictions))
 }
 
-// squadExact returns the percentage of predictions that match a reference after SQuAD
-// normalization.
-func squadExact(s *Split, predictions []string) float64 {
-	exact := 0
-	for i, p := range predictions {
-		prediction := normalizeSQuAD(p)
-		if slices.ContainsFunc(s.Eval[i].Answers, func(a string) bool {
-			return slices.Equal(normalizeSQuAD(a), prediction)
-		}) {
-			exact++
+func bleu(s *Split, predictions []string) float64 {
+	references := make([][]string, len(s.Eval))
+	for i, e := range s.Eval {
+		references[i] = e.Answers
+	}
+	return textmetric.BLEU(references, predictions)
+}
+
+// UnsuitableMetrics returns the task's metrics that mishandle more than a tenth of the letters in
+// the reference text. ROUGE ignores non-ASCII letters, and BLEU and F1 need spaces between words.
+func (t Task) UnsuitableMetrics(references string) (names []string) {
+	var letters, nonASCII, unspaced int
+	for _, c := range references {
+		if !unicode.IsLetter(c) {
+			continue
+		}
+		if letters++; c > unicode.MaxASCII {
+			nonASCII++
+		}
+		if unicode.In(c, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Thai, unicode.Lao, unicode.Khmer,
+			unicode.Myanmar, unicode.Tibetan) {
+			unspaced++
 		}
 	}
-	return percent(exact, len(predictions))
+	for _, m := range t.spec.metrics {
+		if strings.HasPrefix(m.name, "rouge") && 10*nonASCII > letters ||
+			m.needs == freeText && m.name != "em" && 10*unspaced > letters {
+			names = append(names, m.name)
+		}
+	}
+	return names
 }

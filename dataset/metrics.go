@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 // Metric is a named score between 0 and 100.
@@ -82,7 +84,7 @@ func (m *Metrics) UnmarshalJSON(data []byte) error {
 		return nil // By convention, null is a no-op.
 	}
 	if open != json.Delim('{') {
-		return fmt.Errorf("metrics are %s, want an object of names and numbers", clip(string(data)))
+		return fmt.Errorf("metrics are %s, want an object of names and numbers", rows.Clip(string(data)))
 	}
 	*m = Metrics{}
 	for dec.More() {

@@ -60,3 +60,14 @@ func TestScoreRefuses(t *testing.T) {
 		}
 	}
 }
+
+func TestUnsuitableMetrics(t *testing.T) {
+	task := must(NewTask(TaskConfig{Name: "t", Source: "{x}", Answer: "y", Metrics: []string{"em", "bleu", "rougeL"}}))
+	for text, want := range map[string][]string{
+		"The café is open.": nil, "Лампа горит.": {"rougeL"}, "灯亮着": {"bleu", "rougeL"},
+	} {
+		if got := task.UnsuitableMetrics(text); !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", text, got, want)
+		}
+	}
+}

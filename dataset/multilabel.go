@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 // labelSeparator joins the labels of a multi-label target or prediction.
@@ -49,7 +51,7 @@ func checkMultiLabel(d TaskConfig, targets []string) error {
 	}
 	for _, t := range targets {
 		if d.MultiLabel && strings.Contains(t, ",") {
-			return fmt.Errorf("multi-label target %s contains a comma; give the label another target", clip(t))
+			return fmt.Errorf("multi-label target %s contains a comma; give the label another target", rows.Clip(t))
 		}
 	}
 	return nil
@@ -57,14 +59,14 @@ func checkMultiLabel(d TaskConfig, targets []string) error {
 
 // addMultiLabelExample adds e with the labels of a row: a JSON list, or a string that holds such a
 // list or comma-separated labels. An empty one means that no label applies.
-func (b *builder) addMultiLabelExample(o object, e Example) {
+func (b *builder) addMultiLabelExample(o rows.Object, e Example) {
 	field := b.spec.Answer
-	raw, labeled := o.find(field)
+	raw, labeled := o.Find(field)
 	labeled = labeled && string(raw) != "null"
 	b.checkLabel(o, field, labeled, "a list of labels")
 	var items []json.RawMessage
 	if labeled && json.Unmarshal(raw, &items) != nil {
-		if text := o.plain(field); text != "" && json.Unmarshal([]byte(text), &items) != nil {
+		if text := o.Plain(field); text != "" && json.Unmarshal([]byte(text), &items) != nil {
 			for part := range strings.SplitSeq(text, ",") {
 				items = append(items, must(json.Marshal(strings.TrimSpace(part))))
 			}
@@ -72,15 +74,15 @@ func (b *builder) addMultiLabelExample(o object, e Example) {
 	}
 	var classes []int32
 	for _, item := range items {
-		o.fields = map[string]json.RawMessage{field: item}
-		class := int32(o.class(field, &b.spec.TaskConfig))
+		o.Fields = map[string]json.RawMessage{field: item}
+		class := int32(rowClass(o, field, &b.spec.TaskConfig))
 		if class < 0 || slices.Contains(classes, class) {
-			o.fail("field %q lists %s, want distinct labels; convert multi-hot vectors to lists of labels",
-				o.name(field), describe(item))
+			o.Fail("field %q lists %s, want distinct labels; convert multi-hot vectors to lists of labels",
+				o.Path(field), rows.Describe(item))
 		}
 		classes = append(classes, class)
 	}
-	if !o.ok() {
+	if !o.OK() {
 		return
 	}
 	slices.Sort(classes)

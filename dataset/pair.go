@@ -3,6 +3,8 @@ package dataset
 import (
 	"strconv"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 // These phrases describe valid labels in error messages.
@@ -12,7 +14,7 @@ const (
 )
 
 // parseRow adds the example for a row of a task without special rules.
-func parseRow(b *builder, o object) {
+func parseRow(b *builder, o rows.Object) {
 	s := b.spec
 	e := b.render(func(field string) string { return b.text(o, field) })
 	e.ID = b.id(b.rowID(o))
@@ -25,16 +27,16 @@ func parseRow(b *builder, o object) {
 		return
 	}
 	if len(s.TaskConfig.Labels) > 0 {
-		class := o.class(s.Answer, &s.TaskConfig)
+		class := rowClass(o, s.Answer, &s.TaskConfig)
 		b.checkLabel(o, s.Answer, class >= 0, wantLabel(s.TaskConfig.Labels))
-		if o.ok() {
+		if o.OK() {
 			b.addClassExample(e, class)
 		}
 		return
 	}
-	answers := o.answers(s.Answer)
+	answers := o.Values(s.Answer)
 	b.checkLabel(o, s.Answer, len(answers) > 0, "a text")
-	if !o.ok() {
+	if !o.OK() {
 		return
 	}
 	e.Answers = answers
@@ -46,28 +48,28 @@ func parseRow(b *builder, o object) {
 }
 
 // rowID returns the value of the task's ID field, or the row number if there is none.
-func (b *builder) rowID(o object) string {
+func (b *builder) rowID(o rows.Object) string {
 	switch {
 	case b.inference:
 		return ""
 	case b.spec.ID == "":
 		return strconv.Itoa(b.rows - 1)
 	case b.spec.superGLUE:
-		return strconv.Itoa(o.integer(b.spec.ID))
+		return strconv.Itoa(o.Int(b.spec.ID))
 	}
-	return o.plain(b.spec.ID)
+	return o.Plain(b.spec.ID)
 }
 
 // text returns a field as text. SuperGLUE tasks require a JSON string. For other tasks, the items
 // of a list are joined with commas.
-func (b *builder) text(o object, field string) string {
+func (b *builder) text(o rows.Object, field string) string {
 	if b.spec.superGLUE {
-		return o.text(field)
+		return o.Text(field)
 	}
-	if raw, ok := o.find(field); ok && raw[0] == '[' {
-		return strings.Join(o.answers(field), ", ")
+	if raw, ok := o.Find(field); ok && raw[0] == '[' {
+		return strings.Join(o.Values(field), ", ")
 	}
-	return o.plain(field)
+	return o.Plain(field)
 }
 
 // wantLabel describes a label for an error.
@@ -83,8 +85,8 @@ func wantLabel(labels []Label) string {
 }
 
 // checkQuestion validates the question field of a COPA row.
-func checkQuestion(o object) {
-	if question := o.text("question"); question != "cause" && question != "effect" {
-		o.fail("field %q is the string %s, want \"cause\" or \"effect\"", "question", clip(question))
+func checkQuestion(o rows.Object) {
+	if question := o.Text("question"); question != "cause" && question != "effect" {
+		o.Fail("field %q is the string %s, want \"cause\" or \"effect\"", "question", rows.Clip(question))
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/dataset/tokenizer"
 )
 
@@ -30,12 +31,12 @@ func parsePattern(text string) (pattern, error) {
 			plain.WriteByte(c)
 			i++
 		case c == '}':
-			return nil, fmt.Errorf("} without { in %s, want {field}, or }} for a brace", clip(text))
+			return nil, fmt.Errorf("} without { in %s, want {field}, or }} for a brace", rows.Clip(text))
 		case c == '{':
 			end := strings.IndexAny(text[i+1:], "{}")
 			if end < 1 || text[i+1+end] != '}' {
 				return nil, fmt.Errorf("%s has { without a field's name and }, want {field}, or {{ for a brace",
-					clip(text))
+					rows.Clip(text))
 			}
 			if plain.Len() > 0 {
 				p = append(p, piece{text: plain.String()})

@@ -6,6 +6,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 // paperOrder are SuperGLUE's tasks in the order of the columns of the paper's Table 1.
@@ -64,7 +66,7 @@ func NewTask(d TaskConfig) (Task, error) {
 	}
 	if s, ok := registry[d.Name]; ok {
 		if s.Digest() != d.Digest() {
-			return Task{}, fmt.Errorf("name %s is reserved for a built-in task; choose another name", clip(d.Name))
+			return Task{}, fmt.Errorf("name %s is reserved for a built-in task; choose another name", rows.Clip(d.Name))
 		}
 		return Task{s}, nil
 	}

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 // Row maps field names to values. The zero Row has no fields.
@@ -17,8 +19,8 @@ func ParseRow(line []byte) (Row, error) {
 	if len(line) == 0 {
 		return Row{}, fmt.Errorf("row is empty, want a JSON object")
 	}
-	o := parseLine(line)
-	return Row{fields: o.fields}, *o.err
+	o := rows.Parse(line)
+	return Row{fields: o.Fields}, o.Err()
 }
 
 // TextRow returns a row of string fields, such as those of a CSV record. Numeric fields are parsed
@@ -36,7 +38,7 @@ func TextRow(fields map[string]string) Row {
 }
 
 // object returns a parser for the row.
-func (r Row) object() object { return object{fields: r.fields, loose: r.loose, err: new(error)} }
+func (r Row) object() rows.Object { return rows.NewObject(r.fields, r.loose) }
 
 // Fields returns the fields that Example requires, in template order.
 func (t Task) Fields(tmpl Template) ([]string, error) {
@@ -68,8 +70,8 @@ func (t Task) Example(tmpl Template, row Row) (Example, error) {
 	b.inference = true
 	o := row.object()
 	b.parse(o)
-	if !o.ok() {
-		return Example{}, *o.err
+	if !o.OK() {
+		return Example{}, o.Err()
 	}
 	if len(b.eval) != 1 {
 		return Example{}, fmt.Errorf("the row has %d questions, want one", len(b.eval))

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
 
 // Score computes the task's metrics. predictions holds one decoded output per example of s.Eval, in
@@ -45,7 +47,7 @@ func (s *Split) classOf(e Example, prediction string) int {
 		return classOf(e, prediction)
 	}
 	if s.Template != T5 {
-		prediction = strings.TrimFunc(prediction, pythonSpace)
+		prediction = strings.TrimFunc(prediction, textmetric.IsSpace)
 	}
 	return slices.Index(s.Task.spec.labels(s.Template), prediction)
 }

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"strings"
 
+	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/internal/redact"
 )
 
@@ -63,7 +64,7 @@ type splitReader struct {
 	examples int // examples counts all evaluation examples read.
 	trained  int // trained counts the examples moved to store.
 	buf      []byte
-	keep     func(object) bool // If keep is set, it selects the rows to parse.
+	keep     func(rows.Object) bool // If keep is set, it selects the rows to parse.
 }
 
 func newSplitReader(task Task, split string, tmpl Template, s *store) *splitReader {
@@ -91,11 +92,11 @@ func readSplit(fsys fs.FS, task Task, split string, tmpl Template, s *store) (r 
 	defer files.close()
 	r = newSplitReader(task, split, tmpl, s)
 	if d := task.Config(); d.Holdout && split != splitTest {
-		rows := holdout{}
-		r.keep = func(o object) bool { return rows.next(o, d.Answer, len(d.Labels) > 0) == (split == splitVal) }
+		held := holdout{}
+		r.keep = func(o rows.Object) bool { return held.next(o, d.Answer, len(d.Labels) > 0) == (split == splitVal) }
 	}
 	for _, name := range files.names {
-		if err := r.readFile(files.fsys, name, maxLine); err != nil {
+		if err := r.readFile(files.fsys, name, rows.MaxRow); err != nil {
 			return nil, "", err
 		}
 	}
@@ -112,36 +113,36 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 	}
 	defer file.Close()
 	fields := append(r.spec.templates[r.template].source.fields(), r.spec.Answer)
-	opt := readOptions{r.spec.Dialect, r.split, fields, maxRow}
+	opt := rows.Options{Dialect: r.spec.Dialect, Keys: splitNames[r.split], Fields: fields, MaxRow: maxRow}
 	if r.spec.Holdout && r.split == splitVal {
-		opt.split = splitTrain
+		opt.Keys = splitNames[splitTrain]
 	}
-	rows, err := openRows(file, name, opt)
+	reader, err := rows.Open(file, file, name, opt)
 	if err != nil {
 		return redact.Contents(shown, fmt.Errorf("%s: %w", shown, err))
 	}
-	return r.readRows(rows, shown)
+	return r.readRows(reader, shown)
 }
 
 // readRows adds all rows. shown is the display path of their file.
-func (r *splitReader) readRows(rows rowReader, shown string) error {
+func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 	for {
-		o, err := rows.next()
+		o, err := reader.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
 		if err == nil {
-			if o.ok() && (r.keep == nil || r.keep(o)) {
+			if o.OK() && (r.keep == nil || r.keep(o)) {
 				r.parse(o)
 			} else {
 				r.rows++ // Default IDs remain row numbers in the file.
 			}
-			if err = *o.err; err == nil {
+			if err = o.Err(); err == nil {
 				err = r.take()
 			}
 		}
 		if err != nil {
-			at := shown + rows.at()
+			at := shown + reader.At()
 			return redact.Contents(at, fmt.Errorf("%s: %w", at, err))
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 // Task converts rows to model inputs and scores predictions. Use Lookup for a built-in task or
@@ -31,9 +33,9 @@ type compiledTemplate struct {
 // rule customizes a task beyond what its config can express. Nil fields use the default behavior.
 type rule struct {
 	// parse adds the examples of one row to b, recording any error in o.
-	parse func(b *builder, o object)
+	parse func(b *builder, o rows.Object)
 	// check validates a row before it is parsed, recording any error in o.
-	check func(o object)
+	check func(o rows.Object)
 	// fields lists the fields required for inference. The default is those of the template.
 	fields []string
 	// classOf returns the class of a prediction, or -1.

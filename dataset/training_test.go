@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -122,5 +123,62 @@ func BenchmarkTraining(b *testing.B) {
 		b.ReportMetric(float64(m.HeapAlloc)/1e6, "MB-kept")
 		b.ReportMetric(float64(m.Sys)/1e6, "MB-most")
 		b.ReportMetric(float64(time.Since(start).Microseconds())/reads, "µs/example")
+	}
+}
+
+func TestKShot(t *testing.T) {
+	fsys, err := OpenDir("")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := LoadTraining(fsys, lookup(t, "record"), DPT)
+	if err != nil {
+		t.Fatal(err)
+	}
+	few, err := s.KShot(8, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if few.Len() != 8 || few.Task != s.Task {
+		t.Errorf("8-shot split has %d training examples, want 8", few.Len())
+	}
+	ids := func(s *Training) (ids []string) {
+		for i := range s.Len() {
+			ids = append(ids, s.At(i).ID)
+		}
+		return ids
+	}
+	all := ids(s)
+	var places []int
+	for _, id := range ids(few) {
+		places = append(places, slices.Index(all, id))
+	}
+	if !slices.IsSorted(places) || places[0] < 0 || len(slices.Compact(slices.Clone(places))) != 8 {
+		t.Errorf("places are %v, want 8 different ones in the order of the file", places)
+	}
+	again, _ := s.KShot(8, 1)
+	if !slices.Equal(ids(again), ids(few)) || again.Digest != few.Digest {
+		t.Error("the same seed samples different examples")
+	}
+	other, _ := s.KShot(8, 2)
+	if slices.Equal(ids(other), ids(few)) {
+		t.Error("a different seed samples the same examples")
+	}
+	more, _ := s.KShot(16, 1)
+	for _, id := range ids(few) {
+		if !slices.Contains(ids(more), id) {
+			t.Errorf("16-shot lacks %s of 8-shot", id)
+		}
+	}
+	if !slices.Equal(ids(s), all) {
+		t.Error("sampling modified the original split")
+	}
+	if fewer, err := more.KShot(3, 1); err != nil || !slices.Contains(ids(more), fewer.At(2).ID) {
+		t.Errorf("3 of 16: error %v", err)
+	}
+	for _, k := range []int{0, -1, len(all) + 1} {
+		if _, err := s.KShot(k, 1); err == nil {
+			t.Errorf("sampled %d shots from %d examples, want an error", k, len(all))
+		}
 	}
 }

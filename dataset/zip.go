@@ -9,6 +9,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
 )
@@ -43,7 +44,7 @@ func openZip(fsys fs.FS, name string) (archive fs.FS, done func(), err error) {
 	if err != nil {
 		return nil, nil, redact.Contents(shown, renamePath(err, shown))
 	}
-	at, size, err := randomAccess(f, f)
+	at, size, err := rows.RandomAccess(f, f)
 	if err == nil {
 		var z *zip.Reader
 		if z, err = zip.NewReader(at, size); err == nil {
@@ -61,7 +62,7 @@ func openZip(fsys fs.FS, name string) (archive fs.FS, done func(), err error) {
 func checkNames(z *zip.Reader) error {
 	for _, f := range z.File {
 		if !utf8.ValidString(f.Name) || strings.ContainsFunc(f.Name, unicode.IsControl) {
-			return fmt.Errorf("file name %s contains control characters or invalid UTF-8", clip(f.Name))
+			return fmt.Errorf("file name %s contains control characters or invalid UTF-8", rows.Clip(f.Name))
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/sampler"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/objective"
 )
@@ -178,17 +179,17 @@ func digestOf(splits []ids.Digest) ids.Digest {
 }
 
 // sampler returns the batch sampler for the settings.
-func (t *training) sampler(s Settings) (sampler, error) {
+func (t *training) sampler(s Settings) (batchSampler, error) {
 	if t.mixture == "" {
-		return dataset.NewSampler(t.size(), s.BatchSize, s.MicroBatch, s.Seed)
+		return sampler.New(t.size(), s.BatchSize, s.MicroBatch, s.Seed)
 	}
 	var sizes []int
 	for _, p := range t.parts {
 		sizes = append(sizes, p.Len())
 	}
-	share := dataset.Proportional(t.limit)
+	share := sampler.Proportional(t.limit)
 	if t.mixture == mixEqual {
-		share = dataset.Equal
+		share = sampler.Equal
 	}
-	return dataset.NewMixture(sizes, share, s.BatchSize, s.MicroBatch, s.Seed)
+	return sampler.NewMixture(sizes, share, s.BatchSize, s.MicroBatch, s.Seed)
 }

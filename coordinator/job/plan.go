@@ -16,7 +16,7 @@ import (
 // and the step, independent of the number of workers. It is not safe for concurrent use.
 type planner struct {
 	example      func(i int) (dataset.Example, objective.Objective)
-	sampler      sampler
+	sampler      batchSampler
 	promptLength int
 	fitExamples  int // See adapter.HeadConfig.FitExamples.
 }
@@ -58,9 +58,9 @@ func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, erro
 	return p.plan, nil
 }
 
-// sampler chooses the examples of each step: a dataset.Sampler, or the dataset.Mixture of several
-// tasks.
-type sampler interface {
+// batchSampler chooses the examples of each step: a sampler.Sampler, or the sampler.Mixture of
+// several tasks.
+type batchSampler interface {
 	StepsPerEpoch() int64
 	Step(t int64) (epoch int64, micro [][]int) // t and epoch count from 0.
 }

@@ -8,19 +8,20 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/sampler"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/objective"
 )
 
 func testPlanner(t *testing.T, n, batch, micro int, seed uint64) *planner {
 	t.Helper()
-	sampler, err := dataset.NewSampler(n, batch, micro, seed)
+	batches, err := sampler.New(n, batch, micro, seed)
 	if err != nil {
 		t.Fatal(err)
 	}
 	enc := objective.Encoder{Tokenizer: tokenizer.NewByteLevel(125), MaxSource: 12, MaxTarget: 4}
 	o := objective.New(objective.Generate, enc, dataset.Task{}, "")
-	p := &planner{sampler: sampler, promptLength: 5}
+	p := &planner{sampler: batches, promptLength: 5}
 	p.example = func(i int) (dataset.Example, objective.Objective) {
 		return dataset.Example{ID: fmt.Sprint(i), Source: strings.Repeat("x", i), Target: "1"}, o
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/sampler"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model"
@@ -105,12 +106,12 @@ func (f *benchDataFlags) load(tok tokenizer.Tokenizer) ([][]model.Pair, error) {
 		if err != nil {
 			return nil, err
 		}
-		sampler, err := dataset.NewSampler(train.Len(), f.batch, f.batch, f.seed)
+		order, err := sampler.New(train.Len(), f.batch, f.batch, f.seed)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", task.Name(), err)
 		}
 		for t := range f.batches {
-			_, micro := sampler.Step(int64(t))
+			_, micro := order.Step(int64(t))
 			var pairs []model.Pair
 			for _, i := range micro[0] {
 				pairs = append(pairs, f.pair(tok, train.At(i)))

@@ -21,7 +21,7 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 	if format == "tsv" {
 		comma = '\t'
 	}
-	in, err := p.Schema().Task.NewTableReader(cli.ContextReader(ctx, r), comma)
+	in, err := p.Schema().Task.Config().NewTableReader(cli.ContextReader(ctx, r), comma)
 	if err != nil {
 		return fmt.Errorf("standard input: %w", err)
 	}

@@ -1,4 +1,6 @@
-package dataset
+// Package rows reads the rows of CSV, TSV, JSON and Parquet files as JSON objects, so that the same
+// data yields the same values in every format.
+package rows
 
 import (
 	"bytes"
@@ -19,22 +21,22 @@ import (
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
-// rowReader iterates over the rows of a file.
-type rowReader interface {
-	// next returns the next row, or io.EOF. A malformed row carries its own error.
-	next() (object, error)
-	// at returns the position of the last row as a file name suffix, such as ":3".
-	at() string
+// Reader iterates over the rows of a file.
+type Reader interface {
+	// Next returns the next row, or io.EOF. A malformed row carries its own error.
+	Next() (Object, error)
+	// At returns the position of the last row as a file name suffix, such as ":3".
+	At() string
 }
 
 // formats maps file extensions to readers.
-var formats = map[string]func(f fs.File, r io.Reader, opt readOptions) (rowReader, error){
+var formats = map[string]func(f fs.File, r io.Reader, opt Options) (Reader, error){
 	".jsonl":   openJSONL,
 	".ndjson":  openJSONL,
 	".json":    openJSON,
-	".csv":     func(_ fs.File, r io.Reader, o readOptions) (rowReader, error) { return openDelimited(r, ",", o) },
-	".tsv":     func(_ fs.File, r io.Reader, o readOptions) (rowReader, error) { return openDelimited(r, "\t", o) },
-	".parquet": func(f fs.File, r io.Reader, o readOptions) (rowReader, error) { return openParquet(f, r, o.maxRow) },
+	".csv":     func(_ fs.File, r io.Reader, o Options) (Reader, error) { return openDelimited(r, ",", o) },
+	".tsv":     func(_ fs.File, r io.Reader, o Options) (Reader, error) { return openDelimited(r, "\t", o) },
+	".parquet": func(f fs.File, r io.Reader, o Options) (Reader, error) { return openParquet(f, r, o.MaxRow) },
 }
 
 // decompressors maps file extensions to decompressors.
@@ -50,12 +52,12 @@ var decompressors = map[string]func(r io.Reader) (io.Reader, error){
 	},
 }
 
-// wantFormats describes the names of data files, for errors.
-const wantFormats = ".jsonl, .csv, .tsv or .parquet, optionally followed by .gz or .zst"
+// WantFormats describes the names of data files, for errors.
+const WantFormats = ".jsonl, .csv, .tsv or .parquet, optionally followed by .gz or .zst"
 
-// formatOf splits a file name into its stem and its format and compression extensions. ok reports
+// FormatOf splits a file name into its stem and its format and compression extensions. ok reports
 // whether the format is supported.
-func formatOf(name string) (stem, format, compression string, ok bool) {
+func FormatOf(name string) (stem, format, compression string, ok bool) {
 	if ext := strings.ToLower(path.Ext(name)); decompressors[ext] != nil {
 		compression, name = ext, strings.TrimSuffix(name, path.Ext(name))
 	}
@@ -63,15 +65,15 @@ func formatOf(name string) (stem, format, compression string, ok bool) {
 	return strings.TrimSuffix(name, path.Ext(name)), format, compression, formats[format] != nil
 }
 
-// openRows returns a reader for a data file.
-func openRows(f fs.File, name string, opt readOptions) (rowReader, error) {
-	_, format, compression, ok := formatOf(name)
+// Open returns a reader for the data in r, whose format follows from name. f is the file that r
+// reads, or nil.
+func Open(f fs.File, r io.Reader, name string, opt Options) (Reader, error) {
+	_, format, compression, ok := FormatOf(name)
 	if !ok {
-		return nil, errors.New("unknown format, want " + wantFormats)
+		return nil, errors.New("unknown format, want " + WantFormats)
 	}
-	var r io.Reader = f
 	if compression != "" {
-		plain, err := decompressors[compression](f)
+		plain, err := decompressors[compression](r)
 		if err != nil {
 			return nil, fmt.Errorf("decompress: %w", err)
 		}
@@ -92,23 +94,23 @@ type jsonRows struct {
 	columns []string
 }
 
-func openJSONL(_ fs.File, r io.Reader, opt readOptions) (rowReader, error) {
-	return jsonRows{newLineReader(r, opt.maxRow), opt.Columns}, nil
+func openJSONL(_ fs.File, r io.Reader, opt Options) (Reader, error) {
+	return jsonRows{newLineReader(r, opt.MaxRow), opt.Columns}, nil
 }
 
-func (j jsonRows) next() (object, error) {
+func (j jsonRows) Next() (Object, error) {
 	line, err := j.lines.next()
 	if err != nil {
-		return object{}, err
+		return Object{}, err
 	}
 	if line[0] == '[' && j.columns == nil {
-		return object{}, fmt.Errorf("line starts with %s, want a JSON object; set columns to read lists",
-			clip(string(line)))
+		return Object{}, fmt.Errorf("line starts with %s, want a JSON object; set columns to read lists",
+			Clip(string(line)))
 	}
 	return parseValues(line, j.columns)
 }
 
-func (j jsonRows) at() string { return fmt.Sprintf(":%d", j.lines.line) }
+func (j jsonRows) At() string { return fmt.Sprintf(":%d", j.lines.line) }
 
 // csvRows reads RFC 4180 files with a header line. Quoted fields may contain delimiters and
 // newlines.
@@ -120,7 +122,7 @@ type csvRows struct {
 }
 
 // openCSV reads the column names from the first line unless they are given.
-func openCSV(r io.Reader, comma rune, maxRow int, names ...string) (_ rowReader, err error) {
+func openCSV(r io.Reader, comma rune, maxRow int, names ...string) (_ Reader, err error) {
 	input := &recordLimit{r: r, maxRow: maxRow}
 	input.reset()
 	c := &csvRows{r: csv.NewReader(input), line: 1, input: input}
@@ -136,7 +138,7 @@ func openCSV(r io.Reader, comma rune, maxRow int, names ...string) (_ rowReader,
 	}
 	for i, name := range names {
 		if name != "" && slices.Contains(names[:i], name) { // Spreadsheets export unnamed columns.
-			return nil, fmt.Errorf("duplicate column name %s", clip(name))
+			return nil, fmt.Errorf("duplicate column name %s", Clip(name))
 		}
 	}
 	c.names = slices.Clone(names)
@@ -144,38 +146,38 @@ func openCSV(r io.Reader, comma rune, maxRow int, names ...string) (_ rowReader,
 	return c, nil
 }
 
-func (c *csvRows) next() (object, error) {
+func (c *csvRows) Next() (Object, error) {
 	if c.names == nil {
-		return object{}, io.EOF
+		return Object{}, io.EOF
 	}
 	c.input.reset()
 	record, err := c.r.Read()
 	if errors.Is(err, io.EOF) {
-		return object{}, io.EOF
+		return Object{}, io.EOF
 	}
 	if err != nil {
 		if at, ok := errors.AsType[*csv.ParseError](err); ok {
 			c.line = at.StartLine
 		}
-		return object{}, csvError(err)
+		return Object{}, csvError(err)
 	}
 	c.line, _ = c.r.FieldPos(0)
-	o := object{fields: make(map[string]json.RawMessage, len(record)), loose: true, err: new(error)}
+	o := Object{Fields: make(map[string]json.RawMessage, len(record)), Loose: true, err: new(error)}
 	for i, text := range record {
 		if !utf8.ValidString(text) {
-			o.fail("field %q is not valid UTF-8, want a file in UTF-8; set encoding to read another", c.names[i])
+			o.Fail("field %q is not valid UTF-8, want a file in UTF-8; set encoding to read another", c.names[i])
 			return o, nil
 		}
 		raw, err := json.Marshal(text)
 		if err != nil {
 			return o, err
 		}
-		o.fields[c.names[i]] = raw
+		o.Fields[c.names[i]] = raw
 	}
 	return o, nil
 }
 
-func (c *csvRows) at() string { return fmt.Sprintf(":%d", c.line) }
+func (c *csvRows) At() string { return fmt.Sprintf(":%d", c.line) }
 
 // csvError rewords a CSV parse error and removes its line number.
 func csvError(err error) error {
@@ -211,8 +213,8 @@ func (l *recordLimit) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// randomAccess returns f if it supports random access, and otherwise reads r into memory.
-func randomAccess(f fs.File, r io.Reader) (io.ReaderAt, int64, error) {
+// RandomAccess returns f if it supports random access, and otherwise reads r into memory.
+func RandomAccess(f fs.File, r io.Reader) (io.ReaderAt, int64, error) {
 	if at, ok := f.(io.ReaderAt); ok {
 		info, err := f.Stat()
 		if err != nil {

@@ -1,8 +1,7 @@
-package dataset
+package textmetric
 
 import (
 	"math"
-	"slices"
 	"testing"
 )
 
@@ -23,19 +22,8 @@ func TestRougeLsum(t *testing.T) {
 		{"c b d\nb b b\nb b a d d c", "b\nb\n", 0.2857142857142857},
 		{"b c d d c d\na c a a\na d c d", "b a\nd\nd c b c", 0.5714285714285714},
 	} {
-		if got := rougeLsum(c.answer, c.prediction); math.Abs(got-c.want) > 1e-12 {
+		if got := RougeLsum(c.answer, c.prediction); math.Abs(got-c.want) > 1e-12 {
 			t.Errorf("%q, %q: got %v, want %v", c.answer, c.prediction, got, c.want)
-		}
-	}
-}
-
-func TestUnsuitableMetrics(t *testing.T) {
-	task := must(NewTask(TaskConfig{Name: "t", Source: "{x}", Answer: "y", Metrics: []string{"em", "bleu", "rougeL"}}))
-	for text, want := range map[string][]string{
-		"The café is open.": nil, "Лампа горит.": {"rougeL"}, "灯亮着": {"bleu", "rougeL"},
-	} {
-		if got := task.UnsuitableMetrics(text); !slices.Equal(got, want) {
-			t.Errorf("%s: got %v, want %v", text, got, want)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package dataset
+package rows
 
 import (
 	"bytes"
@@ -24,7 +24,7 @@ type documentRows struct {
 
 // openJSON reads JSON Lines or a document with a table, either at the top level or under the
 // split's name or "data". This covers every orientation of pandas' to_json.
-func openJSON(f fs.File, r io.Reader, opt readOptions) (rowReader, error) {
+func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 	data, err := io.ReadAll(sysmem.LimitReader(r))
 	if err != nil {
 		return nil, err
@@ -39,23 +39,23 @@ func openJSON(f fs.File, r io.Reader, opt readOptions) (rowReader, error) {
 		return openJSONL(f, bytes.NewReader(data), opt)
 	}
 	d := &documentRows{columns: opt.Columns}
-	if o := parseLine(doc); !hasAny(o, opt.fields) {
-		for _, key := range slices.Concat(splitNames[opt.split], []string{"data"}) {
-			if table := o.fields[key]; table != nil && (table[0] == '[' || table[0] == '{') {
+	if o := Parse(doc); !hasAny(o, opt.Fields) {
+		for _, key := range slices.Concat(opt.Keys, []string{"data"}) {
+			if table := o.Fields[key]; table != nil && (table[0] == '[' || table[0] == '{') {
 				doc = table
 				break
 			}
 		}
-		if o.has("columns") && d.columns == nil {
-			d.columns = o.answers("columns")
+		if o.Has("columns") && d.columns == nil {
+			d.columns = o.Values("columns")
 		}
 	}
-	d.rows, err = tableRows(doc, opt.fields)
+	d.rows, err = tableRows(doc, opt.Fields)
 	return d, err
 }
 
-func hasAny(o object, fields []string) bool {
-	return slices.ContainsFunc(fields, func(name string) bool { _, ok := o.find(name); return ok })
+func hasAny(o Object, fields []string) bool {
+	return slices.ContainsFunc(fields, func(name string) bool { _, ok := o.Find(name); return ok })
 }
 
 // tableRows returns the rows of an array, of an object keyed by row ID, or of an object keyed by
@@ -65,11 +65,11 @@ func tableRows(table json.RawMessage, fields []string) ([]json.RawMessage, error
 	if err != nil || table[0] == '[' {
 		return values, err
 	}
-	o := parseLine(table)
+	o := Parse(table)
 	scalar := func(v json.RawMessage) bool { return v[0] != '{' && v[0] != '[' }
 	switch {
-	case !o.ok() || slices.ContainsFunc(values, scalar):
-	case slices.ContainsFunc(fields, o.has):
+	case !o.OK() || slices.ContainsFunc(values, scalar):
+	case slices.ContainsFunc(fields, o.Has):
 		return transpose(names, values)
 	case !hasAny(o, fields):
 		return values, nil
@@ -91,7 +91,7 @@ func transpose(names []string, columns []json.RawMessage) (rows []json.RawMessag
 				order, cells[id] = append(order, id), map[string]json.RawMessage{}
 			}
 			if cells[id][names[i]] != nil {
-				return nil, fmt.Errorf("column %s has two values for row %s", clip(names[i]), clip(id))
+				return nil, fmt.Errorf("column %s has two values for row %s", Clip(names[i]), Clip(id))
 			}
 			cells[id][names[i]] = values[j]
 		}
@@ -121,32 +121,32 @@ func members(raw json.RawMessage) (keys []string, values []json.RawMessage, err 
 	return keys, values, err
 }
 
-func (d *documentRows) next() (object, error) {
+func (d *documentRows) Next() (Object, error) {
 	if d.row == len(d.rows) {
-		return object{}, io.EOF
+		return Object{}, io.EOF
 	}
 	d.row++
 	return parseValues(d.rows[d.row-1], d.columns)
 }
 
 // parseValues parses a row that is an object or a list. A list's columns default to its indices.
-func parseValues(raw json.RawMessage, columns []string) (object, error) {
+func parseValues(raw json.RawMessage, columns []string) (Object, error) {
 	var values []json.RawMessage
 	if raw[0] != '[' || !utf8.Valid(raw) || json.Unmarshal(raw, &values) != nil {
-		return parseLine(raw), nil
+		return Parse(raw), nil
 	}
 	if columns != nil && len(values) != len(columns) {
-		return object{}, fmt.Errorf("got %d values, want %d, one per column", len(values), len(columns))
+		return Object{}, fmt.Errorf("got %d values, want %d, one per column", len(values), len(columns))
 	}
-	o := object{fields: map[string]json.RawMessage{}, err: new(error)}
+	o := Object{Fields: map[string]json.RawMessage{}, err: new(error)}
 	for i, v := range values {
 		name := strconv.Itoa(i)
 		if columns != nil {
 			name = columns[i]
 		}
-		o.fields[name] = v
+		o.Fields[name] = v
 	}
 	return o, nil
 }
 
-func (d *documentRows) at() string { return fmt.Sprintf(": row %d", d.row) }
+func (d *documentRows) At() string { return fmt.Sprintf(": row %d", d.row) }

@@ -3,6 +3,8 @@ package dataset
 import (
 	"strconv"
 	"testing"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 func TestMarkPronoun(t *testing.T) {
@@ -47,9 +49,9 @@ func TestWSCSpanIsCorrected(t *testing.T) {
 		{"line end", "In the sun he", "The\nsun", "the sun"},
 		{"not correctable", "In the big sun", "The sun", "The sun"},
 	} {
-		o := parseLine([]byte(`{"span1_text": ` + strconv.Quote(c.span) + `, "span1_index": 1}`))
-		if got := wscSpan(o, "span1", c.text); got.text != c.want || !o.ok() {
-			t.Errorf("%s: span is %q (%v), want %q", c.name, got.text, *o.err, c.want)
+		o := rows.Parse([]byte(`{"span1_text": ` + strconv.Quote(c.span) + `, "span1_index": 1}`))
+		if got := wscSpan(o, "span1", c.text); got.text != c.want || !o.OK() {
+			t.Errorf("%s: span is %q (%v), want %q", c.name, got.text, o.Err(), c.want)
 		}
 	}
 }

@@ -1,34 +1,19 @@
-package dataset
+// Package textmetric compares generated texts with references. Its results equal those of
+// rouge_score, sacrebleu and the SQuAD evaluation script.
+package textmetric
 
 import (
 	"math"
 	"regexp"
 	"strings"
-	"unicode"
 )
 
 // rougeWords tokenizes like rouge_score without stemming: tokens are runs of lowercase ASCII
 // letters and digits.
 func rougeWords(text string) []string {
-	return strings.FieldsFunc(pythonLower(text), func(c rune) bool {
+	return strings.FieldsFunc(Lower(text), func(c rune) bool {
 		return (c < 'a' || c > 'z') && (c < '0' || c > '9')
 	})
-}
-
-// rouge returns a metric that averages fMeasure over the predictions, using the best reference for
-// each.
-func rouge(fMeasure func(answer, prediction string) float64) func(*Split, []string) float64 {
-	return func(s *Split, predictions []string) float64 {
-		var sum float64
-		for i, p := range predictions {
-			var best float64
-			for _, a := range s.Eval[i].Answers {
-				best = max(best, fMeasure(a, p))
-			}
-			sum += best
-		}
-		return 100 * sum / float64(len(predictions))
-	}
 }
 
 // harmonic returns the harmonic mean of precision and recall.
@@ -40,8 +25,8 @@ func harmonic(hits, predicted, wanted int) float64 {
 	return 2 * precision * recall / (precision + recall)
 }
 
-// rougeN returns the n-gram F-measure.
-func rougeN(n int) func(answer, prediction string) float64 {
+// RougeN returns the n-gram F-measure.
+func RougeN(n int) func(answer, prediction string) float64 {
 	return func(a, p string) float64 {
 		answer, prediction := rougeWords(a), rougeWords(p)
 		wanted, predicted := map[string]int{}, map[string]int{}
@@ -55,15 +40,15 @@ func rougeN(n int) func(answer, prediction string) float64 {
 	}
 }
 
-// rougeL returns the F-measure of the longest common subsequence.
-func rougeL(a, p string) float64 {
+// RougeL returns the F-measure of the longest common subsequence.
+func RougeL(a, p string) float64 {
 	answer, prediction := rougeWords(a), rougeWords(p)
 	return harmonic(len(commonSubsequence(answer, prediction)), len(prediction), len(answer))
 }
 
-// rougeLsum returns the summary-level F-measure (Lin, 2004, section 3.2). As in rouge_score, each
+// RougeLsum returns the summary-level F-measure (Lin, 2004, section 3.2). As in rouge_score, each
 // line is a sentence.
-func rougeLsum(a, p string) float64 {
+func RougeLsum(a, p string) float64 {
 	prediction, unused, hits := rougeWords(p), map[string]int{}, 0
 	countNGrams(unused, prediction, 1)
 	for line := range strings.Lines(a) {
@@ -107,31 +92,6 @@ func commonSubsequence(a, b []string) (indices []int) {
 	return indices
 }
 
-// UnsuitableMetrics returns the task's metrics that mishandle more than a tenth of the letters in
-// the reference text. ROUGE ignores non-ASCII letters, and BLEU and F1 need spaces between words.
-func (t Task) UnsuitableMetrics(references string) (names []string) {
-	var letters, nonASCII, unspaced int
-	for _, c := range references {
-		if !unicode.IsLetter(c) {
-			continue
-		}
-		if letters++; c > unicode.MaxASCII {
-			nonASCII++
-		}
-		if unicode.In(c, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Thai, unicode.Lao, unicode.Khmer,
-			unicode.Myanmar, unicode.Tibetan) {
-			unspaced++
-		}
-	}
-	for _, m := range t.spec.metrics {
-		if strings.HasPrefix(m.name, "rouge") && 10*nonASCII > letters ||
-			m.needs == freeText && m.name != "em" && 10*unspaced > letters {
-			names = append(names, m.name)
-		}
-	}
-	return names
-}
-
 // countNGrams adds the n-grams of words to counts. Words must not contain spaces.
 func countNGrams(counts map[string]int, words []string, n int) {
 	for i := 0; i+n <= len(words); i++ {
@@ -142,15 +102,16 @@ func countNGrams(counts map[string]int, words []string, n int) {
 // bleuOrder is the maximum n-gram order.
 const bleuOrder = 4
 
-// bleu computes corpus BLEU with sacrebleu's defaults: the 13a tokenizer and exponential smoothing.
-func bleu(s *Split, predictions []string) float64 {
+// BLEU computes corpus BLEU with sacrebleu's defaults: the 13a tokenizer and exponential smoothing.
+// references holds the reference texts of each prediction. The result is a percentage.
+func BLEU(references [][]string, predictions []string) float64 {
 	var hits, total [bleuOrder]int
 	length, wantedLength := 0, 0
 	for i, p := range predictions {
 		words := bleuWords(p)
 		length += len(words)
 		wanted, nearest := map[string]int{}, -1
-		for _, a := range s.Eval[i].Answers {
+		for _, a := range references[i] {
 			answer := bleuWords(a)
 			off, least := distance(len(answer), len(words)), distance(nearest, len(words))
 			if nearest < 0 || off < least || off == least && len(answer) < nearest {
@@ -220,7 +181,7 @@ var (
 
 // bleuWords tokenizes text like sacrebleu.
 func bleuWords(text string) []string {
-	text = strings.ReplaceAll(strings.TrimRightFunc(text, pythonSpace), "<skipped>", "")
+	text = strings.ReplaceAll(strings.TrimRightFunc(text, IsSpace), "<skipped>", "")
 	text = strings.ReplaceAll(strings.ReplaceAll(text, "-\n", ""), "\n", " ")
 	for _, e := range bleuEntities { // The order matters: "&amp;lt;" becomes "<".
 		text = strings.ReplaceAll(text, e[0], e[1])
@@ -229,5 +190,5 @@ func bleuWords(text string) []string {
 	for _, rule := range bleuRules {
 		text = rule.find.ReplaceAllString(text, rule.replace)
 	}
-	return strings.FieldsFunc(text, pythonSpace)
+	return strings.FieldsFunc(text, IsSpace)
 }

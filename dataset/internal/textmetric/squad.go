@@ -1,20 +1,34 @@
-package dataset
+package textmetric
 
 import (
+	"slices"
 	"strings"
 	"unicode"
 )
 
-// normalizeSQuAD normalizes an answer as SQuAD's and ReCoRD's evaluation scripts do: lower case, no
+// TokenF1 returns the F1 of the words that two texts share after normalization.
+func TokenF1(answer, prediction string) float64 {
+	return wordF1(Normalize(answer), Normalize(prediction))
+}
+
+// ExactMatch returns 1 if two texts are equal after normalization, and 0 otherwise.
+func ExactMatch(answer, prediction string) float64 {
+	if slices.Equal(Normalize(answer), Normalize(prediction)) {
+		return 1
+	}
+	return 0
+}
+
+// Normalize normalizes an answer as SQuAD's and ReCoRD's evaluation scripts do: lower case, no
 // ASCII punctuation, no articles, single spaces. It returns the words.
-func normalizeSQuAD(answer string) []string {
+func Normalize(answer string) []string {
 	answer = strings.Map(func(r rune) rune {
 		if r < unicode.MaxASCII && (unicode.IsPunct(r) || unicode.IsSymbol(r)) {
 			return -1
 		}
 		return r
-	}, pythonLower(answer))
-	return strings.FieldsFunc(removeArticles(answer), pythonSpace)
+	}, Lower(answer))
+	return strings.FieldsFunc(removeArticles(answer), IsSpace)
 }
 
 // removeArticles replaces "a", "an" and "the" with a space, using the word boundaries of Python's
@@ -23,7 +37,7 @@ func removeArticles(s string) string {
 	var out strings.Builder
 	rest := s
 	for rest != "" {
-		end := strings.IndexFunc(rest, func(r rune) bool { return !pythonWord(r) })
+		end := strings.IndexFunc(rest, func(r rune) bool { return !IsWord(r) })
 		if end < 0 {
 			end = len(rest)
 		}
@@ -33,7 +47,7 @@ func removeArticles(s string) string {
 		default:
 			out.WriteString(word)
 		}
-		next := strings.IndexFunc(rest[end:], pythonWord)
+		next := strings.IndexFunc(rest[end:], IsWord)
 		if next < 0 {
 			next = len(rest) - end
 		}
@@ -65,20 +79,20 @@ func wordF1(target, prediction []string) float64 {
 	return 2 * precision * recall / (precision + recall)
 }
 
-// pythonWord reports whether \w of Python's re module matches the character.
-func pythonWord(r rune) bool {
+// IsWord reports whether \w of Python's re module matches the character.
+func IsWord(r rune) bool {
 	return r == '_' || unicode.IsLetter(r) || unicode.IsNumber(r)
 }
 
-// pythonSpace reports whether Python's str.split treats the character as white space: Unicode's,
+// IsSpace reports whether Python's str.split treats the character as white space: Unicode's,
 // and the four ASCII separators.
-func pythonSpace(r rune) bool {
+func IsSpace(r rune) bool {
 	return unicode.IsSpace(r) || 0x1c <= r && r <= 0x1f
 }
 
-// pythonLower implements Python's str.lower, which differs from strings.ToLower in two cases:
+// Lower implements Python's str.lower, which differs from strings.ToLower in two cases:
 // U+0130 expands to two characters, and a word-final sigma becomes ς (Unicode's Final_Sigma rule).
-func pythonLower(s string) string {
+func Lower(s string) string {
 	const sigma = 'Σ'
 	if !strings.ContainsRune(s, sigma) {
 		return strings.ToLower(strings.ReplaceAll(s, "\u0130", "i\u0307"))

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 // parseReCoRD adds one evaluation example per query and one training example per answer. A row is
@@ -11,53 +13,53 @@ import (
 //
 // Entities are sorted, as in T5's data and the Hugging Face loader up to version 1.0.2. Later
 // versions use Python's set order, which is not reproducible.
-func parseReCoRD(b *builder, o object) {
-	if !o.has("qas") && o.has("query") {
+func parseReCoRD(b *builder, o rows.Object) {
+	if !o.Has("qas") && o.Has("query") {
 		parseReCoRDQuery(b, o)
 		return
 	}
-	passageIdx := o.integer("idx")
-	passage := o.object("passage")
-	text := passage.text("text")
+	passageIdx := o.Int("idx")
+	passage := o.Object("passage")
+	text := passage.Text("text")
 	entities := entityTexts(passage, text)
-	queries := o.objects("qas")
+	queries := o.Objects("qas")
 	joined := joinHighlights(text)
 	for _, q := range queries {
-		query, queryIdx := q.text("query"), q.integer("idx")
+		query, queryIdx := q.Text("query"), q.Int("idx")
 		var answers []string
-		if q.has("answers") {
-			for _, a := range q.objects("answers") {
-				answers = append(answers, a.text("text"))
+		if q.Has("answers") {
+			for _, a := range q.Objects("answers") {
+				answers = append(answers, a.Text("text"))
 			}
 		}
 		b.query(q, fmt.Sprintf("%d/%d", passageIdx, queryIdx), query, entities, joined, answers)
-		if !o.ok() {
+		if !o.OK() {
 			return
 		}
 	}
 }
 
 // parseReCoRDQuery parses a row in the Hugging Face layout.
-func parseReCoRDQuery(b *builder, o object) {
-	query, passage, entities := o.text("query"), o.text("passage"), o.strings("entities")
+func parseReCoRDQuery(b *builder, o rows.Object) {
+	query, passage, entities := o.Text("query"), o.Text("passage"), o.Strings("entities")
 	var answers []string
 	id := ""
 	if !b.inference {
-		if o.has("answers") {
-			answers = o.strings("answers")
+		if o.Has("answers") {
+			answers = o.Strings("answers")
 		}
-		idx := o.object("idx")
-		id = fmt.Sprintf("%d/%d", idx.integer("passage"), idx.integer("query"))
+		idx := o.Object("idx")
+		id = fmt.Sprintf("%d/%d", idx.Int("passage"), idx.Int("query"))
 	}
 	b.query(o, id, query, distinct(entities), joinHighlights(passage), answers)
 }
 
 // query adds the examples of one query, whose answers are in o.
-func (b *builder) query(o object, id, query string, entities []string, passage string, answers []string) {
+func (b *builder) query(o rows.Object, id, query string, entities []string, passage string, answers []string) {
 	answers = distinct(answers)
 	// Test files either omit the field or leave it empty.
 	b.checkLabel(o, "answers", len(answers) > 0, "at least one answer")
-	if !o.ok() {
+	if !o.OK() {
 		return
 	}
 	e := b.example(id, map[string]string{
@@ -86,20 +88,20 @@ func distinct(texts []string) []string {
 
 // entityTexts returns the sorted, distinct entities of a passage. Spans are inclusive character
 // offsets. As in a Python slice, the end is clamped to the text.
-func entityTexts(passage object, text string) []string {
+func entityTexts(passage rows.Object, text string) []string {
 	runes := []rune(text)
 	var entities []string
-	for _, e := range passage.objects("entities") {
-		start, end := e.integer("start"), e.integer("end")
-		if !e.ok() {
+	for _, e := range passage.Objects("entities") {
+		start, end := e.Int("start"), e.Int("end")
+		if !e.OK() {
 			return nil
 		}
 		if start < 0 || start >= len(runes) {
-			e.fail("field %q is %d, want a character of the passage, 0 to %d", e.name("start"), start, len(runes)-1)
+			e.Fail("field %q is %d, want a character of the passage, 0 to %d", e.Path("start"), start, len(runes)-1)
 			return nil
 		}
 		if end < start {
-			e.fail("field %q is %d, want at least %q, which is %d", e.name("end"), end, "start", start)
+			e.Fail("field %q is %d, want at least %q, which is %d", e.Path("end"), end, "start", start)
 			return nil
 		}
 		entities = append(entities, string(runes[start:min(end, len(runes)-1)+1]))

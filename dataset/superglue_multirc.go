@@ -3,28 +3,30 @@ package dataset
 import (
 	"fmt"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 // parseMultiRC adds one example per answer. Each question object forms its own group, even if two
 // share an idx.
-func parseMultiRC(b *builder, o object) {
-	if !o.has("passage") && o.has("paragraph") {
+func parseMultiRC(b *builder, o rows.Object) {
+	if !o.Has("passage") && o.Has("paragraph") {
 		parseMultiRCAnswer(b, o)
 		return
 	}
-	passageIdx := o.integer("idx")
-	passage := o.object("passage")
-	paragraph := passage.text("text")
-	for _, q := range passage.objects("questions") {
-		question := q.text("question")
-		questionIdx := q.integer("idx")
-		if !o.ok() {
+	passageIdx := o.Int("idx")
+	passage := o.Object("passage")
+	paragraph := passage.Text("text")
+	for _, q := range passage.Objects("questions") {
+		question := q.Text("question")
+		questionIdx := q.Int("idx")
+		if !o.OK() {
 			return
 		}
 		group := b.id(fmt.Sprintf("%d/%d", passageIdx, questionIdx))
-		for _, a := range q.objects("answers") {
-			b.addMultiRCAnswer(a, group, a.integer("idx"), question, a.text("text"), paragraph)
-			if !o.ok() {
+		for _, a := range q.Objects("answers") {
+			b.addMultiRCAnswer(a, group, a.Int("idx"), question, a.Text("text"), paragraph)
+			if !o.OK() {
 				return
 			}
 		}
@@ -32,16 +34,16 @@ func parseMultiRC(b *builder, o object) {
 }
 
 // parseMultiRCAnswer parses a row in the Hugging Face layout, which has one answer per row.
-func parseMultiRCAnswer(b *builder, o object) {
-	question, answer, paragraph := o.text("question"), o.text("answer"), o.text("paragraph")
+func parseMultiRCAnswer(b *builder, o rows.Object) {
+	question, answer, paragraph := o.Text("question"), o.Text("answer"), o.Text("paragraph")
 	if b.inference {
 		b.addMultiRCAnswer(o, "", 0, question, answer, paragraph)
 		return
 	}
-	idx := o.object("idx")
-	base := fmt.Sprintf("%d/%d", idx.integer("paragraph"), idx.integer("question"))
-	answerIdx := idx.integer("answer")
-	if !o.ok() {
+	idx := o.Object("idx")
+	base := fmt.Sprintf("%d/%d", idx.Int("paragraph"), idx.Int("question"))
+	answerIdx := idx.Int("answer")
+	if !o.OK() {
 		return
 	}
 	if b.groups == nil {
@@ -55,13 +57,13 @@ func parseMultiRCAnswer(b *builder, o object) {
 }
 
 // addMultiRCAnswer adds the example for one answer, whose label is in o.
-func (b *builder) addMultiRCAnswer(o object, group string, idx int, question, answer, paragraph string) {
+func (b *builder) addMultiRCAnswer(o rows.Object, group string, idx int, question, answer, paragraph string) {
 	class := -1
 	if !b.inference {
-		class = o.class("label", &b.spec.TaskConfig)
+		class = rowClass(o, "label", &b.spec.TaskConfig)
 	}
 	b.checkLabel(o, "label", class >= 0, wantBit)
-	if !o.ok() {
+	if !o.OK() {
 		return
 	}
 	e := b.example(fmt.Sprintf("%s/%d", group, idx), map[string]string{

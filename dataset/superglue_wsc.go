@@ -5,17 +5,20 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
+	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
 
 // parseWSC adds an evaluation example for every row and a training example for every positive row.
 // The source marks the pronoun, and the target is the candidate noun. Spans are nested in "target"
 // (SuperGLUE layout) or at the top level (Hugging Face layout).
-func parseWSC(b *builder, o object) {
+func parseWSC(b *builder, o rows.Object) {
 	id := b.rowID(o)
-	text := o.text("text")
+	text := o.Text("text")
 	target := o
-	if o.has("target") || !o.has("span2_text") {
-		target = o.object("target")
+	if o.Has("target") || !o.Has("span2_text") {
+		target = o.Object("target")
 	}
 	var span1 span
 	if !b.inference {
@@ -24,10 +27,10 @@ func parseWSC(b *builder, o object) {
 	span2 := wscSpan(target, "span2", text)
 	class := -1
 	if !b.inference {
-		class = o.binary("label")
+		class = rowBinary(o, "label")
 	}
 	b.checkLabel(o, "label", class >= 0, wantBool)
-	if !o.ok() {
+	if !o.OK() {
 		return
 	}
 	mark := markDPT
@@ -36,7 +39,7 @@ func parseWSC(b *builder, o object) {
 	}
 	marked := mark(text, span2)
 	if marked == "" {
-		o.fail("field %q is the string %s, want a word of the text", target.name("span2_text"), clip(span2.text))
+		o.Fail("field %q is the string %s, want a word of the text", target.Path("span2_text"), rows.Clip(span2.text))
 		return
 	}
 	e := b.example(id, map[string]string{"text": marked})
@@ -56,20 +59,20 @@ type span struct {
 // wscSpan reads a span. If the span does not occur in the text, it applies the corrections of
 // wsc.fixed: match the case of the first letter, remove a trailing period, and replace newlines
 // with spaces. A span that still does not match is left unchanged.
-func wscSpan(target object, name, text string) span {
-	s := span{text: target.text(name + "_text"), word: target.integer(name + "_index")}
+func wscSpan(target rows.Object, name, text string) span {
+	s := span{text: target.Text(name + "_text"), word: target.Int(name + "_index")}
 	words := strings.Count(text, " ") + 1
 	if s.word < 0 || s.word >= words {
-		target.fail("field %q is %d, want a word of the text, 0 to %d", target.name(name+"_index"), s.word, words-1)
+		target.Fail("field %q is %d, want a word of the text, 0 to %d", target.Path(name+"_index"), s.word, words-1)
 	}
 	if s.text == "" {
-		target.fail("field %q is empty, want words of the text", target.name(name+"_text"))
+		target.Fail("field %q is empty, want words of the text", target.Path(name+"_text"))
 	}
-	if !target.ok() || strings.Contains(text, s.text) {
+	if !target.OK() || strings.Contains(text, s.text) {
 		return s
 	}
 	fixed := s.text
-	if fields := strings.FieldsFunc(text, pythonSpace); s.word < len(fields) {
+	if fields := strings.FieldsFunc(text, textmetric.IsSpace); s.word < len(fields) {
 		first, size := utf8.DecodeRuneInString(fixed)
 		if here, _ := utf8.DecodeRuneInString(fields[s.word]); unicode.IsLower(here) {
 			first = unicode.ToLower(first)
@@ -117,7 +120,7 @@ func markT5(text string, pronoun span) string {
 func afterWords(text string, n int) int {
 	at := 0
 	for range n {
-		end := strings.IndexFunc(text[at:], pythonSpace)
+		end := strings.IndexFunc(text[at:], textmetric.IsSpace)
 		if end <= 0 {
 			return -1
 		}
@@ -153,7 +156,7 @@ func wordAt(text string, pronoun span) int {
 func isWholeWord(text string, from, to int) bool {
 	before, _ := utf8.DecodeLastRuneInString(text[:from])
 	after, _ := utf8.DecodeRuneInString(text[to:])
-	return !pythonWord(before) && !pythonWord(after)
+	return !textmetric.IsWord(before) && !textmetric.IsWord(after)
 }
 
 // determiners are the words that T5 ignores when it compares a prediction with a noun.
@@ -182,7 +185,7 @@ func predictsReferent(prediction, noun string) int {
 // bareWords splits a text at single spaces into lower-case words without determiners. The result is
 // never empty: as in Python, the empty text has one empty word.
 func bareWords(text string) []string {
-	words := strings.Split(pythonLower(strings.TrimFunc(text, pythonSpace)), " ")
+	words := strings.Split(textmetric.Lower(strings.TrimFunc(text, textmetric.IsSpace)), " ")
 	words = slices.DeleteFunc(words, func(w string) bool { return slices.Contains(determiners, w) })
 	if len(words) == 0 {
 		return []string{""}

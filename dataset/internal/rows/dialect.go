@@ -1,4 +1,4 @@
-package dataset
+package rows
 
 import (
 	"bufio"
@@ -31,49 +31,26 @@ type Dialect struct {
 	Encoding string `toml:"encoding" json:"encoding,omitempty"`
 }
 
-// readOptions configures a rowReader.
-type readOptions struct {
+// Options configures a Reader.
+type Options struct {
 	Dialect
-	split  string
-	fields []string // fields holds the names that the task reads.
-	maxRow int      // maxRow is the size limit of a row in bytes.
+	Keys   []string // Keys names the members of a JSON document that may hold the table.
+	Fields []string // Fields holds the names that the task reads.
+	MaxRow int      // MaxRow is the size limit of a row in bytes.
 }
 
 // openDelimited reads a CSV or TSV file whose default delimiter is sep.
-func openDelimited(r io.Reader, sep string, opt readOptions) (rowReader, error) {
+func openDelimited(r io.Reader, sep string, opt Options) (Reader, error) {
 	sep = cmp.Or(opt.Delimiter, sep)
 	comma, size := utf8.DecodeRuneInString(sep)
 	if size != len(sep) {
-		return nil, fmt.Errorf("delimiter is %s, want one character", clip(sep))
+		return nil, fmt.Errorf("delimiter is %s, want one character", Clip(sep))
 	}
 	r, err := normalizeQuotes(r, comma, opt.Quoting)
 	if err != nil {
 		return nil, err
 	}
-	return openCSV(r, comma, opt.maxRow, opt.Columns...)
-}
-
-// NewTableReader returns a reader for a CSV or TSV stream with a header. It handles byte order
-// marks and TSV quoting like [Load]. Fields are separated by the task's delimiter if the header
-// contains it, and by comma otherwise. TSV input may be read into memory to detect its quoting.
-func (t Task) NewTableReader(r io.Reader, comma rune) (*csv.Reader, error) {
-	lines := bufio.NewReader(must(decodeText(r, "")))
-	header, err := lines.ReadString('\n')
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	d := t.Config().Dialect
-	if d.Delimiter != "" && strings.Contains(header, d.Delimiter) {
-		comma, _ = utf8.DecodeRuneInString(d.Delimiter)
-	} else if comma != '\t' {
-		d.Quoting = ""
-	}
-	if r, err = normalizeQuotes(io.MultiReader(strings.NewReader(header), lines), comma, d.Quoting); err != nil {
-		return nil, err
-	}
-	table := csv.NewReader(r)
-	table.Comma = comma
-	return table, nil
+	return openCSV(r, comma, opt.MaxRow, opt.Columns...)
 }
 
 // decodeText converts r to UTF-8. A byte order mark overrides the encoding and is removed.
@@ -82,14 +59,14 @@ func decodeText(r io.Reader, encoding string) (io.Reader, error) {
 	if encoding != "" {
 		enc, err := htmlindex.Get(encoding)
 		if err != nil {
-			return nil, fmt.Errorf("unknown encoding %s, want a name such as latin1 or utf-16le", clip(encoding))
+			return nil, fmt.Errorf("unknown encoding %s, want a name such as latin1 or utf-16le", Clip(encoding))
 		}
 		if _, singleByte := enc.(*charmap.Charmap); singleByte {
 			// Any byte sequence is valid in such an encoding, so the decoder cannot detect a mismatch.
 			buffered := bufio.NewReaderSize(r, 1<<20)
 			if r = buffered; startsAsUTF8(buffered) {
 				return nil, fmt.Errorf("the text is UTF-8, but the encoding is %s; convert the file or add a "+
-					"byte order mark", clip(encoding))
+					"byte order mark", Clip(encoding))
 			}
 		}
 		if enc != unicode.UTF8 {
@@ -115,7 +92,7 @@ func normalizeQuotes(r io.Reader, comma rune, quoting string) (io.Reader, error)
 	}
 	literal := quoting == "none"
 	if !literal && quoting != "" {
-		return nil, fmt.Errorf("quoting is %s, want csv or none", clip(quoting))
+		return nil, fmt.Errorf("quoting is %s, want csv or none", Clip(quoting))
 	}
 	data, err := io.ReadAll(sysmem.LimitReader(r))
 	if err == nil && !literal {
@@ -163,4 +140,30 @@ func quoteFields(data []byte, sep string) (quoted []byte) {
 		quoted = append(quoted, '\n')
 	}
 	return quoted
+}
+
+// NewTableReader returns a reader for a CSV or TSV stream with a header. It handles byte order
+// marks and TSV quoting like [Open]. Fields are separated by the dialect's delimiter if the header
+// contains it, and by comma otherwise. TSV input may be read into memory to detect its quoting.
+func (d Dialect) NewTableReader(r io.Reader, comma rune) (*csv.Reader, error) {
+	r, err := decodeText(r, "")
+	if err != nil {
+		return nil, err
+	}
+	lines := bufio.NewReader(r)
+	header, err := lines.ReadString('\n')
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	if d.Delimiter != "" && strings.Contains(header, d.Delimiter) {
+		comma, _ = utf8.DecodeRuneInString(d.Delimiter)
+	} else if comma != '\t' {
+		d.Quoting = ""
+	}
+	if r, err = normalizeQuotes(io.MultiReader(strings.NewReader(header), lines), comma, d.Quoting); err != nil {
+		return nil, err
+	}
+	table := csv.NewReader(r)
+	table.Comma = comma
+	return table, nil
 }

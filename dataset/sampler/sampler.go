@@ -1,4 +1,5 @@
-package dataset
+// Package sampler selects the training examples of each step, for one task or a mixture of tasks.
+package sampler
 
 import (
 	"fmt"
@@ -20,9 +21,9 @@ type Sampler struct {
 	perm  []int // perm caches the permutation of epoch.
 }
 
-// NewSampler returns a sampler for the given number of examples, batch size and micro-batch size.
+// New returns a sampler for the given number of examples, batch size and micro-batch size.
 // All three must be positive.
-func NewSampler(examples, batch, micro int, seed uint64) (*Sampler, error) {
+func New(examples, batch, micro int, seed uint64) (*Sampler, error) {
 	for _, n := range []struct {
 		name  string
 		value int
@@ -44,7 +45,7 @@ func (s *Sampler) StepsPerEpoch() int64 {
 // must not be changed. A negative t panics.
 func (s *Sampler) Step(t int64) (epoch int64, micro [][]int) {
 	if t < 0 {
-		panic(fmt.Sprintf("dataset: step %d, want at least 0", t))
+		panic(fmt.Sprintf("sampler: step %d, want at least 0", t))
 	}
 	epoch = t / s.StepsPerEpoch()
 	if s.perm == nil || s.epoch != epoch {

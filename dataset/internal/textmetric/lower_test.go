@@ -1,4 +1,4 @@
-package dataset
+package textmetric
 
 import "testing"
 
@@ -19,7 +19,7 @@ func TestPythonLower(t *testing.T) {
 		"\u0130Σ":     "i\u0307ς",
 		"\u0130stanb": "i\u0307stanb",
 	} {
-		if got := pythonLower(s); got != want {
+		if got := Lower(s); got != want {
 			t.Errorf("%q becomes %q, want %q", s, got, want)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 // Answer returns the class index and the Label.Data value of a prediction. It returns -1 and "" for
@@ -106,7 +108,7 @@ func (f *submission) add(e Example, label any) error {
 		number, _, _ := strings.Cut(part, "#")
 		n, err := strconv.Atoi(number)
 		if err != nil {
-			return fmt.Errorf("example %s has no numeric SuperGLUE index", clip(e.ID))
+			return fmt.Errorf("example %s has no numeric SuperGLUE index", rows.Clip(e.ID))
 		}
 		idx = append(idx, n)
 	}

@@ -1,4 +1,4 @@
-package dataset
+package rows
 
 import (
 	"bufio"
@@ -8,8 +8,8 @@ import (
 	"io"
 )
 
-// maxLine is the size limit of a line in bytes. The longest SuperGLUE lines have tens of kilobytes.
-const maxLine = 64 << 20
+// MaxRow is the size limit of a line in bytes. The longest SuperGLUE lines have tens of kilobytes.
+const MaxRow = 64 << 20
 
 // lineReader reads a file line by line in bounded memory.
 type lineReader struct {

@@ -1,4 +1,4 @@
-package dataset
+package sampler
 
 import (
 	"fmt"
@@ -74,7 +74,7 @@ func (m *Mixture) StepsPerEpoch() int64 { return (int64(m.slots)-1)/int64(m.batc
 // Indices count the concatenated examples of all tasks.
 func (m *Mixture) Step(t int64) (epoch int64, micro [][]int) {
 	if t < 0 {
-		panic(fmt.Sprintf("dataset: step %d, want at least 0", t))
+		panic(fmt.Sprintf("sampler: step %d, want at least 0", t))
 	}
 	epoch = t / m.StepsPerEpoch()
 	if m.order == nil || m.epoch != epoch {

@@ -1,4 +1,4 @@
-package dataset
+package rows
 
 import (
 	"encoding/json"
@@ -23,9 +23,9 @@ type parquetRows struct {
 	maxRow int
 }
 
-func openParquet(f fs.File, r io.Reader, maxRow int) (rows rowReader, err error) {
+func openParquet(f fs.File, r io.Reader, maxRow int) (rows Reader, err error) {
 	defer recoverParquet(&err)
-	at, size, err := randomAccess(f, r)
+	at, size, err := RandomAccess(f, r)
 	if err != nil {
 		return nil, err
 	}
@@ -57,41 +57,41 @@ func checkRowGroups(file *parquet.File) error {
 // recoverParquet converts a panic into an error. The library panics on some corrupt files.
 func recoverParquet(err *error) {
 	if p := recover(); p != nil {
-		*err = fmt.Errorf("invalid Parquet file: %s", oneLine(fmt.Sprint(p)))
+		*err = fmt.Errorf("invalid Parquet file: %s", OneLine(fmt.Sprint(p)))
 	}
 }
 
-func (p *parquetRows) next() (o object, err error) {
+func (p *parquetRows) Next() (o Object, err error) {
 	defer recoverParquet(&err)
 	p.row++
 	var row [1]any
 	if n, err := p.r.Read(row[:]); n == 0 {
 		if err == nil || errors.Is(err, io.EOF) {
-			return object{}, io.EOF
+			return Object{}, io.EOF
 		}
-		return object{}, fmt.Errorf("the row cannot be read: %w", err)
+		return Object{}, fmt.Errorf("the row cannot be read: %w", err)
 	}
 	fields, ok := row[0].(map[string]any)
 	if !ok {
-		return object{}, fmt.Errorf("the row is of type %T, want columns with names", row[0])
+		return Object{}, fmt.Errorf("the row is of type %T, want columns with names", row[0])
 	}
-	o = object{fields: make(map[string]json.RawMessage, len(fields)), err: new(error)}
+	o = Object{Fields: make(map[string]json.RawMessage, len(fields)), err: new(error)}
 	size := 0
 	for name, v := range fields {
 		raw, err := appendJSON(nil, reflect.ValueOf(v))
 		if err != nil {
-			o.fail("field %q %w", name, err)
+			o.Fail("field %q %w", name, err)
 			return o, nil
 		}
 		if size += len(raw); size > p.maxRow {
 			return o, fmt.Errorf("the row is longer than %d bytes", p.maxRow)
 		}
-		o.fields[name] = raw
+		o.Fields[name] = raw
 	}
 	return o, nil
 }
 
-func (p *parquetRows) at() string { return fmt.Sprintf(": row %d", p.row) }
+func (p *parquetRows) At() string { return fmt.Sprintf(": row %d", p.row) }
 
 // appendJSON appends a decoded column value as JSON. Floats use Python's format, so 1.0 keeps its
 // decimal point.

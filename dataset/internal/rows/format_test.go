@@ -1,0 +1,17 @@
+package rows
+
+import (
+	"strings"
+	"testing"
+)
+
+// An unclosed quote must not buffer the whole file.
+func TestUnclosedQuote(t *testing.T) {
+	r, err := openCSV(strings.NewReader("a\n\""+strings.Repeat("x\n", 1<<20)), ',', 1000)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.Next(); err == nil || !strings.Contains(err.Error(), "longer than 1000 bytes") {
+		t.Errorf("error is %v, want one about the length of the row", err)
+	}
+}

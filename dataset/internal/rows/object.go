@@ -1,0 +1,337 @@
+package rows
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// Object is a JSON object within a row. Its accessors check presence and type. All objects of a row
+// share a sticky error, so a parser can read every field and check err once.
+type Object struct {
+	path   string // path locates the object in the row, such as "passage.questions[1]".
+	Fields map[string]json.RawMessage
+	Loose  bool // If Loose is set, numbers may be strings, as in CSV.
+	err    *error
+}
+
+// NewObject returns a row with the given fields. If loose is set, every value is a string.
+func NewObject(fields map[string]json.RawMessage, loose bool) Object {
+	return Object{Fields: fields, Loose: loose, err: new(error)}
+}
+
+// Err returns the row's first error.
+func (o Object) Err() error { return *o.err }
+
+// Parse reads a whole line as one object. Field names are case-sensitive; where two fields have
+// the same name, the last one counts.
+func Parse(line []byte) Object {
+	o := Object{err: new(error)}
+	if !utf8.Valid(line) {
+		*o.err = errors.New("line is not valid UTF-8, want a JSON object")
+		return o
+	}
+	if line[0] != '{' {
+		*o.err = fmt.Errorf("line starts with %s, want a JSON object", Clip(string(line)))
+		return o
+	}
+	if err := json.Unmarshal(line, &o.Fields); err != nil {
+		*o.err = fmt.Errorf("line is not a JSON object: %w", err)
+	}
+	return o
+}
+
+// Fail records an error unless the row already has one.
+func (o Object) Fail(format string, args ...any) {
+	if *o.err == nil {
+		*o.err = fmt.Errorf(format, args...)
+	}
+}
+
+// OK reports whether the line has no error so far.
+func (o Object) OK() bool { return *o.err == nil }
+
+// Path returns the full path of a field for error messages.
+func (o Object) Path(field string) string {
+	if o.path == "" {
+		return field
+	}
+	return o.path + "." + field
+}
+
+// Has reports whether the field is present and not null.
+func (o Object) Has(field string) bool {
+	raw, ok := o.Fields[field]
+	return ok && string(raw) != "null"
+}
+
+// get returns a required field. isType checks the first byte of its value; want describes the type
+// for the error message.
+func (o Object) get(field, want string, isType func(first byte) bool) (json.RawMessage, bool) {
+	raw, ok := o.Fields[field]
+	if !ok {
+		o.Fail("field %q is missing, want %s", o.Path(field), want)
+		return nil, false
+	}
+	if !isType(raw[0]) {
+		o.mistyped(field, want)
+		return nil, false
+	}
+	return raw, true
+}
+
+// mistyped records a type error for the field.
+func (o Object) mistyped(field, want string) {
+	o.Fail("field %q is %s, want %s", o.Path(field), Describe(o.Fields[field]), want)
+}
+
+// Text returns a string field.
+func (o Object) Text(field string) string {
+	raw, ok := o.get(field, "a string", func(c byte) bool { return c == '"' })
+	if !ok {
+		return ""
+	}
+	var s string
+	if err := json.Unmarshal(raw, &s); err != nil {
+		o.Fail("field %q cannot be read as a string: %w", o.Path(field), err)
+	}
+	return s
+}
+
+// Int returns an integer field.
+func (o Object) Int(field string) int {
+	const want = "an integer"
+	raw, ok := o.get(field, want, func(c byte) bool { return IsNumber(c) || o.Loose && c == '"' })
+	if !ok {
+		return 0
+	}
+	text := string(raw)
+	if o.Loose {
+		text = strings.Trim(text, `"`)
+	}
+	n, err := strconv.Atoi(text)
+	if err != nil {
+		o.mistyped(field, want)
+		return 0
+	}
+	return n
+}
+
+// Object returns an object field.
+func (o Object) Object(field string) Object {
+	inner := Object{path: o.Path(field), Loose: o.Loose, err: o.err}
+	if raw, ok := o.get(field, "an object", func(c byte) bool { return c == '{' }); ok {
+		if err := json.Unmarshal(raw, &inner.Fields); err != nil {
+			o.Fail("field %q cannot be read as an object: %w", inner.path, err)
+		}
+	}
+	return inner
+}
+
+// Objects returns a field that is an array of objects.
+func (o Object) Objects(field string) []Object {
+	raw, ok := o.get(field, "an array of objects", func(c byte) bool { return c == '[' })
+	if !ok {
+		return nil
+	}
+	var elements []json.RawMessage
+	if err := json.Unmarshal(raw, &elements); err != nil {
+		o.Fail("field %q cannot be read as an array: %w", o.Path(field), err)
+		return nil
+	}
+	objects := make([]Object, len(elements))
+	for i, e := range elements {
+		objects[i] = Object{path: fmt.Sprintf("%s[%d]", o.Path(field), i), Loose: o.Loose, err: o.err}
+		if e[0] != '{' {
+			o.Fail("field %q is %s, want an object", objects[i].path, Describe(e))
+			return nil
+		}
+		if err := json.Unmarshal(e, &objects[i].Fields); err != nil {
+			o.Fail("field %q cannot be read as an object: %w", objects[i].path, err)
+			return nil
+		}
+	}
+	return objects
+}
+
+// Strings returns a field that is an array of strings or, in a row of strings, holds one as JSON.
+func (o Object) Strings(field string) (texts []string) {
+	if o.Loose && o.Has(field) && json.Unmarshal([]byte(o.Plain(field)), &texts) == nil {
+		return texts
+	}
+	raw, ok := o.get(field, "an array of strings", func(c byte) bool { return c == '[' })
+	if !ok {
+		return nil
+	}
+	if err := json.Unmarshal(raw, &texts); err != nil {
+		o.Fail("field %q has a non-string element, want an array of strings", o.Path(field))
+	}
+	return texts
+}
+
+// Find returns the value of a field. If no field has that exact name, it is treated as a dotted
+// path. A path through a list of objects yields the list of their values.
+func (o Object) Find(field string) (json.RawMessage, bool) {
+	if raw, ok := o.Fields[field]; ok {
+		return raw, true
+	}
+	outer, inner, nested := strings.Cut(field, ".")
+	raw, ok := o.Fields[outer]
+	if !ok || !nested {
+		return nil, false
+	}
+	var items []json.RawMessage
+	if raw[0] != '[' || json.Unmarshal(raw, &items) != nil {
+		return Parse(raw).Find(inner)
+	}
+	for i, item := range items {
+		if items[i], ok = Parse(item).Find(inner); !ok {
+			return nil, false
+		}
+	}
+	raw, err := json.Marshal(items)
+	return raw, err == nil
+}
+
+// Plain formats a scalar field like Python's str, so that Parquet, JSON and CSV files yield the
+// same text.
+func (o Object) Plain(field string) string {
+	const want = "a string or a number"
+	raw, ok := o.Find(field)
+	if !ok {
+		o.Fail("field %q is missing, want %s; the row has %s", o.Path(field), want, o.FieldNames())
+		return ""
+	}
+	text, ok := PlainText(raw)
+	if !ok {
+		o.Fail("field %q is %s, want %s", o.Path(field), Describe(raw), want)
+	}
+	return text
+}
+
+// FieldNames lists the object's fields for an error.
+func (o Object) FieldNames() string {
+	const limit = 10
+	names := slices.Sorted(maps.Keys(o.Fields))
+	for i, name := range names {
+		names[i] = Clip(name)
+	}
+	switch {
+	case len(names) == 0:
+		return "no fields"
+	case len(names) > limit:
+		return strings.Join(names[:limit], ", ") + " and others"
+	}
+	return strings.Join(names, ", ")
+}
+
+// PlainText formats a non-null scalar. ok is false for other values.
+func PlainText(raw json.RawMessage) (text string, ok bool) {
+	switch c := raw[0]; {
+	case c == '"':
+		err := json.Unmarshal(raw, &text)
+		return text, err == nil
+	case IsNumber(c):
+		if !strings.ContainsAny(string(raw), ".eE") {
+			return string(raw), true
+		}
+		f, err := strconv.ParseFloat(string(raw), 64)
+		return pythonFloat(f), err == nil
+	case c == 't':
+		return "True", true
+	case c == 'f':
+		return "False", true
+	}
+	return "", false
+}
+
+// pythonFloat is Python's repr of a number.
+func pythonFloat(f float64) string {
+	scientific := strconv.FormatFloat(f, 'e', -1, 64)
+	_, exponent, ok := strings.Cut(scientific, "e")
+	if n, err := strconv.Atoi(exponent); !ok || err != nil || n < -4 || n >= 16 {
+		return scientific // This also covers NaN and the infinities.
+	}
+	text := strconv.FormatFloat(f, 'f', -1, 64)
+	if !strings.Contains(text, ".") {
+		text += ".0"
+	}
+	return text
+}
+
+// Values returns a field that is a scalar or an array of scalars. It returns nil if the field is
+// missing, null or empty.
+func (o Object) Values(field string) []string {
+	raw, ok := o.Find(field)
+	if !ok || string(raw) == "null" {
+		return nil
+	}
+	if raw[0] == '[' {
+		var texts []string
+		items, _ := Items(raw)
+		for _, item := range items {
+			text, ok := PlainText(item)
+			if !ok {
+				o.Fail("field %q contains %s, want strings or numbers; select a member of objects as %s.NAME",
+					o.Path(field), Describe(item), field)
+			}
+			texts = append(texts, text)
+		}
+		return texts
+	}
+	if text := o.Plain(field); text != "" {
+		return []string{text}
+	}
+	return nil
+}
+
+// IsNumber reports whether a JSON value that starts with c is a number.
+func IsNumber(c byte) bool { return c == '-' || '0' <= c && c <= '9' }
+
+// Describe summarizes a JSON value for an error message.
+func Describe(raw json.RawMessage) string {
+	switch c := raw[0]; {
+	case c == '{':
+		return "an object"
+	case c == '[':
+		return "an array"
+	case c == '"':
+		var s string
+		if err := json.Unmarshal(raw, &s); err != nil {
+			return "an invalid string"
+		}
+		return "the string " + Clip(s)
+	case IsNumber(c):
+		return "the number " + strings.Trim(Clip(string(raw)), `"`)
+	}
+	return string(raw) // The value is true, false or null.
+}
+
+// Clip quotes s for an error message, truncating it if it is long.
+func Clip(s string) string {
+	const limit = 40
+	if utf8.RuneCountInString(s) <= limit {
+		return strconv.Quote(s)
+	}
+	return strconv.Quote(string([]rune(s)[:limit])) + "..."
+}
+
+// Items returns the elements of a JSON list or of a string that holds one, or else raw itself.
+func Items(raw json.RawMessage) (items []json.RawMessage, isList bool) {
+	list := raw
+	if text, ok := PlainText(raw); ok {
+		list = []byte(text)
+	}
+	if json.Unmarshal(list, &items) == nil && items != nil {
+		return items, true
+	}
+	return []json.RawMessage{raw}, false
+}
+
+// OneLine joins the lines of a text.
+func OneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
