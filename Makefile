@@ -206,8 +206,8 @@ chaos: ## Kill and pause real processes for CHAOS, compare the results and time 
 	  -chaos '$(CHAOS)' $(CHAOS_FLAGS)
 
 .PHONY: parity
-parity: build ## Compare with Transformers, PyTorch and PEFT. Needs model/parity/requirements.txt.
-	$(PYTHON) model/parity/run.py $(PARITY_FLAGS)
+parity: build ## Compare with Transformers, PyTorch and PEFT. Needs internal/scripts/requirements.txt.
+	$(PYTHON) internal/scripts/run.py $(PARITY_FLAGS)
 
 .PHONY: check-kernels
 check-kernels: cuda ## Test the CUDA engine on an emulated GPU that checks every memory access.
@@ -224,7 +224,7 @@ gpu-check-files: cuda ## Bundle gpu-check in bin/gpu-check for a machine without
 	  $(GO) test -c -tags gpu -o bin/gpu-check/model.test ./model
 	mkdir -p bin/gpu-check/model/parity
 	cp -r model/parity/testdata bin/gpu-check/model/parity/
-	cp model/parity/gpu_check.py bin/gpu-check/
+	cp internal/scripts/gpu_check.py bin/gpu-check/
 
 .PHONY: gpu-check
 gpu-check: gpu-check-files ## Check conformance, memory safety and speed on a real GPU.

@@ -15,7 +15,7 @@ import (
 const adapterCard = "README.md"
 
 // snippet is the template of Python code that defines predict(**fields).
-// model/parity/check_clients.py compares it with dpt predict.
+// internal/scripts/check_clients.py compares it with dpt predict.
 //
 //go:embed modelcard.py.tmpl
 var snippet string

@@ -32,7 +32,7 @@ func TestGPUCheckFailsOnHang(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{
-		"gpu_check.py": string(testutil.ReadFile(t, "gpu_check.py")),
+		"gpu_check.py": string(testutil.ReadFile(t, "../../internal/scripts/gpu_check.py")),
 		"dpt":          "#!/bin/sh\necho '{\"numerics\": \"cuda/f32/sm_75/\"}'",
 		"model.test":   "#!/bin/sh\n",
 		"driver.test":  "#!/bin/sh\n",

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Reproduces the custom-task results in docs/results.md.
 
-Usage: reproduce.py DPT DATA WORK [EXPERIMENT...]
+Usage: results_custom.py DPT DATA WORK [EXPERIMENT...]
 
 DPT is the binary. DATA holds the published files in banking77/,
 poem-sentiment/, disfl-qa/ and superglue/. WORK receives the runs. Each experiment writes
@@ -24,10 +24,11 @@ import sys
 import time
 
 MODEL = "google/flan-t5-small"
-HERE = pathlib.Path(__file__).resolve().parent
+import sections
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+RESULTS = ROOT / "docs/results/custom"
 os.environ["OMP_NUM_THREADS"] = "1"
-sys.path.insert(0, str(HERE.parents[2] / "model/parity"))
-import sections  # noqa: E402
 
 # Each run is a data set and training flags.
 SHORT = "--steps 300 --eval-every 300"
@@ -269,15 +270,15 @@ def plot():
     import matplotlib.pyplot as plt
     plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "0"})
     _, ax = plt.subplots(figsize=(7, 3.5), layout="tight")
-    for path in [*sorted(HERE.glob("banking77-*.json")), *(HERE / f"search-{n}.json" for n in ("head", "lora-b"))]:
+    for path in [*sorted(RESULTS.glob("banking77-*.json")), *(RESULTS / f"search-{n}.json" for n in ("head", "lora-b"))]:
         run = json.loads(path.read_text())
         minutes = [run["cpu_seconds"] / 60 * e["step"] / run["steps"] for e in run["validation"]]
         ax.plot(minutes, [e["accuracy"] for e in run["validation"]], "o-", label=run["flags"] or "no flags (DPT)")
-    svm = json.loads((HERE / "baselines.json").read_text())["banking77-svm-unweighted"]
+    svm = json.loads((RESULTS / "baselines.json").read_text())["banking77-svm-unweighted"]
     ax.axhline(svm["val"]["accuracy"], color="gray", linestyle="--", label="TF-IDF + SVM")
     ax.set(title="Banking77", xlabel="CPU minutes (prorated by step)", ylabel="validation accuracy (%)", xlim=0)
     ax.legend()
-    plt.savefig(HERE / "banking77.svg", metadata={"Date": None})
+    plt.savefig(RESULTS / "banking77.svg", metadata={"Date": None})
 
 
 TABLES = {
@@ -292,7 +293,7 @@ TABLES = {
 
 def table_rows():
     """Merges the result files into one entry per system, with its scores by split."""
-    files = {p.stem: json.loads(p.read_text()) for p in sorted(HERE.glob("*.json"))}
+    files = {p.stem: json.loads(p.read_text()) for p in sorted(RESULTS.glob("*.json"))}
     rows = {name: {"steps": "not run"} for name in RUNS} | files | files["baselines"]
     rows["disfl-untuned"] = {"val": files["disfl-dpt"]["untuned"]}
     if peft := rows.get("disfl-peft"):
@@ -319,7 +320,7 @@ def tables():
                     *(f"{r[split][metric]:.{3 if metric == 'loss' else 1}f}" if split in r else ""
                       for split, metric in map(str.split, columns))])
         header = ["System", "Flags", "Steps", "CPU minutes", *columns]
-        sections.write_table(group, header, table, HERE.parents[1] / "results.md")
+        sections.write_table(group, header, table, ROOT / "docs" / "results.md")
 
 
 OTHERS = {
@@ -335,4 +336,4 @@ if __name__ == "__main__":
     DPT, DATA, WORK = (pathlib.Path(p).resolve() for p in sys.argv[1:4])
     for experiment in sys.argv[4:] or [*RUNS, *OTHERS]:
         if result := train(experiment) if experiment in RUNS else OTHERS[experiment]():
-            (HERE / f"{experiment}.json").write_text(json.dumps(result, indent=1) + "\n")
+            (RESULTS / f"{experiment}.json").write_text(json.dumps(result, indent=1) + "\n")

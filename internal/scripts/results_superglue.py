@@ -1,7 +1,7 @@
 """Generates the SuperGLUE tables and figures of docs/results.md and README.md from result files.
 
-    render.py                           Update the tables and the figures. Needs matplotlib.
-    render.py collect RUN OUT FLAGS...  Summarize a run directory. run.sh calls this.
+    results_superglue.py                           Update the tables and the figures. Needs matplotlib.
+    results_superglue.py collect RUN OUT FLAGS...  Summarize a run directory. run_superglue.sh calls this.
 
 A result is named SYSTEM-TASK-SEED.json. docs/results.md lists the systems.
 """
@@ -11,9 +11,10 @@ import sys
 from pathlib import Path
 from statistics import mean
 
-HERE = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parents[2] / "model/parity"))
-import sections  # noqa: E402
+import sections
+
+ROOT = Path(__file__).resolve().parents[2]
+RESULTS = ROOT / "docs/results/superglue"
 
 TASKS = dict(wsc="WSC", wic="WiC", boolq="BoolQ", cb="CB", copa="COPA", multirc="MultiRC", rte="RTE")
 # These are the T5-Small rows of Table 1 in Xiao et al. (2023), and T5-Base's scores on CB.
@@ -38,7 +39,7 @@ def collect(run, out, *flags):
 
 
 def load(pattern):
-    return [json.loads(path.read_text()) for path in sorted(HERE.glob(pattern + ".json"))]
+    return [json.loads(path.read_text()) for path in sorted(RESULTS.glob(pattern + ".json"))]
 
 
 def first(metrics):
@@ -188,13 +189,13 @@ def plot():
         ax.legend(frameon=False)
     for ax in axes:
         ax.remove()
-    figure.savefig(HERE / "curves.svg", metadata={"Date": None})
+    figure.savefig(RESULTS / "curves.svg", metadata={"Date": None})
 
 
 def render():
     for table in (scores, wsc, base, runs, held_out):
-        sections.write_table(table.__name__, *table(), HERE.parents[1] / "results.md")
-    sections.write_table("superglue", *summary(), HERE.parents[2] / "README.md")
+        sections.write_table(table.__name__, *table(), ROOT / "docs" / "results.md")
+    sections.write_table("superglue", *summary(), ROOT / "README.md")
     plot()
 
 

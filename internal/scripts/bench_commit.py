@@ -24,7 +24,7 @@ def main():
     workers = bench(args.go, "^BenchmarkWorkers$", 50)
     lines = [
         "## The coordinator", "", f"{datetime.date.today()}, {sections.cpu()}. Command:", "",
-        f"    python model/parity/bench_commit.py --steps {args.steps}", "",
+        f"    python internal/scripts/bench_commit.py --steps {args.steps}", "",
         f"**Commits.** {args.steps} steps with a simulated gradient time of 300 ms, each committed with",
         "T5-Large's trainer state (135 KB) by 3 replicas in one process, over loopback and on one disk,",
         "with `--commit-window 1` and 4 workers. Overhead is the time in which no gradient is computed.", "",

@@ -1,6 +1,6 @@
 """Runs the scaling and preemption benchmarks of BENCHMARKS.md and appends to their result files.
 
-Requires root, iproute2, model/parity/requirements.txt, and the programs and process.test in bin/.
+Requires root, iproute2, internal/scripts/requirements.txt, and the programs and process.test in bin/.
 """
 
 import argparse
@@ -20,8 +20,9 @@ import sys
 import tempfile
 import time
 
-HERE = pathlib.Path(__file__).resolve().parent
-BIN = HERE.parents[2] / "bin"
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+RESULTS = ROOT / "docs/results/cluster"
+BIN = ROOT / "bin"
 HELPER = [BIN / "process.test", "-test.run=^TestBenchmarkHelper$"]
 REPLICAS = 3
 LAN_MS = 0.2  # The router adds no delay at this setting, because forwarding takes about as long.
@@ -203,7 +204,7 @@ def measure_preemption(args, system, kills):
             fork = ["--start-method=fork", "--run-path"] if system == "torchrun-fork" else []
             c.fork(REPLICAS, run.main, [
                 "--standalone", "--local-addr=127.0.0.1", "--nproc-per-node=4", "--max-restarts=100", *fork,
-                str(HERE / "ddp.py"), str(c.dir / "out0"), str(steps), "1", "--checkpoint"])
+                str(ROOT / "internal/scripts/ddp.py"), str(c.dir / "out0"), str(steps), "1", "--checkpoint"])
         for records in c.follow(steps):
             if len(records) < WARMUP or len(killed) == kills:
                 continue
@@ -240,7 +241,7 @@ def main():
     parser.add_argument("--tcp", default="cubic", help="set the congestion control algorithm")
     parser.add_argument("--idle-restart", type=int, default=1, help="set net.ipv4.tcp_slow_start_after_idle")
     parser.add_argument("--minutes", type=int, default=3, help="set the length of a preemption run")
-    parser.add_argument("--out", type=pathlib.Path, default=HERE, help="append the results in this directory")
+    parser.add_argument("--out", type=pathlib.Path, default=RESULTS, help="append the results in this directory")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     for result in measurements(args):

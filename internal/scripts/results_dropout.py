@@ -1,10 +1,10 @@
 """Repeats the start of a DPT run in PyTorch with the frozen model's dropout enabled.
 
-    SUPERGLUE=DIR dropout.py NAME EPOCHS TRAIN_FLAGS...
+    SUPERGLUE=DIR results_dropout.py NAME EPOCHS TRAIN_FLAGS...
 
 The initial prompt, batches, schedule and evaluation are those of "dpt train TRAIN_FLAGS", so only
 dropout differs. The result is stored as dropout/NAME.json beside this script after every epoch.
-DPT overrides the program. The script needs the packages in model/parity/requirements.txt.
+DPT overrides the program. The script needs the packages in internal/scripts/requirements.txt.
 """
 
 import json
@@ -20,9 +20,10 @@ from safetensors import safe_open
 from safetensors.torch import save_file
 from transformers import get_linear_schedule_with_warmup
 
-HERE = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parents[2] / "model/parity"))
-import reference  # noqa: E402
+import reference
+
+ROOT = Path(__file__).resolve().parents[2]
+RESULTS = ROOT / "docs/results/superglue"
 
 
 def dpt(*args):
@@ -70,7 +71,7 @@ def main(work, name, epochs, *flags):
             scores = json.loads(dpt("eval", path, "--threads", 1))
             evaluations.append({"step": step, "loss": scores["loss"], "metrics": {"accuracy": scores["accuracy"]}})
             result = {"flags": " ".join(flags), "cpu_seconds": round(sum(os.times()[:4])), "evaluations": evaluations}
-            (HERE / "dropout" / f"{name}.json").write_text(json.dumps(result) + "\n")
+            (RESULTS / "dropout" / f"{name}.json").write_text(json.dumps(result) + "\n")
 
 
 if __name__ == "__main__":

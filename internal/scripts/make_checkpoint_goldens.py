@@ -160,7 +160,7 @@ def variant(out, name, seed):
 
 
 def main():
-    here = pathlib.Path(__file__).resolve().parent
+    here = pathlib.Path(__file__).resolve().parents[2] / "model/parity"
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--out", type=pathlib.Path, default=here / "testdata")
     out = parser.parse_args().out

@@ -52,7 +52,7 @@ def golden(name):
 
 
 def main():
-    out = pathlib.Path(__file__).parent / "testdata" / "hub"
+    out = pathlib.Path(__file__).resolve().parents[2] / "model/parity/testdata" / "hub"
     out.mkdir(exist_ok=True)
     for name in MODELS:
         (out / f"{name.split('/')[1]}.json").write_text(json.dumps(golden(name)) + "\n")

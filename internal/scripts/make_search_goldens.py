@@ -14,7 +14,7 @@ import transformers
 from safetensors.torch import load_file
 from transformers.generation import logits_process
 
-HERE = pathlib.Path(__file__).resolve().parent / "testdata"
+HERE = pathlib.Path(__file__).resolve().parents[2] / "model/parity/testdata"
 SEARCHES = [
     dict(num_beams=2),
     dict(num_beams=4, length_penalty=0.0),

@@ -187,7 +187,7 @@ def write_json(path, value):
 
 
 def main():
-    here = pathlib.Path(__file__).resolve().parent
+    here = pathlib.Path(__file__).resolve().parents[2] / "model/parity"
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--out", type=pathlib.Path, default=here / "testdata")
     parser.add_argument("--data", type=pathlib.Path, default=pathlib.Path(os.environ.get("DPT_TEST_DATA", "data")) / "fewglue")

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Train on SuperGLUE and store the result as NAME.json beside this script.
+# Train on SuperGLUE and store the result as NAME.json in docs/results/superglue.
 #
-#     SUPERGLUE=DIR run.sh NAME TRAIN_FLAGS...
+#     SUPERGLUE=DIR run_superglue.sh NAME TRAIN_FLAGS...
 #
-# DPT overrides the program and RUNS the output directory. Run render.py afterward.
+# DPT overrides the program and RUNS the output directory. Run results_superglue.py afterward.
 set -euo pipefail
 here=$(dirname "${BASH_SOURCE[0]}") name=$1 out=${RUNS:-runs}/$1
 shift
@@ -11,4 +11,4 @@ shift
 mkdir -p "$out"
 TIMEFORMAT='%U %S'
 { time "${DPT:-bin/dpt}" train --data "$SUPERGLUE" --threads 1 --out "$out" "$@" >"$out.log" 2>&1; } 2>"$out.time"
-python3 "$here/render.py" collect "$out" "$here/$name.json" "$@"
+python3 "$here/results_superglue.py" collect "$out" "$here/../../docs/results/superglue/$name.json" "$@"

@@ -3,14 +3,13 @@
 import json
 import pathlib
 import statistics
-import sys
 
 import matplotlib.pyplot as plt
 
-HERE = pathlib.Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
-sys.path.insert(0, str(ROOT / "model/parity"))
-import sections  # noqa: E402
+import sections
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+RESULTS = ROOT / "docs/results/cluster"
 
 SCALING = {
     "doubling": ("dpt, doubling (default)", {"color": "#0072b2", "marker": "o"}),
@@ -26,7 +25,7 @@ PREEMPTION = {
 
 
 def read(name):
-    return [json.loads(line) for line in (HERE / f"{name}.jsonl").read_text().splitlines()]
+    return [json.loads(line) for line in (RESULTS / f"{name}.jsonl").read_text().splitlines()]
 
 
 def save(figure, name):

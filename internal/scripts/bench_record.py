@@ -1,7 +1,7 @@
 """Measures the peak memory of deploy/record's job, with as many training queries as ReCoRD has.
 
-    record.py SUPERGLUE_DIR load    Load the job with 10,000 validation queries, without workers.
-    record.py SUPERGLUE_DIR train   Train for 3 steps and evaluate 16 queries on two workers. They
+    bench_record.py SUPERGLUE_DIR load    Load the job with 10,000 validation queries, without workers.
+    bench_record.py SUPERGLUE_DIR train   Train for 3 steps and evaluate 16 queries on two workers. They
                                     download the model from the coordinator, and one is killed.
 
 Requires psutil, unshare and the programs in bin/.
@@ -19,7 +19,7 @@ import time
 
 import psutil
 
-ROOT = pathlib.Path(__file__).resolve().parents[3]
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 ADDRESS = "127.0.0.1:17070"
 # This prefix hides the coordinator's copy of the model from a worker.
 HIDE_MODEL = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs none ~/.cache/huggingface && exec "$@"', "sh"]

@@ -201,7 +201,7 @@ def report(args, results, equal):
         textwrap.fill(
             f"{datetime.date.today()}, {sections.cpu()}, {args.threads} threads. {args.clients} clients request "
             f"greedy outputs from {args.name} in float32, with {args.words + 1}-token inputs and {args.prompts} different "
-            f"{LENGTH}-token prompts. Rounds: {args.rounds}, of {args.requests} requests each (`model/parity/bench_serve.py`). "
+            f"{LENGTH}-token prompts. Rounds: {args.rounds}, of {args.requests} requests each (`internal/scripts/bench_serve.py`). "
             "PEFT cannot mix prompts in a batch, so its server switches adapters for each request.", 100),
         "",
         "| output tokens | server | median requests/s | all rounds | CPU time per request |",

@@ -2,7 +2,7 @@
 
     python bench_allreduce.py [--rounds 5] [--steps 2000]
 
-Run it on an idle machine. It needs Go, PyTorch (../../model/parity/requirements.txt) and Open MPI
+Run it on an idle machine. It needs Go, PyTorch (internal/scripts/requirements.txt) and Open MPI
 (Debian: openmpi-bin and libopenmpi-dev). Each round runs every library once, in new processes.
 """
 
@@ -23,8 +23,7 @@ import time
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
-sys.path.insert(0, str(ROOT / "model" / "parity"))
-import sections  # noqa: E402
+import sections
 
 RANKS, LENGTH = 4, 11240 + 2  # with the loss and the token count
 
@@ -39,7 +38,7 @@ def main():
     with tempfile.TemporaryDirectory() as dir:
         ours, mpi = pathlib.Path(dir, "allreduce.test"), pathlib.Path(dir, "allreduce")
         subprocess.run([args.go, "test", "-c", "-o", ours, "./allreduce"], cwd=ROOT, check=True)
-        subprocess.run(["mpicc", "-O2", "-o", mpi, HERE / "allreduce.c"], check=True)
+        subprocess.run(["mpicc", "-O2", "-o", mpi, HERE / "bench_allreduce.c"], check=True)
         programs = {"dpt": lambda: run_dpt(ours, args.steps), "Gloo": lambda: run_gloo(args.steps), "Open MPI": lambda: run_mpi(mpi, args.steps)}
         got = {name: [] for name in programs}
         for r in range(args.rounds):
@@ -120,7 +119,7 @@ def report(args, got):
         f"{args.rounds} interleaved rounds at rank 0, and CPU time is summed over all processes. dpt",
         "sends 57 KB of checksummed fixed-point values; the others send 45 KB of float32, with results that",
         "depend on the world size. Open MPI busy-polls. Command:", "",
-        f"    python allreduce/peers/bench_allreduce.py --rounds {args.rounds} --steps {args.steps}", "",
+        f"    python internal/scripts/bench_allreduce.py --rounds {args.rounds} --steps {args.steps}", "",
         "| | p50 | p99 | CPU time | dpt's relative p50 |", "|---|---|---|---|---|",
     ]
     for name, m in medians.items():

@@ -1,6 +1,5 @@
 """Compares the batches of a custom task with those of Hugging Face datasets and Transformers.
 
-    pip install datasets==5.2.0 transformers==5.23.0 sentencepiece==0.2.3
     python data.py --dpt ../../bin/dpt --tokenizer DIR
 
 It writes a three-class dataset as CSV, JSON lines and Parquet, then loads, formats and tokenizes
