@@ -8,6 +8,9 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
+// Base describes the model to an adapter.
+func (b *Backbone) Base() adapter.Base { return b.t5.Config().Base(b.tied) }
+
 // CheckLoRA checks that a LoRA, which may be nil, fits the model. It is safe for concurrent use.
 func (b *Backbone) CheckLoRA(l *adapter.LoRA) error { return b.t5.CheckLoRA(l) }
 

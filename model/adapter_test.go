@@ -8,7 +8,6 @@ import (
 
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/t5"
 )
 
 // A worker reports its numerics class again when it reconnects, and may run any job after a LoRA
@@ -23,7 +22,7 @@ func checkLoRA(t *testing.T, opt Options, rank int) {
 			t.Fatal(err)
 		}
 		defer b.Close()
-		conf, err := b.t5.Config().LoRA(rank, 6, []string{t5.AllLinear}, true)
+		conf, err := b.t5.Config().Base(true).LoRA(rank, 6, []string{adapter.AllLinear}, true)
 		if err != nil {
 			t.Fatal(err)
 		}

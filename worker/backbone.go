@@ -117,7 +117,7 @@ func (w *worker) openBackbone(path string) error {
 	}
 	w.backbone, w.backbonePath = b, path
 	w.Logger.Info("backbone loaded", "model", tiny.NameOf(path), "engine", b.EngineName(),
-		"d_model", b.Dim(), "digest", ids.Digest(b.Digest()).Short(),
+		"d_model", b.Base().Dim, "digest", ids.Digest(b.Digest()).Short(),
 		"seconds", time.Since(began).Round(time.Millisecond).Seconds())
 	return nil
 }

@@ -52,7 +52,7 @@ func (t *trainer) fetchBlob(ctx context.Context, from coordpb.BlobsClient, b ids
 
 	// The state is overwritten in place, so invalidate it first.
 	t.digest = ids.Digest{}
-	if n := t.objective.parameters(); len(t.state.Params) != n {
+	if n := t.adapter.Size(); len(t.state.Params) != n {
 		t.state = *optim.NewState(make([]float32, n))
 	}
 	h := sha256.New()

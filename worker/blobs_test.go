@@ -16,7 +16,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
 )
 
@@ -86,22 +86,14 @@ func (t *fakeStore) CloseAndRecv() (*coordpb.StoredBlob, error) {
 	return &coordpb.StoredBlob{}, t.blobs.response
 }
 
-// fakeObjective is an objective of some number of parameters that computes nothing.
-type fakeObjective int
-
-func (n fakeObjective) parameters() int  { return int(n) }
-func (fakeObjective) promptRows() int    { return 0 }
-func (fakeObjective) sharesPasses() bool { return true }
-func (fakeObjective) lossGrads([]float32, [][]model.Pair, []float32) ([]*contribution, error) {
-	return nil, errors.New("nothing is computed here")
-}
-func (fakeObjective) evaluate([]float32, []model.Pair, int) ([][]int32, model.Result, error) {
-	return nil, model.Result{}, errors.New("nothing is computed here")
-}
-
 // newTestTrainer returns a trainer of n parameters that holds no state yet.
 func newTestTrainer(n int) *trainer {
-	return &trainer{workerID: "w", objective: fakeObjective(n), contributions: new(contributionCache).forJob("job")}
+	a, err := adapter.New(adapter.Config{Method: adapter.MethodFull}, adapter.Base{Parameters: n})
+	if err != nil {
+		panic(err)
+	}
+	cache := new(contributionCache).forJob("job")
+	return &trainer{workerID: "w", adapter: a, trainable: fullFineTuning{}, contributions: cache}
 }
 
 // stateAfter returns a trainer state of n parameters, encoded and as the name of its blob.
@@ -247,8 +239,4 @@ func FuzzFetch(f *testing.F) {
 			t.Errorf("%x: error %v with a state of digest %v", d.fetch, err, tr.digest)
 		}
 	})
-}
-
-func (n fakeObjective) evaluateUntuned(p []float32, pairs []model.Pair, limit int) ([][]int32, model.Result, error) {
-	return n.evaluate(p, pairs, limit)
 }

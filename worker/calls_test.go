@@ -15,18 +15,18 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// recordingObjective is an objective of one parameter that notes how many micro-batches its calls
+// recordingTrainable has one parameter and records how many micro-batches its calls
 // have. A pair takes a millisecond. Its loss is its source's first token, and one of token 13
 // fails.
-type recordingObjective struct {
-	fakeObjective
+type recordingTrainable struct {
+	trainable
 	shares bool
 	calls  []int
 }
 
-func (o *recordingObjective) sharesPasses() bool { return o.shares }
+func (o *recordingTrainable) sharesPasses() bool { return o.shares }
 
-func (o *recordingObjective) lossGrads(_ []float32, microBatches [][]model.Pair, _ []float32) ([]*contribution, error) {
+func (o *recordingTrainable) lossGrads(_ []float32, microBatches [][]model.Pair, _ []float32) ([]*contribution, error) {
 	o.calls = append(o.calls, len(microBatches))
 	var list []*contribution
 	for _, pairs := range microBatches {
@@ -73,9 +73,9 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				o := &recordingObjective{fakeObjective: 1, shares: c.shares}
+				o := &recordingTrainable{shares: c.shares}
 				tr := newTestTrainer(1)
-				tr.objective, tr.acc, tr.grad = o, allreduce.NewAccumulator(3), make([]float32, 1)
+				tr.trainable, tr.acc, tr.grad = o, allreduce.NewAccumulator(3), make([]float32, 1)
 				p := planOf(c.tokens...)
 				for _, i := range c.cached {
 					if _, err := tr.compute(1, p.Shard[i:i+1]); err != nil {
@@ -136,9 +136,9 @@ func TestCallSize(t *testing.T) {
 // again.
 func TestProgressPrecedesLongCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &recordingObjective{fakeObjective: 1, shares: true}
+		o := &recordingTrainable{shares: true}
 		tr := newTestTrainer(1)
-		tr.objective, tr.acc, tr.grad = o, allreduce.NewAccumulator(3), make([]float32, 1)
+		tr.trainable, tr.acc, tr.grad = o, allreduce.NewAccumulator(3), make([]float32, 1)
 		for _, c := range []struct {
 			pairs int
 			want  [][2]int // done and begun

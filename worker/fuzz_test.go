@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math"
 	"net"
@@ -72,17 +73,16 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	}
 	f.Cleanup(func() { backbone.Close() })
 	digest := backbone.Digest()
+	adapterJSON := func(method string, dim, length, bottleneck int) []byte {
+		return fmt.Appendf(nil, `{"method":%q,"d_model":%d,"prompt_length":%d,"bottleneck":%d}`,
+			method, dim, length, bottleneck)
+	}
+	dim := backbone.Dim()
 	spec := func() *coordpb.TrainSpec {
 		return &coordpb.TrainSpec{
-			Method:       "dpt",
-			Dim:          int32(backbone.Dim()),
-			Length:       2,
-			Bottleneck:   1,
-			LearningRate: 0.1,
-			Beta1:        0.9,
-			Beta2:        0.99,
-			Epsilon:      1e-8,
-			TotalSteps:   10,
+			Adapter:    adapterJSON("dpt", dim, 2, 1),
+			Optimizer:  []byte(`{"lr":0.1,"adam_beta1":0.9,"adam_beta2":0.99,"adam_epsilon":1e-8}`),
+			TotalSteps: 10,
 		}
 	}
 	state, err := optim.NewState(make([]float32, (backbone.Dim()+2)*1)).MarshalBinary()
@@ -175,10 +175,10 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	add(0, welcome(func(w *coordpb.Welcome) { w.StepTimeoutMs = math.MaxInt64 }), good[1], good[2])
 	add(0, welcome(func(w *coordpb.Welcome) { w.Train = nil }))
 	add(0, welcome(func(w *coordpb.Welcome) { w.ModelDigest = nil }))
-	add(0, welcome(func(w *coordpb.Welcome) { w.Train.Length, w.Train.Bottleneck = 1<<16, 1<<13 }))
-	add(0, welcome(func(w *coordpb.Welcome) { w.Train.Method, w.Train.Length, w.Train.Bottleneck = "pt", 1<<23, 0 }))
-	add(0, welcome(func(w *coordpb.Welcome) { w.Train.Dim = -1 }))
-	add(0, welcome(func(w *coordpb.Welcome) { w.Train.LearningRate, w.Train.Epsilon = math.NaN(), 0 }),
+	add(0, welcome(func(w *coordpb.Welcome) { w.Train.Adapter = adapterJSON("dpt", dim, 1<<16, 1<<13) }))
+	add(0, welcome(func(w *coordpb.Welcome) { w.Train.Adapter = adapterJSON("pt", dim, 1<<23, 0) }))
+	add(0, welcome(func(w *coordpb.Welcome) { w.Train.Adapter = adapterJSON("dpt", -1, 2, 1) }))
+	add(0, welcome(func(w *coordpb.Welcome) { w.Train.Optimizer = []byte(`{"lr":-1,"adam_epsilon":0}`) }),
 		good[1], good[2])
 	add(1, generation(func(g *coordpb.StartGeneration) { g.Rank = -1 }), good[2])
 	add(1, generation(func(g *coordpb.StartGeneration) { g.Rank = 1 << 30 }), good[2])

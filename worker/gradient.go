@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -30,8 +31,8 @@ const progressInterval = 100 * time.Millisecond
 // the audited micro-batches. The sums are exact, so the result does not depend on the assignment.
 func (t *trainer) gradient(ctx context.Context, io stepIO, p *coordpb.Plan, r *coordpb.Report) error {
 	n := len(t.grad)
-	if a := t.fitting(); a != nil {
-		n = a.conf.Head.StatisticsSize()
+	if t.fitting() {
+		n = t.adapter.Head.StatisticsSize()
 	}
 	if t.summed != n {
 		t.acc, t.summed = allreduce.NewAccumulator(n+2), n
@@ -41,7 +42,7 @@ func (t *trainer) gradient(ctx context.Context, io stepIO, p *coordpb.Plan, r *c
 	limit := allreduce.Limit(int(p.MicroBatches))
 	reported := time.Now()
 	work := slices.Concat(p.Shard, p.Audit)
-	single := !t.objective.sharesPasses() || t.fitting() != nil
+	single := !t.trainable.sharesPasses() || t.fitting()
 	for done := 0; done < len(work); {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -169,19 +170,24 @@ func (t *trainer) key(step int64, mb *coordpb.MicroBatch) contributionKey {
 // cost returns the number of source, prompt and target tokens in examples.
 func (t *trainer) cost(examples []*coordpb.Example) (rows int64) {
 	for _, e := range examples {
-		rows += int64(len(e.Source) + t.objective.promptRows() + len(e.Target))
+		rows += int64(len(e.Source) + t.adapter.PromptLength + len(e.Target))
 	}
 	return rows
 }
 
 // lossGrads computes contributions, one of which may use spareGrad's memory.
-func (t *trainer) lossGrads(microBatches ...[]model.Pair) ([]*contribution, error) {
-	if a := t.fitting(); a != nil {
-		return a.statistics(t.state.Params, microBatches)
+func (t *trainer) lossGrads(microBatches ...[]model.Pair) (_ []*contribution, err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("the loss function panicked: %v\n%s", r, debug.Stack())
+		}
+	}()
+	if t.fitting() {
+		return t.statistics(microBatches)
 	}
 	into := t.spareGrad
 	t.spareGrad = nil
-	return t.objective.lossGrads(t.state.Params, microBatches, into)
+	return t.trainable.lossGrads(t.state.Params, microBatches, into)
 }
 
 // blameExample identifies the example that makes a micro-batch fail. Computation is deterministic,

@@ -11,7 +11,9 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/injected"
+	"github.com/dptune/dpt/internal/strictjson"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
 )
 
@@ -22,10 +24,12 @@ type trainer struct {
 	workerID    string
 	mark        func(point string)
 	observe     func(*coordpb.Plan, stepTimes)
-	objective   objective
-	adam        optim.AdamW
+	backbone    Backbone
+	adapter     *adapter.Adapter
+	trainable   trainable
+	optimizer   optim.Config
+	groups      []optim.Group
 	schedule    optim.Linear
-	maxNorm     float64
 	stepTimeout time.Duration
 
 	state         optim.State
@@ -58,31 +62,28 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 	if spec == nil {
 		return nil, errors.New("the welcome message has no training specification")
 	}
-	what, err := newObjective(b, spec)
+	var optimizer optim.Config
+	if err := strictjson.Unmarshal(spec.Optimizer, &optimizer); err != nil {
+		return nil, fmt.Errorf("optimizer config: %w; run the coordinator's version of dpt", err)
+	}
+	a, what, err := newTrainable(b, spec.Adapter)
 	if err != nil {
 		return nil, err
 	}
-	n := what.parameters()
+	n := a.Size()
 	t := &trainer{
-		jobID:     w.JobId,
-		workerID:  owner.ID,
-		mark:      owner.mark,
-		observe:   owner.observeStep,
-		objective: what,
-		adam: optim.AdamW{
-			LR:          spec.LearningRate,
-			Beta1:       spec.Beta1,
-			Beta2:       spec.Beta2,
-			Eps:         spec.Epsilon,
-			WeightDecay: spec.WeightDecay,
-		},
+		jobID:         w.JobId,
+		workerID:      owner.ID,
+		mark:          owner.mark,
+		observe:       owner.observeStep,
+		backbone:      b,
+		adapter:       a,
+		trainable:     what,
+		optimizer:     optimizer,
+		groups:        a.Groups(optimizer.LR),
 		schedule:      optim.Linear{Warmup: spec.WarmupSteps, Total: spec.TotalSteps},
-		maxNorm:       spec.MaxGradNorm,
 		stepTimeout:   time.Duration(w.StepTimeoutMs) * time.Millisecond,
 		contributions: owner.contributions.forJob(w.JobId),
-	}
-	if a, ok := what.(*adapterTuning); ok {
-		t.adam.Groups = a.groups()
 	}
 	if before := owner.trainer; before != nil && before.jobID == t.jobID && len(before.grad) == n {
 		// This is a reconnect to the same job, so reuse the state and the buffers.
@@ -107,9 +108,9 @@ func (t *trainer) restore(data []byte, step int64) error {
 	if err := s.UnmarshalBinary(data); err != nil {
 		return err
 	}
-	if s.Step != step || len(s.Params) != t.objective.parameters() {
+	if s.Step != step || len(s.Params) != t.adapter.Size() {
 		return fmt.Errorf("state after step %d with %d parameters, want step %d and %d",
-			s.Step, len(s.Params), step, t.objective.parameters())
+			s.Step, len(s.Params), step, t.adapter.Size())
 	}
 	if injected.Enabled(injected.KeepStaleState) && t.state.Step > s.Step {
 		t.state.Step = s.Step
@@ -193,8 +194,8 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	return r, err
 }
 
-// update turns the reduced sums into the mean gradient, clips it and applies AdamW. Every worker
-// does the same arithmetic on the same integers.
+// update turns the reduced sums into the mean gradient, clips it and applies the optimizer. Every
+// worker does the same arithmetic on the same integers.
 func (t *trainer) update(r *coordpb.Report) error {
 	n := t.summed
 	tokens, err := t.acc.Int(n + 1)
@@ -205,17 +206,17 @@ func (t *trainer) update(r *coordpb.Report) error {
 		return fmt.Errorf("global batch of %d target tokens, want at least 1", tokens)
 	}
 	r.LossSum, r.Tokens = t.acc.Float64(n), tokens
-	if a := t.fitting(); a != nil {
-		a.fit(&t.state, t.acc)
+	if t.fitting() {
+		t.fit()
 		return nil
 	}
 	for i := range t.grad {
 		t.grad[i] = float32(t.acc.Float64(i) / float64(tokens))
 	}
-	r.GradNorm = optim.ClipGlobalNorm(t.grad, t.maxNorm)
 	factor := t.schedule.Factor(t.state.Step)
-	r.LearningRate = t.adam.LR * factor
-	return t.adam.Update(&t.state, t.grad, factor)
+	r.LearningRate = t.optimizer.LR * factor
+	r.GradNorm, err = t.optimizer.Update(&t.state, t.grad, factor, t.groups...)
+	return err
 }
 
 // evaluate decodes and scores the chunks of one step in a single model call, and returns a report
@@ -233,11 +234,7 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 	for _, e := range chunks {
 		pairs = append(pairs, pairsOf(e.Examples)...)
 	}
-	evaluate := t.objective.evaluate
-	if first.Untuned {
-		evaluate = t.objective.evaluateUntuned
-	}
-	outputs, score, err := evaluate(t.state.Params, pairs, int(first.MaxNewTokens))
+	outputs, score, err := t.trainable.evaluate(t.state.Params, first.Untuned, pairs, int(first.MaxNewTokens))
 	if err != nil {
 		return nil, fmt.Errorf("evaluate step %d: %w", first.Step, err)
 	}

@@ -788,24 +788,16 @@ func (x *Idle) GetHeartbeatTimeoutMs() int64 {
 	return 0
 }
 
-// TrainSpec holds the hyperparameters of the update.
+// TrainSpec describes the parameters and their update. A worker rejects JSON fields that it does
+// not know, because they would change the result.
 type TrainSpec struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	Method       string                 `protobuf:"bytes,1,opt,name=method,proto3" json:"method,omitempty"`          // For example, "dpt".
-	Dim          int32                  `protobuf:"varint,2,opt,name=dim,proto3" json:"dim,omitempty"`               // d_model (e in the paper).
-	Length       int32                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`         // The number of virtual tokens (c).
-	Bottleneck   int32                  `protobuf:"varint,4,opt,name=bottleneck,proto3" json:"bottleneck,omitempty"` // The rank of the decomposition (b).
-	LearningRate float64                `protobuf:"fixed64,5,opt,name=learning_rate,json=learningRate,proto3" json:"learning_rate,omitempty"`
-	Beta1        float64                `protobuf:"fixed64,6,opt,name=beta1,proto3" json:"beta1,omitempty"`
-	Beta2        float64                `protobuf:"fixed64,7,opt,name=beta2,proto3" json:"beta2,omitempty"`
-	Epsilon      float64                `protobuf:"fixed64,8,opt,name=epsilon,proto3" json:"epsilon,omitempty"`
-	WeightDecay  float64                `protobuf:"fixed64,9,opt,name=weight_decay,json=weightDecay,proto3" json:"weight_decay,omitempty"`
-	MaxGradNorm  float64                `protobuf:"fixed64,10,opt,name=max_grad_norm,json=maxGradNorm,proto3" json:"max_grad_norm,omitempty"` // Zero disables clipping.
-	WarmupSteps  int64                  `protobuf:"varint,11,opt,name=warmup_steps,json=warmupSteps,proto3" json:"warmup_steps,omitempty"`
-	TotalSteps   int64                  `protobuf:"varint,12,opt,name=total_steps,json=totalSteps,proto3" json:"total_steps,omitempty"`
-	// The adapter.Config as JSON if the job trains LoRA factors or a head. With a head, targets and
-	// outputs are class indices, except in the untuned evaluation.
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	WarmupSteps int64                  `protobuf:"varint,11,opt,name=warmup_steps,json=warmupSteps,proto3" json:"warmup_steps,omitempty"`
+	TotalSteps  int64                  `protobuf:"varint,12,opt,name=total_steps,json=totalSteps,proto3" json:"total_steps,omitempty"`
+	// The adapter.Config as JSON. With a head, targets and outputs are class indices, except in the
+	// untuned evaluation.
 	Adapter       []byte `protobuf:"bytes,13,opt,name=adapter,proto3" json:"adapter,omitempty"`
+	Optimizer     []byte `protobuf:"bytes,14,opt,name=optimizer,proto3" json:"optimizer,omitempty"` // The optim.Config as JSON.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -840,76 +832,6 @@ func (*TrainSpec) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *TrainSpec) GetMethod() string {
-	if x != nil {
-		return x.Method
-	}
-	return ""
-}
-
-func (x *TrainSpec) GetDim() int32 {
-	if x != nil {
-		return x.Dim
-	}
-	return 0
-}
-
-func (x *TrainSpec) GetLength() int32 {
-	if x != nil {
-		return x.Length
-	}
-	return 0
-}
-
-func (x *TrainSpec) GetBottleneck() int32 {
-	if x != nil {
-		return x.Bottleneck
-	}
-	return 0
-}
-
-func (x *TrainSpec) GetLearningRate() float64 {
-	if x != nil {
-		return x.LearningRate
-	}
-	return 0
-}
-
-func (x *TrainSpec) GetBeta1() float64 {
-	if x != nil {
-		return x.Beta1
-	}
-	return 0
-}
-
-func (x *TrainSpec) GetBeta2() float64 {
-	if x != nil {
-		return x.Beta2
-	}
-	return 0
-}
-
-func (x *TrainSpec) GetEpsilon() float64 {
-	if x != nil {
-		return x.Epsilon
-	}
-	return 0
-}
-
-func (x *TrainSpec) GetWeightDecay() float64 {
-	if x != nil {
-		return x.WeightDecay
-	}
-	return 0
-}
-
-func (x *TrainSpec) GetMaxGradNorm() float64 {
-	if x != nil {
-		return x.MaxGradNorm
-	}
-	return 0
-}
-
 func (x *TrainSpec) GetWarmupSteps() int64 {
 	if x != nil {
 		return x.WarmupSteps
@@ -927,6 +849,13 @@ func (x *TrainSpec) GetTotalSteps() int64 {
 func (x *TrainSpec) GetAdapter() []byte {
 	if x != nil {
 		return x.Adapter
+	}
+	return nil
+}
+
+func (x *TrainSpec) GetOptimizer() []byte {
+	if x != nil {
+		return x.Optimizer
 	}
 	return nil
 }
@@ -2698,25 +2627,13 @@ const file_coord_proto_rawDesc = "" +
 	"\x05error\x18\x02 \x01(\tR\x05error\"l\n" +
 	"\x04Idle\x122\n" +
 	"\x15heartbeat_interval_ms\x18\x01 \x01(\x03R\x13heartbeatIntervalMs\x120\n" +
-	"\x14heartbeat_timeout_ms\x18\x02 \x01(\x03R\x12heartbeatTimeoutMs\"\xfd\x02\n" +
-	"\tTrainSpec\x12\x16\n" +
-	"\x06method\x18\x01 \x01(\tR\x06method\x12\x10\n" +
-	"\x03dim\x18\x02 \x01(\x05R\x03dim\x12\x16\n" +
-	"\x06length\x18\x03 \x01(\x05R\x06length\x12\x1e\n" +
-	"\n" +
-	"bottleneck\x18\x04 \x01(\x05R\n" +
-	"bottleneck\x12#\n" +
-	"\rlearning_rate\x18\x05 \x01(\x01R\flearningRate\x12\x14\n" +
-	"\x05beta1\x18\x06 \x01(\x01R\x05beta1\x12\x14\n" +
-	"\x05beta2\x18\a \x01(\x01R\x05beta2\x12\x18\n" +
-	"\aepsilon\x18\b \x01(\x01R\aepsilon\x12!\n" +
-	"\fweight_decay\x18\t \x01(\x01R\vweightDecay\x12\"\n" +
-	"\rmax_grad_norm\x18\n" +
-	" \x01(\x01R\vmaxGradNorm\x12!\n" +
+	"\x14heartbeat_timeout_ms\x18\x02 \x01(\x03R\x12heartbeatTimeoutMs\"\x8d\x01\n" +
+	"\tTrainSpec\x12!\n" +
 	"\fwarmup_steps\x18\v \x01(\x03R\vwarmupSteps\x12\x1f\n" +
 	"\vtotal_steps\x18\f \x01(\x03R\n" +
 	"totalSteps\x12\x18\n" +
-	"\aadapter\x18\r \x01(\fR\aadapter\"\xd4\x01\n" +
+	"\aadapter\x18\r \x01(\fR\aadapter\x12\x1c\n" +
+	"\toptimizer\x18\x0e \x01(\fR\toptimizerJ\x04\b\x01\x10\v\"\xd4\x01\n" +
 	"\x05Ready\x12!\n" +
 	"\fmodel_digest\x18\x01 \x01(\fR\vmodelDigest\x12\x1d\n" +
 	"\n" +

@@ -8,4 +8,4 @@ package coordpb
 // ProtocolVersion is incremented for incompatible changes to any message, including raft's. Peers
 // with different versions reject each other. It must not exceed 127, because the raft handshake
 // sends it in one byte.
-const ProtocolVersion = 7
+const ProtocolVersion = 8

@@ -8,17 +8,18 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 func TestInvalidAdapterSettings(t *testing.T) {
 	for want, edit := range map[string]func(*job.Settings){
-		"lm with method ft":     func(s *job.Settings) { s.Head, s.Method = job.HeadLinear, job.FineTuning },
+		"lm with method ft":     func(s *job.Settings) { s.Head, s.Method = job.HeadLinear, adapter.MethodFull },
 		"lm for several tasks":  func(s *job.Settings) { s.Head, s.Task = job.HeadLinear, "cb,rte" },
-		"generates text":        func(s *job.Settings) { s.Method, s.Task = job.HeadOnly, "record" },
-		"trains nothing else":   func(s *job.Settings) { s.Method, s.Head = job.HeadOnly, job.HeadLM },
+		"generates text":        func(s *job.Settings) { s.Method, s.Task = adapter.MethodHead, "record" },
+		"trains nothing else":   func(s *job.Settings) { s.Method, s.Head = adapter.MethodHead, job.HeadLM },
 		"without a linear head": func(s *job.Settings) { s.ClassWeights = "balanced" },
 		"the method is lora":    func(s *job.Settings) { s.LoRARank = 4 },
-		`module "q_proj"`:       func(s *job.Settings) { s.Method, s.LoRATargets = job.LoRA, "q_proj" },
+		`module "q_proj"`:       func(s *job.Settings) { s.Method, s.LoRATargets = adapter.MethodLoRA, "q_proj" },
 	} {
 		s := job.DefaultSettings()
 		edit(&s)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/t5"
 )
@@ -47,7 +48,7 @@ func writeModel(t *testing.T, dir string, vocabulary int) {
 // TestFineTuningCommitsRarely: a large state is committed as often as its size allows.
 func TestFineTuningCommitsRarely(t *testing.T) {
 	s := job.DefaultSettings()
-	s.Model, s.Method, s.Steps = t.TempDir(), job.FineTuning, 10
+	s.Model, s.Method, s.Steps = t.TempDir(), adapter.MethodFull, 10
 	writeModel(t, s.Model, 40000)
 	j, err := job.Load(s, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -70,7 +71,7 @@ func TestFineTuningCommitsRarely(t *testing.T) {
 		}
 	}
 	prompts := j.Spec
-	prompts.Method = "respt"
+	prompts.Method, prompts.PromptLength = "respt", 10
 	if got := prompts.CommitInterval(1, 64<<20); got != 1 {
 		t.Errorf("a prompt's state is committed every %d steps, want the requested 1", got)
 	}
@@ -84,7 +85,7 @@ func TestFineTuningSettings(t *testing.T) {
 		"bottleneck": func(s *job.Settings) { s.Bottleneck = 3 },
 	} {
 		s := job.DefaultSettings()
-		s.Method = job.FineTuning
+		s.Method = adapter.MethodFull
 		if err := s.Validate(); err != nil {
 			t.Fatal(err)
 		}

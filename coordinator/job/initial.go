@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
@@ -16,174 +15,83 @@ import (
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
-	"github.com/dptune/dpt/model/tiny"
+	"github.com/dptune/dpt/model/t5"
 )
 
-// InitFroms are the values of Settings.InitFrom.
-var InitFroms = []string{
-	prompt.InitGaussian,   // Sample from a normal distribution with standard deviation InitStd.
-	prompt.InitUniform,    // Sample uniformly from ±0.5, as the DPT reference implementation does.
-	prompt.InitVocabulary, // Embed tokens sampled from the 5,000 most frequent (Lester et al. 2021).
-	prompt.InitLabels,     // Embed the task's labels, followed by sampled tokens.
-}
-
-const (
-	uniformRange = 0.5
-	// commonTokens is the number of token IDs to sample from. SentencePiece sorts its vocabulary by
-	// descending frequency.
-	commonTokens = 5000
-)
-
-// validateInit validates the method and the prompt initialization.
-func (s Settings) validateInit() error {
-	method, err := LookupMethod(s.Method)
-	if err != nil {
-		return &SettingError{Name: "method", Found: s.Method, Want: "one of " + strings.Join(MethodNames(), ", ")}
-	}
-	if method.Prompt == nil {
-		return s.validateNoPrompt()
-	}
-	if s.Bottleneck > 0 && method.Prompt.Bottleneck == nil {
-		return &SettingError{
-			Name:  "bottleneck",
-			Found: fmt.Sprint(s.Bottleneck),
-			Want:  "none with method " + s.Method,
-		}
-	}
-	if s.InitFrom != "" && s.Init == "" && s.InitText == "" {
-		if !slices.Contains(InitFroms, s.InitFrom) {
-			return &SettingError{Name: "init-from", Found: s.InitFrom, Want: "one of " + strings.Join(InitFroms, ", ")}
-		}
-	} else if s.InitFrom != "" {
-		return &SettingError{Name: "init-from", Found: s.InitFrom, Want: "none when init or init-text is set"}
-	}
-	if s.Init != "" && s.InitText != "" {
-		return &SettingError{Name: "init-text", Found: s.InitText, Want: "none when init is set"}
-	}
-	if from := s.initFrom(); !slices.Contains(method.Prompt.Inits, from) {
-		flag := "init-from"
-		switch from {
-		case prompt.InitFile:
-			flag, from = "init", s.Init
-		case prompt.InitText:
-			flag, from = "init-text", s.InitText
-		}
-		return &SettingError{
-			Name:  flag,
-			Found: from,
-			Want:  strings.Join(method.initFroms(), " or ") + " with method " + s.Method,
-		}
-	}
-	return nil
-}
-
-// initFroms returns the values of Settings.InitFrom that a prompt method supports.
-func (m Method) initFroms() []string {
-	return slices.DeleteFunc(slices.Clone(InitFroms), func(from string) bool {
-		return !slices.Contains(m.Prompt.Inits, from)
-	})
-}
-
-// initFrom returns the resolved initialization, which is "model" if there is no prompt.
-func (s Settings) initFrom() string {
-	method, err := LookupMethod(s.Method)
-	switch {
-	case err != nil:
-		return ""
-	case method.Prompt == nil && s.Init == "":
-		return "model"
-	case s.Init != "":
-		return prompt.InitFile
-	case s.InitText != "":
-		return prompt.InitText
-	case s.InitFrom != "":
-		return s.InitFrom
-	}
-	return method.Prompt.DefaultInit
-}
-
-// initialize creates the initial trainer state and the job ID.
-func (j *Job) initialize(s Settings, m *checkpoint.Model) error {
-	params, err := j.parameters(s, m)
-	if err != nil {
-		return err
-	}
-	j.Spec.Parameters = len(params)
-	j.Initial = optim.NewState(params)
-	j.InitialBlob = ids.Blob{Digest: j.Initial.Digest(), Size: int64(j.Spec.StateSize())}
-	j.Spec.InitDigest = j.InitialBlob.Digest.String()
-	var nonce [4]byte
-	if _, err := rand.Read(nonce[:]); err != nil {
-		return fmt.Errorf("generate job ID: %w", err)
-	}
-	spec := ids.Sum(j.Spec.Canonical())
-	j.ID = hex.EncodeToString(spec[:4]) + "-" + hex.EncodeToString(nonce[:])
-	return nil
-}
-
-// parameters returns the initial trainable parameters.
-func (j *Job) parameters(s Settings, m *checkpoint.Model) ([]float32, error) {
-	if j.Spec.FineTunes() {
-		params, err := j.allWeights(m)
-		return params, redact.Contents("model "+tiny.NameOf(s.Model), err)
-	}
-	if n := j.Spec.Adapter().Size(); n > 0 {
-		if err := checkStateMemory(int64(n)); err != nil {
-			return nil, err
-		}
-	}
-	rest, err := j.initialAdapter(s)
-	if err != nil || !s.hasPrompt() {
-		return rest, redact.Contents("initial prompt "+s.Init, err)
-	}
-	conf := j.Spec.Prompt()
-	if err := conf.Validate(); err != nil {
-		return nil, err
-	}
-	if err := checkStateMemory(int64(conf.Size())); err != nil {
-		return nil, err
-	}
-	params, err := j.initialPrompt(s, conf, m)
-	return append(params, rest...), err
-}
+// commonTokens is the number of token IDs to sample from. SentencePiece sorts its vocabulary by
+// descending frequency.
+const commonTokens = 5000
 
 // checkMemory is sysmem.Check; a test replaces it.
 var checkMemory = sysmem.Check
 
-// checkStateMemory checks that the parameters, both AdamW moments and an encoded copy of all three
-// fit in memory as float32.
-func checkStateMemory(parameters int64) error {
-	if err := checkMemory(2 * 3 * 4 * parameters); err != nil {
-		return fmt.Errorf("a trainer state of %d parameters: %w", parameters, err)
+// initialize creates the initial trainer state and the job ID.
+func (l *loader) initialize() error {
+	// The parameters, both moments and an encoded copy of all three must fit in memory as float32.
+	if err := checkMemory(2 * 3 * 4 * int64(l.Adapter.Size())); err != nil {
+		return fmt.Errorf("a trainer state of %d parameters: %w", l.Adapter.Size(), err)
 	}
+	params, err := l.initialParameters()
+	if err != nil {
+		return err
+	}
+	l.Initial = optim.NewState(params)
+	l.InitialBlob = ids.Blob{Digest: l.Initial.Digest(), Size: int64(l.Spec.StateSize())}
+	l.Spec.InitDigest = l.InitialBlob.Digest.String()
+	var nonce [4]byte
+	if _, err := rand.Read(nonce[:]); err != nil {
+		return fmt.Errorf("generate job ID: %w", err)
+	}
+	spec := ids.Sum(l.Spec.Canonical())
+	l.ID = hex.EncodeToString(spec[:4]) + "-" + hex.EncodeToString(nonce[:])
 	return nil
 }
 
-func (j *Job) initialPrompt(s Settings, conf prompt.Config, m *checkpoint.Model) (params []float32, err error) {
-	start := prompt.Initializer{Seed: s.Seed, Std: s.InitStd}
-	switch from := s.initFrom(); from {
-	case prompt.InitGaussian:
-	case prompt.InitUniform:
-		start.Std, start.Uniform = 0, uniformRange
-	case prompt.InitFile:
-		p, err := adapter.ReadIn(j.Roots, s.Init)
-		if err != nil {
-			return nil, redact.Contents("initial prompt "+s.Init, err)
-		}
-		if params, err = adapter.InitFromFile(conf, p, start); err != nil {
-			return nil, redact.Contents("initial prompt "+s.Init, fmt.Errorf("initial prompt %s: %w", s.Init, err))
-		}
-		return params, nil
-	default:
-		tokens, err := j.initTokens(s, from)
-		if err != nil {
-			return nil, err
-		}
-		if start.Rows, err = meanEmbeddings(m, j.vocabulary, conf, tokens); err != nil {
-			return nil, redact.Contents("model "+tiny.NameOf(s.Model), err)
+func (l *loader) initialParameters() (params []float32, err error) {
+	s := l.settings
+	start := adapter.Start{Seed: s.Seed, Embeddings: l.initialEmbeddings, ModelWeights: l.modelWeights}
+	if s.Init == "" {
+		return l.Adapter.Init(s.Options, start)
+	}
+	if start.Saved, err = l.savedAdapter(); err == nil {
+		if params, err = l.Adapter.Init(s.Options, start); err != nil {
+			err = fmt.Errorf("initial adapter %s: %w", s.Init, err)
 		}
 	}
-	return conf.Init(start)
+	return params, redact.Contents("initial adapter "+s.Init, err)
+}
+
+// savedAdapter reads Settings.Init. It omits a head whose labels are not the job's.
+func (l *loader) savedAdapter() (adapter.File, error) {
+	saved, err := adapter.ReadIn(l.Roots, l.settings.Init)
+	if err != nil {
+		return saved, err
+	}
+	tasks, _, err := dataset.DescribedTasks(saved.Metadata)
+	if err != nil {
+		return saved, fmt.Errorf("initial adapter %s: %w", l.settings.Init, err)
+	}
+	if len(tasks) != 1 || !slices.Equal(tasks[0].LabelNames(), l.Tasks[0].LabelNames()) {
+		saved.Head = nil
+	}
+	return saved, nil
+}
+
+// modelWeights returns the model's weights as the initial parameters of full fine-tuning.
+func (l *loader) modelWeights() ([]float32, error) {
+	l.Layout = l.config.Parameters(t5.Tied(l.model))
+	params, err := t5.ReadAll(l.config, l.model)
+	return params, l.modelError(err)
+}
+
+// initialEmbeddings implements adapter.Start.Embeddings.
+func (l *loader) initialEmbeddings(from string) ([]float32, error) {
+	tokens, err := l.initTokens(l.settings, from)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := meanEmbeddings(l.model, l.vocabulary, l.Adapter.Prompt(), tokens)
+	return rows, l.modelError(err)
 }
 
 // initTokens returns the tokens whose mean embedding initializes each prompt row.

@@ -200,7 +200,7 @@ func TestStartRefuses(t *testing.T) {
 	}{
 		{
 			func(s *job.Settings) { s.Method = "prefix" },
-			"method: prefix, want one of " + strings.Join(job.MethodNames(), ", "),
+			"method: prefix, want one of " + strings.Join(adapter.MethodNames(), ", "),
 		},
 		{
 			func(s *job.Settings) { s.Method, s.Bottleneck = "pt", 4 },

@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/t5"
 )
@@ -20,6 +21,7 @@ import (
 type Job struct {
 	ID          string // A resumed job keeps the ID in the raft log.
 	Spec        Spec
+	Adapter     *adapter.Adapter
 	ModelPath   string // ModelPath is absolute, or empty for the embedded model.
 	ModelDigest ids.Digest
 	ModelConfig []byte         // ModelConfig is the content of config.json.

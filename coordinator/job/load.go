@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"math"
 	"path/filepath"
 
 	"github.com/dptune/dpt/coordinator/ids"
@@ -12,102 +13,109 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/optim"
-	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/t5"
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// Load validates the settings and reads the model, tokenizer, data and initial prompt that they
+// Load validates the settings and reads the model, tokenizer, data and initial adapter that they
 // refer to.
 func Load(s Settings, logger *slog.Logger) (*Job, error) { return loadIn(nil, s, logger) }
+
+// loader builds a Job in stages. It holds the intermediate results that the job does not keep.
+type loader struct {
+	*Job
+	settings Settings
+	logger   *slog.Logger
+	model    *checkpoint.Model
+	config   t5.Config
+	train    *training
+}
 
 func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
-	if !s.hasPrompt() {
-		s.PromptLength = 0
-	}
-
+	s.PromptLength = s.VirtualTokens()
 	m, err := openCheckpoint(roots, s.Model)
 	if err != nil {
 		return nil, redact.Contents("model "+s.Model, err)
 	}
 	defer m.Close()
-	job := &Job{Roots: roots}
-	config, err := job.checkModel(s, m)
-	if err != nil {
-		return nil, redact.Contents("model "+tiny.NameOf(s.Model), err)
-	}
-	if err := job.loadTokenizer(s); err != nil {
-		return nil, err
-	}
-
-	train, err := job.loadData(&s, logger)
-	if err != nil {
-		return nil, err
-	}
-	if err := job.checkTokens(s, train, logger); err != nil {
-		return nil, err
-	}
-	if job.planner, err = newPlanner(s, train); err != nil {
-		return nil, err
-	}
-
-	job.Spec = resolveSpec(s, train, job.planner.sampler.StepsPerEpoch())
-	job.Spec.TaskConfigs = describe(job.Tasks)
-	job.Spec.Model, job.Spec.ModelDigest = job.ModelPath, job.ModelDigest.String()
-	job.Spec.TokenizerDigest = ids.Digest(job.Tokenizer.Digest()).String()
-	job.Spec.Dim = config.DModel
-	if err := job.specifyEvaluation(s); err != nil {
-		return nil, err
-	}
-	if err := job.specifyAdapter(s, train, config, m); err != nil {
-		return nil, err
-	}
-	if s.Bottleneck == 0 {
-		job.Spec.Bottleneck = prompt.DefaultBottleneck(s.Method, config.DModel, s.PromptLength)
-	}
-	if job.Spec.FineTunes() || s.Model != "" {
-		if err := job.readExportedFiles(); err != nil {
+	l := &loader{Job: &Job{Roots: roots}, settings: s, logger: logger, model: m}
+	for _, stage := range []func() error{
+		l.checkModel,
+		l.loadTokenizer,
+		l.loadExamples,
+		l.resolveAdapter,
+		l.resolveSpec,
+		l.specifyEvaluation,
+		l.readExportedFiles,
+		l.initialize,
+	} {
+		if err := stage(); err != nil {
 			return nil, err
 		}
 	}
-	return job, job.initialize(s, m)
+	return l.Job, nil
+}
+
+// modelError marks an error, which may be nil, as one that can quote the model's files.
+func (l *loader) modelError(err error) error {
+	return redact.Contents("model "+tiny.NameOf(l.settings.Model), err)
 }
 
 // checkModel validates the model's tensors against its config and sets the job's model fields.
-func (j *Job) checkModel(s Settings, m *checkpoint.Model) (config t5.Config, err error) {
-	if config, err = t5.ParseConfig(m.Config()); err != nil {
-		return config, fmt.Errorf("model %s: %w", tiny.NameOf(s.Model), err)
+func (l *loader) checkModel() (err error) {
+	if l.config, err = t5.ParseConfig(l.model.Config()); err == nil {
+		err = t5.Check(l.config, l.model)
 	}
-	if err := t5.Check(config, m); err != nil {
-		return config, fmt.Errorf("model %s: %w", tiny.NameOf(s.Model), err)
-	}
-	j.ModelConfig, j.vocabulary = m.Config(), config.VocabSize
-	digest, err := m.Digest()
 	if err != nil {
-		return config, err
+		return l.modelError(fmt.Errorf("model %s: %w", tiny.NameOf(l.settings.Model), err))
 	}
-	j.ModelDigest = digest
-	if s.Model != "" {
-		if j.ModelPath, err = filepath.Abs(s.Model); err != nil {
-			return config, fmt.Errorf("model %s: %w", s.Model, err)
-		}
+	l.ModelConfig, l.vocabulary = l.model.Config(), l.config.VocabSize
+	if l.ModelDigest, err = l.model.Digest(); err == nil && l.settings.Model != "" {
+		l.ModelPath, err = filepath.Abs(l.settings.Model)
 	}
-	return config, nil
+	return l.modelError(err)
 }
 
 // loadTokenizer opens the tokenizer and checks that its vocabulary fits the model's.
-func (j *Job) loadTokenizer(s Settings) (err error) {
-	if j.Tokenizer, err = openTokenizer(j.Roots, s); err != nil {
+func (l *loader) loadTokenizer() (err error) {
+	s := l.settings
+	if l.Tokenizer, err = openTokenizer(l.Roots, s); err != nil {
 		return redact.Contents("tokenizer "+cmp.Or(s.Tokenizer, tiny.NameOf(s.Model)), err)
 	}
-	if have, room := j.Tokenizer.VocabSize(), j.vocabulary; have > room {
+	if have, room := l.Tokenizer.VocabSize(), l.vocabulary; have > room {
 		return fmt.Errorf("tokenizer has %d ids, model %s embeds %d; use the model's own tokenizer",
 			have, tiny.NameOf(s.Model), room)
 	}
 	return nil
+}
+
+// loadExamples reads and checks the splits, and prepares the batches.
+func (l *loader) loadExamples() (err error) {
+	if l.train, err = l.loadData(&l.settings, l.logger); err != nil {
+		return err
+	}
+	if err := l.checkTokens(l.settings, l.train, l.logger); err != nil {
+		return err
+	}
+	l.planner, err = newPlanner(l.settings, l.train)
+	return err
+}
+
+// resolveAdapter sizes the adapter for the model and the labels.
+func (l *loader) resolveAdapter() (err error) {
+	classes := l.train.classCounts()
+	if classes != nil {
+		norm, err := l.model.Float32("encoder.final_layer_norm.weight", l.config.DModel)
+		if err != nil {
+			return err
+		}
+		classes.FeatureScale = optim.GlobalNorm(norm) / math.Sqrt(float64(len(norm)))
+	}
+	l.Adapter, err = l.settings.Resolve(l.config.Base(t5.Tied(l.model)), classes, l.settings.LR)
+	return err
 }
 
 func openTokenizer(roots fsutil.Roots, s Settings) (tokenizer.Tokenizer, error) {
@@ -117,11 +125,19 @@ func openTokenizer(roots fsutil.Roots, s Settings) (tokenizer.Tokenizer, error) 
 	return tokenizer.OpenFS(tiny.FS(), "embedded model")
 }
 
-// resolveSpec returns the part of the spec that the settings and the training data determine.
-func resolveSpec(s Settings, train *training, stepsPerEpoch int64) Spec {
+// resolveSpec sets the part of the spec that does not depend on evaluation or initialization.
+func (l *loader) resolveSpec() error {
+	s, train, stepsPerEpoch := l.settings, l.train, l.planner.sampler.StepsPerEpoch()
 	total := train.totalSteps(s, stepsPerEpoch)
-	adam := optim.NewAdamW(s.LR, s.WeightDecay)
-	return Spec{
+	s.LR = s.PeakLR(s.LR)
+	l.Spec = Spec{
+		AdapterConfig:   l.Adapter.Config,
+		OptimizerConfig: s.OptimizerConfig,
+		Parameters:      l.Adapter.Size(),
+		Model:           l.ModelPath,
+		ModelDigest:     l.ModelDigest.String(),
+		TokenizerDigest: ids.Digest(l.Tokenizer.Digest()).String(),
+		TaskConfigs:     describe(l.Tasks),
 		Task:            train.name,
 		Template:        string(train.template),
 		Mixture:         train.mixture,
@@ -129,23 +145,14 @@ func resolveSpec(s Settings, train *training, stepsPerEpoch int64) Spec {
 		TrainDigest:     train.digest.String(),
 		TrainExamples:   train.size(),
 		Shots:           s.Shots,
-		Method:          s.Method,
-		PromptLength:    s.PromptLength,
-		Bottleneck:      s.Bottleneck,
-		InitFrom:        s.initFrom(),
+		InitFrom:        s.Initialization(),
 		InitStd:         s.InitStd,
 		Epochs:          s.Epochs,
 		StepsPerEpoch:   stepsPerEpoch,
 		Steps:           total,
 		BatchSize:       s.BatchSize,
 		MicroBatch:      s.MicroBatch,
-		LR:              adam.LR,
 		WarmupSteps:     optim.WarmupSteps(s.Warmup, total),
-		WeightDecay:     adam.WeightDecay,
-		Beta1:           adam.Beta1,
-		Beta2:           adam.Beta2,
-		Epsilon:         adam.Eps,
-		MaxGradNorm:     s.MaxGradNorm,
 		MaxSourceLength: s.MaxSourceLength,
 		MaxTargetLength: s.MaxTargetLength,
 		Seed:            s.Seed,
@@ -154,11 +161,13 @@ func resolveSpec(s Settings, train *training, stepsPerEpoch int64) Spec {
 		Patience:        s.Patience,
 		MetricForBest:   s.MetricForBest,
 	}
+	return nil
 }
 
 // specifyEvaluation sets the evaluation fields of the spec. Without an evaluation split, it
 // disables evaluation.
-func (j *Job) specifyEvaluation(s Settings) error {
+func (l *loader) specifyEvaluation() error {
+	j, s := l.Job, l.settings
 	if j.Untuned != nil {
 		j.Spec.UntunedTemplate = string(j.Untuned.Splits[0].Template)
 	}

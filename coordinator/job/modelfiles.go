@@ -49,6 +49,9 @@ func (p parsedFiles) Open(name string) (fs.File, error) {
 // readExportedFiles sets ExportedFiles while the job loads, so that the trial load covers their
 // parsers and they cannot be swapped later.
 func (j *Job) readExportedFiles() (err error) {
+	if j.ModelPath == "" && !j.Spec.FineTunes() {
+		return nil // Workers have the embedded model.
+	}
 	var dir fs.FS = tiny.FS()
 	if j.ModelPath != "" {
 		dir = j.Roots.DirFS(j.ModelPath)

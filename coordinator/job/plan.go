@@ -27,7 +27,8 @@ func newPlanner(s Settings, train *training) (*planner, error) {
 		return nil, err
 	}
 	return &planner{
-		example: train.example, sampler: sampler, promptLength: s.PromptLength, fitExamples: s.fitExamples(train),
+		example: train.example, sampler: sampler, promptLength: s.VirtualTokens(),
+		fitExamples: s.FitExamples(train.classCounts()),
 	}, nil
 }
 

@@ -10,18 +10,19 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 func TestEveryRecipeIsValid(t *testing.T) {
 	for _, recipe := range job.Recipes {
-		for _, method := range job.MethodNames() {
+		for _, method := range adapter.MethodNames() {
 			s := job.DefaultSettings()
 			s.Recipe, s.Method = recipe, method
 			if err := s.ApplyRecipe(nil); err != nil {
 				t.Errorf("%s, %s: %v", recipe, method, err)
 			} else if err := s.Validate(); err != nil {
 				t.Errorf("%s, %s: %v", recipe, method, err)
-			} else if method == job.FineTuning && s.LR != 1e-4 {
+			} else if method == adapter.MethodFull && s.LR != 1e-4 {
 				t.Errorf("%s: got a fine-tuning rate of %v, want 1e-4", recipe, s.LR)
 			}
 		}

@@ -1,7 +1,6 @@
 package job
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -9,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/strictjson"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -29,17 +29,18 @@ func (s Settings) Request() ([]byte, error) {
 	return data, nil
 }
 
-// ParseRequest decodes and validates the output of Request. Unknown fields are an error because
-// they might affect the result.
+// UnmarshalJSON implements json.Unmarshaler. Unknown fields are an error because they might affect
+// the result.
+func (s *Settings) UnmarshalJSON(data []byte) error {
+	type fields Settings
+	return strictjson.Unmarshal(upgradeRequest(data), (*fields)(s))
+}
+
+// ParseRequest decodes and validates the output of Request.
 func ParseRequest(data []byte) (Settings, error) {
 	var s Settings
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&s); err != nil {
+	if err := json.Unmarshal(data, &s); err != nil {
 		return Settings{}, fmt.Errorf("settings: %w", err)
-	}
-	if rest := bytes.TrimSpace(data[dec.InputOffset():]); len(rest) > 0 {
-		return Settings{}, fmt.Errorf("settings: %d trailing bytes", len(rest))
 	}
 	_, err := s.Request()
 	return s, err

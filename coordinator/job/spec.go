@@ -1,15 +1,13 @@
 package job
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"reflect"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/prompt"
+	"github.com/dptune/dpt/internal/strictjson"
 )
 
 // Spec holds every resolved value that determines a job's result. Within one numerics class, equal
@@ -29,12 +27,8 @@ type Spec struct {
 	EvalDigest      string  `json:"eval_digest,omitempty"`
 	EvalExamples    int     `json:"eval_examples"`
 	Shots           int     `json:"shots"`
-	Method          string  `json:"method"`
-	Dim             int     `json:"d_model"`
-	PromptLength    int     `json:"prompt_length"` // PromptLength is 0 if there is no prompt.
-	Bottleneck      int     `json:"bottleneck"`
 	Parameters      int     `json:"trainable_parameters"`
-	InitFrom        string  `json:"init_from"` // InitFrom is one of InitFroms, "text", "file" or "model".
+	InitFrom        string  `json:"init_from"` // See adapter.Options.Initialization.
 	InitStd         float64 `json:"init_std"`
 	InitDigest      string  `json:"init_digest"` // InitDigest identifies the initial trainer state.
 	Epochs          int     `json:"epochs"`
@@ -42,13 +36,7 @@ type Spec struct {
 	Steps           int64   `json:"steps"`
 	BatchSize       int     `json:"batch_size"`
 	MicroBatch      int     `json:"micro_batch"`
-	LR              float64 `json:"lr"`
 	WarmupSteps     int64   `json:"warmup_steps"`
-	WeightDecay     float64 `json:"weight_decay"`
-	Beta1           float64 `json:"adam_beta1"`
-	Beta2           float64 `json:"adam_beta2"`
-	Epsilon         float64 `json:"adam_epsilon"`
-	MaxGradNorm     float64 `json:"max_grad_norm"`
 	MaxSourceLength int     `json:"max_source_length"`
 	MaxTargetLength int     `json:"max_target_length"`
 	Seed            uint64  `json:"seed"`
@@ -61,8 +49,8 @@ type Spec struct {
 	UntunedTemplate string      `json:"untuned_template,omitempty"`
 	TaskConfigs     TaskConfigs `json:"task_descriptions,omitempty"`
 
-	LoRA *adapter.LoRAConfig `json:"lora,omitempty"`
-	Head *adapter.HeadConfig `json:"head,omitempty"` // Head is nil if the decoder makes predictions.
+	AdapterConfig
+	OptimizerConfig
 }
 
 // Canonical returns the canonical JSON encoding of the spec.
@@ -76,31 +64,13 @@ func mustMarshal(v any) []byte {
 	return b
 }
 
-// Prompt returns the prompt's configuration.
-func (s Spec) Prompt() prompt.Config {
-	return prompt.Config{Method: s.Method, Dim: s.Dim, Length: s.PromptLength, Bottleneck: s.Bottleneck}
-}
-
 // TrainSpec returns the part of the spec that workers need.
 func (s Spec) TrainSpec() *coordpb.TrainSpec {
-	var parts []byte
-	if s.LoRA != nil || s.Head != nil {
-		parts = mustMarshal(s.Adapter())
-	}
 	return &coordpb.TrainSpec{
-		Adapter:      parts,
-		Method:       s.Method,
-		Dim:          int32(s.Dim),
-		Length:       int32(s.PromptLength),
-		Bottleneck:   int32(s.Bottleneck),
-		LearningRate: s.LR,
-		Beta1:        s.Beta1,
-		Beta2:        s.Beta2,
-		Epsilon:      s.Epsilon,
-		WeightDecay:  s.WeightDecay,
-		MaxGradNorm:  s.MaxGradNorm,
-		WarmupSteps:  s.WarmupSteps,
-		TotalSteps:   s.Steps,
+		Adapter:     mustMarshal(s.AdapterConfig),
+		Optimizer:   mustMarshal(s.OptimizerConfig),
+		WarmupSteps: s.WarmupSteps,
+		TotalSteps:  s.Steps,
 	}
 }
 
@@ -108,20 +78,19 @@ func (s Spec) TrainSpec() *coordpb.TrainSpec {
 // Models are compared by digest, not by path.
 func DiffSpec(stored []byte, want Spec) (string, error) {
 	var have Spec
-	dec := json.NewDecoder(bytes.NewReader(stored))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&have); err != nil {
+	if err := strictjson.Unmarshal(upgradeSpec(stored), &have); err != nil {
 		return "", fmt.Errorf("stored job settings: %w", err)
 	}
 	have.Model = want.Model
 	var diffs []string
 	h, w := reflect.ValueOf(have), reflect.ValueOf(want)
-	for i := range h.NumField() {
-		if a, b := h.Field(i).Interface(), w.Field(i).Interface(); !reflect.DeepEqual(a, b) {
-			if h.Field(i).Kind() == reflect.Pointer {
-				a, b = string(mustMarshal(a)), string(mustMarshal(b))
-			}
-			name, _, _ := strings.Cut(h.Type().Field(i).Tag.Get("json"), ",")
+	for _, field := range reflect.VisibleFields(h.Type()) {
+		a, b := h.FieldByIndex(field.Index).Interface(), w.FieldByIndex(field.Index).Interface()
+		if field.Type.Kind() == reflect.Pointer {
+			a, b = string(mustMarshal(a)), string(mustMarshal(b))
+		}
+		if !field.Anonymous && !reflect.DeepEqual(a, b) {
+			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 			diffs = append(diffs, fmt.Sprintf("%s is %v, want %v", name, a, b))
 		}
 	}

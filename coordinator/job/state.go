@@ -1,10 +1,7 @@
 package job
 
 import (
-	"slices"
-
 	"github.com/dptune/dpt/model/optim"
-	"github.com/dptune/dpt/model/prompt"
 )
 
 // InlineState is the size limit, in bytes, of a trainer state stored in a log entry or message.
@@ -33,7 +30,7 @@ func (s Spec) CommitInterval(every int64, inline int) int64 {
 	switch {
 	case s.NeedsBlobs(inline):
 		perStep = blobPerStep
-	case slices.Contains(prompt.Names(), s.Method):
+	case s.PromptLength > 0:
 		return every
 	}
 	return max(every, (state+perStep-1)/perStep)

@@ -168,7 +168,7 @@ func (w *writer) adapter(r result) (adapter.File, error) {
 	if err != nil {
 		return adapter.File{}, err
 	}
-	return w.job.Spec.File(params, metadata)
+	return w.job.Adapter.File(params, metadata)
 }
 
 // metadataOf describes how to run inference with the result of a job.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -61,7 +62,7 @@ type JobName struct {
 	Seed   string
 }
 
-var jobName = regexp.MustCompile(`^((.*)-([^-]+)-((?:` + strings.Join(job.MethodNames(), "|") + `)(?:-[cbk][0-9]+)*` +
+var jobName = regexp.MustCompile(`^((.*)-([^-]+)-((?:` + strings.Join(adapter.MethodNames(), "|") + `)(?:-[cbk][0-9]+)*` +
 	`(?:-lr[0-9.]+)?)-seed([0-9]+))(?:\.[0-9]+)?$`)
 
 // ParseJobName parses the name of a job submitted by Runner and reports whether it is valid.
@@ -188,7 +189,7 @@ const (
 
 // These are the paper's configurations. Residual prompt tuning uses its default bottleneck of 400.
 var (
-	ft         = Prompt{Method: job.FineTuning}
+	ft         = Prompt{Method: adapter.MethodFull}
 	pt         = Prompt{Method: prompt.PT, Length: paperLength}
 	respt      = Prompt{Method: prompt.ResPT, Length: paperLength}
 	shortRespt = Prompt{Method: prompt.ResPT, Length: 10} // See Table 4.
@@ -200,7 +201,7 @@ var (
 // sizes, and the short prompt of Table 4.
 func promptsByName() map[string]Prompt {
 	named := map[string]Prompt{"respt-10": shortRespt}
-	for _, m := range job.Methods() {
+	for _, m := range adapter.Methods() {
 		p := Prompt{Method: m.Name}
 		if m.Prompt != nil {
 			p.Length = paperLength

@@ -53,7 +53,8 @@ func (q *fakeQueue) end(j *coordpb.Job) error {
 		return nil
 	}
 	s := q.settings[j.Name]
-	spec, err := json.Marshal(job.Spec{Task: s.Task, Method: s.Method, Parameters: s.PromptLength})
+	config := job.AdapterConfig{Method: s.Method}
+	spec, err := json.Marshal(job.Spec{Task: s.Task, AdapterConfig: config, Parameters: s.PromptLength})
 	if err != nil {
 		return err
 	}

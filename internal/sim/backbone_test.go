@@ -24,7 +24,7 @@ type backbone struct {
 	interrupted func() bool
 }
 
-func (b *backbone) Dim() int           { return b.dim }
+func (b *backbone) Base() adapter.Base { return adapter.Base{Dim: b.dim} }
 func (b *backbone) Name() string       { return "simulated" }
 func (b *backbone) EngineName() string { return "simulated" }
 func (b *backbone) Numerics() string   { return b.numerics }

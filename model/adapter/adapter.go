@@ -1,10 +1,13 @@
-// Package adapter defines what can be trained on top of a frozen T5: a soft prompt, LoRA factors
-// and a linear classification head. It holds their tensors and the head's arithmetic, which runs on
-// the host and is bitwise reproducible. Package t5 applies them, and package checkpoint stores
-// them.
 package adapter
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/dptune/dpt/model/optim"
+	"github.com/dptune/dpt/model/prompt"
+)
 
 // Weights holds the tensors that adapt a model. Every part is optional.
 type Weights struct {
@@ -26,36 +29,214 @@ func checkTensor(name string, data []float32, size int) error {
 	return nil
 }
 
-// Config describes the parts of an adapter other than the prompt. Their parameters follow the
-// prompt's in the flat vector: first the LoRA's, then the head's.
-type Config struct {
-	LoRA *LoRAConfig `json:"lora,omitempty"`
-	Head *HeadConfig `json:"head,omitempty"`
+// Base describes a frozen model to an adapter.
+type Base struct {
+	Dim int // Dim is the width of the embeddings, d_model.
+	// Encoder and Decoder list the linear layers in the order of their LoRA parameters, without
+	// factors. An adapter with a head does not run the decoder.
+	Encoder, Decoder []Module
+	DefaultTargets   []string // DefaultTargets are PEFT's default LoRA targets.
+	Parameters       int      // Parameters is the number of the model's own weights.
 }
 
-// Validate checks that the sizes are in range for a model whose d_model is dim.
-func (c Config) Validate(dim int) error {
-	const maxWidth, maxLayers = 1 << 20, 1 << 10
+// Config describes an adapter. Together with the model, it determines the flat parameters: first
+// the prompt's, then the LoRA's, then the head's.
+type Config struct {
+	Method       string `json:"method"`
+	Dim          int    `json:"d_model"`
+	PromptLength int    `json:"prompt_length"` // PromptLength is 0 if there is no prompt.
+	Bottleneck   int    `json:"bottleneck"`
+
+	LoRA *LoRAConfig `json:"lora,omitempty"`
+	Head *HeadConfig `json:"head,omitempty"` // Head is nil if the model's own output is used.
+}
+
+// FineTunes reports whether the parameters are all weights of the model.
+func (c Config) FineTunes() bool { return c.Method == MethodFull }
+
+// FitExamples returns the number of examples to which step 1 fits the head, or 0 if step 1 is an
+// ordinary step.
+func (c Config) FitExamples() int {
+	if c.Head == nil {
+		return 0
+	}
+	return c.Head.FitExamples
+}
+
+// Prompt returns the config of the prompt, if there is one.
+func (c Config) Prompt() prompt.Config {
+	return prompt.Config{Method: c.Method, Dim: c.Dim, Length: c.PromptLength, Bottleneck: c.Bottleneck}
+}
+
+// Adapter is a valid Config for one model. It owns the layout of the flat parameters. Only Weights
+// and Backward are unsafe for concurrent use.
+type Adapter struct {
+	Config
+	promptSize, size int
+	graph            *prompt.Graph // graph is built on first use.
+}
+
+// New validates an untrusted config against a model. It allocates no parameters.
+func New(c Config, base Base) (*Adapter, error) {
+	method, err := LookupMethod(c.Method)
+	switch {
+	case err != nil:
+		return nil, err
+	case c.Dim != base.Dim:
+		return nil, fmt.Errorf("the model has d_model %d, want the adapter's %d", base.Dim, c.Dim)
+	case method.Prompt == nil && c.PromptLength != 0, (c.LoRA != nil) != (c.Method == MethodLoRA),
+		c.Head == nil && c.Method == MethodHead, c.Head != nil && c.FineTunes():
+		return nil, fmt.Errorf("the parts of the adapter do not match its method %s", c.Method)
+	}
+	a := &Adapter{Config: c}
+	if method.Prompt != nil {
+		if err := c.Prompt().Validate(); err != nil {
+			return nil, err
+		}
+		a.promptSize = c.Prompt().Size()
+	}
 	if l := c.LoRA; l != nil {
-		if l.Dim != dim || min(l.Rank, l.Inner, l.FF, l.EncoderLayers, l.DecoderLayers+1) < 1 || l.Rank > MaxRank ||
-			max(l.Inner, l.FF) > maxWidth || max(l.EncoderLayers, l.DecoderLayers) > maxLayers {
-			return fmt.Errorf("invalid LoRA config for d_model %d: %+v", dim, *l)
+		if a.LoRA, err = base.LoRA(l.Rank, l.Alpha, l.Targets, c.Head == nil); err != nil {
+			return nil, err
 		}
 	}
-	if h := c.Head; h != nil {
-		if h.Dim != dim || h.Classes < 1 || h.Classes > maxWidth || !(h.FeatureScale > 0) ||
-			h.ClassWeights != nil && len(h.ClassWeights) != h.Classes || h.MultiLabel && h.FitExamples > 0 {
-			return fmt.Errorf("invalid head config for d_model %d: %+v", dim, *h)
-		}
+	if err := c.Head.validate(c.Dim); err != nil {
+		return nil, err
 	}
-	return nil
+	if a.size = a.promptSize + a.LoRA.Size() + a.Head.Size(); c.FineTunes() {
+		a.size = base.Parameters
+	}
+	return a, nil
 }
 
 // Size returns the number of parameters.
-func (c Config) Size() int { return c.LoRA.Size() + c.Head.Size() }
+func (a *Adapter) Size() int { return a.size }
 
-// Split divides a flat vector into the prompt's parameters and views of the other parts.
-func (c Config) Split(params []float32) (prompt []float32, lora *LoRA, head *Head) {
-	n := len(params) - c.Size()
-	return params[:n], c.LoRA.View(params[n:]), c.Head.View(params[len(params)-c.Head.Size():])
+// Groups returns the optimizer's parameter groups for the peak learning rate lr.
+func (a *Adapter) Groups(lr float64) []optim.Group {
+	groups := []optim.Group{{Size: a.size - a.Head.Size(), LR: lr}}
+	if h := a.Head; h != nil {
+		groups = append(groups,
+			optim.Group{Size: h.Classes * h.Dim, LR: h.LR / h.FeatureScale}, optim.Group{Size: h.Classes, LR: h.LR})
+	}
+	return groups
+}
+
+// views returns the LoRA and the head, which share the memory of params.
+func (a *Adapter) views(params []float32) (w Weights, err error) {
+	if a.FineTunes() {
+		return w, errors.New("full fine-tuning produces a model, not an adapter")
+	}
+	if len(params) != a.size {
+		return w, fmt.Errorf("got %d parameters, want the adapter's %d", len(params), a.size)
+	}
+	return Weights{LoRA: a.LoRA.View(params[a.promptSize:]), Head: a.Head.View(params[a.size-a.Head.Size():])}, nil
+}
+
+// Weights returns the tensors of params. The LoRA and the head share its memory.
+func (a *Adapter) Weights(params []float32) (Weights, error) {
+	w, err := a.views(params)
+	if err != nil || a.promptSize == 0 {
+		return w, err
+	}
+	if a.graph == nil {
+		if a.graph, err = prompt.NewGraph(a.Prompt()); err != nil {
+			return w, err
+		}
+	}
+	w.Prompt, err = a.graph.Embeddings(params[:a.promptSize])
+	return w, err
+}
+
+// Backward converts gradients with respect to Weights(params), as a backbone returns them, to
+// gradients with respect to params. Weights must have been called. The results may share the memory
+// of grads.
+func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, error) {
+	if a.promptSize == 0 {
+		return grads, nil
+	}
+	rows, upstreams := a.PromptLength*a.Dim, make([][]float32, len(grads))
+	for i, grad := range grads {
+		upstreams[i] = grad[:rows]
+	}
+	out, err := a.graph.BackwardAll(params[:a.promptSize], upstreams)
+	for i := range out {
+		out[i] = append(out[i], grads[i][rows:]...)
+	}
+	return out, err
+}
+
+// File converts params to a saveable adapter, whose LoRA and head share its memory.
+func (a *Adapter) File(params []float32, metadata map[string]string) (file File, err error) {
+	w, err := a.views(params)
+	if err == nil && a.promptSize > 0 {
+		file, err = PromptFile(a.Prompt(), params[:a.promptSize], nil)
+	}
+	file.Dim, file.Metadata, file.LoRA, file.Head = a.Dim, metadata, w.LoRA, w.Head
+	return file, err
+}
+
+// Probe runs the rank probe of the paper on params. It fails unless Prompt().Probed() is true.
+func (a *Adapter) Probe(params []float32) (prompt.Probe, error) {
+	return prompt.ProbeOf(a.Prompt(), params[:a.promptSize])
+}
+
+// Start supplies what initialization needs from the model and the task.
+type Start struct {
+	Seed uint64
+	// Saved is the adapter that Options.Init names. Its head is used if it is not nil, so the caller
+	// removes a head that has other labels.
+	Saved File
+	// Embeddings returns the prompt's initial rows, [PromptLength, Dim], for the initializations
+	// "vocabulary", "labels" and "text".
+	Embeddings func(from string) ([]float32, error)
+	// ModelWeights returns the model's own weights, for full fine-tuning.
+	ModelWeights func() ([]float32, error)
+}
+
+// uniformRange is that of the DPT reference implementation.
+const uniformRange = 0.5
+
+// Init returns the initial parameters for the options from which the adapter was resolved. A new
+// LoRA does not change the model, and a new head is zero.
+func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
+	if a.FineTunes() {
+		return start.ModelWeights()
+	}
+	saved := start.Saved
+	if o.Init != "" && (saved.LoRA != nil) != (a.LoRA != nil) || saved.Length > 0 && a.promptSize == 0 {
+		return nil, fmt.Errorf("it does not fit method %s; select its own method", a.Method)
+	}
+	var rows, lora []float32
+	if a.promptSize > 0 {
+		if rows, err = a.initPrompt(o, start); err != nil {
+			return nil, err
+		}
+	}
+	if saved.LoRA != nil {
+		lora, err = a.LoRA.Flatten(saved.LoRA)
+	} else if a.LoRA != nil {
+		lora = a.LoRA.Init(start.Seed)
+	}
+	head := make([]float32, a.Head.Size())
+	if h := saved.Head; h != nil && len(h.Weight)+len(h.Bias) == len(head) {
+		head = slices.Concat(h.Weight, h.Bias)
+	}
+	return slices.Concat(rows, lora, head), err
+}
+
+func (a *Adapter) initPrompt(o Options, start Start) (_ []float32, err error) {
+	s := prompt.Initializer{Seed: start.Seed, Std: o.InitStd}
+	switch from := o.Initialization(); from {
+	case prompt.InitGaussian:
+	case prompt.InitUniform:
+		s.Std, s.Uniform = 0, uniformRange
+	case prompt.InitFile:
+		return initFromFile(a.Prompt(), start.Saved, s)
+	default:
+		if s.Rows, err = start.Embeddings(from); err != nil {
+			return nil, err
+		}
+	}
+	return a.Prompt().Init(s)
 }

@@ -49,9 +49,9 @@ func (p File) Prompt() (c prompt.Config, params []float32, ok bool) {
 	return c, params, true
 }
 
-// InitFromFile returns initial parameters from a saved prompt. If its method and sizes match c, its
+// initFromFile returns initial parameters from a saved prompt. If its method and sizes match c, its
 // parameters are used unchanged. Otherwise its embeddings are passed to Init.
-func InitFromFile(c prompt.Config, p File, s prompt.Initializer) ([]float32, error) {
+func initFromFile(c prompt.Config, p File, s prompt.Initializer) ([]float32, error) {
 	if p.Dim != c.Dim || p.Length != c.Length {
 		return nil, fmt.Errorf("prompt is [%d %d], want [%d %d] (prompt length, d_model)",
 			p.Length, p.Dim, c.Length, c.Dim)

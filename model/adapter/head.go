@@ -173,6 +173,15 @@ type HeadConfig struct {
 	FitExamples int `json:"fit_examples,omitempty"`
 }
 
+// validate checks that the sizes are in range for a model whose d_model is dim.
+func (c *HeadConfig) validate(dim int) error {
+	if c != nil && (c.Dim != dim || c.Classes < 1 || c.Classes > 1<<20 || !(c.FeatureScale > 0) ||
+		c.ClassWeights != nil && len(c.ClassWeights) != c.Classes || c.MultiLabel && c.FitExamples > 0) {
+		return fmt.Errorf("invalid head config for d_model %d: %+v", dim, *c)
+	}
+	return nil
+}
+
 // Size returns the number of parameters.
 func (c *HeadConfig) Size() int {
 	if c == nil {

@@ -2,9 +2,11 @@ package adapter
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/dptune/dpt/internal/gauss"
 )
@@ -49,47 +51,69 @@ func (l *LoRA) Validate() error {
 	return nil
 }
 
-// LoRAConfig determines the modules and shapes of a LoRA without access to the model. The flat
-// parameters are A and then B of each module, in layer order. A nil config has no parameters.
+// AllLinear is the LoRA target that stands for every linear layer except lm_head, as in PEFT.
+const AllLinear = "all-linear"
+
+// LoRAConfig selects the modules and the rank of a LoRA. The flat parameters are A and then B of
+// each module, in layer order. A nil config has no parameters.
 type LoRAConfig struct {
 	Rank    int      `json:"r"`
 	Alpha   float64  `json:"lora_alpha"`
-	Targets []string `json:"target_modules"` // last components of module names, such as "q"
+	Targets []string `json:"target_modules"` // suffixes of module names, such as "q"
 
-	Dim           int `json:"d_model"`
-	Inner         int `json:"inner_dim"` // num_heads·d_kv
-	FF            int `json:"d_ff"`
-	EncoderLayers int `json:"num_layers"`
-	DecoderLayers int `json:"num_decoder_layers"` // 0 with a classification head
+	targeted []Module // set by Base.LoRA
+}
+
+// LoRA returns the config of a LoRA on the named modules of the encoder and, if decoder is set, of
+// the decoder. As in PEFT, a target matches the last components of a module's name.
+func (b Base) LoRA(rank int, alpha float64, targets []string, decoder bool) (*LoRAConfig, error) {
+	modules := b.Encoder
+	if decoder {
+		modules = slices.Concat(b.Encoder, b.Decoder)
+	}
+	c := &LoRAConfig{Rank: rank, Alpha: alpha}
+	var names []string
+	matched := map[string]bool{}
+	for _, m := range modules {
+		last := m.Name[strings.LastIndexByte(m.Name, '.')+1:]
+		if !slices.Contains(names, last) {
+			names = append(names, last)
+		}
+		selected := false
+		for _, target := range targets {
+			if target != AllLinear && !strings.HasSuffix("."+m.Name, "."+target) {
+				continue
+			}
+			matched[target], selected = true, true
+			if target == AllLinear {
+				target = last
+			}
+			if !slices.Contains(c.Targets, target) {
+				c.Targets = append(c.Targets, target)
+			}
+		}
+		if selected {
+			c.targeted = append(c.targeted, m)
+		}
+	}
+	for _, target := range targets {
+		if !matched[target] {
+			return nil, fmt.Errorf("the model has no LoRA target module %q, want %s or any of %s",
+				target, AllLinear, strings.Join(names, ", "))
+		}
+	}
+	if c.targeted == nil {
+		return nil, errors.New("LoRA has no target modules, want at least one")
+	}
+	return c, (&LoRA{Rank: rank, Alpha: alpha}).Validate()
 }
 
 // modules returns the targeted modules without their factors.
-func (c *LoRAConfig) modules() (list []Module) {
+func (c *LoRAConfig) modules() []Module {
 	if c == nil {
 		return nil
 	}
-	add := func(prefix string, out, in int, names ...string) {
-		for _, name := range names {
-			if slices.Contains(c.Targets, name) {
-				list = append(list, Module{Name: prefix + name, Out: out, In: in})
-			}
-		}
-	}
-	stack := func(name string, layers int, attentions ...string) {
-		for i := range layers {
-			for j, attention := range attentions {
-				prefix := fmt.Sprintf("%s.block.%d.layer.%d.%s.", name, i, j, attention)
-				add(prefix, c.Inner, c.Dim, "q", "k", "v")
-				add(prefix, c.Dim, c.Inner, "o")
-			}
-			prefix := fmt.Sprintf("%s.block.%d.layer.%d.DenseReluDense.", name, i, len(attentions))
-			add(prefix, c.FF, c.Dim, "wi", "wi_0", "wi_1")
-			add(prefix, c.Dim, c.FF, "wo")
-		}
-	}
-	stack("encoder", c.EncoderLayers, "SelfAttention")
-	stack("decoder", c.DecoderLayers, "SelfAttention", "EncDecAttention")
-	return list
+	return c.targeted
 }
 
 // Size returns the number of parameters.
@@ -105,7 +129,7 @@ func (c *LoRAConfig) View(params []float32) *LoRA {
 	if c == nil {
 		return nil
 	}
-	l := &LoRA{Rank: c.Rank, Alpha: c.Alpha, Modules: c.modules()}
+	l := &LoRA{Rank: c.Rank, Alpha: c.Alpha, Modules: slices.Clone(c.targeted)}
 	for i := range l.Modules {
 		m := &l.Modules[i]
 		m.A, params = params[:c.Rank*m.In], params[c.Rank*m.In:]

@@ -50,7 +50,7 @@ func readGoldens(t *testing.T) goldens {
 func TestAdamWGoldens(t *testing.T) {
 	for _, c := range readGoldens(t).Cases {
 		t.Run(c.Name, func(t *testing.T) {
-			a := AdamW{LR: c.LR, Beta1: c.Beta1, Beta2: c.Beta2, Eps: c.Eps, WeightDecay: c.WeightDecay}
+			a := Config{LR: c.LR, Beta1: c.Beta1, Beta2: c.Beta2, Epsilon: c.Eps, WeightDecay: c.WeightDecay}
 			sched := Linear{Warmup: c.Warmup, Total: c.Total}
 			s := NewState(slices.Clone(c.Init))
 			if len(c.Steps) < 20 {
@@ -67,7 +67,7 @@ func TestAdamWGoldens(t *testing.T) {
 				if relative(f, step.Factor) > 1e-12 {
 					t.Fatalf("step %d: factor %v, want %v", i, f, step.Factor)
 				}
-				if err := a.Update(s, g, f); err != nil {
+				if _, err := a.Update(s, g, f); err != nil {
 					t.Fatal(err)
 				}
 				for _, p := range []struct {
@@ -159,7 +159,7 @@ func TestUpdateRefuses(t *testing.T) {
 	good := NewAdamW(0.3, 1e-5)
 	for _, c := range []struct {
 		name   string
-		a      AdamW
+		a      Config
 		s      *State
 		grad   []float32
 		factor float64
@@ -172,14 +172,14 @@ func TestUpdateRefuses(t *testing.T) {
 		{"moments missing", good, &State{Params: []float32{1}}, []float32{1}, 1, "with 0 first and 0 second moments"},
 		{"negative step", good, &State{Step: -1}, nil, 1, "state at step -1"},
 		{"factor", good, NewState([]float32{1}), []float32{1}, math.NaN(), "factor is NaN"},
-		{"beta", AdamW{LR: 1, Beta1: 1, Beta2: 0.9}, NewState([]float32{1}), []float32{1}, 1,
-			"beta1 is 1, want a number in [0, 1)"},
-		{"rate", AdamW{LR: -1}, NewState([]float32{1}), []float32{1}, 1, "learning rate is -1"},
-		{"diverged", AdamW{LR: 1e39}, NewState([]float32{1}), []float32{1}, 1, "training diverged"},
+		{"beta", Config{LR: 1, Beta1: 1, Beta2: 0.9}, NewState([]float32{1}), []float32{1}, 1,
+			"beta1: 1, want a number in [0, 1)"},
+		{"rate", Config{LR: -1}, NewState([]float32{1}), []float32{1}, 1, "lr: -1, want"},
+		{"diverged", Config{LR: 1e39}, NewState([]float32{1}), []float32{1}, 1, "training diverged"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before := c.s.Clone()
-			err := c.a.Update(c.s, c.grad, c.factor)
+			_, err := c.a.Update(c.s, c.grad, c.factor)
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Fatalf("error %v, want one with %q", err, c.want)
 			}
@@ -200,7 +200,7 @@ func TestUpdateDeterminism(t *testing.T) {
 			g[j] = s.Params[j]/3 + float32(i%7)/11 - float32(j)/13
 		}
 		ClipGlobalNorm(g, 1)
-		if err := a.Update(s, g, Linear{Warmup: 100, Total: 1000}.Factor(int64(i))); err != nil {
+		if _, err := a.Update(s, g, Linear{Warmup: 100, Total: 1000}.Factor(int64(i))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -296,7 +296,7 @@ func BenchmarkUpdate(b *testing.B) {
 	a := NewAdamW(0.3, 1e-5)
 	b.SetBytes(int64(4 * len(g)))
 	for b.Loop() {
-		if err := a.Update(s, g, 1); err != nil {
+		if _, err := a.Update(s, g, 1); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -128,7 +128,7 @@ func follow(t *testing.T, name string, want trajectory, pairs []model.Pair) {
 		if d := factor*adam.LR - step.LR; d > 1e-12 || d < -1e-12 {
 			t.Fatalf("step %d: learning rate %v, want %v", i+1, factor*adam.LR, step.LR)
 		}
-		if err := adam.Update(state, grad, factor); err != nil {
+		if _, err := adam.Update(state, grad, factor); err != nil {
 			t.Fatalf("step %d: %v", i+1, err)
 		}
 		worstLoss = max(worstLoss, relative(loss, step.Loss))

@@ -111,7 +111,7 @@ func TestFineTuning(t *testing.T) {
 			for _, w := range want.Steps {
 				loss := step(t, tr, pairs, grad)
 				norm := optim.ClipGlobalNorm(grad, want.MaxNorm)
-				if err := optim.NewAdamW(want.LR, want.WeightDecay).Update(s, grad, 1); err != nil {
+				if _, err := optim.NewAdamW(want.LR, want.WeightDecay).Update(s, grad, 1); err != nil {
 					t.Fatal(err)
 				}
 				if err := tr.Set(s.Params); err != nil {

@@ -20,7 +20,7 @@ func adapted(t *testing.T, gated bool) (*Model, *adapter.LoRAConfig) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lora, err := m.cfg.LoRA(2, 4, []string{AllLinear}, true)
+	lora, err := m.cfg.Base(true).LoRA(2, 4, []string{adapter.AllLinear}, true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,9 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 				conf.LoRA = lora
 			}
 			if c.head {
-				lora.DecoderLayers = 0
+				if c.lora {
+					conf.LoRA, _ = m.cfg.Base(true).LoRA(lora.Rank, lora.Alpha, lora.Targets, false)
+				}
 				conf.Head = &adapter.HeadConfig{Classes: 3, Dim: d, MultiLabel: c.multi}
 				conf.Head.ClassWeights = []float64{2, 1, 0.5}
 				for i := range pairs {
@@ -61,10 +63,10 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 					}
 				}
 			}
-			params := randomParams(1, c.rows*d+conf.Size())
+			params := randomParams(1, c.rows*d+conf.LoRA.Size()+conf.Head.Size())
 			run := func() (sum float64, grad []float32) {
-				var w adapter.Weights
-				w.Prompt, w.LoRA, w.Head = conf.Split(params)
+				w := adapter.Weights{Prompt: params[:c.rows*d], LoRA: conf.LoRA.View(params[c.rows*d:])}
+				w.Head = conf.Head.View(params[len(params)-conf.Head.Size():])
 				losses := make([]float64, len(pairs))
 				grad, err := m.AdapterLossGrad(w, pairs, losses, nil)
 				if err != nil {

@@ -4,36 +4,38 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 )
 
-// AllLinear is the LoRA target that stands for every linear layer except lm_head, as in PEFT.
-const AllLinear = "all-linear"
-
-// LoRA returns the config of a LoRA on the named modules of the encoder and, if decoder is set, of
-// the decoder.
-func (c Config) LoRA(rank int, alpha float64, targets []string, decoder bool) (*adapter.LoRAConfig, error) {
-	all := slices.Concat([]string{"q", "k", "v", "o"}, c.inputModules(), []string{"wo"})
-	for _, name := range targets {
-		if name != AllLinear && !slices.Contains(all, name) {
-			return nil, fmt.Errorf("the model has no LoRA target module %q, want %s or any of %s",
-				name, AllLinear, strings.Join(all, ", "))
+// Base describes the model to an adapter. tied tells whether lm_head is the embedding table.
+func (c Config) Base(tied bool) adapter.Base {
+	b := adapter.Base{Dim: c.DModel, DefaultTargets: []string{"q", "v"}}
+	for _, p := range c.Parameters(tied) {
+		b.Parameters += p.Size()
+	}
+	stack := func(name string, layers int, attentions ...string) (list []adapter.Module) {
+		add := func(prefix string, out, in int, names ...string) {
+			for _, name := range names {
+				list = append(list, adapter.Module{Name: prefix + name, Out: out, In: in})
+			}
 		}
+		for i := range layers {
+			for j, attention := range attentions {
+				prefix := fmt.Sprintf("%s.block.%d.layer.%d.%s.", name, i, j, attention)
+				add(prefix, c.inner(), c.DModel, "q", "k", "v")
+				add(prefix, c.DModel, c.inner(), "o")
+			}
+			prefix := fmt.Sprintf("%s.block.%d.layer.%d.DenseReluDense.", name, i, len(attentions))
+			add(prefix, c.DFF, c.DModel, c.inputModules()...)
+			add(prefix, c.DModel, c.DFF, "wo")
+		}
+		return list
 	}
-	if !slices.Contains(targets, AllLinear) {
-		all = slices.DeleteFunc(all, func(name string) bool { return !slices.Contains(targets, name) })
-	}
-	l := &adapter.LoRAConfig{
-		Rank: rank, Alpha: alpha, Targets: all,
-		Dim: c.DModel, Inner: c.inner(), FF: c.DFF, EncoderLayers: c.NumLayers,
-	}
-	if decoder {
-		l.DecoderLayers = c.NumDecoderLayers
-	}
-	return l, (&adapter.LoRA{Rank: rank, Alpha: alpha}).Validate()
+	b.Encoder = stack("encoder", c.NumLayers, "SelfAttention")
+	b.Decoder = stack("decoder", c.NumDecoderLayers, "SelfAttention", "EncDecAttention")
+	return b
 }
 
 // inputModules names the linear layers before the feed-forward activation.

@@ -23,7 +23,7 @@ func TestSessionSchedules(t *testing.T) {
 	session := newSession(m, m.eng.NewWorkspace(), 60, 200)
 	beams, sample := DefaultSearch(), DefaultSearch()
 	beams.Beams, sample.Sample = 3, true
-	lora, err := cfg.LoRA(2, 2, []string{AllLinear}, true)
+	lora, err := cfg.Base(true).LoRA(2, 2, []string{adapter.AllLinear}, true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,8 +40,8 @@ func TestSessionSchedules(t *testing.T) {
 		for range r.IntN(2) * 30 {
 			q.Targets = append(q.Targets, randomIDs(r, cfg, 1+i%8))
 		}
-		if c := (adapter.Config{LoRA: lora}); i%4 == 0 {
-			_, q.LoRA, _ = c.Split(normal(c.Size()))
+		if i%4 == 0 {
+			q.LoRA = lora.View(normal(lora.Size()))
 		}
 		prompt := normal(r.IntN(3) * cfg.DModel)
 		alone, err := m.Infer([][]float32{prompt}, []Query{q})

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -50,11 +51,11 @@ func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Setti
 func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 	for name, s := range map[string]job.Settings{
 		"dpt and head":     topicSettings(t, "dpt", job.HeadAuto, false),
-		"lora":             topicSettings(t, job.LoRA, job.HeadLM, false),
-		"multi-label lora": topicSettings(t, job.LoRA, job.HeadAuto, true),
+		"lora":             topicSettings(t, adapter.MethodLoRA, job.HeadLM, false),
+		"multi-label lora": topicSettings(t, adapter.MethodLoRA, job.HeadAuto, true),
 	} {
 		t.Run(name, func(t *testing.T) {
-			if s.Method == job.LoRA {
+			if s.Method == adapter.MethodLoRA {
 				testutil.Extended(t)
 			}
 			s.BatchSize, s.MicroBatch, s.Steps = 6, 2, 6
@@ -119,7 +120,7 @@ func checkInference(t *testing.T, s job.Settings, path string, loss float64) {
 
 func TestPublishedCheckpointLearns(t *testing.T) {
 	testutil.Extended(t)
-	for _, method := range []string{"dpt", job.LoRA} {
+	for _, method := range []string{"dpt", adapter.MethodLoRA} {
 		s := topicSettings(t, method, job.HeadAuto, false)
 		s.Model = "google/flan-t5-small"
 		res, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})

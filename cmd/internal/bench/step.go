@@ -10,21 +10,22 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/meter"
-	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/tiny"
 )
 
 // Config configures a training step benchmark.
 type Config struct {
-	Model        string // model directory; if Model and Shape are empty, the embedded model is used
-	Shape        string // one of t5.Shapes, initialized with random weights
-	Options      model.Options
-	PromptLength int
-	MicroBatch   int // examples per micro-batch; 0 means the whole batch
+	Model      string // model directory; if Model and Shape are empty, the embedded model is used
+	Shape      string // one of t5.Shapes, initialized with random weights
+	Options    model.Options
+	Adapter    adapter.Options
+	Classes    int // classes of a linear head; 0 means no head
+	MicroBatch int // examples per micro-batch; 0 means the whole batch
 
 	Passes         int // number of passes over the batches; 0 runs for Duration instead
 	Duration       time.Duration
@@ -40,13 +41,13 @@ type Runner struct {
 	*model.Backbone
 	cfg       Config
 	meter     *meter.Engine
-	graph     *prompt.Graph
+	adapter   *adapter.Adapter
 	params    []float32
-	graphTime time.Duration // time in graph since the last reset
+	graphTime time.Duration // time in the prompt graph since the last reset
 	loaded    time.Duration
 }
 
-// Open loads the model and creates a random DPT prompt. The caller must close the Runner.
+// Open loads the model and creates a random adapter. The caller must close the Runner.
 func Open(cfg Config) (b *Runner, err error) {
 	if cfg.Progress == nil {
 		cfg.Progress = func(int64, int64, ...string) {}
@@ -66,10 +67,18 @@ func Open(cfg Config) (b *Runner, err error) {
 		return nil, err
 	}
 	b.loaded = time.Since(began)
-	conf := prompt.Config{Method: prompt.DPT, Dim: b.Dim(), Length: cfg.PromptLength}
-	conf.Bottleneck = prompt.DefaultBottleneck(conf.Method, conf.Dim, conf.Length)
-	if b.params, err = conf.Init(prompt.Initializer{Seed: 1, Std: 1}); err == nil {
-		b.graph, err = prompt.NewGraph(conf)
+	var classes *adapter.Classes
+	if cfg.Classes > 0 {
+		classes = &adapter.Classes{Counts: make([]int, cfg.Classes), FeatureScale: 1}
+	}
+	if b.adapter, err = cfg.Adapter.Resolve(b.Base(), classes, 0); err == nil {
+		// Zeros, with which LoRA and heads start, would make sparse matmuls unrealistically fast.
+		b.params = make([]float32, b.adapter.Size())
+		std := 0.02
+		if b.adapter.PromptLength > 0 {
+			std = 1
+		}
+		gauss.New(1, "bench").Fill(b.params, std)
 	}
 	if err != nil {
 		return nil, errors.Join(err, b.Close())
@@ -88,10 +97,17 @@ func (b *Runner) entries() []meter.Entry {
 }
 
 // Measure times repeated passes over batches. It first runs at least two warmup steps: one sizes
-// the engine's arenas, and the next faults in their pages.
+// the engine's arenas, and the next faults in their pages. With a head, it replaces the targets.
 func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, error) {
 	if len(batches) == 0 {
 		return nil, errors.New("no batches to measure")
+	}
+	if b.cfg.Classes > 0 {
+		for _, pairs := range batches {
+			for i := range pairs {
+				pairs[i].Target = []int32{int32(i % b.cfg.Classes)}
+			}
+		}
 	}
 	var steps []float64
 	pass := func() (time.Duration, error) {
@@ -186,18 +202,18 @@ func (b *Runner) step(pairs []model.Pair) error {
 		perCall = 1
 	}
 	began := time.Now()
-	rows, err := b.graph.Embeddings(b.params)
+	w, err := b.adapter.Weights(b.params)
 	if err != nil {
 		return err
 	}
 	b.graphTime += time.Since(began)
 	for call := range slices.Chunk(microBatches, perCall) {
-		_, grads, err := b.LossGrads(adapter.Weights{Prompt: rows}, call)
+		_, grads, err := b.LossGrads(w, call)
 		if err != nil {
 			return err
 		}
 		began = time.Now()
-		if _, err := b.graph.BackwardAll(b.params, grads); err != nil {
+		if _, err := b.adapter.Backward(b.params, grads); err != nil {
 			return err
 		}
 		b.graphTime += time.Since(began)

@@ -16,7 +16,9 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/t5"
 )
 
@@ -48,16 +50,23 @@ type benchFlags struct {
 
 // bindModel adds the flags that come before a command's own flags.
 func (f *benchFlags) bindModel(cmd *cli.Command) {
-	f.Shape, f.PromptLength, f.batch = "t5-base", 100, 8
+	f.Shape, f.Adapter, f.batch = "t5-base", job.DefaultSettings().Options, 8
 	g := cmd.Group("Model")
 	shapes := append(t5.Shapes(), embeddedShape)
 	g.Choice(&f.Shape, "shape", "use random weights with architecture `NAME`: "+strings.Join(t5.Shapes(), ", ")+
 		"; or "+embeddedShape+", the embedded model", shapes...)
 	g.String(&f.Model, "model", "benchmark "+models.Usage, models.Check)
-	g.Int(&f.PromptLength, "prompt-length", "set the number of virtual tokens", cli.AtLeast(1))
 	g.Int(&f.batch, "batch", "set the number of examples per step", cli.AtLeast(1))
 	g.Int(&f.MicroBatch, "micro-batch", "set the number of examples per micro-batch; 0 means the whole batch",
 		cli.AtLeast(0))
+	g = cmd.Group("Adapter")
+	frozen := slices.DeleteFunc(adapter.MethodNames(), func(m string) bool { return m == adapter.MethodFull })
+	g.Choice(&f.Adapter.Method, "method", "select the method: "+strings.Join(frozen, ", "), frozen...)
+	g.Int(&f.Adapter.PromptLength, "prompt-length", "set the number of virtual tokens", cli.AtLeast(1))
+	g.String(&f.Adapter.LoRATargets, "target-modules", "apply LoRA to the comma-separated `MODULES`, or all-linear",
+		cli.NotEmpty).DefaultText("the query and value projections")
+	g.Int(&f.Classes, "classes", "classify with a linear head of `N` classes; 0 uses the model's own output",
+		cli.Between(0, 1<<16))
 }
 
 // bindMeasurement adds the flags that come after a command's own flags.
@@ -79,6 +88,12 @@ func (f *benchFlags) bindMeasurement(cmd *cli.Command) {
 func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (err error) {
 	if f.Model != "" && cmd.Changed("shape") {
 		return cmd.Usagef("--model %s and --shape %s are mutually exclusive", f.Model, f.Shape)
+	}
+	if f.Adapter.NeedsHead() && f.Classes == 0 {
+		return cmd.Usagef("--method %s trains only a linear head; pass --classes", f.Adapter.Method)
+	}
+	if err := f.Adapter.Validate(); err != nil {
+		return cmd.Usagef("--%s", err)
 	}
 	if f.Options, err = f.device.Options(cmd); err != nil {
 		return err
@@ -119,6 +134,10 @@ func (f *benchFlags) run(ctx context.Context, b *bench.Runner, what string, batc
 	f.line.Stop()
 	if err != nil {
 		return err
+	}
+	what += ", method " + f.Adapter.Method
+	if f.Classes > 0 {
+		what += fmt.Sprintf(" with a head of %d classes", f.Classes)
 	}
 	if f.MicroBatch > 0 {
 		what += fmt.Sprintf(", in micro-batches of %d", f.MicroBatch)

@@ -84,7 +84,7 @@ func dataCommand() *cli.Command {
 				tok.VocabSize(), b.VocabSize(), b.Name())
 		}
 		what := fmt.Sprintf("%s of up to %d examples from %s, %d prompt tokens",
-			format.Count(len(batches), "batch"), f.batch, strings.Join(f.tasks, ", "), f.PromptLength)
+			format.Count(len(batches), "batch"), f.batch, strings.Join(f.tasks, ", "), f.Adapter.VirtualTokens())
 		return f.run(ctx, b, what, batches, std.Out)
 	}
 	return cmd

@@ -38,7 +38,7 @@ func stepCommand() *cli.Command {
 			pairs[i] = randomPair(r, source, target, b.VocabSize())
 		}
 		what := fmt.Sprintf("%d examples of %d source, %d prompt and %d target tokens",
-			f.batch, source, f.PromptLength, target)
+			f.batch, source, f.Adapter.VirtualTokens(), target)
 		return f.run(ctx, b, what, [][]model.Pair{pairs}, std.Out)
 	}
 	return cmd

@@ -42,7 +42,7 @@ func (e *Estimate) Evaluating() time.Duration { return time.Duration(e.Evaluatio
 func Run(
 	ctx context.Context, s job.Settings, options model.Options, measure time.Duration, logger *slog.Logger,
 ) (*Estimate, error) {
-	if s.Method == job.FineTuning {
+	if s.FineTunes() {
 		return nil, errors.New("--dry-run does not support --method ft; time a short run with --steps instead")
 	}
 	j, err := job.Load(s, logger)
@@ -55,12 +55,12 @@ func Run(
 		return nil, err
 	}
 	defer b.Close()
-	p, err := j.Spec.File(j.Initial.Params, nil)
+	w, err := j.Adapter.Weights(j.Initial.Params)
 	if err != nil {
 		return nil, err
 	}
 	e := &Estimate{Spec: j.Spec, Engine: b.EngineName(), Steps: j.Spec.Steps}
-	if e.StepTime, err = measureSteps(ctx, j, b, p.Weights(), measure); err != nil {
+	if e.StepTime, err = measureSteps(ctx, j, b, w, measure); err != nil {
 		return nil, err
 	}
 	for step := ids.Step(0); step <= ids.Step(e.Steps) && j.Eval.Len() > 0; step++ {
@@ -72,7 +72,7 @@ func Run(
 		e.Evaluations++
 	}
 	if e.Evaluations > 0 {
-		if e.EvalTime, err = measureEvaluation(ctx, j, b, p.Weights(), measure); err != nil {
+		if e.EvalTime, err = measureEvaluation(ctx, j, b, w, measure); err != nil {
 			return nil, err
 		}
 	}
@@ -91,7 +91,7 @@ func measureSteps(
 	var elapsed time.Duration
 	for i, at := range shuffled(int(n)) {
 		step := ids.Step(1 + int64(at)*j.Spec.Steps/n)
-		if j.Spec.Head != nil {
+		if j.Spec.FitExamples() > 0 {
 			step = max(step, 2) // Step 1 fits the head, which is estimated below.
 		}
 		p := j.Plan(step)
@@ -118,9 +118,8 @@ func measureSteps(
 		measured += cost
 	}
 	mean := float64(elapsed) / float64(measured) * float64(all) / float64(n)
-	if h := j.Spec.Head; h != nil { // Fitting needs only forward passes, which cost about half as much.
-		mean *= 1 + float64(h.FitExamples)/float64(2*j.Spec.BatchSize)/float64(j.Spec.Steps)
-	}
+	// Fitting a head needs only forward passes, which cost about half as much.
+	mean *= 1 + float64(j.Spec.FitExamples())/float64(2*j.Spec.BatchSize)/float64(j.Spec.Steps)
 	return time.Duration(mean), nil
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 )
 
@@ -45,7 +46,7 @@ func TestRun(t *testing.T) {
 	if e.Evaluations != 0 || e.Evaluating() != 0 {
 		t.Errorf("without evaluation: found %d of them, %v", e.Evaluations, e.Evaluating())
 	}
-	s.Method = job.FineTuning
+	s.Method = adapter.MethodFull
 	_, err = Run(t.Context(), s, model.Options{}, 0, slog.New(slog.DiscardHandler))
 	if err == nil || !strings.Contains(err.Error(), "does not support --method ft") {
 		t.Errorf("full fine-tuning: %v", err)

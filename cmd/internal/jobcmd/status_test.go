@@ -173,7 +173,7 @@ func writeRun(t *testing.T, name string, lr float64, states string) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), name)
 	data, err := json.Marshal(outputs.JobFile{
-		Settings: job.Spec{Task: "cb", LR: lr, EvalSplit: "val", Steps: 8},
+		Settings: job.Spec{Task: "cb", OptimizerConfig: job.OptimizerConfig{LR: lr}, EvalSplit: "val", Steps: 8},
 		Status:   "finished", Step: int64(len(states)), AdapterStep: 2, BestScore: 100 * lr,
 	})
 	if err != nil {

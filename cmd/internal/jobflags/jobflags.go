@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // Flags holds the flags that are bound to a job's settings.
@@ -45,14 +46,14 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	f.bindColumns()
 
 	g = f.group("Prompt")
-	g.Choice(&s.Method, "method", methodHelp(), job.MethodNames()...)
+	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodNames()...)
 	g.Int(&s.PromptLength, "prompt-length", "use `N` virtual tokens (c in the paper)",
 		cli.Between(1, 1<<16)).Alias("num-virtual-tokens")
 	bottleneck, bottleneckDefault := bottleneckHelp()
 	g.Int(&s.Bottleneck, "bottleneck", bottleneck, cli.Between(1, 1<<20)).DefaultText(bottleneckDefault)
 	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
 		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
-		"embeddings followed by such tokens (labels)", job.InitFroms...).
+		"embeddings followed by such tokens (labels)", adapter.InitFroms...).
 		DefaultText(initFromDefault())
 	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", cli.MoreThan(0.0))
 	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
@@ -72,7 +73,7 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 		job.Heads...).DefaultText("auto with --recipe fast, otherwise lm")
 	g.Float(&s.HeadLR, "head-lr", "set the peak learning rate of a linear head", cli.MoreThan(0.0)).DefaultText("0.005")
 	g.Choice(&s.ClassWeights, "class-weights", "weight the loss of a linear head by inverse class frequency (balanced)",
-		job.ClassWeightings...).DefaultText("none")
+		adapter.ClassWeightings...).DefaultText("none")
 	f.bindTraining()
 	return f
 }

@@ -6,13 +6,13 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
-	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // methods returns the methods sorted by name, as --method lists its choices.
-func methods() []job.Method {
-	list := job.Methods()
-	slices.SortFunc(list, func(a, b job.Method) int { return strings.Compare(a.Name, b.Name) })
+func methods() []adapter.Method {
+	list := adapter.Methods()
+	slices.SortFunc(list, func(a, b adapter.Method) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
 
@@ -48,7 +48,7 @@ func initFromDefault() string {
 		}
 	}
 	var parts []string
-	for _, from := range job.InitFroms {
+	for _, from := range adapter.InitFroms {
 		if names := byStart[from]; names != nil {
 			parts = append(parts, from+" for "+english.WordSeries(names, "and"))
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // number requires an integer of at least low.
@@ -42,8 +43,8 @@ func parseRate(text string) (r sweep.Rate, err error) {
 	if r.LR, err = strconv.ParseFloat(x, 64); err != nil || !(r.LR > 0) || r.LR > 1e6 {
 		return r, errors.New("want positive numbers, or METHOD=X")
 	}
-	if own && !slices.Contains(job.MethodNames(), method) {
-		return r, fmt.Errorf("want METHOD one of %s", strings.Join(job.MethodNames(), ", "))
+	if own && !slices.Contains(adapter.MethodNames(), method) {
+		return r, fmt.Errorf("want METHOD one of %s", strings.Join(adapter.MethodNames(), ", "))
 	}
 	return r, nil
 }
@@ -103,9 +104,9 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 		}
 		rates = append(rates, r)
 	}
-	tuning := func(r sweep.Rate) bool { return r.Method == "" || r.Method == job.FineTuning }
+	tuning := func(r sweep.Rate) bool { return r.Method == "" || r.Method == adapter.MethodFull }
 	if f.models == nil && !cmd.Changed("lr") && !slices.ContainsFunc(rates, tuning) {
-		rates = append(rates, sweep.Rate{Method: job.FineTuning, LR: embeddedFineTuningLR})
+		rates = append(rates, sweep.Rate{Method: adapter.MethodFull, LR: embeddedFineTuningLR})
 	}
 	g.VaryLearningRates(rates)
 	if f.shard != "" {

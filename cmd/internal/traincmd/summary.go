@@ -59,7 +59,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	if len(res.Epochs) > 1 {
 		sum.TrainLossBefore = first.Mean()
 	}
-	if s.Method == job.FineTuning {
+	if s.FineTunes() {
 		sum.AdapterFile, sum.Adapter, sum.Model = "", "", filepath.Join(res.Out, "model")
 	}
 	for _, e := range res.Evaluations {
@@ -191,7 +191,7 @@ func splitPath(s job.Settings, split string) string {
 
 // initFlags returns the flags that initialize from the trained prompt, if the method supports it.
 func initFlags(s job.Settings, sum Summary) []string {
-	method, err := job.LookupMethod(s.Method)
+	method, err := adapter.LookupMethod(s.Method)
 	if err != nil || method.Prompt == nil || !slices.Contains(method.Prompt.Inits, prompt.InitFile) {
 		return nil
 	}

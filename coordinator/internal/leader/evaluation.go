@@ -17,7 +17,6 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/injected"
-	"github.com/dptune/dpt/model/prompt"
 )
 
 const (
@@ -289,8 +288,7 @@ func (e *evaluation) probe() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	params, _, _ = e.run.job.Spec.Adapter().Split(params)
-	p, err := prompt.ProbeOf(e.run.job.Spec.Prompt(), params)
+	p, err := e.run.job.Adapter.Probe(params)
 	if err != nil {
 		return nil, err
 	}

@@ -233,12 +233,12 @@ func TestSettings(t *testing.T) {
 			Metrics:    dataset.Metrics{{Name: "accuracy", Value: score}},
 			Score:      score,
 			Settings: &job.Spec{
-				Epochs:        5,
-				LR:            r.LR,
-				TrainExamples: 250,
-				TrainDigest:   "0123456789abcdef",
-				ModelDigest:   "fedcba",
-				BatchSize:     16,
+				Epochs:          5,
+				OptimizerConfig: job.OptimizerConfig{LR: r.LR},
+				TrainExamples:   250,
+				TrainDigest:     "0123456789abcdef",
+				ModelDigest:     "fedcba",
+				BatchSize:       16,
 			},
 		}
 		if err := out.Add(x); err != nil {

@@ -8,9 +8,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // row identifies a table row or a series: a sweep.Run without its task and seed.
@@ -81,7 +81,7 @@ type grid struct {
 
 // methodOrder lists the names of the methods in the order of the paper's tables.
 var methodOrder = func() (names []string) {
-	for _, m := range job.Methods() {
+	for _, m := range adapter.Methods() {
 		names = append(names, m.Name)
 	}
 	return names
@@ -176,7 +176,7 @@ func (g *grid) models() []string {
 // methodName is the title of a method in tables and figures, or its name if this build does not
 // know it.
 func methodName(name string) string {
-	m, err := job.LookupMethod(name)
+	m, err := adapter.LookupMethod(name)
 	if err != nil {
 		return name
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/t5"
 )
@@ -20,7 +21,7 @@ import (
 func TestFineTuning(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
-	s.Method, s.Bottleneck, s.LR, s.EvalEvery, s.Epochs = job.FineTuning, 0, 2e-3, 0, 2
+	s.Method, s.Bottleneck, s.LR, s.EvalEvery, s.Epochs = adapter.MethodFull, 0, 2e-3, 0, 2
 	one, two := train(t, s, 1), train(t, s, 2)
 	for _, name := range []string{"final/model.safetensors", "model/model.safetensors", "final/tokenizer_config.json"} {
 		if !bytes.Equal(readFile(t, one, name), readFile(t, two, name)) {

@@ -89,7 +89,7 @@ func (r *training) all() (digests [][32]byte) {
 		for step := range int64(2) {
 			grad := gradient(state.Params)
 			optim.ClipGlobalNorm(grad, 1)
-			must(0, optim.NewAdamW(0.01, 1e-5).Update(state, grad, optim.Linear{Total: 3}.Factor(step)))
+			must(optim.NewAdamW(0.01, 1e-5).Update(state, grad, optim.Linear{Total: 3}.Factor(step)))
 		}
 		digests = append(digests, state.Digest(), sha256.Sum256(fmt.Append(nil, losses)))
 	}
@@ -122,14 +122,13 @@ func (r *training) all() (digests [][32]byte) {
 	multiLabel := *head
 	multiLabel.MultiLabel = true
 	for _, head := range []*adapter.HeadConfig{nil, head, &multiLabel} {
-		conf := adapter.Config{LoRA: must(r.cfg.LoRA(3, 5, []string{t5.AllLinear}, head == nil)), Head: head}
+		lora := must(r.cfg.Base(true).LoRA(3, 5, []string{adapter.AllLinear}, head == nil))
 		pairs := slices.Clone(r.pairs)
 		for i := 0; head != nil && i < len(pairs); i++ {
 			pairs[i].Target = pairs[i].Target[:1]
 		}
-		train(append(conf.LoRA.Init(1), fitted[:head.Size()]...), func(params []float32) []float32 {
-			var w adapter.Weights
-			_, w.LoRA, w.Head = conf.Split(params)
+		train(append(lora.Init(1), fitted[:head.Size()]...), func(params []float32) []float32 {
+			w := adapter.Weights{LoRA: lora.View(params), Head: head.View(params[lora.Size():])}
 			return must(r.frozen.AdapterLossGrad(w, pairs, losses, nil))
 		})
 	}

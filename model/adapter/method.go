@@ -1,50 +1,40 @@
-package job
+package adapter
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/model/prompt"
+)
+
+// These are the methods other than the prompt parameterizations of package prompt.
+const (
+	MethodFull = "ft"   // MethodFull trains all weights of the model.
+	MethodLoRA = "lora" // MethodLoRA trains low-rank updates of linear layers.
+	MethodHead = "head" // MethodHead trains only a linear head.
 )
 
 // Method is a training method: a prompt parameterization, LoRA, a linear probe or full fine-tuning.
 type Method struct {
-	Name    string         // Name is the value of Settings.Method.
+	Name    string         // Name is the value of Options.Method.
 	Title   string         // Title is the display name.
 	Summary string         // Summary is a short description for help text.
 	Prompt  *prompt.Method // Prompt is nil if the method has no prompt.
 }
 
-// FineTuning is the method that trains all weights instead of a prompt.
-const FineTuning = coordpb.FineTuning
-
-// These methods keep the model frozen but have no prompt.
-const (
-	LoRA     = "lora"
-	HeadOnly = "head"
-)
-
-// hasPrompt reports whether the method trains a prompt.
-func (s Settings) hasPrompt() bool { return slices.Contains(prompt.Names(), s.Method) }
-
-var fineTuning = Method{
-	Name:    FineTuning,
-	Title:   "Fine-Tuning",
-	Summary: "full fine-tuning: all weights of the model, no prompt",
-}
-
 // Methods returns the methods in the order in which tables and figures show them: full fine-tuning,
 // the prompts, then the others.
 func Methods() []Method {
-	list := []Method{fineTuning}
+	list := []Method{{
+		Name: MethodFull, Title: "Fine-Tuning", Summary: "full fine-tuning: all weights of the model, no prompt",
+	}}
 	for _, m := range prompt.Methods() {
 		list = append(list, Method{Name: m.Name, Title: m.Title, Summary: m.Summary, Prompt: &m})
 	}
 	return append(list,
-		Method{Name: LoRA, Title: "LoRA", Summary: "low-rank updates of linear layers"},
-		Method{Name: HeadOnly, Title: "Linear Probe", Summary: "only a linear head on the frozen encoder"})
+		Method{Name: MethodLoRA, Title: "LoRA", Summary: "low-rank updates of linear layers"},
+		Method{Name: MethodHead, Title: "Linear Probe", Summary: "only a linear head on the frozen encoder"})
 }
 
 // MethodNames returns the names of the methods, sorted.

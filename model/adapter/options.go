@@ -1,0 +1,225 @@
+package adapter
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/internal/setting"
+	"github.com/dptune/dpt/model/prompt"
+)
+
+// Options are a user's choices for an adapter. [Options.Resolve] turns them into a Config for one
+// model. A zero field selects a default only where its comment says so.
+type Options struct {
+	Method string // Method is one of MethodNames.
+	// PromptLength is the number of virtual tokens, c in the paper. Methods without a prompt ignore
+	// it.
+	PromptLength int    `toml:"prompt-length"`
+	Bottleneck   int    // Bottleneck is b in the paper. Zero selects the method's default.
+	Init         string // Init is the path of an adapter to initialize from.
+	InitText     string // InitText is a text whose token embeddings initialize the prompt.
+	// InitFrom is one of InitFroms. Empty selects the method's default.
+	InitFrom string  `toml:"init-from"`
+	InitStd  float64 // InitStd is the standard deviation of Gaussian initialization.
+
+	// LoRARank and LoRAAlpha are PEFT's r and lora_alpha. They default to 8 and to the rank.
+	LoRARank  int     `json:",omitempty" toml:"lora-r"`
+	LoRAAlpha float64 `json:",omitempty" toml:"lora-alpha"`
+	// LoRATargets is a comma-separated list of module names, or AllLinear. It defaults to
+	// Base.DefaultTargets.
+	LoRATargets string `json:",omitempty" toml:"target-modules"`
+
+	// HeadLR is the peak learning rate of a linear head. It defaults to 0.005, or to the job's rate
+	// for MethodHead.
+	HeadLR float64 `json:",omitempty" toml:"head-lr"`
+	// ClassWeights is one of ClassWeightings. It defaults to "none".
+	ClassWeights string `json:",omitempty" toml:"class-weights"`
+}
+
+// InitFroms are the values of Options.InitFrom.
+var InitFroms = []string{
+	prompt.InitGaussian,   // Sample from a normal distribution with standard deviation InitStd.
+	prompt.InitUniform,    // Sample uniformly from ±0.5, as the DPT reference implementation does.
+	prompt.InitVocabulary, // Embed tokens sampled from the 5,000 most frequent (Lester et al. 2021).
+	prompt.InitLabels,     // Embed the task's labels, followed by sampled tokens.
+}
+
+// ClassWeightings are the values of Options.ClassWeights.
+var ClassWeightings = []string{"none", balanced}
+
+// balanced weights classes inversely to their frequency, as scikit-learn does.
+const balanced = "balanced"
+
+const (
+	defaultHeadLR   = 0.005
+	defaultLoRARank = 8
+)
+
+// FineTunes reports whether the method trains all weights of the model.
+func (o Options) FineTunes() bool { return o.Method == MethodFull }
+
+// NeedsHead reports whether the method trains nothing but a linear head.
+func (o Options) NeedsHead() bool { return o.Method == MethodHead }
+
+// VirtualTokens returns the number of tokens that the adapter adds to each example.
+func (o Options) VirtualTokens() int {
+	if o.promptMethod() == nil {
+		return 0
+	}
+	return o.PromptLength
+}
+
+// promptMethod returns the method's prompt parameterization, or nil.
+func (o Options) promptMethod() *prompt.Method {
+	m, _ := LookupMethod(o.Method)
+	return m.Prompt
+}
+
+// Initialization returns the resolved source of the initial parameters: one of InitFroms, "text",
+// "file", or "model" if the adapter starts without changing the model.
+func (o Options) Initialization() string {
+	switch {
+	case o.Init != "":
+		return prompt.InitFile
+	case o.promptMethod() == nil:
+		return "model"
+	case o.InitText != "":
+		return prompt.InitText
+	}
+	return cmp.Or(o.InitFrom, o.promptMethod().DefaultInit)
+}
+
+// Validate checks the options that do not depend on the model or the task. It returns the first
+// violation, a *setting.Error.
+func (o Options) Validate() error {
+	lora, other := o.Method == MethodLoRA, "none unless the method is "+MethodLoRA
+	names := MethodNames()
+	return cmp.Or(
+		setting.Require(slices.Contains(names, o.Method), "method", o.Method, "one of "+strings.Join(names, ", ")),
+		setting.Require(o.Bottleneck >= 0 && o.Bottleneck <= 1<<20,
+			"bottleneck", o.Bottleneck, "0 (the method's default) to 1048576"),
+		setting.Require(o.InitStd > 0 && o.InitStd-o.InitStd == 0, "init-std", o.InitStd, "a positive number"),
+		o.validatePrompt(),
+		setting.NotNegative("head-lr", o.HeadLR),
+		setting.OneOf("class-weights", o.ClassWeights, ClassWeightings),
+		setting.Between("lora-r", cmp.Or(o.LoRARank, defaultLoRARank), 1, MaxRank),
+		setting.NotNegative("lora-alpha", o.LoRAAlpha),
+		setting.Require(lora || o.LoRARank == 0, "lora-r", o.LoRARank, other),
+		setting.Require(lora || o.LoRAAlpha == 0, "lora-alpha", o.LoRAAlpha, other),
+		setting.Require(lora || o.LoRATargets == "", "target-modules", o.LoRATargets, other),
+	)
+}
+
+// validatePrompt checks the prompt's size and initialization against the method.
+func (o Options) validatePrompt() error {
+	m, none := o.promptMethod(), "none with method "+o.Method
+	bottleneck := setting.Require(o.Bottleneck == 0 || m != nil && m.Bottleneck != nil,
+		"bottleneck", o.Bottleneck, none)
+	if m == nil {
+		none += ", which starts from the model's weights"
+		return cmp.Or(
+			setting.Require(o.Init == "" || !o.FineTunes(), "init", o.Init, none),
+			setting.Require(o.InitText == "", "init-text", o.InitText, none),
+			setting.Require(o.InitFrom == "", "init-from", o.InitFrom, none),
+			bottleneck)
+	}
+	supported := slices.DeleteFunc(slices.Clone(InitFroms), func(s string) bool { return !slices.Contains(m.Inits, s) })
+	name, found := "init-from", o.InitFrom
+	if o.Init != "" {
+		name, found = "init", o.Init
+	} else if o.InitText != "" {
+		name, found = "init-text", o.InitText
+	}
+	return cmp.Or(
+		setting.Between("prompt-length", o.PromptLength, 1, 1<<16),
+		bottleneck,
+		setting.Require(o.InitFrom == "" || name == "init-from",
+			"init-from", o.InitFrom, "none when init or init-text is set"),
+		setting.OneOf("init-from", o.InitFrom, InitFroms),
+		setting.Require(o.Init == "" || o.InitText == "", "init-text", o.InitText, "none when init is set"),
+		setting.Require(slices.Contains(m.Inits, o.Initialization()),
+			name, found, strings.Join(supported, " or ")+" with method "+o.Method))
+}
+
+// ValidateHead checks the options against the presence of a linear head.
+func (o Options) ValidateHead(linear bool) error {
+	if linear {
+		return setting.Require(!o.FineTunes(),
+			"head", "linear", "lm with method ft; use method lora to adapt the encoder")
+	}
+	const none = "none without a linear head"
+	return cmp.Or(
+		setting.Require(!o.NeedsHead(), "head", "lm", "linear, because method head trains nothing else"),
+		setting.Require(o.HeadLR == 0, "head-lr", o.HeadLR, none),
+		setting.Require(o.ClassWeights != balanced, "class-weights", o.ClassWeights, none))
+}
+
+// Classes describes the training labels of a job with a linear head.
+type Classes struct {
+	Counts     []int // Counts holds the number of examples of each class.
+	Examples   int
+	MultiLabel bool
+	// FeatureScale is the typical magnitude of the backbone's features; see HeadConfig.
+	FeatureScale float64
+}
+
+// PeakLR returns the job's peak learning rate, given the optimizer's. A head alone has only one
+// rate, which either setting selects.
+func (o Options) PeakLR(lr float64) float64 {
+	if o.NeedsHead() {
+		return cmp.Or(o.HeadLR, lr)
+	}
+	return lr
+}
+
+// Resolve returns the adapter that valid options select for a model. classes is nil without a
+// linear head, and lr is the optimizer's peak learning rate.
+func (o Options) Resolve(base Base, classes *Classes, lr float64) (*Adapter, error) {
+	c := Config{Method: o.Method, Dim: base.Dim, PromptLength: o.VirtualTokens()}
+	c.Bottleneck = cmp.Or(o.Bottleneck, prompt.DefaultBottleneck(o.Method, c.Dim, c.PromptLength))
+	if o.Method == MethodLoRA {
+		rank := cmp.Or(o.LoRARank, defaultLoRARank)
+		c.LoRA = &LoRAConfig{Rank: rank, Alpha: cmp.Or(o.LoRAAlpha, float64(rank)), Targets: base.DefaultTargets}
+		if o.LoRATargets != "" {
+			c.LoRA.Targets = strings.Split(strings.ReplaceAll(o.LoRATargets, " ", ""), ",")
+		}
+	}
+	if classes != nil {
+		c.Head = o.head(base.Dim, *classes, lr)
+	}
+	return New(c, base)
+}
+
+// The head is fitted to fitPerClass examples per class, within these bounds.
+const fitPerClass, minFitExamples, maxFitExamples = 100, 1024, 8192
+
+// FitExamples returns the number of examples to which step 1 fits the head, or 0.
+func (o Options) FitExamples(c *Classes) int {
+	if c == nil || c.MultiLabel || o.Init != "" {
+		return 0
+	}
+	return min(c.Examples, max(minFitExamples, fitPerClass*len(c.Counts)), maxFitExamples)
+}
+
+func (o Options) head(dim int, c Classes, lr float64) *HeadConfig {
+	h := &HeadConfig{
+		Classes: len(c.Counts), Dim: dim, MultiLabel: c.MultiLabel,
+		LR: cmp.Or(o.HeadLR, defaultHeadLR), FeatureScale: c.FeatureScale, FitExamples: o.FitExamples(&c),
+	}
+	if o.NeedsHead() {
+		h.LR = o.PeakLR(lr)
+	}
+	if o.ClassWeights != balanced {
+		return h
+	}
+	// The weight is n/(classes·count) or, for a multi-label head, the ratio of negatives to positives.
+	for _, count := range c.Counts {
+		weight := float64(c.Examples) / float64(h.Classes) / float64(max(count, 1))
+		if h.MultiLabel {
+			weight = float64(max(c.Examples-count, 1)) / float64(max(count, 1))
+		}
+		h.ClassWeights = append(h.ClassWeights, weight)
+	}
+	return h
+}

@@ -1,0 +1,104 @@
+package optim
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+
+	"github.com/dptune/dpt/internal/setting"
+)
+
+// Config holds the optimizer's hyperparameters. The same value is bound to the flags, stored with
+// the job and sent to the workers.
+type Config struct {
+	LR          float64 `json:"lr"` // LR is the peak learning rate.
+	WeightDecay float64 `json:"weight_decay" toml:"weight-decay"`
+	Beta1       float64 `json:"adam_beta1"`
+	Beta2       float64 `json:"adam_beta2"`
+	Epsilon     float64 `json:"adam_epsilon"`
+	// MaxGradNorm clips the global gradient norm. Zero disables clipping.
+	MaxGradNorm float64 `json:"max_grad_norm" toml:"max-grad-norm"`
+}
+
+// NewAdamW returns a config with PyTorch's betas (0.9, 0.999) and epsilon (1e-8), without clipping.
+func NewAdamW(lr, weightDecay float64) Config {
+	return Config{LR: lr, WeightDecay: weightDecay, Beta1: 0.9, Beta2: 0.999, Epsilon: 1e-8}
+}
+
+// Validate checks that the hyperparameters are in the ranges that PyTorch allows.
+func (c Config) Validate() error {
+	return cmp.Or(
+		setting.NotNegative("lr", c.LR),
+		setting.NotNegative("weight-decay", c.WeightDecay),
+		setting.Require(c.Beta1 >= 0 && c.Beta1 < 1, "beta1", c.Beta1, "a number in [0, 1)"),
+		setting.Require(c.Beta2 >= 0 && c.Beta2 < 1, "beta2", c.Beta2, "a number in [0, 1)"),
+		setting.NotNegative("epsilon", c.Epsilon),
+		setting.NotNegative("max-grad-norm", c.MaxGradNorm),
+	)
+}
+
+// Group is a run of consecutive parameters that are updated alike.
+type Group struct {
+	Size int
+	LR   float64 // LR is the peak learning rate, which replaces Config.LR.
+}
+
+// maxGrad is the largest magnitude of a gradient that Update accepts: its square still fits a
+// float32.
+const maxGrad = 1e18
+
+// Update clips grad in place and applies one step to s, with the learning rates multiplied by
+// factor. It returns the gradient's norm before clipping. groups must cover the parameters in
+// order; without any, all parameters form one group.
+//
+// Invalid settings, a length mismatch, or a non-finite or overflowing gradient cause an error and
+// leave s unchanged. If a parameter overflows, Update fails and s must be discarded.
+func (c Config) Update(s *State, grad []float32, factor float64, groups ...Group) (norm float64, err error) {
+	if groups == nil {
+		groups = []Group{{Size: len(grad), LR: c.LR}}
+	}
+	norm = ClipGlobalNorm(grad, c.MaxGradNorm)
+	if err := cmp.Or(c.Validate(), s.check(), checkStep(len(s.Params), grad, factor, groups)); err != nil {
+		return norm, fmt.Errorf("optimizer: %w", err)
+	}
+	s.Step++
+	from := 0
+	for _, g := range groups {
+		to, lr := from+g.Size, float64(g.LR*factor)
+		part := State{Step: s.Step, Params: s.Params[from:to], M: s.M[from:to], V: s.V[from:to]}
+		c.adamW(part, grad[from:to], lr)
+		for i, p := range part.Params {
+			if p-p != 0 {
+				return norm, fmt.Errorf("optimizer: parameter %d became %v at step %d (learning rate %g): "+
+					"training diverged", from+i, p, s.Step, lr)
+			}
+		}
+		from = to
+	}
+	return norm, nil
+}
+
+// checkStep validates the arguments of Update for n parameters.
+func checkStep(n int, grad []float32, factor float64, groups []Group) error {
+	if len(grad) != n {
+		return fmt.Errorf("gradient has %d elements, want %d", len(grad), n)
+	}
+	if !(factor >= 0 && factor < math.Inf(1)) {
+		return fmt.Errorf("learning rate factor is %v, want a number in [0, +Inf)", factor)
+	}
+	for i, g := range grad {
+		if !(g >= -maxGrad && g <= maxGrad) {
+			return fmt.Errorf("gradient of parameter %d is %v, want a finite number of magnitude at most %g",
+				i, g, float64(maxGrad))
+		}
+	}
+	for _, g := range groups {
+		if n -= g.Size; g.Size < 0 || n < 0 || !(g.LR >= 0 && g.LR < math.Inf(1)) {
+			return fmt.Errorf("invalid group %+v for %d parameters", g, len(grad))
+		}
+	}
+	if n != 0 {
+		return fmt.Errorf("the groups omit %d of %d parameters", n, len(grad))
+	}
+	return nil
+}
