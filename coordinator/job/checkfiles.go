@@ -21,7 +21,7 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 			return err
 		}
 	}
-	for name, path := range map[string]string{"tokenizer": s.Tokenizer, "initial prompt": s.Init} {
+	for name, path := range map[string]string{"tokenizer": s.Tokenizer, "initial adapter": s.Init} {
 		if path != "" {
 			if err := wantFile(roots, name, path, ""); err != nil {
 				return err

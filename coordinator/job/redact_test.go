@@ -38,12 +38,12 @@ func TestErrorsAreRedacted(t *testing.T) {
 		}{
 			{func(s *job.Settings) { s.Data = at("data") }, at("data/RTE/train.jsonl") + ":1" + unusable},
 			{func(s *job.Settings) { s.Model = at("model") }, "model " + at("model") + unusable},
-			{func(s *job.Settings) { s.Init = at("prompt") }, "initial prompt " + at("prompt") + unusable},
+			{func(s *job.Settings) { s.Init = at("prompt") }, "initial adapter " + at("prompt") + unusable},
 			{func(s *job.Settings) { s.Tokenizer = at("tokenizer") }, "tokenizer " + at("tokenizer") + unusable},
 			{func(s *job.Settings) { s.Init = at("nowhere") },
-				"initial prompt " + at("nowhere") + ": no such file or directory"},
+				"initial adapter " + at("nowhere") + ": no such file or directory"},
 			{func(s *job.Settings) { s.Init = os.DevNull },
-				"initial prompt " + os.DevNull + ": it is a device, want a regular file"},
+				"initial adapter " + os.DevNull + ": it is a device, want a regular file"},
 		} {
 			s := jobtest.Settings()
 			tt.change(&s)
