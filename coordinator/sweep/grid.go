@@ -62,8 +62,8 @@ type JobName struct {
 	Seed   string
 }
 
-var jobName = regexp.MustCompile(`^((.*)-([^-]+)-((?:` + strings.Join(adapter.MethodNames(), "|") + `)(?:-[cbk][0-9]+)*` +
-	`(?:-lr[0-9.]+)?)-seed([0-9]+))(?:\.[0-9]+)?$`)
+var jobName = regexp.MustCompile(`^((.*)-([^-]+)-((?:` + strings.Join(adapter.MethodNames(), "|") +
+	`)(?:-[cbk][0-9]+)*(?:-lr[0-9.]+)?)-seed([0-9]+))(?:\.[0-9]+)?$`)
 
 // ParseJobName parses the name of a job submitted by Runner and reports whether it is valid.
 func ParseJobName(name string) (n JobName, is bool) {
@@ -93,8 +93,8 @@ func ModelKey(model string) string {
 	}, name)
 }
 
-// Prompt is a method with its hyperparameters. Zero fields select the defaults.
-type Prompt struct {
+// Variant is a method with its hyperparameters. Zero fields select the defaults.
+type Variant struct {
 	Method     string  `json:"method"`
 	Length     int     `json:"length,omitempty"`
 	Bottleneck int     `json:"bottleneck,omitempty"`
@@ -103,12 +103,12 @@ type Prompt struct {
 
 // Grid is the Cartesian product of its lists, with settings shared by all runs.
 type Grid struct {
-	Preset  string   `json:"preset"` // Preset is one of Presets.
-	Models  []string `json:"models"`
-	Tasks   []string `json:"tasks"`
-	Prompts []Prompt `json:"prompts"`
-	Shots   []int    `json:"shots"` // Zero shots selects the full training set.
-	Seeds   []uint64 `json:"seeds"`
+	Preset   string    `json:"preset"` // Preset is one of Presets.
+	Models   []string  `json:"models"`
+	Tasks    []string  `json:"tasks"`
+	Variants []Variant `json:"prompts"` // The key dates from version 0.1.0.
+	Shots    []int     `json:"shots"`   // Zero shots selects the full training set.
+	Seeds    []uint64  `json:"seeds"`
 
 	Shard    Shard        `json:"shard,omitzero"` // Shard restricts ShardRuns and Total.
 	Settings job.Settings `json:"settings"`       // Each Run overrides its own fields of Settings.
@@ -120,7 +120,7 @@ func (g Grid) Runs() []Run {
 	for _, m := range g.Models {
 		for _, k := range g.Shots {
 			for _, t := range g.Tasks {
-				for _, p := range g.Prompts {
+				for _, p := range g.Variants {
 					for _, s := range g.Seeds {
 						runs = append(runs, p.run(Run{Model: m, Task: t, Shots: k, Seed: s}))
 					}
@@ -155,7 +155,7 @@ func (g Grid) settings(run Run) job.Settings {
 }
 
 // run returns r with p's hyperparameters.
-func (p Prompt) run(r Run) Run {
+func (p Variant) run(r Run) Run {
 	r.Method, r.PromptLength, r.Bottleneck, r.LR = p.Method, p.Length, p.Bottleneck, p.LR
 	return r
 }
@@ -166,7 +166,7 @@ func (g Grid) Validate() error {
 	if len(runs) == 0 {
 		return fmt.Errorf("preset %s: %d models, %d tasks, %d methods, %d sizes of the training set and %d seeds,"+
 			" want at least one of each",
-			g.Preset, len(g.Models), len(g.Tasks), len(g.Prompts), len(g.Shots), len(g.Seeds))
+			g.Preset, len(g.Models), len(g.Tasks), len(g.Variants), len(g.Shots), len(g.Seeds))
 	}
 	seen := map[string]Run{}
 	for _, r := range runs {
@@ -189,20 +189,20 @@ const (
 
 // These are the paper's configurations. Residual prompt tuning uses its default bottleneck of 400.
 var (
-	ft         = Prompt{Method: adapter.MethodFull}
-	pt         = Prompt{Method: prompt.PT, Length: paperLength}
-	respt      = Prompt{Method: prompt.ResPT, Length: paperLength}
-	shortRespt = Prompt{Method: prompt.ResPT, Length: 10} // See Table 4.
-	dpt        = Prompt{Method: prompt.DPT, Length: paperLength, Bottleneck: paperBottleneck}
-	probe      = Prompt{Method: prompt.SVD, Length: paperLength}
+	ft         = Variant{Method: adapter.MethodFull}
+	pt         = Variant{Method: prompt.PT, Length: paperLength}
+	respt      = Variant{Method: prompt.ResPT, Length: paperLength}
+	shortRespt = Variant{Method: prompt.ResPT, Length: 10} // See Table 4.
+	dpt        = Variant{Method: prompt.DPT, Length: paperLength, Bottleneck: paperBottleneck}
+	probe      = Variant{Method: prompt.SVD, Length: paperLength}
 )
 
-// promptsByName maps the names that RestrictMethods takes to prompts: every method with the paper's
-// sizes, and the short prompt of Table 4.
-func promptsByName() map[string]Prompt {
-	named := map[string]Prompt{"respt-10": shortRespt}
+// variantsByName maps the names that RestrictMethods takes to variants: every method with the
+// paper's sizes, and the short prompt of Table 4.
+func variantsByName() map[string]Variant {
+	named := map[string]Variant{"respt-10": shortRespt}
 	for _, m := range adapter.Methods() {
-		p := Prompt{Method: m.Name}
+		p := Variant{Method: m.Name}
 		if m.Prompt != nil {
 			p.Length = paperLength
 		}
@@ -223,20 +223,20 @@ func Preset(name string, models []string) (Grid, error) {
 	fourTasks := []string{"wic", "cb", "rte", "copa"}
 	// everyMethod adds pt, respt and dpt with a prompt length and a bottleneck of dpt.
 	everyMethod := func(length, bottleneck int) {
-		g.Prompts = append(g.Prompts,
-			Prompt{Method: prompt.PT, Length: length},
-			Prompt{Method: prompt.ResPT, Length: length},
-			Prompt{Method: prompt.DPT, Length: length, Bottleneck: bottleneck})
+		g.Variants = append(g.Variants,
+			Variant{Method: prompt.PT, Length: length},
+			Variant{Method: prompt.ResPT, Length: length},
+			Variant{Method: prompt.DPT, Length: length, Bottleneck: bottleneck})
 	}
 	switch name {
 	case "table1": // See Tables 1, 3 and 4.
-		g.Prompts = []Prompt{ft, pt, shortRespt, respt, dpt}
+		g.Variants = []Variant{ft, pt, shortRespt, respt, dpt}
 	case "fewshot": // See section 5.2 and Figure 4.
-		g.Shots, g.Prompts = []int{8, 16, 32}, []Prompt{pt, respt, dpt}
+		g.Shots, g.Variants = []int{8, 16, 32}, []Variant{pt, respt, dpt}
 	case "bottleneck": // See section 6.1 and Figures 5 and 10.
-		g.Tasks, g.Prompts = fourTasks, []Prompt{pt, respt}
+		g.Tasks, g.Variants = fourTasks, []Variant{pt, respt}
 		for _, b := range []int{4, 6, 8, 10, 12, 14} {
-			g.Prompts = append(g.Prompts, Prompt{Method: prompt.DPT, Length: paperLength, Bottleneck: b})
+			g.Variants = append(g.Variants, Variant{Method: prompt.DPT, Length: paperLength, Bottleneck: b})
 		}
 	case "length": // See section 6.2 and Figures 6 and 11.
 		g.Tasks = fourTasks
@@ -251,12 +251,12 @@ func Preset(name string, models []string) (Grid, error) {
 	case "overparam": // See section 6.4 and Figure 8.
 		g.Tasks = []string{"rte"}
 		for _, b := range []int{10, 1000, 10000} {
-			g.Prompts = append(g.Prompts, Prompt{Method: prompt.DPT, Length: paperLength, Bottleneck: b})
+			g.Variants = append(g.Variants, Variant{Method: prompt.DPT, Length: paperLength, Bottleneck: b})
 		}
 	case "rank": // See sections 2 and A.2 and Figures 3 and 9.
-		g.Tasks, g.Prompts, g.Seeds = []string{"cb", "rte", "wic"}, []Prompt{probe}, []uint64{1}
+		g.Tasks, g.Variants, g.Seeds = []string{"cb", "rte", "wic"}, []Variant{probe}, []uint64{1}
 	case "custom":
-		g.Prompts = []Prompt{dpt}
+		g.Variants = []Variant{dpt}
 	default:
 		return Grid{}, fmt.Errorf("preset %q, want one of %s", name, strings.Join(Presets, ", "))
 	}
@@ -266,25 +266,25 @@ func Preset(name string, models []string) (Grid, error) {
 // ShortenPrompts divides prompt lengths of 20 or more by five, to suit the embedded model's short
 // inputs.
 func (g *Grid) ShortenPrompts() {
-	for i := range g.Prompts {
-		if p := &g.Prompts[i]; p.Length >= 20 {
+	for i := range g.Variants {
+		if p := &g.Variants[i]; p.Length >= 20 {
 			p.Length /= 5
 		}
 	}
 }
 
-// RestrictMethods keeps the prompts of the named methods (respt-10 is residual prompt tuning with
+// RestrictMethods keeps the variants of the named methods (respt-10 is residual prompt tuning with
 // 10 tokens) and adds those of methods that the preset lacks, with the paper's sizes.
 func (g *Grid) RestrictMethods(methods []string) error {
-	var kept []Prompt
-	known := promptsByName()
+	var kept []Variant
+	known := variantsByName()
 	for _, name := range methods {
 		want, ok := known[name]
 		if !ok {
 			return fmt.Errorf("method %q, want one of %s", name, strings.Join(Methods(), ", "))
 		}
 		n := len(kept)
-		for _, p := range g.Prompts {
+		for _, p := range g.Variants {
 			if p.Method == want.Method &&
 				(p.Method != prompt.ResPT || g.Preset != "table1" || p.Length == want.Length) {
 				kept = append(kept, p)
@@ -294,16 +294,16 @@ func (g *Grid) RestrictMethods(methods []string) error {
 			kept = append(kept, want)
 		}
 	}
-	g.Prompts = kept
+	g.Variants = kept
 	return nil
 }
 
 // Methods are the names that RestrictMethods takes, sorted.
-func Methods() []string { return slices.Sorted(maps.Keys(promptsByName())) }
+func Methods() []string { return slices.Sorted(maps.Keys(variantsByName())) }
 
 // VaryLengths sweeps the prompt length of every prompt method except respt-10.
 func (g *Grid) VaryLengths(lengths []int) {
-	g.varyPrompts(lengths, func(p *Prompt, c int) bool {
+	g.vary(lengths, func(p *Variant, c int) bool {
 		if p.Length == 0 || g.Preset == "table1" && *p == shortRespt {
 			return false
 		}
@@ -314,7 +314,7 @@ func (g *Grid) VaryLengths(lengths []int) {
 
 // VaryBottlenecks sweeps the bottleneck of DPT.
 func (g *Grid) VaryBottlenecks(bottlenecks []int) {
-	g.varyPrompts(bottlenecks, func(p *Prompt, b int) bool { p.Bottleneck = b; return p.Method == prompt.DPT })
+	g.vary(bottlenecks, func(p *Variant, b int) bool { p.Bottleneck = b; return p.Method == prompt.DPT })
 }
 
 // Rate is a learning rate to sweep.
@@ -329,8 +329,8 @@ func (g *Grid) VaryLearningRates(rates []Rate) {
 	for _, r := range rates {
 		byMethod[r.Method] = append(byMethod[r.Method], r.LR)
 	}
-	var all []Prompt
-	for _, p := range g.Prompts {
+	var all []Variant
+	for _, p := range g.Variants {
 		list, own := byMethod[p.Method]
 		if !own {
 			list = byMethod[""]
@@ -343,14 +343,14 @@ func (g *Grid) VaryLearningRates(rates []Rate) {
 			all = append(all, p)
 		}
 	}
-	g.Prompts = all
+	g.Variants = all
 }
 
-// varyPrompts replaces each prompt with one copy per value and removes duplicates. set applies a
-// value and returns false if it does not apply to the prompt.
-func (g *Grid) varyPrompts(values []int, set func(*Prompt, int) bool) {
-	var all []Prompt
-	for _, p := range g.Prompts {
+// vary replaces each variant with one copy per value and removes duplicates. set applies a
+// value and returns false if it does not apply to the variant.
+func (g *Grid) vary(values []int, set func(*Variant, int) bool) {
+	var all []Variant
+	for _, p := range g.Variants {
 		for _, v := range values {
 			q := p
 			if !set(&q, v) {
@@ -361,5 +361,5 @@ func (g *Grid) varyPrompts(values []int, set func(*Prompt, int) bool) {
 			}
 		}
 	}
-	g.Prompts = all
+	g.Variants = all
 }

@@ -13,12 +13,12 @@ import (
 // contestGrid has nine learning rates of dpt and one of pt on two tasks, with two seeds.
 func contestGrid() Grid {
 	g := Grid{
-		Preset:  "custom",
-		Models:  []string{""},
-		Tasks:   []string{"rte", "cb"},
-		Prompts: []Prompt{dpt, pt},
-		Shots:   []int{0},
-		Seeds:   []uint64{1, 2},
+		Preset:   "custom",
+		Models:   []string{""},
+		Tasks:    []string{"rte", "cb"},
+		Variants: []Variant{dpt, pt},
+		Shots:    []int{0},
+		Seeds:    []uint64{1, 2},
 	}
 	g.Settings = job.DefaultSettings()
 	g.Settings.Epochs = 20

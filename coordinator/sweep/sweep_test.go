@@ -53,15 +53,15 @@ func TestRestrictMethods(t *testing.T) {
 	if err := g.RestrictMethods([]string{"dpt", "respt-10", "svd"}); err != nil {
 		t.Fatal(err)
 	}
-	if want := []Prompt{dpt, shortRespt, probe}; !reflect.DeepEqual(g.Prompts, want) {
-		t.Errorf("prompts %v, want %v", g.Prompts, want)
+	if want := []Variant{dpt, shortRespt, probe}; !reflect.DeepEqual(g.Variants, want) {
+		t.Errorf("prompts %v, want %v", g.Variants, want)
 	}
 	g, _ = Preset("length", []string{""})
 	if err := g.RestrictMethods([]string{"respt"}); err != nil {
 		t.Fatal(err)
 	}
-	if len(g.Prompts) != 3 {
-		t.Errorf("preset length restricted to respt has %v, want its three lengths", g.Prompts)
+	if len(g.Variants) != 3 {
+		t.Errorf("preset length restricted to respt has %v, want its three lengths", g.Variants)
 	}
 	if err := g.RestrictMethods([]string{"prefix"}); err == nil || !strings.Contains(err.Error(), "respt-10") {
 		t.Errorf("unknown method: error %v, want the names", err)
@@ -97,12 +97,12 @@ func TestKeys(t *testing.T) {
 		}
 	}
 	g := Grid{
-		Preset:  "custom",
-		Models:  []string{"a/t5", "b/t5"},
-		Tasks:   []string{"rte"},
-		Prompts: []Prompt{dpt},
-		Shots:   []int{0},
-		Seeds:   []uint64{1},
+		Preset:   "custom",
+		Models:   []string{"a/t5", "b/t5"},
+		Tasks:    []string{"rte"},
+		Variants: []Variant{dpt},
+		Shots:    []int{0},
+		Seeds:    []uint64{1},
 	}
 	if err := g.Validate(); err == nil || !strings.Contains(err.Error(), "both called t5-rte") {
 		t.Errorf("two models of one name: error %v, want it refused", err)
@@ -111,12 +111,12 @@ func TestKeys(t *testing.T) {
 
 func TestVaryLearningRates(t *testing.T) {
 	g := Grid{
-		Preset:  "custom",
-		Models:  []string{""},
-		Tasks:   []string{"rte"},
-		Prompts: []Prompt{ft, pt, dpt},
-		Shots:   []int{0},
-		Seeds:   []uint64{1},
+		Preset:   "custom",
+		Models:   []string{""},
+		Tasks:    []string{"rte"},
+		Variants: []Variant{ft, pt, dpt},
+		Shots:    []int{0},
+		Seeds:    []uint64{1},
 	}
 	g.Settings.LR = 0.3
 	g.VaryLearningRates([]Rate{{"", 0.1}, {"pt", 0.5}, {"", 0.03}, {"ft", 1e-5}})
@@ -136,7 +136,7 @@ func TestVaryLearningRates(t *testing.T) {
 	if err := g.Validate(); err != nil {
 		t.Error(err)
 	}
-	g.Prompts = []Prompt{pt, dpt}
+	g.Variants = []Variant{pt, dpt}
 	g.VaryLearningRates([]Rate{{"pt", 0.5}})
 	if lr := g.settings(g.Runs()[1]).LR; lr != 0.3 {
 		t.Errorf("dpt has the learning rate %v, want the shared 0.3", lr)
@@ -280,7 +280,7 @@ func TestVaryPrompts(t *testing.T) {
 	}
 	g.VaryLengths([]int{5, 7})
 	g.VaryBottlenecks([]int{2, 3})
-	want := []Prompt{
+	want := []Variant{
 		ft,
 		{Method: "pt", Length: 5}, {Method: "pt", Length: 7},
 		shortRespt,
@@ -288,8 +288,8 @@ func TestVaryPrompts(t *testing.T) {
 		{Method: "dpt", Length: 5, Bottleneck: 2}, {Method: "dpt", Length: 5, Bottleneck: 3},
 		{Method: "dpt", Length: 7, Bottleneck: 2}, {Method: "dpt", Length: 7, Bottleneck: 3},
 	}
-	if !reflect.DeepEqual(g.Prompts, want) {
-		t.Errorf("prompts %v, want %v", g.Prompts, want)
+	if !reflect.DeepEqual(g.Variants, want) {
+		t.Errorf("prompts %v, want %v", g.Variants, want)
 	}
 	if err := g.Validate(); err != nil {
 		t.Error(err)

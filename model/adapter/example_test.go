@@ -17,7 +17,7 @@ func ExampleRead() {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	path := filepath.Join(dir, "prompt.safetensors")
+	path := filepath.Join(dir, "adapter.safetensors")
 	a := checkpoint.F32("A", []int{2, 1}, []float32{1, 10})   // [e b]
 	b := checkpoint.F32("B", []int{1, 3}, []float32{1, 2, 3}) // [b c]
 	if err := checkpoint.Write(path, []checkpoint.Tensor{a, b}, nil); err != nil {

@@ -31,7 +31,7 @@ func dpt() File {
 }
 
 func TestPromptRoundTrip(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "prompt.safetensors")
+	path := filepath.Join(t.TempDir(), "adapter.safetensors")
 	plain := dpt()
 	plain.Factors = nil
 	other := plain
@@ -234,7 +234,7 @@ func TestImportPEFT(t *testing.T) {
 }
 
 func TestUnknownAdapterVersion(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "prompt.safetensors")
+	path := filepath.Join(t.TempDir(), "adapter.safetensors")
 	if err := Write(path, File{Length: 1, Dim: 1, Embeddings: []float32{1}}); err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,5 @@
 // Package pipeline runs inference with a T5 model and a trained adapter: text in, prediction
-// out. The eval, predict and serve commands and the dashboard are built on it.
+// out. The eval, predict and serve commands are built on it.
 //
 // [Open] loads a model from a directory or the Hugging Face Hub. [Pipeline.Predict] accepts two
 // kinds of input:

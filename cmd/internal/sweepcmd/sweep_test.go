@@ -50,17 +50,17 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 			t.Errorf("%s: %d steps, an evaluation every %d, targets of %d; want %d, %d, %d",
 				c.name, got.Steps, got.EvalEvery, got.MaxTargetLength, c.steps, c.every, c.target)
 		}
-		has := func(want sweep.Prompt) {
-			for _, p := range g.Prompts {
+		has := func(want sweep.Variant) {
+			for _, p := range g.Variants {
 				if p.Method == want.Method && p.Length == want.Length && (want.Method != "ft" || p.LR == want.LR) {
 					return
 				}
 			}
-			t.Errorf("%s: prompts %+v, want %+v among them", c.name, g.Prompts, want)
+			t.Errorf("%s: prompts %+v, want %+v among them", c.name, g.Variants, want)
 		}
-		has(sweep.Prompt{Method: "dpt", Length: c.length})
-		has(sweep.Prompt{Method: "respt", Length: c.short})
-		has(sweep.Prompt{Method: "ft", LR: c.tuning})
+		has(sweep.Variant{Method: "dpt", Length: c.length})
+		has(sweep.Variant{Method: "respt", Length: c.short})
+		has(sweep.Variant{Method: "ft", LR: c.tuning})
 	}
 }
 
