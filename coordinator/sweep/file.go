@@ -29,19 +29,22 @@ func WriteGrid(dir string, g Grid) error {
 	if err != nil {
 		return fmt.Errorf("sweep: %w", err)
 	}
-	data = append(data, '\n')
 	path := filepath.Join(dir, GridFile)
-	if have, err := os.ReadFile(path); err == nil && !bytes.Equal(have, data) {
-		return fmt.Errorf("%s: holds a different sweep; use the same settings as before or another directory", path)
-	} else if err == nil {
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		have, err := ReadGrid(dir)
+		if err != nil {
+			return err
+		}
+		// Encoding the grid again hides the differences between the formats of versions.
+		if current, err := json.MarshalIndent(have, "", "  "); err != nil || !bytes.Equal(current, data) {
+			return fmt.Errorf("%s: holds a different sweep; use the same settings as before or another directory", path)
+		}
 		return nil
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("sweep: %w", err)
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("sweep directory: %w", err)
 	}
-	return fsutil.WriteFileAtomic(path, data)
+	return fsutil.WriteFileAtomic(path, append(data, '\n'))
 }
 
 // ReadGrid reads what WriteGrid wrote, and validates it.

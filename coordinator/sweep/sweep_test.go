@@ -273,6 +273,21 @@ func TestGridFile(t *testing.T) {
 	}
 }
 
+// A sweep that version 0.1.0 started can be resumed.
+func TestGridOfVersion010(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("testdata/0.1.0")); err != nil {
+		t.Fatal(err)
+	}
+	g, err := ReadGrid(dir)
+	if err != nil || g.Settings.LR != 0.3 || g.Settings.WeightDecay != 1e-5 || len(g.Variants) != 1 {
+		t.Fatalf("got %+v, %v; want one variant with the paper's optimizer", g, err)
+	}
+	if err := WriteGrid(dir, g); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestVaryPrompts(t *testing.T) {
 	g, err := Preset("table1", []string{""})
 	if err != nil {
