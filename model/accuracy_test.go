@@ -7,6 +7,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/t5"
 )
 
@@ -19,11 +20,11 @@ func TestGradientAccuracy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	weights := randomWeights{cfg, 1}
+	weights := cfg.Random(1)
 	prompt := randomPrompt(4, cfg.DModel)
 	reference := &kinks{Engine: portable.New[float64](0)}
 	defer reference.Close()
-	exact, err := t5.New(reference, cfg, weights, t5.Options{})
+	exact, err := nn.New(reference, cfg, weights, nn.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,13 +32,16 @@ func TestGradientAccuracy(t *testing.T) {
 	// ReLU's derivative is discontinuous at 0, so use the first pair whose activations avoid it.
 	var pairs []Pair
 	var want []float64
+	grads := make([][]float32, 1)
 	for id := int32(100); reference.nearest < 3e-6; id++ {
 		reference.nearest = math.Inf(1)
 		pairs = []Pair{{Source: []int32{id, 900, 31000, 1}, Target: []int32{7, 12345, 1}}}
-		want = make([]float64, len(prompt))
-		if err := exact.LossGrad(prompt, pairs, make([]float64, 1), want); err != nil {
+		if err := exact.LossGrads(soft(prompt), [][]Pair{pairs}, [][]float64{{0}}, grads); err != nil {
 			t.Fatal(err)
 		}
+	}
+	for _, g := range grads[0] {
+		want = append(want, float64(g))
 	}
 
 	for _, name := range Engines() {

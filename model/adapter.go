@@ -2,17 +2,16 @@ package model
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 
 	"github.com/dptune/dpt/model/adapter"
 )
 
 // Base describes the model to an adapter.
-func (b *Backbone) Base() adapter.Base { return b.t5.Config().Base(b.tied) }
+func (b *Backbone) Base() adapter.Base { return b.info.Base }
 
 // CheckLoRA checks that a LoRA, which may be nil, fits the model. It is safe for concurrent use.
-func (b *Backbone) CheckLoRA(l *adapter.LoRA) error { return b.t5.CheckLoRA(l) }
+func (b *Backbone) CheckLoRA(l *adapter.LoRA) error { return b.net.CheckLoRA(l) }
 
 // Classify runs the encoder and w.Head on the pairs, whose targets are class indices. The result
 // holds unweighted losses and counts each pair as one token.
@@ -43,24 +42,21 @@ func (b *Backbone) Classify(w adapter.Weights, pairs []Pair) ([]Reply, Result, e
 // Micro-batches share passes, but each result is bitwise independent of the others and of
 // Options.MaxMemory. If any pair fails, it returns a [*MicroBatchError] and no results.
 func (b *Backbone) LossGrads(w adapter.Weights, microBatches [][]Pair) ([]Result, [][]float32, error) {
-	if err := cmp.Or(checkFinite(w.Prompt), b.t5.Check(w.Prompt, nil)); err != nil {
+	if err := checkFinite(w.Prompt); err != nil {
 		return nil, nil, err
 	}
 	results, losses := make([]Result, len(microBatches)), make([][]float64, len(microBatches))
 	for i, pairs := range microBatches {
-		if err := b.t5.CheckPairs(w, pairs); err != nil {
-			return nil, nil, &MicroBatchError{i, err}
-		}
 		results[i] = newResult(w, pairs)
 		losses[i] = results[i].Losses
 	}
 	grads := make([][]float32, len(microBatches))
-	if err := b.withinMemory(func() error { return b.t5.Gradients(w, microBatches, losses, grads) }); err != nil {
+	if err := b.withinMemory(func() error { return b.net.LossGrads(w, microBatches, losses, grads) }); err != nil {
 		return nil, nil, err
 	}
 	for i, pairs := range microBatches {
 		if !finite(losses[i]) || firstNonFinite(grads[i]) >= 0 {
-			return nil, nil, &MicroBatchError{i, b.nonFinitePair(w, pairs)}
+			return nil, nil, &MicroBatchError{Index: i, Err: b.nonFinitePair(w, pairs)}
 		}
 		results[i].sum()
 	}
@@ -72,7 +68,7 @@ func (b *Backbone) LossGrads(w adapter.Weights, microBatches [][]Pair) ([]Result
 func (b *Backbone) nonFinitePair(w adapter.Weights, pairs []Pair) error {
 	losses, grads := [][]float64{{0}}, make([][]float32, 1)
 	for i := range pairs {
-		if err := b.t5.Gradients(w, [][]Pair{pairs[i : i+1]}, losses, grads); err != nil {
+		if err := b.net.LossGrads(w, [][]Pair{pairs[i : i+1]}, losses, grads); err != nil {
 			return fmt.Errorf("pair %d: %w", i, err)
 		}
 		if loss := losses[0][0]; !isFinite(loss) {
@@ -107,9 +103,7 @@ func (b *Backbone) Evaluate(w adapter.Weights, pairs []Pair, maxNew int) (out []
 	}
 	res = newResult(w, pairs)
 	err = b.withinMemory(func() (err error) {
-		if err = b.t5.SetLoRA(w.LoRA); err == nil {
-			out, err = b.t5.Evaluate(w.Prompt, pairs, maxNew, res.Losses)
-		}
+		out, err = b.net.Evaluate(w, pairs, maxNew, res.Losses)
 		return err
 	})
 	if err = cmp.Or(err, res.finish()); err != nil {
@@ -121,16 +115,11 @@ func (b *Backbone) Evaluate(w adapter.Weights, pairs []Pair, maxNew int) (out []
 // Logits returns each pair's logits, [target length × VocabSize] row-major, given its target as
 // the decoder's input.
 func (b *Backbone) Logits(w adapter.Weights, pairs []Pair) (logits [][]float32, err error) {
-	if w.Head != nil {
-		return nil, errors.New("an adapter with a linear head has no token logits; use its class probabilities")
-	}
 	if err := checkFinite(w.Prompt); err != nil {
 		return nil, err
 	}
 	err = b.withinMemory(func() (err error) {
-		if err = b.t5.SetLoRA(w.LoRA); err == nil {
-			logits, err = b.t5.Logits(w.Prompt, pairs)
-		}
+		logits, err = b.net.Logits(w, pairs)
 		return err
 	})
 	return logits, err

@@ -22,7 +22,7 @@ func checkLoRA(t *testing.T, opt Options, rank int) {
 			t.Fatal(err)
 		}
 		defer b.Close()
-		conf, err := b.t5.Config().Base(true).LoRA(rank, 6, []string{adapter.AllLinear}, true)
+		conf, err := b.Base().LoRA(rank, 6, []string{adapter.AllLinear}, true)
 		if err != nil {
 			t.Fatal(err)
 		}

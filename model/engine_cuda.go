@@ -22,11 +22,11 @@ func openCUDA(o Options, dtype string) (engine.Engine, error) {
 		opt.GPU = o.Device.gpu
 	}
 	if o.architecture != nil {
-		cfg, tolerance := selftest.Shrink(*o.architecture), selftest.Float32
+		tolerance := selftest.Float32
 		if opt.BF16 {
 			tolerance = selftest.BFloat16
 		}
-		opt.SelfTest = func(e engine.Trainer) error { return selftest.Run(e, cfg, randomWeights{cfg, 1}, tolerance) }
+		opt.SelfTest = func(e engine.Trainer) error { return selftest.Run(e, o.architecture, tolerance) }
 	}
 	return cuda.New(opt)
 }

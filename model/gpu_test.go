@@ -33,7 +33,7 @@ func TestGPUMemory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if short := b.t5.MaxElems() < most/4; short != (memory == gpuShort) {
+		if short := b.net.MaxElems() < most/4; short != (memory == gpuShort) {
 			t.Errorf("%d MiB are too few: %v", memory, short)
 		}
 		return res, grad

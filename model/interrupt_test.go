@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"testing"
+
+	"github.com/dptune/dpt/model/t5"
 )
 
 // An interrupted call stops at the next layer and does not affect later calls.
@@ -42,7 +44,7 @@ func TestInterruptedCalls(t *testing.T) {
 					t.Fatal(err)
 				}
 				layers := asked
-				if least := 2 * (b.t5.Config().NumLayers + b.t5.Config().NumDecoderLayers); layers < least {
+				if least := 2 * (b.info.Layers + b.arch.(t5.Config).NumDecoderLayers); layers < least {
 					t.Errorf("%s checked for interruption %d times, want at least %d", what, layers, least)
 				}
 				for n := 1; n <= layers; n++ {

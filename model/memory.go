@@ -20,7 +20,7 @@ func (b *Backbone) boundMemory() error {
 	if err != nil {
 		return err
 	}
-	b.t5.SetMaxElems(int(max(float64(free)*freeShare/4, 1)))
+	b.net.SetMaxElems(int(max(float64(free)*freeShare/4, 1)))
 	return nil
 }
 
@@ -29,7 +29,7 @@ func (b *Backbone) boundMemory() error {
 func (b *Backbone) withinMemory(f func() error) error {
 	for {
 		err := f()
-		if !errors.Is(err, engine.ErrOutOfMemory) || !b.t5.HalveMaxElems() {
+		if !errors.Is(err, engine.ErrOutOfMemory) || !b.net.HalveMaxElems() {
 			return err
 		}
 	}

@@ -1,5 +1,5 @@
-// Package model runs a frozen T5 backbone with a soft prompt. Given token IDs, it computes losses,
-// prompt gradients and generated tokens. It selects the engine, limits memory use, and reports
+// Package model runs a frozen backbone with an adapter. Given token IDs, it computes losses,
+// adapter gradients and generated tokens. It selects the engine, limits memory use, and reports
 // non-finite values as errors that identify the example. For text input and output, use package
 // pipeline.
 package model
@@ -19,11 +19,14 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/t5"
+	"github.com/dptune/dpt/model/nn"
 )
 
-// Pair is one example: token ids of the source and of the target, both ending with </s>.
-type Pair = t5.Pair
+// MicroBatchError identifies the micro-batch that made LossGrads fail.
+type MicroBatchError = nn.MicroBatchError
+
+// Pair is one example: the token IDs of a source and of a target.
+type Pair = nn.Pair
 
 // Options configures a Backbone. The zero value selects the fastest device and all CPUs.
 type Options struct {
@@ -34,7 +37,7 @@ type Options struct {
 
 	// MaxMemory is the approximate limit on activation memory, in bytes. Zero selects
 	// DefaultMaxMemory on a CPU and most of the free memory on a GPU. Larger batches are split into
-	// passes of at least one example, which does not affect results.
+	// passes of at least one example, or one micro-batch with LoRA, which does not affect results.
 	MaxMemory int64
 
 	// Interrupted, if set, is polled before each layer. If it returns true, the current call fails
@@ -42,19 +45,19 @@ type Options struct {
 	Interrupted func() bool
 
 	// These options disable optimizations, which changes only the rounding of results.
-	DisableAbsorption bool // see t5.Options.NoAbsorption
-	DisableFirstLayer bool // see t5.Options.NoFirstLayer
+	DisableAbsorption bool // see nn.Options.NoAbsorption
+	DisableFirstLayer bool // see nn.Options.NoFirstLayer
 
 	// Wrap, if set, decorates the engine, for example to profile it.
 	Wrap func(engine.Engine) engine.Engine
 	// Logger receives the engine's warnings. Nil selects slog.Default.
 	Logger *slog.Logger
 
-	architecture *t5.Config // set by newBackbone for the GPU self-test
+	architecture nn.Architecture // set by newBackbone for the GPU self-test
 }
 
 // ErrInterrupted is returned, possibly wrapped, when Options.Interrupted aborts a call.
-var ErrInterrupted = t5.ErrInterrupted
+var ErrInterrupted = nn.ErrInterrupted
 
 // DefaultMaxMemory is 1 GiB.
 const DefaultMaxMemory = 1 << 30
@@ -63,16 +66,16 @@ const DefaultMaxMemory = 1 << 30
 // because memory estimates are approximate and arenas grow in steps.
 const freeShare = 0.7
 
-// t5 converts the options for t5.New, which counts memory in 4-byte elements.
-func (o Options) t5() (t5.Options, error) {
+// nn converts the options for nn.New, which counts memory in 4-byte elements.
+func (o Options) nn() (nn.Options, error) {
 	if o.MaxMemory < 0 {
-		return t5.Options{}, fmt.Errorf("memory limit is %d bytes, want 0 (the default) or more", o.MaxMemory)
+		return nn.Options{}, fmt.Errorf("memory limit is %d bytes, want 0 (the default) or more", o.MaxMemory)
 	}
 	bytes := o.MaxMemory
 	if bytes == 0 {
 		bytes = DefaultMaxMemory
 	}
-	return t5.Options{
+	return nn.Options{
 		MaxElems:     int(max(bytes/4, 1)),
 		NoAbsorption: o.DisableAbsorption,
 		NoFirstLayer: o.DisableFirstLayer,
@@ -89,7 +92,7 @@ type Result struct {
 	Counts []int     // target tokens per pair
 }
 
-// Backbone is a frozen encoder-decoder model loaded into an engine. It reuses memory across calls
+// Backbone is a frozen model loaded into an engine. It reuses memory across calls
 // and is not safe for concurrent use.
 //
 // A prompt is a row-major c×Dim matrix with one row per virtual token, and is prepended to the
@@ -102,11 +105,13 @@ type Backbone struct {
 	why      string // see newEngine
 	eng      engine.Engine
 	device   engine.Accelerator // the unwrapped engine; nil on a CPU
-	t5       *t5.Model
+	arch     nn.Architecture
+	info     nn.Info
+	net      *nn.Model
 
-	opt  Options
-	tied bool          // the output projection is the embedding table
-	full *fullTraining // created on first use
+	opt    Options
+	layout []nn.Parameter // nil unless the architecture is an nn.FineTunable
+	full   *fullTraining  // created on first use
 }
 
 // Loading holds the duration of each phase of Open. Hashing and packing run concurrently.
@@ -153,17 +158,12 @@ func OpenFS(fsys fs.FS, name string, opt Options) (*Backbone, error) {
 
 // load packs and hashes the weights concurrently, because neither keeps all cores busy.
 func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
-	cfg, err := t5.ParseConfig(ckpt.Config())
+	arch, err := ParseArchitecture(ckpt.File)
 	if err != nil {
 		return nil, err
 	}
-	if err := t5.CheckNames(cfg, ckpt.Names()); err != nil {
+	if err := arch.CheckNames(ckpt.Names()); err != nil {
 		return nil, err
-	}
-	if settings := ckpt.Generation(); settings != nil {
-		if err := t5.ApplyGeneration(&cfg, settings); err != nil {
-			return nil, err
-		}
 	}
 	var digest [32]byte
 	var failed error
@@ -171,11 +171,11 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		began := time.Now()
-		digest, failed = ckpt.Digest()
+		digest, failed = ckpt.Digest(arch.Canonical())
 		digesting = time.Since(began)
 	})
 	began := time.Now()
-	b, err := newBackbone(ckpt.Name(), cfg, ckpt, opt)
+	b, err := newBackbone(ckpt.Name(), arch, ckpt, opt)
 	packing := time.Since(began)
 	wg.Wait()
 	if err != nil {
@@ -192,7 +192,7 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 // is converted to float32 becomes garbage as soon as the engine has copied it. At the default GC
 // pace the heap would grow to the model's size, and transparent huge pages would keep it resident.
 type collectingWeights struct {
-	t5.Weights
+	nn.Weights
 	total, pending int  // bytes read in total and since the last collection
 	failed         bool // a tensor could not be read
 }
@@ -210,12 +210,12 @@ func (w *collectingWeights) Float32(name string, shape ...int) ([]float32, error
 }
 
 // newBackbone loads w into a new engine. The caller sets the digest.
-func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbone, error) {
-	options, err := opt.t5()
+func newBackbone(name string, arch nn.Architecture, w nn.Weights, opt Options) (*Backbone, error) {
+	options, err := opt.nn()
 	if err != nil {
 		return nil, err
 	}
-	opt.architecture = &cfg
+	opt.architecture = arch
 	eng, why, err := newEngine(opt)
 	if err != nil {
 		return nil, err
@@ -225,14 +225,17 @@ func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbo
 		eng = opt.Wrap(eng)
 	}
 	defer debug.FreeOSMemory()
-	b := &Backbone{name: name, why: why, eng: eng, device: device, opt: opt, tied: t5.Tied(w)}
+	b := &Backbone{name: name, why: why, eng: eng, device: device, opt: opt, arch: arch, info: Describe(arch, w)}
+	if f, ok := arch.(nn.FineTunable); ok {
+		b.layout = f.Layout(w)
+	}
 	weights := &collectingWeights{Weights: w}
-	b.t5, err = t5.New(eng, cfg, weights, options)
+	b.net, err = nn.New(eng, arch, weights, options)
 	if err == nil && device != nil {
 		err = b.boundMemory()
 	}
 	if err != nil {
-		if device != nil && !weights.failed && t5.Check(cfg, w) == nil {
+		if device != nil && !weights.failed && nn.Check(arch, w) == nil {
 			err = &EngineError{eng.Name(), err}
 		}
 		eng.Close()
@@ -245,18 +248,20 @@ func newBackbone(name string, cfg t5.Config, w t5.Weights, opt Options) (*Backbo
 	return b, nil
 }
 
+// Architecture describes the model.
+func (b *Backbone) Architecture() nn.Architecture { return b.arch }
+
 // Dim returns the embedding size, d_model.
-func (b *Backbone) Dim() int { return b.t5.Config().DModel }
+func (b *Backbone) Dim() int { return b.info.Dim }
 
 // VocabSize returns the vocabulary size. Token IDs are in [0, VocabSize).
-func (b *Backbone) VocabSize() int { return b.t5.Config().VocabSize }
+func (b *Backbone) VocabSize() int { return b.info.VocabSize }
 
 // Name returns the model's directory, or the name passed to OpenFS.
 func (b *Backbone) Name() string { return b.name }
 
-// StepFLOPs returns the nominal FLOP count of LossGrad with a prompt of length c. See
-// [t5.Config.StepFLOPs].
-func (b *Backbone) StepFLOPs(c int, pairs []Pair) float64 { return b.t5.Config().StepFLOPs(c, pairs) }
+// StepFLOPs returns the nominal FLOP count of LossGrad with a prompt of length c.
+func (b *Backbone) StepFLOPs(c int, pairs []Pair) float64 { return b.arch.StepFLOPs(c, pairs) }
 
 // EngineName returns the engine's name and, if it was selected automatically, the reason.
 func (b *Backbone) EngineName() string { return b.eng.Name() + b.why }
@@ -279,42 +284,29 @@ func (b *Backbone) Close() error { return errors.Join(b.full.close(), b.eng.Clos
 func (b *Backbone) LossGrad(w adapter.Weights, pairs []Pair) (Result, []float32, error) {
 	results, grads, err := b.LossGrads(w, [][]Pair{pairs})
 	if err != nil {
-		var failed *MicroBatchError
-		if errors.As(err, &failed) {
-			err = failed.Err
-		}
-		return Result{}, nil, err
+		return Result{}, nil, nn.WithoutIndex(err)
 	}
 	return results[0], grads[0], nil
 }
 
-// MicroBatchError identifies the micro-batch that made LossGrads fail.
-type MicroBatchError struct {
-	Index int
-	Err   error
-}
-
-func (e *MicroBatchError) Error() string { return fmt.Sprintf("micro-batch %d: %v", e.Index, e.Err) }
-func (e *MicroBatchError) Unwrap() error { return e.Err }
-
 // Query and Reply are the input and output of [Backbone.Infer].
 type (
-	Query = t5.Query
-	Reply = t5.Reply
+	Query = nn.Query
+	Reply = nn.Reply
 )
 
 // Search configures beam search or sampling with the semantics of Transformers.
-type Search = t5.Search
+type Search = nn.Search
 
 // DefaultSearch returns the defaults of Transformers.
-func DefaultSearch() Search { return t5.DefaultSearch() }
+func DefaultSearch() Search { return nn.DefaultSearch() }
 
-// Infer runs a batch of queries that may use different prompts; see [t5.Model.Infer]. The caller
+// Infer runs a batch of queries that may use different prompts; see [nn.Model.Infer]. The caller
 // must ensure that the prompts are finite.
 func (b *Backbone) Infer(prompts [][]float32, queries []Query) ([]Reply, error) {
 	var replies []Reply
 	err := b.withinMemory(func() (err error) {
-		replies, err = b.t5.Infer(prompts, queries)
+		replies, err = b.net.Infer(prompts, queries)
 		return err
 	})
 	if err != nil {
@@ -329,7 +321,7 @@ func (b *Backbone) Infer(prompts [][]float32, queries []Query) ([]Reply, error) 
 }
 
 // NewSession returns a session for continuous batching within Options.MaxMemory.
-func (b *Backbone) NewSession() *t5.Session { return t5.NewSession(b.t5) }
+func (b *Backbone) NewSession() *nn.Session { return nn.NewSession(b.net) }
 
 // finish checks the losses and adds them up.
 func (r *Result) finish() error {

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/tiny"
 )
 
 var goldenDir = filepath.Join("parity", "testdata", "v11")
@@ -374,12 +373,12 @@ func TestSteadyStateMemory(t *testing.T) {
 
 // TestEmbeddedModel: the default model opens, and a gradient step on its prompt lowers the loss.
 func TestEmbeddedModel(t *testing.T) {
-	b, err := OpenFS(tiny.FS(), tiny.Name, Options{Threads: 2})
+	b, err := OpenFS(os.DirFS("tiny/data"), "tiny", Options{Threads: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	if b.Name() != tiny.Name || b.Digest() == [32]byte{} || b.EngineName() == "" {
+	if b.Name() != "tiny" || b.Digest() == [32]byte{} || b.EngineName() == "" {
 		t.Errorf("embedded model: name %q, digest %x, engine %q", b.Name(), b.Digest(), b.EngineName())
 	}
 	pairs := randomPairs(4, b.VocabSize())

@@ -62,9 +62,9 @@ func TestSteadyStateStep(t *testing.T) {
 		}
 		defer b.Close()
 		pairs, prompt := randomPairs(12, b.VocabSize()), randomPrompt(20, b.Dim())
-		losses, grad := make([]float64, len(pairs)), make([]float64, len(prompt))
+		microBatches, losses, grads := [][]Pair{pairs}, [][]float64{make([]float64, len(pairs))}, make([][]float32, 1)
 		step := func() {
-			if err := b.t5.LossGrad(prompt, pairs, losses, grad); err != nil {
+			if err := b.net.LossGrads(soft(prompt), microBatches, losses, grads); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -24,14 +24,14 @@ func (e scaledKeys) AttentionBackward(
 }
 
 func TestSelfTestChecksNormAndDirection(t *testing.T) {
-	cfg := selftest.Shrink(openWith(t, goldenDir, Options{Device: CPU}).t5.Config())
-	e, w := portable.New[float64](1), randomWeights{cfg, 1}
+	arch := openWith(t, goldenDir, Options{Device: CPU}).arch
+	e := portable.New[float64](1)
 	defer e.Close()
-	if err := selftest.Run(e, cfg, w, selftest.Float32); err != nil {
+	if err := selftest.Run(e, arch, selftest.Float32); err != nil {
 		t.Error(err)
 	}
 	for _, factor := range []float64{1.04, -1, math.NaN()} {
-		err := selftest.Run(scaledKeys{e, factor}, cfg, w, selftest.BFloat16)
+		err := selftest.Run(scaledKeys{e, factor}, arch, selftest.BFloat16)
 		if err == nil || !strings.HasPrefix(err.Error(), "AttentionBackward differs") {
 			t.Errorf("factor %v: got %v, want an error that names AttentionBackward", factor, err)
 		}

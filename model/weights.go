@@ -8,23 +8,28 @@ import (
 
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/t5"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // fullTraining holds a second, trainable copy of the model for full fine-tuning.
 type fullTraining struct {
 	eng     engine.Engine
-	trainer *t5.Trainer
+	trainer nn.Trainer
 	weights []float32
 }
 
-// Weights returns the model's parameter count. Full fine-tuning treats the parameters as one
-// vector, ordered as in [t5.Config.Parameters].
-func (b *Backbone) Weights() int {
-	params := b.t5.Config().Parameters(b.tied)
-	last := params[len(params)-1]
-	return last.Offset + last.Size()
+// FineTunable returns an error unless the architecture supports full fine-tuning.
+func FineTunable(arch nn.Architecture) (nn.FineTunable, error) {
+	f, ok := arch.(nn.FineTunable)
+	if !ok {
+		return nil, fmt.Errorf("full fine-tuning does not support this %s model; use LoRA", arch.Info().ModelType)
+	}
+	return f, nil
 }
+
+// Weights returns the model's parameter count. Full fine-tuning treats the parameters as one
+// vector, ordered as in [nn.FineTunable]. It returns 0 if the architecture cannot be fine-tuned.
+func (b *Backbone) Weights() int { return b.info.Parameters }
 
 // WeightsLossGrad computes losses using the given weights and no prompt, and returns the gradient
 // with respect to the weights. It runs in a single pass and ignores Options.MaxMemory. It reuses
@@ -59,7 +64,7 @@ func (b *Backbone) WeightsEvaluate(weights []float32, pairs []Pair, maxNew int) 
 		return nil, Result{}, err
 	}
 	res := newResult(adapter.Weights{}, pairs)
-	out, err := f.trainer.Model().Evaluate(nil, pairs, maxNew, res.Losses)
+	out, err := f.trainer.Model().Evaluate(adapter.Weights{}, pairs, maxNew, res.Losses)
 	if err == nil {
 		err = res.finish()
 	}
@@ -71,6 +76,10 @@ func (b *Backbone) WeightsEvaluate(weights []float32, pairs []Pair, maxNew int) 
 
 // train loads weights into the trainable model, creating it on first use.
 func (b *Backbone) train(weights []float32) (*fullTraining, error) {
+	arch, err := FineTunable(b.arch)
+	if err != nil {
+		return nil, err
+	}
 	if n := b.Weights(); len(weights) != n {
 		return nil, fmt.Errorf("%d weights, want the model's %d", len(weights), n)
 	}
@@ -86,7 +95,7 @@ func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 	if err != nil {
 		return nil, err
 	}
-	trainer, err := t5.NewTrainer(eng, b.t5.Config(), b.tied, weights)
+	trainer, err := arch.NewTrainer(eng, b.layout, weights)
 	if err != nil {
 		return nil, errors.Join(err, eng.Close())
 	}

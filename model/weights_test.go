@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/t5"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // TestWeights checks that the losses depend on the given weights and that the frozen model is not
@@ -21,7 +21,7 @@ func TestWeights(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ckpt.Close()
-	own, err := t5.ReadAll(b.t5.Config(), ckpt)
+	own, err := b.arch.(nn.FineTunable).ReadAll(ckpt)
 	if err != nil || len(own) != b.Weights() {
 		t.Fatalf("%d weights (%v), want %d", len(own), err, b.Weights())
 	}

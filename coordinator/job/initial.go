@@ -3,7 +3,6 @@ package job
 import (
 	"crypto/rand"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -11,11 +10,10 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
-	"github.com/dptune/dpt/model/t5"
 )
 
 // commonTokens is the number of token IDs to sample from. SentencePiece sorts its vocabulary by
@@ -79,8 +77,12 @@ func (l *loader) savedAdapter() (adapter.File, error) {
 
 // modelWeights returns the model's weights as the initial parameters of full fine-tuning.
 func (l *loader) modelWeights() ([]float32, error) {
-	l.Layout = l.config.Parameters(t5.Tied(l.model))
-	params, err := t5.ReadAll(l.config, l.model)
+	arch, err := model.FineTunable(l.arch)
+	if err != nil {
+		return nil, err
+	}
+	l.Layout = arch.Layout(l.model)
+	params, err := arch.ReadAll(l.model)
 	return params, l.modelError(err)
 }
 
@@ -90,8 +92,11 @@ func (l *loader) initialEmbeddings(from string) ([]float32, error) {
 	if err != nil {
 		return nil, err
 	}
-	rows, err := meanEmbeddings(l.model, l.vocabulary, l.Adapter.Prompt(), tokens)
-	return rows, l.modelError(err)
+	table, err := l.arch.Embeddings(l.model)
+	if err != nil {
+		return nil, l.modelError(fmt.Errorf("read embeddings for initialization: %w", err))
+	}
+	return meanEmbeddings(table, l.Adapter.Prompt(), tokens), nil
 }
 
 // initTokens returns the tokens whose mean embedding initializes each prompt row.
@@ -146,21 +151,7 @@ func (j *Job) labels() ([]string, error) {
 }
 
 // meanEmbeddings returns the mean embedding of each token list, with shape [conf.Length, conf.Dim].
-func meanEmbeddings(m *checkpoint.Model, vocabulary int, conf prompt.Config, tokens [][]int32) ([]float32, error) {
-	var table []float32
-	var err error
-	for _, name := range []string{"shared.weight", "encoder.embed_tokens.weight", "decoder.embed_tokens.weight"} {
-		if m.Has(name) {
-			table, err = m.Float32(name, vocabulary, conf.Dim)
-			break
-		}
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read embeddings for initialization: %w", err)
-	}
-	if table == nil {
-		return nil, errors.New("read embeddings for initialization: the model has no shared.weight")
-	}
+func meanEmbeddings(table []float32, conf prompt.Config, tokens [][]int32) []float32 {
 	rows := make([]float32, conf.Length*conf.Dim)
 	for i, ids := range tokens {
 		for k := range conf.Dim {
@@ -171,5 +162,5 @@ func meanEmbeddings(m *checkpoint.Model, vocabulary int, conf prompt.Config, tok
 			rows[i*conf.Dim+k] = float32(sum / float64(len(ids)))
 		}
 	}
-	return rows, nil
+	return rows
 }

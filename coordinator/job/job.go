@@ -10,8 +10,8 @@ import (
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
-	"github.com/dptune/dpt/model/t5"
 )
 
 // Job holds the resolved settings, data, tokenizer and initial state of a training job. Only the
@@ -23,9 +23,10 @@ type Job struct {
 	Spec        Spec
 	Adapter     *adapter.Adapter
 	ModelPath   string // ModelPath is absolute, or empty for the embedded model.
+	Model       nn.Info
 	ModelDigest ids.Digest
 	ModelConfig []byte         // ModelConfig is the content of config.json.
-	Layout      []t5.Parameter // Layout is set only for full fine-tuning.
+	Layout      []nn.Parameter // Layout is set only for full fine-tuning.
 	Tokenizer   tokenizer.Tokenizer
 	Tasks       []dataset.Task
 	Eval        *EvalSet        // Eval is empty without evaluation.
@@ -40,15 +41,13 @@ type Job struct {
 	// worker downloads it or a fine-tuned copy is saved.
 	ExportedFiles map[string][]byte
 
-	vocabulary int
-
 	mu      sync.Mutex
 	planner *planner               // planner is guarded by mu.
 	plans   map[ids.Step]*StepPlan // plans caches recent plans. It is guarded by mu.
 }
 
 // Vocabulary is the number of token ids that the model embeds and outputs.
-func (j *Job) Vocabulary() int { return j.vocabulary }
+func (j *Job) Vocabulary() int { return j.Model.VocabSize }
 
 // keptPlans is the capacity of the plan cache. Recent plans are reused when a new generation
 // repeats a step and when the recorder writes metrics.

@@ -4,16 +4,16 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
-	"math"
 	"path/filepath"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
-	"github.com/dptune/dpt/model/t5"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -27,7 +27,7 @@ type loader struct {
 	settings Settings
 	logger   *slog.Logger
 	model    *checkpoint.Model
-	config   t5.Config
+	arch     nn.Architecture
 	train    *training
 }
 
@@ -66,14 +66,11 @@ func (l *loader) modelError(err error) error {
 
 // checkModel validates the model's tensors against its config and sets the job's model fields.
 func (l *loader) checkModel() (err error) {
-	if l.config, err = t5.ParseConfig(l.model.Config()); err == nil {
-		err = t5.Check(l.config, l.model)
-	}
-	if err != nil {
+	if l.arch, err = model.Inspect(l.model); err != nil {
 		return l.modelError(fmt.Errorf("model %s: %w", tiny.NameOf(l.settings.Model), err))
 	}
-	l.ModelConfig, l.vocabulary = l.model.Config(), l.config.VocabSize
-	if l.ModelDigest, err = l.model.Digest(); err == nil && l.settings.Model != "" {
+	l.ModelConfig, l.Model = l.model.Config(), model.Describe(l.arch, l.model)
+	if l.ModelDigest, err = model.Digest(l.model); err == nil && l.settings.Model != "" {
 		l.ModelPath, err = filepath.Abs(l.settings.Model)
 	}
 	return l.modelError(err)
@@ -85,7 +82,7 @@ func (l *loader) loadTokenizer() (err error) {
 	if l.Tokenizer, err = openTokenizer(l.Roots, s); err != nil {
 		return redact.Contents("tokenizer "+cmp.Or(s.Tokenizer, tiny.NameOf(s.Model)), err)
 	}
-	if have, room := l.Tokenizer.VocabSize(), l.vocabulary; have > room {
+	if have, room := l.Tokenizer.VocabSize(), l.Model.VocabSize; have > room {
 		return fmt.Errorf("tokenizer has %d ids, model %s embeds %d; use the model's own tokenizer",
 			have, tiny.NameOf(s.Model), room)
 	}
@@ -108,13 +105,11 @@ func (l *loader) loadExamples() (err error) {
 func (l *loader) resolveAdapter() (err error) {
 	classes := l.train.classCounts()
 	if classes != nil {
-		norm, err := l.model.Float32("encoder.final_layer_norm.weight", l.config.DModel)
-		if err != nil {
-			return err
+		if classes.FeatureScale, err = l.arch.FeatureScale(l.model); err != nil {
+			return l.modelError(err)
 		}
-		classes.FeatureScale = optim.GlobalNorm(norm) / math.Sqrt(float64(len(norm)))
 	}
-	l.Adapter, err = l.settings.Resolve(l.config.Base(t5.Tied(l.model)), classes, l.settings.LR)
+	l.Adapter, err = l.settings.Resolve(l.Model.Base, classes, l.settings.LR)
 	return err
 }
 

@@ -56,8 +56,8 @@ func TestLoadRefuses(t *testing.T) {
 			[]string{"truncated"},
 		},
 		"another model": {
-			func(s *job.Settings) { s.Model = tinyDir(t, "config.json", replaced(`"t5"`, `"bert"`)) },
-			[]string{`model_type is "bert"`, `want "t5"`},
+			func(s *job.Settings) { s.Model = tinyDir(t, "config.json", replaced(`"t5"`, `"bart"`)) },
+			[]string{`model_type is "bart"`, "want one of"},
 		},
 		"missing tokenizer": {
 			func(s *job.Settings) {

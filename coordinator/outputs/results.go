@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
@@ -130,7 +131,7 @@ func (w *writer) writeAdapter(best result) error {
 		return err
 	}
 	base := hub.NameOf(w.job.Spec.Model)
-	err = adapter.ExportPEFT(filepath.Join(w.dir, "adapter"), p, base, w.job.ModelConfig, facts...)
+	err = adapter.ExportPEFT(filepath.Join(w.dir, "adapter"), p, base, w.job.Model.Base, facts...)
 	if err != nil {
 		return err
 	}
@@ -214,5 +215,15 @@ func (w *writer) writeModel(name string, r result) error {
 	if err != nil {
 		return err
 	}
+	m, err := checkpoint.OpenModel(dir)
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	digest, err := model.Digest(m)
+	if err != nil {
+		return err
+	}
+	metadata["model_digest"] = fmt.Sprintf("%x", digest)
 	return adapter.WriteFineTuned(dir, w.job.Spec.Dim, metadata)
 }

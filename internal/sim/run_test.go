@@ -85,6 +85,6 @@ func embedded() (width int, digest ids.Digest, err error) {
 	if err != nil {
 		return 0, digest, err
 	}
-	digest, err = m.Digest()
+	digest, err = model.Digest(m)
 	return config.DModel, digest, err
 }

@@ -36,7 +36,15 @@ type Base struct {
 	// factors. An adapter with a head does not run the decoder.
 	Encoder, Decoder []Module
 	DefaultTargets   []string // DefaultTargets are PEFT's default LoRA targets.
-	Parameters       int      // Parameters is the number of the model's own weights.
+	Parameters       int      // Parameters is the number of the model's own weights, or 0 if they cannot be trained.
+	Features         int      // Features is the width of a head's input.
+
+	// These fields describe the model to PEFT and in model cards.
+	ModelType     string // ModelType is model_type in config.json.
+	Layers, Heads int    // Layers counts those that the source passes through.
+	TaskType      string // TaskType is PEFT's task_type for generation.
+	AutoClass     string // AutoClass is the Transformers class that loads the model for generation.
+	EncoderClass  string // EncoderClass is the Transformers class that loads it for a head.
 }
 
 // Config describes an adapter. Together with the model, it determines the flat parameters: first

@@ -131,13 +131,12 @@ const peftLoRA = "LORA"
 
 // loraConfig returns the adapter_config.json of a LoRA. It lists modules by their full names, which
 // describes any subset of the layers.
-func (p File) loraConfig(base, revision *string) map[string]any {
+func (p File) loraConfig(task string, base, revision *string) map[string]any {
 	var targets []string
 	for _, m := range p.LoRA.Modules {
 		targets = append(targets, m.Name)
 	}
 	slices.Sort(targets)
-	task := "SEQ_2_SEQ_LM"
 	if p.Head != nil {
 		task = "FEATURE_EXTRACTION"
 	}

@@ -18,7 +18,7 @@ func TestAdapterPartsRoundTrip(t *testing.T) {
 		{Dim: 2, Length: 1, Embeddings: []float32{7, 8}, Head: head},
 	} {
 		dir, file := t.TempDir(), filepath.Join(t.TempDir(), "adapter.safetensors")
-		err := errors.Join(Write(file, want), ExportPEFT(dir, want, "", []byte(`{"d_model":2}`)))
+		err := errors.Join(Write(file, want), ExportPEFT(dir, want, "", Base{Dim: 2}))
 		if err != nil {
 			t.Fatal(err)
 		}

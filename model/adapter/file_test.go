@@ -130,7 +130,7 @@ func TestExportPEFT(t *testing.T) {
 	p := dpt()
 	commit := strings.Repeat("a1", 20)
 	if err := ExportPEFT(dir, p, "google-t5/t5-small@"+commit,
-		[]byte(`{"d_model": 2, "num_layers": 6, "num_heads": 8}`), Fact{"data", "3 | 4"}); err != nil {
+		Base{Dim: 2, Layers: 6, Heads: 8, TaskType: "SEQ_2_SEQ_LM"}, Fact{"data", "3 | 4"}); err != nil {
 		t.Fatal(err)
 	}
 	data, err := os.ReadFile(filepath.Join(dir, "adapter_config.json"))
@@ -183,14 +183,14 @@ func TestExportPEFT(t *testing.T) {
 	}
 
 	// An unknown base model must be null, because PEFT would look up an empty name on the hub.
-	if err := ExportPEFT(dir, p, "", []byte(`{"d_model": 2}`)); err != nil {
+	if err := ExportPEFT(dir, p, "", Base{Dim: 2}); err != nil {
 		t.Fatal(err)
 	}
 	if data, err = os.ReadFile(filepath.Join(dir, "adapter_config.json")); err != nil ||
 		!strings.Contains(string(data), `"base_model_name_or_path": null`) {
 		t.Errorf("without a base model: %s (%v)", data, err)
 	}
-	if err := ExportPEFT(dir, p, "", []byte(`{"d_model": 512}`)); err == nil ||
+	if err := ExportPEFT(dir, p, "", Base{Dim: 512}); err == nil ||
 		!strings.Contains(err.Error(), "prompt has dimension 2, want the model's d_model 512") {
 		t.Errorf("error %v", err)
 	}

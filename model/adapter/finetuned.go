@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/model/checkpoint"
 )
 
 // fineTunedFile holds the metadata of a fully fine-tuned model, in its directory. [Read]
@@ -28,19 +27,9 @@ func FileNames() []string {
 	return []string{adapterConfig, adapterWeights, adapterTorch, fineTunedFile}
 }
 
-// WriteFineTuned stores adapter metadata in the directory of a fine-tuned model. It sets
-// metadata["model_digest"] to that of the model.
+// WriteFineTuned stores adapter metadata in the directory of a fine-tuned model. Its
+// model_digest must be that of the model.
 func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
-	m, err := checkpoint.OpenModel(dir)
-	if err != nil {
-		return err
-	}
-	defer m.Close()
-	digest, err := m.Digest()
-	if err != nil {
-		return err
-	}
-	metadata["model_digest"] = fmt.Sprintf("%x", digest)
 	data, err := json.MarshalIndent(fineTuned{dim, metadata}, "", "  ")
 	if err != nil {
 		return err

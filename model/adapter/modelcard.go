@@ -38,7 +38,7 @@ var metadataFacts = []Fact{
 }
 
 // card renders a model card that describes the adapter and how to load it.
-func card(p File, baseModel string, revision *string, about []Fact) []byte {
+func card(p File, model Base, baseModel string, revision *string, about []Fact) []byte {
 	var b strings.Builder
 	pipeline, tag, title := "text2text-generation", "prompt-tuning", "Soft prompt"
 	if p.Head != nil {
@@ -54,11 +54,11 @@ func card(p File, baseModel string, revision *string, about []Fact) []byte {
 		name, _ := json.Marshal(baseModel) // a JSON string is a YAML string
 		fmt.Fprintf(&b, "base_model: %s\n", name)
 	}
-	fmt.Fprintf(&b, "tags:\n- %s\n- t5\n---\n\n", tag)
+	fmt.Fprintf(&b, "tags:\n- %s\n- %s\n---\n\n", tag, model.ModelType)
 	if task := p.Metadata["task"]; task != "" {
 		title += " for " + cell(task)
 	}
-	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen T5.\n\n", title, p.describe())
+	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen model.\n\n", title, p.describe())
 	b.WriteString("| | |\n|---|---|\n")
 	for _, f := range metadataFacts {
 		if v := p.Metadata[f.Name]; v != "" {
@@ -79,7 +79,7 @@ func card(p File, baseModel string, revision *string, about []Fact) []byte {
 	}
 	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory. Run `dpt predict ADAPTER`, or call " +
 		"`predict` with the template's fields:\n\n```python\n")
-	data := map[string]any{"Base": base, "LoRA": p.LoRA, "Head": p.Head, "Length": p.Length}
+	data := map[string]any{"Base": base, "Model": model, "LoRA": p.LoRA, "Head": p.Head, "Length": p.Length}
 	if err := template.Must(template.New("").Parse(snippet)).Execute(&b, data); err != nil {
 		panic(err) // The template is embedded, and writing to b cannot fail.
 	}

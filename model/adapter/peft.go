@@ -45,24 +45,16 @@ type peftConfig struct {
 
 // ExportPEFT writes p to dir as an adapter for PeftModel.from_pretrained, creating dir
 // if needed. baseModel is the base model's name (NAME@COMMIT for a hub model) and may be empty.
-// config is its config.json, which supplies the layer and head counts. The model card lists about
+// The layer and head counts of model may be 0 if unknown. The model card lists about
 // and the prompt's metadata. adapter_config.json is written after the weights, so PEFT never sees
 // an incomplete adapter.
-func ExportPEFT(dir string, p File, baseModel string, config []byte, about ...Fact) error {
+func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact) error {
 	if err := p.Validate(); err != nil {
 		return fmt.Errorf("export adapter %s: %w", dir, err)
 	}
-	var model struct {
-		NumLayers *int `json:"num_layers"`
-		NumHeads  *int `json:"num_heads"`
-		DModel    int  `json:"d_model"`
-	}
-	if err := json.Unmarshal(config, &model); err != nil {
-		return fmt.Errorf("export adapter %s: model configuration: %w", dir, err)
-	}
-	if model.DModel != p.Dim {
+	if model.Dim != p.Dim {
 		return fmt.Errorf("export adapter %s: prompt has dimension %d, want the model's d_model %d",
-			dir, p.Dim, model.DModel)
+			dir, p.Dim, model.Dim)
 	}
 	var base, revision *string
 	if name, commit, ok := strings.Cut(baseModel, "@"); ok && len(commit) == 40 {
@@ -78,18 +70,18 @@ func ExportPEFT(dir string, p File, baseModel string, config []byte, about ...Fa
 	var settings any = peftConfig{
 		BaseModel:                base,
 		InferenceMode:            true,
-		NumAttentionHeads:        model.NumHeads,
-		NumLayers:                model.NumLayers,
+		NumAttentionHeads:        known(model.Heads),
+		NumLayers:                known(model.Layers),
 		NumTransformerSubmodules: 1,
 		NumVirtualTokens:         p.Length,
 		PEFTType:                 "PROMPT_TUNING",
 		PromptTuningInit:         "RANDOM",
 		Revision:                 revision,
-		TaskType:                 "SEQ_2_SEQ_LM",
+		TaskType:                 model.TaskType,
 		TokenDim:                 p.Dim,
 	}
 	if p.LoRA != nil {
-		settings = p.loraConfig(base, revision)
+		settings = p.loraConfig(model.TaskType, base, revision)
 	}
 	if p.LoRA != nil && p.Length > 0 {
 		return fmt.Errorf("export adapter %s: PEFT cannot combine a prompt with LoRA", dir)
@@ -104,13 +96,22 @@ func ExportPEFT(dir string, p File, baseModel string, config []byte, about ...Fa
 	if err := p.write(filepath.Join(dir, adapterWeights), p.Tensors(tensorPEFT), format); err != nil {
 		return err
 	}
-	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), card(p, baseModel, revision, about)); err != nil {
+	readme := card(p, model, baseModel, revision, about)
+	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), readme); err != nil {
 		return err
 	}
 	if p.Length == 0 && p.LoRA == nil { // PEFT has no method for a head alone.
 		return os.RemoveAll(filepath.Join(dir, adapterConfig))
 	}
 	return fsutil.WriteFileAtomic(filepath.Join(dir, adapterConfig), buf.Bytes())
+}
+
+// known returns nil for a count of 0, which PEFT then infers from the model.
+func known(count int) *int {
+	if count == 0 {
+		return nil
+	}
+	return &count
 }
 
 // readAdapterConfig reads adapter_config.json from dir, or returns nil if it is missing. It rejects

@@ -34,13 +34,11 @@ const maxJSON = 64 << 20
 // Model is an open model directory with a configuration and possibly sharded weights. It is safe
 // for concurrent use, except for Close, which invalidates all returned data.
 type Model struct {
-	name   string
-	config []byte
-	// generation holds generation_config.json, or nil.
-	generation []byte
-	shards     map[string]*File // by file name
-	tensors    map[string]*File // by tensor name
-	digest     func() ([32]byte, error)
+	name          string
+	files         map[string][]byte // configuration files by name
+	shards        map[string]*File  // by file name
+	tensors       map[string]*File  // by tensor name
+	tensorDigests func() ([][32]byte, error)
 }
 
 // source gives access to a model's files, by their names in the model directory.
@@ -94,17 +92,16 @@ func OpenModelFS(fsys fs.FS, name string) (*Model, error) {
 // close m, which must outlive it.
 func (m *Model) Reopen(name string) *Model {
 	return &Model{
-		name:       name,
-		config:     m.config,
-		generation: m.generation,
-		tensors:    maps.Clone(m.tensors),
-		digest:     m.digest,
+		name:          name,
+		files:         m.files,
+		tensors:       maps.Clone(m.tensors),
+		tensorDigests: m.tensorDigests,
 	}
 }
 
 func openModel(name string, src source) (*Model, error) {
 	m := &Model{name: name, shards: make(map[string]*File), tensors: make(map[string]*File)}
-	m.digest = sync.OnceValues(m.computeDigest)
+	m.tensorDigests = sync.OnceValues(m.digestTensors)
 	if err := m.load(src); err != nil {
 		return nil, fmt.Errorf("open model %s: %w", name, errors.Join(err, m.Close()))
 	}
@@ -115,19 +112,20 @@ func (m *Model) load(src source) error {
 	if !src.has(configFile) {
 		return fmt.Errorf("%s is missing", configFile)
 	}
-	var err error
-	if m.config, err = src.read(configFile); err != nil {
-		return err
-	}
-	var object map[string]json.RawMessage
-	if err := json.Unmarshal(m.config, &object); err != nil {
-		return fmt.Errorf("%s: %w", configFile, err)
-	}
-
-	if src.has(generationFile) {
-		if m.generation, err = src.read(generationFile); err != nil {
+	m.files = map[string][]byte{}
+	for _, name := range ConfigFiles() {
+		if !src.has(name) {
+			continue
+		}
+		data, err := src.read(name)
+		if err != nil {
 			return err
 		}
+		m.files[name] = data
+	}
+	var object map[string]json.RawMessage
+	if err := json.Unmarshal(m.files[configFile], &object); err != nil {
+		return fmt.Errorf("%s: %w", configFile, err)
 	}
 
 	file, index, err := FindWeights(src.has)
@@ -244,10 +242,10 @@ func parseIndex(data []byte) (map[string]string, error) {
 func (m *Model) Name() string { return m.name }
 
 // Config returns the bytes of config.json.
-func (m *Model) Config() []byte { return bytes.Clone(m.config) }
+func (m *Model) Config() []byte { return m.File(configFile) }
 
-// Generation returns the bytes of generation_config.json, nil if there is none.
-func (m *Model) Generation() []byte { return bytes.Clone(m.generation) }
+// File returns the content of one of ConfigFiles, or nil if the model lacks it.
+func (m *Model) File(name string) []byte { return bytes.Clone(m.files[name]) }
 
 // Names returns the names of all tensors, sorted.
 func (m *Model) Names() []string { return slices.Sorted(maps.Keys(m.tensors)) }

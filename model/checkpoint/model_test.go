@@ -81,7 +81,7 @@ func digest(t *testing.T, m *Model, err error) [32]byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d, err := m.Digest()
+	d, err := m.Digest(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,34 +150,12 @@ func TestDigest(t *testing.T) {
 	if got := open(sharded(t)); got != want {
 		t.Error("the digest depends on the sharding")
 	}
-	config := func(s string) map[string][]byte {
-		files := whole(t)
-		files["config.json"] = []byte(s)
-		return files
+	m, err := OpenModelFS(toFS(whole(t)), "memory")
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, same := range []string{
-		`{"vocab_size": 3.0, "num_layers":1,"d_model":2,"model_type":"t5"}`,
-		`{"model_type": "t5", "d_model": 2, "num_layers": 1, "vocab_size": 3,
-			"dropout_rate": 0.1, "transformers_version": "5.0", "task_specific_params": {}}`,
-		`{"model_type": "t5", "d_model": 2, "num_layers": 1, "num_decoder_layers": 1, "vocab_size": 3,
-			"layer_norm_epsilon": 0.000001, "d_kv": 64, "tie_word_embeddings": true, "scale_decoder_outputs": true,
-			"pad_token_id": null}`,
-	} {
-		if open(config(same)) != want {
-			t.Errorf("the digest differs for %s", same)
-		}
-	}
-	for _, other := range []string{
-		`{"model_type": "t5", "d_model": 2, "num_layers": 2, "vocab_size": 3}`,
-		`{"model_type": "mt5", "d_model": 2, "num_layers": 1, "vocab_size": 3}`,
-		`{"model_type": "t5", "d_model": 2, "num_layers": 1, "num_decoder_layers": 2, "vocab_size": 3}`,
-		`{"model_type": "t5", "d_model": 2, "num_layers": 1, "vocab_size": 3, "feed_forward_proj": "gated-gelu"}`,
-		`{"model_type": "t5", "d_model": 2, "num_layers": 1, "vocab_size": 3, "tie_word_embeddings": false}`,
-		`{"model_type": "t5", "d_model": 2, "num_layers": 1, "vocab_size": 3, "scale_decoder_outputs": false}`,
-	} {
-		if open(config(other)) == want {
-			t.Errorf("the digest is the same for %s", other)
-		}
+	if got, err := m.Digest([]byte("another architecture")); err != nil || got == want {
+		t.Errorf("got digest %x (%v), want it to depend on the architecture", got, err)
 	}
 	for _, change := range []func(map[string][]float32){
 		func(m map[string][]float32) { m["b"] = []float32{7, 9} },
@@ -308,8 +286,8 @@ func TestReopen(t *testing.T) {
 		t.Fatal(err)
 	}
 	other := m.Reopen("other")
-	want, err := m.Digest()
-	if got, err2 := other.Digest(); err != nil || err2 != nil || got != want || other.Name() != "other" ||
+	want, err := m.Digest(nil)
+	if got, err2 := other.Digest(nil); err != nil || err2 != nil || got != want || other.Name() != "other" ||
 		!other.Has("a") || string(other.Config()) != tinyConfig {
 		t.Errorf("%s has digest %x, want %x (%v, %v)", other.Name(), got, want, err, err2)
 	}

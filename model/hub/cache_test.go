@@ -28,7 +28,9 @@ func TestCorruptFileIsNotCached(t *testing.T) {
 }
 
 func TestLoadRepairsCorruptFiles(t *testing.T) {
-	files := map[string][]byte{"config.json": []byte("{}"), "spiece.model": weights(9), "model.safetensors": weights(1)}
+	files := map[string][]byte{
+		"config.json": []byte(config), "spiece.model": weights(9), "model.safetensors": weights(1),
+	}
 	c := clientOf(t, hubtest.New(t, files))
 	load := func() (string, error) { return c.Model(t.Context(), Repo{Kind: Models, Name: "o/n"}, false) }
 	dir, err := load()

@@ -31,12 +31,28 @@ func clientOf(t *testing.T, h *hubtest.Hub) *Client {
 	}
 }
 
+const config = `{"model_type":"t5","vocab_size":9,"d_model":2,"d_kv":2,"d_ff":2,"num_layers":1,"num_heads":1}`
+
 func weights(seed byte) []byte { return bytes.Repeat([]byte{seed, 1, 2, 3}, 50_000) }
+
+func TestUnsupportedModelIsRejectedBeforeItsWeights(t *testing.T) {
+	h := hubtest.New(t, map[string][]byte{
+		"config.json": []byte(`{"model_type":"bart"}`), "spiece.model": weights(9), "model.safetensors": weights(1),
+	})
+	r, _ := Parse(Models, "o/n")
+	_, err := clientOf(t, h).Model(t.Context(), r, false)
+	if err == nil || !strings.Contains(err.Error(), `model_type is "bart"`) {
+		t.Errorf("got %v, want an error about model_type", err)
+	}
+	if asked, _ := h.Since(0); strings.Contains(fmt.Sprint(asked), "safetensors") {
+		t.Errorf("requested %q, want no weights", asked)
+	}
+}
 
 // Every checkpoint format is downloaded intact, cached, and updated only on request.
 func TestModel(t *testing.T) {
 	index := []byte(`{"weight_map": {"a": "model-1.safetensors", "b": "model-2.safetensors"}}`)
-	other := map[string][]byte{"config.json": []byte("{}"), "spiece.model": weights(9), "README.md": []byte("hi")}
+	other := map[string][]byte{"config.json": []byte(config), "spiece.model": weights(9), "README.md": []byte("hi")}
 	for name, want := range map[string]map[string][]byte{
 		"safetensors": {"model.safetensors": weights(1)},
 		"shards": {
@@ -89,7 +105,7 @@ func TestModel(t *testing.T) {
 				t.Errorf("the second call requested %q, want no requests", asked)
 			}
 			h.Mu.Lock()
-			h.Commit, h.Files["config.json"] = hubtest.Commit2, []byte("{ }")
+			h.Commit, h.Files["config.json"] = hubtest.Commit2, []byte(config+" ")
 			h.Mu.Unlock()
 			newer, err := c.Model(t.Context(), r, true)
 			if err != nil || filepath.Base(newer) != hubtest.Commit2 {
@@ -114,7 +130,7 @@ func TestModel(t *testing.T) {
 // Network and server faults cause a retry or a descriptive error.
 func TestFaults(t *testing.T) {
 	files := map[string][]byte{
-		"config.json":       []byte("{}"),
+		"config.json":       []byte(config),
 		"spiece.model":      []byte("x"),
 		"model.safetensors": weights(1),
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 )
@@ -53,6 +54,13 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 	}
 	if dir, err = c.Fetch(ctx, r, commit, small); err != nil {
 		return "", err
+	}
+	read := func(name string) []byte {
+		data, _ := fs.ReadFile(fsutil.DirFS(dir), name) // An unreadable file counts as absent.
+		return data
+	}
+	if _, err := model.ParseArchitecture(read); err != nil {
+		return "", fmt.Errorf("model %s: %w", r, err)
 	}
 	shards := []string{weights}
 	if index != "" {

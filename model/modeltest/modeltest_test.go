@@ -5,7 +5,9 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/t5"
 )
 
@@ -20,7 +22,7 @@ func TestDir(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	sum, err := m.Digest()
+	sum, err := model.Digest(m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,12 +33,12 @@ func TestDir(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := t5.Check(c, m); err != nil {
+	if err := nn.Check(c, m); err != nil {
 		t.Error(err)
 	}
-	if c.DModel != DModel || c.VocabSize != VocabSize || !t5.Tied(m) {
+	if c.DModel != DModel || c.VocabSize != VocabSize || m.Has("lm_head.weight") {
 		t.Errorf("d_model %d, vocabulary %d, tied %v; want %d, %d and tied",
-			c.DModel, c.VocabSize, t5.Tied(m), DModel, VocabSize)
+			c.DModel, c.VocabSize, !m.Has("lm_head.weight"), DModel, VocabSize)
 	}
 	tok, err := tokenizer.Open(dir)
 	if err != nil || tok.VocabSize() != VocabSize {

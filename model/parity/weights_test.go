@@ -8,12 +8,13 @@ import (
 
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/t5"
 )
 
 // trainer opens a model of testdata to train its weights, and its batch.
-func trainer(t *testing.T, name string) (*t5.Trainer, []float32, []t5.Parameter, []t5.Pair) {
+func trainer(t *testing.T, name string) (nn.Trainer, []float32, []nn.Parameter, []nn.Pair) {
 	t.Helper()
 	m, err := checkpoint.OpenModel(filepath.Join("testdata", name))
 	if err != nil {
@@ -24,7 +25,7 @@ func trainer(t *testing.T, name string) (*t5.Trainer, []float32, []t5.Parameter,
 	if err != nil {
 		t.Fatal(err)
 	}
-	weights, err := t5.ReadAll(cfg, m)
+	weights, err := cfg.ReadAll(m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +38,7 @@ func trainer(t *testing.T, name string) (*t5.Trainer, []float32, []t5.Parameter,
 			t.Error(err)
 		}
 	})
-	tr, err := t5.NewTrainer(eng, cfg, t5.Tied(m), weights)
+	tr, err := cfg.NewTrainer(eng, cfg.Layout(m), weights)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,15 +52,15 @@ func trainer(t *testing.T, name string) (*t5.Trainer, []float32, []t5.Parameter,
 	if err := json.Unmarshal(data, &batch); err != nil {
 		t.Fatal(err)
 	}
-	var pairs []t5.Pair
+	var pairs []nn.Pair
 	for _, p := range batch.Pairs {
-		pairs = append(pairs, t5.Pair{Source: p.Source, Target: p.Target})
+		pairs = append(pairs, nn.Pair{Source: p.Source, Target: p.Target})
 	}
-	return tr, weights, cfg.Parameters(t5.Tied(m)), pairs
+	return tr, weights, cfg.Layout(m), pairs
 }
 
 // step returns the mean token loss and sets grad to its gradient.
-func step(t *testing.T, tr *t5.Trainer, pairs []t5.Pair, grad []float32) float64 {
+func step(t *testing.T, tr nn.Trainer, pairs []nn.Pair, grad []float32) float64 {
 	t.Helper()
 	losses := make([]float64, len(pairs))
 	if err := tr.LossGrad(pairs, losses, grad); err != nil {

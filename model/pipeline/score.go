@@ -10,7 +10,6 @@ import (
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/objective"
 	"github.com/dptune/dpt/model/prompt"
-	"github.com/dptune/dpt/model/t5"
 )
 
 // Pair encodes raw texts for scoring, and reports whether either was truncated. If the adapter has
@@ -56,15 +55,15 @@ func (p *Pipeline) PromptGradient() *Gradient {
 // WeightGradient returns an accumulator for all weights of ckpt, which must have the architecture
 // of the pipeline's model. No adapter is used. Its tensors are named after the weights.
 func (p *Pipeline) WeightGradient(ckpt *checkpoint.Model) (*Gradient, error) {
-	cfg, err := t5.ParseConfig(ckpt.Config())
+	cfg, err := model.FineTunable(p.backbone.Architecture())
+	if err != nil {
+		return nil, err
+	}
+	weights, err := cfg.ReadAll(ckpt)
 	if err != nil {
 		return nil, fmt.Errorf("model %s: %w", ckpt.Name(), err)
 	}
-	weights, err := t5.ReadAll(cfg, ckpt)
-	if err != nil {
-		return nil, fmt.Errorf("model %s: %w", ckpt.Name(), err)
-	}
-	params := cfg.Parameters(t5.Tied(ckpt))
+	params := cfg.Layout(ckpt)
 	return &Gradient{
 		sum: make([]float64, len(weights)),
 		lossGrad: func(pairs []model.Pair) (model.Result, []float32, error) {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/t5"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // Query is an inference request: targets to score, text to generate, or both.
@@ -52,7 +52,7 @@ type Batch struct {
 
 // Batcher runs concurrent requests with continuous batching. It is safe for concurrent use.
 type Batcher struct {
-	session *t5.Session
+	session *nn.Session
 	limits  Limits
 	waiting atomic.Int64
 	ended   chan struct{}
@@ -78,7 +78,7 @@ type request struct {
 
 // task is a query and its progress.
 type task struct {
-	*t5.Sequence
+	*nn.Sequence
 	query   Query
 	request *request
 	index   int
@@ -130,7 +130,7 @@ func (b *Batcher) Stream(
 	ctx context.Context, queries []Query, progress func(i int, output []int32),
 ) ([]model.Reply, error) {
 	r, tokens := &request{ctx: ctx, since: time.Now()}, 0
-	sequences := make([]*t5.Sequence, len(queries))
+	sequences := make([]*nn.Sequence, len(queries))
 	for i, q := range queries {
 		err := b.CheckSize(len(queries), len(q.Targets))
 		if err != nil {
@@ -169,7 +169,7 @@ func (b *Batcher) Stream(
 	return replies, nil
 }
 
-func (b *Batcher) newSequence(q Query) (*t5.Sequence, error) {
+func (b *Batcher) newSequence(q Query) (*nn.Sequence, error) {
 	b.cacheMu.Lock()
 	embeddings, err := b.cache.get(q.Adapter)
 	b.cacheMu.Unlock()
@@ -181,7 +181,7 @@ func (b *Batcher) newSequence(q Query) (*t5.Sequence, error) {
 		query.LoRA, query.Head = q.Adapter.lora, q.Adapter.head
 	}
 	seq, err := b.session.NewSequence(embeddings, query)
-	if errors.Is(err, t5.ErrTooLarge) {
+	if errors.Is(err, nn.ErrTooLarge) {
 		err = fmt.Errorf("%w: %w; use fewer tokens or beams, or give the server more memory", ErrTooLarge, err)
 	}
 	return seq, err

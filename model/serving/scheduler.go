@@ -9,12 +9,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dptune/dpt/model/t5"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // classCosts divides requests into classes by the cost of advancing all their queries by one step,
 // in encoder tokens. A step batches requests of one class, and lighter classes preempt it.
-var classCosts = [t5.MaxDepth]int{64, 255, math.MaxInt}
+var classCosts = [nn.MaxDepth]int{64, 255, math.MaxInt}
 
 const (
 	// minStepCost is the cost at which a step is full, unless Limits.Batch needs more.
@@ -26,14 +26,14 @@ const (
 // scheduler chooses the queries of each step. Only the Batcher's goroutine uses it.
 type scheduler struct {
 	batcher *Batcher
-	session *t5.Session
+	session *nn.Session
 	observe func(Batch)
 
 	active []*request // least recently served first
 	// starved is a request that could not start any query. Freed cache rows are kept for it.
 	starved *request
 	// credit is the time for which each class has run, minus the time for which it was preempted.
-	credit [t5.MaxDepth]time.Duration
+	credit [nn.MaxDepth]time.Duration
 }
 
 func (s *scheduler) run() {
@@ -89,7 +89,7 @@ func (r *request) class() (class int) {
 // pick takes one query from each request of a class in turn, until the step is full.
 func (s *scheduler) pick(class int) (batch []*task) {
 	limit := s.batcher.limits.Batch
-	cost, elems := max(minStepCost, limit*t5.DecoderCost), s.session.StepElems()
+	cost, elems := max(minStepCost, limit*nn.DecoderCost), s.session.StepElems()
 	turn := slices.DeleteFunc(slices.Clone(s.active), func(r *request) bool { return r.running || r.class() != class })
 	for i := 0; len(turn) > 0; i++ {
 		var next []*request
@@ -131,7 +131,7 @@ func (s *scheduler) start(t *task) bool {
 // execute runs a step. Between its layers, lighter classes get up to half of the time.
 func (s *scheduler) execute(class int, batch []*task) {
 	began, stats, adapters := time.Now(), Batch{Queries: len(batch)}, map[*Adapter]bool{}
-	var sequences []*t5.Sequence
+	var sequences []*nn.Sequence
 	for _, t := range batch {
 		sequences, adapters[t.query.Adapter], t.request.running = append(sequences, t.Sequence), true, true
 		stats.Waited = max(stats.Waited, began.Sub(t.request.since))

@@ -20,7 +20,7 @@ func adapted(t *testing.T, gated bool) (*Model, *adapter.LoRAConfig) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lora, err := m.cfg.Base(true).LoRA(2, 4, []string{adapter.AllLinear}, true)
+	lora, err := m.cfg.Info().LoRA(2, 4, []string{adapter.AllLinear}, true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 			}
 			if c.head {
 				if c.lora {
-					conf.LoRA, _ = m.cfg.Base(true).LoRA(lora.Rank, lora.Alpha, lora.Targets, false)
+					conf.LoRA, _ = m.cfg.Info().LoRA(lora.Rank, lora.Alpha, lora.Targets, false)
 				}
 				conf.Head = &adapter.HeadConfig{Classes: 3, Dim: d, MultiLabel: c.multi}
 				conf.Head.ClassWeights = []float64{2, 1, 0.5}
@@ -68,7 +68,7 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 				w := adapter.Weights{Prompt: params[:c.rows*d], LoRA: conf.LoRA.View(params[c.rows*d:])}
 				w.Head = conf.Head.View(params[len(params)-conf.Head.Size():])
 				losses := make([]float64, len(pairs))
-				grad, err := m.AdapterLossGrad(w, pairs, losses, nil)
+				grad, err := m.gradient(w, pairs, losses)
 				if err != nil {
 					t.Fatal(err)
 				}

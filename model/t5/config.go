@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/dptune/dpt/model/nn"
 )
 
 // Config is the architecture of a T5, as Transformers' config.json describes it.
@@ -29,6 +31,8 @@ type Config struct {
 	DecoderStartToken int32
 	// GenerationStartToken, if set, replaces DecoderStartToken in generation but not in losses.
 	GenerationStartToken *int32
+
+	canonical []byte // set by Parse
 }
 
 // configJSON mirrors config.json. Pointers distinguish absent fields from zero values.
@@ -52,7 +56,6 @@ type configJSON struct {
 	Pad              *int32          `json:"pad_token_id"`
 	EOS              json.RawMessage `json:"eos_token_id"`
 	DecoderStart     *int32          `json:"decoder_start_token_id"`
-	Quantization     json.RawMessage `json:"quantization_config"`
 }
 
 // ParseConfig reads a config.json. Absent fields take Transformers' defaults for the model type
@@ -62,9 +65,6 @@ func ParseConfig(data []byte) (Config, error) {
 	var j configJSON
 	if err := json.Unmarshal(data, &j); err != nil {
 		return Config{}, fmt.Errorf("parse config: %w", err)
-	}
-	if q := string(j.Quantization); q != "" && q != "null" {
-		return Config{}, fmt.Errorf("config: quantization_config is %.60s; use an unquantized checkpoint", q)
 	}
 	c := Config{
 		RelativeBuckets:  valueOr(j.Buckets, 32),
@@ -229,11 +229,10 @@ func (c Config) gated() bool { return c.GatedGELU || c.GatedSiLU }
 // inner returns the total width of all attention heads.
 func (c Config) inner() int { return c.NumHeads * c.DKV }
 
-func (c Config) isEOS(id int32) bool {
-	for _, e := range c.EOSTokenIDs {
-		if id == e {
-			return true
-		}
+// buckets describes the relative position bias of the encoder, which is bidirectional, or the
+// decoder.
+func (c Config) buckets(bidirectional bool) nn.Buckets {
+	return nn.Buckets{
+		Count: c.RelativeBuckets, Heads: c.NumHeads, MaxDistance: c.RelativeDistance, Bidirectional: bidirectional,
 	}
-	return false
 }

@@ -1,98 +1,100 @@
 package t5
 
-import "github.com/dptune/dpt/model/engine"
+import (
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/nn"
+)
 
 // crossSaved holds the activations for the cross-attention backward pass.
 type crossSaved struct {
-	norm normSaved
+	norm nn.NormSaved
 	out  engine.Tensor // [n, inner]: the input of the output projection
 
 	absorbedQ engine.Tensor // [absorbed·heads, d_model]: queries times W_k, a row per head
 	context   engine.Tensor // [absorbed·heads, d_model]: attention-weighted encoder output
 	logNorm   engine.Tensor // [absorbed·heads, 1]
 
-	rest attentionSaved
+	rest nn.AttentionSaved
 	kv   engine.Tensor // k and v concatenated along columns
 }
 
 // crossAttentionForward computes x + o(attention(q(norm(x)), kv(enc))). kv is the cached projection
 // of in.rest, or nil.
-func (l *sublayers) crossAttentionForward(
+func (m *network) crossAttentionForward(
 	ws engine.Workspace,
 	w *crossAttention,
-	s stream,
+	s nn.Stream,
 	in *crossInput,
 	kv engine.Tensor,
-) (stream, crossSaved) {
-	l.tmp.Reset()
-	norm := l.norm(ws, s, w.norm, w.q)
+) (nn.Stream, crossSaved) {
+	m.Tmp.Reset()
+	norm := m.Norm(ws, s, w.norm, w.q)
 	saved := crossSaved{norm: norm}
-	q := l.linear(ws, engine.Narrow, norm.y, w.q)
+	q := m.Linear(ws, engine.Narrow, norm.Y, w.q)
 	out := ws.Tensor(engine.Narrow, q.Rows(), q.Cols())
 	saved.out = out
 	if n := in.absorbed; n > 0 {
-		rows := n * l.cfg.NumHeads
-		saved.absorbedQ = ws.Tensor(engine.Narrow, rows, l.cfg.DModel)
-		saved.context = ws.Tensor(engine.Narrow, rows, l.cfg.DModel)
+		rows := n * m.cfg.NumHeads
+		saved.absorbedQ = ws.Tensor(engine.Narrow, rows, m.cfg.DModel)
+		saved.context = ws.Tensor(engine.Narrow, rows, m.cfg.DModel)
 		saved.logNorm = ws.Tensor(engine.Wide, rows, 1)
-		l.eng.ExpandHeads(saved.absorbedQ, l.rows(q, 0, n), w.k)
-		l.eng.SharedAttentionForward(saved.context, saved.logNorm, saved.absorbedQ, in.memory, in.memorySegments)
-		l.eng.ContractHeads(l.rows(out, 0, n), saved.context, w.v)
+		m.Engine.ExpandHeads(saved.absorbedQ, m.Rows(q, 0, n), w.k)
+		m.Engine.SharedAttentionForward(saved.context, saved.logNorm, saved.absorbedQ, in.memory, in.memorySegments)
+		m.Engine.ContractHeads(m.Rows(out, 0, n), saved.context, w.v)
 	}
 	if n := q.Rows() - in.absorbed; n > 0 {
 		if kv == nil {
-			kv = l.linear(ws, engine.Narrow, in.rest, w.kv)
+			kv = m.Linear(ws, engine.Narrow, in.rest, w.kv)
 		}
 		saved.kv = kv
 		r := &saved.rest
-		r.k, r.v = l.columns(ws, kv, 0), l.columns(ws, kv, 1)
-		r.q, r.out = ws.View(q, in.absorbed, n, 0, q.Cols()), ws.View(out, in.absorbed, n, 0, q.Cols())
-		r.logNorm = ws.Tensor(engine.Wide, n, l.cfg.NumHeads)
-		l.eng.AttentionForward(r.out, r.logNorm, r.q, r.k, r.v, in.restSegments, nil, l.cfg.NumHeads)
+		r.K, r.V = nn.Columns(ws, kv, 0, 2), nn.Columns(ws, kv, 1, 2)
+		r.Q, r.Out = ws.View(q, in.absorbed, n, 0, q.Cols()), ws.View(out, in.absorbed, n, 0, q.Cols())
+		r.LogNorm = ws.Tensor(engine.Wide, n, m.cfg.NumHeads)
+		m.Engine.AttentionForward(r.Out, r.LogNorm, r.Q, r.K, r.V, in.restSegments, nil, m.cfg.NumHeads)
 	}
-	return stream{norm.x, l.output(out, w.o)}, saved
+	return nn.Stream{X: norm.X, Delta: m.Output(out, w.o)}, saved
 }
 
 // crossAttentionBackward accumulates into denc [ne, d_model], the gradient of the encoder output.
 // If needInputGrad is set, it also backpropagates dx through the sublayer, in place.
-func (l *sublayers) crossAttentionBackward(
+func (m *network) crossAttentionBackward(
 	w *crossAttention,
 	s *crossSaved,
 	dx, denc engine.Tensor,
 	in *crossInput,
+	sources []engine.Span,
 	needInputGrad bool,
 ) {
-	l.tmp.Reset()
-	dout := l.linearBackward(engine.Narrow, dx, s.out, w.o)
-	dq := l.tmp.Tensor(engine.Narrow, dout.Rows(), dout.Cols())
+	m.Tmp.Reset()
+	dout := m.LinearBackward(engine.Narrow, dx, s.out, w.o)
+	dq := m.Tmp.Tensor(engine.Narrow, dout.Rows(), dout.Cols())
 	memory := 0
 	if n := in.absorbed; n > 0 {
 		memory = in.memory.Rows()
-		dgathered := l.tmp.Tensor(engine.Narrow, s.context.Rows(), s.context.Cols())
-		dfolded := l.tmp.Tensor(engine.Narrow, s.absorbedQ.Rows(), s.absorbedQ.Cols())
-		l.eng.ExpandHeads(dgathered, l.rows(dout, 0, n), w.v)
-		l.eng.SharedAttentionBackward(dfolded, l.rows(denc, 0, memory), dgathered, s.context, s.logNorm, s.absorbedQ,
-			in.memory, in.memorySegments)
+		dgathered := m.Tmp.Tensor(engine.Narrow, s.context.Rows(), s.context.Cols())
+		dfolded := m.Tmp.Tensor(engine.Narrow, s.absorbedQ.Rows(), s.absorbedQ.Cols())
+		m.Engine.ExpandHeads(dgathered, m.Rows(dout, 0, n), w.v)
+		m.Engine.SharedAttentionBackward(dfolded, m.Rows(denc, 0, memory), dgathered, s.context, s.logNorm,
+			s.absorbedQ, in.memory, in.memorySegments)
 		if needInputGrad {
-			l.eng.ContractHeads(l.rows(dq, 0, n), dfolded, w.k)
+			m.Engine.ContractHeads(m.Rows(dq, 0, n), dfolded, w.k)
 		}
 	}
 	if n := dout.Rows() - in.absorbed; n > 0 {
-		dkv := l.tmp.Tensor(engine.Narrow, s.kv.Rows(), s.kv.Cols())
-		dk, dv := l.columns(l.tmp, dkv, 0), l.columns(l.tmp, dkv, 1)
+		dkv := m.Tmp.Tensor(engine.Narrow, s.kv.Rows(), s.kv.Cols())
+		dk, dv := nn.Columns(m.Tmp, dkv, 0, 2), nn.Columns(m.Tmp, dkv, 1, 2)
 		r := &s.rest
-		l.eng.AttentionBackward(l.rows(dq, in.absorbed, n), dk, dv, l.rows(dout, in.absorbed, n), r.out, r.logNorm, r.q,
-			r.k, r.v, in.restSegments, nil, l.cfg.NumHeads)
-		l.linearBackwardInto(l.rows(denc, memory, dkv.Rows()), dkv, in.rest, w.kv, true)
+		m.Engine.AttentionBackward(m.Rows(dq, in.absorbed, n), dk, dv, m.Rows(dout, in.absorbed, n), r.Out, r.LogNorm,
+			r.Q, r.K, r.V, in.restSegments, nil, m.cfg.NumHeads)
+		targets := m.Examples
+		m.Examples = sources
+		m.LinearBackwardInto(m.Rows(denc, memory, dkv.Rows()), dkv, in.rest, w.kv, true)
+		m.Examples = targets
 	}
 	if !needInputGrad {
 		return
 	}
-	dy := l.linearBackward(engine.Wide, dq, s.norm.y, w.q)
-	l.normBackward(dx, dy, s.norm, w.norm)
-}
-
-// rows returns a view of n rows of t that is valid until the sublayer ends.
-func (l *sublayers) rows(t engine.Tensor, first, n int) engine.Tensor {
-	return l.tmp.View(t, first, n, 0, t.Cols())
+	dy := m.LinearBackward(engine.Wide, dq, s.norm.Y, w.q)
+	m.NormBackward(dx, dy, s.norm, w.norm)
 }

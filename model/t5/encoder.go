@@ -1,103 +1,106 @@
 package t5
 
-import "github.com/dptune/dpt/model/engine"
+import (
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/nn"
+)
 
 type encoderSaved struct {
-	self attentionSaved
-	ff   feedForwardSaved
+	self nn.AttentionSaved
+	ff   nn.FeedForwardSaved
 }
 
-// encoderForward runs the encoder on in and returns its output [n, d_model], which lives in
-// m.batch. With train set it saves the operands of encoderBackward.
-func (m *Model) encoderForward(in *encoderInput, train bool) engine.Tensor {
-	x := m.batch.Tensor(engine.Wide, in.ids.Len(), m.cfg.DModel)
-	m.eng.EmbedForward(x, m.embed, in.prompt.x, in.ids)
-	s := stream{x: x}
+// sharesFirstLayer reports whether equal input rows share the first QKV projection.
+func (m *network) sharesFirstLayer() bool { return !m.opt.NoFirstLayer && !m.HasLoRA() }
+
+// Encode implements nn.Network.
+func (m *network) Encode(input *nn.Input) engine.Tensor {
+	in, train := m.host.encoderInput(input, m.sharesFirstLayer()), input.Train
+	x := m.Batch.Tensor(engine.Wide, in.ids.Len(), m.cfg.DModel)
+	m.Engine.EmbedForward(x, m.embed, in.prompt.X, in.ids)
+	s := nn.Stream{X: x}
 	for i := range m.encoder {
-		m.checkInterrupted()
+		m.Poll()
 		layer, saved := &m.encoder[i], &m.savedEncoder[i]
-		ws := m.layerSpace(i, train)
-		if i == 0 && !m.plan.opt.NoFirstLayer {
-			s, saved.self = m.firstAttentionForward(ws, &layer.self, in, x)
+		ws := m.LayerSpace(i, train)
+		if i == 0 && m.sharesFirstLayer() {
+			s, saved.self = m.firstAttentionForward(ws, &layer.self, &in, x)
 		} else {
-			s, saved.self = m.ops.selfAttentionForward(ws, &layer.self, s, in.segments)
+			s, saved.self = m.SelfAttentionForward(ws, &layer.self, s, in.segments)
 		}
-		m.checkInterrupted()
-		s, saved.ff = m.ops.feedForwardForward(ws, &layer.ff, s)
+		m.Poll()
+		s, saved.ff = m.FeedForwardForward(ws, &layer.ff, s)
 	}
-	out := m.batch.Tensor(engine.Narrow, x.Rows(), m.cfg.DModel)
-	in.final = m.finalNorm(out, s, m.encoderNorm, train, len(m.encoder))
+	out := m.Batch.Tensor(engine.Narrow, x.Rows(), m.cfg.DModel)
+	in.final = m.FinalNorm(m.LayerSpace(len(m.encoder), train), out, s, m.encoderNorm)
+	m.source = in
 	return out
 }
 
-// finalNorm normalizes the whole stream into out.
-func (m *Model) finalNorm(out engine.Tensor, s stream, w rmsNorm, train bool, layer int) normSaved {
-	ws := m.layerSpace(layer, train)
-	n := out.Rows()
-	saved := normSaved{x: ws.Tensor(engine.Wide, n, out.Cols()), r: ws.Tensor(engine.Wide, n, 1), y: out}
-	m.eng.AddNormForward(saved.x, out, saved.r, s.x, s.delta, w.weight, m.cfg.LayerNormEpsilon)
-	return saved
-}
-
-// firstAttentionForward is selfAttentionForward on embeddings x. Equal ids have equal queries, keys
+// firstAttentionForward is SelfAttentionForward on embeddings x. Equal ids have equal queries, keys
 // and values, which are computed once: the prompt's, and those of tokens that occur more than once.
-func (m *Model) firstAttentionForward(
+func (m *network) firstAttentionForward(
 	ws engine.Workspace,
-	w *selfAttention,
+	w *nn.SelfAttention,
 	in *encoderInput,
 	x engine.Tensor,
-) (stream, attentionSaved) {
-	m.ops.tmp.Reset()
-	distinct := m.ops.tmp.Tensor(engine.Wide, in.distinct.Len(), m.cfg.DModel)
-	m.eng.EmbedForward(distinct, m.embed, in.prompt.x, in.distinct)
-	y := m.ops.norm(m.ops.tmp, stream{x: distinct}, w.norm, w.qkv).y
-	qkv := m.ops.linear(m.ops.tmp, engine.Narrow, y, w.qkv)
-	saved := attentionSaved{qkv: ws.Tensor(engine.Narrow, x.Rows(), qkv.Cols())}
-	m.eng.GatherRows(saved.qkv, qkv, in.place)
-	return stream{x, m.ops.selfAttend(ws, w, &saved, in.segments)}, saved
+) (nn.Stream, nn.AttentionSaved) {
+	m.Tmp.Reset()
+	distinct := m.Tmp.Tensor(engine.Wide, in.distinct.Len(), m.cfg.DModel)
+	m.Engine.EmbedForward(distinct, m.embed, in.prompt.X, in.distinct)
+	y := m.Norm(m.Tmp, nn.Stream{X: distinct}, w.Norm, w.QKV).Y
+	qkv := m.Linear(m.Tmp, engine.Narrow, y, w.QKV)
+	saved := nn.AttentionSaved{QKV: ws.Tensor(engine.Narrow, x.Rows(), qkv.Cols())}
+	m.Engine.GatherRows(saved.QKV, qkv, in.place)
+	return nn.Stream{X: x, Delta: m.SelfAttend(ws, w, &saved, in.segments)}, saved
 }
 
-// encoderBackward backpropagates dout [n, d_model] through the encoder and accumulates the prompt
-// gradient at the given rows (see gradientRows).
+// EncodeBackward implements nn.Network.
 //
 // With frozen weights, only the prompt rows of the first layer's input need a gradient. They are
 // identical in every example and the backward pass is linear, so the gradients of their QKV
-// projections are summed per micro-batch, and promptGradients backpropagates each sum once.
-func (m *Model) encoderBackward(in *encoderInput, rows engine.Index, dout engine.Tensor) {
-	dx := m.grads.Tensor(engine.Wide, dout.Rows(), dout.Cols())
-	m.eng.Zero(dx)
-	m.ops.normBackward(dx, dout, in.final, m.encoderNorm)
+// projections are summed per micro-batch, and EndPrompt backpropagates each sum once.
+func (m *network) EncodeBackward(input *nn.Input, dout engine.Tensor) {
+	in, rows := &m.source, m.Batch.Index(input.GradientIDs)
+	dx := m.Zeros(m.Batch, dout.Rows(), dout.Cols())
+	m.NormBackward(dx, dout, in.final, m.encoderNorm)
 	for i := len(m.encoder) - 1; i >= 0; i-- {
-		m.checkInterrupted()
+		m.Poll()
 		layer, saved := &m.encoder[i], &m.savedEncoder[i]
-		m.ops.feedForwardBackward(&layer.ff, &saved.ff, dx)
-		if i == 0 && !m.plan.opt.NoFirstLayer {
-			dqkv := m.ops.selfAttendBackward(&layer.self, &saved.self, dx, in.segments)
-			m.eng.EmbedBackward(in.prompt.dqkv, dqkv, rows)
+		m.FeedForwardBackward(&layer.ff, &saved.ff, dx)
+		if i == 0 && m.sharesFirstLayer() {
+			dqkv := m.SelfAttendBackward(&layer.self, &saved.self, dx, in.segments)
+			m.Engine.EmbedBackward(m.promptQKV, dqkv, rows)
 			break
 		}
-		m.ops.selfAttentionBackward(&layer.self, &saved.self, dx, in.segments)
+		m.SelfAttentionBackward(&layer.self, &saved.self, dx, in.segments)
 	}
 	if m.embedGrad != nil {
-		m.eng.EmbedBackward(m.embedGrad, dx, in.tableRows)
+		m.Engine.EmbedBackward(m.embedGrad, dx, in.tableRows)
 	}
-	if in.prompt.dx != nil {
-		m.eng.EmbedBackward(in.prompt.dx, dx, rows)
+	if in.prompt.DX != nil {
+		m.Engine.EmbedBackward(in.prompt.DX, dx, rows)
 	}
 }
 
-// promptGradients returns dP [microBatches·c, d_model] after the last pass.
-func (m *Model) promptGradients(in *promptInput) engine.Tensor {
-	if m.plan.opt.NoFirstLayer {
-		return in.dx
+// BeginPrompt implements nn.PromptAccumulator.
+func (m *network) BeginPrompt(in *nn.Prompt) {
+	if m.sharesFirstLayer() {
+		m.promptQKV = m.Zeros(m.Call, in.DX.Rows(), 3*m.cfg.inner())
 	}
-	m.ops.tmp.Reset()
+}
+
+// EndPrompt implements nn.PromptAccumulator.
+func (m *network) EndPrompt(in *nn.Prompt) {
+	if !m.sharesFirstLayer() {
+		return
+	}
+	m.Tmp.Reset()
 	w := &m.encoder[0].self
-	saved := m.ops.norm(m.ops.tmp, stream{x: in.x}, w.norm, w.qkv)
-	dy := m.ops.linearBackward(engine.Wide, in.dqkv, nil, w.qkv)
-	for start := 0; start < dy.Rows(); start += in.rows {
-		dx := m.ops.tmp.View(in.dx, start, in.rows, 0, in.dx.Cols())
-		m.ops.normBackward(dx, m.ops.tmp.View(dy, start, in.rows, 0, dy.Cols()), saved, w.norm)
+	saved := m.Norm(m.Tmp, nn.Stream{X: in.X}, w.Norm, w.QKV)
+	dy := m.LinearBackward(engine.Wide, m.promptQKV, nil, w.QKV)
+	for start := 0; start < dy.Rows(); start += in.Rows {
+		dx := m.Tmp.View(in.DX, start, in.Rows, 0, in.DX.Cols())
+		m.NormBackward(dx, m.Tmp.View(dy, start, in.Rows, 0, dy.Cols()), saved, w.Norm)
 	}
-	return in.dx
 }

@@ -1,134 +1,140 @@
 package t5
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/nn"
 )
 
-// decode generates one token for each sequence.
-func (s *Session) decode(batch []*Sequence) error {
-	if len(batch) == 0 {
-		return nil
-	}
-	m := s.m
-	m.begin()
-	m.part("decoding")
-	absorbed, cached := partition(batch, func(q *Sequence) bool { return q.position < q.absorbSteps })
-	s.project(cached)
-	logits := s.nextLogits(absorbed, cached)
-	next := make([]int32, logits.Rows())
-	if err := m.eng.Argmax(next, logits); err != nil {
-		return fmt.Errorf("next tokens: %w", err)
-	}
-	row := 0
-	for _, q := range slices.Concat(absorbed, cached) {
-		n := len(q.hypotheses())
-		switch {
-		case slices.Contains(next[row:row+n], -1):
-			q.Err = &NaNError{Token: q.position}
-		case q.search != nil:
-			if err := s.extend(q, m.batch.View(logits, row, n, 0, logits.Cols())); err != nil {
-				return err
-			}
-		case m.cfg.isEOS(next[row]):
-			q.generated = true
-		default:
-			q.Output = append(q.Output, next[row])
-			q.generated = len(q.Output) == q.query.MaxNew
-		}
-		q.position++
-		row += n
-	}
-	return nil
+// cache implements nn.Cache. A sequence's source rows hold its encoder output. Its KV rows are
+// MaxNew self-attention rows per beam, followed by the cross-attention rows if absorption ends
+// before MaxNew.
+type cache struct {
+	*network
+	enc engine.Tensor   // [source rows, d_model]
+	kv  []engine.Tensor // [KV rows, 2·inner] for each decoder layer
 }
 
-// project fills the cross-attention KV cache of the sequences that stop using absorption now.
-func (s *Session) project(batch []*Sequence) {
+// NewCache implements nn.Generator.
+func (m *network) NewCache(ws engine.Workspace, sourceRows, kvRows int) nn.Cache {
+	c := &cache{network: m, enc: ws.Tensor(engine.Narrow, sourceRows, m.cfg.DModel)}
+	for range m.decoder {
+		c.kv = append(c.kv, ws.Tensor(engine.Narrow, kvRows, 2*m.cfg.inner()))
+	}
+	return c
+}
+
+// selfRows returns a beam's self-attention cache rows, including that of the current position.
+func selfRows(q *nn.Sequence, beam int) engine.Span {
+	return engine.Span{Start: q.KVRows.Start + beam*q.Query.MaxNew, Len: q.Position + 1}
+}
+
+func crossRows(q *nn.Sequence) engine.Span {
+	return engine.Span{Start: q.KVRows.Start + q.KVRows.Len - q.SourceRows.Len, Len: q.SourceRows.Len}
+}
+
+func (c *cache) Prefill(in *nn.Input, batch []*nn.Sequence) {
+	var rows []int32
+	for _, q := range batch {
+		rows = nn.AppendRows(rows, q.SourceRows)
+	}
+	enc := c.Encode(in)
+	c.Engine.ScatterRows(c.enc, enc, c.Batch.Index(rows))
+}
+
+func (c *cache) Score(batch []*nn.Sequence) engine.Tensor {
+	var rows []int32
+	var pairs []nn.Pair
+	var sources []engine.Span
+	absorbed := 0
+	for _, q := range batch {
+		for _, t := range q.NextTargets() {
+			pairs = append(pairs, nn.Pair{Target: t})
+			sources = append(sources, engine.Span{Start: len(rows), Len: q.SourceRows.Len})
+		}
+		if rows = nn.AppendRows(rows, q.SourceRows); q.Group == absorbedGroup {
+			absorbed = len(pairs)
+		}
+	}
+	in := c.host.decoderInput(pairs, sources, absorbed, c.Gather(c.Batch, c.enc, rows))
+	return c.decoderForward(&in, false)
+}
+
+// Next puts the sequences that use absorption before those with a cross-attention KV cache.
+func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
+	steps := c.plan(c.HasLoRA()).absorbSteps()
+	absorbs := func(q *nn.Sequence) bool { return q.Position < steps }
+	copy(batch, slices.Concat(nn.Partition(batch, absorbs)))
+	c.project(batch, steps)
+
+	var ids, rows []int32
+	var memory, projected []engine.Span
+	spec := engine.SegmentSpec{Causal: true}
+	for _, q := range batch {
+		for beam := range q.Beams() {
+			last, self := valueOr(c.cfg.GenerationStartToken, c.cfg.DecoderStartToken), selfRows(q, beam)
+			if q.Position > 0 {
+				last = q.LastToken(beam)
+			}
+			ids, rows = append(ids, last), append(rows, int32(self.Start+q.Position))
+			spec.Q = append(spec.Q, engine.Span{Start: len(spec.Q), Len: 1})
+			spec.KV, spec.Offset = append(spec.KV, self), append(spec.Offset, q.Position)
+			if absorbs(q) {
+				memory = append(memory, q.SourceRows)
+			} else {
+				projected = append(projected, crossRows(q))
+			}
+		}
+	}
+	newRows, self := c.Batch.Index(rows), c.Batch.Segments(spec)
+	cross := c.host.crossInput(c.enc, spec.Q[:len(memory)], memory, len(memory))
+	if projected != nil {
+		cross.restSegments = c.Batch.Segments(engine.SegmentSpec{Q: spec.Q[:len(projected)], KV: projected})
+	}
+
+	x := nn.Stream{X: c.Batch.Tensor(engine.Wide, len(ids), c.cfg.DModel)}
+	c.Engine.EmbedForward(x.X, c.embed, nil, c.Batch.Index(ids))
+	for i := range c.decoder {
+		c.Poll()
+		layer, ws := &c.decoder[i], c.LayerSpace(i, false)
+		x = c.SelfAttentionCached(ws, &layer.self, x, c.kv[i], newRows, self)
+		x, _ = c.crossAttentionForward(ws, &layer.cross, x, &cross, c.kv[i])
+		x, _ = c.FeedForwardForward(ws, &layer.ff, x)
+	}
+	logits, _ := c.logits(x, false)
+	return logits
+}
+
+// project fills the cross-attention KV cache of the sequences that are at the given position.
+func (c *cache) project(batch []*nn.Sequence, position int) {
 	var from, to []int32
 	for _, q := range batch {
-		if q.position == q.absorbSteps {
-			from, to = appendRows(from, q.enc), appendRows(to, q.crossRows())
+		if q.Position == position {
+			from, to = nn.AppendRows(from, q.SourceRows), nn.AppendRows(to, crossRows(q))
 		}
 	}
 	if from == nil {
 		return
 	}
-	m := s.m
-	enc, rows := s.gather(m.batch, s.enc, from), m.batch.Index(to)
-	for i := range m.decoder {
-		m.checkInterrupted()
-		m.ops.tmp.Reset()
-		m.eng.ScatterRows(s.kv[i], m.ops.linear(m.ops.tmp, engine.Narrow, enc, m.decoder[i].cross.kv), rows)
+	enc, rows := c.Gather(c.Batch, c.enc, from), c.Batch.Index(to)
+	for i := range c.decoder {
+		c.Poll()
+		c.Tmp.Reset()
+		c.Engine.ScatterRows(c.kv[i], c.Linear(c.Tmp, engine.Narrow, enc, c.decoder[i].cross.kv), rows)
 	}
 }
 
-// nextLogits decodes one position and returns the logits [hypotheses, vocab], first for the
-// sequences that use absorption and then for those with a cross-attention KV cache.
-func (s *Session) nextLogits(absorbed, cached []*Sequence) engine.Tensor {
-	m, h := s.m, &s.m.host
-	h.ids, h.targets, h.q, h.kv, h.offset = h.ids[:0], h.targets[:0], h.q[:0], h.kv[:0], h.offset[:0]
-	var memory, projected []engine.Span
-	for i, q := range slices.Concat(absorbed, cached) {
-		for beam, partial := range q.hypotheses() {
-			last, self := valueOr(m.cfg.GenerationStartToken, m.cfg.DecoderStartToken), q.selfRows(beam)
-			if q.position > 0 {
-				last = partial.ids[q.position-1]
-			}
-			h.ids, h.targets = append(h.ids, last), append(h.targets, int32(self.Start+q.position))
-			h.q = append(h.q, engine.Span{Start: len(h.q), Len: 1})
-			h.kv, h.offset = append(h.kv, self), append(h.offset, q.position)
-			if i < len(absorbed) {
-				memory = append(memory, q.enc)
-			} else {
-				projected = append(projected, q.crossRows())
-			}
-		}
-	}
-	ids, rows := m.batch.Index(h.ids), m.batch.Index(h.targets)
-	self := m.batch.Segments(engine.SegmentSpec{Q: h.q, KV: h.kv, Offset: h.offset, Causal: true})
-	cross := h.crossInput(s.enc, h.q[:len(memory)], memory, len(memory))
-	if projected != nil {
-		cross.restSegments = m.batch.Segments(engine.SegmentSpec{Q: h.q[:len(projected)], KV: projected})
-	}
-
-	x := stream{x: m.batch.Tensor(engine.Wide, ids.Len(), m.cfg.DModel)}
-	m.eng.EmbedForward(x.x, m.embed, nil, ids)
-	for i := range m.decoder {
-		m.checkInterrupted()
-		layer, ws := &m.decoder[i], m.layerSpace(i, false)
-		x = m.ops.selfAttentionCached(ws, &layer.self, x, s.kv[i], rows, self)
-		x, _ = m.ops.crossAttentionForward(ws, &layer.cross, x, &cross, s.kv[i])
-		x, _ = m.ops.feedForwardForward(ws, &layer.ff, x)
-	}
-	logits, _ := m.logits(x, false)
-	return logits
-}
-
-// extend performs one step of sampling or beam search, and reorders the beams' KV caches.
-func (s *Session) extend(q *Sequence, logits engine.Tensor) error {
-	m := s.m
-	m.checkInterrupted()
-	m.host.logits = sized(m.host.logits, logits.Rows()*logits.Cols())
-	if err := m.eng.Download(m.host.logits, logits); err != nil {
-		return fmt.Errorf("next tokens: %w", err)
-	}
+func (c *cache) Reorder(q *nn.Sequence, parents []int) {
 	var from, to []int32
-	for beam, parent := range q.search.extend(m.cfg, m.host.logits, m.checkInterrupted) {
+	for beam, parent := range parents {
 		if beam != parent {
-			from, to = appendRows(from, q.selfRows(parent)), appendRows(to, q.selfRows(beam))
+			from, to = nn.AppendRows(from, selfRows(q, parent)), nn.AppendRows(to, selfRows(q, beam))
 		}
 	}
-	if q.generated = q.search.done; q.generated {
-		q.Output = q.search.finished[0].ids
-	} else if q.search.Sample {
-		q.Output = q.search.running[0].ids
+	for i := 0; from != nil && i < len(c.kv); i++ {
+		c.Poll()
+		c.Tmp.Reset()
+		c.Engine.ScatterRows(c.kv[i], c.Gather(c.Tmp, c.kv[i], from), c.Tmp.Index(to))
 	}
-	for i := 0; from != nil && i < len(s.kv); i++ {
-		m.checkInterrupted()
-		m.ops.tmp.Reset()
-		m.eng.ScatterRows(s.kv[i], s.gather(m.ops.tmp, s.kv[i], from), m.ops.tmp.Index(to))
-	}
-	return nil
 }

@@ -31,7 +31,7 @@ var neutral = []struct {
 }
 
 // ApplyGeneration applies the decoder_start_token_id of a generation_config.json. It rejects a file
-// under which Transformers' greedy output would differ from Generate, because it changes the
+// under which Transformers' greedy output would differ from ours, because it changes the
 // end-of-sequence tokens or processes logits.
 func ApplyGeneration(c *Config, data []byte) error {
 	var settings map[string]json.RawMessage

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/dptune/dpt/model/nn"
 )
 
 func TestApplyGeneration(t *testing.T) {
@@ -35,7 +37,7 @@ func TestApplyGeneration(t *testing.T) {
 
 func TestGenerationStartToken(t *testing.T) {
 	run := func(c Config) (string, float64) {
-		search := DefaultSearch()
+		search := nn.DefaultSearch()
 		search.Sample = true // Sampling is sensitive to small changes of the logits.
 		q := Query{Source: []int32{4, 1}, Targets: [][]int32{{3, 1}}, MaxNew: 8, Search: &search}
 		out, err := newModel[float32](t, c, randomWeights{}, Options{}).Infer([][]float32{nil}, []Query{q})

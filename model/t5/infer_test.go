@@ -5,9 +5,12 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/dptune/dpt/model/adapter"
 )
 
-// A mixed-prompt batch must be bitwise identical to Generate and Score, for any pass boundaries.
+// A mixed-prompt batch must be bitwise identical to generating and training alone, for any pass
+// boundaries.
 func TestInfer(t *testing.T) {
 	for variant, opt := range variants {
 		for _, gated := range []bool{false, true} {
@@ -39,7 +42,7 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 		queries := make([]Query, r.IntN(9))
 		for i := range queries {
 			q := Query{Prompt: r.IntN(len(prompts)), Source: ids(1 + r.IntN(9)), MaxNew: r.IntN(7)}
-			length := 1 + r.IntN(12) // Equal target lengths make the absorption choice match Score.
+			length := 1 + r.IntN(12) // Equal target lengths make the absorption choice match training.
 			for range r.IntN(4) {
 				q.Targets = append(q.Targets, ids(length))
 			}
@@ -68,7 +71,8 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 			}
 			for j, target := range q.Targets {
 				loss := make([]float64, 1)
-				if err := alone.Score(prompts[q.Prompt], []Pair{{Source: q.Source, Target: target}}, loss); err != nil {
+				w := adapter.Weights{Prompt: prompts[q.Prompt]}
+				if _, err := alone.gradient(w, []Pair{{Source: q.Source, Target: target}}, loss); err != nil {
 					t.Fatal(err)
 				}
 				if replies[i].Losses[j] != loss[0] {

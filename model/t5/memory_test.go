@@ -2,11 +2,12 @@ package t5
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/meter"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // TestMemoryEstimates checks that the estimates are tight upper bounds, with and without
@@ -31,16 +32,16 @@ func TestMemoryEstimates(t *testing.T) {
 					GatedGELU:        gated,
 					ScaleOutput:      !gated,
 				}
-				eng := meter.New(portable.New[float32](2))
-				defer eng.Close()
-				m, err := New(eng, cfg, randomWeights{lmHead: gated}, opt)
-				if err != nil {
-					t.Fatal(err)
-				}
+				var m *Model
 				pairs, prompt := benchPairs(3, cfg.VocabSize), make([]float32, c*cfg.DModel)
 				losses, grad := make([]float64, len(pairs)), make([]float64, len(prompt))
 				check := func(what string, minimum float64, estimate func(p Pair) int, call func() error) {
-					m.begin()
+					eng := meter.New(portable.New[float32](2))
+					defer eng.Close()
+					var err error
+					if m, err = New(eng, cfg, randomWeights{lmHead: gated}, opt); err != nil {
+						t.Fatal(err)
+					}
 					eng.Reset()
 					if err := call(); err != nil {
 						t.Fatal(err)
@@ -56,46 +57,23 @@ func TestMemoryEstimates(t *testing.T) {
 						t.Logf("%s retains %.2f of the estimate", what, share)
 					}
 				}
-				check("LossGrad", 0.85, func(p Pair) int { return m.plan.pairElems(c, p, true) }, func() error {
+				training := func(p Pair) int { return m.net.Elems(c, p, nn.Mode{Train: true}) }
+				check("LossGrad", 0.85, training, func() error {
 					return m.LossGrad(prompt, pairs, losses, grad)
 				})
-				check("Score", 0.4, func(p Pair) int { return m.plan.pairElems(c, p, false) }, func() error {
-					return m.Score(prompt, pairs, losses)
+				check("Logits", 0.4, func(p Pair) int { return m.net.Elems(c, p, nn.Mode{}) }, func() error {
+					_, err := m.Logits(adapter.Weights{Prompt: prompt}, pairs)
+					return err
 				})
 				check("Evaluate", 0.4, func(p Pair) int {
 					q := Query{Source: p.Source, Targets: [][]int32{p.Target}, MaxNew: maxNew}
-					return newSequence(cfg, opt, prompt, q).elems(cfg)
+					s := m.net.PlanSequence(c, q)
+					return s.StepElems + m.net.CacheElems(s.SourceRows, s.KVRows)
 				}, func() error {
-					_, err := m.Evaluate(prompt, pairs, maxNew, losses)
+					_, err := m.Evaluate(adapter.Weights{Prompt: prompt}, pairs, maxNew, losses)
 					return err
 				})
 			})
-		}
-	}
-}
-
-func TestPasses(t *testing.T) {
-	for _, c := range []struct {
-		sizes []int
-		limit int
-		ends  []int
-	}{
-		{[]int{1, 1, 1, 1, 1, 1, 1, 1}, 0, []int{8}},
-		{[]int{1, 1, 1, 1, 1, 1, 1, 1}, 8, []int{8}},
-		{[]int{1, 1, 1, 1, 1, 1, 1, 1}, 7, []int{4, 8}},
-		{[]int{1, 1, 1, 1, 1, 1, 1}, 3, []int{3, 5, 7}},
-		{[]int{9, 9, 9}, 1, []int{1, 2, 3}},
-		{[]int{9, 1, 1, 9, 1}, 9, []int{1, 3, 4, 5}},
-		{[]int{5, 4, 3, 2, 1}, 10, []int{2, 5}},
-	} {
-		m := &Model{plan: planner{opt: Options{MaxElems: c.limit}}}
-		var ends []int
-		for lo := 0; lo < len(c.sizes); {
-			lo = m.plan.passEnd(lo, len(c.sizes), func(i int) int { return c.sizes[i] })
-			ends = append(ends, lo)
-		}
-		if !slices.Equal(ends, c.ends) {
-			t.Errorf("%v within %d: passes end at %v, want %v", c.sizes, c.limit, ends, c.ends)
 		}
 	}
 }

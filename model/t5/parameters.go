@@ -1,30 +1,18 @@
 package t5
 
-import "fmt"
+import (
+	"fmt"
 
-// Parameter locates a row-major tensor in the flat vector of all weights.
-type Parameter struct {
-	Name   string // name in Transformers
-	Shape  []int
-	Offset int
-}
-
-// Size is the number of elements.
-func (p Parameter) Size() int {
-	n := 1
-	for _, s := range p.Shape {
-		n *= s
-	}
-	return n
-}
+	"github.com/dptune/dpt/model/nn"
+)
 
 // Parameters returns the layout of the flat weight vector. Weights that are fused into one matmul
 // are adjacent. If tied is set, lm_head is omitted.
-func (c Config) Parameters(tied bool) []Parameter {
-	var list []Parameter
+func (c Config) Parameters(tied bool) []nn.Parameter {
+	var list []nn.Parameter
 	offset := 0
 	add := func(name string, shape ...int) {
-		p := Parameter{Name: name, Shape: shape, Offset: offset}
+		p := nn.Parameter{Name: name, Shape: shape, Offset: offset}
 		offset += p.Size()
 		list = append(list, p)
 	}
@@ -71,15 +59,18 @@ func (c Config) Parameters(tied bool) []Parameter {
 	return list
 }
 
-// Tied reports whether a checkpoint uses its embedding table as the output projection.
-func Tied(w Weights) bool { return !w.Has("lm_head.weight") }
+// tied reports whether a checkpoint uses its embedding table as the output projection.
+func tied(w nn.Weights) bool { return !w.Has("lm_head.weight") }
 
-// ReadAll reads all weights into a flat vector, ordered as in [Config.Parameters].
-func ReadAll(cfg Config, w Weights) ([]float32, error) {
-	if err := checkTables(cfg, w); err != nil {
+// Layout implements nn.FineTunable.
+func (c Config) Layout(w nn.Weights) []nn.Parameter { return c.Parameters(tied(w)) }
+
+// ReadAll implements nn.FineTunable.
+func (c Config) ReadAll(w nn.Weights) ([]float32, error) {
+	if err := checkTables(c, w); err != nil {
 		return nil, err
 	}
-	params := cfg.Parameters(Tied(w))
+	params := c.Layout(w)
 	last := params[len(params)-1]
 	all := make([]float32, last.Offset+last.Size())
 	for _, p := range params {
@@ -99,11 +90,11 @@ func ReadAll(cfg Config, w Weights) ([]float32, error) {
 // vector implements Weights for a flat weight vector.
 type vector struct {
 	all    []float32
-	params map[string]Parameter
+	params map[string]nn.Parameter
 }
 
-func newVector(params []Parameter, all []float32) (*vector, error) {
-	v := &vector{all: all, params: make(map[string]Parameter, len(params))}
+func newVector(params []nn.Parameter, all []float32) (*vector, error) {
+	v := &vector{all: all, params: make(map[string]nn.Parameter, len(params))}
 	size := 0
 	for _, p := range params {
 		v.params[p.Name] = p

@@ -149,14 +149,14 @@ func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string
 			if run == "plain" {
 				prompt = nil
 			}
-			enc, err := m.Encode(prompt, sources)
+			enc, err := m.encoded(prompt, g.pairs)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if d := maxDiff(slices.Concat(enc...), g.tensor(t, run+".encoder")); !(d <= 1e-4) {
+			if d := maxDiff(enc, g.tensor(t, run+".encoder")); !(d <= 1e-4) {
 				t.Errorf("encoder output differs by %.2g, want at most 1e-4", d)
 			}
-			logits, err := m.Logits(prompt, g.pairs)
+			logits, err := m.Logits(adapter.Weights{Prompt: prompt}, g.pairs)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -202,7 +202,7 @@ func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string
 				}
 			}
 			evaluated := make([]float64, len(g.pairs))
-			outputs, err := m.Evaluate(prompt, g.pairs, g.maxNew, evaluated)
+			outputs, err := m.Evaluate(adapter.Weights{Prompt: prompt}, g.pairs, g.maxNew, evaluated)
 			if err != nil {
 				t.Fatal(err)
 			}

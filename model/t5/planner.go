@@ -1,34 +1,67 @@
 package t5
 
-import "math"
+import "github.com/dptune/dpt/model/nn"
 
-// planner decides how a call is computed. It estimates activation memory, splits the call into
-// passes that fit, and chooses the cross-attention algorithm for each example.
+// planner estimates activation memory and chooses the cross-attention algorithm for each example.
 type planner struct {
-	cfg         Config
-	opt         Options
-	largestPass int // number of examples in the largest pass since the last HalveMaxElems
+	cfg          *Config
+	noAbsorption bool
 }
 
-// MaxElems returns the current value of Options.MaxElems.
-func (m *Model) MaxElems() int { return m.plan.opt.MaxElems }
+// plan returns the planner for a pass. Absorption bypasses linear layers, so LoRA disables it.
+func (m *network) plan(lora bool) planner { return planner{&m.cfg, m.opt.NoAbsorption || lora} }
 
-// SetMaxElems replaces Options.MaxElems.
-func (m *Model) SetMaxElems(n int) { m.plan.opt.MaxElems = n }
+// Pairs that use absorption run before the others.
+const (
+	absorbedGroup = iota
+	projectedGroup
+)
 
-// HalveMaxElems halves the limit after an out-of-memory error. It returns false if passes cannot
-// get smaller.
-func (m *Model) HalveMaxElems() bool {
-	if m.plan.largestPass <= 1 || m.plan.opt.MaxElems == 0 {
-		return false
+// Group implements nn.Generator.
+func (m *network) Group(c int, p nn.Pair) int {
+	if m.plan(m.HasLoRA()).absorbs(c+len(p.Source), len(p.Target)) {
+		return absorbedGroup
 	}
-	m.plan.largestPass = 0
-	m.plan.opt.MaxElems = max(m.plan.opt.MaxElems/2, 1)
-	return true
+	return projectedGroup
+}
+
+// Elems implements nn.Network.
+func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
+	cfg := &m.cfg
+	elems := m.plan(mode.LoRA && len(p.Target) > 0).pairElems(c, p, mode.Train)
+	if mode.Train && mode.LoRA { // The inputs of linear layers are saved too.
+		elems += (c+len(p.Source))*cfg.NumLayers*(2*cfg.DModel+cfg.DFF) +
+			len(p.Target)*cfg.NumDecoderLayers*(3*cfg.DModel+cfg.DFF)
+	}
+	return elems
+}
+
+// PlanSequence implements nn.Generator.
+func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
+	pl := m.plan(q.LoRA != nil)
+	s := nn.SequencePlan{SourceRows: c + len(q.Source), KVRows: q.Beams() * q.MaxNew, Group: projectedGroup}
+	if q.MaxNew > pl.absorbSteps() {
+		s.KVRows += s.SourceRows
+	}
+	longest, total := 0, 0
+	for _, t := range q.Targets {
+		longest, total = max(longest, len(t)), total+len(t)
+	}
+	if longest > 0 && pl.absorbs(s.SourceRows, longest) {
+		s.Group = absorbedGroup
+	}
+	scored := nn.Pair{Source: q.Source, Target: make([]int32, max(longest, min(total, nn.ScoredTokens)))}
+	s.StepElems = max(pl.pairElems(c, scored, false), pl.decodingElems(q))
+	return s
+}
+
+// CacheElems implements nn.Generator.
+func (m *network) CacheElems(sourceRows, kvRows int) int {
+	return sourceRows*m.cfg.DModel + kvRows*m.cfg.NumDecoderLayers*2*m.cfg.inner()
 }
 
 // pairElems estimates the activation elements of a pair with a prompt of length c.
-func (pl *planner) pairElems(c int, p Pair, train bool) int {
+func (pl planner) pairElems(c int, p nn.Pair, train bool) int {
 	cfg := pl.cfg
 	source, target := c+len(p.Source), len(p.Target)
 	perTarget, perSource := 2*cfg.inner(), 2*cfg.inner() // cross-attention in one layer
@@ -45,32 +78,18 @@ func (pl *planner) pairElems(c int, p Pair, train bool) int {
 		target*(decoderLayers*decoder+perTarget+pl.scratchElems()+cfg.VocabSize)
 }
 
-// microBatchesAtOnce returns how many gradient accumulators for a prompt of length c fit in an
-// additional quarter of Options.MaxElems. It is at least 1.
-func (pl *planner) microBatchesAtOnce(c int) int {
-	if pl.opt.MaxElems == 0 || c == 0 {
-		return math.MaxInt
-	}
-	return max(1, pl.opt.MaxElems/4/(c*(pl.cfg.DModel+3*pl.cfg.inner())))
-}
-
 // decodingElems estimates the activation elements of one decoding step of a query.
-func (pl *planner) decodingElems(q Query) int {
-	perBeam := pl.pairElems(0, Pair{Target: make([]int32, 1)}, false) + 6*pl.cfg.NumHeads*pl.cfg.DModel
+func (pl planner) decodingElems(q nn.Query) int {
+	perBeam := pl.pairElems(0, nn.Pair{Target: make([]int32, 1)}, false) + 6*pl.cfg.NumHeads*pl.cfg.DModel
 	if q.Search != nil { // Add the logits in float64 and a copy of one layer's KV cache.
 		perBeam += 2*pl.cfg.VocabSize + q.MaxNew*2*pl.cfg.inner()
 	}
-	return q.beams() * perBeam
-}
-
-// cacheElems returns the size of a session's caches with the given row counts.
-func (c Config) cacheElems(encRows, kvRows int) int {
-	return encRows*c.DModel + kvRows*c.NumDecoderLayers*2*c.inner()
+	return q.Beams() * perBeam
 }
 
 // scratchElems estimates the elements per row other than saved activations: embeddings, the final
 // norm's input and output, the pending delta, two gradients and sublayer temporaries.
-func (pl *planner) scratchElems() int {
+func (pl planner) scratchElems() int {
 	act := pl.cfg.DFF // feed-forward temporaries in the backward pass
 	if pl.cfg.gated() {
 		act *= 3
@@ -87,40 +106,11 @@ func (c Config) savedHidden() int {
 	return (c.DFF + 31) / 32
 }
 
-// passEnd returns the end of the pass that starts at item lo of n. It uses as few passes as the
-// limit allows and balances their sizes. A pass has at least one item.
-func (pl *planner) passEnd(lo, n int, size func(i int) int) int {
-	limit := pl.opt.MaxElems
-	if limit == 0 {
-		pl.largestPass = max(pl.largestPass, n-lo)
-		return n
-	}
-	all, passes, pass := 0, 1, 0
-	for i := lo; i < n; i++ {
-		s := size(i)
-		if all += s; pass > 0 && pass+s > limit {
-			passes, pass = passes+1, 0
-		}
-		pass += s
-	}
-	even := min(limit, (all+passes-1)/passes)
-	hi, total := lo+1, size(lo)
-	for ; hi < n; hi++ {
-		s := size(hi)
-		if 2*total+s > 2*even || total+s > limit {
-			break
-		}
-		total += s
-	}
-	pl.largestPass = max(pl.largestPass, hi-lo)
-	return hi
-}
-
 // absorbs reports whether absorption needs fewer FLOPs for the given source and target lengths. The
 // choice depends only on the example and always counts the backward pass, so a loss is bitwise
 // identical in any batch, with or without gradients.
-func (pl *planner) absorbs(source, target int) bool {
-	if pl.opt.NoAbsorption {
+func (pl planner) absorbs(source, target int) bool {
+	if pl.noAbsorption {
 		return false
 	}
 	e, inner, heads := pl.cfg.DModel, pl.cfg.inner(), pl.cfg.NumHeads
@@ -133,8 +123,8 @@ func (pl *planner) absorbs(source, target int) bool {
 // absorbSteps returns how many tokens to decode with absorption before switching to a KV cache. At
 // that point the accumulated overhead equals the cost of the projection, so decoding costs at most
 // twice the optimum for any output length.
-func (pl *planner) absorbSteps() int {
-	if pl.opt.NoAbsorption {
+func (pl planner) absorbSteps() int {
+	if pl.noAbsorption {
 		return 0
 	}
 	e, d := pl.cfg.DModel, pl.cfg.DKV

@@ -3,6 +3,8 @@ package t5
 import (
 	"fmt"
 	"strings"
+
+	"github.com/dptune/dpt/model/nn"
 )
 
 // Shapes returns the names that Shape accepts.
@@ -52,7 +54,7 @@ func Shape(name string) (Config, error) {
 // StepFLOPs returns the nominal matmul FLOPs of a forward and backward pass with a prompt of the
 // given length. It assumes frozen weights, saved attention probabilities, no padding and no other
 // optimizations.
-func (c Config) StepFLOPs(rows int, pairs []Pair) float64 {
+func (c Config) StepFLOPs(rows int, pairs []nn.Pair) float64 {
 	d, inner, f := float64(c.DModel), float64(c.inner()), float64(c.DFF)
 	ff := 2 * d * f
 	if c.gated() {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine/portable"
 )
 
@@ -147,7 +148,7 @@ func TestGenerateFollowsLogits(t *testing.T) {
 	for _, gated := range []bool{false, true} {
 		cfg := oddConfig(gated)
 		m := newModel[float32](t, cfg, randomWeights{lmHead: gated}, Options{})
-		if n := m.plan.absorbSteps(); n != 9 {
+		if n := m.net.plan(false).absorbSteps(); n != 9 {
 			t.Fatalf("absorption ends after %d tokens, want 9", n)
 		}
 		prompt := make([]float32, 3*cfg.DModel)
@@ -168,7 +169,7 @@ func TestGenerateFollowsLogits(t *testing.T) {
 			if len(ids) < maxNew {
 				target = append(target, cfg.EOSTokenIDs[0])
 			}
-			logits, err := m.Logits(prompt, []Pair{{Source: sources[i], Target: target}})
+			logits, err := m.Logits(adapter.Weights{Prompt: prompt}, []Pair{{Source: sources[i], Target: target}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -280,7 +281,7 @@ func TestTables(t *testing.T) {
 	if _, err := New(eng, cfg, tableWeights{}, Options{}); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("other tables: error %v, want %q", err, want)
 	}
-	if _, err := ReadAll(cfg, tableWeights{}); err == nil || !strings.Contains(err.Error(), want) {
+	if _, err := cfg.ReadAll(tableWeights{}); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("other tables: ReadAll: error %v, want %q", err, want)
 	}
 }
@@ -292,14 +293,14 @@ func TestCheckNames(t *testing.T) {
 		names = append(names, p.Name)
 	}
 	names = append(names, "encoder.embed_tokens.weight", "decoder.embed_tokens.weight", unusedBias)
-	if err := CheckNames(cfg, names); err != nil {
+	if err := cfg.CheckNames(names); err != nil {
 		t.Error(err)
 	}
 	for want, extra := range map[string][]string{
 		"tensor encoder.block.2.layer.0.layer_norm.weight is unexpected": {"encoder.block.2.layer.0.layer_norm.weight"},
 		"tensor a.SCB and 2 others are unexpected":                       {"a.SCB", "b", "c"},
 	} {
-		if err := CheckNames(cfg, slices.Concat(names, extra)); err == nil || !strings.Contains(err.Error(), want) {
+		if err := cfg.CheckNames(slices.Concat(names, extra)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want %q", err, want)
 		}
 	}

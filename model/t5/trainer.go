@@ -4,15 +4,18 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // Trainer computes gradients for all weights, for full fine-tuning. It disables the optimizations
 // that assume frozen weights. It is not safe for concurrent use.
 type Trainer struct {
-	m    *Model
-	eng  engine.Trainer
-	tied bool
+	model *nn.Model
+	m     *network
+	eng   engine.Trainer
+	tied  bool
 
 	slots  []slot
 	sums   engine.Workspace // holds the gradient accumulators
@@ -28,73 +31,72 @@ type slot struct {
 	fold func(dst, sum []float32)
 }
 
-// NewTrainer creates a trainable T5 from a flat vector with the layout of cfg.Parameters(tied). eng
-// must implement [engine.Trainer].
-func NewTrainer(eng engine.Engine, cfg Config, tied bool, weights []float32) (*Trainer, error) {
+// NewTrainer implements nn.FineTunable.
+func (c Config) NewTrainer(eng engine.Engine, layout []nn.Parameter, weights []float32) (nn.Trainer, error) {
 	te, ok := eng.(engine.Trainer)
 	if !ok {
 		return nil, fmt.Errorf("engine %s does not support weight gradients; use another engine", eng.Name())
 	}
-	params := cfg.Parameters(tied)
-	v, err := newVector(params, weights)
+	v, err := newVector(layout, weights)
 	if err != nil {
 		return nil, err
 	}
-	m, err := New(eng, cfg, v, Options{NoAbsorption: true, NoFirstLayer: true})
+	model, err := nn.New(eng, c, v, nn.Options{NoAbsorption: true, NoFirstLayer: true})
 	if err != nil {
 		return nil, err
 	}
-	m.ops.trainer, m.host.trainTable = te, true
-	t := &Trainer{m: m, eng: te, tied: tied, sums: eng.NewWorkspace()}
+	m := model.Network().(*network)
+	m.Trainer, m.host.trainTable = te, true
+	t := &Trainer{model: model, m: m, eng: te, tied: tied(v), sums: eng.NewWorkspace()}
 	t.unfreeze(v)
 	return t, nil
 }
 
 // Model returns the underlying model for inference with the current weights.
-func (t *Trainer) Model() *Model { return t.m }
+func (t *Trainer) Model() *nn.Model { return t.model }
 
 // unfreeze attaches a gradient accumulator to every weight.
 func (t *Trainer) unfreeze(v *vector) {
 	cfg, m := t.m.cfg, t.m
 	// A fused projection is identified by the name of its first parameter.
-	linear := func(p *projection, name string) {
-		set := func(values []float32) error { return t.eng.SetLinear(p.weight, values) }
-		p.grad = t.slot(v, name, p.weight.Out(), p.weight.In(), set)
+	linear := func(p *nn.Linear, name string) {
+		set := func(values []float32) error { return t.eng.SetLinear(p.Weight, values) }
+		p.Grad = t.slot(v, name, p.Weight.Out(), p.Weight.In(), set)
 	}
-	norm := func(n *rmsNorm, name string) {
-		set := func(values []float32) error { return t.eng.SetNormWeight(n.weight, values) }
-		n.grad = t.slot(v, name, 1, cfg.DModel, set)
+	norm := func(n *nn.RMSNorm, name string) {
+		set := func(values []float32) error { return t.eng.SetNormWeight(n.Weight, values) }
+		n.Grad = t.slot(v, name, 1, cfg.DModel, set)
 	}
 	var biasGrad engine.Tensor // Layers without their own bias share the most recent one.
-	self := func(w *selfAttention, prefix string, bidirectional bool) {
+	self := func(w *nn.SelfAttention, prefix string, bidirectional bool) {
 		if p, ok := v.params[prefix+"SelfAttention.relative_attention_bias.weight"]; ok {
-			biasGrad = t.biasSlot(p, w.bias, bidirectional)
+			biasGrad = t.biasSlot(p, w.Bias, bidirectional)
 		}
-		w.biasGrad = biasGrad
-		norm(&w.norm, prefix+"layer_norm.weight")
-		linear(&w.qkv, prefix+"SelfAttention.q.weight")
-		linear(&w.o, prefix+"SelfAttention.o.weight")
+		w.BiasGrad = biasGrad
+		norm(&w.Norm, prefix+"layer_norm.weight")
+		linear(w.QKV, prefix+"SelfAttention.q.weight")
+		linear(w.O, prefix+"SelfAttention.o.weight")
 	}
-	feedForward := func(w *feedForward, prefix string) {
+	feedForward := func(w *nn.FeedForward, prefix string) {
 		wi := "DenseReluDense.wi.weight"
 		if cfg.gated() {
 			wi = "DenseReluDense.wi_0.weight"
 		}
-		norm(&w.norm, prefix+"layer_norm.weight")
-		linear(&w.wi, prefix+wi)
-		linear(&w.wo, prefix+"DenseReluDense.wo.weight")
+		norm(&w.Norm, prefix+"layer_norm.weight")
+		linear(w.Up, prefix+wi)
+		linear(w.Down, prefix+"DenseReluDense.wo.weight")
 	}
 
 	m.embedGrad = t.slot(v, "shared.weight", cfg.VocabSize, cfg.DModel, func(values []float32) error {
 		if t.tied {
-			return errors.Join(t.eng.SetTable(m.embed, values), t.eng.SetLinear(m.head.weight, values))
+			return errors.Join(t.eng.SetTable(m.embed, values), t.eng.SetLinear(m.head.Weight, values))
 		}
 		return t.eng.SetTable(m.embed, values)
 	})
 	if t.tied {
-		m.head.grad = m.embedGrad
+		m.head.Grad = m.embedGrad
 	} else {
-		linear(&m.head, "lm_head.weight")
+		linear(m.head, "lm_head.weight")
 	}
 	for i := range m.encoder {
 		w, p := &m.encoder[i], fmt.Sprintf("encoder.block.%d.layer.", i)
@@ -105,9 +107,9 @@ func (t *Trainer) unfreeze(v *vector) {
 		w, p := &m.decoder[i], fmt.Sprintf("decoder.block.%d.layer.", i)
 		self(&w.self, p+"0.", false)
 		norm(&w.cross.norm, p+"1.layer_norm.weight")
-		linear(&w.cross.q, p+"1.EncDecAttention.q.weight")
-		linear(&w.cross.kv, p+"1.EncDecAttention.k.weight")
-		linear(&w.cross.o, p+"1.EncDecAttention.o.weight")
+		linear(w.cross.q, p+"1.EncDecAttention.q.weight")
+		linear(w.cross.kv, p+"1.EncDecAttention.k.weight")
+		linear(w.cross.o, p+"1.EncDecAttention.o.weight")
 		feedForward(&w.ff, p+"2.")
 	}
 	norm(&m.encoderNorm, "encoder.final_layer_norm.weight")
@@ -124,18 +126,19 @@ func (t *Trainer) slot(v *vector, name string, rows, cols int, set func([]float3
 
 // biasSlot registers a relative position bias p [buckets, heads]. The engine computes its gradient
 // per distance, not per bucket.
-func (t *Trainer) biasSlot(p Parameter, b engine.Bias, bidirectional bool) engine.Tensor {
+func (t *Trainer) biasSlot(p nn.Parameter, b engine.Bias, bidirectional bool) engine.Tensor {
 	cfg := t.m.cfg
-	lo, hi := cfg.distances(bidirectional)
+	buckets := cfg.buckets(bidirectional)
+	lo, hi := buckets.Distances()
 	span := hi - lo + 1
 	sum := t.sums.Tensor(engine.Wide, cfg.NumHeads, span)
 	t.slots = append(t.slots, slot{
 		offset: p.Offset, size: p.Size(), sum: sum,
-		set: func(table []float32) error { return t.eng.SetBias(b, cfg.expandBias(table, bidirectional)) },
+		set: func(table []float32) error { return t.eng.SetBias(b, buckets.Expand(table)) },
 		fold: func(dst, sum []float32) {
 			clear(dst)
 			for d := lo; d <= hi; d++ {
-				b := bucket(d, bidirectional, cfg.RelativeBuckets, cfg.RelativeDistance)
+				b := buckets.Of(d)
 				for h := range cfg.NumHeads {
 					dst[b*cfg.NumHeads+h] += sum[h*span+d-lo]
 				}
@@ -161,21 +164,16 @@ func (t *Trainer) Set(weights []float32) error {
 // LossGrad writes each pair's summed token cross-entropy to losses, and the gradient of the total
 // with respect to all weights to grad. It runs in a single pass. The result depends only on the
 // weights and the ordered pairs.
-func (t *Trainer) LossGrad(pairs []Pair, losses []float64, grad []float32) error {
-	if err := t.m.cfg.checkLoss(nil, pairs, losses); err != nil {
-		return err
-	}
+func (t *Trainer) LossGrad(pairs []nn.Pair, losses []float64, grad []float32) error {
 	for _, s := range t.slots {
 		if s.offset+s.size > len(grad) {
 			return fmt.Errorf("gradient buffer has %d elements, want at least %d", len(grad), s.offset+s.size)
 		}
 		t.eng.Zero(s.sum)
 	}
-	if len(pairs) > 0 {
-		t.m.host.arrange(0, pairs)
-		if err := t.m.lossPass(t.m.prompt(nil, 0), 0, len(pairs), losses, true); err != nil {
-			return err
-		}
+	err := t.model.LossGrads(adapter.Weights{}, [][]nn.Pair{pairs}, [][]float64{losses}, make([][]float32, 1))
+	if err != nil {
+		return nn.WithoutIndex(err)
 	}
 	for _, s := range t.slots {
 		dst := grad[s.offset : s.offset+s.size]

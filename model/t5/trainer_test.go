@@ -7,17 +7,18 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/model/engine/portable"
+	"github.com/dptune/dpt/model/nn"
 )
 
-func newTrainer[F portable.Float](t *testing.T, threads int, cfg Config, w Weights) (*Trainer, []float32) {
+func newTrainer[F portable.Float](t *testing.T, threads int, cfg Config, w Weights) (nn.Trainer, []float32) {
 	t.Helper()
 	eng := portable.New[F](threads)
 	t.Cleanup(func() { eng.Close() })
-	all, err := ReadAll(cfg, w)
+	all, err := cfg.ReadAll(w)
 	if err != nil {
 		t.Fatal(err)
 	}
-	tr, err := NewTrainer(eng, cfg, Tied(w), all)
+	tr, err := cfg.NewTrainer(eng, cfg.Layout(w), all)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +54,7 @@ func TestWeightGradientsAgainstFiniteDifferences(t *testing.T) {
 				if err := tr.Set(all); err != nil {
 					t.Fatal(err)
 				}
-				if err := tr.Model().Score(nil, pairs, losses); err != nil {
+				if err := (&Model{Model: tr.Model()}).Score(nil, pairs, losses); err != nil {
 					t.Fatal(err)
 				}
 				var sum float64
@@ -93,13 +94,13 @@ func TestTrainerDeterminism(t *testing.T) {
 	if err := tr.LossGrad(pairs, losses, first); err != nil {
 		t.Fatal(err)
 	}
-	if err := tr.Model().Score(nil, pairs, want); err != nil {
+	if err := (&Model{Model: tr.Model()}).Score(nil, pairs, want); err != nil {
 		t.Fatal(err)
 	}
 	if !slices.Equal(losses, want) {
 		t.Errorf("losses %v, Score gives %v", losses, want)
 	}
-	for _, other := range []*Trainer{tr, many} {
+	for _, other := range []nn.Trainer{tr, many} {
 		if err := other.LossGrad(pairs[1:3], losses[:2], grad); err != nil {
 			t.Fatal(err)
 		}
@@ -131,7 +132,7 @@ func TestTrainerErrors(t *testing.T) {
 	if err := tr.Set(all[1:]); err == nil {
 		t.Error("too few weights were accepted")
 	}
-	if _, err := NewTrainer(tr.eng, cfg, true, all[1:]); err == nil {
+	if _, err := cfg.NewTrainer(tr.(*Trainer).eng, cfg.Parameters(true), all[1:]); err == nil {
 		t.Error("a trainer was created from too few weights")
 	}
 }

@@ -5,181 +5,143 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/nn"
 )
-
-// Weights provides the tensors of a checkpoint under their Transformers names.
-type Weights interface {
-	// Float32 returns a tensor's elements, row-major, or an error if it is missing or has another
-	// shape.
-	Float32(name string, shape ...int) ([]float32, error)
-	Has(name string) bool
-}
-
-// rmsNorm is the weight [d_model] of an RMSNorm layer.
-type rmsNorm struct {
-	weight engine.NormWeight
-	grad   engine.Tensor // [1, d_model] gradient accumulator; nil if the weight is frozen
-}
-
-// selfAttention holds query, key and value projections as one weight [3·inner, d_model].
-type selfAttention struct {
-	bias     engine.Bias   // shared by all layers of a stack, except in UMT5
-	biasGrad engine.Tensor // [heads, distances] gradient accumulator; nil if the bias is frozen
-	norm     rmsNorm
-	qkv      projection
-	o        projection
-}
 
 // crossAttention holds the query projection and a fused key-value projection [2·inner, d_model]. k
 // and v are per-head copies for absorption, or nil if it is disabled.
 type crossAttention struct {
-	norm rmsNorm
-	q    projection
-	kv   projection
+	norm nn.RMSNorm
+	q    *nn.Linear
+	kv   *nn.Linear
 	k, v engine.Heads
-	o    projection
-}
-
-// feedForward holds the MLP weights. wi is [d_ff, d_model] for ReLU and [2·d_ff, d_model] for a
-// gated activation.
-type feedForward struct {
-	norm rmsNorm
-	wi   projection
-	wo   projection
+	o    *nn.Linear
 }
 
 type encoderLayer struct {
-	self selfAttention
-	ff   feedForward
+	self nn.SelfAttention
+	ff   nn.FeedForward
 }
 
 type decoderLayer struct {
-	self  selfAttention
+	self  nn.SelfAttention
 	cross crossAttention
-	ff    feedForward
+	ff    nn.FeedForward
 }
 
-// loader reads weights into an engine and keeps the first error.
-type loader struct {
-	eng engine.Engine
-	cfg Config
-	opt Options
-	w   Weights
-	err error
-}
-
-func (l *loader) tensor(name string, shape ...int) []float32 {
-	if l.err != nil {
+// Load implements nn.Architecture.
+func (c Config) Load(from *nn.Loader) nn.Network {
+	if from.Err = c.Validate(); from.Err != nil {
 		return nil
 	}
-	data, err := l.w.Float32(name, shape...)
-	if err != nil {
-		l.err = err
+	l := loader{from, c}
+	m := &network{
+		Pass: l.Pass, cfg: c, opt: l.Options, host: batchBuilder{cfg: c, pass: l.Pass},
+		savedEncoder: make([]encoderSaved, c.NumLayers), savedDecoder: make([]decoderSaved, c.NumDecoderLayers),
 	}
-	return data
+	m.embed, m.head = l.embedding()
+	for i := range c.NumLayers {
+		p := fmt.Sprintf("encoder.block.%d.layer.", i)
+		m.encoder = append(m.encoder, encoderLayer{self: l.selfAttention(p + "0."), ff: l.feedForward(p + "1.")})
+		m.encoder[i].self.Bias = l.bias("encoder", i, m.encoder[0].self.Bias)
+	}
+	m.encoderNorm = l.norm("encoder.final_layer_norm")
+	for i := range c.NumDecoderLayers {
+		p := fmt.Sprintf("decoder.block.%d.layer.", i)
+		m.decoder = append(m.decoder, decoderLayer{
+			self:  l.selfAttention(p + "0."),
+			cross: l.crossAttention(p + "1."),
+			ff:    l.feedForward(p + "2."),
+		})
+		m.decoder[i].self.Bias = l.bias("decoder", i, m.decoder[0].self.Bias)
+	}
+	m.decoderNorm = l.norm("decoder.final_layer_norm")
+	return m
 }
 
-func (l *loader) norm(name string) rmsNorm {
-	w := l.tensor(name, l.cfg.DModel)
-	if l.err != nil {
-		return rmsNorm{}
-	}
-	g, err := l.eng.NewNormWeight(w)
-	l.keep(name, err)
-	return rmsNorm{weight: g}
+type loader struct {
+	*nn.Loader
+	cfg Config
 }
 
-// linear stacks the named weights, each [out, in].
-func (l *loader) linear(out, in int, sparse bool, names ...string) projection {
-	spec := engine.LinearSpec{In: in, SparseInput: sparse}
-	for _, name := range names {
-		spec.Weights = append(spec.Weights, l.tensor(name, out, in))
-	}
-	if l.err != nil {
-		return projection{}
-	}
-	lin, err := l.eng.NewLinear(spec)
-	l.keep(names[0], err)
-	return projection{weight: lin}
+func (l loader) norm(module string) nn.RMSNorm {
+	return l.RMSNorm(module, l.cfg.DModel, l.cfg.LayerNormEpsilon)
 }
 
 // heads loads a projection in the per-head layout.
-func (l *loader) heads(name string) engine.Heads {
-	w := l.tensor(name, l.cfg.inner(), l.cfg.DModel)
-	if l.err != nil {
-		return nil
-	}
-	h, err := l.eng.NewHeads(l.cfg.NumHeads, l.cfg.DModel, w)
-	l.keep(name, err)
-	return h
+func (l loader) heads(name string) engine.Heads {
+	return nn.Load(l.Loader, name, []int{l.cfg.inner(), l.cfg.DModel}, func(w []float32) (engine.Heads, error) {
+		return l.Pass.Engine.NewHeads(l.cfg.NumHeads, l.cfg.DModel, w)
+	})
 }
 
-func (l *loader) keep(name string, err error) {
-	if err != nil && l.err == nil {
-		l.err = fmt.Errorf("load %s: %w", name, err)
-	}
-}
-
-func (l *loader) selfAttention(prefix string) selfAttention {
-	inner, d := l.cfg.inner(), l.cfg.DModel
-	a := prefix + "SelfAttention."
-	return selfAttention{
-		norm: l.norm(prefix + "layer_norm.weight"),
-		qkv:  l.linear(inner, d, false, a+"q.weight", a+"k.weight", a+"v.weight"),
-		o:    l.linear(d, inner, false, a+"o.weight"),
+func (l loader) selfAttention(prefix string) nn.SelfAttention {
+	inner, d, a := l.cfg.inner(), l.cfg.DModel, prefix+"SelfAttention."
+	return nn.SelfAttention{
+		Heads: l.cfg.NumHeads,
+		Norm:  l.norm(prefix + "layer_norm"),
+		QKV:   l.Linear(nn.Shape{Out: inner, In: d}, a+"q", a+"k", a+"v"),
+		O:     l.Linear(nn.Shape{Out: d, In: inner}, a+"o"),
 	}
 }
 
-func (l *loader) crossAttention(prefix string) crossAttention {
-	inner, d := l.cfg.inner(), l.cfg.DModel
-	a := prefix + "EncDecAttention."
+func (l loader) crossAttention(prefix string) crossAttention {
+	inner, d, a := l.cfg.inner(), l.cfg.DModel, prefix+"EncDecAttention."
 	w := crossAttention{
-		norm: l.norm(prefix + "layer_norm.weight"),
-		q:    l.linear(inner, d, false, a+"q.weight"),
-		kv:   l.linear(inner, d, false, a+"k.weight", a+"v.weight"),
-		o:    l.linear(d, inner, false, a+"o.weight"),
+		norm: l.norm(prefix + "layer_norm"),
+		q:    l.Linear(nn.Shape{Out: inner, In: d}, a+"q"),
+		kv:   l.Linear(nn.Shape{Out: inner, In: d}, a+"k", a+"v"),
+		o:    l.Linear(nn.Shape{Out: d, In: inner}, a+"o"),
 	}
-	if !l.opt.NoAbsorption {
+	if !l.Options.NoAbsorption {
 		w.k, w.v = l.heads(a+"k.weight"), l.heads(a+"v.weight")
 	}
 	return w
 }
 
-func (l *loader) feedForward(prefix string) feedForward {
-	d, f := l.cfg.DModel, l.cfg.DFF
-	a := prefix + "DenseReluDense."
-	ff := feedForward{norm: l.norm(prefix + "layer_norm.weight")}
+func (l loader) feedForward(prefix string) nn.FeedForward {
+	d, f, a := l.cfg.DModel, l.cfg.DFF, prefix+"DenseReluDense."
+	ff, up := nn.FeedForward{Norm: l.norm(prefix + "layer_norm")}, []string{a + "wi"}
 	if l.cfg.gated() {
-		ff.wi = l.linear(f, d, false, a+"wi_0.weight", a+"wi_1.weight")
-		ff.wo = l.linear(d, f, false, a+"wo.weight")
-	} else {
-		ff.wi = l.linear(f, d, false, a+"wi.weight")
-		ff.wo = l.linear(d, f, true, a+"wo.weight")
+		ff.Activation, up = nn.GatedGELU, []string{a + "wi_0", a + "wi_1"}
 	}
+	if l.cfg.GatedSiLU {
+		ff.Activation = nn.GatedSiLU
+	}
+	ff.Up = l.Linear(nn.Shape{Out: f, In: d}, up...)
+	ff.Down = l.Linear(nn.Shape{Out: d, In: f, SparseInput: !l.cfg.gated()}, a+"wo")
 	return ff
 }
 
 // bias returns a layer's relative position bias. Except in UMT5, all layers of a stack share the
 // first layer's.
-func (l *loader) bias(stack string, layer int, first engine.Bias) engine.Bias {
+func (l loader) bias(stack string, layer int, first engine.Bias) engine.Bias {
 	if layer > 0 && !l.cfg.LayerBiases {
 		return first
 	}
 	name := fmt.Sprintf("%s.block.%d.layer.0.SelfAttention.relative_attention_bias.weight", stack, layer)
-	table := l.tensor(name, l.cfg.RelativeBuckets, l.cfg.NumHeads)
-	if l.err != nil {
-		return nil
+	return l.RelativeBias(name, l.cfg.buckets(stack == "encoder"))
+}
+
+// embedding loads the embedding table and the output projection. As in Transformers, they are tied
+// unless the checkpoint contains lm_head.
+func (l loader) embedding() (engine.Table, *nn.Linear) {
+	l.Err = checkTables(l.cfg, l.Weights)
+	name := tableName(l.Weights)
+	table := l.Table(name, l.cfg.VocabSize, l.cfg.DModel)
+	if l.Err != nil || !tied(l.Weights) {
+		return table, l.Linear(nn.Shape{Out: l.cfg.VocabSize, In: l.cfg.DModel}, "lm_head")
 	}
-	b, err := newBias(l.eng, l.cfg, table, stack == "encoder")
-	l.keep(name, err)
-	return b
+	head, err := l.Pass.Engine.TableLinear(table)
+	l.Fail(name, err)
+	return table, &nn.Linear{Weight: head}
 }
 
 // tableAliases are the other names under which checkpoints store shared.weight.
 var tableAliases = []string{"encoder.embed_tokens.weight", "decoder.embed_tokens.weight"}
 
 // checkTables rejects a checkpoint whose encoder and decoder embeddings differ.
-func checkTables(cfg Config, w Weights) error {
+func checkTables(cfg Config, w nn.Weights) error {
 	name := tableName(w)
 	for _, alias := range tableAliases {
 		if alias == name || !w.Has(alias) {
@@ -205,34 +167,17 @@ func checkTables(cfg Config, w Weights) error {
 // it.
 const unusedBias = "decoder.block.0.layer.1.EncDecAttention.relative_attention_bias.weight"
 
-// CheckNames rejects a checkpoint that has tensors not described by its config.json.
-func CheckNames(cfg Config, names []string) error {
+// CheckNames implements nn.Architecture.
+func (c Config) CheckNames(names []string) error {
 	known := map[string]bool{unusedBias: true}
-	for _, p := range cfg.Parameters(false) {
+	for _, p := range c.Parameters(false) {
 		known[p.Name] = true
 	}
-	for _, alias := range tableAliases {
-		known[alias] = true
-	}
-	var left []string
-	for _, name := range names {
-		if !known[name] {
-			left = append(left, name)
-		}
-	}
-	if len(left) == 0 {
-		return nil
-	}
-	more := " is"
-	if len(left) > 1 {
-		more = fmt.Sprintf(" and %d others are", len(left)-1)
-	}
-	return fmt.Errorf("tensor %s%s unexpected; check that config.json matches the weights",
-		left[0], more)
+	return nn.CheckNames(names, func(name string) bool { return known[name] || slices.Contains(tableAliases, name) })
 }
 
 // tableName returns the name under which w stores the embedding table.
-func tableName(w Weights) string {
+func tableName(w nn.Weights) string {
 	name := "shared.weight"
 	for _, alias := range tableAliases {
 		if !w.Has(name) && w.Has(alias) {
@@ -240,28 +185,4 @@ func tableName(w Weights) string {
 		}
 	}
 	return name
-}
-
-// embedding loads the embedding table and the output projection. As in Transformers, they are tied
-// unless the checkpoint contains lm_head.
-func (l *loader) embedding() (engine.Table, projection) {
-	if l.err == nil {
-		l.err = checkTables(l.cfg, l.w)
-	}
-	name := tableName(l.w)
-	w := l.tensor(name, l.cfg.VocabSize, l.cfg.DModel)
-	if l.err != nil {
-		return nil, projection{}
-	}
-	table, err := l.eng.NewTable(l.cfg.VocabSize, l.cfg.DModel, w)
-	l.keep(name, err)
-	if l.err != nil {
-		return nil, projection{}
-	}
-	if l.w.Has("lm_head.weight") {
-		return table, l.linear(l.cfg.VocabSize, l.cfg.DModel, false, "lm_head.weight")
-	}
-	head, err := l.eng.TableLinear(table)
-	l.keep(name, err)
-	return table, projection{weight: head}
 }

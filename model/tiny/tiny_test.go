@@ -11,6 +11,8 @@ import (
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/t5"
 )
 
@@ -46,7 +48,7 @@ func TestProvenance(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if digest, err := m.Digest(); err != nil || hex.EncodeToString(digest[:]) != p.Model.Digest {
+	if digest, err := model.Digest(m); err != nil || hex.EncodeToString(digest[:]) != p.Model.Digest {
 		t.Errorf("got digest %x (%v), want %s", digest, err, p.Model.Digest)
 	}
 }
@@ -61,10 +63,10 @@ func TestShape(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := t5.Check(got, m); err != nil {
+	if err := nn.Check(got, m); err != nil {
 		t.Fatal(err)
 	}
-	params := got.Parameters(t5.Tied(m))
+	params := got.Layout(m)
 	last := params[len(params)-1]
 	want := t5.Config{ModelType: "t5",
 		VocabSize:        384,

@@ -21,7 +21,7 @@ import (
 // Config configures a training step benchmark.
 type Config struct {
 	Model      string // model directory; if Model and Shape are empty, the embedded model is used
-	Shape      string // one of t5.Shapes, initialized with random weights
+	Shape      string // one of model.Shapes, initialized with random weights
 	Options    model.Options
 	Adapter    adapter.Options
 	Classes    int // classes of a linear head; 0 means no head

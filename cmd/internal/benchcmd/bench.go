@@ -19,7 +19,6 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/t5"
 )
 
 // New returns the "dpt bench" command.
@@ -52,8 +51,8 @@ type benchFlags struct {
 func (f *benchFlags) bindModel(cmd *cli.Command) {
 	f.Shape, f.Adapter, f.batch = "t5-base", job.DefaultSettings().Options, 8
 	g := cmd.Group("Model")
-	shapes := append(t5.Shapes(), embeddedShape)
-	g.Choice(&f.Shape, "shape", "use random weights with architecture `NAME`: "+strings.Join(t5.Shapes(), ", ")+
+	shapes := append(model.Shapes(), embeddedShape)
+	g.Choice(&f.Shape, "shape", "use random weights with architecture `NAME`: "+strings.Join(model.Shapes(), ", ")+
 		"; or "+embeddedShape+", the embedded model", shapes...)
 	g.String(&f.Model, "model", "benchmark "+models.Usage, models.Check)
 	g.Int(&f.batch, "batch", "set the number of examples per step", cli.AtLeast(1))

@@ -10,9 +10,11 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 type exportFlags struct {
@@ -51,21 +53,36 @@ func Export() *cli.Command {
 			return err
 		}
 		name := cmp.Or(f.baseModel, hub.NameOf(f.model))
-		// Without a model only d_model is known. PEFT infers the other sizes when loading.
-		config := fmt.Appendf(nil, `{"d_model": %d}`, p.Dim)
-		if f.model != "" {
-			m, err := checkpoint.OpenModel(f.model)
-			if err != nil {
-				return err
-			}
-			config = m.Config()
-			if err := m.Close(); err != nil {
-				return err
-			}
+		base, err := describeBase(f.model, p.Dim)
+		if err != nil {
+			return err
 		}
-		return f.writeDir(func(dir string) error { return adapter.ExportPEFT(dir, p, name, config) })
+		return f.writeDir(func(dir string) error { return adapter.ExportPEFT(dir, p, name, base) })
 	}
 	return cmd
+}
+
+// describeBase describes the model in dir. Without one, it assumes a T5 of the given width, whose
+// other sizes PEFT infers when loading.
+func describeBase(dir string, dim int) (adapter.Base, error) {
+	open := tiny.Open
+	if dir != "" {
+		open = func() (*checkpoint.Model, error) { return checkpoint.OpenModel(dir) }
+	}
+	m, err := open()
+	if err != nil {
+		return adapter.Base{}, err
+	}
+	defer m.Close()
+	arch, err := model.ParseArchitecture(m.File)
+	if err != nil {
+		return adapter.Base{}, fmt.Errorf("model %s: %w", dir, err)
+	}
+	base := arch.Info().Base
+	if dir == "" {
+		base.Dim, base.Layers, base.Heads = dim, 0, 0
+	}
+	return base, nil
 }
 
 // writeDir creates --out atomically. With --force, a non-empty directory is updated in place.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub/hubtest"
 	"github.com/dptune/dpt/model/tiny"
@@ -80,8 +81,8 @@ func TestModelsByName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := m.Digest()
-	if original, err2 := embedded.Digest(); err != nil || err2 != nil || got != original {
+	got, err := model.Digest(m)
+	if original, err2 := model.Digest(embedded); err != nil || err2 != nil || got != original {
 		t.Errorf("digest %x (%v, %v), want %x", got, err, err2, original)
 	}
 	if err := os.RemoveAll(home); err != nil {

@@ -110,7 +110,7 @@ func digestOf(t *testing.T, dir string) string {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	digest, err := m.Digest()
+	digest, err := model.Digest(m)
 	if err != nil {
 		t.Fatal(err)
 	}

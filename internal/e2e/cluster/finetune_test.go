@@ -37,7 +37,7 @@ func TestFineTuning(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	weights, err := t5.ReadAll(cfg, m)
+	weights, err := cfg.ReadAll(m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func TestFineTuning(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range cfg.Parameters(t5.Tied(m)) {
+	for _, p := range cfg.Layout(m) {
 		if at := p.Offset; slices.Equal(weights[at:at+p.Size()], first.Initial.Params[at:at+p.Size()]) {
 			t.Errorf("%s is as it was before training", p.Name)
 		}

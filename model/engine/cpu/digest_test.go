@@ -11,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/t5"
@@ -43,9 +44,9 @@ func TestTrainingDigest(t *testing.T) {
 type training struct {
 	cfg     t5.Config
 	weights []float32
-	trainer *t5.Trainer
-	frozen  *t5.Model
-	pairs   []t5.Pair
+	trainer nn.Trainer
+	frozen  *nn.Model
+	pairs   []nn.Pair
 }
 
 func newTraining(e *Engine, gated bool) *training {
@@ -53,10 +54,10 @@ func newTraining(e *Engine, gated bool) *training {
 		ModelType: "t5", VocabSize: 75, DModel: 70, DKV: 18, DFF: 130, NumLayers: 2, NumDecoderLayers: 1, NumHeads: 2,
 		RelativeBuckets: 8, RelativeDistance: 20, LayerNormEpsilon: 1e-6, GatedGELU: gated, EOSTokenIDs: []int32{1},
 	}}
-	r.weights = must(t5.ReadAll(r.cfg, seededWeights{}))
-	r.trainer = must(t5.NewTrainer(e, r.cfg, true, r.weights))
-	r.frozen = must(t5.New(e, r.cfg, seededWeights{}, t5.Options{}))
-	r.pairs = []t5.Pair{
+	r.weights = must(r.cfg.ReadAll(seededWeights{}))
+	r.trainer = must(r.cfg.NewTrainer(e, r.cfg.Parameters(true), r.weights))
+	r.frozen = must(nn.New(e, r.cfg, seededWeights{}, nn.Options{}))
+	r.pairs = []nn.Pair{
 		{Source: slices.Repeat([]int32{6, 12, 71}, 7), Target: []int32{2, 1}},
 		{Source: []int32{5, 9, 1}, Target: []int32{0, 40, 74, 1}},
 	}
@@ -69,7 +70,7 @@ func (seededWeights) Has(name string) bool { return name == "shared.weight" }
 
 // Float32 shifts the means so that ReLUs produce both sparse and dense rows.
 func (seededWeights) Float32(name string, shape ...int) ([]float32, error) {
-	w := make([]float32, t5.Parameter{Shape: shape}.Size())
+	w := make([]float32, nn.Parameter{Shape: shape}.Size())
 	gauss.New(1, name).Fill(w, 0.1)
 	for i := range w {
 		if len(shape) == 1 || name == "shared.weight" {
@@ -105,7 +106,7 @@ func (r *training) all() (digests [][32]byte) {
 		graph := must(prompt.NewGraph(conf))
 		train(must(conf.Init(start)), func(params []float32) []float32 {
 			w := adapter.Weights{Prompt: must(graph.Embeddings(params))}
-			return must(graph.Backward(params, must(r.frozen.AdapterLossGrad(w, r.pairs, losses, nil))))
+			return must(graph.Backward(params, r.gradient(w, r.pairs, losses)))
 		})
 	}
 
@@ -122,17 +123,23 @@ func (r *training) all() (digests [][32]byte) {
 	multiLabel := *head
 	multiLabel.MultiLabel = true
 	for _, head := range []*adapter.HeadConfig{nil, head, &multiLabel} {
-		lora := must(r.cfg.Base(true).LoRA(3, 5, []string{adapter.AllLinear}, head == nil))
+		lora := must(r.cfg.Info().LoRA(3, 5, []string{adapter.AllLinear}, head == nil))
 		pairs := slices.Clone(r.pairs)
 		for i := 0; head != nil && i < len(pairs); i++ {
 			pairs[i].Target = pairs[i].Target[:1]
 		}
 		train(append(lora.Init(1), fitted[:head.Size()]...), func(params []float32) []float32 {
 			w := adapter.Weights{LoRA: lora.View(params), Head: head.View(params[lora.Size():])}
-			return must(r.frozen.AdapterLossGrad(w, pairs, losses, nil))
+			return r.gradient(w, pairs, losses)
 		})
 	}
 	return digests
+}
+
+func (r *training) gradient(w adapter.Weights, pairs []nn.Pair, losses []float64) []float32 {
+	grads := make([][]float32, 1)
+	must(0, r.frozen.LossGrads(w, [][]nn.Pair{pairs}, [][]float64{losses}, grads))
+	return grads[0]
 }
 
 func widen(x []float32) (wide []float64) {

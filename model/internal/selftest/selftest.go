@@ -1,5 +1,6 @@
 // Package selftest verifies an engine against the portable CPU engine by training and decoding a
-// small T5 on both. It compares the result of every op, so a failure names the first incorrect one.
+// small model on both. It compares the result of every op, so a failure names the first
+// incorrect one.
 package selftest
 
 import (
@@ -8,9 +9,10 @@ import (
 	"math"
 	"math/rand/v2"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
-	"github.com/dptune/dpt/model/t5"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // Tolerance bounds the difference between a result and the reference, relative to the reference's
@@ -26,25 +28,17 @@ var (
 	BFloat16 = Tolerance{Distance: 0.05, Norm: 0.03}
 )
 
-// Shrink returns a small architecture that selects the same kernels as cfg. It keeps the head size
-// and the activation, and enough columns for reductions across warps and thread blocks.
-func Shrink(cfg t5.Config) t5.Config {
-	cfg.NumLayers, cfg.NumDecoderLayers, cfg.NumHeads = 1, 1, 2
-	cfg.DModel, cfg.DFF, cfg.VocabSize = min(cfg.DModel, 768), 2*cfg.DKV, min(cfg.VocabSize, 4104)
-	cfg.PadTokenID, cfg.DecoderStartToken, cfg.GenerationStartToken, cfg.EOSTokenIDs = 0, 0, nil, []int32{1}
-	return cfg
-}
-
-// Run verifies e on a model whose cfg comes from Shrink. The model's memory remains allocated until
+// Run verifies e on the miniature of an architecture. The model's memory remains allocated until
 // e is closed.
-func Run(e engine.Trainer, cfg t5.Config, w t5.Weights, tol Tolerance) error {
+func Run(e engine.Trainer, full nn.Architecture, tol Tolerance) error {
+	arch, w := full.Miniature()
 	cpu := &tracer{Trainer: portable.New[float32](1)}
 	defer cpu.Close()
-	if err := compute(cpu, cfg, w); err != nil {
+	if err := compute(cpu, arch, w); err != nil {
 		return fmt.Errorf("compute the reference: %w", err)
 	}
 	traced := &tracer{Trainer: e, reference: cpu.results}
-	err := compute(traced, cfg, w)
+	err := compute(traced, arch, w)
 	for i, got := range traced.results {
 		var distance, norm, wantNorm float64
 		for j, want := range cpu.results[i].values {
@@ -62,7 +56,8 @@ func Run(e engine.Trainer, cfg t5.Config, w t5.Weights, tol Tolerance) error {
 }
 
 // compute runs prompt tuning, generation and fine-tuning, whose ops include those of LoRA.
-func compute(e *tracer, cfg t5.Config, w t5.Weights) error {
+func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
+	cfg := arch.Info()
 	r := rand.New(rand.NewPCG(1, 1))
 	tokens := func(n int) []int32 {
 		ids := make([]int32, n)
@@ -73,30 +68,39 @@ func compute(e *tracer, cfg t5.Config, w t5.Weights) error {
 	}
 	// The first source spans several attention tiles, and the second target is too long for the
 	// decoding kernels.
-	pairs := []t5.Pair{{Source: tokens(133), Target: tokens(2)}, {Source: tokens(9), Target: tokens(18)}}
-	prompt := make([]float32, 4*cfg.DModel)
+	pairs := []nn.Pair{{Source: tokens(133), Target: tokens(2)}, {Source: tokens(9), Target: tokens(18)}}
+	prompt := make([]float32, 4*cfg.Dim)
 	for i := range prompt {
 		prompt[i] = float32(r.NormFloat64())
 	}
 
-	m, err := t5.New(e, cfg, w, t5.Options{})
+	m, err := nn.New(e, arch, w, nn.Options{})
 	if err != nil {
 		return err
 	}
-	losses, grad := make([]float64, len(pairs)), make([]float64, len(prompt))
-	if err := m.LossGrad(prompt, pairs, losses, grad); err != nil || e.err != nil {
+	tuned := adapter.Weights{Prompt: prompt}
+	losses, grads := make([]float64, len(pairs)), make([][]float32, 1)
+	if err := m.LossGrads(tuned, [][]nn.Pair{pairs}, [][]float64{losses}, grads); err != nil || e.err != nil {
 		return cmp.Or(e.err, err)
 	}
+	grad := make([]float64, len(grads[0]))
+	for i, g := range grads[0] {
+		grad[i] = float64(g)
+	}
 	e.results = append(e.results, result{"the loss", losses}, result{"the prompt gradient", grad})
-	if _, err := m.Generate(prompt, [][]int32{pairs[1].Source}, 2); err != nil {
+	if _, err := m.Infer([][]float32{prompt}, []nn.Query{{Source: pairs[1].Source, MaxNew: 2}}); err != nil {
 		return cmp.Or(e.err, err)
 	}
 
-	weights, err := t5.ReadAll(cfg, w)
+	f, ok := arch.(nn.FineTunable)
+	if !ok {
+		return e.err
+	}
+	weights, err := f.ReadAll(w)
 	if err != nil {
 		return err
 	}
-	trainer, err := t5.NewTrainer(e, cfg, t5.Tied(w), weights)
+	trainer, err := f.NewTrainer(e, f.Layout(w), weights)
 	if err == nil {
 		err = trainer.LossGrad(pairs[1:], make([]float64, 1), make([]float32, len(weights)))
 	}

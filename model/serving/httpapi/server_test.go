@@ -326,8 +326,7 @@ func TestFiles(t *testing.T) {
 	write("run/"+adapter.LegacyFileName, first)
 	testutil.WriteFile(t, filepath.Join(dir, "notes.txt"), []byte("no adapter"))
 	testutil.WriteFile(t, filepath.Join(dir, "bad.safetensors"), []byte("no adapter"))
-	config := fmt.Appendf(nil, `{"d_model":%d}`, first.Dim)
-	if err := adapter.ExportPEFT(filepath.Join(dir, "adapter"), first, "", config); err != nil {
+	if err := adapter.ExportPEFT(filepath.Join(dir, "adapter"), first, "", adapter.Base{Dim: first.Dim}); err != nil {
 		t.Fatal(err)
 	}
 	named := map[string]string{"b": filepath.Join(dir, "a.safetensors")}

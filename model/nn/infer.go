@@ -1,4 +1,4 @@
-package t5
+package nn
 
 import (
 	"cmp"
@@ -13,8 +13,8 @@ import (
 // Query is an inference request: targets to score, text to generate, or both.
 type Query struct {
 	Prompt  int       // index into the prompts passed to Infer
-	Source  []int32   // ends with </s>
-	Targets [][]int32 // sequences to score; each ends with </s>
+	Source  []int32   // includes special tokens
+	Targets [][]int32 // sequences to score; each ends with the end-of-sequence token
 	MaxNew  int       // maximum number of tokens to generate
 	Search  *Search   // nil selects greedy decoding
 
@@ -27,18 +27,18 @@ type Reply struct {
 	Losses []float64 // summed token cross-entropy of each target, or -log p of each class of a head
 	Output []int32   // generated tokens, without the end-of-sequence token
 
-	Features []float64 // input [d_model] of the head, if any
+	Features []float64 // input of the head, if any
 }
 
 // Infer runs a batch of queries that may use different prompts, encoding each source once. Each
-// reply is independent of the other queries, and greedy output is identical to that of Generate.
+// reply is independent of the other queries.
 func (m *Model) Infer(prompts [][]float32, queries []Query) ([]Reply, error) {
-	if err := m.cfg.checkQueries(prompts, queries); err != nil {
+	if err := m.info.checkQueries(prompts, queries); err != nil {
 		return nil, err
 	}
 	all := make([]*Sequence, len(queries))
 	for i, q := range queries {
-		all[i] = newSequence(m.cfg, m.lora.base, prompts[q.Prompt], q)
+		all[i] = m.newSequence(prompts[q.Prompt], q)
 	}
 	if err := m.complete(all); err != nil {
 		return nil, err
@@ -50,43 +50,28 @@ func (m *Model) Infer(prompts [][]float32, queries []Query) ([]Reply, error) {
 	return replies, nil
 }
 
-// Generate greedily decodes at most maxNew tokens per source, omitting the end-of-sequence token.
-// Each output is independent of the other sources.
-func (m *Model) Generate(prompt []float32, sources [][]int32, maxNew int) ([][]int32, error) {
-	if err := m.cfg.checkSources(prompt, sources); err != nil {
-		return nil, err
-	}
-	pairs := make([]Pair, len(sources))
-	for i, source := range sources {
-		pairs[i].Source = source
-	}
-	return m.Evaluate(prompt, pairs, maxNew, make([]float64, len(pairs)))
-}
-
-// Evaluate is bitwise identical to Score followed by Generate, but runs the encoder once. An empty
-// target has zero loss.
+// Evaluate writes the loss of each pair's target to losses, and greedily decodes at most maxNew
+// tokens, omitting the end-of-sequence token. An empty target has zero loss. w must have no head.
 //
 // Nothing is generated for a pair with Choices. Its output is the first choice with the smallest
 // loss under Infer, without the end-of-sequence token.
-func (m *Model) Evaluate(prompt []float32, pairs []Pair, maxNew int, losses []float64) ([][]int32, error) {
+func (m *Model) Evaluate(w adapter.Weights, pairs []Pair, maxNew int, losses []float64) ([][]int32, error) {
 	if maxNew < 0 {
 		return nil, fmt.Errorf("%d new tokens, want 0 or more", maxNew)
 	}
-	if len(losses) != len(pairs) {
-		return nil, fmt.Errorf("loss buffer has %d elements, want %d", len(losses), len(pairs))
-	}
-	if err := m.cfg.check(prompt, pairs, true); err != nil {
+	err := cmp.Or(checkLosses(losses, pairs), m.info.checkAdapter(w), m.info.checkPairs(nil, pairs, true))
+	if err != nil {
 		return nil, err
 	}
 	all, best := make([]*Sequence, len(pairs)), make([]func() []int32, len(pairs))
 	for i, p := range pairs {
-		q := Query{Source: p.Source, MaxNew: maxNew, LoRA: m.lora.current}
+		q := Query{Source: p.Source, MaxNew: maxNew, LoRA: w.LoRA}
 		if len(p.Choices) > 0 {
 			q.Targets, q.MaxNew = p.Choices, 0
 		} else if len(p.Target) > 0 {
 			q.Targets = [][]int32{p.Target}
 		}
-		if all[i] = newSequence(m.cfg, m.lora.base, prompt, q); len(p.Choices) > 0 {
+		if all[i] = m.newSequence(w.Prompt, q); len(p.Choices) > 0 {
 			best[i] = all[i].rank(p)
 		}
 	}
@@ -128,7 +113,7 @@ func (s *Sequence) rank(p Pair) (best func() []int32) {
 			first[c[0]], targets = len(targets), append(targets, c[:1])
 		}
 	}
-	s.query.Targets = targets
+	s.Query.Targets = targets
 	s.more = func() (more [][]int32) {
 		for i, c := range p.Choices {
 			if _, ok := scored[i]; !ok && s.Losses[first[c[0]]] <= s.Losses[scored[known]]+rounding {
@@ -148,14 +133,16 @@ func (s *Sequence) rank(p Pair) (best func() []int32) {
 func (m *Model) complete(all []*Sequence) error {
 	defer m.cache.Reset()
 	for lo, hi := 0, 0; lo < len(all); lo = hi {
-		hi = m.plan.passEnd(lo, len(all), func(i int) int { return all[i].elems(m.cfg) })
-		batch, encRows, kvRows := slices.Clone(all[lo:hi]), 0, 0
+		hi = m.plan.passEnd(lo, len(all), func(i int) int {
+			return all[i].stepElems + m.cacheElems(all[i].SourceRows.Len, all[i].KVRows.Len)
+		})
+		batch, sourceRows, kvRows := slices.Clone(all[lo:hi]), 0, 0
 		for _, q := range batch {
-			q.enc.Start, q.kv.Start = encRows, kvRows
-			encRows, kvRows = encRows+q.enc.Len, kvRows+q.kv.Len
+			q.SourceRows.Start, q.KVRows.Start = sourceRows, kvRows
+			sourceRows, kvRows = sourceRows+q.SourceRows.Len, kvRows+q.KVRows.Len
 		}
 		m.cache.Reset()
-		session := newSession(m, m.cache, encRows, kvRows)
+		session := newSession(m, m.cache, sourceRows, kvRows)
 		for ; len(batch) > 0; batch = slices.DeleteFunc(batch, (*Sequence).Done) {
 			if err := session.Step(batch, nil); err != nil {
 				return err

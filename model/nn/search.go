@@ -1,4 +1,4 @@
-package t5
+package nn
 
 import (
 	"cmp"
@@ -53,8 +53,8 @@ func (s *Search) Check() error {
 
 func finite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }
 
-// beams returns the number of sequences decoded for q.
-func (q Query) beams() int {
+// Beams returns the number of sequences decoded for q.
+func (q Query) Beams() int {
 	if q.Search == nil {
 		return 1
 	}
@@ -80,7 +80,7 @@ type searchState struct {
 
 // extend appends a token to each running sequence and returns the parent of each new sequence.
 // It calls poll before each beam.
-func (s *searchState) extend(cfg Config, logits []float64, poll func()) (parents []int) {
+func (s *searchState) extend(cfg *Info, logits []float64, poll func()) (parents []int) {
 	if s.Sample {
 		s.sample(cfg, logits)
 		return []int{0}
@@ -98,7 +98,7 @@ func (s *searchState) extend(cfg Config, logits []float64, poll func()) (parents
 }
 
 // sample appends a randomly sampled token to the single sequence.
-func (s *searchState) sample(cfg Config, logits []float64) {
+func (s *searchState) sample(cfg *Info, logits []float64) {
 	one := &s.running[0]
 	ids, probabilities := s.Distribution(logits)
 	// Sample by inverting the cumulative distribution.
@@ -109,10 +109,10 @@ func (s *searchState) sample(cfg Config, logits []float64) {
 			break
 		}
 	}
-	if !cfg.isEOS(id) {
+	if !slices.Contains(cfg.EOS, id) {
 		one.ids = append(one.ids, id)
 	}
-	if cfg.isEOS(id) || len(one.ids) == s.limit {
+	if slices.Contains(cfg.EOS, id) || len(one.ids) == s.limit {
 		s.finished, s.done, s.running = s.running, true, nil
 	}
 }
@@ -154,16 +154,16 @@ func (s *Search) Distribution(logits []float64) (ids []int32, probabilities []fl
 //
 // It considers at least twice as many candidates as beams, so that enough unfinished ones remain. A
 // finished candidate counts only if it ranks within the beam width.
-func (s *searchState) extendBeams(cfg Config, scores []float64) (parents []int) {
+func (s *searchState) extendBeams(cfg *Info, scores []float64) (parents []int) {
 	vocab := cfg.VocabSize
-	keep := max(2, 1+len(cfg.EOSTokenIDs)) * s.Beams
+	keep := max(2, 1+len(cfg.EOS)) * s.Beams
 	length := len(s.running[0].ids) + 1
 	before := s.running
 	s.running = nil
 	full := len(s.finished) == s.Beams
 	for rank, at := range best(scores, keep) {
 		parent, id := at/vocab, int32(at%vocab)
-		ends := cfg.isEOS(id)
+		ends := slices.Contains(cfg.EOS, id)
 		if !ends && length < s.limit {
 			if len(s.running) < s.Beams {
 				s.running = append(s.running, hypothesis{append(slices.Clone(before[parent].ids), id), scores[at]})

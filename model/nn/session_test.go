@@ -1,4 +1,4 @@
-package t5
+package nn_test
 
 import (
 	"math/rand/v2"
@@ -7,9 +7,27 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine/portable"
+	"github.com/dptune/dpt/model/nn"
+	"github.com/dptune/dpt/model/t5"
 )
 
-func randomIDs(r *rand.Rand, cfg Config, longest int) (ids []int32) {
+var oddConfig = t5.Config{
+	ModelType: "t5", VocabSize: 29, DModel: 11, DKV: 5, DFF: 14, NumLayers: 2, NumDecoderLayers: 3, NumHeads: 3,
+	RelativeBuckets: 8, RelativeDistance: 10, LayerNormEpsilon: 1e-6, GatedGELU: true, EOSTokenIDs: []int32{1},
+}
+
+func newModel(t *testing.T) *nn.Model {
+	eng := portable.New[float32](2)
+	t.Cleanup(func() { eng.Close() })
+	m, err := nn.New(eng, oddConfig, oddConfig.Random(1), nn.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func randomIDs(r *rand.Rand, cfg t5.Config, longest int) (ids []int32) {
 	for range 1 + r.IntN(longest) {
 		ids = append(ids, int32(r.IntN(cfg.VocabSize)))
 	}
@@ -18,12 +36,12 @@ func randomIDs(r *rand.Rand, cfg Config, longest int) (ids []int32) {
 
 // Sequences that join, leave, reuse cache rows and preempt each other must match running alone.
 func TestSessionSchedules(t *testing.T) {
-	cfg, r := oddConfig(true), rand.New(rand.NewPCG(1, 2))
-	m := newModel[float32](t, cfg, randomWeights{lmHead: true}, Options{})
-	session := newSession(m, m.eng.NewWorkspace(), 60, 200)
-	beams, sample := DefaultSearch(), DefaultSearch()
+	cfg, r := oddConfig, rand.New(rand.NewPCG(1, 2))
+	m := newModel(t)
+	session := nn.NewSmallSession(m, 60, 200)
+	beams, sample := nn.DefaultSearch(), nn.DefaultSearch()
 	beams.Beams, sample.Sample = 3, true
-	lora, err := cfg.Base(true).LoRA(2, 2, []string{adapter.AllLinear}, true)
+	lora, err := cfg.Info().LoRA(2, 2, []string{adapter.AllLinear}, true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,10 +51,10 @@ func TestSessionSchedules(t *testing.T) {
 		}
 		return x
 	}
-	var idle []*Sequence
-	want := map[*Sequence]Reply{}
+	var idle []*nn.Sequence
+	want := map[*nn.Sequence]nn.Reply{}
 	for i := range 24 {
-		q := Query{Source: randomIDs(r, cfg, 9), MaxNew: r.IntN(20), Search: []*Search{nil, &beams, &sample}[i%3]}
+		q := nn.Query{Source: randomIDs(r, cfg, 9), MaxNew: r.IntN(20), Search: []*nn.Search{nil, &beams, &sample}[i%3]}
 		for range r.IntN(2) * 30 {
 			q.Targets = append(q.Targets, randomIDs(r, cfg, 1+i%8))
 		}
@@ -44,20 +62,24 @@ func TestSessionSchedules(t *testing.T) {
 			q.LoRA = lora.View(normal(lora.Size()))
 		}
 		prompt := normal(r.IntN(3) * cfg.DModel)
-		alone, err := m.Infer([][]float32{prompt}, []Query{q})
+		alone, err := m.Infer([][]float32{prompt}, []nn.Query{q})
 		if err != nil {
 			t.Fatal(err)
 		}
-		idle = append(idle, newSequence(cfg, Options{}, prompt, q))
+		seq, err := session.NewSequence(prompt, q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		idle = append(idle, seq)
 		want[idle[i]] = alone[0]
 	}
 	var step func()
 	step = func() {
-		if session.depth == MaxDepth || r.IntN(4) > 0 {
+		if session.Depth() == nn.MaxDepth || r.IntN(4) > 0 {
 			return
 		}
-		var batch []*Sequence
-		idle = slices.DeleteFunc(idle, func(q *Sequence) bool {
+		var batch []*nn.Sequence
+		idle = slices.DeleteFunc(idle, func(q *nn.Sequence) bool {
 			if r.IntN(2) == 0 && (q.Started() || session.Start(q, false)) {
 				batch = append(batch, q)
 			}
@@ -66,7 +88,7 @@ func TestSessionSchedules(t *testing.T) {
 		if err := session.Step(batch, step); err != nil {
 			t.Fatal(err)
 		}
-		done, rest := partition(batch, (*Sequence).Done)
+		done, rest := nn.Partition(batch, (*nn.Sequence).Done)
 		idle = append(idle, rest...)
 		for _, q := range done {
 			if session.Release(q); !reflect.DeepEqual(q.Reply, want[q]) {
@@ -77,21 +99,21 @@ func TestSessionSchedules(t *testing.T) {
 	for len(idle) > 0 {
 		step()
 	}
-	if len(session.nested) != MaxDepth-1 || len(session.encRows.used)+len(session.kvRows.used) > 0 {
-		t.Errorf("got %d nested steps and leaked rows %v, %v", len(session.nested), session.encRows, session.kvRows)
+	if session.Nested() != nn.MaxDepth-1 || session.UsedSpans() > 0 {
+		t.Errorf("got %d nested steps and %d leaked spans", session.Nested(), session.UsedSpans())
 	}
 }
 
 // Pruning must not change the choice that ranking all of them selects.
 func TestEvaluateChoices(t *testing.T) {
-	cfg, r := oddConfig(true), rand.New(rand.NewPCG(1, 2))
-	m := newModel[float32](t, cfg, randomWeights{lmHead: true}, Options{})
+	cfg, r := oddConfig, rand.New(rand.NewPCG(1, 2))
+	m := newModel(t)
 	for n := 2; n < 40; n++ {
-		p, loss := Pair{Source: randomIDs(r, cfg, 9)}, []float64{0}
+		p, loss := nn.Pair{Source: randomIDs(r, cfg, 9)}, []float64{0}
 		for range n {
 			p.Choices = append(p.Choices, append(randomIDs(r, cfg, 2), 1))
 		}
-		replies, err := m.Infer([][]float32{nil}, []Query{{Source: p.Source, Targets: p.Choices}})
+		replies, err := m.Infer([][]float32{nil}, []nn.Query{{Source: p.Source, Targets: p.Choices}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -99,7 +121,7 @@ func TestEvaluateChoices(t *testing.T) {
 		best := slices.Index(losses, slices.Min(losses))
 		for i, target := range [][]int32{p.Choices[n-1], p.Choices[best], nil, {1}} {
 			p.Target = target
-			out, err := m.Evaluate(nil, []Pair{p}, 1, loss)
+			out, err := m.Evaluate(adapter.Weights{}, []nn.Pair{p}, 1, loss)
 			if err != nil || !slices.Equal(append(out[0], 1), p.Choices[best]) || i == 0 && loss[0] != losses[n-1] {
 				t.Errorf("target %v: got %v, loss %v, %v; want %v", target, out, loss, err, p.Choices[best])
 			}

@@ -1,14 +1,14 @@
-package t5
+package nn
 
 import "github.com/dptune/dpt/model/engine"
 
 // Check verifies the names and shapes of the tensors in w without loading them. It returns the same
 // errors as New.
-func Check(cfg Config, w Weights) error {
+func Check(arch Architecture, w Weights) error {
 	if c, ok := w.(checker); ok {
 		w = &zeroWeights{Weights: w, checker: c}
 	}
-	_, err := New(shapesOnly{}, cfg, w, Options{})
+	_, err := New(shapesOnly{}, arch, w, Options{})
 	return err
 }
 
@@ -28,10 +28,7 @@ func (u *zeroWeights) Float32(name string, shape ...int) ([]float32, error) {
 	if err := u.Check(name, shape...); err != nil {
 		return nil, err
 	}
-	size := 1
-	for _, n := range shape {
-		size *= n
-	}
+	size := Parameter{Shape: shape}.Size()
 	if size > len(u.zeros) {
 		u.zeros = make([]float32, size)
 	}

@@ -1,0 +1,210 @@
+package nn
+
+import "github.com/dptune/dpt/model/engine"
+
+// RMSNorm is a root mean square normalization layer.
+type RMSNorm struct {
+	Weight engine.NormWeight
+	Eps    float64
+	Grad   engine.Tensor // [1, d_model] gradient accumulator; nil if the weight is frozen
+}
+
+// SelfAttention is a multi-head attention sublayer. Scores are not scaled.
+type SelfAttention struct {
+	Heads    int
+	Bias     engine.Bias   // optional relative position bias
+	BiasGrad engine.Tensor // [heads, distances] gradient accumulator; nil if the bias is frozen
+	Norm     RMSNorm       // applied to the input, except by SelfAttend
+	QKV      *Linear       // [3·inner, d_model]
+	O        *Linear
+}
+
+// Activation is the nonlinearity of a FeedForward.
+type Activation int
+
+// A gated activation multiplies the function of the first half of its input by the second half.
+const (
+	ReLU Activation = iota
+	GatedGELU
+	GatedSiLU
+)
+
+// FeedForward is a pre-norm MLP sublayer.
+type FeedForward struct {
+	Activation Activation
+	Norm       RMSNorm
+	Up         *Linear // [d_ff, d_model], or [2·d_ff, d_model] if gated
+	Down       *Linear
+}
+
+// Stream is the residual stream between sublayers. Its value is x + delta, where delta is the
+// previous sublayer's output (nil before the first). The addition is fused into the next norm.
+type Stream struct{ X, Delta engine.Tensor }
+
+// NormSaved holds a norm's input x [n, d_model], its reciprocal root mean squares r [n, 1] and its
+// output y. The output is valid in the backward pass only if the next *Linear is trainable.
+type NormSaved struct{ X, R, Y engine.Tensor }
+
+// Norm applies RMSNorm to the stream, producing the input of the projection next.
+func (p *Pass) Norm(ws engine.Workspace, s Stream, w RMSNorm, next *Linear) NormSaved {
+	n, d := s.X.Rows(), s.X.Cols()
+	saved := NormSaved{X: s.X, Y: p.InputSpace(ws, next).Tensor(engine.Narrow, n, d), R: ws.Tensor(engine.Wide, n, 1)}
+	if s.Delta == nil {
+		p.Engine.NormForward(saved.Y, saved.R, s.X, w.Weight, w.Eps)
+		return saved
+	}
+	saved.X = ws.Tensor(engine.Wide, n, d)
+	p.Engine.AddNormForward(saved.X, saved.Y, saved.R, s.X, s.Delta, w.Weight, w.Eps)
+	return saved
+}
+
+// FinalNorm normalizes the stream into out, and saves the operands of NormBackward in ws.
+func (p *Pass) FinalNorm(ws engine.Workspace, out engine.Tensor, s Stream, w RMSNorm) NormSaved {
+	n := out.Rows()
+	saved := NormSaved{X: ws.Tensor(engine.Wide, n, out.Cols()), R: ws.Tensor(engine.Wide, n, 1), Y: out}
+	p.Engine.AddNormForward(saved.X, out, saved.R, s.X, s.Delta, w.Weight, w.Eps)
+	return saved
+}
+
+// NormBackward adds the gradient of the norm's input to dx, given the gradient dy of its output.
+func (p *Pass) NormBackward(dx, dy engine.Tensor, s NormSaved, w RMSNorm) {
+	if w.Grad != nil {
+		p.Trainer.NormWeightGradient(w.Grad, dy, s.X, s.R)
+	}
+	p.Engine.NormBackward(dx, dy, s.X, s.R, w.Weight)
+}
+
+// Output returns a sublayer's output x·wᵀ. It reuses the memory of the previous sublayer's output,
+// which has already been added to the stream.
+func (p *Pass) Output(x engine.Tensor, w *Linear) engine.Tensor {
+	p.pending.Reset()
+	return p.Linear(p.pending, engine.Wide, x, w)
+}
+
+// Columns returns a view of the i-th of n equal groups of columns of t.
+func Columns(ws engine.Workspace, t engine.Tensor, i, n int) engine.Tensor {
+	return ws.View(t, 0, t.Rows(), i*t.Cols()/n, t.Cols()/n)
+}
+
+// AttentionSaved holds the activations for attention's backward pass: q and out [nq, inner], k and
+// v [nk, inner], and the log-sum-exp of the scores, logNorm [nq, heads].
+type AttentionSaved struct {
+	norm         NormSaved
+	QKV          engine.Tensor // q, k and v concatenated along columns
+	Q, K, V      engine.Tensor
+	Out, LogNorm engine.Tensor
+}
+
+// Attend runs attention on s.Q, s.K and s.V, and applies the output projection.
+func (p *Pass) Attend(
+	ws engine.Workspace, w *SelfAttention, s *AttentionSaved, seg engine.Segments,
+) engine.Tensor {
+	s.Out = ws.Tensor(engine.Narrow, s.Q.Rows(), w.O.Weight.In())
+	s.LogNorm = ws.Tensor(engine.Wide, s.Q.Rows(), w.Heads)
+	p.Engine.AttentionForward(s.Out, s.LogNorm, s.Q, s.K, s.V, seg, w.Bias, w.Heads)
+	return p.Output(s.Out, w.O)
+}
+
+// SelfAttend splits s.QKV into queries, keys and values, and calls Attend.
+func (p *Pass) SelfAttend(
+	ws engine.Workspace, w *SelfAttention, s *AttentionSaved, seg engine.Segments,
+) engine.Tensor {
+	s.Q, s.K, s.V = Columns(ws, s.QKV, 0, 3), Columns(ws, s.QKV, 1, 3), Columns(ws, s.QKV, 2, 3)
+	return p.Attend(ws, w, s, seg)
+}
+
+// SelfAttentionForward computes x + o(attention(qkv(norm(x)))).
+func (p *Pass) SelfAttentionForward(
+	ws engine.Workspace, w *SelfAttention, s Stream, seg engine.Segments,
+) (Stream, AttentionSaved) {
+	p.Tmp.Reset()
+	saved := AttentionSaved{norm: p.Norm(ws, s, w.Norm, w.QKV)}
+	saved.QKV = p.Linear(ws, engine.Narrow, saved.norm.Y, w.QKV)
+	delta := p.SelfAttend(ws, w, &saved, seg)
+	return Stream{saved.norm.X, delta}, saved
+}
+
+// SelfAttentionCached is SelfAttentionForward for one new position per segment. It first stores
+// the new keys and values in the given rows of the KV cache.
+func (p *Pass) SelfAttentionCached(
+	ws engine.Workspace, w *SelfAttention, s Stream, cache engine.Tensor, rows engine.Index, seg engine.Segments,
+) Stream {
+	p.Tmp.Reset()
+	inner := w.O.Weight.In()
+	norm := p.Norm(ws, s, w.Norm, w.QKV)
+	qkv := p.Linear(p.Tmp, engine.Narrow, norm.Y, w.QKV)
+	p.Engine.ScatterRows(cache, p.Tmp.View(qkv, 0, qkv.Rows(), inner, 2*inner), rows)
+	saved := AttentionSaved{Q: Columns(p.Tmp, qkv, 0, 3)}
+	saved.K, saved.V = Columns(p.Tmp, cache, 0, 2), Columns(p.Tmp, cache, 1, 2)
+	return Stream{norm.X, p.Attend(ws, w, &saved, seg)}
+}
+
+// SelfAttendBackward returns d(qkv) [n, 3·inner], given the gradient dx of the sublayer's output.
+func (p *Pass) SelfAttendBackward(
+	w *SelfAttention, s *AttentionSaved, dx engine.Tensor, seg engine.Segments,
+) engine.Tensor {
+	p.Tmp.Reset()
+	dout := p.LinearBackward(engine.Narrow, dx, s.Out, w.O)
+	if w.BiasGrad != nil {
+		p.Trainer.AttentionBiasGradient(w.BiasGrad, dout, s.Out, s.LogNorm, s.Q, s.K, s.V, seg, w.Bias, w.Heads)
+	}
+	dqkv := p.Tmp.Tensor(engine.Narrow, s.QKV.Rows(), s.QKV.Cols())
+	dq, dk, dv := Columns(p.Tmp, dqkv, 0, 3), Columns(p.Tmp, dqkv, 1, 3), Columns(p.Tmp, dqkv, 2, 3)
+	p.Engine.AttentionBackward(dq, dk, dv, dout, s.Out, s.LogNorm, s.Q, s.K, s.V, seg, w.Bias, w.Heads)
+	return dqkv
+}
+
+// SelfAttentionBackward backpropagates dx through the sublayer, in place.
+func (p *Pass) SelfAttentionBackward(w *SelfAttention, s *AttentionSaved, dx engine.Tensor, seg engine.Segments) {
+	dqkv := p.SelfAttendBackward(w, s, dx, seg)
+	dy := p.LinearBackward(engine.Wide, dqkv, s.norm.Y, w.QKV)
+	p.NormBackward(dx, dy, s.norm, w.Norm)
+}
+
+// FeedForwardSaved holds the activations for the feed-forward backward pass.
+type FeedForwardSaved struct {
+	norm     NormSaved
+	positive engine.Mask   // [n, d_ff]: where the ReLU's input was positive
+	hidden   engine.Tensor // [n, 2·d_ff]: the input of a gated activation
+	act      engine.Tensor // [n, d_ff]: the activation's output; valid only if Down is trainable
+}
+
+// FeedForwardForward computes x + down(act(up(norm(x)))).
+func (p *Pass) FeedForwardForward(ws engine.Workspace, w *FeedForward, s Stream) (Stream, FeedForwardSaved) {
+	p.Tmp.Reset()
+	saved := FeedForwardSaved{norm: p.Norm(ws, s, w.Norm, w.Up)}
+	y, actSpace := saved.norm.Y, p.InputSpace(ws, w.Down)
+	if w.Activation != ReLU {
+		saved.hidden = p.Linear(ws, engine.Narrow, y, w.Up)
+		saved.act = actSpace.Tensor(engine.Narrow, y.Rows(), w.Down.Weight.In())
+		if w.Activation == GatedSiLU {
+			p.Engine.GatedSiLUForward(saved.act, saved.hidden)
+		} else {
+			p.Engine.GatedGELUForward(saved.act, saved.hidden)
+		}
+	} else {
+		saved.act = p.Linear(actSpace, engine.Narrow, y, w.Up)
+		saved.positive = ws.Mask(y.Rows(), w.Down.Weight.In())
+		p.Engine.ReLUForward(saved.act, saved.act, saved.positive)
+	}
+	return Stream{saved.norm.X, p.Output(saved.act, w.Down)}, saved
+}
+
+// FeedForwardBackward backpropagates dx through the sublayer, in place.
+func (p *Pass) FeedForwardBackward(w *FeedForward, s *FeedForwardSaved, dx engine.Tensor) {
+	p.Tmp.Reset()
+	var dhidden engine.Tensor
+	if w.Activation != ReLU {
+		dact := p.LinearBackward(engine.Narrow, dx, s.act, w.Down)
+		dhidden = p.Tmp.Tensor(engine.Narrow, s.hidden.Rows(), s.hidden.Cols())
+		if w.Activation == GatedSiLU {
+			p.Engine.GatedSiLUBackward(dhidden, dact, s.hidden)
+		} else {
+			p.Engine.GatedGELUBackward(dhidden, dact, s.hidden)
+		}
+	} else {
+		dhidden = p.reluLinearBackward(dx, s.act, w.Down, s.positive)
+	}
+	dy := p.LinearBackward(engine.Wide, dhidden, s.norm.Y, w.Up)
+	p.NormBackward(dx, dy, s.norm, w.Norm)
+}

@@ -1,0 +1,100 @@
+package nn
+
+import (
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine"
+)
+
+// Linear is a linear layer, to which LoRA factors can be attached.
+type Linear struct {
+	Weight engine.Linear // [out, in]
+	Grad   engine.Tensor // [out, in] gradient accumulator; nil if the weight is frozen
+	lora   []*lowRank    // at most one per fused module
+}
+
+// lowRank adds x·aᵀ·b to the output columns of a Linear that start at col. B is stored
+// transposed because only Engine.LinearBackward can accumulate into its result.
+type lowRank struct {
+	col    int
+	a      engine.Linear   // [rank, in]: A
+	b      engine.Linear   // [rank, out]: (alpha/rank)·Bᵀ
+	da, db []engine.Tensor // gradient accumulators of each micro-batch; empty if the factors are frozen
+	source *adapter.LoRA   // the adapter whose values a and b hold
+}
+
+// trainable reports whether the backward pass needs the layer's input.
+func (w *Linear) trainable() bool { return w.Grad != nil || len(w.lora) > 0 && len(w.lora[0].da) > 0 }
+
+// InputSpace returns the workspace in which to allocate the input of w: ws if the backward pass
+// needs that input, and scratch memory otherwise.
+func (p *Pass) InputSpace(ws engine.Workspace, w *Linear) engine.Workspace {
+	if w.trainable() {
+		return ws
+	}
+	return p.Tmp
+}
+
+// Linear returns x·wᵀ, allocated in ws.
+func (p *Pass) Linear(ws engine.Workspace, prec engine.Precision, x engine.Tensor, w *Linear) engine.Tensor {
+	y := ws.Tensor(prec, x.Rows(), w.Weight.Out())
+	p.Engine.LinearForward(y, x, w.Weight)
+	for _, r := range w.lora {
+		p.Engine.LinearBackward(p.Tmp.View(y, 0, y.Rows(), r.col, r.b.In()), p.down(x, r.a), r.b, true)
+	}
+	return y
+}
+
+// down returns x·factorᵀ [n, rank] in scratch memory.
+func (p *Pass) down(x engine.Tensor, factor engine.Linear) engine.Tensor {
+	h := p.Tmp.Tensor(engine.Narrow, x.Rows(), factor.Out())
+	p.Engine.LinearForward(h, x, factor)
+	return h
+}
+
+// LinearBackward is like LinearBackwardInto, but returns dx in scratch memory.
+func (p *Pass) LinearBackward(prec engine.Precision, dy, x engine.Tensor, w *Linear) engine.Tensor {
+	dx := p.Tmp.Tensor(prec, dy.Rows(), w.Weight.In())
+	p.LinearBackwardInto(dx, dy, x, w, false)
+	return dx
+}
+
+// LinearBackwardInto sets dx to dy·w, or adds dy·w to it if accumulate is set. If w is trainable,
+// it also accumulates the weight or LoRA gradients; otherwise the forward input x is not read.
+func (p *Pass) LinearBackwardInto(dx, dy, x engine.Tensor, w *Linear, accumulate bool) {
+	p.Engine.LinearBackward(dx, dy, w.Weight, accumulate)
+	p.trainableBackward(dx, dy, x, w)
+}
+
+// reluLinearBackward backpropagates dy through w and the ReLU that produced its input x.
+func (p *Pass) reluLinearBackward(dy, x engine.Tensor, w *Linear, positive engine.Mask) engine.Tensor {
+	dx := p.Tmp.Tensor(engine.Narrow, dy.Rows(), w.Weight.In())
+	engine.LinearBackwardMasked(p.Engine, dx, dy, w.Weight, positive)
+	p.trainableBackward(dx, dy, x, w)
+	p.Engine.ReLUBackward(dx, dx, positive)
+	return dx
+}
+
+// trainableBackward accumulates the gradients of w and its LoRA factors, and adds the factors'
+// contribution to dx.
+func (p *Pass) trainableBackward(dx, dy, x engine.Tensor, w *Linear) {
+	if w.Grad != nil {
+		p.Trainer.LinearWeightGradient(w.Grad, dy, x)
+	}
+	for _, r := range w.lora {
+		dout := p.Tmp.View(dy, 0, dy.Rows(), r.col, r.b.In())
+		dh := p.down(dout, r.b)
+		p.Engine.LinearBackward(dx, dh, r.a, true)
+		if len(r.da) == 0 {
+			continue
+		}
+		h := p.down(x, r.a)
+		for lo, hi := 0, 0; lo < len(p.Examples); lo = hi {
+			i, first, n := p.microBatch[lo], p.Examples[lo].Start, 0
+			for ; hi < len(p.Examples) && p.microBatch[hi] == i; hi++ {
+				n += p.Examples[hi].Len
+			}
+			p.Trainer.LinearWeightGradient(r.da[i], p.Rows(dh, first, n), p.Rows(x, first, n))
+			p.Trainer.LinearWeightGradient(r.db[i], p.Rows(h, first, n), p.Rows(dout, first, n))
+		}
+	}
+}

@@ -1,0 +1,78 @@
+package nn
+
+import (
+	"fmt"
+
+	"github.com/dptune/dpt/model/engine"
+)
+
+// Loader reads weights into the engine of a Pass. After the first error, its methods return
+// placeholders, so a network can load all layers without checking each.
+type Loader struct {
+	Pass    *Pass
+	Weights Weights
+	Options Options
+	Err     error
+}
+
+// Load reads a tensor and converts it with create, which is not called after an error.
+func Load[T any](l *Loader, name string, shape []int, create func(values []float32) (T, error)) (loaded T) {
+	values := l.Tensor(name, shape...)
+	if l.Err != nil {
+		return loaded
+	}
+	loaded, err := create(values)
+	l.Fail(name, err)
+	return loaded
+}
+
+// Tensor reads a tensor.
+func (l *Loader) Tensor(name string, shape ...int) (values []float32) {
+	if l.Err == nil {
+		values, l.Err = l.Weights.Float32(name, shape...)
+	}
+	return values
+}
+
+// Fail records that the engine could not load a tensor, unless err is nil.
+func (l *Loader) Fail(name string, err error) {
+	if err != nil && l.Err == nil {
+		l.Err = fmt.Errorf("load %s: %w", name, err)
+	}
+}
+
+// Table loads an embedding table.
+func (l *Loader) Table(name string, rows, cols int) engine.Table {
+	return Load(l, name, []int{rows, cols}, func(w []float32) (engine.Table, error) {
+		return l.Pass.Engine.NewTable(rows, cols, w)
+	})
+}
+
+// RMSNorm loads the weight of a module.
+func (l *Loader) RMSNorm(module string, dim int, eps float64) RMSNorm {
+	return RMSNorm{Weight: Load(l, module+".weight", []int{dim}, l.Pass.Engine.NewNormWeight), Eps: eps}
+}
+
+// Shape describes each of the modules that a Linear fuses.
+type Shape struct {
+	Out, In     int
+	SparseInput bool // see engine.LinearSpec
+}
+
+// Linear fuses the weights of modules along the output dimension, and makes the modules available
+// to LoRA.
+func (l *Loader) Linear(s Shape, modules ...string) *Linear {
+	w, spec := &Linear{}, engine.LinearSpec{In: s.In, SparseInput: s.SparseInput}
+	for i, name := range modules {
+		spec.Weights = append(spec.Weights, l.Tensor(name+".weight", s.Out, s.In))
+		if name != "lm_head" {
+			l.Pass.lora.modules[name] = &module{w, i * s.Out, s.Out, s.In, map[int]*lowRank{}}
+		}
+	}
+	if l.Err == nil {
+		var err error
+		w.Weight, err = l.Pass.Engine.NewLinear(spec)
+		l.Fail(modules[0]+".weight", err)
+	}
+	return w
+}

@@ -1,0 +1,155 @@
+package nn
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine"
+)
+
+// module is a linear layer as Transformers names it: some output columns of a fused Linear.
+type module struct {
+	linear  *Linear
+	col     int
+	out, in int
+	// byRank holds engine weights that all adapters of a rank share, because engines cannot free
+	// them.
+	byRank map[int]*lowRank
+}
+
+// loraState tracks the LoRA that is attached to a model's linear layers.
+type loraState struct {
+	modules  map[string]*module // by name; the map is immutable
+	current  *adapter.LoRA
+	attached []*lowRank // aligned with current.Modules
+	buffer   []float32
+}
+
+// CheckLoRA checks that the model has every module of l, which may be nil, with the same shape.
+// Unlike other methods, it is safe for concurrent use.
+func (m *Model) CheckLoRA(l *adapter.LoRA) error {
+	if l == nil {
+		return nil
+	}
+	for _, f := range l.Modules {
+		switch to := m.pass.lora.modules[f.Name]; {
+		case to == nil:
+			return fmt.Errorf("LoRA module %s is not an attention or feed-forward layer of the model", f.Name)
+		case to.out != f.Out || to.in != f.In:
+			return fmt.Errorf("LoRA module %s has shape [%d %d], want the model's [%d %d]",
+				f.Name, f.Out, f.In, to.out, to.in)
+		}
+	}
+	return nil
+}
+
+// setLoRA applies a valid LoRA to subsequent passes, or removes the current one if l is nil.
+func (m *Model) setLoRA(l *adapter.LoRA) error {
+	s := &m.pass.lora
+	if l == s.current {
+		return nil
+	}
+	if err := m.CheckLoRA(l); err != nil {
+		return err
+	}
+	for _, to := range s.modules {
+		to.linear.lora = to.linear.lora[:0]
+	}
+	s.current, s.attached = l, s.attached[:0]
+	if l == nil {
+		return nil
+	}
+	for _, f := range l.Modules {
+		if err := s.attach(m.pass.Engine, l, f); err != nil {
+			return errors.Join(fmt.Errorf("LoRA module %s: %w", f.Name, err), m.setLoRA(nil))
+		}
+	}
+	return nil
+}
+
+// attach adds one module's factors to its layer, uploading them unless the engine has them.
+func (s *loraState) attach(eng engine.Engine, l *adapter.LoRA, f adapter.Module) error {
+	trainer, ok := eng.(engine.Trainer)
+	if !ok {
+		return fmt.Errorf("engine %s cannot update weights; use another engine", eng.Name())
+	}
+	load := func(w *engine.Linear, in int, values []float32) (err error) {
+		if *w != nil {
+			return trainer.SetLinear(*w, values)
+		}
+		created, err := eng.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{values}})
+		if err == nil {
+			*w = created
+		}
+		return err
+	}
+	to := s.modules[f.Name]
+	if to.byRank[l.Rank] == nil {
+		to.byRank[l.Rank] = &lowRank{col: to.col}
+	}
+	r := to.byRank[l.Rank]
+	if r.source != l {
+		r.source, s.buffer = nil, appendTransposed(s.buffer[:0], f.B, l.Rank, l.Scale())
+		if err := errors.Join(load(&r.a, f.In, f.A), load(&r.b, f.Out, s.buffer)); err != nil {
+			return err
+		}
+		r.source = l
+	}
+	to.linear.lora, s.attached = append(to.linear.lora, r), append(s.attached, r)
+	return nil
+}
+
+// beginLoRAGradients gives the attached factors zeroed gradient accumulators for each micro-batch.
+func (p *Pass) beginLoRAGradients(microBatches int) {
+	p.Trainer = p.Engine.(engine.Trainer) // attach has checked the type.
+	for _, r := range p.lora.attached {
+		for range microBatches {
+			r.da = append(r.da, p.Zeros(p.Call, r.a.Out(), r.a.In()))
+			r.db = append(r.db, p.Zeros(p.Call, r.b.Out(), r.b.In()))
+		}
+	}
+}
+
+// endLoRAGradients freezes the attached factors again.
+func (p *Pass) endLoRAGradients() {
+	p.Trainer = nil
+	for _, r := range p.lora.attached {
+		r.da, r.db = r.da[:0], r.db[:0]
+	}
+}
+
+// loraSize returns the number of parameters of l, which may be nil.
+func loraSize(l *adapter.LoRA) (n int) {
+	for i := 0; l != nil && i < len(l.Modules); i++ {
+		n += len(l.Modules[i].A) + len(l.Modules[i].B)
+	}
+	return n
+}
+
+// appendLoRAGradients appends a micro-batch's gradients of A and B of each module to grad.
+func (p *Pass) appendLoRAGradients(grad []float32, microBatch int) ([]float32, error) {
+	s, eng := &p.lora, p.Trainer
+	for i, r := range s.attached {
+		f := s.current.Modules[i]
+		s.buffer = slices.Grow(s.buffer[:0], len(f.A)+len(f.B))
+		da, db := s.buffer[:len(f.A)], s.buffer[len(f.A):len(f.A)+len(f.B)]
+		err := errors.Join(eng.DownloadFloat32(da, r.da[microBatch]), eng.DownloadFloat32(db, r.db[microBatch]))
+		if err != nil {
+			return nil, fmt.Errorf("gradient of %s: %w", f.Name, err)
+		}
+		grad = appendTransposed(append(grad, da...), db, f.Out, s.current.Scale())
+	}
+	return grad, nil
+}
+
+// appendTransposed appends scale·srcᵀ to dst, for a row-major src with the given column count.
+func appendTransposed(dst, src []float32, cols int, scale float32) []float32 {
+	for j := range cols {
+		for i := j; i < len(src); i += cols {
+			dst = append(dst, scale*src[i])
+		}
+	}
+	return dst
+}

@@ -1,0 +1,299 @@
+package nn
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine"
+)
+
+// MicroBatchError identifies the micro-batch that made LossGrads fail.
+type MicroBatchError struct {
+	Index int
+	Err   error
+}
+
+func (e *MicroBatchError) Error() string { return fmt.Sprintf("micro-batch %d: %v", e.Index, e.Err) }
+func (e *MicroBatchError) Unwrap() error { return e.Err }
+
+// WithoutIndex returns the cause of a MicroBatchError, and any other error unchanged.
+func WithoutIndex(err error) error {
+	if failed, ok := errors.AsType[*MicroBatchError](err); ok {
+		return failed.Err
+	}
+	return err
+}
+
+// gradientWork holds the pairs of a call in execution order. Its buffers are reused.
+type gradientWork struct {
+	places     []place
+	pairs      []Pair
+	microBatch []int
+	head       []float64 // gradient of the head for each micro-batch
+	dhidden    []float32
+}
+
+// place locates a pair in the arguments of a call.
+type place struct{ group, microBatch, index int }
+
+// LossGrads sets losses[i][j] to the loss of pair j of micro-batch i, and grads[i] to the gradient
+// of their sum: first for the prompt, then for A and B of each LoRA module, then for the head's
+// weight and bias. It reuses the capacity of grads[i]. A loss is the summed token cross-entropy or,
+// with a head, that of the classes.
+//
+// Micro-batches share passes, but each result is bitwise independent of the others and of
+// Options.MaxElems. An invalid pair yields a [*MicroBatchError].
+func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32) (err error) {
+	defer endInterrupted(&err)
+	if len(losses) != len(microBatches) || len(grads) != len(microBatches) {
+		return fmt.Errorf("%d loss and %d gradient buffers, want %d each", len(losses), len(grads), len(microBatches))
+	}
+	if err := cmp.Or(m.info.checkAdapter(w), m.setLoRA(w.LoRA)); err != nil {
+		return err
+	}
+	for i, pairs := range microBatches {
+		if err := cmp.Or(m.info.checkPairs(w.Head, pairs, false), checkLosses(losses[i], pairs)); err != nil {
+			return &MicroBatchError{i, err}
+		}
+	}
+	for lo, hi := 0, 0; lo < len(microBatches); lo = hi {
+		hi = m.callEnd(w, microBatches, lo)
+		if err := m.lossGrads(w, microBatches[lo:hi], losses[lo:hi], grads[lo:hi]); err != nil {
+			return err
+		}
+	}
+	m.pass.Part("")
+	return nil
+}
+
+// callEnd returns the end of the micro-batches, starting at lo, whose gradients are accumulated
+// together. Their accumulators fit in an additional quarter of Options.MaxElems.
+//
+// An engine sums a LoRA gradient over all rows of a micro-batch in one op, so with LoRA these
+// micro-batches must also fit in one pass.
+func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
+	hi := len(microBatches)
+	if m.plan.limit > 0 {
+		// A PromptAccumulator needs about three times the prompt's size, and a head uses float64.
+		elems := 4*len(w.Prompt) + loraSize(w.LoRA) + 2*headSize(w.Head)
+		hi = min(hi, lo+max(1, m.plan.limit/4/max(elems, 1)))
+	}
+	if w.LoRA == nil {
+		return hi
+	}
+	return m.plan.passEnd(lo, hi, func(i int) (elems int) {
+		for _, p := range microBatches[i] {
+			elems += m.elems(w, p, true)
+		}
+		return elems
+	})
+}
+
+func (m *Model) elems(w adapter.Weights, p Pair, train bool) int {
+	if w.Head != nil {
+		p.Target = nil
+	}
+	return m.network.Elems(len(w.Prompt)/m.info.Dim, p, Mode{Train: train, LoRA: w.LoRA != nil})
+}
+
+func headSize(h *adapter.Head) int {
+	if h == nil {
+		return 0
+	}
+	return len(h.Weight) + len(h.Bias)
+}
+
+// lossGrads is LossGrads for micro-batches whose accumulators fit in memory.
+func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32) error {
+	p, work, n := &m.pass, &m.work, len(microBatches)
+	prompt := m.uploadPrompt(w.Prompt)
+	deferred, _ := m.network.(PromptAccumulator)
+	if prompt.Rows > 0 {
+		if prompt.DX = p.Zeros(p.Call, n*prompt.Rows, m.info.Dim); deferred != nil {
+			deferred.BeginPrompt(prompt)
+		}
+	}
+	if w.LoRA != nil {
+		p.beginLoRAGradients(n)
+		defer p.endLoRAGradients()
+	}
+	work.head = slices.Grow(work.head[:0], n*headSize(w.Head))[:n*headSize(w.Head)]
+	clear(work.head)
+
+	train := prompt.Rows > 0 || w.LoRA != nil || p.Trainer != nil
+	m.arrange(w, microBatches)
+	for lo, hi := 0, len(work.pairs); lo < len(work.pairs); lo = hi {
+		if w.LoRA == nil {
+			hi = m.plan.passEnd(lo, len(work.pairs), func(i int) int { return m.elems(w, work.pairs[i], train) })
+		}
+		in := m.beginPass(prompt, work.pairs[lo:hi])
+		if train {
+			p.train(in, work.microBatch[lo:hi])
+		}
+		var err error
+		if w.Head != nil {
+			err = m.headPass(w.Head, in, work.pairs[lo:hi], work.places[lo:hi], losses)
+		} else {
+			err = m.tokenPass(in, work.pairs[lo:hi], work.places[lo:hi], losses)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if prompt.Rows > 0 && deferred != nil {
+		deferred.EndPrompt(prompt)
+	}
+	return m.downloadGradients(w, prompt, grads)
+}
+
+// downloadGradients flattens the accumulators of each micro-batch.
+func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]float32) (err error) {
+	var dprompt []float64
+	if prompt.Rows > 0 {
+		if dprompt, err = m.pass.fetch(prompt.DX); err != nil {
+			return fmt.Errorf("gradient: %w", err)
+		}
+	}
+	c, h := len(w.Prompt), headSize(w.Head)
+	for i := range grads {
+		grad := appendScaled(slices.Grow(grads[i][:0], c+loraSize(w.LoRA)+h), dprompt[i*c:(i+1)*c], 1)
+		if grad, err = m.pass.appendLoRAGradients(grad, i); err != nil {
+			return err
+		}
+		grads[i] = appendScaled(grad, m.work.head[i*h:(i+1)*h], 1)
+	}
+	return nil
+}
+
+// arrange puts the pairs in execution order.
+func (m *Model) arrange(w adapter.Weights, microBatches [][]Pair) {
+	work := &m.work
+	work.places, work.pairs, work.microBatch = work.places[:0], work.pairs[:0], work.microBatch[:0]
+	for i, pairs := range microBatches {
+		for j, p := range pairs {
+			at := place{microBatch: i, index: j}
+			if w.Head == nil {
+				at.group = m.generator.Group(len(w.Prompt)/m.info.Dim, p)
+			}
+			work.places = append(work.places, at)
+		}
+	}
+	slices.SortStableFunc(work.places, func(a, b place) int { return a.group - b.group })
+	for _, at := range work.places {
+		work.pairs = append(work.pairs, microBatches[at.microBatch][at.index])
+		work.microBatch = append(work.microBatch, at.microBatch)
+	}
+}
+
+// beginPass releases the previous pass and lays out the sources of pairs.
+func (m *Model) beginPass(prompt *Prompt, pairs []Pair) *Input {
+	m.pass.begin()
+	m.pass.Part("encoder forward")
+	return m.pass.layOut(prompt, len(pairs), func(i int) []int32 { return pairs[i].Source })
+}
+
+// tokenPass computes the losses of the targets, and backpropagates them if in.Train is set.
+func (m *Model) tokenPass(in *Input, pairs []Pair, places []place, losses [][]float64) error {
+	p := &m.pass
+	logits := m.generator.Forward(in, pairs)
+	p.targets = p.targets[:0]
+	for _, pair := range pairs {
+		p.targets = append(p.targets, pair.Target...)
+	}
+	loss, logNorm, targets := p.crossEntropy(logits)
+	if in.Train {
+		p.Engine.CrossEntropyBackward(logits, logits, logNorm, targets)
+		m.generator.Backward(in, logits)
+	}
+	rest, err := p.fetch(loss)
+	if err != nil {
+		return fmt.Errorf("losses: %w", err)
+	}
+	for i, at := range places {
+		n := len(pairs[i].Target)
+		losses[at.microBatch][at.index], rest = sum(rest[:n]), rest[n:]
+	}
+	return nil
+}
+
+// crossEntropy returns the loss [n, 1] of each of p.targets, and the operands of its backward pass.
+func (p *Pass) crossEntropy(logits engine.Tensor) (loss, logNorm engine.Tensor, targets engine.Index) {
+	p.Part("loss")
+	n := logits.Rows()
+	loss, logNorm = p.Batch.Tensor(engine.Wide, n, 1), p.Batch.Tensor(engine.Wide, n, 1)
+	targets = p.Batch.Index(p.targets)
+	p.Engine.CrossEntropyForward(loss, logNorm, logits, targets)
+	return loss, logNorm, targets
+}
+
+// headPass classifies the pairs and accumulates the head's gradient. It backpropagates through the
+// network if in.Train is set.
+func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []place, losses [][]float64) error {
+	p, work, d, size := &m.pass, &m.work, m.info.Dim, headSize(head)
+	hidden := m.network.Encode(in)
+	p.Part("loss")
+	work.dhidden = slices.Grow(work.dhidden[:0], hidden.Rows()*d)[:hidden.Rows()*d]
+	clear(work.dhidden) // Prompt rows are not pooled, so they stay zero.
+	for i, at := range places {
+		span, n := in.Spans[i], len(pairs[i].Source)
+		features, err := m.pool(hidden, span, n)
+		if err != nil {
+			return err
+		}
+		loss, dfeatures := head.Backward(features, pairs[i].Target, work.head[at.microBatch*size:][:size])
+		losses[at.microBatch][at.index] = loss
+		for row := span.Start + span.Len - n; in.Train && row < span.Start+span.Len; row++ {
+			appendScaled(work.dhidden[:row*d], dfeatures, 1/float64(n))
+		}
+	}
+	if in.Train {
+		p.Part("encoder backward")
+		dout := p.Batch.Tensor(engine.Wide, hidden.Rows(), d)
+		p.Engine.Upload(dout, work.dhidden)
+		m.network.EncodeBackward(in, dout)
+	}
+	return nil
+}
+
+// Logits returns each pair's logits, [target length × VocabSize] row-major, under teacher forcing.
+func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err error) {
+	defer endInterrupted(&err)
+	if w.Head != nil {
+		return nil, errors.New("an adapter with a linear head has no token logits; use its class probabilities")
+	}
+	if err := cmp.Or(m.info.checkAdapter(w), m.info.checkPairs(nil, pairs, false), m.setLoRA(w.LoRA)); err != nil {
+		return nil, err
+	}
+	prompt, work, out := m.uploadPrompt(w.Prompt), &m.work, make([][]float32, len(pairs))
+	m.arrange(w, [][]Pair{pairs})
+	for lo, hi := 0, 0; lo < len(pairs); lo = hi {
+		hi = m.plan.passEnd(lo, len(pairs), func(i int) int { return m.elems(w, work.pairs[i], false) })
+		rest, err := m.pass.fetch(m.generator.Forward(m.beginPass(prompt, work.pairs[lo:hi]), work.pairs[lo:hi]))
+		if err != nil {
+			return nil, err
+		}
+		for _, at := range work.places[lo:hi] {
+			n := len(pairs[at.index].Target) * m.info.VocabSize
+			out[at.index], rest = appendScaled(make([]float32, 0, n), rest[:n], 1), rest[n:]
+		}
+	}
+	m.pass.Part("")
+	return out, nil
+}
+
+func sum(x []float64) (total float64) {
+	for _, v := range x {
+		total += v
+	}
+	return total
+}
+
+func appendScaled(dst []float32, src []float64, scale float64) []float32 {
+	for _, v := range src {
+		dst = append(dst, float32(scale*v))
+	}
+	return dst
+}

@@ -1,0 +1,82 @@
+package nn
+
+import (
+	"fmt"
+
+	"github.com/dptune/dpt/model/engine"
+)
+
+// Pair is one example: the token IDs of a source and of a target, including special tokens. Under a
+// classification head, the target holds class indices.
+type Pair struct {
+	Source, Target []int32
+	// Choices, if set, holds the only outputs that Evaluate considers. Each ends with the
+	// end-of-sequence token.
+	Choices [][]int32
+}
+
+// Options configures a Model. The zero value enables all optimizations and sets no memory limit.
+type Options struct {
+	// MaxElems is the approximate limit on activation elements per pass, or 0 for no limit. Larger
+	// batches are split into passes, which does not affect results. A pass has at least one example
+	// or, when LoRA is trained, one micro-batch.
+	MaxElems int
+	// NoAbsorption disables weight absorption, so cross-attention always projects the encoder
+	// output to keys and values.
+	NoAbsorption bool
+	// NoFirstLayer disables sharing the first layer's QKV projection between equal input rows.
+	NoFirstLayer bool
+	// Interrupted, if set, is polled before each layer. If it returns true, the current call fails
+	// with ErrInterrupted.
+	Interrupted func() bool
+}
+
+// Model trains adapters and runs inference on a Network. It reuses memory across calls and is not
+// safe for concurrent use.
+type Model struct {
+	info      Info
+	network   Network
+	generator Generator // the same network; nil unless it generates text
+
+	pass  Pass
+	plan  planner
+	work  gradientWork
+	cache engine.Workspace // the session of Infer and Evaluate
+}
+
+// New loads a model into eng.
+func New(eng engine.Engine, arch Architecture, w Weights, opt Options) (*Model, error) {
+	if opt.MaxElems < 0 {
+		return nil, fmt.Errorf("MaxElems is %d, want 0 or more", opt.MaxElems)
+	}
+	m := &Model{
+		info:  arch.Info(),
+		pass:  Pass{Engine: eng, Memory: newMemory(eng), interrupted: opt.Interrupted},
+		plan:  planner{limit: opt.MaxElems},
+		cache: eng.NewWorkspace(),
+	}
+	m.pass.lora.modules = map[string]*module{}
+	l := &Loader{Pass: &m.pass, Weights: w, Options: opt}
+	if m.network = arch.Load(l); l.Err != nil {
+		return nil, l.Err
+	}
+	if m.info.Generates {
+		m.generator = m.network.(Generator)
+	}
+	return m, nil
+}
+
+// Network returns the loaded architecture.
+func (m *Model) Network() Network { return m.network }
+
+// uploadPrompt starts a call.
+func (m *Model) uploadPrompt(values []float32) *Prompt {
+	p := &m.pass
+	p.Call.Reset()
+	p.prompt = Prompt{Rows: len(values) / m.info.Dim}
+	if p.prompt.Rows > 0 {
+		p.prompt.X = p.Call.Tensor(engine.Wide, p.prompt.Rows, m.info.Dim)
+		p.Engine.Upload(p.prompt.X, values)
+	}
+	return &p.prompt
+}

@@ -1,0 +1,53 @@
+package nn
+
+// planner splits a call into passes that fit in memory.
+type planner struct {
+	limit       int // Options.MaxElems
+	largestPass int // number of items in the largest pass since the last HalveMaxElems
+}
+
+// MaxElems returns the current value of Options.MaxElems.
+func (m *Model) MaxElems() int { return m.plan.limit }
+
+// SetMaxElems replaces Options.MaxElems.
+func (m *Model) SetMaxElems(n int) { m.plan.limit = n }
+
+// HalveMaxElems halves the limit after an out-of-memory error. It returns false if passes cannot
+// get smaller.
+func (m *Model) HalveMaxElems() bool {
+	if m.plan.largestPass <= 1 || m.plan.limit == 0 {
+		return false
+	}
+	m.plan.largestPass = 0
+	m.plan.limit = max(m.plan.limit/2, 1)
+	return true
+}
+
+// passEnd returns the end of the pass that starts at item lo of n. It uses as few passes as the
+// limit allows and balances their sizes. A pass has at least one item.
+func (pl *planner) passEnd(lo, n int, size func(i int) int) int {
+	limit := pl.limit
+	if limit == 0 {
+		pl.largestPass = max(pl.largestPass, n-lo)
+		return n
+	}
+	all, passes, pass := 0, 1, 0
+	for i := lo; i < n; i++ {
+		s := size(i)
+		if all += s; pass > 0 && pass+s > limit {
+			passes, pass = passes+1, 0
+		}
+		pass += s
+	}
+	even := min(limit, (all+passes-1)/passes)
+	hi, total := lo+1, size(lo)
+	for ; hi < n; hi++ {
+		s := size(hi)
+		if 2*total+s > 2*even || total+s > limit {
+			break
+		}
+		total += s
+	}
+	pl.largestPass = max(pl.largestPass, hi-lo)
+	return hi
+}

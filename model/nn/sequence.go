@@ -1,0 +1,132 @@
+package nn
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/dptune/dpt/model/engine"
+)
+
+// ScoredTokens is the number of target tokens that a sequence scores per step, unless one target is
+// longer.
+const ScoredTokens = 64
+
+// Sequence is the state of a query in a [Session]. Its first step encodes the source. The following
+// steps score a few targets each, and then generate one token each.
+type Sequence struct {
+	Reply       // Losses and Output only grow. Beam search sets Output in its last step.
+	Err   error // Err ends the sequence without affecting others.
+
+	// These fields are for the network's Cache.
+	Query              Query
+	Group              int         // see SequencePlan
+	SourceRows, KVRows engine.Span // the sequence's rows in the cache
+	Position           int         // number of decoding steps so far
+
+	prompt []float32
+	// more, if set, is called once after the targets are scored and returns additional ones.
+	more func() [][]int32
+
+	tokens, stepElems           int // tokens counts the prompt and the source.
+	started, encoded, generated bool
+	search                      *searchState // nil for greedy decoding
+}
+
+// newSequence plans a valid query.
+func (m *Model) newSequence(prompt []float32, q Query) *Sequence {
+	c := len(prompt) / m.info.Dim
+	var plan SequencePlan
+	if q.Head != nil {
+		q.Targets, q.MaxNew = nil, 0
+		plan.StepElems = m.network.Elems(c, Pair{Source: q.Source}, Mode{LoRA: q.LoRA != nil})
+	} else {
+		plan = m.generator.PlanSequence(c, q)
+	}
+	s := &Sequence{
+		Query: q, Group: plan.Group, prompt: prompt,
+		tokens: c + len(q.Source), stepElems: plan.StepElems, generated: q.MaxNew == 0,
+	}
+	s.SourceRows.Len, s.KVRows.Len = plan.SourceRows, plan.KVRows
+	if q.Search != nil {
+		s.search = &searchState{
+			Search: q.Search, limit: q.MaxNew, running: make([]hypothesis, 1),
+			random: rand.New(rand.NewPCG(q.Search.Seed, 0)),
+		}
+	}
+	return s
+}
+
+// Started reports whether the sequence holds rows in a session's caches.
+func (s *Sequence) Started() bool { return s.started }
+
+// Done reports whether the sequence has finished or failed.
+func (s *Sequence) Done() bool { return s.Err != nil || s.encoded && !s.scoring() && s.generated }
+
+func (s *Sequence) scoring() bool { return len(s.Losses) < len(s.Query.Targets) }
+
+// DecoderCost is the approximate cost of a decoder token relative to an encoder token.
+const DecoderCost = 4
+
+// Cost estimates the duration of the next step, in encoder tokens.
+func (s *Sequence) Cost() int {
+	switch {
+	case !s.encoded:
+		return s.tokens
+	case s.scoring():
+		tokens := 0
+		for _, t := range s.NextTargets() {
+			tokens += len(t)
+		}
+		return DecoderCost * tokens
+	case s.search != nil:
+		return 2 * DecoderCost * s.search.Beams // Logits are processed on the host.
+	}
+	return DecoderCost
+}
+
+// StepElems estimates the activation elements of the sequence's largest step.
+func (s *Sequence) StepElems() int { return s.stepElems }
+
+// NextTargets returns the targets of the next scoring step.
+func (s *Sequence) NextTargets() [][]int32 {
+	targets, tokens := s.Query.Targets[len(s.Losses):], 0
+	for i, t := range targets {
+		if tokens += len(t); i > 0 && tokens > ScoredTokens {
+			return targets[:i]
+		}
+	}
+	return targets
+}
+
+// Beams returns the number of partial outputs that the next decoding step extends.
+func (s *Sequence) Beams() int {
+	if s.search != nil {
+		return len(s.search.running)
+	}
+	return 1
+}
+
+// LastToken returns the most recent token of a beam. Position must be positive.
+func (s *Sequence) LastToken(beam int) int32 {
+	if s.search != nil {
+		return s.search.running[beam].ids[s.Position-1]
+	}
+	return s.Output[s.Position-1]
+}
+
+// NaNError reports NaN logits during generation.
+type NaNError struct {
+	Source int // index in Evaluate's pairs or Infer's queries
+	Token  int // index of the token, from 0
+}
+
+func (e *NaNError) Error() string {
+	return fmt.Sprintf("source %d: logits of new token %d are NaN", e.Source, e.Token)
+}
+
+// Partition splits sequences by a predicate, preserving their order.
+func Partition(all []*Sequence, f func(*Sequence) bool) (yes, no []*Sequence) {
+	not := func(s *Sequence) bool { return !f(s) }
+	return slices.DeleteFunc(slices.Clone(all), not), slices.DeleteFunc(slices.Clone(all), f)
+}

@@ -1,0 +1,307 @@
+package nn
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/dptune/dpt/model/engine"
+)
+
+// Session runs inference one step at a time. Sequences may join and leave between steps (continuous
+// batching), and each result is bitwise independent of the other sequences and of the schedule.
+// Only NewSequence is safe for concurrent use.
+type Session struct {
+	m *Model
+
+	cache              Cache // nil unless the network generates text
+	sourceRows, kvRows rowAllocator
+	stepElems          int
+
+	depth  int      // number of steps in progress
+	nested []Memory // workspaces of the steps that preempt another
+}
+
+// MaxDepth is the number of nested steps for which a Session budgets memory.
+const MaxDepth = 3
+
+// maxCacheRows bounds the caches of small models and of large memory limits.
+const maxCacheRows = 1 << 17
+
+// NewSession divides Options.MaxElems equally between the caches and the activations of steps. The
+// memory is freed when the engine is closed.
+func NewSession(m *Model) *Session {
+	half := cmp.Or(m.MaxElems(), math.MaxInt) / 2
+	rows := min(half/max(m.cacheElems(1, 1), 1), maxCacheRows)
+	s := newSession(m, m.pass.Engine.NewWorkspace(), rows, rows)
+	s.sourceRows.shared, s.kvRows.shared, s.stepElems = rows-rows/8, rows-rows/8, half/MaxDepth
+	return s
+}
+
+func newSession(m *Model, ws engine.Workspace, sourceRows, kvRows int) *Session {
+	s := &Session{
+		m:          m,
+		sourceRows: rowAllocator{shared: sourceRows, size: sourceRows},
+		kvRows:     rowAllocator{shared: kvRows, size: kvRows},
+	}
+	if m.generator != nil {
+		s.cache = m.generator.NewCache(ws, sourceRows, kvRows)
+	}
+	return s
+}
+
+func (m *Model) cacheElems(sourceRows, kvRows int) int {
+	if m.generator == nil {
+		return 0
+	}
+	return m.generator.CacheElems(sourceRows, kvRows)
+}
+
+// ErrTooLarge reports a query that does not fit in an empty Session.
+var ErrTooLarge = errors.New("the input exceeds the memory limit")
+
+// NewSequence validates a query, which uses prompt instead of q.Prompt.
+func (s *Session) NewSequence(prompt []float32, q Query) (*Sequence, error) {
+	cfg := &s.m.info
+	if err := cmp.Or(cfg.checkPrompt(prompt), cfg.checkQuery(q), s.m.CheckLoRA(q.LoRA)); err != nil {
+		return nil, err
+	}
+	seq := s.m.newSequence(prompt, q)
+	if rows := max(seq.SourceRows.Len, seq.KVRows.Len); rows > s.kvRows.shared {
+		return nil, fmt.Errorf("%w: it needs %d cached tokens, want at most %d", ErrTooLarge, rows, s.kvRows.shared)
+	}
+	if seq.stepElems > s.stepElems {
+		return nil, fmt.Errorf("%w: it needs %d bytes per step, want at most %d",
+			ErrTooLarge, 4*seq.stepElems, 4*s.stepElems)
+	}
+	return seq, nil
+}
+
+// StepElems returns the limit on the sum of [Sequence.StepElems] in one step.
+func (s *Session) StepElems() int { return s.stepElems }
+
+// Start allocates a sequence's cache rows and reports whether there was room. An eighth of the rows
+// is a reserve, which is used instead of the others if reserve is set.
+func (s *Session) Start(seq *Sequence, reserve bool) bool {
+	if !s.sourceRows.allocate(&seq.SourceRows, reserve) {
+		return false
+	}
+	if seq.started = s.kvRows.allocate(&seq.KVRows, reserve); !seq.started {
+		s.sourceRows.free(seq.SourceRows)
+	}
+	return seq.started
+}
+
+// Release frees a sequence's cache rows, if it has any. The sequence must not be stepped again.
+func (s *Session) Release(seq *Sequence) {
+	if seq.started {
+		s.sourceRows.free(seq.SourceRows)
+		s.kvRows.free(seq.KVRows)
+	}
+	seq.started = false
+}
+
+// Step advances started, unfinished sequences by one step. An error invalidates all of them. If
+// yield is not nil, it is called between layers and may preempt the step by calling Step for other
+// sequences.
+func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
+	m := s.m
+	if s.depth > len(s.nested) {
+		s.nested = append(s.nested, newMemory(m.pass.Engine))
+	}
+	if i := s.depth - 1; i >= 0 {
+		swap := func() { m.pass.Memory, s.nested[i] = s.nested[i], m.pass.Memory }
+		swap()
+		defer swap()
+	}
+	lora := m.pass.lora.current
+	s.depth, m.pass.yield = s.depth+1, yield
+	defer func() { s.depth, m.pass.yield, err = s.depth-1, nil, cmp.Or(err, m.setLoRA(lora)) }()
+	defer endInterrupted(&err)
+
+	for len(batch) > 0 {
+		var group []*Sequence
+		l := batch[0].Query.LoRA
+		group, batch = Partition(batch, func(q *Sequence) bool { return q.Query.LoRA == l })
+		if err := m.setLoRA(l); err != nil {
+			return err
+		}
+		encoded, fresh := Partition(group, func(q *Sequence) bool { return q.encoded })
+		scoring, decoding := Partition(encoded, (*Sequence).scoring)
+		heads, fresh := Partition(fresh, func(q *Sequence) bool { return q.Query.Head != nil })
+		s.prefill(fresh)
+		if err := cmp.Or(s.classify(heads), s.score(scoring), s.decode(decoding)); err != nil {
+			return err
+		}
+	}
+	m.pass.Part("")
+	return nil
+}
+
+// beginEncoding starts a pass over the sources of new sequences.
+func (s *Session) beginEncoding(batch []*Sequence) *Input {
+	p := &s.m.pass
+	p.begin()
+	p.Part("encoder forward")
+	return p.layOut(s.uploadPrompts(batch), len(batch), func(i int) []int32 { return batch[i].Query.Source })
+}
+
+// classify runs the network and applies each sequence's head.
+func (s *Session) classify(batch []*Sequence) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	in := s.beginEncoding(batch)
+	hidden := s.m.network.Encode(in)
+	for i, q := range batch {
+		features, err := s.m.pool(hidden, in.Spans[i], len(q.Query.Source))
+		if err != nil {
+			return err
+		}
+		q.Reply, q.encoded = Reply{Losses: q.Query.Head.Losses(features), Features: features}, true
+	}
+	return nil
+}
+
+func (s *Session) prefill(batch []*Sequence) {
+	if len(batch) > 0 {
+		s.cache.Prefill(s.beginEncoding(batch), batch)
+	}
+	for _, q := range batch {
+		q.encoded = true
+	}
+}
+
+// uploadPrompts uploads the distinct prompts of a batch.
+func (s *Session) uploadPrompts(batch []*Sequence) *Prompt {
+	d := s.m.info.Dim
+	var all []float32
+	spans, seen := make([]engine.Span, len(batch)), map[*float32]engine.Span{}
+	for i, q := range batch {
+		if len(q.prompt) == 0 {
+			continue
+		}
+		key := &q.prompt[0]
+		if rows := len(q.prompt) / d; seen[key].Len != rows {
+			seen[key] = engine.Span{Start: len(all) / d, Len: rows}
+			all = append(all, q.prompt...)
+		}
+		spans[i] = seen[key]
+	}
+	in := s.m.uploadPrompt(all)
+	in.spans = spans
+	return in
+}
+
+// score computes the losses of each sequence's next targets.
+func (s *Session) score(batch []*Sequence) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	p := &s.m.pass
+	p.begin()
+	slices.SortStableFunc(batch, func(a, b *Sequence) int { return a.Group - b.Group })
+	p.targets = p.targets[:0]
+	for _, q := range batch {
+		p.targets = append(p.targets, slices.Concat(q.NextTargets()...)...)
+	}
+	loss, _, _ := p.crossEntropy(s.cache.Score(batch))
+	rest, err := p.fetch(loss)
+	if err != nil {
+		return fmt.Errorf("losses: %w", err)
+	}
+	for _, q := range batch {
+		for _, t := range q.NextTargets() {
+			q.Losses, rest = append(q.Losses, sum(rest[:len(t)])), rest[len(t):]
+		}
+		if !q.scoring() && q.more != nil {
+			q.Query.Targets, q.more = append(q.Query.Targets, q.more()...), nil
+		}
+	}
+	return nil
+}
+
+// decode generates one token for each sequence.
+func (s *Session) decode(batch []*Sequence) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	p := &s.m.pass
+	p.begin()
+	p.Part("decoding")
+	logits := s.cache.Next(batch)
+	next := make([]int32, logits.Rows())
+	if err := p.Engine.Argmax(next, logits); err != nil {
+		return fmt.Errorf("next tokens: %w", err)
+	}
+	row := 0
+	for _, q := range batch {
+		n := q.Beams()
+		switch {
+		case slices.Contains(next[row:row+n], -1):
+			q.Err = &NaNError{Token: q.Position}
+		case q.search != nil:
+			if err := s.extend(q, p.Batch.View(logits, row, n, 0, logits.Cols())); err != nil {
+				return err
+			}
+		case slices.Contains(s.m.info.EOS, next[row]):
+			q.generated = true
+		default:
+			q.Output = append(q.Output, next[row])
+			q.generated = len(q.Output) == q.Query.MaxNew
+		}
+		q.Position++
+		row += n
+	}
+	return nil
+}
+
+// extend performs one step of sampling or beam search.
+func (s *Session) extend(q *Sequence, logits engine.Tensor) error {
+	p := &s.m.pass
+	p.Poll()
+	values, err := p.fetch(logits)
+	if err != nil {
+		return fmt.Errorf("next tokens: %w", err)
+	}
+	parents := q.search.extend(&s.m.info, values, p.Poll)
+	if q.generated = q.search.done; q.generated {
+		q.Output = q.search.finished[0].ids
+	} else if q.search.Sample {
+		q.Output = q.search.running[0].ids
+	}
+	s.cache.Reorder(q, parents)
+	return nil
+}
+
+// rowAllocator is a first-fit allocator. Rows [shared, size) are the reserve.
+type rowAllocator struct {
+	shared, size int
+	used         []engine.Span // sorted by Start
+}
+
+// allocate sets span.Start and reports whether span.Len consecutive rows were free.
+func (a *rowAllocator) allocate(span *engine.Span, reserve bool) bool {
+	if span.Len == 0 {
+		return true
+	}
+	start, end, i := 0, a.shared, 0
+	if reserve {
+		start, end = a.shared, a.size
+	}
+	for ; i < len(a.used) && a.used[i].Start < start+span.Len; i++ {
+		start = max(start, a.used[i].Start+a.used[i].Len)
+	}
+	if start+span.Len > end {
+		return false
+	}
+	span.Start = start
+	a.used = slices.Insert(a.used, i, *span)
+	return true
+}
+
+func (a *rowAllocator) free(span engine.Span) {
+	a.used = slices.DeleteFunc(a.used, func(s engine.Span) bool { return s == span })
+}

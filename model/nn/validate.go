@@ -1,0 +1,105 @@
+package nn
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/dptune/dpt/model/adapter"
+)
+
+// checkAdapter validates the shapes of the prompt and the head.
+func (c *Info) checkAdapter(w adapter.Weights) error {
+	if w.Head == nil && !c.Generates {
+		return fmt.Errorf("a %s encoder cannot generate or score text; use an adapter with a linear head", c.ModelType)
+	}
+	return cmp.Or(c.checkPrompt(w.Prompt), w.Head.CheckDim(c.Features))
+}
+
+func (c *Info) checkPrompt(prompt []float32) error {
+	if len(prompt)%c.Dim != 0 {
+		return fmt.Errorf("prompt has %d elements, want a multiple of d_model %d", len(prompt), c.Dim)
+	}
+	return nil
+}
+
+// checkPairs rejects empty sequences and out-of-range IDs. If noTarget is set, a target may be
+// empty.
+func (c *Info) checkPairs(head *adapter.Head, pairs []Pair, noTarget bool) error {
+	for i, p := range pairs {
+		err := c.checkSource(p.Source)
+		for _, choice := range p.Choices {
+			err = cmp.Or(err, c.checkIDs("choice", choice))
+		}
+		if head != nil {
+			err = cmp.Or(err, head.CheckClasses(p.Target))
+		} else if !noTarget || len(p.Target) > 0 {
+			err = cmp.Or(err, c.checkIDs("target", p.Target))
+		}
+		if err != nil {
+			return fmt.Errorf("pair %d: %w", i, err)
+		}
+	}
+	return nil
+}
+
+func checkLosses(losses []float64, pairs []Pair) error {
+	if len(losses) != len(pairs) {
+		return fmt.Errorf("loss buffer has %d elements, want %d", len(losses), len(pairs))
+	}
+	return nil
+}
+
+func (c *Info) checkSource(ids []int32) error {
+	if c.MaxLength > 0 && len(ids) > c.MaxLength {
+		return fmt.Errorf("source has %d tokens, want at most the model's %d; truncate it", len(ids), c.MaxLength)
+	}
+	return c.checkIDs("source", ids)
+}
+
+func (c *Info) checkIDs(what string, ids []int32) error {
+	if len(ids) == 0 {
+		return fmt.Errorf("%s is empty, want at least one token", what)
+	}
+	for i, id := range ids {
+		if id < 0 || int(id) >= c.VocabSize {
+			return fmt.Errorf("%s token %d is id %d, want one in [0, %d), the model's vocabulary",
+				what, i, id, c.VocabSize)
+		}
+	}
+	return nil
+}
+
+func (c *Info) checkQueries(prompts [][]float32, queries []Query) error {
+	for i, p := range prompts {
+		if err := c.checkPrompt(p); err != nil {
+			return fmt.Errorf("prompt %d: %w", i, err)
+		}
+	}
+	for i, q := range queries {
+		if q.Prompt < 0 || q.Prompt >= len(prompts) {
+			return fmt.Errorf("query %d: prompt %d, want one of %d", i, q.Prompt, len(prompts))
+		}
+		if err := c.checkQuery(q); err != nil {
+			return fmt.Errorf("query %d: %w", i, err)
+		}
+	}
+	return nil
+}
+
+func (c *Info) checkQuery(q Query) error {
+	if q.MaxNew < 0 {
+		return fmt.Errorf("%d new tokens, want 0 or more", q.MaxNew)
+	}
+	if err := cmp.Or(c.checkSource(q.Source), c.checkAdapter(adapter.Weights{Head: q.Head})); err != nil {
+		return err
+	}
+	for i, t := range q.Targets {
+		if err := c.checkIDs("target", t); err != nil {
+			return fmt.Errorf("target %d: %w", i, err)
+		}
+	}
+	if q.Search != nil {
+		return q.Search.Check()
+	}
+	return nil
+}

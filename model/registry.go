@@ -1,0 +1,97 @@
+package model
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/nn"
+	"github.com/dptune/dpt/model/t5"
+)
+
+// families maps the model_type of a config.json to the parser of its architecture. This is the only
+// file that refers to a family's package.
+var families = map[string]func(file func(name string) []byte) (nn.Architecture, error){
+	"t5":   t5.Parse,
+	"mt5":  t5.Parse,
+	"umt5": t5.Parse,
+}
+
+// ParseArchitecture returns the architecture that a checkpoint's configuration files describe, or
+// an error if it is not supported. file returns the content of one, or nil if it is absent.
+func ParseArchitecture(file func(name string) []byte) (nn.Architecture, error) {
+	var config struct {
+		ModelType    string          `json:"model_type"`
+		Quantization json.RawMessage `json:"quantization_config"`
+	}
+	if file("config.json") == nil {
+		return nil, errors.New("config.json is missing")
+	}
+	if err := json.Unmarshal(file("config.json"), &config); err != nil {
+		return nil, fmt.Errorf("parse config: %w", err)
+	}
+	parse := families[config.ModelType]
+	if parse == nil {
+		return nil, fmt.Errorf("config: model_type is %q, want one of %s",
+			config.ModelType, strings.Join(slices.Sorted(maps.Keys(families)), ", "))
+	}
+	if q := string(config.Quantization); q != "" && q != "null" {
+		return nil, fmt.Errorf("config: quantization_config is %.60s; use an unquantized checkpoint", q)
+	}
+	return parse(file)
+}
+
+// Inspect returns the architecture of a checkpoint, after checking the names and shapes of its
+// tensors without loading them.
+func Inspect(ckpt *checkpoint.Model) (nn.Architecture, error) {
+	arch, err := ParseArchitecture(ckpt.File)
+	if err != nil {
+		return nil, err
+	}
+	return arch, cmp.Or(arch.CheckNames(ckpt.Names()), nn.Check(arch, ckpt))
+}
+
+// Describe returns arch.Info with the parameter count of a checkpoint.
+func Describe(arch nn.Architecture, w nn.Weights) nn.Info {
+	info := arch.Info()
+	if f, ok := arch.(nn.FineTunable); ok {
+		for _, p := range f.Layout(w) {
+			info.Parameters += p.Size()
+		}
+	}
+	return info
+}
+
+// Digest identifies the architecture and weights of a checkpoint; see [checkpoint.Model.Digest].
+func Digest(ckpt *checkpoint.Model) ([32]byte, error) {
+	arch, err := ParseArchitecture(ckpt.File)
+	if err != nil {
+		return [32]byte{}, fmt.Errorf("digest of model %s: %w", ckpt.Name(), err)
+	}
+	return ckpt.Digest(arch.Canonical())
+}
+
+// Shapes returns the names that OpenRandom accepts.
+func Shapes() []string { return t5.Shapes() }
+
+// OpenRandom creates a model with one of [Shapes] and seeded random weights at its initialization
+// scale. It is intended for benchmarks.
+func OpenRandom(shape string, seed uint64, opt Options) (*Backbone, error) {
+	cfg, err := t5.Shape(shape)
+	if err != nil {
+		return nil, err
+	}
+	name := fmt.Sprintf("random:%s:%d", shape, seed)
+	b, err := newBackbone(name, cfg, cfg.Random(seed), opt)
+	if err != nil {
+		return nil, fmt.Errorf("open model %s: %w", name, err)
+	}
+	b.digest = sha256.Sum256([]byte(name))
+	return b, nil
+}

@@ -1,0 +1,97 @@
+package t5
+
+import (
+	"math"
+	"strings"
+
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/nn"
+)
+
+// Parse returns the architecture that a checkpoint's configuration files describe. file returns
+// the content of one, or nil if it is absent.
+func Parse(file func(name string) []byte) (nn.Architecture, error) {
+	c, err := ParseConfig(file("config.json"))
+	if err != nil {
+		return nil, err
+	}
+	if settings := file("generation_config.json"); settings != nil {
+		if err := ApplyGeneration(&c, settings); err != nil {
+			return nil, err
+		}
+	}
+	c.canonical, err = canonicalConfig(file("config.json"))
+	return c, err
+}
+
+// Info implements nn.Architecture.
+func (c Config) Info() nn.Info {
+	base := adapter.Base{
+		ModelType: c.ModelType, Dim: c.DModel, Features: c.DModel, Layers: c.NumLayers, Heads: c.NumHeads,
+		DefaultTargets: []string{"q", "v"}, TaskType: "SEQ_2_SEQ_LM",
+		AutoClass: "AutoModelForSeq2SeqLM", EncoderClass: "AutoModelForTextEncoding",
+	}
+	for _, p := range c.Parameters(true) {
+		name := strings.TrimSuffix(p.Name, ".weight")
+		if len(p.Shape) != 2 || name == "shared" || strings.HasSuffix(name, "relative_attention_bias") {
+			continue
+		}
+		if m := (adapter.Module{Name: name, Out: p.Shape[0], In: p.Shape[1]}); strings.HasPrefix(name, "encoder.") {
+			base.Encoder = append(base.Encoder, m)
+		} else {
+			base.Decoder = append(base.Decoder, m)
+		}
+	}
+	return nn.Info{Base: base, VocabSize: c.VocabSize, Generates: true, EOS: c.EOSTokenIDs}
+}
+
+// Canonical implements nn.Architecture for a Config from Parse.
+func (c Config) Canonical() []byte { return c.canonical }
+
+// Embeddings implements nn.Architecture.
+func (c Config) Embeddings(w nn.Weights) ([]float32, error) {
+	return w.Float32(tableName(w), c.VocabSize, c.DModel)
+}
+
+// FeatureScale returns the RMS of the encoder's final norm weight.
+func (c Config) FeatureScale(w nn.Weights) (float64, error) {
+	norm, err := w.Float32("encoder.final_layer_norm.weight", c.DModel)
+	return nn.RMS(norm), err
+}
+
+// Miniature implements nn.Architecture. It keeps the head size and the activation, and enough
+// columns for reductions across warps and thread blocks.
+func (c Config) Miniature() (nn.Architecture, nn.Weights) {
+	c.NumLayers, c.NumDecoderLayers, c.NumHeads = 1, 1, 2
+	c.DModel, c.DFF, c.VocabSize = min(c.DModel, 768), 2*c.DKV, min(c.VocabSize, 4104)
+	c.PadTokenID, c.DecoderStartToken, c.GenerationStartToken, c.EOSTokenIDs = 0, 0, nil, []int32{1}
+	return c, c.Random(1)
+}
+
+// Random returns seeded weights that are generated on demand.
+func (c Config) Random(seed uint64) nn.Weights { return seededWeights{c, seed} }
+
+type seededWeights struct {
+	cfg  Config
+	seed uint64
+}
+
+func (w seededWeights) Has(name string) bool {
+	return name == "shared.weight" || name == "lm_head.weight" && !w.cfg.ScaleOutput
+}
+
+// Float32 returns uniform samples with the standard deviation of T5PreTrainedModel._init_weights.
+func (w seededWeights) Float32(name string, shape ...int) ([]float32, error) {
+	deviation, mean := 1/math.Sqrt(float64(shape[len(shape)-1])), 0.0
+	switch {
+	case len(shape) == 1: // norm weight
+		deviation, mean = 0, 1
+	case name == "shared.weight":
+		deviation = 1
+	case strings.HasSuffix(name, "Attention.q.weight"):
+		deviation /= math.Sqrt(float64(w.cfg.DKV))
+	case strings.HasSuffix(name, "relative_attention_bias.weight"):
+		deviation = 1 / math.Sqrt(float64(w.cfg.DModel))
+	}
+	return nn.RandomTensor(w.seed, name, shape, mean, deviation), nil
+}
