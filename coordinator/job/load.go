@@ -127,7 +127,7 @@ func (l *loader) resolveSpec() error {
 	s.LR = s.PeakLR(s.LR)
 	l.Spec = Spec{
 		AdapterConfig:   l.Adapter.Config,
-		OptimizerConfig: s.OptimizerConfig,
+		OptimizerConfig: s.OptimizerConfig.Canonical(),
 		Parameters:      l.Adapter.Size(),
 		Model:           l.ModelPath,
 		ModelDigest:     l.ModelDigest.String(),

@@ -122,7 +122,24 @@ func (a *Adapter) Size() int { return a.size }
 
 // Groups returns the optimizer's parameter groups for the peak learning rate lr.
 func (a *Adapter) Groups(lr float64) []optim.Group {
-	groups := []optim.Group{{Size: a.size - a.Head.Size(), LR: lr}}
+	if a.FineTunes() {
+		return []optim.Group{{Size: a.size, LR: lr}}
+	}
+	var groups []optim.Group
+	if a.promptSize > 0 {
+		for _, t := range a.Prompt().Tensors() {
+			g := optim.Group{Size: t.Size(), LR: lr}
+			if t.Factor {
+				g.FactorCols = t.Shape[1]
+			}
+			groups = append(groups, g)
+		}
+	}
+	for _, m := range a.LoRA.modules() {
+		r := a.LoRA.Rank
+		groups = append(groups,
+			optim.Group{Size: r * m.In, LR: lr, FactorCols: m.In}, optim.Group{Size: m.Out * r, LR: lr, FactorCols: r})
+	}
 	if h := a.Head; h != nil {
 		groups = append(groups,
 			optim.Group{Size: h.Classes * h.Dim, LR: h.LR / h.FeatureScale}, optim.Group{Size: h.Classes, LR: h.LR})

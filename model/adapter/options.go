@@ -59,6 +59,9 @@ const (
 // FineTunes reports whether the method trains all weights of the model.
 func (o Options) FineTunes() bool { return o.Method == MethodFull }
 
+// HasFactors reports whether the method trains low-rank factors.
+func (o Options) HasFactors() bool { return o.Method == prompt.DPT || o.Method == MethodLoRA }
+
 // NeedsHead reports whether the method trains nothing but a linear head.
 func (o Options) NeedsHead() bool { return o.Method == MethodHead }
 

@@ -8,9 +8,21 @@ import (
 	"github.com/dptune/dpt/internal/setting"
 )
 
+// These are the values of Config.Optimizer.
+const (
+	AdamW = "adamw"
+	// Muon orthogonalizes the updates of low-rank factors. Other parameters use AdamW.
+	Muon = "muon"
+)
+
+// Optimizers lists the values of Config.Optimizer.
+var Optimizers = []string{AdamW, Muon}
+
 // Config holds the optimizer's hyperparameters. The same value is bound to the flags, stored with
 // the job and sent to the workers.
 type Config struct {
+	// Optimizer is one of Optimizers. Empty selects AdamW.
+	Optimizer   string  `json:"optimizer,omitempty"`
 	LR          float64 `json:"lr"` // LR is the peak learning rate.
 	WeightDecay float64 `json:"weight_decay" toml:"weight-decay"`
 	Beta1       float64 `json:"adam_beta1"`
@@ -25,9 +37,18 @@ func NewAdamW(lr, weightDecay float64) Config {
 	return Config{LR: lr, WeightDecay: weightDecay, Beta1: 0.9, Beta2: 0.999, Epsilon: 1e-8}
 }
 
+// Canonical returns c with the one spelling of its optimizer that jobs store and compare.
+func (c Config) Canonical() Config {
+	if c.Optimizer == AdamW {
+		c.Optimizer = ""
+	}
+	return c
+}
+
 // Validate checks that the hyperparameters are in the ranges that PyTorch allows.
 func (c Config) Validate() error {
 	return cmp.Or(
+		setting.OneOf("optimizer", c.Optimizer, Optimizers),
 		setting.NotNegative("lr", c.LR),
 		setting.NotNegative("weight-decay", c.WeightDecay),
 		setting.Require(c.Beta1 >= 0 && c.Beta1 < 1, "beta1", c.Beta1, "a number in [0, 1)"),
@@ -41,6 +62,8 @@ func (c Config) Validate() error {
 type Group struct {
 	Size int
 	LR   float64 // LR is the peak learning rate, which replaces Config.LR.
+	// FactorCols is the number of columns if the group is a row-major low-rank factor, and otherwise 0.
+	FactorCols int
 }
 
 // maxGrad is the largest magnitude of a gradient that Update accepts: its square still fits a
@@ -66,7 +89,11 @@ func (c Config) Update(s *State, grad []float32, factor float64, groups ...Group
 	for _, g := range groups {
 		to, lr := from+g.Size, float64(g.LR*factor)
 		part := State{Step: s.Step, Params: s.Params[from:to], M: s.M[from:to], V: s.V[from:to]}
-		c.adamW(part, grad[from:to], lr)
+		if c.Optimizer == Muon && g.FactorCols > 0 {
+			c.muon(part, grad[from:to], g.FactorCols, lr)
+		} else {
+			c.adamW(part, grad[from:to], lr)
+		}
 		for i, p := range part.Params {
 			if p-p != 0 {
 				return norm, fmt.Errorf("optimizer: parameter %d became %v at step %d (learning rate %g): "+
@@ -93,7 +120,8 @@ func checkStep(n int, grad []float32, factor float64, groups []Group) error {
 		}
 	}
 	for _, g := range groups {
-		if n -= g.Size; g.Size < 0 || n < 0 || !(g.LR >= 0 && g.LR < math.Inf(1)) {
+		if n -= g.Size; g.Size < 1 || n < 0 || g.Size%max(g.FactorCols, 1) != 0 ||
+			!(g.LR >= 0 && g.LR < math.Inf(1)) {
 			return fmt.Errorf("invalid group %+v for %d parameters", g, len(grad))
 		}
 	}

@@ -23,6 +23,7 @@ type Tensor struct {
 	Name   string
 	Shape  []int // one or two dimensions
 	Offset int
+	Factor bool // The tensor is one matrix of a low-rank product.
 }
 
 // Size returns the number of elements of t.

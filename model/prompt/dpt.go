@@ -1,6 +1,12 @@
 package prompt
 
-import "gorgonia.org/gorgonia"
+import (
+	"math"
+
+	"gorgonia.org/gorgonia"
+
+	"github.com/dptune/dpt/model/internal/linalg"
+)
 
 // DPT is the name of Decomposed Prompt Tuning.
 const DPT = "dpt"
@@ -20,7 +26,8 @@ var decomposed = Method{
 	},
 	tensors: func(c Config) []Tensor {
 		return []Tensor{
-			{Name: "A", Shape: []int{c.Dim, c.Bottleneck}}, {Name: "B", Shape: []int{c.Bottleneck, c.Length}},
+			{Name: "A", Shape: []int{c.Dim, c.Bottleneck}, Factor: true},
+			{Name: "B", Shape: []int{c.Bottleneck, c.Length}, Factor: true},
 		}
 	},
 	build: func(c Config, trained gorgonia.Nodes) (*gorgonia.Node, error) {
@@ -44,8 +51,8 @@ var decomposed = Method{
 // and the remaining rows of B keep their random values, so A·B is exact and all of A receives a
 // gradient.
 func factor(rows []float32, c Config, a, b []float32) {
-	left, values, right := svdOf(rows, c.Length, c.Dim)
-	full := rankOf(values, c.Length, c.Dim)
+	left, values, right := linalg.SVD(rows, c.Length, c.Dim)
+	full := linalg.Rank(values, c.Length, c.Dim)
 	for k := range c.Bottleneck {
 		if k >= full {
 			for j := range c.Dim {
@@ -53,7 +60,7 @@ func factor(rows []float32, c Config, a, b []float32) {
 			}
 			continue
 		}
-		share := sqrt(values[k])
+		share := math.Sqrt(values[k])
 		for j := range c.Dim {
 			a[j*c.Bottleneck+k] = float32(float64(right[k][j] * share))
 		}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"gorgonia.org/gorgonia"
+
+	"github.com/dptune/dpt/model/internal/linalg"
 )
 
 // SVD is the name of the rank probe.
@@ -85,8 +87,8 @@ var rankProbe = Method{
 				p.Negative++
 			}
 		}
-		_, values, _ := svdOf(rows, c.Length, c.Dim)
-		p.Rank = rankOf(values, c.Length, c.Dim)
+		_, values, _ := linalg.SVD(rows, c.Length, c.Dim)
+		p.Rank = linalg.Rank(values, c.Length, c.Dim)
 		return p
 	},
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/optim"
 )
 
 // Flags holds the flags that are bound to a job's settings.
@@ -114,11 +115,13 @@ func (f *Flags) bindTraining() {
 	g.Int(&s.BatchSize, "batch-size", "set the global batch size across all workers", cli.Between(1, 1<<16))
 	g.Int(&s.MicroBatch, "micro-batch", "assign work in units of `N` examples, at most --batch-size",
 		cli.AtLeast(1))
+	g.Choice(&s.Optimizer, "optimizer", "update with AdamW (adamw), or orthogonalize the momentum of the low-rank "+
+		"factors of DPT and LoRA (muon)", optim.Optimizers...).DefaultText("from the recipe")
 	g.Float(&s.LR, "lr", "set the peak learning rate; the recipe adjusts it to the method", cli.AtLeast(0.0)).
 		Alias("learning-rate")
 	g.Float(&s.Warmup, "warmup", "warm up for this fraction of the steps, or this many steps if above 1; the rate "+
 		"then decays linearly to 0", cli.AtLeast(0.0)).Alias("warmup-ratio")
-	g.Float(&s.WeightDecay, "weight-decay", "set the AdamW weight decay", cli.AtLeast(0.0))
+	g.Float(&s.WeightDecay, "weight-decay", "set the decoupled weight decay", cli.AtLeast(0.0))
 	g.Float(&s.MaxGradNorm, "max-grad-norm", "clip the global gradient norm; 0 disables clipping", cli.AtLeast(0.0))
 	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens, including </s> but not the prompt",
 		cli.AtLeast(1)).DefaultText("512 with --recipe fast, otherwise 256")

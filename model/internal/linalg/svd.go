@@ -1,4 +1,4 @@
-package prompt
+package linalg
 
 import (
 	"cmp"
@@ -10,18 +10,23 @@ import (
 // of a prompt's size.
 const maxSweeps = 60
 
-// svdOf computes the SVD of a row-major m×n matrix as Σ_k values[k]·left[k]·right[k]ᵀ for k < m,
+// SVD computes the SVD of a row-major m×n matrix as Σ_k values[k]·left[k]·right[k]ᵀ for k < m,
 // with descending values. The right vector of a zero singular value is zero.
 //
-// It uses the one-sided Jacobi method (Hestenes) with a fixed summation order and no fused
-// multiply-add. Unlike LAPACK implementations, it is bitwise reproducible across machines.
-func svdOf(matrix []float32, m, n int) (left [][]float64, values []float64, right [][]float64) {
-	rows, rotation := make([][]float64, m), make([][]float64, m)
-	for i := range rows {
-		rows[i], rotation[i] = make([]float64, n), make([]float64, m)
-		for j, v := range matrix[i*n : (i+1)*n] {
-			rows[i][j] = float64(v)
-		}
+// It uses the one-sided Jacobi method (Hestenes).
+func SVD(data []float32, m, n int) (left [][]float64, values []float64, right [][]float64) {
+	rows := matrix(m, n)
+	for i, v := range data[:m*n] {
+		rows[i/n][i%n] = float64(v)
+	}
+	return decompose(rows)
+}
+
+// decompose is SVD for the rows of a matrix, which it overwrites.
+func decompose(rows [][]float64) (left [][]float64, values []float64, right [][]float64) {
+	m := len(rows)
+	rotation := matrix(m, m)
+	for i := range rotation {
 		rotation[i][i] = 1
 	}
 	for range maxSweeps {
@@ -31,7 +36,7 @@ func svdOf(matrix []float32, m, n int) (left [][]float64, values []float64, righ
 	}
 	norms, order := make([]float64, m), make([]int, m)
 	for i, r := range rows {
-		norms[i], order[i] = sqrt(dot(r, r)), i
+		norms[i], order[i] = math.Sqrt(Dot(r, r)), i
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(norms[b], norms[a]) })
 	for _, i := range order {
@@ -52,17 +57,17 @@ func sweep(rows, rotation [][]float64) bool {
 	turned := false
 	for p := range rows {
 		for q := p + 1; q < len(rows); q++ {
-			alpha, beta, gamma := dot(rows[p], rows[p]), dot(rows[q], rows[q]), dot(rows[p], rows[q])
-			if math.Abs(gamma) <= float64(tolerance*sqrt(float64(alpha*beta))) {
+			alpha, beta, gamma := Dot(rows[p], rows[p]), Dot(rows[q], rows[q]), Dot(rows[p], rows[q])
+			if math.Abs(gamma) <= float64(tolerance*math.Sqrt(float64(alpha*beta))) {
 				continue
 			}
 			turned = true
 			zeta := (beta - alpha) / float64(2*gamma)
-			t := 1 / (math.Abs(zeta) + sqrt(1+float64(zeta*zeta)))
+			t := 1 / (math.Abs(zeta) + math.Sqrt(1+float64(zeta*zeta)))
 			if zeta < 0 {
 				t = -t
 			}
-			c := 1 / sqrt(1+float64(t*t))
+			c := 1 / math.Sqrt(1+float64(t*t))
 			s := float64(c * t)
 			rotate(rows[p], rows[q], c, s)
 			rotate(rotation[p], rotation[q], c, s)
@@ -79,19 +84,9 @@ func rotate(x, y []float64, c, s float64) {
 	}
 }
 
-func dot(x, y []float64) float64 {
-	var sum float64
-	for i, v := range x {
-		sum += float64(v * y[i])
-	}
-	return sum
-}
-
-func sqrt(x float64) float64 { return math.Sqrt(x) }
-
-// rankOf counts the singular values of an m×n matrix of float32s that are not
+// Rank counts the singular values of an m×n matrix of float32s that are not
 // rounding noise, as numpy.linalg.matrix_rank does.
-func rankOf(values []float64, m, n int) int {
+func Rank(values []float64, m, n int) int {
 	const epsilon = 1.0 / (1 << 23)
 	rank := 0
 	for _, v := range values {

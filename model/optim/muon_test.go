@@ -1,0 +1,98 @@
+package optim
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+
+	"gonum.org/v1/gonum/mat"
+
+	"github.com/dptune/dpt/internal/gauss"
+)
+
+func newMuon(lr float64) Config {
+	c := NewAdamW(lr, 0.01)
+	c.Optimizer = Muon
+	return c
+}
+
+func normal(name string, n int) []float32 {
+	x := make([]float32, n)
+	gauss.New(1, name).Fill(x, 1)
+	return x
+}
+
+func dense(rows, cols int, x []float32) *mat.Dense {
+	m := mat.NewDense(rows, cols, nil)
+	m.Apply(func(i, j int, _ float64) float64 { return float64(x[i*cols+j]) }, m)
+	return m
+}
+
+// The reference computes in float64 and takes the polar factor U·Vᵀ from LAPACK's SVD.
+func TestMuonMatchesReference(t *testing.T) {
+	const lr, beta, decay = 0.7, 0.9, 0.01
+	for _, shape := range [][2]int{{64, 10}, {10, 100}, {10, 10}, {1, 5}, {5, 1}} {
+		rows, cols := shape[0], shape[1]
+		s := NewState(normal("params", rows*cols))
+		want, momentum := dense(rows, cols, s.Params), mat.NewDense(rows, cols, nil)
+		for step := range 20 {
+			grad := normal(fmt.Sprint("grad", step), rows*cols)
+			var nesterov, u, v, polar mat.Dense
+			momentum.Scale(beta, momentum)
+			momentum.Add(momentum, dense(rows, cols, grad))
+			nesterov.Scale(beta, momentum)
+			nesterov.Add(&nesterov, dense(rows, cols, grad))
+			var svd mat.SVD
+			svd.Factorize(&nesterov, mat.SVDThin)
+			svd.UTo(&u)
+			svd.VTo(&v)
+			polar.Mul(&u, v.T())
+			polar.Scale(0.25*lr*math.Sqrt(float64(rows*cols))/mat.Norm(&polar, 2), &polar)
+			want.Scale(1-lr*decay, want)
+			want.Sub(want, &polar)
+			if _, err := newMuon(lr).Update(s, grad, 1, Group{rows * cols, lr, cols}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := dense(rows, cols, s.Params); !mat.EqualApprox(got, want, 1e-4) {
+			t.Errorf("%d×%d: got\n%v\nwant\n%v", rows, cols, mat.Formatted(got), mat.Formatted(want))
+		}
+	}
+}
+
+// LoRA's A has a zero gradient while B is zero, and one example gives a gradient of low rank.
+func TestMuonDoesNotAmplifyNoise(t *testing.T) {
+	const rows, cols = 4, 50
+	x, y := normal("x", rows), normal("y", cols)
+	for rank, scale := range []float32{0, 1e-20} {
+		s, grad := NewState(make([]float32, rows*cols)), make([]float32, rows*cols)
+		for i := range grad {
+			grad[i] = scale * x[i/cols] * y[i%cols]
+		}
+		_, err := newMuon(1).Update(s, grad, 1, Group{rows * cols, 1, cols})
+		got, want := GlobalNorm(s.Params), 0.25*math.Sqrt(float64(rank*cols))
+		if err != nil || math.Abs(got-want) > 1e-3 {
+			t.Errorf("rank %d: got an update of norm %v (%v), want %v", rank, got, err, want)
+		}
+	}
+}
+
+// The digest pins the result on all architectures. Other parameters must get AdamW's update.
+func TestMuonDeterminism(t *testing.T) {
+	s := NewState(normal("params", 70))
+	adam := NewState(slices.Clone(s.Params[60:]))
+	for step := range 30 {
+		grad := normal(fmt.Sprint("grad", step), 70)
+		_, err := newMuon(1).Update(s, grad, 1, Group{48, 1, 4}, Group{12, 1, 3}, Group{10, 0.1, 0})
+		if _, errAdam := NewAdamW(0.1, 0.01).Update(adam, grad[60:], 1); err != nil || errAdam != nil {
+			t.Fatal(err, errAdam)
+		}
+	}
+	if !slices.Equal(s.Params[60:], adam.Params) {
+		t.Errorf("got %v outside the factors, want AdamW's %v", s.Params[60:], adam.Params)
+	}
+	if got, want := fmt.Sprintf("%.8x", s.Digest()), "9df1a24ec42719d8"; got != want {
+		t.Errorf("got the digest %s, want %s", got, want)
+	}
+}
