@@ -47,7 +47,7 @@ func (e *PeerError) Error() string {
 	where := fmt.Sprintf("generation %d", e.Generation)
 	switch {
 	case e.Phase != 0:
-		where = fmt.Sprintf("step %d of generation %d, %v hop %d", e.Step, e.Generation, e.Phase, e.Hop)
+		where = fmt.Sprintf("step %v of generation %d, %v hop %d", e.Step, e.Generation, e.Phase, e.Hop)
 	case e.Action != Joining:
 		where += ", between steps"
 	}

@@ -66,9 +66,9 @@ func (r *Ring) beginStep(step Step, acc *Accumulator) error {
 	case r.err != nil:
 		return r.err
 	case r.op.running:
-		return fmt.Errorf("step %d is still in progress, want one all-reduce at a time", r.last)
-	case r.started && step <= r.last:
-		return fmt.Errorf("step %d was begun before, want a later one", r.last)
+		return fmt.Errorf("step %v is still in progress, want one all-reduce at a time", r.last)
+	case r.started && !r.last.before(step):
+		return fmt.Errorf("step %v was begun before, want a later one", r.last)
 	case err != nil:
 		return err
 	}
@@ -322,7 +322,7 @@ func (r *Ring) timingLocked(i *inLink, m message) (timing, error) {
 	switch {
 	case r.err != nil:
 		return early, r.err
-	case r.started && m.step < r.last || current && !r.op.running:
+	case r.started && m.step.before(r.last) || current && !r.op.running:
 		return stale, nil
 	case !r.op.running:
 		return early, nil
@@ -330,10 +330,10 @@ func (r *Ring) timingLocked(i *inLink, m message) (timing, error) {
 	needed := r.op.plan.receivesFrom(i.rank, r.op.next)
 	switch {
 	case current && !needed:
-		return early, r.badMessageLocked(i, "%v hop %d of step %d, want nothing more from it in this step",
+		return early, r.badMessageLocked(i, "%v hop %d of step %v, want nothing more from it in this step",
 			Phase(m.kind), m.hop, m.step)
 	case !current && needed:
-		return early, r.badMessageLocked(i, "step %d, but step %d is not complete", m.step, r.last)
+		return early, r.badMessageLocked(i, "step %v, but step %v is not complete", m.step, r.last)
 	case current && r.op.awaiting && r.op.hop().from == i.rank:
 		return due, nil
 	}
@@ -356,7 +356,7 @@ func (r *Ring) applyLocked(i *inLink, m message) error {
 		return nil
 	}
 	if err := acc.addSpan(lo, hi, m.payload); err != nil {
-		return fmt.Errorf("step %d of generation %d: %w", r.last, r.generation, err)
+		return fmt.Errorf("step %v of generation %d: %w", r.last, r.generation, err)
 	}
 	return nil
 }

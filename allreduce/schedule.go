@@ -12,6 +12,25 @@ type Generation uint64
 // Step identifies an all-reduce. It increases within a generation.
 type Step uint64
 
+// roundBits is the number of high bits of a Step that hold its round.
+const roundBits = 16
+
+// Round identifies the n-th of several all-reduces within a step, for n from 0 to 65,535. It follows
+// the earlier rounds of s and precedes the next step.
+func (s Step) Round(n int) Step { return s<<roundBits>>roundBits | Step(n)<<(64-roundBits) }
+
+// String returns the step's number and, unless it is 0, its round.
+func (s Step) String() string {
+	if s == s.Round(0) {
+		return fmt.Sprint(uint64(s))
+	}
+	return fmt.Sprintf("%d (round %d)", uint64(s.Round(0)), uint64(s>>(64-roundBits)))
+}
+
+func (s Step) before(other Step) bool {
+	return bits.RotateLeft64(uint64(s), roundBits) < bits.RotateLeft64(uint64(other), roundBits)
+}
+
 // Rank is a member's zero-based index. In the ring algorithm, rank r sends to rank r+1 modulo the
 // ring size.
 type Rank int

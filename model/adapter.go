@@ -97,7 +97,7 @@ func (b *Backbone) Evaluate(w adapter.Weights, pairs []Pair, maxNew int) (out []
 	if w.Head != nil {
 		replies, res, err := b.Classify(w, pairs)
 		for _, r := range replies {
-			out = append(out, w.Head.Predict(r.Losses))
+			out = append(out, r.Output)
 		}
 		return out, res, err
 	}

@@ -15,10 +15,11 @@ const maxCacheBytes = 64 << 20
 
 // contribution is one micro-batch's gradient, loss and token count.
 type contribution struct {
-	grad   []float32
-	loss   float64 // Sum over the target tokens.
-	tokens int     // Target tokens.
-	cached bool    // The cache owns grad, so it must not be reused.
+	grad     []float32
+	loss     float64 // Sum over the target tokens.
+	tokens   int     // Target tokens.
+	features bool    // grad holds features instead. They are cached whatever their size.
+	cached   bool    // The cache owns grad, so it must not be reused.
 }
 
 // digest hashes the contribution together with its micro-batch index.
@@ -112,7 +113,7 @@ func (cache *contributionCache) put(k contributionKey, c *contribution) {
 	if cache.bytes+size > maxCacheBytes {
 		cache.dropThroughLocked(k.step - 1)
 	}
-	if _, cached := cache.entries[k]; cached || cache.bytes+size > maxCacheBytes {
+	if _, cached := cache.entries[k]; cached || cache.bytes+size > maxCacheBytes && !c.features {
 		return
 	}
 	cache.entries[k], c.cached = c, true

@@ -132,7 +132,9 @@ func (g *generation) run(stopped context.Context) {
 
 	err := g.fetchState(ctx)
 	if err == nil {
-		err = g.serve(ctx, stepIO{ring: awaitRing, progress: g.sendProgress, blobs: g.session.blobs})
+		err = g.serve(ctx, stepIO{
+			ring: awaitRing, progress: g.sendProgress, fitProgress: g.sendFitProgress, blobs: g.session.blobs,
+		})
 	}
 	if ctx.Err() != nil {
 		err = context.Cause(ctx) // Report why the join failed rather than the resulting cancellation.
@@ -228,6 +230,12 @@ func (g *generation) sendProgress(step int64, done, inProgress int) error {
 		Done:       int32(done),
 		InProgress: int32(inProgress),
 	}}})
+}
+
+// sendFitProgress reports that all micro-batches are done and that a round of the fit is beginning.
+func (g *generation) sendFitProgress(step int64, done, round int) error {
+	p := &coordpb.Progress{Generation: uint64(g.number), Step: step, Done: int32(done), FitRound: int32(round)}
+	return g.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: p}})
 }
 
 // reportFailure reports why the generation failed. It also ends the session if the cause is local

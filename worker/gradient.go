@@ -30,13 +30,6 @@ const progressInterval = 100 * time.Millisecond
 // gradient adds the shard's gradient, loss and token count to the accumulator, and then computes
 // the audited micro-batches. The sums are exact, so the result does not depend on the assignment.
 func (t *trainer) gradient(ctx context.Context, io stepIO, p *coordpb.Plan, r *coordpb.Report) error {
-	n := len(t.grad)
-	if t.fitting() {
-		n = t.adapter.Head.StatisticsSize()
-	}
-	if t.summed != n {
-		t.acc, t.summed = allreduce.NewAccumulator(n+2), n
-	}
 	t.acc.Reset()
 	t.work = gradientWork{}
 	limit := allreduce.Limit(int(p.MicroBatches))
@@ -84,8 +77,8 @@ func (t *trainer) gradient(ctx context.Context, io stepIO, p *coordpb.Plan, r *c
 func (t *trainer) add(
 	c *contribution, mb *coordpb.MicroBatch, summed bool, limit float64, p *coordpb.Plan, r *coordpb.Report,
 ) error {
-	if summed {
-		n := t.summed
+	if summed && !c.features {
+		n := len(t.grad)
 		err := t.acc.Add(0, c.grad, limit)
 		if err == nil {
 			err = t.acc.AddFloat64(n, c.loss, limit)
@@ -183,7 +176,7 @@ func (t *trainer) lossGrads(microBatches ...[]model.Pair) (_ []*contribution, er
 		}
 	}()
 	if t.fitting() {
-		return t.statistics(microBatches)
+		return t.features(microBatches)
 	}
 	into := t.spareGrad
 	t.spareGrad = nil
@@ -202,7 +195,7 @@ func (t *trainer) blameExample(mb *coordpb.MicroBatch, limit float64, cause erro
 		if model.IsDeviceError(err) {
 			return err
 		}
-		if err == nil {
+		if err == nil && !t.fitting() {
 			c := list[0]
 			probe := allreduce.NewAccumulator(len(c.grad) + 1)
 			if err = probe.Add(0, c.grad, limit); err == nil {

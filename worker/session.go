@@ -160,7 +160,8 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 	go func() { defer close(beatsEnded); s.sendHeartbeats(beatCtx, interval) }()
 	defer func() { stopBeat(); <-beatsEnded; s.probes.Wait() }()
 
-	var job *trainer // Nil between jobs.
+	var job *trainer        // Nil between jobs.
+	var parts *coordpb.Plan // The parts of a plan that have arrived so far.
 	if welcome != nil {
 		if job, err = s.takeJob(ctx, welcome); err != nil {
 			return err
@@ -208,7 +209,12 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 				return err
 			}
 		case *coordpb.CoordinatorMessage_Plan:
-			s.queue(b.Plan.Generation, m)
+			b.Plan.Shard = append(parts.GetShard(), b.Plan.Shard...)
+			b.Plan.Audit = append(parts.GetAudit(), b.Plan.Audit...)
+			if parts = b.Plan; !b.Plan.Continued {
+				parts = nil
+				s.queue(b.Plan.Generation, m)
+			}
 		case *coordpb.CoordinatorMessage_Evaluate:
 			s.queue(b.Evaluate.Generation, m)
 		case *coordpb.CoordinatorMessage_Suspend:
@@ -452,7 +458,7 @@ func (s *session) reportStall(m *coordpb.StallQuery) error {
 	response := &coordpb.StallReport{Generation: m.Generation, Step: m.Step}
 	if g := s.gen; g != nil && uint64(g.number) == m.Generation {
 		peer, hops := s.ring.Awaited(g.trainer.jobID, g.number)
-		if peer != nil && (peer.Action == allreduce.Joining || peer.Step == allreduce.Step(m.Step)) {
+		if peer != nil && (peer.Action == allreduce.Joining || peer.Step.Round(0) == allreduce.Step(m.Step)) {
 			response.PeerId, response.Hops, response.Text = peer.ID, int32(hops), peer.Error()
 		}
 	}

@@ -38,7 +38,7 @@ type trainer struct {
 	work          gradientWork           // The work done in the current step.
 	resumedAfter  int64                  // The committed step from which the generation resumes.
 	acc           *allreduce.Accumulator // The gradient, then the loss sum and the token count.
-	summed        int                    // The number of elements in acc before the loss sum.
+	uncollected   int                    // Bytes of features since the last garbage collection.
 	grad          []float32              // The mean gradient.
 	spareGrad     []float32              // A gradient buffer available for reuse.
 	speed         float64                // Tokens per second in the latest model call.
@@ -88,10 +88,10 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 	if before := owner.trainer; before != nil && before.jobID == t.jobID && len(before.grad) == n {
 		// This is a reconnect to the same job, so reuse the state and the buffers.
 		t.state, t.digest = before.state, before.digest
-		t.acc, t.summed, t.grad, t.spareGrad = before.acc, before.summed, before.grad, before.spareGrad
+		t.acc, t.grad, t.spareGrad = before.acc, before.grad, before.spareGrad
 	} else {
 		owner.trainer = nil
-		t.acc, t.summed, t.grad = allreduce.NewAccumulator(n+2), n, make([]float32, n)
+		t.acc, t.grad = allreduce.NewAccumulator(n+2), make([]float32, n)
 	}
 	owner.trainer = t
 	return t, nil
@@ -135,9 +135,10 @@ func (t *trainer) handle(
 
 // stepIO connects a step with the other workers and the coordinator.
 type stepIO struct {
-	ring     func(context.Context) (*allreduce.Ring, error) // Waits until the ring has formed.
-	progress func(step int64, done, inProgress int) error   // Reports micro-batch progress.
-	blobs    coordpb.BlobsClient
+	ring        func(context.Context) (*allreduce.Ring, error) // Waits until the ring has formed.
+	progress    func(step int64, done, inProgress int) error   // Reports micro-batch progress.
+	fitProgress func(step int64, done, round int) error        // Reports a round of the fit of a head.
+	blobs       coordpb.BlobsClient
 }
 
 // step does one training step: the shard's gradient, the all-reduce, the update.
@@ -148,6 +149,9 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	t.contributions.dropThrough(p.Committed)
 	times := stepTimes{began: time.Now()}
 	r := &coordpb.Report{Generation: p.Generation, Step: p.Step}
+	if err := t.checkFitMemory(p); err != nil {
+		return nil, err
+	}
 	if err := t.gradient(ctx, io, p, r); err != nil {
 		return nil, fmt.Errorf("step %d: %w", p.Step, err)
 	}
@@ -157,20 +161,21 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	if err != nil {
 		return nil, err
 	}
-	reduceCtx, cancel := context.WithTimeout(ctx, t.stepTimeout)
-	defer cancel()
 	t.mark(BeforeReduce)
 	times.reduced = time.Now()
-	if err := ring.AllReduce(reduceCtx, allreduce.Step(p.Step), t.acc); err != nil {
-		return nil, err
+	if t.fitting() {
+		err = t.fit(ctx, io, ring, p, r)
+		times.updated = time.Now()
+	} else if err = t.allReduce(ctx, ring, allreduce.Step(p.Step), t.acc); err == nil {
+		t.mark(afterReduce)
+		times.updated = time.Now()
+		t.digest = ids.Digest{} // The state is invalid until the update completes.
+		if err = t.update(r); err != nil {
+			err = &dataError{err: fmt.Errorf("step %d: %w", p.Step, err)}
+		}
 	}
-	t.mark(afterReduce)
-	times.updated = time.Now()
-
-	// The state is invalid until the update completes.
-	t.digest = ids.Digest{}
-	if err := t.update(r); err != nil {
-		return nil, &dataError{err: fmt.Errorf("step %d: %w", p.Step, err)}
+	if err != nil {
+		return nil, err
 	}
 	if injected.Enabled(injected.SkipDigestComparison) && t.workerID == "w2" && t.state.Step == 4 {
 		t.state.Params[0]++
@@ -194,10 +199,19 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	return r, err
 }
 
+// allReduce sums acc over the ring within the step timeout.
+func (t *trainer) allReduce(
+	ctx context.Context, ring *allreduce.Ring, step allreduce.Step, acc *allreduce.Accumulator,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, t.stepTimeout)
+	defer cancel()
+	return ring.AllReduce(ctx, step, acc)
+}
+
 // update turns the reduced sums into the mean gradient, clips it and applies the optimizer. Every
 // worker does the same arithmetic on the same integers.
 func (t *trainer) update(r *coordpb.Report) error {
-	n := t.summed
+	n := len(t.grad)
 	tokens, err := t.acc.Int(n + 1)
 	if err != nil {
 		return fmt.Errorf("token count: %w", err)
@@ -206,10 +220,6 @@ func (t *trainer) update(r *coordpb.Report) error {
 		return fmt.Errorf("global batch of %d target tokens, want at least 1", tokens)
 	}
 	r.LossSum, r.Tokens = t.acc.Float64(n), tokens
-	if t.fitting() {
-		t.fit()
-		return nil
-	}
 	for i := range t.grad {
 		t.grad[i] = float32(t.acc.Float64(i) / float64(tokens))
 	}

@@ -1470,16 +1470,18 @@ func (x *MicroBatch) GetExamples() []*Example {
 
 // Plan is one rank's share of one step.
 type Plan struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
-	Step          int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`                                     // Starts at 1.
-	MicroBatches  int32                  `protobuf:"varint,3,opt,name=micro_batches,json=microBatches,proto3" json:"micro_batches,omitempty"` // The number of micro-batches in the global batch.
-	Shard         []*MicroBatch          `protobuf:"bytes,4,rep,name=shard,proto3" json:"shard,omitempty"`
-	AttachState   bool                   `protobuf:"varint,5,opt,name=attach_state,json=attachState,proto3" json:"attach_state,omitempty"` // This rank attaches the new state to its report.
-	Audit         []*MicroBatch          `protobuf:"bytes,6,rep,name=audit,proto3" json:"audit,omitempty"`                                 // Micro-batches of other ranks, computed only for comparison.
-	Compare       []int32                `protobuf:"varint,7,rep,packed,name=compare,proto3" json:"compare,omitempty"`                     // Micro-batches of the shard whose digests must be reported.
-	Committed     int64                  `protobuf:"varint,8,opt,name=committed,proto3" json:"committed,omitempty"`                        // The last committed step; its cached contributions can be evicted.
-	StoreState    bool                   `protobuf:"varint,9,opt,name=store_state,json=storeState,proto3" json:"store_state,omitempty"`    // This rank stores the new state as a blob, then reports.
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Generation   uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	Step         int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`                                     // Starts at 1.
+	MicroBatches int32                  `protobuf:"varint,3,opt,name=micro_batches,json=microBatches,proto3" json:"micro_batches,omitempty"` // The number of micro-batches in the global batch.
+	Shard        []*MicroBatch          `protobuf:"bytes,4,rep,name=shard,proto3" json:"shard,omitempty"`
+	AttachState  bool                   `protobuf:"varint,5,opt,name=attach_state,json=attachState,proto3" json:"attach_state,omitempty"` // This rank attaches the new state to its report.
+	Audit        []*MicroBatch          `protobuf:"bytes,6,rep,name=audit,proto3" json:"audit,omitempty"`                                 // Micro-batches of other ranks, computed only for comparison.
+	Compare      []int32                `protobuf:"varint,7,rep,packed,name=compare,proto3" json:"compare,omitempty"`                     // Micro-batches of the shard whose digests must be reported.
+	Committed    int64                  `protobuf:"varint,8,opt,name=committed,proto3" json:"committed,omitempty"`                        // The last committed step; its cached contributions can be evicted.
+	StoreState   bool                   `protobuf:"varint,9,opt,name=store_state,json=storeState,proto3" json:"store_state,omitempty"`    // This rank stores the new state as a blob, then reports.
+	// The next message continues shard and audit, and holds the fields other than those.
+	Continued     bool `protobuf:"varint,10,opt,name=continued,proto3" json:"continued,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1577,6 +1579,13 @@ func (x *Plan) GetStoreState() bool {
 	return false
 }
 
+func (x *Plan) GetContinued() bool {
+	if x != nil {
+		return x.Continued
+	}
+	return false
+}
+
 // Report follows every update that a worker applies.
 type Report struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1591,6 +1600,7 @@ type Report struct {
 	GradientCost  int64                  `protobuf:"varint,9,opt,name=gradient_cost,json=gradientCost,proto3" json:"gradient_cost,omitempty"` // The source, prompt and target tokens computed.
 	State         []byte                 `protobuf:"bytes,10,opt,name=state,proto3" json:"state,omitempty"`                                   // The new state if Plan.attach_state asks for it.
 	Contributions []*Contribution        `protobuf:"bytes,11,rep,name=contributions,proto3" json:"contributions,omitempty"`                   // For Plan.compare and Plan.audit.
+	Fit           []byte                 `protobuf:"bytes,12,opt,name=fit,proto3" json:"fit,omitempty"`                                       // The adapter.FitResult as JSON if the step fitted the head.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1702,6 +1712,13 @@ func (x *Report) GetContributions() []*Contribution {
 	return nil
 }
 
+func (x *Report) GetFit() []byte {
+	if x != nil {
+		return x.Fit
+	}
+	return nil
+}
+
 // Contribution identifies what one micro-batch adds to the step's sums.
 type Contribution struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1765,6 +1782,7 @@ type Progress struct {
 	// The number of subsequent micro-batches being computed. They are completed and cached even if
 	// the generation ends.
 	InProgress    int32 `protobuf:"varint,4,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
+	FitRound      int32 `protobuf:"varint,5,opt,name=fit_round,json=fitRound,proto3" json:"fit_round,omitempty"` // The pass over the features that the fit of a head is beginning.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1823,6 +1841,13 @@ func (x *Progress) GetDone() int32 {
 func (x *Progress) GetInProgress() int32 {
 	if x != nil {
 		return x.InProgress
+	}
+	return 0
+}
+
+func (x *Progress) GetFitRound() int32 {
+	if x != nil {
+		return x.FitRound
 	}
 	return 0
 }
@@ -2682,7 +2707,7 @@ const file_coord_proto_rawDesc = "" +
 	"\n" +
 	"MicroBatch\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x05R\x05index\x121\n" +
-	"\bexamples\x18\x02 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\xbb\x02\n" +
+	"\bexamples\x18\x02 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\xd9\x02\n" +
 	"\x04Plan\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2695,7 +2720,9 @@ const file_coord_proto_rawDesc = "" +
 	"\acompare\x18\a \x03(\x05R\acompare\x12\x1c\n" +
 	"\tcommitted\x18\b \x01(\x03R\tcommitted\x12\x1f\n" +
 	"\vstore_state\x18\t \x01(\bR\n" +
-	"storeState\"\xf2\x02\n" +
+	"storeState\x12\x1c\n" +
+	"\tcontinued\x18\n" +
+	" \x01(\bR\tcontinued\"\x84\x03\n" +
 	"\x06Report\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2711,11 +2738,12 @@ const file_coord_proto_rawDesc = "" +
 	"\rgradient_cost\x18\t \x01(\x03R\fgradientCost\x12\x14\n" +
 	"\x05state\x18\n" +
 	" \x01(\fR\x05state\x12@\n" +
-	"\rcontributions\x18\v \x03(\v2\x1a.dpt.coord.v1.ContributionR\rcontributions\"G\n" +
+	"\rcontributions\x18\v \x03(\v2\x1a.dpt.coord.v1.ContributionR\rcontributions\x12\x10\n" +
+	"\x03fit\x18\f \x01(\fR\x03fit\"G\n" +
 	"\fContribution\x12\x1f\n" +
 	"\vmicro_batch\x18\x01 \x01(\x05R\n" +
 	"microBatch\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\fR\x06digest\"s\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\"\x90\x01\n" +
 	"\bProgress\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2723,7 +2751,8 @@ const file_coord_proto_rawDesc = "" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x12\n" +
 	"\x04done\x18\x03 \x01(\x05R\x04done\x12\x1f\n" +
 	"\vin_progress\x18\x04 \x01(\x05R\n" +
-	"inProgress\"@\n" +
+	"inProgress\x12\x1b\n" +
+	"\tfit_round\x18\x05 \x01(\x05R\bfitRound\"@\n" +
 	"\n" +
 	"StallQuery\x12\x1e\n" +
 	"\n" +

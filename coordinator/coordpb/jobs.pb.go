@@ -1159,6 +1159,7 @@ type Cluster struct {
 	Waiting    string                 `protobuf:"bytes,5,opt,name=waiting,proto3" json:"waiting,omitempty"`        // What the job is waiting for, if anything.
 	// Set while an evaluation is in progress.
 	Evaluation    *EvaluationProgress `protobuf:"bytes,6,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
+	Fit           *FitProgress        `protobuf:"bytes,9,opt,name=fit,proto3" json:"fit,omitempty"` // Set while step 1 fits the head.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1235,6 +1236,73 @@ func (x *Cluster) GetEvaluation() *EvaluationProgress {
 	return nil
 }
 
+func (x *Cluster) GetFit() *FitProgress {
+	if x != nil {
+		return x.Fit
+	}
+	return nil
+}
+
+type FitProgress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Encoded       int64                  `protobuf:"varint,1,opt,name=encoded,proto3" json:"encoded,omitempty"` // The number of examples whose features have been computed.
+	Examples      int64                  `protobuf:"varint,2,opt,name=examples,proto3" json:"examples,omitempty"`
+	Round         int32                  `protobuf:"varint,3,opt,name=round,proto3" json:"round,omitempty"` // The current pass over the features, or 0 before the first.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FitProgress) Reset() {
+	*x = FitProgress{}
+	mi := &file_jobs_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FitProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FitProgress) ProtoMessage() {}
+
+func (x *FitProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FitProgress.ProtoReflect.Descriptor instead.
+func (*FitProgress) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *FitProgress) GetEncoded() int64 {
+	if x != nil {
+		return x.Encoded
+	}
+	return 0
+}
+
+func (x *FitProgress) GetExamples() int64 {
+	if x != nil {
+		return x.Examples
+	}
+	return 0
+}
+
+func (x *FitProgress) GetRound() int32 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
+}
+
 type EvaluationProgress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Step          int64                  `protobuf:"varint,1,opt,name=step,proto3" json:"step,omitempty"` // Committed steps.
@@ -1246,7 +1314,7 @@ type EvaluationProgress struct {
 
 func (x *EvaluationProgress) Reset() {
 	*x = EvaluationProgress{}
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1258,7 +1326,7 @@ func (x *EvaluationProgress) String() string {
 func (*EvaluationProgress) ProtoMessage() {}
 
 func (x *EvaluationProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1271,7 +1339,7 @@ func (x *EvaluationProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationProgress.ProtoReflect.Descriptor instead.
 func (*EvaluationProgress) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{17}
+	return file_jobs_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *EvaluationProgress) GetStep() int64 {
@@ -1320,7 +1388,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1332,7 +1400,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1345,7 +1413,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{18}
+	return file_jobs_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Worker) GetId() string {
@@ -1459,7 +1527,7 @@ type ClusterEvent struct {
 
 func (x *ClusterEvent) Reset() {
 	*x = ClusterEvent{}
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1471,7 +1539,7 @@ func (x *ClusterEvent) String() string {
 func (*ClusterEvent) ProtoMessage() {}
 
 func (x *ClusterEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1484,7 +1552,7 @@ func (x *ClusterEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterEvent.ProtoReflect.Descriptor instead.
 func (*ClusterEvent) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{19}
+	return file_jobs_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ClusterEvent) GetTime() int64 {
@@ -1561,7 +1629,7 @@ type ResumeJob struct {
 
 func (x *ResumeJob) Reset() {
 	*x = ResumeJob{}
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1641,7 @@ func (x *ResumeJob) String() string {
 func (*ResumeJob) ProtoMessage() {}
 
 func (x *ResumeJob) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1654,7 @@ func (x *ResumeJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJob.ProtoReflect.Descriptor instead.
 func (*ResumeJob) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{20}
+	return file_jobs_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ResumeJob) GetJob() string {
@@ -1705,7 +1773,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\"\x1f\n" +
 	"\tFileChunk\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xe7\x01\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\x94\x02\n" +
 	"\aCluster\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1716,7 +1784,12 @@ const file_jobs_proto_rawDesc = "" +
 	"\awaiting\x18\x05 \x01(\tR\awaiting\x12@\n" +
 	"\n" +
 	"evaluation\x18\x06 \x01(\v2 .dpt.coord.v1.EvaluationProgressR\n" +
-	"evaluation\"X\n" +
+	"evaluation\x12+\n" +
+	"\x03fit\x18\t \x01(\v2\x19.dpt.coord.v1.FitProgressR\x03fit\"Y\n" +
+	"\vFitProgress\x12\x18\n" +
+	"\aencoded\x18\x01 \x01(\x03R\aencoded\x12\x1a\n" +
+	"\bexamples\x18\x02 \x01(\x03R\bexamples\x12\x14\n" +
+	"\x05round\x18\x03 \x01(\x05R\x05round\"X\n" +
 	"\x12EvaluationProgress\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x03R\x04done\x12\x1a\n" +
@@ -1777,7 +1850,7 @@ func file_jobs_proto_rawDescGZIP() []byte {
 	return file_jobs_proto_rawDescData
 }
 
-var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_jobs_proto_goTypes = []any{
 	(*SubmitJob)(nil),          // 0: dpt.coord.v1.SubmitJob
 	(*ListJobs)(nil),           // 1: dpt.coord.v1.ListJobs
@@ -1796,10 +1869,11 @@ var file_jobs_proto_goTypes = []any{
 	(*ReadJobFile)(nil),        // 14: dpt.coord.v1.ReadJobFile
 	(*FileChunk)(nil),          // 15: dpt.coord.v1.FileChunk
 	(*Cluster)(nil),            // 16: dpt.coord.v1.Cluster
-	(*EvaluationProgress)(nil), // 17: dpt.coord.v1.EvaluationProgress
-	(*Worker)(nil),             // 18: dpt.coord.v1.Worker
-	(*ClusterEvent)(nil),       // 19: dpt.coord.v1.ClusterEvent
-	(*ResumeJob)(nil),          // 20: dpt.coord.v1.ResumeJob
+	(*FitProgress)(nil),        // 17: dpt.coord.v1.FitProgress
+	(*EvaluationProgress)(nil), // 18: dpt.coord.v1.EvaluationProgress
+	(*Worker)(nil),             // 19: dpt.coord.v1.Worker
+	(*ClusterEvent)(nil),       // 20: dpt.coord.v1.ClusterEvent
+	(*ResumeJob)(nil),          // 21: dpt.coord.v1.ResumeJob
 }
 var file_jobs_proto_depIdxs = []int32{
 	5,  // 0: dpt.coord.v1.JobList.jobs:type_name -> dpt.coord.v1.Job
@@ -1811,33 +1885,34 @@ var file_jobs_proto_depIdxs = []int32{
 	9,  // 6: dpt.coord.v1.JobUpdate.steps:type_name -> dpt.coord.v1.JobStep
 	6,  // 7: dpt.coord.v1.JobUpdate.evaluations:type_name -> dpt.coord.v1.JobEvaluation
 	16, // 8: dpt.coord.v1.JobUpdate.cluster:type_name -> dpt.coord.v1.Cluster
-	19, // 9: dpt.coord.v1.JobUpdate.events:type_name -> dpt.coord.v1.ClusterEvent
+	20, // 9: dpt.coord.v1.JobUpdate.events:type_name -> dpt.coord.v1.ClusterEvent
 	9,  // 10: dpt.coord.v1.StepList.steps:type_name -> dpt.coord.v1.JobStep
-	18, // 11: dpt.coord.v1.Cluster.workers:type_name -> dpt.coord.v1.Worker
-	17, // 12: dpt.coord.v1.Cluster.evaluation:type_name -> dpt.coord.v1.EvaluationProgress
-	0,  // 13: dpt.coord.v1.Jobs.Submit:input_type -> dpt.coord.v1.SubmitJob
-	1,  // 14: dpt.coord.v1.Jobs.List:input_type -> dpt.coord.v1.ListJobs
-	2,  // 15: dpt.coord.v1.Jobs.Cancel:input_type -> dpt.coord.v1.CancelJob
-	3,  // 16: dpt.coord.v1.Jobs.Prioritize:input_type -> dpt.coord.v1.PrioritizeJob
-	20, // 17: dpt.coord.v1.Jobs.Resume:input_type -> dpt.coord.v1.ResumeJob
-	7,  // 18: dpt.coord.v1.Jobs.Watch:input_type -> dpt.coord.v1.WatchJob
-	10, // 19: dpt.coord.v1.Jobs.Steps:input_type -> dpt.coord.v1.ListSteps
-	12, // 20: dpt.coord.v1.Jobs.Files:input_type -> dpt.coord.v1.ListFiles
-	14, // 21: dpt.coord.v1.Jobs.ReadFile:input_type -> dpt.coord.v1.ReadJobFile
-	5,  // 22: dpt.coord.v1.Jobs.Submit:output_type -> dpt.coord.v1.Job
-	4,  // 23: dpt.coord.v1.Jobs.List:output_type -> dpt.coord.v1.JobList
-	5,  // 24: dpt.coord.v1.Jobs.Cancel:output_type -> dpt.coord.v1.Job
-	5,  // 25: dpt.coord.v1.Jobs.Prioritize:output_type -> dpt.coord.v1.Job
-	5,  // 26: dpt.coord.v1.Jobs.Resume:output_type -> dpt.coord.v1.Job
-	8,  // 27: dpt.coord.v1.Jobs.Watch:output_type -> dpt.coord.v1.JobUpdate
-	11, // 28: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
-	13, // 29: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
-	15, // 30: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
-	22, // [22:31] is the sub-list for method output_type
-	13, // [13:22] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	19, // 11: dpt.coord.v1.Cluster.workers:type_name -> dpt.coord.v1.Worker
+	18, // 12: dpt.coord.v1.Cluster.evaluation:type_name -> dpt.coord.v1.EvaluationProgress
+	17, // 13: dpt.coord.v1.Cluster.fit:type_name -> dpt.coord.v1.FitProgress
+	0,  // 14: dpt.coord.v1.Jobs.Submit:input_type -> dpt.coord.v1.SubmitJob
+	1,  // 15: dpt.coord.v1.Jobs.List:input_type -> dpt.coord.v1.ListJobs
+	2,  // 16: dpt.coord.v1.Jobs.Cancel:input_type -> dpt.coord.v1.CancelJob
+	3,  // 17: dpt.coord.v1.Jobs.Prioritize:input_type -> dpt.coord.v1.PrioritizeJob
+	21, // 18: dpt.coord.v1.Jobs.Resume:input_type -> dpt.coord.v1.ResumeJob
+	7,  // 19: dpt.coord.v1.Jobs.Watch:input_type -> dpt.coord.v1.WatchJob
+	10, // 20: dpt.coord.v1.Jobs.Steps:input_type -> dpt.coord.v1.ListSteps
+	12, // 21: dpt.coord.v1.Jobs.Files:input_type -> dpt.coord.v1.ListFiles
+	14, // 22: dpt.coord.v1.Jobs.ReadFile:input_type -> dpt.coord.v1.ReadJobFile
+	5,  // 23: dpt.coord.v1.Jobs.Submit:output_type -> dpt.coord.v1.Job
+	4,  // 24: dpt.coord.v1.Jobs.List:output_type -> dpt.coord.v1.JobList
+	5,  // 25: dpt.coord.v1.Jobs.Cancel:output_type -> dpt.coord.v1.Job
+	5,  // 26: dpt.coord.v1.Jobs.Prioritize:output_type -> dpt.coord.v1.Job
+	5,  // 27: dpt.coord.v1.Jobs.Resume:output_type -> dpt.coord.v1.Job
+	8,  // 28: dpt.coord.v1.Jobs.Watch:output_type -> dpt.coord.v1.JobUpdate
+	11, // 29: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
+	13, // 30: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
+	15, // 31: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
+	23, // [23:32] is the sub-list for method output_type
+	14, // [14:23] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_jobs_proto_init() }
@@ -1851,7 +1926,7 @@ func file_jobs_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_jobs_proto_rawDesc), len(file_jobs_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

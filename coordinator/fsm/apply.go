@@ -202,6 +202,11 @@ func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 		return err
 	}
 
+	if v := e.Evaluation; v != nil && (v.Step != e.Step || v.Untuned || !finite(v.Score) || !finite(v.Loss)) {
+		return reject("step %d carries an evaluation of step %d with score %v and loss %v",
+			e.Step, v.Step, v.Score, v.Loss)
+	}
+
 	// Nothing fails from here on.
 	for i, s := range all {
 		m.history = chainHistory(m.history, ids.Step(s.Step), batches[i], states[i])
@@ -215,6 +220,9 @@ func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 		m.seconds += s.Seconds
 	}
 	m.step, m.state, m.stateDigest, m.stateSize, m.offer = next, e.State, d, e.StateSize, nil
+	if e.Evaluation != nil {
+		return commitEvaluation(m, e.Evaluation)
+	}
 	return nil
 }
 

@@ -34,8 +34,6 @@ func loadEval(
 			return nil, redact.Contents(fmt.Sprintf("split val of %s in %s", task.Name(), s.Data), err)
 		}
 		if !exists {
-			logger.Warn("no validation split; evaluation is disabled and the final adapter is saved",
-				"task", task.Name())
 			return nil, nil
 		}
 		name = "val"
@@ -62,6 +60,8 @@ func (j *Job) EvalDue(step ids.Step) bool {
 		return false
 	case t == 0:
 		return j.Spec.EvalFirst
+	case t == 1 && j.Spec.FitExamples() > 0:
+		return true // The fitted head is the result unless later steps improve on it.
 	}
 	return t%every == 0 || t == j.Spec.Steps
 }

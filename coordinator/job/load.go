@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
@@ -105,6 +107,7 @@ func (l *loader) loadExamples() (err error) {
 func (l *loader) resolveAdapter() (err error) {
 	classes := l.train.classCounts()
 	if classes != nil {
+		classes.Folds = l.planner.folds
 		if classes.FeatureScale, err = l.arch.FeatureScale(l.model); err != nil {
 			return l.modelError(err)
 		}
@@ -188,6 +191,15 @@ func (l *loader) specifyEvaluation() error {
 		}
 	}
 	j.Spec.EvalEvery, j.Spec.EvalFirst = -1, false
+	if l.crossValidates() {
+		j.Spec.EvalSplit = CrossValidation
+		if c := l.train.classCounts(); !c.MultiLabel {
+			share := float64(slices.Max(c.Counts)) / float64(c.Examples)
+			j.Majority = dataset.Metrics{{Name: "accuracy", Value: 100 * share}}
+		}
+	} else if s.EvalEvery >= 0 {
+		l.logger.Warn("no validation split; evaluation is disabled and the final adapter is saved")
+	}
 	return nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"log/slog"
-	"slices"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -18,7 +17,9 @@ type planner struct {
 	example      func(i int) (dataset.Example, objective.Objective)
 	sampler      batchSampler
 	promptLength int
-	fitExamples  int // See adapter.HeadConfig.FitExamples.
+
+	fit   *StepPlan // fit replaces step 1 if that fits a head.
+	folds int       // See adapter.FitConfig.
 }
 
 func newPlanner(s Settings, train *training) (*planner, error) {
@@ -26,10 +27,13 @@ func newPlanner(s Settings, train *training) (*planner, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &planner{
-		example: train.example, sampler: sampler, promptLength: s.VirtualTokens(),
-		fitExamples: s.FitExamples(train.classCounts()),
-	}, nil
+	p := &planner{example: train.example, sampler: sampler, promptLength: s.VirtualTokens()}
+	if s.FitHead && train.linearHead {
+		var batches [][]*coordpb.Example
+		batches, p.folds = train.fitBatches(s.Seed)
+		p.fit = p.assemble(1, 0, batches)
+	}
+	return p, nil
 }
 
 // encode returns an example as workers receive it.
@@ -77,22 +81,31 @@ type StepPlan struct {
 
 // plan builds the plan of step t, counted from 1.
 func (p *planner) plan(t ids.Step) *StepPlan {
-	epoch, groups := p.sampler.Step(int64(t) - 1)
-	if t == 1 && p.fitExamples > 0 {
-		groups = p.fitBatch(groups)
+	if t == 1 && p.fit != nil {
+		return p.fit
 	}
+	epoch, groups := p.sampler.Step(int64(t) - 1)
+	batches := make([][]*coordpb.Example, len(groups))
+	for i, group := range groups {
+		for _, at := range group {
+			batches[i] = append(batches[i], encode(p.example(at)))
+		}
+	}
+	return p.assemble(t, epoch, batches)
+}
+
+// assemble returns the plan with the given micro-batches. epoch counts from 0.
+func (p *planner) assemble(t ids.Step, epoch int64, batches [][]*coordpb.Example) *StepPlan {
 	plan := &StepPlan{Epoch: epoch + 1}
 	h := sha256.New()
 	var digested []byte // This buffers the input of h.
 	word := func(v int) { digested = binary.LittleEndian.AppendUint32(digested, uint32(v)) }
 	word(int(t))
-	for i, group := range groups {
-		mb := &coordpb.MicroBatch{Index: int32(i)}
+	for i, group := range batches {
+		mb := &coordpb.MicroBatch{Index: int32(i), Examples: group}
 		cost := 0
 		word(len(group))
-		for _, at := range group {
-			x := encode(p.example(at))
-			mb.Examples = append(mb.Examples, x)
+		for _, x := range group {
 			rows := len(x.Source) + len(x.Target)
 			plan.Tokens += rows
 			cost += rows + p.promptLength
@@ -115,21 +128,6 @@ func (p *planner) plan(t ids.Step) *StepPlan {
 	h.Write(digested)
 	plan.Digest = ids.Digest(h.Sum(nil))
 	return plan
-}
-
-// fitMicroBatch is the micro-batch size for fitting the head. It amortizes the cost of summing the
-// statistics, whose size is quadratic in d_model.
-const fitMicroBatch = 32
-
-// fitBatch extends the first batch to the examples to which the head is fitted. It takes them from
-// the end of the epoch, so that the following steps train on examples that the head has not seen.
-func (p *planner) fitBatch(first [][]int) [][]int {
-	examples := slices.Concat(first...)
-	for t := p.sampler.StepsPerEpoch() - 1; t > 0 && len(examples) < p.fitExamples; t-- {
-		_, groups := p.sampler.Step(t)
-		examples = append(examples, slices.Concat(groups...)...)
-	}
-	return slices.Collect(slices.Chunk(examples, fitMicroBatch))
 }
 
 // IDs returns the example IDs in batch order.

@@ -85,7 +85,7 @@ func DefaultSettings() Settings {
 	optimizer := optim.NewAdamW(0.3, 1e-5)
 	optimizer.MaxGradNorm = 1
 	return Settings{
-		Options:         adapter.Options{Method: prompt.DPT, PromptLength: 100, InitStd: 1},
+		Options:         adapter.Options{Method: prompt.DPT, PromptLength: 100, InitStd: 1, FitHead: true},
 		OptimizerConfig: optimizer,
 		Task:            "rte",
 		Template:        "dpt",

@@ -2,6 +2,8 @@ package job
 
 import (
 	"encoding/json"
+	"maps"
+	"slices"
 
 	"github.com/dptune/dpt/model/optim"
 )
@@ -28,15 +30,22 @@ func upgradeRequest(data []byte) []byte {
 	return mustMarshal(request)
 }
 
-// upgradeSpec removes the copy of T5's dimensions from a LoRA config.
+// upgradeSpec removes the copy of T5's dimensions from a LoRA config, and the size of a head's
+// closed-form fit. The request of such a job lacks Options.FitHead, so it resumes without any fit.
 func upgradeSpec(data []byte) []byte {
-	var spec, lora object
-	if json.Unmarshal(data, &spec) != nil || json.Unmarshal(spec["lora"], &lora) != nil {
+	var spec object
+	if json.Unmarshal(data, &spec) != nil {
 		return data
 	}
-	for _, key := range []string{"d_model", "inner_dim", "d_ff", "num_layers", "num_decoder_layers"} {
-		delete(lora, key)
+	for name, keys := range map[string][]string{
+		"lora": {"d_model", "inner_dim", "d_ff", "num_layers", "num_decoder_layers"},
+		"head": {"fit_examples"},
+	} {
+		var part object
+		if json.Unmarshal(spec[name], &part) == nil {
+			maps.DeleteFunc(part, func(key string, _ json.RawMessage) bool { return slices.Contains(keys, key) })
+			spec[name] = mustMarshal(part)
+		}
 	}
-	spec["lora"] = mustMarshal(lora)
 	return mustMarshal(spec)
 }

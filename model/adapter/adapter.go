@@ -65,10 +65,10 @@ func (c Config) FineTunes() bool { return c.Method == MethodFull }
 // FitExamples returns the number of examples to which step 1 fits the head, or 0 if step 1 is an
 // ordinary step.
 func (c Config) FitExamples() int {
-	if c.Head == nil {
+	if c.Head == nil || c.Head.Fit == nil {
 		return 0
 	}
-	return c.Head.FitExamples
+	return c.Head.Fit.Examples
 }
 
 // Prompt returns the config of the prompt, if there is one.
@@ -144,6 +144,9 @@ func (a *Adapter) Groups(lr float64) []optim.Group {
 		groups = append(groups,
 			optim.Group{Size: h.Classes * h.Dim, LR: h.LR / h.FeatureScale}, optim.Group{Size: h.Classes, LR: h.LR})
 	}
+	if n := a.Head.thresholds(); n > 0 {
+		groups = append(groups, optim.Group{Size: n}) // A rate of 0 keeps them as they were fitted.
+	}
 	return groups
 }
 
@@ -177,6 +180,9 @@ func (a *Adapter) Weights(params []float32) (Weights, error) {
 // gradients with respect to params. Weights must have been called. The results may share the memory
 // of grads.
 func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, error) {
+	for i := range grads {
+		grads[i] = append(grads[i], make([]float32, a.Head.thresholds())...)
+	}
 	if a.promptSize == 0 {
 		return grads, nil
 	}
@@ -244,8 +250,13 @@ func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
 		lora = a.LoRA.Init(start.Seed)
 	}
 	head := make([]float32, a.Head.Size())
-	if h := saved.Head; h != nil && len(h.Weight)+len(h.Bias) == len(head) {
-		head = slices.Concat(h.Weight, h.Bias)
+	if h := a.Head.View(head); h != nil {
+		for class := range h.Thresholds {
+			h.Thresholds[class] = 0.5
+		}
+		if from := saved.Head; from != nil && len(from.Weight) == len(h.Weight) && len(from.Bias) == len(h.Bias) {
+			copy(head, slices.Concat(from.Weight, from.Bias, from.Thresholds))
+		}
 	}
 	return slices.Concat(rows, lora, head), err
 }

@@ -27,6 +27,9 @@ const (
 // misread an adapter. Files without a version, such as PEFT's, have version 1.
 const keyVersion, adapterVersion = "dpt_format", "1"
 
+// extendedVersion marks an adapter with parts that a reader of adapterVersion would ignore.
+const extendedVersion = "2"
+
 // File is a saved adapter for a model whose d_model is Dim (e). It has at least one of three parts:
 // a soft prompt of Length (c) embeddings, LoRA factors and a classification head.
 type File struct {
@@ -173,8 +176,9 @@ func adapterFile(dir string) (string, error) {
 
 func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
 	p := File{Metadata: maps.Clone(f.Metadata())}
-	if version, ok := p.Metadata[keyVersion]; ok && version != adapterVersion {
-		return p, fmt.Errorf("got adapter format %.20q, want %q; upgrade dpt to read it", version, adapterVersion)
+	if version, ok := p.Metadata[keyVersion]; ok && version != adapterVersion && version != extendedVersion {
+		return p, fmt.Errorf("got adapter format %.20q, want at most %q; upgrade dpt to read it",
+			version, extendedVersion)
 	}
 	delete(p.Metadata, keyVersion)
 	names, err := p.readParts(f, config)

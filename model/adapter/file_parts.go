@@ -22,6 +22,7 @@ const (
 	headBias   = "head.bias"
 
 	keyAlpha       = "lora_alpha"
+	keyThresholds  = "thresholds"   // a JSON array
 	keyProblemType = "problem_type" // as in a Transformers config
 	multiLabel     = "multi_label_classification"
 )
@@ -60,6 +61,10 @@ func (p File) write(path string, tensors []Factor, extra map[string]string) erro
 	}
 	if p.Head != nil && p.Head.MultiLabel {
 		metadata[keyProblemType] = multiLabel
+		if t := p.Head.Thresholds; t != nil {
+			data, _ := json.Marshal(t) // Validate has checked that they are finite.
+			metadata[keyThresholds], metadata[keyVersion] = string(data), extendedVersion
+		}
 	}
 	var list []checkpoint.Tensor
 	for _, t := range tensors {
@@ -108,6 +113,12 @@ func (p *File) readHead(f *checkpoint.File) error {
 	}
 	p.Dim = w.Shape[1]
 	p.Head = &Head{Weight: w.Data, Bias: b.Data, MultiLabel: p.Metadata[keyProblemType] == multiLabel}
+	if text, ok := p.Metadata[keyThresholds]; ok {
+		if err := json.Unmarshal([]byte(text), &p.Head.Thresholds); err != nil {
+			return fmt.Errorf("metadata %s: %w", keyThresholds, err)
+		}
+		delete(p.Metadata, keyThresholds)
+	}
 	return nil
 }
 

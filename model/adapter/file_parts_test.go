@@ -13,6 +13,7 @@ func TestAdapterPartsRoundTrip(t *testing.T) {
 		{Name: "encoder.block.0.layer.0.SelfAttention.o", Out: 2, In: 3, A: []float32{1, 2, 3}, B: []float32{4, 5}},
 	}}
 	head := &Head{Weight: []float32{1, 2, 3, 4}, Bias: []float32{5, 6}, MultiLabel: true}
+	head.Thresholds = []float32{0.15, 0.5}
 	for _, want := range []File{
 		{Dim: 2, LoRA: lora}, {Dim: 2, Head: head}, {Dim: 2, LoRA: lora, Head: head},
 		{Dim: 2, Length: 1, Embeddings: []float32{7, 8}, Head: head},

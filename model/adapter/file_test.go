@@ -238,9 +238,9 @@ func TestUnknownAdapterVersion(t *testing.T) {
 	if err := Write(path, File{Length: 1, Dim: 1, Embeddings: []float32{1}}); err != nil {
 		t.Fatal(err)
 	}
-	newer := bytes.Replace(testutil.ReadFile(t, path), []byte(`"dpt_format":"1"`), []byte(`"dpt_format":"2"`), 1)
+	newer := bytes.Replace(testutil.ReadFile(t, path), []byte(`"dpt_format":"1"`), []byte(`"dpt_format":"9"`), 1)
 	testutil.WriteFile(t, path, newer)
-	if _, err := Read(path); err == nil || !strings.Contains(err.Error(), `adapter format "2"`) {
+	if _, err := Read(path); err == nil || !strings.Contains(err.Error(), `adapter format "9"`) {
 		t.Errorf("got %v, want an unknown format", err)
 	}
 }

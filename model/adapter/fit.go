@@ -3,131 +3,282 @@ package adapter
 import (
 	"math"
 
-	"github.com/dptune/dpt/internal/gauss"
+	"github.com/dptune/dpt/model/internal/kernels"
+	"github.com/dptune/dpt/model/internal/linalg"
+	"github.com/dptune/dpt/model/optim"
 )
 
-// fitTemperature divides the discriminants, which are too confident to train from otherwise.
-const fitTemperature = 6
+// FitConfig describes the first step of a job, which fits the head to the features of all training
+// examples by L2-regularized logistic regression.
+type FitConfig struct {
+	Examples int `json:"examples"`
+	// Folds is the number of cross-validation folds. Micro-batch i belongs to fold i mod Folds. With
+	// one fold, the regularization and the thresholds keep their defaults.
+	Folds int `json:"folds"`
+}
 
-// StatisticsSize returns the length of the result of Statistics.
-func (c *HeadConfig) StatisticsSize() int { return c.Size() + c.Dim*(c.Dim+1)/2 }
+// FitBatch holds the cached features of one micro-batch.
+type FitBatch struct {
+	Index    int       // Index is the micro-batch's position in the step.
+	Features []float32 // Features is row-major [examples, HeadConfig.Dim].
+	Targets  [][]int32 // Targets holds the valid classes of each example.
+}
 
-// Statistics returns the sufficient statistics for Fit: the feature sum of each class, the class
-// counts, and the lower triangle of Σ x·xᵀ. They are additive, so workers can all-reduce them like
-// a gradient. Example i has features[i] and the valid class classes[i].
-func (c *HeadConfig) Statistics(features [][]float64, classes []int32) []float32 {
-	sums, x := make([]float64, c.StatisticsSize()), make([]float64, c.Dim)
-	for n, class := range classes {
-		sums[c.Classes*c.Dim+int(class)]++
-		for i, v := range features[n] {
-			x[i] = v / c.FeatureScale
-			sums[int(class)*c.Dim+i] += x[i]
-			addScaled(triangle(sums[c.Size():]).row(i), x, x[i])
+// Summer returns the exact sum, over the batches of all workers, of the vectors of the given size
+// that term computes. A nil vector adds nothing. term may reuse its result's memory.
+type Summer func(size int, term func(FitBatch) []float32) ([]float64, error)
+
+// FitResult describes a fitted head.
+type FitResult struct {
+	// C is the inverse strength of the regularization, as in scikit-learn, for standardized features
+	// whose mean squared norm is 1.
+	C         float64 `json:"c"`
+	Passes    int     `json:"passes"` // Passes counts the sums over the features.
+	Converged bool    `json:"converged"`
+	Loss      float64 `json:"loss"` // Loss is the mean weighted training loss, in nats.
+	// HeldOut holds the scores from cross-validation, or is nil if there is only one fold.
+	HeldOut *FitScores `json:"held_out,omitempty"`
+}
+
+const (
+	// The search for C starts at defaultC and proceeds in factors of three, for up to maxSearch more
+	// values.
+	defaultC, maxSearch = 9.0, 7
+	// Folds are held out in turn until they total enoughHeldOut examples.
+	enoughHeldOut = 1500
+	// searchTolerance and finalTolerance are values of optim.LBFGS.Tolerance.
+	searchTolerance, finalTolerance = 1e-3, 1e-4
+	maxCalls                        = 300
+	// MaxFolds is the usual value of FitConfig.Folds.
+	MaxFolds = 5
+	// MaxFitPasses bounds the calls that Fit makes to its Summer.
+	MaxFitPasses = 3 + (MaxFolds*(maxSearch+1)+1)*(maxCalls+1)
+)
+
+// noFold holds out no examples.
+const noFold = -1
+
+// fitter solves the regression on standardized features with a trailing constant. A model is
+// row-major [classes, width].
+type fitter struct {
+	*HeadConfig
+	sum    Summer
+	passes int
+
+	width       int
+	mean, scale []float32 // A standardized feature is (x-mean)·scale.
+	inverse     []float32 // inverse [width, width] is the preconditioner.
+
+	z, logits, residuals, out []float32 // These buffers serve one batch at a time.
+}
+
+// FitTo replaces the head's params with the regression's solution. It selects the regularization
+// that minimizes the cross-validated loss, and for a multi-label head the thresholds that maximize
+// the cross-validated F1. The final solution uses all examples.
+//
+// Every worker calls it at the same time. The result depends only on the sums, so it is bitwise
+// identical however the batches are distributed.
+func (c *HeadConfig) FitTo(params []float32, sum Summer) (FitResult, error) {
+	f := &fitter{HeadConfig: c, width: c.Dim + 1}
+	f.sum = func(size int, term func(FitBatch) []float32) ([]float64, error) {
+		f.passes++
+		return sum(size, term)
+	}
+	if err := f.standardize(); err != nil {
+		return FitResult{}, err
+	}
+	best := &candidate{c: defaultC, models: [][]float64{make([]float64, c.Classes*f.width)}}
+	var err error
+	if c.Fit.Folds > 1 {
+		if best, err = f.search(); err != nil {
+			return FitResult{}, err
 		}
 	}
-	out := make([]float32, len(sums))
-	for i, v := range sums {
-		out[i] = float32(v)
+	res, w, head := FitResult{C: best.c}, best.models[0], c.View(params)
+	if res.Converged, err = f.solve(w, best.c, noFold, finalTolerance); err != nil {
+		return FitResult{}, err
 	}
-	return out
+	if res.Loss, _, _, err = f.lossGrad(w, noFold); err != nil {
+		return FitResult{}, err
+	}
+	for class := range c.Classes {
+		row := w[class*f.width:][:f.width]
+		bias := float64(row[c.Dim] * intercept)
+		for j, v := range row[:c.Dim] {
+			weight := float32(v * float64(f.scale[j]))
+			head.Weight[class*c.Dim+j] = weight
+			bias -= float64(float64(weight) * float64(f.mean[j]))
+		}
+		head.Bias[class] = float32(bias)
+	}
+	thresholds := best.counts.thresholds(c)
+	for class := range head.Thresholds {
+		head.Thresholds[class] = float32(thresholds[class]) / bins
+	}
+	if best.counts != nil {
+		scores := best.counts.scores(thresholds, c.MultiLabel)
+		scores.Examples, scores.Loss = best.examples, best.loss
+		res.HeldOut = &scores
+	}
+	res.Passes = f.passes
+	return res, nil
 }
 
-// Fit sets a single-label head's params by linear discriminant analysis, given the summed
-// Statistics of at least one example, which it overwrites. With n examples, the within-class
-// covariance is shrunk towards a multiple of the identity by Dim/(Dim+n). A class without examples
-// gets zero weights.
-func (c *HeadConfig) Fit(params []float32, statistics []float64) {
-	d, head := c.Dim, c.View(params)
-	counts, cov := statistics[c.Classes*d:c.Size()], triangle(statistics[c.Size():])
-	n, center, total := 0.0, make([]float64, d), cov.trace(d)
-	for _, count := range counts {
-		n += count
+// intercept is the constant feature. Its size makes the penalty on the bias negligible, but keeps
+// the bias of a class without examples finite.
+const intercept = 10
+
+// ridge is added to the covariance of the preconditioner, in units of the mean variance. It stands
+// for the ratio of the penalty to the curvature of the loss, and affects only the speed.
+const ridge = 2
+
+// standardize measures the features and derives their scales and the preconditioner.
+func (f *fitter) standardize() error {
+	d, width, n := f.Dim, f.width, float64(f.Fit.Examples)
+	means, err := f.sum(d, func(b FitBatch) []float32 {
+		ones := resize(&f.residuals, len(b.Targets))
+		for i := range ones {
+			ones[i] = float32(1 / f.FeatureScale)
+		}
+		kernels.Matmul(resize(&f.out, d), ones, b.Features, 1, len(ones), d)
+		return f.out
+	})
+	if err != nil {
+		return err
 	}
-	for class, count := range counts {
-		sum := statistics[class*d:][:d]
-		addScaled(center, sum, 1/n)
-		for i := range d {
-			addScaled(cov.row(i), sum, -sum[i]/max(count, 1))
+	for _, v := range means {
+		// This first scale keeps the second moments within the range of the exact sum.
+		f.mean = append(f.mean, float32(v/n*f.FeatureScale))
+		f.scale = append(f.scale, float32(1/f.FeatureScale/math.Sqrt(float64(d))))
+	}
+	moments, err := f.sum(width*width, func(b FitBatch) []float32 {
+		rows, z := len(b.Targets), f.standardized(b)
+		transposed := resize(&f.residuals, len(z))
+		for i, v := range z {
+			transposed[i%width*rows+i/width] = v
+		}
+		kernels.Matmul(resize(&f.out, width*width), transposed, z, width, rows, width)
+		return f.out
+	})
+	if err != nil {
+		return err
+	}
+
+	// Give all features about the same variance, without amplifying those that are almost constant.
+	variance := 1e-12
+	for j := range d {
+		variance += moments[j*width+j] / n
+	}
+	factors := make([]float64, width)
+	for j := range d {
+		factors[j] = math.Sqrt(1.1 / (float64(float64(d)*(moments[j*width+j]/n)) + variance/10))
+		f.scale[j] = float32(float64(f.scale[j]) * factors[j])
+	}
+	factors[d] = 1
+	for i := range moments {
+		moments[i] *= float64(factors[i/width]*factors[i%width]) / n
+	}
+	for j := range width {
+		moments[j*width+j] += ridge / float64(d)
+	}
+	f.inverse = linalg.Inverse(moments, width)
+	return nil
+}
+
+// resize returns *buffer with n elements, whose values are unspecified.
+func resize(buffer *[]float32, n int) []float32 {
+	if cap(*buffer) < n {
+		*buffer = make([]float32, n)
+	}
+	*buffer = (*buffer)[:n]
+	return *buffer
+}
+
+// standardized returns a batch's inputs, [examples, width].
+func (f *fitter) standardized(b FitBatch) []float32 {
+	z := resize(&f.z, len(b.Targets)*f.width)
+	for i := range b.Targets {
+		row, mean, scale := z[i*f.width:][:f.Dim], f.mean[:f.Dim], f.scale[:f.Dim]
+		for j, x := range b.Features[i*f.Dim:][:f.Dim] {
+			row[j] = (x - mean[j]) * scale[j]
+		}
+		z[i*f.width+f.Dim] = intercept
+	}
+	return z
+}
+
+// forward returns a function that calls visit with the logits of each example of a batch under the
+// model w. visit may overwrite them.
+func (f *fitter) forward(w []float64) func(b FitBatch, visit func(i int, logits []float64)) {
+	transposed, row := make([]float32, len(w)), make([]float64, f.Classes)
+	for i, v := range w {
+		transposed[i%f.width*f.Classes+i/f.width] = float32(v)
+	}
+	return func(b FitBatch, visit func(int, []float64)) {
+		rows := len(b.Targets)
+		kernels.Matmul(resize(&f.logits, rows*f.Classes), f.standardized(b), transposed, rows, f.width, f.Classes)
+		for i := range rows {
+			for class := range row {
+				row[class] = float64(f.logits[i*f.Classes+class])
+			}
+			visit(i, row)
 		}
 	}
+}
 
-	// The floor keeps the covariance positive definite if no class has two distinct examples.
-	variance := max(cov.trace(d), total/20, 1e-12) / n / float64(d)
-	for i := range d {
-		cov.row(i)[i] += float64(float64(d) * variance)
-	}
-	for i := range cov {
-		cov[i] /= n + float64(d)
-	}
-	cov.cholesky(d)
-
-	// With fewer examples than features, noise alone separates the classes by a margin proportional to
-	// d/n. That would saturate the softmax and leave no gradient for the following steps.
-	temperature := fitTemperature * max(1, float64(d)/n)
-	for class, count := range counts {
-		w, midpoint := make([]float64, d), make([]float64, d)
-		for i := 0; i < d && count > 0; i++ {
-			mean := statistics[class*d+i] / count
-			w[i], midpoint[i] = (mean-center[i])/temperature, (mean+center[i])/2
+// lossGrad returns the mean loss of the model w on the n examples outside a fold, and its gradient.
+func (f *fitter) lossGrad(w []float64, fold int) (loss float64, grad []float64, n float64, err error) {
+	forward := f.forward(w)
+	sums, err := f.sum(len(w)+2, func(b FitBatch) []float32 {
+		if b.Index%f.Fit.Folds == fold {
+			return nil
 		}
-		cov.solve(w)
-		for i, v := range w {
-			head.Weight[class*d+i] = float32(v / c.FeatureScale)
-		}
-		prior := gauss.Log(max(count, 0.5) / n * classWeight(c.ClassWeights, class))
-		head.Bias[class] = float32(prior - dot(w, midpoint))
+		rows, total := len(b.Targets), 0.0
+		residuals, out := resize(&f.residuals, f.Classes*rows), resize(&f.out, len(w)+2)
+		forward(b, func(i int, z []float64) {
+			total += crossEntropy(z, b.Targets[i], f.MultiLabel, f.ClassWeights)
+			for class, dz := range z {
+				residuals[class*rows+i] = float32(dz)
+			}
+		})
+		kernels.Matmul(out, residuals, f.z, f.Classes, rows, f.width)
+		out[len(w)], out[len(w)+1] = float32(total), float32(rows)
+		return out
+	})
+	if err != nil {
+		return 0, nil, 0, err
 	}
+	n = sums[len(w)+1]
+	for i := range sums {
+		sums[i] /= n
+	}
+	return sums[len(w)], sums[:len(w)], n, nil
 }
 
-// triangle is a packed lower-triangular or symmetric matrix. LAPACK is not used because its results
-// depend on the platform.
-type triangle []float64
-
-func (t triangle) row(i int) []float64 { return t[i*(i+1)/2:][:i+1] }
-
-func (t triangle) trace(n int) (sum float64) {
-	for i := range n {
-		sum += t.row(i)[i]
-	}
-	return sum
-}
-
-// cholesky replaces a positive definite n×n matrix with the factor L of L·Lᵀ.
-func (t triangle) cholesky(n int) {
-	for i := range n {
-		row := t.row(i)
-		t.substitute(row[:i])
-		row[i] = math.Sqrt(row[i] - dot(row[:i], row))
-	}
-}
-
-// substitute replaces x with L⁻¹·x.
-func (t triangle) substitute(x []float64) {
-	for i := range x {
-		x[i] = (x[i] - dot(x[:i], t.row(i))) / t.row(i)[i]
-	}
-}
-
-// solve replaces x with (L·Lᵀ)⁻¹·x.
-func (t triangle) solve(x []float64) {
-	t.substitute(x)
-	for i := len(x) - 1; i >= 0; i-- {
-		x[i] /= t.row(i)[i]
-		addScaled(x[:i], t.row(i), -x[i])
-	}
-}
-
-// dot multiplies x with the first len(x) elements of y.
-func dot(x, y []float64) (sum float64) {
-	for i, v := range y[:len(x)] {
-		sum += float64(x[i] * v)
-	}
-	return sum
-}
-
-// addScaled adds scale times the first len(dst) elements of src to dst.
-func addScaled(dst, src []float64, scale float64) {
-	for i, v := range src[:len(dst)] {
-		dst[i] += float64(scale * v)
-	}
+// solve minimizes the regularized loss on the examples outside a fold, starting from w.
+func (f *fitter) solve(w []float64, c float64, fold int, tolerance float64) (converged bool, err error) {
+	in, out := make([]float32, len(w)), make([]float32, len(w))
+	return optim.LBFGS{
+		Func: func(w []float64) (float64, []float64, error) {
+			loss, grad, n, err := f.lossGrad(w, fold)
+			if err != nil {
+				return 0, nil, err
+			}
+			linalg.AddScaled(grad, w, 1/c/n)
+			return loss + linalg.Dot(w, w)/2/c/n, grad, nil
+		},
+		Precondition: func(v []float64) []float64 {
+			for i, x := range v {
+				in[i] = float32(x)
+			}
+			kernels.Matmul(out, in, f.inverse, f.Classes, f.width, f.width)
+			result := make([]float64, len(v))
+			for i, x := range out {
+				result[i] = float64(x)
+			}
+			return result
+		},
+		Tolerance: tolerance,
+		MaxCalls:  maxCalls,
+	}.Minimize(w)
 }

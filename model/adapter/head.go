@@ -18,6 +18,9 @@ type Head struct {
 	Bias   []float32 // [classes]
 	// MultiLabel selects one sigmoid per class instead of a softmax.
 	MultiLabel bool
+	// Thresholds [classes] holds the probability above which a multi-label head predicts each class.
+	// Nil selects one half. Gradients do not include it.
+	Thresholds []float32
 	// ClassWeights, if set, scales the training loss of each class: the weight of PyTorch's
 	// cross_entropy, or the pos_weight of binary_cross_entropy_with_logits.
 	ClassWeights []float64
@@ -27,6 +30,11 @@ type Head struct {
 func (h *Head) Validate(dim int) error {
 	if h == nil {
 		return nil
+	}
+	outside := func(p float32) bool { return !(p > 0 && p < 1) }
+	if t := h.Thresholds; t != nil && (len(t) != len(h.Bias) || slices.ContainsFunc(t, outside)) {
+		return fmt.Errorf("head has %d thresholds, want a probability between 0 and 1 for each of %d classes",
+			len(t), len(h.Bias))
 	}
 	return cmp.Or(checkTensor("head.bias", h.Bias, len(h.Bias)), checkTensor("head.weight", h.Weight, len(h.Bias)*dim))
 }
@@ -69,13 +77,17 @@ func (h *Head) Losses(features []float64) []float64 {
 }
 
 // Predict converts the result of Losses to the most probable class or, for a multi-label head, to
-// all classes with a probability above one half.
+// all classes with a probability above their threshold.
 func (h *Head) Predict(losses []float64) (classes []int32) {
 	if !h.MultiLabel {
 		return []int32{int32(slices.Index(losses, slices.Min(losses)))}
 	}
 	for c, loss := range losses {
-		if loss < math.Ln2 {
+		limit := math.Ln2
+		if h.Thresholds != nil {
+			limit = -gauss.Log(float64(h.Thresholds[c]))
+		}
+		if loss < limit {
 			classes = append(classes, int32(c))
 		}
 	}
@@ -84,32 +96,37 @@ func (h *Head) Predict(losses []float64) (classes []int32) {
 
 // Loss returns an example's unweighted cross-entropy, summed over the classes if multi-label.
 func (h *Head) Loss(features []float64, target []int32) float64 {
-	loss, _ := h.crossEntropy(features, target, nil)
-	return loss
+	return crossEntropy(h.logits(features), target, h.MultiLabel, nil)
 }
 
-// crossEntropy returns the loss and its gradient with respect to the logits.
-func (h *Head) crossEntropy(features []float64, target []int32, weights []float64) (loss float64, dz []float64) {
-	dz = h.logits(features)
-	if !h.MultiLabel {
-		norm, w := logSumExp(dz...), classWeight(weights, int(target[0]))
-		loss = w * (norm - dz[target[0]])
-		for c, z := range dz {
-			dz[c] = w * exp(z-norm)
+// crossEntropy returns an example's loss, summed over the classes if multi-label, and replaces its
+// logits z with their gradient. weights may be nil.
+func crossEntropy(z []float64, target []int32, multiLabel bool, weights []float64) (loss float64) {
+	if !multiLabel {
+		top, sum, w := slices.Max(z), 0.0, classWeight(weights, int(target[0]))
+		loss = top - z[target[0]]
+		for c, v := range z {
+			z[c] = exp(v - top)
+			sum += z[c]
 		}
-		dz[target[0]] -= w
-		return loss, dz
+		for c := range z {
+			z[c] *= w / sum
+		}
+		z[target[0]] -= w
+		return float64(w * (loss + gauss.Log(sum)))
 	}
-	for c, z := range dz {
+	for c, v := range z {
 		sign, w := 1.0, 1.0
 		if slices.Contains(target, int32(c)) {
-			sign, w, z = -1, classWeight(weights, c), -z
+			sign, w, v = -1, classWeight(weights, c), -v
 		}
-		softplus := logSumExp(0, z)
-		loss += float64(w * softplus)
-		dz[c] = sign * w * exp(z-softplus)
+		e := exp(-math.Abs(v))
+		loss += float64(w * (max(v, 0) + gauss.Log(1+e)))
+		if z[c] = sign * w / (1 + e); v < 0 {
+			z[c] *= e
+		}
 	}
-	return loss, dz
+	return loss
 }
 
 func classWeight(weights []float64, class int) float64 {
@@ -122,7 +139,8 @@ func classWeight(weights []float64, class int) float64 {
 // Backward returns an example's weighted loss and the gradient of its features. It adds the
 // gradient of Weight, followed by that of Bias, to grad.
 func (h *Head) Backward(features []float64, target []int32, grad []float64) (loss float64, dfeatures []float64) {
-	loss, dz := h.crossEntropy(features, target, h.ClassWeights)
+	dz := h.logits(features)
+	loss = crossEntropy(dz, target, h.MultiLabel, h.ClassWeights)
 	d := len(features)
 	dfeatures = make([]float64, d)
 	for c, g := range dz {
@@ -152,14 +170,19 @@ func exp(x float64) float64 {
 	}
 	k := math.Round(x / math.Ln2)
 	r, sum := x-float64(k*math.Ln2), 1.0
-	for n := 14.0; n > 0; n-- {
-		sum = 1 + sum*r/n
+	for _, inverse := range taylorSteps {
+		sum = 1 + float64(sum*float64(r*inverse))
 	}
-	return math.Ldexp(sum, int(k))
+	return float64(sum * math.Float64frombits(uint64(1023+int(k))<<52))
 }
 
-// HeadConfig describes a head and how it is trained. The flat parameters are the weight and then
-// the bias. A nil config has no parameters.
+// taylorSteps holds the factors of the Taylor series of eˣ in Horner's form.
+var taylorSteps = [...]float64{
+	1.0 / 12, 1.0 / 11, 1.0 / 10, 1.0 / 9, 1.0 / 8, 1.0 / 7, 1.0 / 6, 1.0 / 5, 1.0 / 4, 1.0 / 3, 1.0 / 2, 1,
+}
+
+// HeadConfig describes a head and how it is trained. The flat parameters are the weight, the
+// bias and, for a fitted multi-label head, the thresholds. A nil config has no parameters.
 type HeadConfig struct {
 	Classes      int       `json:"classes"`
 	Dim          int       `json:"d_model"`
@@ -169,14 +192,15 @@ type HeadConfig struct {
 	LR float64 `json:"lr"`
 	// FeatureScale is the RMS of the encoder's final norm weight, which varies widely between models.
 	FeatureScale float64 `json:"feature_scale"`
-	// FitExamples, if positive, replaces the first step with Fit on about this many examples.
-	FitExamples int `json:"fit_examples,omitempty"`
+	// Fit, if set, replaces the first step with FitTo.
+	Fit *FitConfig `json:"fit,omitempty"`
 }
 
 // validate checks that the sizes are in range for a model whose d_model is dim.
 func (c *HeadConfig) validate(dim int) error {
 	if c != nil && (c.Dim != dim || c.Classes < 1 || c.Classes > 1<<20 || !(c.FeatureScale > 0) ||
-		c.ClassWeights != nil && len(c.ClassWeights) != c.Classes || c.MultiLabel && c.FitExamples > 0) {
+		c.ClassWeights != nil && len(c.ClassWeights) != c.Classes ||
+		c.Fit != nil && (c.Fit.Folds < 1 || c.Fit.Folds > min(MaxFolds, c.Fit.Examples))) {
 		return fmt.Errorf("invalid head config for d_model %d: %+v", dim, *c)
 	}
 	return nil
@@ -187,7 +211,15 @@ func (c *HeadConfig) Size() int {
 	if c == nil {
 		return 0
 	}
-	return c.Classes * (c.Dim + 1)
+	return c.Classes*(c.Dim+1) + c.thresholds()
+}
+
+// thresholds returns the number of thresholds among the parameters.
+func (c *HeadConfig) thresholds() int {
+	if c == nil || c.Fit == nil || !c.MultiLabel {
+		return 0
+	}
+	return c.Classes
 }
 
 // View returns a head that shares the first Size elements of params.
@@ -196,7 +228,11 @@ func (c *HeadConfig) View(params []float32) *Head {
 		return nil
 	}
 	n := c.Classes * c.Dim
-	return &Head{Weight: params[:n], Bias: params[n:c.Size()], MultiLabel: c.MultiLabel, ClassWeights: c.ClassWeights}
+	h := &Head{Weight: params[:n], Bias: params[n:][:c.Classes], MultiLabel: c.MultiLabel, ClassWeights: c.ClassWeights}
+	if c.thresholds() > 0 {
+		h.Thresholds = params[n+c.Classes : c.Size()]
+	}
+	return h
 }
 
 // CheckClasses checks that classes is a valid target or prediction.

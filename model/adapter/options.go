@@ -30,6 +30,8 @@ type Options struct {
 	// Base.DefaultTargets.
 	LoRATargets string `json:",omitempty" toml:"target-modules"`
 
+	// FitHead makes step 1 fit a linear head to all training examples; see FitConfig.
+	FitHead bool `json:",omitempty"`
 	// HeadLR is the peak learning rate of a linear head. It defaults to 0.005, or to the job's rate
 	// for MethodHead.
 	HeadLR float64 `json:",omitempty" toml:"head-lr"`
@@ -162,6 +164,7 @@ func (o Options) ValidateHead(linear bool) error {
 type Classes struct {
 	Counts     []int // Counts holds the number of examples of each class.
 	Examples   int
+	Folds      int // Folds is as in FitConfig.
 	MultiLabel bool
 	// FeatureScale is the typical magnitude of the backbone's features; see HeadConfig.
 	FeatureScale float64
@@ -194,21 +197,13 @@ func (o Options) Resolve(base Base, classes *Classes, lr float64) (*Adapter, err
 	return New(c, base)
 }
 
-// The head is fitted to fitPerClass examples per class, within these bounds.
-const fitPerClass, minFitExamples, maxFitExamples = 100, 1024, 8192
-
-// FitExamples returns the number of examples to which step 1 fits the head, or 0.
-func (o Options) FitExamples(c *Classes) int {
-	if c == nil || c.MultiLabel || o.Init != "" {
-		return 0
-	}
-	return min(c.Examples, max(minFitExamples, fitPerClass*len(c.Counts)), maxFitExamples)
-}
-
 func (o Options) head(dim int, c Classes, lr float64) *HeadConfig {
 	h := &HeadConfig{
 		Classes: len(c.Counts), Dim: dim, MultiLabel: c.MultiLabel,
-		LR: cmp.Or(o.HeadLR, defaultHeadLR), FeatureScale: c.FeatureScale, FitExamples: o.FitExamples(&c),
+		LR: cmp.Or(o.HeadLR, defaultHeadLR), FeatureScale: c.FeatureScale,
+	}
+	if o.FitHead {
+		h.Fit = &FitConfig{Examples: c.Examples, Folds: c.Folds}
 	}
 	if o.NeedsHead() {
 		h.LR = o.PeakLR(lr)

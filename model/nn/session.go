@@ -160,7 +160,8 @@ func (s *Session) classify(batch []*Sequence) error {
 		if err != nil {
 			return err
 		}
-		q.Reply, q.encoded = Reply{Losses: q.Query.Head.Losses(features), Features: features}, true
+		losses := q.Query.Head.Losses(features)
+		q.Reply, q.encoded = Reply{Output: q.Query.Head.Predict(losses), Losses: losses, Features: features}, true
 	}
 	return nil
 }

@@ -36,9 +36,9 @@ func (classifier) CheckLabels() error { return nil }
 
 func (classifier) Request() ([][]int32, int) { return nil, 0 }
 
-// Predict returns the most probable label or, for a multi-label task, every label whose probability
-// exceeds one half.
-func (c classifier) Predict(_ []int32, losses []float64) Prediction {
+// Predict returns the most probable label or, for a multi-label task, the classes that the head
+// output.
+func (c classifier) Predict(classes []int32, losses []float64) Prediction {
 	names := c.task.LabelNames()
 	if !c.task.MultiLabel() {
 		return mostProbable(names, losses)
@@ -47,7 +47,7 @@ func (c classifier) Predict(_ []int32, losses []float64) Prediction {
 	for i, loss := range losses {
 		pred.Probabilities = append(pred.Probabilities, Probability{names[i], math.Exp(-loss)})
 	}
-	for _, class := range (&adapter.Head{MultiLabel: true}).Predict(losses) {
+	for _, class := range classes {
 		pred.Labels = append(pred.Labels, names[class])
 	}
 	pred.Label = strings.Join(pred.Labels, ", ")

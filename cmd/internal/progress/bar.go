@@ -64,6 +64,12 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 	case c.GetWaiting() != "":
 		short, _, _ := strings.Cut(c.Waiting, ";")
 		return done, total, []string{at, short, loss, score}
+	case c.GetFit().GetRound() > 0:
+		return c.Fit.Encoded, c.Fit.Examples, []string{"fitting the head", fmt.Sprintf("pass %d", c.Fit.Round)}
+	case c.GetFit() != nil:
+		return c.Fit.Encoded, c.Fit.Examples, []string{
+			"computing features", fmt.Sprintf("%d of %d examples", c.Fit.Encoded, c.Fit.Examples),
+		}
 	case e != nil:
 		return e.Done, e.Examples, []string{
 			fmt.Sprintf("evaluating step %d", e.Step),

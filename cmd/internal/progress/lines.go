@@ -65,6 +65,10 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		}
 		l.Logger.Info("step", args...)
 	}
+	if f := l.cluster.GetFit(); f != nil && now.Sub(l.lastLogged) >= lineInterval {
+		l.lastLogged = now
+		l.Logger.Info("fitting the head", "features", f.Encoded, "of", f.Examples, "pass", f.Round)
+	}
 	switch e := l.cluster.GetEvaluation(); {
 	case e == nil:
 		l.evaluating = time.Time{}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 )
 
@@ -56,13 +57,22 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 			trained = append(trained, rowOf("initial (step 0)", e))
 		case res.Steps:
 			trained = append(trained, rowOf(fmt.Sprintf("final (step %d)", e.Step), e))
+		case 1:
+			if res.Spec.FitExamples() > 0 {
+				trained = append(trained, rowOf("fitted head (step 1)", e))
+			}
 		}
 	}
 	if err != nil {
 		return fmt.Errorf("read the committed metrics: %w", err)
 	}
 
-	fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Evaluations[0].Examples, res.Evaluations[0].Split)
+	if e := res.Evaluations[0]; e.Split == job.CrossValidation {
+		fmt.Fprintf(w, "Cross-validated scores on %d held-out rows; the saved head was then fitted to all %d:\n",
+			e.Examples, res.Spec.TrainExamples)
+	} else {
+		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", e.Examples, e.Split)
+	}
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	for _, m := range best.metrics {
 		fmt.Fprint(table, "\t", m.Name)

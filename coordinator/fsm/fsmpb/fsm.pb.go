@@ -739,6 +739,7 @@ type StepCommitted struct {
 	Workers       int32                  `protobuf:"varint,11,opt,name=workers,proto3" json:"workers,omitempty"`                      // The size of the generation.
 	Earlier       []*StepCommitted       `protobuf:"bytes,12,rep,name=earlier,proto3" json:"earlier,omitempty"`                       // Preceding steps that this entry also commits.
 	StateSize     int64                  `protobuf:"varint,13,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"` // The size in bytes if the state is a blob, and otherwise 0.
+	Evaluation    *EvaluationCommitted   `protobuf:"bytes,14,opt,name=evaluation,proto3" json:"evaluation,omitempty"`                 // A score that the step itself produced, if any.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -862,6 +863,13 @@ func (x *StepCommitted) GetStateSize() int64 {
 		return x.StateSize
 	}
 	return 0
+}
+
+func (x *StepCommitted) GetEvaluation() *EvaluationCommitted {
+	if x != nil {
+		return x.Evaluation
+	}
+	return nil
 }
 
 // StateOffered asks the replicas to download a step's trainer state as a blob. The leader commits
@@ -1762,7 +1770,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\vresume_step\x18\x03 \x01(\x03R\n" +
 	"resumeStep\x12\x1a\n" +
 	"\bnumerics\x18\x04 \x01(\tR\bnumerics\x12\x14\n" +
-	"\x05mixed\x18\x05 \x01(\bR\x05mixed\"\x9c\x03\n" +
+	"\x05mixed\x18\x05 \x01(\bR\x05mixed\"\xdd\x03\n" +
 	"\rStepCommitted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1780,7 +1788,10 @@ const file_fsm_proto_rawDesc = "" +
 	"\aworkers\x18\v \x01(\x05R\aworkers\x123\n" +
 	"\aearlier\x18\f \x03(\v2\x19.dpt.fsm.v1.StepCommittedR\aearlier\x12\x1d\n" +
 	"\n" +
-	"state_size\x18\r \x01(\x03R\tstateSize\"n\n" +
+	"state_size\x18\r \x01(\x03R\tstateSize\x12?\n" +
+	"\n" +
+	"evaluation\x18\x0e \x01(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\n" +
+	"evaluation\"n\n" +
 	"\fStateOffered\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1919,25 +1930,26 @@ var file_fsm_proto_depIdxs = []int32{
 	2,  // 11: dpt.fsm.v1.Entry.job_resumed:type_name -> dpt.fsm.v1.JobResumed
 	6,  // 12: dpt.fsm.v1.GenerationStarted.members:type_name -> dpt.fsm.v1.Member
 	8,  // 13: dpt.fsm.v1.StepCommitted.earlier:type_name -> dpt.fsm.v1.StepCommitted
-	3,  // 14: dpt.fsm.v1.JobEnded.job:type_name -> dpt.fsm.v1.JobQueued
-	10, // 15: dpt.fsm.v1.JobEnded.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
-	1,  // 16: dpt.fsm.v1.Snapshot.job:type_name -> dpt.fsm.v1.JobStarted
-	6,  // 17: dpt.fsm.v1.Snapshot.members:type_name -> dpt.fsm.v1.Member
-	10, // 18: dpt.fsm.v1.Snapshot.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
-	14, // 19: dpt.fsm.v1.Snapshot.epochs:type_name -> dpt.fsm.v1.EpochStat
-	8,  // 20: dpt.fsm.v1.Snapshot.recent:type_name -> dpt.fsm.v1.StepCommitted
-	13, // 21: dpt.fsm.v1.Snapshot.coordinators:type_name -> dpt.fsm.v1.CoordinatorJoined
-	12, // 22: dpt.fsm.v1.Snapshot.failed:type_name -> dpt.fsm.v1.JobFailed
-	3,  // 23: dpt.fsm.v1.Snapshot.request:type_name -> dpt.fsm.v1.JobQueued
-	3,  // 24: dpt.fsm.v1.Snapshot.queue:type_name -> dpt.fsm.v1.JobQueued
-	15, // 25: dpt.fsm.v1.Snapshot.ended:type_name -> dpt.fsm.v1.JobEnded
-	9,  // 26: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
-	10, // 27: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	10, // 14: dpt.fsm.v1.StepCommitted.evaluation:type_name -> dpt.fsm.v1.EvaluationCommitted
+	3,  // 15: dpt.fsm.v1.JobEnded.job:type_name -> dpt.fsm.v1.JobQueued
+	10, // 16: dpt.fsm.v1.JobEnded.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
+	1,  // 17: dpt.fsm.v1.Snapshot.job:type_name -> dpt.fsm.v1.JobStarted
+	6,  // 18: dpt.fsm.v1.Snapshot.members:type_name -> dpt.fsm.v1.Member
+	10, // 19: dpt.fsm.v1.Snapshot.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
+	14, // 20: dpt.fsm.v1.Snapshot.epochs:type_name -> dpt.fsm.v1.EpochStat
+	8,  // 21: dpt.fsm.v1.Snapshot.recent:type_name -> dpt.fsm.v1.StepCommitted
+	13, // 22: dpt.fsm.v1.Snapshot.coordinators:type_name -> dpt.fsm.v1.CoordinatorJoined
+	12, // 23: dpt.fsm.v1.Snapshot.failed:type_name -> dpt.fsm.v1.JobFailed
+	3,  // 24: dpt.fsm.v1.Snapshot.request:type_name -> dpt.fsm.v1.JobQueued
+	3,  // 25: dpt.fsm.v1.Snapshot.queue:type_name -> dpt.fsm.v1.JobQueued
+	15, // 26: dpt.fsm.v1.Snapshot.ended:type_name -> dpt.fsm.v1.JobEnded
+	9,  // 27: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
+	10, // 28: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_fsm_proto_init() }

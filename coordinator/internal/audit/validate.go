@@ -3,12 +3,15 @@ package audit
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // CheckReport rejects step reports that a correct worker could not produce for any input.
@@ -31,7 +34,22 @@ func CheckReport(r *coordpb.Report) error {
 			return fmt.Errorf("a %s of %v, want a finite number", f.name, f.value)
 		}
 	}
-	return nil
+	_, err := ParseFit(r.Fit)
+	return err
+}
+
+// ParseFit decodes and validates Report.Fit, which may be empty.
+func ParseFit(data []byte) (fit adapter.FitResult, err error) {
+	if len(data) == 0 {
+		return fit, nil
+	}
+	if len(data) > 1024 || json.Unmarshal(data, &fit) != nil {
+		return fit, errors.New("a malformed result of the fit")
+	}
+	if s := fit.HeldOut; s != nil && (min(s.MicroF1, s.MacroF1) < 0 || max(s.MicroF1, s.MacroF1) > 100.001) {
+		return fit, fmt.Errorf("cross-validated scores of %v and %v, want percentages", s.MicroF1, s.MacroF1)
+	}
+	return fit, nil
 }
 
 // CheckOutputs rejects evaluation outputs that the model could not produce for the examples of set

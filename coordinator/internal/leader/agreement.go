@@ -73,6 +73,7 @@ type stepOutcome struct {
 	tokens       int64
 	learningRate float64
 	gradNorm     float64
+	fit          string
 }
 
 func (o stepOutcome) String() string {
@@ -91,6 +92,7 @@ func (r *stepReports) outcome(rank int) stepOutcome {
 		tokens:       m.Tokens,
 		learningRate: m.LearningRate,
 		gradNorm:     m.GradNorm,
+		fit:          string(m.Fit),
 	}
 }
 

@@ -94,9 +94,6 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 	jr.logger.Info("generation started",
 		"generation", jr.gen.number, "workers", len(members), "after_step", e.ResumeStep)
 	jr.warnIfIdle(len(members))
-	if n := jr.job.Spec.FitExamples(); resume == 0 && n > 0 {
-		jr.logger.Info("step 1 fits the head and takes much longer than the others", "examples", n)
-	}
 	if e.Mixed {
 		jr.logger.Warn("numerics are mixed; the job is not bitwise reproducible", "from_step", status.MixedFrom)
 	}

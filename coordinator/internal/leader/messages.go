@@ -1,6 +1,8 @@
 package leader
 
 import (
+	"google.golang.org/protobuf/proto"
+
 	"cmp"
 
 	"google.golang.org/grpc/codes"
@@ -76,6 +78,38 @@ func startGenerationMessages(number ids.Generation, ranks []*tracker.Worker, res
 		list[r] = &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StartGeneration{StartGeneration: m}}
 	}
 	return list
+}
+
+// planPart is the approximate size in bytes of each part of a large plan.
+const planPart = coordpb.MaxMessage / 3
+
+// planMessages returns a plan as one message or, if it is too large, as several. tokens is the size
+// of the global batch.
+func planMessages(m *coordpb.Plan, tokens int) (list []*coordpb.CoordinatorMessage) {
+	if tokens < planPart/256 { // Measuring an ordinary plan would only cost time.
+		return append(list, planMessage(m))
+	}
+	shard, audit := splitBySize(m.Shard), splitBySize(m.Audit)
+	for _, part := range shard[:len(shard)-1] {
+		list = append(list, planMessage(&coordpb.Plan{Shard: part, Continued: true}))
+	}
+	for _, part := range audit[:len(audit)-1] {
+		list = append(list, planMessage(&coordpb.Plan{Audit: part, Continued: true}))
+	}
+	m.Shard, m.Audit = shard[len(shard)-1], audit[len(audit)-1]
+	return append(list, planMessage(m))
+}
+
+// splitBySize divides micro-batches into at least one run of up to planPart bytes.
+func splitBySize(all []*coordpb.MicroBatch) (parts [][]*coordpb.MicroBatch) {
+	from, size := 0, 0
+	for i, mb := range all {
+		n := proto.Size(mb)
+		if size += n; size > planPart && i > from {
+			parts, from, size = append(parts, all[from:i:i]), i, n
+		}
+	}
+	return append(parts, all[from:])
 }
 
 func planMessage(m *coordpb.Plan) *coordpb.CoordinatorMessage {

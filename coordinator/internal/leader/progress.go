@@ -13,6 +13,7 @@ func (g *generation) onProgress(w *tracker.Worker, p *coordpb.Progress) {
 	rank, t := g.rank(w), ids.Step(p.Step)
 	if reports := g.steps[t]; rank >= 0 && reports != nil {
 		g.recordProgress(t, reports, rank, int(p.Done), int(p.InProgress))
+		g.onFitRound(t, reports, int(p.FitRound))
 	}
 }
 

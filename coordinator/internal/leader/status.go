@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/internal/format"
@@ -44,7 +45,7 @@ func (l *Leader) publishStatus(now time.Time) {
 		Waiting:  l.waitReason(),
 	}
 	if l.run.gen != nil {
-		p.Generation = uint64(l.run.gen.number)
+		p.Generation, p.Fit = uint64(l.run.gen.number), l.run.gen.fitProgress()
 	}
 	if e := l.run.eval; e != nil {
 		p.Evaluation = &coordpb.EvaluationProgress{
@@ -98,7 +99,7 @@ const (
 func (jr *jobRun) warnIfIdle(workers int) {
 	batch, micro := jr.job.Spec.BatchSize, jr.job.Spec.MicroBatch
 	microBatches := (batch + micro - 1) / micro
-	if workers <= microBatches || jr.warnedIdle {
+	if workers <= microBatches || jr.fits(ids.Step(jr.job.Spec.Steps)) || jr.warnedIdle {
 		return
 	}
 	jr.warnedIdle = true

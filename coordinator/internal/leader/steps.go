@@ -30,7 +30,8 @@ type stepReports struct {
 	done         []int  // The number of assigned micro-batches computed.
 	computed     []bool // All assigned micro-batches are computed.
 	computedAt   []time.Time
-	waitingSince time.Time // The latest value in computedAt.
+	waitingSince time.Time // The latest value in computedAt, or the start of the latest round.
+	round        int       // The latest round of the fit of a head.
 
 	reports     []*coordpb.Report // Nil until the rank reports.
 	applyErrors []string          // Empty unless the update failed.
@@ -152,7 +153,9 @@ func (g *generation) sendPlan(t ids.Step) {
 		}
 		reports.assigned[r] = slices.Concat(shards[r], audits[r])
 		g.run.assigned[t][w] = append(g.run.assigned[t][w], reports.assigned[r]...)
-		w.Send(planMessage(m))
+		for _, part := range planMessages(m, p.Tokens) {
+			w.Send(part)
+		}
 		g.cfg.markHalf(HalfPlan, r, n)
 	}
 	g.steps[t] = reports
@@ -251,6 +254,9 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 		GradNorm:     first.GradNorm,
 		Seconds:      now.Sub(g.run.lastStep).Seconds(),
 		Workers:      int32(len(g.ranks)),
+	}
+	if g.run.fits(t) {
+		g.run.recordFit(first, e)
 	}
 	g.run.lastStep = now
 	delete(g.steps, t)

@@ -250,7 +250,7 @@ func pointsOf(asked int32) int {
 func secondsLeft(m *fsm.Machine) float64 {
 	recent := m.Recent()
 	recent = recent[max(0, len(recent)-recentSteps):]
-	if len(recent) > 0 && recent[0].Step == 1 && hasHead(m.Spec()) {
+	if len(recent) > 0 && recent[0].Step == 1 && fitsHead(m.Spec()) {
 		recent = recent[1:] // Step 1 fits the head, which takes much longer than training.
 	}
 	if len(recent) == 0 {
@@ -269,8 +269,8 @@ func secondsLeft(m *fsm.Machine) float64 {
 	return each * float64(m.TotalSteps()-m.Step())
 }
 
-// hasHead reports whether an encoded spec has a linear head.
-func hasHead(spec []byte) bool {
+// fitsHead reports whether step 1 of an encoded spec fits a head.
+func fitsHead(spec []byte) bool {
 	var s job.Spec
-	return json.Unmarshal(spec, &s) == nil && s.Head != nil
+	return json.Unmarshal(spec, &s) == nil && s.FitExamples() > 0
 }

@@ -50,7 +50,7 @@ func TestStalledWatcherIsDisconnected(t *testing.T) {
 func TestSecondsLeftIgnoresTheHeadFit(t *testing.T) {
 	state := []byte("state")
 	digest := ids.Sum(state)
-	for spec, want := range map[string][]float64{`{}`: {900, 408}, `{"head":{}}`: {0, 16}} {
+	for spec, want := range map[string][]float64{`{}`: {900, 408}, `{"head":{"fit":{"examples":9}}}`: {0, 16}} {
 		m := fsm.New()
 		apply := func(e *fsmpb.Entry) {
 			data, err := fsm.Encode(e)

@@ -18,7 +18,7 @@ import (
 )
 
 // trainingDigest must be the same for every instruction set and compiler: see "make cross-test".
-const trainingDigest = "9ffdb827767b9653c324008da0163dc19a064431047308e700abf94865dc6b0c"
+const trainingDigest = "1bbb4aa5e105b832629390ef18df2a80b4b61d28fad05afa0adf44ae23c97048"
 
 // TestTrainingDigest initializes and trains every method on a ReLU model and a gated one.
 func TestTrainingDigest(t *testing.T) {
@@ -116,10 +116,20 @@ func (r *training) all() (digests [][32]byte) {
 		return must(grad, r.trainer.LossGrad(r.pairs, losses, grad))
 	})
 
-	// Train LoRA with the decoder, and with a head that starts from a discriminant analysis.
+	// Train LoRA with the decoder, and with a head that starts from a logistic regression.
 	head := &adapter.HeadConfig{Classes: 3, Dim: d, FeatureScale: 0.9, ClassWeights: []float64{0.7, 1, 1.9}}
-	fitted, features := make([]float32, head.Size()), slices.Collect(slices.Chunk(widen(r.weights[:5*d]), d))
-	head.Fit(fitted, widen(head.Statistics(features, []int32{0, 1, 2, 0, 1})))
+	fitted, fitting := make([]float32, head.Size()), *head
+	fitting.Fit = &adapter.FitConfig{Examples: 8, Folds: 2}
+	must(fitting.FitTo(fitted, func(size int, term func(adapter.FitBatch) []float32) ([]float64, error) {
+		sums := make([]float64, size)
+		for i := range 2 {
+			b := adapter.FitBatch{Index: i, Features: r.weights[i*4*d:][:4*d], Targets: [][]int32{{0}, {1}, {2}, {0}}}
+			for j, v := range term(b) {
+				sums[j] += float64(v)
+			}
+		}
+		return sums, nil
+	}))
 	multiLabel := *head
 	multiLabel.MultiLabel = true
 	for _, head := range []*adapter.HeadConfig{nil, head, &multiLabel} {

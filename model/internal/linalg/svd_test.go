@@ -26,7 +26,7 @@ func TestSVD(t *testing.T) {
 					sum += values[k] * left[k][i] * right[k][j]
 				}
 				if math.Abs(sum-float64(data[i*n+j])) > 1e-12 {
-					t.Fatalf("%d×%d: number %d, %d is %v, want %v", m, n, i, j, sum, matrix[i*n+j])
+					t.Fatalf("%d×%d: number %d, %d is %v, want %v", m, n, i, j, sum, data[i*n+j])
 				}
 			}
 			for k := range i {

@@ -1,0 +1,170 @@
+package adapter
+
+import (
+	"math"
+	"slices"
+)
+
+// FitScores are cross-validated scores. The metrics are percentages, as scikit-learn defines them.
+type FitScores struct {
+	Examples int     `json:"examples"`
+	Loss     float64 `json:"loss"`     // Loss is the mean weighted loss, in nats.
+	MicroF1  float64 `json:"f1_micro"` // MicroF1 is the accuracy of a single-label head.
+	MacroF1  float64 `json:"f1_macro"`
+}
+
+// candidate is the result of cross-validating one value of C.
+type candidate struct {
+	c        float64
+	models   [][]float64 // models holds the solution without each held-out fold.
+	examples int
+	loss     float64
+	counts   histogram
+}
+
+// search returns the candidate with the lowest held-out loss. It moves from the default in the
+// direction in which the loss falls, and starts each solution from its neighbor's.
+func (f *fitter) search() (*candidate, error) {
+	folds := min(f.Fit.Folds, (enoughHeldOut*f.Fit.Folds+f.Fit.Examples-1)/f.Fit.Examples)
+	best, err := f.crossValidate(defaultC, slices.Repeat([][]float64{make([]float64, f.Classes*f.width)}, folds))
+	factor := 3.0
+	for i := 0; i < maxSearch && err == nil; i++ {
+		var next *candidate
+		switch next, err = f.crossValidate(float64(best.c*factor), best.models); {
+		case err != nil:
+		case next.loss < best.loss:
+			best = next
+		case i > 0:
+			return best, nil
+		default:
+			factor = 1 / factor
+		}
+	}
+	return best, err
+}
+
+// crossValidate solves for c without each of the first len(starts) folds, and scores those folds.
+func (f *fitter) crossValidate(c float64, starts [][]float64) (*candidate, error) {
+	size := f.Classes * 2 * bins
+	result, total := &candidate{c: c}, make([]float64, size+2)
+	for fold, start := range starts {
+		w := slices.Clone(start)
+		if _, err := f.solve(w, c, fold, searchTolerance); err != nil {
+			return nil, err
+		}
+		forward := f.forward(w)
+		sums, err := f.sum(size+2, func(b FitBatch) []float32 {
+			if b.Index%f.Fit.Folds != fold {
+				return nil
+			}
+			out, loss := resize(&f.out, size+2), 0.0
+			clear(out)
+			forward(b, func(i int, z []float64) {
+				f.count(out, z, b.Targets[i])
+				loss += crossEntropy(z, b.Targets[i], f.MultiLabel, f.ClassWeights)
+			})
+			out[size], out[size+1] = float32(loss), float32(len(b.Targets))
+			return out
+		})
+		if err != nil {
+			return nil, err
+		}
+		for i, v := range sums {
+			total[i] += v
+		}
+		result.models = append(result.models, w)
+	}
+	result.counts, result.loss, result.examples = total[:size], total[size]/total[size+1], int(total[size+1])
+	return result, nil
+}
+
+// bins is the resolution of a histogram, and so of the thresholds.
+const bins = 20
+
+// histogram is row-major [classes, 2, bins]. For each class, it counts the negative and then the
+// positive examples by predicted probability. A threshold k predicts the class from bin k on.
+type histogram []float64
+
+// count adds an example with the logits z to a histogram. A single-label prediction counts as
+// certain.
+func (f *fitter) count(h []float32, z []float64, target []int32) {
+	top := slices.Index(z, slices.Max(z))
+	for class, v := range z {
+		bin := 0
+		if f.MultiLabel {
+			bin = min(bins-1, int(bins*exp(-logSumExp(0, -v))))
+		} else if class == top {
+			bin = bins - 1
+		}
+		if slices.Contains(target, int32(class)) {
+			bin += bins
+		}
+		h[2*bins*class+bin]++
+	}
+}
+
+// outcomes returns the true positives, false positives and false negatives of a class.
+func (h histogram) outcomes(class, threshold int) (tp, fp, fn float64) {
+	negative, positive := h[2*bins*class:][:bins], h[2*bins*class+bins:][:bins]
+	for bin := range bins {
+		if bin >= threshold {
+			tp, fp = tp+positive[bin], fp+negative[bin]
+		} else {
+			fn += positive[bin]
+		}
+	}
+	return tp, fp, fn
+}
+
+func f1(tp, fp, fn float64) float64 { return 200 * tp / max(tp+tp+fp+fn, 1) }
+
+// scores returns the F1 scores for one threshold per class. Unless the task is multi-label, the
+// macro average omits classes that are neither present nor predicted.
+func (h histogram) scores(thresholds []int, multiLabel bool) (s FitScores) {
+	var allTP, allFP, allFN, classes float64
+	for class, threshold := range thresholds {
+		tp, fp, fn := h.outcomes(class, threshold)
+		allTP, allFP, allFN = allTP+tp, allFP+fp, allFN+fn
+		if s.MacroF1 += f1(tp, fp, fn); multiLabel || tp+fp+fn > 0 {
+			classes++
+		}
+	}
+	return FitScores{MicroF1: f1(allTP, allFP, allFN), MacroF1: s.MacroF1 / classes}
+}
+
+// enoughPositives is the number of held-out positive examples with which a class gets its own
+// threshold. With fewer, the best threshold is mostly noise.
+const enoughPositives = 50
+
+// thresholds returns the threshold of each class: one half without cross-validation or for a
+// single-label head. Otherwise it chooses a shared threshold by the sum of micro-F1 and macro-F1,
+// and then adjusts those of frequent classes by their own F1.
+func (h histogram) thresholds(c *HeadConfig) []int {
+	shared := func(k int) []int { return slices.Repeat([]int{k}, c.Classes) }
+	if h == nil || !c.MultiLabel {
+		return shared(bins / 2)
+	}
+	list := shared(bestThreshold(func(k int) float64 {
+		s := h.scores(shared(k), true)
+		return s.MicroF1 + s.MacroF1
+	}))
+	for class := range list {
+		if tp, _, _ := h.outcomes(class, 0); tp >= enoughPositives {
+			list[class] = bestThreshold(func(k int) float64 { return f1(h.outcomes(class, k)) })
+		}
+	}
+	return list
+}
+
+// bestThreshold maximizes score. Ties go to the threshold nearest to one half.
+func bestThreshold(score func(threshold int) float64) (best int) {
+	top := math.Inf(-1)
+	for distance := range bins / 2 {
+		for _, k := range []int{bins/2 - distance, bins/2 + distance} {
+			if s := score(k); s > top {
+				best, top = k, s
+			}
+		}
+	}
+	return best
+}

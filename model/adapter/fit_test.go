@@ -1,0 +1,102 @@
+package adapter
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// fitBatches returns 10 batches of rows examples, which draw fills.
+func fitBatches(rows int, draw func(r *rand.Rand) (x []float32, target []int32)) (batches []FitBatch) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for i := range 10 {
+		b := FitBatch{Index: i}
+		for range rows {
+			x, target := draw(r)
+			b.Features, b.Targets = append(b.Features, x...), append(b.Targets, target)
+		}
+		batches = append(batches, b)
+	}
+	return batches
+}
+
+func fit(t *testing.T, c HeadConfig, batches []FitBatch) (*Head, FitResult) {
+	t.Helper()
+	c.FeatureScale, c.Fit = 1, &FitConfig{Examples: len(batches) * len(batches[0].Targets), Folds: MaxFolds}
+	params := make([]float32, c.Size())
+	res, err := c.FitTo(params, func(size int, term func(FitBatch) []float32) ([]float64, error) {
+		sums := make([]float64, size)
+		for _, b := range batches {
+			for i, v := range term(b) {
+				sums[i] += float64(v)
+			}
+		}
+		return sums, nil
+	})
+	head := c.View(params)
+	if err != nil || !res.Converged || head.Validate(c.Dim) != nil {
+		t.Fatalf("got %+v, %v and the head %+v", res, err, head)
+	}
+	return head, res
+}
+
+// With equal Gaussian noise in both classes, the true log-odds are 2·(x₁-x₀) plus the log of the
+// weighted prior odds. The shared noise would defeat the nearest class mean. The third class has no
+// examples, and the third feature is constant.
+func TestFitRecoversTheLogOdds(t *testing.T) {
+	batches := fitBatches(2000, func(r *rand.Rand) ([]float32, []int32) {
+		class, shared := int32(r.IntN(4)/3), 50+3*r.NormFloat64()
+		return []float32{float32(shared), float32(shared + r.NormFloat64() + float64(2*class-1)), 7}, []int32{class}
+	})
+	for weight, weights := range map[float64][]float64{1: nil, 3: {1, 3, 1}} {
+		head, res := fit(t, HeadConfig{Classes: 3, Dim: 3, ClassWeights: weights}, batches)
+		for _, gap := range []float64{-1, 0, 1} {
+			losses := head.Losses([]float64{50, 50 + gap, 7})
+			got, want := losses[0]-losses[1], 2*gap+math.Log(weight/3)
+			if math.Abs(got-want) > 0.1 || losses[2] < 5 {
+				t.Errorf("weight %v, gap %v: got the losses %v, want log-odds of %v", weight, gap, losses, want)
+			}
+		}
+		// The Bayes accuracy is 87.3 without weights, and 84.1 with them.
+		if want := map[float64]float64{1: 87.3, 3: 84.1}[weight]; math.Abs(res.HeldOut.MicroF1-want) > 1.5 {
+			t.Errorf("weight %v: got a held-out accuracy of %v, want %v", weight, res.HeldOut.MicroF1, want)
+		}
+	}
+}
+
+// Random labels can be memorized, so only an honest cross-validation scores them at chance.
+func TestFitRegularizesNoise(t *testing.T) {
+	_, res := fit(t, HeadConfig{Classes: 2, Dim: 200}, fitBatches(20, func(r *rand.Rand) (x []float32, _ []int32) {
+		for range 200 {
+			x = append(x, float32(r.NormFloat64()))
+		}
+		return x, []int32{int32(r.IntN(2))}
+	}))
+	if s := res.HeldOut; res.C > 1 || s.Examples != 200 || s.MicroF1 > 62 || math.Abs(s.Loss-math.Ln2) > 0.03 {
+		t.Errorf("got C = %v and %+v, want strong regularization and chance on 200 examples", res.C, *s)
+	}
+}
+
+// Class 0 is present in 30% of the examples with x₀ = 1 and never otherwise, so a threshold of one
+// half would never predict it. Class 1 follows x₁ exactly.
+func TestFitChoosesThresholds(t *testing.T) {
+	batches := fitBatches(200, func(r *rand.Rand) (x []float32, target []int32) {
+		if x = []float32{float32(r.IntN(2)), float32(r.IntN(2))}; x[0] == 1 && r.Float64() < 0.3 {
+			target = append(target, 0)
+		}
+		if x[1] == 1 {
+			target = append(target, 1)
+		}
+		return x, target
+	})
+	head, res := fit(t, HeadConfig{Classes: 2, Dim: 2, MultiLabel: true}, batches)
+	for x, want := range map[[2]float64][]int32{{0, 0}: nil, {1, 0}: {0}, {0, 1}: {1}, {1, 1}: {0, 1}} {
+		if got := head.Predict(head.Losses(x[:])); !slices.Equal(got, want) {
+			t.Errorf("features %v: got %v, want %v; the thresholds are %v", x, got, want, head.Thresholds)
+		}
+	}
+	if want := (100 + 200*0.3/1.3) / 2; math.Abs(res.HeldOut.MacroF1-want) > 3 {
+		t.Errorf("got a macro-F1 of %v, want %v", res.HeldOut.MacroF1, want)
+	}
+}
