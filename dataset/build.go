@@ -27,12 +27,18 @@ type Example struct {
 	// Label is the class index, or -1 if there is none. For WSC it is 1 if the pronoun refers to
 	// Target.
 	Label int
+	// Unseen holds the labels of an evaluation example that the task lacks. No prediction is correct
+	// for such an example, and it has no loss.
+	Unseen []string
 	// Answers holds the references of a free-text task. ReCoRD's are deduplicated and sorted. It is
 	// nil for classification tasks and WSC.
 	Answers []string
 	// Group identifies the question of a MultiRC answer. It is empty for other tasks.
 	Group string
 }
+
+// size estimates the memory of an example in bytes.
+func (e Example) size() int64 { return int64(len(e.Source)) + 256 }
 
 // builder accumulates the examples of a split. It is not safe for concurrent use.
 type builder struct {
@@ -46,6 +52,11 @@ type builder struct {
 	labeled   *bool             // labeled is nil until the first row of a test split is read.
 	train     []Example
 	eval      []Example
+
+	skipped  Skipped
+	pending  []Example // pending holds the unlabeled test examples, which count only if all are.
+	usable   bool      // usable is set once a row has one of the task's labels.
+	unusable error     // unusable describes the first row without one.
 
 	// size estimates the memory of the examples in bytes. It must stay below limit, which protects
 	// against decompression bombs.

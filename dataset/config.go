@@ -36,8 +36,12 @@ type TaskConfig struct {
 	Answer string `toml:"answer" json:"answer,omitempty"`
 	// Labels lists the classes in index order. It is empty for free-text tasks.
 	Labels []Label `toml:"labels" json:"labels,omitempty"`
-	// MultiLabel allows any number of labels per row, as a list or a comma-separated string.
+	// MultiLabel allows any number of labels per row, as a list or a string with separators.
 	MultiLabel bool `toml:"multi_label" json:"multi_label,omitempty"`
+	// LabelSeparator joins several labels in a string. It defaults to a comma.
+	LabelSeparator string `toml:"label_separator" json:"label_separator,omitempty"`
+	// LabelVectors means that a row has a zero or a one for each class instead of its labels.
+	LabelVectors bool `toml:"label_vectors" json:"label_vectors,omitempty"`
 	// Metrics lists the metrics that Score computes (see MetricNames). Tables show the first.
 	Metrics []string `toml:"metrics" json:"metrics,omitempty"`
 	// ID names the field that identifies a row. The default is the zero-based row number.
@@ -50,7 +54,9 @@ type TaskConfig struct {
 	// StrictLabels rejects class indices in place of labels. It is set for inferred labels, whose
 	// order is arbitrary.
 	StrictLabels bool `toml:"strict_labels" json:"strict_labels,omitempty"`
-	// Holdout uses a tenth of the training rows, stratified by label, as the validation split.
+	// SplitColumn names a column whose values, such as "train" and "dev", assign rows to splits.
+	SplitColumn string `toml:"split_column" json:"split_column,omitempty"`
+	// Holdout uses a tenth of the training inputs, stratified by label, as the validation split.
 	Holdout bool `toml:"holdout" json:"holdout,omitempty"`
 	Dialect
 	// Templates holds alternative formats by name. The top-level Source and Labels form the
@@ -173,6 +179,12 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 		if d.MultiLabel {
 			d.Metrics = []string{"f1_micro", "f1_macro", "accuracy"}
 		}
+	}
+	if d.LabelVectors && len(d.Labels) == 0 || d.LabelSeparator != "" && !d.MultiLabel && !d.LabelVectors {
+		return d, errors.New("label_vectors needs labels, and label_separator needs multi_label")
+	}
+	if err := d.Dialect.Validate(); err != nil {
+		return d, err
 	}
 	for name := range d.Files {
 		if _, err := resolveSplit(name); err != nil {

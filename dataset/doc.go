@@ -18,9 +18,9 @@
 //
 // A data directory or zip archive holds either the splits of one task or one subdirectory or
 // archive per task. A split is a file named train, val (or validation, valid, dev) or test, with
-// the extension .jsonl, .json, .ndjson, .csv, .tsv or .parquet, optionally followed by .gz or .zst.
-// Hugging Face shards such as train-00000-of-00002.parquet are also supported. An unreadable split
-// file is an error; it is never treated as a missing split.
+// the extension .jsonl, .json, .ndjson, .csv, .tsv, .txt or .parquet, optionally followed by .gz
+// or .zst. Hugging Face shards such as train-00000-of-00002.parquet are also supported. An
+// unreadable split file is an error; it is never treated as a missing split.
 //
 // The same rows produce the same examples and digest in every format. Numbers and booleans are
 // formatted like Python's str.
@@ -49,7 +49,7 @@
 // All metrics are percentages.
 //
 //	accuracy                 classification accuracy
-//	f1_macro                 unweighted mean of the per-class F1
+//	f1_macro                 mean F1 of the classes that occur or are predicted
 //	f1                       F1 of the second of two labels, or SQuAD token F1 for free text
 //	f1a                      MultiRC's F1 over all answers
 //	em                       exact match per group, or after SQuAD normalization for free text

@@ -28,8 +28,9 @@ type splitFiles struct {
 	close func()
 }
 
-// HasSplit reports whether fsys has files for the split, without reading them. It returns an error
-// if the files are ambiguous, incomplete or of an unknown format.
+// HasSplit reports whether fsys has files for the split. It returns an error if they are ambiguous,
+// incomplete or of an unknown format. It reads no file, except that a JSON document with the
+// training split is searched for the others.
 func HasSplit(fsys fs.FS, task Task, split string) (bool, error) {
 	split, err := resolveSplit(split)
 	if err != nil {
@@ -59,6 +60,12 @@ func findSplit(fsys fs.FS, task Task, split string) (splitFiles, error) {
 		return splitFiles{}, err
 	}
 	names, err := filesOf(in, dir, task, split)
+	if split != splitTrain && errors.Is(err, fs.ErrNotExist) {
+		train, _ := filesOf(in, dir, task, splitTrain) // Reading that split reports the error.
+		if len(train) == 1 && holdsSplit(in, train[0], split, task.spec.Dialect) {
+			names, err = train, nil
+		}
+	}
 	if err != nil {
 		done()
 		shown := displayPath(in, dir)
@@ -87,7 +94,7 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 
 	// NAME.jsonl takes precedence. Any other pair of candidates is ambiguous.
 	var found [][]string
-	var unknown string
+	var unknown, text string
 	for _, name := range splitNames[split] {
 		shards := map[string][]string{} // Shards are grouped by format.
 		for _, e := range entries {
@@ -99,6 +106,8 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 				shards[key] = append(shards[key], path.Join(dir, e.Name()))
 			case e.Name() == name+".jsonl":
 				return []string{path.Join(dir, e.Name())}, nil
+			case strings.EqualFold(stem, name) && format == ".txt": // It may only describe another file.
+				text = path.Join(dir, e.Name())
 			case strings.EqualFold(stem, name) && ok:
 				found = append(found, []string{path.Join(dir, e.Name())})
 			case strings.EqualFold(strings.SplitN(e.Name(), ".", 2)[0], name) && !e.IsDir():
@@ -119,6 +128,8 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 	case len(found) > 1:
 		return nil, fmt.Errorf("found both %s and %s, want one of them",
 			displayPath(fsys, found[0][0]), displayPath(fsys, found[1][0]))
+	case text != "":
+		return []string{text}, nil
 	case unknown != "":
 		return nil, fmt.Errorf("%s: unknown format, want %s", displayPath(fsys, unknown), rows.WantFormats)
 	}

@@ -16,6 +16,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/parquet-go/parquet-go"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 const reviews = `
@@ -252,7 +254,7 @@ func TestUnreadableFiles(t *testing.T) {
 		},
 		"a row of Parquet": {
 			map[string]string{"rte/val.parquet": string(columns)},
-			"rte/val.parquet: row 1: ",
+			`rte/val.parquet: column "premise" is missing`,
 		},
 	} {
 		fsys := fstest.MapFS{}
@@ -319,4 +321,24 @@ func FuzzReadGzip(f *testing.F)    { fuzzFile(f, "test.csv.gz", gzipped(f, []byt
 func FuzzReadZstd(f *testing.F)    { fuzzFile(f, "test.jsonl.zst", zstdPacked(f, []byte(reviewsJSONL))) }
 func FuzzReadZip(f *testing.F) {
 	fuzzFile(f, "reviews.zip", zipped(f, map[string]string{"reviews/test.csv": reviewsCSV}))
+}
+
+// Only the columns that the task uses are decoded; see testdata/make_columns_parquet.py.
+func TestParquetColumns(t *testing.T) {
+	fsys := fstest.MapFS{"train.parquet": {Data: testutil.ReadFile(t, "testdata/columns.parquet")}}
+	for source, want := range map[string]string{
+		"{t}": "a=x, y;b=;", "{meta.stars} {meta.tags}": "4.5 p, q=x, y;3.0 r=;",
+	} {
+		d, err := InferConfig(fsys, TaskConfig{Name: "x", Source: source, Answer: "l"}, Inference{Classify: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := ""
+		for _, e := range must(Load(fsys, must(NewTask(d)), "train", "")).Train {
+			got += e.Source + "=" + e.Target + ";"
+		}
+		if got != want {
+			t.Errorf("%s: got %q, want %q", source, got, want)
+		}
+	}
 }

@@ -54,7 +54,7 @@ func mustLoadLines(t testing.TB, task, split string, tmpl Template, lines ...str
 
 // read builds a split from JSON Lines with the given line limit in bytes.
 func read(r io.Reader, shown string, task Task, split string, tmpl Template, maxRow int) (*Split, error) {
-	lines, err := rows.Open(nil, r, "rows.jsonl", rows.Options{MaxRow: maxRow})
+	lines, err := rows.Open(nil, r, "rows.jsonl", rows.Options{MaxRow: maxRow, AllColumns: true})
 	if err != nil {
 		return nil, err
 	}

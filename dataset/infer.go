@@ -1,135 +1,215 @@
 package dataset
 
 import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
+	"log/slog"
 	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/prng"
 	"github.com/dptune/dpt/dataset/internal/rows"
-	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
 
-// IsDataFile reports whether name has the extension of a supported format.
-func IsDataFile(name string) bool {
-	_, _, _, ok := rows.FormatOf(name)
-	return ok
+// splitColumns are the usual names of a column that assigns each row to a split.
+var splitColumns = []string{"split", "Split", "set", "subset", "partition"}
+
+// Inference configures [InferConfig].
+type Inference struct {
+	File     string // File is the training file. If it is empty, the split is found by its name.
+	Classify bool   // Classify makes the answers labels instead of free text.
+	HasVal   bool   // HasVal is set if the caller supplies a validation split.
+	Logger   *slog.Logger
 }
 
-// WithFile returns a task that reads a split from a file in the root of the data directory. If the
-// task holds out its validation split, "train" and "val" are the two parts of that file.
-func (t Task) WithFile(split, name string) Task {
-	s := *t.spec
-	if s.Holdout = s.Holdout && split != splitTest; s.Holdout {
-		split = splitTrain
+// InferConfig completes d from the training split. It infers the labels and their encoding, and
+// returns an error if the answers are unlikely to be classes. It looks for a validation split, and
+// enables Holdout if there is none and there are enough rows.
+func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
+	log := cmp.Or(opt.Logger, slog.New(slog.DiscardHandler))
+	if opt.File != "" {
+		d.Files = map[string]string{splitTrain: "./" + opt.File}
 	}
-	s.Files = map[string]string{split: "./" + name}
-	return Task{&s}
-}
-
-// maxInferredLabels catches a free-text column that is mistaken for labels.
-const maxInferredLabels = 10000
-
-// InferConfig completes d from the training split, which is in file if that is not empty. If
-// classify is set, the labels are the sorted distinct answers. It enables Holdout if there is no
-// validation split and there are enough rows.
-func InferConfig(fsys fs.FS, d TaskConfig, file string, classify bool) (TaskConfig, error) {
-	if file != "" {
-		d.Files = map[string]string{splitTrain: "./" + file}
-	}
-	task, err := NewTask(d)
-	if err != nil {
+	if err := d.inferSplitColumn(fsys); err != nil {
 		return d, err
 	}
-	files, err := findSplit(fsys, task, splitTrain)
-	if err != nil {
-		return d, err
-	}
-	defer files.close()
-	labels, strata, held := map[string]bool{}, holdout{}, false
-	r := newSplitReader(task, splitTrain, DPT, nil)
-	r.keep = func(o rows.Object) bool {
-		raw, ok := o.Find(d.Answer)
-		if !ok {
+	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
+	strata, held := newHoldout(d, opt.Classify), false
+	_, err := d.scan(fsys, nil, func(o rows.Object) {
+		if _, ok := o.Find(d.Answer); !ok {
 			o.Fail("column %q is missing; the row has %s; if the file has no header, set columns; if it "+
-				"has another separator, set delimiter",
-				d.Answer, o.FieldNames())
-			return false
+				"has another separator, set delimiter", d.Answer, o.FieldNames())
+			return
 		}
-		held = strata.next(o, d.Answer, classify) || held
-		if !classify {
-			return false
-		}
-		items, isList := rows.Items(raw)
-		d.MultiLabel = d.MultiLabel || isList
-		for _, item := range items {
-			label, _ := rows.PlainText(item)
-			if problem := labelProblem(label, labels, isList); problem != "" {
-				o.Fail("column %q has %s, which %s", d.Answer, rows.Describe(item), problem)
+		if held = strata.next(o) || held; opt.Classify {
+			value, _ := labelText(o, d.Answer, nil)
+			if len(column.counts) == 0 {
+				column.first = value
 			}
-			labels[label] = true
+			column.counts[value]++
 		}
-		if len(labels) > maxInferredLabels {
-			o.Fail("column %q has more than %d labels; use it as a free-text target", d.Answer, maxInferredLabels)
-		}
-		return false
+	})
+	if err != nil {
+		return d, err
 	}
-	for _, name := range files.names {
-		if err := r.readFile(files.fsys, name, rows.MaxRow); err != nil {
+	if d.StrictLabels = opt.Classify; opt.Classify {
+		if err := column.infer(&d); err != nil {
+			return d, fmt.Errorf("column %q %w", d.Answer, err)
+		}
+	}
+	if !opt.HasVal {
+		if opt.HasVal, err = d.findVal(fsys, opt.File, log); err != nil {
 			return d, err
 		}
 	}
-	if classify && len(labels) < 2 {
-		return d, fmt.Errorf("column %q has %d distinct labels, want at least 2", d.Answer, len(labels))
-	}
-	for _, label := range slices.Sorted(maps.Keys(labels)) {
-		d.Labels = append(d.Labels, Label{Data: label})
-	}
-	// Unless the file is named "train", a validation file in its directory may be unrelated.
-	hasVal := false
-	if stem, _, _, _ := rows.FormatOf(file); file == "" || stem == splitTrain {
-		if hasVal, err = HasSplit(fsys, task, splitVal); err != nil {
-			return d, err
-		}
-	}
-	d.Holdout, d.StrictLabels = held && !hasVal, classify
+	d.Holdout = held && !opt.HasVal
 	return d.complete()
 }
 
-// labelProblem explains why label cannot be added to the known labels, or returns "".
-func labelProblem(label string, known map[string]bool, multiLabel bool) string {
-	integer, isFloat := strings.CutSuffix(label, ".0")
-	switch {
-	case label == "":
-		return "is not a label; label or remove the row"
-	case strings.TrimFunc(label, textmetric.IsSpace) != label:
-		return "has leading or trailing white space; trim it"
-	case known[label+".0"] || isFloat && known[integer]:
-		return `occurs both with and without ".0"; use one spelling`
-	case strings.HasPrefix(label, "['") && strings.HasSuffix(label, "']"):
-		return "is a Python list; write multi-label rows as JSON lists"
-	case multiLabel && strings.Contains(label, ","):
-		return "contains a comma; rename the label or give it a target in a task config"
+// scan calls visit for each training row, and returns the names of the files. Besides the task's
+// fields, the rows have the columns in extra.
+func (d TaskConfig) scan(fsys fs.FS, extra []string, visit func(rows.Object)) ([]string, error) {
+	task, err := NewTask(d)
+	if err != nil {
+		return nil, err
 	}
-	return ""
+	files, err := findSplit(fsys, task, splitTrain)
+	if err != nil {
+		return nil, err
+	}
+	defer files.close()
+	r := newSplitReader(task, splitTrain, DPT, nil)
+	r.extra, r.keep = extra, func(o rows.Object) bool { visit(o); return false }
+	for _, name := range files.names {
+		if err := r.readFile(files.fsys, name, rows.MaxRow); err != nil {
+			return nil, err
+		}
+	}
+	return files.names, nil
 }
 
-// holdout counts the rows of each stratum. It selects one random row of every ten, with a fixed
-// seed so that all runs share the split. The first row of a stratum always stays in training.
-type holdout map[string]int
+// inferSplitColumn sets SplitColumn if a column assigns the training file's rows to several splits.
+func (d *TaskConfig) inferSplitColumn(fsys fs.FS) error {
+	found := map[[2]string]bool{} // The keys are a column and a split, or "" for another value.
+	files, err := d.scan(fsys, splitColumns, func(o rows.Object) {
+		for _, column := range splitColumns {
+			found[[2]string{column, splitIn(o, column)}] = true
+		}
+	})
+	for _, column := range splitColumns {
+		has := func(split string) bool { return found[[2]string{column, split}] }
+		if err != nil || column == d.Answer || has("") || !has(splitTrain) || !has(splitVal) && !has(splitTest) {
+			continue
+		}
+		d.SplitColumn, d.Files = column, map[string]string{}
+		for split := range splitNames {
+			if has(split) && len(files) == 1 {
+				d.Files[split] = "./" + files[0]
+			}
+		}
+	}
+	return err
+}
+
+// findVal reports whether the data has a validation split, and records its file in d if the
+// default names would not find it.
+func (d *TaskConfig) findVal(fsys fs.FS, file string, log *slog.Logger) (bool, error) {
+	task, err := NewTask(*d)
+	if err != nil || d.Files[splitVal] != "" {
+		return err == nil, err
+	}
+	if file == "" {
+		return HasSplit(fsys, task, splitVal)
+	}
+	if task, err = task.InFile(fsys, file, splitVal); errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	name := task.spec.Files[splitVal]
+	if name == "./"+file && !holdsSplit(fsys, file, splitVal, d.Dialect) {
+		return false, nil
+	}
+	if name != "./"+file && SplitOfFile(file) != splitTrain {
+		// Unless the file is named as a training split, the files beside it may be unrelated.
+		if _, err := Load(fsys, task, splitVal, ""); err != nil {
+			log.Warn("ignoring a validation file that does not match the training file", "reason", err)
+			return false, nil
+		}
+	}
+	if name != "" {
+		log.Info("found a validation split", "file", displayPath(fsys, name))
+		d.Files[splitVal] = name
+	}
+	return true, nil
+}
+
+// holdout selects a tenth of the distinct inputs for validation: a random one of every ten in each
+// stratum, with a fixed seed so that all runs share the split. The first input of a stratum always
+// stays in training. Rows whose inputs differ at most in case and spacing stay together.
+type holdout struct {
+	fields   []string
+	stratify string // stratify is the label field, if any.
+	counts   map[string]int
+	held     map[[16]byte]bool
+}
+
+func newHoldout(d TaskConfig, stratify bool) *holdout {
+	source, _ := parsePattern(d.Source) // The config has been validated.
+	h := &holdout{fields: source.fields(), counts: map[string]int{}, held: map[[16]byte]bool{}}
+	if stratify {
+		h.stratify = d.Answer
+	}
+	return h
+}
 
 // next reports whether o is a validation row.
-func (h holdout) next(o rows.Object, answer string, stratify bool) bool {
+func (h *holdout) next(o rows.Object) bool {
 	const block = 10
-	stratum := ""
-	if raw, ok := o.Find(answer); ok && stratify {
-		stratum, _ = rows.PlainText(raw)
+	var input []string
+	for _, field := range h.fields {
+		input = append(input, fieldText(rows.NewObject(o.Fields, o.Loose), field)) // Parsing reports errors.
 	}
-	n := h[stratum]
-	h[stratum]++
-	return n > 0 && prng.New("dpt/dataset/holdout/v1/"+stratum, uint64(n/block)).Perm(block)[0] == n%block
+	key := inputKey(strings.Join(input, " "))
+	held, seen := h.held[key]
+	if !seen {
+		stratum := ""
+		if raw, ok := o.Find(h.stratify); ok && h.stratify != "" {
+			stratum, _ = rows.PlainText(raw)
+		}
+		n := h.counts[stratum]
+		h.counts[stratum]++
+		held = n > 0 && prng.New("dpt/dataset/holdout/v1/"+stratum, uint64(n/block)).Perm(block)[0] == n%block
+		h.held[key] = held
+	}
+	return held
+}
+
+// inputKey identifies an input regardless of its case and spacing.
+func inputKey(text string) [16]byte {
+	sum := sha256.Sum256([]byte(strings.Join(strings.Fields(strings.ToLower(text)), " ")))
+	return [16]byte(sum[:])
+}
+
+// Overlap counts the examples of s whose input is also that of a training example, regardless of
+// case and spacing. t may be nil.
+func (s *Split) Overlap(t *Training) (n int) {
+	if t == nil {
+		return 0
+	}
+	inputs := map[[16]byte]int{}
+	for _, e := range s.Eval {
+		inputs[inputKey(e.Source)]++
+	}
+	for i := range t.Len() {
+		key := inputKey(t.At(i).Source)
+		n += inputs[key]
+		delete(inputs, key)
+	}
+	return n
 }
 
 // Sample returns a split with a fixed random subset of n evaluation examples, in file order. It

@@ -2,6 +2,9 @@ package dataset
 
 import (
 	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -28,15 +31,31 @@ func TestInferConfigReadsLayouts(t *testing.T) {
 		{"bad.csv", "t,l\n\xe9,y\nb,n\n", Dialect{Encoding: "utf-8"}, `bad.csv:2: field "t" is not valid UTF-8`},
 		{"utf8.csv", "t,l\né,y\nb,n\n", Dialect{Encoding: "latin1"}, "utf8.csv: the text is UTF-8"},
 		{"unnamed.csv", "t,l,,\né,y,,\nb,n,,\n", Dialect{}, "é"},
-		{"space.csv", "t,l\na,y\nb, n\n", Dialect{}, `space.csv:3: column "l" has the string " n"`},
-		{"float.csv", "t,l\na,1\nb,1.0\n", Dialect{}, `float.csv:3: column "l" has the string "1.0"`},
-		{"python.csv", "t,l\na,['y']\nb,['n']\n", Dialect{}, `python.csv:2: column "l" has the string "['y']"`},
+		{"cr.csv", "t,l\r\"a\rb\",y\rb,n\r", Dialect{}, "a\nb"},
+		{"cr.tsv", "t\tl\ré\ty\rb\tn", Dialect{}, "é"},
+		{"cr.jsonl", a + "\r" + b + "\r", Dialect{}, "é"},
+		{"crcrlf.csv", "t,l\r\r\né,y\r\r\nb,n\r\r\n", Dialect{}, "é"},
+		{"inner-cr.csv", "t,l\na\rb,y\nb,n\n", Dialect{}, "a\rb"},
+		{"quote.csv", "t;l\n'a;\"b\" it''s';y\ndon't;n\n", Dialect{Quote: "'"}, `a;"b" it's`},
+		{"inch.csv", "t,l\n5\" nail,y\nb,n\n", Dialect{}, `5" nail`},
+		{"tail.csv", "t,l\n\"a\" b,y\nb,n\n", Dialect{}, "tail.csv:2: invalid quoting"},
+		{"tabs.txt", "a, b\ty\nb\tn\n", named, "a, b"},
+		{"semicolons.txt", "a, \"b;y\nb;n\n", named, `a, "b`},
+		{"header.csv", "t,l\né,y\nb,n\n", named, "é"},
+		{"reordered.csv", "l,t\ny,é\nn,b\n", named, "é"},
+		{"renamed.csv", "T,class\né,y\nb,n\n", named, "é"},
+		{"twice.csv", "t,l\né,y\nt,l\nb,n\n", Dialect{}, "é"},
+		{"other.csv", "x,y\na,0\nb,1\nc,0\nd,1\n", named, `column "l" has "y" in its first row`},
+		{"unused.csv", "t,l,x,x\né,y,\xff,\nb,n\n", Dialect{}, "é"},
+		{"unused.jsonl", `{"t":"NaN","l":"y","x":NaN,"z":"` + "\xff\"}\n" + b, Dialect{}, "NaN"},
+		{"unused.json", `[{"t":"é","l":"y","x":-Infinity,"z":"` + "\xff\"}," + b + "]", Dialect{}, "é"},
+		{"nosplit.json", `{"test":[` + a + "," + b + "]}", Dialect{}, "nosplit.json: the document has no split train"},
 		{"bare.csv", "a,y\nb,n\n", Dialect{}, `bare.csv:2: column "l" is missing`},
 		{"\u023a", "", Dialect{}, "cannot open the train split"},
 	} {
 		fsys := fstest.MapFS{tt.file: {Data: []byte(tt.data)}}
 		d, err := InferConfig(fsys, TaskConfig{Name: "x", Source: "{t}", Answer: "l", Dialect: tt.dialect},
-			tt.file, true)
+			Inference{File: tt.file, Classify: true})
 		if err != nil {
 			if !strings.HasPrefix(err.Error(), tt.want) {
 				t.Errorf("%s: got %v, want %s", tt.file, err, tt.want)
@@ -54,7 +73,7 @@ func TestInferredLabelsRejectIndices(t *testing.T) {
 		"train.csv": {Data: []byte("t,l\na,spam\nb,wanted\n")},
 		"test.csv":  {Data: []byte("t,l\na,1\n")},
 	}
-	task := must(NewTask(must(InferConfig(fsys, TaskConfig{Name: "x", Source: "{t}", Answer: "l"}, "", true))))
+	task := inferTask(t, fsys, "", io.Discard)
 	if _, err := Load(fsys, task, "test", ""); err == nil || !strings.Contains(err.Error(), "want spam or wanted") {
 		t.Errorf("got %v, want an error that lists the labels", err)
 	}
@@ -66,7 +85,7 @@ func TestHoldoutIsStratifiedAndDisjoint(t *testing.T) {
 		data = fmt.Appendf(data, "%d,%d\n", i, i/100)
 	}
 	fsys := fstest.MapFS{"train.csv": {Data: data}}
-	task := must(NewTask(must(InferConfig(fsys, TaskConfig{Name: "x", Source: "{t}", Answer: "l"}, "", true))))
+	task := inferTask(t, fsys, "", io.Discard)
 	train, val := must(Load(fsys, task, "train", "")), must(Load(fsys, task, "val", ""))
 	seen, held := map[string]bool{}, [4]int{}
 	for _, e := range train.Eval {
@@ -87,18 +106,186 @@ func TestHoldoutIsStratifiedAndDisjoint(t *testing.T) {
 	}
 }
 
-func TestNewTableReader(t *testing.T) {
-	task := must(NewTask(TaskConfig{Name: "x", Source: "{t}", Answer: "l", Dialect: Dialect{Delimiter: ";"}}))
-	for _, tt := range []struct {
-		comma      rune
-		data, want string
+func infer(fsys fs.FS, file string, log io.Writer) (TaskConfig, error) {
+	return InferConfig(fsys, TaskConfig{Name: "x", Source: "{t}", Answer: "l"},
+		Inference{File: file, Classify: true, Logger: slog.New(slog.NewTextHandler(log, nil))})
+}
+
+func inferTask(t *testing.T, fsys fs.FS, file string, log io.Writer) Task {
+	t.Helper()
+	d, err := infer(fsys, file, log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return must(NewTask(d))
+}
+
+func TestInferLabels(t *testing.T) {
+	often := func(values string) string { return strings.Repeat(values+" & ", 30) }
+	for _, c := range []struct {
+		values string // The label of each row is JSON, and " & " separates the rows.
+		want   string // want is the classes and the last targets, or a part of the error.
+		warns  string
 	}{
-		{',', "\ufeff\"i\",t\n1,a;b\n", "[[i t] [1 a;b]]"},
-		{',', "i;t\n1;a,b\n", "[[i t] [1 a,b]]"},
-		{'\t', "i\tt\n1\t\"a\n2\tb\n", `[[i t] [1 "a] [2 b]]`},
+		{`[1,0] & [0,1]`, `[0 1] ["0" "1"]`, ""},
+		{`"[0. 0. 1.]" & "[1. 0. 0.]"`, `[0 1 2] ["2" "0"]`, ""},
+		{`[true,true,false] & [false,false,false]`, `multi [0 1 2] ["0, 1" ""]`, ""},
+		{`"1,0,1" & "0,1,0"`, `multi [0 1 2] ["0, 2" "1"]`, "splitting"},
+		{`[0] & [0,1] & []`, `multi [0 1] ["0, 1" ""]`, ""},
+		{`"0,1" & "0,3" & "1,3" & 2`, `multi [0 1 2 3] ["1, 3" "2"]`, "splitting"},
+		{`"0 12" & "3"`, `multi [0 12 3] ["0, 12" "3"]`, "splitting"},
+		{`"a" & "b" & "b|a" & ""`, `multi [a b] ["a, b" ""]`, "splitting"},
+		{`"a" & "a; b" & "b"`, `multi [a b] ["a, b" "b"]`, "splitting"},
+		{`"['a', \"b's\"]" & "('a',)"`, `multi [a b's] ["a, b's" "a"]`, ""},
+		{`"['a' 'b']" & "{b}"`, `multi [a b] ["a, b" "b"]`, ""},
+		{`["x, y"] & ["z"]`, `multi [x, y z] ["x; y" "z"]`, ""},
+		{`"Arts, Culture" & "Sports"`, `[Arts, Culture Sports] ["Arts, Culture" "Sports"]`, ""},
+		{`"up" & "far up" & "far in" & "in" & "up" & "in"`, `[far in far up in up] ["up" "in"]`, ""},
+		{`"[deleted]" & "kept"`, `[[deleted] kept] ["[deleted]" "kept"]`, ""},
+		{`0 & 1.0 & "1" & "0.00"`, `[0 1] ["1" "0"]`, ""},
+		{`"y" & " n"`, `[n y] ["y" "n"]`, "white space"},
+		{`"a_b" & "A b"`, `[A b a_b] ["a_b" "A b"]`, "differ only in case"},
+		{`0 & 1 & null & NaN & "" & "nan" & "?" & "NA" & -100`, `[0 1] ["0" "1"]`, "rows=7"},
+		{`"a" & "b" & -1`, `[a b] ["a" "b"]`, "rows=1"},
+		{`"a" & "b" & "None"`, `[None a b] ["b" "None"]`, "often means unlabeled"},
+		{often(`0 & 1 & 2`) + `-1`, `[0 1 2] ["1" "2"]`, "rows=1"},
+		{often(`-1 & 0 & 1`) + `-1`, `[-1 0 1] ["1" "-1"]`, "often means unlabeled"},
+		{`-1 & 1`, `[-1 1] ["-1" "1"]`, ""},
+		{`2.5 & 2.5 & 1 & 1`, "continuous scores", ""},
+		{`"2,5" & "3,05"`, "continuous scores", ""},
+		{`[0.1,0.9] & [0.8,0.2]`, "continuous scores", ""},
+		{`"a" & "b" & "c" & "d" & "d"`, "3 occur once", ""},
+		{`["O","O","B"] & ["O"]`, "repeats a label", ""},
+		{`["a","b"] & ["b","a"]`, "the same labels in every row", ""},
+		{`{"a":1} & {"b":1}`, "is an object", ""},
 	} {
-		got, err := must(task.Config().NewTableReader(strings.NewReader(tt.data), tt.comma)).ReadAll()
-		if err != nil || fmt.Sprint(got) != tt.want {
+		var data []byte
+		for i, value := range strings.Split(c.values, " & ") {
+			data = fmt.Appendf(data, `{"t": "row %d", "l": %s}`+"\n", i, value)
+		}
+		fsys := fstest.MapFS{"train.jsonl": {Data: data}, "val.jsonl": {Data: data}}
+		var log strings.Builder
+		d, err := infer(fsys, "", &log)
+		got := fmt.Sprint(err)
+		if err == nil {
+			split := must(Load(fsys, must(NewTask(d)), "train", ""))
+			split.Warn(0, slog.New(slog.NewTextHandler(&log, nil)))
+			last := split.Train[len(split.Train)-2:]
+			got = fmt.Sprintf("%v %q", split.Task.LabelNames(), []string{last[0].Target, last[1].Target})
+			if d.MultiLabel {
+				got = "multi " + got
+			}
+		}
+		if got != c.want && (err == nil || !strings.Contains(got, c.want)) {
+			t.Errorf("%.60s: got %s, want %s", c.values, got, c.want)
+		}
+		if warned := strings.Contains(log.String(), "WARN"); warned != (c.warns != "") ||
+			!strings.Contains(log.String(), c.warns) {
+			t.Errorf("%.60s: logged %q, want a warning with %q", c.values, &log, c.warns)
+		}
+	}
+}
+
+func TestHoldoutKeepsEqualInputsTogether(t *testing.T) {
+	data := []byte("t,l\n")
+	for i := range 100 {
+		data = fmt.Appendf(data, "row %d,a\nRow  %d,b\nrow %d,a\n", i, i, i)
+	}
+	fsys := fstest.MapFS{"train.csv": {Data: data}}
+	task := inferTask(t, fsys, "", io.Discard)
+	train, val := must(LoadTraining(fsys, task, "")), must(Load(fsys, task, "val", ""))
+	if n := len(val.Eval); val.Overlap(train) != 0 || n+train.Len() != 300 || n != 27 && n != 30 {
+		t.Errorf("held out %d rows, of which %d are trained on; want a tenth and none", n, val.Overlap(train))
+	}
+	whole, _ := task.WholeFile(fsys, "train.csv", "test")
+	if got := must(Load(fsys, whole, "test", "")).Overlap(train); got != train.Len() {
+		t.Errorf("the whole file overlaps in %d rows, want %d", got, train.Len())
+	}
+}
+
+// Training and evaluation find the same validation split wherever the data has one.
+func TestValidationSplitIsFound(t *testing.T) {
+	const train, val = "t,l\na,y\nb,n\n", "t,l\nv,y\n"
+	const document = `{"train":[{"t":"a","l":"y"},{"t":"b","l":"n"}],"dev":[{"t":"v","l":"y"}]}`
+	for _, c := range []struct {
+		file  string
+		files map[string]string
+		found bool
+	}{
+		{"train.csv", map[string]string{"train.csv": train, "valid.csv": val}, true},
+		{"Train.csv", map[string]string{"Train.csv": train, "DEV.tsv": "t\tl\nv\ty\n"}, true},
+		{"a_train.csv", map[string]string{"a_train.csv": train, "a_dev.csv": val, "b_dev.csv": train}, true},
+		{"training.csv", map[string]string{"training.csv": train, "validation.csv": val}, true},
+		{"rows.csv", map[string]string{"rows.csv": train, "val.csv": val}, true},
+		{"all.json", map[string]string{"all.json": document}, true},
+		{"", map[string]string{"train.json": document}, true},
+		{"all.csv", map[string]string{"all.csv": "t,l,split\na,y,train\nv,y,dev\nx,y,test\nb,n,train\n"}, true},
+		{"rows.csv", map[string]string{"rows.csv": train, "val.csv": "x,y\n1,2\n"}, false},
+		{"train.csv", map[string]string{"train.csv": train, "test.csv": val}, false},
+		{"val.csv", map[string]string{"val.csv": train}, false},
+	} {
+		fsys := fstest.MapFS{}
+		for name, data := range c.files {
+			fsys[name] = &fstest.MapFile{Data: []byte(data)}
+		}
+		task := inferTask(t, fsys, c.file, io.Discard)
+		if got := must(LoadTraining(fsys, task, "")).Len(); got != 2 {
+			t.Errorf("%v: %d training examples, want 2", c.files, got)
+		}
+		if !c.found {
+			if file := task.Config().Files["val"]; file != "" {
+				t.Errorf("%v: validates on %s", c.files, file)
+			}
+			continue
+		}
+		tasks := []Task{task}
+		if d := task.Config(); c.file != "" {
+			d.Files = nil // Adapters do not record file names.
+			tasks = append(tasks, must(must(NewTask(d)).InFile(fsys, c.file, "val")))
+		}
+		for _, task := range tasks {
+			if s, err := Load(fsys, task, "val", ""); err != nil || len(s.Eval) != 1 || s.Eval[0].Source != "v" {
+				t.Errorf("%v: got %v, %v; want the row v", c.files, s, err)
+			}
+		}
+	}
+}
+
+func TestEvaluationLabels(t *testing.T) {
+	fsys := fstest.MapFS{
+		"train.csv": {Data: []byte("t,l\na,0\nb,1\nc,2\n")},
+		"test.csv":  {Data: []byte("t,l\na,0.0\nb, 1\nc,7\nd,\ne,-1\n")},
+	}
+	s := must(Load(fsys, inferTask(t, fsys, "", io.Discard), "test", ""))
+	// The classes 0, 1 and 7 have an F1 of 1, 2/3 and 0.
+	got := fmt.Sprint(must(s.Score([]string{"0", "1", "1"})), s.Skipped, fmt.Sprintln(s.Unseen()))
+	if want := "accuracy 66.67, f1_macro 55.56 {2 0}1 [7]\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestOpenTable(t *testing.T) {
+	for _, tt := range []struct {
+		dialect            Dialect
+		format, data, want string
+	}{
+		{Dialect{Delimiter: ";"}, "csv", "\ufeff\"i\",t\n1,a;b\n", "[[i t] [1 a;b]]"},
+		{Dialect{Delimiter: ";"}, "csv", "i;t\n1;a,b\n", "[[i t] [1 a,b]]"},
+		{Dialect{Delimiter: ";"}, "tsv", "i\tt\n1\t\"a\n2\tb\n", `[[i t] [1 "a] [2 b]]`},
+		{Dialect{Encoding: "latin1"}, "csv", "t\na\n\xe9\n", "[[t] [a] [é]]"},
+		{Dialect{Encoding: "latin1"}, "csv", "t\na\né\n", "[[t] [a] [é]]"},
+		{Dialect{Encoding: "utf-16le"}, "csv", "t\x00\n\x00\xe9\x00", "[[t] [é]]"},
+		{Dialect{Columns: []string{"t", "l"}}, "tsv", "a\t1\n", "[[t l] [a 1]]"},
+		{Dialect{Columns: []string{"t", "l"}}, "csv", "t\na\n", "[[t] [a]]"},
+		{Dialect{Quote: "'"}, "csv", "t\r'a,b'\r", "[[t] [a,b]]"},
+	} {
+		table := must(TaskConfig{Dialect: tt.dialect}.OpenTable(strings.NewReader(tt.data), tt.format, []string{"t"}))
+		got := [][]string{table.Columns}
+		record, err := table.Read()
+		for ; err == nil; record, err = table.Read() {
+			got = append(got, record)
+		}
+		if err != io.EOF || fmt.Sprint(got) != tt.want {
 			t.Errorf("%q: got %v, %v, want %s", tt.data, got, err, tt.want)
 		}
 	}

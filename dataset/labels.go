@@ -1,53 +1,246 @@
 package dataset
 
 import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
+	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
 
-// rowClass returns the index of the label in a field, or -1 if the row is unlabeled. The field may
-// hold a Label.Data value or, as in Hugging Face datasets, a class index with -1 for unlabeled.
-// Booleans map to 1 and 0.
-func rowClass(o rows.Object, field string, task *TaskConfig) int {
-	labels := task.Labels
-	raw, ok := o.Find(field)
-	if !ok || string(raw) == "null" {
-		return -1
+// These are the results of [TaskConfig.class] for a value that is not a label.
+const (
+	unlabeled = -1
+	unknown   = -2
+)
+
+// These texts stand for a missing value. Those in maybeMissing are also plausible labels. Neither
+// applies to a task that has a label with that text.
+var (
+	missing      = []string{"", "NaN", "nan", "<NA>", "#N/A", "NULL", "null", `\N`}
+	maybeMissing = []string{"-1", "-100", "NA", "N/A", "n/a", "None", "?", "-"}
+)
+
+// normalLabel removes surrounding white space and the fraction of a whole number, which pandas adds
+// to a column of integers that has a gap.
+func normalLabel(text string) string {
+	text = strings.TrimFunc(text, textmetric.IsSpace)
+	if whole, fraction, ok := strings.Cut(text, "."); ok && strings.Trim(fraction, "0") == "" && isInteger(whole) {
+		return whole
 	}
-	text, ok := rows.PlainText(raw)
-	if !ok {
-		o.Fail("field %q is %s, want %s", o.Path(field), rows.Describe(raw), wantLabel(labels))
-		return -1
+	return text
+}
+
+func isInteger(text string) bool { _, err := strconv.Atoi(text); return err == nil }
+
+// labelKey is equal for spellings of the same value. As in Python, true is 1 and false is 0.
+func labelKey(text string) string {
+	switch text = normalLabel(text); {
+	case strings.EqualFold(text, "true"):
+		return "1"
+	case strings.EqualFold(text, "false"):
+		return "0"
 	}
-	at := func(text string) int { return slices.IndexFunc(labels, func(l Label) bool { return l.Data == text }) }
-	if class := at(text); class >= 0 {
+	return text
+}
+
+// class returns the index of a label, unlabeled or unknown. text is a Label.Data value or, if
+// numeral is set, it may be a class index as in Hugging Face datasets.
+func (d *TaskConfig) class(text string, numeral bool) int {
+	if class := slices.IndexFunc(d.Labels, func(l Label) bool { return l.Data == text }); class >= 0 {
 		return class
 	}
-	isNumeral := o.Loose || rows.IsNumber(raw[0])
-	if len(labels) == 2 {
-		switch strings.ToLower(text) {
-		case "false":
-			text, isNumeral = "0", true
-		case "true":
-			text, isNumeral = "1", true
-		}
-	}
-	if class := at(text); class >= 0 && isNumeral {
+	key := labelKey(text)
+	if class := slices.IndexFunc(d.Labels, func(l Label) bool { return labelKey(l.Data) == key }); class >= 0 {
 		return class
 	}
-	numbered := slices.ContainsFunc(labels, func(l Label) bool { _, err := strconv.Atoi(l.Data); return err == nil })
-	n, err := strconv.Atoi(text)
-	switch {
-	case isNumeral && err == nil && n == -1, o.Loose && text == "":
-		return -1
-	case isNumeral && err == nil && !numbered && !task.StrictLabels && n >= 0 && n < len(labels):
+	if slices.Contains(missing, key) || slices.Contains(maybeMissing, key) {
+		return unlabeled
+	}
+	boolean := key != normalLabel(text)
+	numbered := slices.ContainsFunc(d.Labels, func(l Label) bool { return isInteger(l.Data) })
+	n, err := strconv.Atoi(key)
+	if err == nil && n >= 0 && n < len(d.Labels) && !numbered && !d.StrictLabels &&
+		(boolean && len(d.Labels) == 2 || !boolean && numeral) {
 		return n
 	}
-	o.Fail("field %q is %s, want %s", o.Path(field), rows.Describe(raw), wantLabel(labels))
-	return -1
+	return unknown
+}
+
+// labelText returns the value of a label column as text: a list as JSON, and null as "null". ok is
+// false if the row has no such field.
+func labelText(o rows.Object, field string, labels []Label) (text string, ok bool) {
+	raw, ok := o.Find(field)
+	if !ok {
+		return "", false
+	}
+	if text, ok = rows.PlainText(raw); ok {
+		return text, true
+	}
+	if raw[0] == '{' {
+		o.Fail("field %q is an object, want %s; select a member as %s.NAME", o.Path(field), wantLabel(labels), field)
+	}
+	return string(raw), true
+}
+
+// listItem matches an item of a list as Python, NumPy or PostgreSQL prints it.
+var listItem = regexp.MustCompile(`'((?:[^'\\]|\\.)*)'|"((?:[^"\\]|\\.)*)"|([^,\s](?:[^,]*[^,\s])?)`)
+
+// parseList returns the items of a list in brackets, braces or parentheses. certain is false if
+// text could also be a single label, such as "[deleted]".
+func parseList(text string) (items []string, isList, certain bool) {
+	var values []json.RawMessage
+	if strings.HasPrefix(text, "[") && json.Unmarshal([]byte(text), &values) == nil {
+		for _, v := range values {
+			item, ok := rows.PlainText(v)
+			if !ok {
+				item = "null" // Neither null nor a nested value is a label.
+			}
+			items = append(items, item)
+		}
+		return items, true, true
+	}
+	if n := len(text); n < 2 || !slices.Contains([]string{"[]", "()", "{}"}, text[:1]+text[n-1:]) {
+		return nil, false, false
+	}
+	inner := text[1 : len(text)-1]
+	if numbers := strings.Fields(inner); !slices.ContainsFunc(numbers, isText) {
+		return numbers, true, len(numbers) != 1
+	}
+	for _, m := range listItem.FindAllStringSubmatch(inner, -1) {
+		items = append(items, strings.ReplaceAll(m[1], `\'`, "'")+m[2]+m[3])
+		certain = certain || m[3] == ""
+	}
+	return items, true, certain || strings.Contains(inner, ",")
+}
+
+// isText reports whether a label is not a number.
+func isText(label string) bool {
+	f, err := strconv.ParseFloat(label, 64)
+	return err != nil || math.IsNaN(f) || math.IsInf(f, 0)
+}
+
+// labelsIn returns the labels in the text of a label column. ok is false if it marks a missing
+// value.
+func (d *TaskConfig) labelsIn(text string) (labels []string, ok bool, _ error) {
+	if !d.MultiLabel && !d.LabelVectors {
+		return []string{text}, true, nil
+	}
+	text = strings.TrimSpace(text)
+	if slices.Contains(missing, text) && (text != "" || d.LabelVectors) {
+		return nil, false, nil
+	}
+	labels, isList, _ := parseList(text)
+	if !isList {
+		for part := range strings.SplitSeq(text, cmp.Or(d.LabelSeparator, ",")) {
+			if part = strings.TrimSpace(part); part != "" {
+				labels = append(labels, part)
+			}
+		}
+	}
+	if !d.LabelVectors {
+		return labels, true, nil
+	}
+	if len(labels) != len(d.Labels) || !isVector(labels) {
+		return nil, true, fmt.Errorf("want a vector of %d zeros and ones", len(d.Labels))
+	}
+	vector := labels
+	labels = nil
+	for i, v := range vector {
+		if labelKey(v) == "1" {
+			labels = append(labels, d.Labels[i].Data)
+		}
+	}
+	if !d.MultiLabel && len(labels) > 1 {
+		return nil, true, errors.New("want a one-hot vector, as the task has one label per row")
+	}
+	return labels, d.MultiLabel || labels != nil, nil
+}
+
+// isVector reports whether items consists of zeros and ones.
+func isVector(items []string) bool {
+	return !slices.ContainsFunc(items, func(v string) bool { return labelKey(v) != "0" && labelKey(v) != "1" })
+}
+
+// addLabeled adds e with the labels of a row. Outside the training split, a label that the task
+// lacks makes the example count as an error.
+func (b *builder) addLabeled(o rows.Object, e Example) {
+	d, field := &b.spec.TaskConfig, b.spec.Answer
+	text, present := labelText(o, field, d.Labels)
+	if !present && b.split != splitTest {
+		b.checkLabel(o, field, false, wantLabel(d.Labels))
+	}
+	raw, _ := o.Find(field)
+	invalid := func(want any) error {
+		return fmt.Errorf("field %q is %s, %v", o.Path(field), rows.Describe(raw), want)
+	}
+	labels, labeled, err := d.labelsIn(text)
+	if labeled = labeled && present && string(raw) != "null"; !labeled {
+		labels = nil
+	} else if err != nil {
+		o.Fail("%w", invalid(err))
+	}
+	var classes []int32
+	for _, label := range labels {
+		switch class := d.class(label, o.Loose || d.MultiLabel || raw[0] != '"'); {
+		case class == unlabeled && !d.MultiLabel:
+			labeled = false
+		case class >= 0 && slices.Contains(classes, int32(class)):
+			o.Fail("%w", invalid("want distinct labels; set label_vectors if it is a vector of zeros and ones"))
+		case class >= 0:
+			classes = append(classes, int32(class))
+		case b.split == splitTrain || class == unlabeled || label == text && raw[0] == '[':
+			o.Fail("%w", invalid("want "+wantLabel(d.Labels)))
+		default:
+			if e.Unseen = append(e.Unseen, normalLabel(label)); b.unusable == nil {
+				b.unusable = invalid("want " + wantLabel(d.Labels))
+			}
+		}
+	}
+	if b.spec.superGLUE { // A published split has all of its labels or none.
+		b.checkLabel(o, field, labeled, wantLabel(d.Labels))
+	}
+	switch slices.Sort(classes); {
+	case !o.OK():
+	case !labeled && b.split == splitTest:
+		b.pending, b.size = append(b.pending, e), b.size+e.size()
+	case !labeled:
+		if b.skipped.Unlabeled++; b.unusable == nil {
+			b.unusable = invalid("which means unlabeled, want " + wantLabel(d.Labels))
+		}
+	default:
+		b.labeled, b.usable = new(true), b.usable || classes != nil || e.Unseen == nil
+		e.Target = Task{b.spec}.ClassText(b.template, classes)
+		if len(classes) == 1 && !d.MultiLabel {
+			e.Label = int(classes[0])
+		} else if !d.MultiLabel {
+			e.Target = e.Unseen[0]
+		}
+		if b.eval = append(b.eval, e); e.Unseen == nil {
+			b.train = append(b.train, e)
+		}
+	}
+}
+
+// rowClass returns the class in a field of a SuperGLUE row, or -1 if the row is unlabeled.
+func rowClass(o rows.Object, field string, task *TaskConfig) int {
+	text, ok := labelText(o, field, task.Labels)
+	if !ok {
+		return unlabeled
+	}
+	raw, _ := o.Find(field)
+	class := task.class(text, o.Loose || raw[0] != '"')
+	if class == unknown {
+		o.Fail("field %q is %s, want %s", o.Path(field), rows.Describe(raw), wantLabel(task.Labels))
+	}
+	return max(class, unlabeled)
 }
 
 // rowBinary returns the class of a label that is true or false.

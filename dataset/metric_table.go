@@ -91,15 +91,17 @@ func lookupMetric(name string, s *spec) (metric, error) {
 	return metric{}, fmt.Errorf("metric %s does not fit %d labels, want accuracy or f1_macro", name, labels)
 }
 
-// macroF1 returns the unweighted mean of the per-class F1. An invalid prediction counts only as a
-// false negative.
+// macroF1 returns the unweighted mean of the per-class F1. As in scikit-learn, it omits the classes
+// that neither occur nor are predicted, unless the task is multi-label. An invalid prediction
+// counts only as a false negative.
 func macroF1(s *Split, predictions []string) float64 {
-	classes := s.classReports(predictions)
-	var sum float64
-	for _, c := range classes {
-		sum += c.F1
+	var sum, n float64
+	for _, c := range s.classReports(predictions) {
+		if c.Support+c.predicted > 0 || s.Task.MultiLabel() {
+			sum, n = sum+c.F1, n+1
+		}
 	}
-	return sum / float64(len(classes))
+	return sum / max(n, 1)
 }
 
 // answerF1 is MultiRC's F1 of the true answers over all answers of all questions. An invalid
@@ -107,7 +109,7 @@ func macroF1(s *Split, predictions []string) float64 {
 func answerF1(s *Split, predictions []string) float64 {
 	classes := s.classesOf(predictions)
 	for i, c := range classes {
-		if c < 0 {
+		if c < 0 && s.Eval[i].Label >= 0 {
 			classes[i] = 1 - s.Eval[i].Label
 		}
 	}
@@ -124,7 +126,7 @@ func groupExactMatch(s *Split, predictions []string) float64 {
 		if group == "" {
 			group = "#" + e.ID
 		}
-		wrong[group] = wrong[group] || c != e.Label
+		wrong[group] = wrong[group] || c < 0 || c != e.Label
 	}
 	right := 0
 	for _, w := range wrong {

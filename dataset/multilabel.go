@@ -1,7 +1,6 @@
 package dataset
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -57,46 +56,11 @@ func checkMultiLabel(d TaskConfig, targets []string) error {
 	return nil
 }
 
-// addMultiLabelExample adds e with the labels of a row: a JSON list, or a string that holds such a
-// list or comma-separated labels. An empty one means that no label applies.
-func (b *builder) addMultiLabelExample(o rows.Object, e Example) {
-	field := b.spec.Answer
-	raw, labeled := o.Find(field)
-	labeled = labeled && string(raw) != "null"
-	b.checkLabel(o, field, labeled, "a list of labels")
-	var items []json.RawMessage
-	if labeled && json.Unmarshal(raw, &items) != nil {
-		if text := o.Plain(field); text != "" && json.Unmarshal([]byte(text), &items) != nil {
-			for part := range strings.SplitSeq(text, ",") {
-				items = append(items, must(json.Marshal(strings.TrimSpace(part))))
-			}
-		}
-	}
-	var classes []int32
-	for _, item := range items {
-		o.Fields = map[string]json.RawMessage{field: item}
-		class := int32(rowClass(o, field, &b.spec.TaskConfig))
-		if class < 0 || slices.Contains(classes, class) {
-			o.Fail("field %q lists %s, want distinct labels; convert multi-hot vectors to lists of labels",
-				o.Path(field), rows.Describe(item))
-		}
-		classes = append(classes, class)
-	}
-	if !o.OK() {
-		return
-	}
-	slices.Sort(classes)
-	e.Target, e.Label = Task{b.spec}.ClassText(b.template, classes), -1
-	if b.eval = append(b.eval, e); labeled {
-		b.train = append(b.train, e)
-	}
-}
-
 // subsetAccuracy returns the percentage of examples whose set of labels is predicted exactly.
 func subsetAccuracy(s *Split, predictions []string) float64 {
 	right := 0
 	for i, e := range s.Eval {
-		if slices.Equal(s.predictedClasses(e, predictions[i]), s.Task.Classes(s.Template, e)) {
+		if e.Unseen == nil && slices.Equal(s.predictedClasses(e, predictions[i]), s.Task.Classes(s.Template, e)) {
 			right++
 		}
 	}

@@ -22,16 +22,8 @@ func parseRow(b *builder, o rows.Object) {
 		b.eval = append(b.eval, e)
 		return
 	}
-	if s.MultiLabel {
-		b.addMultiLabelExample(o, e)
-		return
-	}
-	if len(s.TaskConfig.Labels) > 0 {
-		class := rowClass(o, s.Answer, &s.TaskConfig)
-		b.checkLabel(o, s.Answer, class >= 0, wantLabel(s.TaskConfig.Labels))
-		if o.OK() {
-			b.addClassExample(e, class)
-		}
+	if len(s.Labels) > 0 {
+		b.addLabeled(o, e)
 		return
 	}
 	answers := o.Values(s.Answer)
@@ -60,12 +52,16 @@ func (b *builder) rowID(o rows.Object) string {
 	return o.Plain(b.spec.ID)
 }
 
-// text returns a field as text. SuperGLUE tasks require a JSON string. For other tasks, the items
-// of a list are joined with commas.
+// text returns a field as text. SuperGLUE tasks require a JSON string.
 func (b *builder) text(o rows.Object, field string) string {
 	if b.spec.superGLUE {
 		return o.Text(field)
 	}
+	return fieldText(o, field)
+}
+
+// fieldText returns a field as text. The items of a list are joined with commas.
+func fieldText(o rows.Object, field string) string {
 	if raw, ok := o.Find(field); ok && raw[0] == '[' {
 		return strings.Join(o.Values(field), ", ")
 	}
@@ -77,6 +73,9 @@ func wantLabel(labels []Label) string {
 	data := make([]string, len(labels))
 	for i, l := range labels {
 		data[i] = l.Data
+	}
+	if len(data) == 0 {
+		return "a label"
 	}
 	if len(data) == 2 {
 		return data[0] + " or " + data[1]

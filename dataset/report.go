@@ -57,7 +57,7 @@ func (s *Split) Report(predictions []string) *Report {
 	}
 	byOutcome := map[bool][]int{}
 	for i, e := range s.Eval {
-		right := predictions[i] == e.Target
+		right := predictions[i] == e.Target && e.Unseen == nil
 		byOutcome[right] = append(byOutcome[right], i)
 	}
 	for _, list := range [][]int{byOutcome[false], byOutcome[true]} {
@@ -89,19 +89,25 @@ func (s *Split) predictedClasses(e Example, prediction string) []int32 {
 	return nil
 }
 
-// classReports scores the classes of a task with labels, in class order.
+// classReports scores the classes of a task with labels in class order, then the unseen labels.
 func (s *Split) classReports(predictions []string) []ClassReport {
 	names := s.Task.LabelNames()
 	if names == nil {
 		return nil
 	}
-	list := make([]ClassReport, len(names))
+	list, unseen := make([]ClassReport, len(names)), map[string]int{}
 	for i, e := range s.Eval {
 		actual := s.Task.Classes(s.Template, e)
 		for _, class := range actual {
 			if class >= 0 {
 				list[class].Support++
 			}
+		}
+		for _, label := range e.Unseen {
+			if _, ok := unseen[label]; !ok {
+				unseen[label], names, list = len(list), append(names, label), append(list, ClassReport{})
+			}
+			list[unseen[label]].Support++
 		}
 		for _, class := range s.predictedClasses(e, predictions[i]) {
 			if list[class].predicted++; slices.Contains(actual, class) {

@@ -56,7 +56,7 @@ func (s *Split) classOf(e Example, prediction string) int {
 func (s *Split) accuracy(classes []int) float64 {
 	right := 0
 	for i, c := range classes {
-		if c == s.Eval[i].Label {
+		if c >= 0 && c == s.Eval[i].Label {
 			right++
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"hash"
 	"io"
 	"io/fs"
+	"log/slog"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
@@ -34,9 +36,51 @@ type Split struct {
 	Eval []Example
 	// Labeled reports whether the rows have answers. Only a test split may lack them.
 	Labeled bool
+	// Skipped counts the rows that are not examples.
+	Skipped Skipped
 	// Digest is the SHA-256 of the task, template, split name and examples. It does not depend on
 	// the file format.
 	Digest [32]byte
+}
+
+// Skipped counts the rows of a split that are not examples.
+type Skipped struct {
+	Unlabeled int // Unlabeled counts rows whose label is missing, in a split that has labels.
+	Headers   int // Headers counts rows that repeat the header.
+}
+
+// Warn logs the counts that are not zero.
+func (s Skipped) Warn(log *slog.Logger) {
+	if s.Unlabeled > 0 {
+		log.Warn("skipping rows whose label is missing or means unlabeled, such as -1 or NaN; to use such a value as "+
+			"a class, list the labels in a task config", "rows", s.Unlabeled)
+	}
+	if s.Headers > 0 {
+		log.Warn("skipping rows that repeat the header", "rows", s.Headers)
+	}
+}
+
+// Warn logs the skipped rows, the labels that the task lacks, and the result of Overlap.
+func (s *Split) Warn(overlap int, log *slog.Logger) {
+	log = log.With("task", s.Task.Name(), "split", s.Name)
+	s.Skipped.Warn(log)
+	if n, labels := s.Unseen(); n > 0 {
+		log.Warn("examples have labels that the task lacks, and count as errors",
+			"examples", n, "labels", strings.Join(labels[:min(len(labels), 5)], ", "))
+	}
+	if overlap > 0 {
+		log.Warn("inputs also occur in the training split, so the scores are optimistic",
+			"examples", overlap, "of", len(s.Eval))
+	}
+}
+
+// Unseen counts the examples with labels that the task lacks, and returns those labels, sorted.
+func (s *Split) Unseen() (examples int, labels []string) {
+	for _, e := range s.Eval {
+		examples, labels = examples+min(len(e.Unseen), 1), append(labels, e.Unseen...)
+	}
+	slices.Sort(labels)
+	return examples, slices.Compact(labels)
 }
 
 var errNoTask = fmt.Errorf("no task given, want one of %s", strings.Join(Tasks(), ", "))
@@ -57,14 +101,16 @@ func Load(fsys fs.FS, task Task, split string, tmpl Template) (*Split, error) {
 // splitReader builds a split from the rows of its files.
 type splitReader struct {
 	*builder
-	task     Task
-	store    *store // If store is set, it receives the training examples.
-	hash     hash.Hash
-	digested int // digested counts the entries of eval already hashed.
-	examples int // examples counts all evaluation examples read.
-	trained  int // trained counts the examples moved to store.
-	buf      []byte
-	keep     func(rows.Object) bool // If keep is set, it selects the rows to parse.
+	task          Task
+	store         *store // If store is set, it receives the training examples.
+	hash          hash.Hash
+	digested      int // digested counts the entries of eval already hashed.
+	examples      int // examples counts all evaluation examples read.
+	trained       int // trained counts the examples moved to store.
+	buf           []byte
+	keep          func(rows.Object) bool // If keep is set, it selects the rows to parse.
+	extra         []string               // extra names the columns that keep reads.
+	firstUnusable string                 // firstUnusable is the position of the row that builder.unusable describes.
 }
 
 func newSplitReader(task Task, split string, tmpl Template, s *store) *splitReader {
@@ -92,8 +138,8 @@ func readSplit(fsys fs.FS, task Task, split string, tmpl Template, s *store) (r 
 	defer files.close()
 	r = newSplitReader(task, split, tmpl, s)
 	if d := task.Config(); d.Holdout && split != splitTest {
-		held := holdout{}
-		r.keep = func(o rows.Object) bool { return held.next(o, d.Answer, len(d.Labels) > 0) == (split == splitVal) }
+		held := newHoldout(d, len(d.Labels) > 0)
+		r.keep = func(o rows.Object) bool { return held.next(o) == (split == splitVal) }
 	}
 	for _, name := range files.names {
 		if err := r.readFile(files.fsys, name, rows.MaxRow); err != nil {
@@ -112,16 +158,41 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 		return redact.Contents(shown, err)
 	}
 	defer file.Close()
-	fields := append(r.spec.templates[r.template].source.fields(), r.spec.Answer)
-	opt := rows.Options{Dialect: r.spec.Dialect, Keys: splitNames[r.split], Fields: fields, MaxRow: maxRow}
-	if r.spec.Holdout && r.split == splitVal {
-		opt.Keys = splitNames[splitTrain]
+	opt := r.spec.readOptions(r.spec.templates[r.template].source.fields())
+	opt.Keys, opt.AllTables, opt.MaxRow = splitNames[r.stored()], r.spec.allTables, maxRow
+	// The holdout reads the default template's fields.
+	opt.Optional = slices.Concat(r.extra, r.spec.templates[DPT].source.fields(), []string{r.spec.SplitColumn})
+	if opt.Fields = append(opt.Fields, r.spec.Answer); r.spec.ID != "" {
+		opt.Fields = append(opt.Fields, r.spec.ID)
 	}
+	opt.Optional = slices.DeleteFunc(opt.Optional, func(name string) bool { return name == "" })
 	reader, err := rows.Open(file, file, name, opt)
 	if err != nil {
 		return redact.Contents(shown, fmt.Errorf("%s: %w", shown, err))
 	}
 	return r.readRows(reader, shown)
+}
+
+// stored returns the split under which the files store the rows.
+func (r *splitReader) stored() string {
+	if r.spec.Holdout && r.split == splitVal {
+		return splitTrain
+	}
+	return r.split
+}
+
+// selects reports whether a row belongs to the split.
+func (r *splitReader) selects(o rows.Object) bool {
+	if _, ok := o.Fields[r.spec.SplitColumn]; ok && r.spec.SplitColumn != "" {
+		split := splitIn(o, r.spec.SplitColumn)
+		if split == "" {
+			o.Fail("field %q does not name a split, want train, val or test", r.spec.SplitColumn)
+		}
+		if split != r.stored() {
+			return false
+		}
+	}
+	return r.keep == nil || r.keep(o)
 }
 
 // readRows adds all rows. shown is the display path of their file.
@@ -131,11 +202,18 @@ func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
+		if errors.Is(err, rows.ErrHeader) {
+			r.skipped.Headers++
+			continue
+		}
 		if err == nil {
-			if o.OK() && (r.keep == nil || r.keep(o)) {
+			if o.OK() && r.selects(o) {
 				r.parse(o)
 			} else {
 				r.rows++ // Default IDs remain row numbers in the file.
+			}
+			if r.unusable != nil && r.firstUnusable == "" {
+				r.firstUnusable = shown + reader.At()
 			}
 			if err = o.Err(); err == nil {
 				err = r.take()
@@ -155,8 +233,7 @@ func (r *splitReader) take() error {
 	for _, e := range added {
 		r.hash.Write(r.encode(e))
 		if r.store == nil {
-			const each = 256 // This is the approximate overhead of an example in bytes.
-			r.size += int64(len(e.Source)) + each
+			r.size += e.size()
 		}
 	}
 	r.digested = len(r.eval)
@@ -199,6 +276,9 @@ func (r *splitReader) digest() [32]byte { return [32]byte(r.hash.Sum(nil)) }
 
 // complete checks that the split is not empty. shown is the display path of its first file.
 func (r *splitReader) complete(shown string) error {
+	if at := r.firstUnusable; at != "" && !r.usable {
+		return redact.Contents(at, fmt.Errorf("%s: %w; no row has one of these labels", at, r.unusable))
+	}
 	if r.examples == 0 {
 		return fmt.Errorf("%s has no examples, want at least one row", shown)
 	}
@@ -211,12 +291,20 @@ func (r *splitReader) complete(shown string) error {
 
 // finish validates and returns the split.
 func (r *splitReader) finish(shown string) (*Split, error) {
+	if r.usable || r.unusable != nil {
+		r.skipped.Unlabeled += len(r.pending)
+	} else if r.pending != nil {
+		r.eval, r.labeled, r.size = r.pending, new(false), 0
+		if err := r.take(); err != nil {
+			return nil, err
+		}
+	}
 	if err := r.complete(shown); err != nil {
 		return nil, err
 	}
 	return &Split{
 		Task: r.task, Name: r.split, Template: r.template,
-		Train: r.train, Eval: r.eval, Labeled: *r.labeled,
+		Train: r.train, Eval: r.eval, Labeled: *r.labeled, Skipped: r.skipped,
 		Digest: r.digest(),
 	}, nil
 }

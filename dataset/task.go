@@ -19,6 +19,7 @@ type Task struct {
 type spec struct {
 	TaskConfig
 	superGLUE bool // SuperGLUE tasks check field types strictly.
+	allTables bool // allTables reads all splits of a JSON document as one.
 	rules     rule
 	metrics   []metric
 	templates map[Template]*compiledTemplate

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,7 +22,8 @@ type Training struct {
 	Task     Task
 	Template Template
 	// Digest equals Split.Digest. For a KShot subset it also covers k and the seed.
-	Digest [32]byte
+	Digest  [32]byte
+	Skipped Skipped
 
 	store  *store
 	chosen []int // chosen holds the indices of a KShot subset, or nil for all examples.
@@ -37,7 +39,7 @@ func LoadTraining(fsys fs.FS, task Task, tmpl Template) (*Training, error) {
 		return nil, err
 	}
 	r.store.seal()
-	return &Training{Task: task, Template: r.template, Digest: r.digest(), store: r.store}, nil
+	return &Training{Task: task, Template: r.template, Digest: r.digest(), Skipped: r.skipped, store: r.store}, nil
 }
 
 // Len is the number of examples.
@@ -54,6 +56,27 @@ func (t *Training) At(i int) Example {
 		i = t.chosen[i]
 	}
 	return t.store.at(i)
+}
+
+// Describe logs the number of examples and classes, the smallest class, and the skipped rows.
+func (t *Training) Describe(log *slog.Logger) {
+	t.Skipped.Warn(log.With("task", t.Task.Name(), "split", splitTrain))
+	attrs := []any{"task", t.Task.Name(), "examples", t.Len()}
+	if names := t.Task.LabelNames(); names != nil {
+		counts := make([]int, len(names))
+		for i := range t.Len() {
+			for _, class := range t.Task.Classes(t.Template, t.At(i)) {
+				counts[class]++
+			}
+		}
+		n := slices.Min(counts)
+		attrs = append(attrs, "classes", len(names),
+			"smallest_class", names[slices.Index(counts, n)], "smallest_class_size", n)
+		if t.Task.MultiLabel() {
+			attrs = append(attrs, "multi_label", true)
+		}
+	}
+	log.Info("training data", attrs...)
 }
 
 // KShot samples k examples uniformly without replacement and returns them in file order. The sample

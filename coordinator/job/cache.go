@@ -211,7 +211,17 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (j *Job, err err
 		// The files of a snapshot are links to the blobs of its repository.
 		roots = append(slices.Clip(roots), filepath.Dir(filepath.Dir(s.Model)))
 	}
-	if c.FindData != nil {
+	if hub.IsDataURL(s.Data) {
+		if s.Data, err = hub.LocateData(ctx, s.Data, s.TaskNames(), c.Logger, nil); err != nil {
+			if _, refused := errors.AsType[*hub.RefusedError](err); refused {
+				return nil, err
+			}
+			return nil, UnavailableError{err}
+		}
+		if roots != nil {
+			roots = append(slices.Clip(roots), s.Data)
+		}
+	} else if c.FindData != nil {
 		s.Data = c.FindData(s.Data)
 	}
 	if c.TrialLoad != nil {

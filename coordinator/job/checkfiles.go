@@ -21,7 +21,9 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 			return err
 		}
 	}
-	for name, path := range map[string]string{"tokenizer": s.Tokenizer, "initial adapter": s.Init} {
+	for name, path := range map[string]string{
+		"tokenizer": s.Tokenizer, "validation data": s.ValData, "initial adapter": s.Init,
+	} {
 		if path != "" {
 			if err := wantFile(roots, name, path, ""); err != nil {
 				return err
@@ -29,7 +31,7 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 		}
 	}
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
-	if err != nil {
+	if err != nil || hub.IsDataURL(s.Data) {
 		return err
 	}
 	if strings.EqualFold(filepath.Ext(s.Data), ".zip") {

@@ -11,7 +11,6 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/sampler"
-	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/objective"
 )
 
@@ -59,6 +58,15 @@ func ParseTasks(list string, configs ...dataset.TaskConfig) ([]dataset.Task, err
 	return out, nil
 }
 
+// TaskNames returns the names of the settings' tasks, in lower case if they are built in.
+func (s Settings) TaskNames() (names []string) {
+	tasks, _ := ParseTasks(s.Task, s.TaskConfigs...) // Load reports an invalid task.
+	for _, task := range tasks {
+		names = append(names, task.Name())
+	}
+	return names
+}
+
 func lookupTask(name string, configs []dataset.TaskConfig) (dataset.Task, error) {
 	for _, d := range configs {
 		if d.Name == name {
@@ -74,10 +82,6 @@ func lookupTask(name string, configs []dataset.TaskConfig) (dataset.Task, error)
 
 // loadData returns the training data and stores the evaluation splits, if any, in j.
 func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
-	fsys, err := dataset.OpenDirIn(j.Roots, s.Data)
-	if err != nil {
-		return nil, err
-	}
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
 		return nil, err
@@ -88,17 +92,12 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 	var digests []ids.Digest
 	var names []string
 	for _, task := range tasks {
-		train, err := dataset.LoadTraining(fsys, task, dataset.Template(s.Template))
+		train, err := s.loadTraining(j.Roots, task, dataset.Template(s.Template))
 		if err != nil {
-			return nil, redact.Contents(fmt.Sprintf("split train of %s in %s", task.Name(), s.Data), err)
+			return nil, err
 		}
-		if task.Config().Holdout {
-			logger.Warn("holding out a tenth of the training rows for validation", "task", task.Name())
-		}
-		if s.Shots > 0 {
-			if train, err = train.KShot(s.Shots, s.Seed); err != nil {
-				return nil, err
-			}
+		if train.Describe(logger); task.Config().Holdout {
+			logger.Warn("holding out a tenth of the training inputs for validation", "task", task.Name())
 		}
 		t.parts, names = append(t.parts, train), append(names, task.Name())
 		t.template = train.Template
@@ -107,14 +106,20 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 	}
 	t.name, t.digest = strings.Join(names, ","), digestOf(digests)
 
-	if j.Eval, err = j.loadEvalSet(fsys, t.template, t.linearHead, s, logger); err != nil {
+	if j.Eval, err = j.loadEvalSet(t.template, t.linearHead, s, logger); err != nil {
 		return nil, err
+	}
+	for _, split := range j.Eval.Splits {
+		if split.Name != "train" {
+			train := t.parts[slices.Index(names, split.Task.Name())]
+			split.Warn(split.Overlap(train), logger)
+		}
 	}
 	if j.Majority, err = j.Eval.majority(); err != nil {
 		return nil, err
 	}
 	if s.EvalUntuned && j.Eval.Len() > 0 {
-		if j.Untuned, err = j.loadUntuned(fsys, t, s, logger); err != nil {
+		if j.Untuned, err = j.loadUntuned(t, s, logger); err != nil {
 			return nil, err
 		}
 	}

@@ -1,8 +1,8 @@
 package job
 
 import (
+	"cmp"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"slices"
 	"strings"
@@ -17,30 +17,30 @@ import (
 
 // loadEval reads a task's evaluation split. It returns nil if evaluation is disabled or the data
 // has no validation split.
-func loadEval(
-	fsys fs.FS,
-	task dataset.Task,
-	tmpl dataset.Template,
-	s *Settings,
-	logger *slog.Logger,
+func (j *Job) loadEval(
+	task dataset.Task, tmpl dataset.Template, s *Settings, logger *slog.Logger,
 ) (*dataset.Split, error) {
 	if s.EvalEvery < 0 {
 		return nil, nil
 	}
-	name := s.EvalSplit
-	if name == "" {
+	name := cmp.Or(s.EvalSplit, "val")
+	where := fmt.Sprintf("split %s of %s in %s", name, task.Name(), cmp.Or(s.ValData, s.Data))
+	fsys, task, err := s.OpenSplit(j.Roots, task, name)
+	if err != nil {
+		return nil, err
+	}
+	if s.EvalSplit == "" && s.ValData == "" {
 		exists, err := dataset.HasSplit(fsys, task, "val")
 		if err != nil {
-			return nil, redact.Contents(fmt.Sprintf("split val of %s in %s", task.Name(), s.Data), err)
+			return nil, redact.Contents(where, err)
 		}
 		if !exists {
 			return nil, nil
 		}
-		name = "val"
 	}
 	split, err := dataset.Load(fsys, task, name, tmpl)
 	if err != nil {
-		return nil, redact.Contents(fmt.Sprintf("split %s of %s in %s", name, task.Name(), s.Data), err)
+		return nil, redact.Contents(where, err)
 	}
 	if !split.Labeled {
 		return nil, fmt.Errorf("evaluation split %q of %s has no labels, want a labeled one such as val",
@@ -101,12 +101,10 @@ type EvalSet struct {
 }
 
 // loadEvalSet reads the evaluation splits of the job's tasks. The set is empty without evaluation.
-func (j *Job) loadEvalSet(
-	fsys fs.FS, tmpl dataset.Template, head bool, s *Settings, logger *slog.Logger,
-) (*EvalSet, error) {
+func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s *Settings, logger *slog.Logger) (*EvalSet, error) {
 	set := &EvalSet{job: j}
 	for _, task := range j.Tasks {
-		split, err := loadEval(fsys, task, tmpl, s, logger)
+		split, err := j.loadEval(task, tmpl, s, logger)
 		if err != nil {
 			return nil, err
 		}
@@ -130,7 +128,7 @@ func (j *Job) loadEvalSet(
 }
 
 // loadUntuned returns the input of the untuned baseline, which has no head, or nil.
-func (j *Job) loadUntuned(fsys fs.FS, t *training, s *Settings, logger *slog.Logger) (*EvalSet, error) {
+func (j *Job) loadUntuned(t *training, s *Settings, logger *slog.Logger) (*EvalSet, error) {
 	// Published checkpoints know T5's format, so any other template would understate the baseline.
 	template, task := t.template, j.Tasks[0]
 	if allHaveTemplate(j.Tasks, dataset.T5) {
@@ -140,13 +138,13 @@ func (j *Job) loadUntuned(fsys fs.FS, t *training, s *Settings, logger *slog.Log
 		if template == t.template {
 			return j.Eval, nil
 		}
-		return j.loadEvalSet(fsys, template, false, s, logger)
+		return j.loadEvalSet(template, false, s, logger)
 	}
 	if len(task.LabelNames()) > fewLabels || task.MultiLabel() { // Ranking would cost more than training.
 		logger.Info("skipping the untuned baseline, which requires mutually exclusive labels", "max_labels", fewLabels)
 		return nil, nil
 	}
-	set, err := j.loadEvalSet(fsys, template, false, s, logger)
+	set, err := j.loadEvalSet(template, false, s, logger)
 	if err == nil && template != dataset.T5 {
 		set.instruct(task.Labels(template))
 	}
@@ -182,6 +180,9 @@ func (s *EvalSet) Examples(from, to int) []*coordpb.Example {
 
 // Objective returns the objective of example i, which decodes its output for Score.
 func (s *EvalSet) Objective(i int) objective.Objective { return s.objectives[s.splitOf[i]] }
+
+// HasLoss reports whether the loss of example i is defined, which it is not for an unseen label.
+func (s *EvalSet) HasLoss(i int) bool { return s.examples[i].Unseen == nil }
 
 // Score takes one prediction per example and returns the metrics and the score that selects the
 // best state. In a multi-task job, metric names are prefixed with the task, as in "rte.accuracy",

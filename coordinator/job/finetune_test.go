@@ -49,6 +49,7 @@ func writeModel(t *testing.T, dir string, vocabulary int) {
 func TestFineTuningCommitsRarely(t *testing.T) {
 	s := job.DefaultSettings()
 	s.Model, s.Method, s.Steps = t.TempDir(), adapter.MethodFull, 10
+	s.Data = "../../dataset/testdata/tasks"
 	writeModel(t, s.Model, 40000)
 	j, err := job.Load(s, slog.New(slog.DiscardHandler))
 	if err != nil {

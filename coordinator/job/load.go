@@ -93,6 +93,11 @@ func (l *loader) loadTokenizer() (err error) {
 
 // loadExamples reads and checks the splits, and prepares the batches.
 func (l *loader) loadExamples() (err error) {
+	if s := l.settings; s.Data == "" {
+		if err := CheckEmbeddedData(s.Model, l.Model.VocabSize, l.Model.Dim, l.logger); err != nil {
+			return err
+		}
+	}
 	if l.train, err = l.loadData(&l.settings, l.logger); err != nil {
 		return err
 	}

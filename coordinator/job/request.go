@@ -48,8 +48,8 @@ func ParseRequest(data []byte) (Settings, error) {
 
 // MakeAbsolute makes the paths of the tokenizer, the data and the initial adapter absolute.
 func (s *Settings) MakeAbsolute() error {
-	for _, path := range []*string{&s.Tokenizer, &s.Data, &s.Init} {
-		if *path == "" {
+	for _, path := range []*string{&s.Tokenizer, &s.Data, &s.ValData, &s.Init} {
+		if *path == "" || hub.IsDataURL(*path) {
 			continue
 		}
 		abs, err := filepath.Abs(*path)

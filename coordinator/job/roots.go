@@ -22,7 +22,10 @@ func (s Settings) CheckRoots(roots []string) error {
 		return nil
 	}
 	c := rootChecker{roots: roots, seen: map[string]bool{}}
-	paths := []string{s.Tokenizer, s.Data, s.Init}
+	paths := []string{s.Tokenizer, s.ValData, s.Init}
+	if !hub.IsDataURL(s.Data) {
+		paths = append(paths, s.Data)
+	}
 	if !hub.IsName(s.Model) {
 		paths = append(paths, s.Model)
 	}

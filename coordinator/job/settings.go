@@ -17,7 +17,11 @@ import (
 type Settings struct {
 	Model     string // Model is a Transformers model directory. Empty selects the embedded model.
 	Tokenizer string // Tokenizer is a file or directory. Empty selects the model's tokenizer.
-	Data      string // Data is a data directory. Empty selects the embedded data set.
+	// Data is a data directory. Empty selects the embedded data set, which only a toy model may use.
+	// A queue also accepts a dataset on the hub; see hub.DataPrefix.
+	Data string
+	// ValData is a file or directory with the validation split, if that is not in Data.
+	ValData   string `json:",omitempty"`
 	Task      string // Task is a comma-separated list of built-in tasks or names in TaskConfigs.
 	Template  string // Template names a dataset.Template.
 	EvalSplit string // EvalSplit defaults to "val" if the data has that split.
@@ -130,6 +134,7 @@ func (s Settings) Validate() error {
 		setting.Require(several || s.Mixture == "" && s.MixtureLimit == 0,
 			"mixture", s.Mixture, "several tasks, such as rte,cb"),
 		setting.Require(s.MixtureLimit >= 0, "mixture-limit", s.MixtureLimit, "at least 0"),
+		s.validateValData(),
 		s.validateHead(),
 		s.validateMetric(),
 	)

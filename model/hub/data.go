@@ -18,13 +18,24 @@ import (
 // converted is the branch that holds the hub's automatic Parquet conversions.
 const converted = "refs/convert/parquet"
 
+// defaultSubset names the subset of a dataset that has no others.
+const defaultSubset = "default"
+
 // Data downloads a dataset's Parquet files to dir as SUBSET/SPLIT-00000-of-00002.parquet, omitting
 // SUBSET if there is only one. Valid existing files are kept. An empty subsets selects all.
 //
 // If the hub is unreachable, a complete earlier download is used, so that a pod can restart during
 // an outage.
 func (c *Client) Data(ctx context.Context, r Repo, dir string, subsets []string) error {
-	names, err := c.fetchData(ctx, r, dir, subsets)
+	names, err := c.fetchData(ctx, r, dir, func(all []string) ([]string, error) {
+		for _, name := range subsets {
+			if !slices.Contains(all, name) {
+				return nil, fmt.Errorf("data set %s: found no subset %s, want one of %s",
+					r, name, strings.Join(all, ", "))
+			}
+		}
+		return subsets, nil
+	})
 	if err == nil {
 		return updateManifest(dir, r, subsets, names)
 	}
@@ -79,8 +90,11 @@ func isDownloaded(dir string, r Repo, subsets []string) bool {
 	return len(sizes) > 0
 }
 
-// fetchData downloads the files and returns their paths relative to dir.
-func (c *Client) fetchData(ctx context.Context, r Repo, dir string, subsets []string) (names []string, err error) {
+// fetchData downloads the subsets that choose selects, or all if it selects none, and returns the
+// paths of the files relative to dir.
+func (c *Client) fetchData(
+	ctx context.Context, r Repo, dir string, choose func(all []string) ([]string, error),
+) (names []string, err error) {
 	if c.Offline {
 		return nil, fmt.Errorf("data set %s: %w", r, errOffline)
 	}
@@ -105,11 +119,9 @@ func (c *Client) fetchData(ctx context.Context, r Repo, dir string, subsets []st
 	}
 	slices.Sort(all)
 	all = slices.Compact(all)
-	for _, name := range subsets {
-		if !slices.Contains(all, name) {
-			return nil, fmt.Errorf("data set %s: found no subset %s, want one of %s",
-				r, name, strings.Join(all, ", "))
-		}
+	subsets, err := choose(all)
+	if err != nil {
+		return nil, err
 	}
 	for _, p := range parts {
 		if len(subsets) > 0 && !slices.Contains(subsets, p.subset) {
@@ -176,7 +188,7 @@ func partsOf(files []string) (parts []part) {
 			continue
 		}
 		if p.subset == "" || p.subset == "data" {
-			p.subset = "default"
+			p.subset = defaultSubset
 		}
 		p.number = splits[path.Join(p.subset, p.split)]
 		splits[path.Join(p.subset, p.split)]++

@@ -63,12 +63,12 @@ const byteLevel = `{
 var cachedTensors = sync.OnceValue(func() []checkpoint.Tensor { return tensors(config()) })
 
 // write writes the model's directory: config.json, model.safetensors and tokenizer_config.json.
-func write(dir string) error {
-	encoded, err := config().JSON(true, "float32")
+func write(dir string, c t5.Config, weights []checkpoint.Tensor) error {
+	encoded, err := c.JSON(true, "float32")
 	if err != nil {
 		return fmt.Errorf("encode config: %w", err)
 	}
-	return checkpoint.WriteModel(dir, encoded, cachedTensors(),
+	return checkpoint.WriteModel(dir, encoded, weights,
 		map[string][]byte{"tokenizer_config.json": []byte(byteLevel)})
 }
 
@@ -76,7 +76,18 @@ func write(dir string) error {
 func Dir(tb testing.TB) string {
 	tb.Helper()
 	dir := tb.TempDir()
-	if err := write(dir); err != nil {
+	if err := write(dir, config(), cachedTensors()); err != nil {
+		tb.Fatal(err)
+	}
+	return dir
+}
+
+// DirWithVocabulary is like Dir for a model with n embeddings.
+func DirWithVocabulary(tb testing.TB, n int) string {
+	tb.Helper()
+	dir, c := tb.TempDir(), config()
+	c.VocabSize = n
+	if err := write(dir, c, tensors(c)); err != nil {
 		tb.Fatal(err)
 	}
 	return dir
@@ -85,17 +96,17 @@ func Dir(tb testing.TB) string {
 // Main is a TestMain helper that writes the model to a temporary directory, sets *dir, runs the
 // tests and cleans up.
 func Main(m *testing.M, dir *string) (code int) {
-	cachedTensors, err := os.MkdirTemp("", "tiny-random-t5-")
+	temp, err := os.MkdirTemp("", "tiny-random-t5-")
 	if err == nil {
-		err = write(cachedTensors)
+		err = write(temp, config(), cachedTensors())
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "write the model for tests:", err)
 		return 1
 	}
-	*dir = cachedTensors
+	*dir = temp
 	code = m.Run()
-	if err := os.RemoveAll(cachedTensors); err != nil {
+	if err := os.RemoveAll(temp); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = max(code, 1)
 	}

@@ -291,8 +291,10 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 		if err = cmp.Or(context.Cause(ctx), err); err != nil {
 			return Evaluation{}, fmt.Errorf("examples %s to %s: %w", batch[0].ID, batch[len(batch)-1].ID, err)
 		}
-		for _, ids := range outputs {
-			e.Outputs = append(e.Outputs, o.Decode(ids))
+		for i, ids := range outputs {
+			if e.Outputs = append(e.Outputs, o.Decode(ids)); batch[i].Unseen != nil {
+				result.Loss, result.Tokens = result.Loss-result.Losses[i], result.Tokens-result.Counts[i]
+			}
 		}
 		e.Loss += result.Loss
 		tokens += result.Tokens

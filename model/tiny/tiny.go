@@ -58,3 +58,7 @@ func Opener(dir string) func() (*checkpoint.Model, error) {
 	}
 	return func() (*checkpoint.Model, error) { return checkpoint.OpenModel(dir) }
 }
+
+// IsToy reports whether a model's embedding table is no larger than that of the embedded model. No
+// published pretrained model is that small.
+func IsToy(vocabulary, dim int) bool { return vocabulary*dim <= 384*192 }

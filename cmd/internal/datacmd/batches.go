@@ -28,10 +28,13 @@ func batchesCommand() *cli.Command {
 	flags := jobflags.Bind(cmd, &s)
 	log.Bind(cmd.Group("Logging"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := flags.Check(); err != nil {
+		logger := log.Logger(std.Err)
+		if err := flags.Check(ctx, logger, std.Err); err != nil {
 			return err
 		}
-		logger := log.Logger(std.Err)
+		if err := jobflags.FindData(ctx, &s, logger, std.Err); err != nil {
+			return err
+		}
 		var err error
 		if s.Model, err = models.Find(ctx, s.Model, logger, std.Err); err != nil {
 			return err

@@ -66,7 +66,7 @@ func convertCommand() *cli.Command {
 				return fmt.Errorf("--out: %w", err)
 			}
 			for _, name := range splitNames {
-				split, err := f.examples(task, name)
+				split, err := f.examples(task, name, cli.DefaultLog().Logger(std.Err))
 				if err != nil {
 					return err
 				}

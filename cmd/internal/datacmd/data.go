@@ -2,7 +2,7 @@ package datacmd
 
 import (
 	"cmp"
-	"io/fs"
+	"log/slog"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -29,7 +29,6 @@ type dataFlags struct {
 	settings job.Settings
 
 	tasks []dataset.Task
-	fsys  fs.FS
 }
 
 func (f *dataFlags) bind(cmd *cli.Command) {
@@ -67,26 +66,34 @@ func (f *dataFlags) load(cmd *cli.Command) (err error) {
 			return cmd.Usagef("--template %s: %s", s.Template, err)
 		}
 	}
-	f.fsys, err = dataset.OpenDir(s.Data)
-	return err
+	return nil
 }
 
 var splitNames = []string{"train", "val", "test"}
 
 // examples returns the training examples of "train" and the evaluation examples of other splits. It
 // returns nil if the split does not exist.
-func (f *dataFlags) examples(task dataset.Task, split string) (examples, error) {
-	exists, err := dataset.HasSplit(f.fsys, task, split)
+func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) (examples, error) {
+	fsys, task, err := f.settings.OpenSplit(nil, task, split)
+	if err != nil {
+		return nil, err
+	}
+	exists, err := dataset.HasSplit(fsys, task, split)
 	if err != nil || !exists {
 		return nil, err
 	}
 	if split == "train" {
-		return dataset.LoadTraining(f.fsys, task, dataset.Template(f.settings.Template))
+		train, err := dataset.LoadTraining(fsys, task, dataset.Template(f.settings.Template))
+		if err == nil {
+			train.Skipped.Warn(log.With("task", task.Name(), "split", split))
+		}
+		return train, err
 	}
-	s, err := dataset.Load(f.fsys, task, split, dataset.Template(f.settings.Template))
+	s, err := dataset.Load(fsys, task, split, dataset.Template(f.settings.Template))
 	if err != nil {
 		return nil, err
 	}
+	s.Warn(0, log)
 	return evalExamples(s.Eval), nil
 }
 

@@ -9,9 +9,6 @@ import (
 	"github.com/dptune/dpt/model/hub"
 )
 
-// superGLUE is the Hub repository that holds the data of all built-in tasks.
-const superGLUE = "aps/super_glue"
-
 func getCommand() *cli.Command {
 	var out string
 	var subsets []string
@@ -36,7 +33,7 @@ func getCommand() *cli.Command {
 		}
 		name := cmd.Args()[0]
 		if name == "superglue" {
-			name = superGLUE
+			name = hub.SuperGLUE
 		}
 		if _, err := hub.Parse(hub.Datasets, name); err != nil {
 			return cmd.Usagef("%s", err)

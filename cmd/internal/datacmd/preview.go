@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"io"
+	"log/slog"
 	"slices"
 	"strings"
 
@@ -39,13 +40,19 @@ func previewCommand() *cli.Command {
 	cmd.Group("Examples").Int(&f.show, "examples", "show the first `N` examples", cli.AtLeast(0))
 	flags := jobflags.Bind(cmd, s)
 	cmd.Run = func(ctx context.Context, std cli.IO) (err error) {
-		if err := flags.Check(); err != nil {
+		logger := cli.DefaultLog().Logger(std.Err)
+		if err := flags.Check(ctx, logger, std.Err); err != nil {
 			return err
+		}
+		if err := jobflags.FindData(ctx, s, logger, std.Err); err != nil {
+			return err
+		}
+		if s.Data == "" && s.Model != "" {
+			logger.Warn("no data specified; showing the embedded toy sentences, which are not SuperGLUE")
 		}
 		if err := f.load(cmd); err != nil {
 			return err
 		}
-		logger := cli.DefaultLog().Logger(std.Err)
 		if s.Model, err = models.Find(ctx, s.Model, logger, std.Err); err != nil {
 			return err
 		}
@@ -54,7 +61,7 @@ func previewCommand() *cli.Command {
 			return err
 		}
 		for _, task := range f.tasks {
-			if err := f.preview(ctx, task, tok, std.Out); err != nil {
+			if err := f.preview(ctx, task, tok, logger, std.Out); err != nil {
 				return err
 			}
 		}
@@ -64,7 +71,9 @@ func previewCommand() *cli.Command {
 }
 
 // preview writes the examples and statistics of one task.
-func (f *previewFlags) preview(ctx context.Context, task dataset.Task, tok tokenizer.Tokenizer, w io.Writer) error {
+func (f *previewFlags) preview(
+	ctx context.Context, task dataset.Task, tok tokenizer.Tokenizer, log *slog.Logger, w io.Writer,
+) error {
 	var trained map[uint64]bool
 	seed := maphash.MakeSeed()
 	kind, template := f.settings.Objective(task), cmp.Or(dataset.Template(f.settings.Template), dataset.DPT)
@@ -73,7 +82,7 @@ func (f *previewFlags) preview(ctx context.Context, task dataset.Task, tok token
 	enc.MaxSource, enc.MaxTarget = f.settings.MaxSourceLength, f.settings.MaxTargetLength
 	truncated := objective.New(kind, enc, task, template)
 	for _, name := range splitNames {
-		split, err := f.examples(task, name)
+		split, err := f.examples(task, name, log)
 		if err != nil {
 			return err
 		}

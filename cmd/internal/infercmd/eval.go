@@ -11,6 +11,8 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/adapter"
@@ -48,10 +50,11 @@ func Eval() *cli.Command {
 	g.String(&f.task, "task", "evaluate `TASK`: "+strings.Join(dataset.Tasks(), ", ")+
 		", a task config FILE.toml, or a "+
 		"comma-separated list", jobflags.CheckTasks).DefaultText("the adapter's task")
-	g.String(&f.data, "data", "read `PATH`: a data file, or a directory with splits or one subdirectory per task",
-		cli.Existing).DefaultText("the embedded dataset, or the directory of FILE.toml")
+	g.String(&f.data, "data", "read `PATH`: a data file, a directory with splits or one subdirectory per task, or a "+
+		"Hugging Face Hub name", models.CheckData).
+		DefaultText("the directory of FILE.toml, or toy data for the embedded model")
 	g.Choice(&f.split, "split", "evaluate `SPLIT`: train, val, validation or test",
-		"train", "val", "validation", "test")
+		"train", "val", "validation", "test").DefaultText("val, or all rows of a file")
 	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config").
 		DefaultText("the adapter's template, or dpt")
 	g.Int(&f.limit, "limit", "evaluate a fixed random sample of `N` examples; 0 means all", cli.AtLeast(0))
@@ -74,10 +77,10 @@ func Eval() *cli.Command {
 		if err != nil {
 			return err
 		}
-		if err := f.checkData(cmd, tasks, std); err != nil {
+		if err := f.checkData(cmd, tasks); err != nil {
 			return err
 		}
-		splits, err := f.load(tasks)
+		splits, err := f.load(ctx, cmd, tasks, std.Err)
 		if err != nil {
 			return err
 		}
@@ -86,16 +89,22 @@ func Eval() *cli.Command {
 			return err
 		}
 		defer pipe.Close()
+		if b := pipe.Backbone(); f.data == "" {
+			logger := cli.DefaultLog().Logger(std.Err)
+			if err := job.CheckEmbeddedData(f.model, b.VocabSize(), b.Dim(), logger); err != nil {
+				return err
+			}
+		}
 		var predictions []prediction
 		for _, split := range splits {
-			result, err := pipe.Evaluate(ctx, split)
+			result, err := pipe.Evaluate(ctx, split.Split)
 			if err != nil {
 				return err
 			}
 			if err := f.report(split, result, std); err != nil {
 				return err
 			}
-			predictions = append(predictions, predictionsOf(split, result.Outputs, len(splits) > 1)...)
+			predictions = append(predictions, predictionsOf(split.Split, result.Outputs, len(splits) > 1)...)
 		}
 		if f.predictions != "" {
 			return writePredictions(f.predictions, predictions)
@@ -105,22 +114,14 @@ func Eval() *cli.Command {
 	return cmd
 }
 
-// checkData validates the data flags and selects the default split of a single file.
-func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task, std cli.IO) error {
-	isFile := dataset.IsDataFile(f.data)
-	if isFile && !cmd.Changed("split") {
-		f.split = "test"
-	}
+// checkData validates the data flags.
+func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 	for _, task := range tasks {
 		if _, err := task.Fields(dataset.Template(f.template)); err != nil {
 			return cmd.Usagef("--template %s: %s", f.template, err)
 		}
 		if f.data == "" && !task.Embedded() {
 			return cmd.Usagef("--data is missing; pass the file or directory to evaluate")
-		}
-		if isFile && f.split != "test" && task.Config().Holdout {
-			cli.DefaultLog().Logger(std.Err).Info(
-				"splitting the file as in training; omit --split to evaluate all rows", "split", f.split)
 		}
 	}
 	if out, err := os.Stat(f.predictions); err == nil {
@@ -132,9 +133,9 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task, std cli.IO
 }
 
 // report writes the submission file, if requested, and prints the metrics of a labeled split.
-func (f *evalFlags) report(split *dataset.Split, result pipeline.Evaluation, std cli.IO) error {
+func (f *evalFlags) report(split evalSplit, result pipeline.Evaluation, std cli.IO) error {
 	if f.submission != "" {
-		if err := f.writeSubmission(split, result.Outputs, std); err != nil {
+		if err := f.writeSubmission(split.Split, result.Outputs, std); err != nil {
 			return err
 		}
 	}
@@ -204,41 +205,10 @@ func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error
 	return tasks, nil
 }
 
-// load reads each task's split and applies --limit.
-func (f *evalFlags) load(tasks []dataset.Task) (splits []*dataset.Split, err error) {
-	dir := f.data
-	if dataset.IsDataFile(f.data) {
-		dir = filepath.Dir(f.data)
-		for i, task := range tasks {
-			tasks[i] = task.WithFile(f.split, filepath.Base(f.data))
-		}
-	}
-	fsys, err := dataset.OpenDir(dir)
-	if err != nil {
-		return nil, err
-	}
-	for _, task := range tasks {
-		split, err := dataset.Load(fsys, task, f.split, dataset.Template(f.template))
-		if err != nil {
-			return nil, err
-		}
-		if !split.Labeled && f.predictions == "" && f.submission == "" {
-			return nil, fmt.Errorf("split %s of %s has no labels; choose a labeled split, or pass --submission DIR "+
-				"or --predictions FILE",
-				split.Name, task.Name())
-		}
-		if f.submission != "" && task.SubmissionFile() == "" {
-			return nil, fmt.Errorf("--submission: task %s is not part of SuperGLUE; use --predictions FILE",
-				task.Name())
-		}
-		splits = append(splits, split.Sample(f.limit))
-	}
-	return splits, nil
-}
-
 // reportLine encodes the metrics, loss and split details as one JSON object.
-func reportLine(result pipeline.Evaluation, split *dataset.Split, report *dataset.Report) ([]byte, error) {
+func reportLine(result pipeline.Evaluation, split evalSplit, report *dataset.Report) ([]byte, error) {
 	loss := result.Loss
+	unseen, _ := split.Unseen()
 	values, err := json.Marshal(result.Metrics)
 	if err != nil {
 		return nil, err
@@ -250,8 +220,14 @@ func reportLine(result pipeline.Evaluation, split *dataset.Split, report *datase
 		Template  string  `json:"template"`
 		Examples  int     `json:"examples"`
 		Truncated int     `json:"truncated,omitempty"`
+		Unseen    int     `json:"unseen_labels,omitempty"`
+		Unlabeled int     `json:"unlabeled_rows,omitempty"`
+		Overlap   int     `json:"seen_in_training,omitempty"`
 		*dataset.Report
-	}{loss, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), result.Truncated, report})
+	}{
+		loss, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), result.Truncated,
+		unseen, split.Skipped.Unlabeled, split.overlap, report,
+	})
 	if err != nil { // JSON has no NaN
 		return nil, fmt.Errorf("loss %v, want a finite number", loss)
 	}

@@ -29,6 +29,7 @@ type predictFlags struct {
 	task       string
 	template   string
 	format     string
+	data       string
 	showSource bool
 	search     generationFlags
 	fields     map[string]*string // values of the per-field flags
@@ -60,6 +61,8 @@ func Predict() *cli.Command {
 	g.String(&f.template, "template", "format rows with template `NAME`: dpt, t5, or one from the task config").
 		DefaultText("the adapter's template, or dpt")
 	g = cmd.Group("Input and output")
+	g.String(&f.data, "data", "read the rows of `FILE`, in any format that training reads", cli.ExistingFile).
+		DefaultText("standard input")
 	g.Choice(&f.format, "format", "set the input and output format", "jsonl", "csv", "tsv")
 	g.Bool(&f.showSource, "show-source", "include the encoder input in the output")
 	f.bindLengths(cmd)
@@ -92,6 +95,12 @@ func Predict() *cli.Command {
 		}
 		defer pipe.Close()
 		p := &predictor{Pipeline: pipe, showSource: f.showSource, out: std.Out}
+		if f.data != "" {
+			if len(cmd.Args()) == 2 || f.givenFields(cmd) != nil || f.format != "jsonl" {
+				return cmd.Usagef("--data cannot be combined with TEXT, fields or --format; it prints JSON lines")
+			}
+			return p.predictFile(ctx, f.data)
+		}
 		if args := cmd.Args(); len(args) == 2 {
 			if len(schema.Fields) > 1 {
 				return cmd.Usagef("task %s has several fields; replace TEXT with --%s, or with JSON on standard input",
@@ -111,7 +120,11 @@ func Predict() *cli.Command {
 		if in, ok := std.In.(*os.File); ok && term.IsTerminal(int(in.Fd())) {
 			return p.interact(ctx, std)
 		}
-		return p.predictLines(ctx, newLineReader(ctx, "standard input", std.In))
+		in, err := schema.Task.Config().DecodeInput(std.In)
+		if err != nil {
+			return err
+		}
+		return p.predictLines(ctx, newLineReader(ctx, "standard input", in))
 	}
 	return cmd
 }

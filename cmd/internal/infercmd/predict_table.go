@@ -1,6 +1,7 @@
 package infercmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/csv"
 	"errors"
@@ -17,21 +18,13 @@ import (
 
 // predictTable copies a CSV or TSV file with a header, appending prediction columns.
 func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string) error {
-	comma := ','
-	if format == "tsv" {
-		comma = '\t'
-	}
-	in, err := p.Schema().Task.Config().NewTableReader(cli.ContextReader(ctx, r), comma)
+	in, err := p.Schema().Task.Config().OpenTable(cli.ContextReader(ctx, r), format, p.fields())
 	if err != nil {
 		return fmt.Errorf("standard input: %w", err)
 	}
-	out := csv.NewWriter(p.out)
-	out.Comma = in.Comma
-	header, err := in.Read()
-	if errors.Is(err, io.EOF) {
+	out, header := csv.NewWriter(p.out), in.Columns
+	if out.Comma = in.Comma; header == nil {
 		return errors.New("standard input is empty, want a header line with the field names")
-	} else if err != nil {
-		return fmt.Errorf("standard input: %w", err)
 	}
 	columns := []string{"output"}
 	if p.Schema().Labels != nil {
@@ -57,7 +50,8 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 			if errors.Is(err, io.EOF) {
 				break
 			} else if err != nil {
-				return errors.Join(p.writeRecords(ctx, out, rows, inputs), fmt.Errorf("standard input: %w", err))
+				err = fmt.Errorf("standard input: line %d: %w", in.Line(), err)
+				return errors.Join(p.writeRecords(ctx, out, rows, inputs), err)
 			}
 			fields := map[string]string{}
 			for i, name := range header {
@@ -65,8 +59,7 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 			}
 			input, err := p.rowInput(fields)
 			if err != nil {
-				line, _ := in.FieldPos(0)
-				err = fmt.Errorf("standard input: line %d: %w", line, err)
+				err = fmt.Errorf("standard input: line %d: %w", in.Line(), err)
 				return errors.Join(p.writeRecords(ctx, out, rows, inputs), err)
 			}
 			rows, inputs = append(rows, row), append(inputs, input)
@@ -81,10 +74,45 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 	}
 }
 
+// fields returns the fields that an input needs.
+func (p *predictor) fields() []string {
+	if fields := p.Schema().Fields; fields != nil {
+		return fields
+	}
+	return []string{"source"}
+}
+
+// predictFile prints a JSON line for each row of a data file.
+func (p *predictor) predictFile(ctx context.Context, path string) error {
+	schema, pre := p.Schema(), p.Preprocessor()
+	if schema.Fields == nil {
+		pairs, _ := dataset.Lookup(dataset.Pairs) // Its template is the field "source".
+		schema, _ = pipeline.NewSchema(pairs, dataset.DPT)
+	}
+	var inputs []*pipeline.Input
+	flush := func() error {
+		batch := inputs
+		inputs = nil
+		predictions, err := p.Predict(ctx, batch...)
+		return cmp.Or(err, p.write(batch, predictions))
+	}
+	err := schema.Task.Config().ReadRows(path, schema.Fields, func(row dataset.Row) error {
+		input, err := pre.Row(schema, row)
+		if err != nil {
+			return err
+		}
+		if inputs = append(inputs, input); len(inputs) < pipeline.BatchSize {
+			return nil
+		}
+		return flush()
+	})
+	return errors.Join(flush(), err)
+}
+
 // rowInput builds an input from the task's fields, or from the "source" field if there is no task.
 func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) {
-	for name, text := range fields {
-		if !utf8.ValidString(text) {
+	for _, name := range p.fields() {
+		if !utf8.ValidString(fields[name]) {
 			return nil, fmt.Errorf("field %q is not valid UTF-8; convert the input to UTF-8", name)
 		}
 	}

@@ -36,7 +36,7 @@ func Submit() *cli.Command {
 	log.Bind(cmd.Group("Logging"))
 	jobFlags := jobflags.Bind(cmd, &s)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := jobFlags.Check(); err != nil {
+		if err := jobFlags.Check(ctx, log.Logger(std.Err), std.Err); err != nil {
 			return err
 		}
 		c, err := f.Connect(cmd)

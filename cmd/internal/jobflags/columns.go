@@ -2,12 +2,15 @@ package jobflags
 
 import (
 	"cmp"
-	"errors"
+	"context"
+	"io"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset"
 )
 
@@ -25,9 +28,10 @@ func (f *Flags) bindColumns() {
 	g.String(&c.label, "label-column", "predict the labels in column `NAME`")
 	g.String(&c.target, "target-column", "generate the text in column `NAME`")
 	g.String(&c.names, "columns", "assign comma-separated `NAMES` to the columns of a file without a header")
-	g.String(&c.dialect.Delimiter, "delimiter", "split fields at `CHARACTER`").DefaultText("a comma, or a tab for TSV")
+	g.String(&c.dialect.Delimiter, "delimiter", "split fields at `CHARACTER`").DefaultText("detected")
 	g.Choice(&c.dialect.Quoting, "quoting", "parse quotes as in CSV, or literally", "csv", "none").
 		DefaultText("csv, or detected for TSV")
+	g.String(&c.dialect.Quote, "quote", "enclose fields in `CHARACTER`").DefaultText(`"`).Alias("quotechar")
 	g.String(&c.dialect.Encoding, "encoding", "decode text files from `ENCODING`").DefaultText("utf-8")
 	c.flagNames = g.Names()
 }
@@ -35,11 +39,9 @@ func (f *Flags) bindColumns() {
 func (f *Flags) hasColumns() bool { return slices.ContainsFunc(f.columns.flagNames, f.cmd.Changed) }
 
 // inferTask builds the task config from the column flags and the training data.
-func (f *Flags) inferTask() error {
+func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) error {
 	c, s := f.columns, f.settings
 	switch {
-	case f.cmd.CommandLineOnly: // The inferred labels would reveal the contents of the server's files.
-		return errors.New("column flags are not accepted here; use dpt submit or a task config")
 	case f.cmd.Changed("task"):
 		return f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
 	case s.Data == "" || len(c.text) == 0 || (c.label == "") == (c.target == ""):
@@ -63,20 +65,28 @@ func (f *Flags) inferTask() error {
 		d.Source = "{" + c.text[0] + "}"
 	}
 	if c.names != "" {
-		d.Columns = strings.Split(c.names, ",")
+		for name := range strings.SplitSeq(c.names, ",") {
+			d.Columns = append(d.Columns, strings.TrimSpace(name))
+		}
 	}
 	file := ""
 	if dataset.IsDataFile(s.Data) {
 		s.Data, file = filepath.Dir(s.Data), filepath.Base(s.Data)
 	} else if cli.ExistingFile(s.Data) == nil && !strings.EqualFold(filepath.Ext(s.Data), ".zip") {
-		return f.cmd.Usagef("--data %s has an unknown format; use the extension .csv, .tsv, .json, .jsonl or .parquet",
-			s.Data)
+		return f.cmd.Usagef("--data %s has an unknown format; use the extension .csv, .tsv, .txt, .json, .jsonl "+
+			"or .parquet", s.Data)
 	}
-	fsys, err := dataset.OpenDir(s.Data)
+	dir, err := models.FindData(ctx, s.Data, []string{d.Name}, log, w)
 	if err != nil {
 		return err
 	}
-	d, err = dataset.InferConfig(fsys, d, file, c.label != "")
+	fsys, err := dataset.OpenDir(dir)
+	if err != nil {
+		return err
+	}
+	d, err = dataset.InferConfig(fsys, d, dataset.Inference{
+		File: file, Classify: c.label != "", HasVal: s.ValData != "", Logger: log,
+	})
 	s.Task, s.TaskConfigs = d.Name, []dataset.TaskConfig{d}
 	return err
 }

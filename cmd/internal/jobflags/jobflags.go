@@ -4,6 +4,7 @@ package jobflags
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"strings"
 
@@ -96,9 +97,11 @@ func (f *Flags) group(title string) *cli.Group {
 func (f *Flags) bindData(g *cli.Group) {
 	s := f.settings
 	g.String(&s.Tokenizer, "tokenizer", "load the tokenizer from `FILE` or a directory").DefaultText("the model's")
-	g.String(&s.Data, "data", "read the train, val and test splits (JSON Lines, CSV or Parquet) from `DIR` or its "+
-		"per-task subdirectories; with --text-column, it may be the training file").
-		DefaultText("the embedded dataset, or the directory of FILE.toml")
+	g.String(&s.Data, "data", "read the splits from `PATH`: a directory, its per-task subdirectories, a Hugging Face "+
+		"Hub name such as superglue or, with --text-column, the training file").
+		DefaultText("the directory of FILE.toml, or toy data for the embedded model")
+	g.String(&s.ValData, "val-data", "validate on the file or directory `PATH`", cli.NotEmpty).
+		DefaultText("the validation split of --data")
 	g.String(&s.Template, "template", "format examples with template `NAME`: dpt, paper, t5, or one from "+
 		"the task config", cli.NotEmpty)
 }
@@ -146,9 +149,11 @@ func (f *Flags) bindTraining() {
 		"stopping; does not change the learning rate schedule", cli.AtLeast(0))
 }
 
-// Check applies dependent defaults and validates the parsed settings.
-func (f *Flags) Check() error {
-	if err := f.readTasks(); err != nil {
+// Check applies dependent defaults and validates the parsed settings. The name of a dataset on the
+// hub becomes a URL for [FindData]. Warnings about the data go to log, and download progress to w.
+func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error {
+	f.settings.Data = models.DataURL(f.settings.Data)
+	if err := f.readTasks(ctx, log, w); err != nil {
 		return err
 	}
 	if err := f.settings.ApplyRecipe(f.cmd.Changed); err != nil {
@@ -158,6 +163,12 @@ func (f *Flags) Check() error {
 	if bad, ok := errors.AsType[*job.SettingError](err); ok {
 		return f.cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
 	}
+	return err
+}
+
+// FindData replaces a hub dataset in s with its directory, downloading it if necessary.
+func FindData(ctx context.Context, s *job.Settings, log *slog.Logger, w io.Writer) (err error) {
+	s.Data, err = models.FindData(ctx, s.Data, s.TaskNames(), log, w)
 	return err
 }
 

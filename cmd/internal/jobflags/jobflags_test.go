@@ -2,6 +2,7 @@ package jobflags
 
 import (
 	"errors"
+	"io"
 	"strings"
 	"testing"
 
@@ -23,7 +24,7 @@ func TestDependentDefaults(t *testing.T) {
 	} {
 		s, cmd := job.DefaultSettings(), cli.NewCommand("dpt submit", "", "")
 		f := Bind(cmd, &s)
-		err := errors.Join(cmd.Parse(strings.Fields(test.args)), f.Check())
+		err := errors.Join(cmd.Parse(strings.Fields(test.args)), f.Check(t.Context(), nil, io.Discard))
 		if err != nil || s.LR != test.lr || s.MicroBatch != test.microBatch {
 			t.Errorf("got lr %g, micro-batch %d, %v; want %+v", s.LR, s.MicroBatch, err, test)
 		}

@@ -1,7 +1,10 @@
 package jobflags
 
 import (
+	"context"
 	"fmt"
+	"io"
+	"log/slog"
 	"path/filepath"
 	"strings"
 
@@ -50,12 +53,12 @@ func ReadTasks(list string) (t Tasks, err error) {
 func (t Tasks) List() ([]dataset.Task, error) { return job.ParseTasks(t.Names, t.TaskConfigs...) }
 
 // readTasks loads task configs into the settings and verifies that they define the template.
-func (f *Flags) readTasks() error {
+func (f *Flags) readTasks(ctx context.Context, log *slog.Logger, w io.Writer) error {
 	if !f.hasTask {
 		return nil
 	}
 	if f.hasColumns() {
-		return f.inferTask()
+		return f.inferTask(ctx, log, w)
 	}
 	t, err := ReadTasks(f.settings.Task)
 	if err != nil {

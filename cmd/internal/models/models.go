@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -78,6 +79,33 @@ func GetData(ctx context.Context, name, dir string, subsets []string, logger *sl
 	return withClient(hub.Datasets, name, logger, w, func(client *hub.Client, r hub.Repo) (err error) {
 		return client.Data(ctx, r, dir, subsets)
 	})
+}
+
+// DataURL is like [hub.DataURL], but takes the name of a data file or an archive for a path.
+func DataURL(data string) string {
+	if dataset.IsDataFile(data) || strings.EqualFold(filepath.Ext(data), ".zip") {
+		return data
+	}
+	return hub.DataURL(data)
+}
+
+// CheckData accepts an existing path or the name of a dataset on the hub.
+func CheckData(data string) error {
+	if hub.IsDataURL(DataURL(data)) {
+		return nil
+	}
+	return cli.Existing(data)
+}
+
+// FindData is like [hub.LocateData], but reports download progress to w.
+func FindData(ctx context.Context, data string, tasks []string, logger *slog.Logger, w io.Writer) (string, error) {
+	bar := &progress.Files{W: w, Logger: logger}
+	defer bar.Stop()
+	dir, err := hub.LocateData(ctx, data, tasks, logger, bar.Report)
+	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
+		err = cli.Permanent(err)
+	}
+	return dir, err
 }
 
 // Pin converts a model reference to an absolute path or NAME@COMMIT, so that all replicas load the

@@ -148,10 +148,6 @@ func (f *sweepFlags) applyTasks(g *sweep.Grid, s *job.Settings) error {
 // checkSplits verifies that every task has the required splits, so that a sweep fails early.
 func checkSplits(g sweep.Grid) error {
 	s := g.Settings
-	fsys, err := dataset.OpenDir(s.Data)
-	if err != nil {
-		return err
-	}
 	tasks, err := job.ParseTasks(strings.Join(g.Tasks, ","), s.TaskConfigs...)
 	if err != nil {
 		return err
@@ -161,6 +157,10 @@ func checkSplits(g sweep.Grid) error {
 			return err
 		}
 		for _, split := range []string{"train", cmp.Or(s.EvalSplit, "val")} {
+			fsys, task, err := s.OpenSplit(nil, task, split)
+			if err != nil {
+				return err
+			}
 			exists, err := dataset.HasSplit(fsys, task, split)
 			if err != nil {
 				return err

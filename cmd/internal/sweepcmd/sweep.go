@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"runtime"
@@ -24,6 +25,7 @@ import (
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/coordinator/sweep/report"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/model/hub"
 )
 
 const pollInterval = 500 * time.Millisecond
@@ -106,7 +108,7 @@ func (f *sweepFlags) prepare(
 	} else if s.Data != "" {
 		s.Recipe = cmp.Or(s.Recipe, "paper")
 	}
-	if err := shared.Check(); err != nil {
+	if err := shared.Check(ctx, logger, io.Discard); err != nil {
 		return grid, err
 	}
 	if s.EvalEvery < 0 {
@@ -134,7 +136,8 @@ func (f *sweepFlags) prepare(
 		return grid, err
 	}
 	// A remote coordinator's data may not exist on this machine.
-	if _, missing := os.Stat(grid.Settings.Data); len(f.Addrs) == 0 || grid.Settings.Data != "" && missing == nil {
+	_, missing := os.Stat(grid.Settings.Data)
+	if data := grid.Settings.Data; len(f.Addrs) == 0 && !hub.IsDataURL(data) || data != "" && missing == nil {
 		if err := checkSplits(grid); err != nil {
 			return grid, err
 		}

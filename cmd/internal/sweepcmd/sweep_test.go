@@ -1,6 +1,7 @@
 package sweepcmd
 
 import (
+	"io"
 	"strings"
 	"testing"
 
@@ -39,7 +40,7 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 		if c.flags.models == nil {
 			embeddedSettings(cmd, &s)
 		}
-		if err := shared.Check(); err != nil {
+		if err := shared.Check(t.Context(), nil, io.Discard); err != nil {
 			t.Fatal(err)
 		}
 		g, err := c.flags.grid(cmd, s)

@@ -81,6 +81,12 @@ func build(bind binder) *cli.Command {
 	log := cli.DefaultLog()
 	cmd, jobFlags := bind(&s, &cfg, &o, &log)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if name := jobFlags.FirstChanged(); cfg.Queue && name != "" {
+			return cmd.Usagef("--queue does not accept --%s; pass job settings to dpt submit or dpt sweep", name)
+		}
+		if err := jobFlags.Check(ctx, log.For(std.Err).Logger(std.Err), std.Err); err != nil {
+			return err
+		}
 		if err := o.check(cmd, jobFlags, &s, &cfg); err != nil {
 			return err
 		}
@@ -91,14 +97,8 @@ func build(bind binder) *cli.Command {
 
 // check validates the flags together and fills in the defaults that depend on other flags.
 func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, s *job.Settings, cfg *coordinator.Config) error {
-	if name := jobFlags.FirstChanged(); cfg.Queue && name != "" {
-		return cmd.Usagef("--queue does not accept --%s; pass job settings to dpt submit or dpt sweep", name)
-	}
 	if cfg.Queue {
 		o.unused = jobFlags.Names()
-	}
-	if err := jobFlags.Check(); err != nil {
-		return err
 	}
 	if err := o.devices.Check(cmd, &cfg.Nodes, o.local); err != nil {
 		return err
@@ -131,6 +131,9 @@ func (o *options) run(
 	ctx context.Context, cmd *cli.Command, s job.Settings, cfg coordinator.Config, log cli.Log, std cli.IO,
 ) error {
 	start := time.Now()
+	if err := jobflags.FindData(ctx, &s, log.Logger(std.Err), std.Err); err != nil {
+		return err
+	}
 	cfg.Settings = s
 	model, err := models.Find(ctx, cfg.PinnedModel(), log.Logger(std.Err), std.Err)
 	if err != nil {

@@ -157,8 +157,7 @@ func nextCommands(s job.Settings, run string, sum Summary) []string {
 	data, tokenizer := flag("--data", s.Data), flag("--tokenizer", s.Tokenizer)
 	split := cmp.Or(sum.EvalSplit, "train")
 	list := [][]string{
-		slices.Concat([]string{dpt, "eval", run}, tokenizer,
-			flag("--data", splitPath(s, split)), flag("--split", split)),
+		slices.Concat([]string{dpt, "eval", run}, tokenizer, splitFlags(s, split)),
 		slices.Concat([]string{dpt, "predict", run}, tokenizer), // It prompts for the task's fields.
 		slices.Concat([]string{dpt, "serve", run}, tokenizer),
 	}
@@ -174,19 +173,28 @@ func nextCommands(s job.Settings, run string, sum Summary) []string {
 	return commands
 }
 
-// splitPath returns the file of a split if the task config names it, because adapters do not record
-// file names. Otherwise it returns the data directory.
-func splitPath(s job.Settings, split string) string {
+// splitFlags returns the flags with which dpt eval reads a split. They include any file that the
+// task config names, because adapters do not record file names.
+func splitFlags(s job.Settings, split string) []string {
+	if s.ValData != "" {
+		return []string{"--data", s.ValData}
+	}
+	data := s.Data
 	for _, d := range s.TaskConfigs {
-		file := d.Files[split]
+		file, train := d.Files[split], d.Files["train"]
 		if d.Holdout {
-			file = d.Files["train"]
+			file = train
 		}
 		if path := filepath.Join(s.Data, file); d.Name == s.Task && cli.ExistingFile(path) == nil {
-			return path
+			if data = path; file != train && dataset.SplitOfFile(filepath.Base(file)) != split {
+				return []string{"--data", data}
+			}
 		}
 	}
-	return s.Data
+	if data == "" {
+		return []string{"--split", split}
+	}
+	return []string{"--data", data, "--split", split}
 }
 
 // initFlags returns the flags that initialize from the trained prompt, if the method supports it.

@@ -55,7 +55,7 @@ func MainIfSubprocess() {
 // Run returns an error if loading s crashes or needs more than limit bytes. The limit applies only
 // on Linux. Run does nothing for embedded files, or unless the program called [MainIfSubprocess].
 func Run(ctx context.Context, s job.Settings, limit int64) error {
-	if !supported || s.Model+s.Data+s.Tokenizer+s.Init == "" {
+	if !supported || s.Model+s.Data+s.ValData+s.Tokenizer+s.Init == "" {
 		return nil
 	}
 	self, err := executable()

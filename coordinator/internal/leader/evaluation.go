@@ -241,8 +241,9 @@ func (e *evaluation) proposeEvaluation() {
 	var tokens int64
 	for i, o := range e.outputs {
 		texts[i] = e.set.Objective(i).Decode(o.Tokens)
-		loss += o.LossSum
-		tokens += o.LossTokens
+		if e.set.HasLoss(i) {
+			loss, tokens = loss+o.LossSum, tokens+o.LossTokens
+		}
 	}
 	if tokens > 0 {
 		loss /= float64(tokens)

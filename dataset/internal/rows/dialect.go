@@ -4,10 +4,11 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"encoding/csv"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -15,42 +16,65 @@ import (
 	"golang.org/x/text/encoding/htmlindex"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
-
-	"github.com/dptune/dpt/internal/sysmem"
 )
 
 // Dialect describes how text files are parsed. The zero value reads UTF-8 with a header line.
 type Dialect struct {
 	// Columns names the columns of a file without a header, or of JSON rows that are lists.
 	Columns []string `toml:"columns" json:"columns,omitempty"`
-	// Delimiter is the character between fields. It defaults to a comma for CSV and a tab for TSV.
+	// Delimiter is the character between fields. By default, the first line determines it.
 	Delimiter string `toml:"delimiter" json:"delimiter,omitempty"`
-	// Quoting is "csv" for RFC 4180, or "none" if quotes are literal. For TSV it is detected.
+	// Quoting is "csv" for RFC 4180, or "none" if quotes are literal. It is detected for TSV and
+	// .txt files.
 	Quoting string `toml:"quoting" json:"quoting,omitempty"`
+	// Quote is the character that encloses a field. It defaults to a double quote.
+	Quote string `toml:"quote" json:"quote,omitempty"`
 	// Encoding is the WHATWG name of the encoding of text files, such as "latin1".
 	Encoding string `toml:"encoding" json:"encoding,omitempty"`
+}
+
+// Validate checks the delimiter and the quoting.
+func (d Dialect) Validate() error {
+	switch {
+	case utf8.RuneCountInString(d.Delimiter) > 1 || strings.ContainsAny(d.Delimiter, "\r\n"+cmp.Or(d.Quote, `"`)):
+		return fmt.Errorf("delimiter is %s, want one character other than the quote", Clip(d.Delimiter))
+	case d.Quoting != "" && d.Quoting != "csv" && d.Quoting != "none":
+		return fmt.Errorf("quoting is %s, want csv or none", Clip(d.Quoting))
+	case len(d.Quote) > 1 || strings.ContainsAny(d.Quote, "\r\n\t,\x00"):
+		return fmt.Errorf("quote is %s, want one ASCII character, such as an apostrophe", Clip(d.Quote))
+	case d.Quote != "" && d.Quoting == "none":
+		return errors.New("quote has no effect if quoting is none; set only one of them")
+	}
+	return nil
 }
 
 // Options configures a Reader.
 type Options struct {
 	Dialect
-	Keys   []string // Keys names the members of a JSON document that may hold the table.
-	Fields []string // Fields holds the names that the task reads.
-	MaxRow int      // MaxRow is the size limit of a row in bytes.
+	// Fields holds the columns or dotted paths that every row needs, and Optional those that it may
+	// have. Other columns may be read as null and cannot cause an error, unless AllColumns is set.
+	Fields, Optional []string
+	AllColumns       bool
+
+	// Keys names the members of a JSON document that may hold the table, and Splits those that hold
+	// any table. If the document has only other splits, AllTables reads them all instead of failing.
+	Keys, Splits []string
+	AllTables    bool
+
+	MaxRow int // MaxRow is the size limit of a row in bytes.
 }
 
-// openDelimited reads a CSV or TSV file whose default delimiter is sep.
-func openDelimited(r io.Reader, sep string, opt Options) (Reader, error) {
-	sep = cmp.Or(opt.Delimiter, sep)
-	comma, size := utf8.DecodeRuneInString(sep)
-	if size != len(sep) {
-		return nil, fmt.Errorf("delimiter is %s, want one character", Clip(sep))
-	}
-	r, err := normalizeQuotes(r, comma, opt.Quoting)
-	if err != nil {
-		return nil, err
-	}
-	return openCSV(r, comma, opt.MaxRow, opt.Columns...)
+// null is the value of a column that is not read.
+var null = json.RawMessage("null")
+
+// isField reports whether a column holds one of opt.Fields.
+func (opt Options) isField(column string) bool {
+	return slices.ContainsFunc(opt.Fields, func(f string) bool { return strings.HasPrefix(f+".", column+".") })
+}
+
+// uses reports whether a column is read.
+func (opt Options) uses(column string) bool {
+	return opt.AllColumns || opt.isField(column) || slices.Contains(opt.Optional, column)
 }
 
 // decodeText converts r to UTF-8. A byte order mark overrides the encoding and is removed.
@@ -85,85 +109,48 @@ func startsAsUTF8(r *bufio.Reader) bool {
 	return utf8.Valid(head) && utf8.RuneCount(head) < len(head) && !bytes.HasPrefix(head, []byte("\ufeff"))
 }
 
-// normalizeQuotes converts a table with the given [Dialect.Quoting] to RFC 4180.
-func normalizeQuotes(r io.Reader, comma rune, quoting string) (io.Reader, error) {
-	if quoting == "csv" || quoting == "" && comma != '\t' {
+// DecodeInput converts a stream of inputs to UTF-8. Unlike a training file, it may be in UTF-8
+// although the dialect has another encoding; its first line that is not ASCII decides.
+func (d Dialect) DecodeInput(r io.Reader) (io.Reader, error) {
+	r, err := decodeText(r, "")
+	if err != nil || d.Encoding == "" {
+		return r, err
+	}
+	enc, err := htmlindex.Get(d.Encoding)
+	if err != nil {
+		return nil, fmt.Errorf("unknown encoding %s", Clip(d.Encoding))
+	}
+	if enc == unicode.UTF8 {
 		return r, nil
 	}
-	literal := quoting == "none"
-	if !literal && quoting != "" {
-		return nil, fmt.Errorf("quoting is %s, want csv or none", Clip(quoting))
-	}
-	data, err := io.ReadAll(sysmem.LimitReader(r))
-	if err == nil && !literal {
-		literal, err = hasLiteralQuotes(data)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if literal {
-		data = quoteFields(data, string(comma))
-	}
-	return bytes.NewReader(data), nil
+	return &inputDecoder{lines: bufio.NewReaderSize(r, 64<<10), decoder: enc.NewDecoder()}, nil
 }
 
-// hasLiteralQuotes reports whether TSV data violates RFC 4180. It fails if a quoted field spans
-// lines that could also be separate rows.
-func hasLiteralQuotes(data []byte) (literal bool, ambiguous error) {
-	r := csv.NewReader(bytes.NewReader(data))
-	r.Comma = '\t'
-	for {
-		record, err := r.Read()
-		if errors.Is(err, io.EOF) {
-			return false, ambiguous
+// inputDecoder passes ASCII lines through until a line reveals the encoding.
+type inputDecoder struct {
+	lines   *bufio.Reader
+	decoder transform.Transformer
+	ascii   []byte    // ascii holds the unread part of an ASCII line.
+	rest    io.Reader // rest is set once the encoding is known.
+}
+
+func (d *inputDecoder) Read(p []byte) (int, error) {
+	if len(d.ascii) == 0 && d.rest == nil {
+		line, err := d.lines.ReadBytes('\n')
+		if len(line) == 0 {
+			return 0, err
 		}
-		if err != nil {
-			return true, nil
-		}
-		for i, field := range record {
-			if ambiguous == nil && strings.Contains(field, "\n") && strings.Count(field, "\t") >= len(record)-1 {
-				line, _ := r.FieldPos(i)
-				ambiguous = fmt.Errorf("line %d: a quoted field spans several rows; set quoting to none if quotes "+
-					"are literal, or to csv", line)
+		other := !utf8.Valid(line) || bytes.ContainsAny(line, "\x00\x1b") // UTF-16 has NUL, and ISO 2022 ESC.
+		if d.ascii = line; other || utf8.RuneCount(line) < len(line) {
+			if d.ascii, d.rest = nil, io.MultiReader(bytes.NewReader(line), d.lines); other {
+				d.rest = transform.NewReader(d.rest, d.decoder)
 			}
 		}
 	}
-}
-
-// quoteFields converts lines with literal quotes to RFC 4180, preserving line numbers.
-func quoteFields(data []byte, sep string) (quoted []byte) {
-	escape := strings.NewReplacer(`"`, `""`, sep, `"`+sep+`"`)
-	for line := range bytes.Lines(data) {
-		if line = bytes.TrimRight(line, "\r\n"); len(line) > 0 {
-			quoted = append(quoted, `"`+escape.Replace(string(line))+`"`...)
-		}
-		quoted = append(quoted, '\n')
+	if d.rest != nil {
+		return d.rest.Read(p)
 	}
-	return quoted
-}
-
-// NewTableReader returns a reader for a CSV or TSV stream with a header. It handles byte order
-// marks and TSV quoting like [Open]. Fields are separated by the dialect's delimiter if the header
-// contains it, and by comma otherwise. TSV input may be read into memory to detect its quoting.
-func (d Dialect) NewTableReader(r io.Reader, comma rune) (*csv.Reader, error) {
-	r, err := decodeText(r, "")
-	if err != nil {
-		return nil, err
-	}
-	lines := bufio.NewReader(r)
-	header, err := lines.ReadString('\n')
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	if d.Delimiter != "" && strings.Contains(header, d.Delimiter) {
-		comma, _ = utf8.DecodeRuneInString(d.Delimiter)
-	} else if comma != '\t' {
-		d.Quoting = ""
-	}
-	if r, err = normalizeQuotes(io.MultiReader(strings.NewReader(header), lines), comma, d.Quoting); err != nil {
-		return nil, err
-	}
-	table := csv.NewReader(r)
-	table.Comma = comma
-	return table, nil
+	n := copy(p, d.ascii)
+	d.ascii = d.ascii[n:]
+	return n, nil
 }

@@ -9,17 +9,15 @@ import (
 	"io"
 	"io/fs"
 	"slices"
-	"strconv"
-	"unicode/utf8"
 
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
 // documentRows reads the rows of a single JSON document.
 type documentRows struct {
-	rows    []json.RawMessage
-	columns []string
-	row     int
+	rows []json.RawMessage
+	opt  Options
+	row  int
 }
 
 // openJSON reads JSON Lines or a document with a table, either at the top level or under the
@@ -29,6 +27,7 @@ func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+	data = withoutNaN(data)
 	dec := json.NewDecoder(bytes.NewReader(data))
 	var doc json.RawMessage
 	err = dec.Decode(&doc)
@@ -38,20 +37,60 @@ func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 	if err != nil || len(bytes.TrimSpace(data[dec.InputOffset():])) > 0 {
 		return openJSONL(f, bytes.NewReader(data), opt)
 	}
-	d := &documentRows{columns: opt.Columns}
-	if o := Parse(doc); !hasAny(o, opt.Fields) {
-		for _, key := range slices.Concat(opt.Keys, []string{"data"}) {
-			if table := o.Fields[key]; table != nil && (table[0] == '[' || table[0] == '{') {
-				doc = table
-				break
-			}
+	d := &documentRows{opt: opt}
+	tables := []json.RawMessage{doc}
+	if o := parse(doc); !hasAny(o, opt.Fields) {
+		own, all := tablesIn(o, opt.Keys), tablesIn(o, opt.Splits)
+		switch data := tablesIn(o, []string{"data"}); {
+		case own != nil:
+			tables = own[:1]
+		case all != nil && opt.AllTables:
+			tables = all
+		case all != nil:
+			return nil, fmt.Errorf("the document has no split %s, but has others", opt.Keys[0])
+		case data != nil:
+			tables = data
 		}
-		if o.Has("columns") && d.columns == nil {
-			d.columns = o.Values("columns")
+		if o.Has("columns") && opt.Columns == nil {
+			d.opt.Columns = o.Values("columns")
 		}
 	}
-	d.rows, err = tableRows(doc, opt.Fields)
-	return d, err
+	for _, table := range tables {
+		rows, err := tableRows(table, opt.Fields)
+		if err != nil {
+			return nil, err
+		}
+		d.rows = append(d.rows, rows...)
+	}
+	return d, nil
+}
+
+// tablesIn returns the members of a document that have one of the keys and can hold rows.
+func tablesIn(o Object, keys []string) (tables []json.RawMessage) {
+	for _, key := range keys {
+		if table := o.Fields[key]; table != nil && (table[0] == '[' || table[0] == '{') {
+			tables = append(tables, table)
+		}
+	}
+	return tables
+}
+
+// HasTable reports whether a file is a JSON document with a non-empty table under one of opt.Keys.
+func HasTable(f fs.File, name string, opt Options) bool {
+	if _, format, _, _ := FormatOf(name); format != ".json" {
+		return false
+	}
+	_, r, _, err := decode(f, f, name, opt.Encoding)
+	if err != nil {
+		return false
+	}
+	data, err := io.ReadAll(sysmem.LimitReader(r))
+	if data = bytes.TrimSpace(data); err != nil || len(data) == 0 {
+		return false
+	}
+	return slices.ContainsFunc(tablesIn(parse(withoutNaN(data)), opt.Keys), func(table json.RawMessage) bool {
+		return len(bytes.TrimSpace(table[1:len(table)-1])) > 0
+	})
 }
 
 func hasAny(o Object, fields []string) bool {
@@ -65,7 +104,7 @@ func tableRows(table json.RawMessage, fields []string) ([]json.RawMessage, error
 	if err != nil || table[0] == '[' {
 		return values, err
 	}
-	o := Parse(table)
+	o := parse(table)
 	scalar := func(v json.RawMessage) bool { return v[0] != '{' && v[0] != '[' }
 	switch {
 	case !o.OK() || slices.ContainsFunc(values, scalar):
@@ -126,27 +165,7 @@ func (d *documentRows) Next() (Object, error) {
 		return Object{}, io.EOF
 	}
 	d.row++
-	return parseValues(d.rows[d.row-1], d.columns)
-}
-
-// parseValues parses a row that is an object or a list. A list's columns default to its indices.
-func parseValues(raw json.RawMessage, columns []string) (Object, error) {
-	var values []json.RawMessage
-	if raw[0] != '[' || !utf8.Valid(raw) || json.Unmarshal(raw, &values) != nil {
-		return Parse(raw), nil
-	}
-	if columns != nil && len(values) != len(columns) {
-		return Object{}, fmt.Errorf("got %d values, want %d, one per column", len(values), len(columns))
-	}
-	o := Object{Fields: map[string]json.RawMessage{}, err: new(error)}
-	for i, v := range values {
-		name := strconv.Itoa(i)
-		if columns != nil {
-			name = columns[i]
-		}
-		o.Fields[name] = v
-	}
-	return o, nil
+	return d.opt.parseRow(d.rows[d.row-1])
 }
 
 func (d *documentRows) At() string { return fmt.Sprintf(": row %d", d.row) }

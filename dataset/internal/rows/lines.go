@@ -3,59 +3,99 @@ package rows
 import (
 	"bufio"
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"regexp"
+	"strconv"
+	"unicode/utf8"
 )
 
-// MaxRow is the size limit of a line in bytes. The longest SuperGLUE lines have tens of kilobytes.
+// MaxRow is the size limit of a row in bytes. The longest SuperGLUE lines have tens of kilobytes.
 const MaxRow = 64 << 20
 
-// lineReader reads a file line by line in bounded memory.
-type lineReader struct {
-	r    *bufio.Reader
-	max  int // max is the line limit in bytes, excluding the terminator.
-	line int // line is the one-based number of the last line returned.
-	buf  []byte
+// jsonRows reads JSON Lines in bounded memory. Lines end in LF, CRLF or CR.
+type jsonRows struct {
+	lines *bufio.Scanner
+	opt   Options
+	line  int // line is the one-based number of the last line read.
 }
 
-func newLineReader(r io.Reader, max int) *lineReader {
-	return &lineReader{r: bufio.NewReaderSize(r, 64<<10), max: max}
+func openJSONL(_ fs.File, r io.Reader, opt Options) (Reader, error) {
+	lines := bufio.NewScanner(r)
+	lines.Buffer(nil, opt.MaxRow+len("\r\n"))
+	lines.Split(func(data []byte, atEOF bool) (int, []byte, error) {
+		end := bytes.IndexByte(data, '\r')
+		if end < 0 || end+1 == len(data) || data[end+1] == '\n' || bytes.IndexByte(data[:end], '\n') >= 0 {
+			return bufio.ScanLines(data, atEOF)
+		}
+		return end + 1, data[:end], nil
+	})
+	return &jsonRows{lines: lines, opt: opt}, nil
 }
 
-// next returns the next line that is not blank, without surrounding white space, or io.EOF. The
-// line is valid until the next call. A byte order mark before the first line is dropped, as some
-// editors write one.
-func (l *lineReader) next() ([]byte, error) {
-	for {
-		l.line++
-		l.buf = l.buf[:0]
-		for {
-			chunk, err := l.r.ReadSlice('\n')
-			l.buf = append(l.buf, chunk...)
-			if len(bytes.TrimRight(l.buf, "\r\n")) > l.max {
-				return nil, fmt.Errorf("line is longer than %d bytes, want one JSON object per line", l.max)
-			}
-			if err == nil {
-				break
-			}
-			if errors.Is(err, bufio.ErrBufferFull) {
-				continue
-			}
-			if !errors.Is(err, io.EOF) {
-				return nil, fmt.Errorf("reading failed: %w", err)
-			}
-			if len(l.buf) == 0 {
-				return nil, io.EOF
-			}
-			break
+func (j *jsonRows) Next() (Object, error) {
+	for j.line++; j.lines.Scan() && j.lines.Err() == nil && len(j.lines.Bytes()) <= j.opt.MaxRow; j.line++ {
+		line := bytes.TrimSpace(j.lines.Bytes())
+		if len(line) == 0 {
+			continue
 		}
-		line := l.buf
-		if l.line == 1 {
-			line = bytes.TrimPrefix(line, []byte("\ufeff"))
+		if line[0] == '[' && j.opt.Columns == nil {
+			return Object{}, fmt.Errorf("line starts with %s, want a JSON object; set columns to read lists",
+				Clip(string(line)))
 		}
-		if line = bytes.TrimSpace(line); len(line) > 0 {
-			return line, nil
+		return j.opt.parseRow(line)
+	}
+	switch err := j.lines.Err(); {
+	case errors.Is(err, bufio.ErrTooLong) || len(j.lines.Bytes()) > j.opt.MaxRow:
+		return Object{}, fmt.Errorf("line is longer than %d bytes, want one JSON object per line", j.opt.MaxRow)
+	case err != nil:
+		return Object{}, fmt.Errorf("reading failed: %w", err)
+	}
+	return Object{}, io.EOF
+}
+
+func (j *jsonRows) At() string { return fmt.Sprintf(":%d", j.line) }
+
+// nonFinite matches a JSON string, or a constant that Python writes although JSON lacks it.
+var nonFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|NaN|-?Infinity`)
+
+// withoutNaN replaces NaN and the infinities in JSON text with null.
+func withoutNaN(data []byte) []byte {
+	if !bytes.Contains(data, []byte("NaN")) && !bytes.Contains(data, []byte("Infinity")) {
+		return data
+	}
+	return nonFinite.ReplaceAllFunc(data, func(match []byte) []byte {
+		if match[0] == '"' {
+			return match
+		}
+		return null
+	})
+}
+
+// parseRow parses a row that is an object or a list. A list's columns default to its indices.
+func (opt Options) parseRow(raw []byte) (Object, error) {
+	raw = withoutNaN(raw)
+	var values []json.RawMessage
+	o := NewObject(map[string]json.RawMessage{}, false)
+	if raw[0] != '[' || json.Unmarshal(raw, &values) != nil {
+		o = parse(raw)
+	} else if opt.Columns != nil && len(values) != len(opt.Columns) {
+		return Object{}, fmt.Errorf("got %d values, want %d, one per column", len(values), len(opt.Columns))
+	}
+	for i, v := range values {
+		name := strconv.Itoa(i)
+		if opt.Columns != nil {
+			name = opt.Columns[i]
+		}
+		o.Fields[name] = v
+	}
+	for name, v := range o.Fields {
+		if opt.uses(name) && !utf8.Valid(v) {
+			o.Fail("line is not valid UTF-8, want a JSON object in UTF-8; set encoding to read another")
 		}
 	}
+	return o, nil
 }

@@ -31,11 +31,16 @@ func (o Object) Err() error { return *o.err }
 // Parse reads a whole line as one object. Field names are case-sensitive; where two fields have
 // the same name, the last one counts.
 func Parse(line []byte) Object {
-	o := Object{err: new(error)}
+	o := parse(withoutNaN(line))
 	if !utf8.Valid(line) {
 		*o.err = errors.New("line is not valid UTF-8, want a JSON object")
-		return o
 	}
+	return o
+}
+
+// parse is like Parse, but does not check the encoding.
+func parse(line []byte) Object {
+	o := Object{err: new(error)}
 	if line[0] != '{' {
 		*o.err = fmt.Errorf("line starts with %s, want a JSON object", Clip(string(line)))
 		return o

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"math"
+	"math/big"
 	"reflect"
 	"strconv"
 	"unicode/utf8"
@@ -21,9 +22,10 @@ type parquetRows struct {
 	r      *parquet.GenericReader[any]
 	row    int // row is the one-based number of the last row returned.
 	maxRow int
+	unused []string
 }
 
-func openParquet(f fs.File, r io.Reader, maxRow int) (rows Reader, err error) {
+func openParquet(f fs.File, r io.Reader, opt Options) (rows Reader, err error) {
 	defer recoverParquet(&err)
 	at, size, err := RandomAccess(f, r)
 	if err != nil {
@@ -34,18 +36,35 @@ func openParquet(f fs.File, r io.Reader, maxRow int) (rows Reader, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("invalid Parquet file: %w", err)
 	}
-	if err := checkRowGroups(file); err != nil {
+	if err := checkRowGroups(file, opt); err != nil {
 		return nil, err
 	}
-	return &parquetRows{r: parquet.NewGenericReader[any](file), maxRow: maxRow}, nil
+	p, used, schema := &parquetRows{maxRow: opt.MaxRow}, parquet.Group{}, file.Schema()
+	for _, column := range schema.Fields() {
+		if opt.uses(column.Name()) {
+			used[column.Name()] = column
+		} else {
+			p.unused = append(p.unused, column.Name())
+		}
+	}
+	if len(used) == 0 {
+		return nil, fmt.Errorf("column %s is missing; the file has %q", Clip(opt.Fields[0]), p.unused)
+	}
+	if p.unused != nil {
+		schema = parquet.NewSchema(schema.Name(), used)
+	}
+	p.r = parquet.NewGenericReader[any](file, schema)
+	return p, nil
 }
 
 // checkRowGroups rejects a file if an uncompressed row group exceeds the available memory.
-func checkRowGroups(file *parquet.File) error {
+func checkRowGroups(file *parquet.File, opt Options) error {
 	for i, group := range file.Metadata().RowGroups {
 		var size int64
 		for _, c := range group.Columns {
-			size += max(0, c.MetaData.TotalUncompressedSize)
+			if path := c.MetaData.PathInSchema; len(path) == 0 || opt.uses(path[0]) {
+				size += max(0, c.MetaData.TotalUncompressedSize)
+			}
 		}
 		if err := sysmem.Check(size); err != nil {
 			return fmt.Errorf("row group %d: %w", i, err)
@@ -76,6 +95,10 @@ func (p *parquetRows) Next() (o Object, err error) {
 		return Object{}, fmt.Errorf("the row is of type %T, want columns with names", row[0])
 	}
 	o = Object{Fields: make(map[string]json.RawMessage, len(fields)), err: new(error)}
+	for _, name := range p.unused {
+		o.Fields[name] = null
+		delete(fields, name)
+	}
 	size := 0
 	for name, v := range fields {
 		raw, err := appendJSON(nil, reflect.ValueOf(v))
@@ -101,6 +124,10 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 	}
 	if !v.IsValid() {
 		return append(b, "null"...), nil
+	}
+	if decimal, ok := v.Interface().(big.Float); ok {
+		f, _ := decimal.Float64()
+		v = reflect.ValueOf(f)
 	}
 	switch v.Kind() {
 	case reflect.Bool:

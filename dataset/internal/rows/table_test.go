@@ -7,7 +7,7 @@ import (
 
 // An unclosed quote must not buffer the whole file.
 func TestUnclosedQuote(t *testing.T) {
-	r, err := openCSV(strings.NewReader("a\n\""+strings.Repeat("x\n", 1<<20)), ',', 1000)
+	r, err := OpenTable(strings.NewReader("a\n\""+strings.Repeat("x\n", 1<<20)), ".csv", Options{MaxRow: 1000})
 	if err != nil {
 		t.Fatal(err)
 	}

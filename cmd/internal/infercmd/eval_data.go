@@ -1,0 +1,130 @@
+package infercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/dataset"
+)
+
+// allRows is the name that results give to a whole file, which is not any particular split.
+const allRows = "all"
+
+// evalSplit is a split to evaluate.
+type evalSplit struct {
+	*dataset.Split
+	overlap int // overlap counts the examples whose input the adapter was trained on.
+}
+
+// load reads each task's split, applies --limit, and warns about whatever distorts its scores.
+func (f *evalFlags) load(
+	ctx context.Context, cmd *cli.Command, tasks []dataset.Task, stderr io.Writer,
+) (splits []evalSplit, err error) {
+	logger := cli.DefaultLog().Logger(stderr)
+	var names []string
+	for _, task := range tasks {
+		names = append(names, task.Name())
+	}
+	dir, file := "", ""
+	if dataset.IsDataFile(f.data) {
+		dir, file = filepath.Dir(f.data), filepath.Base(f.data)
+	} else if dir, err = models.FindData(ctx, models.DataURL(f.data), names, logger, stderr); err != nil {
+		return nil, err
+	}
+	fsys, err := dataset.OpenDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	var run *outputs.JobFile
+	if f.adapter != "" {
+		run, _ = outputs.ReadJobFile(filepath.Dir(f.adapter)) // An adapter need not be in a run's directory.
+	}
+	for _, task := range tasks {
+		split, err := f.loadSplit(fsys, file, task, cmd.Changed("split"), logger)
+		if err != nil {
+			return nil, err
+		}
+		if !split.Labeled && f.predictions == "" && f.submission == "" {
+			return nil, fmt.Errorf("split %s of %s has no labels; choose a labeled split, or pass --submission DIR "+
+				"or --predictions FILE", split.Name, task.Name())
+		}
+		if f.submission != "" && task.SubmissionFile() == "" {
+			return nil, fmt.Errorf("--submission: task %s is not part of SuperGLUE; use --predictions FILE",
+				task.Name())
+		}
+		if run != nil {
+			if s := run.Settings; s.Task == task.Name() && s.Template == string(split.Template) &&
+				s.EvalSplit == split.Name && s.EvalDigest != ids.Digest(split.Digest).String() {
+				logger.Warn("these are not the rows that the run evaluated under this name", "split", split.Name)
+			}
+		}
+		s := evalSplit{Split: split.Sample(f.limit)}
+		if s.Labeled && s.Name != "train" && f.adapter != "" {
+			s.overlap = s.Overlap(trainingOf(run, fsys, file, task, s.Template))
+		}
+		s.Warn(s.overlap, logger)
+		splits = append(splits, s)
+	}
+	return splits, nil
+}
+
+// loadSplit reads a split of the data set in fsys or, if file is not empty, of the one to which
+// the file belongs. Unless the user named the split, a file is read whole.
+func (f *evalFlags) loadSplit(
+	fsys fs.FS, file string, task dataset.Task, named bool, logger *slog.Logger,
+) (*dataset.Split, error) {
+	name, whole := f.split, false
+	switch {
+	case file == "":
+	case !named || name == "test" && dataset.SplitOfFile(file) == "" && task.Config().SplitColumn == "":
+		name = "test"
+		task, whole = task.WholeFile(fsys, file, name)
+	default:
+		var err error
+		if task, err = task.InFile(fsys, file, name); err != nil {
+			return nil, fmt.Errorf("%w; omit --split to evaluate all of its rows", err)
+		}
+		for _, found := range task.Config().Files {
+			if found = filepath.Base(found); found != file {
+				logger.Info("the split is in another file", "split", name, "file", found)
+			}
+		}
+	}
+	split, err := dataset.Load(fsys, task, name, dataset.Template(f.template))
+	if err == nil && whole && !named {
+		split.Name = cmp.Or(dataset.SplitOfFile(file), allRows)
+		if split.Name == "train" { // Some of its rows may have been held out.
+			split.Name = allRows
+		}
+	}
+	return split, err
+}
+
+// trainingOf returns the examples that a run, which may be nil, was trained on. If they are not
+// available, it returns the training split of the evaluated data, or else nil.
+func trainingOf(
+	run *outputs.JobFile, fsys fs.FS, file string, task dataset.Task, template dataset.Template,
+) *dataset.Training {
+	if run != nil && run.Request != nil {
+		if train, err := run.Request.LoadTraining(task.Name(), template); err == nil {
+			return train
+		}
+	}
+	if file != "" {
+		if dataset.SplitOfFile(file) == "" {
+			return nil
+		}
+		task, _ = task.InFile(fsys, file, "train") // Without such a split, loading fails too.
+	}
+	train, _ := dataset.LoadTraining(fsys, task, template)
+	return train
+}

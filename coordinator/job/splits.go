@@ -1,0 +1,87 @@
+package job
+
+import (
+	"cmp"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/setting"
+	"github.com/dptune/dpt/model/tiny"
+)
+
+// OpenSplit returns the file system and the task with which package dataset reads a split of the
+// job's data. Nil roots allow any path.
+func (s Settings) OpenSplit(roots fsutil.Roots, task dataset.Task, split string) (fs.FS, dataset.Task, error) {
+	if s.ValData == "" || split != "val" && split != "validation" {
+		fsys, err := dataset.OpenDirIn(roots, s.Data)
+		return fsys, task, err
+	}
+	if !dataset.IsDataFile(s.ValData) {
+		fsys, err := dataset.OpenDirIn(roots, s.ValData)
+		return fsys, task.InDirectory(), err
+	}
+	fsys, err := dataset.OpenDirIn(roots, filepath.Dir(s.ValData))
+	if err == nil {
+		task, _ = task.WholeFile(fsys, filepath.Base(s.ValData), "val")
+	}
+	return fsys, task, err
+}
+
+// validateValData checks that the other settings leave ValData in effect.
+func (s Settings) validateValData() error {
+	if s.ValData == "" {
+		return nil
+	}
+	holdsOut := slices.ContainsFunc(s.TaskConfigs, func(d dataset.TaskConfig) bool { return d.Holdout })
+	return cmp.Or(
+		setting.Require(!holdsOut, "val-data", s.ValData, "none, because the task config sets holdout"),
+		setting.Require(s.EvalEvery >= 0 && s.EvalSplit != "train",
+			"val-data", s.ValData, "none unless the job evaluates the validation split"),
+		setting.Require(!strings.Contains(s.Task, ",") || !dataset.IsDataFile(s.ValData),
+			"val-data", s.ValData, "a directory with one subdirectory per task"))
+}
+
+// CheckEmbeddedData returns an error if the embedded data would stand in for SuperGLUE with a real
+// model. For a toy model, it logs a warning unless the model is the embedded one.
+func CheckEmbeddedData(model string, vocabulary, dim int, logger *slog.Logger) error {
+	if !tiny.IsToy(vocabulary, dim) {
+		return fmt.Errorf("no data specified for model %s; pass --data superglue to download SuperGLUE, or run "+
+			"dpt data get superglue --out DIR and pass --data DIR", tiny.NameOf(model))
+	}
+	if model != "" {
+		logger.Warn("no data specified; using the embedded toy sentences, which are not SuperGLUE; " +
+			"pass --data superglue to download it")
+	}
+	return nil
+}
+
+// LoadTraining reads the examples of the named task that a job with these settings trains on.
+func (s Settings) LoadTraining(name string, template dataset.Template) (*dataset.Training, error) {
+	if !slices.Contains(s.TaskNames(), name) {
+		return nil, fmt.Errorf("the job has no task %s", name)
+	}
+	task, err := lookupTask(name, s.TaskConfigs)
+	if err != nil {
+		return nil, err
+	}
+	return s.loadTraining(nil, task, template)
+}
+
+func (s Settings) loadTraining(roots fsutil.Roots, task dataset.Task, t dataset.Template) (*dataset.Training, error) {
+	fsys, err := dataset.OpenDirIn(roots, s.Data)
+	if err != nil {
+		return nil, err
+	}
+	train, err := dataset.LoadTraining(fsys, task, t)
+	if err != nil || s.Shots == 0 {
+		return train, redact.Contents(fmt.Sprintf("split train of %s in %s", task.Name(), s.Data), err)
+	}
+	return train.KShot(s.Shots, s.Seed)
+}

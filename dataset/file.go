@@ -1,0 +1,199 @@
+package dataset
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
+)
+
+// IsDataFile reports whether name has the extension of a supported format.
+func IsDataFile(name string) bool {
+	_, _, _, ok := rows.FormatOf(name)
+	return ok
+}
+
+// canonicalSplit returns the split that a word names, or "".
+func canonicalSplit(word string) string {
+	word = strings.ToLower(word)
+	for split, names := range splitNames {
+		if slices.Contains(names, word) || word == split+"ing" {
+			return split
+		}
+	}
+	return ""
+}
+
+// splitIn returns the split that a column of a row names, or "".
+func splitIn(o rows.Object, column string) string {
+	if !o.Has(column) {
+		return ""
+	}
+	text, _ := rows.PlainText(o.Fields[column])
+	return canonicalSplit(strings.TrimSpace(text))
+}
+
+var letters = regexp.MustCompile(`[A-Z]+[a-z]*|[a-z]+`)
+
+// splitPattern returns the only split in the name of a file, if any, and the rest of its stem.
+func splitPattern(file string) (split, pattern string) {
+	stem, _, _, _ := rows.FormatOf(file)
+	n := 0
+	pattern = letters.ReplaceAllStringFunc(stem, func(word string) string {
+		if canonicalSplit(word) == "" {
+			return strings.ToLower(word)
+		}
+		split, n = canonicalSplit(word), n+1
+		return "*"
+	})
+	if n != 1 {
+		return "", ""
+	}
+	return split, pattern
+}
+
+// SplitOfFile returns the split that a file is named after, as in "sst_train.csv", or "".
+func SplitOfFile(file string) string {
+	split, _ := splitPattern(file)
+	return split
+}
+
+// holdsSplit reports whether a file is a JSON document with a table under the split's name.
+func holdsSplit(fsys fs.FS, file, split string, d Dialect) bool {
+	f, err := fsys.Open(file)
+	if err != nil {
+		return false // Reading the training split reports the error.
+	}
+	defer f.Close()
+	return rows.HasTable(f, file, rows.Options{Dialect: d, Keys: splitNames[split]})
+}
+
+// withFile returns a task that reads a split from one file in the root, or by its default name if
+// file is empty.
+func (t Task) withFile(split, file string, edit func(*spec)) Task {
+	s := *t.spec
+	if s.Files = nil; file != "" {
+		s.Files = map[string]string{split: "./" + file}
+	}
+	edit(&s)
+	return Task{&s}
+}
+
+// InDirectory returns a task that finds its splits by their default names.
+func (t Task) InDirectory() Task { return t.withFile("", "", func(*spec) {}) }
+
+// WholeFile returns a task whose split consists of all rows of a file in the root of fsys. If the
+// file is a JSON document with a table of that name, it consists of that table instead. whole
+// reports the former.
+func (t Task) WholeFile(fsys fs.FS, file, split string) (_ Task, whole bool) {
+	whole = !holdsSplit(fsys, file, split, t.spec.Dialect)
+	return t.withFile(split, file, func(s *spec) { s.Holdout, s.SplitColumn, s.allTables = false, "", whole }), whole
+}
+
+// InFile returns a task that reads a split of the data set to which a file in the root of fsys
+// belongs. The split may be part of the file, all of it, or in a file beside it. The error wraps
+// fs.ErrNotExist if there is no such split.
+func (t Task) InFile(fsys fs.FS, file, split string) (Task, error) {
+	split, err := resolveSplit(split)
+	if err != nil {
+		return t, err
+	}
+	named, pattern := splitPattern(file)
+	plain := func(s *spec) { s.Holdout = false }
+	switch d := t.spec; {
+	case d.Holdout && split != splitTest && cmp.Or(named, splitTrain) == splitTrain:
+		return t.withFile(splitTrain, file, func(*spec) {}), nil
+	case d.SplitColumn != "" && d.Files == nil && cmp.Or(named, splitTrain) == splitTrain,
+		named == split, holdsSplit(fsys, file, split, d.Dialect):
+		return t.withFile(split, file, plain), nil
+	case split == splitTrain && named == "":
+		return t.withFile(split, file, plain), nil
+	}
+	entries, err := fs.ReadDir(fsys, ".")
+	if err != nil {
+		return t, renamePath(err, displayPath(fsys, "."))
+	}
+	if named != "" && !(t.spec.Holdout && split != splitTest) && !shardName.MatchString(pattern) {
+		var found []string
+		for _, e := range entries {
+			if s, p := splitPattern(e.Name()); s == split && p == pattern && IsDataFile(e.Name()) {
+				found = append(found, e.Name())
+			}
+		}
+		sameFormat := func(name string) bool { return path.Ext(name) == path.Ext(file) }
+		if i := slices.IndexFunc(found, sameFormat); found != nil {
+			return t.withFile(split, found[max(i, 0)], plain), nil
+		}
+	}
+	if named == "" || named == splitTrain {
+		beside := t.withFile(split, "", plain)
+		if names, err := filesOf(fsys, ".", beside, split); err == nil && len(names) == 1 {
+			return t.withFile(split, names[0], plain), nil
+		} else if !errors.Is(err, fs.ErrNotExist) && (err == nil || named != "") {
+			return beside, err
+		}
+	}
+	return t, fmt.Errorf("%s has no split %s, and no file beside it is named as one: %w",
+		displayPath(fsys, file), split, fs.ErrNotExist)
+}
+
+// ReadRows calls visit for each row of a data file, using the task's reading options. The rows need
+// only the given fields. Of a JSON document with several splits, it reads the test split if there
+// is one, and otherwise all.
+func (d TaskConfig) ReadRows(file string, fields []string, visit func(Row) error) error {
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	opt := d.readOptions(fields)
+	opt.Keys, opt.AllTables = splitNames[splitTest], true
+	reader, err := rows.Open(f, f, file, opt)
+	if err != nil {
+		return fmt.Errorf("%s: %w", file, err)
+	}
+	for {
+		o, err := reader.Next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err == nil {
+			if err = o.Err(); err == nil {
+				err = visit(Row{fields: o.Fields, loose: o.Loose})
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("%s%s: %w", file, reader.At(), err)
+		}
+	}
+}
+
+// Table reads the records of a CSV or TSV stream.
+type Table = rows.Table
+
+// OpenTable reads a stream with the task's reading options, as far as they fit it. format is "csv"
+// or "tsv". The stream needs only the given fields, and a header unless the task names the columns.
+func (d TaskConfig) OpenTable(r io.Reader, format string, fields []string) (*Table, error) {
+	r, err := d.DecodeInput(r)
+	if err != nil {
+		return nil, err
+	}
+	return rows.OpenTable(r, "."+format, d.readOptions(fields))
+}
+
+// readOptions returns the options for reading the given fields.
+func (d TaskConfig) readOptions(fields []string) rows.Options {
+	opt := rows.Options{Dialect: d.Dialect, Fields: fields, MaxRow: rows.MaxRow, AllColumns: d.Rules != ""}
+	for _, split := range []string{splitTrain, splitVal, splitTest} {
+		opt.Splits = append(opt.Splits, splitNames[split]...)
+	}
+	return opt
+}

@@ -1,0 +1,239 @@
+package dataset
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
+	"github.com/dptune/dpt/dataset/internal/textmetric"
+)
+
+// maxInferredLabels catches a free-text column that is mistaken for labels.
+const maxInferredLabels = 10000
+
+// labelColumn holds the values of the training rows' label column.
+type labelColumn struct {
+	counts map[string]int // counts holds the number of rows with each value.
+	first  string         // first is the value in the first row.
+	log    *slog.Logger
+}
+
+// infer sets the labels of d and their encoding.
+func (c labelColumn) infer(d *TaskConfig) error {
+	if c.hasDecimalCommas() {
+		return errors.New("has continuous scores with decimal commas; regression is not supported, so bin them")
+	}
+	c.inferEncoding(d)
+	classes, spellings, sets := map[string]int{}, map[string]string{}, map[string]bool{}
+	for _, value := range slices.Sorted(maps.Keys(c.counts)) {
+		labels, ok, err := d.labelsIn(value)
+		if err != nil {
+			return fmt.Errorf("has %s, %w", rows.Clip(value), err)
+		}
+		if !ok || !d.MultiLabel && slices.Contains(missing, normalLabel(labels[0])) {
+			continue
+		}
+		for i, label := range labels {
+			if trimmed := strings.TrimFunc(label, textmetric.IsSpace); trimmed != label {
+				c.log.Warn("removing white space around a label", "label", label)
+			}
+			key := labelKey(label)
+			spellings[key] = cmp.Or(spellings[key], normalLabel(label))
+			if labels[i] = spellings[key]; slices.Contains(labels[:i], labels[i]) {
+				return fmt.Errorf("has %s, which repeats a label; token-level tags and counts are not supported",
+					rows.Clip(value))
+			}
+			classes[labels[i]] += c.counts[value]
+		}
+		sets[fmt.Sprint(slices.Sorted(slices.Values(labels)))] = true
+	}
+	if !d.MultiLabel && !d.LabelVectors {
+		c.removeMissing(classes)
+	}
+	if err := c.check(classes, d); err != nil {
+		return err
+	}
+	if len(sets) < 2 {
+		return errors.New("has the same labels in every row, want rows that differ")
+	}
+	if !d.LabelVectors {
+		for _, label := range slices.Sorted(maps.Keys(classes)) {
+			l := Label{Data: label}
+			if d.MultiLabel && strings.Contains(label, ",") { // Commas join the targets of a row.
+				l.Target, l.Name = strings.ReplaceAll(label, ",", ";"), label
+			}
+			d.Labels = append(d.Labels, l)
+		}
+	}
+	c.warnSimilar(d.Labels)
+	return nil
+}
+
+// hasDecimalCommas reports whether the values are numbers such as "2,5" rather than pairs of
+// labels. A pair would not repeat its label or have a leading zero, and "0,3" proves nothing.
+func (c labelColumn) hasDecimalCommas() (found bool) {
+	for value := range c.counts {
+		whole, fraction, ok := strings.Cut(value, ",")
+		if value != "" && !isInteger(whole) || ok && !isInteger(fraction) {
+			return false
+		}
+		found = found || ok && (whole == fraction || len(fraction) > 1 && fraction[0] == '0')
+	}
+	return found
+}
+
+// inferEncoding detects lists, separators and vectors. For vectors, it also sets the labels.
+func (c labelColumn) inferEncoding(d *TaskConfig) {
+	var values []string
+	for value := range c.counts {
+		if value = strings.TrimSpace(value); !slices.Contains(missing, value) {
+			_, _, isList := parseList(value)
+			values, d.MultiLabel = append(values, value), d.MultiLabel || isList
+		}
+	}
+	for _, separator := range []string{"|", ";", ",", " "} {
+		if !d.MultiLabel && separates(values, separator) {
+			c.log.Warn("splitting the values into several labels; to keep them whole, list the labels in a task config",
+				"separator", separator)
+			if d.MultiLabel = true; separator != "," {
+				d.LabelSeparator = separator
+			}
+		}
+	}
+	if !d.MultiLabel {
+		return
+	}
+	length, oneHot := 0, true
+	for _, value := range values {
+		items, _, _ := d.labelsIn(value) // Only vectors can be invalid.
+		if length = cmp.Or(length, len(items)); len(items) != length || length < 2 || !isVector(items) {
+			return
+		}
+		oneHot = oneHot && len(slices.DeleteFunc(items, func(v string) bool { return labelKey(v) == "0" })) == 1
+	}
+	d.LabelVectors, d.MultiLabel = true, !oneHot
+	for i := range length {
+		d.Labels = append(d.Labels, Label{Data: strconv.Itoa(i)})
+	}
+	c.log.Info("reading the labels as indicator vectors; a class is named after its position", "classes", length)
+}
+
+// separates reports whether separator joins several labels in the distinct values. It does if the
+// parts are numbers, or if most parts also occur in other values.
+func separates(values []string, separator string) bool {
+	uses, joined, numbers := map[string]int{}, map[string]bool{}, true
+	for _, value := range values {
+		parts := strings.Split(value, separator)
+		for _, part := range parts {
+			part = strings.TrimSpace(part)
+			numbers = numbers && isInteger(labelKey(part))
+			if uses[part]++; len(parts) > 1 {
+				joined[part] = true
+			}
+		}
+	}
+	shared := 0
+	for part := range joined {
+		if uses[part] > 1 {
+			shared++
+		}
+	}
+	// Labels such as "agree" and "strongly agree" share words too, but in few combinations.
+	return len(joined) > 0 && numbers || 2*shared > len(joined) && (separator != " " || len(values) >= 2*len(uses))
+}
+
+// removeMissing removes the classes that more likely mark unlabeled rows, and warns about those
+// that it keeps.
+func (c labelColumn) removeMissing(classes map[string]int) {
+	var numbers, texts, negative, total int
+	smallest := math.MaxInt
+	for label, n := range classes {
+		if total += n; slices.Contains(maybeMissing, label) {
+			continue
+		}
+		if smallest = min(smallest, n); isText(label) {
+			texts++
+		} else if numbers++; strings.HasPrefix(label, "-") {
+			negative++
+		}
+	}
+	for _, label := range maybeMissing {
+		// Sentiment is often -1, 0 or 1, so -1 must be even rarer among those.
+		n, share := classes[label], 10
+		if numbers == 2 {
+			share = 50
+		}
+		rare := n < smallest && n*share < total
+		switch {
+		case n == 0 || numbers+texts < 2 || label == "-1" && negative > 0:
+		case isText(label) && texts == 0, !isText(label) && (numbers == 0 || rare || label != "-1"):
+			delete(classes, label) // Loading reports the skipped rows.
+		default:
+			c.log.Warn("treating a label as a class although it often means unlabeled; if it does here, remove its "+
+				"rows or list the other labels in a task config", "label", label, "rows", n)
+		}
+	}
+}
+
+// check rejects columns that do not hold classes.
+func (c labelColumn) check(classes map[string]int, d *TaskConfig) error {
+	const remedy = "if these are the classes, list them in a task config"
+	var texts, fractions, singletons int
+	for label, n := range classes {
+		if isText(label) {
+			texts++
+		} else if f, _ := strconv.ParseFloat(label, 64); f != math.Trunc(f) {
+			fractions++
+		}
+		if n == 1 {
+			singletons++
+		}
+	}
+	first := normalLabel(c.first)
+	if d.Columns != nil && classes[first] == 1 && singletons == 1 {
+		if texts == 1 && isText(first) {
+			return fmt.Errorf("has %s in its first row and otherwise numbers, so that row is probably a header; "+
+				"remove it or do not set columns", rows.Clip(first))
+		}
+		c.log.Warn("only the first row has its label; if it is a header, remove it or do not set columns",
+			"label", first)
+	}
+	switch {
+	case fractions > 0 && texts < fractions:
+		return fmt.Errorf("has continuous scores, with %d distinct values; regression is not supported, so bin them "+
+			"into classes or, %s", len(classes), remedy)
+	case len(classes) < 2:
+		return fmt.Errorf("has %d distinct labels, want at least 2", len(classes))
+	case len(classes) > maxInferredLabels || len(classes) > 3 && 2*singletons > len(classes):
+		return fmt.Errorf("has %d labels, of which %d occur once, so it probably holds texts or IDs; check whether "+
+			"the text and label columns are swapped, use it as a target column or, %s",
+			len(classes), singletons, remedy)
+	}
+	return nil
+}
+
+// warnSimilar warns about labels that differ only in case or spacing.
+func (c labelColumn) warnSimilar(labels []Label) {
+	seen := map[string]string{}
+	for _, l := range labels {
+		key := l.Data
+		if isText(key) {
+			key = strings.Join(strings.FieldsFunc(strings.ToLower(key), func(r rune) bool {
+				return unicode.IsSpace(r) || r == '_'
+			}), "")
+		}
+		if other, ok := seen[key]; ok {
+			c.log.Warn("labels differ only in case or spacing and are separate classes; use one spelling if they "+
+				"mean the same", "label", l.Data, "other", other)
+		}
+		seen[key] = l.Data
+	}
+}

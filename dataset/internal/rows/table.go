@@ -1,0 +1,278 @@
+package rows
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/dptune/dpt/internal/sysmem"
+)
+
+// Table reads a CSV or TSV file. It follows RFC 4180 and, like pandas, also accepts another quote
+// character, quotes within an unquoted field and CR line endings, which encoding/csv does not.
+type Table struct {
+	Comma   rune     // Comma is the delimiter.
+	Columns []string // Columns is nil if the file is empty.
+
+	scanner
+	opt   Options
+	first []string // first is the first record of a file without a header, until Read returns it.
+}
+
+// OpenTable reads the header of decoded text. format is the file's extension, such as ".csv". Input
+// whose quoting must be detected is read into memory.
+func OpenTable(r io.Reader, format string, opt Options) (*Table, error) {
+	if err := opt.Dialect.Validate(); err != nil {
+		return nil, err
+	}
+	in := bufio.NewReaderSize(r, 64<<10)
+	s := scanner{r: in, quote: cmp.Or(opt.Quote, `"`)[0], maxRow: opt.MaxRow}
+	if s.comma = opt.delimiter(firstLine(in), format); opt.Delimiter != "" && s.comma != opt.Delimiter {
+		s.quote, opt.Quoting = '"', "" // The file does not have the dialect of the training data.
+	}
+	literal := opt.Quoting == "none"
+	if opt.Quoting == "" && opt.Quote == "" && (s.comma == "\t" || format == ".txt") {
+		data, err := io.ReadAll(sysmem.LimitReader(in))
+		if err != nil {
+			return nil, err
+		}
+		s.r = bytes.NewReader(data)
+		if literal, err = hasLiteralQuotes(s); err != nil {
+			return nil, err
+		}
+		s.r = bytes.NewReader(data)
+	}
+	s.literal = literal
+	t := &Table{Comma: []rune(s.comma)[0], scanner: s, opt: opt}
+	return t, t.readHeader()
+}
+
+// firstLine returns the start of r up to the first line ending, without consuming it.
+func firstLine(r *bufio.Reader) []byte {
+	for {
+		head, err := r.Peek(r.Buffered() + 1)
+		if err == nil {
+			head, _ = r.Peek(r.Buffered())
+		}
+		if end := bytes.IndexAny(head, "\r\n"); end >= 0 {
+			return head[:end]
+		} else if err != nil { // A later read reports the error again.
+			return head
+		}
+	}
+}
+
+// delimiter returns the first likely delimiter that splits line into a header with one of the
+// task's fields or, unless the dialect has its own, into as many fields as it has columns.
+func (opt Options) delimiter(line []byte, format string) string {
+	usual := "\t"
+	if format == ".csv" {
+		usual = ","
+	}
+	for _, comma := range []string{cmp.Or(opt.Delimiter, usual), usual, "\t", ";", "|", ","} {
+		s := scanner{r: bytes.NewReader(line), comma: comma, quote: cmp.Or(opt.Quote, `"`)[0], maxRow: len(line)}
+		record, err := s.scan()
+		fits := len(record) == len(opt.Columns) && cmp.Or(opt.Delimiter, comma) == comma
+		if err == nil && (fits || slices.ContainsFunc(record, opt.isField)) {
+			return comma
+		}
+	}
+	return cmp.Or(opt.Delimiter, usual)
+}
+
+// readHeader sets Columns. If the dialect names the columns, a header is optional.
+func (t *Table) readHeader() error {
+	record, err := t.scan()
+	if errors.Is(err, io.EOF) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	t.Columns = record
+	lacks := func(name string) bool { return !slices.Contains(record, name) }
+	if names := t.opt.Columns; names != nil && (t.opt.Fields == nil || slices.ContainsFunc(t.opt.Fields, lacks)) {
+		// One cell that repeats its column's name marks a header whose other columns are renamed.
+		if t.Columns = names; len(record) != len(names) || t.namedCells(record) == 0 {
+			t.first = record
+		}
+	}
+	for i, name := range t.Columns {
+		if name != "" && t.opt.uses(name) && slices.Contains(t.Columns[:i], name) {
+			return fmt.Errorf("duplicate column name %s", Clip(name))
+		}
+	}
+	return nil
+}
+
+// namedCells counts the cells of a full record that hold the name of their column.
+func (t *Table) namedCells(record []string) (n int) {
+	for i, name := range t.Columns {
+		_, notNumber := strconv.Atoi(name) // A numbered column may well hold its number.
+		cell := strings.TrimSpace(strings.TrimPrefix(record[i], "\ufeff"))
+		if name != "" && notNumber != nil && strings.EqualFold(cell, name) {
+			n++
+		}
+	}
+	return n
+}
+
+// Read returns the next record, with one field per column, or io.EOF. A record may omit trailing
+// columns that the task does not use.
+func (t *Table) Read() (record []string, err error) {
+	if record, t.first = t.first, nil; record == nil {
+		if record, err = t.scan(); err != nil {
+			return nil, err
+		}
+	}
+	if n := len(record); n > len(t.Columns) || slices.ContainsFunc(t.Columns[n:], t.opt.uses) {
+		return nil, errors.New("the line and the header have different numbers of fields; check delimiter and quoting")
+	}
+	return append(record, make([]string, len(t.Columns)-len(record))...), nil
+}
+
+// Line returns the one-based number of the line on which the last record starts.
+func (t *Table) Line() int { return t.start }
+
+// At implements Reader.
+func (t *Table) At() string { return fmt.Sprintf(":%d", t.start) }
+
+// Next implements Reader. It returns ErrHeader for a record that repeats the header.
+func (t *Table) Next() (Object, error) {
+	record, err := t.Read()
+	if err != nil {
+		return Object{}, err
+	}
+	o := NewObject(make(map[string]json.RawMessage, len(record)), true)
+	used := 0
+	for i, name := range t.Columns {
+		if o.Fields[name] = null; !t.opt.uses(name) {
+			continue
+		}
+		if used++; !utf8.ValidString(record[i]) {
+			o.Fail("field %q is not valid UTF-8, want a file in UTF-8; set encoding to read another", name)
+		}
+		o.Fields[name], _ = json.Marshal(record[i]) // A string always marshals.
+	}
+	if t.namedCells(record) >= max(used, 2) {
+		return Object{}, ErrHeader
+	}
+	return o, nil
+}
+
+// ErrHeader marks a repeated header, as in concatenated files. Reading may continue after it.
+var ErrHeader = errors.New("the line repeats the header")
+
+// hasLiteralQuotes reports whether the input of s violates RFC 4180. It fails if a quoted field
+// spans lines that could also be separate rows.
+func hasLiteralQuotes(s scanner) (literal bool, ambiguous error) {
+	s.strict = true
+	for columns := 0; ; {
+		record, err := s.scan()
+		if errors.Is(err, io.EOF) {
+			return false, ambiguous
+		}
+		if columns = cmp.Or(columns, len(record)); err != nil || len(record) != columns {
+			return true, nil
+		}
+		for _, field := range record {
+			if ambiguous == nil && strings.Contains(field, "\n") && strings.Count(field, s.comma) >= columns-1 {
+				ambiguous = fmt.Errorf("line %d: a quoted field spans several rows; set quoting to none if quotes "+
+					"are literal, or to csv", s.start)
+			}
+		}
+	}
+}
+
+// scanner splits text into records.
+type scanner struct {
+	r       io.ByteScanner
+	comma   string
+	quote   byte
+	literal bool // literal disables quoting.
+	strict  bool // strict rejects a quote within an unquoted field.
+	maxRow  int
+
+	lines, start int  // lines counts the line endings read; start is the last record's line.
+	lf           bool // lf is set if the first record ended in LF, so that a lone CR is text.
+	started      bool
+}
+
+// next returns the next byte, with line endings converted to LF.
+func (s *scanner) next(quoted bool) (byte, error) {
+	c, err := s.r.ReadByte()
+	if err != nil || c != '\r' && c != '\n' {
+		return c, err
+	}
+	lf := c == '\n'
+	if !lf {
+		after, err := s.r.ReadByte()
+		if lf = err == nil && after == '\n'; err == nil && !lf {
+			_ = s.r.UnreadByte() // It cannot fail after ReadByte.
+			if s.lf || quoted && !s.started {
+				return c, nil
+			}
+		}
+	}
+	if !s.started && !quoted {
+		s.started, s.lf = true, lf
+	}
+	s.lines++
+	return '\n', nil
+}
+
+// scan returns the next record that is not an empty line, or io.EOF.
+func (s *scanner) scan() (record []string, _ error) {
+	const remedy = "; set quote to the file's quote character, or quoting to none if quotes are literal"
+	var field []byte
+	quoted, closed := false, -1 // closed is the length of field at its closing quote.
+	for size := 0; size <= s.maxRow; size++ {
+		if size == 0 {
+			s.start = s.lines + 1
+		}
+		c, err := s.next(quoted)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return nil, err
+		}
+		last, isQuote := err != nil || c == '\n', c == s.quote && !s.literal
+		switch {
+		case quoted && err != nil:
+			return nil, errors.New("invalid quoting: a quoted field is not closed" + remedy)
+		case quoted && isQuote:
+			quoted, closed = false, len(field)
+		case quoted:
+			field = append(field, c)
+		case last && size == 0 && err != nil:
+			return nil, io.EOF
+		case last && size == 0:
+			size--
+		case isQuote && closed == len(field): // The quote is doubled.
+			quoted, field = true, append(field, c)
+		case isQuote && len(field) == 0:
+			quoted = true
+		case isQuote && s.strict:
+			return nil, errors.New("invalid quoting: an unquoted field contains a quote")
+		default:
+			if !last {
+				if field = append(field, c); !bytes.HasSuffix(field[max(closed, 0):], []byte(s.comma)) {
+					continue
+				}
+				field = field[:len(field)-len(s.comma)]
+			}
+			if closed >= 0 && closed != len(field) {
+				return nil, errors.New("invalid quoting: text follows a closing quote" + remedy)
+			}
+			if record, field, closed = append(record, string(field)), field[:0], -1; last {
+				return record, nil
+			}
+		}
+	}
+	return nil, fmt.Errorf("a row is longer than %d bytes; check for an unclosed quote", s.maxRow)
+}

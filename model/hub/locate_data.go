@@ -1,0 +1,94 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// DataPrefix marks a data path as the name of a dataset on the hub, as in the datasets library.
+const DataPrefix = "hf://datasets/"
+
+// SuperGLUE is the repository that holds the data of all built-in tasks.
+const SuperGLUE = "aps/super_glue"
+
+// DataURL returns data with [DataPrefix] if it is the name of a dataset rather than a local path,
+// and otherwise unchanged. "superglue" stands for [SuperGLUE]. A name whose owner is a local
+// directory is taken to be a mistyped path.
+func DataURL(data string) string {
+	owner, _, hasOwner := strings.Cut(data, "/")
+	if _, err := os.Stat(owner); !IsName(data) || hasOwner && err == nil {
+		return data
+	}
+	if data == "superglue" {
+		data = SuperGLUE
+	}
+	return DataPrefix + data
+}
+
+// IsDataURL reports whether data starts with [DataPrefix].
+func IsDataURL(data string) bool { return strings.HasPrefix(data, DataPrefix) }
+
+// CachedData downloads a dataset to the cache unless it is there, and returns its directory. Of a
+// dataset with several subsets, it downloads those named after the tasks, or else the default one.
+func (c *Client) CachedData(ctx context.Context, r Repo, tasks []string) (dir string, err error) {
+	dir = filepath.Join(c.Cache, "dpt-data", r.folder(), url.PathEscape(r.revision()))
+	if !isDownloaded(dir, r, tasks) {
+		names, err := c.fetchData(ctx, r, dir, func(all []string) ([]string, error) {
+			switch {
+			case len(all) == 1:
+				return all, nil
+			case !slices.ContainsFunc(tasks, func(task string) bool { return !slices.Contains(all, task) }):
+				return tasks, nil
+			case slices.Contains(all, defaultSubset):
+				return []string{defaultSubset}, nil
+			}
+			return nil, &RefusedError{Status: http.StatusMultipleChoices, Text: fmt.Sprintf(
+				"data set %s has the subsets %s; run dpt data get %s --subset NAME --out DIR, and use DIR/NAME",
+				r, strings.Join(all, ", "), r)}
+		})
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return "", err
+		}
+		if err := updateManifest(dir, r, tasks, names); err != nil {
+			return "", err
+		}
+	}
+	for name := range readManifest(dir)[manifestKey(r, tasks)] {
+		if filepath.Dir(name) == defaultSubset {
+			return filepath.Join(dir, defaultSubset), nil
+		}
+	}
+	return dir, nil
+}
+
+// LocateData returns the directory of a data URL, using [Client.CachedData] and the client of
+// [FromEnvironment]. It returns any other path unchanged. progress may be nil.
+func LocateData(
+	ctx context.Context, data string, tasks []string, logger *slog.Logger, progress func(string, int64, int64),
+) (dir string, err error) {
+	name, ok := strings.CutPrefix(data, DataPrefix)
+	if !ok {
+		return data, nil
+	}
+	repo, err := Parse(Datasets, name)
+	if err != nil {
+		return "", err
+	}
+	client, err := FromEnvironment(logger)
+	if err != nil {
+		return "", err
+	}
+	client.Progress = progress
+	if dir, err = client.CachedData(ctx, repo, tasks); err != nil {
+		return "", fmt.Errorf("data %s does not exist locally, and cannot be downloaded: %w", name, err)
+	}
+	return dir, nil
+}
