@@ -69,9 +69,11 @@ linters:
           deny:
             - pkg: github.com/dptune/dpt/model/t5
               desc: only the registry in package model imports an architecture
+            - pkg: github.com/dptune/dpt/model/bert
+              desc: only the registry in package model imports an architecture
         architectures:
           list-mode: lax
-          files: ["${base-path}/model/{nn,t5}/**", "!$test"]
+          files: ["${base-path}/model/{nn,t5,bert}/**", "!$test"]
           deny:
             - pkg: github.com/dptune/dpt/model/engine/
               desc: an architecture must not depend on a specific engine

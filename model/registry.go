@@ -10,8 +10,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/model/bert"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/nn"
+	"github.com/dptune/dpt/model/sentence"
 	"github.com/dptune/dpt/model/t5"
 )
 
@@ -21,6 +23,11 @@ var families = map[string]func(file func(name string) []byte) (nn.Architecture, 
 	"t5":   t5.Parse,
 	"mt5":  t5.Parse,
 	"umt5": t5.Parse,
+
+	"bert":        bert.Parse,
+	"roberta":     bert.Parse,
+	"xlm-roberta": bert.Parse,
+	"mpnet":       bert.Parse,
 }
 
 // ParseArchitecture returns the architecture that a checkpoint's configuration files describe, or
@@ -44,7 +51,11 @@ func ParseArchitecture(file func(name string) []byte) (nn.Architecture, error) {
 	if q := string(config.Quantization); q != "" && q != "null" {
 		return nil, fmt.Errorf("config: quantization_config is %.60s; use an unquantized checkpoint", q)
 	}
-	return parse(file)
+	arch, err := parse(file)
+	if err != nil {
+		return nil, err
+	}
+	return sentence.Wrap(arch, file)
 }
 
 // Inspect returns the architecture of a checkpoint, after checking the names and shapes of its

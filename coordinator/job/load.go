@@ -46,7 +46,9 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 	l := &loader{Job: &Job{Roots: roots}, settings: s, logger: logger, model: m}
 	for _, stage := range []func() error{
 		l.checkModel,
+		l.requireHead,
 		l.loadTokenizer,
+		l.limitLength,
 		l.loadExamples,
 		l.resolveAdapter,
 		l.resolveSpec,
@@ -78,6 +80,25 @@ func (l *loader) checkModel() (err error) {
 	return l.modelError(err)
 }
 
+// requireHead selects a linear head for a model that cannot generate text.
+func (l *loader) requireHead() error {
+	s := &l.settings
+	if l.Model.Generates {
+		return nil
+	}
+	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
+	if err != nil {
+		return err
+	}
+	if s.FineTunes() || s.Head == HeadLM || len(tasks) > 1 || tasks[0].LabelNames() == nil {
+		return fmt.Errorf("model %s is an encoder, which only trains an adapter with a linear head on one "+
+			"classification task; for anything else, choose a model that generates text, such as google/flan-t5-small",
+			s.Model)
+	}
+	s.Head, s.EvalUntuned = HeadLinear, false // An encoder alone predicts nothing.
+	return s.validateHead()
+}
+
 // loadTokenizer opens the tokenizer and checks that its vocabulary fits the model's.
 func (l *loader) loadTokenizer() (err error) {
 	s := l.settings
@@ -89,6 +110,21 @@ func (l *loader) loadTokenizer() (err error) {
 			have, tiny.NameOf(s.Model), room)
 	}
 	return nil
+}
+
+// limitLength reduces the maximum source length to that of the model. checkTokens reports the
+// examples that this truncates.
+func (l *loader) limitLength() error {
+	if limit := l.lengthLimit(); limit > 0 {
+		l.settings.MaxSourceLength = min(l.settings.MaxSourceLength, limit)
+	}
+	return nil
+}
+
+// lengthLimit returns the longest source that the model accepts, or 0 if there is no limit.
+func (j *Job) lengthLimit() int {
+	a, b := j.Model.MaxLength, tokenizer.MaxLength(j.Tokenizer)
+	return cmp.Or(min(a, b), a, b)
 }
 
 // loadExamples reads and checks the splits, and prepares the batches.

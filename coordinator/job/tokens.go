@@ -67,7 +67,10 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 		log.Warn("examples contain unknown tokens; if the text that they replace matters, "+
 			"use a model whose tokenizer covers it, such as mT5 or ByT5", "examples", unknown)
 	}
-	if sources+targets > 0 {
+	if sources > 0 && s.MaxSourceLength == j.lengthLimit() {
+		log.Warn("examples are truncated to the model's maximum length; use a model for longer texts",
+			"sources", sources, "tokens", s.MaxSourceLength)
+	} else if sources+targets > 0 {
 		log.Warn("examples are truncated; increase max-source-length or max-target-length",
 			"sources", sources, "targets", targets)
 	}

@@ -18,6 +18,7 @@ const byT5Class = "ByT5Tokenizer"
 // file.
 type config struct {
 	Class        string                `json:"tokenizer_class"`
+	MaxLength    float64               `json:"model_max_length"`
 	ExtraIDs     *int                  `json:"extra_ids"`
 	CleanUp      bool                  `json:"clean_up_tokenization_spaces"`
 	Added        map[string]addedToken `json:"added_tokens_decoder"` // The keys are decimal IDs.
@@ -51,6 +52,14 @@ func parseConfig(data []byte) (*config, error) {
 	}
 	c.addNames(configFile, c.ExtraSpecial, c.Additional)
 	return c, nil
+}
+
+// maxLength returns model_max_length, or 0 for the huge value that means no limit.
+func (c *config) maxLength() int {
+	if c.MaxLength > 1<<24 {
+		return 0
+	}
+	return max(int(c.MaxLength), 0)
 }
 
 // readAdded reads the added tokens from tokenizer.json or, if neither it nor tokenizer_config.json

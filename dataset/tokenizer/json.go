@@ -13,7 +13,6 @@ type tokenizerJSON struct {
 	PreTokenizer *step        `json:"pre_tokenizer"`
 	Decoder      *step        `json:"decoder"`
 	Model        struct {
-		Type         string       `json:"type"`
 		UnkID        *int32       `json:"unk_id"`
 		Vocab        []vocabEntry `json:"vocab"`
 		ByteFallback bool         `json:"byte_fallback"`
@@ -66,9 +65,6 @@ func parseJSON(data []byte) (*spec, error) {
 	var file tokenizerJSON
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, fmt.Errorf("tokenizer.json: %w", err)
-	}
-	if file.Model.Type != "Unigram" {
-		return nil, fmt.Errorf("tokenizer.json has a model of type %q, want Unigram", file.Model.Type)
 	}
 	s := &spec{byteFallback: file.Model.ByteFallback, norm: normSpec{trimSpaces: true}}
 	s.norm.around.kept = true

@@ -2,6 +2,7 @@ package tokenizer
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -20,7 +21,8 @@ const (
 	specialMapFile = "special_tokens_map.json"
 )
 
-// Files returns the names of all files that Open may read.
+// Files returns the names of all files that Open may read, except those of sentence-transformers,
+// which belong to the model.
 func Files() []string { return []string{configFile, jsonFile, modelFile, specialMapFile, addedFile} }
 
 // maxFileBytes bounds what is read into memory. The largest published unigram
@@ -80,7 +82,15 @@ func openFS(fsys fs.FS) (Tokenizer, error) {
 	if err := cfg.readAdded(fsys); err != nil {
 		return nil, err
 	}
-	data, err = readFile(fsys, modelFile)
+	t, err := openVocabulary(fsys, cfg, haveConfig)
+	if err != nil {
+		return nil, err
+	}
+	return withSentenceSettings(t, fsys, cfg)
+}
+
+func openVocabulary(fsys fs.FS, cfg *config, haveConfig bool) (Tokenizer, error) {
+	data, err := readFile(fsys, modelFile)
 	if err == nil {
 		return openModel(data, cfg)
 	}
@@ -154,6 +164,43 @@ func openModel(data []byte, cfg *config) (Tokenizer, error) {
 }
 
 func openJSON(data []byte, cfg *config) (Tokenizer, error) {
+	var file struct {
+		PostProcessor *postProcessor `json:"post_processor"`
+		Model         struct {
+			Type    string
+			MaxWord *int `json:"max_input_chars_per_word"` // Old files do not name the type.
+		}
+	}
+	if err := json.Unmarshal(data, &file); err != nil {
+		return nil, fmt.Errorf("%s: %w", jsonFile, err)
+	}
+	open := openUnigram
+	switch m := file.Model; {
+	case m.MaxWord != nil:
+		open = openWordPiece
+	case m.Type != "Unigram" && m.Type != "":
+		return nil, fmt.Errorf("%s has a model of type %q, want Unigram or WordPiece", jsonFile, m.Type)
+	}
+	t, err := open(data, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return withTemplates(t, file.PostProcessor, cfg)
+}
+
+func openWordPiece(data []byte, _ *config) (Tokenizer, error) {
+	s, err := parseWordPiece(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", jsonFile, err)
+	}
+	t, err := newWordPiece(s)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", jsonFile, err)
+	}
+	return t, nil
+}
+
+func openUnigram(data []byte, cfg *config) (Tokenizer, error) {
 	s, err := parseJSON(data)
 	if err != nil {
 		return nil, err

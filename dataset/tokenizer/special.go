@@ -71,6 +71,17 @@ func (s *specials) next(text string, from int) (before string, token *addedToken
 	return text[from:], nil, len(text)
 }
 
+// split appends the IDs of the tokens in text, and has encode append those of the text around them.
+func (s *specials) split(ids []int32, text string, encode func(ids []int32, text string) []int32) []int32 {
+	for at := 0; at < len(text); {
+		before, token, after := s.next(text, at)
+		if ids, at = encode(ids, before), after; token != nil {
+			ids = append(ids, token.ID)
+		}
+	}
+	return ids
+}
+
 // indexStart returns the first offset at which a token could start, or -1.
 func (s *specials) indexStart(text string) int {
 	if len(s.starts) == 1 { // All of T5's tokens start with "<".

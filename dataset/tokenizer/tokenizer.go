@@ -4,7 +4,7 @@ import "slices"
 
 // Tokenizer converts between text and token IDs. It is safe for concurrent use.
 type Tokenizer interface {
-	// Encode returns the non-nil token IDs of text, without a final </s>. Special tokens in the
+	// Encode returns the non-nil token IDs of text, without adding special tokens. Those in the
 	// text map to their IDs.
 	Encode(text string) []int32
 
@@ -49,22 +49,38 @@ type Span struct{ Start, End int }
 // substituted values, in order. While the text is too long, the longest field loses its last token.
 // If that cannot make it fit, the end of the text is truncated instead. A limit of 0 disables
 // truncation. The second result holds the removed tokens.
+//
+// An encoder's tokenizer adds its own special tokens and prefix. It encodes a text with exactly two
+// fields as a pair, whose first text ends with the first field.
 func EncodeFields(t Tokenizer, text string, fields []Span, limit int) (ids, removed []int32) {
+	if t, ok := t.(*templated); ok {
+		return t.encodeFields(text, fields, limit)
+	}
 	ids = t.Encode(text)
 	if excess := len(ids) + 1 - limit; limit > 0 && excess > 0 {
-		cuts := cutLongest(tokenSpans(t, text, fields, ids), excess)
-		if cuts == nil {
-			cuts = []Span{{limit - 1, len(ids)}}
-		}
-		for _, cut := range slices.Backward(cuts) {
-			removed = slices.Concat(ids[cut.Start:cut.End], removed)
-			ids = slices.Concat(ids[:cut.Start], ids[cut.End:])
-		}
+		ids, removed = remove(ids, cutsFor(tokenSpans(t, text, fields, ids), len(ids), excess))
 	}
 	if k, ok := t.(eosKeeper); ok && k.keepsEOS() && len(ids) > 0 && ids[len(ids)-1] == t.EOSID() {
 		return ids, removed
 	}
 	return append(ids, t.EOSID()), removed
+}
+
+// cutsFor returns the ranges to remove from n tokens so that there are excess fewer.
+func cutsFor(fields []Span, n, excess int) []Span {
+	if cuts := cutLongest(fields, excess); cuts != nil {
+		return cuts
+	}
+	return []Span{{max(n-excess, 0), n}}
+}
+
+// remove splits ids into the tokens outside and inside of the ascending ranges.
+func remove(ids []int32, cuts []Span) (kept, removed []int32) {
+	for _, cut := range slices.Backward(cuts) {
+		removed = slices.Concat(ids[cut.Start:cut.End], removed)
+		ids = slices.Concat(ids[:cut.Start], ids[cut.End:])
+	}
+	return ids, removed
 }
 
 // tokenSpans converts byte ranges of text to disjoint ranges of its tokens ids. A token that

@@ -78,3 +78,22 @@ func (s *Source) FillUniform(out []float32, half float64) {
 		out[i] = float32(float64(half * s.uniform()))
 	}
 }
+
+// Exp returns eˣ for x ≤ 0. Unlike math.Exp, it does not depend on the CPU. It flushes results
+// below 1e-20 to zero, which keeps slow subnormal numbers out of later computations.
+func Exp(x float64) float64 {
+	if x < -46 {
+		return 0
+	}
+	k := math.Round(x / math.Ln2)
+	r, sum := x-float64(k*math.Ln2), 1.0
+	for _, inverse := range taylorSteps {
+		sum = 1 + float64(sum*float64(r*inverse))
+	}
+	return float64(sum * math.Float64frombits(uint64(1023+int(k))<<52))
+}
+
+// taylorSteps holds the factors of the Taylor series of eˣ in Horner's form.
+var taylorSteps = [...]float64{
+	1.0 / 12, 1.0 / 11, 1.0 / 10, 1.0 / 9, 1.0 / 8, 1.0 / 7, 1.0 / 6, 1.0 / 5, 1.0 / 4, 1.0 / 3, 1.0 / 2, 1,
+}

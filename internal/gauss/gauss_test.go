@@ -76,3 +76,11 @@ func TestStreamsDiffer(t *testing.T) {
 		}
 	}
 }
+
+func TestExp(t *testing.T) {
+	for x := -45.0; x <= 0; x += 0.0625 {
+		if got, want := Exp(x), math.Exp(x); math.Abs(got/want-1) > 1e-14 {
+			t.Errorf("Exp(%v): got %v, want %v", x, got, want)
+		}
+	}
+}

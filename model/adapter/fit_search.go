@@ -3,6 +3,8 @@ package adapter
 import (
 	"math"
 	"slices"
+
+	"github.com/dptune/dpt/internal/gauss"
 )
 
 // FitScores are cross-validated scores. The metrics are percentages, as scikit-learn defines them.
@@ -92,7 +94,7 @@ func (f *fitter) count(h []float32, z []float64, target []int32) {
 	for class, v := range z {
 		bin := 0
 		if f.MultiLabel {
-			bin = min(bins-1, int(bins*exp(-logSumExp(0, -v))))
+			bin = min(bins-1, int(bins*gauss.Exp(-logSumExp(0, -v))))
 		} else if class == top {
 			bin = bins - 1
 		}

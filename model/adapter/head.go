@@ -106,7 +106,7 @@ func crossEntropy(z []float64, target []int32, multiLabel bool, weights []float6
 		top, sum, w := slices.Max(z), 0.0, classWeight(weights, int(target[0]))
 		loss = top - z[target[0]]
 		for c, v := range z {
-			z[c] = exp(v - top)
+			z[c] = gauss.Exp(v - top)
 			sum += z[c]
 		}
 		for c := range z {
@@ -120,7 +120,7 @@ func crossEntropy(z []float64, target []int32, multiLabel bool, weights []float6
 		if slices.Contains(target, int32(c)) {
 			sign, w, v = -1, classWeight(weights, c), -v
 		}
-		e := exp(-math.Abs(v))
+		e := gauss.Exp(-math.Abs(v))
 		loss += float64(w * (max(v, 0) + gauss.Log(1+e)))
 		if z[c] = sign * w / (1 + e); v < 0 {
 			z[c] *= e
@@ -157,28 +157,9 @@ func (h *Head) Backward(features []float64, target []int32, grad []float64) (los
 func logSumExp(z ...float64) float64 {
 	top, sum := slices.Max(z), 0.0
 	for _, v := range z {
-		sum += exp(v - top)
+		sum += gauss.Exp(v - top)
 	}
 	return top + gauss.Log(sum)
-}
-
-// exp returns eˣ for x ≤ 0. Unlike math.Exp, it does not depend on the CPU. It flushes results
-// below 1e-20 to zero, which keeps slow subnormal numbers out of the backward pass.
-func exp(x float64) float64 {
-	if x < -46 {
-		return 0
-	}
-	k := math.Round(x / math.Ln2)
-	r, sum := x-float64(k*math.Ln2), 1.0
-	for _, inverse := range taylorSteps {
-		sum = 1 + float64(sum*float64(r*inverse))
-	}
-	return float64(sum * math.Float64frombits(uint64(1023+int(k))<<52))
-}
-
-// taylorSteps holds the factors of the Taylor series of eˣ in Horner's form.
-var taylorSteps = [...]float64{
-	1.0 / 12, 1.0 / 11, 1.0 / 10, 1.0 / 9, 1.0 / 8, 1.0 / 7, 1.0 / 6, 1.0 / 5, 1.0 / 4, 1.0 / 3, 1.0 / 2, 1,
 }
 
 // HeadConfig describes a head and how it is trained. The flat parameters are the weight, the

@@ -8,8 +8,15 @@ import (
 )
 
 // ConfigFiles returns the names of the configuration files that OpenModel reads. Only the first,
-// config.json, is required.
-func ConfigFiles() []string { return []string{configFile, generationFile} }
+// config.json, is required. They include the modules of sentence-transformers with their small
+// weights.
+func ConfigFiles() []string {
+	return []string{
+		configFile, generationFile,
+		"modules.json", "sentence_bert_config.json", "config_sentence_transformers.json", "1_Pooling/config.json",
+		"2_Dense/config.json", "2_Dense/model.safetensors", "3_Dense/config.json", "3_Dense/model.safetensors",
+	}
+}
 
 // FindWeights returns the name of the weights file or of the shard index, given a test for file
 // existence. Like Transformers, it prefers safetensors to pickles and a single file to an index.

@@ -150,13 +150,13 @@ type Heads interface {
 	In() int
 }
 
-// Table is a frozen embedding table [rows, cols].
+// Table is a frozen embedding table [rows, cols], or a bias vector [1, cols].
 type Table interface {
 	Rows() int
 	Cols() int
 }
 
-// NormWeight is the elementwise scale of an RMSNorm layer.
+// NormWeight is the elementwise scale of an RMSNorm or LayerNorm layer.
 type NormWeight interface {
 	Len() int
 }
@@ -252,6 +252,16 @@ type Engine interface {
 	// from the residual connection.
 	NormBackward(dx, dy, x, r Tensor, g NormWeight)
 
+	// LayerNormForward: c [n,e] = s − mean(s) for s = x + delta, and y [n,e] = c·r ∘ g + b with
+	// r [n,1] = 1/sqrt(mean(c²)+eps). b has one row. c is Wide and may be x. Backward needs c
+	// and r.
+	LayerNormForward(y, c, r, x, delta Tensor, g NormWeight, b Table, eps float64)
+	// LayerNormBackward: ds [n,e], the gradient of both x and delta, from dy [n,e]. ds is Wide and
+	// may be dy.
+	LayerNormBackward(ds, dy, c, r Tensor, g NormWeight)
+
+	// AddBias adds b, which has one row, to each row of y [n,m].
+	AddBias(y Tensor, b Table)
 	// LinearForward: y [n,out] = x [n,in]·Wᵀ. Saves nothing: a frozen layer's backward needs
 	// only its weight.
 	LinearForward(y, x Tensor, w Linear)
@@ -286,6 +296,11 @@ type Engine interface {
 	ReLUForward(y, x Tensor, positive Mask)
 	// ReLUBackward: dx = dy where positive, else 0. dx may be dy.
 	ReLUBackward(dx, dy Tensor, positive Mask)
+	// GELUForward: y = x·Φ(x), where Φ is the normal distribution function. y may be x. Backward
+	// needs x.
+	GELUForward(y, x Tensor)
+	// GELUBackward: dx from dy. dx may be dy.
+	GELUBackward(dx, dy, x Tensor)
 	// GatedGELUForward: y [n,f] = gelu(x[:, :f]) ∘ x[:, f:] for x [n,2f], with the tanh form of
 	// GELU. Backward needs x.
 	GatedGELUForward(y, x Tensor)

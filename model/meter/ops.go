@@ -192,3 +192,35 @@ func (m *Engine) Argmax(dst []int32, logits engine.Tensor) error {
 	m.record(Other, 0, began)
 	return m.failure(err)
 }
+
+func (m *Engine) LayerNormForward(
+	y, c, r, x, delta engine.Tensor, g engine.NormWeight, b engine.Table, eps float64,
+) {
+	began := time.Now()
+	m.Engine.LayerNormForward(y, c, r, x, delta, g, b, eps)
+	m.record(Other, 0, began)
+}
+
+func (m *Engine) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormWeight) {
+	began := time.Now()
+	m.Engine.LayerNormBackward(ds, dy, c, r, g)
+	m.record(Other, 0, began)
+}
+
+func (m *Engine) AddBias(y engine.Tensor, b engine.Table) {
+	began := time.Now()
+	m.Engine.AddBias(y, b)
+	m.record(Other, 0, began)
+}
+
+func (m *Engine) GELUForward(y, x engine.Tensor) {
+	began := time.Now()
+	m.Engine.GELUForward(y, x)
+	m.record(Other, 0, began)
+}
+
+func (m *Engine) GELUBackward(dx, dy, x engine.Tensor) {
+	began := time.Now()
+	m.Engine.GELUBackward(dx, dy, x)
+	m.record(Other, 0, began)
+}

@@ -35,6 +35,9 @@ type Architecture interface {
 
 	// CheckNames rejects a checkpoint that has tensors which the configuration does not describe.
 	CheckNames(names []string) error
+	// TensorName returns the name of a stored tensor in the Transformers class that a head uses, or
+	// "" if the tensor does not affect the hidden states.
+	TensorName(stored string) string
 	// Embeddings returns the token embeddings, row-major [VocabSize, Dim].
 	Embeddings(w Weights) ([]float32, error)
 	// FeatureScale returns the typical magnitude of an element of the hidden states that Encode
@@ -52,10 +55,12 @@ type Architecture interface {
 type Info struct {
 	adapter.Base // Parameters is not set, because it depends on the checkpoint.
 
-	VocabSize int
-	MaxLength int     // maximum number of source tokens, or 0 if there is no limit
-	Generates bool    // whether the Network is a Generator; otherwise it needs a head
-	EOS       []int32 // generation stops at any of these tokens
+	VocabSize  int
+	MaxLength  int // maximum number of source tokens, or 0 if there is no limit
+	TokenTypes int // number of token types, or 0; see tokenizer.SecondType
+	Pooling    Pooling
+	Generates  bool    // whether the Network is a Generator; otherwise it needs a head
+	EOS        []int32 // generation stops at any of these tokens
 }
 
 // FineTunable is an Architecture whose own weights can be trained as one flat vector.

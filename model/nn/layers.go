@@ -9,9 +9,10 @@ type RMSNorm struct {
 	Grad   engine.Tensor // [1, d_model] gradient accumulator; nil if the weight is frozen
 }
 
-// SelfAttention is a multi-head attention sublayer. Scores are not scaled.
+// SelfAttention is a multi-head attention sublayer.
 type SelfAttention struct {
 	Heads    int
+	Scale    float64       // factor of the scores; 0 means 1
 	Bias     engine.Bias   // optional relative position bias
 	BiasGrad engine.Tensor // [heads, distances] gradient accumulator; nil if the bias is frozen
 	Norm     RMSNorm       // applied to the input, except by SelfAttend
@@ -110,7 +111,15 @@ func (p *Pass) SelfAttend(
 	ws engine.Workspace, w *SelfAttention, s *AttentionSaved, seg engine.Segments,
 ) engine.Tensor {
 	s.Q, s.K, s.V = Columns(ws, s.QKV, 0, 3), Columns(ws, s.QKV, 1, 3), Columns(ws, s.QKV, 2, 3)
+	p.scaleQueries(s.Q, w)
 	return p.Attend(ws, w, s, seg)
+}
+
+// scaleQueries applies w.Scale to queries or to their gradient.
+func (p *Pass) scaleQueries(q engine.Tensor, w *SelfAttention) {
+	if w.Scale != 0 {
+		p.Engine.Scale(q, w.Scale)
+	}
 }
 
 // SelfAttentionForward computes x + o(attention(qkv(norm(x)))).
@@ -136,6 +145,7 @@ func (p *Pass) SelfAttentionCached(
 	p.Engine.ScatterRows(cache, p.Tmp.View(qkv, 0, qkv.Rows(), inner, 2*inner), rows)
 	saved := AttentionSaved{Q: Columns(p.Tmp, qkv, 0, 3)}
 	saved.K, saved.V = Columns(p.Tmp, cache, 0, 2), Columns(p.Tmp, cache, 1, 2)
+	p.scaleQueries(saved.Q, w)
 	return Stream{norm.X, p.Attend(ws, w, &saved, seg)}
 }
 
@@ -151,6 +161,7 @@ func (p *Pass) SelfAttendBackward(
 	dqkv := p.Tmp.Tensor(engine.Narrow, s.QKV.Rows(), s.QKV.Cols())
 	dq, dk, dv := Columns(p.Tmp, dqkv, 0, 3), Columns(p.Tmp, dqkv, 1, 3), Columns(p.Tmp, dqkv, 2, 3)
 	p.Engine.AttentionBackward(dq, dk, dv, dout, s.Out, s.LogNorm, s.Q, s.K, s.V, seg, w.Bias, w.Heads)
+	p.scaleQueries(dq, w)
 	return dqkv
 }
 

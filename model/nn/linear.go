@@ -8,6 +8,7 @@ import (
 // Linear is a linear layer, to which LoRA factors can be attached.
 type Linear struct {
 	Weight engine.Linear // [out, in]
+	Bias   engine.Table  // [1, out]; optional and always frozen
 	Grad   engine.Tensor // [out, in] gradient accumulator; nil if the weight is frozen
 	lora   []*lowRank    // at most one per fused module
 }
@@ -34,10 +35,13 @@ func (p *Pass) InputSpace(ws engine.Workspace, w *Linear) engine.Workspace {
 	return p.Tmp
 }
 
-// Linear returns x·wᵀ, allocated in ws.
+// Linear returns x·wᵀ plus the bias, allocated in ws.
 func (p *Pass) Linear(ws engine.Workspace, prec engine.Precision, x engine.Tensor, w *Linear) engine.Tensor {
 	y := ws.Tensor(prec, x.Rows(), w.Weight.Out())
 	p.Engine.LinearForward(y, x, w.Weight)
+	if w.Bias != nil {
+		p.Engine.AddBias(y, w.Bias)
+	}
 	for _, r := range w.lora {
 		p.Engine.LinearBackward(p.Tmp.View(y, 0, y.Rows(), r.col, r.b.In()), p.down(x, r.a), r.b, true)
 	}

@@ -56,6 +56,7 @@ func (l *Loader) RMSNorm(module string, dim int, eps float64) RMSNorm {
 // Shape describes each of the modules that a Linear fuses.
 type Shape struct {
 	Out, In     int
+	Bias        bool
 	SparseInput bool // see engine.LinearSpec
 }
 
@@ -63,7 +64,11 @@ type Shape struct {
 // to LoRA.
 func (l *Loader) Linear(s Shape, modules ...string) *Linear {
 	w, spec := &Linear{}, engine.LinearSpec{In: s.In, SparseInput: s.SparseInput}
+	var bias []float32
 	for i, name := range modules {
+		if s.Bias {
+			bias = append(bias, l.Tensor(name+".bias", s.Out)...)
+		}
 		spec.Weights = append(spec.Weights, l.Tensor(name+".weight", s.Out, s.In))
 		if name != "lm_head" {
 			l.Pass.lora.modules[name] = &module{w, i * s.Out, s.Out, s.In, map[int]*lowRank{}}
@@ -73,6 +78,11 @@ func (l *Loader) Linear(s Shape, modules ...string) *Linear {
 		var err error
 		w.Weight, err = l.Pass.Engine.NewLinear(spec)
 		l.Fail(modules[0]+".weight", err)
+	}
+	if l.Err == nil && s.Bias {
+		var err error
+		w.Bias, err = l.Pass.Engine.NewTable(1, len(bias), bias)
+		l.Fail(modules[0]+".bias", err)
 	}
 	return w
 }

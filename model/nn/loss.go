@@ -238,15 +238,14 @@ func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []p
 	work.dhidden = slices.Grow(work.dhidden[:0], hidden.Rows()*d)[:hidden.Rows()*d]
 	clear(work.dhidden) // Prompt rows are not pooled, so they stay zero.
 	for i, at := range places {
-		span, n := in.Spans[i], len(pairs[i].Source)
-		features, err := m.pool(hidden, span, n)
+		s, err := m.pool(hidden, in.Spans[i], len(pairs[i].Source))
 		if err != nil {
 			return err
 		}
-		loss, dfeatures := head.Backward(features, pairs[i].Target, work.head[at.microBatch*size:][:size])
+		loss, dfeatures := head.Backward(s.features, pairs[i].Target, work.head[at.microBatch*size:][:size])
 		losses[at.microBatch][at.index] = loss
-		for row := span.Start + span.Len - n; in.Train && row < span.Start+span.Len; row++ {
-			appendScaled(work.dhidden[:row*d], dfeatures, 1/float64(n))
+		if in.Train {
+			m.info.Pooling.backward(work.dhidden, s, dfeatures)
 		}
 	}
 	if in.Train {

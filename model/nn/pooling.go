@@ -2,25 +2,157 @@ package nn
 
 import (
 	"fmt"
+	"math"
+	"slices"
 
+	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/engine"
 )
 
-// pool returns the mean [Dim] of the last n rows of a span of hidden, which excludes the prompt.
-func (m *Model) pool(hidden engine.Tensor, span engine.Span, n int) ([]float64, error) {
-	d := m.info.Dim
-	rows, err := m.pass.fetch(m.pass.Batch.View(hidden, span.Start+span.Len-n, n, 0, d))
-	if err != nil {
-		return nil, fmt.Errorf("encoder output: %w", err)
+// Pooling converts the hidden states of a source, without its prompt, to the features that a head
+// classifies. It matches the modules of sentence-transformers, runs on the host in float64, and is
+// bitwise reproducible. The zero value computes the mean.
+type Pooling struct {
+	Mode      PoolingMode
+	Dense     []Dense
+	Normalize bool // scale the result to unit length
+}
+
+// PoolingMode selects how the hidden states of the tokens are combined.
+type PoolingMode int
+
+// These are the pooling modes.
+const (
+	Mean PoolingMode = iota
+	FirstToken
+	LastToken
+	Max
+)
+
+// Dense is a frozen linear layer after pooling.
+type Dense struct {
+	Weight []float32 // row-major [len(Bias), in]
+	Bias   []float32
+	Tanh   bool
+}
+
+// pooled holds the features of a source and the intermediate results for their backward pass.
+type pooled struct {
+	features []float64
+	rows     engine.Span // the rows that were combined
+	argmax   []int       // row of each maximum, from rows.Start
+	outputs  [][]float64 // result of each dense layer
+	norm     float64
+}
+
+// pool computes the features of a source, which is the last n rows of a span of hidden.
+func (m *Model) pool(hidden engine.Tensor, span engine.Span, n int) (pooled, error) {
+	d, c := m.info.Dim, &m.info.Pooling
+	s := pooled{rows: engine.Span{Start: span.Start + span.Len - n, Len: n}}
+	switch c.Mode {
+	case FirstToken:
+		s.rows.Len = 1
+	case LastToken:
+		s.rows = engine.Span{Start: s.rows.Start + n - 1, Len: 1}
 	}
-	mean := make([]float64, d)
-	for i := range n {
-		for j, v := range rows[i*d : (i+1)*d] {
+	values, err := m.pass.fetch(m.pass.Batch.View(hidden, s.rows.Start, s.rows.Len, 0, d))
+	if err != nil {
+		return s, fmt.Errorf("encoder output: %w", err)
+	}
+	var x []float64
+	if c.Mode == Max {
+		x, s.argmax = columnMaxima(values, d)
+	} else {
+		x = columnMeans(values, d)
+	}
+	for _, layer := range c.Dense {
+		x = layer.forward(x)
+		s.outputs = append(s.outputs, x)
+	}
+	if c.Normalize {
+		x, s.norm = slices.Clone(x), max(math.Sqrt(dot(x, x)), 1e-12)
+		for j := range x {
+			x[j] /= s.norm
+		}
+	}
+	s.features = x
+	return s, nil
+}
+
+// backward writes the gradient of the pooled rows to dhidden [rows, Dim], which must be zero there.
+// It modifies dx, the gradient of the features.
+func (c *Pooling) backward(dhidden []float32, s pooled, dx []float64) {
+	if c.Normalize {
+		along := dot(dx, s.features)
+		for j, y := range s.features {
+			dx[j] = (dx[j] - float64(along*y)) / s.norm
+		}
+	}
+	for i, layer := range slices.Backward(c.Dense) {
+		dx = layer.backward(dx, s.outputs[i])
+	}
+	d := len(dx)
+	for j, row := range s.argmax {
+		dhidden[(s.rows.Start+row)*d+j] = float32(dx[j])
+	}
+	for row := s.rows.Start; c.Mode != Max && row < s.rows.Start+s.rows.Len; row++ {
+		appendScaled(dhidden[:row*d], dx, 1/float64(s.rows.Len))
+	}
+}
+
+func columnMeans(values []float64, cols int) []float64 {
+	mean := make([]float64, cols)
+	for row := range slices.Chunk(values, cols) {
+		for j, v := range row {
 			mean[j] += v
 		}
 	}
 	for j := range mean {
-		mean[j] /= float64(n)
+		mean[j] /= float64(len(values) / cols)
 	}
-	return mean, nil
+	return mean
+}
+
+// columnMaxima returns the maximum of each column and its first row. It propagates NaN.
+func columnMaxima(values []float64, cols int) (maxima []float64, rows []int) {
+	maxima, rows = slices.Clone(values[:cols]), make([]int, cols)
+	for i, v := range values {
+		if v > maxima[i%cols] || v != v {
+			maxima[i%cols], rows[i%cols] = v, i/cols
+		}
+	}
+	return maxima, rows
+}
+
+// Products are converted explicitly to prevent fused multiply-add, which varies by platform.
+func dot[F float32 | float64](a []F, b []float64) (sum float64) {
+	for j, v := range b {
+		sum += float64(float64(a[j]) * v)
+	}
+	return sum
+}
+
+func (l Dense) forward(x []float64) []float64 {
+	y := make([]float64, len(l.Bias))
+	for i, bias := range l.Bias {
+		if y[i] = float64(bias) + dot(l.Weight[i*len(x):], x); l.Tanh {
+			e := gauss.Exp(-2 * math.Abs(y[i]))
+			y[i] = math.Copysign((1-e)/(1+e), y[i])
+		}
+	}
+	return y
+}
+
+// backward returns the gradient of the input, given the output y and its gradient.
+func (l Dense) backward(dy, y []float64) []float64 {
+	dx := make([]float64, len(l.Weight)/len(dy))
+	for i, g := range dy {
+		if l.Tanh {
+			g *= 1 - float64(y[i]*y[i])
+		}
+		for j, w := range l.Weight[i*len(dx):][:len(dx)] {
+			dx[j] += float64(g * float64(w))
+		}
+	}
+	return dx
 }

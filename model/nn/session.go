@@ -156,10 +156,11 @@ func (s *Session) classify(batch []*Sequence) error {
 	in := s.beginEncoding(batch)
 	hidden := s.m.network.Encode(in)
 	for i, q := range batch {
-		features, err := s.m.pool(hidden, in.Spans[i], len(q.Query.Source))
+		pooled, err := s.m.pool(hidden, in.Spans[i], len(q.Query.Source))
 		if err != nil {
 			return err
 		}
+		features := pooled.features
 		losses := q.Query.Head.Losses(features)
 		q.Reply, q.encoded = Reply{Output: q.Query.Head.Predict(losses), Losses: losses, Features: features}, true
 	}

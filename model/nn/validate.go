@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -61,6 +62,9 @@ func (c *Info) checkIDs(what string, ids []int32) error {
 		return fmt.Errorf("%s is empty, want at least one token", what)
 	}
 	for i, id := range ids {
+		if c.TokenTypes > 1 {
+			id &^= tokenizer.SecondType
+		}
 		if id < 0 || int(id) >= c.VocabSize {
 			return fmt.Errorf("%s token %d is id %d, want one in [0, %d), the model's vocabulary",
 				what, i, id, c.VocabSize)

@@ -100,6 +100,7 @@ func (c Encoder) Output(text string, limit int) Tokens { return c.encode(text, n
 func (c Encoder) encode(text string, fields []tokenizer.Span, limit int) Tokens {
 	t, unknown := Tokens{Text: text}, c.Tokenizer.UnkID()
 	t.IDs, t.Removed = tokenizer.EncodeFields(c.Tokenizer, text, fields, limit)
-	t.Unknown = slices.Contains(t.IDs, unknown) || slices.Contains(t.Removed, unknown)
+	t.Unknown = slices.Contains(t.IDs, unknown) || slices.Contains(t.IDs, unknown|tokenizer.SecondType) ||
+		slices.Contains(t.Removed, unknown)
 	return t
 }

@@ -21,7 +21,15 @@ func Parse(file func(name string) []byte) (nn.Architecture, error) {
 		}
 	}
 	c.canonical, err = canonicalConfig(file("config.json"))
-	return c, err
+	return c.architecture(), err
+}
+
+// architecture hides the methods of nn.FineTunable if there is no decoder to train with.
+func (c Config) architecture() nn.Architecture {
+	if c.EncoderOnly {
+		return struct{ nn.Architecture }{c}
+	}
+	return c
 }
 
 // Info implements nn.Architecture.
@@ -38,11 +46,11 @@ func (c Config) Info() nn.Info {
 		}
 		if m := (adapter.Module{Name: name, Out: p.Shape[0], In: p.Shape[1]}); strings.HasPrefix(name, "encoder.") {
 			base.Encoder = append(base.Encoder, m)
-		} else {
+		} else if !c.EncoderOnly {
 			base.Decoder = append(base.Decoder, m)
 		}
 	}
-	return nn.Info{Base: base, VocabSize: c.VocabSize, Generates: true, EOS: c.EOSTokenIDs}
+	return nn.Info{Base: base, VocabSize: c.VocabSize, Generates: !c.EncoderOnly, EOS: c.EOSTokenIDs}
 }
 
 // Canonical implements nn.Architecture for a Config from Parse.
@@ -65,7 +73,7 @@ func (c Config) Miniature() (nn.Architecture, nn.Weights) {
 	c.NumLayers, c.NumDecoderLayers, c.NumHeads = 1, 1, 2
 	c.DModel, c.DFF, c.VocabSize = min(c.DModel, 768), 2*c.DKV, min(c.VocabSize, 4104)
 	c.PadTokenID, c.DecoderStartToken, c.GenerationStartToken, c.EOSTokenIDs = 0, 0, nil, []int32{1}
-	return c, c.Random(1)
+	return c.architecture(), c.Random(1)
 }
 
 // Random returns seeded weights that are generated on demand.

@@ -22,6 +22,7 @@ type Config struct {
 	RelativeBuckets   int
 	RelativeDistance  int
 	LayerNormEpsilon  float64
+	EncoderOnly       bool // the checkpoint is a T5EncoderModel, and NumDecoderLayers is ignored
 	GatedGELU         bool // T5 v1.1 activation; v1.0 uses ReLU
 	GatedSiLU         bool // UL2 activation
 	LayerBiases       bool // each layer has its own relative position bias, as in UMT5
@@ -38,6 +39,7 @@ type Config struct {
 // configJSON mirrors config.json. Pointers distinguish absent fields from zero values.
 type configJSON struct {
 	ModelType        *string         `json:"model_type"`
+	Architectures    []string        `json:"architectures"`
 	VocabSize        *int            `json:"vocab_size"`
 	DModel           *int            `json:"d_model"`
 	DKV              *int            `json:"d_kv"`
@@ -72,6 +74,7 @@ func ParseConfig(data []byte) (Config, error) {
 		LayerNormEpsilon: valueOr(j.Epsilon, 1e-6),
 		PadTokenID:       valueOr(j.Pad, 0),
 	}
+	c.EncoderOnly = len(j.Architectures) == 1 && strings.HasSuffix(j.Architectures[0], "T5EncoderModel")
 	defaultFF := "relu"
 	switch c.ModelType = valueOr(j.ModelType, ""); c.ModelType {
 	case "t5":

@@ -3,6 +3,7 @@ package t5
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/nn"
@@ -46,6 +47,9 @@ func (c Config) Load(from *nn.Loader) nn.Network {
 		m.encoder[i].self.Bias = l.bias("encoder", i, m.encoder[0].self.Bias)
 	}
 	m.encoderNorm = l.norm("encoder.final_layer_norm")
+	if c.EncoderOnly {
+		return m
+	}
 	for i := range c.NumDecoderLayers {
 		p := fmt.Sprintf("decoder.block.%d.layer.", i)
 		m.decoder = append(m.decoder, decoderLayer{
@@ -129,6 +133,9 @@ func (l loader) embedding() (engine.Table, *nn.Linear) {
 	l.Err = checkTables(l.cfg, l.Weights)
 	name := tableName(l.Weights)
 	table := l.Table(name, l.cfg.VocabSize, l.cfg.DModel)
+	if l.cfg.EncoderOnly {
+		return table, nil
+	}
 	if l.Err != nil || !tied(l.Weights) {
 		return table, l.Linear(nn.Shape{Out: l.cfg.VocabSize, In: l.cfg.DModel}, "lm_head")
 	}
@@ -174,6 +181,17 @@ func (c Config) CheckNames(names []string) error {
 		known[p.Name] = true
 	}
 	return nn.CheckNames(names, func(name string) bool { return known[name] || slices.Contains(tableAliases, name) })
+}
+
+// TensorName implements nn.Architecture.
+func (Config) TensorName(stored string) string {
+	switch {
+	case slices.Contains(tableAliases, stored):
+		return "shared.weight"
+	case strings.HasPrefix(stored, "decoder.") || stored == "lm_head.weight":
+		return ""
+	}
+	return stored
 }
 
 // tableName returns the name under which w stores the embedding table.

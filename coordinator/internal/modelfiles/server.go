@@ -11,6 +11,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -121,7 +122,11 @@ func describe(dir model) (*coordpb.ModelFiles, error) {
 		if small[name], err = fs.ReadFile(dir, name); err != nil {
 			return nil, err
 		}
-		if !json.Valid(small[name]) {
+		if strings.HasSuffix(name, ".safetensors") {
+			if _, err := checkpoint.Parse(name, small[name]); err != nil {
+				return nil, fmt.Errorf("%s is not a valid safetensors file", name)
+			}
+		} else if !json.Valid(small[name]) {
 			return nil, fmt.Errorf("%s is not valid JSON", name)
 		}
 	}
@@ -131,6 +136,9 @@ func describe(dir model) (*coordpb.ModelFiles, error) {
 			continue
 		}
 		size := int64(len(content))
+		if total+size > maxSmall && !slices.Contains(others, name) {
+			continue // Workers do not tokenize, so they can do without a large multilingual vocabulary.
+		}
 		if total += size; total > maxSmall {
 			return nil, fmt.Errorf("%s and the files before it have %d bytes, want at most %d", name, total, maxSmall)
 		}

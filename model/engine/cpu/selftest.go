@@ -22,7 +22,11 @@ type knownAnswer struct {
 	run            func(f *fixture) error
 }
 
-// A change to these digests starts a new numerics class.
+// classAnswers is the number of knownAnswers whose digests name the numerics class. The others
+// cover ops that were added later, which left the results of existing models unchanged. If one of
+// those changes, raise classAnswers to include it.
+const classAnswers = 6
+
 var knownAnswers = []knownAnswer{
 	{"matmul", 0xa8f45202, 0xfa5585b3, func(f *fixture) error { return f.matmul(0) }},
 	{"sparse matmul", 0x42f76bf4, 0x42aa99dc, func(f *fixture) error { return f.matmul(-1.8) }},
@@ -30,6 +34,7 @@ var knownAnswers = []knownAnswer{
 	{"norm", 0x65ccc289, 0xf8d7e0cc, (*fixture).norm},
 	{"gated activations", 0xe8d893ac, 0x9bb80d44, (*fixture).activations},
 	{"cross-entropy", 0x5046f428, 0xa596b497, (*fixture).crossEntropy},
+	{"layer norm and GELU", 0x50ea13fd, 0x7357ec59, (*fixture).layerNorm},
 }
 
 func (a knownAnswer) want(fused bool) uint32 {
@@ -51,7 +56,7 @@ func (a knownAnswer) compute(e *Engine) (uint32, error) {
 }
 
 func answersDigest(fused bool) (digest uint32) {
-	for _, a := range knownAnswers {
+	for _, a := range knownAnswers[:classAnswers] {
 		digest ^= a.want(fused)
 	}
 	return digest
@@ -196,6 +201,22 @@ func (f *fixture) norm() error {
 	f.e.NormBackward(f.wide(n, d), dy, x, r, g)
 	f.e.NormWeightGradient(f.wide(1, d), dy, x, r)
 	f.e.EmbedBackward(f.wide(2, d), dy, f.ws.Index([]int32{-1, -2, 0, -1, -2, 0, -1, -2, 0}))
+	return nil
+}
+
+func (f *fixture) layerNorm() error {
+	const n, d = 5, 150
+	g, errWeight := f.e.NewNormWeight(f.values(d, 0))
+	b, errBias := f.e.NewTable(1, d, f.values(d, 0))
+	if err := cmp.Or(errWeight, errBias); err != nil {
+		return err
+	}
+	x, y, r, dy := f.wide(n, d), f.wide(n, d), f.wide(n, 1), f.wide(n, d)
+	f.e.LayerNormForward(y, x, r, x, dy, g, b, 1e-12)
+	f.e.LayerNormBackward(f.wide(n, d), dy, x, r, g)
+	f.e.AddBias(y, b)
+	f.e.GELUForward(f.narrow(n, d), y)
+	f.e.GELUBackward(f.narrow(n, d), dy, y)
 	return nil
 }
 

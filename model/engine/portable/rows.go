@@ -19,6 +19,11 @@ const (
 	opNorm rowOp = iota
 	opAddNorm
 	opNormBackward
+	opLayerNorm
+	opLayerNormBackward
+	opAddBias
+	opGELU
+	opGELUBackward
 	opReLU
 	opReLUBackward
 	opGatedGELU
@@ -42,6 +47,7 @@ type rowsTask[F Float] struct {
 	y, y2, r   matrix[F] // destinations
 	x, x2      matrix[F] // sources
 	normWeight []F
+	bias       []F
 	ids        []int32
 	mask       *mask // optional
 	eps        float64
@@ -65,6 +71,16 @@ func (t *rowsTask[F]) Do(part, _ int) {
 			t.addNorm(i)
 		case opNormBackward:
 			t.normBackward(i)
+		case opLayerNorm:
+			t.layerNorm(i)
+		case opLayerNormBackward:
+			t.layerNormBackward(i)
+		case opAddBias:
+			t.addBias(i)
+		case opGELU:
+			t.exactGELU(i)
+		case opGELUBackward:
+			t.exactGELUBackward(i)
 		case opReLU:
 			t.relu(i)
 		case opReLUBackward:

@@ -57,6 +57,39 @@ func rowOps(r *rand.Rand) []rowOp {
 				return []engine.Tensor{sum, y, rs, in[0], y2}
 			}
 		}},
+		{name: "LayerNorm", in: []operand{wide(f), wide(f), wide(f)}, make: func(e engine.Engine, r *rand.Rand) op {
+			g, b := must(e.NewNormWeight(random(r, f))), must(e.NewTable(1, f, random(r, f)))
+			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
+				x, delta, dy, n := in[0], in[1], in[2], in[0].Rows()
+				wide := func(cols int) engine.Tensor { return ws.Tensor(engine.Wide, n, cols) }
+				y, c, rs, ds, y2 := wide(f), wide(f), wide(1), wide(f), ws.Tensor(engine.Narrow, n, f)
+				e.LayerNormForward(y, c, rs, x, delta, g, b, 1e-3)
+				e.LayerNormForward(y2, x, rs, x, delta, g, b, 1e-3)
+				e.LayerNormBackward(ds, dy, c, rs, g)
+				e.LayerNormBackward(dy, dy, c, rs, g)
+				return []engine.Tensor{y, c, rs, ds, y2, x, dy}
+			}
+		}},
+		{name: "AddBias", in: []operand{wide(f), narrow(f)}, make: func(e engine.Engine, r *rand.Rand) op {
+			b := must(e.NewTable(1, f, random(r, f)))
+			return func(_ engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
+				e.AddBias(in[0], b)
+				e.AddBias(in[1], b)
+				return in
+			}
+		}},
+		{name: "GELU", in: []operand{narrow(f), narrow(f)}, make: func(e engine.Engine, r *rand.Rand) op {
+			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
+				x, dy := in[0], in[1]
+				e.Scale(x, 4) // Reach the tails.
+				y, dx := ws.Tensor(engine.Narrow, x.Rows(), f), ws.Tensor(engine.Narrow, x.Rows(), f)
+				e.GELUForward(y, x)
+				e.GELUBackward(dx, dy, x)
+				e.GELUBackward(dy, dy, x)
+				e.GELUForward(x, x)
+				return []engine.Tensor{y, dx, dy, x}
+			}
+		}},
 		{name: "ReLU", in: []operand{narrow(f), narrow(f)}, make: func(e engine.Engine, r *rand.Rand) op {
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy := in[0], in[1]

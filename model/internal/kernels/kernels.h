@@ -38,6 +38,11 @@ enum {
 	DPT_NORM,
 	DPT_ADD_NORM,
 	DPT_NORM_BACKWARD,
+	DPT_LAYER_NORM,
+	DPT_LAYER_NORM_BACKWARD,
+	DPT_ADD_BIAS,
+	DPT_GELU,
+	DPT_GELU_BACKWARD,
 	DPT_RELU,
 	DPT_RELU_BACKWARD,
 	DPT_GATED_GELU,
@@ -60,7 +65,7 @@ typedef struct {
 	dpt_mat y, y2, x, x2;
 	dpt_mat r; // [rows, 1], float32
 	dpt_bits bits; // optional; p may be NULL
-	const float *weight;
+	const float *weight, *bias;
 	const int32_t *ids;
 	int32_t *out;
 	double eps, s;

@@ -34,6 +34,82 @@ INLINE void norm_backward(const dpt_rows *a, long i) {
 	}
 }
 
+INLINE void add_bias(const dpt_rows *a, long i) {
+	row y = at(&a->y, i, 0);
+	EACH(a->cols) store(y, j, m, load(y, j, m) + loadf(a->bias, j, m));
+}
+
+// y2 = x + x2 less its mean, then y = norm(y2) + bias.
+INLINE void layer_norm(const dpt_rows *a, long i) {
+	long n = a->cols;
+	row x = at(&a->x, i, 0), delta = at(&a->x2, i, 0), c = at(&a->y2, i, 0), y = at(&a->y, i, 0);
+	row_sum sum = {0}, squares = {0};
+	EACH(n) {
+		vf v = load(x, j, m) + load(delta, j, m);
+		store(c, j, m, v);
+		sum_add(&sum, v);
+	}
+	float mean = sum_total(sum) / (float)n;
+	EACH(n) {
+		vf v = blend(lanes(m), load(c, j, m) - mean, splat(0));
+		store(c, j, m, v);
+		sum_madd(&squares, v, v);
+	}
+	float r = (float)(1 / sqrt_double((double)sum_total(squares) / n + a->eps));
+	((float *)a->r.p)[i * a->r.ld] = r;
+	EACH(n) store(y, j, m, madd(load(c, j, m) * r, loadf(a->weight, j, m), loadf(a->bias, j, m)));
+}
+
+// y = r·(g∘x2 − mean(g∘x2)) − x·r³·mean(x∘g∘x2), where x is centered and x2 is the gradient of the
+// norm's result.
+INLINE void layer_norm_backward(const dpt_rows *a, long i) {
+	long n = a->cols;
+	row c = at(&a->x, i, 0), dy = at(&a->x2, i, 0), ds = at(&a->y, i, 0);
+	float r = ((float *)a->r.p)[i * a->r.ld];
+	row_sum sum = {0}, dot = {0};
+	EACH(n) {
+		vf d = loadf(a->weight, j, m) * load(dy, j, m);
+		sum_add(&sum, d);
+		sum_madd(&dot, load(c, j, m), d);
+	}
+	float mean = sum_total(sum) / (float)n, along = (float)((double)sum_total(dot) / n * r * r * r);
+	EACH(n) store(ds, j, m, madd(splat(r), loadf(a->weight, j, m) * load(dy, j, m) - mean, -along * load(c, j, m)));
+}
+
+// normal_cdf returns Φ(x) and sets *bell to exp(−x²/2). The tail Φ(−|x|) is bell times a polynomial
+// in t = 1/(1 + 0.28|x|), a minimax fit whose absolute error is 2e-9.
+INLINE vf normal_cdf(vf x, vf *bell) {
+	vf t = 1 / madd((vf)((vi)x & 0x7fffffff), splat(0.28f), splat(1)), power = -0.5f * x * x;
+	*bell = blend(power < NEGLIGIBLE, splat(0), expv(maxv(splat(NEGLIGIBLE), power)));
+	vf p = madd(t, splat(0.0382530527f), splat(-0.208685455f));
+	p = madd(p, t, splat(0.377552014f));
+	p = madd(p, t, splat(-0.225798954f));
+	p = madd(p, t, splat(0.228305154f));
+	p = madd(p, t, splat(0.0605050729f));
+	p = madd(p, t, splat(0.118645064f));
+	p = madd(p, t, splat(0.111224049f));
+	vf tail = p * t * *bell;
+	return blend(x > 0.0f, 1 - tail, tail);
+}
+
+// y = x·Φ(x).
+INLINE void gelu(const dpt_rows *a, long i) {
+	row x = at(&a->x, i, 0), y = at(&a->y, i, 0);
+	EACH(a->cols) {
+		vf v = load(x, j, m), bell;
+		store(y, j, m, v * normal_cdf(v, &bell));
+	}
+}
+
+// y from the gradient x and the forward input x2. The constant is 1/√(2π).
+INLINE void gelu_backward(const dpt_rows *a, long i) {
+	row dy = at(&a->x, i, 0), x = at(&a->x2, i, 0), dx = at(&a->y, i, 0);
+	EACH(a->cols) {
+		vf v = load(x, j, m), bell, cdf = normal_cdf(v, &bell);
+		store(dx, j, m, load(dy, j, m) * madd(0.3989422804f * v, bell, cdf));
+	}
+}
+
 // store_positive stores the mask v > 0 at column j, which must be a multiple of VL.
 INLINE void store_positive(uint8_t *bits, long j, vf v) {
 	uint16_t b = lane_bits(v > 0.0f);
@@ -205,6 +281,11 @@ INLINE void each_row(const dpt_rows *a, long from, long to) {
 		case DPT_NORM: norm_row(a, i, at(&a->x, i, 0)); break;
 		case DPT_ADD_NORM: add_norm(a, i); break;
 		case DPT_NORM_BACKWARD: norm_backward(a, i); break;
+		case DPT_LAYER_NORM: layer_norm(a, i); break;
+		case DPT_LAYER_NORM_BACKWARD: layer_norm_backward(a, i); break;
+		case DPT_ADD_BIAS: add_bias(a, i); break;
+		case DPT_GELU: gelu(a, i); break;
+		case DPT_GELU_BACKWARD: gelu_backward(a, i); break;
 		case DPT_RELU: relu(a, i); break;
 		case DPT_RELU_BACKWARD: relu_backward(a, i); break;
 		case DPT_GATED_GELU: gated_gelu(a, i); break;

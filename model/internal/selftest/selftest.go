@@ -55,7 +55,19 @@ func Run(e engine.Trainer, full nn.Architecture, tol Tolerance) error {
 	return err
 }
 
-// compute runs prompt tuning, generation and fine-tuning, whose ops include those of LoRA.
+// withHead adds a random head and LoRA to w.
+func withHead(w adapter.Weights, base adapter.Base) (adapter.Weights, error) {
+	lora, err := base.LoRA(8, 8, []string{adapter.AllLinear}, false)
+	if err != nil {
+		return w, err
+	}
+	w.LoRA = lora.View(nn.RandomTensor(1, "lora", []int{lora.Size()}, 0, 0.02))
+	w.Head = &adapter.Head{Weight: nn.RandomTensor(1, "head", []int{2, base.Features}, 0, 0.02), Bias: []float32{0, 0}}
+	return w, nil
+}
+
+// compute runs prompt tuning, generation and fine-tuning, whose ops include those of LoRA. An
+// encoder trains a prompt, LoRA and a head instead.
 func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	cfg := arch.Info()
 	r := rand.New(rand.NewPCG(1, 1))
@@ -79,6 +91,12 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 		return err
 	}
 	tuned := adapter.Weights{Prompt: prompt}
+	if !cfg.Generates {
+		if tuned, err = withHead(tuned, cfg.Base); err != nil {
+			return err
+		}
+		pairs[0].Target, pairs[1].Target = []int32{0}, []int32{1}
+	}
 	losses, grads := make([]float64, len(pairs)), make([][]float32, 1)
 	if err := m.LossGrads(tuned, [][]nn.Pair{pairs}, [][]float64{losses}, grads); err != nil || e.err != nil {
 		return cmp.Or(e.err, err)
@@ -87,8 +105,9 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	for i, g := range grads[0] {
 		grad[i] = float64(g)
 	}
-	e.results = append(e.results, result{"the loss", losses}, result{"the prompt gradient", grad})
-	if _, err := m.Infer([][]float32{prompt}, []nn.Query{{Source: pairs[1].Source, MaxNew: 2}}); err != nil {
+	e.results = append(e.results, result{"the loss", losses}, result{"the adapter gradient", grad})
+	query := nn.Query{Source: pairs[1].Source, MaxNew: 2, Head: tuned.Head}
+	if _, err := m.Infer([][]float32{prompt}, []nn.Query{query}); err != nil {
 		return cmp.Or(e.err, err)
 	}
 

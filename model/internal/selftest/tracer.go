@@ -225,3 +225,30 @@ func (e *tracer) AttentionBiasGradient(
 	e.Trainer.AttentionBiasGradient(dbias, dout, out, lse, q, k, v, seg, bias, heads)
 	e.record("AttentionBiasGradient", dbias)
 }
+
+func (e *tracer) LayerNormForward(
+	y, c, r, x, delta engine.Tensor, g engine.NormWeight, b engine.Table, eps float64,
+) {
+	e.Trainer.LayerNormForward(y, c, r, x, delta, g, b, eps)
+	e.record("LayerNormForward", y, c, r)
+}
+
+func (e *tracer) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormWeight) {
+	e.Trainer.LayerNormBackward(ds, dy, c, r, g)
+	e.record("LayerNormBackward", ds)
+}
+
+func (e *tracer) AddBias(y engine.Tensor, b engine.Table) {
+	e.Trainer.AddBias(y, b)
+	e.record("AddBias", y)
+}
+
+func (e *tracer) GELUForward(y, x engine.Tensor) {
+	e.Trainer.GELUForward(y, x)
+	e.record("GELUForward", y)
+}
+
+func (e *tracer) GELUBackward(dx, dy, x engine.Tensor) {
+	e.Trainer.GELUBackward(dx, dy, x)
+	e.record("GELUBackward", dx)
+}

@@ -1,0 +1,148 @@
+package parity_test
+
+import (
+	"math"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// encoderGolden is a file written by make_encoder_goldens.py.
+type encoderGolden struct {
+	Examples []struct {
+		Texts      []string
+		IDs, Types []int32
+		Features   []float64
+	}
+	// Gradients holds evenly spaced elements of the gradients of the prompt, LoRA and head.
+	Gradients     [3][]float64
+	Float32Errors [3]float64 `json:"float32_errors"` // relative errors of PyTorch in float32
+}
+
+// TestEncoders compares tokens, features and gradients with sentence-transformers and PEFT in
+// float64.
+func TestEncoders(t *testing.T) {
+	for _, kind := range []string{"bert", "roberta", "xlm-roberta", "mpnet", "t5"} {
+		for _, engine := range model.Engines() {
+			if o := (model.Options{Device: device, Engine: engine}); o.Check() == nil {
+				t.Run(kind+"/"+engine, func(t *testing.T) {
+					checkEncoder(t, filepath.Join("testdata", "encoders", kind), "encoders/"+kind+".json", o)
+				})
+			}
+		}
+	}
+}
+
+func TestPublishedEncoders(t *testing.T) {
+	testutil.Extended(t)
+	for _, name := range []string{
+		"sentence-transformers/all-MiniLM-L6-v2", "sentence-transformers/all-mpnet-base-v2",
+		"sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2", "intfloat/e5-small-v2",
+		"google-bert/bert-base-uncased", "FacebookAI/xlm-roberta-base",
+	} {
+		t.Run(path.Base(name), func(t *testing.T) {
+			dir, err := hub.Locate(t.Context(), name, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			checkEncoder(t, dir, "hub/"+path.Base(name)+".json", model.Options{Device: device})
+		})
+	}
+}
+
+// pattern matches the function in make_encoder_goldens.py.
+func pattern(n int, scale float32) []float32 {
+	x := make([]float32, n)
+	for i := range x {
+		x[i] = float32(i*37%101-50) / scale
+	}
+	return x
+}
+
+func distance(got, want []float64) float64 {
+	var off, norm float64
+	for i, v := range want {
+		off, norm = math.Hypot(off, got[i]-v), math.Hypot(norm, v)
+	}
+	return off / norm
+}
+
+func checkEncoder(t *testing.T, dir, golden string, o model.Options) {
+	const classes, promptLength, samples = 3, 3, 200
+	var want encoderGolden
+	readJSON(t, golden, &want)
+	tok, err := tokenizer.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := model.Open(dir, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+
+	var pairs []model.Pair
+	for i, e := range want.Examples {
+		text := strings.Join(e.Texts, " ")
+		fields := []tokenizer.Span{{End: len(e.Texts[0])}, {Start: len(e.Texts[0]) + 1, End: len(text)}}
+		ids, _ := tokenizer.EncodeFields(tok, text, fields[:len(e.Texts)], 512)
+		for j := range e.IDs {
+			e.IDs[j] |= e.Types[j] * tokenizer.SecondType
+		}
+		if !slices.Equal(ids, e.IDs) {
+			t.Errorf("%q: got tokens %v, want %v", e.Texts, ids, e.IDs)
+		}
+		pairs = append(pairs, model.Pair{Source: e.IDs, Target: []int32{int32(i % classes)}})
+	}
+
+	n := classes * b.Base().Features
+	values := pattern(n+classes, 256)
+	w := adapter.Weights{Head: &adapter.Head{Weight: values[:n], Bias: values[n:]}}
+	queries := make([]model.Query, len(pairs))
+	for i, p := range pairs {
+		queries[i] = model.Query{Source: p.Source, Head: w.Head}
+	}
+	replies, err := b.Infer([][]float32{nil}, queries)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, r := range replies {
+		d := distance(r.Features, want.Examples[i].Features)
+		if t.Logf("features %d differ by %.2g", i, d); !(d <= 1e-5) {
+			t.Error("want at most 1e-5")
+		}
+	}
+
+	lora, err := b.Base().LoRA(2, 4, []string{adapter.AllLinear}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Prompt, w.LoRA = pattern(promptLength*b.Dim(), 512), lora.View(pattern(lora.Size(), 2048))
+	_, grads, err := b.LossGrads(w, [][]model.Pair{pairs[:1], pairs, pairs[2:]})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, alone, err := b.LossGrad(w, pairs); err != nil || !slices.Equal(alone, grads[1]) {
+		t.Errorf("the gradient depends on the other micro-batches (%v)", err)
+	}
+	grad := grads[1]
+	for i, size := range []int{len(w.Prompt), lora.Size(), n + classes} {
+		var got []float64
+		for j := 0; j < size; j += size/samples | 1 {
+			got = append(got, float64(grad[j]))
+		}
+		d, limit := distance(got, want.Gradients[i]), max(1e-5, want.Float32Errors[i])
+		t.Logf("gradient %d differs by %.2g, and in PyTorch's float32 by %.2g", i, d, want.Float32Errors[i])
+		if grad = grad[size:]; !(d <= limit) {
+			t.Errorf("want at most %.2g", limit)
+		}
+	}
+}
