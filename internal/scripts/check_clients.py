@@ -5,6 +5,7 @@
 It trains three small adapters, and also needs peft and openapi-spec-validator.
 """
 
+import inspect
 import json
 import pathlib
 import re
@@ -71,11 +72,27 @@ def check_hub(url, text, want):
     assert client.text_generation(text) == "".join(client.text_generation(text, stream=True)) == want["text"]
     assert client.text_generation(text, max_new_tokens=2, details=True).details.finish_reason == "length"
     assert client.text_generation(text, temperature=0.7, top_p=0.9, seed=1, stop=["."])
+    assert client.summarization(text).summary_text == client.translation(text).translation_text == want["text"]
+    details = client.text_generation(text, do_sample=True, seed=0, details=True).details
+    assert details.seed == 0 and len(details.tokens) == details.generated_tokens
     for name in "labels", "head":
         client = huggingface_hub.InferenceClient(url + "models/" + name, token="unused")
         assert {p.label: p.score for p in client.text_classification(text)} == want[name]["probabilities"]
         assert [p.label for p in client.text_classification(text, top_k=1)] == [want[name]["label"]]
         assert client.text_generation(text, max_new_tokens=8) == want[name]["label"]
+
+
+def check_options(*_):
+    """The Go test of the request options must list every parameter of the installed clients."""
+    path = pathlib.Path(__file__).resolve().parents[2] / "model/serving/httpapi/testdata/client_options.json"
+    listed, hub = json.loads(path.read_text()), huggingface_hub.InferenceClient
+    local = {"self", "model", "text", "prompt", "messages", "extra_headers", "extra_query", "extra_body", "timeout"}
+    methods = [("completions", openai.resources.Completions.create), ("chat", openai.resources.chat.Completions.create),
+               ("chat", hub.chat_completion)]
+    methods += [(name, getattr(hub, name)) for name in listed if hasattr(hub, name)]
+    for name, method in methods:
+        tested = {option for kind in ("honored", "inert", "refused") for option in listed[name][kind]}
+        assert not set(inspect.signature(method).parameters) - tested - local, name
 
 
 def check_openapi(url, text, _):
@@ -92,6 +109,6 @@ with tempfile.TemporaryDirectory() as directory:
     predictions = {name: train(pathlib.Path(directory), name) for name in RUNS}
     print("model cards: ok", predictions)
     with bench_inference.serve(DPT, "--adapter-dir", directory + "/runs") as (address, _):
-        for check in check_openai, check_hub, check_openapi:
+        for check in check_options, check_openai, check_hub, check_openapi:
             check(address, ROWS[0][0], predictions)
             print(check.__name__ + ": ok")

@@ -17,7 +17,7 @@ type GenerationConfig struct {
 	Temperature   *float64       `json:"temperature"`
 	TopK          *int           `json:"top_k"`
 	TopP          *float64       `json:"top_p"`
-	Seed          *uint64        `json:"seed"` // 0 picks a random seed; samples differ from PyTorch's
+	Seed          *uint64        `json:"seed"` // nil picks a random seed; samples differ from PyTorch's
 }
 
 // EarlyStopping is "false", "true" or "never". In JSON it may also be a boolean.

@@ -18,9 +18,17 @@ import (
 // Preprocessor converts text and rows to model inputs. It is safe for concurrent use.
 type Preprocessor struct {
 	objective.Encoder
-	Search *model.Search // nil selects greedy decoding
 
+	search                       *model.Search // search is nil for greedy decoding.
+	randomSeed                   bool
 	defaultSource, defaultTarget bool // An adapter's lengths override only defaults.
+}
+
+// SetGeneration selects beam search or sampling. The zero config selects greedy decoding.
+func (p *Preprocessor) SetGeneration(c GenerationConfig) (err error) {
+	p.search, err = c.Search()
+	p.randomSeed = c.Seed == nil
+	return err
 }
 
 // ForAdapter returns p with the lengths in an adapter's metadata, unless [Config] set them.
@@ -175,6 +183,15 @@ func (in *Input) Generate() { in.use(objective.Generate) }
 // Classify switches the input to classification. Its schema must have labels.
 func (in *Input) Classify() { in.use(in.schema.kind) }
 
+// Check returns an error if the decoding settings would have no effect on the input.
+func (in *Input) Check() error {
+	if _, maxNew := in.objective.Request(); maxNew == 0 && in.pre.search != nil {
+		return errors.New("do_sample, temperature, top_k, top_p and num_beams have no effect on classification, " +
+			"which predicts the most probable label; omit them")
+	}
+	return nil
+}
+
 // Prediction decodes the model's reply to the input's query.
 func (in *Input) Prediction(r model.Reply) Prediction {
 	return in.objective.Predict(r.Output, r.Losses)
@@ -187,8 +204,8 @@ func (in *Input) Tokens() int { return len(in.ids) }
 func (in *Input) Query(p *serving.Adapter) serving.Query {
 	query := serving.Query{Adapter: p, Source: in.ids}
 	if query.Targets, query.MaxNew = in.objective.Request(); query.MaxNew > 0 {
-		query.Search = in.pre.Search
-		if s := query.Search; s != nil && s.Sample && s.Seed == 0 {
+		query.Search = in.pre.search
+		if s := query.Search; s != nil && s.Sample && in.pre.randomSeed {
 			seeded := *s
 			seeded.Seed = rand.Uint64()
 			query.Search = &seeded

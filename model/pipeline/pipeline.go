@@ -79,10 +79,7 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	case cfg.MaxTargetLength < 0:
 		return nil, fmt.Errorf("MaxTargetLength is %d, want at least 0", cfg.MaxTargetLength)
 	}
-	search, err := cfg.Generation.Search()
-	if err != nil {
-		return nil, err
-	}
+	var err error
 	var file adapter.File
 	if cfg.Adapter != "" {
 		if file, err = adapter.Read(cfg.Adapter); err != nil {
@@ -97,11 +94,13 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 				MaxSource: max(0, cmp.Or(cfg.MaxSourceLength, DefaultMaxSourceLength)),
 				MaxTarget: cmp.Or(cfg.MaxTargetLength, DefaultMaxTargetLength),
 			},
-			Search: search,
 
 			defaultSource: cfg.MaxSourceLength == 0,
 			defaultTarget: cfg.MaxTargetLength == 0,
 		},
+	}
+	if err := p.pre.SetGeneration(cfg.Generation); err != nil {
+		return nil, err
 	}
 	if cfg.ModelFS == nil {
 		if cfg.Model, err = hub.Locate(ctx, cfg.Model, p.logger); err != nil {
@@ -226,6 +225,9 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 		}
 		queries := make([]model.Query, len(batch))
 		for i, in := range batch {
+			if err := in.Check(); err != nil {
+				return nil, err
+			}
 			if in.Truncated {
 				truncated++
 			}

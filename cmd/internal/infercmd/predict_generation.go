@@ -25,7 +25,7 @@ func (f *generationFlags) bind(cmd *cli.Command) {
 	g.Float(&f.Temperature, "temperature", "set the sampling temperature", cli.MoreThan(0.0))
 	g.Int(&f.TopK, "top-k", "sample from the `N` most probable tokens; 0 means all", cli.AtLeast(0))
 	g.Float(&f.TopP, "top-p", "sample from the smallest set of tokens with total probability `P`")
-	g.Uint64(&f.Seed, "seed", "seed the sampler; 0 picks a random seed for each input")
+	g.Uint64(&f.Seed, "seed", "seed the sampler").DefaultText("a random seed for each input")
 }
 
 // search returns the validated generation config.

@@ -19,7 +19,7 @@ type request struct {
 	Prompt                    string            `json:"prompt"`         // former name of Adapter
 	Task                      string            `json:"task"`           // defaults to the adapter's first task
 	Inputs                    []json.RawMessage `json:"inputs"`         // texts, or rows of the task's fields
-	MaxNewTokens              int               `json:"max_new_tokens"` // 0 selects the server's limit
+	MaxNewTokens              *int              `json:"max_new_tokens"` // defaults to the server's limit
 	Targets                   []string          `json:"targets"`        // for /v1/score
 	ShowSource                bool              `json:"show_source"`    // include the encoder input in the response
 	pipeline.GenerationConfig                   // for /v1/generate
@@ -40,26 +40,34 @@ type score struct {
 	Tokens int     `json:"tokens"` // target length, including </s>
 }
 
-// readJSON decodes a body that holds one JSON value. If strict is set, unknown fields are errors.
-func readJSON(r *http.Request, into any, strict bool) error {
-	d := json.NewDecoder(r.Body)
-	if strict {
-		d.DisallowUnknownFields()
-	}
-	err := d.Decode(into)
-	if err == nil {
-		if _, more := d.Token(); more != io.EOF {
-			err = errors.New("unexpected data after the JSON object")
-		}
-	}
-	var large *http.MaxBytesError
-	switch {
-	case err == nil:
-		return nil
-	case errors.As(err, &large):
+// readJSON decodes a body that holds one JSON value. Unknown fields are errors.
+func readJSON(r *http.Request, into any) error {
+	err := decodeJSON(r.Body, into)
+	if _, large := errors.AsType[*http.MaxBytesError](err); large || err == nil {
 		return err
-	case r.Context().Err() != nil:
-		return r.Context().Err()
+	}
+	return cmp.Or(r.Context().Err(), invalidJSON(err))
+}
+
+func decodeJSON(r io.Reader, into any) error {
+	d := json.NewDecoder(r)
+	d.DisallowUnknownFields()
+	if err := d.Decode(into); err != nil {
+		return err
+	}
+	if _, more := d.Token(); more != io.EOF {
+		return errors.New("unexpected data after the JSON object")
+	}
+	return nil
+}
+
+// invalidJSON converts a decoding error, which may be nil, to a response.
+func invalidJSON(err error) error {
+	if err == nil {
+		return nil
+	}
+	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
+		return badRequest("unknown field %s; /openapi.yaml lists the supported ones", name)
 	}
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		field := e.Field[strings.LastIndex(e.Field, ".")+1:] // The path includes embedded Go types.
@@ -98,11 +106,46 @@ func (s *Server) find(name string) (*Adapter, error) {
 		"unknown adapter " + strings.ToValidUTF8(name, "?") + "; GET /v1/models lists the adapters"}
 }
 
+// check rejects the options that the endpoint at path does not use.
+func (req request) check(path string) error {
+	switch {
+	case req.Adapter != "" && req.Prompt != "" && req.Adapter != req.Prompt:
+		return badRequest("adapter and its former name prompt differ; omit prompt")
+	case req.Targets != nil && path != "/v1/score":
+		return badRequest("targets has no effect in %s; use /v1/score", path)
+	case path == "/v1/generate":
+		return nil
+	case req.MaxNewTokens != nil:
+		return badRequest("max_new_tokens has no effect in %s; omit it", path)
+	}
+	return rejectSet(req.GenerationConfig, "in "+path)
+}
+
+// preprocessor returns the adapter's preprocessor for a request. maxTokens is the value of the
+// option with the given name, or nil.
+func (s *Server) preprocessor(
+	p *Adapter, generation pipeline.GenerationConfig, name string, maxTokens *int,
+) (pipeline.Preprocessor, error) {
+	pre := s.Preprocessor.ForAdapter(p.Metadata)
+	if limit := max(pre.MaxTarget, s.Preprocessor.MaxTarget); maxTokens != nil {
+		if pre.MaxTarget = *maxTokens; pre.MaxTarget < 1 || pre.MaxTarget > limit {
+			return pre, badRequest("%s is %d, want 1 to %d", name, pre.MaxTarget, limit)
+		}
+	}
+	if err := pre.SetGeneration(generation); err != nil {
+		return pre, badRequest("%v", err)
+	}
+	return pre, nil
+}
+
 // parseRequest decodes and validates a request, and tokenizes its inputs.
 func (s *Server) parseRequest(r *http.Request) (
 	req request, p *Adapter, schema *pipeline.Schema, list []*pipeline.Input, err error,
 ) {
-	if err = readJSON(r, &req, true); err != nil {
+	if err = readJSON(r, &req); err == nil {
+		err = req.check(r.URL.Path)
+	}
+	if err != nil {
 		return req, nil, nil, nil, err
 	}
 	if req.Adapter != "" && req.Prompt != "" {
@@ -120,15 +163,9 @@ func (s *Server) parseRequest(r *http.Request) (
 	if err := s.Batcher.CheckSize(len(req.Inputs), max(len(req.Targets), len(schema.Labels))); err != nil {
 		return req, nil, nil, nil, err
 	}
-	pre := s.Preprocessor.ForAdapter(p.Metadata)
-	if limit := max(pre.MaxTarget, s.Preprocessor.MaxTarget); req.MaxNewTokens < 0 || req.MaxNewTokens > limit {
-		return req, nil, nil, nil, badRequest("max_new_tokens is %d, want 1 to %d", req.MaxNewTokens, limit)
-	}
-	if req.MaxNewTokens > 0 {
-		pre.MaxTarget = req.MaxNewTokens
-	}
-	if pre.Search, err = req.GenerationConfig.Search(); err != nil {
-		return req, nil, nil, nil, badRequest("%v", err)
+	pre, err := s.preprocessor(p, req.GenerationConfig, "max_new_tokens", req.MaxNewTokens)
+	if err != nil {
+		return req, nil, nil, nil, err
 	}
 	for i, input := range req.Inputs {
 		q, err := pre.ParseInput(schema, input)

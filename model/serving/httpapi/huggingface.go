@@ -4,22 +4,49 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/http"
+	"slices"
 
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// inference is a request of the Hugging Face Inference API. Unknown parameters are rejected.
+// inference is a request of the Hugging Face Inference API.
 type inference struct {
-	Inputs     json.RawMessage `json:"inputs"`
-	Stream     *bool           `json:"stream"`
-	Options    json.RawMessage `json:"options"` // These only concern the hosted service.
-	Parameters struct {
-		pipeline.GenerationConfig
-		MaxNewTokens   *int     `json:"max_new_tokens"`
-		Stop           []string `json:"stop"`
-		Details        bool     `json:"details"` // Details are always included.
-		ReturnFullText bool     `json:"return_full_text"`
-	} `json:"parameters"`
+	Inputs  json.RawMessage `json:"inputs"`
+	Stream  *bool           `json:"stream"`
+	Options struct {        // These only concern the hosted service.
+		UseCache     bool `json:"use_cache"`
+		WaitForModel bool `json:"wait_for_model"`
+	} `json:"options"`
+	Parameters map[string]json.RawMessage `json:"parameters"`
+}
+
+// parameters holds the supported parameters of an inference. See also huggingFaceOptions.
+type parameters struct {
+	pipeline.GenerationConfig
+	MaxNewTokens   *int     `json:"max_new_tokens"`
+	Stop           []string `json:"stop"`
+	Details        *bool    `json:"details"` // Details are always included.
+	ReturnFullText *bool    `json:"return_full_text"`
+
+	// Summarization and translation nest the above.
+	Generate        map[string]json.RawMessage `json:"generate_parameters"`
+	Truncation      string                     `json:"truncation"`
+	FunctionToApply string                     `json:"function_to_apply"`
+}
+
+func (req inference) parameters() (p parameters, err error) {
+	if err = huggingFaceOptions.decode(req.Parameters, &p); err != nil {
+		return p, err
+	}
+	nested := p.Generate
+	p.Generate = nil
+	if err = huggingFaceOptions.decode(nested, &p); err == nil && p.Generate != nil {
+		err = badRequest("generate_parameters cannot be nested")
+	}
+	if err == nil && !slices.Contains([]string{"", "longest_first", "only_first", "do_not_truncate"}, p.Truncation) {
+		err = badRequest("truncation must be longest_first, only_first or do_not_truncate")
+	}
+	return p, err
 }
 
 type labelScore struct {
@@ -28,48 +55,82 @@ type labelScore struct {
 	Truncated bool    `json:"truncated,omitempty"`
 }
 
-// generatedText is a result or a stream event in the format of Text Generation Inference.
+// generatedText is a result or a stream event in the format of Text Generation Inference. The
+// clients for summarization and translation read the text under other names.
 type generatedText struct {
-	Token     *streamToken   `json:"token,omitempty"`
-	Text      *string        `json:"generated_text"`
-	Details   map[string]any `json:"details"`
-	Truncated bool           `json:"truncated,omitempty"`
+	Index       int                `json:"index,omitempty"`
+	Token       *streamToken       `json:"token,omitempty"`
+	Text        *string            `json:"generated_text"`
+	Summary     *string            `json:"summary_text,omitempty"`
+	Translation *string            `json:"translation_text,omitempty"`
+	Details     *generationDetails `json:"details"`
+	Truncated   bool               `json:"truncated,omitempty"`
+}
+
+type generationDetails struct {
+	FinishReason    string        `json:"finish_reason"`
+	GeneratedTokens int           `json:"generated_tokens"`
+	InputLength     int           `json:"input_length"`
+	Seed            *uint64       `json:"seed"`
+	Prefill         []streamToken `json:"prefill"` // always empty
+	Tokens          []streamToken `json:"tokens"`
 }
 
 type streamToken struct {
-	ID   int32  `json:"id"`
-	Text string `json:"text"`
+	ID      int32    `json:"id"`
+	Text    string   `json:"text"`
+	Logprob *float64 `json:"logprob"` // always null
+	Special bool     `json:"special"`
 }
 
-// infer serves text classification and text generation, which the API sends to the same URL. A
+// infer serves text classification and text generation, which the API sends to the same URL. An
 // adapter with labels classifies, unless the request has an option that only generation has.
 func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 	var req inference
-	if err := readJSON(r, &req, true); err != nil {
+	if err := readJSON(r, &req); err != nil {
+		return err
+	}
+	params, err := req.parameters()
+	if err != nil {
 		return err
 	}
 	texts, err := stringList("inputs", req.Inputs)
-	params, stream := req.Parameters, req.Stream != nil && *req.Stream
+	stream := req.Stream != nil && *req.Stream
 	if err != nil || len(texts) == 0 || stream && len(texts) > 1 {
 		return badRequest("inputs must be a string or, without stream, a list of strings")
 	}
-	// As in Text Generation Inference, a sampling parameter implies do_sample.
-	if params.Temperature != nil || params.TopK != nil || params.TopP != nil {
-		params.DoSample = cmp.Or(params.DoSample, new(true))
-	}
-	t := textRequest{
-		texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, generation: params.GenerationConfig,
-	}
-	if err := s.prepare(r.PathValue("name"), &t); err != nil {
+	p, err := s.find(r.PathValue("name"))
+	if err != nil {
 		return err
 	}
-	generates := req.Stream != nil || params.MaxNewTokens != nil || params.Stop != nil || params.Details
-	if t.adapter.schemas[""].Labels != nil && !generates {
-		return s.inferLabels(w, r, &t)
+	t := textRequest{texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, maxTokensName: "max_new_tokens"}
+	classifies := p.schemas[""].Labels != nil && req.Stream == nil && params.MaxNewTokens == nil &&
+		params.Stop == nil && params.Details == nil && params.ReturnFullText == nil
+	if !classifies {
+		// As in Text Generation Inference, a sampling parameter implies do_sample.
+		if params.Temperature != nil || params.TopK != nil || params.TopP != nil {
+			params.DoSample = cmp.Or(params.DoSample, new(true))
+		}
+		t.generation = params.GenerationConfig
+	}
+	if err := s.prepare(p, &t); err != nil {
+		return err
+	}
+	switch {
+	case params.Truncation == "do_not_truncate" && truncated(t.inputs) != nil:
+		return badRequest("an input exceeds %d tokens, and truncation is do_not_truncate", t.pre.MaxSource)
+	case classifies:
+		return s.inferLabels(w, r, &t, params)
+	case params.FunctionToApply != "":
+		return badRequest("function_to_apply has no effect on text generation; omit it")
 	}
 	var emit func(int, int32, string)
+	events := 0
 	if stream {
-		emit = func(_ int, id int32, text string) { sendEvent(w, generatedText{Token: &streamToken{id, text}}) }
+		emit = func(_ int, id int32, text string) {
+			events++
+			sendEvent(w, generatedText{Index: events, Token: &streamToken{ID: id, Text: text}})
+		}
 	}
 	results, err := s.run(r.Context(), &t, emit)
 	if err != nil {
@@ -77,19 +138,19 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 	}
 	var out []generatedText
 	for i, result := range results {
-		details := map[string]any{"finish_reason": "eos_token", "generated_tokens": result.tokens}
-		if result.stopped {
-			details["finish_reason"] = "stop_sequence"
-		} else if result.atLimit {
-			details["finish_reason"] = "length"
-		}
-		if params.ReturnFullText {
+		if params.ReturnFullText != nil && *params.ReturnFullText {
 			result.text = texts[i] + result.text
 		}
-		out = append(out, generatedText{Text: &result.text, Details: details, Truncated: t.inputs[i].Truncated})
+		out = append(out, generatedText{
+			Text: &result.text, Summary: &result.text, Translation: &result.text,
+			Details: t.details(i, result), Truncated: t.inputs[i].Truncated,
+		})
 	}
 	if stream {
-		out[0].Token = &streamToken{t.pre.Tokenizer.EOSID(), results[0].unsent}
+		// Clients skip the text of a special token.
+		unsent := results[0].unsent
+		out[0].Index = events + 1
+		out[0].Token = &streamToken{ID: t.pre.Tokenizer.EOSID(), Text: unsent, Special: unsent == ""}
 		sendEvent(w, out[0])
 	} else {
 		writeJSON(w, http.StatusOK, out)
@@ -97,8 +158,37 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
+// details describes the result for input i.
+func (t *textRequest) details(i int, result textResult) *generationDetails {
+	d := &generationDetails{
+		FinishReason: "eos_token", GeneratedTokens: result.tokens, InputLength: t.inputs[i].Tokens(),
+		Seed: result.seed, Prefill: []streamToken{}, Tokens: []streamToken{},
+	}
+	if result.stopped {
+		d.FinishReason = "stop_sequence"
+	} else if result.atLimit {
+		d.FinishReason = "length"
+	}
+	for _, id := range result.output {
+		d.Tokens = append(d.Tokens, streamToken{ID: id, Text: t.pre.Tokenizer.Decode([]int32{id})})
+	}
+	return d
+}
+
 // inferLabels responds with the top_k labels of each input, most probable first.
-func (s *Server) inferLabels(w http.ResponseWriter, r *http.Request, t *textRequest) error {
+func (s *Server) inferLabels(w http.ResponseWriter, r *http.Request, t *textRequest, params parameters) error {
+	topK, function := *cmp.Or(params.TopK, new(0)), "softmax"
+	if params.TopK = nil; t.adapter.schemas[""].Task.MultiLabel() {
+		function = "sigmoid"
+	}
+	switch err := rejectSet(params.GenerationConfig, "on classification"); {
+	case err != nil:
+		return err
+	case topK < 0:
+		return badRequest("top_k is %d, want 0 (all labels) or more", topK)
+	case cmp.Or(params.FunctionToApply, function) != function:
+		return badRequest("function_to_apply must be %s for this adapter", function)
+	}
 	for _, in := range t.inputs {
 		in.Classify()
 	}
@@ -108,7 +198,7 @@ func (s *Server) inferLabels(w http.ResponseWriter, r *http.Request, t *textRequ
 	}
 	out := make([][]labelScore, len(results))
 	for i, result := range results {
-		for _, p := range result.Top(*cmp.Or(t.generation.TopK, new(0))) {
+		for _, p := range result.Top(topK) {
 			out[i] = append(out[i], labelScore{p.Label, p.Value, t.inputs[i].Truncated})
 		}
 	}

@@ -1,10 +1,10 @@
 package httpapi
 
 import (
-	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -13,30 +13,21 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// completion is the body of /v1/completions and /v1/chat/completions. Irrelevant fields such as
-// "user" are ignored, and unsupported features are rejected.
+// completion is the body of /v1/completions and /v1/chat/completions. See also openAIOptions.
 type completion struct {
 	Model               string          `json:"model"`
 	Prompt              json.RawMessage `json:"prompt"` // a text or a list of texts
 	Messages            []message       `json:"messages"`
 	MaxTokens           *int            `json:"max_tokens"`
 	MaxCompletionTokens *int            `json:"max_completion_tokens"`
-	Temperature         float64         `json:"temperature"` // 0, the default, is greedy
+	Temperature         *float64        `json:"temperature"` // 0 is greedy, and the default without top_p
 	TopP                *float64        `json:"top_p"`
 	Seed                *uint64         `json:"seed"`
 	Stop                json.RawMessage `json:"stop"`
 	Stream              bool            `json:"stream"`
-	StreamOptions       struct {
+	StreamOptions       *struct {
 		IncludeUsage bool `json:"include_usage"`
 	} `json:"stream_options"`
-
-	N                *int    `json:"n"`
-	BestOf           *int    `json:"best_of"`
-	Echo             bool    `json:"echo"`
-	Logprobs         any     `json:"logprobs"`
-	Suffix           *string `json:"suffix"`
-	FrequencyPenalty float64 `json:"frequency_penalty"`
-	PresencePenalty  float64 `json:"presence_penalty"`
 }
 
 type message struct {
@@ -74,13 +65,14 @@ type choice struct {
 }
 
 type completionResponse struct {
-	ID        string   `json:"id"`
-	Object    string   `json:"object"`
-	Created   int64    `json:"created"`
-	Model     string   `json:"model"`
-	Choices   []choice `json:"choices"`
-	Usage     usage    `json:"usage,omitzero"`
-	Truncated []int    `json:"truncated,omitempty"` // indices of truncated inputs
+	ID          string   `json:"id"`
+	Object      string   `json:"object"`
+	Created     int64    `json:"created"`
+	Model       string   `json:"model"`
+	Fingerprint string   `json:"system_fingerprint"` // changes when the adapter is reloaded
+	Choices     []choice `json:"choices"`
+	Usage       usage    `json:"usage,omitzero"`
+	Truncated   []int    `json:"truncated,omitempty"` // indices of truncated inputs
 }
 
 type usage struct {
@@ -93,12 +85,14 @@ type usage struct {
 func (c *completion) request(chat bool) (t textRequest, err error) {
 	t.texts, err = stringList("prompt", c.Prompt)
 	switch {
-	case c.N != nil && *c.N != 1 || c.BestOf != nil && *c.BestOf != 1:
-		return t, badRequest("n and best_of must be 1")
-	case c.Echo || c.Suffix != nil || c.Logprobs != nil && c.Logprobs != any(false):
-		return t, badRequest("echo, suffix and logprobs are not supported; /v1/score gives the losses of targets")
-	case c.FrequencyPenalty != 0 || c.PresencePenalty != 0:
-		return t, badRequest("frequency_penalty and presence_penalty must be 0")
+	case chat && c.Prompt != nil || !chat && c.Messages != nil:
+		return t, badRequest("send prompt to /v1/completions, and messages to /v1/chat/completions")
+	case c.StreamOptions != nil && !c.Stream:
+		return t, badRequest("stream_options requires stream")
+	case c.MaxTokens != nil && c.MaxCompletionTokens != nil && *c.MaxTokens != *c.MaxCompletionTokens:
+		return t, badRequest("max_tokens and max_completion_tokens differ; set only one")
+	case c.TopP != nil && !(*c.TopP > 0 && *c.TopP <= 1):
+		return t, badRequest("top_p is %v, want more than 0, and at most 1", *c.TopP)
 	case chat && (len(c.Messages) != 1 || c.Messages[0].Role != "user"):
 		return t, badRequest("adapters do not support conversations; send exactly one user message")
 	case chat && c.Messages[0].Content == "":
@@ -108,12 +102,15 @@ func (c *completion) request(chat bool) (t textRequest, err error) {
 	case err != nil || len(t.texts) == 0:
 		return t, badRequest("prompt must be a string or a list of strings")
 	}
-	if c.Temperature != 0 { // The OpenAI API has no top_k, so that filter is disabled.
+	// Greedy decoding satisfies any seed and top_p. The OpenAI API has no top_k, so that is disabled.
+	if c.Temperature != nil && *c.Temperature != 0 || c.Temperature == nil && c.TopP != nil && *c.TopP < 1 {
 		t.generation = pipeline.GenerationConfig{
-			DoSample: new(true), Temperature: &c.Temperature, TopK: new(0), TopP: c.TopP, Seed: c.Seed,
+			DoSample: new(true), Temperature: c.Temperature, TopK: new(0), TopP: c.TopP, Seed: c.Seed,
 		}
 	}
-	t.maxTokens = cmp.Or(c.MaxCompletionTokens, c.MaxTokens)
+	if t.maxTokens, t.maxTokensName = c.MaxTokens, "max_tokens"; c.MaxTokens == nil {
+		t.maxTokens, t.maxTokensName = c.MaxCompletionTokens, "max_completion_tokens"
+	}
 	t.stops, err = stringList("stop", c.Stop)
 	return t, err
 }
@@ -122,18 +119,27 @@ func (c *completion) request(chat bool) (t textRequest, err error) {
 func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 	chat := r.URL.Path == "/v1/chat/completions"
 	var c completion
-	if err := readJSON(r, &c, false); err != nil {
+	var options map[string]json.RawMessage
+	if err := readJSON(r, &options); err != nil {
+		return err
+	}
+	if err := openAIOptions.decode(options, &c); err != nil {
 		return err
 	}
 	t, err := c.request(chat)
 	if err != nil {
 		return err
 	}
-	if err := s.prepare(c.Model, &t); err != nil {
+	p, err := s.find(c.Model)
+	if err != nil {
+		return err
+	}
+	if err := s.prepare(p, &t); err != nil {
 		return err
 	}
 	out := completionWriter{w: w, chat: chat, stream: c.Stream, role: "assistant", res: completionResponse{
 		ID: "cmpl-" + rand.Text(), Created: time.Now().Unix(), Model: t.adapter.Name, Truncated: truncated(t.inputs),
+		Fingerprint: fmt.Sprintf("fp_%x", t.adapter.Loaded.UnixNano()),
 	}}
 	var emit func(int, int32, string)
 	if c.Stream {
@@ -157,7 +163,7 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 		writeJSON(w, http.StatusOK, out.res)
 		return nil
 	}
-	if c.StreamOptions.IncludeUsage {
+	if c.StreamOptions != nil && c.StreamOptions.IncludeUsage {
 		sendEvent(w, out.res)
 	}
 	_, _ = io.WriteString(w, "data: [DONE]\n\n") // The client may have disconnected.

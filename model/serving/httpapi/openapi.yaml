@@ -229,6 +229,7 @@ components:
         object: {enum: [text_completion, chat.completion]}
         created: {type: integer}
         model: {type: string}
+        system_fingerprint: {type: string}
         choices:
           type: array
           items:
@@ -257,6 +258,9 @@ components:
             stop: {$ref: "#/components/schemas/Strings"}
             details: {type: boolean}
             return_full_text: {type: boolean}
+            generate_parameters: {$ref: "#/components/schemas/Generation"}
+            truncation: {enum: [longest_first, only_first, do_not_truncate]}
+            function_to_apply: {enum: [softmax, sigmoid]}
     Inference:
       type: array
       items:
@@ -268,5 +272,7 @@ components:
           - type: object
             properties:
               generated_text: {type: string}
+              summary_text: {type: string}
+              translation_text: {type: string}
               details: {type: object}
               truncated: {type: boolean}

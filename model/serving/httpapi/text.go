@@ -21,9 +21,10 @@ const (
 
 // textRequest is a request of the OpenAI or Hugging Face API, whose inputs are plain texts.
 type textRequest struct {
-	texts, stops []string
-	maxTokens    *int
-	generation   pipeline.GenerationConfig
+	texts, stops  []string
+	maxTokens     *int
+	maxTokensName string
+	generation    pipeline.GenerationConfig
 
 	// prepare sets the remaining fields.
 	adapter *Adapter
@@ -36,26 +37,20 @@ type textResult struct {
 	pipeline.Prediction
 	text             string // the generated text or the label, up to the first stop sequence
 	unsent           string // the suffix of text that was not streamed
-	tokens           int
+	output           []int32
+	seed             *uint64 // nil unless sampling
+	tokens           int     // A label counts as one token.
 	stopped, atLimit bool
 }
 
-// prepare validates a request for the named adapter and applies the task's template.
-func (s *Server) prepare(name string, t *textRequest) (err error) {
-	if t.adapter, err = s.find(name); err != nil {
-		return err
-	}
+// prepare validates a request for an adapter and applies the task's template.
+func (s *Server) prepare(p *Adapter, t *textRequest) (err error) {
+	t.adapter = p
 	if len(t.stops) > maxStops || slices.ContainsFunc(t.stops, func(s string) bool { return len(s) > maxStopBytes }) {
 		return badRequest("too many or too long stop sequences, want at most %d of %d bytes", maxStops, maxStopBytes)
 	}
-	if t.pre = s.Preprocessor.ForAdapter(t.adapter.Metadata); t.maxTokens != nil {
-		t.pre.MaxTarget = min(max(t.pre.MaxTarget, s.Preprocessor.MaxTarget), *t.maxTokens)
-	}
-	if t.pre.MaxTarget < 1 {
-		return badRequest("the token limit is %d, want 1 or more", t.pre.MaxTarget)
-	}
-	if t.pre.Search, err = t.generation.Search(); err != nil {
-		return badRequest("%v", err)
+	if t.pre, err = s.preprocessor(t.adapter, t.generation, t.maxTokensName, t.maxTokens); err != nil {
+		return err
 	}
 	schema := t.adapter.schemas[""]
 	if err := s.Batcher.CheckSize(len(t.texts), len(schema.Labels)); err != nil {
@@ -65,6 +60,9 @@ func (s *Server) prepare(name string, t *textRequest) (err error) {
 		in, err := t.pre.Message(schema, text)
 		if err != nil {
 			return badRequest("input %d: %v", i, err)
+		}
+		if err := in.Check(); err != nil {
+			return badRequest("%v", err)
 		}
 		t.inputs = append(t.inputs, in)
 	}
@@ -100,7 +98,10 @@ func (s *Server) run(ctx context.Context, t *textRequest, emit func(i int, token
 		r.Prediction = t.inputs[i].Prediction(reply)
 		r.text, r.stopped = cutAtStop(r.Text+r.Label, t.stops)
 		r.unsent = r.text[min(len(r.text), len(sent[i])):]
-		r.tokens = cmp.Or(len(reply.Output), len(t.pre.Tokenizer.Encode(r.Label)))
+		r.tokens = cmp.Or(len(reply.Output), min(1, len(r.Probabilities)))
+		if r.output = reply.Output; queries[i].Search != nil && queries[i].Search.Sample {
+			r.seed = &queries[i].Search.Seed
+		}
 		r.atLimit = !r.stopped && len(reply.Output) == t.pre.MaxTarget
 	}
 	return results, err
