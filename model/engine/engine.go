@@ -276,6 +276,11 @@ type Engine interface {
 	// AttentionBackward: dq, dk, dv from dout [nq, heads·d]. Rows of dk and dv outside every
 	// segment are left alone.
 	AttentionBackward(dq, dk, dv, dout, out, lse, q, k, v Tensor, seg Segments, bias Bias, heads int)
+	// MergeAttention combines the results of AttentionForward for the same queries and two sets of
+	// keys: out [n, heads·d] and lse [n, heads] become those of attention over both sets. Given the
+	// merged out and lse, AttentionBackward on either set yields that set's dk and dv, and its term
+	// of dq.
+	MergeAttention(out, lse, otherOut, otherLSE Tensor)
 
 	// ExpandHeads: y [n·heads, in]; row i·heads+h = x[i, h·d:(h+1)·d]·W_h for x [n, heads·d].
 	// ContractHeads: y [n, heads·d]; y[i, h·d:(h+1)·d] = x[i·heads+h]·W_hᵀ for x [n·heads,

@@ -112,6 +112,12 @@ func (m *Engine) AttentionBackward(
 	m.record(Attention, 5*2*m.work[seg]*float64(q.Cols()), began)
 }
 
+func (m *Engine) MergeAttention(out, lse, otherOut, otherLSE engine.Tensor) {
+	began := time.Now()
+	m.Engine.MergeAttention(out, lse, otherOut, otherLSE)
+	m.record(Other, 0, began)
+}
+
 func (m *Engine) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
 	began := time.Now()
 	m.Engine.ExpandHeads(y, x, w)

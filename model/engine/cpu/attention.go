@@ -59,6 +59,20 @@ func (e *attentionOps) AttentionBackward(
 	e.attention("AttentionBackward", args, out, lse, q, k, v, seg, b, heads)
 }
 
+// MergeAttention implements engine.Engine.
+func (e *attentionOps) MergeAttention(out, lse, otherOut, otherLSE engine.Tensor) {
+	const op = "MergeAttention"
+	y, r, x, x2 := mat(out), mat(lse), mat(otherOut), mat(otherLSE)
+	check(op, "otherOut", x, y.rows, y.cols)
+	check(op, "out", y, y.rows, y.cols/r.cols*r.cols)
+	checkWide(op, "lse", r, y.rows, r.cols)
+	checkWide(op, "otherLSE", x2, y.rows, r.cols)
+	e.each(y.rows, 3*y.cols, C.dpt_rows{
+		op: C.DPT_MERGE_ATTENTION, cols: C.long(y.cols), heads: C.long(r.cols),
+		y: y.mat(), r: r.mat(), x: x.mat(), x2: x2.mat(),
+	})
+}
+
 // SharedAttentionForward implements engine.Engine.
 func (e *attentionOps) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg engine.Segments) {
 	e.attention("SharedAttentionForward", C.dpt_attn{}, out, lse, q, kv, kv, notCausal(seg), nil, 1)

@@ -191,6 +191,20 @@ func (e *attentionOps) AttentionBackward(
 		attentionKeysArgs{g.dk, g.dv, sums, g.dout, a.lse, a.q, a.k, a.v, s})
 }
 
+type mergeAttentionArgs struct{ out, lse, other, otherLSE matrix }
+
+// MergeAttention implements engine.Engine.
+func (e *attentionOps) MergeAttention(out, lse, otherOut, otherLSE engine.Tensor) {
+	const op, warps = "MergeAttention", 4
+	a, rows, heads := mergeAttentionArgs{mat(out), mat(lse), mat(otherOut), mat(otherLSE)}, lse.Rows(), lse.Cols()
+	a.out.check(op, rows, out.Cols()/heads*heads)
+	a.other.check(op, rows, out.Cols())
+	a.otherLSE.check(op, rows, heads)
+	if rows > 0 {
+		launch(e.executor, "merge_attention", driver.Grid{X: blocks(rows*heads, warps)}, 32*warps, a)
+	}
+}
+
 // attentionGradients holds the gradients of attention's inputs and output.
 type attentionGradients struct{ dq, dk, dv, dout matrix }
 

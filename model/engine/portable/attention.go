@@ -57,6 +57,31 @@ func (e *attentionOps[F]) AttentionBackward(
 	e.attention("AttentionBackward", t, seg, b, heads)
 }
 
+// MergeAttention implements engine.Engine.
+func (e *attentionOps[F]) MergeAttention(out, lse, otherOut, otherLSE engine.Tensor) {
+	const op = "MergeAttention"
+	t := rowsTask[F]{
+		op: opMergeAttention, y: *mat[F](out), r: *mat[F](lse), x: *mat[F](otherOut), x2: *mat[F](otherLSE),
+	}
+	check(op, "out", &t.y, t.r.rows, t.y.cols/t.r.cols*t.r.cols)
+	check(op, "otherOut", &t.x, t.y.rows, t.y.cols)
+	check(op, "otherLSE", &t.x2, t.r.rows, t.r.cols)
+	e.each(t.y.rows, 3*t.y.cols, t)
+}
+
+// mergeAttention weights each result by its share of the softmax denominator.
+func (t *rowsTask[F]) mergeAttention(i int) {
+	out, other, lse, d := t.y.row(i), t.x.row(i), t.r.row(i), t.y.cols/t.r.cols
+	for h, otherLSE := range t.x2.row(i) {
+		top := float64(max(lse[h], otherLSE))
+		a, b := math.Exp(float64(lse[h])-top), math.Exp(float64(otherLSE)-top)
+		lse[h] = F(top + math.Log(a+b))
+		for j := h * d; j < (h+1)*d; j++ {
+			out[j] = F((a*float64(out[j]) + b*float64(other[j])) / (a + b))
+		}
+	}
+}
+
 // SharedAttentionForward implements engine.Engine.
 func (e *attentionOps[F]) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg engine.Segments) {
 	e.AttentionForward(out, lse, q, kv, kv, notCausal(seg), nil, 1)

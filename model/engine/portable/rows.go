@@ -32,6 +32,7 @@ const (
 	opGatedSiLUBackward
 	opCrossEntropy
 	opCrossEntropyBackward
+	opMergeAttention
 	opEmbed
 	opGather
 	opScatter
@@ -97,6 +98,8 @@ func (t *rowsTask[F]) Do(part, _ int) {
 			t.crossEntropy(i)
 		case opCrossEntropyBackward:
 			t.crossEntropyBackward(i)
+		case opMergeAttention:
+			t.mergeAttention(i)
 		case opEmbed:
 			t.embed(i)
 		case opGather:

@@ -30,6 +30,17 @@ func narrow(cols int) operand { return operand{1, cols, engine.Narrow} }
 // op is an op ready to run.
 type op = func(ws engine.Workspace, in []engine.Tensor, ids engine.Index) []engine.Tensor
 
+func mergeAttention(heads, d int) rowOp {
+	in := []operand{narrow(heads * d), wide(heads), narrow(heads * d), wide(heads)}
+	return rowOp{name: "MergeAttention", in: in, make: func(e engine.Engine, _ *rand.Rand) op {
+		return func(_ engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
+			e.Scale(in[3], 32) // Some weights underflow.
+			e.MergeAttention(in[0], in[1], in[2], in[3])
+			return in[:2]
+		}
+	}}
+}
+
 func rowOps(r *rand.Rand) []rowOp {
 	d, f := 1+r.IntN(70), 1+r.IntN(300)
 	stack := []int{1 + r.IntN(9), 1 + r.IntN(130), 1 + r.IntN(70)}
@@ -90,6 +101,7 @@ func rowOps(r *rand.Rand) []rowOp {
 				return []engine.Tensor{y, dx, dy, x}
 			}
 		}},
+		mergeAttention(1+d%19, 1+f%70),
 		{name: "ReLU", in: []operand{narrow(f), narrow(f)}, make: func(e engine.Engine, r *rand.Rand) op {
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy := in[0], in[1]

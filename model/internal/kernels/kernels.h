@@ -51,6 +51,7 @@ enum {
 	DPT_GATED_SILU_BACKWARD,
 	DPT_CROSS_ENTROPY,
 	DPT_CROSS_ENTROPY_BACKWARD,
+	DPT_MERGE_ATTENTION,
 	DPT_EMBED,
 	DPT_GATHER,
 	DPT_SCATTER,
@@ -61,9 +62,9 @@ enum {
 // of its narrowest matrix operand.
 typedef struct {
 	int op;
-	long cols;
+	long cols, heads;
 	dpt_mat y, y2, x, x2;
-	dpt_mat r; // [rows, 1], float32
+	dpt_mat r; // [rows, 1] or [rows, heads], float32
 	dpt_bits bits; // optional; p may be NULL
 	const float *weight, *bias;
 	const int32_t *ids;

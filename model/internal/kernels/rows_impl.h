@@ -239,6 +239,26 @@ INLINE void cross_entropy_backward(const dpt_rows *a, long i) {
 	store(t, 0, 1, expv(splat(target - lse)) - 1);
 }
 
+// mix sets y = a·y + b·x.
+INLINE void mix(row y, row x, long n, float a, float b) {
+	EACH(n) store(y, j, m, madd(splat(a), load(y, j, m), b * load(x, j, m)));
+}
+
+// merge_attention merges the output x and log-sum-exps x2 of attention into y and r.
+NOINLINE void merge_attention(const dpt_rows *a, long i) {
+	float *lse = (float *)a->r.p + i * a->r.ld;
+	long d = a->cols / a->heads;
+	EACH(a->heads) {
+		vf own = loadf(lse, j, m), other = load(at(&a->x2, i, 0), j, m), top = maxv(own, other);
+		own = blend(own - top < NEGLIGIBLE, splat(0), expv(own - top));
+		other = blend(other - top < NEGLIGIBLE, splat(0), expv(other - top));
+		vf sum = own + other;
+		storef(lse, j, m, top + logv(sum));
+		own /= sum, other /= sum;
+		for (long l = 0; l < m; l++) mix(at(&a->y, i, (j + l) * d), at(&a->x, i, (j + l) * d), d, own[l], other[l]);
+	}
+}
+
 NOINLINE void copy(row y, row x, long n) {
 	EACH(n) store(y, j, m, load(x, j, m));
 }
@@ -294,6 +314,7 @@ INLINE void each_row(const dpt_rows *a, long from, long to) {
 		case DPT_GATED_SILU_BACKWARD: gated_silu_backward(a, i); break;
 		case DPT_CROSS_ENTROPY: cross_entropy(a, i); break;
 		case DPT_CROSS_ENTROPY_BACKWARD: cross_entropy_backward(a, i); break;
+		case DPT_MERGE_ATTENTION: merge_attention(a, i); break;
 		case DPT_EMBED: copy(at(&a->y, i, 0), a->ids[i] >= 0 ? at(&a->x, a->ids[i], 0) : at(&a->x2, ~a->ids[i], 0), a->cols); break;
 		case DPT_GATHER: copy(at(&a->y, i, 0), at(&a->x, a->ids[i], 0), a->cols); break;
 		case DPT_SCATTER: copy(at(&a->y, a->ids[i], 0), at(&a->x, i, 0), a->cols); break;

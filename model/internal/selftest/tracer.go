@@ -154,6 +154,11 @@ func (e *tracer) AttentionBackward(
 	e.record("AttentionBackward", dq, dk, dv)
 }
 
+func (e *tracer) MergeAttention(out, lse, otherOut, otherLSE engine.Tensor) {
+	e.Trainer.MergeAttention(out, lse, otherOut, otherLSE)
+	e.recordAttention("MergeAttention", out, lse)
+}
+
 func (e *tracer) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
 	e.Trainer.ExpandHeads(y, x, w)
 	e.record("ExpandHeads", y)

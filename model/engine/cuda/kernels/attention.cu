@@ -152,3 +152,23 @@ BF16_KERNEL(attention_few_bf16_32, AttentionForward, 32) { attention_forward<uin
 BF16_KERNEL(attention_few_bf16_64, AttentionForward, 32) { attention_forward<uint16_t, 64, 64, 1, 1>(a); }
 BF16_KERNEL(attention_few_bf16_128, AttentionForward, 32) { attention_forward<uint16_t, 128, 64, 1, 1>(a); }
 KERNEL(attention_few_f32_64, AttentionForward, 32) { attention_forward<float, 64, 32, 1, 1>(a); }
+
+struct MergeAttention {
+	Matrix out, lse, other, other_lse;
+};
+
+// merge_attention weights two results by their shares of the softmax denominator. Each warp
+// processes one head of one row.
+KERNEL(merge_attention, MergeAttention, 128) {
+	int part = blockIdx.x * 4 + threadIdx.x / 32, lane = threadIdx.x % 32, d = a.out.cols / a.lse.cols;
+	int row = part / a.lse.cols, head = part % a.lse.cols;
+	if (row >= a.out.rows) return;
+	float own = load(a.lse, row, head), other = load(a.other_lse, row, head), top = fmaxf(own, other);
+	own = exp32(own - top), other = exp32(other - top);
+	float sum = own + other;
+	own /= sum, other /= sum;
+	__syncwarp();
+	if (lane == 0) store(a.lse, row, head, top + log32(sum));
+	for (int col = head * d + lane; col < (head + 1) * d; col += 32)
+		store(a.out, row, col, fmaf(own, load(a.out, row, col), other * load(a.other, row, col)));
+}
