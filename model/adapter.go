@@ -10,8 +10,10 @@ import (
 // Base describes the model to an adapter.
 func (b *Backbone) Base() adapter.Base { return b.info.Base }
 
-// CheckLoRA checks that a LoRA, which may be nil, fits the model. It is safe for concurrent use.
-func (b *Backbone) CheckLoRA(l *adapter.LoRA) error { return b.net.CheckLoRA(l) }
+// CheckModules checks that the model has the modules that w adapts. It is safe for concurrent use.
+func (b *Backbone) CheckModules(w adapter.Weights) error {
+	return cmp.Or(b.info.CheckPrefix(w.Prefix, w.LoRA), b.net.CheckLoRA(w.LoRA))
+}
 
 // Classify runs the encoder and w.Head on the pairs, whose targets are class indices. The result
 // holds unweighted losses and counts each pair as one token.
@@ -21,7 +23,7 @@ func (b *Backbone) Classify(w adapter.Weights, pairs []Pair) ([]Reply, Result, e
 		if err := w.Head.CheckClasses(p.Target); err != nil {
 			return nil, Result{}, fmt.Errorf("pair %d: %w", i, err)
 		}
-		queries[i] = Query{Source: p.Source, LoRA: w.LoRA, Head: w.Head}
+		queries[i] = Query{Source: p.Source, Prefix: w.Prefix, LoRA: w.LoRA, Head: w.Head}
 	}
 	replies, err := b.Infer([][]float32{w.Prompt}, queries)
 	if err != nil {
@@ -36,8 +38,8 @@ func (b *Backbone) Classify(w adapter.Weights, pairs []Pair) ([]Reply, Result, e
 }
 
 // LossGrads returns the losses of each micro-batch and the gradient of their sum: first for the
-// prompt, then for A and B of each LoRA module, then for the head's weight and bias. With a head,
-// targets are class indices and each pair counts as one token.
+// prompt, then for each layer of the prefix, then for A and B of each LoRA module, then for the
+// head's weight and bias. With a head, targets are class indices and each pair counts as one token.
 //
 // Micro-batches share passes, but each result is bitwise independent of the others and of
 // Options.MaxMemory. If any pair fails, it returns a [*MicroBatchError] and no results.

@@ -149,6 +149,7 @@ func TestGPUSelfTestDetectsFaults(t *testing.T) {
 		{f32, "attention_keys_f32_64", "AttentionBackward"},
 		{bf16, "attention_keys_bf16_32", "AttentionBackward"},
 		{f32, "shared_keys_f32", "SharedAttentionBackward"},
+		{f32, "merge_attention", "MergeAttention"},
 		{f32, "argmax", "Argmax"},
 	} {
 		t.Run(c.kernel, func(t *testing.T) {

@@ -163,7 +163,7 @@ func (t *trainer) key(step int64, mb *coordpb.MicroBatch) contributionKey {
 // cost returns the number of source, prompt and target tokens in examples.
 func (t *trainer) cost(examples []*coordpb.Example) (rows int64) {
 	for _, e := range examples {
-		rows += int64(len(e.Source) + t.adapter.PromptLength + len(e.Target))
+		rows += int64(len(e.Source) + t.adapter.VirtualTokens() + len(e.Target))
 	}
 	return rows
 }

@@ -63,7 +63,7 @@ func newTrainable(b Backbone, config []byte) (*adapter.Adapter, trainable, error
 		}
 		return a, fullFineTuning{f}, nil
 	}
-	if n := optim.StateSize(a.PromptLength * (a.Dim + a.Bottleneck)); n > coordpb.MaxMessage {
+	if n := optim.StateSize(a.Prompts() * a.PromptLength * (a.Dim + a.Bottleneck)); n > coordpb.MaxMessage {
 		return nil, nil, fmt.Errorf("a prompt of %d tokens needs %d bytes, want at most %d",
 			a.PromptLength, n, coordpb.MaxMessage)
 	}
@@ -80,7 +80,8 @@ type frozen struct {
 	adapter  *adapter.Adapter
 }
 
-// lossGrads computes the adapter's tensors once and runs the backbone on all micro-batches together.
+// lossGrads computes the adapter's tensors once and runs the backbone on all micro-batches
+// together.
 func (f frozen) lossGrads(params []float32, microBatches [][]model.Pair, _ []float32) (list []*contribution, _ error) {
 	w, err := f.adapter.Weights(params)
 	if err != nil {

@@ -21,7 +21,7 @@ func (t *training) tokensPerStep(s Settings) int64 {
 	tokens, n := 0, min(256, t.size())
 	for i := range n {
 		e, o := t.example(i * t.size() / n)
-		tokens += s.PromptLength + len(o.Source(e).IDs)
+		tokens += s.VirtualTokens() + len(o.Source(e).IDs)
 		if target := o.Target(e); target.Text != "" { // Class indices are not tokens.
 			tokens += len(target.IDs)
 		}

@@ -37,7 +37,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
-	s.PromptLength = s.VirtualTokens()
+	s.PromptLength = s.PromptRows()
 	m, err := openCheckpoint(roots, s.Model)
 	if err != nil {
 		return nil, redact.Contents("model "+s.Model, err)

@@ -74,6 +74,9 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 		maps.Copy(values, r.Linear["all"])
 		maps.Copy(values, r.Linear[s.Method])
 	}
+	if s.PerLayer() {
+		delete(values, "init-from") // Per-layer prompts have only one initialization.
+	}
 	maps.DeleteFunc(values, func(name string, _ any) bool {
 		return explicit(name) || slices.ContainsFunc(supersededBy[name], explicit)
 	})

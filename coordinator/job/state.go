@@ -9,7 +9,7 @@ import (
 const InlineState = 16 << 20
 
 const (
-	// statePerStep limits the average bytes per step that a job without a prompt logs.
+	// statePerStep limits the average bytes per step that a job without an input prompt logs.
 	// Larger states are committed less often.
 	statePerStep = 2 << 20
 	// blobPerStep is the corresponding limit for blobs, which every replica must write and which
@@ -30,7 +30,7 @@ func (s Spec) CommitInterval(every int64, inline int) int64 {
 	switch {
 	case s.NeedsBlobs(inline):
 		perStep = blobPerStep
-	case s.PromptLength > 0:
+	case s.VirtualTokens() > 0:
 		return every
 	}
 	return max(every, (state+perStep-1)/perStep)

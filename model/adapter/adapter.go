@@ -1,6 +1,7 @@
 package adapter
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,6 +13,7 @@ import (
 // Weights holds the tensors that adapt a model. Every part is optional.
 type Weights struct {
 	Prompt []float32 // row-major [virtual tokens, d_model]
+	Prefix *Prefix
 	LoRA   *LoRA
 	Head   *Head // replaces the decoder
 }
@@ -35,9 +37,10 @@ type Base struct {
 	// Encoder and Decoder list the linear layers in the order of their LoRA parameters, without
 	// factors. An adapter with a head does not run the decoder.
 	Encoder, Decoder []Module
-	DefaultTargets   []string // DefaultTargets are PEFT's default LoRA targets.
-	Parameters       int      // Parameters is the number of the model's own weights, or 0 if they cannot be trained.
-	Features         int      // Features is the width of a head's input.
+	Attention        []Attention // Attention lists the attention sublayers, those of an encoder first.
+	DefaultTargets   []string    // DefaultTargets are PEFT's default LoRA targets.
+	Parameters       int         // Parameters is the number of the model's own weights, or 0 if they cannot be trained.
+	Features         int         // Features is the width of a head's input.
 
 	// These fields describe the model to PEFT and in model cards.
 	ModelType     string // ModelType is model_type in config.json.
@@ -48,12 +51,14 @@ type Base struct {
 }
 
 // Config describes an adapter. Together with the model, it determines the flat parameters: first
-// the prompt's, then the LoRA's, then the head's.
+// those of each prompt, then the LoRA's, then the head's.
 type Config struct {
 	Method       string `json:"method"`
 	Dim          int    `json:"d_model"`
 	PromptLength int    `json:"prompt_length"` // PromptLength is 0 if there is no prompt.
 	Bottleneck   int    `json:"bottleneck"`
+	// PromptLayers is LayersDecoder or LayersAll for a prompt per sublayer, and otherwise empty.
+	PromptLayers string `json:"prompt_layers,omitempty"`
 
 	LoRA *LoRAConfig `json:"lora,omitempty"`
 	Head *HeadConfig `json:"head,omitempty"` // Head is nil if the model's own output is used.
@@ -71,7 +76,15 @@ func (c Config) FitExamples() int {
 	return c.Head.Fit.Examples
 }
 
-// Prompt returns the config of the prompt, if there is one.
+// VirtualTokens returns the number of tokens that the adapter adds to each example.
+func (c Config) VirtualTokens() int {
+	if c.PromptLayers != "" {
+		return 0
+	}
+	return c.PromptLength
+}
+
+// Prompt returns the config of each prompt, if there are any.
 func (c Config) Prompt() prompt.Config {
 	return prompt.Config{Method: c.Method, Dim: c.Dim, Length: c.PromptLength, Bottleneck: c.Bottleneck}
 }
@@ -80,7 +93,8 @@ func (c Config) Prompt() prompt.Config {
 // and Backward are unsafe for concurrent use.
 type Adapter struct {
 	Config
-	promptSize, size int
+	layers           []string      // layers names the sublayers of per-layer prompts.
+	promptSize, size int           // promptSize counts the parameters of all prompts.
 	graph            *prompt.Graph // graph is built on first use.
 }
 
@@ -97,11 +111,16 @@ func New(c Config, base Base) (*Adapter, error) {
 		return nil, fmt.Errorf("the parts of the adapter do not match its method %s", c.Method)
 	}
 	a := &Adapter{Config: c}
+	if c.PromptLayers != "" {
+		if a.layers, err = base.prefixLayers(c); err != nil {
+			return nil, err
+		}
+	}
 	if method.Prompt != nil {
 		if err := c.Prompt().Validate(); err != nil {
 			return nil, err
 		}
-		a.promptSize = c.Prompt().Size()
+		a.promptSize = a.Prompts() * c.Prompt().Size()
 	}
 	if l := c.LoRA; l != nil {
 		if a.LoRA, err = base.LoRA(l.Rank, l.Alpha, l.Targets, c.Head == nil); err != nil {
@@ -120,13 +139,22 @@ func New(c Config, base Base) (*Adapter, error) {
 // Size returns the number of parameters.
 func (a *Adapter) Size() int { return a.size }
 
+// Prompts returns the number of prompts.
+func (a *Adapter) Prompts() int { return max(len(a.layers), min(a.PromptLength, 1)) }
+
+// promptParams returns the parameters of the i-th prompt.
+func (a *Adapter) promptParams(params []float32, i int) []float32 {
+	size := a.promptSize / a.Prompts()
+	return params[i*size : (i+1)*size]
+}
+
 // Groups returns the optimizer's parameter groups for the peak learning rate lr.
 func (a *Adapter) Groups(lr float64) []optim.Group {
 	if a.FineTunes() {
 		return []optim.Group{{Size: a.size, LR: lr}}
 	}
 	var groups []optim.Group
-	if a.promptSize > 0 {
+	for range a.Prompts() {
 		for _, t := range a.Prompt().Tensors() {
 			g := optim.Group{Size: t.Size(), LR: lr}
 			if t.Factor {
@@ -172,8 +200,19 @@ func (a *Adapter) Weights(params []float32) (Weights, error) {
 			return w, err
 		}
 	}
-	w.Prompt, err = a.graph.Embeddings(params[:a.promptSize])
-	return w, err
+	if a.layers == nil {
+		w.Prompt, err = a.graph.Embeddings(params[:a.promptSize])
+		return w, err
+	}
+	w.Prefix = &Prefix{Length: a.PromptLength}
+	for i, name := range a.layers {
+		rows, err := a.graph.Embeddings(a.promptParams(params, i))
+		if err != nil {
+			return w, err
+		}
+		w.Prefix.Layers = append(w.Prefix.Layers, LayerPrompt{name, rows})
+	}
+	return w, nil
 }
 
 // Backward converts gradients with respect to Weights(params), as a backbone returns them, to
@@ -186,21 +225,34 @@ func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, er
 	if a.promptSize == 0 {
 		return grads, nil
 	}
-	rows, upstreams := a.PromptLength*a.Dim, make([][]float32, len(grads))
-	for i, grad := range grads {
-		upstreams[i] = grad[:rows]
-	}
-	out, err := a.graph.BackwardAll(params[:a.promptSize], upstreams)
+	rows, upstreams, out := a.PromptLength*a.Dim, make([][]float32, len(grads)), make([][]float32, len(grads))
 	for i := range out {
-		out[i] = append(out[i], grads[i][rows:]...)
+		out[i] = make([]float32, 0, a.size)
 	}
-	return out, err
+	for k := range a.Prompts() {
+		for i, grad := range grads {
+			upstreams[i] = grad[k*rows : (k+1)*rows]
+		}
+		factors, err := a.graph.BackwardAll(a.promptParams(params, k), upstreams)
+		if err != nil {
+			return nil, err
+		}
+		for i := range out {
+			out[i] = append(out[i], factors[i]...)
+		}
+	}
+	for i := range out {
+		out[i] = append(out[i], grads[i][a.Prompts()*rows:]...)
+	}
+	return out, nil
 }
 
 // File converts params to a saveable adapter, whose LoRA and head share its memory.
 func (a *Adapter) File(params []float32, metadata map[string]string) (file File, err error) {
 	w, err := a.views(params)
-	if err == nil && a.promptSize > 0 {
+	if err == nil && a.layers != nil {
+		file, err = a.prefixFile(params)
+	} else if err == nil && a.promptSize > 0 {
 		file, err = PromptFile(a.Prompt(), params[:a.promptSize], nil)
 	}
 	file.Dim, file.Metadata, file.LoRA, file.Head = a.Dim, metadata, w.LoRA, w.Head
@@ -235,8 +287,13 @@ func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
 		return start.ModelWeights()
 	}
 	saved := start.Saved
-	if o.Init != "" && (saved.LoRA != nil) != (a.LoRA != nil) || saved.Length > 0 && a.promptSize == 0 {
+	if o.Init != "" && (saved.LoRA != nil) != (a.LoRA != nil) ||
+		(saved.Length > 0 || saved.Prefix != nil) && a.promptSize == 0 {
 		return nil, fmt.Errorf("it does not fit method %s; select its own method", a.Method)
+	}
+	if o.Init != "" && (saved.Prefix != nil) != (a.layers != nil) {
+		return nil, fmt.Errorf("it does not fit the prompt layers %q; select those that it was trained with",
+			cmp.Or(a.PromptLayers, LayersInput))
 	}
 	var rows, lora []float32
 	if a.promptSize > 0 {
@@ -262,6 +319,9 @@ func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
 }
 
 func (a *Adapter) initPrompt(o Options, start Start) (_ []float32, err error) {
+	if a.layers != nil {
+		return a.initPrefix(o, start)
+	}
 	s := prompt.Initializer{Seed: start.Seed, Std: o.InitStd}
 	switch from := o.Initialization(); from {
 	case prompt.InitGaussian:

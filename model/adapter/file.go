@@ -27,16 +27,17 @@ const (
 // misread an adapter. Files without a version, such as PEFT's, have version 1.
 const keyVersion, adapterVersion = "dpt_format", "1"
 
-// extendedVersion marks an adapter with parts that a reader of adapterVersion would ignore.
+// extendedVersion marks an adapter with parts that a reader of adapterVersion cannot apply.
 const extendedVersion = "2"
 
-// File is a saved adapter for a model whose d_model is Dim (e). It has at least one of three parts:
-// a soft prompt of Length (c) embeddings, LoRA factors and a classification head.
+// File is a saved adapter for a model whose d_model is Dim (e). It has at least one of four parts:
+// a soft prompt of Length (c) embeddings, per-layer prompts, LoRA factors and a head.
 type File struct {
 	Length     int
 	Dim        int
 	Embeddings []float32         // c×e, row-major: row i is virtual token i
 	Factors    []Factor          // sorted by name; nil if the embeddings themselves were trained
+	Prefix     *Prefix           // optional; excludes Embeddings and LoRA
 	LoRA       *LoRA             // optional
 	Head       *Head             // optional
 	Metadata   map[string]string // free-form, as in a safetensors file
@@ -44,7 +45,7 @@ type File struct {
 }
 
 // Factor is a trained tensor from which package prompt computes the embeddings, such as A or B in
-// DPT.
+// DPT. In a per-layer prompt, its name follows the sublayer's and a dot.
 type Factor struct {
 	Name  string
 	Shape []int
@@ -63,10 +64,14 @@ func (p File) Factor(name string) (Factor, bool) {
 
 // Validate checks that the sizes are consistent and all values are finite.
 func (p File) Validate() error {
-	if err := errors.Join(p.LoRA.Validate(), p.Head.Validate(p.Dim)); err != nil {
+	if err := errors.Join(p.Prefix.Validate(p.Dim), p.LoRA.Validate(), p.Head.Validate(p.Dim)); err != nil {
 		return err
 	}
-	if p.Length < 0 || p.Length == 0 && p.LoRA == nil && p.Head == nil && !p.FineTuned || p.Dim <= 0 {
+	if p.Prefix != nil && (p.Length > 0 || p.LoRA != nil) {
+		return errors.New("per-layer prompts cannot be combined with an input prompt or LoRA")
+	}
+	empty := p.Length == 0 && p.Prefix == nil && p.LoRA == nil && p.Head == nil && !p.FineTuned
+	if p.Length < 0 || empty || p.Dim <= 0 {
 		return fmt.Errorf("prompt of length %d and dimension %d, want both positive", p.Length, p.Dim)
 	}
 	for _, t := range append([]Factor{{tensorPrompt, []int{p.Length, p.Dim}, p.Embeddings}}, p.Factors...) {

@@ -29,14 +29,19 @@ const (
 
 // Weights returns the tensors that a model needs to apply the adapter.
 func (p File) Weights() Weights {
-	return Weights{Prompt: p.Embeddings, LoRA: p.LoRA, Head: p.Head}
+	return Weights{Prompt: p.Embeddings, Prefix: p.Prefix, LoRA: p.LoRA, Head: p.Head}
 }
 
-// Tensors returns the embeddings under the given name, the LoRA factors and the head, in the order
-// of a gradient.
+// Tensors returns the embeddings under the given name, the per-layer prompts, the LoRA factors and
+// the head, in the order of a gradient.
 func (p File) Tensors(embeddings string) (tensors []Factor) {
 	if p.Length > 0 {
 		tensors = append(tensors, Factor{embeddings, []int{p.Length, p.Dim}, p.Embeddings})
+	}
+	if x := p.Prefix; x != nil {
+		for _, l := range x.Layers {
+			tensors = append(tensors, Factor{l.Name + prefixSuffix, []int{x.Length, p.Dim}, l.Rows})
+		}
 	}
 	if l := p.LoRA; l != nil {
 		for _, m := range l.Modules {
@@ -56,6 +61,9 @@ func (p File) Tensors(embeddings string) (tensors []Factor) {
 func (p File) write(path string, tensors []Factor, extra map[string]string) error {
 	metadata := p.withMetadata(extra)
 	metadata[keyVersion] = adapterVersion
+	if p.Prefix != nil {
+		metadata[keyVersion] = extendedVersion
+	}
 	if p.LoRA != nil {
 		metadata[keyAlpha] = fmt.Sprint(p.LoRA.Alpha)
 	}
@@ -73,8 +81,8 @@ func (p File) write(path string, tensors []Factor, extra map[string]string) erro
 	return checkpoint.Write(path, list, metadata)
 }
 
-// readParts reads the LoRA and the head, if any, and returns the names of the other tensors. config
-// may be nil.
+// readParts reads the prefix, the LoRA and the head, if any, and returns the names of the other
+// tensors. config may be nil.
 func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string, err error) {
 	for _, name := range slices.Sorted(slices.Values(f.Names())) {
 		switch {
@@ -82,7 +90,9 @@ func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string,
 			err = p.readHead(f)
 		case strings.HasSuffix(name, loraA):
 			err = p.readModule(f, strings.TrimSuffix(name, loraA))
-		case name == headBias && f.Has(headWeight):
+		case strings.HasSuffix(name, prefixSuffix):
+			err = p.readLayer(f, strings.TrimSuffix(name, prefixSuffix))
+		case name == headBias && f.Has(headWeight), isLayerFactor(f, name):
 		case strings.HasSuffix(name, loraB) && f.Has(strings.TrimSuffix(name, loraB)+loraA):
 		default:
 			rest = append(rest, name)
@@ -94,6 +104,8 @@ func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string,
 	switch isLoRA := config != nil && config.PEFTType == peftLoRA; {
 	case isLoRA && len(rest) > 0:
 		err = fmt.Errorf("tensor %s is not supported in a LoRA adapter; merge the adapter with PEFT instead", rest[0])
+	case p.Prefix != nil && len(rest) > 0:
+		err = fmt.Errorf("tensor %s is not part of a per-layer prompt", rest[0])
 	case p.LoRA == nil:
 	case isLoRA:
 		p.LoRA.Alpha = config.alpha

@@ -6,6 +6,7 @@ import (
 	_ "embed" // The Python snippet is embedded.
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"text/template"
@@ -46,10 +47,16 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 	}
 	if p.LoRA != nil {
 		tag, title = "lora", "LoRA"
+	} else if p.Prefix != nil {
+		tag, title = "prefix-tuning", "Per-layer prompts"
 	} else if p.Length == 0 {
 		tag, title = "linear-probe", "Linear probe"
 	}
-	fmt.Fprintf(&b, "---\nlibrary_name: peft\npipeline_tag: %s\n", pipeline)
+	library := "peft"
+	if p.Prefix != nil {
+		library = "transformers"
+	}
+	fmt.Fprintf(&b, "---\nlibrary_name: %s\npipeline_tag: %s\n", library, pipeline)
 	if baseModel != "" {
 		name, _ := json.Marshal(baseModel) // a JSON string is a YAML string
 		fmt.Fprintf(&b, "base_model: %s\n", name)
@@ -59,6 +66,10 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 		title += " for " + cell(task)
 	}
 	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen model.\n\n", title, p.describe())
+	if p.Prefix != nil {
+		b.WriteString("PEFT cannot load it, because its prefix tuning reaches only decoder self-attention and gives " +
+			"the prefix positions. The code below applies it with Transformers alone.\n\n")
+	}
 	b.WriteString("| | |\n|---|---|\n")
 	for _, f := range metadataFacts {
 		if v := p.Metadata[f.Name]; v != "" {
@@ -80,6 +91,11 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory. Run `dpt predict ADAPTER`, or call " +
 		"`predict` with the template's fields:\n\n```python\n")
 	data := map[string]any{"Base": base, "Model": model, "LoRA": p.LoRA, "Head": p.Head, "Length": p.Length}
+	if p.Prefix != nil {
+		unused := func(a Attention) bool { return p.Layer(a.Name).Length == 0 }
+		data["Prefix"], data["Limit"] = p.Prefix, PrefixRMSLimit
+		data["Attention"] = slices.DeleteFunc(slices.Clone(model.Attention), unused)
+	}
 	if err := template.Must(template.New("").Parse(snippet)).Execute(&b, data); err != nil {
 		panic(err) // The template is embedded, and writing to b cannot fail.
 	}
@@ -97,6 +113,9 @@ func (p File) describe() string {
 	var parts []string
 	if p.Length > 0 {
 		parts = append(parts, fmt.Sprintf("%d virtual tokens of dimension %d", p.Length, p.Dim))
+	}
+	if x := p.Prefix; x != nil {
+		parts = append(parts, fmt.Sprintf("prompts of %d rows at %d attention sublayers", x.Length, len(x.Layers)))
 	}
 	if l := p.LoRA; l != nil {
 		parts = append(parts, fmt.Sprintf("LoRA of rank %d on %d modules", l.Rank, len(l.Modules)))

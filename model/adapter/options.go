@@ -23,6 +23,9 @@ type Options struct {
 	InitFrom string  `toml:"init-from"`
 	InitStd  float64 // InitStd is the standard deviation of Gaussian initialization.
 
+	// PromptLayers is one of PromptLayers. Empty selects LayersInput.
+	PromptLayers string `json:",omitempty" toml:"prompt-layers"`
+
 	// LoRARank and LoRAAlpha are PEFT's r and lora_alpha. They default to 8 and to the rank.
 	LoRARank  int     `json:",omitempty" toml:"lora-r"`
 	LoRAAlpha float64 `json:",omitempty" toml:"lora-alpha"`
@@ -67,8 +70,19 @@ func (o Options) HasFactors() bool { return o.Method == prompt.DPT || o.Method =
 // NeedsHead reports whether the method trains nothing but a linear head.
 func (o Options) NeedsHead() bool { return o.Method == MethodHead }
 
+// PerLayer reports whether attention sublayers have their own prompts.
+func (o Options) PerLayer() bool { return o.PromptLayers != "" && o.PromptLayers != LayersInput }
+
 // VirtualTokens returns the number of tokens that the adapter adds to each example.
 func (o Options) VirtualTokens() int {
+	if o.PerLayer() {
+		return 0
+	}
+	return o.PromptRows()
+}
+
+// PromptRows returns the length of each prompt, or 0 if the method has none.
+func (o Options) PromptRows() int {
 	if o.promptMethod() == nil {
 		return 0
 	}
@@ -105,6 +119,7 @@ func (o Options) Validate() error {
 		setting.Require(o.Bottleneck >= 0 && o.Bottleneck <= 1<<20,
 			"bottleneck", o.Bottleneck, "0 (the method's default) to 1048576"),
 		setting.Require(o.InitStd > 0 && o.InitStd-o.InitStd == 0, "init-std", o.InitStd, "a positive number"),
+		o.validateLayers(),
 		o.validatePrompt(),
 		setting.NotNegative("head-lr", o.HeadLR),
 		setting.OneOf("class-weights", o.ClassWeights, ClassWeightings),
@@ -114,6 +129,18 @@ func (o Options) Validate() error {
 		setting.Require(lora || o.LoRAAlpha == 0, "lora-alpha", o.LoRAAlpha, other),
 		setting.Require(lora || o.LoRATargets == "", "target-modules", o.LoRATargets, other),
 	)
+}
+
+// validateLayers checks the settings that per-layer prompts restrict.
+func (o Options) validateLayers() error {
+	if err := setting.OneOf("prompt-layers", o.PromptLayers, PromptLayers); err != nil || !o.PerLayer() {
+		return err
+	}
+	const why = ", because per-layer prompts are not token embeddings"
+	return cmp.Or(
+		setting.Require(o.Method == prompt.DPT, "prompt-layers", o.PromptLayers, "input unless the method is dpt"),
+		setting.Require(o.InitText == "", "init-text", o.InitText, "none"+why),
+		setting.Require(o.InitFrom == "" || o.InitFrom == prompt.InitGaussian, "init-from", o.InitFrom, "gaussian"+why))
 }
 
 // validatePrompt checks the prompt's size and initialization against the method.
@@ -182,8 +209,11 @@ func (o Options) PeakLR(lr float64) float64 {
 // Resolve returns the adapter that valid options select for a model. classes is nil without a
 // linear head, and lr is the optimizer's peak learning rate.
 func (o Options) Resolve(base Base, classes *Classes, lr float64) (*Adapter, error) {
-	c := Config{Method: o.Method, Dim: base.Dim, PromptLength: o.VirtualTokens()}
+	c := Config{Method: o.Method, Dim: base.Dim, PromptLength: o.PromptRows()}
 	c.Bottleneck = cmp.Or(o.Bottleneck, prompt.DefaultBottleneck(o.Method, c.Dim, c.PromptLength))
+	if o.PerLayer() {
+		c.PromptLayers, c.Bottleneck = o.PromptLayers, cmp.Or(o.Bottleneck, defaultPrefixBottleneck)
+	}
 	if o.Method == MethodLoRA {
 		rank := cmp.Or(o.LoRARank, defaultLoRARank)
 		c.LoRA = &LoRAConfig{Rank: rank, Alpha: cmp.Or(o.LoRAAlpha, float64(rank)), Targets: base.DefaultTargets}

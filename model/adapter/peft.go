@@ -100,11 +100,18 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), readme); err != nil {
 		return err
 	}
-	if p.Length == 0 && p.LoRA == nil { // PEFT has no method for a head alone.
+	if !p.LoadsInPEFT() {
 		return os.RemoveAll(filepath.Join(dir, adapterConfig))
 	}
 	return fsutil.WriteFileAtomic(filepath.Join(dir, adapterConfig), buf.Bytes())
 }
+
+// LoadsInPEFT reports whether PEFT has a method for the adapter. If not, ExportPEFT writes only the
+// weights and a model card that applies them with Transformers.
+//
+// PEFT has none for a head alone or for a Prefix. Its prefix tuning fills only the KV cache of
+// decoder self-attention, where the prefix takes positions and so receives T5's position bias.
+func (p File) LoadsInPEFT() bool { return p.Length > 0 || p.LoRA != nil }
 
 // known returns nil for a count of 0, which PEFT then infers from the model.
 func known(count int) *int {

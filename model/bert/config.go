@@ -121,6 +121,9 @@ func (c Config) Info() nn.Info {
 		for _, name := range []string{n.q, n.k, n.v, n.o} {
 			base.Encoder = append(base.Encoder, adapter.Module{Name: name, Out: c.Dim, In: c.Dim})
 		}
+		dot := strings.LastIndexByte(n.k, '.')
+		attention := adapter.Attention{Name: n.k[:dot], Key: n.k[dot+1:], Value: n.v[dot+1:]}
+		base.Attention = append(base.Attention, attention)
 		base.Encoder = append(base.Encoder,
 			adapter.Module{Name: n.up, Out: c.FF, In: c.Dim}, adapter.Module{Name: n.down, Out: c.Dim, In: c.FF})
 	}

@@ -27,7 +27,7 @@ type network struct {
 	layers           []layer
 
 	// The backward pass needs these results of a training pass.
-	segments engine.Segments
+	segments nn.Segments
 	embedded nn.NormSaved
 	saved    []layerSaved
 
@@ -57,7 +57,7 @@ type layerSaved struct {
 
 // Encode implements nn.Network.
 func (m *network) Encode(in *nn.Input) engine.Tensor {
-	segments := m.Batch.Segments(engine.SegmentSpec{Q: in.Spans, KV: in.Spans})
+	segments := m.Segments(engine.SegmentSpec{Q: in.Spans, KV: in.Spans}, in.Prefixes)
 	embedded := m.embed(in)
 	x := embedded.Y
 	for i := range m.layers {

@@ -18,8 +18,9 @@ type Query struct {
 	MaxNew  int       // maximum number of tokens to generate
 	Search  *Search   // nil selects greedy decoding
 
-	LoRA *adapter.LoRA // optional
-	Head *adapter.Head // if set, classifies the source; Targets and MaxNew are ignored
+	Prefix *adapter.Prefix // optional
+	LoRA   *adapter.LoRA   // optional
+	Head   *adapter.Head   // if set, classifies the source; Targets and MaxNew are ignored
 }
 
 // Reply is the result of a Query.
@@ -65,7 +66,7 @@ func (m *Model) Evaluate(w adapter.Weights, pairs []Pair, maxNew int, losses []f
 	}
 	all, best := make([]*Sequence, len(pairs)), make([]func() []int32, len(pairs))
 	for i, p := range pairs {
-		q := Query{Source: p.Source, MaxNew: maxNew, LoRA: w.LoRA}
+		q := Query{Source: p.Source, MaxNew: maxNew, Prefix: w.Prefix, LoRA: w.LoRA}
 		if len(p.Choices) > 0 {
 			q.Targets, q.MaxNew = p.Choices, 0
 		} else if len(p.Target) > 0 {

@@ -1,6 +1,11 @@
 package nn
 
-import "github.com/dptune/dpt/model/engine"
+import (
+	"slices"
+
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine"
+)
 
 // RMSNorm is a root mean square normalization layer.
 type RMSNorm struct {
@@ -96,19 +101,51 @@ type AttentionSaved struct {
 	Out, LogNorm engine.Tensor
 }
 
+// Segments tells attention which keys each query sees: those of its segment, and of its prefix.
+type Segments struct {
+	own      engine.Segments
+	queries  []engine.Span
+	prefixes []*adapter.Prefix // nil if no segment has one
+}
+
+// Segments prepares spec for the rest of the pass. prefixes is nil, or holds the prefix of each
+// segment, which may be nil. It must not change during the pass.
+func (p *Pass) Segments(spec engine.SegmentSpec, prefixes []*adapter.Prefix) Segments {
+	seg := Segments{own: p.Batch.Segments(spec)}
+	if slices.ContainsFunc(prefixes, func(x *adapter.Prefix) bool { return x != nil }) {
+		seg.queries, seg.prefixes = slices.Clone(spec.Q), prefixes
+	}
+	return seg
+}
+
+// Attention computes s.Out and s.LogNorm from s.Q, s.K and s.V. kv is the layer that projects to
+// the keys, and bias may be nil.
+func (p *Pass) Attention(s *AttentionSaved, seg Segments, bias engine.Bias, kv *Linear) {
+	p.Engine.AttentionForward(s.Out, s.LogNorm, s.Q, s.K, s.V, seg.own, bias, s.LogNorm.Cols())
+	p.attendToPrefixes(s, seg, kv)
+}
+
+// AttentionBackward computes dq, dk and dv, given the gradient dout of s.Out.
+func (p *Pass) AttentionBackward(
+	dq, dk, dv, dout engine.Tensor, s *AttentionSaved, seg Segments, bias engine.Bias, kv *Linear,
+) {
+	p.Engine.AttentionBackward(dq, dk, dv, dout, s.Out, s.LogNorm, s.Q, s.K, s.V, seg.own, bias, s.LogNorm.Cols())
+	p.prefixBackward(dq, dout, s, seg, kv)
+}
+
 // Attend runs attention on s.Q, s.K and s.V, and applies the output projection.
 func (p *Pass) Attend(
-	ws engine.Workspace, w *SelfAttention, s *AttentionSaved, seg engine.Segments,
+	ws engine.Workspace, w *SelfAttention, s *AttentionSaved, seg Segments,
 ) engine.Tensor {
 	s.Out = ws.Tensor(engine.Narrow, s.Q.Rows(), w.O.Weight.In())
 	s.LogNorm = ws.Tensor(engine.Wide, s.Q.Rows(), w.Heads)
-	p.Engine.AttentionForward(s.Out, s.LogNorm, s.Q, s.K, s.V, seg, w.Bias, w.Heads)
+	p.Attention(s, seg, w.Bias, w.QKV)
 	return p.Output(s.Out, w.O)
 }
 
 // SelfAttend splits s.QKV into queries, keys and values, and calls Attend.
 func (p *Pass) SelfAttend(
-	ws engine.Workspace, w *SelfAttention, s *AttentionSaved, seg engine.Segments,
+	ws engine.Workspace, w *SelfAttention, s *AttentionSaved, seg Segments,
 ) engine.Tensor {
 	s.Q, s.K, s.V = Columns(ws, s.QKV, 0, 3), Columns(ws, s.QKV, 1, 3), Columns(ws, s.QKV, 2, 3)
 	p.scaleQueries(s.Q, w)
@@ -124,7 +161,7 @@ func (p *Pass) scaleQueries(q engine.Tensor, w *SelfAttention) {
 
 // SelfAttentionForward computes x + o(attention(qkv(norm(x)))).
 func (p *Pass) SelfAttentionForward(
-	ws engine.Workspace, w *SelfAttention, s Stream, seg engine.Segments,
+	ws engine.Workspace, w *SelfAttention, s Stream, seg Segments,
 ) (Stream, AttentionSaved) {
 	p.Tmp.Reset()
 	saved := AttentionSaved{norm: p.Norm(ws, s, w.Norm, w.QKV)}
@@ -136,7 +173,7 @@ func (p *Pass) SelfAttentionForward(
 // SelfAttentionCached is SelfAttentionForward for one new position per segment. It first stores
 // the new keys and values in the given rows of the KV cache.
 func (p *Pass) SelfAttentionCached(
-	ws engine.Workspace, w *SelfAttention, s Stream, cache engine.Tensor, rows engine.Index, seg engine.Segments,
+	ws engine.Workspace, w *SelfAttention, s Stream, cache engine.Tensor, rows engine.Index, seg Segments,
 ) Stream {
 	p.Tmp.Reset()
 	inner := w.O.Weight.In()
@@ -151,22 +188,22 @@ func (p *Pass) SelfAttentionCached(
 
 // SelfAttendBackward returns d(qkv) [n, 3·inner], given the gradient dx of the sublayer's output.
 func (p *Pass) SelfAttendBackward(
-	w *SelfAttention, s *AttentionSaved, dx engine.Tensor, seg engine.Segments,
+	w *SelfAttention, s *AttentionSaved, dx engine.Tensor, seg Segments,
 ) engine.Tensor {
 	p.Tmp.Reset()
 	dout := p.LinearBackward(engine.Narrow, dx, s.Out, w.O)
 	if w.BiasGrad != nil {
-		p.Trainer.AttentionBiasGradient(w.BiasGrad, dout, s.Out, s.LogNorm, s.Q, s.K, s.V, seg, w.Bias, w.Heads)
+		p.Trainer.AttentionBiasGradient(w.BiasGrad, dout, s.Out, s.LogNorm, s.Q, s.K, s.V, seg.own, w.Bias, w.Heads)
 	}
 	dqkv := p.Tmp.Tensor(engine.Narrow, s.QKV.Rows(), s.QKV.Cols())
 	dq, dk, dv := Columns(p.Tmp, dqkv, 0, 3), Columns(p.Tmp, dqkv, 1, 3), Columns(p.Tmp, dqkv, 2, 3)
-	p.Engine.AttentionBackward(dq, dk, dv, dout, s.Out, s.LogNorm, s.Q, s.K, s.V, seg, w.Bias, w.Heads)
+	p.AttentionBackward(dq, dk, dv, dout, s, seg, w.Bias, w.QKV)
 	p.scaleQueries(dq, w)
 	return dqkv
 }
 
 // SelfAttentionBackward backpropagates dx through the sublayer, in place.
-func (p *Pass) SelfAttentionBackward(w *SelfAttention, s *AttentionSaved, dx engine.Tensor, seg engine.Segments) {
+func (p *Pass) SelfAttentionBackward(w *SelfAttention, s *AttentionSaved, dx engine.Tensor, seg Segments) {
 	dqkv := p.SelfAttendBackward(w, s, dx, seg)
 	dy := p.LinearBackward(engine.Wide, dqkv, s.norm.Y, w.QKV)
 	p.NormBackward(dx, dy, s.norm, w.Norm)

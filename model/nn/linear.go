@@ -11,6 +11,7 @@ type Linear struct {
 	Bias   engine.Table  // [1, out]; optional and always frozen
 	Grad   engine.Tensor // [out, in] gradient accumulator; nil if the weight is frozen
 	lora   []*lowRank    // at most one per fused module
+	prefix *prefixLayer  // set if the layer projects to the keys of an attention sublayer
 }
 
 // lowRank adds x·aᵀ·b to the output columns of a Linear that start at col. B is stored

@@ -40,9 +40,9 @@ type gradientWork struct {
 type place struct{ group, microBatch, index int }
 
 // LossGrads sets losses[i][j] to the loss of pair j of micro-batch i, and grads[i] to the gradient
-// of their sum: first for the prompt, then for A and B of each LoRA module, then for the head's
-// weight and bias. It reuses the capacity of grads[i]. A loss is the summed token cross-entropy or,
-// with a head, that of the classes.
+// of their sum: first for the prompt, then for each layer of the prefix, then for A and B of each
+// LoRA module, then for the head's weight and bias. It reuses the capacity of grads[i]. A loss is
+// the summed token cross-entropy or, with a head, that of the classes.
 //
 // Micro-batches share passes, but each result is bitwise independent of the others and of
 // Options.MaxElems. An invalid pair yields a [*MicroBatchError].
@@ -79,6 +79,7 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 	if m.plan.limit > 0 {
 		// A PromptAccumulator needs about three times the prompt's size, and a head uses float64.
 		elems := 4*len(w.Prompt) + loraSize(w.LoRA) + 2*headSize(w.Head)
+		elems += w.Prefix.Size() + 2*m.pass.prefixElems(w.Prefix)
 		hi = min(hi, lo+max(1, m.plan.limit/4/max(elems, 1)))
 	}
 	if w.LoRA == nil {
@@ -96,7 +97,9 @@ func (m *Model) elems(w adapter.Weights, p Pair, train bool) int {
 	if w.Head != nil {
 		p.Target = nil
 	}
-	return m.network.Elems(len(w.Prompt)/m.info.Dim, p, Mode{Train: train, LoRA: w.LoRA != nil})
+	mode := Mode{Train: train, LoRA: w.LoRA != nil, Prefix: w.Prefix != nil}
+	copies := 2 * m.pass.prefixElems(w.Prefix) / max(len(m.info.Attention), 1) // See prefixBackward.
+	return m.network.Elems(len(w.Prompt)/m.info.Dim, p, mode) + copies
 }
 
 func headSize(h *adapter.Head) int {
@@ -116,6 +119,9 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 			deferred.BeginPrompt(prompt)
 		}
 	}
+	if w.Prefix != nil {
+		p.beginPrefixGradients(w.Prefix, n)
+	}
 	if w.LoRA != nil {
 		p.beginLoRAGradients(n)
 		defer p.endLoRAGradients()
@@ -123,13 +129,13 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 	work.head = slices.Grow(work.head[:0], n*headSize(w.Head))[:n*headSize(w.Head)]
 	clear(work.head)
 
-	train := prompt.Rows > 0 || w.LoRA != nil || p.Trainer != nil
+	train := prompt.Rows > 0 || w.Prefix != nil || w.LoRA != nil || p.Trainer != nil
 	m.arrange(w, microBatches)
 	for lo, hi := 0, len(work.pairs); lo < len(work.pairs); lo = hi {
 		if w.LoRA == nil {
 			hi = m.plan.passEnd(lo, len(work.pairs), func(i int) int { return m.elems(w, work.pairs[i], train) })
 		}
-		in := m.beginPass(prompt, work.pairs[lo:hi])
+		in := m.beginPass(prompt, w.Prefix, work.pairs[lo:hi])
 		if train {
 			p.train(in, work.microBatch[lo:hi])
 		}
@@ -157,9 +163,21 @@ func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]f
 			return fmt.Errorf("gradient: %w", err)
 		}
 	}
-	c, h := len(w.Prompt), headSize(w.Head)
+	n, c, h := len(grads), len(w.Prompt), headSize(w.Head)
 	for i := range grads {
-		grad := appendScaled(slices.Grow(grads[i][:0], c+loraSize(w.LoRA)+h), dprompt[i*c:(i+1)*c], 1)
+		grads[i] = slices.Grow(grads[i][:0], c+w.Prefix.Size()+loraSize(w.LoRA)+h)
+		grads[i] = appendScaled(grads[i], dprompt[i*c:(i+1)*c], 1)
+	}
+	if x := w.Prefix; x != nil {
+		rest, err := m.pass.fetch(m.pass.prefixGradients(x, n, m.info.Dim))
+		if err != nil {
+			return fmt.Errorf("gradient: %w", err)
+		}
+		for i, size := 0, x.Length*m.info.Dim; len(rest) > 0; i++ {
+			grads[i%n], rest = appendScaled(grads[i%n], rest[:size], 1), rest[size:]
+		}
+	}
+	for i, grad := range grads {
 		if grad, err = m.pass.appendLoRAGradients(grad, i); err != nil {
 			return err
 		}
@@ -175,7 +193,7 @@ func (m *Model) arrange(w adapter.Weights, microBatches [][]Pair) {
 	for i, pairs := range microBatches {
 		for j, p := range pairs {
 			at := place{microBatch: i, index: j}
-			if w.Head == nil {
+			if w.Head == nil && w.Prefix == nil {
 				at.group = m.generator.Group(len(w.Prompt)/m.info.Dim, p)
 			}
 			work.places = append(work.places, at)
@@ -189,10 +207,15 @@ func (m *Model) arrange(w adapter.Weights, microBatches [][]Pair) {
 }
 
 // beginPass releases the previous pass and lays out the sources of pairs.
-func (m *Model) beginPass(prompt *Prompt, pairs []Pair) *Input {
+func (m *Model) beginPass(prompt *Prompt, prefix *adapter.Prefix, pairs []Pair) *Input {
 	m.pass.begin()
 	m.pass.Part("encoder forward")
-	return m.pass.layOut(prompt, len(pairs), func(i int) []int32 { return pairs[i].Source })
+	in := m.pass.layOut(prompt, len(pairs), func(i int) []int32 { return pairs[i].Source })
+	if prefix != nil {
+		m.pass.loadPrefixes(prefix)
+		in.Prefixes = slices.Repeat([]*adapter.Prefix{prefix}, len(pairs))
+	}
+	return in
 }
 
 // tokenPass computes the losses of the targets, and backpropagates them if in.Train is set.
@@ -270,7 +293,8 @@ func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err erro
 	m.arrange(w, [][]Pair{pairs})
 	for lo, hi := 0, 0; lo < len(pairs); lo = hi {
 		hi = m.plan.passEnd(lo, len(pairs), func(i int) int { return m.elems(w, work.pairs[i], false) })
-		rest, err := m.pass.fetch(m.generator.Forward(m.beginPass(prompt, work.pairs[lo:hi]), work.pairs[lo:hi]))
+		in := m.beginPass(prompt, w.Prefix, work.pairs[lo:hi])
+		rest, err := m.pass.fetch(m.generator.Forward(in, work.pairs[lo:hi]))
 		if err != nil {
 			return nil, err
 		}

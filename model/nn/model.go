@@ -57,7 +57,10 @@ func New(eng engine.Engine, arch Architecture, w Weights, opt Options) (*Model, 
 	}
 	m.pass.lora.modules = map[string]*module{}
 	l := &Loader{Pass: &m.pass, Weights: w, Options: opt}
-	if m.network = arch.Load(l); l.Err != nil {
+	if m.network = arch.Load(l); l.Err == nil {
+		l.loadPrefixLayers(&m.info)
+	}
+	if l.Err != nil {
 		return nil, l.Err
 	}
 	if m.info.Generates {

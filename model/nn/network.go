@@ -1,6 +1,9 @@
 package nn
 
-import "github.com/dptune/dpt/model/engine"
+import (
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine"
+)
 
 // Network is an architecture loaded into an engine. Its methods run ops through the [Pass] of its
 // [Loader], and allocate their results in Pass.Batch. Inputs have been validated.
@@ -21,8 +24,9 @@ type Network interface {
 
 // Mode holds the properties of a pass that affect its memory use.
 type Mode struct {
-	Train bool // a backward pass follows
-	LoRA  bool
+	Train  bool // a backward pass follows
+	LoRA   bool
+	Prefix bool
 }
 
 // PromptAccumulator is a Network that defers part of the prompt's backward pass until all passes of
@@ -38,7 +42,8 @@ type PromptAccumulator interface {
 type Generator interface {
 	Network
 	// Group classifies a pair with a prompt of length c. The pairs of a call run in ascending
-	// order of their groups. With LoRA, all pairs must be in the same group.
+	// order of their groups. With LoRA, all pairs must be in the same group. With a prefix, it is not
+	// called.
 	Group(c int, p Pair) int
 	// Forward returns the logits [Σ target lengths, VocabSize] that predict the targets of pairs,
 	// whose sources are in.
@@ -102,6 +107,9 @@ type Input struct {
 	Train  bool          // whether a backward pass follows
 	IDs    []int32       // token IDs, and ^i for row i of Prompt.X
 	Spans  []engine.Span // rows of each example
+	// Prefixes is nil, or holds the per-layer prompts of each example, for Pass.Segments. In training,
+	// they are all the same.
+	Prefixes []*adapter.Prefix
 	// GradientIDs is like IDs, with ^i for row i of Prompt.DX. It is set only if Train is.
 	GradientIDs []int32
 }

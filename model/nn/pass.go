@@ -16,9 +16,10 @@ type Pass struct {
 	Examples []engine.Span
 	Memory
 
-	microBatch  []int // micro-batch of each example
-	lora        loraState
-	interrupted func() bool
+	microBatch   []int // micro-batch of each example
+	lora         loraState
+	prefixLayers map[string]*prefixLayer // by name; the map is immutable
+	interrupted  func() bool
 }
 
 // Memory holds the buffers of a pass. A Session swaps it out to preempt the pass. Each workspace
@@ -28,9 +29,10 @@ type Memory struct {
 	Batch engine.Workspace // inputs, indexes, outputs and residual gradients of one pass
 	Tmp   engine.Workspace // reset at the start of each sublayer
 
-	pending engine.Workspace    // holds Stream.Delta until the next sublayer adds it
-	layers  [2]engine.Workspace // see LayerSpace
-	yield   func()              // see Session.Step
+	pending  engine.Workspace    // holds Stream.Delta until the next sublayer adds it
+	layers   [2]engine.Workspace // see LayerSpace
+	prefixes prefixCache
+	yield    func() // see Session.Step
 
 	// Host buffers are reused, so a steady-state training step does not allocate.
 	prompt   Prompt
@@ -42,7 +44,8 @@ type Memory struct {
 func newMemory(eng engine.Engine) Memory {
 	return Memory{
 		Call: eng.NewWorkspace(), Batch: eng.NewWorkspace(), Tmp: eng.NewWorkspace(), pending: eng.NewWorkspace(),
-		layers: [2]engine.Workspace{eng.NewWorkspace(), eng.NewWorkspace()},
+		layers:   [2]engine.Workspace{eng.NewWorkspace(), eng.NewWorkspace()},
+		prefixes: prefixCache{ws: eng.NewWorkspace()},
 	}
 }
 

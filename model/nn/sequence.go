@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -43,6 +44,7 @@ func (m *Model) newSequence(prompt []float32, q Query) *Sequence {
 	} else {
 		plan = m.generator.PlanSequence(c, q)
 	}
+	plan.StepElems += 2 * m.pass.prefixElems(q.Prefix) // See loadPrefixes.
 	s := &Sequence{
 		Query: q, Group: plan.Group, prompt: prompt,
 		tokens: c + len(q.Source), stepElems: plan.StepElems, generated: q.MaxNew == 0,
@@ -123,6 +125,15 @@ type NaNError struct {
 
 func (e *NaNError) Error() string {
 	return fmt.Sprintf("source %d: logits of new token %d are NaN", e.Source, e.Token)
+}
+
+// prefixesOf returns the prefix of each sequence.
+func prefixesOf(batch []*Sequence) []*adapter.Prefix {
+	all := make([]*adapter.Prefix, len(batch))
+	for i, q := range batch {
+		all[i] = q.Query.Prefix
+	}
+	return all
 }
 
 // Partition splits sequences by a predicate, preserving their order.

@@ -128,6 +128,7 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 		if err := m.setLoRA(l); err != nil {
 			return err
 		}
+		m.pass.loadPrefixes(prefixesOf(group)...)
 		encoded, fresh := Partition(group, func(q *Sequence) bool { return q.encoded })
 		scoring, decoding := Partition(encoded, (*Sequence).scoring)
 		heads, fresh := Partition(fresh, func(q *Sequence) bool { return q.Query.Head != nil })
@@ -145,7 +146,9 @@ func (s *Session) beginEncoding(batch []*Sequence) *Input {
 	p := &s.m.pass
 	p.begin()
 	p.Part("encoder forward")
-	return p.layOut(s.uploadPrompts(batch), len(batch), func(i int) []int32 { return batch[i].Query.Source })
+	in := p.layOut(s.uploadPrompts(batch), len(batch), func(i int) []int32 { return batch[i].Query.Source })
+	in.Prefixes = prefixesOf(batch)
+	return in
 }
 
 // classify runs the network and applies each sequence's head.

@@ -60,6 +60,12 @@ func TestSessionSchedules(t *testing.T) {
 		}
 		if i%4 == 0 {
 			q.LoRA = lora.View(normal(lora.Size()))
+		} else if i%2 == 1 {
+			q.Prefix = &adapter.Prefix{Length: 1 + i%5}
+			for _, a := range cfg.Info().Attention[i%7%3:] {
+				rows := normal(q.Prefix.Length * cfg.DModel)
+				q.Prefix.Layers = append(q.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: rows})
+			}
 		}
 		prompt := normal(r.IntN(3) * cfg.DModel)
 		alone, err := m.Infer([][]float32{prompt}, []nn.Query{q})

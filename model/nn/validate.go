@@ -8,12 +8,12 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
-// checkAdapter validates the shapes of the prompt and the head.
+// checkAdapter validates the shapes of the prompts and the head.
 func (c *Info) checkAdapter(w adapter.Weights) error {
 	if w.Head == nil && !c.Generates {
 		return fmt.Errorf("a %s encoder cannot generate or score text; use an adapter with a linear head", c.ModelType)
 	}
-	return cmp.Or(c.checkPrompt(w.Prompt), w.Head.CheckDim(c.Features))
+	return cmp.Or(c.checkPrompt(w.Prompt), c.CheckPrefix(w.Prefix, w.LoRA), w.Head.CheckDim(c.Features))
 }
 
 func (c *Info) checkPrompt(prompt []float32) error {
@@ -94,7 +94,8 @@ func (c *Info) checkQuery(q Query) error {
 	if q.MaxNew < 0 {
 		return fmt.Errorf("%d new tokens, want 0 or more", q.MaxNew)
 	}
-	if err := cmp.Or(c.checkSource(q.Source), c.checkAdapter(adapter.Weights{Head: q.Head})); err != nil {
+	parts := adapter.Weights{Prefix: q.Prefix, LoRA: q.LoRA, Head: q.Head}
+	if err := cmp.Or(c.checkSource(q.Source), c.checkAdapter(parts)); err != nil {
 		return err
 	}
 	for i, t := range q.Targets {

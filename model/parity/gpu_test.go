@@ -21,6 +21,8 @@ func TestGPU(t *testing.T) {
 	defer func() { device = model.CPU }()
 	t.Run("forward", TestForward)
 	t.Run("gradient", TestGradient)
+	t.Run("per-layer prompts", TestPerLayerPrompts)
+	t.Run("per-layer prompts in an encoder", TestPerLayerPromptsInEncoder)
 	t.Run("variants", TestVariants)
 	t.Run("weight gradients", TestWeightGradients)
 	t.Run("fine-tuning", TestFineTuning)

@@ -174,7 +174,7 @@ func CheckAdapter(b *model.Backbone, name string, file adapter.File) (*Schema, e
 			name, file.Dim, b.Dim(), hub.NameOf(b.Name()))
 	}
 	schema, err := SchemaFromMetadata(file.Metadata, "")
-	if err = cmp.Or(err, file.Validate(), b.CheckLoRA(file.LoRA)); err != nil {
+	if err = cmp.Or(err, file.Validate(), b.CheckModules(file.Weights())); err != nil {
 		return nil, fmt.Errorf("adapter %s: %w", name, err)
 	}
 	if schema.kind, err = objective.ForAdapter(file.Head, schema.Task, schema.Task); err != nil {
@@ -233,7 +233,7 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 			}
 			q := in.Query(nil)
 			queries[i] = model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
-			queries[i].LoRA, queries[i].Head = p.adapter.LoRA, p.adapter.Head
+			queries[i].Prefix, queries[i].LoRA, queries[i].Head = p.adapter.Prefix, p.adapter.LoRA, p.adapter.Head
 		}
 		replies, err := p.backbone.Infer([][]float32{p.adapter.Embeddings}, queries)
 		if err != nil {

@@ -36,8 +36,8 @@ type Gradient struct {
 }
 
 // PromptGradient returns an accumulator for the soft prompt. Its tensors are "prompt" [c, e] and,
-// for each trained factor such as A, a tensor "dA" of the same shape. Gradients of LoRA factors
-// and of a head have the names of their tensors.
+// for each trained factor such as A, a tensor "dA" of the same shape. For per-layer prompts, these
+// names follow the sublayer's. Gradients of LoRA factors and of a head have their tensors' names.
 func (p *Pipeline) PromptGradient() *Gradient {
 	file, size := p.adapter, 0
 	for _, t := range file.Tensors("prompt") {
@@ -102,13 +102,27 @@ func (g *Gradient) Tensors() ([]checkpoint.Tensor, error) {
 
 // factorGradients backpropagates the gradient of the embeddings to the prompt's factors, using the
 // same graph as training.
-func factorGradients(p adapter.File, grad []float32) ([]checkpoint.Tensor, error) {
-	var tensors []checkpoint.Tensor
+func factorGradients(p adapter.File, grad []float32) (tensors []checkpoint.Tensor, err error) {
 	rest := grad
 	for _, t := range p.Tensors("prompt") {
 		tensors, rest = append(tensors, checkpoint.F32(t.Name, t.Shape, rest[:len(t.Data)])), rest[len(t.Data):]
 	}
-	grad = grad[:len(p.Embeddings)]
+	if p.Prefix == nil {
+		return appendFactorGradients(tensors, "", p, grad[:len(p.Embeddings)])
+	}
+	for _, l := range p.Prefix.Layers {
+		if tensors, err = appendFactorGradients(tensors, l.Name+".", p.Layer(l.Name), grad[:len(l.Rows)]); err != nil {
+			return nil, err
+		}
+		grad = grad[len(l.Rows):]
+	}
+	return tensors, nil
+}
+
+// appendFactorGradients appends the gradients of the factors of one prompt, if it has any.
+func appendFactorGradients(
+	tensors []checkpoint.Tensor, scope string, p adapter.File, grad []float32,
+) ([]checkpoint.Tensor, error) {
 	cfg, params, ok := p.Prompt()
 	if !ok || len(p.Factors) == 0 {
 		return tensors, nil
@@ -122,7 +136,7 @@ func factorGradients(p adapter.File, grad []float32) ([]checkpoint.Tensor, error
 		return nil, err
 	}
 	for _, t := range cfg.Tensors() {
-		tensors = append(tensors, checkpoint.F32("d"+t.Name, t.Shape, factors[t.Offset:t.Offset+t.Size()]))
+		tensors = append(tensors, checkpoint.F32(scope+"d"+t.Name, t.Shape, factors[t.Offset:t.Offset+t.Size()]))
 	}
 	return tensors, nil
 }

@@ -27,6 +27,7 @@ type Initializer struct {
 	Std     float64   // standard deviation of a normal distribution around 0
 	Uniform float64   // a uniform distribution over [-Uniform, Uniform)
 	Rows    []float32 // a row per virtual token
+	Scope   string    // distinguishes the random streams of several prompts
 }
 
 // Init returns the initial parameters. Each tensor has its own random stream, which depends only on
@@ -57,7 +58,9 @@ func (c Config) Init(s Initializer) ([]float32, error) {
 	return params, nil
 }
 
-func (s Initializer) stream(tensor string) *gauss.Source { return gauss.New(s.Seed, "prompt/"+tensor) }
+func (s Initializer) stream(tensor string) *gauss.Source {
+	return gauss.New(s.Seed, "prompt/"+s.Scope+tensor)
+}
 
 // sample fills a tensor from its random stream.
 func (s Initializer) sample(tensor string, out []float32) {

@@ -16,17 +16,18 @@ type Adapter struct {
 	config      prompt.Config
 	params      []float32 // trained parameters; nil if rows holds the embeddings
 	rows        []float32
+	prefix      *adapter.Prefix
 	lora        *adapter.LoRA
 	head        *adapter.Head
 }
 
-// NewAdapter validates and copies an adapter. It shares the LoRA and the head, which must not
-// change.
+// NewAdapter validates and copies an adapter. It shares the prefix, the LoRA and the head, which
+// must not change.
 func NewAdapter(file adapter.File) (*Adapter, error) {
 	if err := file.Validate(); err != nil {
 		return nil, err
 	}
-	p := &Adapter{length: file.Length, dim: file.Dim, lora: file.LoRA, head: file.Head}
+	p := &Adapter{length: file.Length, dim: file.Dim, prefix: file.Prefix, lora: file.LoRA, head: file.Head}
 	if config, params, ok := file.Prompt(); ok && len(params) < len(file.Embeddings) {
 		// The stored embeddings are authoritative, so use the factors only if they reproduce them
 		// exactly.

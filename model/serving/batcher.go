@@ -178,7 +178,7 @@ func (b *Batcher) newSequence(q Query) (*nn.Sequence, error) {
 	}
 	query := model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
 	if q.Adapter != nil {
-		query.LoRA, query.Head = q.Adapter.lora, q.Adapter.head
+		query.Prefix, query.LoRA, query.Head = q.Adapter.prefix, q.Adapter.lora, q.Adapter.head
 	}
 	seq, err := b.session.NewSequence(embeddings, query)
 	if errors.Is(err, nn.ErrTooLarge) {

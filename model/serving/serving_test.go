@@ -114,6 +114,19 @@ func TestCache(t *testing.T) {
 func TestConcurrentQueries(t *testing.T) {
 	backbone := open(t)
 	list := files(t, 5)
+	for _, layers := range []string{adapter.LayersAll, adapter.LayersDecoder} {
+		o := adapter.Options{Method: "dpt", PromptLength: 3, PromptLayers: layers, InitStd: 3}
+		a, err := o.Resolve(backbone.Base(), nil, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		params, errInit := a.Init(o, adapter.Start{})
+		file, err := a.File(params, nil)
+		if err := errors.Join(errInit, err); err != nil {
+			t.Fatal(err)
+		}
+		list = append(list, file)
+	}
 	type question struct {
 		Query
 		file adapter.File
@@ -143,7 +156,7 @@ func TestConcurrentQueries(t *testing.T) {
 		}
 		questions[i] = question{q, list[at]}
 		replies, err := backbone.Infer([][]float32{list[at].Embeddings},
-			[]model.Query{{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew}})
+			[]model.Query{{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Prefix: list[at].Prefix}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -33,15 +33,29 @@ func randomParams(seed uint64, n int) []float32 {
 	return params
 }
 
+// randomPrefix returns prompts for all attention sublayers, or only for those of the decoder.
+func randomPrefix(cfg Config, length int, decoder bool) *adapter.Prefix {
+	x := &adapter.Prefix{Length: length}
+	for i, a := range cfg.Info().Attention {
+		if a.Decoder || !decoder {
+			rows := randomParams(uint64(i), length*cfg.DModel)
+			x.Layers = append(x.Layers, adapter.LayerPrompt{Name: a.Name, Rows: rows})
+		}
+	}
+	return x
+}
+
 func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 	for name, c := range map[string]struct {
-		gated, lora, head, multi bool
-		rows                     int
+		gated, lora, head, multi, prefix bool
+		rows                             int
 	}{
 		"lora":                  {lora: true},
 		"gated lora":            {lora: true, gated: true},
 		"head":                  {head: true},
 		"prompt and head":       {head: true, rows: 2},
+		"prefix and head":       {head: true, prefix: true},
+		"prompt and prefix":     {prefix: true, gated: true, rows: 2},
 		"all with multi labels": {lora: true, gated: true, head: true, multi: true, rows: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -63,9 +77,19 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 					}
 				}
 			}
-			params := randomParams(1, c.rows*d+conf.LoRA.Size()+conf.Head.Size())
+			var prefix *adapter.Prefix
+			if c.prefix {
+				prefix = randomPrefix(m.cfg, 2, false)
+			}
+			params := randomParams(1, c.rows*d+prefix.Size()+conf.LoRA.Size()+conf.Head.Size())
 			run := func() (sum float64, grad []float32) {
 				w := adapter.Weights{Prompt: params[:c.rows*d], LoRA: conf.LoRA.View(params[c.rows*d:])}
+				if c.prefix { // Models cache a prefix by address.
+					w.Prefix = &adapter.Prefix{Length: 2, Layers: slices.Clone(prefix.Layers)}
+					for i := range w.Prefix.Layers {
+						w.Prefix.Layers[i].Rows = params[(c.rows+2*i)*d:][:2*d]
+					}
+				}
 				w.Head = conf.Head.View(params[len(params)-conf.Head.Size():])
 				losses := make([]float64, len(pairs))
 				grad, err := m.gradient(w, pairs, losses)
@@ -101,6 +125,8 @@ func TestQueriesWithDifferentAdaptersAreIndependent(t *testing.T) {
 	conf := &adapter.HeadConfig{Classes: 3, Dim: m.cfg.DModel}
 	head, p := conf.View(randomParams(3, conf.Size())), oddPairs()[0]
 	queries := []Query{{LoRA: a}, {}, {LoRA: b}, {LoRA: a, Head: head}, {Head: head}}
+	all, decoder := randomPrefix(m.cfg, 2, false), randomPrefix(m.cfg, 3, true)
+	queries = append(queries, Query{Prefix: all}, Query{Prefix: decoder}, Query{}, Query{Prefix: all, Head: head})
 	for i := range queries {
 		queries[i].Source, queries[i].Targets, queries[i].MaxNew = p.Source, [][]int32{p.Target}, 3
 	}

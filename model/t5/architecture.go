@@ -1,6 +1,8 @@
 package t5
 
 import (
+	"cmp"
+	"fmt"
 	"math"
 	"strings"
 
@@ -49,6 +51,20 @@ func (c Config) Info() nn.Info {
 		} else if !c.EncoderOnly {
 			base.Decoder = append(base.Decoder, m)
 		}
+	}
+	attention := func(stack string, block, layer int, module, norm string) {
+		parent := fmt.Sprintf("%s.block.%d.layer.%d.", stack, block, layer)
+		base.Attention = append(base.Attention, adapter.Attention{
+			Name: parent + module, Key: "k", Value: "v", Norm: cmp.Or(norm, parent+"layer_norm"),
+			Decoder: stack == "decoder",
+		})
+	}
+	for i := range c.NumLayers {
+		attention("encoder", i, 0, "SelfAttention", "")
+	}
+	for i := 0; i < c.NumDecoderLayers && !c.EncoderOnly; i++ {
+		attention("decoder", i, 0, "SelfAttention", "")
+		attention("decoder", i, 1, "EncDecAttention", "encoder.final_layer_norm")
 	}
 	return nn.Info{Base: base, VocabSize: c.VocabSize, Generates: !c.EncoderOnly, EOS: c.EOSTokenIDs}
 }

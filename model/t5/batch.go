@@ -1,6 +1,7 @@
 package t5
 
 import (
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/nn"
 )
@@ -26,7 +27,7 @@ type encoderInput struct {
 	ids       engine.Index // [n]: token ids, and ^i for prompt row i
 	distinct  engine.Index // [u]: the unique IDs, prompt rows first
 	place     engine.Index // [n]: each row's index into distinct
-	segments  engine.Segments
+	segments  nn.Segments
 	final     nn.NormSaved
 	tableRows engine.Index // see batchBuilder.tableRows
 }
@@ -36,7 +37,7 @@ type decoderInput struct {
 	ids        engine.Index  // [nt]
 	spans      []engine.Span // rows of each target; valid only in training, which is not preempted
 	sourceRows int
-	self       engine.Segments
+	self       nn.Segments
 	cross      crossInput
 	final      nn.NormSaved
 	tableRows  engine.Index // see batchBuilder.tableRows
@@ -49,14 +50,14 @@ type crossInput struct {
 	absorbed       int
 	memory, rest   engine.Tensor
 	memorySegments engine.Segments // covers absorbed·heads query rows
-	restSegments   engine.Segments
+	restSegments   nn.Segments
 }
 
 // encoderInput uploads the indexes of a batch.
 func (b *batchBuilder) encoderInput(input *nn.Input, deduplicate bool) encoderInput {
 	in := encoderInput{
 		prompt: input.Prompt, ids: b.pass.Batch.Index(input.IDs), tableRows: b.tableRows(input.IDs),
-		segments: b.pass.Batch.Segments(engine.SegmentSpec{Q: input.Spans, KV: input.Spans}),
+		segments: b.pass.Segments(engine.SegmentSpec{Q: input.Spans, KV: input.Spans}, input.Prefixes),
 	}
 	if deduplicate {
 		in.distinct, in.place = b.deduplicate(input.IDs, input.Prompt.Rows)
@@ -94,7 +95,7 @@ func (b *batchBuilder) deduplicate(ids []int32, c int) (distinct, place engine.I
 // decoderInput lays out the targets of pairs. sources holds their spans in enc. The pairs
 // [0, absorbed) use absorbed cross-attention.
 func (b *batchBuilder) decoderInput(
-	pairs []nn.Pair, sources []engine.Span, absorbed int, enc engine.Tensor,
+	pairs []nn.Pair, prefixes []*adapter.Prefix, sources []engine.Span, absorbed int, enc engine.Tensor,
 ) decoderInput {
 	b.ids, b.q, b.kv = b.ids[:0], append(b.q[:0], sources...), b.kv[:0]
 	for _, p := range pairs {
@@ -107,14 +108,16 @@ func (b *batchBuilder) decoderInput(
 		ids:        b.pass.Batch.Index(b.ids),
 		spans:      b.kv,
 		sourceRows: enc.Rows(),
-		self:       b.pass.Batch.Segments(engine.SegmentSpec{Q: b.kv, KV: b.kv, Causal: true}),
-		cross:      b.crossInput(enc, b.kv, b.q, absorbed),
+		self:       b.pass.Segments(engine.SegmentSpec{Q: b.kv, KV: b.kv, Causal: true}, prefixes),
+		cross:      b.crossInput(enc, b.kv, b.q, prefixes, absorbed),
 	}
 }
 
 // crossInput makes the decoder rows targets[i] attend to the rows sources[i] of enc. Examples [0,
-// absorbed) use absorption. It modifies sources.
-func (b *batchBuilder) crossInput(enc engine.Tensor, targets, sources []engine.Span, absorbed int) crossInput {
+// absorbed) use absorption and have no prefix. It modifies sources.
+func (b *batchBuilder) crossInput(
+	enc engine.Tensor, targets, sources []engine.Span, prefixes []*adapter.Prefix, absorbed int,
+) crossInput {
 	var in crossInput
 	d, heads := b.cfg.DModel, b.cfg.NumHeads
 	rows := 0 // number of encoder rows in absorbed examples
@@ -138,7 +141,8 @@ func (b *batchBuilder) crossInput(enc engine.Tensor, targets, sources []engine.S
 			sources[i].Start -= rows
 		}
 		in.rest = b.pass.Batch.View(enc, rows, end-rows, 0, enc.Cols())
-		in.restSegments = b.pass.Batch.Segments(engine.SegmentSpec{Q: b.perHead, KV: sources})
+		prefixes = prefixes[min(absorbed, len(prefixes)):]
+		in.restSegments = b.pass.Segments(engine.SegmentSpec{Q: b.perHead, KV: sources}, prefixes)
 	}
 	return in
 }

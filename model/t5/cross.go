@@ -51,13 +51,14 @@ func (m *network) crossAttentionForward(
 		r.K, r.V = nn.Columns(ws, kv, 0, 2), nn.Columns(ws, kv, 1, 2)
 		r.Q, r.Out = ws.View(q, in.absorbed, n, 0, q.Cols()), ws.View(out, in.absorbed, n, 0, q.Cols())
 		r.LogNorm = ws.Tensor(engine.Wide, n, m.cfg.NumHeads)
-		m.Engine.AttentionForward(r.Out, r.LogNorm, r.Q, r.K, r.V, in.restSegments, nil, m.cfg.NumHeads)
+		m.Attention(r, in.restSegments, nil, w.kv)
 	}
 	return nn.Stream{X: norm.X, Delta: m.Output(out, w.o)}, saved
 }
 
-// crossAttentionBackward accumulates into denc [ne, d_model], the gradient of the encoder output.
-// If needInputGrad is set, it also backpropagates dx through the sublayer, in place.
+// crossAttentionBackward accumulates into denc [ne, d_model], the gradient of the encoder output,
+// which may be nil without absorption. If needInputGrad is set, it also backpropagates dx through
+// the sublayer, in place.
 func (m *network) crossAttentionBackward(
 	w *crossAttention,
 	s *crossSaved,
@@ -84,13 +85,14 @@ func (m *network) crossAttentionBackward(
 	if n := dout.Rows() - in.absorbed; n > 0 {
 		dkv := m.Tmp.Tensor(engine.Narrow, s.kv.Rows(), s.kv.Cols())
 		dk, dv := nn.Columns(m.Tmp, dkv, 0, 2), nn.Columns(m.Tmp, dkv, 1, 2)
-		r := &s.rest
-		m.Engine.AttentionBackward(m.Rows(dq, in.absorbed, n), dk, dv, m.Rows(dout, in.absorbed, n), r.Out, r.LogNorm,
-			r.Q, r.K, r.V, in.restSegments, nil, m.cfg.NumHeads)
-		targets := m.Examples
-		m.Examples = sources
-		m.LinearBackwardInto(m.Rows(denc, memory, dkv.Rows()), dkv, in.rest, w.kv, true)
-		m.Examples = targets
+		m.AttentionBackward(m.Rows(dq, in.absorbed, n), dk, dv, m.Rows(dout, in.absorbed, n), &s.rest,
+			in.restSegments, nil, w.kv)
+		if denc != nil {
+			targets := m.Examples
+			m.Examples = sources
+			m.LinearBackwardInto(m.Rows(denc, memory, dkv.Rows()), dkv, in.rest, w.kv, true)
+			m.Examples = targets
+		}
 	}
 	if !needInputGrad {
 		return

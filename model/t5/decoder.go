@@ -48,11 +48,13 @@ func (m *network) logits(s nn.Stream, train bool) (engine.Tensor, nn.NormSaved) 
 func (c Config) outputScale() float64 { return 1 / math.Sqrt(float64(c.DModel)) }
 
 // decoderBackward returns the gradient [ne, d_model] of the encoder's output for the gradient
-// dlogits [nt, vocab].
-func (m *network) decoderBackward(in *decoderInput, sources []engine.Span, dlogits engine.Tensor) engine.Tensor {
+// dlogits [nt, vocab], or nil if nothing in the encoder is trained.
+func (m *network) decoderBackward(in *decoderInput, source *nn.Input, dlogits engine.Tensor) (denc engine.Tensor) {
 	m.Examples = in.spans
 	m.Tmp.Reset()
-	denc := m.Zeros(m.Batch, in.sourceRows, m.cfg.DModel)
+	if m.trainsEncoder(source) {
+		denc = m.Zeros(m.Batch, in.sourceRows, m.cfg.DModel)
+	}
 	dx := m.Zeros(m.Batch, dlogits.Rows(), m.cfg.DModel)
 	dy := m.LinearBackward(engine.Wide, dlogits, in.final.Y, m.head)
 	if m.cfg.ScaleOutput {
@@ -63,9 +65,9 @@ func (m *network) decoderBackward(in *decoderInput, sources []engine.Span, dlogi
 		m.Poll()
 		layer, saved := &m.decoder[i], &m.savedDecoder[i]
 		m.FeedForwardBackward(&layer.ff, &saved.ff, dx)
-		// In a frozen model, nothing before the first cross-attention needs a gradient.
-		needInputGrad := i > 0 || m.Trainer != nil
-		m.crossAttentionBackward(&layer.cross, &saved.cross, dx, denc, &in.cross, sources, needInputGrad)
+		// In a frozen model without a prefix, nothing before the first cross-attention needs a gradient.
+		needInputGrad := i > 0 || m.Trainer != nil || source.Prefixes != nil
+		m.crossAttentionBackward(&layer.cross, &saved.cross, dx, denc, &in.cross, source.Spans, needInputGrad)
 		if needInputGrad {
 			m.SelfAttentionBackward(&layer.self, &saved.self, dx, in.self)
 		}
@@ -73,6 +75,6 @@ func (m *network) decoderBackward(in *decoderInput, sources []engine.Span, dlogi
 	if m.embedGrad != nil {
 		m.Engine.EmbedBackward(m.embedGrad, dx, in.tableRows)
 	}
-	m.Examples = sources
+	m.Examples = source.Spans
 	return denc
 }

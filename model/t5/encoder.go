@@ -1,6 +1,8 @@
 package t5
 
 import (
+	"slices"
+
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/nn"
 )
@@ -13,9 +15,18 @@ type encoderSaved struct {
 // sharesFirstLayer reports whether equal input rows share the first QKV projection.
 func (m *network) sharesFirstLayer() bool { return !m.opt.NoFirstLayer && !m.HasLoRA() }
 
+// trainsEncoder reports whether a backward pass through the encoder follows. It does not if only
+// the decoder has a prefix.
+func (m *network) trainsEncoder(in *nn.Input) bool {
+	if !in.Train || in.Prefixes == nil || in.Prompt.Rows > 0 {
+		return in.Train
+	}
+	return slices.ContainsFunc(m.encoder, func(l encoderLayer) bool { return m.HasPrefix(in.Prefixes[0], l.self.QKV) })
+}
+
 // Encode implements nn.Network.
 func (m *network) Encode(input *nn.Input) engine.Tensor {
-	in, train := m.host.encoderInput(input, m.sharesFirstLayer()), input.Train
+	in, train := m.host.encoderInput(input, m.sharesFirstLayer()), m.trainsEncoder(input)
 	x := m.Batch.Tensor(engine.Wide, in.ids.Len(), m.cfg.DModel)
 	m.Engine.EmbedForward(x, m.embed, in.prompt.X, in.ids)
 	s := nn.Stream{X: x}
@@ -61,6 +72,9 @@ func (m *network) firstAttentionForward(
 // identical in every example and the backward pass is linear, so the gradients of their QKV
 // projections are summed per micro-batch, and EndPrompt backpropagates each sum once.
 func (m *network) EncodeBackward(input *nn.Input, dout engine.Tensor) {
+	if !m.trainsEncoder(input) {
+		return
+	}
 	in, rows := &m.source, m.Batch.Index(input.GradientIDs)
 	dx := m.Zeros(m.Batch, dout.Rows(), dout.Cols())
 	m.NormBackward(dx, dout, in.final, m.encoderNorm)
@@ -70,7 +84,9 @@ func (m *network) EncodeBackward(input *nn.Input, dout engine.Tensor) {
 		m.FeedForwardBackward(&layer.ff, &saved.ff, dx)
 		if i == 0 && m.sharesFirstLayer() {
 			dqkv := m.SelfAttendBackward(&layer.self, &saved.self, dx, in.segments)
-			m.Engine.EmbedBackward(m.promptQKV, dqkv, rows)
+			if in.prompt.DX != nil {
+				m.Engine.EmbedBackward(m.promptQKV, dqkv, rows)
+			}
 			break
 		}
 		m.SelfAttentionBackward(&layer.self, &saved.self, dx, in.segments)

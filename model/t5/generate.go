@@ -3,6 +3,7 @@ package t5
 import (
 	"slices"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/nn"
 )
@@ -47,29 +48,30 @@ func (c *cache) Score(batch []*nn.Sequence) engine.Tensor {
 	var rows []int32
 	var pairs []nn.Pair
 	var sources []engine.Span
+	var prefixes []*adapter.Prefix
 	absorbed := 0
 	for _, q := range batch {
 		for _, t := range q.NextTargets() {
-			pairs = append(pairs, nn.Pair{Target: t})
+			pairs, prefixes = append(pairs, nn.Pair{Target: t}), append(prefixes, q.Query.Prefix)
 			sources = append(sources, engine.Span{Start: len(rows), Len: q.SourceRows.Len})
 		}
 		if rows = nn.AppendRows(rows, q.SourceRows); q.Group == absorbedGroup {
 			absorbed = len(pairs)
 		}
 	}
-	in := c.host.decoderInput(pairs, sources, absorbed, c.Gather(c.Batch, c.enc, rows))
+	in := c.host.decoderInput(pairs, prefixes, sources, absorbed, c.Gather(c.Batch, c.enc, rows))
 	return c.decoderForward(&in, false)
 }
 
 // Next puts the sequences that use absorption before those with a cross-attention KV cache.
 func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
-	steps := c.plan(c.HasLoRA()).absorbSteps()
-	absorbs := func(q *nn.Sequence) bool { return q.Position < steps }
+	absorbs := func(q *nn.Sequence) bool { return q.Position < c.planQuery(&q.Query).absorbSteps() }
 	copy(batch, slices.Concat(nn.Partition(batch, absorbs)))
-	c.project(batch, steps)
+	c.project(batch)
 
 	var ids, rows []int32
 	var memory, projected []engine.Span
+	var prefixes []*adapter.Prefix
 	spec := engine.SegmentSpec{Causal: true}
 	for _, q := range batch {
 		for beam := range q.Beams() {
@@ -80,6 +82,7 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 			ids, rows = append(ids, last), append(rows, int32(self.Start+q.Position))
 			spec.Q = append(spec.Q, engine.Span{Start: len(spec.Q), Len: 1})
 			spec.KV, spec.Offset = append(spec.KV, self), append(spec.Offset, q.Position)
+			prefixes = append(prefixes, q.Query.Prefix)
 			if absorbs(q) {
 				memory = append(memory, q.SourceRows)
 			} else {
@@ -87,10 +90,11 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 			}
 		}
 	}
-	newRows, self := c.Batch.Index(rows), c.Batch.Segments(spec)
-	cross := c.host.crossInput(c.enc, spec.Q[:len(memory)], memory, len(memory))
+	newRows, self := c.Batch.Index(rows), c.Segments(spec, prefixes)
+	cross := c.host.crossInput(c.enc, spec.Q[:len(memory)], memory, nil, len(memory))
 	if projected != nil {
-		cross.restSegments = c.Batch.Segments(engine.SegmentSpec{Q: spec.Q[:len(projected)], KV: projected})
+		rest := engine.SegmentSpec{Q: spec.Q[:len(projected)], KV: projected}
+		cross.restSegments = c.Segments(rest, prefixes[len(memory):])
 	}
 
 	x := nn.Stream{X: c.Batch.Tensor(engine.Wide, len(ids), c.cfg.DModel)}
@@ -106,11 +110,11 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 	return logits
 }
 
-// project fills the cross-attention KV cache of the sequences that are at the given position.
-func (c *cache) project(batch []*nn.Sequence, position int) {
+// project fills the cross-attention KV cache of the sequences whose absorption has just ended.
+func (c *cache) project(batch []*nn.Sequence) {
 	var from, to []int32
 	for _, q := range batch {
-		if q.Position == position {
+		if q.Position == c.planQuery(&q.Query).absorbSteps() {
 			from, to = nn.AppendRows(from, q.SourceRows), nn.AppendRows(to, crossRows(q))
 		}
 	}

@@ -30,12 +30,15 @@ func checkMicroBatches[F portable.Float](t *testing.T, gated bool, opt Options) 
 	cfg := oddConfig(gated)
 	m := newModel[F](t, cfg, randomWeights{lmHead: gated}, opt)
 	r := rand.New(rand.NewPCG(11, 12))
-	for round := range 12 {
+	for round := range 16 {
 		w := adapter.Weights{Prompt: randomParams(1, r.IntN(4)*cfg.DModel)}
 		if round%2 == 1 {
 			w.Head = &adapter.Head{Weight: randomParams(2, 3*cfg.DModel), Bias: randomParams(3, 3)}
 		}
-		if round%4 > 1 {
+		if round >= 12 {
+			w.Prefix = randomPrefix(cfg, 3, round == 12)
+			w.Prompt = w.Prompt[:min(len(w.Prompt), round/14*cfg.DModel)]
+		} else if round%4 > 1 {
 			lora, err := cfg.Info().LoRA(2, 4, []string{adapter.AllLinear}, w.Head == nil)
 			if err != nil {
 				t.Fatal(err)

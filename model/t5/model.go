@@ -51,17 +51,18 @@ type network struct {
 // Forward implements nn.Generator.
 func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
 	enc, absorbed := m.Encode(in), 0
-	for absorbed < len(pairs) && m.plan(m.HasLoRA()).absorbs(in.Spans[absorbed].Len, len(pairs[absorbed].Target)) {
+	pl := m.plan(m.HasLoRA() || in.Prefixes != nil)
+	for absorbed < len(pairs) && pl.absorbs(in.Spans[absorbed].Len, len(pairs[absorbed].Target)) {
 		absorbed++
 	}
-	m.target = m.host.decoderInput(pairs, in.Spans, absorbed, enc)
+	m.target = m.host.decoderInput(pairs, in.Prefixes, in.Spans, absorbed, enc)
 	return m.decoderForward(&m.target, in.Train)
 }
 
 // Backward implements nn.Generator.
 func (m *network) Backward(in *nn.Input, dlogits engine.Tensor) {
 	m.Part("decoder backward")
-	denc := m.decoderBackward(&m.target, in.Spans, dlogits)
+	denc := m.decoderBackward(&m.target, in, dlogits)
 	m.Part("encoder backward")
 	m.EncodeBackward(in, denc)
 }

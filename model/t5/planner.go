@@ -8,8 +8,11 @@ type planner struct {
 	noAbsorption bool
 }
 
-// plan returns the planner for a pass. Absorption bypasses linear layers, so LoRA disables it.
-func (m *network) plan(lora bool) planner { return planner{&m.cfg, m.opt.NoAbsorption || lora} }
+// plan returns the planner for a pass. Absorption bypasses the key and value projections, so an
+// adapter that needs them, LoRA or a prefix, disables it.
+func (m *network) plan(projects bool) planner { return planner{&m.cfg, m.opt.NoAbsorption || projects} }
+
+func (m *network) planQuery(q *nn.Query) planner { return m.plan(q.LoRA != nil || q.Prefix != nil) }
 
 // Pairs that use absorption run before the others.
 const (
@@ -28,7 +31,7 @@ func (m *network) Group(c int, p nn.Pair) int {
 // Elems implements nn.Network.
 func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	cfg := &m.cfg
-	elems := m.plan(mode.LoRA && len(p.Target) > 0).pairElems(c, p, mode.Train)
+	elems := m.plan((mode.LoRA || mode.Prefix) && len(p.Target) > 0).pairElems(c, p, mode.Train)
 	if mode.Train && mode.LoRA { // The inputs of linear layers are saved too.
 		elems += (c+len(p.Source))*cfg.NumLayers*(2*cfg.DModel+cfg.DFF) +
 			len(p.Target)*cfg.NumDecoderLayers*(3*cfg.DModel+cfg.DFF)
@@ -38,7 +41,7 @@ func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 
 // PlanSequence implements nn.Generator.
 func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
-	pl := m.plan(q.LoRA != nil)
+	pl := m.planQuery(&q)
 	s := nn.SequencePlan{SourceRows: c + len(q.Source), KVRows: q.Beams() * q.MaxNew, Group: projectedGroup}
 	if q.MaxNew > pl.absorbSteps() {
 		s.KVRows += s.SourceRows

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/dptune/dpt/coordinator"
@@ -18,8 +20,10 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/tiny"
+	"github.com/dptune/dpt/worker"
 )
 
 // topicSettings returns the fast recipe for a task whose validation words do not occur in training.
@@ -88,6 +92,57 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 			}
 			checkInference(t, s, filepath.Join(one, file), res.Evaluations[len(res.Evaluations)-1].Loss)
 		})
+	}
+}
+
+func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
+	for _, head := range []string{job.HeadLM, job.HeadLinear} {
+		s := topicSettings(t, "dpt", head, false)
+		s.PromptLayers, s.InitFrom, s.Optimizer = adapter.LayersAll, "", optim.Muon
+		s.BatchSize, s.MicroBatch, s.Steps, s.MaxTargetLength = 6, 2, 6, 2
+		one, three := t.TempDir(), t.TempDir()
+		res, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: one}})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		// The first worker to compute its third gradient stops before it is summed.
+		var killed atomic.Bool
+		cfg := Config{Config: coordinator.Config{Settings: s, Out: three, Nodes: 3}}
+		cfg.RunWorker = func(ctx context.Context, i int, addr string) error {
+			ctx, kill := context.WithCancel(ctx)
+			defer kill()
+			listener, err := net.Listen("tcp", "127.0.0.1:0")
+			if err != nil {
+				return err
+			}
+			steps := 0
+			err = worker.Run(ctx, worker.Config{
+				Coordinators: []string{addr}, ID: fmt.Sprint(i), Listener: listener,
+				Logger: slog.New(slog.DiscardHandler),
+				Mark: func(point string) {
+					if point != worker.BeforeReduce {
+						return
+					}
+					if steps++; steps == 3 && killed.CompareAndSwap(false, true) {
+						listener.Close()
+						kill()
+					}
+				},
+			})
+			if ctx.Err() != nil {
+				return nil
+			}
+			return err
+		}
+		if _, err := Train(t.Context(), cfg); err != nil || !killed.Load() {
+			t.Fatalf("%s: got %v, and a killed worker: %v", head, err, killed.Load())
+		}
+		const file = "final.safetensors"
+		if !bytes.Equal(testutil.ReadFile(t, one, file), testutil.ReadFile(t, three, file)) {
+			t.Errorf("%s: the adapters differ", head)
+		}
+		checkInference(t, s, filepath.Join(one, file), res.Evaluations[len(res.Evaluations)-1].Loss)
 	}
 }
 

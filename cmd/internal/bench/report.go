@@ -63,7 +63,7 @@ type Part struct {
 func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report {
 	slices.Sort(times)
 	median := (times[(len(times)-1)/2] + times[len(times)/2]).Seconds() / 2
-	c := b.adapter.PromptLength
+	c := b.adapter.VirtualTokens()
 	r := &Report{
 		Model: b.Name(), Engine: b.EngineName(), Numerics: b.Numerics(), Passes: len(times), PromptTokens: c,
 		PassSeconds: median, FastestSeconds: times[0].Seconds(), LoadSeconds: b.loaded.Seconds(),

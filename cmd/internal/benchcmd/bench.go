@@ -62,6 +62,8 @@ func (f *benchFlags) bindModel(cmd *cli.Command) {
 	frozen := slices.DeleteFunc(adapter.MethodNames(), func(m string) bool { return m == adapter.MethodFull })
 	g.Choice(&f.Adapter.Method, "method", "select the method: "+strings.Join(frozen, ", "), frozen...)
 	g.Int(&f.Adapter.PromptLength, "prompt-length", "set the number of virtual tokens", cli.AtLeast(1))
+	g.Choice(&f.Adapter.PromptLayers, "prompt-layers", "put DPT's prompt at the input, or one at each attention "+
+		"sublayer of the decoder or of all layers", adapter.PromptLayers...).DefaultText(adapter.LayersInput)
 	g.String(&f.Adapter.LoRATargets, "target-modules", "apply LoRA to the comma-separated `MODULES`, or all-linear",
 		cli.NotEmpty).DefaultText("the query and value projections")
 	g.Int(&f.Classes, "classes", "classify with a linear head of `N` classes; 0 uses the model's own output",
@@ -135,6 +137,9 @@ func (f *benchFlags) run(ctx context.Context, b *bench.Runner, what string, batc
 		return err
 	}
 	what += ", method " + f.Adapter.Method
+	if f.Adapter.PerLayer() {
+		what += fmt.Sprintf(" with %d rows in %s layers", f.Adapter.PromptLength, f.Adapter.PromptLayers)
+	}
 	if f.Classes > 0 {
 		what += fmt.Sprintf(" with a head of %d classes", f.Classes)
 	}

@@ -51,8 +51,12 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodNames()...)
 	g.Int(&s.PromptLength, "prompt-length", "use `N` virtual tokens (c in the paper)",
 		cli.Between(1, 1<<16)).Alias("num-virtual-tokens")
+	g.Choice(&s.PromptLayers, "prompt-layers", "prepend DPT's prompt to the source (input), or give each attention "+
+		"sublayer of the decoder, or all of them, its own prompt of extra keys and values", adapter.PromptLayers...).
+		DefaultText("from the recipe")
 	bottleneck, bottleneckDefault := bottleneckHelp()
-	g.Int(&s.Bottleneck, "bottleneck", bottleneck, cli.Between(1, 1<<20)).DefaultText(bottleneckDefault)
+	g.Int(&s.Bottleneck, "bottleneck", bottleneck, cli.Between(1, 1<<20)).
+		DefaultText(bottleneckDefault + ", per-layer dpt 4")
 	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
 		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
 		"embeddings followed by such tokens (labels)", adapter.InitFroms...).

@@ -49,6 +49,10 @@ func Export() *cli.Command {
 		if err != nil {
 			return err
 		}
+		if p.Prefix != nil {
+			return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
+				"model card of the run's adapter directory, or train with --prompt-layers input", f.adapter)
+		}
 		if f.model, err = models.Find(ctx, f.model, cli.DefaultLog().Logger(std.Err), std.Err); err != nil {
 			return err
 		}

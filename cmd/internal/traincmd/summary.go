@@ -98,6 +98,9 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	fmt.Fprintf(&b, "Time:    %s\n", describeTime(res, elapsed))
 	if sum.Model != "" {
 		fmt.Fprintf(&b, "Model:   %s (for Transformers)\n", sum.Model)
+	} else if s.PerLayer() {
+		fmt.Fprintf(&b, "Adapter: %s\nExport:  %s (with code for Transformers; PEFT cannot load per-layer prompts)\n",
+			sum.AdapterFile, sum.Adapter)
 	} else {
 		fmt.Fprintf(&b, "Adapter: %s\nPEFT:    %s (for Hugging Face PEFT)\n", sum.AdapterFile, sum.Adapter)
 	}
@@ -204,6 +207,9 @@ func initFlags(s job.Settings, sum Summary) []string {
 		return nil
 	}
 	flags := []string{"--init", sum.AdapterFile, "--method", s.Method, "--prompt-length", fmt.Sprint(s.PromptLength)}
+	if s.PerLayer() {
+		flags = append(flags, "--prompt-layers", s.PromptLayers)
+	}
 	if s.Bottleneck > 0 {
 		flags = append(flags, "--bottleneck", fmt.Sprint(s.Bottleneck))
 	}

@@ -66,8 +66,8 @@ func withHead(w adapter.Weights, base adapter.Base) (adapter.Weights, error) {
 	return w, nil
 }
 
-// compute runs prompt tuning, generation and fine-tuning, whose ops include those of LoRA. An
-// encoder trains a prompt, LoRA and a head instead.
+// compute runs prompt tuning, generation, a prefix and fine-tuning, whose ops include those of
+// LoRA. An encoder trains LoRA and a head instead of generating and fine-tuning.
 func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	cfg := arch.Info()
 	r := rand.New(rand.NewPCG(1, 1))
@@ -109,6 +109,15 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	query := nn.Query{Source: pairs[1].Source, MaxNew: 2, Head: tuned.Head}
 	if _, err := m.Infer([][]float32{prompt}, []nn.Query{query}); err != nil {
 		return cmp.Or(e.err, err)
+	}
+
+	if len(cfg.Attention) > 0 {
+		layer := adapter.LayerPrompt{Name: cfg.Attention[0].Name, Rows: prompt}
+		tuned.Prompt, tuned.LoRA = nil, nil
+		tuned.Prefix = &adapter.Prefix{Length: 4, Layers: []adapter.LayerPrompt{layer}}
+		if err := m.LossGrads(tuned, [][]nn.Pair{pairs[1:]}, [][]float64{{0}}, grads); err != nil {
+			return cmp.Or(e.err, err)
+		}
 	}
 
 	f, ok := arch.(nn.FineTunable)

@@ -1,0 +1,185 @@
+package adapter
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/prompt"
+)
+
+// These are the values of Options.PromptLayers.
+const (
+	LayersInput   = "input"   // LayersInput prepends one prompt to the source, as in the paper.
+	LayersDecoder = "decoder" // LayersDecoder gives each attention sublayer of the decoder a prompt.
+	LayersAll     = "all"     // LayersAll gives every attention sublayer that runs a prompt.
+)
+
+// PromptLayers lists the values of Options.PromptLayers.
+var PromptLayers = []string{LayersInput, LayersDecoder, LayersAll}
+
+const (
+	// PrefixRMSLimit bounds the RMS of a row of a Prefix before the norm weight is applied. Without
+	// it, a high learning rate makes the prefix draw all attention, and training does not recover.
+	PrefixRMSLimit = 3
+
+	prefixInitRMS           = 0.1 // RMS of new rows if Options.InitStd is 1
+	defaultPrefixBottleneck = 4
+	prefixSuffix            = "." + tensorPrompt
+)
+
+// Prefix holds per-layer prompts: prefix tuning (Li and Liang, 2021) whose keys and values come
+// from the frozen projections. A row x of a sublayer's prompt becomes
+//
+//	g ∘ x / √(1 + mean(x²)/PrefixRMSLimit²)
+//
+// where g is the weight of [Attention.Norm], or 1. The sublayer projects this to a key and a value,
+// which every query sees without position bias. Models cache a Prefix by address, so it must not
+// change after its first use.
+type Prefix struct {
+	Length int
+	Layers []LayerPrompt
+}
+
+// LayerPrompt is the prompt of one attention sublayer.
+type LayerPrompt struct {
+	Name string    // see Attention.Name
+	Rows []float32 // row-major [length, d_model]
+}
+
+// Attention describes an attention sublayer by its modules in Transformers.
+type Attention struct {
+	Name       string // Name is the full name, such as "encoder.block.0.layer.0.SelfAttention".
+	Key, Value string // Key and Value name the projections within that module.
+	// Norm is the full name of the RMSNorm whose output the projections read. It is empty if there is
+	// none, as in a post-norm encoder.
+	Norm    string
+	Decoder bool // Decoder is set if the sublayer is part of the decoder.
+}
+
+// Size returns the number of elements in the rows of x, which may be nil.
+func (x *Prefix) Size() (n int) {
+	for i := 0; x != nil && i < len(x.Layers); i++ {
+		n += len(x.Layers[i].Rows)
+	}
+	return n
+}
+
+// Validate checks the shapes and that all values are finite. A nil Prefix is valid.
+func (x *Prefix) Validate(dim int) (err error) {
+	if x == nil {
+		return nil
+	}
+	if len(x.Layers) == 0 {
+		return errors.New("the per-layer prompt has no layers, want at least one")
+	}
+	for _, l := range x.Layers {
+		err = cmp.Or(err, checkTensor(l.Name+prefixSuffix, l.Rows, x.Length*dim))
+	}
+	return err
+}
+
+// prefixLayers returns the names of the sublayers that have a prompt.
+func (b Base) prefixLayers(c Config) (names []string, _ error) {
+	if c.Method != prompt.DPT || c.PromptLayers != LayersDecoder && c.PromptLayers != LayersAll {
+		return nil, fmt.Errorf("method %s does not support the prompt layers %q", c.Method, c.PromptLayers)
+	}
+	for _, a := range b.Attention {
+		// A head replaces the decoder, unless the model has nothing else.
+		runs := c.Head == nil || !a.Decoder || b.Attention[0].Decoder
+		if runs && (a.Decoder || c.PromptLayers == LayersAll) {
+			names = append(names, a.Name)
+		}
+	}
+	if names == nil {
+		return nil, fmt.Errorf("the prompt layers are %q, but no decoder runs with this model and head; select %q",
+			c.PromptLayers, LayersAll)
+	}
+	return names, nil
+}
+
+// initPrefix returns the initial factors of each layer's prompt.
+func (a *Adapter) initPrefix(o Options, start Start) (params []float32, _ error) {
+	saved, c := start.Saved, a.Prompt()
+	if o.Init != "" && len(saved.Prefix.Layers) != len(a.layers) {
+		return nil, fmt.Errorf("it has prompts for %d attention sublayers, want %d; select its prompt layers and head",
+			len(saved.Prefix.Layers), len(a.layers))
+	}
+	std := o.InitStd * math.Sqrt(prefixInitRMS/math.Sqrt(float64(c.Bottleneck)))
+	for _, name := range a.layers {
+		s := prompt.Initializer{Seed: start.Seed, Std: std, Scope: name + "."}
+		factors, err := c.Init(s)
+		if o.Init != "" {
+			factors, err = initFromFile(c, saved.Layer(name), s)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		params = append(params, factors...)
+	}
+	return params, nil
+}
+
+// prefixFile returns the rows and factors of each layer's prompt.
+func (a *Adapter) prefixFile(params []float32) (File, error) {
+	file := File{Prefix: &Prefix{Length: a.PromptLength}}
+	for i, name := range a.layers {
+		layer, err := PromptFile(a.Prompt(), a.promptParams(params, i), nil)
+		if err != nil {
+			return File{}, err
+		}
+		file.Prefix.Layers = append(file.Prefix.Layers, LayerPrompt{name, layer.Embeddings})
+		for _, f := range layer.Factors {
+			file.Factors = append(file.Factors, Factor{name + "." + f.Name, f.Shape, f.Data})
+		}
+	}
+	slices.SortFunc(file.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
+	return file, nil
+}
+
+// Layer returns the prompt of one sublayer of p.Prefix and its factors, as if it were an input
+// prompt. The result is empty if there is no such layer.
+func (p File) Layer(name string) (layer File) {
+	for _, l := range p.Prefix.Layers {
+		if l.Name == name {
+			layer = File{Length: p.Prefix.Length, Dim: p.Dim, Embeddings: l.Rows}
+		}
+	}
+	for _, f := range p.Factors {
+		if short, ok := strings.CutPrefix(f.Name, name+"."); ok {
+			layer.Factors = append(layer.Factors, Factor{short, f.Shape, f.Data})
+		}
+	}
+	return layer
+}
+
+// readLayer reads the rows of a sublayer's prompt, and its factors if the file has them.
+func (p *File) readLayer(f *checkpoint.File, name string) error {
+	rows, err := readFactor(f, name+prefixSuffix)
+	if err := cmp.Or(err, rows.wantMatrix()); err != nil {
+		return err
+	}
+	p.Prefix, p.Dim = cmp.Or(p.Prefix, &Prefix{Length: rows.Shape[0]}), rows.Shape[1]
+	p.Prefix.Layers = append(p.Prefix.Layers, LayerPrompt{name, rows.Data})
+	for _, factor := range []string{name + "." + tensorA, name + "." + tensorB} {
+		if f.Has(factor) {
+			t, err := readFactor(f, factor)
+			if err != nil {
+				return err
+			}
+			p.Factors = append(p.Factors, t)
+		}
+	}
+	slices.SortFunc(p.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
+	return nil
+}
+
+// isLayerFactor reports whether a tensor is a factor that readLayer reads.
+func isLayerFactor(f *checkpoint.File, name string) bool {
+	dot := strings.LastIndexByte(name, '.')
+	return dot > 0 && (name[dot+1:] == tensorA || name[dot+1:] == tensorB) && f.Has(name[:dot]+prefixSuffix)
+}

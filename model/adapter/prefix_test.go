@@ -1,0 +1,89 @@
+package adapter
+
+import (
+	"errors"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var twoStacks = Base{Dim: 64, Features: 64, Attention: []Attention{
+	{Name: "encoder.0"}, {Name: "decoder.10", Decoder: true}, {Name: "decoder.1", Decoder: true},
+}}
+
+func perLayer(layers string) Options {
+	return Options{Method: "dpt", PromptLength: 10, PromptLayers: layers, InitStd: 1}
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func TestPromptLayers(t *testing.T) {
+	head := &Classes{Counts: []int{1, 1}, Examples: 2, FeatureScale: 1}
+	for _, c := range []struct {
+		layers  string
+		classes *Classes
+		prompts int // 0 if the choice is rejected
+	}{
+		{LayersInput, nil, 1}, {LayersAll, nil, 3}, {LayersDecoder, nil, 2},
+		{LayersAll, head, 1}, {LayersDecoder, head, 0},
+	} {
+		a, err := perLayer(c.layers).Resolve(twoStacks, c.classes, 1)
+		if (err != nil) != (c.prompts == 0) {
+			t.Fatalf("%+v: got error %v", c, err)
+		}
+		if err != nil {
+			continue
+		}
+		factors := 0
+		for _, g := range a.Groups(1) {
+			factors += min(g.FactorCols, 1)
+		}
+		if factors != 2*c.prompts || (a.PromptLayers == "") != (c.layers == LayersInput) {
+			t.Errorf("%+v: got %d factors and the stored layers %q", c, factors, a.PromptLayers)
+		}
+	}
+}
+
+func TestPerLayerFilesInitializeJobs(t *testing.T) {
+	o := perLayer(LayersAll)
+	a := must(o.Resolve(twoStacks, nil, 1))
+	params := must(a.Init(o, Start{Seed: 1}))
+	file := must(a.File(params, nil))
+	first, second := file.Prefix.Layers[0].Rows, file.Prefix.Layers[1].Rows
+	var squares float64
+	for _, v := range slices.Concat(first, second) {
+		squares += float64(v * v)
+	}
+	if rms := math.Sqrt(squares / float64(2*len(first))); rms < 0.07 || rms > 0.13 || slices.Equal(first, second) {
+		t.Errorf("got initial rows with an RMS of %v, want about 0.1 and different layers", rms)
+	}
+
+	dir, path := t.TempDir(), filepath.Join(t.TempDir(), FileName)
+	if err := errors.Join(Write(path, file), ExportPEFT(dir, file, "", twoStacks)); err != nil {
+		t.Fatal(err)
+	}
+	o.Init = path
+	saved := Start{Seed: 2, Saved: must(Read(path))}
+	if got := must(a.Init(o, saved)); !slices.Equal(got, params) {
+		t.Error("the file does not restore the factors")
+	}
+	// The exported directory has only the rows, which are factored again.
+	got := must(a.Weights(must(a.Init(o, Start{Saved: must(Read(dir))})))).Prefix.Layers[1].Rows
+	if !slices.EqualFunc(got, second, func(x, y float32) bool { return math.Abs(float64(x-y)) < 1e-6 }) {
+		t.Error("the exported directory does not restore the rows")
+	}
+	for layers, want := range map[string]string{LayersInput: "prompt layers", LayersDecoder: "3 attention sublayers"} {
+		o.PromptLayers = layers
+		_, err := must(o.Resolve(twoStacks, nil, 1)).Init(o, saved)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want an error about the %s", layers, err, want)
+		}
+	}
+}

@@ -1,0 +1,239 @@
+package nn
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine"
+)
+
+// This file applies per-layer prompts (adapter.Prefix). A sublayer attends to its own keys and to
+// the prefix separately, and merges the results. The prefix therefore needs no position bias, mask
+// or rows in a network's KV cache. A family only lists its sublayers in Info.Attention, and passes
+// Input.Prefixes to Pass.Segments.
+
+// prefixLayer is an attention sublayer that can take a prefix.
+type prefixLayer struct {
+	index      int
+	norm       RMSNorm // limits the RMS of a row and applies the norm weight
+	linear     *Linear // its output columns [col, col+width) are the keys followed by the values
+	col, width int
+	// grad [micro-batches·length, linear's outputs] accumulates the gradient of the projected prefix.
+	grad engine.Tensor
+}
+
+// loadPrefixLayers prepares the attention sublayers of a loaded network.
+func (l *Loader) loadPrefixLayers(info *Info) {
+	const limit = adapter.PrefixRMSLimit
+	l.Pass.prefixLayers = map[string]*prefixLayer{}
+	for i, a := range info.Attention {
+		// x/√(1 + mean(x²)/limit²) is limit times an RMSNorm whose epsilon is limit².
+		weight := slices.Repeat([]float32{limit}, info.Dim)
+		if a.Norm != "" {
+			for j, g := range l.Tensor(a.Norm+".weight", info.Dim) {
+				weight[j] *= g
+			}
+		}
+		norm, err := l.Pass.Engine.NewNormWeight(weight)
+		if l.Fail(a.Name, err); l.Err != nil {
+			return
+		}
+		k, v := l.Pass.lora.modules[a.Name+"."+a.Key], l.Pass.lora.modules[a.Name+"."+a.Value]
+		if k.linear != v.linear || k.col+k.out != v.col {
+			panic("nn: the key and value projections of " + a.Name + " are not adjacent in one Linear")
+		}
+		k.linear.prefix = &prefixLayer{
+			index: i, norm: RMSNorm{Weight: norm, Eps: limit * limit}, linear: k.linear, col: k.col, width: 2 * k.out,
+		}
+		l.Pass.prefixLayers[a.Name] = k.linear.prefix
+	}
+}
+
+// keysAndValues returns the columns of t, an output of the layer's Linear, that attention reads.
+func (l *prefixLayer) keysAndValues(ws engine.Workspace, t engine.Tensor) engine.Tensor {
+	return ws.View(t, 0, t.Rows(), l.col, l.width)
+}
+
+// CheckPrefix checks that a prefix, which may be nil, fits the model. It is safe for concurrent
+// use.
+func (c *Info) CheckPrefix(x *adapter.Prefix, lora *adapter.LoRA) error {
+	if x == nil {
+		return nil
+	}
+	if lora != nil {
+		return errors.New("a per-layer prompt cannot be combined with LoRA")
+	}
+	for _, l := range x.Layers {
+		if !slices.ContainsFunc(c.Attention, func(a adapter.Attention) bool { return a.Name == l.Name }) {
+			return fmt.Errorf("the prompt for %s does not belong to an attention sublayer of the model", l.Name)
+		}
+		if x.Length < 1 || len(l.Rows) != x.Length*c.Dim {
+			return fmt.Errorf("the prompt for %s has %d elements, want %d rows of d_model %d",
+				l.Name, len(l.Rows), x.Length, c.Dim)
+		}
+	}
+	return nil
+}
+
+// prefixCache holds the keys and values of recently used prefixes, so that decoding steps do not
+// project them again.
+type prefixCache struct {
+	ws         engine.Workspace
+	kv         []engine.Tensor // [rows, width] for each prefixLayer
+	used, rows int
+	entries    map[*adapter.Prefix]cachedPrefix
+}
+
+type cachedPrefix struct {
+	engine.Span
+	has []bool // whether the prefix has rows for each prefixLayer
+}
+
+// prefixElems returns the size of the keys and values of a prefix, which may be nil, in all layers.
+func (p *Pass) prefixElems(x *adapter.Prefix) (n int) {
+	if x == nil {
+		return 0
+	}
+	for _, l := range p.prefixLayers {
+		n += x.Length * l.width
+	}
+	return n
+}
+
+// loadPrefixes caches prefixes for the following passes, ignoring nil ones. If they do not fit, it
+// empties the cache and gives it room for twice their rows.
+func (p *Pass) loadPrefixes(all ...*adapter.Prefix) {
+	c := &p.prefixes
+	var distinct []*adapter.Prefix
+	total, missing := 0, 0
+	for _, x := range all {
+		if x != nil && !slices.Contains(distinct, x) {
+			distinct, total = append(distinct, x), total+x.Length
+			missing += x.Length - c.entries[x].Len
+		}
+	}
+	if c.used+missing > c.rows {
+		c.ws.Reset()
+		c.used, c.rows, c.entries = 0, max(c.rows, 2*total), map[*adapter.Prefix]cachedPrefix{}
+		c.kv = make([]engine.Tensor, len(p.prefixLayers))
+		for _, l := range p.prefixLayers {
+			c.kv[l.index] = c.ws.Tensor(engine.Narrow, c.rows, l.width)
+		}
+	}
+	for _, x := range distinct {
+		if _, ok := c.entries[x]; ok {
+			continue
+		}
+		entry := cachedPrefix{engine.Span{Start: c.used, Len: x.Length}, make([]bool, len(c.kv))}
+		rows := AppendRows(nil, entry.Span)
+		for _, prompt := range x.Layers {
+			l := p.prefixLayers[prompt.Name]
+			projected := p.Linear(p.Tmp, engine.Narrow, p.normPrefix(l, prompt.Rows).Y, l.linear)
+			p.Engine.ScatterRows(c.kv[l.index], l.keysAndValues(p.Tmp, projected), p.Tmp.Index(rows))
+			entry.has[l.index] = true
+		}
+		c.entries[x], c.used = entry, c.used+x.Length
+	}
+}
+
+// normPrefix resets the scratch memory and computes the input of a layer's projection in it.
+func (p *Pass) normPrefix(l *prefixLayer, rows []float32) NormSaved {
+	p.Tmp.Reset()
+	dim := l.linear.Weight.In()
+	x := p.Tmp.Tensor(engine.Wide, len(rows)/dim, dim)
+	p.Engine.Upload(x, rows)
+	return p.Norm(p.Tmp, Stream{X: x}, l.norm, l.linear)
+}
+
+// HasPrefix reports whether x, a prefix of the current pass or nil, has rows for the sublayer whose
+// keys come from kv.
+func (p *Pass) HasPrefix(x *adapter.Prefix, kv *Linear) bool {
+	return x != nil && kv.prefix != nil && p.prefixes.entries[x].has[kv.prefix.index]
+}
+
+// attendToPrefixes merges attention to each segment's prefix into s.Out and s.LogNorm.
+func (p *Pass) attendToPrefixes(s *AttentionSaved, seg Segments, kv *Linear) {
+	var spec engine.SegmentSpec
+	var runs []engine.Span
+	for i, x := range seg.prefixes {
+		if !p.HasPrefix(x, kv) {
+			continue
+		}
+		q := seg.queries[i]
+		spec.Q, spec.KV = append(spec.Q, q), append(spec.KV, p.prefixes.entries[x].Span)
+		if last := len(runs) - 1; last >= 0 && runs[last].Start+runs[last].Len == q.Start {
+			runs[last].Len += q.Len
+		} else {
+			runs = append(runs, q)
+		}
+	}
+	if runs == nil {
+		return
+	}
+	n, heads, cached := s.Q.Rows(), s.LogNorm.Cols(), p.prefixes.kv[kv.prefix.index]
+	out, lse := p.Tmp.Tensor(engine.Narrow, n, s.Out.Cols()), p.Tmp.Tensor(engine.Wide, n, heads)
+	k, v := Columns(p.Tmp, cached, 0, 2), Columns(p.Tmp, cached, 1, 2)
+	p.Engine.AttentionForward(out, lse, s.Q, k, v, p.Tmp.Segments(spec), nil, heads)
+	for _, r := range runs {
+		rows := func(t engine.Tensor) engine.Tensor { return p.Rows(t, r.Start, r.Len) }
+		p.Engine.MergeAttention(rows(s.Out), rows(s.LogNorm), rows(out), rows(lse))
+	}
+}
+
+// prefixBackward adds the prefix's term to dq, and accumulates the gradient of its keys and values.
+// In training, the segments are the examples, and all have the same prefix. Each gets its own copy,
+// so that examples are summed in order, regardless of pass boundaries.
+func (p *Pass) prefixBackward(dq, dout engine.Tensor, s *AttentionSaved, seg Segments, kv *Linear) {
+	if seg.prefixes == nil || !p.HasPrefix(seg.prefixes[0], kv) {
+		return
+	}
+	l, span := kv.prefix, p.prefixes.entries[seg.prefixes[0]].Span
+	spec := engine.SegmentSpec{Q: seg.queries}
+	var from, to []int32
+	for i := range seg.queries {
+		spec.KV = append(spec.KV, engine.Span{Start: len(from), Len: span.Len})
+		from = AppendRows(from, span)
+		to = AppendRows(to, engine.Span{Start: p.microBatch[i] * span.Len, Len: span.Len})
+	}
+	copies, dcopies := p.Gather(p.Tmp, p.prefixes.kv[l.index], from), p.Tmp.Tensor(engine.Narrow, len(from), l.width)
+	term := p.Tmp.Tensor(engine.Narrow, dq.Rows(), dq.Cols())
+	p.Engine.AttentionBackward(term, Columns(p.Tmp, dcopies, 0, 2), Columns(p.Tmp, dcopies, 1, 2), dout,
+		s.Out, s.LogNorm, s.Q, Columns(p.Tmp, copies, 0, 2), Columns(p.Tmp, copies, 1, 2),
+		p.Tmp.Segments(spec), nil, s.LogNorm.Cols())
+	p.addRows(dq, term, AppendRows(nil, engine.Span{Len: dq.Rows()}))
+	p.addRows(l.keysAndValues(p.Tmp, l.grad), dcopies, to)
+}
+
+// addRows adds row i of src to row rows[i] of dst, in order. It overwrites rows.
+func (p *Pass) addRows(dst, src engine.Tensor, rows []int32) {
+	for i := range rows {
+		rows[i] = ^rows[i]
+	}
+	p.Engine.EmbedBackward(dst, src, p.Tmp.Index(rows))
+}
+
+// beginPrefixGradients gives the layers of a prefix zeroed accumulators for each micro-batch.
+func (p *Pass) beginPrefixGradients(x *adapter.Prefix, microBatches int) {
+	for _, prompt := range x.Layers {
+		l := p.prefixLayers[prompt.Name]
+		l.grad = p.Zeros(p.Call, microBatches*x.Length, l.linear.Weight.Out())
+	}
+}
+
+// prefixGradients returns the gradient of the rows, [layers·micro-batches·x.Length, Dim]. The rows
+// are the same in all examples, so each micro-batch's sum is backpropagated once.
+func (p *Pass) prefixGradients(x *adapter.Prefix, microBatches, dim int) engine.Tensor {
+	grads, row := p.Zeros(p.Call, len(x.Layers)*microBatches*x.Length, dim), 0
+	for _, prompt := range x.Layers {
+		l := p.prefixLayers[prompt.Name]
+		saved := p.normPrefix(l, prompt.Rows)
+		dy := p.LinearBackward(engine.Wide, l.grad, nil, l.linear)
+		for i := range microBatches {
+			p.NormBackward(p.Rows(grads, row, x.Length), p.Rows(dy, i*x.Length, x.Length), saved, l.norm)
+			row += x.Length
+		}
+	}
+	return grads
+}

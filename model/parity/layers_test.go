@@ -1,0 +1,89 @@
+package parity_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+)
+
+// TestPerLayerPrompts compares the loss, the gradients of all factors and greedy decoding with
+// PyTorch in float64.
+func TestPerLayerPrompts(t *testing.T) {
+	const length, bottleneck = 5, 2
+	for _, name := range tiny {
+		for _, layers := range []string{adapter.LayersAll, adapter.LayersDecoder} {
+			t.Run(name+"/"+layers, func(t *testing.T) {
+				var in batch
+				var expected map[string]outcome
+				readJSON(t, name+"/batch.json", &in)
+				readJSON(t, name+"/layers.json", &expected)
+				b, golden, want := backbone(t, name), tensors(t, name+"/layers.safetensors"), expected[layers]
+				o := adapter.Options{Method: "dpt", PromptLength: length, Bottleneck: bottleneck, PromptLayers: layers}
+				a, err := o.Resolve(b.Base(), nil, 0)
+				if err != nil {
+					t.Fatal(err)
+				}
+				var params []float32
+				for _, l := range b.Base().Attention {
+					if l.Decoder || layers == adapter.LayersAll {
+						params = append(params, golden(l.Name+".A", b.Dim(), bottleneck)...)
+						params = append(params, golden(l.Name+".B", bottleneck, length)...)
+					}
+				}
+				w, err := a.Weights(params)
+				if err != nil {
+					t.Fatal(err)
+				}
+				res, grad, err := b.LossGrad(w, in.pairs())
+				if err != nil {
+					t.Fatal(err)
+				}
+				for i := range grad {
+					grad[i] /= float32(res.Tokens)
+				}
+				grads, err := a.Backward(params, [][]float32{grad})
+				if err != nil {
+					t.Fatal(err)
+				}
+				within(t, "loss", relative(res.Loss/float64(res.Tokens), want.Loss), lossBound)
+				within(t, "gradient", relativeNorm(grads[0], golden(layers, a.Size())), 1e-5)
+
+				outputs, scored, err := b.Evaluate(w, in.pairs(), in.MaxNewTokens)
+				if err != nil || !slices.EqualFunc(outputs, want.Greedy, slices.Equal) {
+					t.Errorf("got the outputs %v (%v), want %v", outputs, err, want.Greedy)
+				}
+				if !slices.Equal(scored.Losses, res.Losses) {
+					t.Errorf("got the losses %v in inference, want %v as in training", scored.Losses, res.Losses)
+				}
+			})
+		}
+	}
+}
+
+// TestPerLayerPromptsInEncoder covers a post-norm encoder with scaled scores, biases and a head.
+func TestPerLayerPromptsInEncoder(t *testing.T) {
+	b, golden := backbone(t, "encoders/roberta"), tensors(t, "encoders/roberta-layers.safetensors")
+	o := adapter.Options{Method: "dpt", PromptLength: 5, Bottleneck: 2, PromptLayers: adapter.LayersAll}
+	a, err := o.Resolve(b.Base(), &adapter.Classes{Counts: []int{1, 1}, FeatureScale: 1}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	params := golden("params", a.Size())
+	w, err := a.Weights(params)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, grads, err := b.LossGrads(w, [][]model.Pair{{
+		{Source: []int32{0, 9, 17, 40, 5, 2}, Target: []int32{0}}, {Source: []int32{0, 33, 2}, Target: []int32{1}},
+	}})
+	if err == nil {
+		grads, err = a.Backward(params, grads)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	factors := a.Size() - a.Head.Size()
+	within(t, "gradient", relativeNorm(grads[0][:factors], golden("grad", a.Size())[:factors]), 1e-5)
+}
