@@ -3,7 +3,6 @@ package worker
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"runtime"
 	"slices"
@@ -20,11 +19,6 @@ import (
 // assigned, cached and audited like gradients. The workers then solve the regression together, with
 // one all-reduce per pass over the features. A retry encodes only the micro-batches that were lost,
 // and repeats the much cheaper passes.
-
-// classifier is a Backbone that returns features; *model.Backbone documents the method.
-type classifier interface {
-	Classify(w adapter.Weights, pairs []model.Pair) ([]model.Reply, model.Result, error)
-}
 
 // fitting reports whether the next step fits the head.
 func (t *trainer) fitting() bool { return t.state.Step == 0 && t.adapter.FitExamples() > 0 }
@@ -52,17 +46,13 @@ const collectEvery = 128 << 20
 
 // features is like lossGrads, but contributes the row-major features of the examples.
 func (t *trainer) features(microBatches [][]model.Pair) ([]*contribution, error) {
-	b, ok := t.backbone.(classifier)
-	if !ok {
-		return nil, errors.New("the backbone does not support classification heads")
-	}
 	w, err := t.adapter.Weights(t.state.Params)
 	if err != nil {
 		return nil, err
 	}
 	list := make([]*contribution, len(microBatches))
 	for i, pairs := range microBatches {
-		replies, _, err := b.Classify(w, pairs)
+		replies, _, err := t.backbone.Classify(w, pairs)
 		if err != nil {
 			return nil, err
 		}

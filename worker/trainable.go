@@ -22,6 +22,7 @@ type Backbone interface {
 	Numerics() string
 	LossGrads(w adapter.Weights, microBatches [][]model.Pair) ([]model.Result, [][]float32, error)
 	Evaluate(w adapter.Weights, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error)
+	Classify(w adapter.Weights, pairs []model.Pair) ([]model.Reply, model.Result, error)
 	Close() error
 }
 

@@ -53,6 +53,7 @@ func (o *Outputs) checkSteps() error {
 		epoch   int
 		example string
 	}
+	fitted := o.Job.Settings.FitExamples()
 	seen := map[use]int64{} // The step that applied the example.
 	for i, l := range o.Steps {
 		if l.Step != int64(i+1) {
@@ -60,6 +61,9 @@ func (o *Outputs) checkSteps() error {
 		}
 		for _, id := range l.Examples {
 			u := use{int(l.Epoch), id}
+			if fitted > 0 && l.Step == 1 {
+				u.epoch = 0 // The fit is a pass of its own, which replaces the first batch.
+			}
 			if before, again := seen[u]; again {
 				return fmt.Errorf("example %s of epoch %d is applied in steps %d and %d, want once",
 					id, l.Epoch, before, l.Step)
@@ -71,6 +75,9 @@ func (o *Outputs) checkSteps() error {
 	steps, examples := s.Steps, s.Epochs*s.TrainExamples
 	if o.Job.StoppedEarly != "" {
 		steps, examples = o.Job.Step, int(o.Job.Step)*s.BatchSize
+	}
+	if fitted > 0 {
+		examples += s.TrainExamples - min(s.BatchSize, s.TrainExamples)
 	}
 	if int64(len(o.Steps)) != steps {
 		return fmt.Errorf("metrics.jsonl has %d lines, want %d", len(o.Steps), steps)

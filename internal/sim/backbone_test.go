@@ -3,6 +3,7 @@ package sim
 import (
 	"encoding/binary"
 	"hash/fnv"
+	"slices"
 	"time"
 
 	"github.com/dptune/dpt/model"
@@ -24,7 +25,7 @@ type backbone struct {
 	interrupted func() bool
 }
 
-func (b *backbone) Base() adapter.Base { return adapter.Base{Dim: b.dim} }
+func (b *backbone) Base() adapter.Base { return adapter.Base{Dim: b.dim, Features: b.dim} }
 func (b *backbone) Name() string       { return "simulated" }
 func (b *backbone) EngineName() string { return "simulated" }
 func (b *backbone) Numerics() string   { return b.numerics }
@@ -54,6 +55,9 @@ func (b *backbone) LossGrads(w adapter.Weights, microBatches [][]model.Pair) ([]
 	for i, pairs := range microBatches {
 		if results[i], grads[i] = b.lossGrad(w.Prompt, pairs); b.interrupted() {
 			return nil, nil, model.ErrInterrupted
+		}
+		if h := w.Head; h != nil {
+			grads[i] = slices.Concat(grads[i], h.Weight, h.Bias) // The head decays.
 		}
 	}
 	return results, grads, nil
@@ -100,9 +104,33 @@ func (b *backbone) Evaluate(
 	}
 	out := make([][]int32, len(pairs))
 	for k, p := range pairs {
-		if (len(w.Prompt) > 0 && w.Prompt[0] < 0) == (target(p)(0) < 0) && len(p.Target) > 0 {
+		if w.Head != nil {
+			out[k] = w.Head.Predict(w.Head.Losses(b.features(p)))
+		} else if (len(w.Prompt) > 0 && w.Prompt[0] < 0) == (target(p)(0) < 0) && len(p.Target) > 0 {
 			out[k] = p.Target[:min(len(p.Target)-1, maxNew)]
 		}
 	}
 	return out, res, nil
+}
+
+// Classify returns the features of each pair.
+func (b *backbone) Classify(w adapter.Weights, pairs []model.Pair) ([]model.Reply, model.Result, error) {
+	res, _ := b.lossGrad(w.Prompt, pairs)
+	if b.interrupted() {
+		return nil, model.Result{}, model.ErrInterrupted
+	}
+	replies := make([]model.Reply, len(pairs))
+	for k, p := range pairs {
+		replies[k].Features = b.features(p)
+	}
+	return replies, res, nil
+}
+
+// features returns the start of a pair's target vector.
+func (b *backbone) features(p model.Pair) []float64 {
+	x, at := make([]float64, b.dim), target(p)
+	for i := range x {
+		x[i] = at(i)
+	}
+	return x
 }

@@ -174,7 +174,13 @@ func references(t *testing.T) References {
 		return madeReferences
 	}
 	refs := References{}
-	for _, plan := range append(ReferenceQueuePlans(), ReferencePlan(false), ReferencePlan(true)) {
+	plans := ReferenceQueuePlans()
+	for _, evaluate := range []bool{false, true} {
+		withHead := ReferencePlan(evaluate)
+		withHead.Head = true
+		plans = append(plans, ReferencePlan(evaluate), withHead)
+	}
+	for _, plan := range plans {
 		rep := runPlan(t, plan, Options{})
 		if len(rep.Violations) > 0 || len(rep.References) == 0 {
 			t.Fatalf("reference run: %q\n%s", rep.Violations, strings.Join(rep.Trace, "\n"))

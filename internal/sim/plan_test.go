@@ -21,6 +21,7 @@ type Plan struct {
 	CommitEvery  int64
 	CommitWindow int
 	Evaluate     bool
+	Head         bool // The job has a linear head, which step 1 fits in many all-reduces.
 	Compact      replica.Compaction
 	Large        bool          // All trainer states are stored as blobs.
 	Byzantine    Byzantine     // The behavior of an extra Byzantine worker, if any.
@@ -190,6 +191,7 @@ func PlanOf(seed uint64) Plan {
 	if r := seededRand(seed, "numerics"); p.Byzantine == "" && r.IntN(8) == 0 {
 		p.OtherNumerics = pick(r, [][]string{{"w2"}, {"w2", "w3"}, {"w3", "w4", "w5"}})
 	}
+	p.Head = p.Byzantine == "" && !p.usesQueue() && seededRand(seed, "head").IntN(8) == 0
 	sort.SliceStable(p.Faults, func(i, j int) bool { return p.Faults[i].At < p.Faults[j].At })
 	return p
 }
@@ -303,6 +305,9 @@ func (p *Plan) settings() job.Settings {
 	s := job.DefaultSettings()
 	s.PromptLength, s.Bottleneck, s.Shots, s.Epochs, s.BatchSize, s.MicroBatch = 2, 1, 11, 3, 4, 1
 	s.MaxSourceLength, s.MaxTargetLength, s.EvalEvery = 24, 4, -1
+	if p.Head {
+		s.Head = job.HeadLinear
+	}
 	if p.Evaluate {
 		s.EvalEvery, s.EvalFirst, s.EvalUntuned = 4, false, true
 	}

@@ -1,0 +1,54 @@
+package cluster
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/worker"
+)
+
+// encodingCounter counts the examples whose features a worker computes.
+type encodingCounter struct {
+	worker.Backbone
+	examples *atomic.Int64
+}
+
+func (b encodingCounter) Classify(w adapter.Weights, pairs []model.Pair) ([]model.Reply, model.Result, error) {
+	b.examples.Add(int64(len(pairs)))
+	return b.Backbone.Classify(w, pairs)
+}
+
+func TestFitEncodesOnceAndSurvivesALostWorker(t *testing.T) {
+	s := settings()
+	s.Method, s.Bottleneck, s.EvalEvery, s.Data = adapter.MethodHead, 0, 0, ""
+	s.Shots, s.BatchSize, s.Epochs, s.Head = 40, 40, 1, job.HeadLinear
+	var encoded atomic.Int64
+	alone := startCoordinator(t, s, 1, t.TempDir(), "")
+	alone.startWorkers(1, withBackbone(func(b worker.Backbone) worker.Backbone { return encodingCounter{b, &encoded} }))
+	alone.finish()
+	file := readJob(t, alone.out)
+	if encoded.Load() != int64(s.Shots) {
+		t.Errorf("encoded %d examples, want %d", encoded.Load(), s.Shots)
+	}
+
+	// The worker stops when only it has its features.
+	c := startCoordinator(t, s, 3, t.TempDir(), "")
+	stop := make(chan context.CancelFunc, 1)
+	lose := sync.OnceFunc(func() { (<-stop)() })
+	cancel, _ := c.startWorker("lost", func(cfg *worker.Config) {
+		cfg.Mark = func(point string) {
+			if point == worker.BeforeReduce {
+				lose()
+			}
+		}
+	})
+	stop <- cancel
+	c.startWorkers(2, nil)
+	c.finish()
+	c.mustEqual(readFile(t, alone.out, "adapter.safetensors"), file)
+}
