@@ -17,6 +17,10 @@ import (
 // splitColumns are the usual names of a column that assigns each row to a split.
 var splitColumns = []string{"split", "Split", "set", "subset", "partition"}
 
+// longTarget is the mean number of words above which targets are scored with ROUGE, because exact
+// matches become too rare to tell two models apart.
+const longTarget = 15
+
 // Inference configures [InferConfig].
 type Inference struct {
 	File     string // File is the training file. If it is empty, the split is found by its name.
@@ -37,6 +41,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 		return d, err
 	}
 	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
+	targets, words := 0, 0
 	strata, held := newHoldout(d, opt.Classify), false
 	_, err := d.scan(fsys, nil, func(o rows.Object) {
 		if _, ok := o.Find(d.Answer); !ok {
@@ -50,6 +55,9 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 				column.first = value
 			}
 			column.counts[value]++
+		} else {
+			target := fieldText(rows.NewObject(o.Fields, o.Loose), d.Answer) // Parsing reports errors.
+			targets, words = targets+1, words+len(strings.Fields(target))
 		}
 	})
 	if err != nil {
@@ -59,6 +67,9 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 		if err := column.infer(&d); err != nil {
 			return d, fmt.Errorf("column %q %w", d.Answer, err)
 		}
+	}
+	if words > longTarget*targets && d.Metrics == nil {
+		d.Metrics = []string{"rougeL", "rouge1", "rouge2"}
 	}
 	if !opt.HasVal {
 		if opt.HasVal, err = d.findVal(fsys, opt.File, log); err != nil {
@@ -212,18 +223,31 @@ func (s *Split) Overlap(t *Training) (n int) {
 	return n
 }
 
-// Sample returns a split with a fixed random subset of n evaluation examples, in file order. It
-// returns s if n is not positive or s has at most n examples.
-func (s *Split) Sample(n int) *Split {
-	if n <= 0 || n >= len(s.Eval) {
-		return s
+// Sample returns a split with a fixed random subset of n evaluation examples, in file order, and
+// their indices in s.Eval. Groups stay whole, which may add a few examples. If n is not positive,
+// it returns all examples.
+func (s *Split) Sample(n int) (sample *Split, indices []int) {
+	chosen, groups := make([]bool, len(s.Eval)), map[string][]int{}
+	for i, e := range s.Eval {
+		if e.Group != "" {
+			groups[e.Group] = append(groups[e.Group], i)
+		}
 	}
-	chosen := prng.New("dpt/dataset/sample/v1", 0).Perm(len(s.Eval))[:n]
-	slices.Sort(chosen)
-	sample := *s
+	for _, i := range prng.New("dpt/dataset/sample/v1", 0).Perm(len(s.Eval)) {
+		if n > 0 && len(indices) >= n {
+			break
+		}
+		for _, member := range append([]int{i}, groups[s.Eval[i].Group]...) {
+			if !chosen[member] {
+				chosen[member], indices = true, append(indices, member)
+			}
+		}
+	}
+	slices.Sort(indices)
+	sample = new(*s)
 	sample.Eval = nil
-	for _, i := range chosen {
+	for _, i := range indices {
 		sample.Eval = append(sample.Eval, s.Eval[i])
 	}
-	return &sample
+	return sample, indices
 }

@@ -101,7 +101,7 @@ func TestHoldoutIsStratifiedAndDisjoint(t *testing.T) {
 	if min(held[0], held[1], held[2]) < 9 || len(val.Eval) > 30 || held[3] != 0 {
 		t.Errorf("held out %v, want a tenth of each class", held)
 	}
-	if got := train.Sample(20).Eval; len(got) != 20 || got[19].Label == 0 {
+	if got, _ := train.Sample(20); len(got.Eval) != 20 || got.Eval[19].Label == 0 {
 		t.Errorf("got sample %v, want 20 rows from the whole file", got)
 	}
 }

@@ -252,7 +252,9 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 	// Split the outputs by chunk.
 	replies, next := make([]*coordpb.WorkerMessage, len(chunks)), 0
 	for i, e := range chunks {
-		r := &coordpb.EvaluationReport{Generation: e.Generation, Step: e.Step, Chunk: e.Chunk, Untuned: e.Untuned}
+		r := &coordpb.EvaluationReport{
+			Generation: e.Generation, Step: e.Step, Chunk: e.Chunk, Untuned: e.Untuned, Full: e.Full,
+		}
 		for range e.Examples {
 			r.Outputs = append(r.Outputs, &coordpb.Output{
 				Tokens:     outputs[next],

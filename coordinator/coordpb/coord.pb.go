@@ -2099,6 +2099,7 @@ type Evaluate struct {
 	MaxNewTokens  int32                  `protobuf:"varint,4,opt,name=max_new_tokens,json=maxNewTokens,proto3" json:"max_new_tokens,omitempty"`
 	Examples      []*Example             `protobuf:"bytes,5,rep,name=examples,proto3" json:"examples,omitempty"` // No loss is computed for an empty target.
 	Untuned       bool                   `protobuf:"varint,6,opt,name=untuned,proto3" json:"untuned,omitempty"`  // Evaluate the model without the adapter. Valid only at step 0.
+	Full          bool                   `protobuf:"varint,7,opt,name=full,proto3" json:"full,omitempty"`        // Tells the evaluation of the whole split from that of a sample at the same step.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2175,6 +2176,13 @@ func (x *Evaluate) GetUntuned() bool {
 	return false
 }
 
+func (x *Evaluate) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
 type EvaluationReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
@@ -2182,6 +2190,7 @@ type EvaluationReport struct {
 	Chunk         int32                  `protobuf:"varint,3,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	Outputs       []*Output              `protobuf:"bytes,4,rep,name=outputs,proto3" json:"outputs,omitempty"`  // Aligned with Evaluate.examples.
 	Untuned       bool                   `protobuf:"varint,5,opt,name=untuned,proto3" json:"untuned,omitempty"` // Copied from Evaluate.
+	Full          bool                   `protobuf:"varint,6,opt,name=full,proto3" json:"full,omitempty"`       // Copied from Evaluate.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2247,6 +2256,13 @@ func (x *EvaluationReport) GetOutputs() []*Output {
 func (x *EvaluationReport) GetUntuned() bool {
 	if x != nil {
 		return x.Untuned
+	}
+	return false
+}
+
+func (x *EvaluationReport) GetFull() bool {
+	if x != nil {
+		return x.Full
 	}
 	return false
 }
@@ -2777,7 +2793,7 @@ const file_coord_proto_rawDesc = "" +
 	"generation\x12\x1f\n" +
 	"\vgradient_ns\x18\x02 \x01(\x03R\n" +
 	"gradientNs\x12#\n" +
-	"\rgradient_cost\x18\x03 \x01(\x03R\fgradientCost\"\xc7\x01\n" +
+	"\rgradient_cost\x18\x03 \x01(\x03R\fgradientCost\"\xdb\x01\n" +
 	"\bEvaluate\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2786,7 +2802,8 @@ const file_coord_proto_rawDesc = "" +
 	"\x05chunk\x18\x03 \x01(\x05R\x05chunk\x12$\n" +
 	"\x0emax_new_tokens\x18\x04 \x01(\x05R\fmaxNewTokens\x121\n" +
 	"\bexamples\x18\x05 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\x12\x18\n" +
-	"\auntuned\x18\x06 \x01(\bR\auntuned\"\xa6\x01\n" +
+	"\auntuned\x18\x06 \x01(\bR\auntuned\x12\x12\n" +
+	"\x04full\x18\a \x01(\bR\x04full\"\xba\x01\n" +
 	"\x10EvaluationReport\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2794,7 +2811,8 @@ const file_coord_proto_rawDesc = "" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05chunk\x18\x03 \x01(\x05R\x05chunk\x12.\n" +
 	"\aoutputs\x18\x04 \x03(\v2\x14.dpt.coord.v1.OutputR\aoutputs\x12\x18\n" +
-	"\auntuned\x18\x05 \x01(\bR\auntuned\"\\\n" +
+	"\auntuned\x18\x05 \x01(\bR\auntuned\x12\x12\n" +
+	"\x04full\x18\x06 \x01(\bR\x04full\"\\\n" +
 	"\x06Output\x12\x16\n" +
 	"\x06tokens\x18\x01 \x03(\x05R\x06tokens\x12\x19\n" +
 	"\bloss_sum\x18\x02 \x01(\x01R\alossSum\x12\x1f\n" +

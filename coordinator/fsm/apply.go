@@ -202,7 +202,8 @@ func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 		return err
 	}
 
-	if v := e.Evaluation; v != nil && (v.Step != e.Step || v.Untuned || !finite(v.Score) || !finite(v.Loss)) {
+	if v := e.Evaluation; v != nil && (v.Step != e.Step || v.Untuned || v.Sample != nil ||
+		!finite(v.Score) || !finite(v.Loss)) {
 		return reject("step %d carries an evaluation of step %d with score %v and loss %v",
 			e.Step, v.Step, v.Score, v.Loss)
 	}
@@ -240,6 +241,8 @@ func commitEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
 	switch {
 	case m.job == nil:
 		return reject("evaluation before any job")
+	case e.Sample != nil:
+		return completeEvaluation(m, e)
 	case ids.Step(e.Step) != m.step:
 		return reject("evaluation of step %d, committed is %d", e.Step, m.step)
 	case e.Untuned && (m.untuned != nil || m.step > 0):
@@ -265,6 +268,25 @@ func commitEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
 		v.Report = nil
 	}
 	m.evaluations = append(m.evaluations, v)
+	return nil
+}
+
+// completeEvaluation replaces the best state's evaluation on a sample with one on the whole split.
+func completeEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
+	v := evaluationOf(e)
+	i := slices.IndexFunc(m.evaluations, func(o Evaluation) bool { return o.Step == v.Step })
+	switch {
+	case i < 0 || v.Step != m.best.Step || v.Untuned:
+		return reject("full evaluation of step %d, which is not the best", e.Step)
+	case m.evaluations[i].Sample != nil || *v.Sample != m.evaluations[i].Selection():
+		return reject("full evaluation of step %d does not replace its evaluation of a sample", e.Step)
+	case !finite(e.Score) || !finite(e.Loss):
+		return reject("evaluation of step %d has score %v and loss %v", e.Step, e.Score, e.Loss)
+	}
+	m.seconds += v.Seconds
+	v.Seconds += m.evaluations[i].Seconds
+	m.evaluations = slices.Clone(m.evaluations) // Readers may still hold the old list.
+	m.evaluations[i] = v
 	return nil
 }
 

@@ -15,7 +15,7 @@ func Stale(evaluations []Evaluation) int {
 	stale := 0
 	for _, e := range evaluations {
 		if stale++; best.BeatenBy(e) {
-			best, stale = &Best{Step: e.Step, Score: e.Score, Loss: e.Loss}, 0
+			best, stale = &Best{Step: e.Step, Score: e.Selection().Score, Loss: e.Selection().Loss}, 0
 		}
 	}
 	return stale

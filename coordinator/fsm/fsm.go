@@ -212,6 +212,13 @@ func (m *Machine) Finished() bool { return m.finished }
 // Failure returns the job's permanent failure, or nil.
 func (m *Machine) Failure() *Failure { return m.failure }
 
+// BestCompleted reports whether an evaluation of the whole split has replaced the best state's
+// evaluation of a sample.
+func (m *Machine) BestCompleted() bool {
+	completed := func(e Evaluation) bool { return e.Sample != nil && e.Step == m.best.Step }
+	return slices.ContainsFunc(m.evaluations, completed)
+}
+
 // Untuned returns the evaluation of the model without an adapter, or nil.
 func (m *Machine) Untuned() *Evaluation { return m.untuned }
 

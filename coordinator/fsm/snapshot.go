@@ -213,6 +213,10 @@ func (m *Machine) Restore(data []byte) error {
 
 // Proto converts the evaluation to the body of a log entry.
 func (e Evaluation) Proto() *fsmpb.EvaluationCommitted {
+	var sample *fsmpb.Selection
+	if s := e.Sample; s != nil {
+		sample = &fsmpb.Selection{Score: s.Score, Loss: s.Loss}
+	}
 	return &fsmpb.EvaluationCommitted{
 		Step:     int64(e.Step),
 		Split:    e.Split,
@@ -224,10 +228,15 @@ func (e Evaluation) Proto() *fsmpb.EvaluationCommitted {
 		Probe:    e.Probe,
 		Report:   e.Report,
 		Untuned:  e.Untuned,
+		Sample:   sample,
 	}
 }
 
 func evaluationOf(e *fsmpb.EvaluationCommitted) Evaluation {
+	var sample *Selection
+	if s := e.Sample; s != nil {
+		sample = &Selection{s.Score, s.Loss}
+	}
 	return Evaluation{
 		Step:     ids.Step(e.Step),
 		Split:    e.Split,
@@ -239,6 +248,7 @@ func evaluationOf(e *fsmpb.EvaluationCommitted) Evaluation {
 		Probe:    e.Probe,
 		Report:   e.Report,
 		Untuned:  e.Untuned,
+		Sample:   sample,
 	}
 }
 

@@ -27,6 +27,22 @@ type Evaluation struct {
 	Probe    []byte  // JSON object with the counts of the rank probe; method svd only.
 	Report   []byte  // A dataset.Report as JSON; only for the best evaluation.
 	Untuned  bool    // The model was evaluated without its adapter.
+	// Sample is set if this evaluation of the whole split has replaced one of a sample.
+	Sample *Selection
+}
+
+// Selection holds the values by which the best state is chosen.
+type Selection struct {
+	Score float64 `json:"score"`
+	Loss  float64 `json:"loss"`
+}
+
+// Selection returns the values that compare e with the job's other evaluations.
+func (e Evaluation) Selection() Selection {
+	if e.Sample != nil {
+		return *e.Sample
+	}
+	return Selection{e.Score, e.Loss}
 }
 
 // Baselines holds the metrics that a job's result is compared with. Each is a JSON object of
@@ -69,7 +85,8 @@ type Best struct {
 
 // BeatenBy reports whether e is better than b; every evaluation is better than nil.
 func (b *Best) BeatenBy(e Evaluation) bool {
-	return b == nil || e.Score > b.Score || e.Score == b.Score && e.Loss < b.Loss
+	s := e.Selection()
+	return b == nil || s.Score > b.Score || s.Score == b.Score && s.Loss < b.Loss
 }
 
 // StepRecord holds the metrics of a committed step. See [fsmpb.StepCommitted] for the fields.

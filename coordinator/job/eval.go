@@ -127,6 +127,24 @@ func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s *Settings, logger 
 	return set, nil
 }
 
+// sample returns a fixed subset with about n examples per task. It returns s if n is 0 or the subset
+// would not be much smaller.
+func (s *EvalSet) sample(n int) *EvalSet {
+	if n == 0 || 2*s.Len() <= 3*n*len(s.Splits) {
+		return s
+	}
+	sub, first := &EvalSet{job: s.job, objectives: s.objectives, choices: s.choices}, 0
+	for k, split := range s.Splits {
+		part, indices := split.Sample(n)
+		for _, i := range indices {
+			sub.examples, sub.splitOf = append(sub.examples, s.examples[first+i]), append(sub.splitOf, k)
+		}
+		sub.Splits, first = append(sub.Splits, part), first+len(split.Eval)
+	}
+	sub.tokens = make([]*coordpb.Example, len(sub.examples))
+	return sub
+}
+
 // loadUntuned returns the input of the untuned baseline, which has no head, or nil.
 func (j *Job) loadUntuned(t *training, s *Settings, logger *slog.Logger) (*EvalSet, error) {
 	// Published checkpoints know T5's format, so any other template would understate the baseline.

@@ -30,6 +30,7 @@ type Job struct {
 	Tokenizer   tokenizer.Tokenizer
 	Tasks       []dataset.Task
 	Eval        *EvalSet        // Eval is empty without evaluation.
+	Periodic    *EvalSet        // Periodic is Eval, or the sample of it on which the best state is chosen.
 	Majority    dataset.Metrics // Majority is the majority-class baseline on Eval.
 	Untuned     *EvalSet        // Untuned is the input of the untuned baseline, or nil.
 	Initial     *optim.State    // Initial is the trainer state at step 0.

@@ -207,6 +207,7 @@ func (l *loader) resolveSpec() error {
 // disables evaluation.
 func (l *loader) specifyEvaluation() error {
 	j, s := l.Job, l.settings
+	j.Periodic = j.Eval
 	if j.Untuned != nil {
 		j.Spec.UntunedTemplate = string(j.Untuned.Splits[0].Template)
 	}
@@ -218,10 +219,7 @@ func (l *loader) specifyEvaluation() error {
 			digests = append(digests, s.Digest)
 		}
 		j.Spec.EvalDigest = digestOf(digests).String()
-		if s.EvalEvery == 0 && s.EvalCount > 0 {
-			n := max(1, min(s.EvalCount, j.Spec.Steps*int64(s.BatchSize)/int64(j.Eval.Len())))
-			j.Spec.EvalEvery = (j.Spec.Steps + n - 1) / n
-		}
+		l.scheduleEvaluations()
 		return nil
 	}
 	if s.Patience > 0 {
@@ -242,6 +240,46 @@ func (l *loader) specifyEvaluation() error {
 		l.logger.Warn("no validation split; evaluation is disabled and the final adapter is saved")
 	}
 	return nil
+}
+
+// scheduleEvaluations applies Settings.EvalSample and Settings.EvalCount.
+func (l *loader) scheduleEvaluations() {
+	s, spec := l.settings, &l.Spec
+	sample := l.Eval.sample(s.EvalSample)
+	if sample != l.Eval {
+		spec.EvalSample = s.EvalSample
+	}
+	if l.Untuned != nil {
+		l.Untuned = l.Untuned.sample(s.EvalSample)
+	}
+	if s.EvalEvery == 0 && s.EvalCount > 0 {
+		budget := spec.Steps * int64(s.BatchSize) / int64(l.Eval.Len())
+		if s.EvalSample > 0 {
+			budget = l.affordableEvaluations(sample)
+		}
+		n := max(1, min(s.EvalCount, budget))
+		spec.EvalEvery = (spec.Steps + n - 1) / n
+	}
+	if spec.EvalFirst || cmp.Or(spec.EvalEvery, spec.StepsPerEpoch) < spec.Steps || l.EvalDue(1) && spec.Steps > 1 {
+		l.Periodic = sample // Otherwise there is one evaluation, and no state to choose.
+	}
+}
+
+// affordableEvaluations returns the number of evaluations of a sample that, with the baseline and
+// the evaluation of the whole split, cost a quarter of the training.
+func (l *loader) affordableEvaluations(sample *EvalSet) int64 {
+	cost := 0.5 // An example takes about half as long to evaluate as to train on.
+	if _, generated := l.Eval.Objective(0).Request(); generated > 0 {
+		cost = 1.5
+	}
+	examples := float64(l.Spec.Steps) * float64(l.Spec.BatchSize) / 4 / cost
+	if l.Untuned != nil {
+		examples -= float64(l.Untuned.Len())
+	}
+	if sample != l.Eval {
+		examples -= float64(l.Eval.Len())
+	}
+	return int64(examples) / int64(sample.Len())
 }
 
 // openCheckpoint opens the model in dir, or the embedded model if dir is empty.

@@ -31,9 +31,10 @@ type recipe struct {
 
 // supersededBy lists the explicit settings that disable a recipe's value for another setting.
 var supersededBy = map[string][]string{
-	"init-from":  {"init", "init-text", "init-std"},
-	"step-limit": {"epochs", "steps"},
-	"eval-count": {"eval-every"},
+	"init-from":   {"init", "init-text", "init-std"},
+	"step-limit":  {"epochs", "steps"},
+	"eval-count":  {"eval-every"},
+	"eval-sample": {"eval-every"},
 }
 
 // ApplyRecipe overwrites s with the values of s.Recipe for s.Method, except for the settings for

@@ -70,8 +70,11 @@ type Settings struct {
 	// this many tokens.
 	TokenLimit int64 `json:",omitempty" toml:"token-limit"`
 	// EvalCount, if positive and EvalEvery is zero, spaces up to this many evaluations evenly. There
-	// are fewer if they would process more examples than training does.
+	// are fewer if evaluation would take more than about a fifth of the job's time.
 	EvalCount int64 `json:",omitempty" toml:"eval-count"`
+	// EvalSample, if positive, chooses the best state and scores the untuned baseline on a fixed sample
+	// of about this many examples per task. The best state is then evaluated on the whole split.
+	EvalSample int `json:",omitempty" toml:"eval-sample"`
 }
 
 // AdapterConfig and OptimizerConfig name the components' configs where they are embedded.
@@ -126,6 +129,7 @@ func (s Settings) Validate() error {
 
 		setting.Require(s.EvalEvery >= -1,
 			"eval-every", s.EvalEvery, "a number of steps, 0 (every epoch) or -1 (never)"),
+		setting.Require(s.EvalSample >= 0, "eval-sample", s.EvalSample, "at least 0"),
 		setting.Require(s.Patience >= 0, "patience", s.Patience, "at least 0"),
 		setting.Require(s.Patience == 0 || s.EvalEvery >= 0, "patience", s.Patience, "0 when evaluation is disabled"),
 

@@ -26,6 +26,7 @@ type Spec struct {
 	EvalSplit       string  `json:"eval_split"` // EvalSplit is empty without evaluation.
 	EvalDigest      string  `json:"eval_digest,omitempty"`
 	EvalExamples    int     `json:"eval_examples"`
+	EvalSample      int     `json:"eval_sample,omitempty"`
 	Shots           int     `json:"shots"`
 	Parameters      int     `json:"trainable_parameters"`
 	InitFrom        string  `json:"init_from"` // See adapter.Options.Initialization.

@@ -35,6 +35,9 @@ type EvalLine struct {
 	Probe json.RawMessage `json:"probe,omitempty"`
 	// Report is a dataset.Report. Only the best evaluation has one.
 	Report json.RawMessage `json:"report,omitempty"`
+	// Sample is set if the line covers the whole split, whereas the job's other lines cover a sample.
+	// It holds this step's values on that sample.
+	Sample *fsm.Selection `json:"sample,omitempty"`
 	// Stale counts the evaluations since the best one. Only jobs with early stopping have it.
 	Stale int `json:"without_improvement,omitempty"`
 }

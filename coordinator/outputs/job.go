@@ -92,8 +92,8 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 			j.Seconds += l.Seconds
 		}
 		j.Evaluations = append(j.Evaluations, e)
-		if best.BeatenBy(fsm.Evaluation{Score: e.Score, Loss: e.Loss}) {
-			best, j.Best = &fsm.Best{Score: e.Score, Loss: e.Loss}, e
+		if v := (fsm.Evaluation{Score: e.Score, Loss: e.Loss, Sample: l.Sample}); best.BeatenBy(v) {
+			best, j.Best = &fsm.Best{Score: v.Selection().Score, Loss: v.Selection().Loss}, e
 		}
 	}
 	return j, nil

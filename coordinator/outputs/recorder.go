@@ -277,7 +277,7 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 // on the first call.
 func (r *recorder) recordEvaluations(s jobState) error {
 	n := len(s.evaluations)
-	if n == r.evaluations {
+	if n == r.evaluations && !s.finished { // The last entry may replace an evaluation.
 		return nil
 	}
 	if err := r.writer.writeEvaluations(s.evaluations); err != nil {

@@ -165,6 +165,7 @@ func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 			Seconds:  e.Seconds,
 			Probe:    e.Probe,
 			Report:   e.Report,
+			Sample:   e.Sample,
 		}
 		if w.job.Spec.Patience > 0 {
 			l.Stale = fsm.Stale(all[:i+1])

@@ -54,6 +54,8 @@ type Status struct {
 	TotalSteps      ids.Step
 	Evaluated       bool           // Evaluated is set if the state at Step has been evaluated.
 	HasUntuned      bool           // HasUntuned is set once the untuned baseline is committed.
+	Best            *fsm.Best      // Best is nil before the first evaluation.
+	BestCompleted   bool           // BestCompleted is set once a full evaluation has replaced Best's sample.
 	Exhausted       bool           // Exhausted is set if early stopping has triggered.
 	Generation      ids.Generation // Generation is the latest generation of any job.
 	Workers         int            // Workers is the size of that generation.
@@ -79,6 +81,8 @@ func (n *Node) Status() (s Status) {
 			TotalSteps:      m.TotalSteps(),
 			Evaluated:       m.Evaluated(m.Step()),
 			HasUntuned:      m.Untuned() != nil,
+			Best:            m.Best(),
+			BestCompleted:   m.BestCompleted(),
 			Exhausted:       m.Exhausted(),
 			Generation:      generation,
 			Workers:         len(members),

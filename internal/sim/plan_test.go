@@ -309,7 +309,7 @@ func (p *Plan) settings() job.Settings {
 		s.Head = job.HeadLinear
 	}
 	if p.Evaluate {
-		s.EvalEvery, s.EvalFirst, s.EvalUntuned = 4, false, true
+		s.EvalEvery, s.EvalFirst, s.EvalUntuned, s.EvalSample = 4, false, true, 20
 	}
 	return s
 }

@@ -22,20 +22,23 @@ import (
 
 // Estimate is a job's projected cost on this machine.
 type Estimate struct {
-	Spec        job.Spec
-	Engine      string
-	Steps       int64
-	StepTime    time.Duration // StepTime is the mean duration of a step.
-	Evaluations int64
-	EvalTime    time.Duration // EvalTime is one evaluation of the initial adapter.
-	Memory      int64         // Memory is the peak RSS in bytes, or 0 if unknown.
+	Spec         job.Spec
+	Engine       string
+	Steps        int64
+	StepTime     time.Duration // StepTime is the mean duration of a step.
+	Evaluations  int64
+	EvalExamples int64         // EvalExamples counts the examples of all evaluations.
+	EvalTime     time.Duration // EvalTime is one evaluation of the initial adapter on the whole split.
+	Memory       int64         // Memory is the peak RSS in bytes, or 0 if unknown.
 }
 
 // Training returns the total duration of all steps.
 func (e *Estimate) Training() time.Duration { return time.Duration(e.Steps) * e.StepTime }
 
 // Evaluating returns the total duration of all evaluations.
-func (e *Estimate) Evaluating() time.Duration { return time.Duration(e.Evaluations) * e.EvalTime }
+func (e *Estimate) Evaluating() time.Duration {
+	return e.EvalTime / time.Duration(max(1, e.Spec.EvalExamples)) * time.Duration(e.EvalExamples)
+}
 
 // Run loads the job and times training and evaluation, each for about measure and for at least one
 // batch.
@@ -68,8 +71,12 @@ func Run(
 			e.Evaluations++
 		}
 	}
+	e.EvalExamples = e.Evaluations * int64(j.Periodic.Len())
 	if j.Untuned != nil {
-		e.Evaluations++
+		e.Evaluations, e.EvalExamples = e.Evaluations+1, e.EvalExamples+int64(j.Untuned.Len())
+	}
+	if j.Periodic != j.Eval {
+		e.Evaluations, e.EvalExamples = e.Evaluations+1, e.EvalExamples+int64(j.Eval.Len())
 	}
 	if e.Evaluations > 0 {
 		if e.EvalTime, err = measureEvaluation(ctx, j, b, w, measure); err != nil {
@@ -171,8 +178,8 @@ func (e *Estimate) Print(w io.Writer) error {
 		e.Steps, s.BatchSize, formatDuration(e.StepTime), formatDuration(e.Training()))
 	total := e.Training() + e.Evaluating()
 	if e.Evaluations > 0 {
-		fmt.Fprintf(w, "Evaluations: %d of %d examples, %s each: %s, %.0f%% of the time\n",
-			e.Evaluations, s.EvalExamples, formatDuration(e.EvalTime), formatDuration(e.Evaluating()),
+		fmt.Fprintf(w, "Evaluations: %d, of %d examples in total: %s, %.0f%% of the time\n",
+			e.Evaluations, e.EvalExamples, formatDuration(e.Evaluating()),
 			100*e.Evaluating().Seconds()/max(total.Seconds(), 1e-9))
 	} else {
 		fmt.Fprintln(w, "Evaluations: none")

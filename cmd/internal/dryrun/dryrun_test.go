@@ -33,7 +33,7 @@ func TestRun(t *testing.T) {
 	if err := e.Print(&out); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"50 of 4 examples", "4 of 256 examples", "% of the time", "Total:"} {
+	for _, want := range []string{"50 of 4 examples", "4, of 1024 examples", "% of the time", "Total:"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("missing %q in\n%s", want, out.String())
 		}

@@ -67,7 +67,8 @@ func (f *evalFlags) load(
 				logger.Warn("these are not the rows that the run evaluated under this name", "split", split.Name)
 			}
 		}
-		s := evalSplit{Split: split.Sample(f.limit)}
+		sample, _ := split.Sample(f.limit)
+		s := evalSplit{Split: sample}
 		if s.Labeled && s.Name != "train" && f.adapter != "" {
 			s.overlap = s.Overlap(trainingOf(run, fsys, file, task, s.Template))
 		}

@@ -28,6 +28,9 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		return nil
 	}
 	rowOf := func(name string, e fsm.Evaluation) scoreRow {
+		if e.Examples < int64(res.Spec.EvalExamples) {
+			name += fmt.Sprintf(", sample of %d", e.Examples)
+		}
 		row := scoreRow{name: name, loss: fmt.Sprintf("%.4f", e.Loss)}
 		err = errors.Join(err, json.Unmarshal(e.Metrics, &row.metrics))
 		return row
@@ -71,7 +74,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		fmt.Fprintf(w, "Cross-validated scores on %d held-out rows; the saved head was then fitted to all %d:\n",
 			e.Examples, res.Spec.TrainExamples)
 	} else {
-		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", e.Examples, e.Split)
+		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Spec.EvalExamples, e.Split)
 	}
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	for _, m := range best.metrics {

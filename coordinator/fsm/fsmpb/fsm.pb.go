@@ -944,17 +944,20 @@ func (x *StateOffered) GetSize() int64 {
 
 // EvaluationCommitted is an evaluation of the committed state.
 type EvaluationCommitted struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Step          int64                  `protobuf:"varint,1,opt,name=step,proto3" json:"step,omitempty"` // The number of committed steps.
-	Split         string                 `protobuf:"bytes,2,opt,name=split,proto3" json:"split,omitempty"`
-	Loss          float64                `protobuf:"fixed64,3,opt,name=loss,proto3" json:"loss,omitempty"`     // The mean token loss.
-	Metrics       []byte                 `protobuf:"bytes,4,opt,name=metrics,proto3" json:"metrics,omitempty"` // A JSON object of percentages.
-	Score         float64                `protobuf:"fixed64,5,opt,name=score,proto3" json:"score,omitempty"`   // The model selection metric. Ties go to the lower loss.
-	Examples      int64                  `protobuf:"varint,6,opt,name=examples,proto3" json:"examples,omitempty"`
-	Seconds       float64                `protobuf:"fixed64,7,opt,name=seconds,proto3" json:"seconds,omitempty"` // Wall time, as the leader measured it.
-	Probe         []byte                 `protobuf:"bytes,8,opt,name=probe,proto3" json:"probe,omitempty"`       // JSON object with the counts of the rank probe; method svd only
-	Untuned       bool                   `protobuf:"varint,9,opt,name=untuned,proto3" json:"untuned,omitempty"`  // This is the baseline without the adapter, which cannot become the best state.
-	Report        []byte                 `protobuf:"bytes,10,opt,name=report,proto3" json:"report,omitempty"`    // A dataset.Report as JSON. It is retained only for the best evaluation.
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Step     int64                  `protobuf:"varint,1,opt,name=step,proto3" json:"step,omitempty"` // The number of committed steps.
+	Split    string                 `protobuf:"bytes,2,opt,name=split,proto3" json:"split,omitempty"`
+	Loss     float64                `protobuf:"fixed64,3,opt,name=loss,proto3" json:"loss,omitempty"`     // The mean token loss.
+	Metrics  []byte                 `protobuf:"bytes,4,opt,name=metrics,proto3" json:"metrics,omitempty"` // A JSON object of percentages.
+	Score    float64                `protobuf:"fixed64,5,opt,name=score,proto3" json:"score,omitempty"`   // The model selection metric. Ties go to the lower loss.
+	Examples int64                  `protobuf:"varint,6,opt,name=examples,proto3" json:"examples,omitempty"`
+	Seconds  float64                `protobuf:"fixed64,7,opt,name=seconds,proto3" json:"seconds,omitempty"` // Wall time, as the leader measured it.
+	Probe    []byte                 `protobuf:"bytes,8,opt,name=probe,proto3" json:"probe,omitempty"`       // JSON object with the counts of the rank probe; method svd only
+	Untuned  bool                   `protobuf:"varint,9,opt,name=untuned,proto3" json:"untuned,omitempty"`  // This is the baseline without the adapter, which cannot become the best state.
+	Report   []byte                 `protobuf:"bytes,10,opt,name=report,proto3" json:"report,omitempty"`    // A dataset.Report as JSON. It is retained only for the best evaluation.
+	// Set if this evaluates the best state on the whole split. It replaces that state's evaluation on
+	// a sample, whose score and loss it keeps for model selection.
+	Sample        *Selection `protobuf:"bytes,11,opt,name=sample,proto3" json:"sample,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1059,6 +1062,65 @@ func (x *EvaluationCommitted) GetReport() []byte {
 	return nil
 }
 
+func (x *EvaluationCommitted) GetSample() *Selection {
+	if x != nil {
+		return x.Sample
+	}
+	return nil
+}
+
+type Selection struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Score         float64                `protobuf:"fixed64,1,opt,name=score,proto3" json:"score,omitempty"`
+	Loss          float64                `protobuf:"fixed64,2,opt,name=loss,proto3" json:"loss,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Selection) Reset() {
+	*x = Selection{}
+	mi := &file_fsm_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Selection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Selection) ProtoMessage() {}
+
+func (x *Selection) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Selection.ProtoReflect.Descriptor instead.
+func (*Selection) Descriptor() ([]byte, []int) {
+	return file_fsm_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Selection) GetScore() float64 {
+	if x != nil {
+		return x.Score
+	}
+	return 0
+}
+
+func (x *Selection) GetLoss() float64 {
+	if x != nil {
+		return x.Loss
+	}
+	return 0
+}
+
 // JobFinished ends a job after its last step or by early stopping.
 type JobFinished struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1069,7 +1131,7 @@ type JobFinished struct {
 
 func (x *JobFinished) Reset() {
 	*x = JobFinished{}
-	mi := &file_fsm_proto_msgTypes[11]
+	mi := &file_fsm_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1081,7 +1143,7 @@ func (x *JobFinished) String() string {
 func (*JobFinished) ProtoMessage() {}
 
 func (x *JobFinished) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[11]
+	mi := &file_fsm_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1094,7 +1156,7 @@ func (x *JobFinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFinished.ProtoReflect.Descriptor instead.
 func (*JobFinished) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{11}
+	return file_fsm_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JobFinished) GetStoppedEarly() bool {
@@ -1115,7 +1177,7 @@ type JobFailed struct {
 
 func (x *JobFailed) Reset() {
 	*x = JobFailed{}
-	mi := &file_fsm_proto_msgTypes[12]
+	mi := &file_fsm_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1189,7 @@ func (x *JobFailed) String() string {
 func (*JobFailed) ProtoMessage() {}
 
 func (x *JobFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[12]
+	mi := &file_fsm_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1202,7 @@ func (x *JobFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailed.ProtoReflect.Descriptor instead.
 func (*JobFailed) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{12}
+	return file_fsm_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *JobFailed) GetStep() int64 {
@@ -1169,7 +1231,7 @@ type CoordinatorJoined struct {
 
 func (x *CoordinatorJoined) Reset() {
 	*x = CoordinatorJoined{}
-	mi := &file_fsm_proto_msgTypes[13]
+	mi := &file_fsm_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1181,7 +1243,7 @@ func (x *CoordinatorJoined) String() string {
 func (*CoordinatorJoined) ProtoMessage() {}
 
 func (x *CoordinatorJoined) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[13]
+	mi := &file_fsm_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1194,7 +1256,7 @@ func (x *CoordinatorJoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorJoined.ProtoReflect.Descriptor instead.
 func (*CoordinatorJoined) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{13}
+	return file_fsm_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CoordinatorJoined) GetId() string {
@@ -1222,7 +1284,7 @@ type EpochStat struct {
 
 func (x *EpochStat) Reset() {
 	*x = EpochStat{}
-	mi := &file_fsm_proto_msgTypes[14]
+	mi := &file_fsm_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1296,7 @@ func (x *EpochStat) String() string {
 func (*EpochStat) ProtoMessage() {}
 
 func (x *EpochStat) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[14]
+	mi := &file_fsm_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1309,7 @@ func (x *EpochStat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStat.ProtoReflect.Descriptor instead.
 func (*EpochStat) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{14}
+	return file_fsm_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EpochStat) GetLossSum() float64 {
@@ -1285,7 +1347,7 @@ type JobEnded struct {
 
 func (x *JobEnded) Reset() {
 	*x = JobEnded{}
-	mi := &file_fsm_proto_msgTypes[15]
+	mi := &file_fsm_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1297,7 +1359,7 @@ func (x *JobEnded) String() string {
 func (*JobEnded) ProtoMessage() {}
 
 func (x *JobEnded) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[15]
+	mi := &file_fsm_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1310,7 +1372,7 @@ func (x *JobEnded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobEnded.ProtoReflect.Descriptor instead.
 func (*JobEnded) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{15}
+	return file_fsm_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *JobEnded) GetJob() *JobQueued {
@@ -1440,7 +1502,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_fsm_proto_msgTypes[16]
+	mi := &file_fsm_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1514,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[16]
+	mi := &file_fsm_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1527,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{16}
+	return file_fsm_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -1798,7 +1860,7 @@ const file_fsm_proto_rawDesc = "" +
 	"generation\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12\x12\n" +
-	"\x04size\x18\x04 \x01(\x03R\x04size\"\x81\x02\n" +
+	"\x04size\x18\x04 \x01(\x03R\x04size\"\xb0\x02\n" +
 	"\x13EvaluationCommitted\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05split\x18\x02 \x01(\tR\x05split\x12\x12\n" +
@@ -1810,7 +1872,11 @@ const file_fsm_proto_rawDesc = "" +
 	"\x05probe\x18\b \x01(\fR\x05probe\x12\x18\n" +
 	"\auntuned\x18\t \x01(\bR\auntuned\x12\x16\n" +
 	"\x06report\x18\n" +
-	" \x01(\fR\x06report\"2\n" +
+	" \x01(\fR\x06report\x12-\n" +
+	"\x06sample\x18\v \x01(\v2\x15.dpt.fsm.v1.SelectionR\x06sample\"5\n" +
+	"\tSelection\x12\x14\n" +
+	"\x05score\x18\x01 \x01(\x01R\x05score\x12\x12\n" +
+	"\x04loss\x18\x02 \x01(\x01R\x04loss\"2\n" +
 	"\vJobFinished\x12#\n" +
 	"\rstopped_early\x18\x01 \x01(\bR\fstoppedEarly\"5\n" +
 	"\tJobFailed\x12\x12\n" +
@@ -1895,7 +1961,7 @@ func file_fsm_proto_rawDescGZIP() []byte {
 	return file_fsm_proto_rawDescData
 }
 
-var file_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_fsm_proto_goTypes = []any{
 	(*Entry)(nil),               // 0: dpt.fsm.v1.Entry
 	(*JobStarted)(nil),          // 1: dpt.fsm.v1.JobStarted
@@ -1908,21 +1974,22 @@ var file_fsm_proto_goTypes = []any{
 	(*StepCommitted)(nil),       // 8: dpt.fsm.v1.StepCommitted
 	(*StateOffered)(nil),        // 9: dpt.fsm.v1.StateOffered
 	(*EvaluationCommitted)(nil), // 10: dpt.fsm.v1.EvaluationCommitted
-	(*JobFinished)(nil),         // 11: dpt.fsm.v1.JobFinished
-	(*JobFailed)(nil),           // 12: dpt.fsm.v1.JobFailed
-	(*CoordinatorJoined)(nil),   // 13: dpt.fsm.v1.CoordinatorJoined
-	(*EpochStat)(nil),           // 14: dpt.fsm.v1.EpochStat
-	(*JobEnded)(nil),            // 15: dpt.fsm.v1.JobEnded
-	(*Snapshot)(nil),            // 16: dpt.fsm.v1.Snapshot
+	(*Selection)(nil),           // 11: dpt.fsm.v1.Selection
+	(*JobFinished)(nil),         // 12: dpt.fsm.v1.JobFinished
+	(*JobFailed)(nil),           // 13: dpt.fsm.v1.JobFailed
+	(*CoordinatorJoined)(nil),   // 14: dpt.fsm.v1.CoordinatorJoined
+	(*EpochStat)(nil),           // 15: dpt.fsm.v1.EpochStat
+	(*JobEnded)(nil),            // 16: dpt.fsm.v1.JobEnded
+	(*Snapshot)(nil),            // 17: dpt.fsm.v1.Snapshot
 }
 var file_fsm_proto_depIdxs = []int32{
 	1,  // 0: dpt.fsm.v1.Entry.job_started:type_name -> dpt.fsm.v1.JobStarted
 	7,  // 1: dpt.fsm.v1.Entry.generation_started:type_name -> dpt.fsm.v1.GenerationStarted
 	8,  // 2: dpt.fsm.v1.Entry.step_committed:type_name -> dpt.fsm.v1.StepCommitted
 	10, // 3: dpt.fsm.v1.Entry.evaluation_committed:type_name -> dpt.fsm.v1.EvaluationCommitted
-	11, // 4: dpt.fsm.v1.Entry.job_finished:type_name -> dpt.fsm.v1.JobFinished
-	13, // 5: dpt.fsm.v1.Entry.coordinator_joined:type_name -> dpt.fsm.v1.CoordinatorJoined
-	12, // 6: dpt.fsm.v1.Entry.job_failed:type_name -> dpt.fsm.v1.JobFailed
+	12, // 4: dpt.fsm.v1.Entry.job_finished:type_name -> dpt.fsm.v1.JobFinished
+	14, // 5: dpt.fsm.v1.Entry.coordinator_joined:type_name -> dpt.fsm.v1.CoordinatorJoined
+	13, // 6: dpt.fsm.v1.Entry.job_failed:type_name -> dpt.fsm.v1.JobFailed
 	3,  // 7: dpt.fsm.v1.Entry.job_queued:type_name -> dpt.fsm.v1.JobQueued
 	4,  // 8: dpt.fsm.v1.Entry.job_cancelled:type_name -> dpt.fsm.v1.JobCancelled
 	9,  // 9: dpt.fsm.v1.Entry.state_offered:type_name -> dpt.fsm.v1.StateOffered
@@ -1931,25 +1998,26 @@ var file_fsm_proto_depIdxs = []int32{
 	6,  // 12: dpt.fsm.v1.GenerationStarted.members:type_name -> dpt.fsm.v1.Member
 	8,  // 13: dpt.fsm.v1.StepCommitted.earlier:type_name -> dpt.fsm.v1.StepCommitted
 	10, // 14: dpt.fsm.v1.StepCommitted.evaluation:type_name -> dpt.fsm.v1.EvaluationCommitted
-	3,  // 15: dpt.fsm.v1.JobEnded.job:type_name -> dpt.fsm.v1.JobQueued
-	10, // 16: dpt.fsm.v1.JobEnded.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
-	1,  // 17: dpt.fsm.v1.Snapshot.job:type_name -> dpt.fsm.v1.JobStarted
-	6,  // 18: dpt.fsm.v1.Snapshot.members:type_name -> dpt.fsm.v1.Member
-	10, // 19: dpt.fsm.v1.Snapshot.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
-	14, // 20: dpt.fsm.v1.Snapshot.epochs:type_name -> dpt.fsm.v1.EpochStat
-	8,  // 21: dpt.fsm.v1.Snapshot.recent:type_name -> dpt.fsm.v1.StepCommitted
-	13, // 22: dpt.fsm.v1.Snapshot.coordinators:type_name -> dpt.fsm.v1.CoordinatorJoined
-	12, // 23: dpt.fsm.v1.Snapshot.failed:type_name -> dpt.fsm.v1.JobFailed
-	3,  // 24: dpt.fsm.v1.Snapshot.request:type_name -> dpt.fsm.v1.JobQueued
-	3,  // 25: dpt.fsm.v1.Snapshot.queue:type_name -> dpt.fsm.v1.JobQueued
-	15, // 26: dpt.fsm.v1.Snapshot.ended:type_name -> dpt.fsm.v1.JobEnded
-	9,  // 27: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
-	10, // 28: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	11, // 15: dpt.fsm.v1.EvaluationCommitted.sample:type_name -> dpt.fsm.v1.Selection
+	3,  // 16: dpt.fsm.v1.JobEnded.job:type_name -> dpt.fsm.v1.JobQueued
+	10, // 17: dpt.fsm.v1.JobEnded.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
+	1,  // 18: dpt.fsm.v1.Snapshot.job:type_name -> dpt.fsm.v1.JobStarted
+	6,  // 19: dpt.fsm.v1.Snapshot.members:type_name -> dpt.fsm.v1.Member
+	10, // 20: dpt.fsm.v1.Snapshot.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
+	15, // 21: dpt.fsm.v1.Snapshot.epochs:type_name -> dpt.fsm.v1.EpochStat
+	8,  // 22: dpt.fsm.v1.Snapshot.recent:type_name -> dpt.fsm.v1.StepCommitted
+	14, // 23: dpt.fsm.v1.Snapshot.coordinators:type_name -> dpt.fsm.v1.CoordinatorJoined
+	13, // 24: dpt.fsm.v1.Snapshot.failed:type_name -> dpt.fsm.v1.JobFailed
+	3,  // 25: dpt.fsm.v1.Snapshot.request:type_name -> dpt.fsm.v1.JobQueued
+	3,  // 26: dpt.fsm.v1.Snapshot.queue:type_name -> dpt.fsm.v1.JobQueued
+	16, // 27: dpt.fsm.v1.Snapshot.ended:type_name -> dpt.fsm.v1.JobEnded
+	9,  // 28: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
+	10, // 29: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_fsm_proto_init() }
@@ -1977,7 +2045,7 @@ func file_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_proto_rawDesc), len(file_fsm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

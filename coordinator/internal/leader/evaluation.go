@@ -39,6 +39,7 @@ type evaluation struct {
 
 	set     *job.EvalSet
 	untuned bool // The baseline is evaluated without the adapter.
+	full    bool // The best state is evaluated again, on the whole split.
 	step    ids.Step
 	started time.Time
 	chunks  []evalChunk
@@ -75,10 +76,12 @@ func (h *evalChunk) holder(w *tracker.Worker) int {
 	return slices.IndexFunc(h.holders, func(o chunkHolder) bool { return o.Worker == w })
 }
 
-func newEvaluation(jr *jobRun, step ids.Step, untuned bool) *evaluation {
-	set := jr.job.Eval
+func newEvaluation(jr *jobRun, step ids.Step, untuned, full bool) *evaluation {
+	set := jr.job.Periodic
 	if untuned {
 		set = jr.job.Untuned
+	} else if full {
+		set = jr.job.Eval
 	}
 	examples := set.Len()
 	n := (examples + evalChunkSize - 1) / evalChunkSize
@@ -87,6 +90,7 @@ func newEvaluation(jr *jobRun, step ids.Step, untuned bool) *evaluation {
 		run:      jr,
 		set:      set,
 		untuned:  untuned,
+		full:     full,
 		step:     step,
 		started:  time.Now(),
 		chunks:   make([]evalChunk, n),
@@ -192,13 +196,14 @@ func (e *evaluation) sendChunk(w *tracker.Worker, chunk int) {
 		Chunk:        int32(chunk),
 		MaxNewTokens: int32(e.run.job.Spec.MaxTargetLength),
 		Untuned:      e.untuned,
+		Full:         e.full,
 		Examples:     e.set.Examples(from, to),
 	}))
 }
 
 // onEvaluation validates and records a worker's result for a chunk.
 func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport) {
-	if ids.Step(r.Step) != e.step || r.Untuned != e.untuned {
+	if ids.Step(r.Step) != e.step || r.Untuned != e.untuned || r.Full != e.full {
 		return
 	}
 	chunk := int(r.Chunk)
@@ -269,6 +274,10 @@ func (e *evaluation) proposeEvaluation() {
 		Examples: int64(len(e.outputs)),
 		Seconds:  time.Since(e.started).Seconds(),
 	}
+	if e.full {
+		best := e.node.Status().Best
+		result.Sample = &fsm.Selection{Score: best.Score, Loss: best.Loss}
+	}
 	if !e.untuned {
 		// Clients choose the files of queued jobs, so samples would let them read the coordinator's files.
 		result.Report = e.set.Report(texts, !e.cfg.Queue)
@@ -282,10 +291,10 @@ func (e *evaluation) proposeEvaluation() {
 	e.propose(&proposal{entry: entry.EvaluationCommitted(result)})
 }
 
-// probe runs the rank probe on the committed state, which does not advance during an evaluation.
+// probe runs the rank probe on the evaluated state, which does not change during an evaluation.
 func (e *evaluation) probe() ([]byte, error) {
-	s := e.node.Status()
-	params, err := e.blobs.Params(s.State, s.Blob, e.run.job.Spec.Parameters)
+	_, state, blob := e.run.workerState()
+	params, err := e.blobs.Params(state, blob, e.run.job.Spec.Parameters)
 	if err != nil {
 		return nil, err
 	}

@@ -51,7 +51,8 @@ func (jr *jobRun) formGeneration() {
 		jr.failures = nil
 	}
 	members := jr.available()
-	if len(members) < jr.requiredWorkers() || !jr.blobs.Has(jr.node.Status().Blob) || jr.needsTieBreaker(members) {
+	_, _, blob := jr.workerState()
+	if len(members) < jr.requiredWorkers() || !jr.blobs.Has(blob) || jr.needsTieBreaker(members) {
 		return
 	}
 	if len(members) < jr.expected && now.Before(jr.rejoinBy) {
@@ -71,19 +72,20 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 		}
 	}
 	resume := ids.Step(e.ResumeStep)
+	step, state, blob := jr.workerState()
 	jr.gen = &generation{
 		term:    jr.term,
 		run:     jr,
 		rankOf:  map[*tracker.Worker]int{},
 		number:  ids.Generation(e.Generation),
 		ranks:   members,
-		planned: resume,
+		planned: step,
 		steps:   map[ids.Step]*stepReports{},
 		free:    make([]time.Time, len(members)),
 	}
 	jr.started, jr.expected, jr.rejections = true, 0, nil
 	status := jr.node.Status()
-	messages := startGenerationMessages(jr.gen.number, members, resume, status.State, status.Blob, jr.cfg.AllReduce)
+	messages := startGenerationMessages(jr.gen.number, members, step, state, blob, jr.cfg.AllReduce)
 	for r, m := range messages {
 		w := members[r]
 		jr.gen.rankOf[w] = r

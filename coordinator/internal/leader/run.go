@@ -10,6 +10,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/injected"
 )
 
@@ -73,7 +74,8 @@ func (jr *jobRun) advance() {
 	s := jr.node.Status()
 	untunedDue := jr.job.Untuned != nil && s.Step == 0 && !s.HasUntuned
 	evalDue := untunedDue || jr.job.EvalDue(s.Step) && !s.Evaluated
-	if (s.Step == s.TotalSteps || s.Exhausted) && !evalDue {
+	full := jr.fullEvaluationDue(s)
+	if (s.Step == s.TotalSteps || s.Exhausted) && !evalDue && !full {
 		if !jr.finishing && jr.inFlight == 0 {
 			jr.finishing = true
 			jr.propose(&proposal{entry: entry.JobFinished(s.Step < s.TotalSteps)})
@@ -82,8 +84,16 @@ func (jr *jobRun) advance() {
 	}
 
 	// Workers join only at a committed step boundary.
-	if jr.gen != nil && jr.gen.regroup && jr.gen.planned == s.Step && jr.inFlight == 0 {
-		const reason = "a worker is joining"
+	step, reason := s.Step, ""
+	if full {
+		step = s.Best.Step
+	}
+	if g := jr.gen; g != nil && g.regroup && g.planned == step {
+		reason = "a worker is joining"
+	} else if g != nil && full && g.planned != step {
+		reason = "the workers load the best state to evaluate the whole split"
+	}
+	if reason != "" && jr.inFlight == 0 {
 		jr.logger.Info("generation ended", "generation", jr.gen.number, "reason", reason)
 		jr.emit("ended", nil, reason)
 		jr.gen = nil
@@ -96,16 +106,31 @@ func (jr *jobRun) advance() {
 		return
 	}
 
-	if evalDue {
-		if jr.gen.planned == s.Step && !jr.gen.regroup {
+	if evalDue || full {
+		if jr.gen.planned == step && !jr.gen.regroup {
 			if jr.eval == nil {
-				jr.eval = newEvaluation(jr, s.Step, untunedDue)
+				jr.eval = newEvaluation(jr, step, untunedDue, full)
 			}
 			jr.eval.evaluate()
 		}
 		return
 	}
 	jr.gen.plan(s.Step, s.TotalSteps)
+}
+
+// fullEvaluationDue reports whether training has ended and the best state, which was chosen on a
+// sample, remains to be evaluated on the whole split. Generations then start from that state.
+func (jr *jobRun) fullEvaluationDue(s replica.Status) bool {
+	return jr.job.Periodic != jr.job.Eval && (s.Step == s.TotalSteps || s.Exhausted) && s.Evaluated && !s.BestCompleted
+}
+
+// workerState returns the state from which a new generation starts.
+func (jr *jobRun) workerState() (step ids.Step, inline []byte, blob ids.Blob) {
+	s := jr.node.Status()
+	if jr.fullEvaluationDue(s) {
+		return s.Best.Step, s.Best.State, s.Best.Blob
+	}
+	return s.Step, s.State, s.Blob
 }
 
 // fail handles a failure that may be transient. It stops the replica for a standalone job, which
