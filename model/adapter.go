@@ -10,11 +10,6 @@ import (
 // Base describes the model to an adapter.
 func (b *Backbone) Base() adapter.Base { return b.info.Base }
 
-// CheckModules checks that the model has the modules that w adapts. It is safe for concurrent use.
-func (b *Backbone) CheckModules(w adapter.Weights) error {
-	return cmp.Or(b.info.CheckPrefix(w.Prefix, w.LoRA), b.net.CheckLoRA(w.LoRA))
-}
-
 // Classify runs the encoder and w.Head on the pairs, whose targets are class indices. The result
 // holds unweighted losses and counts each pair as one token.
 func (b *Backbone) Classify(w adapter.Weights, pairs []Pair) ([]Reply, Result, error) {

@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // commonTokens is the number of token IDs to sample from. SentencePiece sorts its vocabulary by
@@ -51,22 +53,29 @@ func (l *loader) initialParameters() (params []float32, err error) {
 	if s.Init == "" {
 		return l.Adapter.Init(s.Options, start)
 	}
-	if start.Saved, err = l.savedAdapter(); err == nil {
-		if params, err = l.Adapter.Init(s.Options, start); err != nil {
-			err = fmt.Errorf("initial adapter %s: %w", s.Init, err)
-		}
+	start.Saved = l.saved
+	if params, err = l.Adapter.Init(s.Options, start); err != nil {
+		err = fmt.Errorf("initial adapter %s: %w", s.Init, err)
 	}
 	return params, redact.Contents("initial adapter "+s.Init, err)
 }
 
-// savedAdapter reads Settings.Init. It omits a head whose labels are not the job's.
+func (l *loader) readInitial() (err error) {
+	if l.settings.Init != "" {
+		l.saved, err = l.savedAdapter()
+	}
+	return redact.Contents("initial adapter "+l.settings.Init, err)
+}
+
+// savedAdapter reads and checks Settings.Init. It omits a head whose labels are not the job's.
 func (l *loader) savedAdapter() (adapter.File, error) {
 	saved, err := adapter.ReadIn(l.Roots, l.settings.Init)
 	if err != nil {
 		return saved, err
 	}
 	tasks, _, err := dataset.DescribedTasks(saved.Metadata)
-	if err != nil {
+	base := adapter.Model{Base: l.Model.Base, Name: tiny.NameOf(l.settings.Model), Digest: l.ModelDigest}
+	if err = cmp.Or(err, saved.Check(base, l.logger.With("adapter", l.settings.Init))); err != nil {
 		return saved, fmt.Errorf("initial adapter %s: %w", l.settings.Init, err)
 	}
 	if len(tasks) != 1 || !slices.Equal(tasks[0].LabelNames(), l.Tasks[0].LabelNames()) {

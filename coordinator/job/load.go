@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
@@ -31,6 +32,7 @@ type loader struct {
 	model    *checkpoint.Model
 	arch     nn.Architecture
 	train    *training
+	saved    adapter.File // saved is the initial adapter, if there is one.
 }
 
 func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
@@ -50,6 +52,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 		l.loadTokenizer,
 		l.limitLength,
 		l.loadExamples,
+		l.readInitial,
 		l.resolveAdapter,
 		l.resolveSpec,
 		l.specifyEvaluation,
@@ -153,6 +156,7 @@ func (l *loader) resolveAdapter() (err error) {
 			return l.modelError(err)
 		}
 	}
+	l.settings.Options = l.settings.WithLoRAOf(l.saved.LoRA, l.Model.Base, classes == nil)
 	l.Adapter, err = l.settings.Resolve(l.Model.Base, classes, l.settings.LR)
 	return err
 }

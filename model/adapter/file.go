@@ -1,6 +1,7 @@
 package adapter
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -42,6 +43,8 @@ type File struct {
 	Head       *Head             // optional
 	Metadata   map[string]string // free-form, as in a safetensors file
 	FineTuned  bool              // set if there are no tensors because the model itself was trained
+
+	config *peftConfig // config is nil unless the adapter was read with its adapter_config.json.
 }
 
 // Factor is a trained tensor from which package prompt computes the embeddings, such as A or B in
@@ -109,12 +112,13 @@ func Write(path string, p File) error {
 
 // Read reads a file written by Write. It also accepts a file with only "prompt", a
 // file with only "A" and "B", and a PEFT prompt-tuning or LoRA adapter (its directory or weights
-// file). Tensors may be F32, F16, BF16 or F64.
+// file), or a run's output directory. Tensors may be F32, F16, BF16 or F64.
 func Read(path string) (File, error) { return ReadIn(nil, path) }
 
 // ReadIn is like [Read], but reads only below the root directories, unless they are
 // nil.
 func ReadIn(roots fsutil.Roots, path string) (File, error) {
+	path = cmp.Or(InRun(path), path)
 	if _, err := os.Stat(filepath.Join(path, fineTunedFile)); err == nil {
 		return readFineTuned(roots, path)
 	}
@@ -138,8 +142,8 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 	if err == nil && f.Has(tensorPEFT) {
 		err = p.encoderRows(config)
 	}
-	if err == nil {
-		err = p.Validate()
+	if p.config = config; err == nil {
+		err = cmp.Or(p.Validate(), p.checkConfig())
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return File{}, fmt.Errorf("read %s: %w", path, err)

@@ -150,7 +150,7 @@ func (p *File) readModule(f *checkpoint.File, name string) error {
 	return nil
 }
 
-const peftLoRA = "LORA"
+const peftLoRA, featureExtraction = "LORA", "FEATURE_EXTRACTION"
 
 // loraConfig returns the adapter_config.json of a LoRA. It lists modules by their full names, which
 // describes any subset of the layers.
@@ -161,7 +161,7 @@ func (p File) loraConfig(task string, base, revision *string) map[string]any {
 	}
 	slices.Sort(targets)
 	if p.Head != nil {
-		task = "FEATURE_EXTRACTION"
+		task = featureExtraction
 	}
 	return map[string]any{
 		"peft_type": peftLoRA, "task_type": task, "base_model_name_or_path": base, "revision": revision,
@@ -175,7 +175,11 @@ func (p File) loraConfig(task string, base, revision *string) map[string]any {
 func parseLoRAConfig(data []byte) (*peftConfig, error) {
 	var all map[string]any
 	c := struct {
-		R              float64
+		targets
+		BaseModel      *string `json:"base_model_name_or_path"`
+		Revision       *string `json:"revision"`
+		TaskType       string  `json:"task_type"`
+		R              int
 		Alpha          float64 `json:"lora_alpha"`
 		RankStabilized bool    `json:"use_rslora"`
 	}{R: 8, Alpha: 8} // These are PEFT's defaults.
@@ -197,7 +201,10 @@ func parseLoRAConfig(data []byte) (*peftConfig, error) {
 		}
 	}
 	if c.RankStabilized {
-		c.Alpha *= math.Sqrt(c.R)
+		c.Alpha *= math.Sqrt(float64(c.R))
 	}
-	return &peftConfig{PEFTType: peftLoRA, alpha: c.Alpha}, nil
+	return &peftConfig{
+		PEFTType: peftLoRA, BaseModel: c.BaseModel, Revision: c.Revision, TaskType: c.TaskType,
+		alpha: c.Alpha, rank: c.R, targets: c.targets,
+	}, nil
 }

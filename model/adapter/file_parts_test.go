@@ -25,7 +25,7 @@ func TestAdapterPartsRoundTrip(t *testing.T) {
 		}
 		for _, path := range []string{file, dir} {
 			got, err := Read(path)
-			if got.Metadata = nil; err != nil || !reflect.DeepEqual(got, want) {
+			if got.Metadata, got.config = nil, nil; err != nil || !reflect.DeepEqual(got, want) {
 				t.Errorf("%s in %s: got %+v, %v", want.describe(), path, got, err)
 			}
 		}

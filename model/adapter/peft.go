@@ -40,7 +40,10 @@ type peftConfig struct {
 	TokenDim                 int     `json:"token_dim"`
 	Tokenizer                *string `json:"tokenizer_name_or_path"`
 
-	alpha float64 // effective lora_alpha; set only for LoRA
+	// These fields are set only for LoRA.
+	alpha   float64 // effective lora_alpha
+	rank    int
+	targets targets
 }
 
 // ExportPEFT writes p to dir as an adapter for PeftModel.from_pretrained, creating dir
@@ -169,6 +172,10 @@ func (p *File) encoderRows(a *peftConfig) error {
 	if n := a.NumVirtualTokens; n < 1 || p.Length%n != 0 {
 		return fmt.Errorf("%s: num_virtual_tokens %d, want a divisor of the %d rows of %s",
 			adapterConfig, n, p.Length, tensorPEFT)
+	}
+	if n := a.NumTransformerSubmodules; n > 0 && p.Length != n*a.NumVirtualTokens {
+		return fmt.Errorf("%s: num_virtual_tokens %d times num_transformer_submodules %d, want the %d rows of %s",
+			adapterConfig, a.NumVirtualTokens, n, p.Length, tensorPEFT)
 	}
 	p.Length = a.NumVirtualTokens
 	p.Embeddings = p.Embeddings[:p.Length*p.Dim]

@@ -3,7 +3,6 @@ package pipeline
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -158,7 +157,7 @@ func (cfg Config) openBackbone() (*model.Backbone, error) {
 // SetAdapter replaces the adapter, and the schema with the one in its metadata, without
 // reloading the model. The name identifies the adapter in messages.
 func (p *Pipeline) SetAdapter(name string, file adapter.File) error {
-	schema, err := CheckAdapter(p.backbone, name, file)
+	schema, err := CheckAdapter(p.backbone, name, file, p.logger)
 	if err != nil {
 		return err
 	}
@@ -167,24 +166,15 @@ func (p *Pipeline) SetAdapter(name string, file adapter.File) error {
 }
 
 // CheckAdapter verifies that an adapter is valid for a model and returns the schema of its first
-// task. An adapter that was trained on different weights is an error.
-func CheckAdapter(b *model.Backbone, name string, file adapter.File) (*Schema, error) {
-	if file.Dim != b.Dim() {
-		return nil, fmt.Errorf("adapter %s: embedding size is %d, want %d, the d_model of model %s",
-			name, file.Dim, b.Dim(), hub.NameOf(b.Name()))
-	}
+// task. See [adapter.File.Check].
+func CheckAdapter(b *model.Backbone, name string, file adapter.File, logger *slog.Logger) (*Schema, error) {
+	base := adapter.Model{Base: b.Base(), Name: hub.NameOf(b.Name()), Digest: b.Digest()}
 	schema, err := SchemaFromMetadata(file.Metadata, "")
-	if err = cmp.Or(err, file.Validate(), b.CheckModules(file.Weights())); err != nil {
+	if err = cmp.Or(err, file.Check(base, logger.With("adapter", name))); err != nil {
 		return nil, fmt.Errorf("adapter %s: %w", name, err)
 	}
 	if schema.kind, err = objective.ForAdapter(file.Head, schema.Task, schema.Task); err != nil {
 		return nil, fmt.Errorf("adapter %s: %w", name, err)
-	}
-	digest := b.Digest()
-	trained, loaded := file.Metadata["model_digest"], hex.EncodeToString(digest[:])
-	if trained != "" && trained != loaded {
-		return nil, fmt.Errorf("adapter %s was trained on another model than %s; load %s", name, hub.NameOf(b.Name()),
-			cmp.Or(file.Metadata["base_model"], "the model with digest "+trained))
 	}
 	return schema, nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -64,7 +65,8 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", cli.MoreThan(0.0))
 	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
 		cli.NotEmpty).DefaultText("--init-from")
-	g.String(&s.Init, "init", "initialize from the adapter in `FILE`").DefaultText("--init-from")
+	g.String(&s.Init, "init", "initialize from `RUN`: a run directory or an adapter, whose model, method and sizes "+
+		"become the defaults").DefaultText("--init-from")
 
 	g = f.group("LoRA")
 	g.Int(&s.LoRARank, "lora-r", "set the rank of the updates", cli.AtLeast(1)).
@@ -157,13 +159,19 @@ func (f *Flags) bindTraining() {
 // hub becomes a URL for [FindData]. Warnings about the data go to log, and download progress to w.
 func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error {
 	f.settings.Data = models.DataURL(f.settings.Data)
+	saved, inherited, err := f.readInit(ctx, w)
+	if err != nil {
+		return err
+	}
 	if err := f.readTasks(ctx, log, w); err != nil {
 		return err
 	}
-	if err := f.settings.ApplyRecipe(f.cmd.Changed); err != nil {
+	inherited = append(inherited, f.inheritTask(saved)...)
+	explicit := func(name string) bool { return f.cmd.Changed(name) || slices.Contains(inherited, name) }
+	if err := f.settings.ApplyRecipe(explicit); err != nil {
 		return f.cmd.Usagef("%s", err)
 	}
-	err := f.settings.Validate()
+	err = f.settings.Validate()
 	if bad, ok := errors.AsType[*job.SettingError](err); ok {
 		return f.cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -39,7 +40,7 @@ func Export() *cli.Command {
 	g.String(&f.adapter, "adapter", "read the adapter from `FILE` or from a PEFT directory", models.CheckAdapter).
 		FormerName("prompt").Required()
 	g.String(&f.out, "out", "write to `DIR`", cli.NotEmpty).Required()
-	g.String(&f.model, "model", "read the layer and head counts from "+models.Usage,
+	g.String(&f.model, "model", "check the adapter against, and read the layer counts from, "+models.Usage,
 		models.Check)
 	g.String(&f.baseModel, "base-model", "record `NAME` as the base model in the adapter config",
 		cli.NotEmpty).DefaultText("--model")
@@ -57,7 +58,7 @@ func Export() *cli.Command {
 			return err
 		}
 		name := cmp.Or(f.baseModel, hub.NameOf(f.model))
-		base, err := describeBase(f.model, p.Dim)
+		base, err := describeBase(f.model, p, cli.DefaultLog().Logger(std.Err))
 		if err != nil {
 			return err
 		}
@@ -66,9 +67,9 @@ func Export() *cli.Command {
 	return cmd
 }
 
-// describeBase describes the model in dir. Without one, it assumes a T5 of the given width, whose
-// other sizes PEFT infers when loading.
-func describeBase(dir string, dim int) (adapter.Base, error) {
+// describeBase describes the model in dir and checks that p fits it. Without one, it assumes a T5
+// of the adapter's width, whose other sizes PEFT infers when loading.
+func describeBase(dir string, p adapter.File, logger *slog.Logger) (adapter.Base, error) {
 	open := tiny.Open
 	if dir != "" {
 		open = func() (*checkpoint.Model, error) { return checkpoint.OpenModel(dir) }
@@ -84,7 +85,16 @@ func describeBase(dir string, dim int) (adapter.Base, error) {
 	}
 	base := arch.Info().Base
 	if dir == "" {
-		base.Dim, base.Layers, base.Heads = dim, 0, 0
+		base.Dim, base.Layers, base.Heads = p.Dim, 0, 0
+		return base, nil
+	}
+	digest, err := model.Digest(m)
+	if err != nil {
+		return base, err
+	}
+	base = model.Describe(arch, m).Base
+	if err := p.Check(adapter.Model{Base: base, Name: hub.NameOf(dir), Digest: digest}, logger); err != nil {
+		return base, fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
 	return base, nil
 }

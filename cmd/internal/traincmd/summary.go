@@ -206,14 +206,7 @@ func initFlags(s job.Settings, sum Summary) []string {
 	if err != nil || method.Prompt == nil || !slices.Contains(method.Prompt.Inits, prompt.InitFile) {
 		return nil
 	}
-	flags := []string{"--init", sum.AdapterFile, "--method", s.Method, "--prompt-length", fmt.Sprint(s.PromptLength)}
-	if s.PerLayer() {
-		flags = append(flags, "--prompt-layers", s.PromptLayers)
-	}
-	if s.Bottleneck > 0 {
-		flags = append(flags, "--bottleneck", fmt.Sprint(s.Bottleneck))
-	}
-	return flags
+	return []string{"--init", sum.AdapterFile}
 }
 
 // otherTask returns a built-in task in the job's data to transfer the result to, or "".

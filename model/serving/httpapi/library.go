@@ -85,7 +85,7 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 	if err := CheckName(name); err != nil {
 		return err
 	}
-	first, err := pipeline.CheckAdapter(l.backbone, from, file)
+	first, err := pipeline.CheckAdapter(l.backbone, from, file, l.logger)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,58 @@
+package rootcmd
+
+import (
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/model/modeltest"
+)
+
+// --init needs no other flag to continue from a run or from its PEFT adapter.
+func TestInitReadsTheAdaptersSettings(t *testing.T) {
+	model := modeltest.Dir(t)
+	data := cmdtest.WriteFile(t, t.TempDir(), "rows.csv", "text,label\n"+fruitRows(0, 2))
+	train := func(args ...string) (run string, code int, log string) {
+		run = filepath.Join(t.TempDir(), "run")
+		code, _, log = cmdtest.Run(t, nil, append([]string{"train", "--out", run, "--steps", "2", "--data", data,
+			"--text-column", "text", "--label-column", "label"}, args...)...)
+		return run, code, log
+	}
+	config := func(args ...string) (run string, spec job.Spec) {
+		run, code, log := train(args...)
+		f, err := outputs.ReadJobFile(run)
+		if code != 0 || err != nil {
+			t.Fatal(args, log, err)
+		}
+		return run, f.Settings
+	}
+	for _, flags := range []string{
+		"--method dpt --prompt-length 3 --bottleneck 2 --head lm",
+		"--prompt-layers decoder --prompt-length 3 --head lm",
+		"--method lora --lora-r 2 --lora-alpha 5 --target-modules k,wo --head linear",
+		"--method lora --lora-r 3 --target-modules encoder.block.1.layer.0.SelfAttention.q --head lm",
+	} {
+		run, want := config(append(strings.Fields(flags), "--model", model)...)
+		for _, init := range []string{run, filepath.Join(run, "adapter")} {
+			_, got := config("--init", init)
+			if want.Method == "dpt" && want.PromptLayers == "" && init != run { // PEFT stores only the embeddings.
+				want.Method, want.Bottleneck = "pt", 0
+			}
+			if got.Model != want.Model || got.Method != want.Method || got.PromptLength != want.PromptLength ||
+				got.Bottleneck != want.Bottleneck || !reflect.DeepEqual(got.LoRA, want.LoRA) ||
+				(got.Head == nil) != (want.Head == nil) || got.PromptLayers != want.PromptLayers {
+				t.Errorf("%s: got %+v from %s, want %+v", flags, got.AdapterConfig, init, want.AdapterConfig)
+			}
+		}
+		other := modeltest.DirWithVocabulary(t, 512)
+		_, _, log := train("--init", run, "--model", other)
+		wantAll(t, log, "trained on another model")
+		_, _, log = cmdtest.Run(t, nil, "export", "--adapter", filepath.Join(run, "adapter"), "--model", other,
+			"--out", t.TempDir())
+		wantAll(t, log, "trained on another model")
+	}
+}

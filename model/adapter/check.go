@@ -1,0 +1,236 @@
+package adapter
+
+import (
+	"cmp"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/dptune/dpt/model/prompt"
+)
+
+// targets selects LoRA modules by name, as PEFT's check_target_module_exists does.
+type targets struct {
+	Modules moduleSet       `json:"target_modules"`
+	Exclude moduleSet       `json:"exclude_modules"`
+	Layers  json.RawMessage `json:"layers_to_transform"` // an index or a list of them
+}
+
+// moduleSet is a list of names and suffixes, or a regular expression for whole names.
+type moduleSet struct {
+	names   []string
+	pattern *regexp.Regexp
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *moduleSet) UnmarshalJSON(data []byte) (err error) {
+	var pattern string
+	if json.Unmarshal(data, &s.names) == nil {
+		return nil
+	}
+	if err := json.Unmarshal(data, &pattern); err != nil {
+		return errors.New("target_modules and exclude_modules must be strings or lists of strings")
+	}
+	if strings.EqualFold(pattern, AllLinear) {
+		pattern = ".*"
+	}
+	if s.pattern, err = regexp.Compile("^(?:" + pattern + ")$"); err != nil {
+		return fmt.Errorf("%w; list the names of the modules instead", err)
+	}
+	return nil
+}
+
+func (s moduleSet) has(module string) bool {
+	if s.pattern != nil {
+		return s.pattern.MatchString(module)
+	}
+	return slices.ContainsFunc(s.names, func(name string) bool { return strings.HasSuffix("."+module, "."+name) })
+}
+
+// layerIndex matches the index of a module's layer.
+var layerIndex = regexp.MustCompile(`^.*?\.[^.]*\.(\d+)\.`)
+
+// has reports whether PEFT adapts a module. defaults apply if the config names no modules.
+func (t targets) has(module string, defaults []string) bool {
+	if t.Modules.names == nil && t.Modules.pattern == nil {
+		t.Modules.names = defaults
+	}
+	if t.Exclude.has(module) || !t.Modules.has(module) {
+		return false
+	}
+	layers := strings.FieldsFunc(string(t.Layers), func(r rune) bool { return !unicode.IsDigit(r) })
+	index := layerIndex.FindStringSubmatch(module)
+	return len(layers) == 0 || slices.Contains(t.Modules.names, module) ||
+		index != nil && slices.Contains(layers, index[1])
+}
+
+// checkConfig checks that the tensors are what adapter_config.json describes, as far as that does
+// not depend on the model.
+func (p File) checkConfig() error {
+	c := p.config
+	switch {
+	case c == nil:
+		return nil
+	case (c.PEFTType == peftLoRA) != (p.LoRA != nil):
+		return fmt.Errorf("%s has peft_type %s, but the tensors are those of %s",
+			adapterConfig, c.PEFTType, p.describe())
+	case c.TokenDim != 0 && c.TokenDim != p.Dim:
+		return fmt.Errorf("%s has token_dim %d, but the tensors have %d", adapterConfig, c.TokenDim, p.Dim)
+	case p.LoRA == nil:
+		return nil
+	case c.rank != p.LoRA.Rank:
+		return fmt.Errorf("%s has r %d, but the tensors have rank %d", adapterConfig, c.rank, p.LoRA.Rank)
+	}
+	for _, m := range p.LoRA.Modules {
+		if !c.targets.has(m.Name, []string{m.Name}) { // Check applies the model's defaults.
+			return untargeted(m.Name)
+		}
+	}
+	return nil
+}
+
+func untargeted(module string) error {
+	return fmt.Errorf("module %s has tensors, but target_modules, exclude_modules and layers_to_transform in %s do "+
+		"not select it, so PEFT would ignore them; correct the config or remove the tensors", module, adapterConfig)
+}
+
+// Model identifies a loaded model to [File.Check].
+type Model struct {
+	Base
+	Name   string // Name is NAME@COMMIT for a model from the hub, and otherwise its directory.
+	Digest [32]byte
+}
+
+// Check returns an error unless the adapter is valid and fits the model. Adapters of other tools do
+// not record a digest, so Check logs a warning if theirs names another model.
+func (p File) Check(m Model, logger *slog.Logger) error {
+	if err := p.Validate(); err != nil {
+		return err
+	}
+	if p.Dim != m.Dim && (p.Length > 0 || p.Prefix != nil || p.FineTuned) {
+		return fmt.Errorf("embedding size is %d, want %d, the d_model of model %s", p.Dim, m.Dim, m.Name)
+	}
+	err := cmp.Or(m.CheckPrefix(p.Prefix, p.LoRA), p.checkLoRA(m.Base, logger), p.Head.CheckDim(m.Features))
+	if err != nil {
+		return fmt.Errorf("%w; load the adapter's base model instead of %s", err, m.Name)
+	}
+	trained, c := p.Metadata["model_digest"], p.config
+	if trained != "" && trained != hex.EncodeToString(m.Digest[:]) {
+		return fmt.Errorf("it was trained on another model than %s; load %s",
+			m.Name, cmp.Or(p.Metadata["base_model"], "the model with digest "+trained))
+	}
+	switch {
+	case c == nil || trained != "":
+	case !slices.Contains([]string{"", m.TaskType, featureExtraction}, c.TaskType):
+		return fmt.Errorf("%s has task_type %s, want %s for model %s",
+			adapterConfig, c.TaskType, cmp.Or(m.TaskType, featureExtraction), m.Name)
+	case !c.describes(m):
+		logger.Warn("the adapter's config describes another model; its outputs are meaningless unless the weights "+
+			"are the same", "base_model", *cmp.Or(c.BaseModel, new("")), "model", m.Name)
+	}
+	return nil
+}
+
+// describes reports whether the config's base model could be m. Owners and directories are ignored,
+// because models are moved and copied.
+func (c *peftConfig) describes(m Model) bool {
+	name, commit, _ := strings.Cut(m.Name, "@")
+	want, revision := *cmp.Or(c.BaseModel, new("")), *cmp.Or(c.Revision, new(""))
+	return (want == "" || strings.EqualFold(filepath.Base(want), filepath.Base(name))) &&
+		(len(revision) != len(commit) || revision == commit) &&
+		(c.NumAttentionHeads == nil || *c.NumAttentionHeads == m.Heads)
+}
+
+// checkLoRA checks the modules against the model's layers and the config's targets.
+func (p File) checkLoRA(base Base, logger *slog.Logger) error {
+	if p.LoRA == nil {
+		return nil
+	}
+	layers, adapted := slices.Concat(base.Encoder, base.Decoder), map[string]bool{}
+	for _, m := range p.LoRA.Modules {
+		i := slices.IndexFunc(layers, func(l Module) bool { return l.Name == m.Name })
+		switch adapted[m.Name] = true; {
+		case i < 0:
+			return fmt.Errorf("LoRA module %s is not an attention or feed-forward layer of the model", m.Name)
+		case layers[i].Out != m.Out || layers[i].In != m.In:
+			return fmt.Errorf("LoRA module %s has shape [%d %d], want the model's [%d %d]",
+				m.Name, m.Out, m.In, layers[i].Out, layers[i].In)
+		case p.config != nil && !p.config.targets.has(m.Name, base.DefaultTargets):
+			return untargeted(m.Name)
+		}
+	}
+	for _, l := range layers {
+		if p.config != nil && !adapted[l.Name] && p.config.targets.has(l.Name, base.DefaultTargets) {
+			logger.Warn("the adapter's config selects modules that have no tensors and stay unchanged; the file may "+
+				"be incomplete or belong to a smaller model", "first", l.Name)
+			break
+		}
+	}
+	return nil
+}
+
+// Inherit sets the method and the sizes to those of a saved adapter, except for the options for
+// which explicit returns true. It returns the names of the options that the adapter determines.
+// Those of a LoRA remain zero, because they depend on the model; see [Options.WithLoRAOf].
+func (o *Options) Inherit(saved File, explicit func(name string) bool) (names []string) {
+	method, bottleneck, layers := MethodHead, 0, ""
+	if x := saved.Prefix; x != nil {
+		elsewhere := func(l LayerPrompt) bool { return !strings.HasPrefix(l.Name, "decoder.") }
+		if layers = LayersDecoder; slices.ContainsFunc(x.Layers, elsewhere) {
+			layers = LayersAll
+		}
+		saved = saved.Layer(x.Layers[0].Name)
+	}
+	if saved.LoRA != nil {
+		method, names = MethodLoRA, []string{"lora-r", "lora-alpha", "target-modules"}
+	} else if c, _, ok := saved.Prompt(); ok && saved.Length > 0 {
+		method, bottleneck = c.Method, c.Bottleneck
+	}
+	if layers != "" && method != prompt.DPT { // The file has the rows without their factors.
+		method, bottleneck = prompt.DPT, 0
+	}
+	if !explicit("prompt-layers") {
+		o.PromptLayers, names = layers, append(names, "prompt-layers")
+	}
+	if !explicit("method") {
+		o.Method = method
+	}
+	if saved.Length > 0 && !explicit("prompt-length") {
+		o.PromptLength, names = saved.Length, append(names, "prompt-length")
+	}
+	if o.Method == method && !explicit("bottleneck") {
+		o.Bottleneck, names = bottleneck, append(names, "bottleneck")
+	}
+	return names
+}
+
+// WithLoRAOf returns o with the rank, alpha and targets of a saved LoRA, which may be nil, in place
+// of those that are zero. decoder is as in [Base.LoRA].
+func (o Options) WithLoRAOf(l *LoRA, base Base, decoder bool) Options {
+	if l == nil || o.Method != MethodLoRA {
+		return o
+	}
+	var names, kinds []string
+	for _, m := range l.Modules {
+		names = append(names, m.Name)
+	}
+	for _, m := range slices.Concat(base.Encoder, base.Decoder) { // The model's order is canonical.
+		kind := m.Name[strings.LastIndexByte(m.Name, '.')+1:]
+		if slices.Contains(names, m.Name) && !slices.Contains(kinds, kind) {
+			kinds = append(kinds, kind)
+		}
+	}
+	if c, err := base.LoRA(l.Rank, l.Alpha, kinds, decoder); err == nil && len(c.targeted) == len(names) {
+		names = kinds
+	}
+	o.LoRARank, o.LoRAAlpha = cmp.Or(o.LoRARank, l.Rank), cmp.Or(o.LoRAAlpha, l.Alpha)
+	o.LoRATargets = cmp.Or(o.LoRATargets, strings.Join(names, ","))
+	return o
+}
