@@ -310,13 +310,16 @@ type Job struct {
 	TotalSteps  int64                  `protobuf:"varint,6,opt,name=total_steps,json=totalSteps,proto3" json:"total_steps,omitempty"`   // 0 before the job starts
 	Spec        []byte                 `protobuf:"bytes,7,opt,name=spec,proto3" json:"spec,omitempty"`                                  // Resolved settings as JSON; empty before the job starts.
 	StateDigest string                 `protobuf:"bytes,8,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // SHA-256 of the state after step, hexadecimal; empty before it starts
-	Seconds     float64                `protobuf:"fixed64,9,opt,name=seconds,proto3" json:"seconds,omitempty"`                          // The total time of committed steps and evaluations.
+	Seconds     float64                `protobuf:"fixed64,9,opt,name=seconds,proto3" json:"seconds,omitempty"`                          // The total time of computed steps and evaluations.
 	Evaluations []*JobEvaluation       `protobuf:"bytes,10,rep,name=evaluations,proto3" json:"evaluations,omitempty"`                   // Set only if ListJobs.evaluations is true.
 	Best        *JobEvaluation         `protobuf:"bytes,11,opt,name=best,proto3" json:"best,omitempty"`                                 // Absent before the first evaluation.
 	Majority    []byte                 `protobuf:"bytes,14,opt,name=majority,proto3" json:"majority,omitempty"`                         // The majority class's metrics as JSON; empty without classes.
 	Untuned     []byte                 `protobuf:"bytes,15,opt,name=untuned,proto3" json:"untuned,omitempty"`                           // The untuned model's metrics as JSON; empty unless it has been evaluated.
 	// The remaining fields are set only for a running job.
-	Last          *JobStep `protobuf:"bytes,12,opt,name=last,proto3" json:"last,omitempty"`                                    // The last committed step; absent before the first.
+	Last *JobStep `protobuf:"bytes,12,opt,name=last,proto3" json:"last,omitempty"` // The last computed step; absent before the first.
+	// The last step that all workers have computed, if it awaits a later commit. A failure repeats
+	// the steps after the committed one.
+	Computed      *JobStep `protobuf:"bytes,16,opt,name=computed,proto3" json:"computed,omitempty"`
 	SecondsLeft   float64  `protobuf:"fixed64,13,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"` // The estimated remaining time, or 0 if unknown.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -446,6 +449,13 @@ func (x *Job) GetUntuned() []byte {
 func (x *Job) GetLast() *JobStep {
 	if x != nil {
 		return x.Last
+	}
+	return nil
+}
+
+func (x *Job) GetComputed() *JobStep {
+	if x != nil {
+		return x.Computed
 	}
 	return nil
 }
@@ -1700,7 +1710,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12/\n" +
 	"\acluster\x18\x04 \x01(\v2\x15.dpt.coord.v1.ClusterR\acluster\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xd3\x03\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\x86\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1717,7 +1727,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\x04best\x18\v \x01(\v2\x1b.dpt.coord.v1.JobEvaluationR\x04best\x12\x1a\n" +
 	"\bmajority\x18\x0e \x01(\fR\bmajority\x12\x18\n" +
 	"\auntuned\x18\x0f \x01(\fR\auntuned\x12)\n" +
-	"\x04last\x18\f \x01(\v2\x15.dpt.coord.v1.JobStepR\x04last\x12!\n" +
+	"\x04last\x18\f \x01(\v2\x15.dpt.coord.v1.JobStepR\x04last\x121\n" +
+	"\bcomputed\x18\x10 \x01(\v2\x15.dpt.coord.v1.JobStepR\bcomputed\x12!\n" +
 	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\"\xe1\x01\n" +
 	"\rJobEvaluation\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x14\n" +
@@ -1881,38 +1892,39 @@ var file_jobs_proto_depIdxs = []int32{
 	6,  // 2: dpt.coord.v1.Job.evaluations:type_name -> dpt.coord.v1.JobEvaluation
 	6,  // 3: dpt.coord.v1.Job.best:type_name -> dpt.coord.v1.JobEvaluation
 	9,  // 4: dpt.coord.v1.Job.last:type_name -> dpt.coord.v1.JobStep
-	5,  // 5: dpt.coord.v1.JobUpdate.job:type_name -> dpt.coord.v1.Job
-	9,  // 6: dpt.coord.v1.JobUpdate.steps:type_name -> dpt.coord.v1.JobStep
-	6,  // 7: dpt.coord.v1.JobUpdate.evaluations:type_name -> dpt.coord.v1.JobEvaluation
-	16, // 8: dpt.coord.v1.JobUpdate.cluster:type_name -> dpt.coord.v1.Cluster
-	20, // 9: dpt.coord.v1.JobUpdate.events:type_name -> dpt.coord.v1.ClusterEvent
-	9,  // 10: dpt.coord.v1.StepList.steps:type_name -> dpt.coord.v1.JobStep
-	19, // 11: dpt.coord.v1.Cluster.workers:type_name -> dpt.coord.v1.Worker
-	18, // 12: dpt.coord.v1.Cluster.evaluation:type_name -> dpt.coord.v1.EvaluationProgress
-	17, // 13: dpt.coord.v1.Cluster.fit:type_name -> dpt.coord.v1.FitProgress
-	0,  // 14: dpt.coord.v1.Jobs.Submit:input_type -> dpt.coord.v1.SubmitJob
-	1,  // 15: dpt.coord.v1.Jobs.List:input_type -> dpt.coord.v1.ListJobs
-	2,  // 16: dpt.coord.v1.Jobs.Cancel:input_type -> dpt.coord.v1.CancelJob
-	3,  // 17: dpt.coord.v1.Jobs.Prioritize:input_type -> dpt.coord.v1.PrioritizeJob
-	21, // 18: dpt.coord.v1.Jobs.Resume:input_type -> dpt.coord.v1.ResumeJob
-	7,  // 19: dpt.coord.v1.Jobs.Watch:input_type -> dpt.coord.v1.WatchJob
-	10, // 20: dpt.coord.v1.Jobs.Steps:input_type -> dpt.coord.v1.ListSteps
-	12, // 21: dpt.coord.v1.Jobs.Files:input_type -> dpt.coord.v1.ListFiles
-	14, // 22: dpt.coord.v1.Jobs.ReadFile:input_type -> dpt.coord.v1.ReadJobFile
-	5,  // 23: dpt.coord.v1.Jobs.Submit:output_type -> dpt.coord.v1.Job
-	4,  // 24: dpt.coord.v1.Jobs.List:output_type -> dpt.coord.v1.JobList
-	5,  // 25: dpt.coord.v1.Jobs.Cancel:output_type -> dpt.coord.v1.Job
-	5,  // 26: dpt.coord.v1.Jobs.Prioritize:output_type -> dpt.coord.v1.Job
-	5,  // 27: dpt.coord.v1.Jobs.Resume:output_type -> dpt.coord.v1.Job
-	8,  // 28: dpt.coord.v1.Jobs.Watch:output_type -> dpt.coord.v1.JobUpdate
-	11, // 29: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
-	13, // 30: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
-	15, // 31: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
-	23, // [23:32] is the sub-list for method output_type
-	14, // [14:23] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	9,  // 5: dpt.coord.v1.Job.computed:type_name -> dpt.coord.v1.JobStep
+	5,  // 6: dpt.coord.v1.JobUpdate.job:type_name -> dpt.coord.v1.Job
+	9,  // 7: dpt.coord.v1.JobUpdate.steps:type_name -> dpt.coord.v1.JobStep
+	6,  // 8: dpt.coord.v1.JobUpdate.evaluations:type_name -> dpt.coord.v1.JobEvaluation
+	16, // 9: dpt.coord.v1.JobUpdate.cluster:type_name -> dpt.coord.v1.Cluster
+	20, // 10: dpt.coord.v1.JobUpdate.events:type_name -> dpt.coord.v1.ClusterEvent
+	9,  // 11: dpt.coord.v1.StepList.steps:type_name -> dpt.coord.v1.JobStep
+	19, // 12: dpt.coord.v1.Cluster.workers:type_name -> dpt.coord.v1.Worker
+	18, // 13: dpt.coord.v1.Cluster.evaluation:type_name -> dpt.coord.v1.EvaluationProgress
+	17, // 14: dpt.coord.v1.Cluster.fit:type_name -> dpt.coord.v1.FitProgress
+	0,  // 15: dpt.coord.v1.Jobs.Submit:input_type -> dpt.coord.v1.SubmitJob
+	1,  // 16: dpt.coord.v1.Jobs.List:input_type -> dpt.coord.v1.ListJobs
+	2,  // 17: dpt.coord.v1.Jobs.Cancel:input_type -> dpt.coord.v1.CancelJob
+	3,  // 18: dpt.coord.v1.Jobs.Prioritize:input_type -> dpt.coord.v1.PrioritizeJob
+	21, // 19: dpt.coord.v1.Jobs.Resume:input_type -> dpt.coord.v1.ResumeJob
+	7,  // 20: dpt.coord.v1.Jobs.Watch:input_type -> dpt.coord.v1.WatchJob
+	10, // 21: dpt.coord.v1.Jobs.Steps:input_type -> dpt.coord.v1.ListSteps
+	12, // 22: dpt.coord.v1.Jobs.Files:input_type -> dpt.coord.v1.ListFiles
+	14, // 23: dpt.coord.v1.Jobs.ReadFile:input_type -> dpt.coord.v1.ReadJobFile
+	5,  // 24: dpt.coord.v1.Jobs.Submit:output_type -> dpt.coord.v1.Job
+	4,  // 25: dpt.coord.v1.Jobs.List:output_type -> dpt.coord.v1.JobList
+	5,  // 26: dpt.coord.v1.Jobs.Cancel:output_type -> dpt.coord.v1.Job
+	5,  // 27: dpt.coord.v1.Jobs.Prioritize:output_type -> dpt.coord.v1.Job
+	5,  // 28: dpt.coord.v1.Jobs.Resume:output_type -> dpt.coord.v1.Job
+	8,  // 29: dpt.coord.v1.Jobs.Watch:output_type -> dpt.coord.v1.JobUpdate
+	11, // 30: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
+	13, // 31: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
+	15, // 32: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
+	24, // [24:33] is the sub-list for method output_type
+	15, // [15:24] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_jobs_proto_init() }

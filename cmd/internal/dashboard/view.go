@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"html/template"
@@ -74,6 +75,7 @@ func (v *view) add(u *coordpb.JobUpdate) {
 	if n := len(u.Steps); n > 0 {
 		v.Last = u.Steps[n-1]
 	}
+	v.Last = cmp.Or(v.Job.GetComputed(), v.Last)
 	v.Evaluations = append(v.Evaluations, u.Evaluations...)
 	if u.Cluster != nil {
 		v.Cluster = u.Cluster

@@ -67,7 +67,10 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	}
 	runs := j.Status == string(fsm.Running)
 	if j.TotalSteps > 0 {
-		row("Step", "%d of %d", j.Step, j.TotalSteps)
+		row("Step", "%d of %d", j.Progress(), j.TotalSteps)
+		if j.Computed != nil {
+			row("Committed", "step %d", j.Step)
+		}
 		elapsed := format.Duration(j.Seconds)
 		if j.SecondsLeft > 0 {
 			elapsed += ", about " + format.Duration(j.SecondsLeft) + " left"

@@ -109,7 +109,7 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 	for i, j := range s.Jobs {
 		var steps, elapsed, left, loss, speed string
 		if j.TotalSteps > 0 {
-			steps = fmt.Sprintf("%d/%d", j.Step, j.TotalSteps)
+			steps = fmt.Sprintf("%d/%d", j.Progress(), j.TotalSteps)
 			elapsed = format.Duration(j.Seconds)
 		}
 		if j.SecondsLeft > 0 {
@@ -122,6 +122,9 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 		var remarks []string
 		if j.Best != nil {
 			remarks = append(remarks, fmt.Sprintf("%s at step %d", jobview.Score(j.Best), j.Best.Step))
+		}
+		if j.Computed != nil {
+			remarks = append(remarks, fmt.Sprintf("step %d is committed", j.Step))
 		}
 		if j.Reason != "" {
 			remarks = append(remarks, strings.Join(strings.Fields(j.Reason), " "))
@@ -147,6 +150,7 @@ type jobLine struct {
 	Status      string          `json:"status"`
 	Reason      string          `json:"reason,omitempty"`
 	Step        int64           `json:"step"`
+	Committed   int64           `json:"committed_step"`
 	Steps       int64           `json:"steps"`
 	Seconds     float64         `json:"seconds"`
 	StateDigest string          `json:"state_digest,omitempty"`
@@ -176,7 +180,8 @@ func writeJobLines(w io.Writer, s *rundir.Status) error {
 			ID:           j.Id,
 			Status:       j.Status,
 			Reason:       j.Reason,
-			Step:         j.Step,
+			Step:         j.Progress(),
+			Committed:    j.Step,
 			Steps:        j.TotalSteps,
 			Seconds:      j.Seconds,
 			StateDigest:  j.StateDigest,

@@ -4,6 +4,7 @@ package kubeflow
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -81,6 +82,7 @@ func (r *reporter) update(ctx context.Context, u *coordpb.JobUpdate) {
 	if n := len(u.Steps); n > 0 {
 		r.step = u.Steps[n-1]
 	}
+	r.step = cmp.Or(r.job.GetComputed(), r.step)
 	if n := len(u.Evaluations); n > 0 {
 		r.evaluation = u.Evaluations[n-1]
 	}
@@ -115,7 +117,7 @@ type metric struct {
 func (r *reporter) status(now time.Time) trainerStatus {
 	s := trainerStatus{LastUpdatedTime: now.UTC().Truncate(time.Second)}
 	if total := r.job.GetTotalSteps(); total > 0 {
-		percent := int32(100 * r.job.Step / total)
+		percent := int32(100 * r.job.Progress() / total)
 		s.ProgressPercentage = &percent
 	}
 	if left := r.job.GetSecondsLeft(); left > 0 {

@@ -49,8 +49,8 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 		}
 		return 0, 0, []string{waits}
 	}
-	done, total = j.Step, j.TotalSteps
-	at := fmt.Sprintf("step %d of %d", j.Step, j.TotalSteps)
+	done, total = j.Progress(), j.TotalSteps
+	at := fmt.Sprintf("step %d of %d", done, total)
 	loss, score := "", ""
 	if b.step != nil {
 		loss = fmt.Sprintf("loss %.4f", b.step.Loss)

@@ -35,7 +35,7 @@ type Lines struct {
 
 // Show implements Display.
 func (l *Lines) Show(u *coordpb.JobUpdate) {
-	now := time.Now()
+	now, before := time.Now(), l.step
 	first := l.apply(u, now)
 	if first {
 		l.Logger.Info("job", "job", l.job.Name, "task", l.spec.Task, "model", tiny.NameOf(l.spec.Model),
@@ -52,16 +52,18 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		l.Logger.Info("evaluation", "step", e.Step, "split", e.Split, "loss", round(e.Loss, 4),
 			"metrics", jobview.Score(e), "best", l.job.GetBest().GetStep() == e.Step)
 	}
-	if n := len(u.Steps); n > 0 &&
-		(now.Sub(l.lastLogged) >= lineInterval || u.Steps[n-1].Step == l.job.GetTotalSteps()) {
+	if s := l.step; s != nil && (first || s.Step != before.GetStep()) &&
+		(now.Sub(l.lastLogged) >= lineInterval || s.Step == l.job.GetTotalSteps()) {
 		l.lastLogged = now
-		s := u.Steps[n-1]
 		args := []any{
 			"step", s.Step, "of", l.job.GetTotalSteps(), "epoch", s.Epoch, "loss", round(s.Loss, 4),
 			"lr", round(s.LearningRate, 5), "grad_norm", round(s.GradNorm, 4), "tokens_per_s", int64(s.TokensPerSecond),
 		}
 		if left := l.job.GetSecondsLeft(); left > 0 {
 			args = append(args, "left", time.Duration(left*float64(time.Second)).Round(time.Second))
+		}
+		if l.job.GetComputed() != nil {
+			args = append(args, "committed", l.job.Step)
 		}
 		l.Logger.Info("step", args...)
 	}

@@ -99,6 +99,18 @@ func TestLinesOfAJob(t *testing.T) {
 	}
 }
 
+func TestLinesBetweenCommits(t *testing.T) {
+	var out bytes.Buffer
+	l, u := &Lines{Logger: slog.New(slog.NewTextHandler(&out, nil))}, running()
+	u.Job.Step, u.Job.Computed, u.Steps = 0, &coordpb.JobStep{Step: 7, Loss: 1.5}, nil
+	l.Show(u)
+	for _, want := range []string{"msg=step step=7", "loss=1.5", "committed=0"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the log has no %s:\n%s", want, &out)
+		}
+	}
+}
+
 func TestLinesOfALongEvaluation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer

@@ -1,6 +1,7 @@
 package progress
 
 import (
+	"cmp"
 	"encoding/json"
 	"time"
 
@@ -43,6 +44,7 @@ func (s *state) apply(u *coordpb.JobUpdate, now time.Time) (started bool) {
 	if n := len(u.Steps); n > 0 {
 		s.step = u.Steps[n-1]
 	}
+	s.step = cmp.Or(s.job.GetComputed(), s.step)
 	if n := len(u.Evaluations); n > 0 {
 		s.eval = u.Evaluations[n-1]
 	}

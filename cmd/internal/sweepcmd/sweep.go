@@ -225,8 +225,8 @@ func drawSweep(line *progress.Line, p sweep.Progress) {
 		parts[1] = format.Duration(p.Left.Seconds()) + " left"
 	}
 	if j := p.Job; j.GetTotalSteps() > 0 {
-		done += unitsPerRun * j.Step / j.TotalSteps
-		parts = append(parts, fmt.Sprintf("step %d of %d", j.Step, j.TotalSteps))
+		done += unitsPerRun * j.Progress() / j.TotalSteps
+		parts = append(parts, fmt.Sprintf("step %d of %d", j.Progress(), j.TotalSteps))
 		if j.Last != nil {
 			parts = append(parts, fmt.Sprintf("loss %.4f", j.Last.Loss))
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
@@ -20,6 +21,7 @@ type generation struct {
 	planned      ids.Step // The last step whose plan was sent.
 	steps        map[ids.Step]*stepReports
 	pending      []*fsmpb.StepCommitted // Completed steps that the next commit will include.
+	computed     []*coordpb.JobStep     // Recently completed steps, if commits are rare. Only for display.
 	offer        *fsmpb.StepCommitted   // A completed step whose blob is being replicated.
 	free         []time.Time            // When each rank last became idle.
 	madeProgress bool                   // At least one step was completed.

@@ -7,9 +7,12 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
 )
 
@@ -44,6 +47,11 @@ func (l *Leader) publishStatus(now time.Time) {
 		Required: int32(l.run.requiredWorkers()),
 		Waiting:  l.waitReason(),
 	}
+	var computed *statuscache.Computed
+	if g := l.run.gen; g != nil {
+		computed = &statuscache.Computed{Job: l.run.jobID, Steps: slices.Clip(g.computed)}
+	}
+	l.statusCache.Computed.Store(computed)
 	if l.run.gen != nil {
 		p.Generation, p.Fit = uint64(l.run.gen.number), l.run.gen.fitProgress()
 	}
@@ -66,6 +74,21 @@ func (l *Leader) publishStatus(now time.Time) {
 		return cmp.Or(cmp.Compare(uint32(a.Rank), uint32(b.Rank)), cmp.Compare(a.Id, b.Id))
 	})
 	l.statusCache.SetCluster(p)
+}
+
+// recordComputed lets clients see a completed step before the next commit.
+func (g *generation) recordComputed(e *fsmpb.StepCommitted, p *job.StepPlan) {
+	if g.run.commitInterval() == 1 {
+		return
+	}
+	for len(g.computed) > 0 && g.computed[0].Step <= int64(g.committedStep()) {
+		g.computed = g.computed[1:]
+	}
+	g.computed = append(g.computed, &coordpb.JobStep{
+		Step: e.Step, Epoch: p.Epoch, Loss: e.LossSum / float64(e.Tokens), LearningRate: e.LearningRate,
+		GradNorm: e.GradNorm, TokensPerSecond: float64(p.Tokens) / max(e.Seconds, 1e-9), Seconds: e.Seconds,
+		Generation: e.Generation, Workers: e.Workers,
+	})
 }
 
 // waitReason describes what the job is waiting for, or returns "".

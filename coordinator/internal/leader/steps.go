@@ -259,6 +259,7 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 		g.run.recordFit(first, e)
 	}
 	g.run.lastStep = now
+	g.recordComputed(e, p)
 	delete(g.steps, t)
 	if attach < 0 {
 		g.pending = append(g.pending, e)

@@ -155,7 +155,7 @@ func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobL
 	}
 	list.Cluster, _ = srv.opts.Status.Read(math.MaxInt64)
 	for _, j := range list.Jobs {
-		if j.Status != string(fsm.Running) || j.Step == 0 {
+		if j.Last = j.Computed; j.Status != string(fsm.Running) || j.Step == 0 || j.Last != nil {
 			continue
 		}
 		// The recorder may be a few steps behind.
@@ -258,8 +258,12 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				Majority:    m.Baselines().Majority,
 				Untuned:     m.Baselines().Untuned,
 				Reason:      blocked(id),
-				SecondsLeft: secondsLeft(m),
 			}
+			uncommitted := srv.opts.Status.Uncommitted(id, j.Step)
+			for _, step := range uncommitted {
+				j.Computed, j.Seconds = step, j.Seconds+step.Seconds
+			}
+			j.SecondsLeft = secondsLeft(m, uncommitted)
 			addEvaluations(j, m.Evaluations(), evaluations)
 			list = append(list, j)
 		}

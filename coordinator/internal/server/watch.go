@@ -247,26 +247,34 @@ func pointsOf(asked int32) int {
 
 // secondsLeft estimates the remaining time from recent step times and the evaluation overhead so
 // far. It returns 0 if there is no estimate.
-func secondsLeft(m *fsm.Machine) float64 {
-	recent := m.Recent()
+func secondsLeft(m *fsm.Machine, uncommitted []*coordpb.JobStep) float64 {
+	var recent []float64
+	committed := m.Recent()
+	for _, r := range committed[max(0, len(committed)-recentSteps):] {
+		recent = append(recent, r.Seconds)
+	}
+	for _, step := range uncommitted {
+		recent = append(recent, step.Seconds)
+	}
+	done := int64(m.Step()) + int64(len(uncommitted))
 	recent = recent[max(0, len(recent)-recentSteps):]
-	if len(recent) > 0 && recent[0].Step == 1 && fitsHead(m.Spec()) {
+	if done > 0 && int64(len(recent)) == done && fitsHead(m.Spec()) {
 		recent = recent[1:] // Step 1 fits the head, which takes much longer than training.
 	}
 	if len(recent) == 0 {
 		return 0
 	}
 	var steps, evaluations float64
-	for _, r := range recent {
-		steps += r.Seconds
+	for _, seconds := range recent {
+		steps += seconds
 	}
 	for _, e := range m.Evaluations() {
 		if e.Step > 0 {
 			evaluations += e.Seconds
 		}
 	}
-	each := steps/float64(len(recent)) + evaluations/float64(m.Step())
-	return each * float64(m.TotalSteps()-m.Step())
+	each := steps/float64(len(recent)) + evaluations/float64(done)
+	return each * float64(int64(m.TotalSteps())-done)
 }
 
 // fitsHead reports whether step 1 of an encoded spec fits a head.

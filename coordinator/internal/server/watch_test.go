@@ -73,7 +73,7 @@ func TestSecondsLeftIgnoresTheHeadFit(t *testing.T) {
 				Generation: 1, Step: int64(i + 1), Tokens: 1, Workers: 1, Seconds: seconds,
 				BatchDigest: digest[:], State: state, StateDigest: digest[:],
 			}}})
-			if got := secondsLeft(m); got != want[i] {
+			if got := secondsLeft(m, nil); got != want[i] {
 				t.Errorf("spec %s, step %d: got %v s, want %v", spec, i+1, got, want[i])
 			}
 		}

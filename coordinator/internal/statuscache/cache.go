@@ -3,6 +3,7 @@
 package statuscache
 
 import (
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,10 +21,28 @@ type Cache struct {
 	ReadyWorkers atomic.Int32
 	// Blocked maps the ID of a job that cannot be loaded yet to the reason, a string.
 	Blocked sync.Map
+	// Computed is nil unless a generation has computed steps between commits.
+	Computed atomic.Pointer[Computed]
 
 	mu      sync.Mutex
 	cluster *coordpb.Cluster        // Nil unless this replica is the leader.
 	events  []*coordpb.ClusterEvent // Oldest first, each later than the one before.
+}
+
+// Computed holds the recent steps of a job that commits rarely. Some may be committed by now.
+type Computed struct {
+	Job   string
+	Steps []*coordpb.JobStep // Steps is in ascending order.
+}
+
+// Uncommitted returns the computed steps of a job after the committed one.
+func (c *Cache) Uncommitted(job string, committed int64) []*coordpb.JobStep {
+	computed := c.Computed.Load()
+	if computed == nil || computed.Job != job {
+		return nil
+	}
+	i := sort.Search(len(computed.Steps), func(i int) bool { return computed.Steps[i].Step > committed })
+	return computed.Steps[i:]
 }
 
 // SetCluster replaces the cluster status.
@@ -38,6 +57,7 @@ func (c *Cache) Clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cluster = nil
+	c.Computed.Store(nil)
 }
 
 // AddEvent stores an event with a strictly increasing timestamp.

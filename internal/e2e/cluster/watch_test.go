@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -352,5 +353,37 @@ func TestEveryReplicaShowsTheJob(t *testing.T) {
 		if o := c.ended(id); o.err != nil {
 			t.Errorf("replica %s: %v", id, o.err)
 		}
+	}
+}
+
+// Progress includes the steps that wait for the next commit.
+func TestProgressBetweenCommits(t *testing.T) {
+	s := settings()
+	s.Steps, s.EvalEvery = 6, -1
+	c := startCoordinatorWith(t, s, 1, t.TempDir(), "", func(cfg *coordinator.Config) { cfg.CommitEvery = 6 })
+	seen, markSeen := context.WithCancel(t.Context())
+	defer markSeen()
+	var steps atomic.Int32
+	c.startWorkers(1, func(cfg *worker.Config) {
+		cfg.Mark = func(point string) {
+			if point == worker.BeforeReduce && steps.Add(1) == 4 {
+				<-seen.Done()
+			}
+		}
+	})
+	all, err := c.watch(&coordpb.WatchJob{IntervalMs: 50}, func(u *coordpb.JobUpdate) {
+		if u.Job.Progress() != 3 || seen.Err() != nil {
+			return
+		}
+		defer markSeen()
+		list, err := c.jobs().List(t.Context(), &coordpb.ListJobs{})
+		if err != nil {
+			t.Error(err)
+		} else if j := list.Jobs[0]; j.Step != 0 || j.Last.GetStep() != 3 || j.Last.Loss <= 0 || j.SecondsLeft <= 0 {
+			t.Errorf("got %v, want no committed step, and the loss and the estimate of step 3", j)
+		}
+	})
+	if err != nil || all.Job.Progress() != 6 || all.Job.Computed != nil {
+		t.Errorf("got %v, %v; want 6 committed steps", all.Job, err)
 	}
 }
