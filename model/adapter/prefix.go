@@ -83,6 +83,27 @@ func (x *Prefix) Validate(dim int) (err error) {
 	return err
 }
 
+// CheckPrefix checks that a prefix, which may be nil, fits the model. It is safe for concurrent
+// use.
+func (b Base) CheckPrefix(x *Prefix, lora *LoRA) error {
+	if x == nil {
+		return nil
+	}
+	if lora != nil {
+		return errors.New("a per-layer prompt cannot be combined with LoRA")
+	}
+	for _, l := range x.Layers {
+		if !slices.ContainsFunc(b.Attention, func(a Attention) bool { return a.Name == l.Name }) {
+			return fmt.Errorf("the prompt for %s does not belong to an attention sublayer of the model", l.Name)
+		}
+		if x.Length < 1 || len(l.Rows) != x.Length*b.Dim {
+			return fmt.Errorf("the prompt for %s has %d elements, want %d rows of d_model %d",
+				l.Name, len(l.Rows), x.Length, b.Dim)
+		}
+	}
+	return nil
+}
+
 // prefixLayers returns the names of the sublayers that have a prompt.
 func (b Base) prefixLayers(c Config) (names []string, _ error) {
 	if c.Method != prompt.DPT || c.PromptLayers != LayersDecoder && c.PromptLayers != LayersAll {

@@ -1,8 +1,6 @@
 package nn
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/dptune/dpt/model/adapter"
@@ -54,27 +52,6 @@ func (l *Loader) loadPrefixLayers(info *Info) {
 // keysAndValues returns the columns of t, an output of the layer's Linear, that attention reads.
 func (l *prefixLayer) keysAndValues(ws engine.Workspace, t engine.Tensor) engine.Tensor {
 	return ws.View(t, 0, t.Rows(), l.col, l.width)
-}
-
-// CheckPrefix checks that a prefix, which may be nil, fits the model. It is safe for concurrent
-// use.
-func (c *Info) CheckPrefix(x *adapter.Prefix, lora *adapter.LoRA) error {
-	if x == nil {
-		return nil
-	}
-	if lora != nil {
-		return errors.New("a per-layer prompt cannot be combined with LoRA")
-	}
-	for _, l := range x.Layers {
-		if !slices.ContainsFunc(c.Attention, func(a adapter.Attention) bool { return a.Name == l.Name }) {
-			return fmt.Errorf("the prompt for %s does not belong to an attention sublayer of the model", l.Name)
-		}
-		if x.Length < 1 || len(l.Rows) != x.Length*c.Dim {
-			return fmt.Errorf("the prompt for %s has %d elements, want %d rows of d_model %d",
-				l.Name, len(l.Rows), x.Length, c.Dim)
-		}
-	}
-	return nil
 }
 
 // prefixCache holds the keys and values of recently used prefixes, so that decoding steps do not
