@@ -79,7 +79,7 @@ func TestLoadRefuses(t *testing.T) {
 		},
 		"init of another shape": {
 			func(s *job.Settings) { s.Init = init },
-			[]string{"initial adapter", "prompt is [2 3], want [100 64]"},
+			[]string{"initial adapter", "embedding size is 3, want 64"},
 		},
 		"setting out of range": {
 			func(s *job.Settings) { s.MicroBatch = 99 },

@@ -51,6 +51,9 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 		other := modeltest.DirWithVocabulary(t, 512)
 		_, _, log := train("--init", run, "--model", other)
 		wantAll(t, log, "trained on another model")
+		if want.PromptLayers != "" { // PEFT cannot express these.
+			continue
+		}
 		_, _, log = cmdtest.Run(t, nil, "export", "--adapter", filepath.Join(run, "adapter"), "--model", other,
 			"--out", t.TempDir())
 		wantAll(t, log, "trained on another model")
