@@ -6,10 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/bert"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/nn"
@@ -56,6 +58,14 @@ func ParseArchitecture(file func(name string) []byte) (nn.Architecture, error) {
 		return nil, err
 	}
 	return sentence.Wrap(arch, file)
+}
+
+// ReadArchitecture is ParseArchitecture for the files in a directory.
+func ReadArchitecture(dir string) (nn.Architecture, error) {
+	return ParseArchitecture(func(name string) []byte {
+		data, _ := fs.ReadFile(fsutil.DirFS(dir), name) // An unreadable file counts as absent.
+		return data
+	})
 }
 
 // Inspect returns the architecture of a checkpoint, after checking the names and shapes of its

@@ -11,6 +11,8 @@ import (
 	"github.com/BurntSushi/toml"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // Recipes lists the values of Settings.Recipe. A recipe is a named set of defaults.
@@ -25,9 +27,36 @@ type recipe struct {
 	Method   map[string]map[string]any // Method overrides Defaults for one method.
 	// Custom applies next, to tasks other than SuperGLUE.
 	Custom map[string]any
-	// Linear applies last if the head is linear: first its table "all", then that of the method.
+	// Linear applies next if the head is linear: first its table "all", then that of the method.
 	Linear map[string]map[string]any
+	// Family applies last. It has the same tables as Linear for each kind of backbone.
+	Family map[string]map[string]map[string]any
 }
+
+// These are the values of Settings.Family.
+const (
+	FamilyEncoderDecoder = "encoder-decoder"
+	FamilyEncoder        = "encoder"
+)
+
+// FamilyOf returns the value of Settings.Family for a model.
+func FamilyOf(info nn.Info) string {
+	if info.Generates {
+		return FamilyEncoderDecoder
+	}
+	return FamilyEncoder
+}
+
+// promptSettings are those that only a prompt uses, and stepSettings those that only gradient steps
+// use.
+var (
+	promptSettings = []string{
+		"prompt-length", "prompt-layers", "bottleneck", "init", "init-from", "init-text", "init-std",
+	}
+	stepSettings = []string{
+		"lr", "head-lr", "optimizer", "warmup", "weight-decay", "max-grad-norm", "batch-size", "micro-batch", "patience",
+	}
+)
 
 // supersededBy lists the explicit settings that disable a recipe's value for another setting.
 var supersededBy = map[string][]string{
@@ -41,8 +70,9 @@ var supersededBy = map[string][]string{
 // which explicit returns true. explicit receives kebab-case names such as "prompt-length" and may
 // be nil. Set the model, data, task and method first.
 //
-// An empty s.Recipe selects "demo" for the embedded model or data, "paper" for SuperGLUE and "fast"
-// for other tasks. A job stores the resolved values, so later changes to a recipe do not affect it.
+// An empty s.Recipe selects "demo" for the embedded model or data, "paper" for SuperGLUE with T5
+// and otherwise "fast". A job stores the resolved values, so later changes to a recipe do not affect
+// it.
 func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	if explicit == nil {
 		explicit = func(string) bool { return false }
@@ -51,23 +81,34 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	if err != nil {
 		return err
 	}
+	if s.Family == "" && s.Model != "" {
+		if arch, err := model.ReadArchitecture(s.Model); err == nil { // Load reports an invalid model.
+			s.Family = FamilyOf(arch.Info())
+		}
+	}
 	s.Recipe = cmp.Or(s.Recipe, s.defaultRecipe(tasks))
 	if !slices.Contains(Recipes, s.Recipe) {
 		return &SettingError{Name: "recipe", Found: s.Recipe, Want: "one of " + strings.Join(Recipes, ", ")}
 	}
-	var r recipe
-	values := map[string]any{}
-	for _, name := range []string{"base", s.Recipe} {
-		r = recipe{}
-		if _, err := toml.DecodeFS(recipeFiles, "recipes/"+name+".toml", &r); err != nil {
+	var base, r recipe
+	for name, into := range map[string]*recipe{"base": &base, s.Recipe: &r} {
+		if _, err := toml.DecodeFS(recipeFiles, "recipes/"+name+".toml", into); err != nil {
 			return fmt.Errorf("recipe %s: %w", name, err)
 		}
-		maps.Copy(values, r.Defaults)
-		maps.Copy(values, r.Method[s.Method])
+	}
+	family := r.Family[s.Family]
+	if method, ok := family["all"]["method"].(string); ok && !explicit("method") &&
+		!slices.ContainsFunc(promptSettings, explicit) {
+		s.Method = method
+	}
+	values := map[string]any{}
+	for _, table := range []map[string]any{base.Defaults, base.Method[s.Method], r.Defaults, r.Method[s.Method]} {
+		maps.Copy(values, table)
 	}
 	if !allHaveTemplate(tasks, dataset.Paper) {
 		maps.Copy(values, r.Custom)
 	}
+	maps.Copy(values, family["all"])
 	if head, ok := values["head"].(string); ok && !explicit("head") {
 		s.Head = head
 	}
@@ -78,6 +119,9 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	if s.PerLayer() {
 		delete(values, "init-from") // Per-layer prompts have only one initialization.
 	}
+	maps.Copy(values, family["all"])
+	maps.Copy(values, family[s.Method])
+	delete(values, "method")
 	maps.DeleteFunc(values, func(name string, _ any) bool {
 		return explicit(name) || slices.ContainsFunc(supersededBy[name], explicit)
 	})
@@ -90,14 +134,23 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	if !explicit("micro-batch") {
 		s.MicroBatch = min(s.MicroBatch, s.BatchSize)
 	}
+	if i := slices.IndexFunc(stepSettings, explicit); i >= 0 && s.OnlyFitsHead() {
+		return &SettingError{Name: stepSettings[i], Found: "a value", Want: "none, because method head is fitted " +
+			"without gradient steps; choose method lora or dpt, or set epochs"}
+	}
 	return nil
+}
+
+// OnlyFitsHead reports whether the job ends after the step that fits its head.
+func (s Settings) OnlyFitsHead() bool {
+	return s.FitHead && s.NeedsHead() && cmp.Or(s.Steps, s.StepLimit) == 1
 }
 
 func (s *Settings) defaultRecipe(tasks []dataset.Task) string {
 	switch {
 	case s.Model == "" || s.Data == "":
 		return "demo"
-	case allHaveTemplate(tasks, dataset.Paper):
+	case allHaveTemplate(tasks, dataset.Paper) && s.Family != FamilyEncoder:
 		return "paper"
 	}
 	return "fast"

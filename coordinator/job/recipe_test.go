@@ -153,3 +153,26 @@ func TestBudget(t *testing.T) {
 		}
 	}
 }
+
+func TestEncoderRecipe(t *testing.T) {
+	for explicit, want := range map[string]string{
+		"":              "head only",
+		"epochs":        "head",
+		"prompt-length": "dpt",
+		"method":        "dpt",
+		"lr":            "lr: a value, want none",
+	} {
+		s := job.DefaultSettings()
+		s.Model, s.Data, s.Family = "model", "data", job.FamilyEncoder
+		err := s.ApplyRecipe(func(name string) bool { return name == explicit })
+		got := s.Method
+		if err != nil {
+			got, _, _ = strings.Cut(err.Error(), ", because")
+		} else if s.OnlyFitsHead() {
+			got += " only"
+		}
+		if got != want || s.Head != job.HeadLinear {
+			t.Errorf("with %q: got %q and head %s, want %q and a linear head", explicit, got, s.Head, want)
+		}
+	}
+}

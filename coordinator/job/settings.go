@@ -64,6 +64,9 @@ type Settings struct {
 
 	// Recipe names the defaults that ApplyRecipe applies. It has no other effect.
 	Recipe string `json:",omitempty"`
+	// Family selects the recipe's values for a kind of backbone; see FamilyOf. If it is empty and
+	// Model is a directory, ApplyRecipe reads the model's config.
+	Family string `json:"-" toml:"-"`
 	// StepLimit, if positive, caps the number of steps that Epochs implies.
 	StepLimit int64 `json:",omitempty" toml:"step-limit"`
 	// TokenLimit, if positive, lowers a positive StepLimit so that training processes at most about

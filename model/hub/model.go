@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // Model returns the snapshot directory of a model and its tokenizer, downloading missing files.
@@ -55,11 +56,7 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 	if dir, err = c.Fetch(ctx, r, commit, small); err != nil {
 		return "", err
 	}
-	read := func(name string) []byte {
-		data, _ := fs.ReadFile(fsutil.DirFS(dir), name) // An unreadable file counts as absent.
-		return data
-	}
-	if _, err := model.ParseArchitecture(read); err != nil {
+	if _, err := model.ReadArchitecture(dir); err != nil {
 		return "", fmt.Errorf("model %s: %w", r, err)
 	}
 	shards := []string{weights}
@@ -72,6 +69,27 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 		return "", err
 	}
 	return dir, c.saveRef(r, commit)
+}
+
+// Architecture returns the architecture of a model. It downloads only configuration files, and none
+// if they are cached.
+func (c *Client) Architecture(ctx context.Context, r Repo) (nn.Architecture, error) {
+	if commit, known := c.Commit(r); known && missingFrom(c.snapshot(r, commit), false) == nil {
+		return model.ReadArchitecture(c.snapshot(r, commit))
+	}
+	if c.Offline {
+		return nil, errOffline
+	}
+	commit, files, err := c.Files(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	absent := func(name string) bool { return !slices.Contains(files, name) }
+	dir, err := c.Fetch(ctx, r, commit, slices.DeleteFunc(checkpoint.ConfigFiles(), absent))
+	if err != nil {
+		return nil, err
+	}
+	return model.ReadArchitecture(dir)
 }
 
 // unverified returns the model and tokenizer files in dir that may be corrupt, or all of them.

@@ -46,8 +46,8 @@ func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) er
 		return f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
 	case s.Data == "" || len(c.text) == 0 || (c.label == "") == (c.target == ""):
 		return f.cmd.Usagef("pass --data, --text-column, and either --label-column or --target-column")
-	case s.Model == "":
-		return f.cmd.Usagef("--model is missing; pass a pretrained model, such as google/flan-t5-small")
+	case s.Model == "" && c.label == "":
+		return f.cmd.Usagef("--model is missing; pass a model that generates text, such as google/flan-t5-small")
 	case slices.Contains(c.text, c.label+c.target):
 		return f.cmd.Usagef("column %q is both an input and the answer; choose different columns", c.label+c.target)
 	case strings.ContainsAny(strings.Join(c.text, ""), "{}"):
@@ -88,5 +88,8 @@ func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) er
 		File: file, Classify: c.label != "", HasVal: s.ValData != "", Logger: log,
 	})
 	s.Task, s.TaskConfigs = d.Name, []dataset.TaskConfig{d}
+	if err == nil && s.Model == "" {
+		s.Model, err = chooseEncoder(fsys, d, log)
+	}
 	return err
 }

@@ -2,6 +2,7 @@
 package jobflags
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -31,7 +32,7 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	f := &Flags{cmd: cmd, settings: s, hasTask: true}
 	g := f.group("Job")
 	g.String(&s.Model, "model", "train on "+models.Usage).
-		DefaultText("an embedded tiny T5").Alias("model-name-or-path")
+		DefaultText("a sentence encoder with --label-column, otherwise an embedded tiny T5").Alias("model-name-or-path")
 	f.bindData(g)
 	g.String(&s.Task, "task", "`TASK`: "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+" (source and "+
 		"target columns), or a task config FILE.toml; a comma-separated list trains one adapter on a mixture",
@@ -49,7 +50,8 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	f.bindColumns()
 
 	g = f.group("Prompt")
-	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodNames()...)
+	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodNames()...).
+		DefaultText("head for an encoder, otherwise dpt")
 	g.Int(&s.PromptLength, "prompt-length", "use `N` virtual tokens (c in the paper)",
 		cli.Between(1, 1<<16)).Alias("num-virtual-tokens")
 	g.Choice(&s.PromptLayers, "prompt-layers", "prepend DPT's prompt to the source (input), or give each attention "+
@@ -168,10 +170,18 @@ func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error 
 	}
 	inherited = append(inherited, f.inheritTask(saved)...)
 	explicit := func(name string) bool { return f.cmd.Changed(name) || slices.Contains(inherited, name) }
-	if err := f.settings.ApplyRecipe(explicit); err != nil {
+	s := f.settings
+	if err := f.findFamily(ctx, log, w); err != nil {
+		return err
+	}
+	err = s.ApplyRecipe(explicit)
+	if _, isSetting := errors.AsType[*job.SettingError](err); err != nil && !isSetting {
 		return f.cmd.Usagef("%s", err)
 	}
-	err = f.settings.Validate()
+	if f.hasColumns() && s.OnlyFitsHead() && s.EvalSplit == "" {
+		s.TaskConfigs[0].Holdout = false // The fit cross-validates, so it can use all rows.
+	}
+	err = cmp.Or(err, s.Validate())
 	if bad, ok := errors.AsType[*job.SettingError](err); ok {
 		return f.cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // Usage is the help text for a model flag. Callers prefix it with a verb.
@@ -57,6 +58,15 @@ func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w i
 		return "", cli.Permanent(err)
 	}
 	return dir, err
+}
+
+// Architecture returns the architecture of a hub model without downloading its weights.
+func Architecture(ctx context.Context, name string, log *slog.Logger, w io.Writer) (arch nn.Architecture, err error) {
+	err = withClient(hub.Models, name, log, w, func(client *hub.Client, r hub.Repo) (err error) {
+		arch, err = client.Architecture(ctx, r)
+		return err
+	})
+	return arch, err
 }
 
 // Push uploads dir to a model repository and returns the commit URL. It reports progress to w.

@@ -164,6 +164,9 @@ func nextCommands(s job.Settings, run string, sum Summary) []string {
 		slices.Concat([]string{dpt, "predict", run}, tokenizer), // It prompts for the task's fields.
 		slices.Concat([]string{dpt, "serve", run}, tokenizer),
 	}
+	if split == job.CrossValidation { // Every row of the data has been trained on.
+		list[0] = slices.Concat([]string{dpt, "eval", run}, tokenizer, flag("--data", "TEST_FILE"))
+	}
 	if task := otherTask(s); task != "" {
 		model := flag("--model", cmp.Or(sum.Model, hub.NameOf(s.Model)))
 		list = append(list, slices.Concat([]string{dpt, "train", "--task", task}, model, tokenizer, data,

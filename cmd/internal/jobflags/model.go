@@ -1,0 +1,58 @@
+package jobflags
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+
+	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// These encoders classify when no model is given. See docs/results.md for their scores.
+const (
+	englishEncoder      = "sentence-transformers/all-MiniLM-L6-v2"
+	multilingualEncoder = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
+)
+
+// maxForeignShare is the highest dataset.Training.ForeignShare for the English encoder. It is low
+// because the multilingual encoder loses far less on English than the English one on anything else.
+const maxForeignShare = 0.15
+
+// chooseEncoder returns the model for a classification task, and logs the reason.
+func chooseEncoder(fsys fs.FS, d dataset.TaskConfig, log *slog.Logger) (string, error) {
+	task, err := dataset.NewTask(d)
+	if err != nil {
+		return "", err
+	}
+	train, err := dataset.LoadTraining(fsys, task, dataset.DPT)
+	if err != nil {
+		return "", err
+	}
+	name, reason := englishEncoder, "the text is English"
+	if share := train.ForeignShare(); share > maxForeignShare {
+		name, reason = multilingualEncoder, fmt.Sprintf("%.0f%% of the text does not read as English", 100*share)
+	}
+	log.Info("selected a sentence encoder; pass --model to use another", "model", name, "reason", reason)
+	return name, nil
+}
+
+// findFamily sets the family of a hub model, on which the recipe depends.
+func (f *Flags) findFamily(ctx context.Context, log *slog.Logger, w io.Writer) error {
+	s := f.settings
+	if !hub.IsName(s.Model) {
+		return nil
+	}
+	arch, err := models.Architecture(ctx, s.Model, log, w)
+	if _, refused := errors.AsType[*hub.RefusedError](err); err == nil {
+		s.Family = job.FamilyOf(arch.Info())
+	} else if !refused && ctx.Err() == nil { // Loading the model reports a refusal with its remedy.
+		log.Warn("cannot read the model's config; using the recipe for T5", "model", s.Model, "reason", err)
+	}
+	return context.Cause(ctx)
+}
