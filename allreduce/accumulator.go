@@ -72,19 +72,9 @@ func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 	if offset < 0 || offset > len(a.words)-len(values) {
 		return fmt.Errorf("add %d values at offset %d: the accumulator holds %d", len(values), offset, len(a.words))
 	}
-	for i, v := range values {
-		if !(math.Abs(float64(v)) < limit) {
-			return &RangeError{Index: offset + i, Value: float64(v), Limit: limit}
-		}
-	}
 	dst := a.words[offset : offset+len(values)]
-	var overflow uint64
-	for i, v := range values {
-		var o uint64
-		dst[i], o = dst[i].plus(fromFloat32(v))
-		overflow |= o
-	}
-	if overflow>>63 == 0 {
+	overflow, largest := addFloat32s(dst, values)
+	if !overflow && float64(largest) < limit {
 		return nil
 	}
 	// Subtraction modulo 2^128 undoes addition modulo 2^128, whether it wrapped or not.
@@ -96,7 +86,31 @@ func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 			index = offset + i
 		}
 	}
+	for i, v := range values {
+		if !(math.Abs(float64(v)) < limit) {
+			return &RangeError{Index: offset + i, Value: float64(v), Limit: limit}
+		}
+	}
 	return &OverflowError{Index: index}
+}
+
+// addFloat32s adds values to dst in a single pass, because a model's gradient exceeds the caches.
+// It returns the largest magnitude, or NaN.
+func addFloat32s(dst []word, values []float32) (overflow bool, largest float32) {
+	var overflows uint64
+	var magnitude uint32
+	dst = dst[:len(values)]
+	for i, v := range values {
+		b := math.Float32bits(v)
+		x := fromExactFloat32(b) // This is fromFloat32, which is too large to be inlined.
+		if needsRounding(b) {
+			x = fromFloat32(v)
+		}
+		var o uint64
+		dst[i], o = dst[i].plus(x)
+		overflows, magnitude = overflows|o, max(magnitude, b<<1)
+	}
+	return overflows>>63 != 0, math.Float32frombits(magnitude >> 1)
 }
 
 // AddFloat64 adds v to element i, exactly if |v| >= 2^-44. Rounding and errors are as for Add.
@@ -130,6 +144,13 @@ func (a *Accumulator) addWord(i int, x word) error {
 
 // Float64 returns element i rounded to the nearest float64, with ties to even.
 func (a *Accumulator) Float64(i int) float64 { return a.words[i].float64() }
+
+// Quotients sets each dst[i] to Float64(i)/divisor, rounded to float32.
+func (a *Accumulator) Quotients(dst []float32, divisor float64) {
+	for i, w := range a.words[:len(dst)] {
+		dst[i] = float32(w.float64() / divisor)
+	}
+}
 
 // Int returns element i, or an error if it is not an integer.
 func (a *Accumulator) Int(i int) (int64, error) {

@@ -374,3 +374,22 @@ func BenchmarkAdd(b *testing.B) {
 		}
 	}
 }
+
+func TestQuotientsRoundToNearestEven(t *testing.T) {
+	rng := rand.New(rand.NewPCG(7, 8))
+	a := &Accumulator{words: []word{{}, {hi: 1 << 63}, {lo: math.MaxUint64, hi: math.MaxInt64}}}
+	for shift := range uint(127) {
+		// These are a tie in float64, its neighbors, and random bits.
+		tie := word{hi: rng.Uint64()>>10<<10 | 1<<62 | 1<<9}.shiftedRight(shift)
+		above, _ := tie.plus(word{lo: 1})
+		random := word{rng.Uint64(), rng.Uint64()}.shiftedRight(shift)
+		a.words = append(a.words, tie, above, tie.minus(word{lo: 1}), word{}.minus(tie), word{}.minus(above), random)
+	}
+	got := make([]float32, len(a.words))
+	a.Quotients(got, 3)
+	for i, w := range a.words {
+		if want := bigFloat64(bigOf(w)); a.Float64(i) != want || got[i] != float32(want/3) {
+			t.Errorf("%#x: got %v and a third of %v, want %v", w, a.Float64(i), got[i], want)
+		}
+	}
+}

@@ -43,16 +43,41 @@ func (w word) shiftedRight(s uint) word {
 	return word{lo: w.lo>>s | w.hi<<(64-s), hi: uint64(int64(w.hi) >> s)}
 }
 
-// fromFloat32 returns v in units of 2^-96, rounded to nearest even. |v| < 2^31.
-func fromFloat32(v float32) word {
-	const bias, mantissa = 127, 23
-	b := math.Float32bits(v)
-	exponent := int(b>>mantissa) & 0xff
-	if exponent == 0 {
-		return word{} // Zero and subnormals round to zero.
+// A float32 has a sign and an exponent, followed by mantissa32 bits of its significand.
+const mantissa32, bias32 = 23, 127
+
+// exactExponent is the smallest biased exponent at which all float32 values are multiples of 2^-96.
+const exactExponent = bias32 + mantissa32 - fractionBits
+
+// float32Units maps the sign and exponent of a float32 to the value of its last bit. It is zero
+// below exactExponent and beyond the range.
+var float32Units = func() (units [512]word) {
+	for e := exactExponent; e < bias32+31; e++ {
+		units[e] = shiftedLeft(1, uint(e-exactExponent))
+		units[256+e] = word{}.minus(units[e])
 	}
-	m := uint64(b&(1<<mantissa-1) | 1<<mantissa)
-	return signedShift(m, exponent-bias-mantissa+fractionBits, uint64(int64(int32(b)>>31)))
+	return units
+}()
+
+// fromExactFloat32 is fromFloat32 for the bits of a value that needs no rounding. It multiplies
+// instead of shifting, which needs no branches.
+func fromExactFloat32(b uint32) (w word) {
+	m, unit := uint64(b&(1<<mantissa32-1)|1<<mantissa32), &float32Units[b>>mantissa32]
+	w.hi, w.lo = bits.Mul64(m, unit.lo)
+	w.hi += m * unit.hi
+	return w
+}
+
+// needsRounding reports whether a normal float32 with the given bits is below exactExponent. Zero
+// and subnormals round to zero.
+func needsRounding(b uint32) bool { return b>>mantissa32&0xff-1 < exactExponent-1 }
+
+// fromFloat32 returns v in units of 2^-96, rounded to nearest even, or zero unless |v| < 2^31.
+func fromFloat32(v float32) word {
+	if b := math.Float32bits(v); !needsRounding(b) {
+		return fromExactFloat32(b)
+	}
+	return fromFloat64(float64(v))
 }
 
 // fromFloat64 returns v in units of 2^-96, rounded to nearest even. |v| < 2^31.
@@ -102,20 +127,17 @@ func (w word) roundedShift(s uint) uint64 {
 
 // float64 returns the value of w, rounded to nearest even.
 func (w word) float64() float64 {
-	negative := int64(w.hi) < 0
-	if negative {
-		w = word{}.minus(w) // The minimum value maps to 2^127, its unsigned magnitude.
+	sign := uint64(int64(w.hi) >> 63)
+	lo, carry := bits.Add64(w.lo^sign, sign&1, 0)
+	hi, exponent := w.hi^sign+carry, 64-fractionBits // The minimum value maps to its magnitude, 2^127.
+	if hi == 0 {
+		hi, lo, exponent = lo, 0, exponent-64
 	}
-	length := bits.Len64(w.lo)
-	if w.hi != 0 {
-		length = 64 + bits.Len64(w.hi)
-	}
-	drop := max(length-53, 0)
-	// The rounded quotient is at most 2^53 and the result at least 2^-96: both
-	// the conversion and the scaling are exact.
-	v := math.Ldexp(float64(w.roundedShift(uint(drop))), drop-fractionBits)
-	if negative {
-		return -v
-	}
-	return v
+	// Keep the leading 63 bits, and set the last of them if any later bit is set. The conversion then
+	// rounds correctly, and the scaling is exact.
+	n := bits.LeadingZeros64(hi) & 63
+	top := hi<<n | lo>>1>>(63-n)
+	rest := top&1 | lo<<n
+	top = top>>1 | (rest|-rest)>>63
+	return float64(int64(top)) * math.Float64frombits(sign<<63|uint64(1023+exponent+1-n)<<52)
 }

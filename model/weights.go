@@ -1,10 +1,11 @@
 package model
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
+	"unsafe"
 
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
@@ -49,10 +50,8 @@ func (b *Backbone) WeightsLossGrad(weights []float32, pairs []Pair, into []float
 	if err := res.finish(); err != nil {
 		return Result{}, nil, err
 	}
-	for i, g := range grad {
-		if !isFinite(float64(g)) {
-			return Result{}, nil, fmt.Errorf("gradient of weight %d is %v, want a finite number", i, g)
-		}
+	if i := firstNonFinite(grad); i >= 0 {
+		return Result{}, nil, fmt.Errorf("gradient of weight %d is %v, want a finite number", i, grad[i])
 	}
 	return res, grad, nil
 }
@@ -83,9 +82,8 @@ func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 	if n := b.Weights(); len(weights) != n {
 		return nil, fmt.Errorf("%d weights, want the model's %d", len(weights), n)
 	}
-	same := func(x, y float32) bool { return math.Float32bits(x) == math.Float32bits(y) }
 	if f := b.full; f != nil {
-		if slices.EqualFunc(f.weights, weights, same) {
+		if bytes.Equal(memoryOf(f.weights), memoryOf(weights)) {
 			return f, nil
 		}
 		f.weights = append(f.weights[:0], weights...)
@@ -101,6 +99,11 @@ func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 	}
 	b.full = &fullTraining{eng: eng, trainer: trainer, weights: slices.Clone(weights)}
 	return b.full, nil
+}
+
+// memoryOf returns the memory of x, which compares several times faster than its elements.
+func memoryOf(x []float32) []byte {
+	return unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(x))), 4*len(x))
 }
 
 func (f *fullTraining) close() error {

@@ -220,9 +220,7 @@ func (t *trainer) update(r *coordpb.Report) error {
 		return fmt.Errorf("global batch of %d target tokens, want at least 1", tokens)
 	}
 	r.LossSum, r.Tokens = t.acc.Float64(n), tokens
-	for i := range t.grad {
-		t.grad[i] = float32(t.acc.Float64(i) / float64(tokens))
-	}
+	t.acc.Quotients(t.grad, float64(tokens))
 	factor := t.schedule.Factor(t.state.Step)
 	r.LearningRate = t.optimizer.LR * factor
 	r.GradNorm, err = t.optimizer.Update(&t.state, t.grad, factor, t.groups...)

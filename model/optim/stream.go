@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"unsafe"
 )
 
 // chunkSize is the buffer size for streaming a state, in bytes.
@@ -24,9 +25,7 @@ func (s *State) Write(w io.Writer) error {
 	for _, part := range s.parts() {
 		for len(part) > 0 {
 			n := min(len(part), (cap(chunk)-len(chunk))/4)
-			for _, v := range part[:n] {
-				chunk = binary.LittleEndian.AppendUint32(chunk, math.Float32bits(v))
-			}
+			chunk = appendFloats(chunk, part[:n])
 			if part = part[n:]; len(part) == 0 {
 				break
 			}
@@ -40,6 +39,18 @@ func (s *State) Write(w io.Writer) error {
 		return fmt.Errorf("write state: %w", err)
 	}
 	return nil
+}
+
+// appendFloats appends x in little-endian order. Where that is the native order, it copies memory,
+// because every step encodes the whole state for its digest.
+func appendFloats(dst []byte, x []float32) []byte {
+	if binary.NativeEndian.Uint16([]byte{1, 0}) == 1 {
+		return append(dst, unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(x))), 4*len(x))...)
+	}
+	for _, v := range x {
+		dst = binary.LittleEndian.AppendUint32(dst, math.Float32bits(v))
+	}
+	return dst
 }
 
 // Read decodes a state with the same parameter count into s, in place, and reads no further. It
