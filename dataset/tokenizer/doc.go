@@ -1,7 +1,10 @@
-// Package tokenizer implements the tokenizers of the T5 family: the SentencePiece unigram model
-// (Kudo, 2018) and ByT5's byte-level vocabulary.
+// Package tokenizer implements the SentencePiece unigram model (Kudo, 2018), ByT5's byte-level
+// vocabulary and BERT's WordPiece.
 //
 // # Compatibility
+//
+// The tokenizer of an encoder, whose tokenizer.json puts a special token before the text, matches
+// the tokenizers library. The rest of this section applies to T5.
 //
 // On text without special tokens, Encode matches SentencePiece 0.2.3, including on invalid UTF-8.
 // As in Transformers' fast T5 tokenizer, special tokens are extracted first, and each segment

@@ -111,13 +111,17 @@ func (n *normalizer) appendNormalized(dst []byte, text string) []byte {
 // rewrite applies the normalization rules but preserves spaces. Normalized added tokens are matched
 // against the result.
 func (n *normalizer) rewrite(text string) string {
-	out := make([]byte, 0, len(text))
-	for i := 0; i < len(text); {
-		form, width := n.prefix(text[i:])
-		out = append(out, form...)
-		i += width
+	if n.wordwise && n.rules != nil {
+		text = n.rules.rewriteGraphemes(text)
+	} else {
+		out := make([]byte, 0, len(text))
+		for i := 0; i < len(text); {
+			form, width := n.prefix(text[i:])
+			out = append(out, form...)
+			i += width
+		}
+		text = string(out)
 	}
-	text = string(out)
 	if n.around.stripRight {
 		text = strings.TrimRightFunc(text, isSpace)
 	}

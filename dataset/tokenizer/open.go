@@ -181,6 +181,7 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 	case m.Type != "Unigram" && m.Type != "":
 		return nil, fmt.Errorf("%s has a model of type %q, want Unigram or WordPiece", jsonFile, m.Type)
 	}
+	cfg.encoder = file.PostProcessor.startsText()
 	t, err := open(data, cfg)
 	if err != nil {
 		return nil, err
@@ -211,7 +212,7 @@ func openUnigram(data []byte, cfg *config) (Tokenizer, error) {
 	if err := cfg.checkNames(s.added); err != nil {
 		return nil, err
 	}
-	s.cleanUp = cfg.CleanUp
+	s.cleanUp, s.norm.wordwise = cfg.CleanUp, cfg.encoder
 	t, err := newSentencePiece(s)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", jsonFile, err)

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// sentencePiece is T5's tokenizer.
+// sentencePiece is the tokenizer of T5 and XLM-RoBERTa.
 type sentencePiece struct {
 	norm     *normalizer
 	model    *unigram
@@ -138,6 +138,9 @@ func (t *sentencePiece) Encode(text string) []int32 {
 
 // appendIDs encodes text that has no unnormalized added tokens.
 func (t *sentencePiece) appendIDs(ids []int32, text string, first bool, sc *scratch) []int32 {
+	if t.norm.wordwise {
+		return t.appendWords(ids, text, first)
+	}
 	if t.normalSpecials == nil {
 		sc.norm = t.norm.appendNormalized(sc.norm[:0], text)
 		return t.model.appendIDs(ids, sc.norm, &sc.lattice)

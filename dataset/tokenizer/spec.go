@@ -26,6 +26,7 @@ type normSpec struct {
 	escapeSpaces  bool // escapeSpaces replaces spaces with "▁".
 	spaceIsSuffix bool // spaceIsSuffix appends the dummy prefix instead.
 	around        spacesAround
+	wordwise      bool // wordwise follows the tokenizers library instead of SentencePiece.
 }
 
 // spacesAround describes the handling of spaces next to normalized added tokens, which

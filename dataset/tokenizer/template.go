@@ -66,6 +66,12 @@ func MaxLength(t Tokenizer) int {
 	return 0
 }
 
+// SeparatesPairs reports whether [EncodeFields] encodes a text with two fields as a pair.
+func SeparatesPairs(t Tokenizer) bool {
+	encoder, ok := t.(*templated)
+	return ok && encoder.pair.Parts != nil
+}
+
 // encodeFields implements EncodeFields.
 func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, removed []int32) {
 	if t.MaxLength > 0 {
@@ -141,6 +147,15 @@ func (p *postProcessor) templates() (single, pair template, err error) {
 		return single, pair, err
 	}
 	return single, pair, fmt.Errorf("type %q, want TemplateProcessing, BertProcessing or RobertaProcessing", p.Type)
+}
+
+// startsText reports whether p, which may be nil, puts a special token before the text.
+func (p *postProcessor) startsText() bool {
+	if p == nil {
+		return false
+	}
+	single, _, err := p.templates()
+	return err == nil && len(single.Parts[0]) > 0
 }
 
 // parse converts a template whose texts must be named by the letters of want.

@@ -40,10 +40,10 @@ func newUnigram(s *spec) (*unigram, error) {
 	var keys []trieKey
 	for i, p := range s.pieces {
 		k := trieKey{text: p.text, id: int32(i), score: p.score}
-		switch p.kind {
-		case normal:
+		switch {
+		case p.kind == normal || s.norm.wordwise:
 			u.unkScore = min(u.unkScore, p.score)
-		case userDefined:
+		case p.kind == userDefined:
 			// User-defined pieces outscore all others, and longer ones score higher.
 			k.score = float32(0.1 * float64(len(p.text)-1))
 		default:
@@ -78,6 +78,11 @@ var charLen = [16]uint8{1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 2, 2, 3, 4}
 // token.
 func (u *unigram) appendIDs(dst []int32, text []byte, l *lattice) []int32 {
 	u.search(text, l)
+	return u.backtrack(dst, text, l)
+}
+
+// backtrack appends the pieces of the best path in l.
+func (u *unigram) backtrack(dst []int32, text []byte, l *lattice) []int32 {
 	back := l.back[:0]
 	afterUnk := false
 	for end := len(text); end > 0; {

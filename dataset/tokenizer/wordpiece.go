@@ -142,8 +142,17 @@ var (
 	decomposed = rangetable.Assigned("9.0.0")
 )
 
+// reclassified holds the former categories of the characters that later versions moved.
+var reclassified = map[rune]*unicode.RangeTable{
+	0x166d: unicode.P, 0x1734: unicode.Mn, 0x1885: unicode.L, 0x1886: unicode.L, 0xa9bd: unicode.Mc, 0x111c9: unicode.P,
+	0x1171e: unicode.Mn,
+}
+
 // in reports whether r is in one of the categories according to the tokenizers library.
 func in(r rune, categories ...*unicode.RangeTable) bool {
+	if former, ok := reclassified[r]; ok {
+		return slices.Contains(categories, former)
+	}
 	return unicode.In(r, categories...) && unicode.Is(classified, r)
 }
 

@@ -47,7 +47,7 @@ type Base struct {
 	Layers, Heads int    // Layers counts those that the source passes through.
 	TaskType      string // TaskType is PEFT's task_type for generation.
 	AutoClass     string // AutoClass is the Transformers class that loads the model for generation.
-	EncoderClass  string // EncoderClass is the Transformers class that loads it for a head.
+	EncoderClass  string // EncoderClass is the class that loads it for a head on the mean hidden state, if any.
 }
 
 // Config describes an adapter. Together with the model, it determines the flat parameters: first
@@ -127,7 +127,7 @@ func New(c Config, base Base) (*Adapter, error) {
 			return nil, err
 		}
 	}
-	if err := c.Head.validate(c.Dim); err != nil {
+	if err := c.Head.validate(cmp.Or(base.Features, base.Dim)); err != nil {
 		return nil, err
 	}
 	if a.size = a.promptSize + a.LoRA.Size() + a.Head.Size(); c.FineTunes() {

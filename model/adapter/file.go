@@ -35,7 +35,7 @@ const extendedVersion = "2"
 // a soft prompt of Length (c) embeddings, per-layer prompts, LoRA factors and a head.
 type File struct {
 	Length     int
-	Dim        int
+	Dim        int               // Without a prompt, Read only estimates it; see CheckBase.
 	Embeddings []float32         // c×e, row-major: row i is virtual token i
 	Factors    []Factor          // sorted by name; nil if the embeddings themselves were trained
 	Prefix     *Prefix           // optional; excludes Embeddings and LoRA
@@ -67,7 +67,8 @@ func (p File) Factor(name string) (Factor, bool) {
 
 // Validate checks that the sizes are consistent and all values are finite.
 func (p File) Validate() error {
-	if err := errors.Join(p.Prefix.Validate(p.Dim), p.LoRA.Validate(), p.Head.Validate(p.Dim)); err != nil {
+	err := errors.Join(p.Prefix.Validate(p.Dim), p.LoRA.Validate(), p.Head.Validate(p.Head.Features()))
+	if err != nil {
 		return err
 	}
 	if p.Prefix != nil && (p.Length > 0 || p.LoRA != nil) {

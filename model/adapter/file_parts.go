@@ -52,9 +52,24 @@ func (p File) Tensors(embeddings string) (tensors []Factor) {
 	}
 	if h := p.Head; h != nil {
 		n := len(h.Bias)
-		tensors = append(tensors, Factor{headWeight, []int{n, p.Dim}, h.Weight}, Factor{headBias, []int{n}, h.Bias})
+		tensors = append(tensors,
+			Factor{headWeight, []int{n, h.Features()}, h.Weight}, Factor{headBias, []int{n}, h.Bias})
 	}
 	return tensors
+}
+
+// Mergeable reports whether the adapter has only parts that become ordinary weights: LoRA factors
+// and a head.
+func (p File) Mergeable() bool {
+	return len(p.Tensors("")) == len(File{LoRA: p.LoRA, Head: p.Head}.Tensors(""))
+}
+
+// CheckBase checks the widths of the prompt and the head against a model.
+func (p File) CheckBase(model Base) error {
+	if (p.Length > 0 || p.Prefix != nil || p.FineTuned) && p.Dim != model.Dim {
+		return fmt.Errorf("embedding size is %d, want %d, the d_model of the model", p.Dim, model.Dim)
+	}
+	return p.Head.CheckDim(cmp.Or(model.Features, model.Dim))
 }
 
 // write writes tensors with p's metadata, extra, and the settings of the LoRA and the head.
@@ -123,6 +138,9 @@ func (p *File) readHead(f *checkpoint.File) error {
 	if err := cmp.Or(err, errBias, w.wantMatrix()); err != nil {
 		return err
 	}
+	if !slices.Equal(b.Shape, w.Shape[:1]) {
+		return fmt.Errorf("tensor %s: shape %v, want %v", headBias, b.Shape, w.Shape[:1])
+	}
 	p.Dim = w.Shape[1]
 	p.Head = &Head{Weight: w.Data, Bias: b.Data, MultiLabel: p.Metadata[keyProblemType] == multiLabel}
 	if text, ok := p.Metadata[keyThresholds]; ok {
@@ -144,9 +162,7 @@ func (p *File) readModule(f *checkpoint.File, name string) error {
 	m := Module{Name: strings.TrimPrefix(name, loraPrefix), Out: b.Shape[0], In: a.Shape[1]}
 	m.A, m.B = a.Data, b.Data
 	p.LoRA.Modules = append(p.LoRA.Modules, m)
-	if p.Dim = m.In; strings.HasSuffix(name, ".o") || strings.HasSuffix(name, ".wo") {
-		p.Dim = m.Out
-	}
+	p.Dim = cmp.Or(p.Dim, min(m.In, m.Out))
 	return nil
 }
 

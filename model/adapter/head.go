@@ -39,6 +39,14 @@ func (h *Head) Validate(dim int) error {
 	return cmp.Or(checkTensor("head.bias", h.Bias, len(h.Bias)), checkTensor("head.weight", h.Weight, len(h.Bias)*dim))
 }
 
+// Features returns the width of the head's input, or 0 for a nil head.
+func (h *Head) Features() int {
+	if h == nil {
+		return 0
+	}
+	return len(h.Weight) / max(len(h.Bias), 1)
+}
+
 // CheckDim checks that the head, which may be nil, takes dim features.
 func (h *Head) CheckDim(dim int) error {
 	if h != nil && (len(h.Bias) == 0 || len(h.Weight) != len(h.Bias)*dim) {

@@ -33,6 +33,23 @@ type Module struct {
 // Scale returns the factor of B·A.
 func (l *LoRA) Scale() float32 { return float32(l.Alpha / float64(l.Rank)) }
 
+// Merge returns weight [m.Out, m.In] plus the update of one of the modules.
+func (l *LoRA) Merge(m Module, weight []float32) []float32 {
+	merged, update := make([]float32, len(weight)), make([]float64, m.In)
+	for i := range m.Out {
+		clear(update)
+		for r, b := range m.B[i*l.Rank:][:l.Rank] {
+			for j, a := range m.A[r*m.In:][:m.In] {
+				update[j] += float64(b) * float64(a)
+			}
+		}
+		for j, u := range update {
+			merged[i*m.In+j] = float32(float64(weight[i*m.In+j]) + float64(u*float64(l.Scale())))
+		}
+	}
+	return merged
+}
+
 // Validate checks the shapes and that all values are finite. A nil LoRA is valid.
 func (l *LoRA) Validate() error {
 	if l == nil {

@@ -88,8 +88,16 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 	if revision != nil {
 		base += ", revision=" + strconv.Quote(*revision)
 	}
-	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory. Run `dpt predict ADAPTER`, or call " +
-		"`predict` with the template's fields:\n\n```python\n")
+	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory. Run `dpt predict ADAPTER`.\n")
+	if p.Head != nil && p.Mergeable() {
+		b.WriteString("`dpt export --adapter ADAPTER --out DIR` writes a classifier for sentence-transformers.\n")
+	} else if p.Head != nil {
+		b.WriteString("No standard loader can run a prompt together with a linear head.\n")
+	}
+	if p.Head != nil && model.EncoderClass == "" {
+		return []byte(b.String())
+	}
+	b.WriteString("\nIn Python, call `predict` with the template's fields:\n\n```python\n")
 	data := map[string]any{"Base": base, "Model": model, "LoRA": p.LoRA, "Head": p.Head, "Length": p.Length}
 	if p.Prefix != nil {
 		unused := func(a Attention) bool { return p.Layer(a.Name).Length == 0 }

@@ -222,7 +222,7 @@ func (o Options) Resolve(base Base, classes *Classes, lr float64) (*Adapter, err
 		}
 	}
 	if classes != nil {
-		c.Head = o.head(base.Dim, *classes, lr)
+		c.Head = o.head(cmp.Or(base.Features, base.Dim), *classes, lr)
 	}
 	return New(c, base)
 }

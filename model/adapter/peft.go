@@ -55,9 +55,8 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 	if err := p.Validate(); err != nil {
 		return fmt.Errorf("export adapter %s: %w", dir, err)
 	}
-	if model.Dim != p.Dim {
-		return fmt.Errorf("export adapter %s: prompt has dimension %d, want the model's d_model %d",
-			dir, p.Dim, model.Dim)
+	if err := p.CheckBase(model); err != nil {
+		return fmt.Errorf("export adapter %s: %w", dir, err)
 	}
 	var base, revision *string
 	if name, commit, ok := strings.Cut(baseModel, "@"); ok && len(commit) == 40 {
@@ -114,7 +113,7 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 //
 // PEFT has none for a head alone or for a Prefix. Its prefix tuning fills only the KV cache of
 // decoder self-attention, where the prefix takes positions and so receives T5's position bias.
-func (p File) LoadsInPEFT() bool { return p.Length > 0 || p.LoRA != nil }
+func (p File) LoadsInPEFT() bool { return p.LoRA != nil || p.Length > 0 && p.Head == nil }
 
 // known returns nil for a count of 0, which PEFT then infers from the model.
 func known(count int) *int {
@@ -163,7 +162,7 @@ func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
 // ExportPEFT wrote it or its row count is odd.
 func (p *File) encoderRows(a *peftConfig) error {
 	if a == nil {
-		if p.Length%2 == 0 && p.Metadata["model_digest"] == "" {
+		if p.Length%2 == 0 && p.Head == nil && p.Metadata["model_digest"] == "" {
 			return fmt.Errorf("%s is missing; add it to specify whether the %d rows of %s include decoder rows",
 				adapterConfig, p.Length, tensorPEFT)
 		}

@@ -110,8 +110,7 @@ func (c Config) firstPosition() int {
 func (c Config) Info() nn.Info {
 	base := adapter.Base{
 		ModelType: c.ModelType, Dim: c.Dim, Features: c.Dim, Layers: c.Layers, Heads: c.Heads,
-		DefaultTargets: []string{"query", "value"}, TaskType: "FEATURE_EXTRACTION",
-		AutoClass: "AutoModel", EncoderClass: "AutoModel",
+		DefaultTargets: []string{"query", "value"},
 	}
 	if c.ModelType == "mpnet" {
 		base.DefaultTargets = []string{"q", "v"}

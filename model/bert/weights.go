@@ -42,9 +42,9 @@ var legacyNames = strings.NewReplacer("LayerNorm.gamma", "LayerNorm.weight", "La
 // TensorName implements nn.Architecture.
 func (c Config) TensorName(stored string) string {
 	name := legacyNames.Replace(strings.TrimPrefix(stored, c.prefix()))
-	used := strings.HasPrefix(name, "embeddings.") || strings.HasPrefix(name, "encoder.")
-	if !used || strings.HasSuffix(name, "_ids") {
-		return "" // AutoModel ignores task heads too, and features do not use the pooler.
+	module, _, _ := strings.Cut(name, ".")
+	if !slices.Contains([]string{"embeddings", "encoder", "pooler"}, module) || strings.HasSuffix(name, "_ids") {
+		return "" // AutoModel ignores task heads and buffers too.
 	}
 	return name
 }
@@ -55,7 +55,7 @@ func (c Config) CheckNames(names []string) error {
 		"": true, wordEmbeddings: true, positionEmbeddings: true,
 		typeEmbeddings: c.TokenTypes > 0, relativeBias: c.Buckets > 0,
 	}
-	modules := []string{embeddingNorm}
+	modules := []string{embeddingNorm, "pooler.dense"} // Features do not use the pooler.
 	for i := range c.Layers {
 		n := c.layerNames(i)
 		modules = append(modules, n.q, n.k, n.v, n.o, n.attentionNorm, n.up, n.down, n.outputNorm)

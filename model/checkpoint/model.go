@@ -253,6 +253,15 @@ func (m *Model) Names() []string { return slices.Sorted(maps.Keys(m.tensors)) }
 // Has reports whether the model has a tensor of that name.
 func (m *Model) Has(name string) bool { return m.tensors[name] != nil }
 
+// Shape returns the shape of a tensor, or nil if the model lacks it.
+func (m *Model) Shape(name string) []int {
+	if !m.Has(name) {
+		return nil
+	}
+	t, _ := m.tensors[name].Tensor(name)
+	return t.Shape
+}
+
 // Float32 returns the named tensor in row-major order, or an error if its shape differs. See
 // [Tensor.Float32] for conversion and ownership.
 func (m *Model) Float32(name string, shape ...int) ([]float32, error) {

@@ -36,7 +36,7 @@ type Architecture interface {
 	// CheckNames rejects a checkpoint that has tensors which the configuration does not describe.
 	CheckNames(names []string) error
 	// TensorName returns the name of a stored tensor in the Transformers class that a head uses, or
-	// "" if the tensor does not affect the hidden states.
+	// "" if that class lacks it.
 	TensorName(stored string) string
 	// Embeddings returns the token embeddings, row-major [VocabSize, Dim].
 	Embeddings(w Weights) ([]float32, error)

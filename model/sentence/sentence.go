@@ -196,7 +196,7 @@ func readTensor(f *checkpoint.File, name string, shape ...int) ([]float32, error
 
 func (e *encoder) Info() nn.Info {
 	info := e.Architecture.Info()
-	info.Pooling, info.Features = e.pooling, e.features
+	info.Pooling, info.Features, info.EncoderClass = e.pooling, e.features, ""
 	return info
 }
 

@@ -11,10 +11,12 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/sentence"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -30,25 +32,37 @@ type exportFlags struct {
 func Export() *cli.Command {
 	var f exportFlags
 	cmd := cli.NewCommand("dpt export", "--adapter FILE --out DIR",
-		"Export an adapter in the format of Hugging Face PEFT.")
-	cmd.Short = "Export an adapter to PEFT"
-	cmd.Notes = "A non-empty --out requires --force, which overwrites the adapter's files and keeps all others."
+		"Export an adapter for a standard Python loader. A classifier with a linear head becomes a complete "+
+			"sentence-transformers model, with any LoRA merged. Any other adapter is written for Hugging Face PEFT.")
+	cmd.Short = "Export an adapter to PEFT or sentence-transformers"
+	cmd.Notes = "No standard loader can run a prompt together with a linear head; train with --method head or " +
+		"lora instead. A non-empty --out requires --force, which overwrites the exported files and keeps all others."
 	cmd.Examples = []cli.Example{{
 		Command: "dpt export --adapter runs/r1/final.safetensors --out final --base-model google-t5/t5-large",
+	}, {
+		Command: "dpt export --adapter runs/classifier --out classifier",
 	}}
 	g := cmd.Group("Export")
-	g.String(&f.adapter, "adapter", "read the adapter from `FILE` or from a PEFT directory", models.CheckAdapter).
-		FormerName("prompt").Required()
+	g.String(&f.adapter, "adapter", "read the adapter from `FILE`, a run directory or a PEFT directory",
+		func(path string) error { return models.CheckAdapter(models.LocalRun(path)) }).FormerName("prompt").Required()
 	g.String(&f.out, "out", "write to `DIR`", cli.NotEmpty).Required()
-	g.String(&f.model, "model", "check the adapter against, and read the layer counts from, "+models.Usage,
-		models.Check)
+	g.String(&f.model, "model", "check the adapter against, and read the base model from, "+models.Usage,
+		models.Check).DefaultText("the one that a classifier records")
 	g.String(&f.baseModel, "base-model", "record `NAME` as the base model in the adapter config",
 		cli.NotEmpty).DefaultText("--model")
 	g.Bool(&f.force, "force", "overwrite existing files")
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		p, err := adapter.Read(f.adapter)
+		path := models.LocalRun(f.adapter)
+		p, err := adapter.Read(path)
 		if err != nil {
 			return err
+		}
+		if p.Head != nil && !p.Mergeable() {
+			return fmt.Errorf("no standard loader can run adapter %s, which has a prompt and a linear head; "+
+				"use dpt predict or dpt serve, or train with --method head or lora", path)
+		}
+		if p.Head != nil && f.model == "" {
+			f.model = hub.NameOf(p.Metadata["base_model"])
 		}
 		if p.Prefix != nil {
 			return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
@@ -56,6 +70,9 @@ func Export() *cli.Command {
 		}
 		if f.model, err = models.Find(ctx, f.model, cli.DefaultLog().Logger(std.Err), std.Err); err != nil {
 			return err
+		}
+		if p.Head != nil {
+			return f.exportClassifier(p)
 		}
 		name := cmp.Or(f.baseModel, hub.NameOf(f.model))
 		base, err := describeBase(f.model, p, cli.DefaultLog().Logger(std.Err))
@@ -67,14 +84,45 @@ func Export() *cli.Command {
 	return cmd
 }
 
+// exportClassifier writes a model of sentence-transformers.
+func (f *exportFlags) exportClassifier(p adapter.File) error {
+	if f.baseModel != "" {
+		return errors.New("--base-model does not apply to a classifier, which includes its base model")
+	}
+	m, files, err := openModel(f.model)
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	arch, err := model.Inspect(m)
+	if err != nil {
+		return fmt.Errorf("model %s: %w", m.Name(), err)
+	}
+	digest, err := model.Digest(m)
+	if err != nil {
+		return err
+	}
+	if p.Metadata["model_digest"] != fmt.Sprintf("%x", digest) {
+		return fmt.Errorf("adapter %s was trained on another model than %s; pass its model with --model",
+			f.adapter, hub.NameOf(m.Name()))
+	}
+	return f.writeDir(func(dir string) error { return sentence.Export(dir, p, arch, m, files) })
+}
+
+// openModel opens the model in dir, or the embedded one if dir is empty.
+func openModel(dir string) (*checkpoint.Model, fs.FS, error) {
+	if dir == "" {
+		m, err := tiny.Open()
+		return m, tiny.FS(), err
+	}
+	m, err := checkpoint.OpenModel(dir)
+	return m, fsutil.DirFS(dir), err
+}
+
 // describeBase describes the model in dir and checks that p fits it. Without one, it assumes a T5
 // of the adapter's width, whose other sizes PEFT infers when loading.
 func describeBase(dir string, p adapter.File, logger *slog.Logger) (adapter.Base, error) {
-	open := tiny.Open
-	if dir != "" {
-		open = func() (*checkpoint.Model, error) { return checkpoint.OpenModel(dir) }
-	}
-	m, err := open()
+	m, _, err := openModel(dir)
 	if err != nil {
 		return adapter.Base{}, err
 	}

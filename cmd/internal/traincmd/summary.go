@@ -98,6 +98,8 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	fmt.Fprintf(&b, "Time:    %s\n", describeTime(res, elapsed))
 	if sum.Model != "" {
 		fmt.Fprintf(&b, "Model:   %s (for Transformers)\n", sum.Model)
+	} else if file, err := adapter.Read(sum.AdapterFile); err == nil && file.Head != nil {
+		fmt.Fprintf(&b, "Adapter: %s (%s)\n", sum.AdapterFile, describeLoader(file))
 	} else if s.PerLayer() {
 		fmt.Fprintf(&b, "Adapter: %s\nExport:  %s (with code for Transformers; PEFT cannot load per-layer prompts)\n",
 			sum.AdapterFile, sum.Adapter)
@@ -145,6 +147,14 @@ func describeTime(res *coordinator.Result, elapsed time.Duration) string {
 	}
 	return fmt.Sprintf("%s: %s, %s loading and waiting",
 		format.Duration(elapsed.Seconds()), text, format.Duration(rest))
+}
+
+// describeLoader tells how a classifier runs elsewhere. PEFT would drop its head.
+func describeLoader(file adapter.File) string {
+	if file.Mergeable() {
+		return "dpt export converts it for sentence-transformers"
+	}
+	return "no standard loader can run a prompt with a linear head"
 }
 
 // nextCommands suggests commands that use the result. They assume that dpt is in the same directory

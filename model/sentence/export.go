@@ -1,0 +1,201 @@
+package sentence
+
+import (
+	"bytes"
+	"cmp"
+	_ "embed" // The model card is embedded.
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"text/template"
+
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/nn"
+)
+
+// Export writes a classifier to dir as a model of sentence-transformers, whose embedding is the
+// logits. The adapter must have a head and be Mergeable. arch describes the model in ckpt, and
+// files holds its tokenizer.
+//
+// LoRA factors are merged into the weights, which are written in float32. The head becomes a final
+// Dense module. config.json gets the labels and, for a multi-label head, their thresholds.
+func Export(dir string, p adapter.File, arch nn.Architecture, ckpt *checkpoint.Model, files fs.FS) error {
+	tasks, templateName, err := dataset.DescribedTasks(p.Metadata)
+	if err != nil {
+		return err
+	}
+	if len(tasks) != 1 || len(tasks[0].LabelNames()) != len(p.Head.Bias) {
+		return errors.New("the adapter does not record the labels of its head")
+	}
+	tensors, err := merge(arch, ckpt, p.LoRA)
+	if err != nil {
+		return err
+	}
+	settings, err := tokenizer.ParseSentenceSettings(ckpt.File)
+	if err != nil {
+		return err
+	}
+	encoder := map[string]any{"do_lower_case": settings.Lowercase}
+	if n, err := strconv.Atoi(p.Metadata["max_source_length"]); err == nil {
+		encoder["max_seq_length"] = n
+	}
+	extra := map[string][]byte{encoderFile: encode(encoder)}
+	tok, err := tokenizer.OpenFS(files, ckpt.Name())
+	if err != nil {
+		return err
+	}
+	if extra["README.md"], err = card(tasks[0], templateName, tok); err != nil {
+		return err
+	}
+	if settings.Prefix != "" {
+		extra[settingsFile] = encode(map[string]any{
+			"prompts": map[string]string{"default": settings.Prefix}, "default_prompt_name": "default",
+		})
+	}
+	for _, name := range tokenizer.Files() {
+		if data, err := fs.ReadFile(files, name); err == nil {
+			extra[name] = data
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if extra[modulesFile], err = writeModules(dir, arch.Info(), p.Head); err != nil {
+		return err
+	}
+	config, err := labeledConfig(ckpt.Config(), tasks[0].LabelNames(), p.Head)
+	if err != nil {
+		return err
+	}
+	return checkpoint.WriteModel(dir, config, tensors, extra)
+}
+
+// encode formats a value that consists of strings, finite numbers and parsed JSON.
+func encode(v any) []byte {
+	data, _ := json.MarshalIndent(v, "", "  ")
+	return append(data, '\n')
+}
+
+// merge returns the encoder's tensors with a LoRA, which may be nil, added to them.
+func merge(arch nn.Architecture, ckpt *checkpoint.Model, lora *adapter.LoRA) ([]checkpoint.Tensor, error) {
+	pending := map[string]adapter.Module{}
+	for i := 0; lora != nil && i < len(lora.Modules); i++ {
+		pending[lora.Modules[i].Name+".weight"] = lora.Modules[i]
+	}
+	var tensors []checkpoint.Tensor
+	seen := map[string]bool{"": true}
+	for _, stored := range ckpt.Names() {
+		name := arch.TensorName(stored)
+		if seen[name] {
+			continue
+		}
+		seen[name] = true
+		shape := ckpt.Shape(stored)
+		values, err := ckpt.Float32(stored, shape...)
+		if err != nil {
+			return nil, err
+		}
+		if m, ok := pending[name]; ok && slices.Equal(shape, []int{m.Out, m.In}) {
+			values = lora.Merge(m, values)
+			delete(pending, name)
+		}
+		tensors = append(tensors, checkpoint.F32(name, shape, values))
+	}
+	if left := slices.Sorted(maps.Keys(pending)); len(left) > 0 {
+		return nil, fmt.Errorf("the LoRA for %s fits no tensor of the model's encoder", left[0])
+	}
+	return tensors, nil
+}
+
+// writeModules writes the modules after the encoder and returns modules.json. It uses the names and
+// settings that all versions of sentence-transformers read.
+func writeModules(dir string, info nn.Info, head *adapter.Head) ([]byte, error) {
+	modules, errs := []module{{Name: "0", Type: "sentence_transformers.models.Transformer"}}, []error{}
+	add := func(class string, config any) (path string) {
+		i := len(modules)
+		m := module{i, strconv.Itoa(i), fmt.Sprintf("%d_%s", i, class), "sentence_transformers.models." + class}
+		modules, path = append(modules, m), filepath.Join(dir, m.Path)
+		errs = append(errs,
+			os.MkdirAll(path, 0o777), fsutil.WriteFileAtomic(filepath.Join(path, "config.json"), encode(config)))
+		return path
+	}
+	dense := func(l nn.Dense) {
+		c := denseConfig{In: len(l.Weight) / len(l.Bias), Out: len(l.Bias), Bias: true, Activation: identity}
+		if l.Tanh {
+			c.Activation = tanh
+		}
+		path := filepath.Join(add("Dense", c), "model.safetensors")
+		errs = append(errs, checkpoint.Write(path, []checkpoint.Tensor{
+			checkpoint.F32("linear.weight", []int{c.Out, c.In}, l.Weight),
+			checkpoint.F32("linear.bias", []int{c.Out}, l.Bias),
+		}, map[string]string{"format": "pt"}))
+	}
+
+	pooling := map[string]any{"word_embedding_dimension": info.Dim, poolingModes[nn.Mean].flag: false}
+	pooling[poolingModes[info.Pooling.Mode].flag] = true
+	add("Pooling", pooling)
+	for _, l := range info.Pooling.Dense {
+		dense(l)
+	}
+	if info.Pooling.Normalize {
+		add("Normalize", struct{}{})
+	}
+	dense(nn.Dense{Weight: head.Weight, Bias: head.Bias})
+	return encode(modules), errors.Join(errs...)
+}
+
+// labeledConfig adds the labels to a config.json, under the names that Transformers uses.
+func labeledConfig(data []byte, labels []string, head *adapter.Head) ([]byte, error) {
+	var config map[string]any
+	dec := json.NewDecoder(bytes.NewReader(data))
+	dec.UseNumber() // Transformers rejects 1 in place of 1.0.
+	if err := dec.Decode(&config); err != nil {
+		return nil, err
+	}
+	names, ids := map[int]string{}, map[string]int{}
+	for i, label := range labels {
+		names[i], ids[label] = label, i
+	}
+	for _, stale := range []string{"architectures", "num_labels", "_num_labels"} {
+		delete(config, stale)
+	}
+	config["id2label"], config["label2id"], config["problem_type"] = names, ids, "single_label_classification"
+	config["dtype"], config["torch_dtype"] = "float32", "float32"
+	if head.MultiLabel {
+		config["problem_type"], config["thresholds"] = "multi_label_classification", head.Thresholds
+		if head.Thresholds == nil {
+			config["thresholds"] = slices.Repeat([]float32{0.5}, len(labels))
+		}
+	}
+	return encode(config), nil
+}
+
+//go:embed card.md.tmpl
+var cardTemplate string
+
+// card returns a model card. internal/scripts/check_export.py compares its code with dpt predict.
+func card(task dataset.Task, name dataset.Template, tok tokenizer.Tokenizer) ([]byte, error) {
+	source := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
+	data := map[string]any{"Task": task.Name(), "MultiLabel": task.MultiLabel(), "First": strconv.Quote(source)}
+	fields, err := task.Fields(name)
+	if err != nil {
+		return nil, err
+	}
+	if len(fields) == 2 && tokenizer.SeparatesPairs(tok) && !task.TruncatesEnd(name) {
+		parts := strings.SplitAfterN(source, "{"+fields[0]+"}", 2)
+		data["First"], data["Second"] = strconv.Quote(parts[0]), strconv.Quote(strings.Join(parts[1:], ""))
+	}
+	var b bytes.Buffer
+	err = template.Must(template.New("").Parse(cardTemplate)).Execute(&b, data)
+	return b.Bytes(), err
+}
