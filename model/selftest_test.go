@@ -37,3 +37,24 @@ func TestSelfTestChecksNormAndDirection(t *testing.T) {
 		}
 	}
 }
+
+// scaledGELU is an engine whose GELU gradients are too large.
+type scaledGELU struct{ engine.Trainer }
+
+func (e scaledGELU) GELUBackward(dx, dy, x engine.Tensor) {
+	e.Trainer.GELUBackward(dx, dy, x)
+	e.Scale(dx, 1.001)
+}
+
+func TestSelfTestOfEncoder(t *testing.T) {
+	arch := open(t, "parity/testdata/encoders/bert", 1).arch
+	e := portable.New[float64](1)
+	defer e.Close()
+	if err := selftest.Run(e, arch, selftest.Float32); err != nil {
+		t.Error(err)
+	}
+	err := selftest.Run(scaledGELU{e}, arch, selftest.Float32)
+	if err == nil || !strings.HasPrefix(err.Error(), "GELUBackward differs") {
+		t.Errorf("got %v, want an error that names GELUBackward", err)
+	}
+}

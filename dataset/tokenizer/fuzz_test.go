@@ -29,9 +29,13 @@ func FuzzParseModel(f *testing.F) {
 	})
 }
 
+const encoders = "../../model/parity/testdata/encoders/"
+
 func FuzzParseJSON(f *testing.F) {
 	f.Add(read(f, "testdata/small.tokenizer.json"), []byte(`{"extra_ids":3}`))
 	f.Add([]byte(tinyJSON), []byte(`{"tokenizer_class":"ByT5Tokenizer","clean_up_tokenization_spaces":true}`))
+	f.Add(read(f, encoders+"bert/tokenizer.json"), []byte(`{"model_max_length":9}`))
+	f.Add(read(f, encoders+"xlm-roberta/tokenizer.json"), []byte(`{}`))
 	f.Add([]byte(`{}`), []byte(`{"added_tokens_decoder":{"0":{"content":"<pad>"}}}`))
 	f.Fuzz(func(t *testing.T, data, configData []byte) {
 		cfg, err := parseConfig(configData)
@@ -61,6 +65,7 @@ func FuzzEncode(f *testing.F) {
 	for _, name := range []string{"small.model", "small.tokenizer.json", "symbols.model", "bytes.model"} {
 		toks = append(toks, openFile(f, "testdata/"+name))
 	}
+	toks = append(toks, openFile(f, encoders+"mpnet/tokenizer.json"), openFile(f, encoders+"roberta/tokenizer.json"))
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, tok := range toks {
 			checkInvariants(t, tok, text)
@@ -93,6 +98,10 @@ func checkInvariants(t *testing.T, tok Tokenizer, texts ...string) {
 		}
 		tok.Decode(append(ids, -1, 1<<30))
 		cut := EncodeTruncated(tok, text, 3)
+		if _, ok := tok.(*templated); ok { // The file determines the special tokens.
+			EncodeFields(tok, text+text, []Span{{0, len(text)}, {len(text), 2 * len(text)}}, 1+len(ids))
+			continue
+		}
 		if len(cut) > 3 || len(cut) == 0 || cut[len(cut)-1] != tok.EOSID() {
 			t.Fatalf("EncodeTruncated(%q, 3) = %v, want at most 3 ids, %d last", text, cut, tok.EOSID())
 		}

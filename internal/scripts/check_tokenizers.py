@@ -21,15 +21,18 @@ RANGES = [(0x20, 0x7E), (0x61, 0x7A), (0, 0xFF), (0x100, 0x24F), (0x300, 0x36F),
           (0xAC00, 0xD7A3), (0xFB00, 0xFFFF), (0x1F1E6, 0x1F6FF)]
 
 
+def random_text(r, extras):
+    run = lambda: "".join(chr(r.randint(*span)) for span in [r.choice(RANGES)] * r.randint(1, 5))
+    return "".join(run() if r.random() < 0.7 else r.choice(extras) for _ in range(r.randint(1, 12)))
+
+
 def corpora(tokenizer, files):
     r = random.Random(1)
     points = [chr(c) for c in range(0x110000) if not 0xD800 <= c < 0xE000]
     yield "code points", [f"a{c}b {c}" for c in points if c < "\U00033480" or "\U000e0000" <= c < "\U000e0200"
                           or r.random() < 0.002]
     extras = [" ", " ", "  ", "\t", "\n", "\u200d", "x" * 101, *tokenizer.all_special_tokens]
-    run = lambda: "".join(chr(r.randint(*span)) for span in [r.choice(RANGES)] * r.randint(1, 5))
-    yield "random", ["".join(run() if r.random() < 0.7 else r.choice(extras) for _ in range(r.randint(1, 12)))
-                     for _ in range(50_000)]
+    yield "random", [random_text(r, extras) for _ in range(50_000)]
     words = [piece.replace("##", "").replace("▁", " ") for piece in sorted(tokenizer.get_vocab())]
     yield "vocabulary", [r.choice(["", " "]).join(r.choices(words, k=r.randint(1, 12))) for _ in range(50_000)]
     yield "files", [line for name in files for line in open(name, encoding="utf-8")]

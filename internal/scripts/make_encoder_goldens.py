@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
 """Write the goldens of the encoders with sentence-transformers and PEFT in float64.
 
-Without arguments, it creates small random checkpoints in model/parity/testdata/encoders. With the
-names of published models, it writes only their goldens, to model/parity/testdata/hub.
+Without arguments, it creates small random checkpoints in model/parity/testdata/encoders. With
+"hub", it writes the goldens of published models to model/parity/testdata/hub. Run it with "tokens"
+after either.
 """
 
 import json
 import pathlib
+import random
 import shutil
 import sys
 
@@ -16,6 +18,7 @@ import torch
 import transformers
 from sentence_transformers import SentenceTransformer
 from sentence_transformers.sentence_transformer import modules
+from check_tokenizers import random_text
 from tokenizers import normalizers, pre_tokenizers, processors, trainers
 
 TESTDATA = pathlib.Path(__file__).resolve().parents[2] / "model/parity/testdata"
@@ -24,6 +27,12 @@ TEXTS = [
     ["Où est la gare? 東京 <pad> [SEP] naïve"],
     ["The soup was cold.", "Nobody liked the dinner at all."],
     ["ok"],
+]
+KINDS = ["bert", "roberta", "xlm-roberta", "mpnet", "t5"]
+PUBLISHED = [
+    "sentence-transformers/all-MiniLM-L6-v2", "sentence-transformers/all-mpnet-base-v2",
+    "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2", "intfloat/e5-small-v2",
+    "google-bert/bert-base-uncased", "FacebookAI/xlm-roberta-base",
 ]
 CLASSES, PROMPT_LENGTH, RANK, ALPHA = 3, 3, 2, 4
 SAMPLES = 200  # The goldens hold about this many elements of each part of the gradient.
@@ -148,10 +157,32 @@ def write(name, path):
     print(path.name, "float32 errors:", golden["float32_errors"])
 
 
+def write_tokens():
+    r, words = random.Random(1), " ".join(text for texts in TEXTS for text in texts).split()
+    extras = [*words, *" " * 20, "....", "\x85", "<s>", "<mask>"]
+    cases = [dict(texts=[random_text(r, extras) + "x" for _ in range(1 + i % 2)], limit=r.randint(12, 21))
+             for i in range(40)]
+    ids = {}
+    for name in [str(TESTDATA / "encoders" / kind) for kind in KINDS] + PUBLISHED:
+        tokenizer, key = transformers.AutoTokenizer.from_pretrained(name), name.split("/")[-1]
+        prefix, ids[key] = "The " * (key == "bert"), []
+        for case in cases:
+            first, *second = case["texts"]
+            tokens = tokenizer(prefix + first, *second, truncation=True, max_length=case["limit"])
+            types = tokens.get("token_type_ids", [0] * 99)
+            # Unlike Transformers, dpt truncates a pair without counting a prefix. T5 has no pairs,
+            # and treats U+0085 like SentencePiece.
+            differs = second and prefix or key == "t5" and (second or "\x85" in first)
+            ids[key].append(None if differs else [~i if t else i for i, t in zip(tokens["input_ids"], types)])
+    (TESTDATA / "encoders/tokens.json").write_text(json.dumps(dict(cases=cases, ids=ids), separators=(",", ":")) + "\n")
+
+
 if __name__ == "__main__":
     torch.set_num_threads(1)
-    for name in sys.argv[1:]:
+    if sys.argv[1:] == ["tokens"]:
+        write_tokens()
+    for name in PUBLISHED if sys.argv[1:] == ["hub"] else []:
         write(name, TESTDATA / "hub" / (name.split("/")[1] + ".json"))
-    for kind in [] if sys.argv[1:] else ["bert", "roberta", "xlm-roberta", "mpnet", "t5"]:
+    for kind in [] if sys.argv[1:] else KINDS:
         create(kind, TESTDATA / "encoders" / kind)
         write(str(TESTDATA / "encoders" / kind), TESTDATA / "encoders" / f"{kind}.json")

@@ -35,7 +35,7 @@ const extendedVersion = "2"
 // a soft prompt of Length (c) embeddings, per-layer prompts, LoRA factors and a head.
 type File struct {
 	Length     int
-	Dim        int               // Without a prompt, Read only estimates it; see CheckBase.
+	Dim        int               // For a head alone, Read sets it to the head's width.
 	Embeddings []float32         // c×e, row-major: row i is virtual token i
 	Factors    []Factor          // sorted by name; nil if the embeddings themselves were trained
 	Prefix     *Prefix           // optional; excludes Embeddings and LoRA

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -62,14 +63,6 @@ func (p File) Tensors(embeddings string) (tensors []Factor) {
 // and a head.
 func (p File) Mergeable() bool {
 	return len(p.Tensors("")) == len(File{LoRA: p.LoRA, Head: p.Head}.Tensors(""))
-}
-
-// CheckBase checks the widths of the prompt and the head against a model.
-func (p File) CheckBase(model Base) error {
-	if (p.Length > 0 || p.Prefix != nil || p.FineTuned) && p.Dim != model.Dim {
-		return fmt.Errorf("embedding size is %d, want %d, the d_model of the model", p.Dim, model.Dim)
-	}
-	return p.Head.CheckDim(cmp.Or(model.Features, model.Dim))
 }
 
 // write writes tensors with p's metadata, extra, and the settings of the LoRA and the head.
@@ -141,7 +134,7 @@ func (p *File) readHead(f *checkpoint.File) error {
 	if !slices.Equal(b.Shape, w.Shape[:1]) {
 		return fmt.Errorf("tensor %s: shape %v, want %v", headBias, b.Shape, w.Shape[:1])
 	}
-	p.Dim = w.Shape[1]
+	p.Dim = cmp.Or(p.Dim, w.Shape[1])
 	p.Head = &Head{Weight: w.Data, Bias: b.Data, MultiLabel: p.Metadata[keyProblemType] == multiLabel}
 	if text, ok := p.Metadata[keyThresholds]; ok {
 		if err := json.Unmarshal([]byte(text), &p.Head.Thresholds); err != nil {
@@ -151,6 +144,9 @@ func (p *File) readHead(f *checkpoint.File) error {
 	}
 	return nil
 }
+
+// outputLayer matches the modules whose output, instead of their input, has the model's width.
+var outputLayer = regexp.MustCompile(`\.(o|wo|output\.dense)$`)
 
 func (p *File) readModule(f *checkpoint.File, name string) error {
 	a, errA := readFactor(f, name+loraA)
@@ -162,7 +158,9 @@ func (p *File) readModule(f *checkpoint.File, name string) error {
 	m := Module{Name: strings.TrimPrefix(name, loraPrefix), Out: b.Shape[0], In: a.Shape[1]}
 	m.A, m.B = a.Data, b.Data
 	p.LoRA.Modules = append(p.LoRA.Modules, m)
-	p.Dim = cmp.Or(p.Dim, min(m.In, m.Out))
+	if p.Dim = m.In; outputLayer.MatchString(name) {
+		p.Dim = m.Out
+	}
 	return nil
 }
 

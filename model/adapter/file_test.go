@@ -191,7 +191,7 @@ func TestExportPEFT(t *testing.T) {
 		t.Errorf("without a base model: %s (%v)", data, err)
 	}
 	if err := ExportPEFT(dir, p, "", Base{Dim: 512}); err == nil ||
-		!strings.Contains(err.Error(), "embedding size is 2, want 512") {
+		!strings.Contains(err.Error(), "prompt has dimension 2, want the model's d_model 512") {
 		t.Errorf("error %v", err)
 	}
 }

@@ -53,7 +53,7 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 		tag, title = "linear-probe", "Linear probe"
 	}
 	library := "peft"
-	if p.Prefix != nil {
+	if !p.LoadsInPEFT() {
 		library = "transformers"
 	}
 	fmt.Fprintf(&b, "---\nlibrary_name: %s\npipeline_tag: %s\n", library, pipeline)
@@ -68,7 +68,7 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen model.\n\n", title, p.describe())
 	if p.Prefix != nil {
 		b.WriteString("PEFT cannot load it, because its prefix tuning reaches only decoder self-attention and gives " +
-			"the prefix positions. The code below applies it with Transformers alone.\n\n")
+			"the prefix positions.\n\n")
 	}
 	b.WriteString("| | |\n|---|---|\n")
 	for _, f := range metadataFacts {

@@ -55,8 +55,9 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 	if err := p.Validate(); err != nil {
 		return fmt.Errorf("export adapter %s: %w", dir, err)
 	}
-	if err := p.CheckBase(model); err != nil {
-		return fmt.Errorf("export adapter %s: %w", dir, err)
+	if p.Length > 0 && p.Dim != model.Dim {
+		return fmt.Errorf("export adapter %s: prompt has dimension %d, want the model's d_model %d",
+			dir, p.Dim, model.Dim)
 	}
 	var base, revision *string
 	if name, commit, ok := strings.Cut(baseModel, "@"); ok && len(commit) == 40 {
@@ -111,8 +112,8 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 // LoadsInPEFT reports whether PEFT has a method for the adapter. If not, ExportPEFT writes only the
 // weights and a model card that applies them with Transformers.
 //
-// PEFT has none for a head alone or for a Prefix. Its prefix tuning fills only the KV cache of
-// decoder self-attention, where the prefix takes positions and so receives T5's position bias.
+// PEFT has none for a head without LoRA or for a Prefix. Its prefix tuning fills only the KV cache
+// of decoder self-attention, where the prefix takes positions and so receives T5's position bias.
 func (p File) LoadsInPEFT() bool { return p.LoRA != nil || p.Length > 0 && p.Head == nil }
 
 // known returns nil for a count of 0, which PEFT then infers from the model.

@@ -148,5 +148,5 @@ func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 			layer += f
 		}
 	}
-	return (c + len(p.Source)) * (layers*layer + 4*d + 1 + max(f, 4*d))
+	return (c + len(p.Source)) * (layers*layer + 5*d + max(f, 4*d))
 }

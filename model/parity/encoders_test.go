@@ -31,12 +31,16 @@ type encoderGolden struct {
 // float64.
 func TestEncoders(t *testing.T) {
 	for _, kind := range []string{"bert", "roberta", "xlm-roberta", "mpnet", "t5"} {
-		for _, engine := range model.Engines() {
-			if o := (model.Options{Device: device, Engine: engine}); o.Check() == nil {
-				t.Run(kind+"/"+engine, func(t *testing.T) {
-					checkEncoder(t, filepath.Join("testdata", "encoders", kind), "encoders/"+kind+".json", o)
-				})
-			}
+		dir := filepath.Join("testdata", "encoders", kind)
+		t.Run(kind+"/tokens", func(t *testing.T) { checkTokens(t, dir, kind) })
+		engines := []string{"auto", "portable"}
+		if device != model.CPU {
+			engines = engines[:1]
+		}
+		for _, engine := range engines {
+			t.Run(kind+"/"+engine, func(t *testing.T) {
+				checkEncoder(t, dir, "encoders/"+kind+".json", model.Options{Device: device, Engine: engine})
+			})
 		}
 	}
 }
@@ -53,8 +57,44 @@ func TestPublishedEncoders(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			checkTokens(t, dir, path.Base(name))
 			checkEncoder(t, dir, "hub/"+path.Base(name)+".json", model.Options{Device: device})
 		})
+	}
+}
+
+// encodeTexts encodes one text or a pair as a task's template would.
+func encodeTexts(tok tokenizer.Tokenizer, texts []string, limit int) []int32 {
+	text := strings.Join(texts, " ")
+	fields := []tokenizer.Span{{End: len(texts[0])}, {Start: len(texts[0]) + 1, End: len(text)}}
+	ids, _ := tokenizer.EncodeFields(tok, text, fields[:len(texts)], limit)
+	return ids
+}
+
+// checkTokens compares the tokens of adversarial texts and pairs, truncated to various lengths.
+func checkTokens(t *testing.T, dir, name string) {
+	var want struct {
+		Cases []struct {
+			Texts []string
+			Limit int
+		}
+		IDs map[string][][]int32 // A negative ID has token type 1.
+	}
+	readJSON(t, "encoders/tokens.json", &want)
+	tok, err := tokenizer.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, c := range want.Cases {
+		ids := encodeTexts(tok, c.Texts, c.Limit)
+		for j, id := range ids {
+			if id&tokenizer.SecondType != 0 {
+				ids[j] = ^(id &^ tokenizer.SecondType)
+			}
+		}
+		if want := want.IDs[name][i]; want != nil && !slices.Equal(ids, want) {
+			t.Errorf("%+q within %d: got %v, want %v", c.Texts, c.Limit, ids, want)
+		}
 	}
 }
 
@@ -91,9 +131,7 @@ func checkEncoder(t *testing.T, dir, golden string, o model.Options) {
 
 	var pairs []model.Pair
 	for i, e := range want.Examples {
-		text := strings.Join(e.Texts, " ")
-		fields := []tokenizer.Span{{End: len(e.Texts[0])}, {Start: len(e.Texts[0]) + 1, End: len(text)}}
-		ids, _ := tokenizer.EncodeFields(tok, text, fields[:len(e.Texts)], 512)
+		ids := encodeTexts(tok, e.Texts, 512)
 		for j := range e.IDs {
 			e.IDs[j] |= e.Types[j] * tokenizer.SecondType
 		}

@@ -57,22 +57,22 @@ func Export() *cli.Command {
 		if err != nil {
 			return err
 		}
-		if p.Head != nil && !p.Mergeable() {
-			return fmt.Errorf("no standard loader can run adapter %s, which has a prompt and a linear head; "+
-				"use dpt predict or dpt serve, or train with --method head or lora", path)
-		}
 		if p.Head != nil && f.model == "" {
 			f.model = hub.NameOf(p.Metadata["base_model"])
 		}
-		if p.Prefix != nil {
+		if p.Prefix != nil && p.Head == nil {
 			return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
 				"model card of the run's adapter directory, or train with --prompt-layers input", f.adapter)
 		}
 		if f.model, err = models.Find(ctx, f.model, cli.DefaultLog().Logger(std.Err), std.Err); err != nil {
 			return err
 		}
-		if p.Head != nil {
+		if p.Head != nil && p.Mergeable() {
 			return f.exportClassifier(p)
+		}
+		if p.Head != nil {
+			fmt.Fprintln(std.Err, "Warning: no standard loader can run a prompt with a linear head, so only its "+
+				"tensors and model card are written. Use dpt predict or dpt serve, or train with --method head or lora.")
 		}
 		name := cmp.Or(f.baseModel, hub.NameOf(f.model))
 		base, err := describeBase(f.model, p, cli.DefaultLog().Logger(std.Err))

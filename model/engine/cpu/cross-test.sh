@@ -9,7 +9,7 @@ go=${GO:-go}
 
 check() {
   echo "cross-test: $CC"
-  "$go" test -vet=off -count=1 -v -run '^Test(SelfTest|TrainingDigest)$/./f32' "$@" . | grep -v '^=== '
+  "$go" test -vet=off -count=1 -v -run '^Test(SelfTest|TrainingDigest.*)$/./f32' "$@" . | grep -v '^=== '
 }
 
 CC=gcc check -exec 'env GODEBUG=cpu.avx512f=off' # The prompt graphs use only the widest vectors.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/bert"
 	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
@@ -157,4 +158,53 @@ func widen(x []float32) (wide []float64) {
 		wide = append(wide, float64(v))
 	}
 	return wide
+}
+
+// encoderDigest is like trainingDigest.
+const encoderDigest = "15af466c97aa11c305bb6d7adef15572e90de03d16b4965375948e531853e246"
+
+// TestTrainingDigestOfEncoders covers the ops of the BERT family, and pooling.
+func TestTrainingDigestOfEncoders(t *testing.T) {
+	eachMode(t, func(t *testing.T, opt Options) {
+		e := open(opt)
+		defer e.Close()
+		if opt.BF16 || !e.fused() {
+			t.Skip("this mode has its own numerics class")
+		}
+		arch := pooledEncoder{bert.Config{
+			ModelType: "mpnet", VocabSize: 75, Dim: 70, FF: 130, Layers: 2, Heads: 2, Positions: 40, Eps: 1e-5, Pad: 1,
+			Buckets: 32,
+		}}
+		r := &training{frozen: must(nn.New(e, arch, seededWeights{}, nn.Options{}))}
+		lora := must(arch.Info().LoRA(3, 5, []string{adapter.AllLinear}, false))
+		w := adapter.Weights{
+			Prompt: seeded("prompt", 2*70), LoRA: lora.View(seeded("lora", lora.Size())),
+			Head: &adapter.Head{Weight: seeded("head", 2*70), Bias: seeded("bias", 2)},
+		}
+		pairs := []nn.Pair{
+			{Source: slices.Repeat([]int32{6, 12, 71}, 7), Target: []int32{0}},
+			{Source: []int32{5, 9, 2}, Target: []int32{1}},
+		}
+		losses := make([]float64, len(pairs))
+		grad := r.gradient(w, pairs, losses)
+		if got := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, losses, grad))); got != encoderDigest {
+			t.Errorf("got digest %s, want %s", got, encoderDigest)
+		}
+	})
+}
+
+// pooledEncoder adds a dense layer and normalization.
+type pooledEncoder struct{ bert.Config }
+
+func (c pooledEncoder) Info() nn.Info {
+	info := c.Config.Info()
+	dense := nn.Dense{Weight: seeded("dense", c.Dim*c.Dim), Bias: seeded("dense bias", c.Dim), Tanh: true}
+	info.Pooling = nn.Pooling{Dense: []nn.Dense{dense}, Normalize: true}
+	return info
+}
+
+func seeded(name string, n int) []float32 {
+	x := make([]float32, n)
+	gauss.New(1, name).Fill(x, 0.1)
+	return x
 }

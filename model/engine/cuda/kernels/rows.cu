@@ -1,4 +1,4 @@
-// This file implements RMSNorm and the activations.
+// This file implements the norms, biases and activations.
 #include "chunk.cuh"
 
 struct Norm {
@@ -96,6 +96,120 @@ KERNEL(norm_backward, NormBackward, 512) {
 	if (x && dy == FLOATS) norm_backward<FLOATS, FLOATS>(a);
 	else if (x && dy == HALVES) norm_backward<FLOATS, HALVES>(a);
 	else norm_backward<ANY, ANY>(a);
+}
+
+struct LayerNorm {
+	Matrix y, c, r, x, delta, weight, bias;
+	float eps;
+};
+
+// layer_norm_forward centers x + delta into c [n,m], and computes r [n,1] = 1/√(mean(c²) + eps) and
+// y [n,m] = c·r ∘ weight + bias.
+KERNEL(layer_norm_forward, LayerNorm, 512) {
+	float x[HELD][8], sum = 0, squares = 0;
+	EACH(i, HELD) {
+		float delta[8];
+		load8(x[i], a.x, blockIdx.x, held_col(i));
+		load8(delta, a.delta, blockIdx.x, held_col(i));
+		EACH(j, 8) sum += x[i][j] += delta[j];
+	}
+	float mean = block_sum(sum) / a.x.cols;
+	EACH(i, HELD) {
+		EACH(j, 8) {
+			x[i][j] = held_col(i) + j < a.x.cols ? x[i][j] - mean : 0;
+			squares = fmaf(x[i][j], x[i][j], squares);
+		}
+		store8(a.c, blockIdx.x, held_col(i), x[i]);
+	}
+	float r = rsqrt32(block_sum(squares) / a.x.cols + a.eps);
+	if (threadIdx.x == 0) store(a.r, blockIdx.x, 0, r);
+	EACH(i, HELD) {
+		float weight[8], y[8];
+		load8(weight, a.weight, 0, held_col(i));
+		load8(y, a.bias, 0, held_col(i));
+		EACH(j, 8) y[j] = fmaf(x[i][j] * r, weight[j], y[j]);
+		store8(a.y, blockIdx.x, held_col(i), y);
+	}
+}
+
+// layer_norm_backward computes dx [n,m] = r·(d − mean(d)) − x·r³·mean(x∘d) for d = weight∘dy and a
+// centered x.
+KERNEL(layer_norm_backward, NormBackward, 512) {
+	float x[HELD][8], d[HELD][8], r = load(a.r, blockIdx.x, 0), sum = 0, dot = 0;
+	EACH(i, HELD) {
+		float weight[8];
+		load8(x[i], a.x, blockIdx.x, held_col(i));
+		load8(d[i], a.dy, blockIdx.x, held_col(i));
+		load8(weight, a.weight, 0, held_col(i));
+		EACH(j, 8) {
+			sum += d[i][j] *= weight[j];
+			dot = fmaf(x[i][j], d[i][j], dot);
+		}
+	}
+	float mean = block_sum(sum) / a.x.cols;
+	float along = block_sum(dot) / a.x.cols * r * r * r;
+	EACH(i, HELD) {
+		EACH(j, 8) d[i][j] = r * (d[i][j] - mean) - along * x[i][j];
+		store8(a.dx, blockIdx.x, held_col(i), d[i]);
+	}
+}
+
+struct Unary {
+	Matrix y, x;
+};
+
+// add_bias adds x [1,m] to each row of y.
+KERNEL(add_bias, Unary, 256) {
+	Chunk c = chunk_of(a.y.rows, a.y.cols);
+	if (!c.exists) return;
+	float y[8], bias[8];
+	load8(y, a.y, c.row, c.col);
+	load8(bias, a.x, 0, c.col);
+	EACH(j, 8) y[j] += bias[j];
+	store8(a.y, c.row, c.col, y);
+}
+
+// normal_cdf returns Φ(x) and sets bell to exp(−x²/2). The tail Φ(−|x|) is bell times a polynomial
+// in t = 1/(1 + 0.28|x|), a minimax fit whose absolute error is 2e-9.
+static __device__ inline float normal_cdf(float x, float &bell) {
+	float t = 1 / fmaf(fabsf(x), 0.28f, 1), p = 0.0382530527f;
+	p = fmaf(p, t, -0.208685455f);
+	p = fmaf(p, t, 0.377552014f);
+	p = fmaf(p, t, -0.225798954f);
+	p = fmaf(p, t, 0.228305154f);
+	p = fmaf(p, t, 0.0605050729f);
+	p = fmaf(p, t, 0.118645064f);
+	p = fmaf(p, t, 0.111224049f);
+	bell = exp32(-0.5f * x * x);
+	float tail = p * t * bell;
+	return x > 0 ? 1 - tail : tail;
+}
+
+// gelu computes y = x·Φ(x).
+KERNEL(gelu, Unary, 256) {
+	Chunk c = chunk_of(a.y.rows, a.y.cols);
+	if (!c.exists) return;
+	float x[8], bell;
+	load8(x, a.x, c.row, c.col);
+	EACH(j, 8) x[j] *= normal_cdf(x[j], bell);
+	store8(a.y, c.row, c.col, x);
+}
+
+struct GELUBackward {
+	Matrix dx, dy, x;
+};
+
+KERNEL(gelu_backward, GELUBackward, 256) {
+	Chunk c = chunk_of(a.x.rows, a.x.cols);
+	if (!c.exists) return;
+	float x[8], d[8];
+	load8(x, a.x, c.row, c.col);
+	load8(d, a.dy, c.row, c.col);
+	EACH(j, 8) {
+		float bell, cdf = normal_cdf(x[j], bell);
+		d[j] *= fmaf(0.3989422804f * x[j], bell, cdf); // The constant is 1/√(2π).
+	}
+	store8(a.dx, c.row, c.col, d);
 }
 
 struct ReLU {

@@ -1,0 +1,82 @@
+package rootcmd
+
+import (
+	"errors"
+	"math"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+)
+
+const encoders = "../../../model/parity/testdata/encoders/"
+
+// trainEncoder trains a classifier of text pairs and returns its run directory.
+func trainEncoder(t *testing.T, kind string, flags ...string) (run string) {
+	dir, rows := t.TempDir(), "a,b,label\n"
+	for i := range 30 {
+		rows += strings.Repeat("o", 1+i) + []string{",cold,no\n", ",ok,yes\n"}[i%2]
+	}
+	cmdtest.WriteFile(t, dir, "train.csv", rows)
+	run = filepath.Join(dir, "run")
+	cmdtest.MustRun(t, nil, append([]string{
+		"train", "--model", encoders + kind, "--data", filepath.Join(dir, "train.csv"), "--threads", "1",
+		"--text-column", "a", "--text-column", "b", "--label-column", "label", "--steps", "4", "--out", run,
+	}, flags...)...)
+	return run
+}
+
+// The head of this model is narrower than its prompt, because it follows a dense layer.
+func TestEncoderWithPromptPredictsButHasNoStandardLoader(t *testing.T) {
+	run := trainEncoder(t, "bert", "--method", "dpt")
+	for _, path := range []string{run, filepath.Join(run, "adapter")} {
+		_, out, errs := cmdtest.RunExact(t, strings.NewReader(`{"a": "o", "b": "ok"}`), "predict", path)
+		if !strings.Contains(out, `"yes":`) {
+			t.Errorf("%s: got %s, want probabilities", path, out+errs)
+		}
+	}
+	code, _, errs := cmdtest.Run(t, nil, "export", "--adapter", run, "--out", filepath.Join(t.TempDir(), "out"))
+	if code != 0 || !strings.Contains(errs, "no standard loader") {
+		t.Errorf("got exit status %d and %q, want 0 and a warning", code, errs)
+	}
+}
+
+// An exported model without normalization is itself a supported encoder, whose features must be the
+// adapter's logits.
+func TestExportedClassifierHasTheSameLogits(t *testing.T) {
+	run, out := trainEncoder(t, "roberta", "--method", "lora"), filepath.Join(t.TempDir(), "out")
+	path := filepath.Join(run, "final.safetensors")
+	cmdtest.MustRun(t, nil, "export", "--adapter", path, "--out", out)
+	file, err := adapter.Read(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	losses := func(dir string, lora *adapter.LoRA, head *adapter.Head) float64 {
+		b, errModel := model.Open(dir, model.Options{Threads: 1})
+		tok, errTokenizer := tokenizer.Open(dir)
+		if err := errors.Join(errModel, errTokenizer); err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
+		source := tokenizer.EncodeTruncated(tok, "The soup was cold.", 30)
+		replies, err := b.Infer([][]float32{nil}, []model.Query{{Source: source, LoRA: lora, Head: head}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return replies[0].Losses[0] - replies[0].Losses[1]
+	}
+	got := losses(out, nil, &adapter.Head{Weight: []float32{1, 0, 0, 1}, Bias: []float32{0, 0}})
+	want, frozen := losses(encoders+"roberta", file.LoRA, file.Head), losses(encoders+"roberta", nil, file.Head)
+	if !(math.Abs(got-want) < 1e-4) || math.Abs(frozen-want) < 1e-3 {
+		t.Errorf("got a logit difference of %v, want %v, and %v only without LoRA", got, want, frozen)
+	}
+
+	code, _, errs := cmdtest.Run(t, nil, "export", "--adapter", run, "--out", t.TempDir(), "--model", encoders+"mpnet")
+	if code != 1 || !strings.Contains(errs, "trained on another model") {
+		t.Errorf("with another model: got exit status %d and %q", code, errs)
+	}
+}
