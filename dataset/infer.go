@@ -184,7 +184,7 @@ func (h *holdout) next(o rows.Object) bool {
 	for _, field := range h.fields {
 		input = append(input, fieldText(rows.NewObject(o.Fields, o.Loose), field)) // Parsing reports errors.
 	}
-	key := inputKey(strings.Join(input, " "))
+	key := InputKey(strings.Join(input, " "))
 	held, seen := h.held[key]
 	if !seen {
 		stratum := ""
@@ -199,8 +199,8 @@ func (h *holdout) next(o rows.Object) bool {
 	return held
 }
 
-// inputKey identifies an input regardless of its case and spacing.
-func inputKey(text string) [16]byte {
+// InputKey identifies an input regardless of its case and spacing.
+func InputKey(text string) [16]byte {
 	sum := sha256.Sum256([]byte(strings.Join(strings.Fields(strings.ToLower(text)), " ")))
 	return [16]byte(sum[:])
 }
@@ -213,10 +213,10 @@ func (s *Split) Overlap(t *Training) (n int) {
 	}
 	inputs := map[[16]byte]int{}
 	for _, e := range s.Eval {
-		inputs[inputKey(e.Source)]++
+		inputs[InputKey(e.Source)]++
 	}
 	for i := range t.Len() {
-		key := inputKey(t.At(i).Source)
+		key := InputKey(t.At(i).Source)
 		n += inputs[key]
 		delete(inputs, key)
 	}

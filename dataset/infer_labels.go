@@ -100,7 +100,15 @@ func (c labelColumn) inferEncoding(d *TaskConfig) {
 		}
 	}
 	for _, separator := range []string{"|", ";", ",", " "} {
-		if !d.MultiLabel && separates(values, separator) {
+		if d.MultiLabel {
+			break
+		}
+		does, may := separates(values, separator)
+		if may && !does {
+			c.log.Warn("the values combine the same words, and each combination is a class; if they are several " +
+				"labels, separate them with commas")
+		}
+		if does {
 			c.log.Warn("splitting the values into several labels; to keep them whole, list the labels in a task config",
 				"separator", separator)
 			if d.MultiLabel = true; separator != "," {
@@ -127,8 +135,9 @@ func (c labelColumn) inferEncoding(d *TaskConfig) {
 }
 
 // separates reports whether separator joins several labels in the distinct values. It does if the
-// parts are numbers, or if most parts also occur in other values.
-func separates(values []string, separator string) bool {
+// parts are numbers, or if most parts also occur in other values. Because sentences share words
+// too, every word must also occur alone; otherwise the result is only that it may.
+func separates(values []string, separator string) (does, may bool) {
 	uses, joined, numbers := map[string]int{}, map[string]bool{}, true
 	for _, value := range values {
 		parts := strings.Split(value, separator)
@@ -140,14 +149,24 @@ func separates(values []string, separator string) bool {
 			}
 		}
 	}
-	shared := 0
+	shared, alone := 0, 0
 	for part := range joined {
 		if uses[part] > 1 {
 			shared++
 		}
 	}
-	// Labels such as "agree" and "strongly agree" share words too, but in few combinations.
-	return len(joined) > 0 && numbers || 2*shared > len(joined) && (separator != " " || len(values) >= 2*len(uses))
+	for _, value := range values {
+		if joined[value] {
+			alone++
+		}
+	}
+	if may = 2*shared > len(joined); separator == " " {
+		// Labels such as "agree" and "strongly agree" share words, but in few combinations.
+		does, may = len(joined) > 0 && alone == len(joined), may && len(values) >= 2*len(uses)
+	} else {
+		does = may
+	}
+	return does || numbers && len(joined) > 0, may
 }
 
 // removeMissing removes the classes that more likely mark unlabeled rows, and warns about those

@@ -23,6 +23,9 @@ func ParseRow(line []byte) (Row, error) {
 	return Row{fields: o.Fields}, o.Err()
 }
 
+// WithoutNaN replaces NaN and the infinities, which Python writes, with null in JSON text.
+func WithoutNaN(data []byte) []byte { return rows.WithoutNaN(data) }
+
 // TextRow returns a row of string fields, such as those of a CSV record. Numeric fields are parsed
 // from their strings.
 func TextRow(fields map[string]string) Row {

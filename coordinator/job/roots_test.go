@@ -1,6 +1,7 @@
 package job
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -12,9 +13,13 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/parquet-go/parquet-go"
+
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/hub/hubtest"
 	"github.com/dptune/dpt/model/modeltest"
 )
 
@@ -134,6 +139,30 @@ func TestStartedJobWaitsForItsFiles(t *testing.T) {
 	testutil.WriteFile(t, root+"/ȺȺȺȺȺȺȺȺ", nil) // This unrelated name is longer in lower case.
 	if _, err := loadThrough(t, c, s); err != nil {
 		t.Error(err)
+	}
+}
+
+// A queue downloads a dataset from the hub to its cache, which is outside the roots.
+func TestQueueDownloadsData(t *testing.T) {
+	type pair struct {
+		Source string `parquet:"source"`
+		Target string `parquet:"target"`
+	}
+	var data bytes.Buffer
+	if err := parquet.Write(&data, []pair{{"a", "b"}, {"c", "d"}, {"e", "f"}}); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("HF_ENDPOINT", hubtest.New(t, map[string][]byte{"train-00000-of-00001.parquet": data.Bytes()}).URL)
+	t.Setenv("HF_HUB_CACHE", t.TempDir())
+	t.Setenv("HF_HUB_OFFLINE", "")
+	root := t.TempDir()
+	s := filesIn(t, root)
+	s.Data = hub.DataPrefix + "o/n"
+	if err := errors.Join(s.MakeAbsolute(), s.CheckFiles([]string{root})); err != nil {
+		t.Fatal(err)
+	}
+	if j, err := loadThrough(t, &Cache{Roots: []string{root}}, s); err != nil || j.Spec.TrainExamples != 3 {
+		t.Errorf("got %v, want the hub's 3 examples", err)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"hash/maphash"
 	"io"
 	"log/slog"
 	"slices"
@@ -74,8 +73,7 @@ func previewCommand() *cli.Command {
 func (f *previewFlags) preview(
 	ctx context.Context, task dataset.Task, tok tokenizer.Tokenizer, log *slog.Logger, w io.Writer,
 ) error {
-	var trained map[uint64]bool
-	seed := maphash.MakeSeed()
+	var trained map[[16]byte]bool
 	kind, template := f.settings.Objective(task), cmp.Or(dataset.Template(f.settings.Template), dataset.DPT)
 	enc := objective.Encoder{Tokenizer: tok}
 	whole := objective.New(kind, enc, task, template)
@@ -100,14 +98,14 @@ func (f *previewFlags) preview(
 			}
 		}
 		s := summary{maxSource: f.settings.MaxSourceLength, maxTarget: f.settings.MaxTargetLength, trained: trained,
-			labels: map[int]int{}, seen: map[uint64]bool{}}
+			labels: map[int]int{}, seen: map[[16]byte]bool{}}
 		stride := (split.Len()-1)/measuredExamples + 1
 		for i := range split.Len() {
 			if i%1024 == 0 && ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
 			e := split.At(i)
-			s.count(e, maphash.String(seed, e.Source))
+			s.count(e, task.Classes(template, e))
 			if i%stride == 0 {
 				s.sources = append(s.sources, len(whole.Source(e).IDs))
 				if target := whole.Target(e); target.Text != "" {
@@ -118,7 +116,7 @@ func (f *previewFlags) preview(
 		if name == "train" {
 			trained = s.seen
 		} else if trained == nil {
-			trained = map[uint64]bool{}
+			trained = map[[16]byte]bool{}
 		}
 		if _, err := fmt.Fprintf(w, "%s %s: %s\n%s\n", task.Title(), name,
 			format.Count(split.Len(), "example"), s.text(task)); err != nil {
@@ -167,13 +165,14 @@ func tokenList(tok tokenizer.Tokenizer, ids []int32) string {
 // summary accumulates the statistics of a split.
 type summary struct {
 	maxSource, maxTarget int
-	sources, targets     []int           // Lengths are in tokens.
-	labels               map[int]int     // labels counts the examples per class.
-	seen, trained        map[uint64]bool // These hold the source hashes of this and the training split.
+	sources, targets     []int             // Lengths are in tokens.
+	labels               map[int]int       // labels counts the examples per class.
+	seen, trained        map[[16]byte]bool // These hold the source hashes of this and the training split.
 	duplicates, leaked   int
 }
 
-func (s *summary) count(e dataset.Example, source uint64) {
+func (s *summary) count(e dataset.Example, classes []int32) {
+	source := dataset.InputKey(e.Source)
 	if s.seen[source] {
 		s.duplicates++
 	}
@@ -181,8 +180,10 @@ func (s *summary) count(e dataset.Example, source uint64) {
 		s.leaked++
 	}
 	s.seen[source] = true
-	if e.Label >= 0 {
-		s.labels[e.Label]++
+	for _, class := range classes {
+		if class >= 0 {
+			s.labels[int(class)]++
+		}
 	}
 }
 

@@ -297,7 +297,7 @@ func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 		} else if err != nil {
 			return err
 		}
-		input, err := pre.ParseInput(p.Schema(), line)
+		input, err := pre.ParseInput(p.Schema(), dataset.WithoutNaN(line))
 		if err != nil {
 			err = in.errorf("%w", err)
 			// Flush the preceding valid lines, excluding the invalid one from their line range.

@@ -82,6 +82,7 @@ func TestPredictReadsWhatTrains(t *testing.T) {
 		{rows, "--format csv", 6},
 		{"", "--data " + data, 5},
 		{"\"caf\xe9, noir\"\n", "", 1},
+		{`{"text": "café, noir", "label": NaN}`, "", 1},
 		{"\"café, noir\"\n", "", 1},
 	} {
 		args := append([]string{"predict", run, "--show-source"}, strings.Fields(c.args)...)

@@ -27,7 +27,7 @@ func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	data = withoutNaN(data)
+	data = WithoutNaN(data)
 	dec := json.NewDecoder(bytes.NewReader(data))
 	var doc json.RawMessage
 	err = dec.Decode(&doc)
@@ -88,7 +88,7 @@ func HasTable(f fs.File, name string, opt Options) bool {
 	if data = bytes.TrimSpace(data); err != nil || len(data) == 0 {
 		return false
 	}
-	return slices.ContainsFunc(tablesIn(parse(withoutNaN(data)), opt.Keys), func(table json.RawMessage) bool {
+	return slices.ContainsFunc(tablesIn(parse(WithoutNaN(data)), opt.Keys), func(table json.RawMessage) bool {
 		return len(bytes.TrimSpace(table[1:len(table)-1])) > 0
 	})
 }

@@ -62,8 +62,8 @@ func (j *jsonRows) At() string { return fmt.Sprintf(":%d", j.line) }
 // nonFinite matches a JSON string, or a constant that Python writes although JSON lacks it.
 var nonFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|NaN|-?Infinity`)
 
-// withoutNaN replaces NaN and the infinities in JSON text with null.
-func withoutNaN(data []byte) []byte {
+// WithoutNaN replaces NaN and the infinities in JSON text with null.
+func WithoutNaN(data []byte) []byte {
 	if !bytes.Contains(data, []byte("NaN")) && !bytes.Contains(data, []byte("Infinity")) {
 		return data
 	}
@@ -77,7 +77,7 @@ func withoutNaN(data []byte) []byte {
 
 // parseRow parses a row that is an object or a list. A list's columns default to its indices.
 func (opt Options) parseRow(raw []byte) (Object, error) {
-	raw = withoutNaN(raw)
+	raw = WithoutNaN(raw)
 	var values []json.RawMessage
 	o := NewObject(map[string]json.RawMessage{}, false)
 	if raw[0] != '[' || json.Unmarshal(raw, &values) != nil {

@@ -31,7 +31,7 @@ func (o Object) Err() error { return *o.err }
 // Parse reads a whole line as one object. Field names are case-sensitive; where two fields have
 // the same name, the last one counts.
 func Parse(line []byte) Object {
-	o := parse(withoutNaN(line))
+	o := parse(WithoutNaN(line))
 	if !utf8.Valid(line) {
 		*o.err = errors.New("line is not valid UTF-8, want a JSON object")
 	}
