@@ -24,15 +24,22 @@ type labelColumn struct {
 	counts map[string]int // counts holds the number of rows with each value.
 	first  string         // first is the value in the first row.
 	log    *slog.Logger
+	// warnings are logged only if the column is accepted, so that they do not obscure an error.
+	warnings []func()
+}
+
+func (c *labelColumn) warn(message string, args ...any) {
+	c.warnings = append(c.warnings, func() { c.log.Warn(message, args...) })
 }
 
 // infer sets the labels of d and their encoding.
-func (c labelColumn) infer(d *TaskConfig) error {
+func (c *labelColumn) infer(d *TaskConfig) error {
 	if c.hasDecimalCommas() {
 		return errors.New("has continuous scores with decimal commas; regression is not supported, so bin them")
 	}
 	c.inferEncoding(d)
 	classes, spellings, sets := map[string]int{}, map[string]string{}, map[string]bool{}
+	padded := ""
 	for _, value := range slices.Sorted(maps.Keys(c.counts)) {
 		labels, ok, err := d.labelsIn(value)
 		if err != nil {
@@ -43,7 +50,7 @@ func (c labelColumn) infer(d *TaskConfig) error {
 		}
 		for i, label := range labels {
 			if trimmed := strings.TrimFunc(label, textmetric.IsSpace); trimmed != label {
-				c.log.Warn("removing white space around a label", "label", label)
+				padded = label
 			}
 			key := labelKey(label)
 			spellings[key] = cmp.Or(spellings[key], normalLabel(label))
@@ -73,13 +80,19 @@ func (c labelColumn) infer(d *TaskConfig) error {
 			d.Labels = append(d.Labels, l)
 		}
 	}
+	if padded != "" {
+		c.warn("removing white space around labels", "example", padded)
+	}
 	c.warnSimilar(d.Labels)
+	for _, warn := range c.warnings {
+		warn()
+	}
 	return nil
 }
 
 // hasDecimalCommas reports whether the values are numbers such as "2,5" rather than pairs of
 // labels. A pair would not repeat its label or have a leading zero, and "0,3" proves nothing.
-func (c labelColumn) hasDecimalCommas() (found bool) {
+func (c *labelColumn) hasDecimalCommas() (found bool) {
 	for value := range c.counts {
 		whole, fraction, ok := strings.Cut(value, ",")
 		if value != "" && !isInteger(whole) || ok && !isInteger(fraction) {
@@ -91,7 +104,7 @@ func (c labelColumn) hasDecimalCommas() (found bool) {
 }
 
 // inferEncoding detects lists, separators and vectors. For vectors, it also sets the labels.
-func (c labelColumn) inferEncoding(d *TaskConfig) {
+func (c *labelColumn) inferEncoding(d *TaskConfig) {
 	var values []string
 	for value := range c.counts {
 		if value = strings.TrimSpace(value); !slices.Contains(missing, value) {
@@ -105,11 +118,11 @@ func (c labelColumn) inferEncoding(d *TaskConfig) {
 		}
 		does, may := separates(values, separator)
 		if may && !does {
-			c.log.Warn("the values combine the same words, and each combination is a class; if they are several " +
+			c.warn("the values combine the same words, and each combination is a class; if they are several " +
 				"labels, separate them with commas")
 		}
 		if does {
-			c.log.Warn("splitting the values into several labels; to keep them whole, list the labels in a task config",
+			c.warn("splitting the values into several labels; to keep them whole, list the labels in a task config",
 				"separator", separator)
 			if d.MultiLabel = true; separator != "," {
 				d.LabelSeparator = separator
@@ -171,7 +184,7 @@ func separates(values []string, separator string) (does, may bool) {
 
 // removeMissing removes the classes that more likely mark unlabeled rows, and warns about those
 // that it keeps.
-func (c labelColumn) removeMissing(classes map[string]int) {
+func (c *labelColumn) removeMissing(classes map[string]int) {
 	var numbers, texts, negative, total int
 	smallest := math.MaxInt
 	for label, n := range classes {
@@ -196,14 +209,14 @@ func (c labelColumn) removeMissing(classes map[string]int) {
 		case isText(label) && texts == 0, !isText(label) && (numbers == 0 || rare || label != "-1"):
 			delete(classes, label) // Loading reports the skipped rows.
 		default:
-			c.log.Warn("treating a label as a class although it often means unlabeled; if it does here, remove its "+
+			c.warn("treating a label as a class although it often means unlabeled; if it does here, remove its "+
 				"rows or list the other labels in a task config", "label", label, "rows", n)
 		}
 	}
 }
 
 // check rejects columns that do not hold classes.
-func (c labelColumn) check(classes map[string]int, d *TaskConfig) error {
+func (c *labelColumn) check(classes map[string]int, d *TaskConfig) error {
 	const remedy = "if these are the classes, list them in a task config"
 	var texts, fractions, singletons int
 	for label, n := range classes {
@@ -222,7 +235,7 @@ func (c labelColumn) check(classes map[string]int, d *TaskConfig) error {
 			return fmt.Errorf("has %s in its first row and otherwise numbers, so that row is probably a header; "+
 				"remove it or do not set columns", rows.Clip(first))
 		}
-		c.log.Warn("only the first row has its label; if it is a header, remove it or do not set columns",
+		c.warn("only the first row has its label; if it is a header, remove it or do not set columns",
 			"label", first)
 	}
 	switch {
@@ -240,7 +253,7 @@ func (c labelColumn) check(classes map[string]int, d *TaskConfig) error {
 }
 
 // warnSimilar warns about labels that differ only in case or spacing.
-func (c labelColumn) warnSimilar(labels []Label) {
+func (c *labelColumn) warnSimilar(labels []Label) {
 	seen := map[string]string{}
 	for _, l := range labels {
 		key := l.Data
@@ -250,7 +263,7 @@ func (c labelColumn) warnSimilar(labels []Label) {
 			}), "")
 		}
 		if other, ok := seen[key]; ok {
-			c.log.Warn("labels differ only in case or spacing and are separate classes; use one spelling if they "+
+			c.warn("labels differ only in case or spacing and are separate classes; use one spelling if they "+
 				"mean the same", "label", l.Data, "other", other)
 		}
 		seen[key] = l.Data
