@@ -55,6 +55,9 @@ func newStepReports(p *job.StepPlan, ranks int) *stepReports {
 	}
 }
 
+// maxStepsAhead bounds the steps in flight, whose plans must fit in the queues of a worker.
+const maxStepsAhead = 16
+
 // plan sends the plans up to the next commit and CommitWindow steps beyond it, so that commits
 // overlap with computation. It stops at a step that needs an evaluation, and at a commit if a
 // worker is waiting to join.
@@ -65,6 +68,9 @@ func (g *generation) plan(committed, total ids.Step) {
 	}
 	blobs := g.run.statesAreBlobs()
 	for t := g.planned + 1; t <= total && t <= next+ids.Step(g.cfg.CommitWindow); t++ {
+		if len(g.steps) >= maxStepsAhead {
+			return
+		}
 		if g.regroup && (t-1 == committed || g.run.isCommitStep(t-1)) {
 			return
 		}

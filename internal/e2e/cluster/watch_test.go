@@ -356,11 +356,11 @@ func TestEveryReplicaShowsTheJob(t *testing.T) {
 	}
 }
 
-// Progress includes the steps that wait for the next commit.
+// Progress includes the steps that await a commit. Their plans must not overflow any queue.
 func TestProgressBetweenCommits(t *testing.T) {
 	s := settings()
-	s.Steps, s.EvalEvery = 6, -1
-	c := startCoordinatorWith(t, s, 1, t.TempDir(), "", func(cfg *coordinator.Config) { cfg.CommitEvery = 6 })
+	s.Steps, s.EvalEvery, s.BatchSize, s.MicroBatch = 80, -1, 1, 1
+	c := startCoordinatorWith(t, s, 1, t.TempDir(), "", func(cfg *coordinator.Config) { cfg.CommitEvery = 80 })
 	seen, markSeen := context.WithCancel(t.Context())
 	defer markSeen()
 	var steps atomic.Int32
@@ -383,7 +383,7 @@ func TestProgressBetweenCommits(t *testing.T) {
 			t.Errorf("got %v, want no committed step, and the loss and the estimate of step 3", j)
 		}
 	})
-	if err != nil || all.Job.Progress() != 6 || all.Job.Computed != nil {
-		t.Errorf("got %v, %v; want 6 committed steps", all.Job, err)
+	if err != nil || all.Job.Progress() != 80 || all.Job.Computed != nil || all.Steps[79].Generation != 1 {
+		t.Errorf("got %v, %v; want 80 steps committed by the first generation", all.Job, err)
 	}
 }
