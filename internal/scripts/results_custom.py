@@ -5,7 +5,7 @@ Usage: results_custom.py DPT DATA WORK [EXPERIMENT...]
 
 DPT is the binary. DATA holds the published files in banking77/,
 poem-sentiment/, disfl-qa/ and superglue/. WORK receives the runs. Each experiment writes
-EXPERIMENT.json next to this script. The baselines need torch, transformers, peft and scikit-learn,
+EXPERIMENT.json in docs/results/custom. The baselines need torch, transformers, peft and scikit-learn,
 and the plot needs matplotlib.
 """
 
@@ -23,9 +23,9 @@ import subprocess
 import sys
 import time
 
-MODEL = "google/flan-t5-small"
 import sections
 
+MODEL = "google/flan-t5-small"
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 RESULTS = ROOT / "docs/results/custom"
 os.environ["OMP_NUM_THREADS"] = "1"
@@ -122,10 +122,10 @@ def test(name):
     return test_scores(RUNS[name][0], "--adapter", WORK / "runs" / name / "adapter.safetensors")
 
 
-def class_scores(predictions, rows, labels):
+def class_scores(predictions, rows):
     from sklearn.metrics import accuracy_score, f1_score
     answers = [y for _, y in rows]
-    f1 = f1_score(answers, predictions, labels=labels, average="macro", zero_division=0)
+    f1 = f1_score(answers, predictions, average="macro")
     return {"accuracy": 100 * accuracy_score(answers, predictions), "f1_macro": 100 * f1}
 
 
@@ -158,12 +158,12 @@ def baselines():
             svm = make_pipeline(TfidfVectorizer(ngram_range=(1, 2), sublinear_tf=True),
                                 LinearSVC(class_weight=weights, random_state=0)).fit(*zip(*splits["train"]))
             result[f"{name}-svm-{weights or 'unweighted'}"] = {"cpu_seconds": round(time.process_time() - start, 1)} | {
-                s: class_scores(svm.predict([x for x, _ in splits[s]]), splits[s], labels) for s in ("val", "test")}
+                s: class_scores(svm.predict([x for x, _ in splits[s]]), splits[s]) for s in ("val", "test")}
     instruction = 'Is the sentiment of this verse negative, neutral, positive or mixed? "{}"'
     scores = score([(instruction.format(x), y) for x, _ in splits["test"] for y in labels])
     losses = iter(s["loss"] * s["tokens"] for s in scores)
     ranked = [min((next(losses), y) for y in labels)[1] for _ in splits["test"]]
-    result["poem-untuned"] = {"instruction": instruction, "test": class_scores(ranked, splits["test"], labels)}
+    result["poem-untuned"] = {"instruction": instruction, "test": class_scores(ranked, splits["test"])}
     splits = read("disfl")
     return result | {"disfl-copy": {s: text_scores([x for x, _ in splits[s]], splits[s]) for s in ("val", "test")}}
 
