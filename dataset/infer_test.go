@@ -200,6 +200,10 @@ func TestHoldoutKeepsEqualInputsTogether(t *testing.T) {
 	if n := len(val.Eval); val.Overlap(train) != 0 || n+train.Len() != 300 || n != 27 && n != 30 {
 		t.Errorf("held out %d rows, of which %d are trained on; want a tenth and none", n, val.Overlap(train))
 	}
+	var log strings.Builder
+	if train.Describe(slog.New(slog.NewTextHandler(&log, nil))); !strings.Contains(log.String(), "are duplicates") {
+		t.Errorf("logged %s, want a warning about the duplicates", &log)
+	}
 	whole, _ := task.WholeFile(fsys, "train.csv", "test")
 	if got := must(Load(fsys, whole, "test", "")).Overlap(train); got != train.Len() {
 		t.Errorf("the whole file overlaps in %d rows, want %d", got, train.Len())

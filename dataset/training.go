@@ -58,9 +58,21 @@ func (t *Training) At(i int) Example {
 	return t.store.at(i)
 }
 
-// Describe logs the number of examples and classes, the smallest class, and the skipped rows.
+// Describe logs the number of examples and classes, the smallest class, and the skipped rows. It
+// warns if more than a tenth of the inputs are duplicates.
 func (t *Training) Describe(log *slog.Logger) {
 	t.Skipped.Warn(log.With("task", t.Task.Name(), "split", splitTrain))
+	if !t.Task.spec.superGLUE { // ReCoRD has an example per answer.
+		inputs := map[[16]byte]bool{}
+		for i := range t.Len() {
+			inputs[InputKey(t.At(i).Source)] = true
+		}
+		if n := t.Len() - len(inputs); 10*n > t.Len() {
+			log.Warn("many training inputs are duplicates, so they weigh more in training; "+
+				"a holdout or a fold keeps all copies together",
+				"task", t.Task.Name(), "duplicates", n, "distinct", len(inputs))
+		}
+	}
 	attrs := []any{"task", t.Task.Name(), "examples", t.Len()}
 	if names := t.Task.LabelNames(); names != nil {
 		counts := make([]int, len(names))
