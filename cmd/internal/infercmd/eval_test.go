@@ -35,8 +35,12 @@ func TestEval(t *testing.T) {
 		if loss, ok := report["loss"].(float64); !ok || loss <= 0 {
 			t.Errorf("%s: loss %v, want a positive number", name, report["loss"])
 		}
+		examples := 3.0
+		if name == "multirc" { // A sample keeps the answers of a question together.
+			examples = 4
+		}
 		if report["task"] != name || report["split"] != "val" || report["template"] != "dpt" ||
-			report["examples"] != 3.0 {
+			report["examples"] != examples {
 			t.Errorf("%s: report %s", name, out)
 		}
 		for _, p := range cmdtest.JSONLines[prediction](t, string(testutil.ReadFile(t, predictions))) {
