@@ -1,0 +1,143 @@
+#!/usr/bin/env python3
+"""Reproduces the results for sentence encoders in docs/results.md.
+
+Usage: results_encoders.py DPT DATA WORK [EXPERIMENT...]
+
+DPT is the binary. DATA holds the published files in banking77/, poem-sentiment/, nusax-indonesian/
+and goemotions/. WORK receives the runs. Each experiment writes EXPERIMENT.json to
+docs/results/encoders, and the tables are then regenerated. Every system runs in its own process on
+one thread. Its CPU time covers loading and training, and excludes the test split.
+"""
+
+import collections
+import csv
+import json
+import os
+import pathlib
+import random
+import shutil
+import subprocess
+import sys
+
+import sections
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+RESULTS = ROOT / "docs/results/encoders"
+os.environ.update(OMP_NUM_THREADS="1", OPENBLAS_NUM_THREADS="1", TOKENIZERS_PARALLELISM="false")
+
+# These experiments use the default flags, and run the Python pipeline with the same encoder.
+COMPARISONS = ["banking77", "poem", "nusax", "goemotions-10k", "few-1", "few-2", "few-3"]
+# These report the validation holdout of Banking77.
+LORA = "--method lora --steps 300 --eval-every 300"
+SEARCH = {f"lora-{lr}": f"{LORA} --lr {lr}" for lr in ("3e-4", "1e-3", "3e-3", "1e-2")}
+
+
+def read(name):
+    """Returns the training and test rows of a data set, as lists of (text, label or labels)."""
+    def table(path, **options):
+        return list(csv.reader(open(DATA / path, newline=""), **options))
+
+    def tsv(path):
+        return table(path, delimiter="\t", quoting=csv.QUOTE_NONE)
+
+    if name == "poem":
+        return [[(r[1], "class " + r[2]) for r in tsv(f"poem-sentiment/{s}.tsv")] for s in ("train", "test")]
+    if name == "nusax":
+        return [[(r[1], r[2]) for r in table(f"nusax-indonesian/{s}.csv")[1:]] for s in ("train", "test")]
+    if name == "goemotions-10k":
+        train, test = ([(r[0], ["class " + c for c in r[1].split(",")]) for r in tsv(f"goemotions/{s}.tsv")]
+                       for s in ("train", "test"))
+        return train[:10000], test
+    train, test = (table(f"banking77/{s}.csv")[1:] for s in ("train", "test"))
+    if name.startswith("few-"):
+        random.Random(int(name[4:])).shuffle(train)
+        seen = collections.Counter()
+        train = [r for r in train if seen.update([r[1]]) or seen[r[1]] <= 10]
+    return train, test
+
+
+def prepare(name):
+    """Writes the files that all systems share, and returns their directory."""
+    root = WORK / name
+    root.mkdir(parents=True, exist_ok=True)
+    for split, rows in zip(("train", "test"), read(name)):
+        (root / f"{split}.jsonl").write_text("".join(json.dumps({"text": x, "label": y}) + "\n" for x, y in rows))
+    return root
+
+
+def lines(path):
+    return [json.loads(line) for line in open(path)]
+
+
+def run(*command):
+    """Returns the output and the CPU seconds of a command."""
+    before = sum(os.times()[2:4])
+    out = subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, text=True, check=True).stdout
+    return out, round(sum(os.times()[2:4]) - before, 1)
+
+
+def train(name, root, flags=""):
+    out = WORK / "runs" / name
+    shutil.rmtree(out, ignore_errors=True)
+    _, seconds = run(DPT, "train", "--data", root / "train.jsonl", "--text-column", "text", "--label-column", "label",
+                     "--threads", 1, "--out", out, *flags.split())
+    scores = [{"step": e["step"], "loss": e["loss"], **e["metrics"]} for e in lines(out / "eval.jsonl")]
+    return out, {"flags": flags, "cpu_seconds": seconds, "validation": scores}
+
+
+def peer(model, root):
+    """Runs in a child process: frozen sentence-transformers and logistic regression at C = 30."""
+    from sentence_transformers import SentenceTransformer
+    from sklearn import linear_model, metrics, multiclass, preprocessing
+
+    encoder = SentenceTransformer(model, device="cpu")
+    rows, test = lines(root / "train.jsonl"), lines(root / "test.jsonl")
+    features = lambda rows: encoder.encode([r["text"] for r in rows], normalize_embeddings=True)
+    y, want = [r["label"] for r in rows], [r["label"] for r in test]
+    classifier = linear_model.LogisticRegression(C=30, max_iter=1000)
+    if isinstance(y[0], list):
+        binarizer = preprocessing.MultiLabelBinarizer().fit(y)
+        y, want, classifier = binarizer.transform(y), binarizer.transform(want), multiclass.OneVsRestClassifier(classifier)
+    classifier.fit(features(rows), y)
+    seconds = round(sum(os.times()[:2]), 1)
+    got = classifier.predict(features(test))
+    print(json.dumps({"cpu_seconds": seconds, "test": {
+        "accuracy": 100 * metrics.accuracy_score(want, got),
+        **{f"f1_{a}": 100 * metrics.f1_score(want, got, average=a, zero_division=0) for a in ("micro", "macro")}}}))
+
+
+def compare(name):
+    root = prepare(name)
+    out, ours = train(name, root)
+    scores = json.loads(run(DPT, "eval", out, "--data", root / "test.jsonl", "--threads", 1)[0].splitlines()[0])
+    ours["test"] = {k: scores[k] for k in ("accuracy", "f1_micro", "f1_macro") if k in scores}
+    folder = pathlib.Path(json.loads((out / "job.json").read_text())["settings"]["model"]).parents[1].name
+    model = folder.removeprefix("models--").replace("--", "/")
+    theirs = json.loads(run(sys.executable, __file__, "--peer", model, root)[0])
+    return {"model": model, "rows": len(lines(root / "train.jsonl")), "dpt": ours, "python": theirs}
+
+
+def render():
+    done, page = {p.stem: json.loads(p.read_text()) for p in RESULTS.glob("*.json")}, ROOT / "docs/results.md"
+    rows = []
+    for name in filter(done.__contains__, COMPARISONS):
+        both = done[name]["dpt"], done[name]["python"]
+        overall = "f1_micro" if "f1_micro" in both[0]["test"] else "accuracy"
+        cells = [" / ".join(f"{r['test'][m]:.1f}" for r in both) for m in (overall, "f1_macro")]
+        rows.append([name, f"{done[name]['rows']:,}", *cells, " / ".join(f"{r['cpu_seconds']:.0f}" for r in both)])
+    sections.write_table("encoders", ["Data set", "Rows", "Accuracy or micro-F1", "Macro-F1", "CPU seconds"], rows, page)
+    rows = [[f"`{r['flags']}`", *(f"{e['accuracy']:.1f}, {e['loss']:.3f}" for e in (r["validation"][0], r["validation"][-1])),
+             f"{r['cpu_seconds'] / 60:.1f}"] for r in (done[name] for name in SEARCH if name in done)]
+    sections.write_table("encoder-search", ["Flags", "Fitted head", "Last step", "CPU minutes"], rows, page)
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "--peer":
+        sys.exit(peer(sys.argv[2], pathlib.Path(sys.argv[3])))
+    DPT, DATA, WORK = sys.argv[1], *map(pathlib.Path, sys.argv[2:4])
+    RESULTS.mkdir(exist_ok=True)
+    for experiment in sys.argv[4:]:
+        result = train(experiment, prepare("banking77"), SEARCH[experiment])[1] if experiment in SEARCH \
+            else compare(experiment)
+        (RESULTS / f"{experiment}.json").write_text(json.dumps(result, indent=1) + "\n")
+    render()
