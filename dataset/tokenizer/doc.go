@@ -1,5 +1,5 @@
 // Package tokenizer implements the SentencePiece unigram model (Kudo, 2018), ByT5's byte-level
-// vocabulary and BERT's WordPiece.
+// vocabulary, BERT's WordPiece and RoBERTa's byte-level BPE.
 //
 // # Compatibility
 //

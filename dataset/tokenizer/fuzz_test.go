@@ -35,6 +35,7 @@ func FuzzParseJSON(f *testing.F) {
 	f.Add(read(f, "testdata/small.tokenizer.json"), []byte(`{"extra_ids":3}`))
 	f.Add([]byte(tinyJSON), []byte(`{"tokenizer_class":"ByT5Tokenizer","clean_up_tokenization_spaces":true}`))
 	f.Add(read(f, encoders+"bert/tokenizer.json"), []byte(`{"model_max_length":9}`))
+	f.Add(read(f, encoders+"bpe/tokenizer.json"), []byte(`{}`))
 	f.Add(read(f, encoders+"xlm-roberta/tokenizer.json"), []byte(`{}`))
 	f.Add([]byte(`{}`), []byte(`{"added_tokens_decoder":{"0":{"content":"<pad>"}}}`))
 	f.Fuzz(func(t *testing.T, data, configData []byte) {
@@ -65,7 +66,9 @@ func FuzzEncode(f *testing.F) {
 	for _, name := range []string{"small.model", "small.tokenizer.json", "symbols.model", "bytes.model"} {
 		toks = append(toks, openFile(f, "testdata/"+name))
 	}
-	toks = append(toks, openFile(f, encoders+"mpnet/tokenizer.json"), openFile(f, encoders+"roberta/tokenizer.json"))
+	for _, name := range []string{"mpnet", "xlm-roberta", "bpe"} {
+		toks = append(toks, openFile(f, encoders+name+"/tokenizer.json"))
+	}
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, tok := range toks {
 			checkInvariants(t, tok, text)

@@ -2,6 +2,7 @@ package tokenizer
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -167,38 +168,35 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 	var file struct {
 		PostProcessor *postProcessor `json:"post_processor"`
 		Model         struct {
-			Type    string
-			MaxWord *int `json:"max_input_chars_per_word"` // Old files do not name the type.
+			Type string
+			// Old files do not name the type, which these fields reveal.
+			MaxWord *int `json:"max_input_chars_per_word"`
+			Merges  json.RawMessage
 		}
 	}
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, fmt.Errorf("%s: %w", jsonFile, err)
 	}
-	open := openUnigram
+	cfg.encoder = file.PostProcessor.startsText()
+	var t Tokenizer
+	var err error
 	switch m := file.Model; {
 	case m.MaxWord != nil:
-		open = openWordPiece
-	case m.Type != "Unigram" && m.Type != "":
-		return nil, fmt.Errorf("%s has a model of type %q, want Unigram or WordPiece", jsonFile, m.Type)
+		t, err = openWordPiece(data)
+	case m.Merges != nil && cfg.encoder:
+		t, err = openBPE(data)
+	case m.Merges != nil || m.Type != "Unigram" && m.Type != "":
+		return nil, fmt.Errorf("%s has a model of type %q, want Unigram or, for an encoder, WordPiece or BPE",
+			jsonFile, cmp.Or(m.Type, "BPE"))
+	default:
+		if t, err = openUnigram(data, cfg); err != nil {
+			return nil, err
+		}
 	}
-	cfg.encoder = file.PostProcessor.startsText()
-	t, err := open(data, cfg)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%s: %w", jsonFile, err)
 	}
 	return withTemplates(t, file.PostProcessor, cfg)
-}
-
-func openWordPiece(data []byte, _ *config) (Tokenizer, error) {
-	s, err := parseWordPiece(data)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", jsonFile, err)
-	}
-	t, err := newWordPiece(s)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", jsonFile, err)
-	}
-	return t, nil
 }
 
 func openUnigram(data []byte, cfg *config) (Tokenizer, error) {

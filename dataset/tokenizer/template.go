@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 )
 
 // SecondType is set in the IDs that [EncodeFields] returns for tokens of type 1, which BERT gives
@@ -87,10 +88,12 @@ func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, re
 	}
 
 	split := fields[0].End
-	first, second := t.Encode(text[:split]), t.Encode(text[split:])
+	// White space that the template puts between the texts belongs to neither.
+	resume := fields[1].Start - len(strings.TrimLeftFunc(text[split:fields[1].Start], isSpace))
+	first, second := t.Encode(text[:split]), t.Encode(text[resume:])
 	if excess := len(first) + len(second) + t.pair.size() - limit; limit > 0 && excess > 0 {
 		spans := slices.Concat(tokenSpans(t, text[:split], fields[:1], first),
-			shifted(tokenSpans(t, text[split:], shifted(fields[1:], -split), second), len(first)))
+			shifted(tokenSpans(t, text[resume:], shifted(fields[1:], -resume), second), len(first)))
 		if spans[0].End-spans[0].Start > spans[1].End-spans[1].Start {
 			slices.Reverse(spans) // As in Transformers, the longer text keeps an odd token.
 		}

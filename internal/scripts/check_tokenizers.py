@@ -33,7 +33,7 @@ def corpora(tokenizer, files):
                           or r.random() < 0.002]
     extras = [" ", " ", "  ", "\t", "\n", "\u200d", "x" * 101, *tokenizer.all_special_tokens]
     yield "random", [random_text(r, extras) for _ in range(50_000)]
-    words = [piece.replace("##", "").replace("▁", " ") for piece in sorted(tokenizer.get_vocab())]
+    words = [piece.replace("##", "").replace("▁", " ").replace("Ġ", " ") for piece in sorted(tokenizer.get_vocab())]
     yield "vocabulary", [r.choice(["", " "]).join(r.choices(words, k=r.randint(1, 12))) for _ in range(50_000)]
     yield "files", [line for name in files for line in open(name, encoding="utf-8")]
 

@@ -32,7 +32,7 @@ KINDS = ["bert", "roberta", "xlm-roberta", "mpnet", "t5"]
 PUBLISHED = [
     "sentence-transformers/all-MiniLM-L6-v2", "sentence-transformers/all-mpnet-base-v2",
     "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2", "intfloat/e5-small-v2",
-    "google-bert/bert-base-uncased", "FacebookAI/xlm-roberta-base",
+    "google-bert/bert-base-uncased", "FacebookAI/xlm-roberta-base", "FacebookAI/roberta-base",
 ]
 CLASSES, PROMPT_LENGTH, RANK, ALPHA = 3, 3, 2, 4
 SAMPLES = 200  # The goldens hold about this many elements of each part of the gradient.
@@ -53,6 +53,12 @@ def tokenizer(kind):
         t.normalizer = normalizers.BertNormalizer(lowercase=kind == "mpnet")
         t.pre_tokenizer = pre_tokenizers.BertPreTokenizer()
         t.train_from_iterator(corpus, trainers.WordPieceTrainer(vocab_size=90, special_tokens=names))
+    elif kind == "bpe":
+        names = ["<s>", "<pad>", "</s>", "<unk>"]
+        t = tokenizers.Tokenizer(tokenizers.models.BPE())
+        t.pre_tokenizer, alphabet = pre_tokenizers.ByteLevel(False), pre_tokenizers.ByteLevel.alphabet()
+        t.train_from_iterator(corpus, trainers.BpeTrainer(vocab_size=320, special_tokens=names,
+                                                          initial_alphabet=alphabet))
     else:
         names = ["<s>", "<pad>", "</s>", "<unk>"]
         t = tokenizers.Tokenizer(tokenizers.models.Unigram())
@@ -163,12 +169,13 @@ def write_tokens():
     cases = [dict(texts=[random_text(r, extras) + "x" for _ in range(1 + i % 2)], limit=r.randint(12, 21))
              for i in range(40)]
     ids = {}
-    for name in [str(TESTDATA / "encoders" / kind) for kind in KINDS] + PUBLISHED:
-        tokenizer, key = transformers.AutoTokenizer.from_pretrained(name), name.split("/")[-1]
+    tokenizer("bpe").save_pretrained(TESTDATA / "encoders/bpe")
+    for name in [str(TESTDATA / "encoders" / kind) for kind in KINDS + ["bpe"]] + PUBLISHED:
+        encode, key = transformers.AutoTokenizer.from_pretrained(name), name.split("/")[-1]
         prefix, ids[key] = "The " * (key == "bert"), []
         for case in cases:
             first, *second = case["texts"]
-            tokens = tokenizer(prefix + first, *second, truncation=True, max_length=case["limit"])
+            tokens = encode(prefix + first, *second, truncation=True, max_length=case["limit"])
             types = tokens.get("token_type_ids", [0] * 99)
             # Unlike Transformers, dpt truncates a pair without counting a prefix. T5 has no pairs,
             # and treats U+0085 like SentencePiece.

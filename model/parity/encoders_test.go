@@ -30,6 +30,7 @@ type encoderGolden struct {
 // TestEncoders compares tokens, features and gradients with sentence-transformers and PEFT in
 // float64.
 func TestEncoders(t *testing.T) {
+	t.Run("bpe/tokens", func(t *testing.T) { checkTokens(t, "testdata/encoders/bpe", "bpe") })
 	for _, kind := range []string{"bert", "roberta", "xlm-roberta", "mpnet", "t5"} {
 		dir := filepath.Join("testdata", "encoders", kind)
 		t.Run(kind+"/tokens", func(t *testing.T) { checkTokens(t, dir, kind) })
@@ -50,7 +51,7 @@ func TestPublishedEncoders(t *testing.T) {
 	for _, name := range []string{
 		"sentence-transformers/all-MiniLM-L6-v2", "sentence-transformers/all-mpnet-base-v2",
 		"sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2", "intfloat/e5-small-v2",
-		"google-bert/bert-base-uncased", "FacebookAI/xlm-roberta-base",
+		"google-bert/bert-base-uncased", "FacebookAI/xlm-roberta-base", "FacebookAI/roberta-base",
 	} {
 		t.Run(path.Base(name), func(t *testing.T) {
 			dir, err := hub.Locate(t.Context(), name, nil)

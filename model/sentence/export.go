@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"text/template"
+	"unicode"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -193,7 +194,8 @@ func card(task dataset.Task, name dataset.Template, tok tokenizer.Tokenizer) ([]
 	}
 	if len(fields) == 2 && tokenizer.SeparatesPairs(tok) && !task.TruncatesEnd(name) {
 		parts := strings.SplitAfterN(source, "{"+fields[0]+"}", 2)
-		data["First"], data["Second"] = strconv.Quote(parts[0]), strconv.Quote(strings.Join(parts[1:], ""))
+		second := strings.TrimLeftFunc(strings.Join(parts[1:], ""), unicode.IsSpace)
+		data["First"], data["Second"] = strconv.Quote(parts[0]), strconv.Quote(second)
 	}
 	var b bytes.Buffer
 	err = template.Must(template.New("").Parse(cardTemplate)).Execute(&b, data)

@@ -72,7 +72,8 @@ func Export() *cli.Command {
 		}
 		if p.Head != nil {
 			fmt.Fprintln(std.Err, "Warning: no standard loader can run a prompt with a linear head, so only its "+
-				"tensors and model card are written. Use dpt predict or dpt serve, or train with --method head or lora.")
+				"tensors and model card are written. Use dpt predict or dpt serve, "+
+				"or train with --method head or lora.")
 		}
 		name := cmp.Or(f.baseModel, hub.NameOf(f.model))
 		base, err := describeBase(f.model, p, cli.DefaultLog().Logger(std.Err))
