@@ -90,7 +90,7 @@ def check_options(*_):
     local = {"self", "model", "text", "prompt", "messages", "extra_headers", "extra_query", "extra_body", "timeout"}
     methods = [("completions", openai.resources.Completions.create), ("chat", openai.resources.chat.Completions.create),
                ("chat", hub.chat_completion)]
-    methods += [(name, getattr(hub, name)) for name in listed if hasattr(hub, name)]
+    methods += [(name, getattr(hub, name)) for name in listed if name not in ("completions", "chat")]
     for name, method in methods:
         tested = {option for kind in ("honored", "inert", "refused") for option in listed[name][kind]}
         assert not set(inspect.signature(method).parameters) - tested - local, name
