@@ -22,7 +22,7 @@ import reference
 from make_hub_goldens import EXAMPLES, FILES
 
 TESTDATA = pathlib.Path(__file__).resolve().parents[2] / "model/parity/testdata"
-RMS_LIMIT, LENGTH, BOTTLENECK = 3, 5, 2
+RMS_LIMIT, LENGTH, BOTTLENECK = 0.4, 5, 2
 
 
 def attention(module, q, k, v, mask, scaling, position_bias=None, **_):

@@ -23,9 +23,10 @@ const (
 var PromptLayers = []string{LayersInput, LayersDecoder, LayersAll}
 
 const (
-	// PrefixRMSLimit bounds the RMS of a row of a Prefix before the norm weight is applied. Without
-	// it, a high learning rate makes the prefix draw all attention, and training does not recover.
-	PrefixRMSLimit = 3
+	// PrefixRMSLimit bounds the RMS of a row of a Prefix before the norm weight is applied. A trained
+	// row aligns with the directions that the projections amplify, so it must be shorter than a token,
+	// whose RMS is 1. With a limit of 1 or more, training diverges at high learning rates.
+	PrefixRMSLimit = 0.4
 
 	prefixInitRMS           = 0.1 // RMS of new rows if Options.InitStd is 1
 	defaultPrefixBottleneck = 4
