@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -165,4 +166,24 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 		}
 	}
 	t.Error("stalled downloads block another worker")
+}
+
+// A worker needs the modules of sentence-transformers to compute the same digest and features.
+func TestSentenceEncoderIsServedWithItsModules(t *testing.T) {
+	dir := os.DirFS("../../../model/parity/testdata/encoders/bert")
+	list, err := describe(model{FS: dir, parsed: map[string][]byte{"tokenizer.json": make([]byte, maxSmall)}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for _, f := range list.Files {
+		names = append(names, f.Name)
+	}
+	want := []string{
+		"config.json", "modules.json", "sentence_bert_config.json", "config_sentence_transformers.json",
+		"1_Pooling/config.json", "2_Dense/config.json", "2_Dense/model.safetensors", "model.safetensors",
+	}
+	if !slices.Equal(names, want) {
+		t.Errorf("got files %q, want %q", names, want)
+	}
 }
