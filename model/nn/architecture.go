@@ -116,7 +116,7 @@ func RandomTensor(seed uint64, name string, shape []int, mean, deviation float64
 	src, width := rand.NewPCG(seed, h.Sum64()), deviation*math.Sqrt(12)
 	data := make([]float32, Parameter{Shape: shape}.Size())
 	for i := range data {
-		data[i] = float32(mean + (float64(src.Uint64()>>11)/(1<<53)-0.5)*width)
+		data[i] = float32(mean + float64((float64(float64(src.Uint64()>>11)/(1<<53))-0.5)*width))
 	}
 	return data
 }
@@ -138,7 +138,7 @@ func CheckNames(names []string, known func(name string) bool) error {
 func RMS(x []float32) float64 {
 	var sum float64
 	for _, v := range x {
-		sum += float64(v) * float64(v) // The product is exact, so fusing it changes nothing.
+		sum += float64(float64(v) * float64(v))
 	}
 	return math.Sqrt(sum) / math.Sqrt(float64(len(x)))
 }

@@ -136,7 +136,7 @@ func (l Dense) forward(x []float64) []float64 {
 	y := make([]float64, len(l.Bias))
 	for i, bias := range l.Bias {
 		if y[i] = float64(bias) + dot(l.Weight[i*len(x):], x); l.Tanh {
-			e := gauss.Exp(-2 * math.Abs(y[i]))
+			e := gauss.Exp(float64(-2 * math.Abs(y[i])))
 			y[i] = math.Copysign((1-e)/(1+e), y[i])
 		}
 	}
