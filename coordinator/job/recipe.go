@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/nn"
+	"github.com/dptune/dpt/model/optim"
 )
 
 // Recipes lists the values of Settings.Recipe. A recipe is a named set of defaults.
@@ -29,6 +30,11 @@ type recipe struct {
 	Custom map[string]any
 	// Linear applies next if the head is linear: first its table "all", then that of the method.
 	Linear map[string]map[string]any
+	// Generation applies instead of Linear, by method, to a custom task that uses the decoder.
+	Generation map[string]map[string]any
+	// Rates holds the learning rate without a linear head, by optimizer and by method or "per-layer".
+	// Only the base recipe has it.
+	Rates map[string]map[string]float64
 	// Family applies last. It has the same tables as Linear for each kind of backbone.
 	Family map[string]map[string]map[string]any
 }
@@ -54,16 +60,18 @@ var (
 		"prompt-length", "prompt-layers", "bottleneck", "init", "init-from", "init-text", "init-std",
 	}
 	stepSettings = []string{
-		"lr", "head-lr", "optimizer", "warmup", "weight-decay", "max-grad-norm", "batch-size", "micro-batch", "patience",
+		"lr", "head-lr", "optimizer", "warmup", "weight-decay", "max-grad-norm", "batch-size", "micro-batch",
+		"patience",
 	}
 )
 
 // supersededBy lists the explicit settings that disable a recipe's value for another setting.
 var supersededBy = map[string][]string{
-	"init-from":   {"init", "init-text", "init-std"},
-	"step-limit":  {"epochs", "steps"},
-	"eval-count":  {"eval-every"},
-	"eval-sample": {"eval-every"},
+	"init-from":     {"init", "init-text", "init-std"},
+	"prompt-layers": {"init-from", "init-text"},
+	"step-limit":    {"epochs", "steps"},
+	"eval-count":    {"eval-every"},
+	"eval-sample":   {"eval-every"},
 }
 
 // ApplyRecipe overwrites s with the values of s.Recipe for s.Method, except for the settings for
@@ -71,8 +79,8 @@ var supersededBy = map[string][]string{
 // be nil. Set the model, data, task and method first.
 //
 // An empty s.Recipe selects "demo" for the embedded model or data, "paper" for SuperGLUE with T5
-// and otherwise "fast". A job stores the resolved values, so later changes to a recipe do not affect
-// it.
+// and otherwise "fast". A job stores the resolved values, so later changes to a recipe do not
+// affect it.
 func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	if explicit == nil {
 		explicit = func(string) bool { return false }
@@ -115,9 +123,8 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	if s.linearHead(tasks) {
 		maps.Copy(values, r.Linear["all"])
 		maps.Copy(values, r.Linear[s.Method])
-	}
-	if s.PerLayer() {
-		delete(values, "init-from") // Per-layer prompts have only one initialization.
+	} else if !allHaveTemplate(tasks, dataset.Paper) {
+		maps.Copy(values, r.Generation[s.Method])
 	}
 	maps.Copy(values, family["all"])
 	maps.Copy(values, family[s.Method])
@@ -130,6 +137,15 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	}
 	if err := s.set(values); err != nil {
 		return fmt.Errorf("recipe %s: %w", s.Recipe, err)
+	}
+	variant := s.Method
+	if s.PerLayer() {
+		if variant = "per-layer"; !explicit("init-from") {
+			s.InitFrom = "" // Per-layer prompts have only one initialization.
+		}
+	}
+	if lr, ok := base.Rates[cmp.Or(s.Optimizer, optim.AdamW)][variant]; ok && !explicit("lr") && !s.linearHead(tasks) {
+		s.LR = lr
 	}
 	if !explicit("micro-batch") {
 		s.MicroBatch = min(s.MicroBatch, s.BatchSize)

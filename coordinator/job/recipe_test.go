@@ -1,6 +1,8 @@
 package job_test
 
 import (
+	"errors"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -173,6 +175,25 @@ func TestEncoderRecipe(t *testing.T) {
 		}
 		if got != want || s.Head != job.HeadLinear {
 			t.Errorf("with %q: got %q and head %s, want %q and a linear head", explicit, got, s.Head, want)
+		}
+	}
+}
+
+func TestGenerationRecipe(t *testing.T) {
+	for _, c := range []struct{ task, method, explicit, want string }{
+		{"pairs", "dpt", "", "all muon 0.3 "},
+		{"pairs", "dpt", "optimizer", "all  0.3 "},
+		{"pairs", "dpt", "prompt-layers", " muon 10 vocabulary"},
+		{"pairs", "dpt", "init-text", " muon 10 "},
+		{"pairs", "pt", "", "  0.3 "},
+		{"cb", "dpt", "", "  0.3 vocabulary"},
+	} {
+		s := job.DefaultSettings()
+		s.Recipe, s.Task, s.Method = "fast", c.task, c.method
+		err := errors.Join(s.ApplyRecipe(func(name string) bool { return name == c.explicit }), s.Validate())
+		got := fmt.Sprintf("%s %s %v %s", s.PromptLayers, s.Optimizer, s.LR, s.InitFrom)
+		if err != nil || got != c.want {
+			t.Errorf("%+v: got %q (%v)", c, got, err)
 		}
 	}
 }
