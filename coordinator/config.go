@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"path/filepath"
@@ -40,8 +41,8 @@ type Config struct {
 	FindModel func(ctx context.Context, model string) (dir string, err error)
 	// DataRoots lists the directories that queued jobs may read. If it is nil, they may read any.
 	DataRoots []string
-	// TrialLoad, if not nil, runs before a queued job is loaded, and fails the job with its error.
-	TrialLoad func(context.Context, job.Settings) error
+	// StartJobProcess, if not nil, isolates the data of queued jobs; see [job.Cache.StartProcess].
+	StartJobProcess func() (io.ReadWriteCloser, error)
 	// Nodes is the number of workers required to start training. It defaults to MinNodes.
 	Nodes int
 	// MinNodes is the number of workers required to continue after a failure. It defaults to 1.
@@ -174,7 +175,7 @@ type Storage struct {
 	// Blobs stores the large trainer states.
 	Blobs blobs.Disk
 	// Inline is the size in bytes above which a trainer state is stored as a blob. It defaults to
-	// [job.InlineState].
+	// [job.InlineState], which is also its maximum.
 	Inline int
 }
 
@@ -189,7 +190,7 @@ func (s Storage) inline() int {
 	if s.Inline == 0 {
 		return job.InlineState
 	}
-	return s.Inline
+	return min(s.Inline, job.InlineState)
 }
 
 // queuedStateSize is the trainer state size assumed in queue mode, where it is unknown at startup.

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/fsm"
@@ -36,6 +37,8 @@ type ReplicaState struct {
 	// Waiting is nil if the replica is ready. Otherwise it reports that there is no leader or that
 	// the log is still being replayed.
 	Waiting error
+	// Stalled is nil unless this replica leads and its event loop has stopped responding.
+	Stalled error
 	// Unapplied is the number of committed log entries that have not been applied.
 	Unapplied uint64
 	// Replicas lists all replicas, or is nil without replication. Only the leader knows their lag.
@@ -56,6 +59,9 @@ type ReplicaState struct {
 	Best       *fsm.Best       // The best evaluation, or nil.
 }
 
+// maxStall is far longer than any event should take, even on a slow disk.
+const maxStall = 30 * time.Second
+
 var errNoLeader = errors.New("waiting for the replicas to elect a leader")
 
 var errReplaying = errors.New("replaying the raft log")
@@ -68,6 +74,9 @@ func (p *process) state() ReplicaState {
 		Unapplied: n.Unapplied(),
 		Ready:     int(p.status.ReadyWorkers.Load()),
 		Jobs:      map[fsm.Status]int{},
+	}
+	if at := p.status.Ticked.Load(); at != nil && time.Since(*at) > maxStall {
+		s.Stalled = fmt.Errorf("the leader's event loop has been blocked for %v", time.Since(*at).Round(time.Second))
 	}
 	s.Leader, _ = n.Leader()
 	switch why := n.Waiting(); {

@@ -43,7 +43,7 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
-	p, err := open(&cfg)
+	p, err := open(ctx, &cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -91,23 +91,22 @@ type process struct {
 }
 
 // open loads the standalone job, if any, and opens the state directory.
-func open(cfg *Config) (*process, error) {
+func open(ctx context.Context, cfg *Config) (*process, error) {
 	p := &process{cfg: cfg}
 	stateSize := queuedStateSize
 	if cfg.Queue {
 		p.jobs = &job.Cache{
 			Logger:        cfg.Logger,
-			CrashLog:      filepath.Join(cfg.StateDir, "loading.json"),
 			Roots:         cfg.DataRoots,
-			TrialLoad:     cfg.TrialLoad,
+			StartProcess:  cfg.StartJobProcess,
 			CommittedSpec: p.committedSpec,
 			FindModel:     cfg.FindModel,
 			FindData:      cfg.FindData,
 		}
 	} else {
-		j, err := job.Load(cfg.Settings, cfg.Logger)
+		j, err := loadStandalone(ctx, cfg)
 		if err != nil {
-			return nil, &LoadError{err}
+			return nil, err
 		}
 		if cfg.Overwrite && cfg.Replication == nil {
 			if err := startOver(cfg, j); err != nil {

@@ -59,7 +59,7 @@ func (p *process) committedSpec(id string) (spec []byte) {
 
 // startOver deletes the log of a standalone job that has ended or differs from j. An interrupted
 // run of j is kept, so that repeating a command never loses its progress.
-func startOver(cfg *Config, j *job.Job) error {
+func startOver(cfg *Config, j *job.Handle) error {
 	log, err := replica.OpenStopped(cfg.StateDir, cfg.Logger)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

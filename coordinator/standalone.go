@@ -16,15 +16,15 @@ import (
 // standaloneJob is the job in Config.Settings, which runs as a queue of one. Every replica loads it
 // from its own settings at startup. It implements [outputs.JobLoader].
 type standaloneJob struct {
-	job       *job.Job
+	job       *job.Handle
 	newID     string // The ID to use if this replica is the one that queues the job.
 	once      sync.Once
-	loaded    atomic.Pointer[job.Job] // Set once job has the ID under which it was queued.
-	recording chan struct{}           // Closed once the recorder has verified the job and opened its files.
-	ran       bool                    // The job had not ended when the recorder opened it.
+	loaded    atomic.Pointer[job.Handle] // Set once job has the ID under which it was queued.
+	recording chan struct{}              // Closed once the recorder has verified the job and opened its files.
+	ran       bool                       // The job had not ended when the recorder opened it.
 }
 
-func (s *standaloneJob) Load(_ context.Context, id, _ string, _ []byte) (*job.Job, error) {
+func (s *standaloneJob) Load(_ context.Context, id, _ string, _ []byte) (*job.Handle, error) {
 	s.once.Do(func() {
 		s.job.ID = id
 		s.loaded.Store(s.job)
@@ -32,9 +32,7 @@ func (s *standaloneJob) Load(_ context.Context, id, _ string, _ []byte) (*job.Jo
 	return s.job, nil
 }
 
-func (s *standaloneJob) Loaded() *job.Job { return s.loaded.Load() }
-
-func (s *standaloneJob) Survived(string) {}
+func (s *standaloneJob) Loaded() *job.Handle { return s.loaded.Load() }
 
 // submit queues and starts the job, unless an earlier leader has done so. It then waits for the
 // recorder, so that mismatched settings or an unusable output directory stop this replica instead
@@ -74,4 +72,23 @@ func (p *process) onJobStarted(spec job.Spec, step ids.Step) {
 		s.ran = true
 		close(s.recording)
 	}
+}
+
+// loadStandalone loads the job in Config.Settings. If ctx is canceled first, the loading continues
+// in the background, because file reads cannot be interrupted.
+func loadStandalone(ctx context.Context, cfg *Config) (*job.Handle, error) {
+	var j *job.Job
+	loading := start(func() (err error) {
+		j, err = job.Load(cfg.Settings, cfg.Logger)
+		return err
+	})
+	select {
+	case <-loading.done:
+	case <-ctx.Done():
+		return nil, &StoppedError{StateDir: cfg.StateDir, Cause: context.Cause(ctx)}
+	}
+	if loading.err != nil {
+		return nil, &LoadError{loading.err}
+	}
+	return j.Handle(), nil
 }

@@ -39,7 +39,7 @@ func (p *process) runTerm(ctx context.Context) error {
 	if err := outputs.CheckMode(n, cfg.Queue, cfg.StateDir); err != nil {
 		return err
 	}
-	var running *job.Job
+	var running *job.Handle
 	if p.standalone != nil {
 		if n.Status().Over {
 			var queued bool

@@ -15,6 +15,9 @@ type Example struct {
 	// passage/query (plus the answer index in Train) for ReCoRD. Duplicates get the suffixes "#2",
 	// "#3" and so on, in file order.
 	ID string
+	// Location is the file name and the row number, as in "train.csv:17". Unlike ID, it never quotes
+	// the data. Rows are counted from 1 in each file, without the header.
+	Location string
 	// Source is the encoder input.
 	Source string
 	// Fields holds the byte ranges of the field values in Source, for [tokenizer.EncodeFields]. It
@@ -42,16 +45,18 @@ func (e Example) size() int64 { return int64(len(e.Source)) + 256 }
 
 // builder accumulates the examples of a split. It is not safe for concurrent use.
 type builder struct {
-	spec      *spec
-	template  Template
-	split     string
-	inference bool              // During inference, rows need no ID or answer.
-	rows      int               // rows counts the rows read, including the current one.
-	uses      map[string]int    // uses counts the occurrences of each base ID.
-	groups    map[string]string // groups maps MultiRC questions to their group IDs.
-	labeled   *bool             // labeled is nil until the first row of a test split is read.
-	train     []Example
-	eval      []Example
+	spec        *spec
+	template    Template
+	split       string
+	inference   bool              // During inference, rows need no ID or answer.
+	rows        int               // rows counts the rows read, including the current one.
+	file        string            // file is the base name of the current file.
+	earlierRows int               // earlierRows counts the rows of the files before it.
+	uses        map[string]int    // uses counts the occurrences of each base ID.
+	groups      map[string]string // groups maps MultiRC questions to their group IDs.
+	labeled     *bool             // labeled is nil until the first row of a test split is read.
+	train       []Example
+	eval        []Example
 
 	skipped  Skipped
 	pending  []Example // pending holds the unlabeled test examples, which count only if all are.
@@ -88,7 +93,7 @@ func (b *builder) parse(o rows.Object) {
 
 // render returns an unlabeled example whose source is the template filled with the field values.
 func (b *builder) render(value func(field string) string) Example {
-	e := Example{Label: -1}
+	e := Example{Label: -1, Location: fmt.Sprint(b.file, ":", b.rows-b.earlierRows)}
 	e.Source, e.Fields = b.spec.templates[b.template].source.fill(value)
 	if (Task{b.spec}).TruncatesEnd(b.template) {
 		e.Fields = nil

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"path"
 	"slices"
 	"strings"
 
@@ -170,6 +171,7 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 	if err != nil {
 		return redact.Contents(shown, fmt.Errorf("%s: %w", shown, err))
 	}
+	r.file, r.earlierRows = path.Base(name), r.rows
 	return r.readRows(reader, shown)
 }
 

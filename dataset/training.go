@@ -155,7 +155,7 @@ func must[T any](made T, err error) T {
 // add appends an example.
 func (s *store) add(e Example) {
 	s.open = binary.AppendVarint(s.open, int64(e.Label))
-	for _, text := range []string{e.ID, e.Source, e.Target, e.Group} {
+	for _, text := range []string{e.ID, e.Location, e.Source, e.Target, e.Group} {
 		s.open = appendText(s.open, text)
 	}
 	s.open = binary.AppendUvarint(s.open, uint64(len(e.Answers)))
@@ -223,7 +223,7 @@ func (r *storeReader) example() Example {
 	label, size := binary.Varint(*r)
 	*r = (*r)[size:]
 	e := Example{Label: int(label)}
-	for _, text := range []*string{&e.ID, &e.Source, &e.Target, &e.Group} {
+	for _, text := range []*string{&e.ID, &e.Location, &e.Source, &e.Target, &e.Group} {
 		*text = string(r.bytes())
 	}
 	if n := r.number(); n > 0 {
@@ -241,7 +241,7 @@ func (r *storeReader) example() Example {
 func (r *storeReader) skip() {
 	_, size := binary.Varint(*r)
 	*r = (*r)[size:]
-	for range 4 {
+	for range 5 {
 		r.bytes()
 	}
 	for range r.number() {

@@ -5,13 +5,13 @@ import (
 	"os"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/jobprocess"
 	"github.com/dptune/dpt/cmd/internal/traincmd"
-	"github.com/dptune/dpt/cmd/internal/trialload"
 	"github.com/dptune/dpt/cmd/internal/workercmd"
 )
 
 func main() {
-	trialload.MainIfSubprocess()
+	jobprocess.MainIfSubprocess()
 	workercmd.MainIfSubprocess()
 	cli.Main(traincmd.Coordinator(), os.Args[1:])
 }

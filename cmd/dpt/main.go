@@ -9,14 +9,14 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/jobprocess"
 	"github.com/dptune/dpt/cmd/internal/rootcmd"
 	"github.com/dptune/dpt/cmd/internal/traincmd"
-	"github.com/dptune/dpt/cmd/internal/trialload"
 	"github.com/dptune/dpt/cmd/internal/workercmd"
 )
 
 func main() {
-	trialload.MainIfSubprocess()
+	jobprocess.MainIfSubprocess()
 	workercmd.MainIfSubprocess()
 	switch strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") {
 	case "dpt-coord":

@@ -36,7 +36,7 @@ func TestHeadIsFittedOnDistinctExamplesWithBalancedWeights(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if ids := slices.Compact(slices.Sorted(slices.Values(j.Plan(1).IDs()))); len(ids) != s.Shots {
+	if ids := slices.Compact(slices.Sorted(slices.Values(j.Plan(1).IDs))); len(ids) != s.Shots {
 		t.Errorf("step 1 has %d distinct examples, want %d", len(ids), s.Shots)
 	}
 	var totals [3]float64

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
@@ -46,9 +47,6 @@ func RetryDelay(n int) time.Duration { return time.Second << min(n-1, 5) }
 // safe for concurrent use; concurrent loads of the same job are deduplicated.
 type Cache struct {
 	Logger *slog.Logger
-	// CrashLog is the path of a file that records the jobs being loaded, so that a restarted
-	// process can detect a job that crashed it. An empty path disables the detection.
-	CrashLog string
 	// FindModel resolves a job's model name to a directory. If it is nil, the name is used as a
 	// path. ctx is canceled when no caller is waiting for the job.
 	FindModel func(ctx context.Context, model string) (dir string, err error)
@@ -57,97 +55,63 @@ type Cache struct {
 	FindData func(data string) (dir string)
 	// Roots confines the files of jobs; see [Settings.CheckRoots].
 	Roots []string
-	// TrialLoad, if not nil, returns an error if loading the settings would crash this process.
-	TrialLoad func(context.Context, Settings) error
+	// StartProcess, if not nil, starts a process that calls [Serve] on the other end of the result,
+	// whose Close must kill it. Each job is then loaded in such a process instead of in this one.
+	StartProcess func() (io.ReadWriteCloser, error)
 	// CommittedSpec, if not nil, returns the spec with which a job has started, or nil. Such a job
 	// keeps its model revision, and is unavailable while its files are invalid or differ.
 	CommittedSpec func(id string) []byte
 
-	mu    sync.Mutex
-	id    string // id identifies the cached job.
-	job   *Job
-	loads map[string]*load // loads holds the loads in progress by job ID.
+	mu     sync.Mutex
+	latest *load            // latest is the cached job, or nil.
+	loads  map[string]*load // loads holds the loads in progress by job ID.
 }
 
-// load is a load in progress.
+// load is a job that is being loaded or used.
 type load struct {
-	waiting int           // waiting counts the callers. It is guarded by Cache.mu.
-	abandon func()        // abandon cancels the load.
-	done    chan struct{} // done is closed after job or err is set.
-	job     *Job
-	err     error
+	users int           // users counts the callers whose context is alive. It is guarded by Cache.mu.
+	end   func()        // end cancels the loading and kills the job's process.
+	done  chan struct{} // done is closed after job or err is set.
+	job   *Handle
+	err   error
 }
 
 // Loaded returns the cached job, or nil.
-func (c *Cache) Loaded() *Job {
+func (c *Cache) Loaded() *Handle {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.job
+	if c.latest == nil {
+		return nil
+	}
+	return c.latest.job
 }
 
-// Load returns the job for an encoded request (see Settings.Request), loading it if necessary. If
-// ctx is canceled, Load returns immediately, but the loading goroutine may continue because file
-// reads cannot be interrupted.
+// Load returns the job for an encoded request (see Settings.Request), loading it if necessary. The
+// handle is valid until ctx is canceled; the job's process ends when that is true for all callers.
 //
-// Until the caller calls Survived, a crash of the process is attributed to the job.
-func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (*Job, error) {
+// If ctx is canceled earlier, Load returns immediately. Without a process, the loading goroutine may
+// continue because file reads cannot be interrupted.
+func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (_ *Handle, err error) {
 	var spec []byte
 	if c.CommittedSpec != nil {
 		spec = c.CommittedSpec(id)
 	}
-	j, err := c.loadShared(ctx, id, name, request, spec)
-	if IsEnvironmental(err) {
-		return nil, UnavailableError{err}
-	}
-	if err != nil || spec == nil || injected.Enabled(injected.SkipFileComparison) {
-		return j, err
-	}
-	if err = CheckResume(spec, j.Spec); err == nil {
-		return j, nil
-	}
-	c.Survived(id)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.job == j {
-		c.id, c.job = "", nil // The next attempt reads the files again.
-	}
-	return nil, UnavailableError{fmt.Errorf("job %s: %w", name, err)}
-}
-
-// loadShared returns the cached job, or waits for a new or concurrent load.
-func (c *Cache) loadShared(ctx context.Context, id, name string, request, spec []byte) (*Job, error) {
-	c.mu.Lock()
-	if c.id == id {
-		defer c.mu.Unlock()
-		return c.job, nil
-	}
-	l := c.loads[id]
-	if l == nil {
-		if err := c.noteStart(id); err != nil {
-			c.mu.Unlock()
-			return nil, fmt.Errorf("job %s: %w", name, err)
-		}
-		life, abandon := context.WithCancel(context.WithoutCancel(ctx))
-		l = &load{done: make(chan struct{}), abandon: abandon}
-		if c.loads == nil {
-			c.loads = map[string]*load{}
-		}
-		c.loads[id] = l
-		go c.run(life, l, id, request, spec)
-	}
-	l.waiting++
-	c.mu.Unlock()
-
+	l := c.acquire(ctx, id, request, spec)
 	timeout := time.NewTimer(loadTimeout)
 	defer timeout.Stop()
-	var err error
 	select {
 	case <-l.done:
-		if err = l.err; err == nil {
+		if err = l.err; err == nil && spec != nil && !injected.Enabled(injected.SkipFileComparison) {
+			if err = CheckResume(spec, l.job.Spec); err != nil {
+				c.evict(l) // The next attempt reads the files again.
+			}
+		}
+		if err == nil {
+			context.AfterFunc(ctx, func() { c.release(id, l) })
 			return l.job, nil
 		}
-		if spec != nil {
-			err = UnavailableError{err} // The files were valid when the job started.
+		if spec != nil || IsEnvironmental(err) {
+			err = UnavailableError{err} // If the job has started, its files were valid then.
 		}
 	case <-timeout.C:
 		err = fmt.Errorf("reading its files timed out after %v; check that their storage is available", loadTimeout)
@@ -155,41 +119,70 @@ func (c *Cache) loadShared(ctx context.Context, id, name string, request, spec [
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	}
-	c.mu.Lock()
-	l.waiting--
-	if l.waiting == 0 && c.loads[id] == l {
-		delete(c.loads, id) // The result is discarded.
-		l.abandon()
-	}
-	c.mu.Unlock()
-	c.Survived(id)
+	c.release(id, l)
 	return nil, fmt.Errorf("job %s: %w", name, err)
 }
 
+// acquire adds a user to the cached job, or to a concurrent or new load.
+func (c *Cache) acquire(ctx context.Context, id string, request, spec []byte) *load {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.loads[id]
+	if c.latest != nil && c.latest.job.ID == id {
+		l = c.latest
+	} else if l == nil {
+		life, end := context.WithCancel(context.WithoutCancel(ctx))
+		l = &load{done: make(chan struct{}), end: end}
+		if c.loads == nil {
+			c.loads = map[string]*load{}
+		}
+		c.loads[id] = l
+		go c.run(life, l, id, request, spec)
+	}
+	l.users++
+	return l
+}
+
+// release removes a user. After the last one, it abandons the load or ends the job's process.
+func (c *Cache) release(id string, l *load) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if l.users--; l.users > 0 {
+		return
+	}
+	if c.loads[id] == l {
+		delete(c.loads, id) // The result is discarded.
+	}
+	if c.latest == l && c.StartProcess != nil {
+		c.latest = nil
+	}
+	l.end()
+}
+
+func (c *Cache) evict(l *load) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.latest == l {
+		c.latest = nil
+	}
+}
+
 // run loads a job and caches it unless the load was abandoned.
-func (c *Cache) run(ctx context.Context, l *load, id string, request, spec []byte) {
-	defer l.abandon()
-	l.job, l.err = c.read(ctx, request, spec)
+func (c *Cache) run(life context.Context, l *load, id string, request, spec []byte) {
+	l.job, l.err = c.read(life, request, spec)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.loads[id] == l {
 		delete(c.loads, id)
 		if l.err == nil {
-			l.job.ID = id
-			c.id, c.job = id, l.job
+			l.job.ID, c.latest = id, l
 		}
 	}
 	close(l.done)
 }
 
-// read loads the job for a request. A panic in a parser fails the job instead of the process.
-func (c *Cache) read(ctx context.Context, request, spec []byte) (j *Job, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = redact.Contents("one of its files", fmt.Errorf("its files cannot be read: %v", p))
-			c.Logger.Error("panic while loading a job", "reason", p, "stack", string(debug.Stack()))
-		}
-	}()
+// read loads the job for a request. Its process lives until ctx is canceled.
+func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error) {
 	s, err := ParseRequest(request)
 	if err != nil {
 		return nil, err
@@ -224,14 +217,27 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (j *Job, err err
 	} else if c.FindData != nil {
 		s.Data = c.FindData(s.Data)
 	}
-	if c.TrialLoad != nil {
-		if err := c.TrialLoad(ctx, s); err != nil {
-			return nil, err
-		}
+	if c.StartProcess != nil {
+		return startProcess(ctx, c.StartProcess, LoadCall{mustMarshal(s), roots}, c.Logger)
 	}
+	j, err := loadFiles(roots, s, c.Logger)
+	if err != nil {
+		return nil, err
+	}
+	return j.Handle(), nil
+}
+
+// loadFiles loads a submitted job. A panic in a parser fails the job instead of the process.
+func loadFiles(roots fsutil.Roots, s Settings, logger *slog.Logger) (j *Job, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = redact.Contents("one of its files", fmt.Errorf("its files cannot be read: %v", p))
+			logger.Error("panic while loading a job", "reason", p, "stack", string(debug.Stack()))
+		}
+	}()
 	// The job passed CheckFiles when it was submitted, so a failure means that files have vanished.
 	missing := s.CheckFiles(roots) != nil
-	if j, err = loadIn(roots, s, c.Logger); err != nil && missing {
+	if j, err = loadIn(roots, s, logger); err != nil && missing {
 		return nil, UnavailableError{err}
 	}
 	return j, err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -30,7 +29,7 @@ func TestCacheLoadsAJobOnce(t *testing.T) {
 	if j := c.Loaded(); j != nil {
 		t.Fatalf("job %s was loaded before any request", j.ID)
 	}
-	load := func(id string, request []byte) *job.Job {
+	load := func(id string, request []byte) *job.Handle {
 		t.Helper()
 		j, err := c.Load(t.Context(), id, "name", request)
 		if err != nil {
@@ -78,34 +77,6 @@ func TestCacheErrorNamesTheJob(t *testing.T) {
 	// A failed load is retried.
 	if _, err := c.Load(t.Context(), "b", "repaired", request(t, func(*job.Settings) {})); err != nil {
 		t.Error(err)
-	}
-}
-
-// A job is rejected after two consecutive crashes during its loading. A successful load resets the
-// count.
-func TestJobThatEndsItsProcessIsRefused(t *testing.T) {
-	notes := filepath.Join(t.TempDir(), "loading.json")
-	r := request(t, func(*job.Settings) {})
-	start := func(id string) (*job.Cache, error) {
-		c := &job.Cache{Logger: slog.New(slog.DiscardHandler), CrashLog: notes}
-		_, err := c.Load(t.Context(), id, "name", r)
-		return c, err
-	}
-	for i := range 2 { // Omitting Survived simulates a crash.
-		if _, err := start("poison"); err != nil {
-			t.Fatalf("start %d: %v", i+1, err)
-		}
-		if c, err := start("good"); err != nil {
-			t.Fatal(err)
-		} else {
-			c.Survived("good")
-		}
-	}
-	if _, err := start("poison"); err == nil || !strings.Contains(err.Error(), "crashed 2 times while loading") {
-		t.Errorf("the third start: %v", err)
-	}
-	if _, err := start("good"); err != nil {
-		t.Errorf("another job: %v", err)
 	}
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/dptune/dpt/model/hub"
 )
 
-// CheckFiles checks that the files and directories in the settings exist. It runs outside the
-// trial load, so it parses no file, not even the index of an archive, and does not contact the hub.
+// CheckFiles checks that the files and directories in the settings exist. It runs in the
+// coordinator, so it parses no file, not even the index of an archive, and does not contact the hub.
 // Nil roots allow any path.
 func (s Settings) CheckFiles(roots fsutil.Roots) error {
 	if s.Model != "" && !hub.IsName(s.Model) {

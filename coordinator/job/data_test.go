@@ -21,7 +21,7 @@ func TestMixtureTrainsOnAllTasks(t *testing.T) {
 	}
 	seen := map[string]int{}
 	for step := ids.Step(1); step <= 4; step++ {
-		for _, id := range j.Plan(step).IDs() {
+		for _, id := range j.Plan(step).IDs {
 			task, _, _ := strings.Cut(id, ":")
 			seen[task]++
 			seen[id]++
@@ -45,7 +45,7 @@ func TestMixtureIsEvaluatedOnAllTasks(t *testing.T) {
 	if n := j.Spec.EvalExamples; n != len(cb.Eval)+len(rte.Eval) {
 		t.Errorf("evaluates %d examples, want %d of cb and %d of rte", n, len(cb.Eval), len(rte.Eval))
 	}
-	if !strings.HasPrefix(j.Eval.All()[0].ID, "cb:") || firstRTE != "rte:"+rte.Eval[0].ID {
+	if !strings.HasPrefix(j.Eval.All()[0].ID, "cb:") || firstRTE != "rte:val.jsonl:1" {
 		t.Errorf("evaluates from %s, and rte from %s", j.Eval.All()[0].ID, firstRTE)
 	}
 

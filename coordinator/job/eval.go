@@ -50,7 +50,7 @@ func (j *Job) loadEval(
 }
 
 // EvalDue reports whether the state after the given step must be evaluated.
-func (j *Job) EvalDue(step ids.Step) bool {
+func (j *Info) EvalDue(step ids.Step) bool {
 	t, every := int64(step), j.Spec.EvalEvery
 	if every == 0 {
 		every = j.Spec.StepsPerEpoch
@@ -95,9 +95,8 @@ type EvalSet struct {
 	job        *Job
 	objectives []objective.Objective // objectives has one entry per split.
 	examples   []dataset.Example
-	choices    [][]*coordpb.Choice // choices holds the sequences that each objective scores.
-	splitOf    []int               // splitOf holds the index in Splits of each example.
-	tokens     []*coordpb.Example  // tokens caches the tokenized examples.
+	splitOf    []int              // splitOf holds the index in Splits of each example.
+	tokens     []*coordpb.Example // tokens caches the tokenized examples.
 }
 
 // loadEvalSet reads the evaluation splits of the job's tasks. The set is empty without evaluation.
@@ -110,14 +109,9 @@ func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s *Settings, logger 
 		}
 		if split != nil {
 			set.splitOf = append(set.splitOf, slices.Repeat([]int{len(set.Splits)}, len(split.Eval))...)
-			var choices []*coordpb.Choice
 			o := j.objective(s, task, tmpl, head)
 			set.objectives = append(set.objectives, o)
-			sequences, _ := o.Request()
-			for _, tokens := range sequences {
-				choices = append(choices, &coordpb.Choice{Tokens: tokens})
-			}
-			set.Splits, set.choices = append(set.Splits, split), append(set.choices, choices)
+			set.Splits = append(set.Splits, split)
 			for _, e := range split.Eval {
 				set.examples = append(set.examples, named(e, task, len(j.Tasks)))
 			}
@@ -133,7 +127,7 @@ func (s *EvalSet) sample(n int) *EvalSet {
 	if n == 0 || 2*s.Len() <= 3*n*len(s.Splits) {
 		return s
 	}
-	sub, first := &EvalSet{job: s.job, objectives: s.objectives, choices: s.choices}, 0
+	sub, first := &EvalSet{job: s.job, objectives: s.objectives}, 0
 	for k, split := range s.Splits {
 		part, indices := split.Sample(n)
 		for _, i := range indices {
@@ -185,15 +179,22 @@ func (s *EvalSet) instruct(labels []string) {
 // Len returns the number of examples.
 func (s *EvalSet) Len() int { return len(s.examples) }
 
+// example returns example i without its choices.
+func (s *EvalSet) example(i int) *coordpb.Example {
+	if s.tokens[i] == nil {
+		s.tokens[i] = encode(s.examples[i], s.Objective(i)).Example
+	}
+	return s.tokens[i]
+}
+
 // Examples returns the tokenized examples in [from, to). The caller must not modify them.
 func (s *EvalSet) Examples(from, to int) []*coordpb.Example {
+	part := TokenizedSet{}
 	for i := from; i < to; i++ {
-		if s.tokens[i] == nil {
-			s.tokens[i] = encode(s.examples[i], s.Objective(i))
-			s.tokens[i].Choices = s.choices[s.splitOf[i]]
-		}
+		part.Examples, part.Tasks = append(part.Examples, s.example(i)), append(part.Tasks, int32(i-from))
+		part.Limits = append(part.Limits, s.Objective(i).Limits())
 	}
-	return s.tokens[from:to]
+	return part.Chunk(0, to-from)
 }
 
 // Objective returns the objective of example i, which decodes its output for Score.
@@ -214,7 +215,7 @@ func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err
 		}
 		texts = texts[n:]
 		all = append(all, s.qualify(split, metrics)...)
-		score += s.selectionScore(metrics)
+		score += s.job.Spec.selectionScore(metrics)
 	}
 	return all, score / float64(len(s.Splits)), nil
 }
@@ -248,8 +249,8 @@ func (s *EvalSet) majority() (all dataset.Metrics, err error) {
 	return all, nil
 }
 
-func (s *EvalSet) selectionScore(metrics dataset.Metrics) float64 {
-	name := s.job.Spec.MetricForBest
+func (s Spec) selectionScore(metrics dataset.Metrics) float64 {
+	name := s.MetricForBest
 	if name == metricFirst {
 		return metrics[0].Value
 	}

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
@@ -21,9 +20,9 @@ const fitBatchExamples, fitBatchTokens = 256, 8192
 
 // fitBatches tokenizes all training examples and divides them into micro-batches, of which batch i
 // belongs to fold i mod folds. Folds are stratified by class, and equal inputs share a fold.
-func (t *training) fitBatches(seed uint64) (batches [][]*coordpb.Example, folds int) {
+func (t *training) fitBatches(seed uint64) (batches [][]encoded, folds int) {
 	type row struct {
-		*coordpb.Example
+		encoded
 		key uint64 // key is a seeded hash of the input.
 	}
 	rows, foldOf, classes := make([]row, t.size()), map[uint64]int{}, map[int32]bool{}
@@ -53,12 +52,12 @@ func (t *training) fitBatches(seed uint64) (batches [][]*coordpb.Example, folds 
 		folds = 1 // Most held-out examples would belong to classes without training examples.
 	}
 	perFold := max((len(rows)-1)/fitBatchExamples, (tokens-1)/fitBatchTokens)/folds + 1
-	batches = make([][]*coordpb.Example, folds*perFold)
+	batches = make([][]encoded, folds*perFold)
 	sizes := make([]int, folds)
 	for _, r := range rows {
 		fold := foldOf[r.key] % folds
 		i := sizes[fold]%perFold*folds + fold
-		batches[i] = append(batches[i], r.Example)
+		batches[i] = append(batches[i], r.encoded)
 		sizes[fold]++
 	}
 	return batches, folds
@@ -71,13 +70,13 @@ func (l *loader) crossValidates() bool {
 
 // CrossValidated returns those of the task's metrics that a fit reports, or else the fit's accuracy
 // or micro-F1, and the score that stands for them.
-func (j *Job) CrossValidated(s adapter.FitScores) (metrics dataset.Metrics, score float64) {
+func (j *Info) CrossValidated(s adapter.FitScores) (metrics dataset.Metrics, score float64) {
 	overall := "accuracy"
-	if j.Tasks[0].MultiLabel() {
+	if j.Spec.Head.MultiLabel {
 		overall = "f1_micro"
 	}
 	known := map[string]float64{overall: s.MicroF1, "f1_macro": s.MacroF1}
-	for _, name := range j.Tasks[0].Metrics() {
+	for _, name := range j.MetricNames {
 		if value, ok := known[name]; ok {
 			metrics = append(metrics, dataset.Metric{Name: name, Value: value})
 		}
@@ -85,5 +84,5 @@ func (j *Job) CrossValidated(s adapter.FitScores) (metrics dataset.Metrics, scor
 	if metrics == nil {
 		metrics = dataset.Metrics{{Name: overall, Value: s.MicroF1}}
 	}
-	return metrics, j.Eval.selectionScore(metrics)
+	return metrics, j.Spec.selectionScore(metrics)
 }

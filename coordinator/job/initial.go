@@ -37,6 +37,11 @@ func (l *loader) initialize() error {
 	}
 	l.Initial = optim.NewState(params)
 	l.InitialBlob = ids.Blob{Digest: l.Initial.Digest(), Size: int64(l.Spec.StateSize())}
+	if l.Spec.StateSize() <= InlineState {
+		if l.InitialInline, err = l.Initial.MarshalBinary(); err != nil {
+			return err
+		}
+	}
 	l.Spec.InitDigest = l.InitialBlob.Digest.String()
 	var nonce [4]byte
 	if _, err := rand.Read(nonce[:]); err != nil {

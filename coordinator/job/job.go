@@ -1,8 +1,6 @@
 package job
 
 import (
-	"maps"
-	"slices"
 	"sync"
 
 	"github.com/dptune/dpt/coordinator/ids"
@@ -14,60 +12,64 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
-// Job holds the resolved settings, data, tokenizer and initial state of a training job. Only the
-// coordinator reads the data; workers receive tokenized examples.
-//
-// The exported fields are immutable after loading. Plan is safe for concurrent use.
-type Job struct {
+// Info holds what the coordinator knows about a job without its data. It is immutable once the job
+// has its ID.
+type Info struct {
 	ID          string // A resumed job keeps the ID in the raft log.
 	Spec        Spec
-	Adapter     *adapter.Adapter
 	ModelPath   string // ModelPath is absolute, or empty for the embedded model.
-	Model       nn.Info
 	ModelDigest ids.Digest
-	ModelConfig []byte         // ModelConfig is the content of config.json.
-	Layout      []nn.Parameter // Layout is set only for full fine-tuning.
-	Tokenizer   tokenizer.Tokenizer
-	Tasks       []dataset.Task
-	Eval        *EvalSet        // Eval is empty without evaluation.
-	Periodic    *EvalSet        // Periodic is Eval, or the sample of it on which the best state is chosen.
-	Majority    dataset.Metrics // Majority is the majority-class baseline on Eval.
-	Untuned     *EvalSet        // Untuned is the input of the untuned baseline, or nil.
-	Initial     *optim.State    // Initial is the trainer state at step 0.
-	InitialBlob ids.Blob        // InitialBlob is the digest and size of Initial.
+	Vocabulary  int             // Vocabulary is the number of token IDs that the model embeds and outputs.
+	Majority    dataset.Metrics // Majority is the majority-class baseline.
+	MetricNames []string        // MetricNames lists the metrics of the first task.
+	// Sampled is set if the best state is chosen on a sample of the evaluation split.
+	Sampled bool
+
+	InitialBlob ids.Blob // InitialBlob is the digest and size of the trainer state at step 0.
+	// InitialInline is the encoding of that state, or nil if it exceeds InlineState.
+	InitialInline []byte
 
 	// Roots confines every read of the job's files, unless it is nil.
 	Roots fsutil.Roots
 	// ExportedFiles holds the tokenizer and generation files that accompany the model when a
 	// worker downloads it or a fine-tuned copy is saved.
 	ExportedFiles map[string][]byte
-
-	mu      sync.Mutex
-	planner *planner               // planner is guarded by mu.
-	plans   map[ids.Step]*StepPlan // plans caches recent plans. It is guarded by mu.
 }
 
-// Vocabulary is the number of token ids that the model embeds and outputs.
-func (j *Job) Vocabulary() int { return j.Model.VocabSize }
+// Job holds the data, tokenizer and initial state of a training job. Workers receive only tokenized
+// examples, and the coordinator uses a Job through its [Handle].
+//
+// The exported fields are immutable after loading. Plan is safe for concurrent use.
+type Job struct {
+	Info
+	Adapter     *adapter.Adapter
+	Model       nn.Info
+	ModelConfig []byte         // ModelConfig is the content of config.json.
+	Layout      []nn.Parameter // Layout is set only for full fine-tuning.
+	Tokenizer   tokenizer.Tokenizer
+	Tasks       []dataset.Task
+	Eval        *EvalSet     // Eval is empty without evaluation.
+	Periodic    *EvalSet     // Periodic is Eval, or the sample of it on which the best state is chosen.
+	Untuned     *EvalSet     // Untuned is the input of the untuned baseline, or nil.
+	Initial     *optim.State // Initial is the trainer state at step 0.
 
-// keptPlans is the capacity of the plan cache. Recent plans are reused when a new generation
-// repeats a step and when the recorder writes metrics.
-const keptPlans = 64
+	mu      sync.Mutex
+	planner *planner // planner is guarded by mu.
+}
 
 // Plan returns the global batch of step t, counted from 1. The caller must not modify it.
 func (j *Job) Plan(t ids.Step) *StepPlan {
+	p, _ := j.plan(t, 0) // Only a limit can make it fail.
+	return p
+}
+
+// maxBatchTokens limits the batch of a gradient step if the job has its own process, because the
+// coordinator holds several batches at a time.
+const maxBatchTokens = 8 << 20
+
+// plan is like Plan, but fails if the batch has more than limit tokens and limit is not 0.
+func (j *Job) plan(t ids.Step, limit int) (*StepPlan, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	p := j.plans[t]
-	if p == nil {
-		if j.plans == nil {
-			j.plans = map[ids.Step]*StepPlan{}
-		}
-		p = j.planner.plan(t)
-		j.plans[t] = p
-		if len(j.plans) > keptPlans {
-			delete(j.plans, slices.Min(slices.Collect(maps.Keys(j.plans))))
-		}
-	}
-	return p
+	return j.planner.plan(t, limit)
 }

@@ -45,7 +45,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 		return nil, redact.Contents("model "+s.Model, err)
 	}
 	defer m.Close()
-	l := &loader{Job: &Job{Roots: roots}, settings: s, logger: logger, model: m}
+	l := &loader{Job: &Job{Info: Info{Roots: roots}}, settings: s, logger: logger, model: m}
 	for _, stage := range []func() error{
 		l.checkModel,
 		l.requireHead,
@@ -173,6 +173,7 @@ func (l *loader) resolveSpec() error {
 	s, train, stepsPerEpoch := l.settings, l.train, l.planner.sampler.StepsPerEpoch()
 	total := train.totalSteps(s, stepsPerEpoch)
 	s.LR = s.PeakLR(s.LR)
+	l.Vocabulary, l.MetricNames = l.Model.VocabSize, l.Tasks[0].Metrics()
 	l.Spec = Spec{
 		AdapterConfig:   l.Adapter.Config,
 		OptimizerConfig: s.OptimizerConfig.Canonical(),
@@ -264,8 +265,9 @@ func (l *loader) scheduleEvaluations() {
 		n := max(1, min(s.EvalCount, budget))
 		spec.EvalEvery = (spec.Steps + n - 1) / n
 	}
+	// With only one evaluation, there is no state to choose.
 	if spec.EvalFirst || cmp.Or(spec.EvalEvery, spec.StepsPerEpoch) < spec.Steps || l.EvalDue(1) && spec.Steps > 1 {
-		l.Periodic = sample // Otherwise there is one evaluation, and no state to choose.
+		l.Periodic, l.Sampled = sample, sample != l.Eval
 	}
 }
 

@@ -46,8 +46,8 @@ func (p parsedFiles) Open(name string) (fs.File, error) {
 	return p.all.Open(name)
 }
 
-// readExportedFiles sets ExportedFiles while the job loads, so that the trial load covers their
-// parsers and they cannot be swapped later.
+// readExportedFiles sets ExportedFiles while the job loads, so that its process runs their parsers
+// and they cannot be swapped later.
 func (j *Job) readExportedFiles() (err error) {
 	if j.ModelPath == "" && !j.Spec.FineTunes() {
 		return nil // Workers have the embedded model.

@@ -29,16 +29,22 @@ func newPlanner(s Settings, train *training) (*planner, error) {
 	}
 	p := &planner{example: train.example, sampler: sampler, promptLength: s.VirtualTokens()}
 	if s.FitHead && train.linearHead {
-		var batches [][]*coordpb.Example
+		var batches [][]encoded
 		batches, p.folds = train.fitBatches(s.Seed)
 		p.fit = p.assemble(1, 0, batches)
 	}
 	return p, nil
 }
 
-// encode returns an example as workers receive it.
-func encode(e dataset.Example, o objective.Objective) *coordpb.Example {
-	return &coordpb.Example{Id: e.ID, Source: o.Source(e).IDs, Target: o.Target(e).IDs}
+// encoded is an example as workers receive it. Errors name it by its Id and reach remote clients, so
+// that is its location instead of id, which comes from the contents of a file.
+type encoded struct {
+	*coordpb.Example
+	id string
+}
+
+func encode(e dataset.Example, o objective.Objective) encoded {
+	return encoded{&coordpb.Example{Id: e.Location, Source: o.Source(e).IDs, Target: o.Target(e).IDs}, e.ID}
 }
 
 // Plans returns a function that builds the plan of a step, counted from 1. Unlike Load, it does not
@@ -60,7 +66,7 @@ func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, erro
 	if err != nil {
 		return nil, err
 	}
-	return p.plan, nil
+	return (&Job{planner: p}).Plan, nil
 }
 
 // batchSampler chooses the examples of each step: a sampler.Sampler, or the sampler.Mixture of
@@ -76,43 +82,53 @@ type StepPlan struct {
 	Micro  []*coordpb.MicroBatch
 	Costs  []int      // Costs holds the source, prompt and target tokens of each micro-batch.
 	Tokens int        // Tokens counts source and target tokens, excluding the prompt.
+	IDs    []string   // IDs holds the data's own ID of each example, in batch order.
 	Digest ids.Digest // Digest covers the step and each example's ID and tokens.
 }
 
-// plan builds the plan of step t, counted from 1.
-func (p *planner) plan(t ids.Step) *StepPlan {
+// plan implements Job.plan.
+func (p *planner) plan(t ids.Step, limit int) (*StepPlan, error) {
 	if t == 1 && p.fit != nil {
-		return p.fit
+		if limit > 0 && p.fit.Tokens+exampleTokens*len(p.fit.IDs) > limit {
+			return nil, errTooLarge("the training split", limit, "set shots, or give the coordinator more memory")
+		}
+		return p.fit, nil
 	}
+	limit, tokens := min(limit, maxBatchTokens), 0
 	epoch, groups := p.sampler.Step(int64(t) - 1)
-	batches := make([][]*coordpb.Example, len(groups))
+	batches := make([][]encoded, len(groups))
 	for i, group := range groups {
 		for _, at := range group {
-			batches[i] = append(batches[i], encode(p.example(at)))
+			e := encode(p.example(at))
+			if tokens += len(e.Source) + len(e.Target); limit > 0 && tokens > limit {
+				return nil, errTooLarge("the batch", limit, "lower batch-size or max-source-length")
+			}
+			batches[i] = append(batches[i], e)
 		}
 	}
-	return p.assemble(t, epoch, batches)
+	return p.assemble(t, epoch, batches), nil
 }
 
 // assemble returns the plan with the given micro-batches. epoch counts from 0.
-func (p *planner) assemble(t ids.Step, epoch int64, batches [][]*coordpb.Example) *StepPlan {
+func (p *planner) assemble(t ids.Step, epoch int64, batches [][]encoded) *StepPlan {
 	plan := &StepPlan{Epoch: epoch + 1}
 	h := sha256.New()
 	var digested []byte // This buffers the input of h.
 	word := func(v int) { digested = binary.LittleEndian.AppendUint32(digested, uint32(v)) }
 	word(int(t))
 	for i, group := range batches {
-		mb := &coordpb.MicroBatch{Index: int32(i), Examples: group}
+		mb := &coordpb.MicroBatch{Index: int32(i)}
 		cost := 0
 		word(len(group))
 		for _, x := range group {
+			mb.Examples, plan.IDs = append(mb.Examples, x.Example), append(plan.IDs, x.id)
 			rows := len(x.Source) + len(x.Target)
 			plan.Tokens += rows
 			cost += rows + p.promptLength
 
 			// Length prefixes make the encoding unambiguous.
-			word(len(x.Id))
-			digested = append(digested, x.Id...)
+			word(len(x.id))
+			digested = append(digested, x.id...)
 			for _, tokens := range [][]int32{x.Source, x.Target} {
 				word(len(tokens))
 				for _, id := range tokens {
@@ -128,15 +144,4 @@ func (p *planner) assemble(t ids.Step, epoch int64, batches [][]*coordpb.Example
 	h.Write(digested)
 	plan.Digest = ids.Digest(h.Sum(nil))
 	return plan
-}
-
-// IDs returns the example IDs in batch order.
-func (p *StepPlan) IDs() []string {
-	var ids []string
-	for _, mb := range p.Micro {
-		for _, e := range mb.Examples {
-			ids = append(ids, e.Id)
-		}
-	}
-	return ids
 }

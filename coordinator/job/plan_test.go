@@ -23,7 +23,8 @@ func testPlanner(t *testing.T, n, batch, micro int, seed uint64) *planner {
 	o := objective.New(objective.Generate, enc, dataset.Task{}, "")
 	p := &planner{sampler: batches, promptLength: 5}
 	p.example = func(i int) (dataset.Example, objective.Objective) {
-		return dataset.Example{ID: fmt.Sprint(i), Source: strings.Repeat("x", i), Target: "1"}, o
+		id := fmt.Sprint(i)
+		return dataset.Example{ID: id, Location: id, Source: strings.Repeat("x", i), Target: "1"}, o
 	}
 	return p
 }
@@ -35,7 +36,7 @@ func TestPlanIsPureAndCoversEachEpochOnce(t *testing.T) {
 		seen := map[string]int{}
 		for i := range int64(3) {
 			step := ids.Step(epoch*3 + i + 1)
-			p := a.plan(step)
+			p := (&Job{planner: a}).Plan(step)
 			if p.Epoch != epoch+1 {
 				t.Errorf("step %d is in epoch %d, want %d", step, p.Epoch, epoch+1)
 			}
@@ -54,8 +55,8 @@ func TestPlanIsPureAndCoversEachEpochOnce(t *testing.T) {
 				}
 			}
 			// Plans do not depend on the planner instance or the order of requests.
-			b.plan(1)
-			if q := b.plan(step); q.Digest != p.Digest || !reflect.DeepEqual(q.IDs(), p.IDs()) {
+			(&Job{planner: b}).Plan(1)
+			if q := (&Job{planner: b}).Plan(step); q.Digest != p.Digest || !reflect.DeepEqual(q.IDs, p.IDs) {
 				t.Errorf("step %d: two planners of one seed differ", step)
 			}
 		}
@@ -68,7 +69,7 @@ func TestPlanIsPureAndCoversEachEpochOnce(t *testing.T) {
 			t.Errorf("epoch %d: %d of %d examples", epoch, len(seen), n)
 		}
 	}
-	if testPlanner(t, n, batch, micro, 8).plan(1).Digest == a.plan(1).Digest {
+	if (&Job{planner: testPlanner(t, n, batch, micro, 8)}).Plan(1).Digest == (&Job{planner: a}).Plan(1).Digest {
 		t.Error("another seed gives the same batch")
 	}
 }

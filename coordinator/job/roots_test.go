@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -76,7 +77,7 @@ func filesIn(t *testing.T, dir string) Settings {
 	return s
 }
 
-func loadThrough(t *testing.T, c *Cache, s Settings) (*Job, error) {
+func loadThrough(t *testing.T, c *Cache, s Settings) (*Handle, error) {
 	request, err := s.Request()
 	if err != nil {
 		t.Fatal(err)
@@ -93,12 +94,12 @@ func TestLoadIsConfined(t *testing.T) {
 		root := t.TempDir()
 		s, path := filesIn(t, root), filepath.Join(root, name)
 		for _, to := range []string{root, t.TempDir()} {
-			c := &Cache{Roots: []string{root}, TrialLoad: func(context.Context, Settings) error {
+			c := &Cache{Roots: []string{root}, FindData: func(data string) string {
 				target, err := filepath.EvalSymlinks(path)
 				if err = errors.Join(err, os.Rename(target, to+"/moved"), os.Symlink(to+"/moved", target)); err != nil {
 					t.Error(err)
 				}
-				return nil
+				return data
 			}}
 			if _, err := loadThrough(t, c, s); (err == nil) != (to == root) {
 				t.Errorf("%s linked inside the root: %v; got %v", name, to == root, err)
@@ -190,9 +191,8 @@ func TestNewJobWaitsForItsEnvironment(t *testing.T) {
 			return remove(s.Model, "model.safetensors")
 		},
 		"evaluation split": func(_ *Cache, s *Settings) error { s.EvalSplit, s.EvalEvery = "val", 0; return nil },
-		"crash log":        func(c *Cache, s *Settings) error { c.CrashLog = s.Data; return nil },
-		"trial load": func(c *Cache, _ *Settings) error {
-			c.TrialLoad = func(context.Context, Settings) error { return syscall.EMFILE }
+		"process": func(c *Cache, _ *Settings) error {
+			c.StartProcess = func() (io.ReadWriteCloser, error) { return nil, syscall.EMFILE }
 			return nil
 		},
 	} {

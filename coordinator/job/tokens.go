@@ -59,9 +59,6 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 			targets++
 		}
 	}
-	if n < size {
-		tok.Encode(longestText(size, at)) // This makes the trial load cover the tokenizer's worst case.
-	}
 	log = log.With("task", task.Name(), "checked", n)
 	if unknown > 0 {
 		log.Warn("examples contain unknown tokens; if the text that they replace matters, "+
@@ -77,17 +74,4 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	if names := task.UnsuitableMetrics(references.String()); names != nil {
 		log.Warn("metrics do not support the script of the targets; use em", "metrics", strings.Join(names, ","))
 	}
-}
-
-// longestText returns the longest source or target of a split.
-func longestText(size int, at func(int) dataset.Example) (longest string) {
-	for i := range size {
-		e := at(i)
-		for _, text := range []string{e.Source, e.Target} {
-			if len(text) > len(longest) {
-				longest = text
-			}
-		}
-	}
-	return longest
 }

@@ -47,19 +47,19 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 		}
 	}
 
-	_, err := openWriter(o, j, "b", 1)
+	_, err := openWriter(o, j.Handle(), "b", 1)
 	if err == nil || !strings.Contains(err.Error(), "(a, task cb, finished at step 1)") {
 		t.Errorf("different job: got %v, want an error that names the first job", err)
 	}
 	expect("another job", func(string) bool { return true })
 
-	w, err := openWriter(o, j, "a", 1)
+	w, err := openWriter(o, j.Handle(), "a", 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	whole := func(name string) bool { return !strings.Contains(name, "1234567890") }
 	expect("the same job", whole)
-	if _, err := openWriter(o, j, "a", 1); !errors.Is(err, errInUse) {
+	if _, err := openWriter(o, j.Handle(), "a", 1); !errors.Is(err, errInUse) {
 		t.Errorf("a second writer: %v, want %v", err, errInUse)
 	}
 	if err := w.close(); err != nil {
@@ -67,7 +67,7 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 	}
 
 	o.Overwrite = true
-	if w, err = openWriter(o, j, "b", 1); err != nil {
+	if w, err = openWriter(o, j.Handle(), "b", 1); err != nil {
 		t.Fatal(err)
 	}
 	defer w.close()

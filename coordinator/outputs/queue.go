@@ -25,9 +25,8 @@ var errPostponed = errors.New("its files are still loading and another job is wa
 
 // JobLoader loads the model and data of queued jobs. See [job.Cache] for the contract.
 type JobLoader interface {
-	Load(ctx context.Context, id, name string, request []byte) (*job.Job, error)
-	Loaded() *job.Job
-	Survived(id string)
+	Load(ctx context.Context, id, name string, request []byte) (*job.Handle, error)
+	Loaded() *job.Handle
 }
 
 // StandaloneRequest is the queued request of a job whose settings each replica receives at startup.
@@ -163,27 +162,30 @@ func recordJob(
 	if rel, err := filepath.Rel(o.Dir, o.StateDir); err == nil && filepath.IsLocal(rel) && o.Queue {
 		return fmt.Errorf("its output directory %s contains the state directory", o.Dir)
 	}
-	j, err := loadOrPostpone(ctx, o, q, done, cache, changes)
+	// The job must stay loaded after ctx is canceled, until its outputs are written.
+	loaded, release := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer release(nil)
+	stop := context.AfterFunc(ctx, func() { release(context.Cause(ctx)) })
+	j, err := loadOrPostpone(loaded, release, o, q, done, cache, changes)
+	stop()
 	if err != nil {
 		return err
 	}
-	cache.Survived(q.ID)
 	return (&recorder{opts: o, job: j, changes: changes}).run(ctx)
 }
 
-// loadOrPostpone loads a job, unless it is canceled or postponed first.
+// loadOrPostpone loads a job, unless it is canceled or postponed first. abandon must cancel ctx.
 func loadOrPostpone(
 	ctx context.Context,
+	abandon context.CancelCauseFunc,
 	o Options,
 	q fsm.Queued,
 	done *recorded,
 	cache JobLoader,
 	changes <-chan struct{},
-) (*job.Job, error) {
-	ctx, abandon := context.WithCancelCause(ctx)
-	defer abandon(nil)
+) (*job.Handle, error) {
 	type loaded struct {
-		job *job.Job
+		job *job.Handle
 		err error
 	}
 	result := make(chan loaded, 1)
@@ -216,7 +218,7 @@ func loadOrPostpone(
 }
 
 // loadWhileRunning loads a job, and retries as long as it is running and its files are unavailable.
-func loadWhileRunning(ctx context.Context, n *replica.Node, q fsm.Queued, cache JobLoader) (*job.Job, error) {
+func loadWhileRunning(ctx context.Context, n *replica.Node, q fsm.Queued, cache JobLoader) (*job.Handle, error) {
 	running := func() bool { s := n.Status(); return s.JobID == q.ID && !s.Over }
 	cached := func() bool { j := cache.Loaded(); return j != nil && j.ID == q.ID }
 	for attempt := 1; ; attempt++ {

@@ -1,7 +1,7 @@
 package outputs
 
 import (
-	"context"
+	"io"
 	"log/slog"
 	"syscall"
 	"testing"
@@ -16,8 +16,8 @@ func TestInputErrorIsNotDiskError(t *testing.T) {
 		t.Fatal(err)
 	}
 	cache := job.Cache{
-		Logger:    slog.New(slog.DiscardHandler),
-		TrialLoad: func(context.Context, job.Settings) error { return syscall.EIO },
+		Logger:       slog.New(slog.DiscardHandler),
+		StartProcess: func() (io.ReadWriteCloser, error) { return nil, syscall.EIO },
 	}
 	if _, err := cache.Load(t.Context(), "id", "name", request); err == nil || isDiskError(err) {
 		t.Errorf("got %v, want an error that leaves the replica running", err)

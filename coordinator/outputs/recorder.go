@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -99,9 +101,10 @@ var errCompacted = errors.New("this replica fell too far behind and the log no l
 // recorder writes the outputs of one job.
 type recorder struct {
 	opts        Options
-	job         *job.Job
+	job         *job.Handle
 	changes     <-chan struct{}
-	alreadyOver bool // The job had ended before it was opened.
+	work        context.Context // Bounds the calls to the job; see limitWork.
+	alreadyOver bool            // The job had ended before it was opened.
 
 	writer      *writer // Nil until the files are opened.
 	evaluations int     // The number of lines in eval.jsonl, or -1 if unknown.
@@ -113,6 +116,7 @@ type recorder struct {
 // it failed, and the cause of ctx if it is canceled. On cancellation, it first writes all committed
 // results, including the best adapter so far.
 func (r *recorder) run(ctx context.Context) (err error) {
+	defer r.limitWork(ctx)()
 	defer func() {
 		if r.writer != nil {
 			if cerr := r.writer.close(); err == nil {
@@ -131,6 +135,36 @@ func (r *recorder) run(ctx context.Context) (err error) {
 			return r.stop(ctx)
 		}
 	}
+}
+
+// workGrace is how long the outputs of a stopped job may wait for its data.
+const workGrace = 3 * time.Second
+
+var errTooSlow = errors.New("the job has stopped, and its data takes too long to process")
+
+// limitWork sets r.work, which ends workGrace after ctx is canceled or the job has been cancelled or
+// has failed. The caller must call stop.
+func (r *recorder) limitWork(ctx context.Context) (stop func()) {
+	work, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	r.work = work
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		wait := func(d time.Duration) bool {
+			select {
+			case <-time.After(d):
+				return true
+			case <-work.Done():
+				return false
+			}
+		}
+		for stopped := false; !stopped && ctx.Err() == nil && wait(workGrace/6); {
+			r.view(func(m *fsm.Machine) { stopped = m.Over() && !m.Finished() })
+		}
+		if wait(workGrace) {
+			cancel(errTooSlow)
+		}
+	})
+	return func() { cancel(nil); watching.Wait() }
 }
 
 // stop flushes the committed results after ctx is canceled.
@@ -239,7 +273,10 @@ func (r *recorder) open(s jobState) (err error) {
 	// The spec covers the data and the tokenizer, but not how a build formats and truncates
 	// examples.
 	const checkedSteps = 4
-	differs := func(rec fsm.StepRecord) bool { return r.job.Plan(rec.Step).Digest != rec.BatchDigest }
+	differs := func(rec fsm.StepRecord) bool {
+		p, err := r.job.Plan(r.work, rec.Step) // The leader reports an error.
+		return err == nil && p.Digest != rec.BatchDigest
+	}
 	if slices.ContainsFunc(s.recent[max(0, len(s.recent)-checkedSteps):], differs) {
 		r.opts.Logger.Warn("this build prepares batches differently; for the result of an uninterrupted run, " +
 			"finish the job with the build that started it")
@@ -260,7 +297,13 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 			r.opts.Logger.Warn("this replica fell too far behind; metrics.jsonl lacks steps that other replicas have",
 				"from", r.writer.last+1, "to", rec.Step-1)
 		}
-		p := r.job.Plan(rec.Step)
+		p, err := r.job.Plan(r.work, rec.Step)
+		if errors.Is(err, errTooSlow) {
+			r.opts.Logger.Warn("metrics.jsonl lacks the last steps", "from", rec.Step, "reason", err)
+			return nil
+		} else if err != nil {
+			return err
+		}
 		r.opts.mark(BeforeOutput)
 		if err := r.writer.writeStep(rec, p); err != nil {
 			return err

@@ -1,24 +1,17 @@
 package outputs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/blobs"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/hub"
-	"github.com/dptune/dpt/model/objective"
 )
 
 // blobPoll is the polling interval while waiting for a finished job's blob.
@@ -60,8 +53,8 @@ func (r *recorder) refreshAdapter() error {
 	if r.job.Spec.FineTunes() || !due || best.step == r.writer.adapterStep || !r.opts.Blobs.Has(best.blob) {
 		return nil
 	}
-	err := r.writer.writeAdapter(best)
-	if errors.Is(err, blobs.ErrCorrupt) || errors.Is(err, blobs.ErrMissing) {
+	err := r.export(best, false)
+	if errors.Is(err, errTooSlow) || errors.Is(err, blobs.ErrCorrupt) || errors.Is(err, blobs.ErrMissing) {
 		r.opts.Logger.Warn("best adapter not written yet", "step", best.step, "reason", err)
 		return nil
 	}
@@ -86,7 +79,10 @@ func (r *recorder) writeResults(ctx context.Context) error {
 				return context.Cause(ctx)
 			}
 		}
-		err := r.writer.writeResults(best, last)
+		err := r.export(last, true)
+		if err == nil {
+			err = r.export(best, false)
+		}
 		if !errors.Is(err, blobs.ErrCorrupt) && !errors.Is(err, blobs.ErrMissing) {
 			return err
 		}
@@ -94,49 +90,19 @@ func (r *recorder) writeResults(ctx context.Context) error {
 	}
 }
 
-// writeResults writes the best and final parameters from local states.
-func (w *writer) writeResults(best, last result) error {
-	if w.job.Spec.FineTunes() {
-		if err := w.writeModel("model", best); err != nil {
-			return err
-		}
-		return w.writeModel("final", last)
+// export writes a local state as the job's best or final result.
+func (r *recorder) export(from result, final bool) error {
+	e := job.Export{Dir: r.opts.Dir, Step: from.step, Final: final}
+	var errParams, err error
+	e.Params, errParams = r.opts.Blobs.Params(from.state, from.blob, r.job.Spec.Parameters)
+	e.Facts, err = about(r.job.Spec, from.evaluation)
+	if err = cmp.Or(errParams, err); err == nil {
+		err = r.job.Export(r.work, e)
 	}
-
-	final, err := w.adapter(last)
-	if err != nil {
-		return err
+	if err == nil && !final {
+		r.writer.adapterStep = from.step
 	}
-	if err := adapter.Write(filepath.Join(w.dir, "final.safetensors"), final); err != nil {
-		return err
-	}
-	return w.writeAdapter(best)
-}
-
-// writeAdapter writes adapter.safetensors and its PEFT directory.
-func (w *writer) writeAdapter(best result) error {
-	p, err := w.adapter(best)
-	if err != nil {
-		return err
-	}
-	if err := adapter.Write(filepath.Join(w.dir, adapter.FileName), p); err != nil {
-		return err
-	}
-	// A resumed run of version 0.1.0 must not keep an outdated adapter under the former name.
-	if err := os.Remove(filepath.Join(w.dir, adapter.LegacyFileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	facts, err := about(w.job.Spec, best.evaluation)
-	if err != nil {
-		return err
-	}
-	base := hub.NameOf(w.job.Spec.Model)
-	err = adapter.ExportPEFT(filepath.Join(w.dir, "adapter"), p, base, w.job.Model.Base, facts...)
-	if err != nil {
-		return err
-	}
-	w.adapterStep = best.step
-	return nil
+	return err
 }
 
 // about returns the training facts for an adapter's model card. evaluation may be nil.
@@ -157,73 +123,4 @@ func about(spec job.Spec, evaluation *fsm.Evaluation) ([]adapter.Fact, error) {
 		Name:  "evaluation",
 		Value: fmt.Sprintf("%v, on the %d examples of %s", metrics, evaluation.Examples, evaluation.Split),
 	}), nil
-}
-
-// adapter reads the adapter out of a trainer state.
-func (w *writer) adapter(r result) (adapter.File, error) {
-	params, err := w.blobs.Params(r.state, r.blob, w.job.Spec.Parameters)
-	if err != nil {
-		return adapter.File{}, err
-	}
-	metadata, err := metadataOf(w.job.Spec, r.step)
-	if err != nil {
-		return adapter.File{}, err
-	}
-	return w.job.Adapter.File(params, metadata)
-}
-
-// metadataOf describes how to run inference with the result of a job.
-func metadataOf(spec job.Spec, step ids.Step) (map[string]string, error) {
-	tasks, err := spec.Tasks()
-	if err != nil {
-		return nil, err
-	}
-	metadata := dataset.DescribeTasks(tasks, dataset.Template(spec.Template))
-	metadata["truncation"] = "longest field"
-	if tasks[0].TruncatesEnd(dataset.Template(spec.Template)) {
-		metadata["truncation"] = "end"
-	}
-	metadata["decoding"] = string(objective.Select(tasks[0], spec.Head != nil))
-	metadata["method"] = spec.Method
-	metadata["model_digest"] = spec.ModelDigest
-	if spec.Model != "" {
-		metadata["base_model"] = hub.NameOf(spec.Model)
-	}
-	metadata["max_source_length"] = fmt.Sprint(spec.MaxSourceLength)
-	metadata["max_target_length"] = fmt.Sprint(spec.MaxTargetLength)
-	metadata["step"] = fmt.Sprint(step)
-	metadata["seed"] = fmt.Sprint(spec.Seed)
-	return metadata, nil
-}
-
-// writeModel writes a fine-tuned model as a directory that Transformers loads, with the tokenizer's
-// files.
-func (w *writer) writeModel(name string, r result) error {
-	params, err := w.blobs.Params(r.state, r.blob, w.job.Spec.Parameters)
-	if err != nil {
-		return err
-	}
-	var tensors []checkpoint.Tensor
-	for _, p := range w.job.Layout {
-		tensors = append(tensors, checkpoint.F32(p.Name, p.Shape, params[p.Offset:p.Offset+p.Size()]))
-	}
-	dir := filepath.Join(w.dir, name)
-	if err := checkpoint.WriteModel(dir, w.job.ModelConfig, tensors, w.job.ExportedFiles); err != nil {
-		return err
-	}
-	metadata, err := metadataOf(w.job.Spec, r.step)
-	if err != nil {
-		return err
-	}
-	m, err := checkpoint.OpenModel(dir)
-	if err != nil {
-		return err
-	}
-	defer m.Close()
-	digest, err := model.Digest(m)
-	if err != nil {
-		return err
-	}
-	metadata["model_digest"] = fmt.Sprintf("%x", digest)
-	return adapter.WriteFineTuned(dir, w.job.Spec.Dim, metadata)
 }

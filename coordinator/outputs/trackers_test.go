@@ -51,7 +51,7 @@ func TestTrackersFollowTheLog(t *testing.T) {
 		to          ids.Step // The last step that it writes.
 		evaluations int
 	}{{0, 3, 2}, {3, 5, 3}, {2, 4, 2}, {4, 6, 3}} {
-		w, err := openWriter(&Options{Dir: dir}, j, "job", run.committed)
+		w, err := openWriter(&Options{Dir: dir}, j.Handle(), "job", run.committed)
 		if err != nil {
 			t.Fatal(err)
 		}

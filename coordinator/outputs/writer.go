@@ -20,7 +20,7 @@ import (
 // writer writes one job's files. It is not safe for concurrent use.
 type writer struct {
 	dir         string
-	job         *job.Job
+	job         *job.Handle
 	blobs       *blobsync.Sync
 	logExamples bool
 	metrics     *os.File
@@ -33,7 +33,7 @@ type writer struct {
 
 // openWriter claims the output directory and truncates metrics.jsonl to the complete lines of
 // committed steps. The caller appends the steps after w.last.
-func openWriter(o *Options, j *job.Job, jobID string, committed ids.Step) (_ *writer, err error) {
+func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ *writer, err error) {
 	dir := o.Dir
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
@@ -131,7 +131,7 @@ func (w *writer) writeStep(r fsm.StepRecord, p *job.StepPlan) error {
 		StateDigest:  r.StateDigest.String(),
 	}
 	if w.logExamples {
-		l.Examples = p.IDs()
+		l.Examples = p.IDs
 	}
 	line, err := json.Marshal(l)
 	if err != nil {

@@ -54,7 +54,7 @@ func TestMetricsFileFollowsTheLog(t *testing.T) {
 			if err := os.WriteFile(filepath.Join(dir, "metrics.jsonl"), []byte(c.file), 0o644); err != nil {
 				t.Fatal(err)
 			}
-			o, err := openWriter(&Options{Dir: dir}, j, "job", c.committed)
+			o, err := openWriter(&Options{Dir: dir}, j.Handle(), "job", c.committed)
 			if err != nil {
 				t.Fatal(err)
 			}

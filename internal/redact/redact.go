@@ -15,8 +15,8 @@ type ContentsError struct {
 	Err error
 }
 
-func (e *ContentsError) Error() string { return e.Err.Error() }
-func (e *ContentsError) Unwrap() error { return e.Err }
+func (c *ContentsError) Error() string { return c.Err.Error() }
+func (c *ContentsError) Unwrap() error { return c.Err }
 
 // Contents wraps a non-nil error in a ContentsError. If err already contains one, its more precise
 // location is kept.
@@ -33,10 +33,25 @@ func Contents(at string, err error) error {
 // Message returns the message of err with any ContentsError replaced by its location. Operating
 // system errors and SafeErrors are preserved.
 func Message(err error) string {
-	c, ok := errors.AsType[*ContentsError](err)
+	c, ok := errors.AsType[Redacted](err)
 	if !ok {
 		return err.Error()
 	}
+	before, after, found := strings.Cut(err.Error(), c.Error())
+	if !found {
+		return c.Redacted()
+	}
+	return before + c.Redacted() + after
+}
+
+// Redacted is an error that has a second message for remote clients.
+type Redacted interface {
+	error
+	Redacted() string
+}
+
+// Redacted returns the location and, if it is known to quote no contents, the cause.
+func (c *ContentsError) Redacted() string {
 	public := c.At + " is invalid; see the log of the process that read it for details"
 	if r, ok := errors.AsType[SafeError](c.Err); ok {
 		public = c.At + ": " + string(r)
@@ -45,11 +60,7 @@ func Message(err error) string {
 	} else if errors.Is(c.Err, fs.ErrNotExist) {
 		public = c.At + ": " + fs.ErrNotExist.Error()
 	}
-	before, after, found := strings.Cut(err.Error(), c.Error())
-	if !found {
-		return public
-	}
-	return before + public + after
+	return public
 }
 
 // SafeError is an error that quotes no file contents and needs no redaction.

@@ -54,14 +54,11 @@ func (c classifier) Predict(classes []int32, losses []float64) Prediction {
 	return pred
 }
 
-func (c classifier) CheckOutput(output []int32, _ int) error {
-	head := adapter.HeadConfig{Classes: len(c.task.Config().Labels), MultiLabel: c.task.MultiLabel()}
-	return head.CheckClasses(output)
+func (c classifier) Limits() Limits {
+	return Limits{Classes: len(c.task.Config().Labels), MultiLabel: c.task.MultiLabel()}
 }
 
 func (c classifier) Decode(output []int32) string { return c.task.ClassText(c.template, output) }
-
-func (classifier) LossTerms([]int32) int { return 1 }
 
 // ForAdapter returns the kind of objective with which an adapter predicts a task. head is the
 // adapter's head, or nil, and trained is the task that it was trained on. It returns an error if

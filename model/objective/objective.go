@@ -51,14 +51,10 @@ type Objective interface {
 	// Predict converts the generated tokens, or the loss of each choice or class, to a prediction.
 	Predict(output []int32, losses []float64) Prediction
 
-	// CheckOutput reports an output of evaluation that a model with the given vocabulary size could
-	// not produce. The output consists of the generated tokens or the best choice, without the
-	// end-of-sequence token, or of the predicted classes.
-	CheckOutput(output []int32, vocabulary int) error
+	// Limits describes the valid outputs of evaluation.
+	Limits() Limits
 	// Decode converts a valid output of evaluation to a prediction for [dataset.Split.Score].
 	Decode(output []int32) string
-	// LossTerms returns the number of terms in the summed loss of a target.
-	LossTerms(target []int32) int
 }
 
 // New returns an objective. The task may be zero if kind is Generate.

@@ -61,7 +61,8 @@ func TestObjectives(t *testing.T) {
 		choices, maxNew := c.o.Request()
 		source := c.o.Source(c.e)
 		got := fmt.Sprint(source.IDs, source.Removed, c.o.Target(c.e).IDs, parsed.IDs, err, choices, maxNew,
-			c.o.LossTerms(c.target), c.o.CheckOutput(c.output, 259), c.o.CheckOutput(c.invalid, 259) != nil,
+			c.o.Limits().LossTerms(c.target), c.o.Limits().CheckOutput(c.output, 259),
+			c.o.Limits().CheckOutput(c.invalid, 259) != nil,
 			c.o.Decode(c.output), c.o.Predict(c.output, losses))
 		want := fmt.Sprint([]int{100, 101, 1}, []int{102, 103}, c.target, c.target, nil, c.choices, c.maxNew,
 			c.terms, nil, true, c.e.Target) + c.prediction

@@ -40,21 +40,11 @@ func (r ranker) Request() ([][]int32, int) { return r.choices, 0 }
 
 func (r ranker) Predict(_ []int32, losses []float64) Prediction { return mostProbable(r.names, losses) }
 
-func (r ranker) CheckOutput(output []int32, vocabulary int) error {
-	if r.class(output) >= 0 {
-		return nil
-	}
-	return r.generator.CheckOutput(output, vocabulary)
-}
+func (r ranker) Limits() Limits { return Limits{MaxTokens: r.MaxTarget, Choices: r.choices} }
 
 func (r ranker) Decode(output []int32) string {
-	if class := r.class(output); class >= 0 {
+	if class := choiceOf(r.choices, output); class >= 0 {
 		return r.targets[class] // Decoding the tokens would normalize the label.
 	}
 	return r.generator.Decode(output)
-}
-
-// class returns the index of the choice that is output plus an end-of-sequence token, or -1.
-func (r ranker) class(output []int32) int {
-	return slices.IndexFunc(r.choices, func(c []int32) bool { return slices.Equal(c[:len(c)-1], output) })
 }

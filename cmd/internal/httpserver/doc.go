@@ -1,6 +1,6 @@
 // Package httpserver serves a process's monitoring endpoints and web pages.
 //
-//	/healthz       200 while the process is alive
+//	/healthz       200 unless the process has stalled
 //	/readyz        200 if all checks pass, otherwise 503 with the reasons
 //	/metrics       Prometheus metrics
 //	/debug/pprof/  Go profiles, if enabled

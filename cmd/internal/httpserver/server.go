@@ -48,6 +48,7 @@ type Server struct {
 
 	mu     sync.Mutex
 	checks []check
+	alive  func() error
 }
 
 // check is a readiness check.
@@ -84,9 +85,7 @@ func Start(l net.Listener, cfg Config) *Server {
 	}
 	p.server = httpguard.NewServer(p.mux, handlerTimeout, logger)
 	p.server.BaseContext = func(net.Listener) context.Context { return ctx }
-	p.mux.Handle("GET /healthz", a.forProbes(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprintln(w, "ok")
-	})))
+	p.mux.Handle("GET /healthz", a.forProbes(http.HandlerFunc(p.serveLiveness)))
 	p.mux.Handle("GET /readyz", a.forProbes(http.HandlerFunc(p.serveReadiness)))
 	p.mux.Handle("GET /metrics", a.forProbes(promhttp.HandlerFor(p.registry, promhttp.HandlerOpts{
 		ErrorLog:            slog.NewLogLogger(logger.Handler(), slog.LevelWarn),
@@ -182,6 +181,26 @@ func (p *Server) Close() error {
 }
 
 // serveReadiness writes one line per check.
+// SetLiveness makes /healthz fail while alive returns an error.
+func (p *Server) SetLiveness(alive func() error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.alive = alive
+}
+
+func (p *Server) serveLiveness(w http.ResponseWriter, _ *http.Request) {
+	p.mu.Lock()
+	alive := p.alive
+	p.mu.Unlock()
+	if alive != nil {
+		if err := alive(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+	}
+	fmt.Fprintln(w, "ok")
+}
+
 func (p *Server) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 	p.mu.Lock()
 	checks := p.checks

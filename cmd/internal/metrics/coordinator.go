@@ -70,6 +70,14 @@ func (c *Coordinator) Ready() error {
 	return errors.New("reading the job and opening the log")
 }
 
+// Alive returns nil unless the replica has stalled and should be restarted.
+func (c *Coordinator) Alive() error {
+	if state := c.current(); state != nil {
+		return state().Stalled
+	}
+	return nil
+}
+
 func (c *Coordinator) current() func() coordinator.ReplicaState {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,12 +19,12 @@ import (
 	"github.com/dptune/dpt/cmd/internal/dryrun"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/cmd/internal/jobprocess"
 	"github.com/dptune/dpt/cmd/internal/kubeflow"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/metrics"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
-	"github.com/dptune/dpt/cmd/internal/trialload"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
@@ -149,9 +149,7 @@ func (o *options) run(
 	cfg.FindModel = func(ctx context.Context, model string) (string, error) {
 		return models.Find(ctx, model, logger, io.Discard)
 	}
-	cfg.TrialLoad = func(ctx context.Context, s job.Settings) error {
-		return trialload.Run(ctx, s, sysmem.Limit()/4*3) // Leave room for the coordinator.
-	}
+	cfg.StartJobProcess = jobprocess.Starter(sysmem.Limit() / 4 * 3) // Leave room for the coordinator.
 	var watchers sync.WaitGroup
 	var page dashboard.Dashboard
 	cfg.Jobs = func(jobs coordpb.JobsClient) {
@@ -194,6 +192,7 @@ func (o *options) run(
 		replica := metrics.NewCoordinator()
 		port.Register(replica)
 		port.AddCheck("replica", replica.Ready)
+		port.SetLiveness(replica.Alive)
 		cfg.Observer = replica.Observer()
 		page.Register(port.Handle)
 		cfg.Replicas = page.WatchReplicas

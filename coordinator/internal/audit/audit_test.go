@@ -81,18 +81,22 @@ func TestVerdict(t *testing.T) {
 // Outputs that are impossible for the examples are rejected.
 func TestOutputsAreChecked(t *testing.T) {
 	j := jobtest.Load(t, func(*job.Settings) {})
-	examples := j.Eval.Examples(0, 2)
-	vocabulary := int32(j.Vocabulary())
+	set, err := j.Handle().Examples(t.Context(), job.FullSet)
+	if err != nil {
+		t.Fatal(err)
+	}
+	examples := set.Examples
+	vocabulary := int32(j.Vocabulary)
 	winner := func() []*coordpb.Output {
 		return []*coordpb.Output{
 			{Tokens: []int32{0, vocabulary - 1}, LossSum: 2, LossTokens: int64(len(examples[0].Target))},
 			{LossTokens: int64(len(examples[1].Target))},
 		}
 	}
-	if err := CheckOutputs(j.Eval, 0, 2, j.Vocabulary(), winner()); err != nil {
+	if err := CheckOutputs(set, 0, 2, j.Vocabulary, winner()); err != nil {
 		t.Error(err)
 	}
-	if err := CheckOutputs(j.Eval, 0, 2, j.Vocabulary(), winner()[:1]); err == nil {
+	if err := CheckOutputs(set, 0, 2, j.Vocabulary, winner()[:1]); err == nil {
 		t.Error("too few outputs were accepted")
 	}
 	for i, spoil := range []func(o *coordpb.Output){
@@ -107,7 +111,7 @@ func TestOutputsAreChecked(t *testing.T) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			outputs := winner()
 			spoil(outputs[0])
-			if err := CheckOutputs(j.Eval, 0, 2, j.Vocabulary(), outputs); err == nil {
+			if err := CheckOutputs(set, 0, 2, j.Vocabulary, outputs); err == nil {
 				t.Errorf("%v was accepted", outputs[0])
 			}
 		})

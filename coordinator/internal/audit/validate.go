@@ -54,15 +54,15 @@ func ParseFit(data []byte) (fit adapter.FitResult, err error) {
 
 // CheckOutputs rejects evaluation outputs that the model could not produce for the examples of set
 // in [from, to).
-func CheckOutputs(set *job.EvalSet, from, to, vocabulary int, outputs []*coordpb.Output) error {
+func CheckOutputs(set *job.TokenizedSet, from, to, vocabulary int, outputs []*coordpb.Output) error {
 	if len(outputs) != to-from {
 		return fmt.Errorf("%d outputs, want %d", len(outputs), to-from)
 	}
-	for i, e := range set.Examples(from, to) {
-		o, objective := outputs[i], set.Objective(from+i)
-		terms := int64(objective.LossTerms(e.Target))
+	for i, e := range set.Examples[from:to] {
+		o, limits := outputs[i], set.Limits[set.Tasks[from+i]]
+		terms := int64(limits.LossTerms(e.Target))
 		limit := float64(max(1, terms)) * math.MaxFloat32 // The bound keeps the total loss finite.
-		switch err := objective.CheckOutput(o.Tokens, vocabulary); {
+		switch err := limits.CheckOutput(o.Tokens, vocabulary); {
 		case err != nil:
 			return err
 		case o.LossTokens != terms:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"slices"
 	"sync"
@@ -42,7 +43,7 @@ type Options struct {
 	// WorkerAddr is the advertised address of this replica's gRPC services.
 	WorkerAddr string
 	// LoadedJob returns the most recently loaded job, or nil.
-	LoadedJob func() *job.Job
+	LoadedJob func() *job.Handle
 	// Dial connects to the services of the replica at a worker-facing address.
 	Dial func(addr string) (*grpc.ClientConn, error)
 	// Admit lifts the pending-connection limits after a peer has sent a valid request.
@@ -222,7 +223,7 @@ func (s *Sync) sweep() error {
 func (s *Sync) get(ctx context.Context, b ids.Blob) error {
 	j := s.opts.LoadedJob()
 	if j != nil && j.InitialBlob == b {
-		return s.write(b, j.Initial.Write)
+		return s.write(b, func(w io.Writer) error { return j.WriteInitial(ctx, w) })
 	}
 	if s.opts.Node.Alone() {
 		err := fmt.Errorf("trainer state of %d bytes with digest %s is missing or corrupt in %s, and there is no "+
@@ -249,7 +250,7 @@ func (s *Sync) get(ctx context.Context, b ids.Blob) error {
 
 // isLost reports whether the job needs a missing blob that cannot be regenerated. That is unknown
 // until the job is loaded.
-func (s *Sync) isLost(b ids.Blob, loaded *job.Job) (lost bool) {
+func (s *Sync) isLost(b ids.Blob, loaded *job.Handle) (lost bool) {
 	s.opts.Node.View(func(m *fsm.Machine) {
 		needed := m.Blob() == b || m.Best() != nil && m.Best().Blob == b
 		known := loaded != nil && loaded.ID == m.JobID()

@@ -14,7 +14,7 @@ import (
 
 // JobStarted starts a queued job. An initial state larger than inline bytes is referenced as a
 // blob.
-func JobStarted(id string, j *job.Job, inline int) (*fsmpb.Entry, error) {
+func JobStarted(id string, j *job.Handle, inline int) (*fsmpb.Entry, error) {
 	e := &fsmpb.JobStarted{
 		JobId:         id,
 		Spec:          j.Spec.Canonical(),
@@ -31,12 +31,8 @@ func JobStarted(id string, j *job.Job, inline int) (*fsmpb.Entry, error) {
 	if j.Spec.NeedsBlobs(inline) {
 		e.StateSize, e.StateDigest = j.InitialBlob.Size, j.InitialBlob.Digest[:]
 	} else {
-		state, err := j.Initial.MarshalBinary()
-		if err != nil {
-			return nil, fmt.Errorf("initial state: %w", err)
-		}
-		d := ids.Sum(state)
-		e.State, e.StateDigest = state, d[:]
+		d := ids.Sum(j.InitialInline)
+		e.State, e.StateDigest = j.InitialInline, d[:]
 	}
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: e}}, nil
 }

@@ -1,7 +1,7 @@
 package leader
 
 import (
-	"encoding/json"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -37,7 +37,8 @@ type evaluation struct {
 	*term
 	run *jobRun
 
-	set     *job.EvalSet
+	name    job.SetName
+	set     *job.TokenizedSet
 	untuned bool // The baseline is evaluated without the adapter.
 	full    bool // The best state is evaluated again, on the whole split.
 	step    ids.Step
@@ -76,18 +77,24 @@ func (h *evalChunk) holder(w *tracker.Worker) int {
 	return slices.IndexFunc(h.holders, func(o chunkHolder) bool { return o.Worker == w })
 }
 
+// newEvaluation returns nil while the examples are being prepared.
 func newEvaluation(jr *jobRun, step ids.Step, untuned, full bool) *evaluation {
-	set := jr.job.Periodic
+	name := job.PeriodicSet
 	if untuned {
-		set = jr.job.Untuned
+		name = job.UntunedSet
 	} else if full {
-		set = jr.job.Eval
+		name = job.FullSet
 	}
-	examples := set.Len()
+	set := jr.examplesOf(name)
+	if set == nil {
+		return nil
+	}
+	examples := len(set.Examples)
 	n := (examples + evalChunkSize - 1) / evalChunkSize
 	e := &evaluation{
 		term:     jr.term,
 		run:      jr,
+		name:     name,
 		set:      set,
 		untuned:  untuned,
 		full:     full,
@@ -197,7 +204,7 @@ func (e *evaluation) sendChunk(w *tracker.Worker, chunk int) {
 		MaxNewTokens: int32(e.run.job.Spec.MaxTargetLength),
 		Untuned:      e.untuned,
 		Full:         e.full,
-		Examples:     e.set.Examples(from, to),
+		Examples:     e.set.Chunk(from, to),
 	}))
 }
 
@@ -217,7 +224,7 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 	since := h.holders[at].since
 	h.holders = slices.Delete(h.holders, at, at+1)
 	from, to := e.bounds(chunk)
-	if err := audit.CheckOutputs(e.set, from, to, e.run.job.Vocabulary(), r.Outputs); err != nil {
+	if err := audit.CheckOutputs(e.set, from, to, e.run.job.Vocabulary, r.Outputs); err != nil {
 		e.run.evict(w, "%s returns evaluation chunk %d of step %d with %v", w, chunk, r.Step, err)
 		return
 	}
@@ -239,70 +246,35 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 	e.resolveChunk(chunk)
 }
 
-// proposeEvaluation scores the outputs and proposes the evaluation.
+// proposeEvaluation scores the outputs in the background, and then proposes the evaluation.
 func (e *evaluation) proposeEvaluation() {
-	texts := make([]string, len(e.outputs))
-	var loss float64
-	var tokens int64
-	for i, o := range e.outputs {
-		texts[i] = e.set.Objective(i).Decode(o.Tokens)
-		if e.set.HasLoss(i) {
-			loss, tokens = loss+o.LossSum, tokens+o.LossTokens
+	jr, split := e.run, e.run.job.Spec.EvalSplit
+	_, state, blob := jr.workerState() // The evaluated state does not change during an evaluation.
+	// Clients choose the files of queued jobs, so samples would let them read the coordinator's files.
+	scoring := job.Scoring{Set: e.name, Outputs: e.outputs, Samples: !e.cfg.Queue}
+	inBackground(jr, func(ctx context.Context) (scores *job.Scores, err error) {
+		if jr.job.Spec.Prompt().Probed() && !e.untuned {
+			scoring.Params, err = e.blobs.Params(state, blob, jr.job.Spec.Parameters)
 		}
-	}
-	if tokens > 0 {
-		loss /= float64(tokens)
-	}
-	split := e.run.job.Spec.EvalSplit
-	metrics, score, err := e.set.Score(texts)
-	if err != nil {
-		e.run.failJob(e.step, fmt.Sprintf("evaluate step %d on %s: %v", e.step, split, err))
-		return
-	}
-	data, err := json.Marshal(metrics)
-	if err != nil {
-		e.run.fail("evaluate step %d on %s: %w", e.step, split, err)
-		return
-	}
-	result := fsm.Evaluation{
-		Step:     e.step,
-		Untuned:  e.untuned,
-		Split:    split,
-		Loss:     loss,
-		Metrics:  data,
-		Score:    score,
-		Examples: int64(len(e.outputs)),
-		Seconds:  time.Since(e.started).Seconds(),
-	}
-	if e.full {
-		best := e.node.Status().Best
-		result.Sample = &fsm.Selection{Score: best.Score, Loss: best.Loss}
-	}
-	if !e.untuned {
-		// Clients choose the files of queued jobs, so samples would let them read the coordinator's files.
-		result.Report = e.set.Report(texts, !e.cfg.Queue)
-	}
-	if e.run.job.Spec.Prompt().Probed() && !e.untuned {
-		if result.Probe, err = e.probe(); err != nil {
-			e.run.fail("evaluate step %d on %s: %w", e.step, split, err)
-			return
+		if err == nil {
+			scores, err = jr.job.Score(ctx, scoring)
 		}
-	}
-	e.propose(&proposal{entry: entry.EvaluationCommitted(result)})
-}
-
-// probe runs the rank probe on the evaluated state, which does not change during an evaluation.
-func (e *evaluation) probe() ([]byte, error) {
-	_, state, blob := e.run.workerState()
-	params, err := e.blobs.Params(state, blob, e.run.job.Spec.Parameters)
-	if err != nil {
-		return nil, err
-	}
-	p, err := e.run.job.Adapter.Probe(params)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(p)
+		if err != nil {
+			return nil, fmt.Errorf("evaluate step %d on %s: %w", e.step, split, err)
+		}
+		return scores, nil
+	}, func(s *job.Scores) {
+		result := fsm.Evaluation{
+			Step: e.step, Untuned: e.untuned, Split: split,
+			Loss: s.Loss, Score: s.Score, Metrics: s.Metrics, Report: s.Report, Probe: s.Probe,
+			Examples: int64(len(e.outputs)), Seconds: time.Since(e.started).Seconds(),
+		}
+		if e.full {
+			best := e.node.Status().Best
+			result.Sample = &fsm.Selection{Score: best.Score, Loss: best.Loss}
+		}
+		e.propose(&proposal{entry: entry.EvaluationCommitted(result)})
+	})
 }
 
 // resolveChunk accepts a chunk if enough results agree, and otherwise requests another result.

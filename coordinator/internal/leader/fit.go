@@ -44,7 +44,7 @@ func (g *generation) fitProgress() *coordpb.FitProgress {
 		return nil
 	}
 	p := &coordpb.FitProgress{Examples: int64(g.run.job.Spec.FitExamples()), Round: int32(reports.round)}
-	micro := g.run.job.Plan(1).Micro
+	micro := g.run.plans[1].Micro
 	for rank, shard := range reports.shard {
 		for _, i := range shard[:min(len(shard), reports.done[rank])] {
 			p.Encoded += int64(len(micro[i].Examples))

@@ -69,7 +69,7 @@ func newFleet(t testing.TB, workers int) *fleet {
 }
 
 // fleetJob returns an endless job with one example per worker and T5-Large's trainer state.
-func fleetJob(t testing.TB, workers int) *job.Job {
+func fleetJob(t testing.TB, workers int) *job.Handle {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(1, uint64(workers)))
 	lines := make([]string, 10*workers)
@@ -83,12 +83,12 @@ func fleetJob(t testing.TB, workers int) *job.Job {
 		s.BatchSize, s.MicroBatch = workers, 1
 		s.Steps, s.EvalEvery = 1<<40, -1
 	})
-	j.Initial = optim.NewState(make([]float32, t5LargeParams))
-	return j
+	j.InitialInline, _ = optim.NewState(make([]float32, t5LargeParams)).MarshalBinary()
+	return j.Handle()
 }
 
 // fleetNode returns a single-node leader on which the job has started.
-func fleetNode(t testing.TB, j *job.Job) *replica.Node {
+func fleetNode(t testing.TB, j *job.Handle) *replica.Node {
 	t.Helper()
 	n := replicatest.OpenLeader(t, t.TempDir())
 	t.Cleanup(func() {
@@ -100,7 +100,7 @@ func fleetNode(t testing.TB, j *job.Job) *replica.Node {
 	return n
 }
 
-func commitFleetJob(t testing.TB, j *job.Job, n *replica.Node) {
+func commitFleetJob(t testing.TB, j *job.Handle, n *replica.Node) {
 	t.Helper()
 	started, err := entry.JobStarted(j.ID, j, job.InlineState)
 	if err != nil {
@@ -110,7 +110,7 @@ func commitFleetJob(t testing.TB, j *job.Job, n *replica.Node) {
 }
 
 // startFleet starts a generation whose workers have received their first plan.
-func startFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
+func startFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *fleet {
 	t.Helper()
 	f := emptyFleet(t, j, n, workers)
 	for i := range workers {
@@ -128,7 +128,7 @@ func startFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
 	return f
 }
 
-func emptyFleet(t testing.TB, j *job.Job, n *replica.Node, workers int) *fleet {
+func emptyFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *fleet {
 	t.Helper()
 	f := &fleet{
 		t:        t,
@@ -149,7 +149,7 @@ func (f *fleet) ready(numerics string) *coordpb.Ready {
 	return &coordpb.Ready{JobId: run.jobID, ModelDigest: run.job.ModelDigest[:], Numerics: numerics, Engine: "e"}
 }
 
-func fleetLeader(t testing.TB, j *job.Job, n *replica.Node, workers int) *Leader {
+func fleetLeader(t testing.TB, j *job.Handle, n *replica.Node, workers int) *Leader {
 	t.Helper()
 	cfg := &Options{
 		Node:             n,
@@ -171,10 +171,12 @@ func fleetLeader(t testing.TB, j *job.Job, n *replica.Node, workers int) *Leader
 	cfg.Blobs = blobsync.New(blobsync.Options{
 		Node:      n,
 		Blobs:     store,
-		LoadedJob: func() *job.Job { return j },
+		LoadedJob: func() *job.Handle { return j },
 		Logger:    cfg.Logger,
 	})
-	return New(cfg, j)
+	l := New(cfg, j)
+	l.background = func(work func() func()) { work()() }
+	return l
 }
 
 // connect opens the session of worker i and makes it ready.
@@ -291,7 +293,7 @@ func (f *fleet) runStep() (encoding time.Duration) {
 		f.sendReport(w, p)
 	}
 	slices.Sort(done)
-	if n := len(f.leader.run.job.Plan(f.step).Micro); len(slices.Compact(done)) != n {
+	if n := len(f.leader.run.plans[f.step].Micro); len(slices.Compact(done)) != n {
 		f.t.Fatalf("step %d: %d different micro-batches were assigned, want %d", f.step, len(done), n)
 	}
 	f.react()

@@ -46,6 +46,11 @@ type term struct {
 	workers     *tracker.Tracker
 	statusCache *statuscache.Cache
 
+	// ctx lasts as long as the current job, and bounds its background work.
+	ctx context.Context
+	// background runs a function on another goroutine, and then its result on the event loop.
+	background func(work func() (then func()))
+
 	proposals   chan *proposal
 	inFlight    int       // Proposals that have not been applied yet.
 	publishedAt time.Time // The last refresh of statusCache.
@@ -61,12 +66,12 @@ type Leader struct {
 	run    *jobRun // Never nil; run.job is nil between jobs.
 	events chan Event
 	closed chan struct{}
-	ctx    context.Context // Canceled when Run returns.
+	life   context.Context // Canceled when Run returns.
 
-	loading    string // The ID of the job being loaded, if any.
-	cancelLoad context.CancelFunc
-	loads      sync.WaitGroup
-	blocked    map[string]blockedJob // By job ID.
+	loading string // The ID of the job being loaded, if any.
+	endJob  func() // Cancels ctx, which releases the job that is being loaded or run.
+	tasks   sync.WaitGroup
+	blocked map[string]blockedJob // By job ID.
 	// scannedAt is when the current pass over the queue began. Retries that become due later wait for
 	// the next pass, so that blocked jobs cannot starve the others.
 	scannedAt time.Time
@@ -85,12 +90,12 @@ type Event struct {
 	Left    error                  // Why the session ended, if Hello and Message are nil.
 
 	proposal *proposal
-	loaded   *loadedJob
+	then     func() // The continuation of background work.
 	tick     bool
 }
 
 // New returns a leader. running is the log's current job if it is already loaded, or nil.
-func New(o *Options, running *job.Job) *Leader {
+func New(o *Options, running *job.Handle) *Leader {
 	t := &term{
 		cfg: o, node: o.Node, blobs: o.Blobs, logger: o.Logger, statusCache: o.Status,
 		workers:   tracker.New(o.Logger),
@@ -98,7 +103,8 @@ func New(o *Options, running *job.Job) *Leader {
 		rejoinBy:  time.Now().Add(rejoinGrace),
 	}
 	t.workers.AllowMixedNumerics = o.AllowMixedNumerics
-	return &Leader{
+	l := &Leader{
+		endJob:      func() {},
 		term:        t,
 		blocked:     map[string]blockedJob{},
 		run:         newRun(t, running),
@@ -107,6 +113,16 @@ func New(o *Options, running *job.Job) *Leader {
 		ticked:      time.Now(),
 		nextWarning: time.Now().Add(workersWait),
 	}
+	t.ctx = context.Background()
+	t.background = func(work func() func()) {
+		l.tasks.Go(func() {
+			select {
+			case l.events <- Event{then: work()}:
+			case <-l.life.Done():
+			}
+		})
+	}
+	return l
 }
 
 // ErrClosed is the gRPC error for events that arrive after [Leader.Close].
@@ -147,8 +163,8 @@ func (l *Leader) Run(ctx context.Context) error {
 			}
 		}
 	}()
-	defer func() { stop(nil); close(l.proposals); <-waiter; l.loads.Wait() }()
-	l.ctx = ctx
+	defer func() { stop(nil); close(l.proposals); <-waiter; l.tasks.Wait() }()
+	l.life, l.ctx = ctx, ctx
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 	l.run.lastStep = time.Now()
@@ -171,6 +187,7 @@ func (l *Leader) Run(ctx context.Context) error {
 // next leader.
 func (l *Leader) Close(err error) {
 	defer close(l.closed)
+	l.statusCache.Ticked.Store(nil)
 	l.statusCache.Clear()
 	l.statusCache.Blocked.Clear()
 	status := l.node.Status()
@@ -193,7 +210,8 @@ func (l *Leader) react(e Event) {
 	l.handle(e)
 	l.cfg.Status.ReadyWorkers.Store(int32(len(l.workers.Ready())))
 	l.advanceQueue()
-	if l.run.job != nil && l.failed == nil && l.deposed == nil && !l.done && !l.run.failing {
+	if l.run.job != nil && l.failed == nil && l.deposed == nil && !l.done && !l.run.failing &&
+		l.run.unavailable == nil {
 		l.run.advance()
 	}
 }
@@ -211,8 +229,8 @@ func (l *Leader) handle(e Event) {
 		l.onMessage(e.Worker, e.Message)
 	case e.Worker != nil:
 		l.onLeft(e.Worker, e.Left)
-	case e.loaded != nil:
-		l.onLoaded(e.loaded)
+	case e.then != nil:
+		e.then()
 	case e.tick:
 		l.onTick()
 	}
@@ -273,6 +291,7 @@ func (l *Leader) onTick() {
 		l.pausedAt = now // Messages sent during the pause may still be queued.
 	}
 	l.ticked = now
+	l.statusCache.Ticked.Store(&now)
 	l.dropSilent()
 	if l.run.gen != nil {
 		l.run.gen.checkStall(now)
@@ -284,6 +303,10 @@ func (l *Leader) onTick() {
 	l.blockIfIncompatible(now)
 	if l.run.failedGenerations > maxFailedGenerations {
 		l.blockRun(l.run.describeFailures())
+	}
+	if l.run.unavailable != nil {
+		l.run.gen = nil
+		l.blockRun(l.run.unavailable)
 	}
 	l.run.rejoin()
 	l.warnIfWaiting(now)
@@ -297,7 +320,7 @@ type proposal struct {
 	future   replica.Proposal
 	err      error             // Valid once it is applied.
 	members  []*tracker.Worker // For GenerationStarted, the workers in rank order.
-	job      *job.Job          // For JobStarted, the loaded job.
+	job      *job.Handle       // For JobStarted, the loaded job.
 }
 
 func (t *term) committedStep() ids.Step { return t.node.Status().Step }

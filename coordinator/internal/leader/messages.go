@@ -39,7 +39,7 @@ func idleMessage(cfg *Options) *coordpb.CoordinatorMessage {
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Idle{Idle: m}}
 }
 
-func welcomeMessage(cfg *Options, jobID string, j *job.Job) *coordpb.CoordinatorMessage {
+func welcomeMessage(cfg *Options, jobID string, j *job.Handle) *coordpb.CoordinatorMessage {
 	m := &coordpb.Welcome{
 		JobId:               jobID,
 		Version:             cfg.Version,

@@ -60,7 +60,7 @@ func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribu
 	last := status.Step + ids.Step(jr.cfg.CommitWindow) + ids.Step(jr.commitInterval())
 	for _, h := range list[:min(len(list), maxCached)] {
 		t, micro := ids.Step(h.Step), int(h.MicroBatch)
-		if t <= status.Step || t > min(last, status.TotalSteps) || micro < 0 || micro >= len(jr.job.Plan(t).Micro) {
+		if t <= status.Step || t > min(last, status.TotalSteps) || micro < 0 || micro >= jr.maxMicroBatches(t) {
 			continue
 		}
 		other := jr.holders[t][micro]
@@ -74,9 +74,18 @@ func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribu
 	}
 }
 
+// maxMicroBatches bounds the number of micro-batches in step t, whose batch may not be prepared yet.
+func (jr *jobRun) maxMicroBatches(t ids.Step) int {
+	s := &jr.job.Spec
+	if jr.fits(t) {
+		return s.FitExamples()
+	}
+	return (s.BatchSize + s.MicroBatch - 1) / s.MicroBatch
+}
+
 // cachedContributions maps the micro-batches of step t to the ranks that have cached them, or are
 // still computing them, from an abandoned attempt.
-func (g *generation) cachedContributions(t ids.Step) (held, started map[int]int) {
+func (g *generation) cachedContributions(t ids.Step, microBatches int) (held, started map[int]int) {
 	if len(g.run.holders[t]) == 0 {
 		return nil, nil
 	}
@@ -86,6 +95,9 @@ func (g *generation) cachedContributions(t ids.Step) (held, started map[int]int)
 	}
 	held, started = map[int]int{}, map[int]int{}
 	for micro, h := range g.run.holders[t] {
+		if micro >= microBatches {
+			continue
+		}
 		if r, ok := ranks[h.id]; ok && h.started {
 			started[micro] = r
 		} else if ok {

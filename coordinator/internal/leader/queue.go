@@ -17,12 +17,6 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-type loadedJob struct {
-	queued fsm.Queued
-	job    *job.Job
-	err    error
-}
-
 // blockedJob is a job whose files, hub or workers are unavailable.
 type blockedJob struct {
 	reason   error
@@ -60,21 +54,18 @@ func (l *Leader) advanceQueue() {
 		l.scannedAt = time.Now()
 	}
 	if l.loading != "" && l.loading != q.ID {
-		l.cancelLoad() // The job was canceled or another was prioritized.
+		l.endJob() // The job was canceled or another was prioritized.
 	}
 	if l.loading != "" || l.inFlight > 0 || q.ID == "" {
 		return
 	}
 	l.loading = q.ID
-	ctx, cancelLoad := context.WithCancelCause(l.ctx)
-	l.cancelLoad = func() { cancelLoad(errAbandoned) }
-	l.loads.Go(func() {
-		defer cancelLoad(nil)
+	l.endJob()
+	ctx, cancel := context.WithCancelCause(l.life)
+	l.ctx, l.endJob = ctx, func() { cancel(errAbandoned) }
+	l.background(func() func() {
 		j, err := l.cfg.Jobs.Load(ctx, q.ID, q.Name, q.Request)
-		select {
-		case l.events <- Event{loaded: &loadedJob{queued: q, job: j, err: err}}:
-		case <-l.ctx.Done():
-		}
+		return func() { l.onLoaded(q.ID, j, err) }
 	})
 }
 
@@ -93,6 +84,7 @@ func (l *Leader) nextJob() (q fsm.Queued, running bool) {
 
 // block schedules another attempt to load a job, and lets the others overtake it meanwhile.
 func (l *Leader) block(q fsm.Queued, reason error) {
+	l.endJob()
 	n := l.blocked[q.ID].attempts + 1
 	l.blocked[q.ID] = blockedJob{reason, n, time.Now().Add(job.RetryDelay(n))}
 	l.statusCache.Blocked.Store(q.ID, "blocked: "+entry.TruncateReason(redact.Message(reason)))
@@ -118,53 +110,52 @@ func (l *Leader) unblock(id string) {
 
 // onLoaded starts or resumes a loaded job if it is still next. A load error blocks or fails only
 // that job, so that the queue continues.
-func (l *Leader) onLoaded(loaded *loadedJob) {
+func (l *Leader) onLoaded(id string, j *job.Handle, err error) {
 	l.loading = ""
-	if l.ctx.Err() != nil {
+	if l.life.Err() != nil {
 		return // The term is ending, which may have interrupted the load.
 	}
 	q, running := l.nextJob()
 	switch {
-	case q.ID != loaded.queued.ID || errors.Is(loaded.err, errAbandoned):
-		l.cfg.Jobs.Survived(loaded.queued.ID) // The job may be loaded again later.
-	case job.IsUnavailable(loaded.err):
-		l.block(q, loaded.err)
+	case q.ID != id || l.ctx.Err() != nil:
+		l.endJob() // The job may be loaded again later.
+	case job.IsUnavailable(err):
+		l.block(q, err)
 		if injected.Enabled(injected.ExitOnInvalidJob) {
-			l.failed = loaded.err
+			l.failed = err
 		}
-	case loaded.err != nil && running:
+	case err != nil && running:
 		s := l.node.Status()
 		reason := entry.TruncateReason(fmt.Sprintf("the new leader %s cannot resume the job: %s",
-			l.node.ID(), redact.Message(loaded.err)))
-		l.logger.Error("job cannot resume", "job", q.Name, "reason", loaded.err)
+			l.node.ID(), redact.Message(err)))
+		l.logger.Error("job cannot resume", "job", q.Name, "reason", err)
 		l.propose(&proposal{entry: entry.JobFailed(s.Step, reason)})
-	case loaded.err != nil:
-		l.rejectJob(q, loaded.err)
+	case err != nil:
+		l.rejectJob(q, err)
 	case running:
-		l.startRun(loaded.job)
+		l.startRun(j)
 	default:
 		if err := l.checkOutputDir(q); job.IsEnvironmental(err) {
-			l.cfg.Jobs.Survived(q.ID)
 			l.block(q, err)
 			return
 		} else if err != nil {
 			l.rejectJob(q, err)
 			return
 		}
-		e, err := entry.JobStarted(loaded.job.ID, loaded.job, l.cfg.InlineLimit)
+		e, err := entry.JobStarted(j.ID, j, l.cfg.InlineLimit)
 		if err != nil {
 			l.rejectJob(q, err)
 			return
 		}
 		e.GetJobStarted().Blocked = slices.Sorted(maps.Keys(l.blocked))
-		l.propose(&proposal{entry: e, job: loaded.job})
+		l.propose(&proposal{entry: e, job: j})
 	}
 }
 
 // onStartRejected fails a job whose start entry was rejected, to avoid retrying forever, unless a
 // client merely reordered the queue.
-func (l *Leader) onStartRejected(j *job.Job, reason error) {
-	l.cfg.Jobs.Survived(j.ID)
+func (l *Leader) onStartRejected(j *job.Handle, reason error) {
+	l.endJob()
 	if q, running := l.nextJob(); q.ID == j.ID && !running && !errors.Is(reason, fsm.ErrNotNext) {
 		l.rejectJob(q, reason)
 	}
@@ -189,6 +180,7 @@ func (l *Leader) checkOutputDir(q fsm.Queued) error {
 // rejectJob fails a queued job that cannot start. File contents are redacted from the job's status
 // but not from the local log.
 func (l *Leader) rejectJob(q fsm.Queued, reason error) {
+	l.endJob()
 	l.logger.Error("job cannot start", "job", q.Name, "reason", reason)
 	if injected.Enabled(injected.ExitOnInvalidJob) {
 		l.failed = reason
@@ -197,12 +189,11 @@ func (l *Leader) rejectJob(q fsm.Queued, reason error) {
 }
 
 // startRun makes j the current job and announces it to the workers.
-func (l *Leader) startRun(j *job.Job) {
+func (l *Leader) startRun(j *job.Handle) {
 	l.run = newRun(l.term, j)
 	if !errors.Is(l.blocked[j.ID].reason, errIncompatible) { // Otherwise it takes a generation to unblock it.
 		l.unblock(j.ID)
 	}
-	l.cfg.Jobs.Survived(j.ID)
 	l.logger.Info("job started",
 		"job", j.ID, "task", j.Spec.Task, "method", j.Spec.Method, "steps", j.Spec.Steps)
 	l.welcomeAll()
@@ -210,6 +201,7 @@ func (l *Leader) startRun(j *job.Job) {
 
 // endRun discards the current job's state and tells the workers to wait.
 func (l *Leader) endRun() {
+	l.endJob()
 	l.run = newRun(l.term, nil)
 	l.workers.Reset()
 	l.welcomeAll()

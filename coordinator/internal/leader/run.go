@@ -18,11 +18,17 @@ import (
 type jobRun struct {
 	*term
 
-	job      *job.Job // Nil between jobs.
+	job      *job.Handle // Nil between jobs.
 	jobID    string
 	gen      *generation
 	eval     *evaluation // The evaluation in progress, if any.
 	disputes audit.Disputes
+
+	plans       map[ids.Step]*job.StepPlan        // The prepared batches.
+	planning    bool                              // A batch is being prepared.
+	sets        map[job.SetName]*job.TokenizedSet // The prepared evaluation sets, or nil for those in progress.
+	unavailable error                             // Set if the job's process has ended and its files cannot be loaded again.
+
 	// holders maps a step and a micro-batch to the worker that caches its contribution.
 	holders map[ids.Step]map[int]holder
 	// assigned lists each worker's micro-batches for the uncommitted steps, across generations.
@@ -49,10 +55,12 @@ type jobRun struct {
 }
 
 // newRun initializes a run from the log. j is nil for the idle period between jobs.
-func newRun(t *term, j *job.Job) *jobRun {
+func newRun(t *term, j *job.Handle) *jobRun {
 	r := &jobRun{
 		term:     t,
 		job:      j,
+		plans:    map[ids.Step]*job.StepPlan{},
+		sets:     map[job.SetName]*job.TokenizedSet{},
 		holders:  map[ids.Step]map[int]holder{},
 		assigned: map[ids.Step]map[*tracker.Worker][]int{},
 		lastStep: time.Now(),
@@ -72,7 +80,7 @@ func (jr *jobRun) advance() {
 		jr.gen.commitOffer()
 	}
 	s := jr.node.Status()
-	untunedDue := jr.job.Untuned != nil && s.Step == 0 && !s.HasUntuned
+	untunedDue := jr.job.Spec.UntunedTemplate != "" && s.Step == 0 && !s.HasUntuned
 	evalDue := untunedDue || jr.job.EvalDue(s.Step) && !s.Evaluated
 	full := jr.fullEvaluationDue(s)
 	if (s.Step == s.TotalSteps || s.Exhausted) && !evalDue && !full {
@@ -102,6 +110,7 @@ func (jr *jobRun) advance() {
 		}
 	}
 	if jr.gen == nil {
+		jr.planOf(s.Step + 1)
 		jr.formGeneration()
 		return
 	}
@@ -111,7 +120,9 @@ func (jr *jobRun) advance() {
 			if jr.eval == nil {
 				jr.eval = newEvaluation(jr, step, untunedDue, full)
 			}
-			jr.eval.evaluate()
+			if jr.eval != nil {
+				jr.eval.evaluate()
+			}
 		}
 		return
 	}
@@ -121,7 +132,7 @@ func (jr *jobRun) advance() {
 // fullEvaluationDue reports whether training has ended and the best state, which was chosen on a
 // sample, remains to be evaluated on the whole split. Generations then start from that state.
 func (jr *jobRun) fullEvaluationDue(s replica.Status) bool {
-	return jr.job.Periodic != jr.job.Eval && (s.Step == s.TotalSteps || s.Exhausted) && s.Evaluated && !s.BestCompleted
+	return jr.job.Sampled && (s.Step == s.TotalSteps || s.Exhausted) && s.Evaluated && !s.BestCompleted
 }
 
 // workerState returns the state from which a new generation starts.

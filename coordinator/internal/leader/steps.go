@@ -80,12 +80,16 @@ func (g *generation) plan(committed, total ids.Step) {
 		if blobs && t > next && g.run.isCommitStep(t) {
 			return // Only one blob is replicated at a time.
 		}
+		if g.run.planOf(t) == nil {
+			return
+		}
 		g.sendPlan(t)
 		if g.run.gen != g {
 			return
 		}
 		g.planned = t
 	}
+	g.run.planOf(g.planned + 1)
 }
 
 // attachingRank returns the rank that uploads the state after step t, in round-robin order, or -1
@@ -99,7 +103,7 @@ func (g *generation) attachingRank(t ids.Step) int {
 
 // sendPlan assigns the micro-batches of step t and sends each rank its plan.
 func (g *generation) sendPlan(t ids.Step) {
-	p := g.run.job.Plan(t)
+	p := g.run.plans[t]
 	work := g.workOf(t, p)
 	shards, audits, err := work.Assign()
 	if d := g.run.disputes.Exhausted(t, g.ranks); err != nil && d != nil {
@@ -168,7 +172,7 @@ func (g *generation) sendPlan(t ids.Step) {
 }
 
 func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
-	held, started := g.cachedContributions(t)
+	held, started := g.cachedContributions(t, len(p.Micro))
 	work := assign.Work{
 		Costs:      p.Costs,
 		Speeds:     g.speeds(),
@@ -248,7 +252,7 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 		return
 	}
 	now := time.Now()
-	p := g.run.job.Plan(t)
+	p := g.run.plans[t]
 	e := &fsmpb.StepCommitted{
 		Generation:   uint64(g.number),
 		Step:         int64(t),

@@ -190,12 +190,12 @@ func TestUnreadableOutputsBlockJob(t *testing.T) {
 	defer n.Close()
 	replicatest.Commit(t, n, entry.JobQueued(j.ID, "name", []byte("{}")))
 	l := fleetLeader(t, nil, n, 1)
-	l.ctx, l.cfg.Queue, l.cfg.Out, l.cfg.Jobs = t.Context(), true, t.TempDir(), new(job.Cache)
+	l.life, l.cfg.Queue, l.cfg.Out, l.cfg.Jobs = t.Context(), true, t.TempDir(), new(job.Cache)
 	if err := os.MkdirAll(filepath.Join(l.cfg.Out, "name", "job.json"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	q, _ := l.nextJob()
-	l.onLoaded(&loadedJob{queued: q, job: j})
+	l.onLoaded(q.ID, j, nil)
 	if l.blocked[j.ID].reason == nil || l.inFlight > 0 {
 		t.Errorf("got the reason %v and %d proposals, want a blocked job", l.blocked[j.ID].reason, l.inFlight)
 	}

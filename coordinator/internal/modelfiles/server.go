@@ -42,7 +42,7 @@ const (
 // Server implements coordpb.ModelsServer.
 type Server struct {
 	coordpb.UnimplementedModelsServer
-	loaded func() *job.Job
+	loaded func() *job.Handle
 	logger *slog.Logger
 	slots  *fifoSemaphore
 
@@ -50,7 +50,7 @@ type Server struct {
 }
 
 // NewServer returns a server for the model of the current job. loaded returns nil if there is none.
-func NewServer(loaded func() *job.Job, logger *slog.Logger) *Server {
+func NewServer(loaded func() *job.Handle, logger *slog.Logger) *Server {
 	return &Server{loaded: loaded, logger: logger, slots: newLine(Streams), turnTimeout: turnTimeout}
 }
 

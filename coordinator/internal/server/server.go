@@ -50,7 +50,7 @@ type Options struct {
 	Settled *outputs.Settled
 	Logger  *slog.Logger
 	// LoadedJob returns the job whose model files are served, or nil.
-	LoadedJob func() *job.Job
+	LoadedJob func() *job.Handle
 	// Dial connects to another replica.
 	Dial func(addr string) (*grpc.ClientConn, error)
 	// ReservedName is the subdirectory of Out that contains the state directory, if any.

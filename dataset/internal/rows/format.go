@@ -3,6 +3,7 @@
 package rows
 
 import (
+	"bufio"
 	"bytes"
 	"compress/gzip"
 	"errors"
@@ -10,10 +11,12 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"regexp"
 	"strings"
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
@@ -66,10 +69,20 @@ func FormatOf(name string) (stem, format, compression string, ok bool) {
 	return strings.TrimSuffix(name, path.Ext(name)), format, compression, formats[format] != nil
 }
 
+// privateKey matches the start of a PEM key. Open looks for it in the first keySearch bytes, because
+// a remote job could otherwise train on a link to the coordinator's key.
+var privateKey = regexp.MustCompile(`(?m)^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?$`)
+
+const keySearch = 64 << 10
+
 // Open returns a reader for the data in r, whose format follows from name. f is the file that r
 // reads, or nil.
 func Open(f fs.File, r io.Reader, name string, opt Options) (Reader, error) {
-	f, r, format, err := decode(f, r, name, opt.Encoding)
+	buffered := bufio.NewReaderSize(r, keySearch)
+	if start, _ := buffered.Peek(keySearch); privateKey.Match(start) { // The parser reports a read error.
+		return nil, redact.SafeError("it holds a private key, which is never read as data")
+	}
+	f, r, format, err := decode(f, buffered, name, opt.Encoding)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package trialload
+package jobprocess
 
 import "os"
 

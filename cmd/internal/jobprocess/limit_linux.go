@@ -1,4 +1,4 @@
-package trialload
+package jobprocess
 
 import "syscall"
 

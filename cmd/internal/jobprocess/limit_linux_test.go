@@ -1,0 +1,59 @@
+package jobprocess
+
+import (
+	"bytes"
+	"log/slog"
+	"math"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+func TestMain(m *testing.M) {
+	MainIfSubprocess()
+	m.Run()
+}
+
+// load loads pairs with the given rows in a process that may use limit bytes.
+func load(t *testing.T, rows []byte, limit int64, change func(*job.Settings)) (*job.Handle, error) {
+	t.Helper()
+	s := job.DefaultSettings()
+	s.Task, s.Data, s.PromptLength, s.BatchSize = "pairs", t.TempDir(), 2, 2
+	testutil.WriteFile(t, filepath.Join(s.Data, "train.jsonl"), rows)
+	change(&s)
+	request, err := s.Request()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &job.Cache{Logger: slog.New(slog.DiscardHandler), StartProcess: Starter(limit)}
+	return c.Load(t.Context(), "id", "name", request)
+}
+
+func TestMemoryLimit(t *testing.T) {
+	row := []byte(`{"source":"` + strings.Repeat("a", 1000) + `","target":"b"}` + "\n")
+	if _, err := load(t, row, math.MaxInt64, func(*job.Settings) {}); err != nil {
+		t.Error(err)
+	}
+	_, err := load(t, bytes.Repeat(row, 100_000), 16<<20, func(*job.Settings) {})
+	if err == nil || !strings.Contains(err.Error(), "more than 16 MiB") || job.IsUnavailable(err) {
+		t.Errorf("got %v, want a permanent error that names the limit", err)
+	}
+}
+
+// A small file can describe a batch that the coordinator could not hold.
+func TestLargeBatchStaysInTheProcess(t *testing.T) {
+	row := []byte(`{"source":"` + strings.Repeat("a", 60_000) + `","target":"b"}` + "\n")
+	j, err := load(t, bytes.Repeat(row, 200), math.MaxInt64, func(s *job.Settings) {
+		s.BatchSize, s.MaxSourceLength = 200, 1<<16
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := j.Plan(t.Context(), 1); err == nil || !strings.Contains(redact.Message(err), "lower batch-size") {
+		t.Errorf("got %v, want a batch that is too large", err)
+	}
+}

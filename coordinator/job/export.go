@@ -1,0 +1,104 @@
+package job
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/objective"
+)
+
+// Export describes trained parameters to write to a job's output directory.
+type Export struct {
+	Dir    string
+	Step   ids.Step
+	Params []float32
+	Final  bool           // Final selects the names of the last state instead of the best one's.
+	Facts  []adapter.Fact // Facts are listed in the best adapter's model card.
+}
+
+// export writes final.safetensors, or adapter.safetensors and its PEFT directory. Full fine-tuning
+// writes the directory final or model instead.
+func (j *Job) export(e Export) error {
+	metadata, err := metadataOf(j.Spec, e.Step)
+	if err != nil {
+		return err
+	}
+	if j.Spec.FineTunes() {
+		return j.exportModel(e, metadata)
+	}
+	file, err := j.Adapter.File(e.Params, metadata)
+	if err != nil {
+		return err
+	}
+	if e.Final {
+		return adapter.Write(filepath.Join(e.Dir, "final.safetensors"), file)
+	}
+	if err := adapter.Write(filepath.Join(e.Dir, adapter.FileName), file); err != nil {
+		return err
+	}
+	// A resumed run of version 0.1.0 must not keep an outdated adapter under the former name.
+	if err := os.Remove(filepath.Join(e.Dir, adapter.LegacyFileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return adapter.ExportPEFT(filepath.Join(e.Dir, "adapter"), file, hub.NameOf(j.Spec.Model), j.Model.Base, e.Facts...)
+}
+
+// exportModel writes a fine-tuned model as a directory that Transformers loads, with the tokenizer's
+// files.
+func (j *Job) exportModel(e Export, metadata map[string]string) error {
+	var tensors []checkpoint.Tensor
+	for _, p := range j.Layout {
+		tensors = append(tensors, checkpoint.F32(p.Name, p.Shape, e.Params[p.Offset:p.Offset+p.Size()]))
+	}
+	dir := filepath.Join(e.Dir, "model")
+	if e.Final {
+		dir = filepath.Join(e.Dir, "final")
+	}
+	if err := checkpoint.WriteModel(dir, j.ModelConfig, tensors, j.ExportedFiles); err != nil {
+		return err
+	}
+	m, err := checkpoint.OpenModel(dir)
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	digest, err := model.Digest(m)
+	if err != nil {
+		return err
+	}
+	metadata["model_digest"] = fmt.Sprintf("%x", digest)
+	return adapter.WriteFineTuned(dir, j.Spec.Dim, metadata)
+}
+
+// metadataOf describes how to run inference with the result of a job.
+func metadataOf(spec Spec, step ids.Step) (map[string]string, error) {
+	tasks, err := spec.Tasks()
+	if err != nil {
+		return nil, err
+	}
+	metadata := dataset.DescribeTasks(tasks, dataset.Template(spec.Template))
+	metadata["truncation"] = "longest field"
+	if tasks[0].TruncatesEnd(dataset.Template(spec.Template)) {
+		metadata["truncation"] = "end"
+	}
+	metadata["decoding"] = string(objective.Select(tasks[0], spec.Head != nil))
+	metadata["method"] = spec.Method
+	metadata["model_digest"] = spec.ModelDigest
+	if spec.Model != "" {
+		metadata["base_model"] = hub.NameOf(spec.Model)
+	}
+	metadata["max_source_length"] = fmt.Sprint(spec.MaxSourceLength)
+	metadata["max_target_length"] = fmt.Sprint(spec.MaxTargetLength)
+	metadata["step"] = fmt.Sprint(step)
+	metadata["seed"] = fmt.Sprint(spec.Seed)
+	return metadata, nil
+}

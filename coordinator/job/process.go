@@ -1,0 +1,227 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net/rpc"
+	"slices"
+	"syscall"
+
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/redact"
+)
+
+// Serve runs the process of one job: it answers a [Cache] on conn until that is closed. memory is
+// the number of bytes that the process may use. The coordinator is sent at most a quarter of that
+// at a time.
+func Serve(conn io.ReadWriteCloser, memory int64) {
+	server := rpc.NewServer()
+	if err := server.Register(&Service{maxTokens: int(min(memory/16, 1<<28))}); err != nil {
+		panic(err) // Service has a valid method.
+	}
+	server.ServeConn(conn)
+}
+
+// LoadCall asks a process to load a job. It is exported only for package net/rpc.
+type LoadCall struct {
+	Settings []byte // Settings is JSON, in which all names have been resolved to paths.
+	Roots    fsutil.Roots
+}
+
+// Do answers a call from another process. The first call must be the only Load.
+func (s *Service) Do(c *Call, r *Reply) error {
+	var err error
+	if c.Load == nil {
+		err = s.do(c, r)
+	} else {
+		var settings Settings
+		if err = settings.UnmarshalJSON(c.Load.Settings); err == nil {
+			s.job, err = loadFiles(c.Load.Roots, settings, slog.New(recordingHandler{records: &r.Logs}))
+		}
+		if err == nil {
+			r.Info = &s.job.Info
+		}
+	}
+	if err != nil {
+		r.Failure = &Failure{Text: err.Error(), Public: redact.Message(err), Environmental: IsEnvironmental(err)}
+		r.Failure.Unavailable = IsUnavailable(err)
+		r.Failure.Errno, _ = errors.AsType[syscall.Errno](err)
+	}
+	return nil
+}
+
+// Failure is an error from a job's process, with the properties by which callers classify errors.
+type Failure struct {
+	Text, Public               string // Public is Text without the contents of files.
+	Environmental, Unavailable bool
+	Errno                      syscall.Errno
+}
+
+func (f *Failure) Error() string { return f.Text }
+
+// Redacted implements [redact.Redacted].
+func (f *Failure) Redacted() string { return f.Public }
+
+// Unwrap returns errors of the same classes as the original.
+func (f *Failure) Unwrap() (list []error) {
+	if f.Errno != 0 {
+		list = append(list, f.Errno)
+	} else if f.Environmental {
+		list = append(list, fs.ErrNotExist)
+	}
+	if f.Unavailable {
+		list = append(list, UnavailableError{errors.New(f.Text)})
+	}
+	return list
+}
+
+// LogRecord is a log record from a job's process. It is exported only for package net/rpc.
+type LogRecord struct {
+	Level   slog.Level
+	Message string
+	Attrs   [][2]string
+}
+
+// recordingHandler collects the records of one goroutine.
+type recordingHandler struct {
+	records *[]LogRecord
+	attrs   []slog.Attr
+}
+
+func (recordingHandler) Enabled(context.Context, slog.Level) bool { return true }
+func (h recordingHandler) WithGroup(string) slog.Handler          { return h }
+
+func (h recordingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return recordingHandler{h.records, slices.Concat(h.attrs, attrs)}
+}
+
+func (h recordingHandler) Handle(_ context.Context, r slog.Record) error {
+	record := LogRecord{Level: r.Level, Message: r.Message}
+	for _, a := range slices.AppendSeq(slices.Clone(h.attrs), r.Attrs) {
+		record.Attrs = append(record.Attrs, [2]string{a.Key, a.Value.String()})
+	}
+	*h.records = append(*h.records, record)
+	return nil
+}
+
+// process is the client of a job's process. If that ends, the next call starts another one and
+// loads the job again, so only a request that ends two processes in a row fails.
+type process struct {
+	start func() (io.ReadWriteCloser, error)
+	load  LoadCall
+	life  context.Context // The process is killed when life ends.
+	spec  Spec            // spec is the result of the first load.
+
+	starting chan struct{} // starting is a lock that guards conn.
+	conn     *connection   // conn is nil after a crash.
+}
+
+// connection is one run of a process.
+type connection struct {
+	*rpc.Client
+	// kill ends the process, and returns the reason if it had ended by itself.
+	kill func() error
+}
+
+// errCrashed reports that a job's process ended during a request.
+var errCrashed = errors.New("the job's process")
+
+// startProcess loads a job in a new process, which lives until life ends.
+func startProcess(
+	life context.Context, start func() (io.ReadWriteCloser, error), load LoadCall, logger *slog.Logger,
+) (*Handle, error) {
+	p := &process{start: start, load: load, life: life, starting: make(chan struct{}, 1)}
+	conn, reply, err := p.connect(life)
+	for _, r := range reply.Logs {
+		var args []any
+		for _, a := range r.Attrs {
+			args = append(args, a[0], a[1])
+		}
+		logger.Log(life, r.Level, r.Message, args...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	p.conn, p.spec = conn, reply.Info.Spec
+	return &Handle{Info: reply.Info, server: p}, nil
+}
+
+// connect starts a process and loads the job. The reply is never nil.
+func (p *process) connect(ctx context.Context) (*connection, *Reply, error) {
+	pipe, err := p.start()
+	if err != nil {
+		return nil, new(Reply), UnavailableError{fmt.Errorf("start the job's process: %w", err)}
+	}
+	conn := &connection{rpc.NewClient(pipe), pipe.Close}
+	context.AfterFunc(p.life, func() { _ = conn.Close() })
+	reply, err := conn.call(ctx, &Call{Load: &p.load})
+	if err != nil {
+		_ = conn.Close()
+	}
+	return conn, reply, err
+}
+
+// call sends one request. The reply is never nil.
+func (c *connection) call(ctx context.Context, call *Call) (*Reply, error) {
+	reply, done := new(Reply), make(chan error, 1)
+	go func() { done <- c.Call("Service.Do", call, reply) }() // Even sending blocks if the process is stopped.
+	select {
+	case <-ctx.Done():
+		return new(Reply), context.Cause(ctx)
+	case err := <-done:
+		if err != nil {
+			return reply, fmt.Errorf("%w %v; check the job's files with dpt data preview, or give the coordinator "+
+				"more memory", errCrashed, cmp.Or(c.kill(), err))
+		}
+		if reply.Failure != nil {
+			return reply, reply.Failure
+		}
+		return reply, nil
+	}
+}
+
+func (p *process) call(ctx context.Context, call *Call) (reply *Reply, err error) {
+	var conn *connection
+	for range 2 {
+		if conn, err = p.replace(ctx, conn); err != nil {
+			return nil, err
+		}
+		if reply, err = conn.call(ctx, call); !errors.Is(err, errCrashed) {
+			break
+		}
+	}
+	return reply, err
+}
+
+// replace returns the current connection, after starting a new process if that is crashed.
+func (p *process) replace(ctx context.Context, crashed *connection) (*connection, error) {
+	select {
+	case p.starting <- struct{}{}:
+		defer func() { <-p.starting }()
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	if p.conn != crashed && p.conn != nil {
+		return p.conn, nil
+	}
+	p.conn = nil
+	if err := context.Cause(p.life); err != nil {
+		return nil, err
+	}
+	conn, reply, err := p.connect(ctx)
+	if err == nil {
+		if err = CheckResume(p.spec.Canonical(), reply.Info.Spec); err != nil {
+			_ = conn.Close()
+		}
+	}
+	if err != nil {
+		return nil, UnavailableError{err} // The files were valid before.
+	}
+	p.conn = conn
+	return conn, nil
+}

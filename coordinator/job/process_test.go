@@ -1,0 +1,138 @@
+package job_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+// pipeProcesses returns a cache whose processes are goroutines, and a channel with their ends of the
+// connections. Closing one is a crash.
+func pipeProcesses(log io.Writer) (*job.Cache, chan net.Conn) {
+	started := make(chan net.Conn, 10)
+	return &job.Cache{Logger: slog.New(slog.NewTextHandler(log, nil)), StartProcess: func() (io.ReadWriteCloser, error) {
+		parent, child := net.Pipe()
+		started <- child
+		go job.Serve(child, 1<<30)
+		return parent, nil
+	}}, started
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func TestProcessGivesTheSameResults(t *testing.T) {
+	ctx := t.Context()
+	r := request(t, func(s *job.Settings) { s.Task, s.EvalEvery = "cb", 0 })
+	c, _ := pipeProcesses(io.Discard)
+	var results [2][]any
+	for i, c := range []*job.Cache{c, {Logger: c.Logger}} {
+		j := must(c.Load(ctx, "id", "name", r))
+		scoring := job.Scoring{Set: job.FullSet}
+		set := must(j.Examples(ctx, job.FullSet))
+		for _, e := range set.Examples {
+			scoring.Outputs = append(scoring.Outputs,
+				&coordpb.Output{Tokens: e.Target[:len(e.Target)-1], LossSum: 3, LossTokens: 2})
+		}
+		var initial bytes.Buffer
+		export := job.Export{Dir: t.TempDir(), Params: make([]float32, j.Spec.Parameters)}
+		if err := errors.Join(j.WriteInitial(ctx, &initial), j.Export(ctx, export)); err != nil {
+			t.Fatal(err)
+		}
+		scores := must(j.Score(ctx, scoring))
+		if scores.Score != 100 || scores.Loss != 1.5 || !bytes.Equal(initial.Bytes(), j.InitialInline) {
+			t.Errorf("got the score %v and the loss %v, want 100 and 1.5", scores.Score, scores.Loss)
+		}
+		results[i] = []any{
+			j.Spec.Canonical(), must(j.Plan(ctx, 2)).Digest, scores, set.Limits,
+			testutil.ReadFile(t, export.Dir, "adapter.safetensors"),
+		}
+	}
+	if !reflect.DeepEqual(results[0], results[1]) {
+		t.Error("the results differ")
+	}
+}
+
+func TestProcessLifetime(t *testing.T) {
+	data := t.TempDir()
+	file := filepath.Join(data, "train.jsonl")
+	testutil.WriteFile(t, file, []byte(`{"source":"a","target":"b"}`))
+	var log bytes.Buffer
+	c, started := pipeProcesses(&log)
+	ctx, release := context.WithCancel(t.Context())
+	j := must(c.Load(ctx, "id", "name", request(t, func(s *job.Settings) {
+		s.Task, s.Data, s.Shots, s.EvalEvery = "pairs", data, 0, 0
+	})))
+	if !strings.Contains(log.String(), "no validation split") {
+		t.Errorf("the log lacks the process's warning:\n%s", &log)
+	}
+
+	(<-started).Close()
+	if _, err := j.Plan(ctx, 1); err != nil {
+		t.Errorf("after one crash: %v", err)
+	}
+	(<-started).Close()
+	testutil.WriteFile(t, file, []byte(`{"source":"other","target":"b"}`))
+	if _, err := j.Plan(ctx, 2); !job.IsUnavailable(err) {
+		t.Errorf("after a crash and a change of the data: got %v, want an unavailable job", err)
+	}
+	<-started
+	testutil.WriteFile(t, file, []byte(`{"source":"a","target":"b"}`))
+	if _, err := j.Plan(ctx, 2); err != nil {
+		t.Errorf("after the data is restored: %v", err)
+	}
+
+	release()
+	child := <-started
+	testutil.Eventually(t, "the process ends", func() bool { return child.SetDeadline(time.Time{}) != nil })
+	if _, err := j.Plan(t.Context(), 3); err == nil || len(started) > 0 {
+		t.Errorf("after its release: got %v and %d more processes", err, len(started))
+	}
+}
+
+// Neither an invalid file nor the IDs that workers put in their errors may reveal a file's contents.
+func TestProcessRevealsNoContents(t *testing.T) {
+	for content, want := range map[string]string{
+		"hunter2\n":            "",
+		"a\nhunter2,hunter2\n": "train.csv:2 is invalid",
+		"-----BEGIN EC PRIVATE KEY-----\nhunter2\n": "holds a private key",
+	} {
+		data := t.TempDir()
+		if err := os.WriteFile(filepath.Join(data, "train.csv"), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c, _ := pipeProcesses(io.Discard)
+		j, err := c.Load(t.Context(), "id", "name", request(t, func(s *job.Settings) {
+			d := dataset.TaskConfig{Name: "t", Source: "{line}", Answer: "line", ID: "line"}
+			d.Columns = []string{"line"}
+			s.Task, s.TaskConfigs, s.Data, s.Shots = "t", []dataset.TaskConfig{d}, data, 0
+		}))
+		if want == "" && err == nil {
+			if id := must(j.Plan(t.Context(), 1)).Micro[0].Examples[0].Id; id != "train.csv:1" {
+				t.Errorf("workers know the example as %q, want its location", id)
+			}
+		} else if err == nil || want == "" || !strings.Contains(redact.Message(err), want) ||
+			strings.Contains(redact.Message(err), "hunter2") {
+			t.Errorf("%q: got %v, want %q for a remote client", content, err, want)
+		}
+	}
+}
