@@ -51,7 +51,7 @@ demo: build ## Train two prompts for the embedded model on four local workers (D
 	bin/dpt-coord --nodes 4 --local --http 127.0.0.1:0 --out '$(DEMO_OUT)/dpt' --method dpt $(DEMO_FLAGS)
 	@echo
 	bin/dpt-coord --nodes 4 --local --http 127.0.0.1:0 --out '$(DEMO_OUT)/pt' --method pt $(DEMO_FLAGS)
-	@printf '\n%s\n  %s\n' 'To download a published T5 and train it on a public data set, run:' \
+	@printf '\n%s\n  %s\n' 'To train a classifier on a published model and a public data set, run:' \
 	  'sh docs/examples/banking77.sh'
 
 PREFIX ?= /usr/local

@@ -15,8 +15,8 @@ type Step uint64
 // roundBits is the number of high bits of a Step that hold its round.
 const roundBits = 16
 
-// Round identifies the n-th of several all-reduces within a step, for n from 0 to 65,535. It follows
-// the earlier rounds of s and precedes the next step.
+// Round identifies the n-th of several all-reduces within a step, for n from 0 to 65,535. It
+// follows the earlier rounds of s and precedes the next step.
 func (s Step) Round(n int) Step { return s<<roundBits>>roundBits | Step(n)<<(64-roundBits) }
 
 // String returns the step's number and, unless it is 0, its round.

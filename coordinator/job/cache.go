@@ -89,8 +89,8 @@ func (c *Cache) Loaded() *Handle {
 // Load returns the job for an encoded request (see Settings.Request), loading it if necessary. The
 // handle is valid until ctx is canceled; the job's process ends when that is true for all callers.
 //
-// If ctx is canceled earlier, Load returns immediately. Without a process, the loading goroutine may
-// continue because file reads cannot be interrupted.
+// If ctx is canceled earlier, Load returns immediately. Without a process, the loading goroutine
+// may continue because file reads cannot be interrupted.
 func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (_ *Handle, err error) {
 	var spec []byte
 	if c.CommittedSpec != nil {

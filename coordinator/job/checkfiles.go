@@ -13,8 +13,8 @@ import (
 )
 
 // CheckFiles checks that the files and directories in the settings exist. It runs in the
-// coordinator, so it parses no file, not even the index of an archive, and does not contact the hub.
-// Nil roots allow any path.
+// coordinator, so it parses no file, not even the index of an archive, and does not contact the
+// hub. Nil roots allow any path.
 func (s Settings) CheckFiles(roots fsutil.Roots) error {
 	if s.Model != "" && !hub.IsName(s.Model) {
 		if err := wantFile(roots, "model", s.Model, "config.json"); err != nil {

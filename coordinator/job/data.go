@@ -163,7 +163,8 @@ func (t *training) example(i int) (dataset.Example, objective.Objective) {
 	return named(t.parts[p].At(i), t.parts[p].Task, len(t.parts)), t.objectives[p]
 }
 
-// named prefixes an example's ID and location with its task in a multi-task job, where they collide.
+// named prefixes an example's ID and location with its task in a multi-task job, where they
+// collide.
 func named(e dataset.Example, task dataset.Task, tasks int) dataset.Example {
 	if tasks > 1 {
 		e.ID, e.Location = task.Name()+":"+e.ID, task.Name()+":"+e.Location

@@ -121,8 +121,8 @@ func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s *Settings, logger 
 	return set, nil
 }
 
-// sample returns a fixed subset with about n examples per task. It returns s if n is 0 or the subset
-// would not be much smaller.
+// sample returns a fixed subset with about n examples per task. It returns s if n is 0 or the
+// subset would not be much smaller.
 func (s *EvalSet) sample(n int) *EvalSet {
 	if n == 0 || 2*s.Len() <= 3*n*len(s.Splits) {
 		return s

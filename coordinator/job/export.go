@@ -52,8 +52,8 @@ func (j *Job) export(e Export) error {
 	return adapter.ExportPEFT(filepath.Join(e.Dir, "adapter"), file, hub.NameOf(j.Spec.Model), j.Model.Base, e.Facts...)
 }
 
-// exportModel writes a fine-tuned model as a directory that Transformers loads, with the tokenizer's
-// files.
+// exportModel writes a fine-tuned model as a directory that Transformers loads, with the
+// tokenizer's files.
 func (j *Job) exportModel(e Export, metadata map[string]string) error {
 	var tensors []checkpoint.Tensor
 	for _, p := range j.Layout {

@@ -33,8 +33,8 @@ type server interface {
 // Handle returns a handle whose methods run in this process.
 func (j *Job) Handle() *Handle { return &Handle{Info: &j.Info, server: &Service{job: j}} }
 
-// The plan cache holds up to keptPlans plans and keptTokens tokens, but at least one plan. Plans are
-// reused when a new generation repeats a step and when the recorder writes metrics.
+// The plan cache holds up to keptPlans plans and keptTokens tokens, but at least one plan. Plans
+// are reused when a new generation repeats a step and when the recorder writes metrics.
 const keptPlans, keptTokens = 64, 16 << 20
 
 // Plan returns the global batch of step t, counted from 1. The caller must not modify it.

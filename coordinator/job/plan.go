@@ -36,8 +36,8 @@ func newPlanner(s Settings, train *training) (*planner, error) {
 	return p, nil
 }
 
-// encoded is an example as workers receive it. Errors name it by its Id and reach remote clients, so
-// that is its location instead of id, which comes from the contents of a file.
+// encoded is an example as workers receive it. Errors name it by its Id and reach remote clients,
+// so that is its location instead of id, which comes from the contents of a file.
 type encoded struct {
 	*coordpb.Example
 	id string

@@ -21,8 +21,8 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// pipeProcesses returns a cache whose processes are goroutines, and a channel with their ends of the
-// connections. Closing one is a crash.
+// pipeProcesses returns a cache whose processes are goroutines, and a channel with their ends of
+// the connections. Closing one is a crash.
 func pipeProcesses(log io.Writer) (*job.Cache, chan net.Conn) {
 	started := make(chan net.Conn, 10)
 	return &job.Cache{Logger: slog.New(slog.NewTextHandler(log, nil)), StartProcess: func() (io.ReadWriteCloser, error) {
@@ -109,7 +109,8 @@ func TestProcessLifetime(t *testing.T) {
 	}
 }
 
-// Neither an invalid file nor the IDs that workers put in their errors may reveal a file's contents.
+// Neither an invalid file nor the IDs that workers put in their errors may reveal a file's
+// contents.
 func TestProcessRevealsNoContents(t *testing.T) {
 	for content, want := range map[string]string{
 		"hunter2\n":            "",

@@ -12,8 +12,8 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// Call is a request to a [Service]. At most one field is set; without any, it reads the start of the
-// initial state. It is exported only for package net/rpc.
+// Call is a request to a [Service]. At most one field is set; without any, it reads the start of
+// the initial state. It is exported only for package net/rpc.
 type Call struct {
 	Load        *LoadCall
 	Plan        ids.Step

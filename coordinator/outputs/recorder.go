@@ -142,8 +142,8 @@ const workGrace = 3 * time.Second
 
 var errTooSlow = errors.New("the job has stopped, and its data takes too long to process")
 
-// limitWork sets r.work, which ends workGrace after ctx is canceled or the job has been cancelled or
-// has failed. The caller must call stop.
+// limitWork sets r.work, which ends workGrace after ctx is canceled or the job has been cancelled
+// or has failed. The caller must call stop.
 func (r *recorder) limitWork(ctx context.Context) (stop func()) {
 	work, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	r.work = work

@@ -8,7 +8,8 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// PromptFile converts params to a saveable prompt that holds both the embeddings and the trained tensors.
+// PromptFile converts params to a saveable prompt that holds both the embeddings and the trained
+// tensors.
 func PromptFile(c prompt.Config, params []float32, metadata map[string]string) (File, error) {
 	rows, err := prompt.Embeddings(c, params)
 	if err != nil {

@@ -23,7 +23,8 @@ const subprocessArg = "internal-job-process"
 // supported is set in programs that can act as the subprocess.
 var supported bool
 
-// MainIfSubprocess serves a job and exits if a [Starter] started this process. Call it first in main.
+// MainIfSubprocess serves a job and exits if a [Starter] started this process. Call it first in
+// main.
 func MainIfSubprocess() {
 	if supported = true; len(os.Args) != 3 || os.Args[1] != subprocessArg {
 		return

@@ -74,7 +74,8 @@ func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribu
 	}
 }
 
-// maxMicroBatches bounds the number of micro-batches in step t, whose batch may not be prepared yet.
+// maxMicroBatches bounds the number of micro-batches in step t, whose batch may not be prepared
+// yet.
 func (jr *jobRun) maxMicroBatches(t ids.Step) int {
 	s := &jr.job.Spec
 	if jr.fits(t) {

@@ -69,8 +69,8 @@ func FormatOf(name string) (stem, format, compression string, ok bool) {
 	return strings.TrimSuffix(name, path.Ext(name)), format, compression, formats[format] != nil
 }
 
-// privateKey matches the start of a PEM key. Open looks for it in the first keySearch bytes, because
-// a remote job could otherwise train on a link to the coordinator's key.
+// privateKey matches the start of a PEM key. Open looks for it in the first keySearch bytes,
+// because a remote job could otherwise train on a link to the coordinator's key.
 var privateKey = regexp.MustCompile(`(?m)^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?$`)
 
 const keySearch = 64 << 10
