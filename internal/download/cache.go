@@ -38,12 +38,13 @@ const (
 // Entry is an open entry of a cache.
 type Entry struct {
 	Dir   string // Dir holds the entry's files.
-	inUse *os.File
+	inUse *Lease
 }
 
 // Open returns the named entry; name must be a valid file name. On a miss it calls fill with a
 // directory that may hold files from an earlier attempt. fill must call makeRoom with the entry's
-// total size before writing. If another process is filling the entry, Open waits for it.
+// total size before writing. If another process is filling the entry, Open waits for it, unless
+// it has stopped running; see [Lock].
 func (c *Cache) Open(ctx context.Context, name string,
 	fill func(dir string, makeRoom func(size int64) error) error) (*Entry, error) {
 	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
@@ -58,7 +59,9 @@ func (c *Cache) Open(ctx context.Context, name string,
 	}
 	defer lock.Close()
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		if err := c.fill(ctx, name, fill); err != nil {
+		if err := c.fill(ctx, name, lock, fill); !lock.Held() {
+			return c.Open(ctx, name, fill)
+		} else if err != nil {
 			return nil, err
 		}
 	}
@@ -66,19 +69,21 @@ func (c *Cache) Open(ctx context.Context, name string,
 	if err != nil {
 		return nil, fmt.Errorf("cache: %w", err)
 	}
-	now := time.Now()
-	_ = os.Chtimes(lock.Name(), now, now) // This fails if another user owns the cache.
+	touch(lock.Name(), time.Now())
 	return &Entry{Dir: path, inUse: inUse}, nil
 }
 
-// fill creates an entry. The caller must hold its exclusive lock.
-func (c *Cache) fill(ctx context.Context, name string, fill func(string, func(int64) error) error) error {
+// fill creates an entry, whose exclusive lock the caller has acquired.
+func (c *Cache) fill(ctx context.Context, name string, lock *Lease, fill func(string, func(int64) error) error) error {
 	path := filepath.Join(c.Dir, name)
 	if err := os.MkdirAll(path+incomplete, 0o755); err != nil {
 		return fmt.Errorf("cache: %w", err)
 	}
 	if err := fill(path+incomplete, func(size int64) error { return c.makeRoom(ctx, name, size) }); err != nil {
 		return err
+	}
+	if !lock.Held() {
+		return errLost
 	}
 	if err := os.Rename(path+incomplete, path); err != nil {
 		return fmt.Errorf("cache: %w", err)
@@ -230,7 +235,7 @@ func (e *Entry) Discard(ctx context.Context) error {
 		return fmt.Errorf("cache: %w", err)
 	}
 	defer lock.Close()
-	if !isAt(e.inUse, e.inUse.Name()) {
+	if !e.inUse.Held() {
 		return nil
 	}
 	return removeEntry(e.Dir)

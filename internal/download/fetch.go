@@ -50,7 +50,11 @@ const maxPause = 30 * time.Second
 // It returns a *SpaceError, a *ContentError, the source's *PermanentError, the last transient
 // error, or the cause of ctx. In the last two cases, the next Fetch resumes the download.
 func Fetch(ctx context.Context, path string, file File, from Source, o Options) error {
-	if err := fetch(ctx, path, file, from, o); err != nil {
+	err := errLost
+	for errors.Is(err, errLost) {
+		err = fetch(ctx, path, file, from, o)
+	}
+	if err != nil {
 		return fmt.Errorf("fetch %s: %w", path, err)
 	}
 	return nil
@@ -84,7 +88,7 @@ type transfer struct {
 	want File
 	from Source
 
-	file    *os.File  // file is the partial download.
+	file    *Lease    // file is the partial download.
 	hash    hash.Hash // hash covers the bytes written.
 	written int64
 }
@@ -279,7 +283,7 @@ func (t *transfer) report() {
 // drop removes the partial download. Once it is gone, its name may belong to another process.
 func (t *transfer) drop() error {
 	t.written = 0
-	if !isAt(t.file, t.file.Name()) {
+	if !t.file.Held() {
 		return nil
 	}
 	return os.Remove(t.file.Name())
@@ -291,6 +295,9 @@ func (t *transfer) publish() error {
 		if err := t.file.Sync(); err != nil {
 			return errors.Join(spaceError(err, t.path, 0), t.drop())
 		}
+	}
+	if !t.file.Held() {
+		return errLost
 	}
 	if err := os.Rename(t.file.Name(), t.path); err != nil {
 		return err

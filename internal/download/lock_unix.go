@@ -5,6 +5,7 @@ package download
 import (
 	"errors"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -24,5 +25,12 @@ func lock(f *os.File, shared bool) error {
 			return errLocked
 		}
 		return nil
+	}
+}
+
+// touch updates a file's modification time if it can.
+func touch(path string, now time.Time) {
+	if os.Chtimes(path, now, now) != nil {
+		_ = unix.Utimes(path, nil) // Only the owner may choose the time.
 	}
 }

@@ -88,13 +88,13 @@ func (c *Client) fetchFile(ctx context.Context, r Repo, commit, name, path strin
 			return fmt.Errorf("hub cache: %w", err)
 		}
 	}
+	blob := filepath.Join(blobs, f.etag)
 	lock, err := download.Lock(ctx, filepath.Join(locks, f.etag+".lock"), false, func() {
 		c.Logger.Info("waiting for another process to finish the download", "file", name)
-	})
+	}, blob+".incomplete") // Python does not renew its lock, but this file grows.
 	if err != nil {
 		return fmt.Errorf("hub cache: %w", err)
 	}
-	blob := filepath.Join(blobs, f.etag)
 	err = download.Fetch(ctx, blob, f.File, c.source(r, at), download.Options{
 		Logger: c.Logger,
 		Pause:  c.Pause,

@@ -1,0 +1,74 @@
+package download
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestOnlyAStoppedHolderLosesItsLock(t *testing.T) {
+	for _, holder := range []string{"renews", "writes", "stopped"} {
+		synctest.Test(t, func(t *testing.T) {
+			path, partial := filepath.Join(t.TempDir(), "lock"), filepath.Join(t.TempDir(), "partial")
+			first, err := Lock(t.Context(), path, false, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer first.Close()
+			if holder != "renews" {
+				first.stop()
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 3*lockLease)
+			defer cancel()
+			done := make(chan error)
+			go func() {
+				second, err := Lock(ctx, path, false, nil, partial)
+				if err == nil {
+					err = second.Close()
+				}
+				done <- err
+			}()
+			for n := 0; holder == "writes" && ctx.Err() == nil; n++ {
+				if err := os.WriteFile(partial, make([]byte, n), 0o666); err != nil {
+					t.Error(err)
+				}
+				time.Sleep(lockLease / 2)
+			}
+			err = <-done
+			if lost := holder == "stopped"; first.Held() == lost || errors.Is(err, context.DeadlineExceeded) == lost {
+				t.Errorf("holder %s: held %v, and the second Lock returned %v", holder, first.Held(), err)
+			}
+		})
+	}
+}
+
+func TestFormerHolderPublishesNothing(t *testing.T) {
+	c := &Cache{Dir: t.TempDir(), Max: 100, Logger: slog.New(slog.DiscardHandler)}
+	fills, reads := 0, 0
+	e, err := c.Open(t.Context(), "model", func(dir string, _ func(int64) error) error {
+		if fills++; fills == 1 {
+			return os.Remove(filepath.Join(c.Dir, "model"+lockSuffix))
+		}
+		path := filepath.Join(dir, "file")
+		return Fetch(t.Context(), path, File{Size: 4}, func(_ context.Context, at int64) (_ io.ReadCloser, err error) {
+			if reads++; reads == 1 { // Another process takes over and writes one byte.
+				err = errors.Join(os.Remove(path+incomplete), os.WriteFile(path+incomplete, []byte("d"), 0o666))
+			}
+			return io.NopCloser(strings.NewReader("data"[at:])), err
+		}, Options{})
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer e.Close()
+	if got, err := os.ReadFile(filepath.Join(e.Dir, "file")); string(got) != "data" {
+		t.Errorf("got %q and %v, want the whole file", got, err)
+	}
+}
