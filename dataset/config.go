@@ -223,33 +223,27 @@ func compile(d TaskConfig) (*spec, error) {
 		}
 		s.rules = r
 	}
+	if err := d.checkLimits(); err != nil {
+		return nil, err
+	}
+	s.labelIndex = indexLabels(d.Labels)
 	targets := make([]string, len(d.Labels))
 	for i, l := range d.Labels {
-		targets[i] = l.Target
-		if slices.ContainsFunc(d.Labels[:i], func(o Label) bool { return o.Data == l.Data }) {
+		if targets[i] = l.Target; s.labelIndex.byData[l.Data] != i {
 			return nil, fmt.Errorf("duplicate label %s", rows.Clip(l.Data))
 		}
 	}
-	templates := map[Template]TemplateConfig{DPT: {d.Source, targets}}
+	if err := s.addTemplate(DPT, TemplateConfig{d.Source, targets}); err != nil {
+		return nil, err
+	}
 	for name, w := range d.Templates {
 		if name == DPT || name == "" || strings.Trim(string(name), nameCharacters) != "" {
 			return nil, fmt.Errorf("template %s, want a name of letters, digits, - and _ other than %q",
 				rows.Clip(string(name)), DPT)
 		}
-		if w.Targets == nil {
-			w.Targets = targets
+		if err := s.addTemplate(name, w); err != nil {
+			return nil, err
 		}
-		templates[name] = w
-	}
-	for name, w := range templates {
-		source, err := parsePattern(w.Source)
-		if err != nil {
-			return nil, fmt.Errorf("source of template %s: %w", name, err)
-		}
-		if err := errors.Join(checkTargets(w.Targets, len(d.Labels)), checkMultiLabel(d, w.Targets)); err != nil {
-			return nil, fmt.Errorf("template %s: %w", name, err)
-		}
-		s.templates[name] = &compiledTemplate{source, w.Targets}
 	}
 	for _, name := range d.Metrics {
 		m, err := lookupMetric(name, s)
@@ -264,20 +258,43 @@ func compile(d TaskConfig) (*spec, error) {
 	return s, nil
 }
 
-// checkTargets checks that every label has a distinct, non-empty target.
-func checkTargets(targets []string, labels int) error {
-	if len(targets) != labels {
-		return fmt.Errorf("%d targets, want %d, one for each label", len(targets), labels)
+// addTemplate compiles a template. One without targets shares those of the default template.
+func (s *spec) addTemplate(name Template, w TemplateConfig) error {
+	source, err := parsePattern(w.Source)
+	if err != nil {
+		return fmt.Errorf("source of template %s: %w", name, err)
 	}
+	if w.Targets == nil {
+		s.templates[name] = &compiledTemplate{source, s.templates[DPT].targets, s.templates[DPT].classes}
+		return nil
+	}
+	classes, err := indexTargets(w.Targets, len(s.Labels))
+	if err := errors.Join(err, checkMultiLabel(s.TaskConfig, w.Targets)); err != nil {
+		return fmt.Errorf("template %s: %w", name, err)
+	}
+	s.templates[name] = &compiledTemplate{source, w.Targets, classes}
+	return nil
+}
+
+// indexTargets returns the class of each target. Every label must have a distinct, non-empty one.
+func indexTargets(targets []string, labels int) (map[string]int, error) {
+	if len(targets) != labels {
+		return nil, fmt.Errorf("%d targets, want %d, one for each label", len(targets), labels)
+	}
+	classes, size := make(map[string]int, labels), 0
 	for i, t := range targets {
 		if strings.TrimFunc(t, textmetric.IsSpace) != t || t == "" {
-			return fmt.Errorf("target %s is empty or has leading or trailing white space", rows.Clip(t))
+			return nil, fmt.Errorf("target %s is empty or has leading or trailing white space", rows.Clip(t))
 		}
-		if slices.Contains(targets[:i], t) {
-			return fmt.Errorf("target %s is used by two labels", rows.Clip(t))
+		if _, ok := classes[t]; ok {
+			return nil, fmt.Errorf("target %s is used by two labels", rows.Clip(t))
+		}
+		if classes[t], size = i, size+len(t); len(t) > maxLabel || size > maxTargets {
+			return nil, fmt.Errorf("the targets are too long, want at most %d bytes each and %d in total",
+				maxLabel, maxTargets)
 		}
 	}
-	return nil
+	return classes, nil
 }
 
 // These keys of an adapter's metadata record its input format.
@@ -315,11 +332,15 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 		tmpl = DPT
 	}
 	if list := metadata[TasksKey]; list != "" {
-		var configs []TaskConfig
+		var configs []json.RawMessage // A decoded config is a hundred times larger than "{}".
 		if err := json.Unmarshal([]byte(list), &configs); err != nil {
 			return nil, "", fmt.Errorf("parse the adapter's task configs: %w", err)
 		}
-		for _, d := range configs {
+		for _, config := range configs {
+			var d TaskConfig
+			if err := json.Unmarshal(config, &d); err != nil {
+				return nil, "", fmt.Errorf("parse the adapter's task configs: %w", err)
+			}
 			// A built-in task may have gained templates since the adapter was written.
 			if s := registry[d.Name]; s != nil && reflect.DeepEqual(d.Templates[tmpl], s.Templates[tmpl]) {
 				d.Templates = s.Templates
@@ -338,6 +359,9 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 			}
 			tasks = append(tasks, t)
 		}
+	}
+	if len(tasks) > maxTasks {
+		return nil, "", fmt.Errorf("the adapter has %d tasks, want at most %d", len(tasks), maxTasks)
 	}
 	for _, t := range tasks {
 		if _, err := t.template(tmpl); err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
 
-// These are the results of [TaskConfig.class] for a value that is not a label.
+// These are the results of [spec.class] for a value that is not a label.
 const (
 	unlabeled = -1
 	unknown   = -2
@@ -51,24 +51,38 @@ func labelKey(text string) string {
 	return text
 }
 
+// labelIndex finds the first class with a given Label.Data or labelKey.
+type labelIndex struct {
+	byData, byKey map[string]int
+	numbered      bool // numbered is set if a label is an integer.
+}
+
+func indexLabels(labels []Label) labelIndex {
+	x := labelIndex{byData: map[string]int{}, byKey: map[string]int{}}
+	for class, l := range slices.Backward(labels) {
+		x.byData[l.Data], x.byKey[labelKey(l.Data)] = class, class
+		x.numbered = x.numbered || isInteger(l.Data)
+	}
+	return x
+}
+
 // class returns the index of a label, unlabeled or unknown. text is a Label.Data value or, if
 // numeral is set, it may be a class index as in Hugging Face datasets.
-func (d *TaskConfig) class(text string, numeral bool) int {
-	if class := slices.IndexFunc(d.Labels, func(l Label) bool { return l.Data == text }); class >= 0 {
+func (s *spec) class(text string, numeral bool) int {
+	if class, ok := s.labelIndex.byData[text]; ok {
 		return class
 	}
 	key := labelKey(text)
-	if class := slices.IndexFunc(d.Labels, func(l Label) bool { return labelKey(l.Data) == key }); class >= 0 {
+	if class, ok := s.labelIndex.byKey[key]; ok {
 		return class
 	}
 	if slices.Contains(missing, key) || slices.Contains(maybeMissing, key) {
 		return unlabeled
 	}
 	boolean := key != normalLabel(text)
-	numbered := slices.ContainsFunc(d.Labels, func(l Label) bool { return isInteger(l.Data) })
 	n, err := strconv.Atoi(key)
-	if err == nil && n >= 0 && n < len(d.Labels) && !numbered && !d.StrictLabels &&
-		(boolean && len(d.Labels) == 2 || !boolean && numeral) {
+	if err == nil && n >= 0 && n < len(s.Labels) && !s.labelIndex.numbered && !s.StrictLabels &&
+		(boolean && len(s.Labels) == 2 || !boolean && numeral) {
 		return n
 	}
 	return unknown
@@ -189,7 +203,7 @@ func (b *builder) addLabeled(o rows.Object, e Example) {
 	}
 	var classes []int32
 	for _, label := range labels {
-		switch class := d.class(label, o.Loose || d.MultiLabel || raw[0] != '"'); {
+		switch class := b.spec.class(label, o.Loose || d.MultiLabel || raw[0] != '"'); {
 		case class == unlabeled && !d.MultiLabel:
 			labeled = false
 		case class >= 0 && slices.Contains(classes, int32(class)):
@@ -230,7 +244,7 @@ func (b *builder) addLabeled(o rows.Object, e Example) {
 }
 
 // rowClass returns the class in a field of a SuperGLUE row, or -1 if the row is unlabeled.
-func rowClass(o rows.Object, field string, task *TaskConfig) int {
+func rowClass(o rows.Object, field string, task *spec) int {
 	text, ok := labelText(o, field, task.Labels)
 	if !ok {
 		return unlabeled
@@ -246,4 +260,7 @@ func rowClass(o rows.Object, field string, task *TaskConfig) int {
 // rowBinary returns the class of a label that is true or false.
 func rowBinary(o rows.Object, field string) int { return rowClass(o, field, trueOrFalse) }
 
-var trueOrFalse = &TaskConfig{Labels: []Label{{Data: "false"}, {Data: "true"}}}
+var (
+	booleans    = []Label{{Data: "false"}, {Data: "true"}}
+	trueOrFalse = &spec{TaskConfig: TaskConfig{Labels: booleans}, labelIndex: indexLabels(booleans)}
+)

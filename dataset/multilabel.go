@@ -34,13 +34,13 @@ func (t Task) ClassText(tmpl Template, classes []int32) string {
 
 // classSet is the inverse of ClassText for a multi-label task. It ignores unknown labels.
 func (s *spec) classSet(tmpl Template, text string) (classes []int32) {
-	texts := strings.Split(text, labelSeparator)
-	for class, label := range s.labels(tmpl) {
-		if slices.Contains(texts, label) {
+	for target := range strings.SplitSeq(text, labelSeparator) {
+		if class := s.targetClass(tmpl, target); class >= 0 {
 			classes = append(classes, int32(class))
 		}
 	}
-	return classes
+	slices.Sort(classes)
+	return slices.Compact(classes)
 }
 
 // checkMultiLabel checks that a set of targets can be joined and split without ambiguity.

@@ -22,6 +22,9 @@ type piece struct {
 // parsePattern parses a template in which "{name}" is a placeholder and "{{" and "}}" are literal
 // braces.
 func parsePattern(text string) (pattern, error) {
+	if len(text) > maxTemplate {
+		return nil, fmt.Errorf("%d bytes, want at most %d", len(text), maxTemplate)
+	}
 	var p pattern
 	var plain strings.Builder
 	for i := 0; i < len(text); i++ {
@@ -50,6 +53,9 @@ func parsePattern(text string) (pattern, error) {
 	}
 	if plain.Len() > 0 {
 		p = append(p, piece{text: plain.String()})
+	}
+	if err := p.checkLimits(); err != nil {
+		return nil, err
 	}
 	if len(p.fields()) == 0 {
 		return nil, errors.New("no placeholder, want at least one, such as {text}")

@@ -2,7 +2,6 @@ package dataset
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/textmetric"
@@ -49,7 +48,7 @@ func (s *Split) classOf(e Example, prediction string) int {
 	if s.Template != T5 {
 		prediction = strings.TrimFunc(prediction, textmetric.IsSpace)
 	}
-	return slices.Index(s.Task.spec.labels(s.Template), prediction)
+	return s.Task.spec.targetClass(s.Template, prediction)
 }
 
 // accuracy returns the percentage of correct classes.

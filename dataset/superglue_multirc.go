@@ -60,7 +60,7 @@ func parseMultiRCAnswer(b *builder, o rows.Object) {
 func (b *builder) addMultiRCAnswer(o rows.Object, group string, idx int, question, answer, paragraph string) {
 	class := -1
 	if !b.inference {
-		class = rowClass(o, "label", &b.spec.TaskConfig)
+		class = rowClass(o, "label", b.spec)
 	}
 	b.checkLabel(o, "label", class >= 0, wantBit)
 	if !o.OK() {

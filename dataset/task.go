@@ -18,17 +18,19 @@ type Task struct {
 // spec is a compiled TaskConfig. It is immutable.
 type spec struct {
 	TaskConfig
-	superGLUE bool // SuperGLUE tasks check field types strictly.
-	allTables bool // allTables reads all splits of a JSON document as one.
-	rules     rule
-	metrics   []metric
-	templates map[Template]*compiledTemplate
+	superGLUE  bool // SuperGLUE tasks check field types strictly.
+	allTables  bool // allTables reads all splits of a JSON document as one.
+	rules      rule
+	labelIndex labelIndex
+	metrics    []metric
+	templates  map[Template]*compiledTemplate
 }
 
 // compiledTemplate is a parsed TemplateConfig.
 type compiledTemplate struct {
 	source  pattern
 	targets []string
+	classes map[string]int // classes is the inverse of targets.
 }
 
 // rule customizes a task beyond what its config can express. Nil fields use the default behavior.
@@ -171,4 +173,14 @@ func (s *spec) labels(tmpl Template) []string {
 		return w.targets
 	}
 	return nil
+}
+
+// targetClass returns the class that has a target under tmpl, or -1.
+func (s *spec) targetClass(tmpl Template, target string) int {
+	if w := s.templates[tmpl]; w != nil {
+		if class, ok := w.classes[target]; ok {
+			return class
+		}
+	}
+	return -1
 }

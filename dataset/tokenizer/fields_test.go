@@ -2,6 +2,7 @@ package tokenizer
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"testing/fstest"
 )
@@ -56,5 +57,55 @@ func TestAddedByte(t *testing.T) {
 	ids := tok.Encode("{<sep>a")
 	if !slices.Equal(ids, []int32{126, 259, 100}) || tok.Decode(ids) != "{<sep>a" || tok.VocabSize() != 260 {
 		t.Errorf("got %v, %q and %d IDs", ids, tok.Decode(ids), tok.VocabSize())
+	}
+}
+
+// countingTokenizer counts the bytes that it encodes.
+type countingTokenizer struct {
+	Tokenizer
+	bytes int
+}
+
+func (c *countingTokenizer) Encode(text string) []int32 {
+	c.bytes += len(text)
+	return c.Tokenizer.Encode(text)
+}
+
+func TestManyFieldsTakeLinearTime(t *testing.T) {
+	const n = 200
+	for _, inner := range []Tokenizer{NewByteLevel(0), letters(t, "always")} {
+		for _, gap := range []string{" :", ":"} {
+			text, fields := "", []Span(nil)
+			for range n {
+				text += gap + "aaaaab"
+				fields = append(fields, Span{len(text) - 6, len(text)})
+			}
+			// Half of the fields lose two tokens and the others one. Without spaces, the end is lost.
+			want := strings.Repeat(gap+"aaaa", n/2) + strings.Repeat(gap+"aaaaa", n/2)
+			if gap == ":" {
+				want = text[:len(want)]
+			}
+			tok := &countingTokenizer{Tokenizer: inner}
+			ids, _ := EncodeFields(tok, text, fields, len(inner.Encode(want))+1)
+			if !slices.Equal(ids[:len(ids)-1], inner.Encode(want)) || tok.bytes > 4*fewFields*len(text) {
+				t.Errorf("%T, gap %q: got %q after encoding %d bytes", inner, gap, inner.Decode(ids), tok.bytes)
+			}
+		}
+	}
+}
+
+func TestCutLongestTakesFromTheFirstLongestSpan(t *testing.T) {
+	spans := []Span{{0, 3}, {3, 3}, {4, 11}, {11, 12}, {12, 19}, {20, 25}}
+	var want []Span
+	for _, s := range spans {
+		want = append(want, Span{s.End, s.End})
+	}
+	for n, from := range []int{2, 4, 2, 4, 2, 4, 5, 2, 4, 5, 0, 2, 4, 5, 0, 2, 4, 5} {
+		if want[from].Start--; !slices.Equal(cutLongest(spans, n+1), want) {
+			t.Fatalf("%d tokens: got %v, want %v", n+1, cutLongest(spans, n+1), want)
+		}
+	}
+	if got := cutLongest(spans, 19); got != nil {
+		t.Errorf("got %v, want nil because a span would be empty", got)
 	}
 }

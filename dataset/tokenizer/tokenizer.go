@@ -1,6 +1,10 @@
 package tokenizer
 
-import "slices"
+import (
+	"slices"
+	"sort"
+	"strings"
+)
 
 // Tokenizer converts between text and token IDs. It is safe for concurrent use.
 type Tokenizer interface {
@@ -76,20 +80,40 @@ func cutsFor(fields []Span, n, excess int) []Span {
 
 // remove splits ids into the tokens outside and inside of the ascending ranges.
 func remove(ids []int32, cuts []Span) (kept, removed []int32) {
-	for _, cut := range slices.Backward(cuts) {
-		removed = slices.Concat(ids[cut.Start:cut.End], removed)
-		ids = slices.Concat(ids[:cut.Start], ids[cut.End:])
+	end := 0
+	for _, cut := range cuts {
+		if cut.Start < cut.End {
+			kept, removed = append(kept, ids[end:cut.Start]...), append(removed, ids[cut.Start:cut.End]...)
+			end = cut.End
+		}
 	}
-	return ids, removed
+	return append(kept, ids[end:]...), removed
 }
+
+// fewFields is the number of fields up to which tokenSpans encodes the whole text before each one.
+const fewFields = 8
 
 // tokenSpans converts byte ranges of text to disjoint ranges of its tokens ids. A token that
 // extends beyond the end of a field does not belong to it.
+//
+// It takes linear time. With more than a few fields, encoding restarts at the last space before
+// each. If the text has too few spaces for that, the result is nil.
 func tokenSpans(t Tokenizer, text string, fields []Span, ids []int32) (spans []Span) {
-	end := 0
+	from, before, end := 0, 0, 0 // The tokens of text[:from] are ids[:before].
+	budget := fewFields * len(text)
 	for _, f := range fields {
-		start, prefix := max(end, len(t.Encode(text[:f.Start]))), t.Encode(text[:f.End])
-		for end < min(len(prefix), len(ids)) && prefix[end] == ids[end] {
+		if budget -= f.End - from; budget < 0 {
+			return nil
+		}
+		if space := strings.LastIndexByte(text[from:f.Start], ' '); space > 0 && len(fields) > fewFields {
+			head := t.Encode(text[from : from+space])
+			if slices.Equal(head, ids[before:min(before+len(head), len(ids))]) {
+				from, before = from+space, before+len(head)
+				end = max(end, before)
+			}
+		}
+		start, prefix := max(end, before+len(t.Encode(text[from:f.Start]))), t.Encode(text[from:f.End])
+		for end < min(before+len(prefix), len(ids)) && prefix[end-before] == ids[end] {
 			end++
 		}
 		spans = append(spans, Span{min(start, end), end})
@@ -98,22 +122,25 @@ func tokenSpans(t Tokenizer, text string, fields []Span, ids []int32) (spans []S
 }
 
 // cutLongest returns the suffix to remove from each span so that n tokens are removed in total, or
-// nil if that would empty a span.
+// nil if that would empty a span. Each token is taken from the first of the longest spans.
 func cutLongest(spans []Span, n int) (cuts []Span) {
-	for _, s := range spans {
-		cuts = append(cuts, Span{s.End, s.End})
+	above := func(length int) (tokens int) {
+		for _, s := range spans {
+			tokens += max(0, s.End-s.Start-length)
+		}
+		return tokens
 	}
-	for range n {
-		longest, length := -1, 1
-		for i, s := range spans {
-			if left := cuts[i].Start - s.Start; left > length {
-				longest, length = i, left
-			}
+	if above(1) < n {
+		return nil
+	}
+	length := 1 + sort.Search(above(0), func(i int) bool { return above(1+i) <= n })
+	n -= above(length)
+	for _, s := range spans {
+		keep := min(s.End-s.Start, length)
+		if keep == length && n > 0 {
+			keep, n = keep-1, n-1
 		}
-		if longest < 0 {
-			return nil
-		}
-		cuts[longest].Start--
+		cuts = append(cuts, Span{s.Start + keep, s.End})
 	}
 	return cuts
 }

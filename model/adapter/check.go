@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"regexp"
+	"regexp/syntax"
 	"slices"
 	"strings"
 	"unicode"
@@ -41,10 +42,23 @@ func (s *moduleSet) UnmarshalJSON(data []byte) (err error) {
 	if strings.EqualFold(pattern, AllLinear) {
 		pattern = ".*"
 	}
+	if len(pattern) > maxSelector {
+		return fmt.Errorf("a pattern has %d bytes, want at most %d", len(pattern), maxSelector)
+	}
 	if s.pattern, err = regexp.Compile("^(?:" + pattern + ")$"); err != nil {
 		return fmt.Errorf("%w; list the names of the modules instead", err)
 	}
 	return nil
+}
+
+// size estimates the cost of has: the number of names, or of the pattern's instructions.
+func (s moduleSet) size() int {
+	if s.pattern == nil {
+		return len(s.names)
+	}
+	parsed, _ := syntax.Parse(s.pattern.String(), syntax.Perl) // The pattern has compiled before.
+	program, _ := syntax.Compile(parsed.Simplify())
+	return len(program.Inst)
 }
 
 func (s moduleSet) has(module string) bool {
@@ -156,6 +170,9 @@ func (p File) checkLoRA(base Base, logger *slog.Logger) error {
 	layers, adapted := slices.Concat(base.Encoder, base.Decoder), map[string]bool{}
 	for _, m := range p.LoRA.Modules {
 		i := slices.IndexFunc(layers, func(l Module) bool { return l.Name == m.Name })
+		if adapted[m.Name] {
+			return fmt.Errorf("LoRA module %s has two pairs of factors", m.Name)
+		}
 		switch adapted[m.Name] = true; {
 		case i < 0:
 			return fmt.Errorf("LoRA module %s is not an attention or feed-forward layer of the model", m.Name)

@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 
@@ -71,6 +72,9 @@ func (p File) Validate() error {
 	if err != nil {
 		return err
 	}
+	if p.Length > MaxPromptLength {
+		return fmt.Errorf("prompt of length %d, want at most %d", p.Length, MaxPromptLength)
+	}
 	if p.Prefix != nil && (p.Length > 0 || p.LoRA != nil) {
 		return errors.New("per-layer prompts cannot be combined with an input prompt or LoRA")
 	}
@@ -114,6 +118,8 @@ func Write(path string, p File) error {
 // Read reads a file written by Write. It also accepts a file with only "prompt", a
 // file with only "A" and "B", and a PEFT prompt-tuning or LoRA adapter (its directory or weights
 // file), or a run's output directory. Tensors may be F32, F16, BF16 or F64.
+//
+// The file may be untrusted: its sizes are checked before any tensor is read.
 func Read(path string) (File, error) { return ReadIn(nil, path) }
 
 // ReadIn is like [Read], but reads only below the root directories, unless they are
@@ -135,21 +141,53 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 			}
 		}
 	}
-	f, err := checkpoint.OpenIn(roots, path)
-	if err != nil {
+	p, err := readWeights(roots, path, config)
+	if p.config = config; err != nil {
 		return File{}, err
 	}
-	p, err := readAdapter(f, config)
-	if err == nil && f.Has(tensorPEFT) {
-		err = p.encoderRows(config)
-	}
-	if p.config = config; err == nil {
-		err = cmp.Or(p.Validate(), p.checkConfig())
-	}
-	if err := errors.Join(err, f.Close()); err != nil {
+	if err := cmp.Or(p.Validate(), p.checkConfig()); err != nil {
 		return File{}, fmt.Errorf("read %s: %w", path, err)
 	}
 	return p, nil
+}
+
+// readWeights reads an adapter's weights file. config may be nil.
+func readWeights(roots fsutil.Roots, path string, config *peftConfig) (p File, err error) {
+	// Overwriting a memory-mapped file truncates it, after which a read faults.
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if e := recover(); e != nil {
+			err = fmt.Errorf("read %s: the file is corrupt or changed while it was read: %v", path, e)
+		}
+	}()
+	f, err := checkpoint.OpenIn(roots, path)
+	if err != nil {
+		return p, err
+	}
+	defer f.Close()
+	if err = checkLimits(f); err == nil {
+		p, err = readAdapter(f, config)
+	}
+	if err == nil && f.Has(tensorPEFT) {
+		err = p.encoderRows(config)
+	}
+	if err != nil {
+		return p, fmt.Errorf("read %s: %w", path, err)
+	}
+	return p, nil
+}
+
+// Files returns the existing files on which the result of Read(path) depends.
+func Files(path string) (files []string) {
+	path = cmp.Or(InRun(path), path)
+	files = []string{path}
+	if dir, ok := adapterDir(path); ok {
+		files = nil
+		for _, name := range FileNames() {
+			files = append(files, filepath.Join(dir, name))
+		}
+	}
+	return slices.DeleteFunc(files, func(file string) bool { _, err := os.Stat(file); return err != nil })
 }
 
 // adapterDir returns the adapter directory if path is a directory or has the name of a PEFT weights

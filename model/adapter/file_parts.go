@@ -109,6 +109,7 @@ func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string,
 			return nil, err
 		}
 	}
+	slices.SortFunc(p.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
 	switch isLoRA := config != nil && config.PEFTType == peftLoRA; {
 	case isLoRA && len(rest) > 0:
 		err = fmt.Errorf("tensor %s is not supported in a LoRA adapter; merge the adapter with PEFT instead", rest[0])
@@ -213,6 +214,10 @@ func parseLoRAConfig(data []byte) (*peftConfig, error) {
 			return nil, fmt.Errorf("%s: %s = %v is not supported; merge the adapter with PEFT instead",
 				adapterConfig, key, all[key])
 		}
+	}
+	if max(c.Modules.size(), c.Exclude.size(), len(c.Layers)) > maxSelector {
+		return nil, fmt.Errorf("%s: target_modules, exclude_modules or layers_to_transform is too long; shorten it",
+			adapterConfig)
 	}
 	if c.RankStabilized {
 		c.Alpha *= math.Sqrt(float64(c.R))

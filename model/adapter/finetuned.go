@@ -40,7 +40,7 @@ func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
 // readFineTuned reads fineTunedFile from dir.
 func readFineTuned(roots fsutil.Roots, dir string) (File, error) {
 	var file fineTuned
-	data, err := roots.ReadFile(filepath.Join(dir, fineTunedFile))
+	data, err := readSmall(roots, filepath.Join(dir, fineTunedFile))
 	if err = cmp.Or(err, json.Unmarshal(data, &file)); err != nil {
 		return File{}, fmt.Errorf("read %s in %s: %w", fineTunedFile, dir, err)
 	}

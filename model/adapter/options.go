@@ -164,7 +164,7 @@ func (o Options) validatePrompt() error {
 		name, found = "init-text", o.InitText
 	}
 	return cmp.Or(
-		setting.Between("prompt-length", o.PromptLength, 1, 1<<16),
+		setting.Between("prompt-length", o.PromptLength, 1, MaxPromptLength),
 		bottleneck,
 		setting.Require(o.InitFrom == "" || name == "init-from",
 			"init-from", o.InitFrom, "none when init or init-text is set"),

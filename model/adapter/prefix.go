@@ -78,6 +78,9 @@ func (x *Prefix) Validate(dim int) (err error) {
 	if len(x.Layers) == 0 {
 		return errors.New("the per-layer prompt has no layers, want at least one")
 	}
+	if x.Length > MaxPromptLength {
+		return fmt.Errorf("per-layer prompts of length %d, want at most %d", x.Length, MaxPromptLength)
+	}
 	for _, l := range x.Layers {
 		err = cmp.Or(err, checkTensor(l.Name+prefixSuffix, l.Rows, x.Length*dim))
 	}
@@ -196,7 +199,6 @@ func (p *File) readLayer(f *checkpoint.File, name string) error {
 			p.Factors = append(p.Factors, t)
 		}
 	}
-	slices.SortFunc(p.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
 	return nil
 }
 

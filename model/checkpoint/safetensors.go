@@ -79,6 +79,12 @@ func (f *File) Has(name string) bool {
 	return ok
 }
 
+// Shape returns the shape of a tensor without reading it, or nil if there is no such tensor.
+func (f *File) Shape(name string) []int { return slices.Clone(f.tensors[name].shape) }
+
+// DataSize returns the number of bytes that are available to the file's tensors.
+func (f *File) DataSize() int { return len(f.data) }
+
 // Tensor returns the tensor of that name.
 func (f *File) Tensor(name string) (Tensor, error) {
 	e, ok := f.tensors[name]

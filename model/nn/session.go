@@ -141,6 +141,9 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 	return nil
 }
 
+// Interrupt ends the current step with [ErrInterrupted]. Only its yield function may call it.
+func (s *Session) Interrupt() { panic(ErrInterrupted) }
+
 // beginEncoding starts a pass over the sources of new sequences.
 func (s *Session) beginEncoding(batch []*Sequence) *Input {
 	p := &s.m.pass

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model"
@@ -22,6 +23,15 @@ type Preprocessor struct {
 	search                       *model.Search // search is nil for greedy decoding.
 	randomSeed                   bool
 	defaultSource, defaultTarget bool // An adapter's lengths override only defaults.
+
+	last *atomic.Pointer[cachedObjective] // last may be nil.
+}
+
+// cachedObjective saves tokenizing a task's labels again for every input.
+type cachedObjective struct {
+	schema               *Schema
+	maxSource, maxTarget int
+	objective            objective.Objective
 }
 
 // SetGeneration selects beam search or sampling. The zero config selects greedy decoding.
@@ -31,14 +41,16 @@ func (p *Preprocessor) SetGeneration(c GenerationConfig) (err error) {
 	return err
 }
 
-// ForAdapter returns p with the lengths in an adapter's metadata, unless [Config] set them.
+// ForAdapter returns p with the lengths in an adapter's metadata, up to [MaxAdapterLength], unless
+// [Config] set them.
 func (p Preprocessor) ForAdapter(metadata map[string]string) Preprocessor {
 	length := func(key string, fallback int) int {
 		if n, err := strconv.Atoi(metadata[key]); err == nil && n > 0 {
-			return n
+			return min(n, MaxAdapterLength)
 		}
 		return fallback
 	}
+	p.last = new(atomic.Pointer[cachedObjective])
 	if p.defaultSource {
 		p.MaxSource = length("max_source_length", DefaultMaxSourceLength)
 	}
@@ -174,7 +186,17 @@ func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 }
 
 func (in *Input) use(kind objective.Kind) {
-	in.objective = objective.New(kind, in.pre.Encoder, in.schema.Task, in.schema.Template)
+	p, cache := in.pre, in.pre.last != nil && kind == objective.Rank
+	if cache {
+		if c := p.last.Load(); c != nil && c.schema == in.schema && c.maxSource == p.MaxSource &&
+			c.maxTarget == p.MaxTarget {
+			in.objective = c.objective
+			return
+		}
+	}
+	if in.objective = objective.New(kind, p.Encoder, in.schema.Task, in.schema.Template); cache {
+		p.last.Store(&cachedObjective{in.schema, p.MaxSource, p.MaxTarget, in.objective})
+	}
 }
 
 // Generate switches the input to text generation. Its schema must pass [Schema.CheckText].

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
+	"strconv"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -22,6 +23,10 @@ const (
 	DefaultMaxSourceLength = 256
 	DefaultMaxTargetLength = 128
 	NoTruncation           = -1 // valid for MaxSourceLength only
+
+	// MaxAdapterLength caps the lengths that an adapter selects. Attention takes quadratic time, so
+	// only the caller may allow more.
+	MaxAdapterLength = 4096
 )
 
 // BatchSize is the number of inputs per call to the backbone. Results do not depend on it.
@@ -157,26 +162,36 @@ func (cfg Config) openBackbone() (*model.Backbone, error) {
 // SetAdapter replaces the adapter, and the schema with the one in its metadata, without
 // reloading the model. The name identifies the adapter in messages.
 func (p *Pipeline) SetAdapter(name string, file adapter.File) error {
-	schema, err := CheckAdapter(p.backbone, name, file, p.logger)
+	schemas, err := CheckAdapter(p.backbone, name, file, p.logger)
 	if err != nil {
 		return err
 	}
-	p.adapter, p.schema, p.pre = file, schema, p.pre.ForAdapter(file.Metadata)
+	p.adapter, p.schema, p.pre = file, schemas[0], p.pre.ForAdapter(file.Metadata)
 	return nil
 }
 
-// CheckAdapter verifies that an adapter is valid for a model and returns the schema of its first
-// task. See [adapter.File.Check].
-func CheckAdapter(b *model.Backbone, name string, file adapter.File, logger *slog.Logger) (*Schema, error) {
+// CheckAdapter verifies that an untrusted adapter is valid for a model, and that its shapes,
+// templates and labels are within the limits. It returns the schema of each task, or one zero
+// schema if there is none. See [adapter.File.Check].
+func CheckAdapter(b *model.Backbone, name string, file adapter.File, logger *slog.Logger) ([]*Schema, error) {
 	base := adapter.Model{Base: b.Base(), Name: hub.NameOf(b.Name()), Digest: b.Digest()}
-	schema, err := SchemaFromMetadata(file.Metadata, "")
-	if err = cmp.Or(err, file.Check(base, logger.With("adapter", name))); err != nil {
+	logger = logger.With("adapter", name)
+	schemas, err := schemasOf(file.Metadata)
+	if err = cmp.Or(err, file.Check(base, logger)); err != nil {
 		return nil, fmt.Errorf("adapter %s: %w", name, err)
 	}
-	if schema.kind, err = objective.ForAdapter(file.Head, schema.Task, schema.Task); err != nil {
-		return nil, fmt.Errorf("adapter %s: %w", name, err)
+	for _, schema := range schemas {
+		if schema.kind, err = objective.ForAdapter(file.Head, schemas[0].Task, schema.Task); err != nil {
+			return nil, fmt.Errorf("adapter %s: %w", name, err)
+		}
 	}
-	return schema, nil
+	for _, key := range []string{"max_source_length", "max_target_length"} {
+		if n, _ := strconv.Atoi(file.Metadata[key]); n > MaxAdapterLength {
+			logger.Warn("the adapter's length applies only up to a limit; set the maximum length to allow more",
+				key, n, "limit", MaxAdapterLength)
+		}
+	}
+	return schemas, nil
 }
 
 // Backbone returns the underlying model, which is valid until Close.

@@ -1,8 +1,8 @@
 package pipeline
 
 import (
+	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
@@ -27,31 +27,41 @@ func NewSchema(task dataset.Task, template dataset.Template) (*Schema, error) {
 	return schema, err
 }
 
+// schemasOf returns the schema of each task in an adapter's metadata, or one zero Schema.
+func schemasOf(metadata map[string]string) ([]*Schema, error) {
+	tasks, template, err := dataset.DescribedTasks(metadata)
+	if len(tasks) == 0 {
+		return []*Schema{{}}, err
+	}
+	schemas := make([]*Schema, len(tasks))
+	for i, task := range tasks {
+		if schemas[i], err = NewSchema(task, template); err != nil {
+			return nil, err
+		}
+	}
+	return schemas, nil
+}
+
 // SchemaFromMetadata returns the schema of the named task in an adapter's metadata, or of the first
 // task if name is empty. An adapter without tasks has the zero Schema.
 func SchemaFromMetadata(metadata map[string]string, name string) (*Schema, error) {
-	tasks, template, err := dataset.DescribedTasks(metadata)
+	schemas, err := schemasOf(metadata)
 	if err != nil {
 		return nil, err
 	}
-	if len(tasks) == 0 && name == "" {
-		return &Schema{}, nil
-	}
-	if name == "" {
-		return NewSchema(tasks[0], template)
-	}
-	i := slices.IndexFunc(tasks, func(t dataset.Task) bool { return t.Name() == name })
-	if i < 0 {
-		var names []string
-		for _, t := range tasks {
-			names = append(names, t.Name())
+	return FindSchema(schemas, name)
+}
+
+// FindSchema returns the schema of the named task, or the first if name is empty.
+func FindSchema(schemas []*Schema, name string) (*Schema, error) {
+	var names []string
+	for _, schema := range schemas {
+		if name == "" || schema.Task.Name() == name {
+			return schema, nil
 		}
-		if names == nil {
-			names = []string{"none"}
-		}
-		return nil, fmt.Errorf("found task %q, want one of the adapter's: %s", name, strings.Join(names, ", "))
+		names = append(names, cmp.Or(schema.Task.Name(), "none"))
 	}
-	return NewSchema(tasks[i], template)
+	return nil, fmt.Errorf("found task %q, want one of the adapter's: %s", name, strings.Join(names, ", "))
 }
 
 // CheckText returns an error if the schema's adapter cannot generate or score text.

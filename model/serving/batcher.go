@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -72,6 +73,7 @@ type request struct {
 	pending []*task // unfinished queries; those that have started come first
 	since   time.Time
 	running bool // whether it is part of a step in progress
+	alone   bool // whether its steps exclude other requests, after a shared step failed
 	err     error
 	updates chan update // has room for every token if the caller streams, and is unbuffered otherwise
 }
@@ -119,7 +121,8 @@ func (b *Batcher) CheckSize(queries, targets int) error {
 
 // Infer runs the queries as one request and returns their replies in order. It returns ErrTooLarge
 // if they can never run, ErrBusy if they do not fit in the queue now, and ErrClosed after Close.
-// Canceling ctx stops the work after the current step.
+// Canceling ctx stops the work at the next layer, or after a step that other requests share. A
+// panic in the model fails only the request that causes it.
 func (b *Batcher) Infer(ctx context.Context, queries ...Query) ([]model.Reply, error) {
 	return b.Stream(ctx, queries, nil)
 }
@@ -130,21 +133,22 @@ func (b *Batcher) Stream(
 	ctx context.Context, queries []Query, progress func(i int, output []int32),
 ) ([]model.Reply, error) {
 	r, tokens := &request{ctx: ctx, since: time.Now()}, 0
-	sequences := make([]*nn.Sequence, len(queries))
 	for i, q := range queries {
 		err := b.CheckSize(len(queries), len(q.Targets))
 		if err != nil {
 			return nil, err
 		}
-		if sequences[i], err = b.newSequence(q); err != nil {
+		seq, err := b.newSequence(q)
+		if err != nil {
 			return nil, fmt.Errorf("input %d: %w", i, err)
 		}
-		r.pending = append(r.pending, &task{Sequence: sequences[i], query: q, request: r, index: i})
+		r.pending = append(r.pending, &task{Sequence: seq, query: q, request: r, index: i})
 		if progress != nil {
 			tokens += q.MaxNew
 		}
 	}
 	r.updates = make(chan update, tokens)
+	tasks := slices.Clone(r.pending)
 	if err := b.enqueue(r); err != nil {
 		return nil, err
 	}
@@ -163,16 +167,20 @@ func (b *Batcher) Stream(
 		return nil, r.err
 	}
 	replies := make([]model.Reply, len(queries))
-	for i, s := range sequences {
-		replies[i] = s.Reply
+	for i, t := range tasks {
+		replies[i] = t.Reply
 	}
 	return replies, nil
 }
 
-func (b *Batcher) newSequence(q Query) (*nn.Sequence, error) {
+func (b *Batcher) embeddings(p *Adapter) ([]float32, error) {
 	b.cacheMu.Lock()
-	embeddings, err := b.cache.get(q.Adapter)
-	b.cacheMu.Unlock()
+	defer b.cacheMu.Unlock()
+	return b.cache.get(p)
+}
+
+func (b *Batcher) newSequence(q Query) (*nn.Sequence, error) {
+	embeddings, err := b.embeddings(q.Adapter)
 	if err != nil {
 		return nil, err
 	}

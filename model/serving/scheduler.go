@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dptune/dpt/internal/panics"
 	"github.com/dptune/dpt/model/nn"
 )
 
@@ -98,6 +99,9 @@ func (s *scheduler) pick(class int) (batch []*task) {
 			if len(batch) == limit || cost <= 0 || t.StepElems() > elems {
 				return batch
 			}
+			if len(batch) > 0 && batch[0].request != r && (r.alone || batch[0].request.alone) {
+				continue
+			}
 			if !t.Started() && !s.start(t) {
 				continue
 			}
@@ -137,7 +141,10 @@ func (s *scheduler) execute(class int, batch []*task) {
 		stats.Waited = max(stats.Waited, began.Sub(t.request.since))
 	}
 	resumed := began
-	err := s.session.Step(sequences, func() {
+	yield := func() {
+		if !slices.ContainsFunc(batch, func(t *task) bool { return t.request.ctx.Err() == nil }) {
+			s.session.Interrupt()
+		}
 		if class == 0 {
 			return
 		}
@@ -148,7 +155,9 @@ func (s *scheduler) execute(class int, batch []*task) {
 		}
 		resumed = time.Now()
 		s.credit[class] = credit - resumed.Sub(paused)
-	})
+	}
+	err := panics.Catch(func() error { return s.session.Step(sequences, yield) })
+	retry := err != nil && slices.ContainsFunc(batch, func(t *task) bool { return t.request != batch[0].request })
 	s.credit[class] += time.Since(resumed)
 	if stats.Adapters, stats.Took = len(adapters), time.Since(began); s.observe != nil {
 		s.observe(stats)
@@ -157,14 +166,39 @@ func (s *scheduler) execute(class int, batch []*task) {
 		if r := t.request; r.running {
 			r.running, r.since = false, time.Now()
 			s.active = append(slices.DeleteFunc(s.active, func(other *request) bool { return other == r }), r)
+			if retry {
+				s.isolate(r)
+			}
 		}
-		s.advance(t, cmp.Or(err, t.Err))
+		if !retry {
+			failure := panics.Catch(func() error { return s.advance(t, cmp.Or(err, t.Err)) })
+			if r := t.request; failure != nil {
+				r.err = cmp.Or(context.Cause(r.ctx), fmt.Errorf("input %d: %w", t.index, failure))
+			}
+		}
 	}
 	s.active = slices.DeleteFunc(s.active, s.retire)
 }
 
+// isolate restarts the unfinished queries of a request in steps of its own, which shows whether it
+// caused a shared step to fail. Inference is deterministic, so streamed tokens remain valid.
+func (s *scheduler) isolate(r *request) {
+	r.alone = true
+	for _, t := range r.pending {
+		if !t.Started() {
+			continue
+		}
+		fresh, err := s.batcher.newSequence(t.query)
+		if r.err = cmp.Or(r.err, err); err == nil {
+			s.session.Release(t.Sequence)
+			s.batcher.waiting.Add(1)
+			t.Sequence = fresh
+		}
+	}
+}
+
 // advance reports a query's progress after a step, and releases it if it has ended.
-func (s *scheduler) advance(t *task, err error) {
+func (s *scheduler) advance(t *task, err error) error {
 	r, done := t.request, t.Done()
 	if len(t.Output) > t.sent {
 		if t.sent = len(t.Output); cap(r.updates) > 0 {
@@ -179,7 +213,5 @@ func (s *scheduler) advance(t *task, err error) {
 			err = fmt.Errorf("loss %d is %v, want a finite number", i, t.Losses[i])
 		}
 	}
-	if err != nil {
-		r.err = fmt.Errorf("input %d: %w", t.index, err)
-	}
+	return err
 }

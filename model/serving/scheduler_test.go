@@ -3,11 +3,14 @@ package serving
 import (
 	"context"
 	"errors"
+	"reflect"
 	"slices"
 	"testing"
 	"testing/synctest"
 
+	"github.com/dptune/dpt/internal/panics"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/meter"
 	"github.com/dptune/dpt/model/modeltest"
@@ -156,4 +159,40 @@ func TestMemoryLimit(t *testing.T) {
 	if err != nil || len(replies[0].Losses) != 2000 || 4*eng.PeakElems() > limit {
 		t.Errorf("got %v and a peak of %d bytes, want 2000 losses within %d", err, 4*eng.PeakElems(), limit)
 	}
+}
+
+func TestPanicFailsOneRequest(t *testing.T) {
+	withStepper(t, Limits{}, func(t *testing.T, s stepper) {
+		// The head lacks a threshold, which NewAdapter would reject.
+		head := &adapter.Head{Weight: make([]float32, 2*modeltest.DModel), Bias: []float32{0, 0}, MultiLabel: true}
+		head.Thresholds = []float32{0.5}
+		broken, stop := generation(0), generation(3)
+		broken.Adapter = &Adapter{head: head}
+		stop.Stop = func([]int32) bool { panic("bug") }
+
+		var replies [2][]model.Reply
+		for i := range replies {
+			go func() {
+				var err error
+				if replies[i], err = s.Infer(t.Context(), generation(6), generation(4)); err != nil {
+					t.Error(err)
+				}
+			}()
+			if synctest.Wait(); i == 0 {
+				s.drain()
+			}
+		}
+		failing := []chan error{s.submit(t.Context(), broken), s.submit(t.Context(), stop)}
+		if sizes := s.drain(); sizes[1] != 4 {
+			t.Errorf("got steps of %v queries, want all 4 in the second", sizes)
+		}
+		for _, done := range failing {
+			if _, ok := errors.AsType[*panics.Error](<-done); !ok {
+				t.Error("a request that panics does not report it")
+			}
+		}
+		if !reflect.DeepEqual(replies[0], replies[1]) || s.Waiting() != 0 {
+			t.Errorf("got %v with %d waiting, want %v", replies[1], s.Waiting(), replies[0])
+		}
+	})
 }

@@ -38,7 +38,7 @@ func (l *Log) Bind(g *Group) {
 
 // IsTerminal reports whether w is a terminal that supports cursor movement.
 func IsTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
+	f, ok := Raw(w).(*os.File)
 	return ok && term.IsTerminal(int(f.Fd())) && os.Getenv("TERM") != "dumb"
 }
 

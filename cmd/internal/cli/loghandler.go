@@ -30,6 +30,7 @@ type lineHandler struct {
 
 // newLineHandler logs to w, in color if that is a terminal and NO_COLOR (no-color.org) is not set.
 func newLineHandler(w io.Writer, level slog.Level) *lineHandler {
+	w = Raw(w)
 	terminal, ok := w.(interface{ IsTerminal() bool })
 	color := IsTerminal(w) || ok && terminal.IsTerminal()
 	return &lineHandler{mu: new(sync.Mutex), w: w, level: level, color: color && os.Getenv("NO_COLOR") == ""}
@@ -106,7 +107,7 @@ func (h *lineHandler) writeAttr(b *strings.Builder, prefix string, a slog.Attr) 
 		return
 	}
 	b.WriteByte(' ')
-	h.write(b, styleFaint, prefix+a.Key+"=")
+	h.write(b, styleFaint, printable(prefix+a.Key)+"=")
 	b.WriteString(formatValue(v))
 }
 

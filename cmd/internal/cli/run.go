@@ -62,7 +62,7 @@ func (e *Interrupted) Error() string { return fmt.Sprintf("stopped by signal: %v
 func Main(root *Command, args []string) {
 	target, _ := root.find(args)
 	ctx, stop := WithSignals(context.Background(), target.Name, os.Stderr)
-	code := Run(ctx, root, args, IO{In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
+	code := Run(ctx, root, args, IO{In: os.Stdin, Out: protect(os.Stdout), Err: protect(os.Stderr)})
 	stop()
 	os.Exit(code)
 }

@@ -47,7 +47,7 @@ func Fetch() *cli.Command {
 			out = cmd.Arg(0)
 		}
 		if out == "-" {
-			if file, ok := std.Out.(*os.File); ok && cli.IsTerminal(file) {
+			if cli.IsTerminal(std.Out) {
 				return cmd.Usagef("--out -: standard output is a terminal; redirect it or pipe it to tar x")
 			}
 			return fetchArchive(ctx, &f, cmd.Arg(0), log, std)

@@ -76,14 +76,14 @@ func watchJobs(ctx context.Context, read statusSource, write func(io.Writer, *ru
 			return err
 		}
 		var text bytes.Buffer
-		if err := write(&text, s); err != nil {
+		if err := write(cli.Escaped(&text), s); err != nil {
 			return err
 		}
 		shown := text.String()
 		if onTerminal { // Overwrite in place, because clearing the screen would flicker.
 			shown = cursorHome + strings.ReplaceAll(shown, "\n", clearLine+"\n") + clearRest
 		}
-		if _, err := io.WriteString(std.Out, shown); err != nil {
+		if _, err := io.WriteString(cli.Raw(std.Out), shown); err != nil {
 			return err
 		}
 		select {

@@ -36,7 +36,7 @@ func NewLine(w io.Writer) *Line {
 	if !cli.IsTerminal(w) {
 		return nil
 	}
-	return &Line{w: w}
+	return &Line{w: cli.Raw(w)}
 }
 
 // WithLogger returns a Line on w, and a writer and a logger that print above it. The Line is nil if
@@ -60,7 +60,9 @@ func (l *Line) Draw(done, total int64, parts ...string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.ended {
-		l.draw(compose(l.width(), done, total, parts))
+		var line strings.Builder
+		_, _ = io.WriteString(cli.Printable(&line), compose(l.width(), done, total, parts))
+		l.draw(line.String())
 	}
 }
 
@@ -78,7 +80,7 @@ func (l *Line) Stop() {
 }
 
 // Above returns a writer that prints complete lines above the bar.
-func (l *Line) Above() io.Writer { return above{l} }
+func (l *Line) Above() io.Writer { return cli.Escaped(above{l}) }
 
 type above struct{ l *Line }
 

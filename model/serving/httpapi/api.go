@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -168,6 +169,9 @@ func (s *Server) parseRequest(r *http.Request) (
 		return req, nil, nil, nil, err
 	}
 	for i, input := range req.Inputs {
+		if err := context.Cause(r.Context()); err != nil {
+			return req, nil, nil, nil, err
+		}
 		q, err := pre.ParseInput(schema, input)
 		if err != nil {
 			return req, nil, nil, nil, badRequest("input %d: %v", i, err)
@@ -202,7 +206,7 @@ func (s *Server) respond(
 
 // checkDecoder rejects an adapter that cannot generate or score text.
 func (p *Adapter) checkDecoder() error {
-	if err := p.schemas[""].CheckText(); err != nil {
+	if err := p.schemas[0].CheckText(); err != nil {
 		return badRequest("%s: %v; use /v1/classify", p.Name, err)
 	}
 	return nil

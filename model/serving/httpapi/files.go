@@ -1,8 +1,8 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/internal/panics"
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -21,23 +22,36 @@ const PollInterval = time.Second
 
 // Files keeps a Library in sync with adapter files. It is not safe for concurrent use.
 type Files struct {
-	library *Library
-	logger  *slog.Logger
-	named   map[string]string   // paths by name
-	dir     string              // "" if there is none
-	seen    map[string]seenFile // by name
+	library  *Library
+	logger   *slog.Logger
+	named    map[string]string  // paths by name
+	dir      string             // "" if there is none
+	seen     map[string]version // the files at the last load, by name
+	changing map[string]version // the files that the last scan postponed, by name
 }
 
-// seenFile records the state of an adapter file at its last load.
-type seenFile struct {
-	path string
-	info fs.FileInfo // nil if the file was missing
+// version describes all files of an adapter, by path.
+type version map[string]fs.FileInfo
+
+func versionOf(path string) version {
+	v := version{}
+	for _, file := range adapter.Files(path) {
+		if info, err := os.Stat(file); err == nil {
+			v[file] = info
+		}
+	}
+	return v
 }
+
+func (v version) equal(other version) bool { return maps.EqualFunc(v, other, sameFile) }
 
 // NewFiles returns a loader for the named paths and, if dir is not empty, for the adapters in dir:
 // NAME.safetensors files, PEFT adapter directories and run directories.
 func NewFiles(l *Library, named map[string]string, dir string, logger *slog.Logger) *Files {
-	return &Files{library: l, logger: logger, named: named, dir: dir, seen: map[string]seenFile{}}
+	return &Files{
+		library: l, logger: logger, named: named, dir: dir,
+		seen: map[string]version{}, changing: map[string]version{},
+	}
 }
 
 // Load performs the initial load. An invalid named adapter is an error; an invalid adapter in the
@@ -74,7 +88,8 @@ func (f *Files) Watch(ctx context.Context) {
 }
 
 // Poll reloads changed files and removes adapters that were deleted from the directory. If a new
-// version is invalid, the previous one is kept.
+// version is invalid, the previous one is kept. An adapter of several files is replaced only once
+// two scans find the same files, so that new weights are not served with an old config.
 func (f *Files) Poll() error {
 	paths := maps.Clone(f.named)
 	if paths == nil {
@@ -88,7 +103,7 @@ func (f *Files) Poll() error {
 		for _, e := range entries {
 			name := strings.TrimSuffix(e.Name(), ".safetensors")
 			path := filepath.Join(f.dir, e.Name())
-			if strings.HasPrefix(name, ".") || paths[name] != "" || adapterFile(path) == "" {
+			if strings.HasPrefix(name, ".") || paths[name] != "" || !isAdapter(path) {
 				continue
 			}
 			paths[name] = path
@@ -106,6 +121,7 @@ func (f *Files) Poll() error {
 	for name := range f.seen {
 		if paths[name] == "" {
 			delete(f.seen, name)
+			delete(f.changing, name)
 			f.library.Remove(name)
 			f.logger.Info("adapter removed because its file was deleted", "adapter", name)
 		}
@@ -113,70 +129,47 @@ func (f *Files) Poll() error {
 	return nil
 }
 
-// adapterFile returns the file to watch for the adapter at path, or "" if path holds no adapter.
-func adapterFile(path string) string {
-	info, err := os.Stat(path)
-	if err != nil {
-		return ""
-	}
-	if !info.IsDir() {
-		if strings.HasSuffix(path, ".safetensors") {
-			return path
-		}
-		return ""
-	}
-	if best := adapter.InRun(path); best != "" {
-		return best
-	}
-	for _, name := range []string{"adapter_model.safetensors", "adapter_model.bin"} {
-		file := filepath.Join(path, name)
-		if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() {
-			return file
-		}
-	}
-	return ""
+// isAdapter reports whether an entry of the adapter directory has an adapter's weights.
+func isAdapter(path string) bool {
+	return slices.ContainsFunc(adapter.Files(path), func(file string) bool {
+		return filepath.Ext(file) == ".safetensors" || file != path && filepath.Ext(file) == ".bin"
+	})
 }
 
-// changed reports whether an adapter's file changed since it was last loaded.
+// changed reports whether an adapter's files are due to be loaded.
 func (f *Files) changed(name, path string) bool {
 	old, ok := f.seen[name]
-	file := adapterFile(path)
-	if file == "" {
-		file = path
+	now, last := versionOf(path), f.changing[name]
+	delete(f.changing, name)
+	switch {
+	case ok && (len(now) == 0 || now.equal(old)): // Keep serving a named adapter that was deleted.
+		return false
+	case f.library.Get(name) != nil && max(len(now), len(old)) > 1 && !now.equal(last):
+		f.changing[name] = now
+		return false
 	}
-	info, err := os.Stat(file)
-	if errors.Is(err, fs.ErrNotExist) && ok {
-		return false // Keep serving a named adapter whose file was deleted.
-	}
-	return !ok || old.path != file || err != nil || old.info == nil || !sameFile(old.info, info)
+	return true
 }
 
-// sameFile reports whether a file's identity, size and modification time are unchanged.
+// sameFile reports whether a file's identity, size, mode and modification time are unchanged.
 func sameFile(old, now fs.FileInfo) bool {
-	return os.SameFile(old, now) && old.Size() == now.Size() && old.ModTime().Equal(now.ModTime())
+	return os.SameFile(old, now) && old.Size() == now.Size() && old.Mode() == now.Mode() &&
+		old.ModTime().Equal(now.ModTime())
 }
 
 func (f *Files) read(name, path string) error {
 	// Stat before reading, so that a concurrent change triggers another reload.
-	file := adapterFile(path)
-	if file == "" {
-		file = path
-	}
-	info, err := os.Stat(file)
-	f.seen[name] = seenFile{path: file, info: info}
-	if err != nil {
-		return err
-	}
-	from := path
-	if file == adapter.InRun(path) {
-		from = file
-	}
+	f.seen[name] = versionOf(path)
+	from := cmp.Or(adapter.InRun(path), path)
 	p, err := adapter.Read(from)
 	if err != nil {
 		return err
 	}
+	if len(f.seen[name]) > 1 && !f.seen[name].equal(versionOf(path)) {
+		return fmt.Errorf("read %s: its files changed while they were read", from)
+	}
 	reload := f.library.Get(name) != nil
-	if err := f.library.Set(name, from, p); err != nil {
+	if err := panics.Catch(func() error { return f.library.Set(name, from, p) }); err != nil {
 		return err
 	}
 	f.logger.Info("adapter loaded", "adapter", name, "from", from, "step", p.Metadata["step"], "reload", reload)

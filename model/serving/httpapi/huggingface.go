@@ -104,7 +104,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	t := textRequest{texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, maxTokensName: "max_new_tokens"}
-	classifies := p.schemas[""].Labels != nil && req.Stream == nil && params.MaxNewTokens == nil &&
+	classifies := p.schemas[0].Labels != nil && req.Stream == nil && params.MaxNewTokens == nil &&
 		params.Stop == nil && params.Details == nil && params.ReturnFullText == nil
 	if !classifies {
 		// As in Text Generation Inference, a sampling parameter implies do_sample.
@@ -113,7 +113,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		}
 		t.generation = params.GenerationConfig
 	}
-	if err := s.prepare(p, &t); err != nil {
+	if err := s.prepare(r.Context(), p, &t); err != nil {
 		return err
 	}
 	switch {
@@ -178,7 +178,7 @@ func (t *textRequest) details(i int, result textResult) *generationDetails {
 // inferLabels responds with the top_k labels of each input, most probable first.
 func (s *Server) inferLabels(w http.ResponseWriter, r *http.Request, t *textRequest, params parameters) error {
 	topK, function := *cmp.Or(params.TopK, new(0)), "softmax"
-	if params.TopK = nil; t.adapter.schemas[""].Task.MultiLabel() {
+	if params.TopK = nil; t.adapter.schemas[0].Task.MultiLabel() {
 		function = "sigmoid"
 	}
 	switch err := rejectSet(params.GenerationConfig, "on classification"); {

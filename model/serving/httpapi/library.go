@@ -22,15 +22,12 @@ type Adapter struct {
 	Metadata map[string]string
 	From     string // source file or job
 	Loaded   time.Time
-	schemas  map[string]*pipeline.Schema // keyed by task name; "" is the first task
+	schemas  []*pipeline.Schema
 }
 
 // Schema returns the schema of the named task, or of the first task if the name is empty.
 func (p *Adapter) Schema(task string) (*pipeline.Schema, error) {
-	if f, ok := p.schemas[task]; ok {
-		return f, nil
-	}
-	return pipeline.SchemaFromMetadata(p.Metadata, task)
+	return pipeline.FindSchema(p.schemas, task)
 }
 
 // Library holds adapters by name. It is safe for concurrent use.
@@ -85,7 +82,7 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 	if err := CheckName(name); err != nil {
 		return err
 	}
-	first, err := pipeline.CheckAdapter(l.backbone, from, file, l.logger)
+	schemas, err := pipeline.CheckAdapter(l.backbone, from, file, l.logger)
 	if err != nil {
 		return err
 	}
@@ -94,10 +91,7 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 		return fmt.Errorf("adapter %s: %w", from, err)
 	}
 	p := &Adapter{Adapter: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
-	p.schemas = map[string]*pipeline.Schema{"": first}
-	if task := first.Task.Name(); task != "" {
-		p.schemas[task] = first
-	}
+	p.schemas = schemas
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -134,7 +134,7 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if err := s.prepare(p, &t); err != nil {
+	if err := s.prepare(r.Context(), p, &t); err != nil {
 		return err
 	}
 	out := completionWriter{w: w, chat: chat, stream: c.Stream, role: "assistant", res: completionResponse{

@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/internal/connlimit"
 	"github.com/dptune/dpt/internal/httpguard"
+	"github.com/dptune/dpt/internal/panics"
 	"github.com/dptune/dpt/internal/theme"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
@@ -148,7 +149,7 @@ func (s *Server) endpoint(pattern string, f func(w http.ResponseWriter, r *http.
 		r.Body = http.MaxBytesReader(w, r.Body, s.MaxBody)
 		err := s.authorize(r)
 		if err == nil {
-			err = f(w, r)
+			err = panics.Catch(func() error { return f(w, r) })
 		}
 		code := http.StatusOK
 		if err != nil {

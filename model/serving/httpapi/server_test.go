@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,6 +21,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/objective"
 	"github.com/dptune/dpt/model/pipeline"
@@ -369,5 +371,64 @@ func TestFiles(t *testing.T) {
 	bad := map[string]string{"x": filepath.Join(dir, "bad.safetensors")}
 	if err := NewFiles(f.Library, bad, "", f.Logger).Load(); err == nil {
 		t.Error("a named adapter that cannot be read is no error")
+	}
+}
+
+func TestAdapterFilesAreOneUnit(t *testing.T) {
+	f, dir := serve(t, nil), t.TempDir()
+	files := NewFiles(f.Library, nil, dir, f.Logger)
+	weights := func(rows int) {
+		const dim = modeltest.DModel
+		tensor := checkpoint.F32("prompt_embeddings", []int{rows, dim}, make([]float32, rows*dim))
+		if err := checkpoint.Write(filepath.Join(dir, "a", "adapter_model.safetensors"),
+			[]checkpoint.Tensor{tensor}, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	config := func(tokens int) {
+		testutil.WriteFile(t, filepath.Join(dir, "a", "adapter_config.json"),
+			fmt.Appendf(nil, `{"peft_type": "PROMPT_TUNING", "num_virtual_tokens": %d}`, tokens))
+	}
+	if err := os.Mkdir(filepath.Join(dir, "a"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for i, step := range []struct {
+		write       func(int)
+		value, want int
+	}{
+		{weights, 8, 0}, {config, 4, 4}, // The config arrives late.
+		{config, 2, 4}, {weights, 4, 4}, {nil, 0, 2}, // The old weights are not used with the new config.
+		{weights, 20, 2}, {config, 10, 2}, {nil, 0, 10},
+	} {
+		if step.write != nil {
+			step.write(step.value)
+		}
+		err, got := files.Poll(), 0
+		if p := f.Library.Get("a"); p != nil {
+			got = p.Length()
+		}
+		if got != step.want || err != nil {
+			t.Errorf("scan %d: got %d virtual tokens and %v, want %d", i, got, err, step.want)
+		}
+	}
+}
+
+func TestHandlerPanicIsAnError(t *testing.T) {
+	w := httptest.NewRecorder()
+	h := serve(t, nil).endpoint("POST /{$}", func(http.ResponseWriter, *http.Request) error { panic("bug") })
+	if h.ServeHTTP(w, httptest.NewRequest("POST", "/", nil)); w.Code != 500 || !json.Valid(w.Body.Bytes()) {
+		t.Errorf("got %d %s, want 500 and JSON", w.Code, w.Body)
+	}
+}
+
+func TestAdapterLengthsAreCapped(t *testing.T) {
+	p, err := pipeline.Open(t.Context(), pipeline.Config{Model: modelDir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	pre := p.Preprocessor().ForAdapter(map[string]string{"max_source_length": "99999999", "max_target_length": "9999"})
+	if pre.MaxSource != pipeline.MaxAdapterLength || pre.MaxTarget != pipeline.MaxAdapterLength {
+		t.Errorf("got lengths %d and %d, want %d", pre.MaxSource, pre.MaxTarget, pipeline.MaxAdapterLength)
 	}
 }

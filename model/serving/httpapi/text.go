@@ -44,7 +44,7 @@ type textResult struct {
 }
 
 // prepare validates a request for an adapter and applies the task's template.
-func (s *Server) prepare(p *Adapter, t *textRequest) (err error) {
+func (s *Server) prepare(ctx context.Context, p *Adapter, t *textRequest) (err error) {
 	t.adapter = p
 	if len(t.stops) > maxStops || slices.ContainsFunc(t.stops, func(s string) bool { return len(s) > maxStopBytes }) {
 		return badRequest("too many or too long stop sequences, want at most %d of %d bytes", maxStops, maxStopBytes)
@@ -52,11 +52,14 @@ func (s *Server) prepare(p *Adapter, t *textRequest) (err error) {
 	if t.pre, err = s.preprocessor(t.adapter, t.generation, t.maxTokensName, t.maxTokens); err != nil {
 		return err
 	}
-	schema := t.adapter.schemas[""]
+	schema := t.adapter.schemas[0]
 	if err := s.Batcher.CheckSize(len(t.texts), len(schema.Labels)); err != nil {
 		return err
 	}
 	for i, text := range t.texts {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		in, err := t.pre.Message(schema, text)
 		if err != nil {
 			return badRequest("input %d: %v", i, err)

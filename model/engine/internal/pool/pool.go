@@ -3,8 +3,11 @@ package pool
 
 import (
 	"fmt"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
+
+	"github.com/dptune/dpt/internal/panics"
 )
 
 // Task is work divided into independent parts. Do runs part i. The worker index is unique among
@@ -29,6 +32,7 @@ type Pool struct {
 	next    atomic.Int64
 	busy    sync.WaitGroup
 	exited  sync.WaitGroup
+	failure atomic.Pointer[panics.Error]
 }
 
 // New starts a pool of the caller and workers-1 goroutines.
@@ -56,7 +60,8 @@ func (p *Pool) String() string {
 	return fmt.Sprintf("%d threads", p.workers)
 }
 
-// Run returns when all parts have run.
+// Run returns when all parts have run. If a part panics, Run panics on the caller's goroutine once
+// the others have stopped, and the pool remains usable.
 func (p *Pool) Run(parts int, t Task) {
 	helpers := min(p.workers, parts) - 1
 	if helpers <= 0 {
@@ -74,9 +79,17 @@ func (p *Pool) Run(parts int, t Task) {
 	p.drain(0)
 	p.busy.Wait()
 	p.task = nil
+	if e := p.failure.Swap(nil); e != nil {
+		panic(e)
+	}
 }
 
 func (p *Pool) drain(worker int) {
+	defer func() {
+		if v := recover(); v != nil {
+			p.failure.CompareAndSwap(nil, &panics.Error{Value: v, Stack: debug.Stack()})
+		}
+	}()
 	for {
 		i := p.next.Add(1) - 1
 		if i >= p.parts {

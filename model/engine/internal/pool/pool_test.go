@@ -1,8 +1,11 @@
 package pool
 
 import (
+	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/dptune/dpt/internal/panics"
 )
 
 type count struct {
@@ -39,5 +42,26 @@ func TestRun(t *testing.T) {
 			}
 		}
 		p.Close()
+	}
+}
+
+func TestPanicReachesTheCaller(t *testing.T) {
+	p := New(3)
+	defer p.Close()
+	for _, fail := range []bool{true, false} {
+		var started sync.WaitGroup
+		started.Add(3)
+		err := panics.Catch(func() error {
+			p.Run(3, Func(func(_, worker int) {
+				started.Done()
+				if started.Wait(); fail && worker > 0 {
+					panic("bug")
+				}
+			}))
+			return nil
+		})
+		if (err != nil) != fail {
+			t.Errorf("got %v, want an error: %v", err, fail)
+		}
 	}
 }

@@ -1,0 +1,49 @@
+package dataset
+
+import (
+	"fmt"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
+)
+
+// A task config may come from an untrusted adapter or job. These limits keep the cost of an input
+// proportional to its size.
+const (
+	maxTasks        = 256
+	maxLabels       = 1 << 16
+	maxLabel        = 512     // bytes of a label's value, target or name
+	maxTargets      = 1 << 20 // bytes of all targets of a template
+	maxTemplate     = 16 << 10
+	maxPlaceholders = 256
+	maxRepeats      = 8 // placeholders of one field
+)
+
+// checkLimits bounds the number and the lengths of the labels.
+func (d TaskConfig) checkLimits() error {
+	if len(d.Labels) > maxLabels {
+		return fmt.Errorf("%d labels, want at most %d", len(d.Labels), maxLabels)
+	}
+	for _, l := range d.Labels {
+		if max(len(l.Data), len(l.Target), len(l.Name)) > maxLabel {
+			return fmt.Errorf("label %s is longer than %d bytes; shorten it", rows.Clip(l.Data), maxLabel)
+		}
+	}
+	return nil
+}
+
+// checkLimits bounds the factor by which a template enlarges a row.
+func (p pattern) checkLimits() error {
+	uses, total := map[string]int{}, 0
+	for _, one := range p {
+		if !one.field {
+			continue
+		}
+		if uses[one.text]++; uses[one.text] > maxRepeats {
+			return fmt.Errorf("field %s occurs more than %d times", rows.Clip(one.text), maxRepeats)
+		}
+		if total++; total > maxPlaceholders {
+			return fmt.Errorf("more than %d placeholders; join some of the fields", maxPlaceholders)
+		}
+	}
+	return nil
+}
