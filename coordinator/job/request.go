@@ -61,14 +61,15 @@ func (s *Settings) MakeAbsolute() error {
 	return nil
 }
 
-// Extend sets the total steps or epochs for resuming a job that ran with spec. If both are zero,
-// the length is unchanged, which is an error if the job has finished.
+// Extend sets the total steps or epochs for resuming a job that ran with spec. If both are zero or
+// repeat the job's total, the length is unchanged, which is an error if the job has finished.
 func (s *Settings) Extend(spec Spec, finished bool, steps int64, epochs int) error {
 	switch total := cmp.Or(steps, int64(epochs)*spec.StepsPerEpoch); {
 	case steps != 0 && epochs != 0:
 		return errors.New("specify either steps or epochs")
 	case total == 0 && finished:
 		return errors.New("it has finished; specify more steps or epochs to extend it")
+	case total == spec.Steps && !finished: // An interrupted extension is run again.
 	case total != 0 && total <= spec.Steps:
 		return fmt.Errorf("got a total of %d steps, want more than its %d", total, spec.Steps)
 	case total != 0:

@@ -31,7 +31,9 @@ var restoredFlags = []string{
 func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) error {
 	f, err := readResumable(dir)
 	if err == nil {
-		err = f.Request.Extend(f.Settings, f.Finished, r.Steps, r.Epochs)
+		// Like dpt train, a command that is repeated after its last step completes the outputs.
+		repeated := cmp.Or(r.Steps, int64(r.Epochs)*f.Settings.StepsPerEpoch) == f.Settings.Steps
+		err = f.Request.Extend(f.Settings, f.Finished && !repeated, r.Steps, r.Epochs)
 	}
 	if err != nil {
 		return cli.Permanent(fmt.Errorf("cannot resume %s: %w", dir, err))
