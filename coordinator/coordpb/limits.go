@@ -6,8 +6,8 @@ const (
 	MaxMessage = 64 << 20
 	// MaxNameLength is the maximum length of a name or address in bytes.
 	MaxNameLength = 256
-	// MaxSettings is the maximum size of a job's JSON settings in bytes.
-	MaxSettings = 32 << 10
+	// MaxSettings is the maximum size of a job's JSON settings in bytes. They include the labels.
+	MaxSettings = 2 << 20
 	// MaxFirstSettings is the limit for the first request on a connection, which has a small read
 	// budget. A client with larger settings must make another call first.
 	MaxFirstSettings = 4 << 10

@@ -14,7 +14,10 @@ const (
 	// maxNameLength bounds a job's name and its id, in bytes.
 	maxNameLength = 256
 	// maxRequest bounds a job's settings, in bytes.
-	maxRequest = 64 << 10
+	maxRequest = 2 << 20
+	// A job whose settings exceed smallRequest bytes, typically because of its labels, is large. The
+	// large queued jobs and the large ended jobs each share largeBudget bytes, which bounds snapshots.
+	smallRequest, largeBudget = 64 << 10, 32 << 20
 	// keptArchives is the number of recently ended jobs whose full state is retained, so that a
 	// lagging replica can still write their outputs.
 	keptArchives = 4
@@ -111,9 +114,22 @@ func enqueueJob(m *Machine, e *fsmpb.JobQueued) error {
 		return reject("job %q with id %s: a job with that name or id already exists", e.Name, e.JobId)
 	case len(m.queue) >= maxQueued:
 		return reject("job %q: the queue is full (%d jobs)", e.Name, maxQueued)
+	case !hasRoom(m, e.Request):
+		return reject("job %q: the queue is full (%d bytes of large settings)", e.Name, largeBudget)
 	}
 	m.queue = append(m.queue[:len(m.queue):len(m.queue)], Queued{ID: e.JobId, Name: e.Name, Request: e.Request})
 	return nil
+}
+
+// hasRoom reports whether a request fits in the queue's largeBudget.
+func hasRoom(m *Machine, request []byte) bool {
+	total := len(request)
+	for _, q := range m.queue {
+		if len(q.Request) > smallRequest {
+			total += len(q.Request)
+		}
+	}
+	return len(request) <= smallRequest || total <= largeBudget
 }
 
 // cancelJob cancels a queued or running job. If the entry has a reason, the queued job fails
@@ -186,11 +202,19 @@ func (m *Machine) archiveJob() {
 	addEnded(m, e)
 }
 
-// addEnded appends an ended job and enforces keptEnded and keptArchives. Slices returned by Ended
-// remain valid.
+// addEnded appends an ended job and enforces keptEnded, largeBudget and keptArchives. Slices
+// returned by Ended remain valid.
 func addEnded(m *Machine, e *Ended) {
 	m.ended = append(m.ended[max(0, len(m.ended)+1-keptEnded):len(m.ended):len(m.ended)], e)
-	kept := 0
+	kept, large := 0, 0
+	for i, e := range slices.Backward(m.ended) {
+		if len(e.Request) <= smallRequest {
+			continue
+		}
+		if large += len(e.Request) + len(e.Spec); large > largeBudget && e.archive == nil {
+			m.ended = slices.Delete(slices.Clone(m.ended), i, i+1)
+		}
+	}
 	for i := len(m.ended) - 1; i >= 0; i-- {
 		if m.ended[i].archive == nil {
 			continue

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -142,7 +143,7 @@ func TestQueueBounds(t *testing.T) {
 		{"a long name", &fsmpb.JobQueued{JobId: "a", Name: strings.Repeat("x", maxNameLength+1), Request: []byte("{}")},
 			"want names of 1 to 256 bytes"},
 		{"long settings", &fsmpb.JobQueued{JobId: "a", Name: "a", Request: make([]byte, maxRequest+1)},
-			"settings of 65537 bytes"},
+			"settings of 2097153 bytes"},
 	} {
 		mustReject(t, m, c.name, &fsmpb.Entry{Body: &fsmpb.Entry_JobQueued{JobQueued: c.job}}, c.want)
 	}
@@ -176,5 +177,35 @@ func TestStartAfterUsersCall(t *testing.T) {
 		mustApply(t, m, before...)
 		mustReject(t, m, name, started("a", 1), ErrNotNext.Error())
 		mustApply(t, m, queued("c"))
+	}
+}
+
+func TestLargeSettingsShareABudget(t *testing.T) {
+	const fit = largeBudget / maxRequest
+	m, request := New(), make([]byte, maxRequest)
+	large := func(i int) *fsmpb.Entry {
+		e := queued(fmt.Sprint(i))
+		e.GetJobQueued().Request = request
+		return e
+	}
+	apply := func(e *fsmpb.Entry) error { // This skips mustApply's snapshots of the whole state.
+		if q := e.GetJobQueued(); q != nil {
+			return enqueueJob(m, q)
+		}
+		return cancelJob(m, e.GetJobCancelled())
+	}
+	err := errors.Join(apply(queued("small")), apply(cancelled("small", "")))
+	for i := range fit {
+		err = errors.Join(err, apply(large(i)))
+	}
+	if err := apply(large(fit)); !errors.Is(err, ErrRejected) {
+		t.Errorf("got %v, want a full queue", err)
+	}
+	err = errors.Join(err, apply(queued("other")), apply(cancelled("0", "")), apply(large(fit)))
+	for i := range fit {
+		err = errors.Join(err, apply(cancelled(fmt.Sprint(i+1), "")))
+	}
+	if got := endedNames(m); err != nil || len(got) != fit+1 || got[0] != "small cancelled" || got[1] != "1 cancelled" {
+		t.Errorf("got %q and %v, want all but the oldest large job", got, err)
 	}
 }

@@ -47,6 +47,8 @@ func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
 		return reject("resume job %s with settings of %d bytes, want 1 to %d", e.JobId, len(e.Request), maxRequest)
 	case len(m.queue) >= maxQueued:
 		return reject("resume job %s: the queue is full (%d jobs)", e.JobId, maxQueued)
+	case !hasRoom(m, e.Request):
+		return reject("resume job %s: the queue is full (%d bytes of large settings)", e.JobId, largeBudget)
 	}
 	ended := m.ended[i]
 	q := Queued{ID: ResumedID(ended.ID), Name: ended.Name, Request: e.Request}

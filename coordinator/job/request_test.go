@@ -1,9 +1,11 @@
 package job_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
 )
 
 func TestExtend(t *testing.T) {
@@ -22,5 +24,25 @@ func TestExtend(t *testing.T) {
 			err == nil && s.Steps != c.want {
 			t.Errorf("%+v: got %d steps and %v", c, s.Steps, err)
 		}
+	}
+}
+
+func TestRequestHoldsThousandsOfLabels(t *testing.T) {
+	d := dataset.TaskConfig{Name: "many", Source: "{text}", Answer: "label"}
+	for i := range 10_000 {
+		d.Labels = append(d.Labels, dataset.Label{Data: fmt.Sprint("a_rather_long_product_category_", i)})
+	}
+	task, err := dataset.NewTask(d)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := job.DefaultSettings()
+	s.Model, s.Data, s.Task, s.TaskConfigs = "model", "data", d.Name, []dataset.TaskConfig{task.Config()}
+	request, err := s.Request()
+	if err == nil {
+		s, err = job.ParseRequest(request)
+	}
+	if err != nil || len(s.TaskConfigs[0].Labels) != len(d.Labels) {
+		t.Errorf("got %v, want all labels", err)
 	}
 }
