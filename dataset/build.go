@@ -2,6 +2,9 @@ package dataset
 
 import (
 	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -42,6 +45,20 @@ type Example struct {
 
 // size estimates the memory of an example in bytes.
 func (e Example) size() int64 { return int64(len(e.Source)) + 256 }
+
+// isEmpty reports whether all fields of the source are blank.
+func (e Example) isEmpty() bool {
+	return len(e.Fields) > 0 && !slices.ContainsFunc(e.Fields, func(f tokenizer.Span) bool {
+		return strings.TrimSpace(e.Source[f.Start:f.End]) != ""
+	})
+}
+
+// warnEmpty warns about n examples without input text.
+func warnEmpty(log *slog.Logger, n int) {
+	if n > 0 {
+		log.Warn("examples have no input text and are used as they are; fill in or remove their rows", "examples", n)
+	}
+}
 
 // builder accumulates the examples of a split. It is not safe for concurrent use.
 type builder struct {

@@ -37,7 +37,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	if opt.File != "" {
 		d.Files = map[string]string{splitTrain: "./" + opt.File}
 	}
-	if err := d.inferSplitColumn(fsys); err != nil {
+	if err := d.inferSplitColumn(fsys, log); err != nil {
 		return d, err
 	}
 	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
@@ -103,7 +103,7 @@ func (d TaskConfig) scan(fsys fs.FS, extra []string, visit func(rows.Object)) ([
 }
 
 // inferSplitColumn sets SplitColumn if a column assigns the training file's rows to several splits.
-func (d *TaskConfig) inferSplitColumn(fsys fs.FS) error {
+func (d *TaskConfig) inferSplitColumn(fsys fs.FS, log *slog.Logger) error {
 	found := map[[2]string]bool{} // The keys are a column and a split, or "" for another value.
 	files, err := d.scan(fsys, splitColumns, func(o rows.Object) {
 		for _, column := range splitColumns {
@@ -112,6 +112,10 @@ func (d *TaskConfig) inferSplitColumn(fsys fs.FS) error {
 	})
 	for _, column := range splitColumns {
 		has := func(split string) bool { return found[[2]string{column, split}] }
+		if err == nil && column != d.Answer && has("") && (has(splitTrain) || has(splitVal) || has(splitTest)) {
+			log.Warn("ignoring a column that names splits, so all rows count as training rows; to use it, give "+
+				"every row the value train, val or test", "column", column)
+		}
 		if err != nil || column == d.Answer || has("") || !has(splitTrain) || !has(splitVal) && !has(splitTest) {
 			continue
 		}

@@ -55,8 +55,8 @@ func (c *labelColumn) infer(d *TaskConfig) error {
 			key := labelKey(label)
 			spellings[key] = cmp.Or(spellings[key], normalLabel(label))
 			if labels[i] = spellings[key]; slices.Contains(labels[:i], labels[i]) {
-				return fmt.Errorf("has %s, which repeats a label; token-level tags and counts are not supported",
-					rows.Clip(value))
+				return fmt.Errorf("has %s, which repeats a label; token-level tags, counts and "+
+					"probabilities are not supported", rows.Clip(value))
 			}
 			classes[labels[i]] += c.counts[value]
 		}
@@ -91,16 +91,19 @@ func (c *labelColumn) infer(d *TaskConfig) error {
 }
 
 // hasDecimalCommas reports whether the values are numbers such as "2,5" rather than pairs of
-// labels. A pair would not repeat its label or have a leading zero, and "0,3" proves nothing.
+// labels. A pair would not repeat its label or have a leading zero, and "0,3" proves nothing
+// unless every value ends in ",0" or ",5", as ratings do.
 func (c *labelColumn) hasDecimalCommas() (found bool) {
+	halves := len(c.counts) > 2
 	for value := range c.counts {
 		whole, fraction, ok := strings.Cut(value, ",")
 		if value != "" && !isInteger(whole) || ok && !isInteger(fraction) {
 			return false
 		}
 		found = found || ok && (whole == fraction || len(fraction) > 1 && fraction[0] == '0')
+		halves = halves && (value == "" || fraction == "0" || fraction == "5")
 	}
-	return found
+	return found || halves
 }
 
 // inferEncoding detects lists, separators and vectors. For vectors, it also sets the labels.

@@ -156,6 +156,7 @@ func TestInferLabels(t *testing.T) {
 		{`-1 & 1`, `[-1 1] ["-1" "1"]`, ""},
 		{`2.5 & 2.5 & 1 & 1`, "continuous scores", ""},
 		{`"2,5" & "3,05"`, "continuous scores", ""},
+		{`"3,5" & "4,0" & "1,5"`, "continuous scores", ""},
 		{`[0.1,0.9] & [0.8,0.2]`, "continuous scores", ""},
 		{`"a" & "b" & "c" & "d" & "d"`, "3 occur once", ""},
 		{`["O","O","B"] & ["O"]`, "repeats a label", ""},
@@ -295,5 +296,16 @@ func TestOpenTable(t *testing.T) {
 		if err != io.EOF || fmt.Sprint(got) != tt.want {
 			t.Errorf("%q: got %v, %v, want %s", tt.data, got, err, tt.want)
 		}
+	}
+}
+
+func TestQuestionableRowsAreReported(t *testing.T) {
+	fsys := fstest.MapFS{"all.csv": {Data: []byte("t,l,split\na,y,train\n ,n,train\nb,n,holdout\n")}}
+	var text strings.Builder
+	task, log := inferTask(t, fsys, "all.csv", &text), slog.New(slog.NewTextHandler(&text, nil))
+	must(LoadTraining(fsys, task, "")).Describe(log)
+	must(Load(fsys, task, "train", "")).Warn(0, log)
+	if got := text.String(); !strings.Contains(got, "column=split") || strings.Count(got, "no input text") != 2 {
+		t.Errorf("logged %q, want warnings about the split column and the empty input", got)
 	}
 }

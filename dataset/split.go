@@ -65,6 +65,13 @@ func (s Skipped) Warn(log *slog.Logger) {
 func (s *Split) Warn(overlap int, log *slog.Logger) {
 	log = log.With("task", s.Task.Name(), "split", s.Name)
 	s.Skipped.Warn(log)
+	empty := 0
+	for _, e := range s.Eval {
+		if e.isEmpty() {
+			empty++
+		}
+	}
+	warnEmpty(log, empty)
 	if n, labels := s.Unseen(); n > 0 {
 		log.Warn("examples have labels that the task lacks, and count as errors",
 			"examples", n, "labels", strings.Join(labels[:min(len(labels), 5)], ", "))

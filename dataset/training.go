@@ -63,10 +63,14 @@ func (t *Training) At(i int) Example {
 func (t *Training) Describe(log *slog.Logger) {
 	t.Skipped.Warn(log.With("task", t.Task.Name(), "split", splitTrain))
 	if !t.Task.spec.superGLUE { // ReCoRD has an example per answer.
-		inputs := map[[16]byte]bool{}
+		inputs, empty := map[[16]byte]bool{}, 0
 		for i := range t.Len() {
-			inputs[InputKey(t.At(i).Source)] = true
+			e := t.At(i)
+			if inputs[InputKey(e.Source)] = true; e.isEmpty() {
+				empty++
+			}
 		}
+		warnEmpty(log.With("task", t.Task.Name(), "split", splitTrain), empty)
 		if n := t.Len() - len(inputs); 10*n > t.Len() {
 			log.Warn("many training inputs are duplicates, so they weigh more in training; "+
 				"a holdout or a fold keeps all copies together",

@@ -3,6 +3,7 @@ package jobflags
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"path/filepath"
@@ -25,8 +26,8 @@ type columnFlags struct {
 func (f *Flags) bindColumns() {
 	c, g := &f.columns, f.group("Columns (instead of --task)")
 	g.Strings(&c.text, "text-column", "read the input from column `NAME`; may be repeated")
-	g.String(&c.label, "label-column", "predict the labels in column `NAME`")
-	g.String(&c.target, "target-column", "generate the text in column `NAME`")
+	g.String(&c.label, "label-column", "predict the labels in column `NAME`", oneColumn(&c.label))
+	g.String(&c.target, "target-column", "generate the text in column `NAME`", oneColumn(&c.target))
 	g.String(&c.names, "columns", "assign comma-separated `NAMES` to the columns of a file without a header")
 	g.String(&c.dialect.Delimiter, "delimiter", "split fields at `CHARACTER`").DefaultText("detected")
 	g.Choice(&c.dialect.Quoting, "quoting", "parse quotes as in CSV, or literally", "csv", "none").
@@ -34,6 +35,16 @@ func (f *Flags) bindColumns() {
 	g.String(&c.dialect.Quote, "quote", "enclose fields in `CHARACTER`").DefaultText(`"`).Alias("quotechar")
 	g.String(&c.dialect.Encoding, "encoding", "decode text files from `ENCODING`").DefaultText("utf-8")
 	c.flagNames = g.Names()
+}
+
+// oneColumn rejects a second answer column, which would otherwise replace the first.
+func oneColumn(current *string) cli.Check[string] {
+	return func(name string) error {
+		if *current != "" && *current != name {
+			return fmt.Errorf("the answer is already column %q; join several labels in one column", *current)
+		}
+		return nil
+	}
 }
 
 func (f *Flags) hasColumns() bool { return slices.ContainsFunc(f.columns.flagNames, f.cmd.Changed) }

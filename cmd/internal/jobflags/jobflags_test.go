@@ -30,3 +30,13 @@ func TestDependentDefaults(t *testing.T) {
 		}
 	}
 }
+
+func TestSecondAnswerColumnIsRejected(t *testing.T) {
+	for _, flag := range []string{"--label-column", "--target-column"} {
+		cmd := cli.NewCommand("dpt submit", "", "")
+		Bind(cmd, new(job.DefaultSettings()))
+		if err := cmd.Parse([]string{flag, "a", flag, "b"}); err == nil || !strings.Contains(err.Error(), "already") {
+			t.Errorf("%s: got %v, want an error", flag, err)
+		}
+	}
+}

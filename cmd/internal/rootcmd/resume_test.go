@@ -41,4 +41,6 @@ func TestResumeRunDirectory(t *testing.T) {
 	if !strings.Contains(log, "resuming job") || regexp.MustCompile(`evaluation"? +step=1`).MatchString(log) {
 		t.Errorf("got the log\n%swant a resumed job without the old evaluation", log)
 	}
+	run(cli.ExitDone, "resume --steps 2 .") // A retry loop repeats the command.
+	run(cli.ExitPermanent, "resume --steps 1 .")
 }
