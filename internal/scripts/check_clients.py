@@ -27,8 +27,9 @@ ROWS = [("I love this little house by the sea.", "good"), ("The food was cold an
         ("It was a wonderful day. " * 9, "good"), ("I hate waiting in the rain.", "bad")]
 LABELS = 'source = "Review: {text} Is it good or bad?"\nlabels = ["good", "bad"]'
 RUNS = {"text": ('source = "translate English to German: {text}"', "--method lora --lr 1e-5"),
-        "labels": (LABELS, "--head lm"), "head": (LABELS, "--head linear"),
-        "layers": (LABELS, "--head lm --prompt-layers all"), "layers-head": (LABELS, "--head linear --prompt-layers all")}
+        "labels": (LABELS, "--head lm --prompt-layers input"), "head": (LABELS, "--head linear"),
+        "layers": (LABELS, "--head lm --prompt-layers all"),
+        "layers-head": (LABELS, "--head linear --prompt-layers all")}
 
 
 def dpt(*args, stdin=None):

@@ -32,18 +32,19 @@ os.environ["OMP_NUM_THREADS"] = "1"
 
 # Each run is a data set and training flags.
 SHORT = "--steps 300 --eval-every 300"
+INPUT = "--prompt-layers input --optimizer adamw"
 RUNS = {
     "banking77-dpt": ("banking77", ""),
     "banking77-lora": ("banking77", "--method lora"),
     "poem-dpt": ("poem", ""),
-    "disfl-dpt": ("disfl", ""),
+    "disfl-dpt": ("disfl", INPUT),
     "disfl-lora": ("disfl", "--method lora --steps 60 --eval-every -1 --micro-batch 16"),
     "search-head": ("banking77", f"--method head {SHORT}"),
     "search-dpt-a": ("banking77", "--steps 300 --eval-every 150"),
     "search-dpt-b": ("banking77", f"--lr 1 --prompt-length 4 {SHORT}"),
     "search-dpt-c": ("banking77", f"--lr 0.3 --prompt-length 8 --init-from uniform {SHORT}"),
     "search-lora-b": ("banking77", f"--method lora --lr 4e-3 --lora-r 8 {SHORT}"),
-    **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags}")
+    **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags} {INPUT}")
        for data, size, flags in [("poem", "few", "--shots 32"),
                                  ("poem", "few-longer", "--shots 32 --steps 60 --eval-every 60"),
                                  ("entailment", "few", "--shots 256 --steps 16 --eval-every 16")]

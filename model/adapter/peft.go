@@ -96,7 +96,11 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 		return fmt.Errorf("export adapter %s: %w", dir, fsutil.StripPath(err))
 	}
 	format := map[string]string{"format": "pt"}
-	if err := p.write(filepath.Join(dir, adapterWeights), p.Tensors(tensorPEFT), format); err != nil {
+	tensors := p.Tensors(tensorPEFT)
+	if p.Prefix != nil { // PEFT does not read this file, so it can keep the factors for Options.Init.
+		tensors = append(tensors, p.Factors...)
+	}
+	if err := p.write(filepath.Join(dir, adapterWeights), tensors, format); err != nil {
 		return err
 	}
 	readme := card(p, model, baseModel, revision, about)

@@ -74,10 +74,14 @@ func TestPerLayerFilesInitializeJobs(t *testing.T) {
 	if got := must(a.Init(o, saved)); !slices.Equal(got, params) {
 		t.Error("the file does not restore the factors")
 	}
-	// The exported directory has only the rows, which are factored again.
-	got := must(a.Weights(must(a.Init(o, Start{Saved: must(Read(dir))})))).Prefix.Layers[1].Rows
+	exported := Start{Saved: must(Read(dir))}
+	if got := must(a.Init(o, exported)); !slices.Equal(got, params) {
+		t.Error("the exported directory does not restore the factors")
+	}
+	exported.Saved.Factors = nil
+	got := must(a.Weights(must(a.Init(o, exported)))).Prefix.Layers[1].Rows
 	if !slices.EqualFunc(got, second, func(x, y float32) bool { return math.Abs(float64(x-y)) < 1e-6 }) {
-		t.Error("the exported directory does not restore the rows")
+		t.Error("rows without their factors are not restored")
 	}
 	for layers, want := range map[string]string{LayersInput: "prompt layers", LayersDecoder: "3 attention sublayers"} {
 		o.PromptLayers = layers

@@ -32,6 +32,7 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 	}
 	for _, flags := range []string{
 		"--method dpt --prompt-length 3 --bottleneck 2 --head lm",
+		"--prompt-layers input --prompt-length 3 --bottleneck 2 --head lm",
 		"--prompt-layers decoder --prompt-length 3 --head lm",
 		"--method lora --lora-r 2 --lora-alpha 5 --target-modules k,wo --head linear",
 		"--method lora --lora-r 3 --target-modules encoder.block.1.layer.0.SelfAttention.q --head lm",
