@@ -150,11 +150,15 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	if !explicit("micro-batch") {
 		s.MicroBatch = min(s.MicroBatch, s.BatchSize)
 	}
-	if i := slices.IndexFunc(stepSettings, explicit); i >= 0 && s.OnlyFitsHead() {
-		return &SettingError{Name: stepSettings[i], Found: "a value", Want: "none, because method head is fitted " +
-			"without gradient steps; choose method lora or dpt, or set epochs"}
-	}
 	return nil
+}
+
+// UnusedSettings returns the names of the explicit settings that have no effect because the job
+// only fits its head.
+func (s Settings) UnusedSettings(explicit func(name string) bool) []string {
+	return slices.DeleteFunc(slices.Clone(stepSettings), func(name string) bool {
+		return !s.OnlyFitsHead() || !explicit(name)
+	})
 }
 
 // OnlyFitsHead reports whether the job ends after the step that fits its head.

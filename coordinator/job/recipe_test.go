@@ -162,16 +162,20 @@ func TestEncoderRecipe(t *testing.T) {
 		"epochs":        "head",
 		"prompt-length": "dpt",
 		"method":        "dpt",
-		"lr":            "lr: a value, want none",
+		"lr":            "head only [lr]",
 	} {
 		s := job.DefaultSettings()
 		s.Model, s.Data, s.Family = "model", "data", job.FamilyEncoder
-		err := s.ApplyRecipe(func(name string) bool { return name == explicit })
+		isExplicit := func(name string) bool { return name == explicit }
+		if err := s.ApplyRecipe(isExplicit); err != nil {
+			t.Fatal(err)
+		}
 		got := s.Method
-		if err != nil {
-			got, _, _ = strings.Cut(err.Error(), ", because")
-		} else if s.OnlyFitsHead() {
+		if s.OnlyFitsHead() {
 			got += " only"
+		}
+		if unused := s.UnusedSettings(isExplicit); len(unused) > 0 {
+			got += fmt.Sprint(" ", unused)
 		}
 		if got != want || s.Head != job.HeadLinear {
 			t.Errorf("with %q: got %q and head %s, want %q and a linear head", explicit, got, s.Head, want)

@@ -97,7 +97,8 @@ def peer(model, root):
     classifier = linear_model.LogisticRegression(C=30, max_iter=1000)
     if isinstance(y[0], list):
         binarizer = preprocessing.MultiLabelBinarizer().fit(y)
-        y, want, classifier = binarizer.transform(y), binarizer.transform(want), multiclass.OneVsRestClassifier(classifier)
+        y, want = binarizer.transform(y), binarizer.transform(want)
+        classifier = multiclass.OneVsRestClassifier(classifier)
     classifier.fit(features(rows), y)
     seconds = round(sum(os.times()[:2]), 1)
     got = classifier.predict(features(test))
@@ -125,8 +126,10 @@ def render():
         overall = "f1_micro" if "f1_micro" in both[0]["test"] else "accuracy"
         cells = [" / ".join(f"{r['test'][m]:.1f}" for r in both) for m in (overall, "f1_macro")]
         rows.append([name, f"{done[name]['rows']:,}", *cells, " / ".join(f"{r['cpu_seconds']:.0f}" for r in both)])
-    sections.write_table("encoders", ["Data set", "Rows", "Accuracy or micro-F1", "Macro-F1", "CPU seconds"], rows, page)
-    rows = [[f"`{r['flags']}`", *(f"{e['accuracy']:.1f}, {e['loss']:.3f}" for e in (r["validation"][0], r["validation"][-1])),
+    header = ["Data set", "Rows", "Accuracy or micro-F1", "Macro-F1", "CPU seconds"]
+    sections.write_table("encoders", header, rows, page)
+    rows = [[f"`{r['flags']}`",
+             *(f"{e['accuracy']:.1f}, {e['loss']:.3f}" for e in (r["validation"][0], r["validation"][-1])),
              f"{r['cpu_seconds'] / 60:.1f}"] for r in (done[name] for name in SEARCH if name in done)]
     sections.write_table("encoder-search", ["Flags", "Fitted head", "Last step", "CPU minutes"], rows, page)
 

@@ -21,6 +21,8 @@ type columnFlags struct {
 	label, target, names string
 	dialect              dataset.Dialect
 	flagNames            []string
+	// needsHoldout is set if an ignored validation file would take the place of the holdout.
+	needsHoldout bool
 }
 
 func (f *Flags) bindColumns() {
@@ -102,5 +104,15 @@ func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) er
 	if err == nil && s.Model == "" {
 		s.Model, err = chooseEncoder(fsys, d, log)
 	}
-	return err
+	if err != nil || !d.Holdout {
+		return err
+	}
+	d.Holdout = false
+	task, err := dataset.NewTask(d)
+	if err != nil {
+		return err
+	}
+	found, err := dataset.HasSplit(fsys, task, "val")
+	f.columns.needsHoldout = found || err != nil
+	return nil
 }

@@ -178,7 +178,11 @@ func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error 
 	if _, isSetting := errors.AsType[*job.SettingError](err); err != nil && !isSetting {
 		return f.cmd.Usagef("%s", err)
 	}
-	if f.hasColumns() && s.OnlyFitsHead() && s.EvalSplit == "" {
+	for _, name := range s.UnusedSettings(f.cmd.Changed) {
+		log.Warn("a flag has no effect, because the head is fitted without gradient steps; "+
+			"add --epochs, or choose --method lora or dpt", "flag", "--"+name)
+	}
+	if f.hasColumns() && !f.columns.needsHoldout && s.OnlyFitsHead() && s.EvalSplit == "" {
 		s.TaskConfigs[0].Holdout = false // The fit cross-validates, so it can use all rows.
 	}
 	err = cmp.Or(err, s.Validate())
