@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/internal/format"
@@ -23,7 +24,7 @@ type Bar struct {
 }
 
 // NewBar returns a bar on a terminal.
-func NewBar(w io.Writer) *Bar { return &Bar{Line: &Line{w: w}} }
+func NewBar(w io.Writer) *Bar { return &Bar{Line: &Line{w: cli.Raw(w)}} }
 
 // Show implements Display.
 func (b *Bar) Show(u *coordpb.JobUpdate) {
