@@ -268,7 +268,7 @@ func TestConfig(t *testing.T) {
 		t.Errorf("T5-Large's prompt has %d parameters, want 11240", cfg.Size())
 	}
 	got := fmt.Sprint(cfg.Tensors())
-	if want := "[{A [1024 10] 0} {B [10 100] 10240}]"; got != want {
+	if want := "[{A [1024 10] 0 true} {B [10 100] 10240 true}]"; got != want {
 		t.Errorf("tensors %s, want %s", got, want)
 	}
 	for want, bad := range map[string]Config{
