@@ -60,7 +60,7 @@ type ReplicaState struct {
 }
 
 // maxStall is far longer than any event should take, even on a slow disk.
-const maxStall = 30 * time.Second
+var maxStall = 30 * time.Second
 
 var errNoLeader = errors.New("waiting for the replicas to elect a leader")
 

@@ -260,6 +260,15 @@ func TestStalledRequestsDoNotBlockProbes(t *testing.T) {
 	}
 }
 
+func TestLiveness(t *testing.T) {
+	p := open(t, "127.0.0.1:0", Config{})
+	p.SetLiveness(func() error { return errors.New("stalled") })
+	if code, text := send(t, http.DefaultClient, "GET", p.URL()+"healthz", nil); code != 503 ||
+		!strings.Contains(text, "stalled") {
+		t.Errorf("got %d %q, want 503 and the reason", code, text)
+	}
+}
+
 // No request from a remote client may reach a page on a port that is open for probes.
 func FuzzProbeAccess(f *testing.F) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")

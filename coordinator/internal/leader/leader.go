@@ -147,6 +147,8 @@ func (l *Leader) Done() <-chan struct{} { return l.closed }
 // cause of ctx when it is canceled, an error wrapping [replica.ErrDeposed] when leadership is lost,
 // and otherwise a transient failure. The caller must then call Close.
 func (l *Leader) Run(ctx context.Context) error {
+	started := time.Now()
+	l.statusCache.Ticked.Store(&started)
 	ctx, stop := context.WithCancelCause(ctx)
 	waiter := make(chan struct{})
 	go func() {

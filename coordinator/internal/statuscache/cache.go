@@ -21,7 +21,7 @@ type Cache struct {
 	ReadyWorkers atomic.Int32
 	// Blocked maps the ID of a job that cannot be loaded yet to the reason, a string.
 	Blocked sync.Map
-	// Ticked is when the event loop last handled its timer, or nil if it is not running.
+	// Ticked is when the event loop started or last handled its timer, or nil if it is not running.
 	Ticked atomic.Pointer[time.Time]
 	// Computed is nil unless a generation has computed steps between commits.
 	Computed atomic.Pointer[Computed]
