@@ -15,7 +15,7 @@
 //   - A Byzantine worker, in a third of the seeds with at least three workers. It corrupts results,
 //     drops messages, blames its peers or is unreachable.
 //   - Clients of a job queue, in a sixth of the seeds. A job's files may be missing, different or
-//     blocking on one replica.
+//     blocking on one replica. Half of the replicas load jobs in processes that keep crashing.
 //
 // # Runs
 //

@@ -233,6 +233,9 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 	if len(w.plan.OtherNumerics) > 0 {
 		cfg.AllowMixedNumerics, cfg.Audit = true, 1 // Audits must not evict a worker for its class.
 	}
+	if w.plan.usesQueue() && p.rand("isolation").IntN(2) == 0 {
+		cfg.StartJobProcess = p.jobProcesses()
+	}
 	if w.plan.Large {
 		cfg.Storage.Inline = 1
 	}

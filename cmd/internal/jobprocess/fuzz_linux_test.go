@@ -1,0 +1,168 @@
+package jobprocess
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/worker"
+)
+
+// marker occurs in the files of jobs, and never in their settings.
+const marker = "hunter2"
+
+// choices is a fuzz input. Each byte decides one thing, and zero selects a valid option.
+type choices []byte
+
+func choose[T any](c *choices, options ...T) T {
+	if len(*c) == 0 {
+		return options[0]
+	}
+	i := int((*c)[0]) % (2 * len(options))
+	if *c = (*c)[1:]; i >= len(options) {
+		return options[0] // Half of the values are valid, so that jobs get past their first check.
+	}
+	return options[i]
+}
+
+// job returns settings with a task config, and writes the data to dir.
+func (c *choices) job(t *testing.T, dir string) job.Settings {
+	s := job.DefaultSettings()
+	d := dataset.TaskConfig{Name: "t", Answer: "y", ID: choose(c, "", "x", "y")}
+	d.Source = strings.Repeat(choose(c, "{x} ", "{x}{y}", "{{x}} {x}", "{x.0}"), choose(c, 1, 2, 100, 1000))
+	for i := range choose(c, 2, 0, 3, 2000) {
+		d.Labels = append(d.Labels, dataset.Label{Data: fmt.Sprint("class", i)})
+	}
+	d.MultiLabel, d.Holdout = choose(c, false, true), choose(c, false, true)
+	d.SplitColumn, d.Quoting = choose(c, "", "", "", "x"), choose(c, "", "none")
+	s.Task, s.TaskConfigs, s.Data = "t", []dataset.TaskConfig{d}, dir
+	s.Method, s.Head = choose(c, "dpt", "pt", "lora", "head"), choose(c, "auto", "lm", "linear")
+	s.Steps, s.Shots = choose[int64](c, 2, 1), choose(c, 0, 1, 1<<30)
+	s.BatchSize, s.MicroBatch = choose(c, 2, 1, 16), choose(c, 1, 2)
+	s.PromptLength, s.Bottleneck = choose(c, 2, 1, 1<<24), choose(c, 2, 1, 1<<24)
+	s.MaxSourceLength, s.MaxTargetLength = choose(c, 16, 1, 64), choose(c, 8, 1, 2)
+	s.LR, s.EvalEvery = choose(c, 0.1, 1e-30, 1, 10, 1e3, 1e30), choose[int64](c, 0, -1, 1)
+
+	format := choose(c, "csv", "jsonl")
+	for _, split := range []string{"train", "val"} {
+		var file strings.Builder
+		if format == "csv" {
+			file.WriteString(choose(c, "x,y\n", "x,y\n", "x,y\n", marker+",y\n", "x,y,"+marker+"\n"))
+		}
+		for i := range choose(c, 4, 1, 0, 24) {
+			x := strings.Repeat(marker+choose(c, " ", "\x1b[2J", "</s>", "\u200b"), choose(c, 1, 0, 50, 20_000))
+			y := choose(c, fmt.Sprint("class", i%2), "class0,class1", marker, "", "-1")
+			if format == "csv" {
+				fmt.Fprintf(&file, `"%s","%s"`, x, y)
+			} else {
+				text, _ := json.Marshal(map[string]any{"x": choose[any](c, x, []string{x}, nil), "y": y})
+				file.Write(text)
+			}
+			file.WriteString(choose(c, "\n", "\r\n", "\n", "\n", ","+marker+"\n", `"`+marker, "\xff"+marker+"\n"))
+		}
+		testutil.WriteFile(t, filepath.Join(dir, split+"."+format), []byte(file.String()))
+	}
+	return s
+}
+
+// startQueue runs a coordinator whose jobs may use 128 MiB, and one worker.
+func startQueue(f *testing.F) coordpb.JobsClient {
+	var listeners [2]net.Listener
+	for i := range listeners {
+		var err error
+		if listeners[i], err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+			f.Fatal(err)
+		}
+	}
+	addr, out, logger := listeners[0].Addr().String(), f.TempDir(), slog.New(slog.DiscardHandler)
+	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		f.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	f.Cleanup(func() { conn.Close(); stop(); running.Wait() })
+	run := func(name string, run func() error) {
+		running.Go(func() {
+			if err := run(); ctx.Err() == nil {
+				panic(fmt.Sprint("the ", name, " has stopped: ", err))
+			}
+		})
+	}
+	run("coordinator", func() error {
+		_, err := coordinator.Run(ctx, coordinator.Config{
+			Queue: true, Nodes: 1, Listener: listeners[0], Out: out, Logger: logger, StartJobProcess: Starter(128 << 20),
+		})
+		return err
+	})
+	run("worker", func() error {
+		return worker.Run(ctx, worker.Config{
+			Coordinators: []string{addr}, ID: "w", Listener: listeners[1], Logger: logger,
+			Options: model.Options{Threads: 1},
+		})
+	})
+	return coordpb.NewJobsClient(conn)
+}
+
+// Every job ends, the coordinator and the worker outlive it, and its status does not quote its files.
+func FuzzQueue(f *testing.F) {
+	f.Add([]byte{}, false)
+	f.Add([]byte{1, 0, 3}, true)
+	f.Add([]byte{1, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3}, false) // A template bomb.
+	f.Add([]byte{1, 0, 0, 1}, false)
+	jobs, submitted := startQueue(f), 0
+	f.Fuzz(func(t *testing.T, input []byte, cancel bool) {
+		c := choices(input)
+		request, err := c.job(t, t.TempDir()).Request()
+		if err != nil {
+			return
+		}
+		submitted++
+		name := fmt.Sprint("job", submitted)
+		testutil.Eventually(t, "a leader responds", func() bool {
+			_, err = jobs.Submit(t.Context(), &coordpb.SubmitJob{Name: name, Settings: request})
+			return status.Code(err) != codes.Unavailable
+		})
+		if err != nil {
+			if status.Code(err) != codes.InvalidArgument || strings.Contains(err.Error(), marker) {
+				t.Fatalf("submit: got %v, want an invalid argument that does not quote the data", err)
+			}
+			t.Log(err)
+			return
+		}
+		if cancel {
+			_, _ = jobs.Cancel(t.Context(), &coordpb.CancelJob{Job: name}) // It may have ended already.
+		}
+		testutil.Eventually(t, "the job ends", func() bool {
+			list, err := jobs.List(t.Context(), &coordpb.ListJobs{Evaluations: true, Names: []string{name}})
+			if err != nil || len(list.Jobs) != 1 || strings.Contains(list.String(), marker) {
+				t.Fatalf("got %v (%v), want one job that does not quote the data", list, err)
+			}
+			j := list.Jobs[0]
+			if len(input) == 0 && j.Status == "failed" {
+				t.Fatalf("a valid job has failed: %s", j.Reason)
+			}
+			if j.Status == "failed" {
+				t.Log(j.Reason)
+			}
+			return j.Status != "queued" && j.Status != "running"
+		})
+	})
+}

@@ -1,0 +1,40 @@
+package sim
+
+import (
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+// jobProcesses returns a function that starts a job's process as a goroutine. Each one crashes in
+// the first request after a random time. Requests take no simulated time, so the retry succeeds.
+func (p *process) jobProcesses() func() (io.ReadWriteCloser, error) {
+	var mu sync.Mutex
+	lifetimes := p.rand("job processes")
+	return func() (io.ReadWriteCloser, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		parent, child := net.Pipe()
+		crash := time.Now().Add(between(lifetimes, 50*time.Millisecond, 5*time.Second))
+		go job.Serve(&crashingConn{child, p, crash}, 1<<30)
+		return parent, nil
+	}
+}
+
+// crashingConn closes instead of replying from a given time on.
+type crashingConn struct {
+	net.Conn
+	owner *process
+	at    time.Time
+}
+
+func (c *crashingConn) Write(b []byte) (int, error) {
+	if !time.Now().Before(c.at) {
+		c.owner.world.record("a job process of %v crashes", c.owner)
+		_ = c.Close()
+	}
+	return c.Conn.Write(b)
+}
