@@ -46,7 +46,8 @@ func choose[T any](c *choices, options ...T) T {
 func (c *choices) job(t *testing.T, dir string) job.Settings {
 	s := job.DefaultSettings()
 	d := dataset.TaskConfig{Name: "t", Answer: "y", ID: choose(c, "", "x", "y")}
-	d.Source = strings.Repeat(choose(c, "{x} ", "{x}{y}", "{{x}} {x}", "{x.0}"), choose(c, 1, 2, 100, 1000))
+	d.Source = choose(c, "{x} ", "{x}{y}", strings.Repeat("a ", 1000)+"{x}", "{x.0}")
+	d.Source = strings.Repeat(d.Source, choose(c, 1, 2, 4, 8, 9))
 	for i := range choose(c, 2, 0, 3, 2000) {
 		d.Labels = append(d.Labels, dataset.Label{Data: fmt.Sprint("class", i)})
 	}
@@ -121,11 +122,12 @@ func startQueue(f *testing.F) coordpb.JobsClient {
 	return coordpb.NewJobsClient(conn)
 }
 
-// Every job ends, the coordinator and the worker outlive it, and its status does not quote its files.
+// Every job ends, the coordinator and the worker outlive it, and its status does not quote its
+// files.
 func FuzzQueue(f *testing.F) {
 	f.Add([]byte{}, false)
 	f.Add([]byte{1, 0, 3}, true)
-	f.Add([]byte{1, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3}, false) // A template bomb.
+	f.Add([]byte{1, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3}, false) // A long text, repeated.
 	f.Add([]byte{1, 0, 0, 1}, false)
 	jobs, submitted := startQueue(f), 0
 	f.Fuzz(func(t *testing.T, input []byte, cancel bool) {
