@@ -71,9 +71,11 @@ linters:
               desc: only the registry in package model imports an architecture
             - pkg: github.com/dptune/dpt/model/bert
               desc: only the registry in package model imports an architecture
+            - pkg: github.com/dptune/dpt/model/llama
+              desc: only the registry in package model imports an architecture
         architectures:
           list-mode: lax
-          files: ["${base-path}/model/{nn,t5,bert}/**", "!$test"]
+          files: ["${base-path}/model/{nn,t5,bert,llama}/**", "!$test"]
           deny:
             - pkg: github.com/dptune/dpt/model/engine/
               desc: an architecture must not depend on a specific engine

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/bert"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/llama"
 	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/sentence"
 	"github.com/dptune/dpt/model/t5"
@@ -30,6 +31,10 @@ var families = map[string]func(file func(name string) []byte) (nn.Architecture, 
 	"roberta":     bert.Parse,
 	"xlm-roberta": bert.Parse,
 	"mpnet":       bert.Parse,
+
+	"llama": llama.Parse,
+	"qwen2": llama.Parse,
+	"qwen3": llama.Parse,
 }
 
 // ParseArchitecture returns the architecture that a checkpoint's configuration files describe, or

@@ -51,6 +51,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 		l.requireHead,
 		l.loadTokenizer,
 		l.limitLength,
+		l.checkDecoderOnly,
 		l.loadExamples,
 		l.readInitial,
 		l.resolveAdapter,
@@ -113,6 +114,32 @@ func (l *loader) loadTokenizer() (err error) {
 			have, tiny.NameOf(s.Model), room)
 	}
 	return nil
+}
+
+// checkDecoderOnly rejects what a decoder-only model does not support, and tokenizers of the wrong
+// kind.
+func (l *loader) checkDecoderOnly() error {
+	s, tok := &l.settings, l.Tokenizer
+	switch {
+	case tokenizer.DecoderOnly(tok) != l.Model.DecoderOnly:
+		return fmt.Errorf("the tokenizer is not one for %s models; use the model's own tokenizer", l.Model.ModelType)
+	case !l.Model.DecoderOnly:
+		return nil
+	case s.FineTunes() || s.NeedsHead() || s.Head == HeadLinear:
+		return fmt.Errorf("model %s is decoder-only, and supports neither full fine-tuning nor a linear head; "+
+			"choose method dpt or lora, which can rank labels", s.Model)
+	case !slices.Contains(l.Model.EOS, tok.EOSID()):
+		return fmt.Errorf("the tokenizer's eos_token has id %d, but the model stops at %v; "+
+			"add it to eos_token_id in generation_config.json", tok.EOSID(), l.Model.EOS)
+	}
+	if shortest := len(tokenizer.EncodeTruncated(tok, "a", 1)); s.MaxSourceLength < shortest {
+		return &SettingError{
+			Name: "max-source-length", Found: fmt.Sprint(s.MaxSourceLength),
+			Want: fmt.Sprintf("at least %d, because it includes the chat template", shortest),
+		}
+	}
+	s.Head = HeadLM
+	return s.validateHead()
 }
 
 // limitLength reduces the maximum source length to that of the model. checkTokens reports the

@@ -43,11 +43,15 @@ type recipe struct {
 const (
 	FamilyEncoderDecoder = "encoder-decoder"
 	FamilyEncoder        = "encoder"
+	FamilyDecoder        = "decoder"
 )
 
 // FamilyOf returns the value of Settings.Family for a model.
 func FamilyOf(info nn.Info) string {
-	if info.Generates {
+	switch {
+	case info.DecoderOnly:
+		return FamilyDecoder
+	case info.Generates:
 		return FamilyEncoderDecoder
 	}
 	return FamilyEncoder
@@ -144,7 +148,8 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 			s.InitFrom = "" // Per-layer prompts have only one initialization.
 		}
 	}
-	if lr, ok := base.Rates[cmp.Or(s.Optimizer, optim.AdamW)][variant]; ok && !explicit("lr") && !s.linearHead(tasks) {
+	lr, ok := base.Rates[cmp.Or(s.Optimizer, optim.AdamW)][variant]
+	if ok && !explicit("lr") && !s.linearHead(tasks) && family[s.Method]["lr"] == nil {
 		s.LR = lr
 	}
 	if !explicit("micro-batch") {
@@ -170,7 +175,7 @@ func (s *Settings) defaultRecipe(tasks []dataset.Task) string {
 	switch {
 	case s.Model == "" || s.Data == "":
 		return "demo"
-	case allHaveTemplate(tasks, dataset.Paper) && s.Family != FamilyEncoder:
+	case allHaveTemplate(tasks, dataset.Paper) && s.Family != FamilyEncoder && s.Family != FamilyDecoder:
 		return "paper"
 	}
 	return "fast"

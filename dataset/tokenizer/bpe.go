@@ -15,7 +15,7 @@ import (
 // bpe is the byte-level byte-pair encoding of GPT-2 (Radford et al., 2019), which RoBERTa uses.
 type bpe struct {
 	vocabulary
-	bytes       [256]int32 // bytes holds the ID of each byte.
+	bytes       [256]int32 // bytes holds the ID of each byte, or -1.
 	merges      map[[2]int32]merge
 	prefixSpace bool
 }
@@ -32,14 +32,16 @@ type bpeJSON struct {
 		PrefixSpace bool `json:"add_prefix_space"`
 		UseRegex    bool `json:"use_regex"`
 	} `json:"pre_tokenizer"`
-	Model struct {
-		Vocab        map[string]int32
-		Merges       []mergeJSON
-		Dropout      float64
-		Prefix       string `json:"continuing_subword_prefix"`
-		Suffix       string `json:"end_of_word_suffix"`
-		IgnoreMerges bool   `json:"ignore_merges"`
-	}
+	Model bpeModel
+}
+
+type bpeModel struct {
+	Vocab        map[string]int32
+	Merges       []mergeJSON
+	Dropout      float64
+	Prefix       string `json:"continuing_subword_prefix"`
+	Suffix       string `json:"end_of_word_suffix"`
+	IgnoreMerges bool   `json:"ignore_merges"`
 }
 
 // mergeJSON is stored as a list, or as one string with a space.
@@ -79,8 +81,13 @@ func openBPE(data []byte) (Tokenizer, error) {
 		m.Prefix+m.Suffix != "" || m.IgnoreMerges {
 		return nil, errors.New("this form of BPE is not supported, want RoBERTa's, with only a ByteLevel pre_tokenizer")
 	}
-	t := &bpe{merges: make(map[[2]int32]merge, len(m.Merges)), prefixSpace: pre.PrefixSpace}
-	err := t.init(m.Vocab, file.AddedTokens, unkPiece, validUTF8, file)
+	t := &bpe{prefixSpace: pre.PrefixSpace}
+	return t, cmp.Or(t.init(m.Vocab, file.AddedTokens, unkPiece, validUTF8, file), t.setMerges(m, false))
+}
+
+// setMerges indexes the bytes and merges. If partial is set, the vocabulary may lack some bytes.
+func (t *bpe) setMerges(m bpeModel, partial bool) (err error) {
+	t.merges = make(map[[2]int32]merge, len(m.Merges))
 	find := func(piece string) int32 {
 		id, ok := m.Vocab[piece]
 		if !ok && err == nil {
@@ -89,12 +96,16 @@ func openBPE(data []byte) (Tokenizer, error) {
 		return id
 	}
 	for b, r := range byteRunes {
-		t.bytes[b] = find(string(r))
+		if _, ok := m.Vocab[string(r)]; !ok && partial {
+			t.bytes[b] = -1
+		} else {
+			t.bytes[b] = find(string(r))
+		}
 	}
 	for rank, pair := range m.Merges {
 		t.merges[[2]int32{find(pair[0]), find(pair[1])}] = merge{int32(rank), find(pair[0] + pair[1])}
 	}
-	return t, err
+	return err
 }
 
 func (t *bpe) Encode(text string) []int32 {
@@ -163,9 +174,11 @@ func (c *candidates) Pop() (x any) {
 
 // appendWord merges the bytes of a word in O(n log n) time.
 func (t *bpe) appendWord(ids []int32, word string) []int32 {
-	symbols, queue := make([]symbol, len(word)), &candidates{}
-	for i := range symbols {
-		symbols[i] = symbol{t.bytes[word[i]], i - 1, i + 1}
+	symbols, queue := make([]symbol, 0, len(word)), &candidates{}
+	for _, b := range []byte(word) {
+		if i := len(symbols); t.bytes[b] >= 0 {
+			symbols = append(symbols, symbol{t.bytes[b], i - 1, i + 1})
+		}
 	}
 	mergeAt := func(i int) (m merge, ok bool) {
 		if i >= 0 && symbols[i].next < len(symbols) {

@@ -19,6 +19,9 @@ const byT5Class = "ByT5Tokenizer"
 type config struct {
 	Class        string                `json:"tokenizer_class"`
 	MaxLength    float64               `json:"model_max_length"`
+	BOS          tokenText             `json:"bos_token"`
+	EOS          tokenText             `json:"eos_token"`
+	Chat         chatTemplate          `json:"chat_template"`
 	ExtraIDs     *int                  `json:"extra_ids"`
 	CleanUp      bool                  `json:"clean_up_tokenization_spaces"`
 	Added        map[string]addedToken `json:"added_tokens_decoder"` // The keys are decimal IDs.

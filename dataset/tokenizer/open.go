@@ -20,11 +20,14 @@ const (
 	addedFile  = "added_tokens.json"
 
 	specialMapFile = "special_tokens_map.json"
+	chatFile       = "chat_template.jinja"
 )
 
 // Files returns the names of all files that Open may read, except those of sentence-transformers,
 // which belong to the model.
-func Files() []string { return []string{configFile, jsonFile, modelFile, specialMapFile, addedFile} }
+func Files() []string {
+	return []string{configFile, jsonFile, modelFile, specialMapFile, addedFile, chatFile}
+}
 
 // maxFileBytes bounds what is read into memory. The largest published unigram
 // vocabularies take about 20 MB.
@@ -81,6 +84,11 @@ func openFS(fsys fs.FS) (Tokenizer, error) {
 		return nil, err
 	}
 	if err := cfg.readAdded(fsys); err != nil {
+		return nil, err
+	}
+	if data, err := readFile(fsys, chatFile); err == nil {
+		cfg.Chat = chatTemplate(data)
+	} else if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	t, err := openVocabulary(fsys, cfg, haveConfig)
@@ -183,10 +191,14 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 	switch m := file.Model; {
 	case m.MaxWord != nil:
 		t, err = openWordPiece(data)
+	case m.Merges != nil && !file.PostProcessor.endsText():
+		if t, err = openCausal(data, file.PostProcessor, cfg); err == nil {
+			return t, nil
+		}
 	case m.Merges != nil && cfg.encoder:
 		t, err = openBPE(data)
 	case m.Merges != nil || m.Type != "Unigram" && m.Type != "":
-		return nil, fmt.Errorf("%s has a model of type %q, want Unigram or, for an encoder, WordPiece or BPE",
+		return nil, fmt.Errorf("%s has a model of type %q, want Unigram or, except for T5, WordPiece or BPE",
 			jsonFile, cmp.Or(m.Type, "BPE"))
 	default:
 		if t, err = openUnigram(data, cfg); err != nil {

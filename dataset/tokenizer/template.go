@@ -119,6 +119,8 @@ func shifted(spans []Span, by int) (out []Span) {
 type postProcessor struct {
 	Type string `json:"type"`
 
+	Processors []*postProcessor // Processors holds the steps of a Sequence.
+
 	// These fields are used by TemplateProcessing.
 	Single, Pair []struct{ SpecialToken, Sequence *templateItem }
 	Specials     map[string]struct{ IDs []int32 } `json:"special_tokens"`
@@ -159,6 +161,15 @@ func (p *postProcessor) startsText() bool {
 	}
 	single, _, err := p.templates()
 	return err == nil && len(single.Parts[0]) > 0
+}
+
+// endsText reports whether p, which may be nil, puts a special token after the text.
+func (p *postProcessor) endsText() bool {
+	if p == nil {
+		return false
+	}
+	single, _, err := p.templates()
+	return err == nil && len(single.Parts[1]) > 0
 }
 
 // parse converts a template whose texts must be named by the letters of want.

@@ -20,7 +20,7 @@ type Tokenizer interface {
 
 	PadID() int32
 	EOSID() int32
-	UnkID() int32
+	UnkID() int32 // UnkID is -1 if there is no unknown token.
 
 	// Digest identifies everything that Encode and Decode depend on: pieces,
 	// scores, kinds, normalizer and special tokens. A spiece.model and the
@@ -56,8 +56,14 @@ type Span struct{ Start, End int }
 //
 // An encoder's tokenizer adds its own special tokens and prefix. It encodes a text with exactly two
 // fields as a pair, whose first text ends with the first field.
+//
+// The tokenizer of a decoder-only model instead puts the text in its chat template, which is never
+// truncated. It encodes the names of special tokens in the text as ordinary text.
 func EncodeFields(t Tokenizer, text string, fields []Span, limit int) (ids, removed []int32) {
-	if t, ok := t.(*templated); ok {
+	switch t := t.(type) {
+	case *templated:
+		return t.encodeFields(text, fields, limit)
+	case *causal:
 		return t.encodeFields(text, fields, limit)
 	}
 	ids = t.Encode(text)

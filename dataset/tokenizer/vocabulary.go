@@ -20,11 +20,23 @@ type vocabulary struct {
 	digest        [32]byte
 }
 
-// init indexes the pieces and added tokens of a tokenizer.json. The digest covers spec, which must
-// hold everything that determines the results.
+// init is like index, and also finds the special tokens of an encoder.
 func (v *vocabulary) init(
 	ids map[string]int32, added []addedToken, unknown string, normalize func(string) string, spec any,
 ) error {
+	if err := v.index(ids, added, normalize, spec); err != nil {
+		return err
+	}
+	var errs [3]error
+	v.unk, errs[0] = v.find(unknown)
+	v.pad, errs[1] = v.find("[PAD]", padPiece)
+	v.eos, errs[2] = v.find("[SEP]", eosPiece)
+	return cmp.Or(errs[:]...)
+}
+
+// index indexes the pieces and added tokens of a tokenizer.json. The digest covers spec, which must
+// hold everything that determines the results.
+func (v *vocabulary) index(ids map[string]int32, added []addedToken, normalize func(string) string, spec any) error {
 	canonical, err := json.Marshal(spec)
 	if err != nil {
 		return err
@@ -55,12 +67,9 @@ func (v *vocabulary) init(
 			normal, forms[a.Content] = append(normal, a), true
 		}
 	}
-	var errs [5]error
+	var errs [2]error
 	v.raw, errs[0] = newSpecials(raw, isSpace)
 	v.normal, errs[1] = newSpecials(normal, isSpace)
-	v.unk, errs[2] = v.find(unknown)
-	v.pad, errs[3] = v.find("[PAD]", padPiece)
-	v.eos, errs[4] = v.find("[SEP]", eosPiece)
 	return cmp.Or(errs[:]...)
 }
 

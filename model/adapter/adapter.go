@@ -41,6 +41,7 @@ type Base struct {
 	DefaultTargets   []string    // DefaultTargets are PEFT's default LoRA targets.
 	Parameters       int         // Parameters is the number of the model's own weights, or 0 if they cannot be trained.
 	Features         int         // Features is the width of a head's input.
+	DecoderOnly      bool        // DecoderOnly is set if the target continues the source in one stack.
 
 	// These fields describe the model to PEFT and in model cards.
 	ModelType     string // ModelType is model_type in config.json.

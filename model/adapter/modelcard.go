@@ -21,6 +21,11 @@ const adapterCard = "README.md"
 //go:embed modelcard.py.tmpl
 var snippet string
 
+// decoderSnippet replaces snippet for a decoder-only model.
+//
+//go:embed modelcard_decoder.py.tmpl
+var decoderSnippet string
+
 // Fact is a line of a model card, such as {"training data", "250 examples"}.
 type Fact struct{ Name, Value string }
 
@@ -44,6 +49,8 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 	pipeline, tag, title := "text2text-generation", "prompt-tuning", "Soft prompt"
 	if p.Head != nil {
 		pipeline = "text-classification"
+	} else if model.DecoderOnly {
+		pipeline = "text-generation"
 	}
 	if p.LoRA != nil {
 		tag, title = "lora", "LoRA"
@@ -104,7 +111,11 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 		data["Prefix"], data["Limit"] = p.Prefix, PrefixRMSLimit
 		data["Attention"] = slices.DeleteFunc(slices.Clone(model.Attention), unused)
 	}
-	if err := template.Must(template.New("").Parse(snippet)).Execute(&b, data); err != nil {
+	code := snippet
+	if model.DecoderOnly {
+		code = decoderSnippet
+	}
+	if err := template.Must(template.New("").Parse(code)).Execute(&b, data); err != nil {
 		panic(err) // The template is embedded, and writing to b cannot fail.
 	}
 	b.WriteString("```\n")

@@ -113,6 +113,10 @@ func (b Base) prefixLayers(c Config) (names []string, _ error) {
 	if c.Method != prompt.DPT || c.PromptLayers != LayersDecoder && c.PromptLayers != LayersAll {
 		return nil, fmt.Errorf("method %s does not support the prompt layers %q", c.Method, c.PromptLayers)
 	}
+	if b.Attention == nil {
+		return nil, fmt.Errorf("%s models do not support per-layer prompts; select the prompt layers %q",
+			b.ModelType, LayersInput)
+	}
 	for _, a := range b.Attention {
 		// A head replaces the decoder, unless the model has nothing else.
 		runs := c.Head == nil || !a.Decoder || b.Attention[0].Decoder

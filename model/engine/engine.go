@@ -345,6 +345,15 @@ func LinearBackwardMasked(e Engine, dx, dy Tensor, w Linear, needed Mask) {
 	e.LinearBackward(dx, dy, w, false)
 }
 
+// Rotator is an Engine that can apply rotary position embeddings.
+type Rotator interface {
+	// Rotate rotates each head of x [n, heads·d] in place. Row i of rotations [n,d], which is Wide,
+	// holds the cosines of d/2 angles and then their sines. Angle j rotates the columns j and j + d/2
+	// of each head in row i: (a, b) becomes (a·cos − b·sin, b·cos + a·sin). inverse negates the
+	// angles, which is the backward pass.
+	Rotate(x, rotations Tensor, inverse bool)
+}
+
 // Observer is an Engine that attributes ops to named phases, for profiling.
 type Observer interface {
 	// Part starts the named phase. An empty name ends the current one.

@@ -56,6 +56,7 @@ func (l *Loader) RMSNorm(module string, dim int, eps float64) RMSNorm {
 // Shape describes each of the modules that a Linear fuses.
 type Shape struct {
 	Out, In     int
+	Outs        []int // replaces Out if the modules differ in size
 	Bias        bool
 	SparseInput bool // see engine.LinearSpec
 }
@@ -65,14 +66,19 @@ type Shape struct {
 func (l *Loader) Linear(s Shape, modules ...string) *Linear {
 	w, spec := &Linear{}, engine.LinearSpec{In: s.In, SparseInput: s.SparseInput}
 	var bias []float32
+	col := 0
 	for i, name := range modules {
+		if s.Outs != nil {
+			s.Out = s.Outs[i]
+		}
 		if s.Bias {
 			bias = append(bias, l.Tensor(name+".bias", s.Out)...)
 		}
 		spec.Weights = append(spec.Weights, l.Tensor(name+".weight", s.Out, s.In))
 		if name != "lm_head" {
-			l.Pass.lora.modules[name] = &module{w, i * s.Out, s.Out, s.In, map[int]*lowRank{}}
+			l.Pass.lora.modules[name] = &module{w, col, s.Out, s.In, map[int]*lowRank{}}
 		}
+		col += s.Out
 	}
 	if l.Err == nil {
 		var err error

@@ -79,6 +79,7 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 	if m.plan.limit > 0 {
 		// A PromptAccumulator needs about three times the prompt's size, and a head uses float64.
 		elems := 4*len(w.Prompt) + loraSize(w.LoRA) + 2*headSize(w.Head)
+		elems += len(w.Prompt) / m.info.Dim * m.info.PromptKV
 		elems += w.Prefix.Size() + 2*m.pass.prefixElems(w.Prefix)
 		hi = min(hi, lo+max(1, m.plan.limit/4/max(elems, 1)))
 	}

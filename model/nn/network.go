@@ -32,7 +32,8 @@ type Mode struct {
 // PromptAccumulator is a Network that defers part of the prompt's backward pass until all passes of
 // a call have run.
 type PromptAccumulator interface {
-	// BeginPrompt allocates additional accumulators in Pass.Call.
+	// BeginPrompt allocates additional accumulators in Pass.Call. It may also run the part of the
+	// forward pass that all examples share.
 	BeginPrompt(p *Prompt)
 	// EndPrompt adds their contribution to p.DX.
 	EndPrompt(p *Prompt)

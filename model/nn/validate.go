@@ -13,6 +13,9 @@ func (c *Info) checkAdapter(w adapter.Weights) error {
 	if w.Head == nil && !c.Generates {
 		return fmt.Errorf("a %s encoder cannot generate or score text; use an adapter with a linear head", c.ModelType)
 	}
+	if c.DecoderOnly && (w.Head != nil || len(w.Prompt) > 0 && w.LoRA != nil) {
+		return fmt.Errorf("a %s model takes either a prompt or LoRA, and no linear head", c.ModelType)
+	}
 	return cmp.Or(c.checkPrompt(w.Prompt), c.CheckPrefix(w.Prefix, w.LoRA), w.Head.CheckDim(c.Features))
 }
 

@@ -87,16 +87,21 @@ type Tokens struct {
 func (t Tokens) Truncated() bool { return len(t.Removed) > 0 }
 
 // Source returns the model's input for an example.
-func (c Encoder) Source(e dataset.Example) Tokens { return c.encode(e.Source, e.Fields, c.MaxSource) }
+func (c Encoder) Source(e dataset.Example) Tokens {
+	ids, removed := tokenizer.EncodeFields(c.Tokenizer, e.Source, e.Fields, c.MaxSource)
+	return c.tokens(e.Source, ids, removed)
+}
 
 // Output returns the tokens with which the model would generate text, including the end-of-sequence
 // token. If limit is positive, they are truncated to that length.
-func (c Encoder) Output(text string, limit int) Tokens { return c.encode(text, nil, limit) }
+func (c Encoder) Output(text string, limit int) Tokens {
+	ids, removed := tokenizer.EncodeTarget(c.Tokenizer, text, limit)
+	return c.tokens(text, ids, removed)
+}
 
-func (c Encoder) encode(text string, fields []tokenizer.Span, limit int) Tokens {
-	t, unknown := Tokens{Text: text}, c.Tokenizer.UnkID()
-	t.IDs, t.Removed = tokenizer.EncodeFields(c.Tokenizer, text, fields, limit)
+func (c Encoder) tokens(text string, ids, removed []int32) Tokens {
+	t, unknown := Tokens{IDs: ids, Removed: removed, Text: text}, c.Tokenizer.UnkID()
 	t.Unknown = slices.Contains(t.IDs, unknown) || slices.Contains(t.IDs, unknown|tokenizer.SecondType) ||
-		slices.Contains(t.Removed, unknown)
+		slices.Contains(t.Removed, unknown) || tokenizer.Drops(c.Tokenizer, text)
 	return t
 }

@@ -22,6 +22,7 @@ const (
 	opLayerNorm
 	opLayerNormBackward
 	opAddBias
+	opRotate
 	opGELU
 	opGELUBackward
 	opReLU
@@ -76,6 +77,8 @@ func (t *rowsTask[F]) Do(part, _ int) {
 			t.layerNorm(i)
 		case opLayerNormBackward:
 			t.layerNormBackward(i)
+		case opRotate:
+			t.rotate(i)
 		case opAddBias:
 			t.addBias(i)
 		case opGELU:

@@ -1,0 +1,57 @@
+package rootcmd
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+)
+
+// decoderJob returns the arguments that train a decoder-only model to rank two labels.
+func decoderJob(t *testing.T, flags ...string) (run string, args []string) {
+	dir, rows := t.TempDir(), "text,label\n"
+	for i := range 30 {
+		rows += strings.Repeat("o", 1+i) + []string{" cold,no\n", " ok,yes\n"}[i%2]
+	}
+	cmdtest.WriteFile(t, dir, "train.csv", rows)
+	run = filepath.Join(dir, "run")
+	return run, append([]string{
+		"train", "--model", "../../../model/parity/testdata/decoders/qwen3", "--data", filepath.Join(dir, "train.csv"),
+		"--text-column", "text", "--label-column", "label", "--threads", "1", "--steps", "3", "--out", run,
+	}, flags...)
+}
+
+func TestDecoderTrainsAndPredicts(t *testing.T) {
+	for _, method := range []string{"dpt", "lora"} {
+		run, args := decoderJob(t, "--method", method)
+		cmdtest.MustRun(t, nil, args...)
+		var outputs [2]string
+		for i, path := range []string{run, filepath.Join(run, "adapter")} {
+			_, out, errs := cmdtest.RunExact(t, strings.NewReader(`{"text": "o ok"}`), "predict", path)
+			if outputs[i] = out; !strings.Contains(out, `"yes":`) || out != outputs[0] {
+				t.Errorf("%s: got %s, want probabilities equal to %s", path, out+errs, outputs[0])
+			}
+		}
+		card, err := os.ReadFile(filepath.Join(run, "adapter", "README.md"))
+		if err != nil || !bytes.Contains(card, []byte("apply_chat_template")) {
+			t.Errorf("the model card does not apply the chat template (%v)", err)
+		}
+	}
+}
+
+func TestDecoderRejectsUnsupportedJobs(t *testing.T) {
+	for flags, want := range map[string]string{
+		"--method ft":           "decoder-only",
+		"--head linear":         "decoder-only",
+		"--prompt-layers all":   "per-layer prompts",
+		"--max-source-length 8": "chat template",
+	} {
+		_, args := decoderJob(t, strings.Fields(flags)...)
+		if code, _, errs := cmdtest.Run(t, nil, args...); code == 0 || !strings.Contains(errs, want) {
+			t.Errorf("%s: got exit status %d and %q, want an error with %q", flags, code, errs, want)
+		}
+	}
+}

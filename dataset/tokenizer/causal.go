@@ -1,0 +1,198 @@
+package tokenizer
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/text/unicode/norm"
+)
+
+// causal is the byte-level BPE of a decoder-only model. A source becomes a user's message in the
+// chat template, and a target becomes the reply; see chat.go.
+type causal struct {
+	*bpe
+	normalize  func(string) string
+	digits     bool                  // digits makes each digit a word before wordLength applies.
+	wordLength func(text string) int // wordLength matches the pre-tokenizer's pattern.
+	wholeWords bool                  // wholeWords skips the merges for a word in the vocabulary.
+	// plainRaw and plainNormal are like vocabulary.raw and normal without the special tokens.
+	plainRaw, plainNormal *specials
+	frame                 frame
+}
+
+// causalJSON is the subset of tokenizer.json that determines the results.
+type causalJSON struct {
+	AddedTokens  []addedToken `json:"added_tokens"`
+	Normalizer   *struct{ Type string }
+	PreTokenizer preTokenizer `json:"pre_tokenizer"`
+	Model        bpeModel
+}
+
+type preTokenizer struct {
+	Type     string
+	Steps    []preTokenizer `json:"pretokenizers"`
+	Digits   bool           `json:"individual_digits"`
+	Pattern  struct{ Regex string }
+	Behavior string
+	Invert   bool
+
+	PrefixSpace bool  `json:"add_prefix_space"`
+	UseRegex    *bool `json:"use_regex"`
+}
+
+// splitPattern is the pattern of Qwen and Llama 3, which differ only in how they match digits.
+const splitPattern = `(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?\p{L}+|%s| ?[^\s\p{L}\p{N}]+[\r\n]*|` +
+	`\s*[\r\n]+|\s+(?!\S)|\s+`
+
+func openCausal(data []byte, post *postProcessor, cfg *config) (Tokenizer, error) {
+	var file causalJSON
+	if err := json.Unmarshal(data, &file); err != nil {
+		return nil, err
+	}
+	m := file.Model
+	t := &causal{bpe: &bpe{}, normalize: validUTF8, wholeWords: m.IgnoreMerges}
+	if err := t.setPreTokenizer(file.PreTokenizer); err != nil {
+		return nil, err
+	}
+	if m.Dropout != 0 || m.Prefix+m.Suffix != "" {
+		return nil, errors.New("BPE has dropout, a subword prefix or a word suffix, want none")
+	}
+	if n := file.Normalizer; n != nil {
+		if n.Type != "NFC" {
+			return nil, fmt.Errorf("the normalizer is %q, want NFC or none", n.Type)
+		}
+		t.normalize = func(text string) string { return norm.NFC.String(validUTF8(text)) }
+	}
+	if err := cmp.Or(t.index(m.Vocab, file.AddedTokens, t.normalize, file), t.setMerges(m, true)); err != nil {
+		return nil, err
+	}
+	for _, a := range cfg.tokens {
+		if !slices.ContainsFunc(t.added, a.same) {
+			return nil, fmt.Errorf("it lacks the added token %q of %s: load the tokenizer in Python and save it again",
+				a.Content, configFile)
+		}
+	}
+	plain := func(s *specials) (*specials, error) {
+		return newSpecials(slices.DeleteFunc(slices.Clone(s.tokens), func(a addedToken) bool { return a.Special }), isSpace)
+	}
+	var errs [3]error
+	t.plainRaw, errs[0] = plain(t.raw)
+	t.plainNormal, errs[1] = plain(t.normal)
+	if t.eos, errs[2] = t.find(string(cfg.EOS)); errs[2] != nil {
+		errs[2] = fmt.Errorf("a decoder-only model needs one of its tokens as eos_token in %s, found %q",
+			configFile, cfg.EOS)
+	}
+	if err := cmp.Or(errs[:]...); err != nil {
+		return nil, err
+	}
+	t.pad, t.unk = t.eos, -1
+	return t, t.setFrame(post, cfg)
+}
+
+// setPreTokenizer accepts a ByteLevel step that may follow a Digits step or a known Split step.
+func (t *causal) setPreTokenizer(p preTokenizer) error {
+	steps := []preTokenizer{p}
+	if p.Type == "Sequence" && len(p.Steps) > 0 {
+		steps = p.Steps
+	}
+	first, last := steps[0], steps[len(steps)-1]
+	useRegex := last.UseRegex == nil || *last.UseRegex
+	switch {
+	case last.Type != "ByteLevel" || last.PrefixSpace || len(steps) > 2:
+	case useRegex && (len(steps) == 1 || first.Type == "Digits" && first.Digits):
+		t.wordLength, t.digits = wordLength, len(steps) == 2
+		return nil
+	case !useRegex && first.Type == "Split" && first.Behavior == "Isolated" && !first.Invert:
+		for _, digits := range []string{`\p{N}`, `\p{N}{1,3}`} {
+			if first.Pattern.Regex == fmt.Sprintf(splitPattern, digits) {
+				t.wordLength = matcher(first.Pattern.Regex)
+				return nil
+			}
+		}
+	}
+	return errors.New("this form of BPE is not supported, want the byte-level pre_tokenizer of GPT-2, SmolLM, " +
+		"Llama 3 or Qwen")
+}
+
+// matcher returns a function like wordLength for a splitPattern. Package regexp has no lookahead,
+// and its \s covers only ASCII.
+func matcher(pattern string) func(text string) int {
+	const space = `\s\v\x{85}\p{Z}`
+	pattern = strings.NewReplacer(`\s+(?!\S)|\s+`, `([`+space+`]+)`, `[^\s`, `[^`+space, `\s`, `[`+space+`]`).
+		Replace(pattern)
+	re := regexp.MustCompile(`^(?:` + pattern + `)`)
+	return func(text string) int {
+		match := re.FindStringSubmatchIndex(text) // Every character starts a match.
+		n := match[1]
+		if _, last := utf8.DecodeLastRuneInString(text[:n]); match[2] >= 0 && n < len(text) && n > last {
+			return n - last // The last space belongs to the next word.
+		}
+		return n
+	}
+}
+
+func (t *causal) Encode(text string) []int32 { return t.encode(text, t.normalize, t.appendWords) }
+
+// plainText is a causal tokenizer that encodes the names of special tokens as ordinary text.
+type plainText struct{ *causal }
+
+func (t plainText) Encode(text string) []int32 {
+	return t.plainRaw.split([]int32{}, text, func(ids []int32, text string) []int32 {
+		return t.plainNormal.split(ids, t.normalize(text), t.appendWords)
+	})
+}
+
+func (t *causal) appendWords(ids []int32, text string) []int32 {
+	for text != "" {
+		part := text
+		if t.digits {
+			if i := strings.IndexFunc(text, unicode.IsNumber); i >= 0 {
+				_, size := utf8.DecodeRuneInString(text)
+				part = text[:cmp.Or(i, size)]
+			}
+		}
+		for text = text[len(part):]; part != ""; {
+			n := t.wordLength(part)
+			if id, ok := t.wholeWord(part[:n]); ok {
+				ids = append(ids, id)
+			} else {
+				ids = t.appendWord(ids, part[:n])
+			}
+			part = part[n:]
+		}
+	}
+	return ids
+}
+
+// wholeWord returns the ID of a word to which the merges do not apply.
+func (t *causal) wholeWord(word string) (id int32, ok bool) {
+	if !t.wholeWords {
+		return 0, false
+	}
+	piece := make([]rune, len(word))
+	for i := range len(word) {
+		piece[i] = byteRunes[word[i]]
+	}
+	id, ok = t.ids[string(piece)]
+	return id, ok && !t.silent[id]
+}
+
+// DecoderOnly reports whether t belongs to a decoder-only model.
+func DecoderOnly(t Tokenizer) bool {
+	_, ok := t.(*causal)
+	return ok
+}
+
+// Drops reports whether t skips part of a text without an unknown token. Like the tokenizers
+// library, a byte-level BPE skips the bytes that its vocabulary lacks.
+func Drops(t Tokenizer, text string) bool {
+	c, ok := t.(*causal)
+	return ok && slices.ContainsFunc([]byte(text), func(b byte) bool { return c.bytes[b] < 0 })
+}

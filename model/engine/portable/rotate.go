@@ -1,0 +1,24 @@
+package portable
+
+import "github.com/dptune/dpt/model/engine"
+
+// Rotate implements engine.Rotator.
+func (e *rowOps[F]) Rotate(x, rotations engine.Tensor, inverse bool) {
+	t := rowsTask[F]{op: opRotate, y: *mat[F](x), x: *mat[F](rotations), s: 1}
+	check("Rotate", "x", &t.y, t.x.rows, t.y.cols/t.x.cols*t.x.cols)
+	if inverse {
+		t.s = -1
+	}
+	e.each(t.y.rows, 3*t.y.cols, t)
+}
+
+func (t *rowsTask[F]) rotate(i int) {
+	half := t.x.cols / 2
+	cos, sin := t.x.row(i)[:half], t.x.row(i)[half:]
+	for head := t.y.row(i); len(head) > 0; head = head[2*half:] {
+		for j, c := range cos {
+			a, b, s := head[j], head[half+j], t.s*sin[j]
+			head[j], head[half+j] = F(a*c)-F(b*s), F(b*c)+F(a*s)
+		}
+	}
+}

@@ -1,0 +1,177 @@
+package llama
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/portable"
+	"github.com/dptune/dpt/model/meter"
+	"github.com/dptune/dpt/model/nn"
+)
+
+// parse returns a small architecture. Each of the settings must start with a comma.
+func parse(settings, generation string) (nn.Architecture, error) {
+	files := map[string][]byte{"config.json": []byte(`{"model_type": "qwen3", "vocab_size": 100, "hidden_size": 32,
+		"intermediate_size": 96, "num_hidden_layers": 6, "num_attention_heads": 4, "num_key_value_heads": 2,
+		"head_dim": 8, "max_position_embeddings": 512, "eos_token_id": 1` + settings + `}`)}
+	if generation != "" {
+		files["generation_config.json"] = []byte(generation)
+	}
+	return Parse(func(name string) []byte { return files[name] })
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func TestUnsupportedSettingsAreRejectedByName(t *testing.T) {
+	for name, value := range map[string]string{
+		"hidden_act": `"gelu"`, "use_sliding_window": "true", "layer_types": `["sliding_attention"]`,
+		"partial_rotary_factor": "0.5", "rope_interleaved": "true", "num_key_value_heads": "3", "head_dim": "7",
+		"eos_token_id": "[1, 100]", "architectures": `["Qwen3ForSequenceClassification"]`, "rope_theta": "0",
+	} {
+		if _, err := parse(`, "`+name+`": `+value, ""); err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("%s %s: got %v, want an error that names it", name, value, err)
+		}
+	}
+	for _, settings := range []string{
+		`, "rope_scaling": {"type": "linear", "factor": 2}`, `, "rope_parameters": {"rope_type": "yarn"}`,
+		`, "rope_scaling": {"rope_type": "llama3"}`,
+	} {
+		if _, err := parse(settings, ""); err == nil || !strings.Contains(err.Error(), "rope_type") {
+			t.Errorf("%s: got %v, want an error that names rope_type", settings, err)
+		}
+	}
+	if _, err := parse("", `{"repetition_penalty": 1.1}`); err == nil {
+		t.Error("a repetition penalty for greedy decoding was accepted")
+	}
+}
+
+func TestBothConfigFormatsHaveOneDigest(t *testing.T) {
+	const scaling = `"rope_type": "llama3", "factor": 8, "low_freq_factor": 1, "high_freq_factor": 4,
+		"original_max_position_embeddings": 64`
+	canonical := func(settings, generation string) string { return string(must(parse(settings, generation)).Canonical()) }
+	old := canonical(`, "rope_theta": 500, "rope_scaling": {`+scaling+`}`, `{"eos_token_id": [2, 3]}`)
+	current := func(theta string) string {
+		return canonical(`, "eos_token_id": [2, 3], "rope_parameters": {"rope_theta": `+theta+`, `+scaling+`}`, "")
+	}
+	if old != current("500") || old == current("501") {
+		t.Errorf("got %s and %s, want them equal, and to depend on rope_theta", old, current("500"))
+	}
+}
+
+func TestEngineWithoutRotationIsRejected(t *testing.T) {
+	eng := struct{ engine.Engine }{portable.New[float32](1)}
+	defer eng.Close()
+	_, err := nn.New(eng, must(parse("", "")), Random(1), nn.Options{})
+	if err == nil || !strings.Contains(err.Error(), "cpu") {
+		t.Errorf("got %v, want the advice to use the CPU", err)
+	}
+}
+
+func load(t *testing.T, eng engine.Engine, maxElems int) *nn.Model {
+	t.Cleanup(func() { eng.Close() })
+	return must(nn.New(eng, must(parse("", "")), Random(1), nn.Options{MaxElems: maxElems}))
+}
+
+// adapters returns a prompt and a LoRA.
+func adapters() (prompt, lora adapter.Weights) {
+	c := must(must(parse("", "")).Info().LoRA(2, 2, []string{adapter.AllLinear}, true))
+	return adapter.Weights{Prompt: nn.RandomTensor(1, "prompt", []int{5, 32}, 0, 0.2)},
+		adapter.Weights{LoRA: c.View(nn.RandomTensor(1, "lora", []int{c.Size()}, 0, 0.1))}
+}
+
+func ids(n int) (all []int32) {
+	for i := range n {
+		all = append(all, int32((7*i+n)%100))
+	}
+	return all
+}
+
+func lossGrads(t *testing.T, m *nn.Model, w adapter.Weights, microBatches ...[]nn.Pair) ([][]float64, [][]float32) {
+	losses, grads := make([][]float64, len(microBatches)), make([][]float32, len(microBatches))
+	for i, pairs := range microBatches {
+		losses[i] = make([]float64, len(pairs))
+	}
+	if err := m.LossGrads(w, microBatches, losses, grads); err != nil {
+		t.Fatal(err)
+	}
+	return losses, grads
+}
+
+func TestGradientsDoNotDependOnGrouping(t *testing.T) {
+	var pairs []nn.Pair
+	for i, n := range []int{1, 70, 9, 3, 33, 2, 18} {
+		pairs = append(pairs, nn.Pair{Source: ids(n), Target: ids(1 + i%4)})
+	}
+	microBatches := slices.Collect(slices.Chunk(pairs, 3))
+	prompt, lora := adapters()
+	for _, w := range []adapter.Weights{prompt, lora} {
+		wantLosses, wantGrads := lossGrads(t, load(t, portable.New[float32](1), 0), w, microBatches...)
+		for _, limit := range []int{0, 1, 200_000} {
+			m := load(t, portable.New[float32](3), limit)
+			losses, grads := lossGrads(t, m, w, microBatches...)
+			_, alone := lossGrads(t, m, w, microBatches[1])
+			if !reflect.DeepEqual(losses, wantLosses) || !reflect.DeepEqual(grads, wantGrads) ||
+				!slices.Equal(alone[0], wantGrads[1]) {
+				t.Errorf("LoRA %t: results change with a limit of %d elements", w.LoRA != nil, limit)
+			}
+		}
+	}
+}
+
+// Sequences with different adapters join a session at different steps, and preempt each other.
+func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
+	prompt, lora := adapters()
+	prompts, search := [][]float32{nil, prompt.Prompt, prompt.Prompt[32:]}, nn.DefaultSearch()
+	search.Beams = 3
+	var queries []nn.Query
+	for i, p := range []int{2, 0, 1, 2, 0, 1, 0} {
+		queries = append(queries, nn.Query{Prompt: p, Source: ids(1 + 3*i), Targets: [][]int32{ids(1), ids(4)}, MaxNew: 5})
+	}
+	queries[2].Search, queries[4].LoRA = &search, lora.LoRA
+	m := load(t, portable.New[float32](1), 1<<22)
+	session := nn.NewSession(m)
+	var all []*nn.Sequence
+	for _, q := range queries {
+		if all = append(all, must(session.NewSequence(prompts[q.Prompt], q))); !session.Start(all[len(all)-1], false) {
+			t.Fatal("the session is full")
+		}
+	}
+	step := func(batch []*nn.Sequence, yield func()) {
+		if err := session.Step(slices.DeleteFunc(slices.Clone(batch), (*nn.Sequence).Done), yield); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i := range 12 {
+		step(all[:min(4+i, 6)], func() { step(all[6:], nil) })
+	}
+	for i, q := range queries {
+		if want := must(m.Infer(prompts, []nn.Query{q}))[0]; !reflect.DeepEqual(all[i].Reply, want) {
+			t.Errorf("query %d: got %v, want %v", i, all[i].Reply, want)
+		}
+	}
+}
+
+// TestMemoryEstimates checks that the estimates are tight upper bounds.
+func TestMemoryEstimates(t *testing.T) {
+	pair := nn.Pair{Source: ids(300), Target: ids(40)}
+	prompt, lora := adapters()
+	prompt.Prompt = prompt.Prompt[:32]
+	for mode, w := range map[nn.Mode]adapter.Weights{{}: {}, {Train: true}: prompt, {Train: true, LoRA: true}: lora} {
+		eng := meter.New(portable.New[float32](1))
+		m := load(t, eng, 0)
+		lossGrads(t, m, w, []nn.Pair{pair})
+		estimate := m.Network().Elems(len(w.Prompt)/32, pair, mode)
+		if share := float64(eng.PeakElems()) / float64(estimate); share > 1 || share < 0.8 {
+			t.Errorf("%+v retains %d elements, estimated %d", mode, eng.PeakElems(), estimate)
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package nn
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+)
+
+// neutral lists the generation settings that affect greedy decoding, with their no-op values other
+// than null. Beams, sampling and output length are omitted because the caller controls them.
+var neutral = []struct {
+	field  string
+	values []string
+}{
+	{"bad_words_ids", []string{"[]"}},
+	{"begin_suppress_tokens", []string{"[]"}},
+	{"encoder_no_repeat_ngram_size", []string{"0"}},
+	{"encoder_repetition_penalty", []string{"1", "1.0"}},
+	{"exponential_decay_length_penalty", nil},
+	{"forced_bos_token_id", nil},
+	{"forced_decoder_ids", []string{"[]"}},
+	{"forced_eos_token_id", nil},
+	{"guidance_scale", []string{"1", "1.0"}},
+	{"min_length", []string{"0"}},
+	{"min_new_tokens", []string{"0"}},
+	{"no_repeat_ngram_size", []string{"0"}},
+	{"repetition_penalty", []string{"1", "1.0"}},
+	{"sequence_bias", []string{"[]", "{}"}},
+	{"suppress_tokens", []string{"[]"}},
+	{"watermarking_config", nil},
+}
+
+// CheckGeneration rejects the settings of a generation_config.json with which Transformers would
+// process logits during greedy decoding.
+func CheckGeneration(settings map[string]json.RawMessage) error {
+	for _, n := range neutral {
+		value := string(settings[n.field])
+		if value != "" && value != "null" && !slices.Contains(n.values, value) {
+			return fmt.Errorf("%s is %.40s, which is not supported; remove it", n.field, value)
+		}
+	}
+	return nil
+}
