@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 
@@ -54,9 +55,26 @@ func (t *chatTemplate) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
+// readChat reads chat_template.jinja, which takes precedence over tokenizer_config.json. Other
+// tokenizers must not open it, because a coordinator passes on the files that a parser has opened.
+func (c *config) readChat() error {
+	if c.files == nil {
+		return nil
+	}
+	data, err := readFile(c.files, chatFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	c.Chat = chatTemplate(data)
+	return err
+}
+
 // setFrame renders the chat template. Without one, a source follows the tokens that the
 // post-processor adds, and ends with a newline.
 func (t *causal) setFrame(post *postProcessor, cfg *config) (err error) {
+	if err := cfg.readChat(); err != nil {
+		return err
+	}
 	if cfg.Chat == "" {
 		t.frame = frame{After: "\n"}
 		if t.frame.Start, err = post.leadingTokens(t.VocabSize()); err != nil {

@@ -31,6 +31,7 @@ type config struct {
 	names        []tokenName           // names lists the special tokens declared without an ID.
 	external     []addedToken          // external holds the tokens of externalFile, sorted by ID.
 	externalFile string
+	files        fs.FS         // files is the model's directory, or nil.
 	encoder      bool          // encoder is set if tokenizer.json puts a special token before the text.
 	around       *spacesAround // around comes from tokenizer.json, if present.
 }

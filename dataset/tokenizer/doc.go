@@ -1,10 +1,11 @@
 // Package tokenizer implements the SentencePiece unigram model (Kudo, 2018), ByT5's byte-level
-// vocabulary, BERT's WordPiece and RoBERTa's byte-level BPE.
+// vocabulary, BERT's WordPiece and byte-level BPE with chat templates.
 //
 // # Compatibility
 //
 // The tokenizer of an encoder, whose tokenizer.json puts a special token before the text, matches
-// the tokenizers library. The rest of this section applies to T5.
+// the tokenizers library, as does that of a decoder-only model. The rest of this section applies to
+// T5.
 //
 // On text without special tokens, Encode matches SentencePiece 0.2.3, including on invalid UTF-8.
 // As in Transformers' fast T5 tokenizer, special tokens are extracted first, and each segment
@@ -25,5 +26,5 @@
 //
 // A Tokenizer is immutable and safe for concurrent use. Encode and Decode accept any input and run
 // in linear time. Opening a corrupt or malicious file returns an error and uses memory proportional
-// to its size.
+// to its size. The exception is a chat template, a program whose time and memory are not limited.
 package tokenizer

@@ -86,11 +86,7 @@ func openFS(fsys fs.FS) (Tokenizer, error) {
 	if err := cfg.readAdded(fsys); err != nil {
 		return nil, err
 	}
-	if data, err := readFile(fsys, chatFile); err == nil {
-		cfg.Chat = chatTemplate(data)
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
+	cfg.files = fsys
 	t, err := openVocabulary(fsys, cfg, haveConfig)
 	if err != nil {
 		return nil, err
