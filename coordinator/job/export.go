@@ -35,6 +35,9 @@ func (j *Job) export(e Export) error {
 	if j.Spec.FineTunes() {
 		return j.exportModel(e, metadata)
 	}
+	if j.Model.DecoderOnly {
+		metadata["task_type"] = adapter.CausalLM
+	}
 	file, err := j.Adapter.File(e.Params, metadata)
 	if err != nil {
 		return err

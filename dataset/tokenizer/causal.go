@@ -80,7 +80,8 @@ func openCausal(data []byte, post *postProcessor, cfg *config) (Tokenizer, error
 		}
 	}
 	plain := func(s *specials) (*specials, error) {
-		return newSpecials(slices.DeleteFunc(slices.Clone(s.tokens), func(a addedToken) bool { return a.Special }), isSpace)
+		special := func(a addedToken) bool { return a.Special }
+		return newSpecials(slices.DeleteFunc(slices.Clone(s.tokens), special), isSpace)
 	}
 	var errs [3]error
 	t.plainRaw, errs[0] = plain(t.raw)

@@ -105,7 +105,8 @@ func (t *causal) setFrame(post *postProcessor, cfg *config) (err error) {
 }
 
 // renderChat applies the chat template to one user message. The result must not depend on the time,
-// so the date is the default of Llama 3's templates. Targets are direct answers, so thinking is off.
+// so the date is the default of Llama 3's templates. Thinking is off, because targets are
+// direct answers.
 func renderChat(cfg *config, message string) (text string, err error) {
 	defer func() {
 		if r := recover(); r != nil {

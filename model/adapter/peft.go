@@ -120,6 +120,14 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 // of decoder self-attention, where the prefix takes positions and so receives T5's position bias.
 func (p File) LoadsInPEFT() bool { return p.LoRA != nil || p.Length > 0 && p.Head == nil }
 
+// CausalLM is PEFT's task_type for a decoder-only model. An adapter for one has it in its metadata.
+const CausalLM = "CAUSAL_LM"
+
+// DecoderOnly reports whether the adapter is for a decoder-only model.
+func (p File) DecoderOnly() bool {
+	return p.Metadata["task_type"] == CausalLM || p.config != nil && p.config.TaskType == CausalLM
+}
+
 // known returns nil for a count of 0, which PEFT then infers from the model.
 func known(count int) *int {
 	if count == 0 {

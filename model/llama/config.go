@@ -184,7 +184,7 @@ func (c Config) normalizesQK() bool { return c.ModelType == "qwen3" }
 func (c Config) Info() nn.Info {
 	base := adapter.Base{
 		ModelType: c.ModelType, Dim: c.Dim, Features: c.Dim, Layers: c.Layers, Heads: c.Heads, DecoderOnly: true,
-		DefaultTargets: []string{"q_proj", "v_proj"}, TaskType: "CAUSAL_LM", AutoClass: "AutoModelForCausalLM",
+		DefaultTargets: []string{"q_proj", "v_proj"}, TaskType: adapter.CausalLM, AutoClass: "AutoModelForCausalLM",
 	}
 	for i := range c.Layers {
 		for _, p := range c.projections(i) {

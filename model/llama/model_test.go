@@ -57,7 +57,9 @@ func TestUnsupportedSettingsAreRejectedByName(t *testing.T) {
 func TestBothConfigFormatsHaveOneDigest(t *testing.T) {
 	const scaling = `"rope_type": "llama3", "factor": 8, "low_freq_factor": 1, "high_freq_factor": 4,
 		"original_max_position_embeddings": 64`
-	canonical := func(settings, generation string) string { return string(must(parse(settings, generation)).Canonical()) }
+	canonical := func(settings, generation string) string {
+		return string(must(parse(settings, generation)).Canonical())
+	}
 	old := canonical(`, "rope_theta": 500, "rope_scaling": {`+scaling+`}`, `{"eos_token_id": [2, 3]}`)
 	current := func(theta string) string {
 		return canonical(`, "eos_token_id": [2, 3], "rope_parameters": {"rope_theta": `+theta+`, `+scaling+`}`, "")
@@ -134,7 +136,8 @@ func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
 	search.Beams = 3
 	var queries []nn.Query
 	for i, p := range []int{2, 0, 1, 2, 0, 1, 0} {
-		queries = append(queries, nn.Query{Prompt: p, Source: ids(1 + 3*i), Targets: [][]int32{ids(1), ids(4)}, MaxNew: 5})
+		targets := [][]int32{ids(1), ids(4)}
+		queries = append(queries, nn.Query{Prompt: p, Source: ids(1 + 3*i), Targets: targets, MaxNew: 5})
 	}
 	queries[2].Search, queries[4].LoRA = &search, lora.LoRA
 	m := load(t, portable.New[float32](1), 1<<22)

@@ -25,9 +25,10 @@ type projection struct {
 // projections returns the QKV, output, up and down projections of a layer.
 func (c Config) projections(layer int) [4]projection {
 	a, m := layerName(layer)+"self_attn.", layerName(layer)+"mlp."
+	qkvBias := c.AttentionBias || c.ModelType == "qwen2"
 	return [4]projection{
 		{
-			nn.Shape{Outs: []int{c.inner(), c.kv(), c.kv()}, In: c.Dim, Bias: c.AttentionBias || c.ModelType == "qwen2"},
+			nn.Shape{Outs: []int{c.inner(), c.kv(), c.kv()}, In: c.Dim, Bias: qkvBias},
 			[]string{a + "q_proj", a + "k_proj", a + "v_proj"},
 		},
 		{nn.Shape{Outs: []int{c.Dim}, In: c.inner(), Bias: c.AttentionBias}, []string{a + "o_proj"}},

@@ -159,7 +159,8 @@ func checkDecoderAdapter(t *testing.T, b *model.Backbone, w adapter.Weights, pai
 	}
 	for i, r := range replies {
 		if !slices.Equal(r.Output, want.Outputs[i]) || !(distance(r.Losses, want.Losses[:1]) <= 1e-5) {
-			t.Errorf("query %d: got %v with loss %v, want %v and %v", i, r.Output, r.Losses, want.Outputs[i], want.Losses[0])
+			t.Errorf("query %d: got %v with loss %v, want %v and %v",
+				i, r.Output, r.Losses, want.Outputs[i], want.Losses[0])
 		}
 	}
 }

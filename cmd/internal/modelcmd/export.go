@@ -60,6 +60,11 @@ func Export() *cli.Command {
 		if p.Head != nil && f.model == "" {
 			f.model = hub.NameOf(p.Metadata["base_model"])
 		}
+		if p.DecoderOnly() && f.model == "" { // describeBase would assume a T5.
+			if f.model, err = adapter.BaseModel(path); err != nil || f.model == "" {
+				return cmp.Or(err, fmt.Errorf("adapter %s does not name its model; pass it with --model", f.adapter))
+			}
+		}
 		if p.Prefix != nil && p.Head == nil {
 			return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
 				"model card of the run's adapter directory, or train with --prompt-layers input", f.adapter)

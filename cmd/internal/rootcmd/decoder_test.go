@@ -35,7 +35,9 @@ func TestDecoderTrainsAndPredicts(t *testing.T) {
 				t.Errorf("%s: got %s, want probabilities equal to %s", path, out+errs, outputs[0])
 			}
 		}
-		card, err := os.ReadFile(filepath.Join(run, "adapter", "README.md"))
+		out := filepath.Join(t.TempDir(), "out")
+		cmdtest.MustRun(t, nil, "export", "--adapter", run, "--out", out)
+		card, err := os.ReadFile(filepath.Join(out, "README.md"))
 		if err != nil || !bytes.Contains(card, []byte("apply_chat_template")) {
 			t.Errorf("the model card does not apply the chat template (%v)", err)
 		}

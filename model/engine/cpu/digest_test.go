@@ -12,6 +12,9 @@ import (
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/bert"
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/portable"
+	"github.com/dptune/dpt/model/llama"
 	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
@@ -189,6 +192,49 @@ func TestTrainingDigestOfEncoders(t *testing.T) {
 		grad := r.gradient(w, pairs, losses)
 		if got := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, losses, grad))); got != encoderDigest {
 			t.Errorf("got digest %s, want %s", got, encoderDigest)
+		}
+	})
+}
+
+// decoderDigest is like trainingDigest.
+const decoderDigest = "a51082811a3f8b34146d9a739f6c7c670d13fd7f53747e7014bacd059d53aeea"
+
+// TestTrainingDigestOfDecoders covers RoPE and attention on single heads. The modes that have their
+// own numerics class are compared with the portable engine instead.
+func TestTrainingDigestOfDecoders(t *testing.T) {
+	arch := llama.Config{
+		ModelType: "qwen3", VocabSize: 75, Dim: 70, FF: 130, Layers: 2, Heads: 4, KVHeads: 2, HeadDim: 18, Eps: 1e-5,
+		Tied: true, RoPE: llama.RoPE{
+			Type: "llama3", Theta: 500, Factor: 8, LowFactor: 1, HighFactor: 4, OriginalPositions: 64,
+		},
+	}
+	lora := must(arch.Info().LoRA(3, 5, []string{adapter.AllLinear}, true))
+	pairs := []nn.Pair{
+		{Source: slices.Repeat([]int32{6, 12, 71}, 7), Target: []int32{2, 1}},
+		{Source: []int32{5}, Target: []int32{0, 40, 74, 1}},
+	}
+	gradients := func(e engine.Engine) [2][]float32 {
+		defer e.Close()
+		r, losses := &training{frozen: must(nn.New(e, arch, seededWeights{}, nn.Options{}))}, make([]float64, 2)
+		return [2][]float32{
+			r.gradient(adapter.Weights{Prompt: seeded("prompt", 3*70)}, pairs, losses),
+			r.gradient(adapter.Weights{LoRA: lora.View(seeded("lora", lora.Size()))}, pairs, losses),
+		}
+	}
+	reference := gradients(portable.New[float64](1))
+	eachMode(t, func(t *testing.T, opt Options) {
+		e := open(opt)
+		exact, grads := !opt.BF16 && e.fused(), gradients(e)
+		if got := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, grads))); exact && got != decoderDigest {
+			t.Errorf("got digest %s, want %s", got, decoderDigest)
+		}
+		for i, grad := range grads {
+			for j, want := range reference[i] {
+				grad[j] -= want
+			}
+			if d := nn.RMS(grad) / nn.RMS(reference[i]); !(d < 1e-4 || opt.BF16 && d < 0.05) {
+				t.Errorf("gradient %d differs from the portable engine's by %.2g", i, d)
+			}
 		}
 	})
 }
