@@ -209,13 +209,11 @@ func (c Config) Canonical() []byte {
 func (c Config) StepFLOPs(rows int, pairs []nn.Pair) float64 {
 	// A linear layer has one matmul per direction. Attention has two forward and four backward, of
 	// which the causal mask removes half.
-	weights := float64(c.Dim) * float64(2*c.inner()+2*c.kv()+3*c.FF)
-	layers := func(n, context int) float64 {
-		return 2 * float64(c.Layers) * float64(n) * (2*weights + 3*float64(n+2*context)*float64(c.inner()))
-	}
-	flops := layers(rows, 0)
+	weights := c.Dim * (2*c.inner() + 2*c.kv() + 3*c.FF)
+	layers := func(n, context int) int { return 2 * c.Layers * n * (2*weights + 3*(n+2*context)*c.inner()) }
+	flops := float64(layers(rows, 0))
 	for _, p := range pairs {
-		flops += layers(len(p.Source)+len(p.Target)-1, rows) + 4*float64(len(p.Target))*float64(c.Dim*c.VocabSize)
+		flops += float64(layers(len(p.Source)+len(p.Target)-1, rows) + 4*len(p.Target)*c.Dim*c.VocabSize)
 	}
 	return flops
 }

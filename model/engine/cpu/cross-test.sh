@@ -22,7 +22,7 @@ check -exec qemu-aarch64
 
 # On arm64, Go fuses x*y+z unless the product is converted explicitly. One digest could miss that.
 cd ../../..
-assembly=$("$go" build -gcflags=-S ./internal/gauss ./model/{adapter,internal/linalg,nn,optim,prompt} 2>&1)
+assembly=$("$go" build -gcflags=-S ./internal/gauss ./model/{adapter,internal/linalg,llama,nn,optim,prompt} 2>&1)
 if grep -E '\sFN?M(ADD|SUB)[SD]\s' <<<"$assembly"; then
   echo 'cross-test: wrap the products above in float32() or float64()' >&2
   exit 1
