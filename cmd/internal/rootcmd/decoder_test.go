@@ -57,3 +57,20 @@ func TestDecoderRejectsUnsupportedJobs(t *testing.T) {
 		}
 	}
 }
+
+func TestDecoderResultDoesNotDependOnTheWorkers(t *testing.T) {
+	for _, method := range []string{"dpt", "lora"} {
+		var files [2][]byte
+		for i, workers := range []string{"1", "3"} {
+			run, args := decoderJob(t, "--method", method, "--micro-batch", "3", "--workers", workers)
+			cmdtest.MustRun(t, nil, args...)
+			var err error
+			if files[i], err = os.ReadFile(filepath.Join(run, "final.safetensors")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if !bytes.Equal(files[0], files[1]) {
+			t.Errorf("%s: the adapters of 1 and 3 workers differ", method)
+		}
+	}
+}
