@@ -25,7 +25,8 @@ import (
 // the connections. Closing one is a crash.
 func pipeProcesses(log io.Writer) (*job.Cache, chan net.Conn) {
 	started := make(chan net.Conn, 10)
-	return &job.Cache{Logger: slog.New(slog.NewTextHandler(log, nil)), StartProcess: func() (io.ReadWriteCloser, error) {
+	logger := slog.New(slog.NewTextHandler(log, nil))
+	return &job.Cache{Logger: logger, StartProcess: func() (io.ReadWriteCloser, error) {
 		parent, child := net.Pipe()
 		started <- child
 		go job.Serve(child, 1<<30)

@@ -37,7 +37,9 @@ func TestCheckRoots(t *testing.T) {
 		"/bad": false, "/bad/x/missing": false, "/indirect": false, "/bad/x/../y": false, "-sibling": false,
 	} {
 		path := root + suffix
-		for _, s := range []Settings{{Model: path}, {Data: path}, {Tokenizer: path}, {Options: adapter.Options{Init: path}}} {
+		for _, s := range []Settings{
+			{Model: path}, {Data: path}, {Tokenizer: path}, {Options: adapter.Options{Init: path}},
+		} {
 			if err := s.CheckRoots([]string{root}); (err == nil) != allowed {
 				t.Errorf("%s: got %v", suffix, err)
 			}

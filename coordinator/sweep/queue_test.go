@@ -3,7 +3,6 @@ package sweep
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"log/slog"
 	"slices"
 	"testing"
@@ -71,21 +70,6 @@ func (q *fakeQueue) end(j *coordpb.Job) error {
 	j.Status, j.Spec, j.Step, j.TotalSteps = "finished", spec, 10, int64(s.Epochs)
 	j.Best, j.Evaluations = e, []*coordpb.JobEvaluation{e}
 	return nil
-}
-
-// stoppedQueue cancels the client after a number of List calls while the coordinator keeps running.
-type stoppedQueue struct {
-	*fakeQueue
-	calls int
-}
-
-var errStopped = errors.New("stopped")
-
-func (q *stoppedQueue) List(ctx context.Context, names []string) ([]*coordpb.Job, error) {
-	if q.calls--; q.calls < 0 {
-		return nil, errStopped
-	}
-	return q.fakeQueue.List(ctx, names)
 }
 
 // runSweep runs the jobs that have no result in dir, and returns the runner's error.

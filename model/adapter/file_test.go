@@ -59,7 +59,9 @@ func TestReadPromptForms(t *testing.T) {
 	}{
 		{"factors alone", tensorList{a, b}, 2, ""},
 		{"PEFT", tensorList{f32("prompt_embeddings", []int{3, 2}, rows)}, 0, ""},
-		{"bfloat16", tensorList{{Name: "prompt", DType: checkpoint.BFloat16, Shape: []int{3, 2}, Data: bf16(rows)}}, 0, ""},
+		{"bfloat16", tensorList{
+			{Name: "prompt", DType: checkpoint.BFloat16, Shape: []int{3, 2}, Data: bf16(rows)},
+		}, 0, ""},
 		{"nothing", tensorList{f32("lora_A", []int{1, 1}, rows[:1])}, 0,
 			`found the tensors ["lora_A"], want "prompt", "prompt_embeddings" or both "A" and "B"`},
 		{"half", tensorList{a, f32("prompt", []int{3, 2}, rows)}, 0, `want both "A" and "B" or neither`},

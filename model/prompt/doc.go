@@ -2,7 +2,7 @@
 // and how the prompt P (e×c) is computed from them, where e is the embedding size and c the prompt
 // length.
 //
-// Each method builds a gorgonia graph from its tensors to P. The frozen T5 supplies the gradient of
+// Each method builds a gorgonia graph from its tensors to P. The backbone supplies the gradient of
 // P, from which gorgonia derives the method's gradient automatically.
 //
 // The methods are those compared by Xiao et al. (Findings of EMNLP 2023):

@@ -109,7 +109,8 @@ func startQueue(f *testing.F) coordpb.JobsClient {
 	}
 	run("coordinator", func() error {
 		_, err := coordinator.Run(ctx, coordinator.Config{
-			Queue: true, Nodes: 1, Listener: listeners[0], Out: out, Logger: logger, StartJobProcess: Starter(128 << 20),
+			Queue: true, Nodes: 1, Listener: listeners[0], Out: out, Logger: logger,
+			StartJobProcess: Starter(128 << 20),
 		})
 		return err
 	})
@@ -127,7 +128,7 @@ func startQueue(f *testing.F) coordpb.JobsClient {
 func FuzzQueue(f *testing.F) {
 	f.Add([]byte{}, false)
 	f.Add([]byte{1, 0, 3}, true)
-	f.Add([]byte{1, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3}, false) // A long text, repeated.
+	f.Add([]byte{1, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3}, false)
 	f.Add([]byte{1, 0, 0, 1}, false)
 	jobs, submitted := startQueue(f), 0
 	f.Fuzz(func(t *testing.T, input []byte, cancel bool) {

@@ -17,7 +17,7 @@ import (
 
 // New returns the dpt command. A command can be run only once.
 func New() *cli.Command {
-	cmd := cli.NewParent("dpt", "Train, evaluate and serve adapters for a frozen T5 model.")
+	cmd := cli.NewParent("dpt", "Train, evaluate and serve adapters for a frozen model.")
 	cmd.Short = "Train, evaluate and serve adapters"
 	cmd.Notes = "Commands use the embedded tiny T5 unless --model is set, " +
 		"and the embedded dataset unless --data is set."

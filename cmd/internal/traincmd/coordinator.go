@@ -278,7 +278,7 @@ func (o *options) openListeners(
 
 func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command, *jobflags.Flags) {
 	cmd := cli.NewCommand("dpt-coord", "[flags]",
-		"Coordinate distributed training on a frozen T5: wait for workers, assign batches, commit each step to "+
+		"Coordinate distributed training on a frozen model: wait for workers, assign batches, commit each step to "+
 			"the raft log, evaluate, and write the adapter. The defaults depend on --recipe. "+
 			"Without --model and --data, an embedded tiny model and dataset are used.")
 	cmd.Short = "Coordinate distributed training"

@@ -15,7 +15,7 @@ func newTrainCommand(
 	s *job.Settings, cfg *coordinator.Config, o *options, log *cli.Log,
 ) (*cli.Command, *jobflags.Flags) {
 	cmd := cli.NewCommand("dpt train", "[flags]",
-		"Train an adapter for a frozen T5 on this machine. The defaults shown are the paper's; --recipe "+
+		"Train an adapter for a frozen model on this machine. The defaults shown are the paper's; --recipe "+
 			"adjusts them for your own data. Without --model and --data, an embedded tiny model and dataset are "+
 			"used. Press Ctrl-C to stop, and rerun the command to resume. To train on several machines, use "+
 			"dpt-coord.")

@@ -27,7 +27,7 @@ type jobRun struct {
 	plans       map[ids.Step]*job.StepPlan        // The prepared batches.
 	planning    bool                              // A batch is being prepared.
 	sets        map[job.SetName]*job.TokenizedSet // The prepared evaluation sets, or nil for those in progress.
-	unavailable error                             // Set if the job's process has ended and its files cannot be loaded again.
+	unavailable error                             // Set if the job cannot be reloaded after its process ended.
 
 	// holders maps a step and a micro-batch to the worker that caches its contribution.
 	holders map[ids.Step]map[int]holder

@@ -156,13 +156,6 @@ func (r *training) gradient(w adapter.Weights, pairs []nn.Pair, losses []float64
 	return grads[0]
 }
 
-func widen(x []float32) (wide []float64) {
-	for _, v := range x {
-		wide = append(wide, float64(v))
-	}
-	return wide
-}
-
 // encoderDigest is like trainingDigest.
 const encoderDigest = "15af466c97aa11c305bb6d7adef15572e90de03d16b4965375948e531853e246"
 
