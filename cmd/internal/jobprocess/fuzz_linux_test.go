@@ -83,7 +83,8 @@ func (c *choices) job(t *testing.T, dir string) job.Settings {
 	return s
 }
 
-// startQueue runs a coordinator whose jobs may use 128 MiB, and one worker.
+// startQueue runs a coordinator whose jobs may use 512 MiB, and one worker. The limit includes
+// the stacks of threads, whose number depends on the load.
 func startQueue(f *testing.F) coordpb.JobsClient {
 	var listeners [2]net.Listener
 	for i := range listeners {
@@ -110,7 +111,7 @@ func startQueue(f *testing.F) coordpb.JobsClient {
 	run("coordinator", func() error {
 		_, err := coordinator.Run(ctx, coordinator.Config{
 			Queue: true, Nodes: 1, Listener: listeners[0], Out: out, Logger: logger,
-			StartJobProcess: Starter(128 << 20),
+			StartJobProcess: Starter(512 << 20),
 		})
 		return err
 	})
