@@ -61,7 +61,7 @@ func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 	addr := dial.LocalAddr(cfg.Listener.Addr())
 	// Workers start once the job has loaded. Until then, their connections would time out.
 	next := cfg.Jobs
-	cfg.Jobs = func(jobs coordpb.JobsClient) {
+	startWorkers := sync.OnceFunc(func() {
 		for i := range cfg.Nodes {
 			running.Go(func() {
 				if err := cfg.RunWorker(workerCtx, i, addr); err != nil {
@@ -69,8 +69,19 @@ func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 				}
 			})
 		}
+	})
+	cfg.Jobs = func(jobs coordpb.JobsClient) {
+		// A short standalone job could end before the watcher connects, so its workers wait for that.
+		if cfg.OnUpdate == nil || cfg.Queue || cfg.Replication != nil {
+			startWorkers()
+		}
 		if cfg.OnUpdate != nil {
-			w := &client.Watcher{OnUpdate: cfg.OnUpdate}
+			w := &client.Watcher{OnUpdate: func(u *coordpb.JobUpdate) {
+				if u.Job != nil {
+					startWorkers()
+				}
+				cfg.OnUpdate(u)
+			}}
 			running.Go(func() { w.Follow(context.WithoutCancel(ctx), jobs) })
 		}
 		if next != nil {
