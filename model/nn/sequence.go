@@ -40,7 +40,8 @@ func (m *Model) newSequence(prompt []float32, q Query) *Sequence {
 	var plan SequencePlan
 	if q.Head != nil {
 		q.Targets, q.MaxNew = nil, 0
-		plan.StepElems = m.network.Elems(c, Pair{Source: q.Source}, Mode{LoRA: q.LoRA != nil})
+		mode := Mode{LoRA: q.LoRA != nil, Prefix: q.Prefix != nil}
+		plan.StepElems = m.network.Elems(c, Pair{Source: q.Source}, mode)
 	} else {
 		plan = m.generator.PlanSequence(c, q)
 	}
