@@ -40,7 +40,7 @@ func (l *LoRA) Merge(m Module, weight []float32) []float32 {
 		clear(update)
 		for r, b := range m.B[i*l.Rank:][:l.Rank] {
 			for j, a := range m.A[r*m.In:][:m.In] {
-				update[j] += float64(b) * float64(a)
+				update[j] += float64(float64(b) * float64(a))
 			}
 		}
 		for j, u := range update {
