@@ -96,6 +96,10 @@ test-all: ## Run every test suite except those in SKIP.
 	done
 	@$(if $(SKIP),echo 'Skipped suites: $(SKIP)')
 
+# The linter's cache holds absolute paths. In a cache shared with a checkout that has since been
+# removed, it could not open the generated files to exclude them.
+export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/lint-cache
+
 .PHONY: lint
 lint: cuda ## Check formatting, line lengths, import rules, vet and staticcheck.
 	. bin/cuda/env && $(GOLANGCI_LINT) run --build-tags gpu
