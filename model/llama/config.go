@@ -213,7 +213,7 @@ func (c Config) StepFLOPs(rows int, pairs []nn.Pair) float64 {
 	layers := func(n, context int) int { return 2 * c.Layers * n * (2*weights + 3*(n+2*context)*c.inner()) }
 	flops := float64(layers(rows, 0))
 	for _, p := range pairs {
-		flops += float64(layers(len(p.Source)+len(p.Target)-1, rows) + 4*len(p.Target)*c.Dim*c.VocabSize)
+		flops += float64(layers(len(p.Source)+len(p.Target)-1, rows) + 4*len(p.Labels())*c.Dim*c.VocabSize)
 	}
 	return flops
 }

@@ -158,8 +158,12 @@ func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
 	var rows []int32
 	for i, p := range pairs {
 		prompt, source := split(in, i)
-		run := m.add(b, prompt, source, p.Target[:len(p.Target)-1])
-		rows = nn.AppendRows(rows, engine.Span{Start: run.Start + len(source) - 1, Len: len(p.Target)})
+		run := m.add(b, prompt, source, p.UnmaskedTarget()[:len(p.Target)-1])
+		for j, id := range p.Target {
+			if id >= 0 {
+				rows = append(rows, int32(run.Start+len(source)-1+j))
+			}
+		}
 	}
 	var train engine.Workspace
 	if in.Train {
@@ -221,5 +225,5 @@ func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	}
 	scratch := d + max(3*cfg.FF, cfg.inner()+2*qkv+6*cfg.kv())
 	tokens := len(p.Source) + len(p.Target)
-	return tokens*(layers*layer+3*d+cfg.HeadDim+scratch) + c*6*cfg.kv() + len(p.Target)*(cfg.VocabSize+d+3)
+	return tokens*(layers*layer+3*d+cfg.HeadDim+scratch) + c*6*cfg.kv() + len(p.Labels())*(cfg.VocabSize+d+3)
 }

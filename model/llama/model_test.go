@@ -1,6 +1,7 @@
 package llama
 
 import (
+	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -176,5 +177,30 @@ func TestMemoryEstimates(t *testing.T) {
 		if share := float64(eng.PeakElems()) / float64(estimate); share > 1 || share < 0.8 {
 			t.Errorf("%+v retains %d elements, estimated %d", mode, eng.PeakElems(), estimate)
 		}
+	}
+}
+
+// TestMaskedTargets compares a conversation of two turns with the two turns as separate examples.
+func TestMaskedTargets(t *testing.T) {
+	m, all := load(t, portable.New[float64](1), 0), ids(12)
+	masked := nn.Pair{Source: all[:3], Target: slices.Clone(all[3:])}
+	for i := 2; i < 6; i++ {
+		masked.Target[i] = ^masked.Target[i]
+	}
+	turns := []nn.Pair{{Source: all[:3], Target: all[3:5]}, {Source: all[:9], Target: all[9:]}}
+	prompt, lora := adapters()
+	for _, w := range []adapter.Weights{prompt, lora} {
+		losses, grads := lossGrads(t, m, w, []nn.Pair{masked}, turns)
+		if got, want := losses[0][0], losses[1][0]+losses[1][1]; math.Abs(got-want) > 1e-9 {
+			t.Errorf("got a loss of %v, want %v", got, want)
+		}
+		for i, want := range grads[1] {
+			if got := grads[0][i]; math.Abs(float64(got-want)) > 1e-5 {
+				t.Fatalf("gradient %d is %v, want %v", i, got, want)
+			}
+		}
+	}
+	if _, err := m.Evaluate(lora, []nn.Pair{masked}, 1, []float64{0}); err == nil {
+		t.Error("evaluation accepted a masked target")
 	}
 }

@@ -225,7 +225,7 @@ func (m *Model) tokenPass(in *Input, pairs []Pair, places []place, losses [][]fl
 	logits := m.generator.Forward(in, pairs)
 	p.targets = p.targets[:0]
 	for _, pair := range pairs {
-		p.targets = append(p.targets, pair.Target...)
+		p.targets = append(p.targets, pair.Labels()...)
 	}
 	loss, logNorm, targets := p.crossEntropy(logits)
 	if in.Train {
@@ -237,7 +237,7 @@ func (m *Model) tokenPass(in *Input, pairs []Pair, places []place, losses [][]fl
 		return fmt.Errorf("losses: %w", err)
 	}
 	for i, at := range places {
-		n := len(pairs[i].Target)
+		n := len(pairs[i].Labels())
 		losses[at.microBatch][at.index], rest = sum(rest[:n]), rest[n:]
 	}
 	return nil
@@ -300,7 +300,7 @@ func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err erro
 			return nil, err
 		}
 		for _, at := range work.places[lo:hi] {
-			n := len(pairs[at.index].Target) * m.info.VocabSize
+			n := len(pairs[at.index].Labels()) * m.info.VocabSize
 			out[at.index], rest = appendScaled(make([]float32, 0, n), rest[:n], 1), rest[n:]
 		}
 	}

@@ -2,6 +2,7 @@ package nn
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/dptune/dpt/model/engine"
 )
@@ -9,10 +10,30 @@ import (
 // Pair is one example: the token IDs of a source and of a target, including special tokens. Under a
 // classification head, the target holds class indices.
 type Pair struct {
+	// When a decoder-only model is trained, Target may hold ^id for a token that the model reads but
+	// does not predict, such as one of the user's in a conversation. It must end with a label.
 	Source, Target []int32
 	// Choices, if set, holds the only outputs that Evaluate considers. Each ends with the
 	// end-of-sequence token.
 	Choices [][]int32
+}
+
+// Labels returns the target tokens that have a loss. The caller must not modify them.
+func (p Pair) Labels() []int32 {
+	masked := func(id int32) bool { return id < 0 }
+	if !slices.ContainsFunc(p.Target, masked) {
+		return p.Target
+	}
+	return slices.DeleteFunc(slices.Clone(p.Target), masked)
+}
+
+// UnmaskedTarget returns the token IDs of the whole target.
+func (p Pair) UnmaskedTarget() []int32 {
+	ids := make([]int32, len(p.Target))
+	for i, id := range p.Target {
+		ids[i] = max(id, ^id)
+	}
+	return ids
 }
 
 // Options configures a Model. The zero value enables all optimizations and sets no memory limit.

@@ -46,7 +46,7 @@ type Generator interface {
 	// order of their groups. With LoRA, all pairs must be in the same group. With a prefix, it is not
 	// called.
 	Group(c int, p Pair) int
-	// Forward returns the logits [Σ target lengths, VocabSize] that predict the targets of pairs,
+	// Forward returns the logits [Σ label counts, VocabSize] that predict the labels of pairs,
 	// whose sources are in.
 	Forward(in *Input, pairs []Pair) engine.Tensor
 	// Backward is like EncodeBackward for the result of Forward.

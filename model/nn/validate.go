@@ -27,7 +27,7 @@ func (c *Info) checkPrompt(prompt []float32) error {
 }
 
 // checkPairs rejects empty sequences and out-of-range IDs. If noTarget is set, a target may be
-// empty.
+// empty, but not masked.
 func (c *Info) checkPairs(head *adapter.Head, pairs []Pair, noTarget bool) error {
 	for i, p := range pairs {
 		err := c.checkSource(p.Source)
@@ -36,6 +36,8 @@ func (c *Info) checkPairs(head *adapter.Head, pairs []Pair, noTarget bool) error
 		}
 		if head != nil {
 			err = cmp.Or(err, head.CheckClasses(p.Target))
+		} else if n := len(p.Target); c.DecoderOnly && !noTarget && n > 0 && p.Target[n-1] >= 0 {
+			err = cmp.Or(err, c.checkIDs("target", p.UnmaskedTarget()))
 		} else if !noTarget || len(p.Target) > 0 {
 			err = cmp.Or(err, c.checkIDs("target", p.Target))
 		}
