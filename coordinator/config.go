@@ -54,6 +54,13 @@ type Config struct {
 	// Roles is the authorization policy for client certificates. The zero value selects the
 	// default.
 	Roles auth.Policy
+	// Authority, if not nil, issues certificates to workers with a join token. Credentials must come
+	// from [auth.Transport.WithAuthority].
+	Authority *auth.Authority
+	// JoinAddrs lists the replicas' addresses for new workers. It defaults to this replica's.
+	JoinAddrs []string
+	// WorkerFlags follows those addresses in messages that suggest a worker command.
+	WorkerFlags string
 
 	// Out is the output directory.
 	Out string
@@ -100,6 +107,8 @@ type Config struct {
 	Jobs func(coordpb.JobsClient)
 	// Replicas is like Jobs, for the Replicas service.
 	Replicas func(coordpb.ReplicasClient)
+	// Tokens is like Jobs, for the Tokens service.
+	Tokens func(coordpb.TokensClient)
 
 	// The remaining fields let the cluster simulation replace the environment. Leave them unset.
 	Storage Storage            // Replaces the files in StateDir.
@@ -150,6 +159,9 @@ func (c *Config) setDefaults() error {
 		return fmt.Errorf("got an audit fraction of %v, want 0 to 1", c.Audit)
 	case c.AllReduce != "" && !slices.Contains(AllReduceAlgorithms(), c.AllReduce):
 		return fmt.Errorf("got all-reduce algorithm %q, want one of %q", c.AllReduce, AllReduceAlgorithms())
+	}
+	if c.JoinAddrs == nil {
+		c.JoinAddrs = []string{c.workerAddr()}
 	}
 	return nil
 }

@@ -147,6 +147,7 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 		LoadedJob: p.jobs.Loaded, Dial: cfg.dialReplica, ReservedName: reserved, DataRoots: cfg.DataRoots,
 		Queue: cfg.Queue, Out: cfg.Out, Version: cfg.Version, FindData: cfg.FindData,
 		Credentials: cfg.Credentials, Roles: cfg.Roles, HeartbeatTimeout: cfg.HeartbeatTimeout,
+		Authority: cfg.Authority, JoinAddrs: cfg.JoinAddrs,
 	})
 	if cfg.Observer.Opened != nil {
 		cfg.Observer.Opened(p.state)
@@ -189,7 +190,7 @@ func start(f func() error) *task {
 
 // run starts the server, the recorder and blob replication, and stops them when supervise returns.
 func (p *process) run(ctx context.Context) error {
-	if p.cfg.Jobs != nil || p.cfg.Replicas != nil {
+	if p.cfg.Jobs != nil || p.cfg.Replicas != nil || p.cfg.Tokens != nil {
 		conn, err := p.server.Connect()
 		if err != nil {
 			return err
@@ -199,6 +200,9 @@ func (p *process) run(ctx context.Context) error {
 		}
 		if p.cfg.Replicas != nil {
 			p.cfg.Replicas(coordpb.NewReplicasClient(conn))
+		}
+		if p.cfg.Tokens != nil {
+			p.cfg.Tokens(coordpb.NewTokensClient(conn))
 		}
 	}
 	serving := start(func() error { return p.server.Serve(p.cfg.Listener, p.cfg.Nodes) })

@@ -236,7 +236,7 @@ func (p *plainConn) Read(b []byte) (int, error) {
 		if b[0] == tlsAlert {
 			refused = &RefusedError{
 				Peer:   peerName(p.peer, p.Conn),
-				Reason: "requires TLS; configure a certificate, key and CA",
+				Reason: "requires TLS; configure a certificate, key and CA, or a join token",
 			}
 		}
 		if refused = p.recordOutcome(p.peer, p.Conn, refused); refused != nil {

@@ -5,6 +5,10 @@
 // trusted CA, and clients also verify the server's name. Certificates carry each [Role] as a URI
 // subject alternative name, such as dpt:worker. [Plain] returns a Transport without TLS.
 //
+// A coordinator with an [Authority] issues certificates itself. A worker calls [Join] with a
+// [Token], which also pins the CA. Addresses are not known in advance, so these certificates are
+// verified by role instead of by name.
+//
 // The files are checked for changes before every handshake, so certificates and CAs can be rotated
 // without a restart. Invalid replacements are logged and ignored. Established connections are
 // unaffected.

@@ -1,5 +1,11 @@
 package auth
 
+import (
+	"context"
+	"crypto/x509"
+	"time"
+)
+
 // These helpers are exported for the tests that run a coordinator, which imports this package.
 var (
 	Start      = start
@@ -10,5 +16,16 @@ var (
 	MustOpen   = open
 	Echo       = echo
 )
+
+// JoinAt is like Join with a fake clock.
+func JoinAt(ctx context.Context, cfg JoinConfig, now func() time.Time) (*Member, error) {
+	m := newMember(cfg, now)
+	return m, m.join(ctx)
+}
+
+func (m *Member) Enroll(ctx context.Context) error { return m.enroll(ctx) }
+func (c *Transport) Leaf() *x509.Certificate       { return c.source.current().cert.Leaf }
+func (c *clock) Now() time.Time                    { return c.now() }
+func (c *clock) Advance(d time.Duration)           { c.advance(d) }
 
 func (c *Transport) SetServerNames(names map[Role]string) { c.serverNames = names }

@@ -12,7 +12,8 @@ import (
 // time.
 const retryInvalid = 10 * time.Second
 
-// source reloads the files when they change and retains the last valid version.
+// source reloads the files when they change and retains the last valid version. Without files, it
+// holds what was last passed to replace.
 type source struct {
 	files Files
 	now   func() time.Time
@@ -36,6 +37,9 @@ func newSource(files Files, now func() time.Time, log *slog.Logger) (*source, er
 func (s *source) current() *material {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.files == (Files{}) {
+		return s.lastValid
+	}
 	// Stat before reading, so that a concurrent change triggers another reload.
 	seen := stat(s.files)
 	changed := false
@@ -59,6 +63,12 @@ func (s *source) current() *material {
 	}
 	s.seen, s.invalid, s.lastAttempt = seen, err != nil, now
 	return s.lastValid
+}
+
+func (s *source) replace(m *material) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastValid = m
 }
 
 func stat(f Files) (infos [3]fs.FileInfo) {

@@ -17,7 +17,7 @@ const (
 	Replica Role = "replica" // Replica may join the raft group and call other replicas.
 	Worker  Role = "worker"  // Worker may join jobs and the all-reduce ring.
 	User    Role = "user"    // User may manage jobs, download outputs and list replicas.
-	Admin   Role = "admin"   // Admin implies User, and may add and remove replicas.
+	Admin   Role = "admin"   // Admin implies User, and may manage replicas and join tokens.
 )
 
 // AllRoles lists every role.

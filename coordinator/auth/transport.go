@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/dptune/dpt/internal/dial"
@@ -25,20 +26,25 @@ type Transport struct {
 	log    *slog.Logger
 	dialer dial.Dialer
 
-	// serverName is the entry of serverNames that ForPeer selected.
+	// peerRole and serverName, an entry of serverNames, are what ForPeer selected.
+	peerRole    Role
 	serverNames map[Role]string
 	serverName  string
 
 	// If required is not empty, clients must have one of its roles under policy.
 	policy   Policy
 	required []Role
+
+	authority *Authority // If authority is not nil, servers accept workers that come to join.
+	pin       string     // If pin is set, clients trust only the CA with that pin.
 }
 
-// ForPeer returns a Transport for dialing peers with the given role. It verifies the role's entry
-// in [Config.ServerNames], if there is one, instead of the dialed host.
+// ForPeer returns a Transport for dialing peers with the given role. It rejects certificates that
+// have only other roles, and verifies the role's entry in [Config.ServerNames], if there is one,
+// instead of the dialed host.
 func (c *Transport) ForPeer(role Role) *Transport {
 	scoped := *c
-	scoped.serverName = c.serverNames[role]
+	scoped.peerRole, scoped.serverName = role, c.serverNames[role]
 	return &scoped
 }
 
@@ -55,6 +61,9 @@ func (c *Transport) Policy() Policy { return c.policy }
 func (c *Transport) verifyRole(cs tls.ConnectionState) error {
 	if len(c.required) == 0 {
 		return nil
+	}
+	if len(cs.PeerCertificates) == 0 {
+		return errors.New("tls: the client sent no certificate")
 	}
 	return c.policy.Check(cs.PeerCertificates[0], c.required...)
 }
@@ -127,11 +136,34 @@ func (c *Transport) CheckHost(host string) error {
 	}
 	host = c.expectedName(host)
 	leaf := c.source.current().cert.Leaf
-	if err := leaf.VerifyHostname(host); err != nil {
+	if err := leaf.VerifyHostname(host); err != nil && !c.isPeerAnywhere(leaf) {
 		return fmt.Errorf("TLS certificate %s: %q is valid for %v, but peers connect to %s",
 			c.source.files.Cert, nameOf(leaf), names(leaf), host)
 	}
 	return nil
+}
+
+// CheckRole verifies that peers will accept this process's certificate in the role that ForPeer
+// selected. It returns nil if TLS is disabled.
+func (c *Transport) CheckRole() error {
+	if !c.Enabled() {
+		return nil
+	}
+	return c.checkPeerRole(c.source.current().cert.Leaf)
+}
+
+// checkPeerRole rejects a server's certificate if it has roles, but not the expected one. A
+// certificate without roles is identified by its name alone.
+func (c *Transport) checkPeerRole(leaf *x509.Certificate) error {
+	if c.peerRole == "" {
+		return nil
+	}
+	return Policy{Roleless: []Role{c.peerRole}}.Check(leaf, c.peerRole)
+}
+
+// isPeerAnywhere reports whether a certificate identifies the expected role at any address.
+func (c *Transport) isPeerAnywhere(leaf *x509.Certificate) bool {
+	return slices.Contains(leaf.DNSNames, anyHost) && slices.Contains(RolesOf(leaf), c.peerRole)
 }
 
 // Server returns a self-reloading server configuration for an ALPN protocol, or nil if TLS is
@@ -151,12 +183,18 @@ func (c *Transport) server(protocol string, clients tls.ClientAuthType) *tls.Con
 	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
-		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			m := c.source.current()
+			cert, clients := m.cert, clients
+			if c.authority != nil && hello.ServerName == joinName {
+				// The worker knows only the CA's pin, so it needs the CA's certificate.
+				cert.Certificate = append(slices.Clip(cert.Certificate), c.authority.ca.Cert.Raw)
+				clients = tls.VerifyClientCertIfGiven
+			}
 			return &tls.Config{
 				MinVersion:   tls.VersionTLS13,
 				Time:         c.now,
-				Certificates: []tls.Certificate{m.cert},
+				Certificates: []tls.Certificate{cert},
 				ClientCAs:    m.roots,
 				ClientAuth:   clients,
 				NextProtos:   []string{protocol},
@@ -194,25 +232,39 @@ func (c *Transport) Client(host, protocol string) *tls.Config {
 	}
 }
 
-// verify validates a server's certificate chain and name against the current roots.
+// verify validates a server's certificate chain, name and role.
 func (c *Transport) verify(cs tls.ConnectionState, host string) error {
 	if len(cs.PeerCertificates) == 0 {
 		return errors.New("tls: the server sent no certificate")
 	}
+	if err := c.verifyChain(cs.PeerCertificates, host); err != nil {
+		return &tls.CertificateVerificationError{UnverifiedCertificates: cs.PeerCertificates, Err: err}
+	}
+	return nil
+}
+
+func (c *Transport) verifyChain(chain []*x509.Certificate, host string) (err error) {
 	opts := x509.VerifyOptions{
 		Roots:         c.source.current().roots,
 		Intermediates: x509.NewCertPool(),
 		CurrentTime:   c.now(),
-		DNSName:       host,
 		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
-	for _, cert := range cs.PeerCertificates[1:] {
+	if c.pin != "" {
+		if opts.Roots, err = pinnedRoots(chain[1:], c.pin); err != nil {
+			return err
+		}
+	}
+	for _, cert := range chain[1:] {
 		opts.Intermediates.AddCert(cert)
 	}
-	if _, err := cs.PeerCertificates[0].Verify(opts); err != nil {
-		return &tls.CertificateVerificationError{UnverifiedCertificates: cs.PeerCertificates, Err: err}
+	if _, err := chain[0].Verify(opts); err != nil {
+		return err
 	}
-	return nil
+	if err := c.checkPeerRole(chain[0]); err != nil || c.isPeerAnywhere(chain[0]) {
+		return err
+	}
+	return chain[0].VerifyHostname(host)
 }
 
 // names returns a certificate's DNS names and IP addresses.

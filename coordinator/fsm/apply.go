@@ -21,6 +21,10 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 	switch b := e.Body.(type) {
 	case *fsmpb.Entry_CoordinatorJoined:
 		return e, joinCoordinator(m, b.CoordinatorJoined)
+	case *fsmpb.Entry_TokenCreated:
+		return e, createToken(m, b.TokenCreated)
+	case *fsmpb.Entry_TokenRevoked:
+		return e, revokeToken(m, b.TokenRevoked)
 	case *fsmpb.Entry_JobQueued:
 		return e, enqueueJob(m, b.JobQueued)
 	case *fsmpb.Entry_JobCancelled:

@@ -16,6 +16,8 @@
 //	JobFinished           ends the job after its last step, or by early stopping
 //	JobFailed             ends the job with a permanent failure
 //	CoordinatorJoined     records the address at which a replica accepts workers
+//	TokenCreated          stores the digest and expiry of a join token
+//	TokenRevoked          invalidates a join token
 //
 // Any error other than a rejection, such as a checksum mismatch or an unknown field, is fatal to
 // the replica, because skipping an entry would make it diverge.
@@ -98,6 +100,9 @@ type Machine struct {
 
 	// Written by CoordinatorJoined: the address for workers, by replica id.
 	replicas map[string]string
+
+	// Written by TokenCreated and TokenRevoked.
+	tokens []Token // Oldest first.
 
 	// Written by JobQueued, JobStarted and the entries that end a job.
 	queue []Queued

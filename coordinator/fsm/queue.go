@@ -197,7 +197,7 @@ func (m *Machine) archiveJob() {
 		e.Reason = m.failure.Reason
 	}
 	archive := *m
-	archive.queue, archive.ended, archive.replicas = nil, nil, nil
+	archive.queue, archive.ended, archive.replicas, archive.tokens = nil, nil, nil, nil
 	e.archive = &archive
 	addEnded(m, e)
 }
@@ -257,7 +257,7 @@ func dequeueJob(m *Machine, e *fsmpb.JobStarted) (resumed bool, err error) {
 		next.queue = slices.Insert(next.queue, 0, withCheckpoint(m.request, *m))
 	}
 	next.generation, next.firstGeneration, next.members = m.generation, m.generation, m.members
-	next.replicas, next.ended = m.replicas, m.ended
+	next.replicas, next.tokens, next.ended = m.replicas, m.tokens, m.ended
 	*m = next
 	return q.checkpoint != nil, nil
 }

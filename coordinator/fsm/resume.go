@@ -17,7 +17,7 @@ func (q Queued) Checkpoint() *Machine { return q.checkpoint }
 func withCheckpoint(q Queued, m Machine) Queued {
 	m.request, m.job = q, proto.CloneOf(m.job)
 	m.job.JobId = q.ID
-	m.queue, m.ended, m.replicas, m.offer = nil, nil, nil, nil
+	m.queue, m.ended, m.replicas, m.tokens, m.offer = nil, nil, nil, nil, nil
 	m.finished, m.cancelled, m.failure = false, false, nil
 	q.checkpoint = &m
 	return q

@@ -77,6 +77,10 @@ func (m *Machine) Snapshot() ([]byte, error) {
 	for _, id := range slices.Sorted(maps.Keys(m.replicas)) {
 		s.Coordinators = append(s.Coordinators, &fsmpb.CoordinatorJoined{Id: id, WorkerAddr: m.replicas[id]})
 	}
+	for _, t := range m.tokens {
+		e := &fsmpb.TokenCreated{Id: t.ID, Digest: t.Digest[:], Expires: t.Expires, Revoked: t.Revoked}
+		s.Tokens = append(s.Tokens, e)
+	}
 	if m.failure != nil {
 		s.Failed = &fsmpb.JobFailed{Step: int64(m.failure.Step), Error: m.failure.Reason}
 	}
@@ -175,6 +179,11 @@ func (m *Machine) Restore(data []byte) error {
 	}
 	for _, c := range s.Coordinators {
 		if err := joinCoordinator(n, c); err != nil {
+			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
+		}
+	}
+	for _, t := range s.Tokens {
+		if err := createToken(n, t); err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
 		}
 	}

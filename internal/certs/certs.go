@@ -1,7 +1,8 @@
 // Package certs issues a private CA and per-machine certificates for mutual TLS.
 //
 // Keys are ECDSA P-256. Every leaf is valid for both server and client authentication, because
-// workers both accept and dial ring connections. Every leaf is also valid for the loopback names.
+// workers both accept and dial ring connections. Leaves from [Issue] are also valid for the
+// loopback names.
 package certs
 
 import (
@@ -13,7 +14,6 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"fmt"
-	"math/big"
 	"net"
 	"net/url"
 	"slices"
@@ -71,12 +71,7 @@ func Issue(ca *KeyPair, hosts []string, roles []string, v Validity) (*KeyPair, e
 	if len(hosts) == 0 {
 		return nil, fmt.Errorf("issue a certificate: at least one host is required")
 	}
-	leaf := &x509.Certificate{
-		Subject:               pkix.Name{CommonName: hosts[0][:min(len(hosts[0]), maxCommonName)]},
-		BasicConstraintsValid: true,
-		KeyUsage:              x509.KeyUsageDigitalSignature,
-		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}
+	leaf := newLeaf(hosts[0])
 	for _, r := range roles {
 		leaf.URIs = append(leaf.URIs, &url.URL{Scheme: RoleScheme, Opaque: r})
 	}
@@ -102,15 +97,39 @@ func Issue(ca *KeyPair, hosts []string, roles []string, v Validity) (*KeyPair, e
 	return issue(leaf, ca, v)
 }
 
+func newLeaf(name string) *x509.Certificate {
+	return &x509.Certificate{
+		Subject:               pkix.Name{CommonName: name[:min(len(name), maxCommonName)]},
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}
+}
+
+// SignRequest returns a leaf certificate for the key of a PKCS #10 request, both in DER. It ignores
+// the names and extensions in the request, and adds no loopback names.
+func SignRequest(ca *KeyPair, csr []byte, name, host string, uris []*url.URL, v Validity) ([]byte, error) {
+	request, err := x509.ParseCertificateRequest(csr)
+	if err != nil {
+		return nil, err
+	}
+	if key, ok := request.PublicKey.(*ecdsa.PublicKey); !ok || key.Curve != elliptic.P256() {
+		return nil, fmt.Errorf("got a key of type %v, want ECDSA P-256", request.PublicKeyAlgorithm)
+	}
+	if err := request.CheckSignature(); err != nil {
+		return nil, err
+	}
+	leaf := newLeaf(name)
+	leaf.DNSNames, leaf.URIs, leaf.NotBefore, leaf.NotAfter = []string{host}, uris, v.From, v.Until
+	return x509.CreateCertificate(rand.Reader, leaf, ca.Cert, request.PublicKey, ca.Key)
+}
+
 // issue generates a key and signs template with ca, or self-signs it if ca is nil.
 func issue(template *x509.Certificate, ca *KeyPair, v Validity) (*KeyPair, error) {
 	name := template.Subject.CommonName
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("generate a key for %s: %w", name, err)
-	}
-	if template.SerialNumber, err = rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)); err != nil {
-		return nil, fmt.Errorf("generate a serial number for %s: %w", name, err)
 	}
 	template.NotBefore, template.NotAfter = v.From, v.Until
 	parent, signer := template, key

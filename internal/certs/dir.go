@@ -1,6 +1,8 @@
 package certs
 
 import (
+	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -35,7 +37,7 @@ type Request struct {
 	Force   bool // Force overwrites existing leaves, but never the CA.
 	Secrets bool // Secrets also writes a Kubernetes Secret directory per machine.
 	Now     time.Time
-	CAName  string // CAName is the common name of a new CA.
+	CAName  string // CAName is the common name of a new CA. The default has the date and a nonce.
 }
 
 // File describes a file that Make wrote or reused.
@@ -141,30 +143,40 @@ func Make(r Request) ([]File, error) {
 
 // openCA loads the directory's CA, or creates one if neither of its files exists.
 func openCA(r Request) (ca *KeyPair, kept bool, err error) {
-	certPath, keyPath := filepath.Join(r.Dir, CAFile), filepath.Join(r.Dir, CAKeyFile)
+	if ca, err = LoadCA(r.Dir, r.Now); !errors.Is(err, fs.ErrNotExist) {
+		return ca, err == nil, err
+	}
+	var nonce [4]byte
+	rand.Read(nonce[:])
+	// The nonce distinguishes a CA from its replacement in error messages.
+	name := cmp.Or(r.CAName, fmt.Sprintf("dpt CA %s %x", r.Now.UTC().Format(time.DateOnly), nonce))
+	ca, err = NewCA(name, ValidFor(r.Now, r.CAFor))
+	return ca, false, err
+}
+
+// LoadCA loads the CA in dir, which must not have expired. The error wraps fs.ErrNotExist only if
+// neither of its files exists.
+func LoadCA(dir string, now time.Time) (*KeyPair, error) {
+	certPath, keyPath := filepath.Join(dir, CAFile), filepath.Join(dir, CAKeyFile)
 	cert, certErr := os.ReadFile(certPath)
 	key, keyErr := os.ReadFile(keyPath)
 	switch noCert, noKey := errors.Is(certErr, fs.ErrNotExist), errors.Is(keyErr, fs.ErrNotExist); {
-	case noCert && noKey:
-		ca, err = NewCA(r.CAName, ValidFor(r.Now, r.CAFor))
-		return ca, false, err
-	case noCert:
-		return nil, false, fmt.Errorf("found the CA's key %s without its certificate %s, want both or neither",
+	case noCert && !noKey:
+		return nil, fmt.Errorf("found the CA's key %s without its certificate %s, want both or neither",
 			keyPath, certPath)
-	case noKey:
-		return nil, false, fmt.Errorf("found the CA's certificate %s without its key %s, want both or neither",
+	case noKey && !noCert:
+		return nil, fmt.Errorf("found the CA's certificate %s without its key %s, want both or neither",
 			certPath, keyPath)
-	case certErr != nil:
-		return nil, false, certErr
-	case keyErr != nil:
-		return nil, false, keyErr
+	case certErr != nil || keyErr != nil:
+		return nil, cmp.Or(certErr, keyErr)
 	}
-	if ca, err = parseCA(cert, key); err != nil {
-		return nil, false, fmt.Errorf("the CA in %s: %w", r.Dir, err)
+	ca, err := parseCA(cert, key)
+	if err != nil {
+		return nil, fmt.Errorf("the CA in %s: %w", dir, err)
 	}
-	if !r.Now.Before(ca.Cert.NotAfter) {
-		return nil, false, fmt.Errorf("the CA in %s: %q expired %s; create a new CA in another directory",
-			r.Dir, ca.Cert.Subject.CommonName, formatTime(ca.Cert.NotAfter))
+	if !now.Before(ca.Cert.NotAfter) {
+		return nil, fmt.Errorf("the CA in %s: %q expired %s; create a new CA in another directory",
+			dir, ca.Cert.Subject.CommonName, formatTime(ca.Cert.NotAfter))
 	}
-	return ca, true, nil
+	return ca, nil
 }

@@ -117,8 +117,8 @@ class Cluster(contextlib.ExitStack):
         certs, inputs = self.dir / "certs", BIN / "cluster-benchmark"
         if not inputs.exists():
             write_inputs(inputs)
-        subprocess.run([BIN / "dpt", "certs", "--out", certs, *map(address, range(len(self.namespaces)))],
-                       check=True, capture_output=True)
+        subprocess.run([BIN / "dpt", "certs", "--out", certs, "--role=replica,worker,user",
+                        *map(address, range(len(self.namespaces)))], check=True, capture_output=True)
         peers = ",".join(f"c{i}={address(i)}:7071" for i in range(REPLICAS))
         for i in range(REPLICAS):
             self.start(i, [

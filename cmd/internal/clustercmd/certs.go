@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -20,25 +19,28 @@ const oneDay = 24 * time.Hour
 func Certs() *cli.Command {
 	var out string
 	days, caDays, force, secrets := 365, 3650, false, false
-	roles := []string{string(auth.Replica), string(auth.Worker), string(auth.User)}
+	roles := []string{string(auth.Worker)}
 	cmd := cli.NewCommand("dpt certs", "--out DIR HOST[,HOST...] ...",
 		"Create a certificate and key for each machine, signed by a private CA that is created in DIR if necessary. "+
-			"Each argument lists one machine's DNS names and IP addresses; the first names its files.")
+			"Each argument lists one machine's DNS names and IP addresses; the first names its files. Workers "+
+			"with a join token need no certificate.")
 	cmd.Short = "Create a CA and certificates for mutual TLS"
 	cmd.Notes = "Pass --tls-cert HOST.pem --tls-key HOST-key.pem --tls-ca ca.pem to each program. Every certificate " +
 		"is also valid for localhost, 127.0.0.1 and ::1. Do not distribute ca-key.pem: it grants access to the " +
-		"cluster, and no program needs it.\n\nReplaced certificates are reloaded without a restart."
+		"cluster, and these flags do not need it.\n\nReplaced certificates are reloaded without a restart."
 	cmd.Examples = []cli.Example{
-		{Command: "dpt certs --out certs trainer.example,10.0.0.1 10.0.0.2 10.0.0.3"},
+		{Text: "Create a coordinator's certificate:",
+			Command: "dpt certs --out certs --role replica,user trainer.example,10.0.0.1"},
+		{Text: "Create certificates for two workers:", Command: "dpt certs --out certs 10.0.0.2 10.0.0.3"},
 		{Text: "Create an administrator's certificate:", Command: "dpt certs --out certs --role admin ops.example"},
 		{Text: "For Kubernetes: kubectl create secret generic dpt-coord-tls --from-file=certs/dpt-coord",
-			Command: "dpt certs --out certs --secrets dpt-coord dpt-worker"},
+			Command: "dpt certs --out certs --secrets --role replica,user dpt-coord"},
 	}
 	cmd.MaxArgs = 1 << 16
 	g := cmd.Group("Certificates")
 	g.String(&out, "out", "write the files to `DIR`, reusing its CA if it has one", cli.NotEmpty).Required()
-	g.Strings(&roles, "role", "grant `ROLE,...`: replica (join the raft group), worker, user (manage jobs) or admin "+
-		"(manage jobs and replicas)", auth.CheckRole)
+	g.Strings(&roles, "role", "grant `ROLE,...`: worker, replica (be a coordinator), user (manage jobs) or admin "+
+		"(manage jobs, replicas and tokens)", auth.CheckRole)
 	g.Int(&days, "days", "make certificates valid for `N` days, but no longer than the CA",
 		cli.Between(1, 36500))
 	g.Int(&caDays, "ca-days", "make a new CA valid for `N` days", cli.Between(1, 36500))
@@ -53,10 +55,6 @@ func Certs() *cli.Command {
 			Dir: out, Roles: roles, Force: force, Secrets: secrets, Now: time.Now(),
 			CAFor: time.Duration(caDays) * oneDay, LeafFor: time.Duration(days) * oneDay,
 		}
-		var nonce [4]byte
-		rand.Read(nonce[:])
-		// The nonce distinguishes a CA from its replacement in error messages.
-		r.CAName = fmt.Sprintf("dpt CA %s %x", r.Now.UTC().Format(time.DateOnly), nonce)
 		for _, arg := range cmd.Args() {
 			hosts := strings.Split(arg, ",")
 			for _, h := range hosts {

@@ -16,7 +16,7 @@ func TestCerts(t *testing.T) {
 	out := cmdtest.MustRun(t, nil, "certs", "--out", dir, "trainer.example,10.0.0.1", "10.0.0.2", "--days", "7")
 	for _, file := range []string{
 		"ca.pem: CA ", "ca-key.pem: key of the CA ",
-		"trainer.example.pem: certificate for trainer.example, 10.0.0.1 as replica, worker, user, valid until ",
+		"trainer.example.pem: certificate for trainer.example, 10.0.0.1 as worker, valid until ",
 		"trainer.example-key.pem: key ", "10.0.0.2.pem: certificate ", "10.0.0.2-key.pem: key ",
 	} {
 		if !strings.Contains(out, "wrote "+filepath.Join(dir, file)) {

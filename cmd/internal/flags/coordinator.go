@@ -5,10 +5,12 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/outputs"
 )
 
@@ -52,6 +54,7 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 			return fmt.Errorf("--out %s: no coordinator is running; list its jobs with dpt status --out %[1]s", f.Dir)
 		}
 	}
+	f.Security.FindLocal(f.Addrs)
 	addrs := make([]Address, len(f.Addrs))
 	for i, addr := range f.Addrs {
 		addrs[i] = Address{Flag: "coord", Addr: addr}
@@ -77,6 +80,11 @@ func (f *Coordinator) Connect(cmd *cli.Command) (*client.Client, error) {
 		return nil, err
 	}
 	return f.Client(client.Config{})
+}
+
+// JoinCommand returns the command that starts a worker with a new token.
+func JoinCommand(t *coordpb.CreatedToken) string {
+	return cli.ShellJoin([]string{"dpt-worker", "--coord", strings.Join(t.GetAddrs(), ","), "--token", t.GetToken()})
 }
 
 // BindMixedNumerics adds --allow-mixed-numerics.

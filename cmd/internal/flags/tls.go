@@ -18,6 +18,7 @@ type TLS struct {
 	serverNames []string // Each entry is NAME or ROLE=NAME.
 	roleless    []string
 	insecure    bool
+	automatic   bool // automatic is set if the coordinator's own CA provides the certificate.
 }
 
 // Bind adds the flags to the group.
@@ -110,14 +111,19 @@ func (f *TLS) Check(cmd *cli.Command, addresses ...Address) error {
 	if _, err := f.namesByRole(); err != nil {
 		return cmd.Usagef("%v", err)
 	}
-	if len(given) > 0 || f.insecure {
+	if len(given) > 0 || f.insecure || f.automatic {
 		return nil
 	}
 	for _, a := range addresses {
-		if a.Addr != "" && !cli.Loopback(a.Addr) {
-			return cmd.Usagef("--%s %s: non-loopback address without TLS; set --tls-cert, --tls-key and --tls-ca "+
-				"(see dpt certs), or use a loopback address or --insecure", a.Flag, a.Addr)
+		if a.Addr == "" || cli.Loopback(a.Addr) {
+			continue
 		}
+		token := ""
+		if cmd.Has("token") {
+			token = "--token (see dpt token create) or "
+		}
+		return cmd.Usagef("--%s %s: non-loopback address without TLS; set %s--tls-cert, --tls-key and --tls-ca "+
+			"(see dpt certs), or use a loopback address or --insecure", a.Flag, a.Addr, token)
 	}
 	return nil
 }

@@ -235,10 +235,9 @@ func (p *Server) registerProcess(program, version string) {
 	p.Register(info, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }
 
-// handleProfiles adds /debug/pprof.
+// handleProfiles adds /debug/pprof. It omits the command line, which may contain a join token.
 func (p *Server) handleProfiles() {
 	p.Handle("/debug/pprof/", http.HandlerFunc(pprof.Index))
-	p.Handle("/debug/pprof/cmdline", http.HandlerFunc(pprof.Cmdline))
 	p.Handle("/debug/pprof/profile", http.HandlerFunc(pprof.Profile))
 	p.Handle("/debug/pprof/symbol", http.HandlerFunc(pprof.Symbol))
 	p.Handle("/debug/pprof/trace", http.HandlerFunc(pprof.Trace))

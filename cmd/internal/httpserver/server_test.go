@@ -81,7 +81,7 @@ func TestReadiness(t *testing.T) {
 	loaded = nil
 	expect("/readyz", 200, "model: ok\nworker: ok\n")
 	expect("/metrics", 200, `dpt_build_info{program="test"`)
-	expect("/debug/pprof/cmdline", 404, "")
+	expect("/debug/pprof/symbol", 404, "")
 	expect("/", 404, "")
 }
 
@@ -108,7 +108,7 @@ func TestCSRFAndDNSRebinding(t *testing.T) {
 			t.Errorf("%s: %d %q, want %d", name, got, text, ca.status)
 		}
 	}
-	r, err := c.Get("http://" + p.Addr() + "/debug/pprof/cmdline")
+	r, err := c.Get("http://" + p.Addr() + "/debug/pprof/symbol")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func New() *cli.Command {
 	cmd.Add("Job queue", jobcmd.Submit(), jobcmd.Wait(), jobcmd.Fetch(), jobcmd.Next(), jobcmd.Cancel(),
 		jobcmd.Resume())
 	cmd.Add("Monitoring", jobcmd.Status(), jobcmd.Describe(), jobcmd.Logs(), jobcmd.Dashboard())
-	cmd.Add("Cluster management", clustercmd.Coord(), clustercmd.Certs())
+	cmd.Add("Cluster management", clustercmd.Token(), clustercmd.Coord(), clustercmd.Certs())
 	cmd.Add("Troubleshooting", clustercmd.Doctor(), benchcmd.New())
 	cmd.Add("Shell integration", completionCommand(), manCommand())
 	return cmd

@@ -2,6 +2,7 @@
 package traincmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -109,6 +110,15 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, s *job.Setti
 	if o.local && !cmd.Changed("listen") {
 		o.listen = "127.0.0.1:0"
 	}
+	if err := o.findPeers(cmd, os.Hostname); err != nil {
+		return err
+	}
+	addrs := []string{o.listen, o.advertise, o.raftListen}
+	for _, peer := range o.peers {
+		_, addr, _ := strings.Cut(peer, "=")
+		addrs = append(addrs, addr)
+	}
+	o.security.UseAuthority(addrs...)
 	if err := o.security.Check(cmd, flags.Address{Flag: "listen", Addr: o.listen}); err != nil {
 		return err
 	}
@@ -175,11 +185,17 @@ func (o *options) run(
 		return e.Print(std.Out)
 	}
 
-	secure, err := o.security.Open(cfg.Logger)
+	secure, err := o.openCredentials(&cfg)
 	if err != nil {
 		return err
 	}
-	cfg.Credentials, cfg.Roles = secure.ServerCredentials("workers"), secure.Policy()
+	joinCtx, stopJoin := context.WithCancel(ctx)
+	defer stopJoin()
+	if cfg.Authority != nil {
+		cfg.Tokens = func(tokens coordpb.TokensClient) {
+			watchers.Go(func() { printJoinCommand(joinCtx, tokens, log, logger, std.Err) })
+		}
+	}
 	if len(cfg.DataRoots) == 0 {
 		cfg.DataRoots = defaultRoots(secure.Enabled() || !cli.Loopback(o.listen))
 	}
@@ -202,6 +218,7 @@ func (o *options) run(
 		return err
 	}
 	res, err := o.serve(ctx, cfg, secure, log, std.Err)
+	stopJoin()
 	watchers.Wait()
 	switch stopped, ok := errors.AsType[*coordinator.StoppedError](err); {
 	case ok && stopped.Total == 0:
@@ -217,6 +234,21 @@ func (o *options) run(
 	return summarize(std.Out, s, res, time.Since(start), log.JSON())
 }
 
+// openCredentials secures the coordinator's port.
+func (o *options) openCredentials(cfg *coordinator.Config) (secure *auth.Transport, err error) {
+	if cfg.Authority, err = o.security.OpenAuthority(cfg.Logger, cfg.Replication != nil); err != nil {
+		return nil, err
+	}
+	if secure, err = o.security.Open(cfg.Logger); err != nil {
+		return nil, err
+	}
+	if err := secure.ForPeer(auth.Replica).CheckRole(); err != nil {
+		return nil, fmt.Errorf("--tls-cert: %w", err)
+	}
+	cfg.Credentials, cfg.Roles = secure.WithAuthority(cfg.Authority).ServerCredentials("workers"), secure.Policy()
+	return secure, nil
+}
+
 // serve claims the output directory, publishes the coordinator's address there, and runs it.
 func (o *options) serve(
 	ctx context.Context, cfg coordinator.Config, secure *auth.Transport, log cli.Log, stderr io.Writer,
@@ -228,6 +260,11 @@ func (o *options) serve(
 	}
 	defer release()
 	addr := dial.LocalAddr(cfg.Listener.Addr())
+	unpublish, err := o.security.Publish(addr)
+	if err != nil {
+		cfg.Logger.Info("commands on this machine need TLS flags", "reason", err)
+	}
+	defer unpublish()
 	withdraw, err := outputs.Announce(cfg.Out, []string{addr})
 	if err != nil {
 		return nil, err
@@ -271,8 +308,12 @@ func (o *options) openListeners(
 	if o.local && !cmd.Changed("listen") {
 		level = slog.LevelDebug // No external workers are expected.
 	}
-	cfg.Logger.Log(ctx, level, "listening for workers",
-		"address", addr, "nodes", cfg.Nodes, "join", "dpt-worker --coord "+addr)
+	cfg.JoinAddrs, cfg.WorkerFlags = o.joinAddrs(ctx, listener.Addr()), o.security.WorkerFlags()
+	attrs := []any{"address", addr, "nodes", cfg.Nodes}
+	if cfg.Authority == nil { // Otherwise printJoinCommand prints the complete command.
+		attrs = append(attrs, "join", "dpt-worker --coord "+strings.Join(cfg.JoinAddrs, ",")+cfg.WorkerFlags)
+	}
+	cfg.Logger.Log(ctx, level, "listening for workers", attrs...)
 	return nil
 }
 
@@ -296,9 +337,11 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 	g.Bool(&cfg.Queue, "queue",
 		"run jobs from dpt submit and dpt sweep in order until stopped").
 		Alias("serve")
-	g.String(&o.listen, "listen", "listen for workers and clients on `ADDRESS`; port 0 picks a free port",
-		cli.HostPort).
+	g.String(&o.listen, "listen", "listen for workers and clients on `ADDRESS`; beyond loopback, print a worker "+
+		"command with a join token", cli.HostPort).
 		DefaultText("127.0.0.1:7070, or a free port with --local")
+	g.String(&o.advertise, "advertise", "advertise `ADDRESS` to workers and clients", cli.HostPort).
+		DefaultText("--listen")
 	g.Choice(&cfg.AllReduce, "allreduce", "select the all-reduce algorithm; the results are identical",
 		coordinator.AllReduceAlgorithms()...)
 	g.Int64(&cfg.CommitEvery, "commit-every", "commit every `N` steps; uncommitted steps are repeated after a failure",
@@ -330,8 +373,6 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 		DefaultText("the host name, with --peers-dns")
 	g.String(&o.raftListen, "raft-listen", "listen for raft traffic on `ADDRESS`", cli.HostPort).
 		DefaultText("this replica's address in --peers, or :7071")
-	g.String(&o.advertise, "advertise", "advertise `ADDRESS` to workers and clients", cli.HostPort).
-		DefaultText("--listen")
 	g.Bool(&o.join, "join", "wait to be added with dpt coord add instead of bootstrapping")
 	g.Duration(&o.election, "election-timeout", "start an election after this long without contact with the leader",
 		cli.AtLeast(50*time.Millisecond))
@@ -342,8 +383,8 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 		{Text: "Train the embedded model with four local workers:", Command: "dpt-coord --nodes 4 --local"},
 		{Text: "Train on eight local GPUs:", Command: "dpt-coord --local --gpus 8 --dtype bf16"},
 		{Text: "Train T5-Large on ReCoRD with remote workers:",
-			Command: "dpt-coord --nodes 4 --listen 0.0.0.0:7070 --tls-cert trainer.pem --tls-key trainer-key.pem " +
-				"--tls-ca ca.pem --model google-t5/t5-large --task record --data ./superglue --out runs/record"},
+			Command: "dpt-coord --nodes 4 --listen :7070 --model google-t5/t5-large --task record " +
+				"--data ./superglue --out runs/record"},
 		{Text: "Run a job queue:",
 			Command: "dpt-coord --queue --nodes 4 --local --listen 127.0.0.1:7070"},
 	}
@@ -371,13 +412,13 @@ func isPermanent(err error) bool {
 	return failed || unusable
 }
 
-// checkLocal verifies that the certificate is valid for the address that local workers dial.
+// checkLocal verifies that the certificate suits local workers and the address that they dial.
 func checkLocal(secure *auth.Transport, addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return err
 	}
-	if err := secure.ForPeer(auth.Replica).CheckHost(host); err != nil {
+	if err := cmp.Or(secure.ForPeer(auth.Replica).CheckHost(host), secure.ForPeer(auth.Worker).CheckRole()); err != nil {
 		return fmt.Errorf("--local: %w", err)
 	}
 	return nil

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -78,11 +77,8 @@ func (o *options) findPeers(cmd *cli.Command, hostname func() (string, error)) e
 
 // replication sets cfg.Replication from the flags, unless there are no peers.
 func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
-	if err := o.findPeers(cmd, os.Hostname); err != nil {
-		return err
-	}
 	if len(o.peers) == 0 {
-		for _, f := range []string{"id", "raft-listen", "advertise", "join", "election-timeout"} {
+		for _, f := range []string{"id", "raft-listen", "join", "election-timeout"} {
 			if cmd.Changed(f) {
 				return cmd.Usagef("--%s requires --peers", f)
 			}

@@ -13,7 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
@@ -53,29 +52,35 @@ func MainIfSubprocess() {
 const name = "dpt-worker"
 
 type workerFlags struct {
-	coord              []string
-	listen, advertise  string
-	id                 string
-	modelDir, cacheDir string
-	cacheGB            float64
-	security           flags.TLS
-	monitor            flags.HTTP
-	engine             flags.Device
-	log                cli.Log
+	coord                []string
+	listen, advertise    string
+	id                   string
+	modelDir, cacheDir   string
+	cacheGB              float64
+	tokenText, tokenFile string
+	token                *auth.Token // token is nil unless one of the two is set.
+	security             flags.TLS
+	monitor              flags.HTTP
+	engine               flags.Device
+	log                  cli.Log
 }
 
 func newCommand() *cli.Command {
 	f := workerFlags{coord: []string{"127.0.0.1:7070"}, cacheDir: defaultCache(), cacheGB: 50, log: cli.DefaultLog()}
 	cmd := cli.NewCommand(name, "[flags]",
-		"Join a coordinator and compute gradients until its job finishes. Only the coordinator's address is "+
-			"required; the backbone is downloaded from it and cached if necessary. Workers can be stopped and "+
-			"restarted at any time, and retry while the coordinator is unreachable.")
+		"Join a coordinator and compute gradients until its job finishes. Use the command that the "+
+			"coordinator prints. The backbone is downloaded from it and cached if necessary. Workers can be stopped "+
+			"and restarted at any time, and retry while the coordinator is unreachable.")
 	cmd.Short = "Run a training worker"
 	cmd.Engines = model.Engines()
 	g := cmd.Group("Cluster")
 	g.Strings(&f.coord, "coord", "connect to the coordinator replicas at `ADDRESS,...`, or to a name that resolves "+
 		"to all of them",
 		cli.HostPort)
+	g.String(&f.tokenText, "token", "join with the `TOKEN` that dpt-coord or dpt token create printed; DPT_TOKEN "+
+		"hides it from the process list").DefaultText("none")
+	g.String(&f.tokenFile, "token-file", "read the join token from `FILE`", cli.NotEmpty).DefaultText("none")
+	cmd.Exclusive("token", "token-file")
 	g.String(&f.listen, "listen", "listen for all-reduce traffic on `ADDRESS`; port 0 picks a free port", cli.HostPort).
 		DefaultText("127.0.0.1:0, or all interfaces for a remote coordinator")
 	g.String(&f.advertise, "advertise", "advertise `ADDRESS` to the other workers", cli.HostPort).
@@ -95,8 +100,7 @@ func newCommand() *cli.Command {
 	f.log.Bind(cmd.Group("Logging"))
 	cmd.Examples = []cli.Example{
 		{Text: "A worker on the coordinator's machine:", Command: name + " --coord 127.0.0.1:7070"},
-		{Text: "A worker on another machine:", Command: name + " --coord trainer:7070 " +
-			"--tls-cert w1.pem --tls-key w1-key.pem --tls-ca ca.pem"},
+		{Text: "A worker on another machine:", Command: name + " --coord trainer:7070 --token TOKEN --gpu 0"},
 	}
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		options, err := f.engine.Options(cmd)
@@ -106,13 +110,20 @@ func newCommand() *cli.Command {
 		if err := f.check(cmd); err != nil {
 			return err
 		}
-		return f.run(ctx, options, f.log.Logger(std.Err))
+		logger := f.log.Logger(std.Err)
+		return f.withCredentials(ctx, logger, func(ctx context.Context, secure *auth.Transport) error {
+			return f.run(ctx, options, secure, logger)
+		})
 	}
 	return cmd
 }
 
 // check chooses the default listen address and validates the network flags.
-func (f *workerFlags) check(cmd *cli.Command) error {
+func (f *workerFlags) check(cmd *cli.Command) (err error) {
+	if f.token, err = f.readToken(cmd); err != nil {
+		return err
+	}
+	f.security.FindLocal(f.coord)
 	defaultListen := "127.0.0.1:0"
 	var addrs []flags.Address
 	for _, addr := range f.coord {
@@ -128,11 +139,9 @@ func (f *workerFlags) check(cmd *cli.Command) error {
 	return f.monitor.Check(cmd, &f.security)
 }
 
-func (f *workerFlags) run(ctx context.Context, options model.Options, logger *slog.Logger) error {
-	secure, err := f.security.Open(logger)
-	if err != nil {
-		return err
-	}
+func (f *workerFlags) run(
+	ctx context.Context, options model.Options, secure *auth.Transport, logger *slog.Logger,
+) error {
 	port, err := f.monitor.Open("dpt-worker", secure, &f.security, logger)
 	if err != nil {
 		return err
@@ -177,8 +186,7 @@ func (f *workerFlags) run(ctx context.Context, options model.Options, logger *sl
 	})
 	var stopped *cli.Interrupted
 	if errors.As(err, &stopped) {
-		return fmt.Errorf("left the job (%w); start it again to rejoin: %s --coord %s",
-			err, name, strings.Join(f.coord, ","))
+		return fmt.Errorf("left the job (%w); run the same command to rejoin", err)
 	}
 	if _, permanent := errors.AsType[*worker.PermanentError](err); permanent {
 		return cli.Permanent(err)

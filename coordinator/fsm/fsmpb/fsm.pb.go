@@ -39,6 +39,8 @@ type Entry struct {
 	//	*Entry_StateOffered
 	//	*Entry_JobPrioritized
 	//	*Entry_JobResumed
+	//	*Entry_TokenCreated
+	//	*Entry_TokenRevoked
 	Body          isEntry_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -189,6 +191,24 @@ func (x *Entry) GetJobResumed() *JobResumed {
 	return nil
 }
 
+func (x *Entry) GetTokenCreated() *TokenCreated {
+	if x != nil {
+		if x, ok := x.Body.(*Entry_TokenCreated); ok {
+			return x.TokenCreated
+		}
+	}
+	return nil
+}
+
+func (x *Entry) GetTokenRevoked() *TokenRevoked {
+	if x != nil {
+		if x, ok := x.Body.(*Entry_TokenRevoked); ok {
+			return x.TokenRevoked
+		}
+	}
+	return nil
+}
+
 type isEntry_Body interface {
 	isEntry_Body()
 }
@@ -241,6 +261,14 @@ type Entry_JobResumed struct {
 	JobResumed *JobResumed `protobuf:"bytes,12,opt,name=job_resumed,json=jobResumed,proto3,oneof"`
 }
 
+type Entry_TokenCreated struct {
+	TokenCreated *TokenCreated `protobuf:"bytes,13,opt,name=token_created,json=tokenCreated,proto3,oneof"`
+}
+
+type Entry_TokenRevoked struct {
+	TokenRevoked *TokenRevoked `protobuf:"bytes,14,opt,name=token_revoked,json=tokenRevoked,proto3,oneof"`
+}
+
 func (*Entry_JobStarted) isEntry_Body() {}
 
 func (*Entry_GenerationStarted) isEntry_Body() {}
@@ -264,6 +292,10 @@ func (*Entry_StateOffered) isEntry_Body() {}
 func (*Entry_JobPrioritized) isEntry_Body() {}
 
 func (*Entry_JobResumed) isEntry_Body() {}
+
+func (*Entry_TokenCreated) isEntry_Body() {}
+
+func (*Entry_TokenRevoked) isEntry_Body() {}
 
 // JobStarted starts the first queued job that is not blocked, from its checkpoint if it has one.
 type JobStarted struct {
@@ -1273,6 +1305,128 @@ func (x *CoordinatorJoined) GetWorkerAddr() string {
 	return ""
 }
 
+// TokenCreated stores a join token without its secret.
+type TokenCreated struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Digest        []byte                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`    // SHA-256 of the whole token.
+	Created       int64                  `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"` // In Unix seconds; not kept in snapshots.
+	Expires       int64                  `protobuf:"varint,4,opt,name=expires,proto3" json:"expires,omitempty"` // In Unix seconds.
+	Revoked       bool                   `protobuf:"varint,5,opt,name=revoked,proto3" json:"revoked,omitempty"` // Set only in snapshots.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TokenCreated) Reset() {
+	*x = TokenCreated{}
+	mi := &file_fsm_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TokenCreated) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TokenCreated) ProtoMessage() {}
+
+func (x *TokenCreated) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TokenCreated.ProtoReflect.Descriptor instead.
+func (*TokenCreated) Descriptor() ([]byte, []int) {
+	return file_fsm_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *TokenCreated) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *TokenCreated) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+func (x *TokenCreated) GetCreated() int64 {
+	if x != nil {
+		return x.Created
+	}
+	return 0
+}
+
+func (x *TokenCreated) GetExpires() int64 {
+	if x != nil {
+		return x.Expires
+	}
+	return 0
+}
+
+func (x *TokenCreated) GetRevoked() bool {
+	if x != nil {
+		return x.Revoked
+	}
+	return false
+}
+
+// TokenRevoked invalidates a join token and the certificates that were issued for it.
+type TokenRevoked struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TokenRevoked) Reset() {
+	*x = TokenRevoked{}
+	mi := &file_fsm_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TokenRevoked) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TokenRevoked) ProtoMessage() {}
+
+func (x *TokenRevoked) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TokenRevoked.ProtoReflect.Descriptor instead.
+func (*TokenRevoked) Descriptor() ([]byte, []int) {
+	return file_fsm_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *TokenRevoked) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 // EpochStat sums one epoch's training loss.
 type EpochStat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1284,7 +1438,7 @@ type EpochStat struct {
 
 func (x *EpochStat) Reset() {
 	*x = EpochStat{}
-	mi := &file_fsm_proto_msgTypes[15]
+	mi := &file_fsm_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1450,7 @@ func (x *EpochStat) String() string {
 func (*EpochStat) ProtoMessage() {}
 
 func (x *EpochStat) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[15]
+	mi := &file_fsm_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1463,7 @@ func (x *EpochStat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStat.ProtoReflect.Descriptor instead.
 func (*EpochStat) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{15}
+	return file_fsm_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EpochStat) GetLossSum() float64 {
@@ -1347,7 +1501,7 @@ type JobEnded struct {
 
 func (x *JobEnded) Reset() {
 	*x = JobEnded{}
-	mi := &file_fsm_proto_msgTypes[16]
+	mi := &file_fsm_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1359,7 +1513,7 @@ func (x *JobEnded) String() string {
 func (*JobEnded) ProtoMessage() {}
 
 func (x *JobEnded) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[16]
+	mi := &file_fsm_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1372,7 +1526,7 @@ func (x *JobEnded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobEnded.ProtoReflect.Descriptor instead.
 func (*JobEnded) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{16}
+	return file_fsm_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *JobEnded) GetJob() *JobQueued {
@@ -1496,13 +1650,14 @@ type Snapshot struct {
 	Checkpoints     [][]byte               `protobuf:"bytes,32,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`                        // Snapshots of the queued jobs that have run before.
 	MixedFrom       int64                  `protobuf:"varint,33,opt,name=mixed_from,json=mixedFrom,proto3" json:"mixed_from,omitempty"`          // The first step that another numerics class may have computed, or 0.
 	PatienceFrom    int64                  `protobuf:"varint,34,opt,name=patience_from,json=patienceFrom,proto3" json:"patience_from,omitempty"` // The number of evaluations that early stopping no longer counts.
+	Tokens          []*TokenCreated        `protobuf:"bytes,35,rep,name=tokens,proto3" json:"tokens,omitempty"`                                  // Oldest first.
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_fsm_proto_msgTypes[17]
+	mi := &file_fsm_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1514,7 +1669,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_proto_msgTypes[17]
+	mi := &file_fsm_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1527,7 +1682,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_fsm_proto_rawDescGZIP(), []int{17}
+	return file_fsm_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -1768,12 +1923,19 @@ func (x *Snapshot) GetPatienceFrom() int64 {
 	return 0
 }
 
+func (x *Snapshot) GetTokens() []*TokenCreated {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
 var File_fsm_proto protoreflect.FileDescriptor
 
 const file_fsm_proto_rawDesc = "" +
 	"\n" +
 	"\tfsm.proto\x12\n" +
-	"dpt.fsm.v1\"\xb6\x06\n" +
+	"dpt.fsm.v1\"\xb8\a\n" +
 	"\x05Entry\x129\n" +
 	"\vjob_started\x18\x01 \x01(\v2\x16.dpt.fsm.v1.JobStartedH\x00R\n" +
 	"jobStarted\x12N\n" +
@@ -1791,7 +1953,9 @@ const file_fsm_proto_rawDesc = "" +
 	" \x01(\v2\x18.dpt.fsm.v1.StateOfferedH\x00R\fstateOffered\x12E\n" +
 	"\x0fjob_prioritized\x18\v \x01(\v2\x1a.dpt.fsm.v1.JobPrioritizedH\x00R\x0ejobPrioritized\x129\n" +
 	"\vjob_resumed\x18\f \x01(\v2\x16.dpt.fsm.v1.JobResumedH\x00R\n" +
-	"jobResumedB\x06\n" +
+	"jobResumed\x12?\n" +
+	"\rtoken_created\x18\r \x01(\v2\x18.dpt.fsm.v1.TokenCreatedH\x00R\ftokenCreated\x12?\n" +
+	"\rtoken_revoked\x18\x0e \x01(\v2\x18.dpt.fsm.v1.TokenRevokedH\x00R\ftokenRevokedB\x06\n" +
 	"\x04body\"\xaa\x02\n" +
 	"\n" +
 	"JobStarted\x12\x15\n" +
@@ -1885,7 +2049,15 @@ const file_fsm_proto_rawDesc = "" +
 	"\x11CoordinatorJoined\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vworker_addr\x18\x02 \x01(\tR\n" +
-	"workerAddr\">\n" +
+	"workerAddr\"\x84\x01\n" +
+	"\fTokenCreated\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x18\n" +
+	"\acreated\x18\x03 \x01(\x03R\acreated\x12\x18\n" +
+	"\aexpires\x18\x04 \x01(\x03R\aexpires\x12\x18\n" +
+	"\arevoked\x18\x05 \x01(\bR\arevoked\"\x1e\n" +
+	"\fTokenRevoked\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\">\n" +
 	"\tEpochStat\x12\x19\n" +
 	"\bloss_sum\x18\x01 \x01(\x01R\alossSum\x12\x16\n" +
 	"\x06tokens\x18\x02 \x01(\x03R\x06tokens\"\xfc\x02\n" +
@@ -1903,7 +2075,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\vevaluations\x18\n" +
 	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\x12\x1a\n" +
 	"\bmajority\x18\v \x01(\fR\bmajority\x12\x18\n" +
-	"\auntuned\x18\f \x01(\fR\auntuned\"\x91\n" +
+	"\auntuned\x18\f \x01(\fR\auntuned\"\xc3\n" +
 	"\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12(\n" +
@@ -1947,7 +2119,8 @@ const file_fsm_proto_rawDesc = "" +
 	"\vcheckpoints\x18  \x03(\fR\vcheckpoints\x12\x1d\n" +
 	"\n" +
 	"mixed_from\x18! \x01(\x03R\tmixedFrom\x12#\n" +
-	"\rpatience_from\x18\" \x01(\x03R\fpatienceFromB-Z+github.com/dptune/dpt/coordinator/fsm/fsmpbb\x06proto3"
+	"\rpatience_from\x18\" \x01(\x03R\fpatienceFrom\x120\n" +
+	"\x06tokens\x18# \x03(\v2\x18.dpt.fsm.v1.TokenCreatedR\x06tokensB-Z+github.com/dptune/dpt/coordinator/fsm/fsmpbb\x06proto3"
 
 var (
 	file_fsm_proto_rawDescOnce sync.Once
@@ -1961,7 +2134,7 @@ func file_fsm_proto_rawDescGZIP() []byte {
 	return file_fsm_proto_rawDescData
 }
 
-var file_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_fsm_proto_goTypes = []any{
 	(*Entry)(nil),               // 0: dpt.fsm.v1.Entry
 	(*JobStarted)(nil),          // 1: dpt.fsm.v1.JobStarted
@@ -1978,9 +2151,11 @@ var file_fsm_proto_goTypes = []any{
 	(*JobFinished)(nil),         // 12: dpt.fsm.v1.JobFinished
 	(*JobFailed)(nil),           // 13: dpt.fsm.v1.JobFailed
 	(*CoordinatorJoined)(nil),   // 14: dpt.fsm.v1.CoordinatorJoined
-	(*EpochStat)(nil),           // 15: dpt.fsm.v1.EpochStat
-	(*JobEnded)(nil),            // 16: dpt.fsm.v1.JobEnded
-	(*Snapshot)(nil),            // 17: dpt.fsm.v1.Snapshot
+	(*TokenCreated)(nil),        // 15: dpt.fsm.v1.TokenCreated
+	(*TokenRevoked)(nil),        // 16: dpt.fsm.v1.TokenRevoked
+	(*EpochStat)(nil),           // 17: dpt.fsm.v1.EpochStat
+	(*JobEnded)(nil),            // 18: dpt.fsm.v1.JobEnded
+	(*Snapshot)(nil),            // 19: dpt.fsm.v1.Snapshot
 }
 var file_fsm_proto_depIdxs = []int32{
 	1,  // 0: dpt.fsm.v1.Entry.job_started:type_name -> dpt.fsm.v1.JobStarted
@@ -1995,29 +2170,32 @@ var file_fsm_proto_depIdxs = []int32{
 	9,  // 9: dpt.fsm.v1.Entry.state_offered:type_name -> dpt.fsm.v1.StateOffered
 	5,  // 10: dpt.fsm.v1.Entry.job_prioritized:type_name -> dpt.fsm.v1.JobPrioritized
 	2,  // 11: dpt.fsm.v1.Entry.job_resumed:type_name -> dpt.fsm.v1.JobResumed
-	6,  // 12: dpt.fsm.v1.GenerationStarted.members:type_name -> dpt.fsm.v1.Member
-	8,  // 13: dpt.fsm.v1.StepCommitted.earlier:type_name -> dpt.fsm.v1.StepCommitted
-	10, // 14: dpt.fsm.v1.StepCommitted.evaluation:type_name -> dpt.fsm.v1.EvaluationCommitted
-	11, // 15: dpt.fsm.v1.EvaluationCommitted.sample:type_name -> dpt.fsm.v1.Selection
-	3,  // 16: dpt.fsm.v1.JobEnded.job:type_name -> dpt.fsm.v1.JobQueued
-	10, // 17: dpt.fsm.v1.JobEnded.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
-	1,  // 18: dpt.fsm.v1.Snapshot.job:type_name -> dpt.fsm.v1.JobStarted
-	6,  // 19: dpt.fsm.v1.Snapshot.members:type_name -> dpt.fsm.v1.Member
-	10, // 20: dpt.fsm.v1.Snapshot.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
-	15, // 21: dpt.fsm.v1.Snapshot.epochs:type_name -> dpt.fsm.v1.EpochStat
-	8,  // 22: dpt.fsm.v1.Snapshot.recent:type_name -> dpt.fsm.v1.StepCommitted
-	14, // 23: dpt.fsm.v1.Snapshot.coordinators:type_name -> dpt.fsm.v1.CoordinatorJoined
-	13, // 24: dpt.fsm.v1.Snapshot.failed:type_name -> dpt.fsm.v1.JobFailed
-	3,  // 25: dpt.fsm.v1.Snapshot.request:type_name -> dpt.fsm.v1.JobQueued
-	3,  // 26: dpt.fsm.v1.Snapshot.queue:type_name -> dpt.fsm.v1.JobQueued
-	16, // 27: dpt.fsm.v1.Snapshot.ended:type_name -> dpt.fsm.v1.JobEnded
-	9,  // 28: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
-	10, // 29: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	15, // 12: dpt.fsm.v1.Entry.token_created:type_name -> dpt.fsm.v1.TokenCreated
+	16, // 13: dpt.fsm.v1.Entry.token_revoked:type_name -> dpt.fsm.v1.TokenRevoked
+	6,  // 14: dpt.fsm.v1.GenerationStarted.members:type_name -> dpt.fsm.v1.Member
+	8,  // 15: dpt.fsm.v1.StepCommitted.earlier:type_name -> dpt.fsm.v1.StepCommitted
+	10, // 16: dpt.fsm.v1.StepCommitted.evaluation:type_name -> dpt.fsm.v1.EvaluationCommitted
+	11, // 17: dpt.fsm.v1.EvaluationCommitted.sample:type_name -> dpt.fsm.v1.Selection
+	3,  // 18: dpt.fsm.v1.JobEnded.job:type_name -> dpt.fsm.v1.JobQueued
+	10, // 19: dpt.fsm.v1.JobEnded.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
+	1,  // 20: dpt.fsm.v1.Snapshot.job:type_name -> dpt.fsm.v1.JobStarted
+	6,  // 21: dpt.fsm.v1.Snapshot.members:type_name -> dpt.fsm.v1.Member
+	10, // 22: dpt.fsm.v1.Snapshot.evaluations:type_name -> dpt.fsm.v1.EvaluationCommitted
+	17, // 23: dpt.fsm.v1.Snapshot.epochs:type_name -> dpt.fsm.v1.EpochStat
+	8,  // 24: dpt.fsm.v1.Snapshot.recent:type_name -> dpt.fsm.v1.StepCommitted
+	14, // 25: dpt.fsm.v1.Snapshot.coordinators:type_name -> dpt.fsm.v1.CoordinatorJoined
+	13, // 26: dpt.fsm.v1.Snapshot.failed:type_name -> dpt.fsm.v1.JobFailed
+	3,  // 27: dpt.fsm.v1.Snapshot.request:type_name -> dpt.fsm.v1.JobQueued
+	3,  // 28: dpt.fsm.v1.Snapshot.queue:type_name -> dpt.fsm.v1.JobQueued
+	18, // 29: dpt.fsm.v1.Snapshot.ended:type_name -> dpt.fsm.v1.JobEnded
+	9,  // 30: dpt.fsm.v1.Snapshot.offered:type_name -> dpt.fsm.v1.StateOffered
+	10, // 31: dpt.fsm.v1.Snapshot.untuned:type_name -> dpt.fsm.v1.EvaluationCommitted
+	15, // 32: dpt.fsm.v1.Snapshot.tokens:type_name -> dpt.fsm.v1.TokenCreated
+	33, // [33:33] is the sub-list for method output_type
+	33, // [33:33] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_fsm_proto_init() }
@@ -2038,6 +2216,8 @@ func file_fsm_proto_init() {
 		(*Entry_StateOffered)(nil),
 		(*Entry_JobPrioritized)(nil),
 		(*Entry_JobResumed)(nil),
+		(*Entry_TokenCreated)(nil),
+		(*Entry_TokenRevoked)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2045,7 +2225,7 @@ func file_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_proto_rawDesc), len(file_fsm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

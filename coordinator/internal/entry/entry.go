@@ -72,6 +72,17 @@ func CoordinatorJoined(id, workerAddr string) *fsmpb.Entry {
 	return &fsmpb.Entry{Body: &fsmpb.Entry_CoordinatorJoined{CoordinatorJoined: e}}
 }
 
+// TokenCreated stores a join token that expires ttl seconds after the Unix time now.
+func TokenCreated(id string, digest ids.Digest, now, ttl int64) *fsmpb.Entry {
+	e := &fsmpb.TokenCreated{Id: id, Digest: digest[:], Created: now, Expires: now + ttl}
+	return &fsmpb.Entry{Body: &fsmpb.Entry_TokenCreated{TokenCreated: e}}
+}
+
+// TokenRevoked invalidates a join token.
+func TokenRevoked(id string) *fsmpb.Entry {
+	return &fsmpb.Entry{Body: &fsmpb.Entry_TokenRevoked{TokenRevoked: &fsmpb.TokenRevoked{Id: id}}}
+}
+
 // StateOffered asks the replicas to download the blob of a step.
 func StateOffered(step *fsmpb.StepCommitted) *fsmpb.Entry {
 	e := &fsmpb.StateOffered{

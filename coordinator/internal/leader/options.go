@@ -21,7 +21,7 @@ type Options struct {
 
 	Queue, Overwrite bool
 	Out, Version     string
-	WorkerAddr       string // The address at which workers reach this replica.
+	WorkerArgs       string // What follows --coord in the command that starts a worker.
 	InlineLimit      int    // The size in bytes above which trainer states are stored as blobs.
 	Nodes, MinNodes  int
 	CommitEvery      int64

@@ -105,7 +105,7 @@ func (l *Leader) waitReason() string {
 		return fmt.Sprintf("waiting for %s to load the model", format.Count(missing, "worker"))
 	}
 	reason := fmt.Sprintf("waiting for %s; start one with dpt-worker --coord %s",
-		format.Count(missing, "worker"), l.cfg.WorkerAddr)
+		format.Count(missing, "worker"), l.cfg.WorkerArgs)
 	if rejections := l.run.describeRejections(); rejections != "" {
 		reason += "; rejected: " + rejections
 	}
@@ -149,6 +149,6 @@ func (l *Leader) warnIfWaiting(now time.Time) {
 		l.logger.Info(l.waitReason())
 		return
 	}
-	l.logger.Warn("waiting for workers; start one with dpt-worker --coord "+l.cfg.WorkerAddr,
+	l.logger.Warn("waiting for workers; start one with dpt-worker --coord "+l.cfg.WorkerArgs,
 		"ready", len(l.run.available()), "want", need, "step", l.committedStep())
 }

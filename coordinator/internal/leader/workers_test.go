@@ -158,7 +158,7 @@ func TestIncompatibleWorkersBlockQueuedJob(t *testing.T) {
 func TestMissingWorkersWarning(t *testing.T) {
 	j := fleetJob(t, 1)
 	c := fleetLeader(t, j, fleetNode(t, j), 1)
-	c.cfg.WorkerAddr = "trainer:7070"
+	c.cfg.WorkerArgs = "trainer:7070"
 	var log bytes.Buffer
 	c.logger = slog.New(slog.NewTextHandler(&log, nil))
 	now := time.Now()

@@ -31,9 +31,12 @@ func limitPending(l net.Listener, nodes int, logger *slog.Logger) *connlimit.Lis
 }
 
 // admitUnary and admitStream lift the pending-connection limits once a request has arrived.
-// Handlers of client streams do so themselves, after validating the first message.
-func admitUnary(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-	connlimit.AdmitCaller(ctx)
+// Handlers of client streams do so themselves, after validating the first message. A request to
+// join is unauthenticated, so its connection stays pending.
+func admitUnary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	if info.FullMethod != joinMethod {
+		connlimit.AdmitCaller(ctx)
+	}
 	return handle(ctx, request)
 }
 

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/x509"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -34,39 +35,88 @@ var requiredRoles = map[string][]auth.Role{
 	coordpb.Replicas_Members_FullMethodName:     {auth.User, auth.Replica},
 	coordpb.Replicas_Add_FullMethodName:         {auth.Admin},
 	coordpb.Replicas_Remove_FullMethodName:      {auth.Admin},
+	coordpb.Tokens_Create_FullMethodName:        {auth.Admin},
+	coordpb.Tokens_List_FullMethodName:          {auth.Admin},
+	coordpb.Tokens_Revoke_FullMethodName:        {auth.Admin},
 }
 
-// authorize rejects a call unless the client certificate has a required role. Without TLS, which
-// requires loopback or an explicit opt-out, all calls are allowed.
-func authorize(ctx context.Context, policy auth.Policy, method string) error {
+// joinMethod is authorized by the token in its request instead of by a certificate.
+const joinMethod = coordpb.Tokens_Join_FullMethodName
+
+// clientCertificate returns the caller's verified certificate or nil, and whether it uses TLS.
+func clientCertificate(ctx context.Context) (_ *x509.Certificate, secure bool) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
-		return nil
+		return nil, false
 	}
-	info, ok := p.AuthInfo.(credentials.TLSInfo)
-	if !ok || len(info.State.PeerCertificates) == 0 {
-		return nil
+	info, secure := p.AuthInfo.(credentials.TLSInfo)
+	if len(info.State.PeerCertificates) == 0 {
+		return nil, secure
 	}
-	if err := policy.Check(info.State.PeerCertificates[0], requiredRoles[method]...); err != nil {
-		return status.Error(codes.PermissionDenied, err.Error())
-	}
-	return nil
+	return info.State.PeerCertificates[0], true
 }
 
-func authorizeUnary(policy auth.Policy) grpc.UnaryServerInterceptor {
-	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-		if err := authorize(ctx, policy, info.FullMethod); err != nil {
-			return nil, err
-		}
-		return handle(ctx, request)
+// authorize rejects a call unless the client certificate has a required role. It returns the ID of
+// the certificate's join token, if any. Without TLS, which requires loopback or an explicit
+// opt-out, all calls are allowed.
+func (srv *Server) authorize(ctx context.Context, method string) (token string, _ error) {
+	cert, secure := clientCertificate(ctx)
+	if !secure || method == joinMethod {
+		return "", nil
 	}
+	if cert == nil {
+		return "", status.Error(codes.Unauthenticated, "this call requires a client certificate")
+	}
+	if err := srv.opts.Roles.Check(cert, requiredRoles[method]...); err != nil {
+		return "", status.Error(codes.PermissionDenied, err.Error())
+	}
+	if token = auth.TokenOf(cert); token == "" {
+		return "", nil
+	}
+	return token, srv.checkToken(token)
 }
 
-func authorizeStream(policy auth.Policy) grpc.StreamServerInterceptor {
-	return func(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
-		if err := authorize(stream.Context(), policy, info.FullMethod); err != nil {
-			return err
-		}
-		return handle(server, stream)
+func (srv *Server) authorizeUnary(
+	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (any, error) {
+	if _, err := srv.authorize(ctx, info.FullMethod); err != nil {
+		return nil, err
 	}
+	return handle(ctx, request)
+}
+
+func (srv *Server) authorizeStream(
+	server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
+) error {
+	token, err := srv.authorize(stream.Context(), info.FullMethod)
+	if err != nil {
+		return err
+	}
+	if token != "" {
+		stream = revocableStream{stream, srv, token}
+	}
+	return handle(server, stream)
+}
+
+// revocableStream fails at its first message after its caller's token is revoked.
+type revocableStream struct {
+	grpc.ServerStream
+	srv   *Server
+	token string
+}
+
+// RecvMsg implements grpc.ServerStream.
+func (s revocableStream) RecvMsg(m any) error {
+	if err := s.ServerStream.RecvMsg(m); err != nil {
+		return err
+	}
+	return s.srv.checkToken(s.token)
+}
+
+// SendMsg implements grpc.ServerStream.
+func (s revocableStream) SendMsg(m any) error {
+	if err := s.srv.checkToken(s.token); err != nil {
+		return err
+	}
+	return s.ServerStream.SendMsg(m)
 }

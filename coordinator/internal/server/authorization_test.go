@@ -15,6 +15,7 @@ func TestEveryMethodRequiresRole(t *testing.T) {
 		coordpb.Jobs_ServiceDesc,
 		coordpb.Blobs_ServiceDesc,
 		coordpb.Models_ServiceDesc,
+		coordpb.Tokens_ServiceDesc,
 	} {
 		var names []string
 		for _, m := range Server.Methods {
@@ -24,7 +25,7 @@ func TestEveryMethodRequiresRole(t *testing.T) {
 			names = append(names, s.StreamName)
 		}
 		for _, name := range names {
-			if method := "/" + Server.ServiceName + "/" + name; len(requiredRoles[method]) == 0 {
+			if method := "/" + Server.ServiceName + "/" + name; len(requiredRoles[method]) == 0 && method != joinMethod {
 				t.Errorf("%s has no required role, so it cannot be called with TLS", method)
 			}
 		}

@@ -60,6 +60,8 @@ type Options struct {
 	Out, Version     string
 	Credentials      credentials.TransportCredentials
 	Roles            auth.Policy
+	Authority        *auth.Authority
+	JoinAddrs        []string
 	HeartbeatTimeout time.Duration
 	FindData         func(string) string
 	DataRoots        []string
@@ -78,6 +80,7 @@ type Server struct {
 	grpc         *grpc.Server
 	local        *inProcessConn // Nil unless Connect was called.
 	link         leaderLink
+	tokens       *tokenServer
 	openSessions atomic.Int32
 	watchers     atomic.Int32
 	stopping     chan struct{}
@@ -95,6 +98,7 @@ func New(o Options) *Server {
 		stopping: make(chan struct{}),
 		finished: map[string]bool{},
 	}
+	srv.tokens = &tokenServer{srv: srv}
 	srv.grpc = srv.newGRPCServer()
 	return srv
 }
@@ -147,8 +151,8 @@ func (srv *Server) newGRPCServer() *grpc.Server {
 		grpc.MaxRecvMsgSize(coordpb.MaxMessage),
 		grpc.MaxSendMsgSize(coordpb.MaxMessage),
 		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.ChainUnaryInterceptor(authorizeUnary(srv.opts.Roles), admitUnary, srv.link.relayUnary),
-		grpc.ChainStreamInterceptor(authorizeStream(srv.opts.Roles), admitStream, srv.link.relayStream),
+		grpc.ChainUnaryInterceptor(srv.authorizeUnary, admitUnary, srv.link.relayUnary),
+		grpc.ChainStreamInterceptor(srv.authorizeStream, admitStream, srv.link.relayStream),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			MaxConnectionIdle: idleTimeout,
 			Time:              srv.opts.HeartbeatTimeout,
@@ -162,6 +166,7 @@ func (srv *Server) newGRPCServer() *grpc.Server {
 	coordpb.RegisterCoordinatorServer(gs, srv)
 	coordpb.RegisterReplicasServer(gs, srv)
 	coordpb.RegisterJobsServer(gs, srv)
+	coordpb.RegisterTokensServer(gs, srv.tokens)
 	coordpb.RegisterBlobsServer(gs, srv.blobs)
 	coordpb.RegisterModelsServer(gs, modelfiles.NewServer(srv.opts.LoadedJob, srv.opts.Logger))
 	return gs

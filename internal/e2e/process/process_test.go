@@ -54,6 +54,7 @@ func TestMain(m *testing.M) {
 	hub := httptest.NewServer(http.NotFoundHandler())
 	os.Setenv("HF_ENDPOINT", hub.URL)
 	os.Setenv("HF_HOME", filepath.Join(dir, "hub"))
+	os.Setenv("DPT_TLS_DIR", filepath.Join(dir, "tls"))
 	code := modeltest.Main(m, &tinyModel)
 	hub.Close()
 	os.RemoveAll(dir)
@@ -310,11 +311,9 @@ func TestUsageErrors(t *testing.T) {
 		{"unknown task", "dpt-coord", []string{"--task", "squad"}, 2, "want one of boolq, cb"},
 		{"micro-batch beyond the batch", "dpt-coord", []string{"--batch-size", "4", "--micro-batch", "5"}, 2,
 			"--micro-batch: 5, want 1 to the batch size, 4"},
-		{"beyond this machine", "dpt-coord", []string{"--listen", "0.0.0.0:0"}, 2,
-			"non-loopback address without TLS; set --tls-cert, --tls-key and " +
-				"--tls-ca (see dpt certs), or use a loopback address or --insecure"},
 		{"worker on a remote address", "dpt-worker", []string{"--coord", "192.0.2.1:7070"}, 2,
-			"--coord 192.0.2.1:7070: non-loopback address without TLS"},
+			"--coord 192.0.2.1:7070: non-loopback address without TLS; set --token (see dpt token create) or"},
+		{"malformed token", "dpt-worker", []string{"--token", "dpt1.0"}, 2, "--token: the join token is malformed"},
 		{"half of TLS", "dpt-coord", []string{"--tls-cert", "a.pem"}, 2, "--tls-cert without --tls-key and --tls-ca"},
 		{"TLS and not", "dpt-worker", []string{"--tls-cert", "a", "--tls-key", "b", "--tls-ca", "c", "--insecure"}, 2,
 			"--insecure and --tls-cert are mutually exclusive"},
@@ -329,8 +328,8 @@ func TestUsageErrors(t *testing.T) {
 			"b=127.0.0.1:1 repeats an ID or address"},
 		{"even number of peers", "dpt-coord", []string{"--id", "a", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2"}, 2,
 			"found 2 replicas, want an odd number"},
-		{"peers on a remote address", "dpt-coord", []string{"--id", "a", "--peers", "a=10.0.0.1:1"}, 2,
-			"--peers 10.0.0.1:1: non-loopback address without TLS"},
+		{"remote dashboard", "dpt-coord", []string{"--http", "10.0.0.1:1"}, 2,
+			"--http 10.0.0.1:1: non-loopback address without TLS"},
 		{"missing data", "dpt-coord", []string{"--listen", "127.0.0.1:0", "--data", "nowhere"}, 3, "nowhere"},
 		{"missing model", "dpt-coord", []string{"--listen", "127.0.0.1:0", "--model", "nowhere"}, 3,
 			"404 Not Found for model nowhere"},

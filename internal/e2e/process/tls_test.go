@@ -53,7 +53,7 @@ func TestTLS(t *testing.T) {
 		says string
 	}{
 		"foreign":     {theirs, "has an untrusted certificate"},
-		"without TLS": {nil, "requires TLS; configure a certificate, key and CA"},
+		"without TLS": {[]string{"--insecure"}, "requires TLS; configure a certificate, key and CA"},
 	} {
 		w := start(t, "dpt-worker", append(refused.args, "--coord", addr, "--quiet")...)
 		w.mustEnd(3)
@@ -62,6 +62,8 @@ func TestTLS(t *testing.T) {
 			t.Errorf("%s: the worker printed %q, want one line with %q", name, got, refused.says)
 		}
 	}
+	// Commands on the coordinator's machine find its credentials.
+	start(t, "dpt", "status", "--out", filepath.Join(dir, "third")).mustEnd(0)
 	start(t, "dpt-worker", append(ours, "--coord", addr, "--quiet")...).mustEnd(0)
 	coord.mustEnd(0)
 	if got := coord.stderr.String(); strings.Count(got, `"msg":"connection refused","port_for":"workers"`) != 2 {

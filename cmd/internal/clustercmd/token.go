@@ -1,0 +1,101 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+// Token returns the "dpt token" command.
+func Token() *cli.Command {
+	cmd := cli.NewParent("dpt token", "Manage the tokens with which workers join a running coordinator. On the "+
+		"coordinator's machine, these commands need no TLS flags. Elsewhere, they need the admin role.")
+	cmd.Short = "Manage join tokens"
+	cmd.Examples = []cli.Example{{Command: "dpt token create --ttl 168h"}, {Command: "dpt token revoke 3f9a1c07"}}
+	cmd.Add("Commands", createTokenCommand(), listTokensCommand(), revokeTokenCommand())
+	return cmd
+}
+
+func createTokenCommand() *cli.Command {
+	ttl, bare := auth.DefaultTokenTTL, false
+	cmd := cli.NewCommand("dpt token create", "[--ttl TIME]",
+		"Create a join token and print the worker command that uses it. The token cannot be shown again.")
+	cmd.Short = "Create a token and print a worker command"
+	cmd.Examples = []cli.Example{
+		{Command: "dpt token create --ttl 168h"},
+		{Text: "Write a file for dpt-worker --token-file:", Command: "dpt token create --token-only > token"},
+	}
+	g := cmd.Group("Token")
+	g.Duration(&ttl, "ttl", "let new workers join for this long; workers that have joined stay",
+		cli.AtLeast(time.Second))
+	g.Bool(&bare, "token-only", "print only the token")
+	return tokenCommand(cmd, func(ctx context.Context, c coordpb.TokensClient) (string, error) {
+		t, err := c.Create(ctx, &coordpb.CreateToken{TtlSeconds: int64(ttl.Seconds())})
+		if bare {
+			return t.GetToken() + "\n", err
+		}
+		return flags.JoinCommand(t) + "\n", err
+	})
+}
+
+func listTokensCommand() *cli.Command {
+	cmd := cli.NewCommand("dpt token list", "[flags]", "List the ID, status and expiry of each join token.")
+	cmd.Short = "List tokens"
+	cmd.Examples = []cli.Example{{Command: "dpt token list"}}
+	return tokenCommand(cmd, func(ctx context.Context, c coordpb.TokensClient) (string, error) {
+		list, err := c.List(ctx, &coordpb.ListTokens{})
+		return formatTokens(list), err
+	})
+}
+
+func revokeTokenCommand() *cli.Command {
+	cmd := cli.NewCommand("dpt token revoke", "ID",
+		"Revoke a join token, and evict all workers that joined with it. The ID is the token's second field.")
+	cmd.Short = "Revoke a token and evict its workers"
+	cmd.Examples = []cli.Example{{Command: "dpt token revoke 3f9a1c07"}}
+	cmd.MaxArgs = 1
+	return tokenCommand(cmd, func(ctx context.Context, c coordpb.TokensClient) (string, error) {
+		id := cmd.Arg(0)
+		if id == "" {
+			return "", cmd.Usagef("no token given; pass an ID from dpt token list")
+		}
+		if whole, err := auth.ParseToken(id); err == nil {
+			id = whole.ID
+		}
+		list, err := c.Revoke(ctx, &coordpb.RevokeToken{Id: id})
+		return formatTokens(list), err
+	})
+}
+
+// tokenCommand makes cmd connect to the coordinator and print the result of call.
+func tokenCommand(cmd *cli.Command, call func(context.Context, coordpb.TokensClient) (string, error)) *cli.Command {
+	var f flags.Coordinator
+	f.BindWithDir(cmd)
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		c, err := f.Connect(cmd)
+		if err != nil {
+			return err
+		}
+		text, err := call(ctx, coordpb.NewTokensClient(c))
+		if err == nil {
+			_, err = io.WriteString(std.Out, text)
+		}
+		return err
+	}
+	return cmd
+}
+
+func formatTokens(list *coordpb.TokenList) string {
+	var b strings.Builder
+	for _, t := range list.GetTokens() {
+		fmt.Fprintf(&b, "%s\t%s\t%s\n", t.Id, t.Status, time.Unix(t.Expires, 0).UTC().Format(time.RFC3339))
+	}
+	return b.String()
+}

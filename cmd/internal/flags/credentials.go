@@ -1,0 +1,147 @@
+package flags
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/gofrs/flock"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/fsutil"
+)
+
+// tlsDir returns the directory of this user's CA.
+func tlsDir() (string, error) {
+	if dir := os.Getenv("DPT_TLS_DIR"); dir != "" {
+		return dir, nil
+	}
+	dir, err := os.UserConfigDir()
+	return filepath.Join(dir, "dpt", "tls"), err
+}
+
+// unset reports whether no flag chooses how connections are secured.
+func (f *TLS) unset() bool {
+	return f.files == auth.Files{} && f.serverNames == nil && !f.insecure && !f.automatic
+}
+
+// UseAuthority makes a coordinator use its own CA if no flag secures its connections and one of its
+// addresses is not a loopback address. Call it before Check.
+func (f *TLS) UseAuthority(addrs ...string) {
+	f.automatic = f.unset() && slices.ContainsFunc(addrs, func(a string) bool { return a != "" && !cli.Loopback(a) })
+}
+
+// OpenAuthority loads or creates the CA if UseAuthority selected it, and otherwise returns nil.
+// Call it before Open.
+func (f *TLS) OpenAuthority(log *slog.Logger, replicated bool) (ca *auth.Authority, err error) {
+	if !f.automatic {
+		return nil, nil
+	}
+	dir, err := tlsDir()
+	if err == nil {
+		ca, err = auth.OpenAuthority(dir, time.Now)
+	}
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("open the CA for join tokens: %w; set DPT_TLS_DIR to a private, writable directory", err)
+	case ca.Created && replicated:
+		log.Warn("created a CA; copy its directory to the other replicas before you start them", "dir", dir)
+	case ca.Created:
+		log.Info("created a CA", "dir", dir)
+	}
+	f.files = ca.Files
+	return ca, nil
+}
+
+// published describes the credentials of a running coordinator. It holds only paths and names.
+type published struct {
+	auth.Files
+	ServerNames []string
+}
+
+// publishedPath returns the file for the coordinator on a port. It includes the host name, because
+// machines may share a home directory.
+func publishedPath(addr string) (string, error) {
+	dir, err := tlsDir()
+	host, _ := os.Hostname()
+	_, port, _ := net.SplitHostPort(addr)
+	return filepath.Join(dir, "running", host+"-"+port+".json"), err
+}
+
+// Publish lets this user's commands find the credentials of the coordinator that listens on addr,
+// until withdraw is called or the process exits. withdraw is never nil.
+func (f *TLS) Publish(addr string) (withdraw func(), err error) {
+	withdraw = func() {}
+	if f.files.Cert == "" {
+		return withdraw, nil
+	}
+	p := published{f.files, f.serverNames}
+	for _, path := range []*string{&p.Cert, &p.Key, &p.CA} {
+		if *path, err = filepath.Abs(*path); err != nil {
+			return withdraw, err
+		}
+	}
+	data, _ := json.Marshal(p) // Strings always encode.
+	path, err := publishedPath(addr)
+	if err == nil {
+		err = os.MkdirAll(filepath.Dir(path), 0o700)
+	}
+	if err == nil {
+		err = fsutil.WriteFileAtomicMode(path, data, 0o600)
+	}
+	if err != nil {
+		return withdraw, err
+	}
+	lock := flock.New(path, flock.SetFlag(os.O_RDWR))
+	return func() {
+		os.Remove(path)
+		lock.Close()
+	}, lock.Lock()
+}
+
+// FindLocal selects the credentials that a coordinator on this machine has published for the port
+// of one of addrs, unless a flag secures the connections. Call it before Check.
+func (f *TLS) FindLocal(addrs []string) {
+	for _, addr := range addrs {
+		path, err := publishedPath(addr)
+		if err != nil || !f.unset() {
+			return
+		}
+		lock := flock.New(path, flock.SetFlag(os.O_RDONLY))
+		stale, _ := lock.TryRLock()
+		lock.Close()
+		var p published
+		if data, err := os.ReadFile(path); !stale && err == nil && json.Unmarshal(data, &p) == nil {
+			f.files, f.serverNames = p.Files, p.ServerNames
+		}
+	}
+}
+
+// UseToken records that a worker obtains its certificate with a join token. Call it before Check.
+func (f *TLS) UseToken(cmd *cli.Command) error {
+	if !f.unset() {
+		return cmd.Usagef("a join token cannot be combined with --insecure or the --tls flags")
+	}
+	f.automatic = true
+	return nil
+}
+
+// WorkerFlags returns the flags that a worker needs besides --coord, with placeholders for secrets.
+func (f *TLS) WorkerFlags() string {
+	switch {
+	case f.automatic:
+		return " --token TOKEN (see dpt token create)"
+	case f.insecure:
+		return " --insecure"
+	case f.files.Cert == "":
+		return ""
+	}
+	worker := TLS{files: auth.Files{Cert: "FILE", Key: "FILE", CA: "FILE"}, serverNames: f.serverNames}
+	return " " + cli.ShellJoin(worker.Args())
+}

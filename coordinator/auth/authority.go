@@ -1,0 +1,93 @@
+package auth
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/gofrs/flock"
+
+	"github.com/dptune/dpt/internal/certs"
+)
+
+const (
+	// anyHost is the name of a certificate that its roles identify at any address. The domain is
+	// reserved (RFC 2606), so no public CA issues it.
+	anyHost = "any-host.dpt.invalid"
+	// coordinatorName names the certificate that an Authority's coordinator presents.
+	coordinatorName = "coordinator"
+
+	authorityLifetime = 3650 * 24 * time.Hour
+	// workerLifetime is the validity of a joined worker's certificate.
+	workerLifetime = 12 * time.Hour
+)
+
+// Authority is the CA with which a coordinator issues certificates to workers that have a [Token].
+type Authority struct {
+	// Files holds the coordinator's certificate. It has all roles, like the CA's key beside it.
+	Files Files
+	// Created reports that OpenAuthority created the CA.
+	Created bool
+	// Now is the clock for certificates and tokens.
+	Now func() time.Time
+
+	ca *certs.KeyPair
+}
+
+// OpenAuthority loads the CA and the coordinator's certificate in dir, and creates those that are
+// missing. All replicas need the same CA.
+func OpenAuthority(dir string, now func() time.Time) (*Authority, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	// The lock serializes coordinators that start together. Some file systems do not support it.
+	lock := flock.New(dir, flock.SetFlag(os.O_RDONLY))
+	_ = lock.Lock()
+	defer lock.Close()
+
+	cert, key := certs.LeafFiles(coordinatorName)
+	a := &Authority{Now: now, Files: Files{
+		Cert: filepath.Join(dir, cert), Key: filepath.Join(dir, key), CA: filepath.Join(dir, certs.CAFile),
+	}}
+	_, err := os.Stat(a.Files.Cert)
+	if errors.Is(err, fs.ErrNotExist) {
+		var files []certs.File
+		files, err = certs.Make(certs.Request{
+			Dir: dir, Leaves: [][]string{{coordinatorName, anyHost}}, Force: true, Now: now(),
+			Roles: []string{string(Replica), string(Worker), string(Admin)},
+			CAFor: authorityLifetime, LeafFor: authorityLifetime,
+		})
+		a.Created = err == nil && !files[0].Kept
+	}
+	if err != nil {
+		return nil, err
+	}
+	if a.ca, err = certs.LoadCA(dir, now()); err != nil {
+		return nil, err
+	}
+	return a, nil
+}
+
+// Issue returns a short-lived certificate for the key of a PKCS #10 request, and the CA's
+// certificate. All three are in DER. The certificate has only the worker role and names the token.
+func (a *Authority) Issue(csr []byte, tokenID string) (cert, ca []byte, err error) {
+	uris := []*url.URL{{Scheme: certs.RoleScheme, Opaque: string(Worker)}, {Scheme: tokenScheme, Opaque: tokenID}}
+	cert, err = certs.SignRequest(a.ca, csr, "worker with token "+tokenID, anyHost, uris,
+		certs.ValidFor(a.Now(), workerLifetime))
+	if err != nil {
+		return nil, nil, fmt.Errorf("certificate request: %w", err)
+	}
+	return cert, a.ca.Cert.Raw, nil
+}
+
+// WithAuthority returns a Transport whose servers also accept workers that come to join, and which
+// have no certificate yet. The caller must authorize each request. a may be nil.
+func (c *Transport) WithAuthority(a *Authority) *Transport {
+	joinable := *c
+	joinable.authority = a
+	return &joinable
+}

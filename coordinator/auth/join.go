@@ -1,0 +1,196 @@
+package auth
+
+import (
+	"cmp"
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/dial"
+)
+
+const (
+	// joinName is the TLS server name with which a worker asks to connect without a certificate.
+	joinName = "join.dpt.invalid"
+	// joinRetry is the delay between attempts to join, and joinWarning that between their warnings.
+	joinRetry, joinWarning = 2 * time.Second, 30 * time.Second
+	// renewalCheck is how often the certificate's age is checked. One long timer would be late
+	// after the machine has been suspended.
+	renewalCheck = time.Minute
+)
+
+// JoinConfig configures [Join].
+type JoinConfig struct {
+	Addrs []string // Addrs lists the coordinator's replicas as HOST:PORT.
+	// Connect returns a connection to the leader among Addrs, such as a client.Client that does not
+	// retry. It is called for each attempt.
+	Connect func(credentials.TransportCredentials) (grpc.ClientConnInterface, error)
+	Token   Token
+	Logger  *slog.Logger // If Logger is nil, nothing is logged.
+}
+
+// JoinError reports that the coordinator rejected the token, or is not the one that the token pins.
+type JoinError struct{ Err error }
+
+func (e *JoinError) Error() string { return e.Err.Error() }
+func (e *JoinError) Unwrap() error { return e.Err }
+
+// Permanent returns true, because a retry cannot succeed.
+func (e *JoinError) Permanent() bool { return true }
+
+// Member holds the credentials of a worker that has joined. Its key exists only in memory.
+type Member struct {
+	*Transport
+	cfg JoinConfig
+}
+
+// Join exchanges a token for a worker certificate. It sends the token only to a coordinator of the
+// pinned CA, and retries while none is available. A rejection is a *[JoinError]. Call
+// [Member.Renew] to keep the certificate valid.
+func Join(ctx context.Context, cfg JoinConfig) (*Member, error) {
+	m := newMember(cfg, time.Now)
+	return m, m.join(ctx)
+}
+
+func newMember(cfg JoinConfig, now func() time.Time) *Member {
+	log := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	source := &source{lastValid: &material{roots: x509.NewCertPool()}}
+	return &Member{&Transport{source: source, now: now, log: log, policy: DefaultPolicy}, cfg}
+}
+
+func (m *Member) join(ctx context.Context) error {
+	var warned time.Time
+	for {
+		err := m.enroll(ctx)
+		if _, rejected := errors.AsType[*JoinError](err); err == nil || rejected {
+			return err
+		}
+		if ctx.Err() == nil && time.Since(warned) >= joinWarning {
+			warned = time.Now()
+			m.log.Warn("cannot join the cluster yet; retrying", "reason", dial.Reason(err))
+		}
+		select {
+		case <-time.After(joinRetry):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// Renew replaces the key and certificate whenever half of their lifetime has passed, and retries
+// while the coordinator is unavailable. It returns the cause of ctx, or a *[JoinError] if the token
+// was revoked or both the token and the certificate have expired.
+func (m *Member) Renew(ctx context.Context) error {
+	for {
+		select {
+		case <-time.After(renewalCheck):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		leaf := m.source.current().cert.Leaf
+		if leaf.NotAfter.Sub(m.now()) > leaf.NotAfter.Sub(leaf.NotBefore)/2 {
+			continue
+		}
+		// Only the authenticated coordinator's verdict is final. Anyone can fail a handshake.
+		if err := m.enroll(ctx); status.Code(err) == codes.PermissionDenied {
+			return err
+		} else if err != nil && ctx.Err() == nil {
+			m.log.Warn("failed to renew the worker certificate; retrying",
+				"reason", dial.Reason(err), "expires", formatTime(leaf.NotAfter))
+		}
+	}
+}
+
+// enroll makes one attempt to obtain a certificate for a new key.
+func (m *Member) enroll(ctx context.Context) error {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return err
+	}
+	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
+	if err != nil {
+		return err
+	}
+	// The current certificate outlives the token, but an expired one would fail the handshake.
+	presented := new(material)
+	if held := m.source.current(); held.cert.Leaf != nil && m.now().Add(certs.Skew).Before(held.cert.Leaf.NotAfter) {
+		presented = held
+	}
+	pinned := &Transport{
+		source: &source{lastValid: presented}, now: m.now, log: m.log,
+		pin: m.cfg.Token.pin, peerRole: Replica, serverName: joinName,
+	}
+	res, err := m.request(ctx, pinned.ClientCredentials("the coordinator", false), csr)
+	if err != nil {
+		return err
+	}
+	leaf, leafErr := x509.ParseCertificate(res.Certificate)
+	ca, caErr := x509.ParseCertificate(res.Ca)
+	if err := cmp.Or(leafErr, caErr); err != nil {
+		return &JoinError{fmt.Errorf("the coordinator issued an invalid certificate: %w", err)}
+	}
+	if err := checkValidity(leaf, m.now()); err != nil {
+		return &JoinError{fmt.Errorf("%w; synchronize it with the coordinator's", err)}
+	}
+	issued := &material{
+		cert:  tls.Certificate{Certificate: [][]byte{leaf.Raw}, PrivateKey: key, Leaf: leaf},
+		roots: x509.NewCertPool(),
+	}
+	issued.roots.AddCert(ca)
+	m.source.replace(issued)
+	m.log.Info("received a worker certificate", "token", m.cfg.Token.ID, "expires", formatTime(leaf.NotAfter))
+	return nil
+}
+
+// request calls the coordinator, and converts rejections to a *JoinError.
+func (m *Member) request(ctx context.Context, cc *ClientCredentials, csr []byte) (*coordpb.JoinResponse, error) {
+	conn, err := m.cfg.Connect(cc)
+	if err != nil {
+		return nil, &JoinError{err}
+	}
+	res, err := coordpb.NewTokensClient(conn).Join(ctx, &coordpb.JoinRequest{Token: m.cfg.Token.Reveal(), Csr: csr})
+	switch status.Code(err) {
+	case codes.OK:
+		return res, nil
+	case codes.PermissionDenied, codes.InvalidArgument, codes.FailedPrecondition, codes.Unimplemented:
+		return nil, &JoinError{err}
+	}
+	var refusals []string
+	for _, addr := range m.cfg.Addrs {
+		if r := cc.Refusal(addr); r != nil {
+			refusals = append(refusals, "coordinator "+r.Error())
+		}
+	}
+	if len(refusals) == len(m.cfg.Addrs) {
+		return nil, &JoinError{errors.New(strings.Join(refusals, "; "))}
+	}
+	return nil, err
+}
+
+// pinnedRoots returns a pool with the certificate in a server's chain whose key has the pin.
+func pinnedRoots(chain []*x509.Certificate, pin string) (*x509.CertPool, error) {
+	for _, c := range chain {
+		if pinOf(c) == pin {
+			roots := x509.NewCertPool()
+			roots.AddCert(c)
+			return roots, nil
+		}
+	}
+	return nil, errors.New("its CA is not the one that the join token pins, so the token was not sent; check the " +
+		"address and the token")
+}

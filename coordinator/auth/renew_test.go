@@ -1,0 +1,102 @@
+package auth
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+// issuer is a connection to a coordinator that responds to Join with a configurable code.
+type issuer struct {
+	grpc.ClientConnInterface
+	ca   *Authority
+	code atomic.Uint32
+}
+
+func (i *issuer) Invoke(_ context.Context, _ string, args, reply any, _ ...grpc.CallOption) (err error) {
+	if err := status.Error(codes.Code(i.code.Load()), "injected"); err != nil {
+		return err
+	}
+	res := reply.(*coordpb.JoinResponse)
+	res.Certificate, res.Ca, err = i.ca.Issue(args.(*coordpb.JoinRequest).Csr, "id")
+	return err
+}
+
+func TestRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ca, err := OpenAuthority(t.TempDir(), time.Now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		coordinator := &issuer{ca: ca}
+		coordinator.code.Store(uint32(codes.ResourceExhausted))
+		time.AfterFunc(time.Minute, func() { coordinator.code.Store(uint32(codes.OK)) })
+		connect := func(credentials.TransportCredentials) (grpc.ClientConnInterface, error) { return coordinator, nil }
+		m, err := Join(t.Context(), JoinConfig{Addrs: []string{"a:1"}, Token: ca.NewToken(), Connect: connect})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ended := make(chan error, 1)
+		go func() { ended <- m.Renew(t.Context()) }()
+		for _, test := range []struct {
+			code    codes.Code
+			wait    time.Duration
+			renewed bool
+		}{
+			{codes.OK, 5 * time.Hour, false},
+			{codes.OK, time.Hour, true},
+			{codes.Unavailable, 20 * time.Hour, false},
+			{codes.OK, 2 * renewalCheck, true},
+		} {
+			before := m.Leaf()
+			coordinator.code.Store(uint32(test.code))
+			time.Sleep(test.wait)
+			synctest.Wait()
+			if newKey := pinOf(m.Leaf()) != pinOf(before); newKey != test.renewed {
+				t.Errorf("after %v with code %v: new key is %v, want %v", test.wait, test.code, newKey, test.renewed)
+			}
+		}
+		coordinator.code.Store(uint32(codes.PermissionDenied))
+		if _, ok := errors.AsType[*JoinError](<-ended); !ok {
+			t.Error("a rejected renewal does not end with a JoinError")
+		}
+	})
+}
+
+func TestFormattingHidesToken(t *testing.T) {
+	ca, err := OpenAuthority(t.TempDir(), time.Now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	token := ca.NewToken()
+	var b strings.Builder
+	fmt.Fprintf(&b, "%v %s %+v", token, &token, JoinConfig{Token: token})
+	slog.New(slog.NewJSONHandler(&b, nil)).Info("", "token", token)
+	_, err = ParseToken(token.Reveal() + "x")
+	fmt.Fprint(&b, err)
+	if strings.Contains(b.String(), token.secret) || err == nil {
+		t.Errorf("got %s, want an error and no secret", &b)
+	}
+}
+
+func FuzzParseToken(f *testing.F) {
+	f.Add("dpt1.0123abcd." + strings.Repeat("A", 26) + "." + strings.Repeat("B", 52) + "\n")
+	f.Fuzz(func(t *testing.T, text string) {
+		if token, err := ParseToken(text); err == nil && token.Reveal() != strings.TrimSpace(text) {
+			t.Errorf("%q was parsed as %q", text, token.Reveal())
+		}
+	})
+}

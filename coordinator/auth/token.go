@@ -1,0 +1,70 @@
+package auth
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/base32"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// DefaultTokenTTL is how long new workers may join with a token, unless its creator chooses.
+const DefaultTokenTTL = 24 * time.Hour
+
+// Token is a join token of the form dpt1.ID.SECRET.PIN. The secret has 130 random bits and
+// authenticates the worker. The pin is the SHA-256 of the CA's public key and authenticates the
+// coordinator, like kubeadm's --discovery-token-ca-cert-hash.
+type Token struct {
+	ID          string // ID is public, and identifies the token in logs and for revocation.
+	secret, pin string
+}
+
+var tokenPattern = regexp.MustCompile(`^dpt1\.([0-9a-f]{8})\.([A-Z2-7]{26,})\.([A-Z2-7]{52})$`)
+
+// ParseToken parses the result of [Token.Reveal], ignoring surrounding white space. Its error does
+// not quote the text.
+func ParseToken(text string) (Token, error) {
+	m := tokenPattern.FindStringSubmatch(strings.TrimSpace(text))
+	if m == nil {
+		return Token{}, errors.New("the join token is malformed, want dpt1.ID.SECRET.PIN; copy the whole token")
+	}
+	return Token{ID: m[1], secret: m[2], pin: m[3]}, nil
+}
+
+// NewToken returns a random token that pins this CA.
+func (a *Authority) NewToken() Token {
+	var id [4]byte
+	rand.Read(id[:])
+	return Token{ID: fmt.Sprintf("%x", id), secret: rand.Text(), pin: pinOf(a.ca.Cert)}
+}
+
+// Reveal returns the whole token, including its secret.
+func (t Token) Reveal() string { return "dpt1." + t.ID + "." + t.secret + "." + t.pin }
+
+// String returns only the ID, so that formatting a token does not disclose it.
+func (t Token) String() string { return t.ID }
+
+// Digest returns the value that the coordinator stores instead of the token.
+func (t Token) Digest() [sha256.Size]byte { return sha256.Sum256([]byte(t.Reveal())) }
+
+func pinOf(ca *x509.Certificate) string {
+	sum := sha256.Sum256(ca.RawSubjectPublicKeyInfo)
+	return base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(sum[:])
+}
+
+// tokenScheme is the scheme of the URI that names the token for which a certificate was issued.
+const tokenScheme = "dpt-token"
+
+// TokenOf returns the ID of the token for which a certificate was issued, or "".
+func TokenOf(c *x509.Certificate) string {
+	for _, u := range c.URIs {
+		if u.Scheme == tokenScheme {
+			return u.Opaque
+		}
+	}
+	return ""
+}

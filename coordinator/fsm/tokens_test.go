@@ -1,0 +1,46 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/ids"
+)
+
+func tokenCreated(id string, created, expires int64) *fsmpb.Entry {
+	digest := ids.Sum([]byte(id))
+	e := &fsmpb.TokenCreated{Id: id, Digest: digest[:], Created: created, Expires: expires}
+	return &fsmpb.Entry{Body: &fsmpb.Entry_TokenCreated{TokenCreated: e}}
+}
+
+func tokenRevoked(id string) *fsmpb.Entry {
+	return &fsmpb.Entry{Body: &fsmpb.Entry_TokenRevoked{TokenRevoked: &fsmpb.TokenRevoked{Id: id}}}
+}
+
+func TestTokensOutliveJobsAndSnapshots(t *testing.T) {
+	m := New()
+	mustApply(t, m, tokenCreated("a", 0, 10), tokenCreated("b", 20, 30), tokenRevoked("b"),
+		queued("job"), job(1, 1), generation(1, 0, "w"), step(1, 1), finish())
+	mustReject(t, m, "a duplicate", tokenCreated("a", 0, 99), "want a unique ID")
+	mustReject(t, m, "an unknown token", tokenRevoked("c"), "no token has the ID")
+	want := []Token{{"a", ids.Sum([]byte("a")), 10, false}, {"b", ids.Sum([]byte("b")), 30, true}}
+	if got := restored(t, m).Tokens(); !slices.Equal(got, want) {
+		t.Errorf("got tokens %v, want %v", got, want)
+	}
+}
+
+func TestOnlyInvalidTokensAreEvicted(t *testing.T) {
+	m := New()
+	for i := range maxTokens {
+		mustApply(t, m, tokenCreated(fmt.Sprint(i), 0, 2000-int64(i)))
+	}
+	mustReject(t, m, "one token too many", tokenCreated("x", 0, 5000), "revoke one")
+	mustApply(t, m, tokenRevoked("7"), tokenCreated("x", 0, 5000), tokenCreated("y", 1000, 5000))
+	for id, want := range map[string]bool{"0": true, "7": false, "999": true, "1000": false, "x": true, "y": true} {
+		if _, found := m.Token(id); found != want {
+			t.Errorf("token %s is stored: %v, want %v", id, found, want)
+		}
+	}
+}

@@ -1,0 +1,185 @@
+package server
+
+import (
+	"context"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/internal/connlimit"
+)
+
+const (
+	// One host may attempt joinBurst joins at once, and then one every joinInterval. The burst
+	// allows for many workers behind one NAT gateway.
+	joinBurst, joinInterval = 64, time.Second
+	maxTokenTTL             = 3650 * 24 * time.Hour
+)
+
+// tokenServer implements coordpb.TokensServer.
+type tokenServer struct {
+	coordpb.UnimplementedTokensServer
+	srv   *Server
+	joins connlimit.RateLimiter
+
+	mu       sync.Mutex
+	rejected connlimit.LogLimiter
+}
+
+// authority returns the CA if this replica has one and is the leader.
+func (s *tokenServer) authority(ctx context.Context) (*auth.Authority, error) {
+	if s.srv.opts.Authority == nil {
+		return nil, status.Error(codes.FailedPrecondition, "this coordinator has no CA for join tokens; start it on "+
+			"a non-loopback address without a certificate of your own")
+	}
+	return s.srv.opts.Authority, s.srv.requireLeader(ctx, false)
+}
+
+// Create implements coordpb.TokensServer.
+func (s *tokenServer) Create(ctx context.Context, m *coordpb.CreateToken) (*coordpb.CreatedToken, error) {
+	ca, err := s.authority(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if longest := int64(maxTokenTTL.Seconds()); m.TtlSeconds < 1 || m.TtlSeconds > longest {
+		return nil, status.Errorf(codes.InvalidArgument, "got a TTL of %d seconds, want 1 to %d", m.TtlSeconds, longest)
+	}
+	token, now := ca.NewToken(), ca.Now().Unix()
+	if err := s.commit(s.srv.node.Propose(entry.TokenCreated(token.ID, token.Digest(), now, m.TtlSeconds))); err != nil {
+		return nil, err
+	}
+	s.srv.logger.Info("join token created", "token", token.ID, "expires", formatUnix(now+m.TtlSeconds))
+	return &coordpb.CreatedToken{Token: token.Reveal(), Addrs: s.srv.opts.JoinAddrs}, nil
+}
+
+// Revoke implements coordpb.TokensServer.
+func (s *tokenServer) Revoke(ctx context.Context, m *coordpb.RevokeToken) (*coordpb.TokenList, error) {
+	if _, err := s.authority(ctx); err != nil {
+		return nil, err
+	}
+	if _, found := s.srv.token(m.Id); !found {
+		return nil, status.Error(codes.NotFound, "no join token has this ID; list the tokens to find it")
+	}
+	if err := s.commit(s.srv.node.Propose(entry.TokenRevoked(m.Id))); err != nil {
+		return nil, err
+	}
+	s.srv.logger.Info("join token revoked", "token", m.Id)
+	return s.List(ctx, nil)
+}
+
+func (s *tokenServer) commit(p replica.Proposal) error {
+	switch err := p.Wait(); {
+	case errors.Is(err, replica.ErrDeposed):
+		return s.srv.redirect()
+	case err != nil:
+		return status.Error(codes.FailedPrecondition, err.Error())
+	}
+	return nil
+}
+
+// List implements coordpb.TokensServer.
+func (s *tokenServer) List(ctx context.Context, _ *coordpb.ListTokens) (*coordpb.TokenList, error) {
+	ca, err := s.authority(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var tokens []fsm.Token
+	s.srv.node.View(func(m *fsm.Machine) { tokens = m.Tokens() })
+	list := new(coordpb.TokenList)
+	for _, t := range tokens {
+		info := &coordpb.TokenInfo{Id: t.ID, Expires: t.Expires, Status: "valid"}
+		if t.Revoked {
+			info.Status = "revoked"
+		} else if ca.Now().Unix() >= t.Expires {
+			info.Status = "expired"
+		}
+		list.Tokens = append(list.Tokens, info)
+	}
+	return list, nil
+}
+
+// Join implements coordpb.TokensServer.
+func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordpb.JoinResponse, error) {
+	p, _ := peer.FromContext(ctx)
+	if ca := s.srv.opts.Authority; ca != nil && !s.joins.Allow(p.Addr, ca.Now(), joinBurst, joinInterval) {
+		return nil, status.Error(codes.ResourceExhausted, "too many attempts to join from this address")
+	}
+	ca, err := s.authority(ctx)
+	if err != nil {
+		return nil, err
+	}
+	id, err := s.verify(ctx, m.Token, ca.Now())
+	if err != nil {
+		s.mu.Lock()
+		rejected := s.rejected.Add()
+		s.mu.Unlock()
+		if rejected > 0 {
+			s.srv.logger.Warn("join rejected", "reason", err, "remote", p.Addr.String(), "rejected", rejected)
+		}
+		return nil, status.Error(codes.PermissionDenied, err.Error())
+	}
+	res := new(coordpb.JoinResponse)
+	if res.Certificate, res.Ca, err = ca.Issue(m.Csr, id); err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	s.srv.logger.Info("worker certificate issued", "token", id, "remote", p.Addr.String())
+	return res, nil
+}
+
+// verify returns the ID of a token that entitles the caller to a certificate. It reveals a token's
+// status only to callers that know its secret.
+func (s *tokenServer) verify(ctx context.Context, text string, now time.Time) (id string, _ error) {
+	token, err := auth.ParseToken(text)
+	if err != nil {
+		return "", err
+	}
+	stored, found := s.srv.token(token.ID)
+	digest := token.Digest()
+	cert, _ := clientCertificate(ctx)
+	renewal := cert != nil && auth.TokenOf(cert) == token.ID
+	switch {
+	case !found || subtle.ConstantTimeCompare(digest[:], stored.Digest[:]) != 1:
+		return "", tokenError(token.ID, "is incorrect or belongs to another run")
+	case stored.Revoked:
+		return "", tokenError(token.ID, "was revoked")
+	case now.Unix() >= stored.Expires && !renewal:
+		return "", tokenError(token.ID, "expired at "+formatUnix(stored.Expires))
+	}
+	return token.ID, nil
+}
+
+// checkToken rejects a certificate that was issued for a revoked or unknown token.
+func (srv *Server) checkToken(id string) error {
+	current := srv.leading() != nil // Otherwise this replica may not have applied the token yet.
+	switch t, found := srv.token(id); {
+	case t.Revoked:
+		return status.Error(codes.PermissionDenied, tokenError(id, "was revoked").Error())
+	case found:
+		return nil
+	case current:
+		return status.Error(codes.PermissionDenied, tokenError(id, "belongs to another run").Error())
+	}
+	return srv.redirect()
+}
+
+func (srv *Server) token(id string) (t fsm.Token, found bool) {
+	srv.node.View(func(m *fsm.Machine) { t, found = m.Token(id) })
+	return t, found
+}
+
+func tokenError(id, problem string) error {
+	return fmt.Errorf("join token %s %s; run dpt token create on the coordinator's machine for a new one", id, problem)
+}
+
+func formatUnix(seconds int64) string { return time.Unix(seconds, 0).UTC().Format(time.RFC3339) }

@@ -1,0 +1,104 @@
+package process
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+var joinCommand = regexp.MustCompile(`(?m)^ *dpt-worker --coord (\S+) --token (\S+)$`)
+
+// awaitJoinCommand returns the addresses and the token in the command that a coordinator prints.
+func awaitJoinCommand(t *testing.T, coord *process) (addrs, token string) {
+	t.Helper()
+	if !coord.stderr.Await("To add a worker") {
+		t.Fatalf("the coordinator printed no worker command:\n%s", coord.stderr.String())
+	}
+	m := joinCommand.FindStringSubmatch(coord.stderr.String())
+	return m[1], m[2]
+}
+
+// A token and a worker's certificate remain valid when the leader fails, and so does a revocation.
+func TestJoinSurvivesFailover(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	alone := start(t, "dpt-coord", smallJob(filepath.Join(dir, "alone"), "--steps", "8", "--local")...)
+	// The workers' directory is empty, as on another machine.
+	local, remote := []string{"DPT_TLS_DIR=" + filepath.Join(dir, "tls")}, []string{"DPT_TLS_DIR=" + t.TempDir()}
+	var peers, addrs []string
+	for i := range 3 {
+		raft, work := testutil.Listen(t), testutil.Listen(t)
+		peers, addrs = append(peers, fmt.Sprintf("%d=%s", i, raft.Addr())), append(addrs, work.Addr().String())
+		raft.Close()
+		work.Close()
+	}
+	all := strings.Join(addrs, ",")
+	replica := func(i int) *process {
+		_, port, _ := net.SplitHostPort(addrs[i])
+		return startIn(t, local, "dpt-coord", smallJob(filepath.Join(dir, fmt.Sprint(i)), "--steps", "8",
+			"--nodes", "2", "--id", fmt.Sprint(i), "--peers", strings.Join(peers, ","), "--listen", ":"+port,
+			"--log-level", "debug")...)
+	}
+	replicas := []*process{replica(0), replica(1), replica(2)}
+	dpt := func(args ...string) string {
+		p := startIn(t, local, "dpt", append(args, "--coord", all)...)
+		p.mustEnd(0)
+		return p.stdout.String()
+	}
+	_, token := awaitJoinCommand(t, replicas[0])
+	revoked := strings.TrimSpace(dpt("token", "create", "--token-only"))
+	dpt("token", "revoke", revoked)
+	first := startIn(t, append(remote, "DPT_TOKEN="+token), "dpt-worker", "--coord", all, "--log-level", "debug")
+	if !first.stderr.Await("received a worker certificate") {
+		t.Fatalf("the worker did not join:\n%s", first.stderr.String())
+	}
+	status := dpt("status")
+
+	leader := int(regexp.MustCompile(`(?m)^(\d)\t\S+\tleader`).FindStringSubmatch(dpt("coord", "list"))[1][0] - '0')
+	killed := replicas[leader]
+	if err := killed.Process.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	killed.wait()
+	rejected := startIn(t, remote, "dpt-worker", "--coord", all, "--token", revoked)
+	rejected.mustEnd(3)
+	if got := rejected.stderr.String(); !strings.Contains(got, "was revoked") {
+		t.Errorf("a worker with a revoked token printed %q", got)
+	}
+	replicas[leader] = replica(leader)
+	awaitJoinCommand(t, replicas[leader])
+	file := filepath.Join(t.TempDir(), "token")
+	testutil.WriteFile(t, file, []byte(token+"\n"))
+	second := startIn(t, remote, "dpt-worker", "--coord", all, "--token-file", file)
+	for _, p := range append(replicas, first, second, alone) {
+		p.mustEnd(0)
+	}
+	if !bytes.Equal(testutil.ReadFile(t, dir, "0/adapter.safetensors"),
+		testutil.ReadFile(t, dir, "alone/adapter.safetensors")) {
+		t.Error("the adapter differs from that of a local run")
+	}
+
+	secret, seen := strings.Split(token, ".")[2], 0
+	for _, p := range append(replicas, killed, first, second) {
+		seen += strings.Count(p.stdout.String()+p.stderr.String(), secret)
+	}
+	if seen != 1 || strings.Contains(status, secret) {
+		t.Errorf("the processes printed the token %d times, want once; the status is:\n%s", seen, status)
+	}
+	err := filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
+		if err == nil && !d.IsDir() && bytes.Contains(testutil.ReadFile(t, path), []byte(secret)) {
+			t.Errorf("%s contains the token", path)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
