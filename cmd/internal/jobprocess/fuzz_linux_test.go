@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -121,7 +122,13 @@ func startQueue(f *testing.F) coordpb.JobsClient {
 			Options: model.Options{Threads: 1},
 		})
 	})
-	return coordpb.NewJobsClient(conn)
+	// Like the real client, make a small call first, because a connection's first request is limited.
+	jobs := coordpb.NewJobsClient(conn)
+	testutil.Eventually(f, "a leader responds", func() bool {
+		_, err := jobs.List(ctx, &coordpb.ListJobs{})
+		return err == nil
+	})
+	return jobs
 }
 
 // Every job ends, the coordinator and the worker outlive it, and its status does not quote its
@@ -151,9 +158,14 @@ func FuzzQueue(f *testing.F) {
 			t.Log(err)
 			return
 		}
+		// The fuzzer aborts after ten seconds, so a long job is canceled, which must also end it.
+		patience := 3 * time.Second
 		if cancel {
-			_, _ = jobs.Cancel(t.Context(), &coordpb.CancelJob{Job: name}) // It may have ended already.
+			patience = 0
 		}
+		defer time.AfterFunc(patience, func() {
+			_, _ = jobs.Cancel(t.Context(), &coordpb.CancelJob{Job: name}) // It may have ended already.
+		}).Stop()
 		testutil.Eventually(t, "the job ends", func() bool {
 			list, err := jobs.List(t.Context(), &coordpb.ListJobs{Evaluations: true, Names: []string{name}})
 			if err != nil || len(list.Jobs) != 1 || strings.Contains(list.String(), marker) {
