@@ -3,32 +3,41 @@ package allreduce
 import "fmt"
 
 // Algorithm selects the communication schedule of an all-reduce. It affects the speed but not the
-// result. The zero value is equivalent to AlgorithmAuto.
+// result. The zero value is equivalent to AlgorithmAuto. A vector that may not fit in
+// Config.MaxMessageBytes always uses the ring.
 type Algorithm string
 
 const (
-	// AlgorithmAuto uses recursive doubling for up to 32,768 elements and the ring otherwise.
+	// AlgorithmAuto uses the direct algorithm for 3 to 32 members and up to 1,048,576 elements,
+	// recursive doubling for other sizes and up to 32,768 elements, and the ring otherwise.
 	AlgorithmAuto Algorithm = "auto"
-	// AlgorithmRing uses reduce-scatter and all-gather: 2(n-1) hops of 1/n of the vector.
+	// AlgorithmRing passes chunks around a ring: 2(n-1) hops of 1/n of the vector.
 	AlgorithmRing Algorithm = "ring"
-	// AlgorithmDoubling uses recursive doubling: log2(n) hops of the whole vector. A vector that
-	// may not fit in Config.MaxMessageBytes falls back to the ring.
+	// AlgorithmDirect sends each chunk to the member that sums it, and the sum back: two hops of 1/n
+	// of the vector, over a connection between every two members.
+	AlgorithmDirect Algorithm = "direct"
+	// AlgorithmDoubling uses recursive doubling: log2(n) hops of the whole vector.
 	AlgorithmDoubling Algorithm = "doubling"
 )
 
-// validate returns an error if a is not a known algorithm.
-func (a Algorithm) validate() error {
-	switch a {
-	case "", AlgorithmAuto, AlgorithmRing, AlgorithmDoubling:
-		return nil
-	}
-	return fmt.Errorf("got all-reduce algorithm %q, want auto, ring or doubling", string(a))
-}
+// These are the longest vectors for which AlgorithmAuto avoids the ring.
+const maxDirectVector, maxDoublingVector = 1 << 20, 32 << 10
 
-// SetAlgorithm selects the algorithm of subsequent calls to [Ring.AllReduce]. All members must
-// select the same one. An unknown algorithm makes those calls fail.
-func (r *Ring) SetAlgorithm(a Algorithm) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.algorithm = a
+// shortSchedule returns the schedule that replaces the ring for vectors of up to limit elements.
+// The limit is negative if there is none.
+func (a Algorithm) shortSchedule(rank Rank, size int, c Config) (s schedule, limit int, err error) {
+	switch a {
+	case "", AlgorithmAuto:
+		if size > 2 && size <= c.maxDirect {
+			return directSchedule(rank, size), maxDirectVector, nil
+		}
+		return doublingSchedule(rank, size), maxDoublingVector, nil
+	case AlgorithmRing:
+		return schedule{}, -1, nil
+	case AlgorithmDirect:
+		return directSchedule(rank, size), c.MaxMessageBytes, nil
+	case AlgorithmDoubling:
+		return doublingSchedule(rank, size), c.MaxMessageBytes, nil
+	}
+	return s, 0, fmt.Errorf("got all-reduce algorithm %q, want auto, ring, direct or doubling", string(a))
 }

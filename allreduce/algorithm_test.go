@@ -2,43 +2,53 @@ package allreduce
 
 import (
 	"math/rand/v2"
+	"reflect"
 	"testing"
 )
 
 // Every algorithm selects its documented schedule and returns the exact sum.
 func TestAlgorithms(t *testing.T) {
-	const size, small, medium, large = 5, 10, 100, 1000
+	const small, medium, large = 10, 100, 1000
 	ctx := testContext(t)
-	c := newCluster(t, size, func(c *Config) { c.smallVector, c.MaxMessageBytes = small, headerSize+maxPacked(medium) })
-	rings := c.join(ctx, 1)
-	for step, test := range []struct {
-		algorithm Algorithm
-		length    int
-		doubling  bool
+	ring := func(rank Rank, size int) schedule { return ringSchedule(rank, size, 1) }
+	twoRounds := func(rank Rank, size int) schedule { return ringSchedule(rank, size, 2) }
+	for i, test := range []struct {
+		algorithm          Algorithm
+		size, length, fits int // fits is the number of elements in a message.
+		want               func(Rank, int) schedule
 	}{
-		{"", small, true},
-		{AlgorithmAuto, small, true},
-		{AlgorithmAuto, medium, false},
-		{AlgorithmRing, small, false},
-		{AlgorithmDoubling, medium, true},
-		{AlgorithmDoubling, large, false},
+		{"", 4, small, medium, directSchedule},
+		{AlgorithmAuto, 2, small, medium, doublingSchedule},
+		{AlgorithmAuto, 4, maxDoublingVector + 1, maxDoublingVector, directSchedule},
+		{AlgorithmAuto, 5, small, medium, doublingSchedule},
+		{AlgorithmAuto, 5, maxDoublingVector + 1, 2 * maxDoublingVector, ring},
+		{AlgorithmRing, 4, small, medium, ring},
+		{AlgorithmDirect, 5, 5 * medium, medium, directSchedule},
+		{AlgorithmDirect, 5, 900, medium, twoRounds},
+		{AlgorithmDoubling, 4, medium, medium, doublingSchedule},
+		{AlgorithmDoubling, 4, large, large / 2, ring},
 	} {
-		accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), size, test.length)
-		c.each(func(i int) error {
-			rings[i].SetAlgorithm(test.algorithm)
-			return rings[i].AllReduce(ctx, Step(step+1), accs[i])
+		c := newCluster(t, test.size, func(c *Config) {
+			c.maxDirect, c.MaxMessageBytes = 4, headerSize+maxPacked(test.fits)
+		})
+		accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), test.size, test.length)
+		c.each(func(rank int) error {
+			r, err := c.nodes[rank].Join(ctx, testJob, 1, Rank(rank), c.members, test.algorithm)
+			if err != nil {
+				return err
+			}
+			r.mu.Lock()
+			plan, err := r.planFor(test.length)
+			r.mu.Unlock()
+			if err != nil || !reflect.DeepEqual(*plan, test.want(Rank(rank), test.size)) {
+				t.Errorf("case %d, rank %d: got schedule %v and error %v", i, rank, plan, err)
+			}
+			return r.AllReduce(ctx, 1, accs[rank])
 		})
 		checkSums(t, accs, sums)
-		r := rings[0]
-		r.mu.Lock()
-		plan, err := r.planFor(test.length)
-		r.mu.Unlock()
-		if got := plan == &r.doublingPlan; err != nil || got != test.doubling {
-			t.Errorf("%+v: got doubling %t and error %v", test, got, err)
-		}
 	}
-	rings[0].SetAlgorithm("tree")
-	if err := rings[0].AllReduce(ctx, 100, NewAccumulator(small)); err == nil {
+	c := newCluster(t, 1, nil)
+	if _, err := c.nodes[0].Join(ctx, testJob, 1, 0, c.members, "tree"); err == nil {
 		t.Error("an unknown algorithm was accepted")
 	}
 }

@@ -114,7 +114,7 @@ func benchMember() error {
 		return err
 	}
 	ctx := context.Background()
-	ring, err := node.Join(ctx, testJob, 1, rank, members)
+	ring, err := node.Join(ctx, testJob, 1, rank, members, AlgorithmAuto)
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	ring, err := node.Join(ctx, testJob, 1, 0, members)
+	ring, err := node.Join(ctx, testJob, 1, 0, members, AlgorithmAuto)
 	if err != nil {
 		b.Fatal(err)
 	}

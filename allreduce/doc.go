@@ -5,7 +5,7 @@
 // member's [Accumulator] with the sum over all members.
 //
 //	node, err := allreduce.NewNode(allreduce.Config{Listener: lis})
-//	ring, err := node.Join(ctx, job, generation, rank, members)
+//	ring, err := node.Join(ctx, job, generation, rank, members, allreduce.AlgorithmAuto)
 //	acc.Reset()
 //	err = acc.Add(0, gradient, allreduce.Limit(microBatches))
 //	err = ring.AllReduce(ctx, step, acc)
@@ -18,10 +18,12 @@
 //
 // # Transport
 //
-// Small vectors, including prompt gradients, are latency-bound and use recursive doubling: log2(n)
-// hops of the whole vector. Large vectors use the ring algorithm: a reduce-scatter and an
-// all-gather, with 2(n-1) hops of one chunk. [Ring.SetAlgorithm] overrides the choice, which does
-// not affect the result.
+// Small vectors, including prompt gradients, are latency-bound. Up to 32 members send each chunk
+// directly to the member that sums it, which takes two hops. More members use recursive doubling:
+// log2(n) hops of the whole vector. Large vectors use the ring algorithm: 2(n-1) hops of one chunk.
+// An [Algorithm] overrides the choice, which does not affect the result.
+//
+// A peer that accepts no connections is reached through [Config.Relay].
 //
 // A member keeps one unidirectional gRPC stream to each peer that it sends to. Messages carry the
 // job, generation, step, phase, hop and a checksum. A lossless encoding shrinks typical gradients

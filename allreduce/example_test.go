@@ -39,7 +39,7 @@ func Example() {
 	var wg sync.WaitGroup
 	for rank, gradient := range gradients {
 		wg.Go(func() {
-			ring, err := nodes[rank].Join(ctx, "job", 1, allreduce.Rank(rank), members)
+			ring, err := nodes[rank].Join(ctx, "job", 1, allreduce.Rank(rank), members, allreduce.AlgorithmAuto)
 			if err != nil {
 				log.Fatal(err)
 			}

@@ -95,11 +95,13 @@ func (r *Ring) awaiting(i int) bool {
 // TestMemberDiesMidStep kills one of four members at various hops and continues with a replacement.
 func TestMemberDiesMidStep(t *testing.T) {
 	// In the ring the member before the dead one gets furthest: it lacks only the last chunk.
-	t.Run("ring", func(t *testing.T) { memberDiesMidStep(t, ringOnly, 2) })
-	t.Run("doubling", func(t *testing.T) { memberDiesMidStep(t, nil, 1) })
+	t.Run("ring", func(t *testing.T) { memberDiesMidStep(t, ringOnly, [3]int{1, 2, 0}) })
+	t.Run("doubling", func(t *testing.T) { memberDiesMidStep(t, doublingOnly, [3]int{1, 1, 0}) })
+	t.Run("direct", func(t *testing.T) { memberDiesMidStep(t, nil, [3]int{4, 5, 3}) })
 }
 
-func memberDiesMidStep(t *testing.T, config func(*Config), furthest int) {
+// memberDiesMidStep kills rank 2 when ranks 0, 1 and 3 wait in the given hops.
+func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 	noLeaks(t)
 	ctx := testContext(t)
 	rng := rand.New(rand.NewPCG(21, 22))
@@ -128,7 +130,7 @@ func memberDiesMidStep(t *testing.T, config func(*Config), furthest int) {
 				return rings[i].AllReduce(ctx, 100, accs[i])
 			}
 			eventually(t, "the survivors are as far as they can be", func() bool {
-				return rings[0].awaiting(1) && rings[1].awaiting(furthest) && rings[3].awaiting(0)
+				return rings[0].awaiting(hops[0]) && rings[1].awaiting(hops[1]) && rings[3].awaiting(hops[2])
 			})
 			w.cut()
 			return nil
@@ -233,7 +235,7 @@ func TestLaterGenerationEndsTheRing(t *testing.T) {
 	old := c.join(ctx, 1)
 	waiting := make(chan error)
 	go func() { waiting <- old[2].AllReduce(ctx, 1, NewAccumulator(4)) }()
-	eventually(t, "rank 2 waits", func() bool { return old[2].awaiting(1) })
+	eventually(t, "rank 2 waits", func() bool { return old[2].awaiting(2) })
 	rings := c.join(ctx, 2)
 	if err := <-waiting; err == nil {
 		t.Error("a step of generation 1 was completed by one member")
@@ -246,7 +248,7 @@ func TestLaterGenerationEndsTheRing(t *testing.T) {
 	c.each(func(i int) error { return rings[i].AllReduce(ctx, 1, accs[i]) })
 	checkSums(t, accs, sums)
 	for _, g := range []Generation{0, 1, 2} {
-		_, err := c.nodes[0].Join(ctx, testJob, g, 0, c.members)
+		_, err := c.nodes[0].Join(ctx, testJob, g, 0, c.members, AlgorithmAuto)
 		if err == nil || !strings.Contains(err.Error(), "generation 2 was joined before") {
 			t.Errorf("joining generation %d after 2: got %v", g, err)
 		}
@@ -261,7 +263,7 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 	c.join(ctx, 1)
 	early := make(chan error)
 	go func() {
-		ring, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members)
+		ring, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmAuto)
 		if err == nil {
 			err = ring.AllReduce(ctx, 1, NewAccumulator(3))
 		}
@@ -272,7 +274,7 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 		defer c.nodes[1].mu.Unlock()
 		return len(c.nodes[1].pending) == 1
 	})
-	ring, err := c.nodes[1].Join(ctx, testJob, 2, 1, c.members)
+	ring, err := c.nodes[1].Join(ctx, testJob, 2, 1, c.members, AlgorithmAuto)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -296,7 +298,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 	short, cancel := context.WithCancel(ctx)
 	failed := make(chan error)
 	go func() {
-		_, err := first.Join(short, testJob, 1, 0, members)
+		_, err := first.Join(short, testJob, 1, 0, members, AlgorithmAuto)
 		failed <- err
 	}()
 	time.Sleep(10 * time.Millisecond) // This allows a retry or two. The outcome does not depend on it.
@@ -310,7 +312,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 
 	joined := make(chan error)
 	go func() {
-		_, err := first.Join(ctx, testJob, 2, 0, members)
+		_, err := first.Join(ctx, testJob, 2, 0, members, AlgorithmAuto)
 		joined <- err
 	}()
 	second := newTestNode(t, func(c *Config) {
@@ -319,7 +321,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 			t.Skipf("the port was taken by another process: %v", err)
 		}
 	})
-	if _, err := second.Join(ctx, testJob, 2, 1, members); err != nil {
+	if _, err := second.Join(ctx, testJob, 2, 1, members, AlgorithmAuto); err != nil {
 		t.Error(err)
 	}
 	if err := <-joined; err != nil {
@@ -344,7 +346,7 @@ func TestAddressThatIsNotReached(t *testing.T) {
 	if err := a.Reach(ctx, gone.Addr().String()); err == nil || !strings.Contains(err.Error(), "refused") {
 		t.Errorf("closed port: got %v, want connection refused", err)
 	}
-	_, err = a.Join(ctx, testJob, 1, 0, []Member{{"a", a.Addr()}, {"b", gone.Addr().String()}})
+	_, err = a.Join(ctx, testJob, 1, 0, []Member{{"a", a.Addr()}, {"b", gone.Addr().String()}}, AlgorithmAuto)
 	if peer := peerErrorOf(t, err); peer.ID != "b" || peer.Action != Joining || peer.Aborted ||
 		!strings.Contains(err.Error(), "not reached within") {
 		t.Errorf("got %v, want an error reporting b as unreachable", err)
@@ -360,7 +362,7 @@ func TestMembersThatDisagree(t *testing.T) {
 		if i == 1 {
 			members[0].ID = "other"
 		}
-		_, err := c.nodes[i].Join(ctx, testJob, 1, Rank(i), members)
+		_, err := c.nodes[i].Join(ctx, testJob, 1, Rank(i), members, AlgorithmAuto)
 		return err
 	})
 	for i, err := range errs {
@@ -383,7 +385,7 @@ func TestMembersThatDisagree(t *testing.T) {
 		{"id twice", "j", 0, []Member{{ID: "a"}, {ID: "a"}}},
 		{"no id", "j", 0, []Member{{ID: "a"}, {}}},
 	} {
-		if _, err := c.nodes[0].Join(ctx, tt.job, 1, tt.rank, tt.members); err == nil {
+		if _, err := c.nodes[0].Join(ctx, tt.job, 1, tt.rank, tt.members, AlgorithmAuto); err == nil {
 			t.Errorf("%s: joined", tt.name)
 		}
 	}
@@ -473,7 +475,7 @@ func TestWrongUseEndsTheRing(t *testing.T) {
 		})
 	}
 	// One member alone has no peer to fail, but the same rules hold.
-	ring, err := c.nodes[0].Join(ctx, testJob, 100, 0, c.members[:1])
+	ring, err := c.nodes[0].Join(ctx, testJob, 100, 0, c.members[:1], AlgorithmAuto)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -493,13 +495,13 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 	reduced, joined := make(chan error), make(chan error)
 	go func() { reduced <- rings[0].AllReduce(ctx, 1, NewAccumulator(4)) }()
 	go func() {
-		_, err := c.nodes[0].Join(ctx, "another job", 1, 0, c.members)
+		_, err := c.nodes[0].Join(ctx, "another job", 1, 0, c.members, AlgorithmAuto)
 		joined <- err
 	}()
 	eventually(t, "both wait", func() bool {
 		c.nodes[2].mu.Lock()
 		defer c.nodes[2].mu.Unlock()
-		return rings[0].awaiting(0) && len(c.nodes[2].pending) == 1
+		return rings[0].awaiting(2) && len(c.nodes[2].pending) == 1
 	})
 	c.nodes[0].Close()
 	for _, done := range []chan error{reduced, joined} {
@@ -507,7 +509,7 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 			t.Errorf("got %v, want ErrClosed", err)
 		}
 	}
-	if _, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members); !errors.Is(err, ErrClosed) {
+	if _, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmAuto); !errors.Is(err, ErrClosed) {
 		t.Errorf("got %v, want ErrClosed", err)
 	}
 	// The failure propagates to the other members.

@@ -93,7 +93,7 @@ func (p *fakePeer) hello(generation Generation) hello {
 func (p *fakePeer) meet(ctx context.Context, victim *Node, generation Generation) (*Ring, grpc.ClientStream) {
 	p.t.Helper()
 	stream := open(ctx, p.t, p.conn, helloKey, string(p.hello(generation).append(nil)))
-	ring, err := victim.Join(ctx, testJob, generation, 0, p.members)
+	ring, err := victim.Join(ctx, testJob, generation, 0, p.members, AlgorithmAuto)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -275,7 +275,7 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 func TestMessageTooMany(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
-	c := newCluster(t, 4, nil)
+	c := newCluster(t, 4, doublingOnly)
 	rings := c.join(ctx, 1)
 	errs := parallel(2, func(i int) error {
 		if i == 1 {

@@ -26,13 +26,13 @@ const (
 // from all peers are established. It waits for a reachable peer to join until ctx is done, and
 // retries an unreachable peer for a few seconds.
 //
-// All members must pass the same list. Joining closes the job's previous ring on this node.
-// Generations must increase, even after a failed attempt. A ring with one member does not use the
-// network.
+// All members must pass the same list and algorithm. Joining closes the job's previous ring on this
+// node. Generations must increase, even after a failed attempt. A ring with one member does not use
+// the network.
 func (n *Node) Join(
-	ctx context.Context, job string, generation Generation, rank Rank, members []Member,
+	ctx context.Context, job string, generation Generation, rank Rank, members []Member, algorithm Algorithm,
 ) (*Ring, error) {
-	r, err := n.join(ctx, job, generation, rank, members)
+	r, err := n.join(ctx, job, generation, rank, members, algorithm)
 	if err != nil {
 		return nil, fmt.Errorf("join ring of job %q, generation %d, as rank %d of %d: %w",
 			job, generation, rank, len(members), err)
@@ -41,25 +41,30 @@ func (n *Node) Join(
 }
 
 func (n *Node) join(
-	ctx context.Context, job string, generation Generation, rank Rank, members []Member,
+	ctx context.Context, job string, generation Generation, rank Rank, members []Member, algorithm Algorithm,
 ) (*Ring, error) {
 	if err := checkMembers(job, rank, members); err != nil {
 		return nil, err
 	}
-	r := &Ring{
-		node:         n,
-		job:          job,
-		tag:          jobTag(job),
-		generation:   generation,
-		rank:         rank,
-		members:      slices.Clone(members),
-		ringPlan:     ringSchedule(rank, len(members), 1),
-		doublingPlan: doublingSchedule(rank, len(members)),
-		finished:     make(chan struct{}),
-		joinOver:     make(chan struct{}),
-		done:         make(chan struct{}, 1),
+	short, limit, err := algorithm.shortSchedule(rank, len(members), n.config)
+	if err != nil {
+		return nil, err
 	}
-	r.inLinks, r.outLinks = peerLinks(r.ringPlan, r.doublingPlan)
+	r := &Ring{
+		node:       n,
+		job:        job,
+		tag:        jobTag(job),
+		generation: generation,
+		rank:       rank,
+		members:    slices.Clone(members),
+		ringPlan:   ringSchedule(rank, len(members), 1),
+		shortPlan:  short,
+		shortLimit: min(limit, n.config.maxShort),
+		finished:   make(chan struct{}),
+		joinOver:   make(chan struct{}),
+		done:       make(chan struct{}, 1),
+	}
+	r.inLinks, r.outLinks = peerLinks(r.ringPlan, r.shortPlan)
 	r.life, r.end = context.WithCancelCause(context.Background())
 	if err := n.register(r); err != nil {
 		r.end(err)
@@ -148,7 +153,7 @@ func (r *Ring) firstError(err error) error {
 
 // connect opens the stream to a peer, retrying while it is unavailable.
 func (r *Ring) connect(ctx context.Context, o *outLink) error {
-	conn, err := dial.Client(r.members[o.rank].Addr, r.node.config.Dial, dialOptions(r.node.config)...)
+	conn, err := dial.Client(r.members[o.rank].Addr, r.node.dial, dialOptions(r.node.config)...)
 	if err != nil {
 		return r.peerError(o.rank, Joining, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/dial"
 )
 
 // Config configures a Node. Exactly one of Listener and Registrar must be set.
@@ -31,6 +33,9 @@ type Config struct {
 	ServerOptions []grpc.ServerOption
 	// Dial connects to a peer. The default tries each of its TCP addresses in turn.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// Relay, if set, connects to a peer that Dial cannot reach, such as one behind NAT. The peer must
+	// pass its end of the connection to [Node.Serve].
+	Relay func(ctx context.Context, addr string) (net.Conn, error)
 	// DialOptions apply to peer connections, which are unencrypted unless credentials are given.
 	DialOptions []grpc.DialOption
 	// Refusal, if set, returns and clears the permanent error of the latest connection to addr,
@@ -44,9 +49,9 @@ type Config struct {
 
 	// Only tests change the remaining fields.
 
-	// smallVector is the maximum vector length for recursive doubling, and must be equal on all
-	// members. A negative value always selects the ring algorithm.
-	smallVector int
+	// maxDirect is the most members for which AlgorithmAuto is direct, and maxShort the longest vector
+	// for which any algorithm avoids the ring. Both must be equal on all members.
+	maxDirect, maxShort int
 	// maxPending and pendingTimeout limit how many streams may wait for this node to join their
 	// generation, and for how long.
 	maxPending     int
@@ -63,6 +68,7 @@ type Node struct {
 	log     *slog.Logger
 	server  *grpc.Server  // server is nil with a Registrar.
 	served  chan struct{} // served is closed when server stops.
+	relayed chan net.Conn // relayed passes connections from Serve to server.
 	buffers bufferPool
 
 	sent, received atomic.Uint64 // These count message bytes.
@@ -76,6 +82,8 @@ type Node struct {
 	live    map[*Ring]struct{} // live holds the rings that still own resources.
 	pending map[*pendingStream]struct{}
 	refused connlimit.LogLimiter // refused limits logs about invalid handshakes.
+	// unreachable holds the addresses that are dialed through the relay.
+	unreachable map[string]failedDial
 }
 
 // membership is the latest generation of a job that this node joined.
@@ -102,12 +110,16 @@ func NewNode(config Config) (*Node, error) {
 		return nil, errors.New("all-reduce node: want a listener or a registrar, and not both")
 	}
 	setDefault(&config.MaxMessageBytes, 16<<20)
-	setDefault(&config.smallVector, 32<<10)
+	setDefault(&config.maxDirect, 32)
+	setDefault(&config.maxShort, math.MaxInt)
 	setDefault(&config.maxPending, 64)
 	setDefault(&config.pendingTimeout, 30*time.Second)
 	setDefault(&config.reachTimeout, 5*time.Second)
 	setDefault(&config.linger, time.Second)
 	setDefault(&config.Logger, slog.Default())
+	if config.Dial == nil {
+		config.Dial = dial.Dialer{}.Dial
+	}
 	n := &Node{
 		config:  config,
 		log:     config.Logger,
@@ -116,6 +128,9 @@ func NewNode(config Config) (*Node, error) {
 		jobs:    make(map[string]membership),
 		live:    make(map[*Ring]struct{}),
 		pending: make(map[*pendingStream]struct{}),
+		relayed: make(chan net.Conn),
+
+		unreachable: make(map[string]failedDial),
 	}
 	if config.Registrar != nil {
 		config.Registrar.RegisterService(&serviceDesc, n)
@@ -124,19 +139,29 @@ func NewNode(config Config) (*Node, error) {
 	}
 	n.server = grpc.NewServer(serverOptions(config)...)
 	n.server.RegisterService(&serviceDesc, n)
-	guarded := connlimit.Listen(config.Listener, connlimit.Options{
+	relayed := &relayListener{conns: n.relayed, addr: config.Listener.Addr()}
+	relayed.life, relayed.end = context.WithCancel(context.Background())
+	go func() {
+		defer close(n.served)
+		var serving sync.WaitGroup
+		serving.Go(func() { n.serve(relayed) })
+		n.serve(config.Listener)
+		serving.Wait()
+	}()
+	return n, nil
+}
+
+// serve accepts connections from l until the server stops.
+func (n *Node) serve(l net.Listener) {
+	guarded := connlimit.Listen(l, connlimit.Options{
 		MaxPending:       maxPendingConns,
-		HandshakeTimeout: config.pendingTimeout + connectionTimeout,
+		HandshakeTimeout: n.config.pendingTimeout + connectionTimeout,
 		ReadBuffer:       ioBuffer,
 		Logger:           n.log,
 	})
-	go func() {
-		defer close(n.served)
-		if err := n.server.Serve(guarded); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
-			n.log.Error("all-reduce node no longer accepts connections", "addr", n.Addr(), "reason", err)
-		}
-	}()
-	return n, nil
+	if err := n.server.Serve(guarded); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+		n.log.Error("all-reduce node no longer accepts connections", "addr", n.Addr(), "reason", err)
+	}
 }
 
 func setDefault[T comparable](field *T, value T) {

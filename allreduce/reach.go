@@ -15,7 +15,7 @@ const reachMethod = "/" + serviceName + "/Reach"
 
 // Reach checks that the node at addr (HOST:PORT) accepts a connection made the same way as in Join.
 func (n *Node) Reach(ctx context.Context, addr string) error {
-	conn, err := dial.Client(addr, n.config.Dial, dialOptions(n.config)...)
+	conn, err := dial.Client(addr, n.dial, dialOptions(n.config)...)
 	if err != nil {
 		return err
 	}

@@ -95,16 +95,12 @@ func (r *Ring) beginStep(step Step, acc *Accumulator) error {
 // planFor selects a schedule whose chunks fit in a message even in the worst-case encoding. All
 // members select the same one. r.mu must be held.
 func (r *Ring) planFor(length int) (*schedule, error) {
-	if err := r.algorithm.validate(); err != nil {
-		return nil, err
-	}
 	size, room := len(r.members), r.node.largestPayload()
 	if size == 1 {
 		return &r.ringPlan, nil
 	}
-	doubling := r.algorithm == AlgorithmDoubling || r.algorithm != AlgorithmRing && length <= r.node.config.smallVector
-	if doubling && maxPacked(length) <= room {
-		return &r.doublingPlan, nil
+	if chunks := r.shortPlan.chunks; length <= r.shortLimit && maxPacked((length+chunks-1)/chunks) <= room {
+		return &r.shortPlan, nil
 	}
 	// Use as many rounds as are needed for each chunk to fit.
 	rounds := 1

@@ -29,7 +29,7 @@ func TestJoinEndsAtARefusal(t *testing.T) {
 			return refused
 		}
 	})
-	_, err = node.Join(context.Background(), testJob, 1, 0, []Member{{"a", node.Addr()}, {"b", unused}})
+	_, err = node.Join(context.Background(), testJob, 1, 0, []Member{{"a", node.Addr()}, {"b", unused}}, AlgorithmAuto)
 	if peer := peerErrorOf(t, err); peer.Rank != 1 || peer.ID != "b" || peer.Action != Joining ||
 		!errors.Is(err, refused) {
 		t.Errorf("join: %v, want a PeerError about b with the refusal", err)

@@ -24,21 +24,20 @@ type Member struct {
 // (watch), and one for teardown (run). All exit when the ring ends, and Node.Close waits for them.
 type Ring struct {
 	// These fields are immutable. The links are sorted by rank.
-	node         *Node
-	job          string
-	tag          uint64
-	generation   Generation
-	rank         Rank
-	members      []Member
-	ringPlan     schedule
-	doublingPlan schedule
-	inLinks      []*inLink
-	outLinks     []*outLink
+	node       *Node
+	job        string
+	tag        uint64
+	generation Generation
+	rank       Rank
+	members    []Member
+	ringPlan   schedule
+	shortPlan  schedule // shortPlan replaces ringPlan for up to shortLimit elements.
+	shortLimit int
+	inLinks    []*inLink
+	outLinks   []*outLink
 
 	// roundsPlan caches the latest multi-round schedule. It is guarded by mu.
 	roundsPlan schedule
-	// algorithm is guarded by mu.
-	algorithm Algorithm
 
 	life     context.Context         // life is canceled when the ring ends.
 	end      context.CancelCauseFunc // end cancels life. It is called under mu.

@@ -62,16 +62,20 @@ func newCluster(t testing.TB, n int, change func(*Config)) *cluster {
 }
 
 // ringOnly forces the ring algorithm.
-func ringOnly(c *Config) { c.smallVector = -1 }
+func ringOnly(c *Config) { c.maxShort = -1 }
 
 // ringInRounds forces the ring algorithm with ten elements per message.
-func ringInRounds(c *Config) { c.smallVector, c.MaxMessageBytes = -1, headerSize+maxPacked(10) }
+func ringInRounds(c *Config) { c.maxShort, c.MaxMessageBytes = -1, headerSize+maxPacked(10) }
 
-// forEachSchedule runs a test once with each schedule: the ring, the ring in rounds, and doubling.
+// doublingOnly forces recursive doubling.
+func doublingOnly(c *Config) { c.maxDirect = -1 }
+
+// forEachSchedule runs a test once with each schedule.
 func forEachSchedule(t *testing.T, test func(t *testing.T, config func(*Config))) {
 	t.Run("ring", func(t *testing.T) { test(t, ringOnly) })
 	t.Run("rounds", func(t *testing.T) { test(t, ringInRounds) })
-	t.Run("doubling", func(t *testing.T) { test(t, nil) })
+	t.Run("doubling", func(t *testing.T) { test(t, doublingOnly) })
+	t.Run("direct", func(t *testing.T) { test(t, nil) })
 }
 
 const testJob = "job"
@@ -82,7 +86,7 @@ func (c *cluster) join(ctx context.Context, generation Generation) []*Ring {
 	rings := make([]*Ring, len(c.nodes))
 	c.each(func(i int) error {
 		var err error
-		rings[i], err = c.nodes[i].Join(ctx, testJob, generation, Rank(i), c.members)
+		rings[i], err = c.nodes[i].Join(ctx, testJob, generation, Rank(i), c.members, AlgorithmAuto)
 		return err
 	})
 	return rings

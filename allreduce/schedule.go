@@ -104,9 +104,30 @@ func ringSchedule(rank Rank, size, rounds int) schedule {
 	return s
 }
 
+// directSchedule returns the reduce-scatter and all-gather in which rank r sums chunk r. In each
+// phase, a rank sends to all others before it waits for any, so the network is crossed only twice.
+// A message's index is the distance from its sender to its receiver, less one.
+func directSchedule(rank Rank, size int) schedule {
+	s, own := schedule{chunks: size}, int(rank)
+	for _, phase := range []Phase{Reduce, Gather} {
+		var receives []hop
+		for i := range size - 1 {
+			to, from := (own+1+i)%size, (own+size-1-i)%size
+			send, receive := to, own
+			if phase == Gather {
+				send, receive = own, from
+			}
+			s.hops = append(s.hops, hop{phase: phase, index: i, to: Rank(to), from: noRank, send: send})
+			receives = append(receives, hop{phase: phase, index: i, to: noRank, from: Rank(from), receive: receive})
+		}
+		s.hops = append(s.hops, receives...)
+	}
+	return s
+}
+
 // doublingSchedule returns recursive doubling, in which ranks that differ in one bit exchange their
-// partial sums. It needs log2(size) hops of the whole vector and so suits small, latency-bound
-// vectors.
+// partial sums. It needs log2(size) hops of the whole vector and as few connections, and so suits
+// small vectors and many members.
 //
 // If size is not a power of two, each excess rank first sends its vector to a lower rank and
 // receives the sum from it at the end.

@@ -25,6 +25,12 @@ func TestSchedules(t *testing.T) {
 		{"ring of two, two rounds", ringSchedule(1, 2, 2), schedule{4, []hop{
 			{Reduce, 0, 0, 0, 1, 0}, {Gather, 0, 0, 0, 0, 1}, {Reduce, 1, 0, 0, 3, 2}, {Gather, 1, 0, 0, 2, 3},
 		}}},
+		{"direct of three", directSchedule(1, 3), schedule{3, []hop{
+			{Reduce, 0, 2, noRank, 2, 0}, {Reduce, 1, 0, noRank, 0, 0},
+			{Reduce, 0, noRank, 0, 0, 1}, {Reduce, 1, noRank, 2, 0, 1},
+			{Gather, 0, 2, noRank, 1, 0}, {Gather, 1, 0, noRank, 1, 0},
+			{Gather, 0, noRank, 0, 0, 0}, {Gather, 1, noRank, 2, 0, 2},
+		}}},
 		{"doubling, alone", doublingSchedule(0, 1), schedule{chunks: 1}},
 		{"doubling of two", doublingSchedule(1, 2), schedule{1, []hop{
 			{Reduce, 0, 0, 0, 0, 0},
@@ -58,6 +64,7 @@ func TestSchedulesReduce(t *testing.T) {
 		"ring":           rounds(1),
 		"ring in rounds": rounds(3),
 		"doubling":       doublingSchedule,
+		"direct":         directSchedule,
 	} {
 		for size := 1; size <= 33; size++ {
 			playSchedule(t, name, size, plan)

@@ -167,7 +167,7 @@ func (c *Config) setDefaults() error {
 }
 
 // AllReduceAlgorithms returns the values of Config.AllReduce, which package allreduce documents.
-func AllReduceAlgorithms() []string { return []string{"auto", "ring", "doubling"} }
+func AllReduceAlgorithms() []string { return []string{"auto", "ring", "direct", "doubling"} }
 
 // HalfPlan is the crash point at which half of the workers have been sent a step's plan.
 const HalfPlan = leader.HalfPlan

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/optim"
@@ -270,6 +271,9 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		}
 		ctx, cancel := context.WithCancelCause(t.Context())
 		defer cancel(nil)
+		relayed := newTunnels(w, dial.Target{})
+		relayed.close()
+		w.tunnels.Store(relayed)
 		s.session = &session{
 			worker: w,
 			addr:   "coordinator:1",

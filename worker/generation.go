@@ -102,12 +102,11 @@ func (g *generation) run(stopped context.Context) {
 		defer close(joined)
 		joinCtx, cancel := context.WithTimeout(ctx, g.trainer.stepTimeout)
 		defer cancel()
-		r, err := g.session.ring.Join(joinCtx, g.trainer.jobID, g.number, g.rank, g.members)
+		r, err := g.session.ring.Join(joinCtx, g.trainer.jobID, g.number, g.rank, g.members, g.algorithm)
 		if err != nil {
 			fail(err)
 			return
 		}
-		r.SetAlgorithm(g.algorithm)
 		ring = r
 		g.session.mark(afterJoin)
 		g.session.Logger.Debug("generation joined", "generation", uint64(g.number), "rank", int(g.rank),

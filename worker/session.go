@@ -79,6 +79,9 @@ func (w *worker) session(ctx context.Context, replica dial.Target) (joined bool,
 		return false, &localError{fmt.Errorf("coordinator %s: %w", addr, err)}
 	}
 	defer conn.Close()
+	relayed := newTunnels(w, replica)
+	w.tunnels.Store(relayed)
+	defer relayed.close()
 
 	// The stream outlives ctx until the Leave is sent.
 	var ahead sync.WaitGroup
@@ -227,13 +230,12 @@ func (s *session) run(ctx context.Context, welcomeTimer *time.Timer) error {
 			if err := s.reportStall(b.StallQuery); err != nil {
 				return s.streamError(err)
 			}
-		case *coordpb.CoordinatorMessage_Notice:
-			s.logNotice(b.Notice)
-		case *coordpb.CoordinatorMessage_Heartbeat:
 		case *coordpb.CoordinatorMessage_Finish:
 			return s.closeSend()
 		default:
-			return &localError{fmt.Errorf("coordinator %s: unknown message %T", s.addr, m.Body)}
+			if !s.handleAnytime(m) {
+				return &localError{fmt.Errorf("coordinator %s: unknown message %T", s.addr, m.Body)}
+			}
 		}
 	}
 }
@@ -257,8 +259,8 @@ func (s *session) receive() (*coordpb.CoordinatorMessage, error) {
 // next.
 var errSuperseded = errors.New("superseded by a new message from the coordinator")
 
-// readAhead runs the slow function f while reading messages. Any message other than a heartbeat or
-// notice cancels f, because the job may have ended; the error is then errSuperseded.
+// readAhead runs the slow function f while reading messages. A message that handleAnytime does not
+// handle cancels f, because the job may have ended; the error is then errSuperseded.
 func (s *session) readAhead(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -268,10 +270,7 @@ func (s *session) readAhead(ctx context.Context, f func(context.Context) error) 
 	s.ahead.Go(func() {
 		for {
 			m, err := s.stream.Recv()
-			if err == nil && !over.Load() && (m.GetHeartbeat() != nil || m.GetNotice() != nil) {
-				if n := m.GetNotice(); n != nil {
-					s.logNotice(n)
-				}
+			if err == nil && !over.Load() && s.handleAnytime(m) {
 				continue
 			}
 			early <- received{m, err}
@@ -287,8 +286,18 @@ func (s *session) readAhead(ctx context.Context, f func(context.Context) error) 
 	return err
 }
 
-func (s *session) logNotice(n *coordpb.Notice) {
-	s.Logger.Warn("notice from the coordinator", "coordinator", s.addr, "text", n.Text)
+// handleAnytime handles a message that does not depend on the job, and reports whether m is one.
+func (s *session) handleAnytime(m *coordpb.CoordinatorMessage) bool {
+	switch b := m.Body.(type) {
+	case *coordpb.CoordinatorMessage_Heartbeat:
+	case *coordpb.CoordinatorMessage_Notice:
+		s.Logger.Warn("notice from the coordinator", "coordinator", s.addr, "text", b.Notice.Text)
+	case *coordpb.CoordinatorMessage_TunnelRequest:
+		s.tunnels.Load().accept(b.TunnelRequest)
+	default:
+		return false
+	}
+	return true
 }
 
 // takeJob prepares for a job. It returns a nil trainer if the job was superseded, or if it is a

@@ -41,7 +41,7 @@ type Config struct {
 	ID           string       // Must be unique in the cluster; defaults to a random ID.
 	Listener     net.Listener // Accepts ring connections. Run closes it.
 	// Advertise is the host:port at which peers reach Listener. It defaults to the listener's
-	// address.
+	// address. Peers that cannot reach it connect through the coordinator.
 	Advertise string
 	// Model is the local path of the backbone. If it is empty, the worker tries the coordinator's
 	// path and then downloads the model into Cache.
@@ -113,6 +113,8 @@ type worker struct {
 	gen           *generation // The most recent generation, or nil.
 	welcomed      bool        // A coordinator has accepted this worker at least once.
 	interrupted   atomic.Bool // Tells the backbone to abort its current call.
+	// tunnels belongs to the latest session. Any goroutine may use it.
+	tunnels atomic.Pointer[tunnels]
 	// ready is the message to resend after a reconnect, or nil if the trainer cannot be reused.
 	ready *coordpb.Ready
 	// seeking is when the current search for a coordinator began, and warned is the time of its
@@ -160,6 +162,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		MaxMessageBytes: coordpb.MaxMessage,
 		ServerOptions:   []grpc.ServerOption{grpc.Creds(w.Credentials.RingServer)},
 		Dial:            cfg.dialer(),
+		Relay:           w.relay,
 		DialOptions:     []grpc.DialOption{grpc.WithTransportCredentials(w.Credentials.RingClient)},
 		Refusal:         func(addr string) error { return refusalOf(w.Credentials.RingClient, addr) },
 	}); err != nil {

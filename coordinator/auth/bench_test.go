@@ -71,7 +71,7 @@ func BenchmarkAllReduce(b *testing.B) {
 			}
 			each(func(i int) (err error) {
 				accs[i] = allreduce.NewAccumulator(length)
-				rings[i], err = nodes[i].Join(b.Context(), "bench", 1, allreduce.Rank(i), list)
+				rings[i], err = nodes[i].Join(b.Context(), "bench", 1, allreduce.Rank(i), list, allreduce.AlgorithmAuto)
 				return err
 			})
 			if b.Failed() {

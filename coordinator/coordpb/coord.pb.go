@@ -284,6 +284,7 @@ type CoordinatorMessage struct {
 	//	*CoordinatorMessage_Probe
 	//	*CoordinatorMessage_Notice
 	//	*CoordinatorMessage_StallQuery
+	//	*CoordinatorMessage_TunnelRequest
 	Body          isCoordinatorMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -425,6 +426,15 @@ func (x *CoordinatorMessage) GetStallQuery() *StallQuery {
 	return nil
 }
 
+func (x *CoordinatorMessage) GetTunnelRequest() *TunnelRequest {
+	if x != nil {
+		if x, ok := x.Body.(*CoordinatorMessage_TunnelRequest); ok {
+			return x.TunnelRequest
+		}
+	}
+	return nil
+}
+
 type isCoordinatorMessage_Body interface {
 	isCoordinatorMessage_Body()
 }
@@ -473,6 +483,10 @@ type CoordinatorMessage_StallQuery struct {
 	StallQuery *StallQuery `protobuf:"bytes,11,opt,name=stall_query,json=stallQuery,proto3,oneof"`
 }
 
+type CoordinatorMessage_TunnelRequest struct {
+	TunnelRequest *TunnelRequest `protobuf:"bytes,12,opt,name=tunnel_request,json=tunnelRequest,proto3,oneof"`
+}
+
 func (*CoordinatorMessage_Welcome) isCoordinatorMessage_Body() {}
 
 func (*CoordinatorMessage_StartGeneration) isCoordinatorMessage_Body() {}
@@ -494,6 +508,8 @@ func (*CoordinatorMessage_Probe) isCoordinatorMessage_Body() {}
 func (*CoordinatorMessage_Notice) isCoordinatorMessage_Body() {}
 
 func (*CoordinatorMessage_StallQuery) isCoordinatorMessage_Body() {}
+
+func (*CoordinatorMessage_TunnelRequest) isCoordinatorMessage_Body() {}
 
 // Hello opens a session.
 type Hello struct {
@@ -1105,6 +1121,112 @@ func (x *ProbeResult) GetError() string {
 	return ""
 }
 
+// TunnelRequest asks a worker to accept an all-reduce connection through the coordinator.
+type TunnelRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ticket        string                 `protobuf:"bytes,1,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TunnelRequest) Reset() {
+	*x = TunnelRequest{}
+	mi := &file_coord_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TunnelRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TunnelRequest) ProtoMessage() {}
+
+func (x *TunnelRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TunnelRequest.ProtoReflect.Descriptor instead.
+func (*TunnelRequest) Descriptor() ([]byte, []int) {
+	return file_coord_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *TunnelRequest) GetTicket() string {
+	if x != nil {
+		return x.Ticket
+	}
+	return ""
+}
+
+// TunnelFrame opens a tunnel with a ring address or a ticket, or carries its data.
+type TunnelFrame struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	RingAddr      string                 `protobuf:"bytes,1,opt,name=ring_addr,json=ringAddr,proto3" json:"ring_addr,omitempty"`
+	Ticket        string                 `protobuf:"bytes,2,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"` // At most MaxTunnelFrame bytes.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TunnelFrame) Reset() {
+	*x = TunnelFrame{}
+	mi := &file_coord_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TunnelFrame) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TunnelFrame) ProtoMessage() {}
+
+func (x *TunnelFrame) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TunnelFrame.ProtoReflect.Descriptor instead.
+func (*TunnelFrame) Descriptor() ([]byte, []int) {
+	return file_coord_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *TunnelFrame) GetRingAddr() string {
+	if x != nil {
+		return x.RingAddr
+	}
+	return ""
+}
+
+func (x *TunnelFrame) GetTicket() string {
+	if x != nil {
+		return x.Ticket
+	}
+	return ""
+}
+
+func (x *TunnelFrame) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 // Notice is a message for the worker's log.
 type Notice struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1115,7 +1237,7 @@ type Notice struct {
 
 func (x *Notice) Reset() {
 	*x = Notice{}
-	mi := &file_coord_proto_msgTypes[11]
+	mi := &file_coord_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1249,7 @@ func (x *Notice) String() string {
 func (*Notice) ProtoMessage() {}
 
 func (x *Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[11]
+	mi := &file_coord_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1262,7 @@ func (x *Notice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notice.ProtoReflect.Descriptor instead.
 func (*Notice) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{11}
+	return file_coord_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Notice) GetText() string {
@@ -1160,7 +1282,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_coord_proto_msgTypes[12]
+	mi := &file_coord_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1294,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[12]
+	mi := &file_coord_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1307,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{12}
+	return file_coord_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Member) GetId() string {
@@ -1212,14 +1334,14 @@ type StartGeneration struct {
 	State         []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`                                // The trainer state after resume_step steps; empty if it is a blob.
 	StateSize     int64                  `protobuf:"varint,6,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`      // The size in bytes if the state is a blob, and otherwise 0.
 	StateDigest   []byte                 `protobuf:"bytes,7,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // The digest of that blob.
-	AllReduce     string                 `protobuf:"bytes,8,opt,name=all_reduce,json=allReduce,proto3" json:"all_reduce,omitempty"`       // The algorithm: "auto", "ring" or "doubling". Empty means "auto".
+	AllReduce     string                 `protobuf:"bytes,8,opt,name=all_reduce,json=allReduce,proto3" json:"all_reduce,omitempty"`       // An allreduce.Algorithm.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartGeneration) Reset() {
 	*x = StartGeneration{}
-	mi := &file_coord_proto_msgTypes[13]
+	mi := &file_coord_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1231,7 +1353,7 @@ func (x *StartGeneration) String() string {
 func (*StartGeneration) ProtoMessage() {}
 
 func (x *StartGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[13]
+	mi := &file_coord_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1244,7 +1366,7 @@ func (x *StartGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartGeneration.ProtoReflect.Descriptor instead.
 func (*StartGeneration) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{13}
+	return file_coord_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StartGeneration) GetGeneration() uint64 {
@@ -1315,7 +1437,7 @@ type Example struct {
 
 func (x *Example) Reset() {
 	*x = Example{}
-	mi := &file_coord_proto_msgTypes[14]
+	mi := &file_coord_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1449,7 @@ func (x *Example) String() string {
 func (*Example) ProtoMessage() {}
 
 func (x *Example) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[14]
+	mi := &file_coord_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1462,7 @@ func (x *Example) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Example.ProtoReflect.Descriptor instead.
 func (*Example) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{14}
+	return file_coord_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Example) GetId() string {
@@ -1381,7 +1503,7 @@ type Choice struct {
 
 func (x *Choice) Reset() {
 	*x = Choice{}
-	mi := &file_coord_proto_msgTypes[15]
+	mi := &file_coord_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1515,7 @@ func (x *Choice) String() string {
 func (*Choice) ProtoMessage() {}
 
 func (x *Choice) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[15]
+	mi := &file_coord_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1406,7 +1528,7 @@ func (x *Choice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Choice.ProtoReflect.Descriptor instead.
 func (*Choice) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{15}
+	return file_coord_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Choice) GetTokens() []int32 {
@@ -1426,7 +1548,7 @@ type MicroBatch struct {
 
 func (x *MicroBatch) Reset() {
 	*x = MicroBatch{}
-	mi := &file_coord_proto_msgTypes[16]
+	mi := &file_coord_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1560,7 @@ func (x *MicroBatch) String() string {
 func (*MicroBatch) ProtoMessage() {}
 
 func (x *MicroBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[16]
+	mi := &file_coord_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1573,7 @@ func (x *MicroBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MicroBatch.ProtoReflect.Descriptor instead.
 func (*MicroBatch) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{16}
+	return file_coord_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MicroBatch) GetIndex() int32 {
@@ -1488,7 +1610,7 @@ type Plan struct {
 
 func (x *Plan) Reset() {
 	*x = Plan{}
-	mi := &file_coord_proto_msgTypes[17]
+	mi := &file_coord_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1500,7 +1622,7 @@ func (x *Plan) String() string {
 func (*Plan) ProtoMessage() {}
 
 func (x *Plan) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[17]
+	mi := &file_coord_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1513,7 +1635,7 @@ func (x *Plan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Plan.ProtoReflect.Descriptor instead.
 func (*Plan) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{17}
+	return file_coord_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Plan) GetGeneration() uint64 {
@@ -1607,7 +1729,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_coord_proto_msgTypes[18]
+	mi := &file_coord_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1741,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[18]
+	mi := &file_coord_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1754,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{18}
+	return file_coord_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Report) GetGeneration() uint64 {
@@ -1730,7 +1852,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_coord_proto_msgTypes[19]
+	mi := &file_coord_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1742,7 +1864,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[19]
+	mi := &file_coord_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1755,7 +1877,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{19}
+	return file_coord_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Contribution) GetMicroBatch() int32 {
@@ -1789,7 +1911,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_coord_proto_msgTypes[20]
+	mi := &file_coord_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1801,7 +1923,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[20]
+	mi := &file_coord_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1814,7 +1936,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{20}
+	return file_coord_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Progress) GetGeneration() uint64 {
@@ -1863,7 +1985,7 @@ type StallQuery struct {
 
 func (x *StallQuery) Reset() {
 	*x = StallQuery{}
-	mi := &file_coord_proto_msgTypes[21]
+	mi := &file_coord_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1875,7 +1997,7 @@ func (x *StallQuery) String() string {
 func (*StallQuery) ProtoMessage() {}
 
 func (x *StallQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[21]
+	mi := &file_coord_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1888,7 +2010,7 @@ func (x *StallQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallQuery.ProtoReflect.Descriptor instead.
 func (*StallQuery) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{21}
+	return file_coord_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StallQuery) GetGeneration() uint64 {
@@ -1919,7 +2041,7 @@ type StallReport struct {
 
 func (x *StallReport) Reset() {
 	*x = StallReport{}
-	mi := &file_coord_proto_msgTypes[22]
+	mi := &file_coord_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1931,7 +2053,7 @@ func (x *StallReport) String() string {
 func (*StallReport) ProtoMessage() {}
 
 func (x *StallReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[22]
+	mi := &file_coord_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1944,7 +2066,7 @@ func (x *StallReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallReport.ProtoReflect.Descriptor instead.
 func (*StallReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{22}
+	return file_coord_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StallReport) GetGeneration() uint64 {
@@ -1993,7 +2115,7 @@ type Suspend struct {
 
 func (x *Suspend) Reset() {
 	*x = Suspend{}
-	mi := &file_coord_proto_msgTypes[23]
+	mi := &file_coord_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2127,7 @@ func (x *Suspend) String() string {
 func (*Suspend) ProtoMessage() {}
 
 func (x *Suspend) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[23]
+	mi := &file_coord_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2140,7 @@ func (x *Suspend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
 func (*Suspend) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{23}
+	return file_coord_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Suspend) GetGeneration() uint64 {
@@ -2040,7 +2162,7 @@ type Suspended struct {
 
 func (x *Suspended) Reset() {
 	*x = Suspended{}
-	mi := &file_coord_proto_msgTypes[24]
+	mi := &file_coord_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2052,7 +2174,7 @@ func (x *Suspended) String() string {
 func (*Suspended) ProtoMessage() {}
 
 func (x *Suspended) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[24]
+	mi := &file_coord_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2065,7 +2187,7 @@ func (x *Suspended) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspended.ProtoReflect.Descriptor instead.
 func (*Suspended) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{24}
+	return file_coord_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Suspended) GetGeneration() uint64 {
@@ -2106,7 +2228,7 @@ type Evaluate struct {
 
 func (x *Evaluate) Reset() {
 	*x = Evaluate{}
-	mi := &file_coord_proto_msgTypes[25]
+	mi := &file_coord_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2118,7 +2240,7 @@ func (x *Evaluate) String() string {
 func (*Evaluate) ProtoMessage() {}
 
 func (x *Evaluate) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[25]
+	mi := &file_coord_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2131,7 +2253,7 @@ func (x *Evaluate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evaluate.ProtoReflect.Descriptor instead.
 func (*Evaluate) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{25}
+	return file_coord_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Evaluate) GetGeneration() uint64 {
@@ -2197,7 +2319,7 @@ type EvaluationReport struct {
 
 func (x *EvaluationReport) Reset() {
 	*x = EvaluationReport{}
-	mi := &file_coord_proto_msgTypes[26]
+	mi := &file_coord_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2209,7 +2331,7 @@ func (x *EvaluationReport) String() string {
 func (*EvaluationReport) ProtoMessage() {}
 
 func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[26]
+	mi := &file_coord_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2222,7 +2344,7 @@ func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationReport.ProtoReflect.Descriptor instead.
 func (*EvaluationReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{26}
+	return file_coord_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *EvaluationReport) GetGeneration() uint64 {
@@ -2278,7 +2400,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_coord_proto_msgTypes[27]
+	mi := &file_coord_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2290,7 +2412,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[27]
+	mi := &file_coord_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2303,7 +2425,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{27}
+	return file_coord_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Output) GetTokens() []int32 {
@@ -2344,7 +2466,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2356,7 +2478,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2369,7 +2491,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{28}
+	return file_coord_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Failure) GetGeneration() uint64 {
@@ -2432,7 +2554,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2566,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2579,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{29}
+	return file_coord_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Heartbeat) GetMemory() int64 {
@@ -2485,7 +2607,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2497,7 +2619,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2510,7 +2632,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{30}
+	return file_coord_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Redirect) GetLeader() string {
@@ -2536,7 +2658,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2548,7 +2670,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2561,7 +2683,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{31}
+	return file_coord_proto_rawDescGZIP(), []int{33}
 }
 
 // Finish ends the session: the job has ended, and the worker exits with status 0.
@@ -2574,7 +2696,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_coord_proto_msgTypes[32]
+	mi := &file_coord_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2586,7 +2708,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[32]
+	mi := &file_coord_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2599,7 +2721,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{32}
+	return file_coord_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Finish) GetSteps() int64 {
@@ -2630,7 +2752,7 @@ const file_coord_proto_rawDesc = "" +
 	" \x01(\v2\x19.dpt.coord.v1.ProbeResultH\x00R\vprobeResult\x12@\n" +
 	"\fincompatible\x18\v \x01(\v2\x1a.dpt.coord.v1.IncompatibleH\x00R\fincompatible\x12>\n" +
 	"\fstall_report\x18\f \x01(\v2\x19.dpt.coord.v1.StallReportH\x00R\vstallReportB\x06\n" +
-	"\x04body\"\xdb\x04\n" +
+	"\x04body\"\xa1\x05\n" +
 	"\x12CoordinatorMessage\x121\n" +
 	"\awelcome\x18\x01 \x01(\v2\x15.dpt.coord.v1.WelcomeH\x00R\awelcome\x12J\n" +
 	"\x10start_generation\x18\x02 \x01(\v2\x1d.dpt.coord.v1.StartGenerationH\x00R\x0fstartGeneration\x12(\n" +
@@ -2644,7 +2766,8 @@ const file_coord_proto_rawDesc = "" +
 	"\x06notice\x18\n" +
 	" \x01(\v2\x14.dpt.coord.v1.NoticeH\x00R\x06notice\x12;\n" +
 	"\vstall_query\x18\v \x01(\v2\x18.dpt.coord.v1.StallQueryH\x00R\n" +
-	"stallQueryB\x06\n" +
+	"stallQuery\x12D\n" +
+	"\x0etunnel_request\x18\f \x01(\v2\x1b.dpt.coord.v1.TunnelRequestH\x00R\rtunnelRequestB\x06\n" +
 	"\x04body\"\x8b\x01\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
@@ -2693,7 +2816,13 @@ const file_coord_proto_rawDesc = "" +
 	"\tring_addr\x18\x01 \x01(\tR\bringAddr\"@\n" +
 	"\vProbeResult\x12\x1b\n" +
 	"\tring_addr\x18\x01 \x01(\tR\bringAddr\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"\x1c\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\"'\n" +
+	"\rTunnelRequest\x12\x16\n" +
+	"\x06ticket\x18\x01 \x01(\tR\x06ticket\"V\n" +
+	"\vTunnelFrame\x12\x1b\n" +
+	"\tring_addr\x18\x01 \x01(\tR\bringAddr\x12\x16\n" +
+	"\x06ticket\x18\x02 \x01(\tR\x06ticket\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\"\x1c\n" +
 	"\x06Notice\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\"5\n" +
 	"\x06Member\x12\x0e\n" +
@@ -2840,9 +2969,10 @@ const file_coord_proto_rawDesc = "" +
 	"workerAddr\"\a\n" +
 	"\x05Leave\"\x1e\n" +
 	"\x06Finish\x12\x14\n" +
-	"\x05steps\x18\x01 \x01(\x03R\x05steps2[\n" +
+	"\x05steps\x18\x01 \x01(\x03R\x05steps2\x9f\x01\n" +
 	"\vCoordinator\x12L\n" +
-	"\aSession\x12\x1b.dpt.coord.v1.WorkerMessage\x1a .dpt.coord.v1.CoordinatorMessage(\x010\x01B+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
+	"\aSession\x12\x1b.dpt.coord.v1.WorkerMessage\x1a .dpt.coord.v1.CoordinatorMessage(\x010\x01\x12B\n" +
+	"\x06Tunnel\x12\x19.dpt.coord.v1.TunnelFrame\x1a\x19.dpt.coord.v1.TunnelFrame(\x010\x01B+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
 
 var (
 	file_coord_proto_rawDescOnce sync.Once
@@ -2856,7 +2986,7 @@ func file_coord_proto_rawDescGZIP() []byte {
 	return file_coord_proto_rawDescData
 }
 
-var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_coord_proto_goTypes = []any{
 	(*WorkerMessage)(nil),      // 0: dpt.coord.v1.WorkerMessage
 	(*CoordinatorMessage)(nil), // 1: dpt.coord.v1.CoordinatorMessage
@@ -2869,70 +2999,75 @@ var file_coord_proto_goTypes = []any{
 	(*CachedContribution)(nil), // 8: dpt.coord.v1.CachedContribution
 	(*Probe)(nil),              // 9: dpt.coord.v1.Probe
 	(*ProbeResult)(nil),        // 10: dpt.coord.v1.ProbeResult
-	(*Notice)(nil),             // 11: dpt.coord.v1.Notice
-	(*Member)(nil),             // 12: dpt.coord.v1.Member
-	(*StartGeneration)(nil),    // 13: dpt.coord.v1.StartGeneration
-	(*Example)(nil),            // 14: dpt.coord.v1.Example
-	(*Choice)(nil),             // 15: dpt.coord.v1.Choice
-	(*MicroBatch)(nil),         // 16: dpt.coord.v1.MicroBatch
-	(*Plan)(nil),               // 17: dpt.coord.v1.Plan
-	(*Report)(nil),             // 18: dpt.coord.v1.Report
-	(*Contribution)(nil),       // 19: dpt.coord.v1.Contribution
-	(*Progress)(nil),           // 20: dpt.coord.v1.Progress
-	(*StallQuery)(nil),         // 21: dpt.coord.v1.StallQuery
-	(*StallReport)(nil),        // 22: dpt.coord.v1.StallReport
-	(*Suspend)(nil),            // 23: dpt.coord.v1.Suspend
-	(*Suspended)(nil),          // 24: dpt.coord.v1.Suspended
-	(*Evaluate)(nil),           // 25: dpt.coord.v1.Evaluate
-	(*EvaluationReport)(nil),   // 26: dpt.coord.v1.EvaluationReport
-	(*Output)(nil),             // 27: dpt.coord.v1.Output
-	(*Failure)(nil),            // 28: dpt.coord.v1.Failure
-	(*Heartbeat)(nil),          // 29: dpt.coord.v1.Heartbeat
-	(*Redirect)(nil),           // 30: dpt.coord.v1.Redirect
-	(*Leave)(nil),              // 31: dpt.coord.v1.Leave
-	(*Finish)(nil),             // 32: dpt.coord.v1.Finish
+	(*TunnelRequest)(nil),      // 11: dpt.coord.v1.TunnelRequest
+	(*TunnelFrame)(nil),        // 12: dpt.coord.v1.TunnelFrame
+	(*Notice)(nil),             // 13: dpt.coord.v1.Notice
+	(*Member)(nil),             // 14: dpt.coord.v1.Member
+	(*StartGeneration)(nil),    // 15: dpt.coord.v1.StartGeneration
+	(*Example)(nil),            // 16: dpt.coord.v1.Example
+	(*Choice)(nil),             // 17: dpt.coord.v1.Choice
+	(*MicroBatch)(nil),         // 18: dpt.coord.v1.MicroBatch
+	(*Plan)(nil),               // 19: dpt.coord.v1.Plan
+	(*Report)(nil),             // 20: dpt.coord.v1.Report
+	(*Contribution)(nil),       // 21: dpt.coord.v1.Contribution
+	(*Progress)(nil),           // 22: dpt.coord.v1.Progress
+	(*StallQuery)(nil),         // 23: dpt.coord.v1.StallQuery
+	(*StallReport)(nil),        // 24: dpt.coord.v1.StallReport
+	(*Suspend)(nil),            // 25: dpt.coord.v1.Suspend
+	(*Suspended)(nil),          // 26: dpt.coord.v1.Suspended
+	(*Evaluate)(nil),           // 27: dpt.coord.v1.Evaluate
+	(*EvaluationReport)(nil),   // 28: dpt.coord.v1.EvaluationReport
+	(*Output)(nil),             // 29: dpt.coord.v1.Output
+	(*Failure)(nil),            // 30: dpt.coord.v1.Failure
+	(*Heartbeat)(nil),          // 31: dpt.coord.v1.Heartbeat
+	(*Redirect)(nil),           // 32: dpt.coord.v1.Redirect
+	(*Leave)(nil),              // 33: dpt.coord.v1.Leave
+	(*Finish)(nil),             // 34: dpt.coord.v1.Finish
 }
 var file_coord_proto_depIdxs = []int32{
 	2,  // 0: dpt.coord.v1.WorkerMessage.hello:type_name -> dpt.coord.v1.Hello
 	7,  // 1: dpt.coord.v1.WorkerMessage.ready:type_name -> dpt.coord.v1.Ready
-	18, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
-	26, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
-	28, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
-	29, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	31, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
-	20, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
-	24, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
+	20, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
+	28, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
+	30, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
+	31, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	33, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
+	22, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
+	26, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
 	10, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
 	4,  // 10: dpt.coord.v1.WorkerMessage.incompatible:type_name -> dpt.coord.v1.Incompatible
-	22, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
+	24, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
 	3,  // 12: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
-	13, // 13: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
-	17, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
-	25, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
-	32, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
-	29, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	23, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
+	15, // 13: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
+	19, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
+	27, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
+	34, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
+	31, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	25, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
 	5,  // 19: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
 	9,  // 20: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
-	11, // 21: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
-	21, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
-	6,  // 23: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
-	8,  // 24: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
-	12, // 25: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
-	15, // 26: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
-	14, // 27: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
-	16, // 28: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
-	16, // 29: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
-	19, // 30: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
-	14, // 31: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
-	27, // 32: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
-	0,  // 33: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
-	1,  // 34: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
-	34, // [34:35] is the sub-list for method output_type
-	33, // [33:34] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	13, // 21: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
+	23, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
+	11, // 23: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
+	6,  // 24: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
+	8,  // 25: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
+	14, // 26: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
+	17, // 27: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
+	16, // 28: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
+	18, // 29: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
+	18, // 30: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
+	21, // 31: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
+	16, // 32: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
+	29, // 33: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
+	0,  // 34: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
+	12, // 35: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
+	1,  // 36: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
+	12, // 37: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
+	36, // [36:38] is the sub-list for method output_type
+	34, // [34:36] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_coord_proto_init() }
@@ -2966,6 +3101,7 @@ func file_coord_proto_init() {
 		(*CoordinatorMessage_Probe)(nil),
 		(*CoordinatorMessage_Notice)(nil),
 		(*CoordinatorMessage_StallQuery)(nil),
+		(*CoordinatorMessage_TunnelRequest)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2973,7 +3109,7 @@ func file_coord_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coord_proto_rawDesc), len(file_coord_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Coordinator_Session_FullMethodName = "/dpt.coord.v1.Coordinator/Session"
+	Coordinator_Tunnel_FullMethodName  = "/dpt.coord.v1.Coordinator/Tunnel"
 )
 
 // CoordinatorClient is the client API for Coordinator service.
@@ -39,6 +40,10 @@ type CoordinatorClient interface {
 	// The first response is Welcome, Idle if no job is running, or Finish if the standalone job has
 	// ended. A later Welcome starts the next job.
 	Session(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WorkerMessage, CoordinatorMessage], error)
+	// Tunnel relays the bytes of an all-reduce connection to a worker that accepts none. The caller's
+	// first frame names that worker, which receives a TunnelRequest and calls Tunnel with its ticket.
+	// Both then receive an empty frame, followed by each other's data.
+	Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[TunnelFrame, TunnelFrame], error)
 }
 
 type coordinatorClient struct {
@@ -62,6 +67,19 @@ func (c *coordinatorClient) Session(ctx context.Context, opts ...grpc.CallOption
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Coordinator_SessionClient = grpc.BidiStreamingClient[WorkerMessage, CoordinatorMessage]
 
+func (c *coordinatorClient) Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[TunnelFrame, TunnelFrame], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Coordinator_ServiceDesc.Streams[1], Coordinator_Tunnel_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[TunnelFrame, TunnelFrame]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Coordinator_TunnelClient = grpc.BidiStreamingClient[TunnelFrame, TunnelFrame]
+
 // CoordinatorServer is the server API for Coordinator service.
 // All implementations must embed UnimplementedCoordinatorServer
 // for forward compatibility.
@@ -73,6 +91,10 @@ type CoordinatorServer interface {
 	// The first response is Welcome, Idle if no job is running, or Finish if the standalone job has
 	// ended. A later Welcome starts the next job.
 	Session(grpc.BidiStreamingServer[WorkerMessage, CoordinatorMessage]) error
+	// Tunnel relays the bytes of an all-reduce connection to a worker that accepts none. The caller's
+	// first frame names that worker, which receives a TunnelRequest and calls Tunnel with its ticket.
+	// Both then receive an empty frame, followed by each other's data.
+	Tunnel(grpc.BidiStreamingServer[TunnelFrame, TunnelFrame]) error
 	mustEmbedUnimplementedCoordinatorServer()
 }
 
@@ -85,6 +107,9 @@ type UnimplementedCoordinatorServer struct{}
 
 func (UnimplementedCoordinatorServer) Session(grpc.BidiStreamingServer[WorkerMessage, CoordinatorMessage]) error {
 	return status.Error(codes.Unimplemented, "method Session not implemented")
+}
+func (UnimplementedCoordinatorServer) Tunnel(grpc.BidiStreamingServer[TunnelFrame, TunnelFrame]) error {
+	return status.Error(codes.Unimplemented, "method Tunnel not implemented")
 }
 func (UnimplementedCoordinatorServer) mustEmbedUnimplementedCoordinatorServer() {}
 func (UnimplementedCoordinatorServer) testEmbeddedByValue()                     {}
@@ -114,6 +139,13 @@ func _Coordinator_Session_Handler(srv interface{}, stream grpc.ServerStream) err
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Coordinator_SessionServer = grpc.BidiStreamingServer[WorkerMessage, CoordinatorMessage]
 
+func _Coordinator_Tunnel_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(CoordinatorServer).Tunnel(&grpc.GenericServerStream[TunnelFrame, TunnelFrame]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Coordinator_TunnelServer = grpc.BidiStreamingServer[TunnelFrame, TunnelFrame]
+
 // Coordinator_ServiceDesc is the grpc.ServiceDesc for Coordinator service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -125,6 +157,12 @@ var Coordinator_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Session",
 			Handler:       _Coordinator_Session_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "Tunnel",
+			Handler:       _Coordinator_Tunnel_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

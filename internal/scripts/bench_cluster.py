@@ -57,14 +57,14 @@ class Cluster(contextlib.ExitStack):
         self.log = self.enter_context(open(self.dir / "log", "a"))
         delay = rtt_ms / 2 if rtt_ms > LAN_MS else 0
         router = self.enter_context(subprocess.Popen(
-            HELPER + ["-bench.role=router", f"-bench.hosts={REPLICAS + workers}", f"-bench.delay={delay}ms"],
+            HELPER + ["-bench.role=router", f"-bench.hosts={REPLICAS + workers}", f"-bench.delay={delay}ms",
+                      f"-bench.loss={args.loss}", f"-bench.nat={workers if args.nat else 0}"],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         self.namespaces = json.loads(router.stdout.readline())
         for host in range(len(self.namespaces)):
             with self.on(host):
                 subprocess.run(["ip", "-batch", "-"], check=True, text=True, input=(
                     f"link set dpt0 mtu {args.mtu}\nroute replace 10.77.0.0/24 dev dpt0 congctl {args.tcp}\n"))
-                pathlib.Path("/proc/sys/net/ipv4/tcp_slow_start_after_idle").write_text(str(args.idle_restart))
 
     @contextlib.contextmanager
     def on(self, host):
@@ -167,7 +167,7 @@ def measure_scaling(args, compute_ms, rtt_ms, workers, system):
     steps = WARMUP + (6 if compute_ms >= 1000 or rtt_ms >= 80 else 30)
     ddp = import_ddp() if system == "ddp" else None
     with Cluster(workers, rtt_ms, args) as c:
-        ping = c.ping_ms()
+        ping = None if args.loss else c.ping_ms()
         # The job is longer than the measurement, so that its shutdown is not measured.
         if ddp:
             (c.dir / "out0").mkdir()
@@ -182,7 +182,7 @@ def measure_scaling(args, compute_ms, rtt_ms, workers, system):
     first, last = records[WARMUP - 1], records[-1]
     return {
         "system": system, "workers": workers, "compute_ms": compute_ms, "rtt_ms": rtt_ms, "ping_ms": ping,
-        "mtu": args.mtu, "tcp": args.tcp, "idle_restart": args.idle_restart,
+        "mtu": args.mtu, "tcp": args.tcp, "loss": args.loss, "nat": args.nat,
         "min_workers": min(r["workers"] for r in records), "digest": last["state_digest"][:16],
         "cpu_ms": round(1000 * (last["cpu"] - first["cpu"]) / (steps - WARMUP)),
         "steps_ms": [round(1000 * r["seconds"], 1) for r in records[WARMUP:]],
@@ -235,11 +235,12 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("benchmark", choices=["scaling", "preemption"])
     parser.add_argument("cells", nargs="+", help=(
-        "measure COMPUTE_MS:RTT_MS:WORKERS:doubling|ring|ddp for scaling, or dpt|torchrun|torchrun-fork:KILLS "
-        "for preemption; each field may be a comma-separated list"))
-    parser.add_argument("--mtu", type=int, default=9000, help="set the MTU, up to 9000")
+        "measure COMPUTE_MS:RTT_MS:WORKERS:direct|doubling|ring|ddp for scaling, or "
+        "dpt|torchrun|torchrun-fork:KILLS for preemption; each field may be a comma-separated list"))
+    parser.add_argument("--mtu", type=int, default=1500, help="set the MTU, up to 9000")
     parser.add_argument("--tcp", default="cubic", help="set the congestion control algorithm")
-    parser.add_argument("--idle-restart", type=int, default=1, help="set net.ipv4.tcp_slow_start_after_idle")
+    parser.add_argument("--loss", type=float, default=0, help="drop this share of the packets")
+    parser.add_argument("--nat", action="store_true", help="drop inbound connections to all workers")
     parser.add_argument("--minutes", type=int, default=3, help="set the length of a preemption run")
     parser.add_argument("--out", type=pathlib.Path, default=RESULTS, help="append the results in this directory")
     args = parser.parse_args()

@@ -22,7 +22,8 @@ type Byzantine string
 
 // A Byzantine worker runs alongside the correct ones and is restarted whenever it is evicted.
 const (
-	// Unreachable advertises an unreachable ring address.
+	// Unreachable advertises an address that accepts connections and closes them, so its peers
+	// cannot reach it and do not try the relay.
 	Unreachable Byzantine = "unreachable"
 	// WrongGradient corrupts some gradients.
 	WrongGradient Byzantine = "wrong gradient"
@@ -48,7 +49,7 @@ var badKinds = []Byzantine{
 const byzantinePause = 10 * time.Minute
 
 // install installs the behavior in cfg. over is closed when the process ends.
-func (b Byzantine) install(cfg *worker.Config, r *rand.Rand, over <-chan struct{}) {
+func (b Byzantine) install(cfg *worker.Config, h *host, r *rand.Rand, over <-chan struct{}) {
 	now := func() bool { return r.IntN(4) == 0 }
 	pause := func() {
 		select {
@@ -58,7 +59,18 @@ func (b Byzantine) install(cfg *worker.Config, r *rand.Rand, over <-chan struct{
 	}
 	switch b {
 	case Unreachable:
-		cfg.Advertise = addressOf(byzantineHost, ringPort+1).String()
+		l := h.listen(ringPort + 1)
+		cfg.Advertise = l.addr.String()
+		go func() {
+			for {
+				select {
+				case conn := <-l.queue:
+					conn.Close()
+				case <-over:
+					return
+				}
+			}
+		}()
 	case WrongGradient, WrongEvaluation:
 		open := cfg.Open
 		cfg.Open = func(dir string, options model.Options) (worker.Backbone, error) {

@@ -27,6 +27,9 @@ type Plan struct {
 	Byzantine    Byzantine     // The behavior of an extra Byzantine worker, if any.
 	SlowSync     time.Duration // The maximum extra latency of a log append.
 	Faults       []Fault
+	AllReduce    string // The all-reduce algorithm, or "" for the default.
+	// OutboundOnly names the workers whose inbound connections time out, as behind NAT.
+	OutboundOnly []string
 	// OtherNumerics names the workers of a second numerics class.
 	OtherNumerics []string
 	// Users holds one script per queue client. If it is empty, the coordinator runs a standalone
@@ -192,6 +195,10 @@ func PlanOf(seed uint64) Plan {
 		p.OtherNumerics = pick(r, [][]string{{"w2"}, {"w2", "w3"}, {"w3", "w4", "w5"}})
 	}
 	p.Head = p.Byzantine == "" && !p.usesQueue() && seededRand(seed, "head").IntN(8) == 0
+	p.AllReduce = pick(seededRand(seed, "all-reduce"), []string{"", "", "direct", "doubling", "ring"})
+	if r := seededRand(seed, "NAT"); r.IntN(4) == 0 {
+		p.OutboundOnly = pick(r, [][]string{{"w1"}, {"w2"}, {"w2", "w3"}, p.workers()})
+	}
 	sort.SliceStable(p.Faults, func(i, j int) bool { return p.Faults[i].At < p.Faults[j].At })
 	return p
 }

@@ -125,6 +125,10 @@ const (
 )
 
 func (p *process) dial(ctx context.Context, addr string) (net.Conn, error) {
+	if name, _ := nameAt(addr); slices.Contains(p.world.plan.OutboundOnly, name) {
+		<-ctx.Done()
+		return nil, context.Cause(ctx)
+	}
 	return p.host.dial(ctx, addr)
 }
 
@@ -172,7 +176,7 @@ func (p *process) workerConfig() worker.Config {
 		},
 	}
 	if p.name == byzantineHost {
-		p.world.plan.Byzantine.install(&cfg, p.rand("bad"), p.over)
+		p.world.plan.Byzantine.install(&cfg, p.host, p.rand("bad"), p.over)
 	}
 	for _, c := range p.world.plan.coordinators() {
 		cfg.Coordinators = append(cfg.Coordinators, addressOf(c, workerPort).String())
@@ -206,6 +210,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 		MinNodes:         1,
 		Listener:         p.host.listen(workerPort),
 		Out:              p.out,
+		AllReduce:        w.plan.AllReduce,
 		CommitEvery:      w.plan.CommitEvery,
 		CommitWindow:     w.plan.CommitWindow,
 		HeartbeatTimeout: 2 * time.Second,

@@ -124,7 +124,7 @@ func (s *Search) Distribution(logits []float64) (ids []int32, probabilities []fl
 	for i := range ids {
 		ids[i] = int32(i)
 	}
-	slices.SortStableFunc(ids, func(a, b int32) int { return cmp.Compare(logits[b], logits[a]) })
+	slices.SortFunc(ids, func(a, b int32) int { return cmp.Or(cmp.Compare(logits[b], logits[a]), int(a-b)) })
 	if s.TopK > 0 && s.TopK < len(ids) {
 		n := s.TopK
 		for n < len(ids) && logits[ids[n]] == logits[ids[s.TopK-1]] { // Keep ties.

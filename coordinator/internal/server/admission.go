@@ -12,18 +12,23 @@ import (
 
 const (
 	// maxPending limits the connections that have not sent a complete request. For large jobs, the
-	// limit is twice the number of workers.
+	// limit is twice the number of workers, or one tunnel between every two.
 	maxPending = 256
 	// maxStreams limits the concurrent calls on one connection.
 	maxStreams = 16
 	// maxSessions limits the concurrent worker sessions.
 	maxSessions = 8192
+	// maxTunnels limits the ends of relayed all-reduce connections.
+	maxTunnels = 8192
+	// maxMesh is the most workers that all connect to each other by default.
+	maxMesh = 32
 )
 
 // limitPending bounds the resources that unauthenticated connections can consume.
 func limitPending(l net.Listener, nodes int, logger *slog.Logger) *connlimit.Listener {
+	mesh := min(nodes, maxMesh)
 	return connlimit.Listen(l, connlimit.Options{
-		MaxPending:       max(maxPending, 2*nodes),
+		MaxPending:       max(maxPending, 2*nodes, mesh*mesh),
 		HandshakeTimeout: handshakeTimeout,
 		ReadBuffer:       32 << 10,
 		Logger:           logger,

@@ -17,6 +17,7 @@ import (
 // requiredRoles lists the roles that may call each method.
 var requiredRoles = map[string][]auth.Role{
 	coordpb.Coordinator_Session_FullMethodName:  {auth.Worker},
+	coordpb.Coordinator_Tunnel_FullMethodName:   {auth.Worker},
 	coordpb.Blobs_Store_FullMethodName:          {auth.Worker},
 	coordpb.Blobs_Fetch_FullMethodName:          {auth.Worker, auth.Replica},
 	coordpb.Models_Describe_FullMethodName:      {auth.Worker},

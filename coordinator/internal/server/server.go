@@ -82,6 +82,7 @@ type Server struct {
 	link         leaderLink
 	tokens       *tokenServer
 	openSessions atomic.Int32
+	openTunnels  atomic.Int32
 	watchers     atomic.Int32
 	stopping     chan struct{}
 
@@ -133,7 +134,10 @@ func (srv *Server) SetLeader(l *leader.Leader, heartbeat time.Duration) {
 	defer srv.mu.Unlock()
 	srv.sessions = nil
 	if l != nil {
-		srv.sessions = &sessions{leader: l, version: srv.opts.Version, beat: heartbeat, logger: srv.logger}
+		srv.sessions = &sessions{
+			leader: l, version: srv.opts.Version, beat: heartbeat, logger: srv.logger,
+			targets: map[string][]chan string{}, pending: map[string]pendingTunnel{},
+		}
 	}
 }
 

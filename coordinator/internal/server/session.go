@@ -65,7 +65,9 @@ type sessions struct {
 	logger  *slog.Logger
 
 	mu      sync.Mutex
-	refused connlimit.LogLimiter // Limits warnings about protocol mismatches.
+	refused connlimit.LogLimiter     // Limits warnings about protocol mismatches.
+	targets map[string][]chan string // The sessions that accept tunnels, by ring address.
+	pending map[string]pendingTunnel // The requested tunnels, by ticket.
 }
 
 // serve runs one worker session. It writes on the calling goroutine and reads on another.
@@ -171,13 +173,23 @@ func (s *sessions) read(ctx context.Context, stream coordpb.Coordinator_SessionS
 func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_SessionServer, w *tracker.Worker) error {
 	beat := time.NewTicker(s.beat)
 	defer beat.Stop()
+	var tickets chan string // It is nil until the leader has welcomed the worker.
 	for {
 		select {
+		case ticket := <-tickets:
+			request := &coordpb.CoordinatorMessage_TunnelRequest{TunnelRequest: &coordpb.TunnelRequest{Ticket: ticket}}
+			if err := stream.Send(&coordpb.CoordinatorMessage{Body: request}); err != nil {
+				return err
+			}
 		case <-beat.C:
 			if err := stream.Send(heartbeatMessage()); err != nil {
 				return err
 			}
 		case m := <-w.Outbox:
+			if tickets == nil {
+				tickets = make(chan string)
+				defer s.listen(w.Addr, tickets)()
+			}
 			if finished, err := deliver(stream, m); finished || err != nil {
 				return err
 			}

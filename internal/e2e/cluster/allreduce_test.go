@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"sync/atomic"
 	"testing"
 
@@ -34,7 +35,30 @@ func TestAllReduceAlgorithmsAgree(t *testing.T) {
 		}
 		return total
 	}
-	if ring, doubling := traffic(allreduce.AlgorithmRing), traffic(allreduce.AlgorithmDoubling); ring == doubling {
-		t.Errorf("both algorithms sent %d bytes, want different traffic", ring)
+	ring, direct := traffic(allreduce.AlgorithmRing), traffic(allreduce.AlgorithmDirect)
+	if doubling := traffic(allreduce.AlgorithmDoubling); ring == doubling || direct == doubling {
+		t.Errorf("sent %d, %d and %d bytes, want different traffic with doubling", ring, direct, doubling)
+	}
+}
+
+// Workers that accept no connections take part through the coordinator, with the same result.
+func TestOutboundOnlyWorkers(t *testing.T) {
+	prompt, job := reference(t, settings())
+	for _, hidden := range []int{1, 3} {
+		c := startCoordinatorWith(t, settings(), 3, t.TempDir(), "", func(cfg *coordinator.Config) { cfg.MinNodes = 3 })
+		var observers []*trafficObserver
+		c.startWorkers(3, func(cfg *worker.Config) {
+			o := new(trafficObserver)
+			if cfg.Observer, observers = o, append(observers, o); len(observers) <= hidden {
+				cfg.Advertise = fmt.Sprintf("127.0.0.%d:1", len(observers)) // Nothing listens there.
+			}
+		})
+		c.finish()
+		c.mustEqual(prompt, job)
+		for i, o := range observers {
+			if o.sent.Load() == 0 {
+				t.Errorf("with %d outbound-only workers, worker %d sent nothing", hidden, i)
+			}
+		}
 	}
 }

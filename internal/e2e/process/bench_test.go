@@ -23,6 +23,8 @@ var (
 	benchRole  = flag.String("bench.role", "", "run as the cluster benchmark's router or worker")
 	benchDelay = flag.Duration("bench.delay", 0, "set the router's one-way delay or the duration of a micro-batch")
 	benchHosts = flag.Int("bench.hosts", 0, "set the router's number of hosts")
+	benchLoss  = flag.Float64("bench.loss", 0, "set the share of packets that the router drops")
+	benchNAT   = flag.Int("bench.nat", 0, "drop inbound connections to this many of the last hosts")
 	benchHost  = flag.String("bench.host", "", "set the worker's IP address")
 	benchCoord = flag.String("bench.coord", "", "set the comma-separated addresses of the replicas")
 	benchCerts = flag.String("bench.certs", "", "set the directory of the certificates")
@@ -45,8 +47,8 @@ func TestBenchmarkHelper(t *testing.T) {
 func runRouter(t *testing.T) {
 	nw := newNetwork(t, *benchHosts)
 	var namespaces []string
-	for _, h := range nw.hosts {
-		nw.set(h, true, true, link{delay: *benchDelay})
+	for i, h := range nw.hosts {
+		nw.set(h, true, false, link{delay: *benchDelay, loss: *benchLoss, noInbound: i >= *benchHosts-*benchNAT})
 		done := make(chan error)
 		h.run <- func() {
 			thread, err := filepath.EvalSymlinks("/proc/thread-self")

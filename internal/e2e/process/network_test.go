@@ -3,6 +3,7 @@ package process
 import (
 	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -33,6 +34,9 @@ type host struct {
 type link struct {
 	cut   bool
 	delay time.Duration
+	loss  float64 // loss is the probability of dropping a packet.
+	// noInbound drops the first packet of every TCP connection, as a firewall or NAT does.
+	noInbound bool
 }
 
 // frame is a packet in flight.
@@ -105,7 +109,7 @@ func (h *host) read() {
 		h.net.mu.Lock()
 		l := h.net.links[[2]*host{h, to}]
 		h.net.mu.Unlock()
-		if l.cut {
+		if l.cut || rand.Float64() < l.loss || l.noInbound && isSYN(packet[:n]) {
 			continue
 		}
 		select {
@@ -113,6 +117,13 @@ func (h *host) read() {
 		default:
 		}
 	}
+}
+
+// isSYN reports whether an IPv4 packet requests a TCP connection.
+func isSYN(packet []byte) bool {
+	const tcp, syn, ack = 6, 0x02, 0x10
+	flags := 4*int(packet[0]&15) + 13
+	return packet[9] == tcp && flags < len(packet) && packet[flags]&(syn|ack) == syn
 }
 
 // carry delivers packets in order after their delay.

@@ -1,0 +1,48 @@
+package allreduce
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+)
+
+// Members that cannot dial each other sum through the relay, and do not try to dial again.
+func TestRelay(t *testing.T) {
+	noLeaks(t)
+	ctx := testContext(t)
+	var c *cluster
+	var dialed atomic.Int32
+	c = newCluster(t, 3, func(config *Config) {
+		config.Dial = func(context.Context, string) (net.Conn, error) {
+			dialed.Add(1)
+			return nil, errors.New("no route")
+		}
+		config.Relay = func(_ context.Context, addr string) (net.Conn, error) {
+			for _, n := range c.nodes {
+				if n.Addr() == addr {
+					near, far := net.Pipe()
+					n.Serve(far)
+					return near, nil
+				}
+			}
+			return nil, errors.New("no such peer")
+		}
+	})
+	for generation := range Generation(2) {
+		rings := c.join(ctx, generation)
+		accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), 3, 100)
+		c.each(func(i int) error { return rings[i].AllReduce(ctx, 1, accs[i]) })
+		checkSums(t, accs, sums)
+		if got := dialed.Load(); got != 6 {
+			t.Errorf("generation %d: %d direct attempts so far, want one per link", generation, got)
+		}
+	}
+	const want = "no route; through the relay: no such peer"
+	if err := c.nodes[0].Reach(ctx, "gone:1"); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}

@@ -1,0 +1,50 @@
+package server
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+// A tunnel reaches only a connected worker, and its ticket is valid once and for a limited time.
+func TestTunnelTickets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &sessions{targets: map[string][]chan string{}, pending: map[string]pendingTunnel{}}
+		tickets := make(chan string)
+		stop := s.listen("w:1", tickets)
+		open := func(first *coordpb.TunnelFrame, want codes.Code) (own, other tunnelEnd) {
+			own = make(tunnelEnd, 1)
+			own <- first
+			other, err := s.pair(t.Context(), own)
+			if status.Code(err) != want {
+				t.Errorf("%v: got %v, want %v", first, err, want)
+			}
+			return own, other
+		}
+		var caller, callerPeer tunnelEnd
+		go func() { caller, callerPeer = open(&coordpb.TunnelFrame{RingAddr: "w:1"}, codes.OK) }()
+		accept := &coordpb.TunnelFrame{Ticket: <-tickets}
+		open(&coordpb.TunnelFrame{Ticket: "guess"}, codes.NotFound)
+		target, targetPeer := open(accept, codes.OK)
+		if synctest.Wait(); callerPeer != target || targetPeer != caller {
+			t.Error("the ends are not connected to each other")
+		}
+		open(accept, codes.NotFound)
+
+		go func() { accept.Ticket = <-tickets }()
+		open(&coordpb.TunnelFrame{RingAddr: "w:1"}, codes.DeadlineExceeded)
+		synctest.Wait()
+		open(accept, codes.NotFound)
+
+		open(&coordpb.TunnelFrame{RingAddr: "elsewhere:22"}, codes.NotFound)
+		stop()
+		open(&coordpb.TunnelFrame{RingAddr: "w:1"}, codes.NotFound)
+		if len(s.pending)+len(s.targets) != 0 {
+			t.Errorf("leaked %v and %v", s.pending, s.targets)
+		}
+	})
+}
