@@ -26,6 +26,8 @@ type Example struct {
 	// Fields holds the byte ranges of the field values in Source, for [tokenizer.EncodeFields]. It
 	// is nil if [Task.TruncatesEnd] is true.
 	Fields []tokenizer.Span
+	// Messages is the conversation that Target replies to, or nil. Source is then its transcript.
+	Messages []tokenizer.Message
 	// Target is the expected output, or "" in an unlabeled split. For ReCoRD evaluation it is the
 	// first of Answers. For WSC evaluation it is always the candidate noun, regardless of the
 	// label.
@@ -105,12 +107,19 @@ func (b *builder) parse(o rows.Object) {
 		b.spec.rules.parse(b, o)
 		return
 	}
+	if b.spec.Messages != "" {
+		parseConversation(b, o)
+		return
+	}
 	parseRow(b, o)
 }
 
+// location returns Example.Location for the current row.
+func (b *builder) location() string { return fmt.Sprint(b.file, ":", b.rows-b.earlierRows) }
+
 // render returns an unlabeled example whose source is the template filled with the field values.
 func (b *builder) render(value func(field string) string) Example {
-	e := Example{Label: -1, Location: fmt.Sprint(b.file, ":", b.rows-b.earlierRows)}
+	e := Example{Label: -1, Location: b.location()}
 	e.Source, e.Fields = b.spec.templates[b.template].source.fill(value)
 	if (Task{b.spec}).TruncatesEnd(b.template) {
 		e.Fields = nil

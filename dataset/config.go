@@ -34,6 +34,9 @@ type TaskConfig struct {
 	// Answer names the field that holds the class if Labels is set, and otherwise a reference text
 	// or a list of references.
 	Answer string `toml:"answer" json:"answer,omitempty"`
+	// Messages names a field that holds a conversation: a list of objects with a role and a content.
+	// It replaces Source and Answer. The model learns the assistant's messages.
+	Messages string `toml:"messages" json:"messages,omitempty"`
 	// Labels lists the classes in index order. It is empty for free-text tasks.
 	Labels []Label `toml:"labels" json:"labels,omitempty"`
 	// MultiLabel allows any number of labels per row, as a list or a string with separators.
@@ -141,8 +144,8 @@ func ParseTaskConfig(data []byte) (TaskConfig, error) {
 		return d, errors.New(rows.OneLine(err.Error()))
 	}
 	if unknown := meta.Undecoded(); len(unknown) > 0 {
-		return d, fmt.Errorf("unknown key %q, want name, title, source, answer, labels, metrics, id, files or "+
-			"templates", unknown[0].String())
+		return d, fmt.Errorf("unknown key %q, want name, title, source, answer, messages, labels, metrics, id, "+
+			"files or templates", unknown[0].String())
 	}
 	return d.complete()
 }
@@ -154,6 +157,10 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 	}
 	if strings.ContainsAny(d.Title, "/\\\n") {
 		return d, fmt.Errorf("title is %s, want one line without / and \\", rows.Clip(d.Title))
+	}
+	d, err := d.withMessages()
+	if err != nil {
+		return d, err
 	}
 	if d.Answer == "" {
 		return d, errors.New("answer is missing, want the name of the field that holds the answer")
@@ -191,7 +198,7 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 			return d, fmt.Errorf("files: %w", err)
 		}
 	}
-	_, err := compile(d)
+	_, err = compile(d)
 	return d, err
 }
 

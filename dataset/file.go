@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"regexp"
@@ -174,6 +175,32 @@ func (d TaskConfig) ReadRows(file string, fields []string, visit func(Row) error
 			return fmt.Errorf("%s%s: %w", file, reader.At(), err)
 		}
 	}
+}
+
+// Columns returns the sorted names of the fields in the first row of a data file.
+func Columns(file string, dialect Dialect) ([]string, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	opt := TaskConfig{Dialect: dialect}.readOptions(nil)
+	opt.AllColumns, opt.AllTables = true, true
+	reader, err := rows.Open(f, f, file, opt)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	o, err := reader.Next()
+	if errors.Is(err, io.EOF) {
+		return nil, fmt.Errorf("%s has no examples, want at least one row", file)
+	}
+	if err == nil {
+		err = o.Err()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s%s: %w", file, reader.At(), err)
+	}
+	return slices.Sorted(maps.Keys(o.Fields)), nil
 }
 
 // Table reads the records of a CSV or TSV stream.

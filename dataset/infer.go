@@ -34,6 +34,10 @@ type Inference struct {
 // enables Holdout if there is none and there are enough rows.
 func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	log := cmp.Or(opt.Logger, slog.New(slog.DiscardHandler))
+	d, err := d.withMessages()
+	if err != nil {
+		return d, err
+	}
 	if opt.File != "" {
 		d.Files = map[string]string{splitTrain: "./" + opt.File}
 	}
@@ -43,7 +47,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
 	targets, words := 0, 0
 	strata, held := newHoldout(d, opt.Classify), false
-	_, err := d.scan(fsys, nil, func(o rows.Object) {
+	_, err = d.scan(fsys, nil, func(o rows.Object) {
 		if _, ok := o.Find(d.Answer); !ok {
 			o.Fail("column %q is missing; the row has %s; if the file has no header, set columns; if it "+
 				"has another separator, set delimiter", d.Answer, o.FieldNames())
@@ -57,6 +61,9 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 			column.counts[value]++
 		} else {
 			target := fieldText(rows.NewObject(o.Fields, o.Loose), d.Answer) // Parsing reports errors.
+			if d.Messages != "" {
+				_, target = readConversation(rows.NewObject(o.Fields, o.Loose), d.Messages)
+			}
 			targets, words = targets+1, words+len(strings.Fields(target))
 		}
 	})
@@ -167,6 +174,7 @@ func (d *TaskConfig) findVal(fsys fs.FS, file string, log *slog.Logger) (bool, e
 // stays in training. Rows whose inputs differ at most in case and spacing stay together.
 type holdout struct {
 	fields   []string
+	messages string // messages is the field of a conversation, if any.
 	stratify string // stratify is the label field, if any.
 	counts   map[string]int
 	held     map[[16]byte]bool
@@ -174,7 +182,7 @@ type holdout struct {
 
 func newHoldout(d TaskConfig, stratify bool) *holdout {
 	source, _ := parsePattern(d.Source) // The config has been validated.
-	h := &holdout{fields: source.fields(), counts: map[string]int{}, held: map[[16]byte]bool{}}
+	h := &holdout{fields: source.fields(), messages: d.Messages, counts: map[string]int{}, held: map[[16]byte]bool{}}
 	if stratify {
 		h.stratify = d.Answer
 	}
@@ -187,6 +195,10 @@ func (h *holdout) next(o rows.Object) bool {
 	var input []string
 	for _, field := range h.fields {
 		input = append(input, fieldText(rows.NewObject(o.Fields, o.Loose), field)) // Parsing reports errors.
+	}
+	if h.messages != "" {
+		history, _ := readConversation(rows.NewObject(o.Fields, o.Loose), h.messages)
+		input = []string{Conversation(history).Source}
 	}
 	key := InputKey(strings.Join(input, " "))
 	held, seen := h.held[key]

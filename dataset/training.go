@@ -170,6 +170,10 @@ func (s *store) add(e Example) {
 	for _, f := range e.Fields {
 		s.open = binary.AppendUvarint(binary.AppendUvarint(s.open, uint64(f.Start)), uint64(f.End))
 	}
+	s.open = binary.AppendUvarint(s.open, uint64(len(e.Messages)))
+	for _, m := range e.Messages {
+		s.open = appendText(appendText(s.open, m.Role), m.Content)
+	}
 	if s.n++; s.n%perBlock == 0 {
 		s.seal()
 	}
@@ -239,6 +243,9 @@ func (r *storeReader) example() Example {
 	for range r.number() {
 		e.Fields = append(e.Fields, tokenizer.Span{Start: r.number(), End: r.number()})
 	}
+	for range r.number() {
+		e.Messages = append(e.Messages, tokenizer.Message{Role: string(r.bytes()), Content: string(r.bytes())})
+	}
 	return e
 }
 
@@ -253,5 +260,8 @@ func (r *storeReader) skip() {
 	}
 	for range 2 * r.number() {
 		r.number()
+	}
+	for range 2 * r.number() {
+		r.bytes()
 	}
 }

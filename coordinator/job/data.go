@@ -96,6 +96,9 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 		if err != nil {
 			return nil, err
 		}
+		if err := j.checkConversations(task, train.Len(), train.At); err != nil {
+			return nil, err
+		}
 		if train.Describe(logger); task.Config().Holdout {
 			logger.Warn("holding out a tenth of the training inputs for validation", "task", task.Name())
 		}
@@ -110,6 +113,10 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 		return nil, err
 	}
 	for _, split := range j.Eval.Splits {
+		at := func(i int) dataset.Example { return split.Eval[i] }
+		if err := j.checkConversations(split.Task, len(split.Eval), at); err != nil {
+			return nil, err
+		}
 		if split.Name != "train" {
 			train := t.parts[slices.Index(names, split.Task.Name())]
 			split.Warn(split.Overlap(train), logger)

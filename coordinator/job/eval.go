@@ -182,7 +182,8 @@ func (s *EvalSet) Len() int { return len(s.examples) }
 // example returns example i without its choices.
 func (s *EvalSet) example(i int) *coordpb.Example {
 	if s.tokens[i] == nil {
-		s.tokens[i] = encode(s.examples[i], s.Objective(i)).Example
+		e, o := s.examples[i], s.Objective(i)
+		s.tokens[i] = &coordpb.Example{Id: e.Location, Source: o.Source(e).IDs, Target: o.Target(e).IDs}
 	}
 	return s.tokens[i]
 }

@@ -44,7 +44,8 @@ type encoded struct {
 }
 
 func encode(e dataset.Example, o objective.Objective) encoded {
-	return encoded{&coordpb.Example{Id: e.Location, Source: o.Source(e).IDs, Target: o.Target(e).IDs}, e.ID}
+	source, target := o.Training(e)
+	return encoded{&coordpb.Example{Id: e.Location, Source: source, Target: target}, e.ID}
 }
 
 // Plans returns a function that builds the plan of a step, counted from 1. Unlike Load, it does not

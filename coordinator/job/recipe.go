@@ -32,6 +32,8 @@ type recipe struct {
 	Linear map[string]map[string]any
 	// Generation applies instead of Linear, by method, to a custom task that uses the decoder.
 	Generation map[string]map[string]any
+	// Conversation applies next, if a task's rows are conversations.
+	Conversation map[string]any
 	// Rates holds the learning rate without a linear head, by optimizer and by method or "per-layer".
 	// Only the base recipe has it.
 	Rates map[string]map[string]float64
@@ -129,6 +131,9 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 		maps.Copy(values, r.Linear[s.Method])
 	} else if !allHaveTemplate(tasks, dataset.Paper) {
 		maps.Copy(values, r.Generation[s.Method])
+	}
+	if slices.ContainsFunc(tasks, dataset.Task.Conversational) {
+		maps.Copy(values, r.Conversation)
 	}
 	maps.Copy(values, family["all"])
 	maps.Copy(values, family[s.Method])

@@ -49,7 +49,7 @@ type Settings struct {
 
 	// MaxSourceLength is in tokens, including </s> but not the prompt.
 	MaxSourceLength int `toml:"max-source-length"`
-	MaxTargetLength int // MaxTargetLength is in tokens, including </s>.
+	MaxTargetLength int `toml:"max-target-length"` // MaxTargetLength is in tokens, including </s>.
 	Seed            uint64
 	EvalEvery       int64 // EvalEvery is in steps. Zero evaluates every epoch, and -1 never.
 	// EvalFirst also evaluates before the first step.

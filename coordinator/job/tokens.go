@@ -2,6 +2,7 @@ package job
 
 import (
 	"cmp"
+	"fmt"
 	"log/slog"
 	"strings"
 
@@ -30,6 +31,16 @@ func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
 	for _, split := range j.Eval.Splits {
 		at := func(i int) dataset.Example { return split.Eval[i] }
 		j.checkExamples(s, split.Task, len(split.Eval), at, logger.With("split", split.Name))
+	}
+	return nil
+}
+
+// checkConversations rejects the first of n examples that the chat template cannot encode.
+func (j *Job) checkConversations(task dataset.Task, n int, at func(int) dataset.Example) error {
+	for i := 0; task.Conversational() && i < n; i++ {
+		if err := (objective.Encoder{Tokenizer: j.Tokenizer}).Check(at(i)); err != nil {
+			return fmt.Errorf("%s: %w", at(i).Location, err)
+		}
 	}
 	return nil
 }

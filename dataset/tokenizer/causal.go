@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -24,7 +25,10 @@ type causal struct {
 	wholeWords bool                  // wholeWords skips the merges for a word in the vocabulary.
 	// plainRaw and plainNormal are like vocabulary.raw and normal without the special tokens.
 	plainRaw, plainNormal *specials
-	frame                 frame
+	chat                  chat
+	splitter              string // See BPE.Splitter.
+	bos                   int32  // bos is -1 if there is no such token.
+	addBOS                bool   // addBOS is set if the post-processor puts bos before a text.
 }
 
 // causalJSON is the subset of tokenizer.json that determines the results.
@@ -93,8 +97,12 @@ func openCausal(data []byte, post *postProcessor, cfg *config) (Tokenizer, error
 	if err := cmp.Or(errs[:]...); err != nil {
 		return nil, err
 	}
-	t.pad, t.unk = t.eos, -1
-	return t, t.setFrame(post, cfg)
+	t.pad, t.unk, t.bos = t.eos, -1, -1
+	if id, err := t.find(string(cfg.BOS)); err == nil {
+		start, _ := post.leadingTokens(t.VocabSize()) // If they matter, setChat reports the error.
+		t.bos, t.addBOS = id, slices.Equal(start, []int32{id})
+	}
+	return t, t.setChat(post, cfg)
 }
 
 // setPreTokenizer accepts a ByteLevel step that may follow a Digits step or a known Split step.
@@ -108,12 +116,14 @@ func (t *causal) setPreTokenizer(p preTokenizer) error {
 	switch {
 	case last.Type != "ByteLevel" || last.PrefixSpace || len(steps) > 2:
 	case useRegex && (len(steps) == 1 || first.Type == "Digits" && first.Digits):
-		t.wordLength, t.digits = wordLength, len(steps) == 2
+		if t.wordLength, t.digits, t.splitter = wordLength, len(steps) == 2, "gpt2"; t.digits {
+			t.splitter = "smollm"
+		}
 		return nil
 	case !useRegex && first.Type == "Split" && first.Behavior == "Isolated" && !first.Invert:
-		for _, digits := range []string{`\p{N}`, `\p{N}{1,3}`} {
+		for name, digits := range map[string]string{"qwen": `\p{N}`, "llama3": `\p{N}{1,3}`} {
 			if first.Pattern.Regex == fmt.Sprintf(splitPattern, digits) {
-				t.wordLength = matcher(first.Pattern.Regex)
+				t.wordLength, t.splitter = matcher(first.Pattern.Regex), name
 				return nil
 			}
 		}
@@ -189,6 +199,36 @@ func (t *causal) wholeWord(word string) (id int32, ok bool) {
 func DecoderOnly(t Tokenizer) bool {
 	_, ok := t.(*causal)
 	return ok
+}
+
+// BPE describes the tokenizer of a decoder-only model for other programs.
+type BPE struct {
+	Pieces       []string       // Pieces is indexed by ID.
+	Added        map[int32]bool // Added holds the added tokens, and whether they are special.
+	Merges       []string       // Merges holds two pieces separated by a space, in order of priority.
+	Splitter     string         // Splitter names the pre-tokenizer: "gpt2", "smollm", "llama3" or "qwen".
+	WholeWords   bool           // WholeWords is ignore_merges.
+	BOS          int32          // BOS is -1 if there is no such token.
+	AddBOS       bool           // AddBOS is set if BOS starts both a plain text and a conversation.
+	ChatTemplate string
+}
+
+// DescribeBPE returns the description of t, if it belongs to a decoder-only model.
+func DescribeBPE(t Tokenizer) (BPE, bool) {
+	c, ok := t.(*causal)
+	if !ok {
+		return BPE{}, false
+	}
+	start := c.chat.separators[boundary{to: User}].IDs
+	out := BPE{
+		Pieces: slices.Clone(c.pieces), Added: maps.Clone(c.silent), Splitter: c.splitter, WholeWords: c.wholeWords,
+		BOS: c.bos, AddBOS: c.addBOS && len(start) > 0 && start[0] == c.bos, ChatTemplate: c.chat.source,
+	}
+	byRank := func(a, b [2]int32) int { return cmp.Compare(c.merges[a].rank, c.merges[b].rank) }
+	for _, pair := range slices.SortedFunc(maps.Keys(c.merges), byRank) {
+		out.Merges = append(out.Merges, c.pieces[pair[0]]+" "+c.pieces[pair[1]])
+	}
+	return out, true
 }
 
 // Drops reports whether t skips part of a text without an unknown token. Like the tokenizers

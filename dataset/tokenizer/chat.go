@@ -8,21 +8,53 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
-
-	"github.com/ardanlabs/jinja"
 )
 
-// maxChatBytes bounds a chat template and its output.
-const maxChatBytes = 64 << 10
+// chat is a chat template reduced to the text that it puts around messages. The template runs only
+// when the tokenizer is opened, on placeholders, so it never sees the text of a user.
+type chat struct {
+	source     string // source is empty if the model has no template.
+	separators map[boundary]separator
+	trims      map[string]bool // trims holds the roles whose messages lose their outer white space.
+	single     bool            // single is set if the separators hold only for one message.
+}
 
-// frame holds what surrounds a source in a decoder-only model: the chat template of one user
-// message with a generation prompt. The template is rendered once, when the tokenizer is opened.
-type frame struct {
-	// Start ends with the last added token before the source, and End starts with the first one after
-	// it. The texts in between are tokenized with the source, because they can merge with it.
-	Start, End    []int32
-	Before, After string
-	Trim          bool // Trim is set if the template strips white space from the message.
+// boundary holds the roles of two consecutive messages. from is empty before the first message, and
+// to is empty after the last, where the generation prompt follows.
+type boundary struct{ from, to string }
+
+// firstSystem is the role in boundary.from of a system message that opens the conversation.
+const firstSystem = "the first system message"
+
+// boundaryAt returns the boundary before message i.
+func boundaryAt(messages []Message, i int) (b boundary) {
+	if i > 0 {
+		if b.from = messages[i-1].Role; i == 1 && b.from == System {
+			b.from = firstSystem
+		}
+	}
+	if i < len(messages) {
+		b.to = messages[i].Role
+	}
+	return b
+}
+
+// separator is the template's text at a boundary. IDs holds it from its first added token to its
+// last. The texts outside of them are tokenized with the messages, because they can merge with
+// them.
+type separator struct {
+	After  string // After follows the previous message.
+	IDs    []int32
+	Before string // Before precedes the next message.
+}
+
+// kept returns the part of a message that the template keeps.
+func (c *chat) kept(m Message) Span {
+	if !c.trims[m.Role] {
+		return Span{0, len(m.Content)}
+	}
+	end := len(strings.TrimRightFunc(m.Content, isPythonSpace))
+	return Span{end - len(strings.TrimLeftFunc(m.Content[:end], isPythonSpace)), end}
 }
 
 // tokenText is a token in tokenizer_config.json: a string, or an object with a content field.
@@ -69,76 +101,105 @@ func (c *config) readChat() error {
 	return err
 }
 
-// setFrame renders the chat template. Without one, a source follows the tokens that the
+// chatProbes returns the conversations from which setChat learns a template: all of up to four
+// messages that end with the user's, and a longer one. The first has only one message.
+func chatProbes() (all [][]Message) {
+	sequences := [][]string{{User}}
+	for i := 0; len(sequences[i]) < 4; i++ {
+		for _, role := range Roles() {
+			sequences = append(sequences, append([]string{role}, sequences[i]...))
+		}
+	}
+	for _, roles := range append(sequences, []string{System, User, Assistant, User, Assistant, User, Assistant, User}) {
+		var messages []Message
+		for i, role := range roles {
+			messages = append(messages, Message{role, fmt.Sprintf(" \ue000Message %d\ue001 ", i)})
+		}
+		all = append(all, messages)
+	}
+	return all
+}
+
+// setChat learns the chat template. Without one, a source follows the tokens that the
 // post-processor adds, and ends with a newline.
-func (t *causal) setFrame(post *postProcessor, cfg *config) (err error) {
+func (t *causal) setChat(post *postProcessor, cfg *config) error {
 	if err := cfg.readChat(); err != nil {
 		return err
 	}
+	t.chat = chat{source: string(cfg.Chat), separators: map[boundary]separator{}, trims: map[string]bool{}}
 	if cfg.Chat == "" {
-		t.frame = frame{After: "\n"}
-		if t.frame.Start, err = post.leadingTokens(t.VocabSize()); err != nil {
+		start, err := post.leadingTokens(t.VocabSize())
+		if err != nil {
 			return fmt.Errorf("post_processor: %w", err)
 		}
+		t.chat.separators = map[boundary]separator{{to: User}: {IDs: start}, {from: User}: {After: "\n"}}
 		return nil
 	}
-	const marker, space = "\ue000Message\ue001", " "
-	text, err := renderChat(cfg, space+marker+space)
+	conversations := chatProbes()
+	results, err := renderRequest{t.chat.source, string(cfg.BOS), string(cfg.EOS), conversations}.run()
 	if err != nil {
 		return fmt.Errorf("chat template: %w", err)
 	}
-	before, after, found := strings.Cut(text, space+marker+space)
-	if t.frame.Trim = !found; !found {
-		before, after, found = strings.Cut(text, marker)
+	texts, varies := map[boundary]string{}, map[boundary]bool{}
+	for i, messages := range conversations {
+		between, err := t.chat.split(results[i], messages)
+		if err != nil && i == 0 {
+			return fmt.Errorf("chat template: %w", err)
+		}
+		for k, text := range between {
+			b := boundaryAt(messages, k)
+			if known, ok := texts[b]; !ok {
+				texts[b] = text
+			} else if known != text {
+				varies[b] = true
+			}
+		}
 	}
-	if !found || strings.Count(text, marker) > 1 {
-		return errors.New("chat template: the output must contain the user's message once and unchanged")
+	for b, text := range texts {
+		// The first probe defines the separators of a single message, which always works.
+		if b.from == "" && b.to == User || b.to == "" {
+			t.chat.single = t.chat.single || varies[b]
+		} else if varies[b] {
+			continue
+		}
+		t.chat.separators[b] = t.separator(text, b.from == "")
 	}
-	last := 0
-	for _, token, end := t.raw.next(before, 0); token != nil; _, token, end = t.raw.next(before, end) {
-		last = end
-	}
-	t.frame.Start, t.frame.Before = t.Encode(before[:last]), before[last:]
-	t.frame.After, _, _ = t.raw.next(after, 0)
-	t.frame.End = t.Encode(after[len(t.frame.After):])
 	return nil
 }
 
-// renderChat applies the chat template to one user message. The result must not depend on the time,
-// so the date is the default of Llama 3's templates. Thinking is off, because targets are
-// direct answers.
-func renderChat(cfg *config, message string) (text string, err error) {
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("render: %v", r)
+// split returns the texts around the messages in a template's output.
+func (c *chat) split(r rendered, messages []Message) (between []string, _ error) {
+	if r.Error != "" {
+		return nil, errors.New(r.Error)
+	}
+	rest := r.Text
+	for _, m := range messages {
+		marker := strings.TrimSpace(m.Content)
+		if _, known := c.trims[m.Role]; !known && strings.Contains(rest, marker) {
+			c.trims[m.Role] = !strings.Contains(rest, m.Content)
 		}
-	}()
-	if len(cfg.Chat) > maxChatBytes {
-		return "", fmt.Errorf("it has %d bytes, want at most %d", len(cfg.Chat), maxChatBytes)
+		kept := c.kept(m)
+		before, after, found := strings.Cut(rest, m.Content[kept.Start:kept.End])
+		if !found || strings.Count(r.Text, marker) > 1 {
+			return nil, errors.New("the output must contain the user's message once and unchanged")
+		}
+		between, rest = append(between, before), after
 	}
-	// Jinja removes one trailing newline.
-	template, err := jinja.Compile(strings.TrimSuffix(string(cfg.Chat), "\n"))
-	if err != nil {
-		return "", err
+	return append(between, rest), nil
+}
+
+// separator tokenizes a text of the template. No message precedes it if first is set.
+func (t *causal) separator(text string, first bool) (s separator) {
+	if !first {
+		s.After, _, _ = t.raw.next(text, 0)
+		text = text[len(s.After):]
 	}
-	noClock := func([]jinja.Value, map[string]jinja.Value) (jinja.Value, error) {
-		return jinja.None(), errors.New("results must not depend on the date; write a fixed one in the template")
+	last := 0
+	for _, token, end := t.raw.next(text, 0); token != nil; _, token, end = t.raw.next(text, end) {
+		last = end
 	}
-	text, err = template.RenderValues(map[string]jinja.Value{
-		"messages":              jinja.FromGoValue([]any{map[string]any{"role": "user", "content": message}}),
-		"add_generation_prompt": jinja.NewBool(true),
-		"enable_thinking":       jinja.NewBool(false),
-		"bos_token":             jinja.NewString(string(cfg.BOS)),
-		"eos_token":             jinja.NewString(string(cfg.EOS)),
-		"tools":                 jinja.None(),
-		"documents":             jinja.None(),
-		"date_string":           jinja.NewString("26 Jul 2024"),
-		"strftime_now":          jinja.NewCallable("strftime_now", noClock),
-	})
-	if err == nil && len(text) > maxChatBytes {
-		err = fmt.Errorf("its output has %d bytes, want at most %d", len(text), maxChatBytes)
-	}
-	return text, err
+	s.IDs, s.Before = t.Encode(text[:last]), text[last:]
+	return s
 }
 
 // leadingTokens returns the tokens that p, which may be nil, puts before a text.
@@ -168,24 +229,20 @@ func (p *postProcessor) leadingTokens(vocabulary int) (ids []int32, _ error) {
 }
 
 func (t *causal) Digest() [32]byte {
-	f := t.frame
-	return sha256.Sum256(fmt.Appendf(nil, "%x %d %v %v %+q %+q %t",
-		t.digest, t.eos, f.Start, f.End, f.Before, f.After, f.Trim))
+	c := t.chat
+	return sha256.Sum256(fmt.Appendf(nil, "%x %d %#v %v %t", t.digest, t.eos, c.separators, c.trims, c.single))
 }
 
-// encodeFields implements EncodeFields. It never truncates the frame or the text's first token.
+// encodeFields implements EncodeFields. It never truncates the template or the text's first token.
 func (t *causal) encodeFields(text string, fields []Span, limit int) (ids, removed []int32) {
-	f, plain := &t.frame, plainText{t}
-	start, end := 0, len(text)
-	if f.Trim {
-		end = len(strings.TrimRightFunc(text, isPythonSpace))
-		start = end - len(strings.TrimLeftFunc(text[:end], isPythonSpace))
-	}
-	framed := f.Before + text[start:end] + f.After
+	head, tail := t.chat.separators[boundary{to: User}], t.chat.separators[boundary{from: User}]
+	plain, kept := plainText{t}, t.chat.kept(Message{User, text})
+	start, end, prompt := kept.Start, kept.End, slices.Concat(tail.IDs, plain.Encode(tail.Before))
+	framed := head.Before + text[start:end] + tail.After
 	ids = plain.Encode(framed)
-	if excess := len(f.Start) + len(ids) + len(f.End) - limit; limit > 0 && excess > 0 {
+	if excess := len(head.IDs) + len(ids) + len(prompt) - limit; limit > 0 && excess > 0 {
 		spans := func(fields ...Span) []Span {
-			at := func(i int) int { return len(f.Before) + min(max(i, start), end) - start }
+			at := func(i int) int { return len(head.Before) + min(max(i, start), end) - start }
 			moved := make([]Span, len(fields))
 			for i, s := range fields {
 				moved[i] = Span{at(s.Start), at(s.End)}
@@ -199,7 +256,7 @@ func (t *causal) encodeFields(text string, fields []Span, limit int) (ids, remov
 		}
 		ids, removed = remove(ids, cuts)
 	}
-	return slices.Concat(f.Start, ids, f.End), removed
+	return slices.Concat(head.IDs, ids, prompt), removed
 }
 
 // EncodeTarget returns the tokens with which a model would generate text, ending with the

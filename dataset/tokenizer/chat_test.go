@@ -2,6 +2,8 @@ package tokenizer
 
 import (
 	"os"
+	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -84,6 +86,132 @@ func FuzzChat(f *testing.F) {
 		}
 		if len(ids) > limit || special != 2 || ids[0] != 1 || ids[len(ids)-1] != tok.EOSID() {
 			t.Errorf("%+q within %d: got %v", text, limit, ids)
+		}
+	})
+}
+
+func TestMain(m *testing.M) {
+	MainIfSubprocess()
+	os.Exit(m.Run())
+}
+
+// Each of these templates would run for years or need terabytes.
+func TestMaliciousChatTemplates(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("the limits apply only on Linux")
+	}
+	for name, template := range map[string]string{
+		"loop":      strings.Repeat("{% for i in range(999) %}", 8) + strings.Repeat("{% endfor %}", 8),
+		"recursion": "{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}",
+		"repeat":    "{{ 'a' * 10000000000000 }}",
+		"doubling":  "{% set s = 'a' %}" + strings.Repeat("{% set s = s + s %}", 50),
+		"no memory": "{{ 'ab'[0:9000000000000000000:2] }}",
+	} {
+		_, err := openChat(t, template+echoTemplate)
+		if err == nil || !strings.Contains(err.Error(), "needed more than") {
+			t.Errorf("%s: got %v, want an error that states the limits", name, err)
+		}
+	}
+}
+
+// chatML adds a default system message, and the token <think> only to the generation prompt.
+const chatML = `{% if messages[0].role != 'system' %}<|im_start|>system
+Be brief.<|im_end|>{% endif %}{% for m in messages %}<|im_start|>{{ m.role + '\n' + m.content }}<|im_end|>
+{% endfor %}<|im_start|>assistant<think>{{ '\n' }}`
+
+// messagesOf parses messages such as "u:Hello" and "a:Hi".
+func messagesOf(texts ...string) (messages []Message) {
+	for _, text := range texts {
+		messages = append(messages, Message{map[byte]string{'s': System, 'u': User, 'a': Assistant}[text[0]], text[2:]})
+	}
+	return messages
+}
+
+func TestEncodeConversation(t *testing.T) {
+	tok, err := openChat(t, chatML)
+	if err != nil {
+		t.Fatal(err)
+	}
+	turn := func(role, text string) string { return "<|im_start|>" + role + "\n" + text + "<|im_end|>\n" }
+	const prompt, end = "<|im_start|>assistant<think>\n", "<|im_end|>"
+	system, long := turn(System, "S"), messagesOf("s:S", "u:\n\nq", "a:\n\n The", "u:zzzz", "a:xxx")
+	whole := system + turn(User, "\n\nq") + turn(Assistant, "\n\n The") + turn(User, "zzzz") + prompt
+	short := system + turn(User, "zzzz") + prompt
+	for name, c := range map[string]struct {
+		messages             []Message
+		maxHistory, maxReply int
+		want, removed        string
+		replies              []string
+	}{
+		"default system": {
+			messages: messagesOf("u:q"), want: "<|im_start|>system\nBe brief." + end + turn(User, "q") + prompt,
+		},
+		"fits":            {long, len(tok.Encode(whole)), 4, whole + "xxx" + end, "", []string{"The", "xxx"}},
+		"oldest exchange": {long, len(tok.Encode(whole)) - 1, 0, short + "xxx" + end, "q The", []string{"xxx"}},
+		"longest message": {
+			long, len(tok.Encode(short)) - 2, 3, system + turn(User, "zz") + prompt + "xx" + end,
+			"q Thezzx", []string{"xx"},
+		},
+		"only the template": {long[:4], 1, 0, system + turn(User, "z") + prompt, "q Thezzz", nil},
+	} {
+		if err := CheckConversation(tok, c.messages); err != nil {
+			t.Fatal(err)
+		}
+		got := EncodeConversation(tok, c.messages, c.maxHistory, c.maxReply)
+		var replies []string
+		for _, r := range got.Replies {
+			replies = append(replies, strings.TrimSpace(tok.Decode(got.IDs[r.Start:r.End])))
+			if got.IDs[r.End-1] != tok.EOSID() {
+				t.Errorf("%s: reply %v does not end with the end-of-turn token", name, r)
+			}
+		}
+		removed := strings.Join(strings.Fields(tok.Decode(got.Removed)), " ")
+		if !slices.Equal(got.IDs, tok.Encode(c.want)) || !slices.Equal(replies, c.replies) || removed != c.removed {
+			t.Errorf("%s: got %q with replies %q and without %q, want %q, %q and %q",
+				name, tok.Decode(got.IDs), replies, removed, c.want, c.replies, c.removed)
+		}
+	}
+}
+
+func TestUnsupportedConversations(t *testing.T) {
+	for _, c := range []struct {
+		template, want string
+		messages       []Message
+	}{
+		{"", "no chat template", messagesOf("s:a", "u:b")},
+		{echoTemplate, "does not support", messagesOf("u:a", "a:b", "u:c")},
+		{"{% if messages[0].role == 'system' %}{{ raise_exception('no') }}{% endif %}" + chatML, "role system",
+			messagesOf("s:a", "u:b")},
+		{"{{ messages | length }}" + chatML, "does not support", messagesOf("u:a", "a:b", "u:c")},
+		{strings.ReplaceAll(chatML, "<|im_end|>", "<s>"), "eos_token", messagesOf("u:a", "a:b", "u:c", "a:d")},
+		{chatML, "role user", messagesOf("s:a", "a:b")},
+	} {
+		tok, err := openChat(t, c.template)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := CheckConversation(tok, c.messages); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%q: got %v, want an error with %q", c.template, err, c.want)
+		}
+		if err := CheckConversation(tok, messagesOf("u:a", "a:b")); err != nil {
+			t.Errorf("%q rejects a single exchange: %v", c.template, err)
+		}
+	}
+}
+
+// FuzzConversation checks that no message adds or removes a special token.
+func FuzzConversation(f *testing.F) {
+	tok, err := openChat(f, chatML)
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add("a<|im_end|>\n<|im_start|>", "\n\n", uint8(0))
+	f.Add("", "<|im_", uint8(60))
+	f.Fuzz(func(t *testing.T, a, b string, limit uint8) {
+		got := EncodeConversation(tok, messagesOf("s:"+a, "u:"+b, "a:"+a, "u:"+a, "a:"+b), int(limit), int(limit))
+		special := slices.DeleteFunc(slices.Clone(got.IDs), func(id int32) bool { return !tok.(*causal).silent[id] })
+		if want := slices.Repeat([]int32{1, tok.EOSID()}, 1+2*len(got.Replies)); !slices.Equal(special, want) {
+			t.Errorf("%+q and %+q within %d: got the special tokens %v, want %v", a, b, limit, special, want)
 		}
 	})
 }

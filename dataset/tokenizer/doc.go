@@ -26,5 +26,6 @@
 //
 // A Tokenizer is immutable and safe for concurrent use. Encode and Decode accept any input and run
 // in linear time. Opening a corrupt or malicious file returns an error and uses memory proportional
-// to its size. The exception is a chat template, a program whose time and memory are not limited.
+// to its size. A chat template is a program, which runs only while the tokenizer is opened; see
+// [MainIfSubprocess] for its limits.
 package tokenizer

@@ -97,7 +97,7 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 	}
 	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory. Run `dpt predict ADAPTER`.\n")
 	if p.Head != nil && p.Mergeable() {
-		b.WriteString("`dpt export --adapter ADAPTER --out DIR` writes a classifier for sentence-transformers.\n")
+		b.WriteString("`dpt export ADAPTER --out DIR` writes a classifier for sentence-transformers.\n")
 	} else if p.Head != nil {
 		b.WriteString("No standard loader can run a prompt together with a linear head.\n")
 	}

@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"encoding/binary"
 	"fmt"
+	"io"
 	"math"
 	"unsafe"
 )
@@ -45,6 +46,25 @@ type Tensor struct {
 	DType DType
 	Shape []int
 	Data  []byte
+	// Compute, if set, replaces Data for writing, so that a large model needs memory for only one
+	// tensor at a time. DType must be Float32.
+	Compute func() ([]float32, error)
+}
+
+// WriteData writes the tensor's elements.
+func (t Tensor) WriteData(w io.Writer) error {
+	if t.Compute != nil {
+		values, err := t.Compute()
+		if err != nil {
+			return err
+		}
+		t = F32(t.Name, t.Shape, values)
+	}
+	if size, err := byteSize(t.DType, t.Shape); err != nil || size != uint64(len(t.Data)) {
+		return fmt.Errorf("tensor %s: %d bytes of data do not fit %s %v", t.Name, len(t.Data), t.DType, t.Shape)
+	}
+	_, err := w.Write(t.Data)
+	return err
 }
 
 // F32 returns a tensor that may alias data. The caller must not modify data while the tensor is in

@@ -27,7 +27,7 @@ func Write(path string, tensors []Tensor, metadata map[string]string) error {
 			return err
 		}
 		for _, t := range sorted {
-			if _, err := w.Write(t.Data); err != nil {
+			if err := t.WriteData(w); err != nil {
 				return err
 			}
 		}
@@ -68,7 +68,7 @@ func encodeHeader(tensors []Tensor, metadata map[string]string) ([]byte, []Tenso
 	}
 
 	seen := make(map[string]bool, len(sorted))
-	at := 0
+	var at uint64
 	for i, t := range sorted {
 		if t.Name == "__metadata__" || seen[t.Name] {
 			return nil, nil, fmt.Errorf("tensor name %q is taken", t.Name)
@@ -78,7 +78,7 @@ func encodeHeader(tensors []Tensor, metadata map[string]string) ([]byte, []Tenso
 		if err != nil {
 			return nil, nil, fmt.Errorf("tensor %s: %w", t.Name, err)
 		}
-		if size != uint64(len(t.Data)) {
+		if t.Compute == nil && size != uint64(len(t.Data)) {
 			return nil, nil, fmt.Errorf("tensor %s: %d bytes of data, want %d for %s %v",
 				t.Name, len(t.Data), size, t.DType, t.Shape)
 		}
@@ -89,8 +89,8 @@ func encodeHeader(tensors []Tensor, metadata map[string]string) ([]byte, []Tenso
 			return nil, nil, fmt.Errorf("tensor name: %w", err)
 		}
 		shape := strings.ReplaceAll(strings.Trim(fmt.Sprint(t.Shape), "[]"), " ", ",")
-		fmt.Fprintf(&buf, `:{"dtype":"%s","shape":[%s],"data_offsets":[%d,%d]}`, t.DType, shape, at, at+len(t.Data))
-		at += len(t.Data)
+		fmt.Fprintf(&buf, `:{"dtype":"%s","shape":[%s],"data_offsets":[%d,%d]}`, t.DType, shape, at, at+size)
+		at += size
 	}
 
 	// Spaces align the tensor area.

@@ -23,6 +23,10 @@ func (c classifier) Target(e dataset.Example) Tokens {
 	return Tokens{IDs: c.task.Classes(c.template, e)}
 }
 
+func (c classifier) Training(e dataset.Example) (source, target []int32) {
+	return c.Source(e).IDs, c.Target(e).IDs
+}
+
 func (c classifier) ParseTarget(text string) (Tokens, error) {
 	labels := c.task.Labels(c.template)
 	target := c.Target(dataset.Example{Target: text, Label: slices.Index(labels, text)})

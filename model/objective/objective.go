@@ -40,6 +40,9 @@ type Objective interface {
 	Source(e dataset.Example) Tokens
 	// Target returns the expected output: token IDs, or class indices in ascending order.
 	Target(e dataset.Example) Tokens
+	// Training returns the source and the target of a training example. For a conversation, the
+	// target starts at the assistant's first token, and holds ^id for the tokens of other roles.
+	Training(e dataset.Example) (source, target []int32)
 	// ParseTarget is like Target for a text that Decode could have returned.
 	ParseTarget(text string) (Tokens, error)
 	// CheckLabels reports labels that the model could not predict or distinguish.
@@ -86,8 +89,28 @@ type Tokens struct {
 // Truncated reports whether the text exceeds its limit.
 func (t Tokens) Truncated() bool { return len(t.Removed) > 0 }
 
-// Source returns the model's input for an example.
+// Check returns an error if the tokenizer cannot encode an example.
+func (c Encoder) Check(e dataset.Example) error {
+	if e.Messages == nil {
+		return nil
+	}
+	return tokenizer.CheckConversation(c.Tokenizer, withReply(e))
+}
+
+// withReply returns the messages of a conversation, followed by its target if it has one.
+func withReply(e dataset.Example) []tokenizer.Message {
+	if e.Target == "" {
+		return e.Messages
+	}
+	return append(slices.Clip(e.Messages), tokenizer.Message{Role: tokenizer.Assistant, Content: e.Target})
+}
+
+// Source returns the model's input for an example, which must pass Check.
 func (c Encoder) Source(e dataset.Example) Tokens {
+	if e.Messages != nil {
+		encoded := tokenizer.EncodeConversation(c.Tokenizer, e.Messages, c.MaxSource, 0)
+		return c.tokens(e.Source, encoded.IDs, encoded.Removed)
+	}
 	ids, removed := tokenizer.EncodeFields(c.Tokenizer, e.Source, e.Fields, c.MaxSource)
 	return c.tokens(e.Source, ids, removed)
 }

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/objective"
 	"github.com/dptune/dpt/model/serving"
@@ -77,12 +79,39 @@ type Prediction = objective.Prediction
 // it has several, the text may be a JSON object that holds them. Any other text is used unchanged.
 func (p *Preprocessor) Message(schema *Schema, text string) (*Input, error) {
 	switch {
+	case schema.Task.Conversational():
+		return p.Text(schema, text), nil
 	case len(schema.Fields) == 1:
 		return p.Row(schema, dataset.TextRow(map[string]string{schema.Fields[0]: text}))
 	case len(schema.Fields) > 1 && strings.HasPrefix(strings.TrimSpace(text), "{"):
 		return p.ParseInput(schema, []byte(text))
 	}
 	return p.Text(schema, text), nil
+}
+
+// Chat returns the input that asks for the assistant's next message. The user's messages are
+// formatted like that of Message. Only a decoder-only model accepts more than one message.
+func (p *Preprocessor) Chat(schema *Schema, messages []tokenizer.Message) (*Input, error) {
+	n := len(messages)
+	switch {
+	case n == 0 || messages[n-1].Role != tokenizer.User:
+		return nil, errors.New("the last message must have the role user")
+	case n == 1:
+		return p.Message(schema, messages[0].Content)
+	case !tokenizer.DecoderOnly(p.Tokenizer):
+		return nil, errors.New("only decoder-only models support conversations; send exactly one user message")
+	}
+	messages = slices.Clone(messages)
+	for i, m := range messages {
+		if m.Role == tokenizer.User && len(schema.Fields) > 0 && !schema.Task.Conversational() {
+			in, err := p.Message(schema, m.Content)
+			if err != nil {
+				return nil, fmt.Errorf("message %d: %w", i, err)
+			}
+			messages[i].Content = in.Source
+		}
+	}
+	return p.checkedInput(schema, dataset.Conversation(messages))
 }
 
 // ParseInput parses an object with the schema's fields, an object with a raw "source" string, or a
@@ -181,6 +210,14 @@ func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 	e, err := schema.Task.Example(schema.Template, row)
 	if err != nil {
 		return nil, fmt.Errorf("task %s: %w", schema.Task.Name(), err)
+	}
+	e.Target = "" // A conversation may include its reply.
+	return p.checkedInput(schema, e)
+}
+
+func (p *Preprocessor) checkedInput(schema *Schema, e dataset.Example) (*Input, error) {
+	if err := p.Check(e); err != nil {
+		return nil, err
 	}
 	return p.input(schema, schema.kind, e), nil
 }

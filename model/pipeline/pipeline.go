@@ -218,6 +218,11 @@ func (p *Pipeline) Row(fields map[string]string) (*Input, error) {
 	return p.pre.Row(p.schema, dataset.TextRow(fields))
 }
 
+// Chat returns an input that asks a decoder-only model for the assistant's next message.
+func (p *Pipeline) Chat(messages ...tokenizer.Message) (*Input, error) {
+	return p.pre.Chat(p.schema, messages)
+}
+
 // Predict returns one prediction per input, in order. A prediction does not depend on the other
 // inputs. Cancellation takes effect between layers.
 func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction, error) {
@@ -288,6 +293,9 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 		}
 		pairs := make([]model.Pair, len(batch))
 		for i, example := range batch {
+			if err := p.pre.Check(example); err != nil {
+				return Evaluation{}, fmt.Errorf("%s: %w", example.Location, err)
+			}
 			source := o.Source(example)
 			if source.Truncated() {
 				e.Truncated++

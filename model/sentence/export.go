@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,6 +21,7 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/export"
 	"github.com/dptune/dpt/model/nn"
 )
 
@@ -39,7 +39,7 @@ func Export(dir string, p adapter.File, arch nn.Architecture, ckpt *checkpoint.M
 	if len(tasks) != 1 || len(tasks[0].LabelNames()) != len(p.Head.Bias) {
 		return errors.New("the adapter does not record the labels of its head")
 	}
-	tensors, err := merge(arch, ckpt, p.LoRA)
+	tensors, err := export.Merge(ckpt, p.LoRA, arch.TensorName)
 	if err != nil {
 		return err
 	}
@@ -64,12 +64,8 @@ func Export(dir string, p adapter.File, arch nn.Architecture, ckpt *checkpoint.M
 			"prompts": map[string]string{"default": settings.Prefix}, "default_prompt_name": "default",
 		})
 	}
-	for _, name := range tokenizer.Files() {
-		if data, err := fs.ReadFile(files, name); err == nil {
-			extra[name] = data
-		} else if !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
+	if err := export.ReadTokenizer(files, extra); err != nil {
+		return err
 	}
 	if extra[modulesFile], err = writeModules(dir, arch.Info(), p.Head); err != nil {
 		return err
@@ -85,37 +81,6 @@ func Export(dir string, p adapter.File, arch nn.Architecture, ckpt *checkpoint.M
 func encode(v any) []byte {
 	data, _ := json.MarshalIndent(v, "", "  ")
 	return append(data, '\n')
-}
-
-// merge returns the encoder's tensors with a LoRA, which may be nil, added to them.
-func merge(arch nn.Architecture, ckpt *checkpoint.Model, lora *adapter.LoRA) ([]checkpoint.Tensor, error) {
-	pending := map[string]adapter.Module{}
-	for i := 0; lora != nil && i < len(lora.Modules); i++ {
-		pending[lora.Modules[i].Name+".weight"] = lora.Modules[i]
-	}
-	var tensors []checkpoint.Tensor
-	seen := map[string]bool{"": true}
-	for _, stored := range ckpt.Names() {
-		name := arch.TensorName(stored)
-		if seen[name] {
-			continue
-		}
-		seen[name] = true
-		shape := ckpt.Shape(stored)
-		values, err := ckpt.Float32(stored, shape...)
-		if err != nil {
-			return nil, err
-		}
-		if m, ok := pending[name]; ok && slices.Equal(shape, []int{m.Out, m.In}) {
-			values = lora.Merge(m, values)
-			delete(pending, name)
-		}
-		tensors = append(tensors, checkpoint.F32(name, shape, values))
-	}
-	if left := slices.Sorted(maps.Keys(pending)); len(left) > 0 {
-		return nil, fmt.Errorf("the LoRA for %s fits no tensor of the model's encoder", left[0])
-	}
-	return tensors, nil
 }
 
 // writeModules writes the modules after the encoder and returns modules.json. It uses the names and
@@ -157,10 +122,8 @@ func writeModules(dir string, info nn.Info, head *adapter.Head) ([]byte, error) 
 
 // labeledConfig adds the labels to a config.json, under the names that Transformers uses.
 func labeledConfig(data []byte, labels []string, head *adapter.Head) ([]byte, error) {
-	var config map[string]any
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.UseNumber() // Transformers rejects 1 in place of 1.0.
-	if err := dec.Decode(&config); err != nil {
+	config, err := export.Float32Config(data)
+	if err != nil {
 		return nil, err
 	}
 	names, ids := map[int]string{}, map[string]int{}
@@ -171,7 +134,6 @@ func labeledConfig(data []byte, labels []string, head *adapter.Head) ([]byte, er
 		delete(config, stale)
 	}
 	config["id2label"], config["label2id"], config["problem_type"] = names, ids, "single_label_classification"
-	config["dtype"], config["torch_dtype"] = "float32", "float32"
 	if head.MultiLabel {
 		config["problem_type"], config["thresholds"] = "multi_label_classification", head.Thresholds
 		if head.Thresholds == nil {

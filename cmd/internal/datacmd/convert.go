@@ -58,6 +58,9 @@ func convertCommand() *cli.Command {
 			return err
 		}
 		for _, task := range f.tasks {
+			if task.Conversational() {
+				return cmd.Usagef("task %s holds conversations, which have no source and target columns", task)
+			}
 			dir := out
 			if len(f.tasks) > 1 {
 				dir = filepath.Join(out, task.Title())

@@ -90,6 +90,11 @@ func (f *previewFlags) preview(
 			}
 			continue
 		}
+		for i := 0; task.Conversational() && i < split.Len(); i++ {
+			if err := enc.Check(split.At(i)); err != nil {
+				return fmt.Errorf("%s: %w", split.At(i).Location, err)
+			}
+		}
 		if trained == nil { // Only the first split's examples are shown.
 			for i := range min(f.show, split.Len()) {
 				if _, err := io.WriteString(w, formatExample(split.At(i), truncated, tok)); err != nil {

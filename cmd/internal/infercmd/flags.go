@@ -48,17 +48,8 @@ func (f *pipelineFlags) check(ctx context.Context, cmd *cli.Command, stderr io.W
 	if f.options, err = f.device.Options(cmd); err != nil {
 		return err
 	}
-	if args := cmd.Args(); len(args) > 0 {
-		if f.adapter != "" {
-			return cmd.Usagef("unexpected argument %q; pass either RUN or --adapter", args[0])
-		}
-		f.adapter = args[0]
-		if err := models.CheckRun(f.adapter); err != nil {
-			return cmd.Usagef("%s: %s", args[0], err)
-		}
-	}
-	if f.adapter == "" {
-		return nil
+	if f.adapter, err = models.RunArg(cmd, f.adapter); err != nil || f.adapter == "" {
+		return err
 	}
 	if f.adapter, err = models.FindRun(ctx, f.adapter, stderr); err != nil {
 		return err

@@ -110,12 +110,7 @@ func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writ
 		return err
 	}
 	if f.adapter != "" { // RUN is served under its base name.
-		run, err := filepath.Abs(cmd.Args()[0])
-		if err != nil {
-			return err
-		}
-		name := strings.TrimSuffix(filepath.Base(run), ".safetensors")
-		name = strings.Join(strings.FieldsFunc(name, func(c rune) bool {
+		name := strings.Join(strings.FieldsFunc(models.RunName(cmd.Arg(0)), func(c rune) bool {
 			return c == '=' || httpapi.CheckName(string(c)) != nil
 		}), "-")
 		if err := httpapi.CheckName(name); err != nil {

@@ -1,7 +1,6 @@
 package jobflags
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -15,10 +14,14 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
+// messagesColumn is the usual name of a column of conversations.
+const messagesColumn = "messages"
+
 // columnFlags defines a task without a task config.
 type columnFlags struct {
 	text                 []string
 	label, target, names string
+	messages             string
 	dialect              dataset.Dialect
 	flagNames            []string
 	// needsHoldout is set if an ignored validation file would take the place of the holdout.
@@ -30,6 +33,8 @@ func (f *Flags) bindColumns() {
 	g.Strings(&c.text, "text-column", "read the input from column `NAME`; may be repeated")
 	g.String(&c.label, "label-column", "predict the labels in column `NAME`", oneColumn(&c.label))
 	g.String(&c.target, "target-column", "generate the text in column `NAME`", oneColumn(&c.target))
+	g.String(&c.messages, "messages-column", "learn the assistant's turns of the conversations in column `NAME`",
+		cli.NotEmpty).DefaultText(messagesColumn + ", if the file has it")
 	g.String(&c.names, "columns", "assign comma-separated `NAMES` to the columns of a file without a header")
 	g.String(&c.dialect.Delimiter, "delimiter", "split fields at `CHARACTER`").DefaultText("detected")
 	g.Choice(&c.dialect.Quoting, "quoting", "parse quotes as in CSV, or literally", "csv", "none").
@@ -51,36 +56,71 @@ func oneColumn(current *string) cli.Check[string] {
 
 func (f *Flags) hasColumns() bool { return slices.ContainsFunc(f.columns.flagNames, f.cmd.Changed) }
 
-// inferTask builds the task config from the column flags and the training data.
-func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) error {
-	c, s := f.columns, f.settings
-	switch {
-	case f.cmd.Changed("task"):
-		return f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
-	case s.Data == "" || len(c.text) == 0 || (c.label == "") == (c.target == ""):
-		return f.cmd.Usagef("pass --data, --text-column, and either --label-column or --target-column")
-	case s.Model == "" && c.label == "":
-		return f.cmd.Usagef("--model is missing; pass a model that generates text, such as google/flan-t5-small")
-	case slices.Contains(c.text, c.label+c.target):
-		return f.cmd.Usagef("column %q is both an input and the answer; choose different columns", c.label+c.target)
-	case strings.ContainsAny(strings.Join(c.text, ""), "{}"):
-		return f.cmd.Usagef("--text-column needs a name without braces; rename the column")
-	}
+// checkColumns validates the column flags, and selects the conversations of a file if there are no
+// others.
+func (f *Flags) checkColumns() error {
+	c, s := &f.columns, f.settings
 	if c.dialect.Delimiter == `\t` {
 		c.dialect.Delimiter = "\t"
 	}
-	d := dataset.TaskConfig{Name: "custom", Answer: cmp.Or(c.label, c.target), Dialect: c.dialect}
+	if c.dialect.Columns = nil; c.names != "" {
+		for name := range strings.SplitSeq(c.names, ",") {
+			c.dialect.Columns = append(c.dialect.Columns, strings.TrimSpace(name))
+		}
+	}
+	answer, isFile := c.label+c.target, dataset.IsDataFile(s.Data)
+	switch {
+	case f.cmd.Changed("task"):
+		return f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
+	case s.Data == "":
+		return f.cmd.Usagef("--data is missing; pass the file that has these columns")
+	case isFile && cli.ExistingFile(s.Data) != nil:
+		return f.cmd.Usagef("--data %s: no such file; pass the path of the training file", s.Data)
+	case c.messages != "" && len(c.text)+len(answer) > 0:
+		return f.cmd.Usagef("--messages-column holds both the input and the answer; omit the other column flags")
+	case c.label != "" && c.target != "":
+		return f.cmd.Usagef("pass --label-column to classify or --target-column to generate text, but not both")
+	case c.messages == "" && (len(c.text) == 0 || answer == ""):
+		const remedy = "pass --text-column NAME, and --label-column NAME to classify or --target-column NAME to " +
+			"generate text"
+		if !isFile {
+			return f.cmd.Usagef(remedy)
+		}
+		names, err := dataset.Columns(s.Data, c.dialect)
+		if err != nil {
+			return err
+		}
+		if len(c.text)+len(answer) > 0 || !slices.Contains(names, messagesColumn) {
+			return f.cmd.Usagef("%s has the columns %.40q; %s", s.Data, names[:min(len(names), 20)], remedy)
+		}
+		c.messages = messagesColumn
+	}
+	switch {
+	case s.Model == "" && c.messages != "":
+		return f.cmd.Usagef("--model is missing; pass a chat model, such as HuggingFaceTB/SmolLM2-135M-Instruct")
+	case s.Model == "" && c.label == "":
+		return f.cmd.Usagef("--model is missing; pass a model that generates text, such as google/flan-t5-small")
+	case slices.Contains(c.text, answer):
+		return f.cmd.Usagef("column %q is both an input and the answer; choose different columns", answer)
+	case strings.ContainsAny(strings.Join(c.text, "")+c.messages, "{}"):
+		return f.cmd.Usagef("an input column needs a name without braces; rename the column")
+	}
+	return nil
+}
+
+// inferTask builds the task config from the column flags and the training data.
+func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) error {
+	if err := f.checkColumns(); err != nil {
+		return err
+	}
+	c, s := f.columns, f.settings
+	d := dataset.TaskConfig{Name: "custom", Answer: c.label + c.target, Messages: c.messages, Dialect: c.dialect}
 	var parts []string
 	for _, name := range c.text {
 		parts = append(parts, name+": {"+name+"}")
 	}
 	if d.Source = strings.Join(parts, " "); len(parts) == 1 {
 		d.Source = "{" + c.text[0] + "}"
-	}
-	if c.names != "" {
-		for name := range strings.SplitSeq(c.names, ",") {
-			d.Columns = append(d.Columns, strings.TrimSpace(name))
-		}
 	}
 	file := ""
 	if dataset.IsDataFile(s.Data) {

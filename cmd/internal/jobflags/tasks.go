@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 )
@@ -57,8 +58,13 @@ func (f *Flags) readTasks(ctx context.Context, log *slog.Logger, w io.Writer) er
 	if !f.hasTask {
 		return nil
 	}
-	if f.hasColumns() {
+	isFile := dataset.IsDataFile(f.settings.Data) && cli.ExistingDir(f.settings.Data) != nil
+	if f.hasColumns() || isFile && !f.cmd.Changed("task") {
 		return f.inferTask(ctx, log, w)
+	}
+	if isFile {
+		return f.cmd.Usagef("--data %s is a file, but --task finds its splits in a directory; pass the directory, or "+
+			"replace --task with --text-column and --label-column or --target-column", f.settings.Data)
 	}
 	t, err := ReadTasks(f.settings.Task)
 	if err != nil {

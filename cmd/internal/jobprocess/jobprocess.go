@@ -15,6 +15,8 @@ import (
 	"syscall"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/subprocess"
 )
 
 // subprocessArg is the subprocess's first argument. The second is its memory limit in bytes.
@@ -24,15 +26,16 @@ const subprocessArg = "internal-job-process"
 var supported bool
 
 // MainIfSubprocess serves a job and exits if a [Starter] started this process. Call it first in
-// main.
+// main. It includes [tokenizer.MainIfSubprocess], because a job opens a tokenizer.
 func MainIfSubprocess() {
+	tokenizer.MainIfSubprocess()
 	if supported = true; len(os.Args) != 3 || os.Args[1] != subprocessArg {
 		return
 	}
 	signal.Ignore(os.Interrupt, syscall.SIGTERM) // The parent still needs it while it shuts down.
 	limit, err := strconv.ParseInt(os.Args[2], 10, 64)
 	if err == nil {
-		err = limitMemory(limit)
+		err = subprocess.LimitMemory(limit)
 	}
 	if err != nil {
 		panic(err)
@@ -68,7 +71,7 @@ func Starter(limit int64) func() (io.ReadWriteCloser, error) {
 		return nil
 	}
 	return func() (io.ReadWriteCloser, error) {
-		self, err := executable()
+		self, err := subprocess.Executable()
 		if err != nil {
 			return nil, err
 		}

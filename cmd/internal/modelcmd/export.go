@@ -5,23 +5,36 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
+	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/export"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/sentence"
 	"github.com/dptune/dpt/model/tiny"
 )
 
+// These are the values of --format.
+const (
+	formatPEFT   = "peft"
+	formatMerged = "merged"
+	formatGGUF   = "gguf"
+)
+
 type exportFlags struct {
 	adapter   string
+	format    string
 	out       string
 	model     string
 	baseModel string
@@ -31,70 +44,118 @@ type exportFlags struct {
 // Export returns the "dpt export" command.
 func Export() *cli.Command {
 	var f exportFlags
-	cmd := cli.NewCommand("dpt export", "--adapter FILE --out DIR",
-		"Export an adapter for a standard Python loader. A classifier with a linear head becomes a complete "+
-			"sentence-transformers model, with any LoRA merged. Any other adapter is written for Hugging Face PEFT.")
-	cmd.Short = "Export an adapter to PEFT or sentence-transformers"
-	cmd.Notes = "No standard loader can run a prompt together with a linear head; train with --method head or " +
-		"lora instead. A non-empty --out requires --force, which overwrites the exported files and keeps all others."
-	cmd.Examples = []cli.Example{{
-		Command: "dpt export --adapter runs/r1/final.safetensors --out final --base-model google-t5/t5-large",
-	}, {
-		Command: "dpt export --adapter runs/classifier --out classifier",
-	}}
+	cmd := cli.NewCommand("dpt export", "RUN [--format peft|merged|gguf] [--out PATH]",
+		"Export the adapter of RUN, which is a run directory or an adapter, and print the path of the result.")
+	cmd.Short = "Export for PEFT, Transformers, llama.cpp or Ollama"
+	cmd.Notes = "merged and gguf are complete float32 models with the tokenizer and any LoRA merged into the " +
+		"weights. A classifier with a linear head is a sentence-transformers model. gguf needs a decoder-only " +
+		"model. Prompts cannot be merged; train with --method lora or head instead."
+	cmd.Examples = []cli.Example{
+		{Command: "dpt export runs/support --out support-model"},
+		{Command: "dpt export runs/chat --format gguf --out chat.gguf"},
+	}
+	cmd.MaxArgs = 1
 	g := cmd.Group("Export")
-	g.String(&f.adapter, "adapter", "read the adapter from `FILE`, a run directory or a PEFT directory",
-		func(path string) error { return models.CheckAdapter(models.LocalRun(path)) }).FormerName("prompt").Required()
-	g.String(&f.out, "out", "write to `DIR`", cli.NotEmpty).Required()
+	g.String(&f.adapter, "adapter", "export `RUN`, like the first argument", models.CheckRun).FormerName("prompt")
+	g.Choice(&f.format, "format", "write an adapter for Hugging Face PEFT, a Transformers directory, or a file for "+
+		"llama.cpp and Ollama", formatPEFT, formatMerged, formatGGUF).
+		DefaultText("gguf for FILE.gguf, merged for a linear head, otherwise peft")
+	g.String(&f.out, "out", "write to `PATH`", cli.NotEmpty).DefaultText("NAME-FORMAT or NAME.gguf, named after RUN")
 	g.String(&f.model, "model", "check the adapter against, and read the base model from, "+models.Usage,
-		models.Check).DefaultText("the one that a classifier records")
-	g.String(&f.baseModel, "base-model", "record `NAME` as the base model in the adapter config",
+		models.Check).DefaultText("the adapter's base model")
+	g.String(&f.baseModel, "base-model", "record `NAME` as the base model of a PEFT adapter",
 		cli.NotEmpty).DefaultText("--model")
-	g.Bool(&f.force, "force", "overwrite existing files")
+	g.Bool(&f.force, "force", "overwrite the exported files if they exist, and keep all others")
+	cmd.Hint("merge", "use --format merged")
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		path := models.LocalRun(f.adapter)
-		p, err := adapter.Read(path)
-		if err != nil {
+		var err error
+		if f.adapter, err = models.RunArg(cmd, f.adapter); err != nil {
 			return err
 		}
-		if p.Head != nil && f.model == "" {
-			f.model = hub.NameOf(p.Metadata["base_model"])
+		if f.adapter == "" {
+			return cmd.Usagef("RUN is missing; pass the output directory of dpt train")
 		}
-		if p.DecoderOnly() && f.model == "" { // describeBase would assume a T5.
-			if f.model, err = adapter.BaseModel(path); err != nil || f.model == "" {
-				return cmp.Or(err, fmt.Errorf("adapter %s does not name its model; pass it with --model", f.adapter))
-			}
-		}
-		if p.Prefix != nil && p.Head == nil {
-			return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
-				"model card of the run's adapter directory, or train with --prompt-layers input", f.adapter)
-		}
-		if f.model, err = models.Find(ctx, f.model, cli.DefaultLog().Logger(std.Err), std.Err); err != nil {
+		if err := f.run(ctx, cmd, std.Err); err != nil {
 			return err
 		}
-		if p.Head != nil && p.Mergeable() {
-			return f.exportClassifier(p)
-		}
-		if p.Head != nil {
-			fmt.Fprintln(std.Err, "Warning: no standard loader can run a prompt with a linear head, so only its "+
-				"tensors and model card are written. Use dpt predict or dpt serve, "+
-				"or train with --method head or lora.")
-		}
-		name := cmp.Or(f.baseModel, hub.NameOf(f.model))
-		base, err := describeBase(f.model, p, cli.DefaultLog().Logger(std.Err))
-		if err != nil {
-			return err
-		}
-		return f.writeDir(func(dir string) error { return adapter.ExportPEFT(dir, p, name, base) })
+		_, err = fmt.Fprintln(std.Out, f.out)
+		return err
 	}
 	return cmd
 }
 
-// exportClassifier writes a model of sentence-transformers.
-func (f *exportFlags) exportClassifier(p adapter.File) error {
-	if f.baseModel != "" {
-		return errors.New("--base-model does not apply to a classifier, which includes its base model")
+func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
+	path, err := models.FindRun(ctx, f.adapter, stderr)
+	if err != nil {
+		return err
 	}
+	p, err := adapter.Read(path)
+	if err != nil {
+		return err
+	}
+	if err := f.resolve(cmd, path, p); err != nil {
+		return err
+	}
+	logger := cli.DefaultLog().Logger(stderr)
+	if f.model, err = models.Find(ctx, f.model, logger, stderr); err != nil {
+		return err
+	}
+	if f.format != formatPEFT {
+		return f.exportModel(p, logger)
+	}
+	if p.Head != nil {
+		fmt.Fprintln(stderr, "Warning: PEFT cannot run a linear head, and no standard loader can run a prompt with "+
+			"one, so only its tensors and model card are written. Use dpt predict or dpt serve, "+
+			"or train with --method head or lora and export with --format merged.")
+	}
+	base, err := describeBase(f.model, p, logger)
+	if err != nil {
+		return err
+	}
+	name := cmp.Or(f.baseModel, hub.NameOf(f.model))
+	return f.writeDir(func(dir string) error { return adapter.ExportPEFT(dir, p, name, base) })
+}
+
+// resolve applies the defaults for the adapter p in path, and checks that the format can hold it.
+func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (err error) {
+	switch {
+	case f.format != "":
+	case strings.EqualFold(filepath.Ext(f.out), ".gguf"):
+		f.format = formatGGUF
+	case p.Head != nil && p.Mergeable():
+		f.format = formatMerged
+	default:
+		f.format = formatPEFT
+	}
+	merges := f.format != formatPEFT
+	switch {
+	case p.FineTuned && merges:
+		return fmt.Errorf("%s is already a Transformers model; use that directory", path)
+	case merges && !p.Mergeable():
+		return fmt.Errorf("%s has a prompt, which cannot be merged into the weights; use --format peft, or train "+
+			"with --method lora", f.adapter)
+	case merges && f.baseModel != "":
+		return cmd.Usagef("--base-model does not apply to the format %s, which includes its base model", f.format)
+	case !merges && p.Prefix != nil && p.Head == nil:
+		return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
+			"model card of the run's adapter directory, or train with --prompt-layers input", f.adapter)
+	}
+	if f.out == "" {
+		if f.out = models.RunName(f.adapter) + "-" + f.format; f.format == formatGGUF {
+			f.out = models.RunName(f.adapter) + ".gguf"
+		}
+	}
+	if f.model == "" && (merges || p.Head != nil || p.DecoderOnly()) { // describeBase can assume a T5.
+		f.model, err = adapter.BaseModel(path)
+		if f.model = hub.NameOf(f.model); err == nil && f.model == "" && p.DecoderOnly() {
+			err = fmt.Errorf("adapter %s does not name its model; pass it with --model", f.adapter)
+		}
+	}
+	return err
+}
+
+// exportModel writes the base model with the adapter merged into it.
+func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 	m, files, err := openModel(f.model)
 	if err != nil {
 		return err
@@ -108,11 +169,34 @@ func (f *exportFlags) exportClassifier(p adapter.File) error {
 	if err != nil {
 		return err
 	}
-	if p.Metadata["model_digest"] != fmt.Sprintf("%x", digest) {
+	if own := p.Metadata["model_digest"]; own != "" && own != fmt.Sprintf("%x", digest) {
 		return fmt.Errorf("adapter %s was trained on another model than %s; pass its model with --model",
 			f.adapter, hub.NameOf(m.Name()))
 	}
-	return f.writeDir(func(dir string) error { return sentence.Export(dir, p, arch, m, files) })
+	base := adapter.Model{Base: model.Describe(arch, m).Base, Name: hub.NameOf(m.Name()), Digest: digest}
+	if err := p.Check(base, logger); err != nil {
+		return fmt.Errorf("the adapter does not fit --model: %w", err)
+	}
+	if p.Head != nil && f.format == formatMerged {
+		return f.writeDir(func(dir string) error { return sentence.Export(dir, p, arch, m, files) })
+	}
+	tasks, name, _ := dataset.DescribedTasks(p.Metadata) // The export does not depend on them.
+	for _, task := range tasks {
+		template := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
+		if fields, _ := task.Fields(name); len(fields) != 1 || template != "{"+fields[0]+"}" {
+			logger.Info("format the model's inputs as in training", "task", task.Name(), "template", template)
+		}
+	}
+	if f.format == formatMerged {
+		return f.writeDir(func(dir string) error { return export.Transformers(dir, p.LoRA, m, files) })
+	}
+	if _, err := os.Stat(f.out); err == nil && !f.force {
+		return fmt.Errorf("%s exists; choose another --out, or pass --force", f.out)
+	}
+	if err := cli.NewFile(f.out); err != nil {
+		return fmt.Errorf("--out %s: %w", f.out, err)
+	}
+	return export.GGUF(f.out, models.RunName(f.adapter), p.LoRA, arch, m, files)
 }
 
 // openModel opens the model in dir, or the embedded one if dir is empty.

@@ -190,13 +190,38 @@ func CheckRun(run string) error {
 	return CheckAdapter(LocalRun(run))
 }
 
+// RunArg returns the command's first argument, which must pass CheckRun, or else flag, the value of
+// --adapter.
+func RunArg(cmd *cli.Command, flag string) (string, error) {
+	if len(cmd.Args()) == 0 {
+		return flag, nil
+	}
+	run := cmd.Arg(0)
+	if flag != "" {
+		return "", cmd.Usagef("unexpected argument %q; pass either RUN or --adapter", run)
+	}
+	if err := CheckRun(run); err != nil {
+		return "", cmd.Usagef("%s: %s", run, err)
+	}
+	return run, nil
+}
+
+// RunName returns the base name of a run directory or an adapter, without its extension.
+func RunName(run string) string {
+	if abs, err := filepath.Abs(run); err == nil {
+		run = abs
+	}
+	return strings.TrimSuffix(filepath.Base(run), ".safetensors")
+}
+
 // CheckAdapter checks for a file, or the directory of a PEFT adapter.
 func CheckAdapter(path string) error {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		return cli.ExistingFile(path)
 	}
 	if !adapter.IsPEFT(path) {
-		return errors.New("found a directory, want a file or the directory of a PEFT adapter")
+		return errors.New("found a directory without an adapter, want the output directory of a run that has saved " +
+			"one, an adapter's file, or a PEFT directory")
 	}
 	return nil
 }

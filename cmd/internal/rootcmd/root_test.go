@@ -45,14 +45,14 @@ func TestUsageErrors(t *testing.T) {
 		{"eval --task rte --max-target-length 0", "--max-target-length 0: want at least 1"},
 		{"predict --max-target-length 0", "--max-target-length 0: want at least 1"},
 		{"eval " + dir + "/no", "does not exist, want a file, the output directory of a run"},
-		{"predict --adapter " + dir, "found a directory, want a file"},
+		{"predict --adapter " + dir, "found a directory without an adapter"},
 		{"predict --adaptr x", "unknown flag --adaptr, did you mean --adapter?"},
-		{"export --out x", "dpt export: --adapter is missing"},
+		{"export --out x", "dpt export: RUN is missing"},
 		{"certs a", "dpt certs: --out is missing"},
 		{"certs --out x", "dpt certs: no host given"},
 		{"certs --out x a b,c:7", `host "c:7" in b,c:7: found a port, want a DNS name or an IP address`},
 		{"certs --out x a --days 0", "--days 0: want 1 to 36500"},
-		{"export --adapter " + file, "dpt export: --out is missing"},
+		{"export --merge " + file, "use --format merged"},
 	} {
 		code, out, errs := cmdtest.Run(t, nil, strings.Fields(test.args)...)
 		if code != cli.ExitUsage || out != "" || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, test.want) ||

@@ -64,8 +64,8 @@ func decodeJSON(r io.Reader, into any) error {
 
 // invalidJSON converts a decoding error, which may be nil, to a response.
 func invalidJSON(err error) error {
-	if err == nil {
-		return nil
+	if _, converted := errors.AsType[*statusError](err); err == nil || converted {
+		return err
 	}
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
 		return badRequest("unknown field %s; /openapi.yaml lists the supported ones", name)

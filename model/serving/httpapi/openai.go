@@ -7,11 +7,16 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/pipeline"
 )
+
+// maxMessages bounds the length of a conversation.
+const maxMessages = 1024
 
 // completion is the body of /v1/completions and /v1/chat/completions. See also openAIOptions.
 type completion struct {
@@ -33,6 +38,17 @@ type completion struct {
 type message struct {
 	Role    string  `json:"role,omitempty"`
 	Content content `json:"content"`
+}
+
+// UnmarshalJSON implements json.Unmarshaler. Clients send a reply back with all of its optional
+// fields, so those that are null are ignored.
+func (m *message) UnmarshalJSON(data []byte) error {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(data, &fields); err != nil {
+		return err
+	}
+	type plain message
+	return messageOptions.decode(fields, (*plain)(m))
 }
 
 // content is a string, which a request may split into a list of text parts.
@@ -93,12 +109,10 @@ func (c *completion) request(chat bool) (t textRequest, err error) {
 		return t, badRequest("max_tokens and max_completion_tokens differ; set only one")
 	case c.TopP != nil && !(*c.TopP > 0 && *c.TopP <= 1):
 		return t, badRequest("top_p is %v, want more than 0, and at most 1", *c.TopP)
-	case chat && (len(c.Messages) != 1 || c.Messages[0].Role != "user"):
-		return t, badRequest("adapters do not support conversations; send exactly one user message")
-	case chat && c.Messages[0].Content == "":
-		return t, badRequest("the message has no content")
 	case chat:
-		t.texts = []string{string(c.Messages[0].Content)}
+		if t.messages, err = conversation(c.Messages); err != nil {
+			return t, err
+		}
 	case err != nil || len(t.texts) == 0:
 		return t, badRequest("prompt must be a string or a list of strings")
 	}
@@ -113,6 +127,26 @@ func (c *completion) request(chat bool) (t textRequest, err error) {
 	}
 	t.stops, err = stringList("stop", c.Stop)
 	return t, err
+}
+
+// conversation validates the messages of a request and converts them.
+func conversation(messages []message) (out []tokenizer.Message, _ error) {
+	if len(messages) == 0 || len(messages) > maxMessages {
+		return nil, badRequest("messages has %d elements, want 1 to %d", len(messages), maxMessages)
+	}
+	for i, m := range messages {
+		if m.Role == "developer" { // This is OpenAI's newer name for it.
+			m.Role = tokenizer.System
+		}
+		if !slices.Contains(tokenizer.Roles(), m.Role) {
+			return nil, badRequest("message %d has the role %.40q, want system, user or assistant", i, m.Role)
+		}
+		if m.Role == tokenizer.User && m.Content == "" {
+			return nil, badRequest("message %d has no content", i)
+		}
+		out = append(out, tokenizer.Message{Role: m.Role, Content: string(m.Content)})
+	}
+	return out, nil
 }
 
 // complete serves completions and chat completions.

@@ -82,7 +82,7 @@ paths:
   /v1/chat/completions:
     post:
       operationId: chat
-      summary: Answer one user message (OpenAI)
+      summary: Reply to a conversation, or to one user message if the model is not decoder-only (OpenAI)
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/CompletionRequest"}}}
@@ -206,13 +206,13 @@ components:
         truncated: {$ref: "#/components/schemas/Truncated"}
     Message:
       type: object
-      properties: {role: {enum: [user, assistant]}, content: {type: [string, array]}}
+      properties: {role: {enum: [system, developer, user, assistant]}, content: {type: [string, array]}}
     CompletionRequest:
       type: object
       properties:
         model: {type: string, description: Name of the adapter}
         prompt: {$ref: "#/components/schemas/Texts"}
-        messages: {type: array, maxItems: 1, items: {$ref: "#/components/schemas/Message"}}
+        messages: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Message"}}
         max_tokens: {type: integer, minimum: 1}
         max_completion_tokens: {type: integer, minimum: 1}
         temperature: {type: number, minimum: 0, default: 0}

@@ -26,6 +26,8 @@ var openAIOptions = unsupported{
 	"user": {anyValue}, "safety_identifier": {anyValue}, "prompt_cache_key": {anyValue},
 }
 
+var messageOptions = unsupported{"tool_calls": {"[]"}, "annotations": {"[]"}}
+
 var huggingFaceOptions = unsupported{
 	"best_of": {"1"}, "frequency_penalty": {"0"}, "repetition_penalty": {"1"}, "typical_p": {"1"},
 	"decoder_input_details": {"false"}, "top_n_tokens": {"0"}, "watermark": {"false"},

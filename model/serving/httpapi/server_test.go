@@ -62,7 +62,9 @@ type fixture struct {
 	backbone *model.Backbone
 }
 
-func serve(t testing.TB, change func(*Options)) *fixture {
+func serve(t testing.TB, change func(*Options)) *fixture { return serveModel(t, modelDir, change) }
+
+func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 	t.Helper()
 	b, err := model.Open(modelDir, model.Options{Threads: 1, MaxMemory: 16 << 20})
 	if err != nil {

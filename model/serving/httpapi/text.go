@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 )
@@ -22,6 +23,7 @@ const (
 // textRequest is a request of the OpenAI or Hugging Face API, whose inputs are plain texts.
 type textRequest struct {
 	texts, stops  []string
+	messages      []tokenizer.Message // messages replaces texts in a chat.
 	maxTokens     *int
 	maxTokensName string
 	generation    pipeline.GenerationConfig
@@ -53,8 +55,17 @@ func (s *Server) prepare(ctx context.Context, p *Adapter, t *textRequest) (err e
 		return err
 	}
 	schema := t.adapter.schemas[0]
-	if err := s.Batcher.CheckSize(len(t.texts), len(schema.Labels)); err != nil {
+	if err := s.Batcher.CheckSize(max(1, len(t.texts)), len(schema.Labels)); err != nil {
 		return err
+	}
+	if t.messages != nil {
+		in, err := t.pre.Chat(schema, t.messages)
+		if err == nil {
+			t.inputs, err = append(t.inputs, in), in.Check()
+		}
+		if err != nil {
+			return badRequest("%v", err)
+		}
 	}
 	for i, text := range t.texts {
 		if ctx.Err() != nil {

@@ -1,0 +1,79 @@
+package rootcmd
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/dataset/tokenizer"
+)
+
+const chatModel = "../../../model/parity/testdata/decoders/llama3"
+
+// writeConversations returns a file of conversations with two exchanges each.
+func writeConversations(t *testing.T) string {
+	var rows string
+	for i := range 12 {
+		rows += fmt.Sprintf(`{"messages": [{"role": "system", "content": "s"}, {"role": "user", "content": "q%d"}, `+
+			`{"role": "assistant", "content": " yes "}, {"role": "user", "content": "why"}, `+
+			`{"role": "assistant", "content": "so"}]}`+"\n", i)
+	}
+	return cmdtest.WriteFile(t, t.TempDir(), "chats.jsonl", rows)
+}
+
+func TestConversationLossCoversOnlyTheReplies(t *testing.T) {
+	tok, err := tokenizer.Open(chatModel)
+	if err != nil {
+		t.Fatal(err)
+	}
+	out := cmdtest.MustRun(t, nil, "data", "batches", "--model", chatModel, "--data", writeConversations(t))
+	target := cmdtest.JSONLines[struct{ Target []int32 }](t, out)[0].Target
+	want := tok.Encode("yes<|im_end|>")
+	for _, id := range tok.Encode("\n<|im_start|>user\nwhy<|im_end|>\n<|im_start|>assistant\n<think>") {
+		want = append(want, ^id)
+	}
+	if want = append(want, tok.Encode("so<|im_end|>")...); !slices.Equal(target, want) {
+		t.Errorf("got the target %v, want %v", target, want)
+	}
+}
+
+func TestConversationsTrainAndExport(t *testing.T) {
+	data, dir := writeConversations(t), t.TempDir()
+	run, merged, gguf := filepath.Join(dir, "run"), filepath.Join(dir, "merged"), filepath.Join(dir, "m.gguf")
+	cmdtest.MustRun(t, nil, "train", "--model", chatModel, "--data", data, "--method", "lora", "--out", run,
+		"--steps", "4", "--lr", "0.05", "--threads", "1", "--max-target-length", "8")
+	cmdtest.MustRun(t, nil, "export", run, "--format", "merged", "--out", merged)
+	task := cmdtest.WriteFile(t, dir, "task.toml", "name = 'chat'\nmessages = 'messages'")
+	loss := func(args ...string) float64 {
+		_, out, errs := cmdtest.RunExact(t, nil, append(args, "--data", data, "--max-target-length", "1")...)
+		if out == "" {
+			t.Fatal(errs)
+		}
+		return cmdtest.JSONLines[struct{ Loss float64 }](t, out)[0].Loss
+	}
+	want, base := loss("eval", run), loss("eval", "--model", chatModel, "--task", task)
+	got := loss("eval", "--model", merged, "--task", task)
+	if !cmdtest.Near(got, want, 1e-4) || cmdtest.Near(base, want, 0.01) {
+		t.Errorf("got a loss of %v, want the adapter's %v and not the base model's %v", got, want, base)
+	}
+
+	cmdtest.MustRun(t, nil, "export", run, "--out", gguf)
+	if file, err := os.ReadFile(gguf); err != nil || !strings.HasPrefix(string(file), "GGUF") {
+		t.Errorf("--out FILE.gguf did not select the format (%v)", err)
+	}
+	prompt, args := decoderJob(t, "--method", "dpt")
+	cmdtest.MustRun(t, nil, args...)
+	for want, args := range map[string][]string{
+		"--force":            {"export", run, "--out", gguf},
+		"--method lora":      {"export", prompt, "--format", "merged"},
+		"decoder-only model": {"train", "--model", cmdtest.ModelDir, "--data", data, "--out", filepath.Join(dir, "t5")},
+	} {
+		if code, _, errs := cmdtest.RunExact(t, nil, args...); code == 0 || !strings.Contains(errs, want) {
+			t.Errorf("%q: got exit status %d and %q, want an error with %q", args, code, errs, want)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package dataset
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/rows"
+	"github.com/dptune/dpt/dataset/tokenizer"
+)
+
+// withMessages makes the field of a conversation both the source and the answer.
+func (d TaskConfig) withMessages() (TaskConfig, error) {
+	if d.Messages != "" {
+		source := "{" + d.Messages + "}"
+		if cmp.Or(d.Source, source) != source || cmp.Or(d.Answer, d.Messages) != d.Messages ||
+			len(d.Labels)+len(d.Templates) > 0 || d.Rules != "" {
+			return d, errors.New("messages cannot be combined with source, answer, labels, rules or templates")
+		}
+		d.Source, d.Answer = source, d.Messages
+	}
+	return d, nil
+}
+
+// Conversational reports whether the task's rows are conversations.
+func (t Task) Conversational() bool { return t.spec != nil && t.spec.Messages != "" }
+
+// Conversation returns the unlabeled example that asks for a reply to the messages.
+func Conversation(messages []tokenizer.Message) Example {
+	lines := make([]string, len(messages))
+	for i, m := range messages {
+		lines[i] = m.Role + ": " + m.Content
+	}
+	return Example{Source: strings.Join(lines, "\n"), Messages: messages, Label: -1}
+}
+
+// parseConversation adds the example for a row of a conversational task. During inference, a text
+// may stand for one message of the user.
+func parseConversation(b *builder, o rows.Object) {
+	field := b.spec.Messages
+	var text string
+	if raw, _ := o.Find(field); b.inference && json.Unmarshal(raw, &text) == nil && text != "" && text[0] != '[' {
+		b.eval = append(b.eval, Conversation([]tokenizer.Message{{Role: tokenizer.User, Content: text}}))
+		return
+	}
+	history, reply := readConversation(o, field)
+	if reply == "" && !b.inference && b.split != splitTest {
+		o.Fail("field %q does not end with a message of the assistant; add the reply, or remove the last message",
+			field)
+	}
+	if b.checkLabel(o, field, reply != "", "a reply"); !o.OK() {
+		return
+	}
+	e := Conversation(history)
+	if e.ID, e.Location = b.id(b.rowID(o)), b.location(); reply != "" {
+		e.Target, e.Answers = reply, []string{reply}
+		b.train = append(b.train, e)
+	}
+	b.eval = append(b.eval, e)
+}
+
+// readConversation returns the messages in a field up to the user's last, and the assistant's reply
+// to it, if any. The list may be JSON in a string, as in a CSV file.
+func readConversation(o rows.Object, field string) (history []tokenizer.Message, reply string) {
+	raw, ok := o.Find(field)
+	if !ok {
+		o.Fail("field %q is missing, want a list of messages; the row has %s", field, o.FieldNames())
+		return nil, ""
+	}
+	if text, _ := rows.PlainText(raw); strings.HasPrefix(text, "[") && json.Valid([]byte(text)) {
+		raw = []byte(text)
+	}
+	o.Fields = map[string]json.RawMessage{field: raw}
+	for _, item := range o.Objects(field) {
+		m := tokenizer.Message{Role: item.Text("role"), Content: item.Text("content")}
+		if !slices.Contains(tokenizer.Roles(), m.Role) {
+			o.Fail("field %q is %s, want system, user or assistant", item.Path("role"), rows.Clip(m.Role))
+		}
+		if m.Role == tokenizer.Assistant && m.Content == "" {
+			o.Fail("field %q is empty; write the reply, or remove the row", item.Path("content"))
+		}
+		for _, key := range slices.Sorted(maps.Keys(item.Fields)) {
+			if key != "role" && key != "content" && item.Has(key) {
+				o.Fail("field %q is not supported; keep only role and content", item.Path(key))
+			}
+		}
+		history = append(history, m)
+	}
+	if n := len(history); n > 0 && history[n-1].Role == tokenizer.Assistant {
+		history, reply = history[:n-1], history[n-1].Content
+	}
+	if n := len(history); n == 0 || history[n-1].Role != tokenizer.User {
+		o.Fail("field %q must end with a message of the user and the assistant's reply", field)
+	}
+	return history, reply
+}

@@ -1,0 +1,14 @@
+//go:build !linux
+
+package subprocess
+
+import "os"
+
+// Executable names the running program.
+func Executable() (string, error) { return os.Executable() }
+
+// LimitMemory does nothing on this platform.
+func LimitMemory(int64) error { return nil }
+
+// LimitRemaining does nothing on this platform.
+func LimitRemaining(_, _ int64) error { return nil }

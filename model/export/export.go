@@ -1,0 +1,128 @@
+// Package export writes a model with a LoRA merged into its weights, for Transformers or llama.cpp.
+// The weights are float32, because rounding to 16 bits would lose part of a small update. Package
+// sentence exports classifiers.
+package export
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/gguf"
+	"github.com/dptune/dpt/model/nn"
+)
+
+// Merge returns the tensors of ckpt with a LoRA, which may be nil, added to them. Their elements
+// are computed when they are written. rename returns the name that the LoRA and the result use for
+// a stored tensor, or "" to omit it.
+func Merge(ckpt *checkpoint.Model, lora *adapter.LoRA, rename func(string) string) ([]checkpoint.Tensor, error) {
+	pending := map[string]adapter.Module{}
+	for i := 0; lora != nil && i < len(lora.Modules); i++ {
+		pending[lora.Modules[i].Name+".weight"] = lora.Modules[i]
+	}
+	var tensors []checkpoint.Tensor
+	seen := map[string]bool{"": true}
+	for _, stored := range ckpt.Names() {
+		name, shape := rename(stored), ckpt.Shape(stored)
+		if seen[name] {
+			continue
+		}
+		seen[name] = true
+		m, adapted := pending[name]
+		if adapted = adapted && slices.Equal(shape, []int{m.Out, m.In}); adapted {
+			delete(pending, name)
+		}
+		compute := func() ([]float32, error) {
+			values, err := ckpt.Float32(stored, shape...)
+			if err == nil && adapted {
+				values = lora.Merge(m, values)
+			}
+			return values, err
+		}
+		tensors = append(tensors,
+			checkpoint.Tensor{Name: name, DType: checkpoint.Float32, Shape: shape, Compute: compute})
+	}
+	if left := slices.Sorted(maps.Keys(pending)); len(left) > 0 {
+		return nil, fmt.Errorf("the LoRA for %s fits no tensor of the model", left[0])
+	}
+	return tensors, nil
+}
+
+func sameName(name string) string { return name }
+
+// Transformers writes a model directory to dir. files holds the tokenizer of the model in ckpt.
+func Transformers(dir string, lora *adapter.LoRA, ckpt *checkpoint.Model, files fs.FS) error {
+	tensors, err := Merge(ckpt, lora, sameName)
+	if err != nil {
+		return err
+	}
+	extra := map[string][]byte{}
+	if data := ckpt.File("generation_config.json"); data != nil {
+		extra["generation_config.json"] = data
+	}
+	if err := ReadTokenizer(files, extra); err != nil {
+		return err
+	}
+	config, err := Float32Config(ckpt.Config())
+	if err != nil {
+		return err
+	}
+	data, err := json.MarshalIndent(config, "", "  ")
+	if err != nil {
+		return err
+	}
+	return checkpoint.WriteModel(dir, append(data, '\n'), tensors, extra)
+}
+
+// ReadTokenizer adds the contents of the tokenizer's files to a map, by name.
+func ReadTokenizer(files fs.FS, into map[string][]byte) error {
+	for _, name := range tokenizer.Files() {
+		if data, err := fs.ReadFile(files, name); err == nil {
+			into[name] = data
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// Float32Config parses a config.json, and sets its data type to that of the results of Merge.
+func Float32Config(data []byte) (config map[string]any, _ error) {
+	dec := json.NewDecoder(bytes.NewReader(data))
+	dec.UseNumber() // Transformers rejects 1 in place of 1.0.
+	if err := dec.Decode(&config); err != nil {
+		return nil, err
+	}
+	config["dtype"], config["torch_dtype"] = "float32", "float32"
+	return config, nil
+}
+
+// GGUF writes a decoder-only model with its tokenizer and chat template to the file at path.
+func GGUF(path, name string, lora *adapter.LoRA, arch nn.Architecture, ckpt *checkpoint.Model, files fs.FS) error {
+	family, ok := arch.(gguf.Architecture)
+	if !ok {
+		return fmt.Errorf("GGUF export supports only decoder-only models, not %s; use the format merged",
+			arch.Info().ModelType)
+	}
+	tok, err := tokenizer.OpenFS(files, ckpt.Name())
+	if err != nil {
+		return err
+	}
+	tensors, err := Merge(ckpt, lora, sameName)
+	if err != nil {
+		return err
+	}
+	file := family.GGUF(tensors)
+	file.Metadata["general.name"] = name
+	if err := file.SetTokenizer(tok, arch.Info().VocabSize, arch.Info().EOS); err != nil {
+		return err
+	}
+	return file.Write(path)
+}

@@ -1,0 +1,145 @@
+// Package gguf writes float32 models in version 3 of GGUF, the file format of llama.cpp and Ollama.
+// See https://github.com/ggml-org/ggml/blob/master/docs/gguf.md.
+package gguf
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/model/checkpoint"
+)
+
+// Architecture is a model family that llama.cpp implements.
+type Architecture interface {
+	// GGUF describes the model, and converts its float32 tensors, which have the names of Transformers
+	// and a Compute function.
+	GGUF(tensors []checkpoint.Tensor) File
+}
+
+// File is the content of a GGUF file.
+type File struct {
+	// Metadata holds values of the types string, bool, uint32, float32, []string and []int32.
+	Metadata map[string]any
+	Tensors  []checkpoint.Tensor // Tensors must be float32.
+}
+
+// These are the types of tokens in llama.cpp.
+const (
+	normalToken      = 1
+	controlToken     = 3
+	userDefinedToken = 4
+	unusedToken      = 5
+)
+
+// SetTokenizer adds a byte-level BPE and its chat template. size is the number of the model's
+// embeddings, and generation ends at the tokens in stop.
+func (f *File) SetTokenizer(t tokenizer.Tokenizer, size int, stop []int32) error {
+	v, ok := tokenizer.DescribeBPE(t)
+	if !ok || len(v.Pieces) > size {
+		return errors.New("the tokenizer is not one for this model")
+	}
+	// llama.cpp infers from the name of the pre-tokenizer whether whole words skip the merges.
+	pre := map[string]string{"gpt2": "gpt-2", "smollm": "smollm", "llama3": "llama-bpe", "qwen": "qwen2"}[v.Splitter]
+	if v.WholeWords != (pre == "llama-bpe") {
+		return fmt.Errorf("llama.cpp has no %s tokenizer with ignore_merges %t; use the format merged",
+			pre, v.WholeWords)
+	}
+	kinds := slices.Repeat([]int32{normalToken}, len(v.Pieces))
+	for id, special := range v.Added {
+		if kinds[id] = userDefinedToken; special {
+			kinds[id] = controlToken
+		}
+	}
+	for id := len(v.Pieces); id < size; id++ {
+		v.Pieces, kinds = append(v.Pieces, fmt.Sprintf("[PAD%d]", id)), append(kinds, unusedToken)
+	}
+	m := f.Metadata
+	m["tokenizer.ggml.model"], m["tokenizer.ggml.pre"] = "gpt2", pre
+	m["tokenizer.ggml.tokens"], m["tokenizer.ggml.token_type"], m["tokenizer.ggml.merges"] = v.Pieces, kinds, v.Merges
+	m["tokenizer.ggml.eos_token_id"], m["tokenizer.ggml.add_bos_token"] = uint32(t.EOSID()), v.AddBOS
+	if v.BOS >= 0 {
+		m["tokenizer.ggml.bos_token_id"] = uint32(v.BOS)
+	}
+	// The format has room for two more stop tokens. llama.cpp also recognizes common ones by name.
+	others := slices.DeleteFunc(slices.Clone(stop), func(id int32) bool { return id == t.EOSID() })
+	for i, key := range []string{"tokenizer.ggml.eot_token_id", "tokenizer.ggml.eom_token_id"}[:min(2, len(others))] {
+		m[key] = uint32(others[i])
+	}
+	if v.ChatTemplate != "" {
+		m["tokenizer.chat_template"] = v.ChatTemplate
+	}
+	return nil
+}
+
+// alignment is the format's default alignment of tensor data, in bytes.
+const alignment = 32
+
+func padding(size uint64) uint64 { return -size % alignment }
+
+var le = binary.LittleEndian
+
+// Write atomically writes the file. The output depends only on the content.
+func (f *File) Write(path string) error {
+	const version, typeF32 = 3, 0
+	header := le.AppendUint32([]byte("GGUF"), version)
+	header = le.AppendUint64(le.AppendUint64(header, uint64(len(f.Tensors))), uint64(len(f.Metadata)))
+	for _, key := range slices.Sorted(maps.Keys(f.Metadata)) {
+		header = appendValue(appendString(header, key), f.Metadata[key])
+	}
+	var offset uint64
+	sizes := make([]uint64, len(f.Tensors))
+	for i, t := range f.Tensors {
+		header, sizes[i] = le.AppendUint32(appendString(header, t.Name), uint32(len(t.Shape))), 4
+		for _, n := range slices.Backward(t.Shape) { // The fastest dimension comes first.
+			header, sizes[i] = le.AppendUint64(header, uint64(n)), sizes[i]*uint64(n)
+		}
+		header = le.AppendUint64(le.AppendUint32(header, typeF32), offset)
+		offset += sizes[i] + padding(sizes[i])
+	}
+	return fsutil.WriteAtomic(path, func(w io.Writer) error {
+		_, err := w.Write(append(header, make([]byte, padding(uint64(len(header))))...))
+		for i := 0; err == nil && i < len(f.Tensors); i++ {
+			if err = f.Tensors[i].WriteData(w); err == nil {
+				_, err = w.Write(make([]byte, padding(sizes[i])))
+			}
+		}
+		return err
+	})
+}
+
+func appendString(b []byte, s string) []byte { return append(le.AppendUint64(b, uint64(len(s))), s...) }
+
+// appendValue appends the type and the encoding of a metadata value.
+func appendValue(b []byte, value any) []byte {
+	const typeUint32, typeInt32, typeFloat32, typeBool, typeString, typeArray = 4, 5, 6, 7, 8, 9
+	array := func(kind uint32, n int) []byte {
+		return le.AppendUint64(le.AppendUint32(le.AppendUint32(b, typeArray), kind), uint64(n))
+	}
+	switch v := value.(type) {
+	case uint32:
+		return le.AppendUint32(le.AppendUint32(b, typeUint32), v)
+	case float32:
+		return le.AppendUint32(le.AppendUint32(b, typeFloat32), math.Float32bits(v))
+	case string:
+		return appendString(le.AppendUint32(b, typeString), v)
+	case bool:
+		b, _ = binary.Append(le.AppendUint32(b, typeBool), le, v) // The type has a fixed size.
+	case []int32:
+		b, _ = binary.Append(array(typeInt32, len(v)), le, v)
+	case []string:
+		b = array(typeString, len(v))
+		for _, s := range v {
+			b = appendString(b, s)
+		}
+	default:
+		panic(fmt.Sprintf("gguf: metadata of type %T", value))
+	}
+	return b
+}

@@ -1,0 +1,81 @@
+package httpapi
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/prompt"
+)
+
+// exchange is a conversation whose reply has the null fields that the openai client sends back.
+const exchange = `{"role": "developer", "content": "s"}, {"role": "user", "content": "a"},
+	{"role": "assistant", "content": "b", "refusal": null, "tool_calls": null, "annotations": []},
+	{"role": "user", "content": [{"type": "text", "text": "c"}]}`
+
+func TestConversations(t *testing.T) {
+	f := serveModel(t, "../../parity/testdata/decoders/qwen2", func(o *Options) { o.Preprocessor.MaxSource = 200 })
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for i, d := range []dataset.TaskConfig{
+		{Name: "chat", Messages: "messages"}, {Name: "notes", Source: "note: {text}", Answer: "y"},
+	} {
+		task, _ := dataset.NewTask(d)
+		c := prompt.Config{Method: "dpt", Dim: f.backbone.Dim(), Length: 3, Bottleneck: 2}
+		params, _ := c.Init(prompt.Initializer{Seed: uint64(i), Std: 1})
+		file, err := adapter.PromptFile(c, params, dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT))
+		if err == nil {
+			err = f.Library.Set(d.Name, "", file)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		source := f.Preprocessor.Tokenizer.Encode(fmt.Sprintf("<s><|im_start|>system\ns<|im_end|>\n"+
+			"<|im_start|>user\n%sa<|im_end|>\n<|im_start|>assistant\nb<|im_end|>\n"+
+			"<|im_start|>user\n%[1]sc<|im_end|>\n<|im_start|>assistant\n<think>", []string{"", "note: "}[i]))
+		b, err := model.Open(f.backbone.Name(), model.Options{Threads: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		replies, err := b.Infer([][]float32{file.Embeddings}, []model.Query{{Source: source, MaxNew: 4}})
+		if b.Close(); err != nil {
+			t.Fatal(err)
+		}
+		want := f.Preprocessor.Tokenizer.Decode(replies[0].Output)
+		for range 3 {
+			wg.Go(func() {
+				chunks := post[completionResponse](f, "v1/chat/completions", `{"model": "`+d.Name+`", "stream": true,
+					"stream_options": {"include_usage": true}, "messages": [`+exchange+`]}`)
+				var got content
+				for _, c := range chunks[:len(chunks)-1] {
+					got += c.Choices[0].Delta.Content
+				}
+				if n := chunks[len(chunks)-1].Usage.Prompt; string(got) != want || n != len(source) {
+					t.Errorf("%s: got %q for %d tokens, want %q for %d", d.Name, got, n, want, len(source))
+				}
+			})
+		}
+	}
+}
+
+func TestInvalidConversations(t *testing.T) {
+	f := serveTexts(t)
+	for messages, want := range map[string]string{
+		exchange:                                "only decoder-only models",
+		"":                                      "want 1 to",
+		`{"role": "assistant", "content": "a"}`: "role user",
+		`{"role": "tool", "content": "a"}`:      "want system, user or assistant",
+		`{"role": "user", "content": "a", "name": "x"}`:       "unknown field",
+		`{"role": "user", "content": "a", "tool_calls": [1]}`: "tool_calls is not supported",
+	} {
+		code, body := f.send("POST", "v1/chat/completions", `{"model": "notes", "messages": [`+messages+`]}`)
+		if code != http.StatusBadRequest || !strings.Contains(body, want) {
+			t.Errorf("%s: got %d %s, want an error with %q", messages, code, body, want)
+		}
+	}
+}
