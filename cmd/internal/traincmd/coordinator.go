@@ -418,7 +418,8 @@ func checkLocal(secure *auth.Transport, addr string) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(secure.ForPeer(auth.Replica).CheckHost(host), secure.ForPeer(auth.Worker).CheckRole()); err != nil {
+	err = cmp.Or(secure.ForPeer(auth.Replica).CheckHost(host), secure.ForPeer(auth.Worker).CheckRole())
+	if err != nil {
 		return fmt.Errorf("--local: %w", err)
 	}
 	return nil

@@ -25,7 +25,8 @@ func TestEveryMethodRequiresRole(t *testing.T) {
 			names = append(names, s.StreamName)
 		}
 		for _, name := range names {
-			if method := "/" + Server.ServiceName + "/" + name; len(requiredRoles[method]) == 0 && method != joinMethod {
+			method := "/" + Server.ServiceName + "/" + name
+			if len(requiredRoles[method]) == 0 && method != joinMethod {
 				t.Errorf("%s has no required role, so it cannot be called with TLS", method)
 			}
 		}

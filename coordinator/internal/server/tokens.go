@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/connlimit"
@@ -56,7 +57,7 @@ func (s *tokenServer) Create(ctx context.Context, m *coordpb.CreateToken) (*coor
 		return nil, status.Errorf(codes.InvalidArgument, "got a TTL of %d seconds, want 1 to %d", m.TtlSeconds, longest)
 	}
 	token, now := ca.NewToken(), ca.Now().Unix()
-	if err := s.commit(s.srv.node.Propose(entry.TokenCreated(token.ID, token.Digest(), now, m.TtlSeconds))); err != nil {
+	if err := s.commit(entry.TokenCreated(token.ID, token.Digest(), now, m.TtlSeconds)); err != nil {
 		return nil, err
 	}
 	s.srv.logger.Info("join token created", "token", token.ID, "expires", formatUnix(now+m.TtlSeconds))
@@ -71,15 +72,15 @@ func (s *tokenServer) Revoke(ctx context.Context, m *coordpb.RevokeToken) (*coor
 	if _, found := s.srv.token(m.Id); !found {
 		return nil, status.Error(codes.NotFound, "no join token has this ID; list the tokens to find it")
 	}
-	if err := s.commit(s.srv.node.Propose(entry.TokenRevoked(m.Id))); err != nil {
+	if err := s.commit(entry.TokenRevoked(m.Id)); err != nil {
 		return nil, err
 	}
 	s.srv.logger.Info("join token revoked", "token", m.Id)
 	return s.List(ctx, nil)
 }
 
-func (s *tokenServer) commit(p replica.Proposal) error {
-	switch err := p.Wait(); {
+func (s *tokenServer) commit(e *fsmpb.Entry) error {
+	switch err := s.srv.node.Propose(e).Wait(); {
 	case errors.Is(err, replica.ErrDeposed):
 		return s.srv.redirect()
 	case err != nil:
