@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Build archives and Debian packages for amd64 and arm64, an SBOM and checksums in dist/. Run it
-# with "make release". It needs GCC for both architectures (Debian: crossbuild-essential-arm64).
+# with "make release". It needs GCC for both architectures (Debian: crossbuild-essential-arm64)
+# and, like "make gpu", pip or a CUDA toolkit for cuda.h.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -8,8 +9,12 @@ NFPM=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 CYCLONEDX=github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 
 cli=github.com/dptune/dpt/cmd/internal/cli
-# The version defaults to the newest one in the changelog.
-VERSION=${VERSION:-$(grep -m 1 -oP '^## \K[0-9]\S+' CHANGELOG.md)}
+# The version defaults to the changelog's first heading.
+VERSION=${VERSION:-$(grep -m 1 -oP '^## \K\S+' CHANGELOG.md)}
+if [ "$VERSION" = Unreleased ]; then
+  echo 'release: CHANGELOG.md starts with "Unreleased"; give that section a version, or set VERSION' >&2
+  exit 1
+fi
 REVISION=${REVISION:-$(git rev-parse HEAD)}
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 # Debian's versions begin with a digit.
@@ -38,8 +43,21 @@ done
 rm dist/dpt
 git archive HEAD LICENSE ':(glob)*.md' docs deploy ':!deploy/test' ':!deploy/release' | tar -x -C "$shared"
 
+# Include the source files that the documents link to. Those may be documents too.
+missing_targets() {
+  cd "$shared"
+  grep -roP --include='*.md' '\]\(\K[^\s):#]+(?=[)#])' . | while IFS=: read -r page link; do
+    [ -e "$(dirname "$page")/$link" ] || realpath -m --relative-to=. "$(dirname "$page")/$link"
+  done
+}
+previous=
+while targets=$(missing_targets) && [ -n "$targets" ] && [ "$targets" != "$previous" ]; do
+  xargs git archive HEAD ':!*/testdata/*' <<<"$targets" | tar -x -C "$shared"
+  previous=$targets
+done
+
 # Include the licenses of all linked modules.
-go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}' ./cmd/dpt | sort -u |
+go list -tags gpu -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}' ./cmd/dpt | sort -u |
   while read -r module dir; do
     found=0
     for file in "$dir"/{LICENSE,LICENCE,License,license,COPYING,NOTICE}*; do
@@ -51,15 +69,29 @@ go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end
     ((found)) || { echo "release: found no license of $module in $dir, want one to ship with it" >&2; exit 1; }
   done
 
+go build -o dist/toolkit ./model/engine/cuda/internal/toolkit
 for arch in amd64 arm64; do
   name=dpt_${VERSION}_linux_$arch
   echo "release: $name"
   mkdir -p "dist/$name/bin"
-  CGO_ENABLED=1 CC=${compilers[$arch]} GOOS=linux GOARCH=$arch go build -trimpath -buildvcs=false \
-    -ldflags "-s -w -X $cli.version=$VERSION -X $cli.revision=$REVISION" -o "dist/$name/bin/dpt" ./cmd/dpt
+  (
+    export CC=${compilers[$arch]}
+    dist/toolkit -o "bin/cuda/$arch"
+    . "bin/cuda/$arch/env"
+    # gorgonia.org/cu adds the amd64 library directory to every link, which the arm64 linker skips.
+    CGO_ENABLED=1 GOOS=linux GOARCH=$arch go build -tags gpu -trimpath -buildvcs=false -o "dist/$name/bin/dpt" \
+      -ldflags "-s -w -X $cli.version=$VERSION -X $cli.revision=$REVISION -extldflags=-Wl,--no-warn-search-mismatch" \
+      ./cmd/dpt
+  )
+  # The program must start without NVIDIA's libraries, so it may link only to glibc.
+  if readelf --dynamic "dist/$name/bin/dpt" | grep NEEDED | grep -vE '\[(lib(c|m|dl|pthread|resolv)\.so|ld-linux)'; then
+    echo "release: $name links to the libraries above, want only glibc" >&2
+    exit 1
+  fi
   ln -s dpt "dist/$name/bin/dpt-coord"
   ln -s dpt "dist/$name/bin/dpt-worker"
   cp -r "$shared"/. "dist/$name"
+  go test -vet=off -count=1 ./internal/e2e/docs -run '^TestLinks$' -root "$PWD/dist/$name"
   tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
     -C dist -c "$name" | gzip -n >"dist/$name.tar.gz"
   ln -sfn "$name" dist/content
@@ -67,7 +99,14 @@ for arch in amd64 arm64; do
   ARCH=$arch GLIBC=$glibc go run "$NFPM" package --config deploy/release/nfpm.yaml --packager deb --target dist/
   rm -r dist/content "dist/$name"
 done
-rm -r "$shared"
-go run "$CYCLONEDX" app -json -licenses -noserial -main cmd/dpt -output "dist/dpt_$VERSION.cdx.json" .
+rm -r "$shared" dist/toolkit
+
+# The SBOM tool takes the version from a Git tag, and cannot read a linked worktree.
+GOBIN=$PWD/bin/tools go install "$CYCLONEDX"
+git -c advice.detachedHead=false clone --quiet --depth 1 --no-tags "file://$PWD" dist/source
+git -C dist/source tag "v${VERSION#v}"
+GOFLAGS="$(go env GOFLAGS) -tags=gpu" bin/tools/cyclonedx-gomod app -json -licenses -noserial -main cmd/dpt \
+  -output "dist/dpt_$VERSION.cdx.json" dist/source
+rm -rf dist/source
 (cd dist && sha256sum -- *.tar.gz *.deb *.json >SHA256SUMS)
 ls -l dist

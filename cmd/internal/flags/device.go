@@ -18,7 +18,7 @@ type Device struct {
 // Bind adds the flags to the group.
 func (f *Device) Bind(g *cli.Group) {
 	f.gpu, f.engine, f.dtype = -1, "auto", "auto"
-	g.Int(&f.gpu, "gpu", "use GPU `N`, a zero-based index into CUDA_VISIBLE_DEVICES; requires a GPU build (make gpu)",
+	g.Int(&f.gpu, "gpu", "use GPU `N`, a zero-based index into CUDA_VISIBLE_DEVICES; requires a release or make gpu",
 		cli.AtLeast(0)).
 		DefaultText("a free GPU if supported, else the CPU")
 	g.Bool(&f.cpu, "cpu", "use the CPU")

@@ -19,7 +19,7 @@ type Devices struct {
 // Bind adds the flags to the group.
 func (d *Devices) Bind(g *cli.Group) {
 	d.dtype, d.engine = "auto", "auto"
-	g.Int(&d.gpus, "gpus", "run one local worker on each of the first `N` GPUs; requires a GPU build (make gpu)",
+	g.Int(&d.gpus, "gpus", "run one local worker on each of the first `N` GPUs; requires a release or make gpu",
 		cli.Between(0, 64)).DefaultText("the CPU")
 	g.String(&d.dtype, "dtype", "compute matmuls on local workers in `TYPE`: f32, bf16 or auto (f32)")
 	g.String(&d.engine, "engine", "run local workers on engine `NAME`: auto, cpu, portable, or cuda if built in")

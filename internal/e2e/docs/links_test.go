@@ -2,6 +2,7 @@
 package docs
 
 import (
+	"flag"
 	"io/fs"
 	"os"
 	"path"
@@ -11,6 +12,8 @@ import (
 	"testing"
 	"testing/fstest"
 )
+
+var rootDir = flag.String("root", "../../..", "check the documents in `dir`, such as an unpacked release")
 
 var (
 	code        = regexp.MustCompile("(?ms)^```.*?^```")
@@ -58,7 +61,7 @@ func TestBrokenLinksAreFound(t *testing.T) {
 }
 
 func TestLinks(t *testing.T) {
-	root := os.DirFS("../../..")
+	root := os.DirFS(*rootDir)
 	err := fs.WalkDir(root, ".", func(name string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:

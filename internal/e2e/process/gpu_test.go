@@ -33,6 +33,18 @@ func TestGPUJob(t *testing.T) {
 	}
 }
 
+// Without a driver, the programs use the CPU, and a worker that asks for a GPU names what is
+// missing.
+func TestGPUWithoutDriver(t *testing.T) {
+	t.Setenv("DPT_LIBCUDA", filepath.Join(t.TempDir(), "libcuda.so.1"))
+	start(t, "dpt-coord", smallJob(filepath.Join(t.TempDir(), "run"), "--local", "--steps", "2")...).mustEnd(0)
+	w := start(t, "dpt-worker", "--gpu", "0")
+	w.mustEnd(1)
+	if want := "found no NVIDIA driver"; !strings.Contains(w.stderr.String(), want) {
+		t.Errorf("got %q, want %q", w.stderr.String(), want)
+	}
+}
+
 // A worker with an invalid GPU index lists the available GPUs and exits.
 func TestGPUMissing(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "2"})
