@@ -21,7 +21,8 @@
 // Each output row depends only on its own inputs. It is bitwise independent of the other rows, the
 // batch size, the thread count, earlier ops and previous workspace contents. Ops that are defined
 // as sums over rows (EmbedBackward, and the key and value gradients of attention within a segment)
-// use a fixed order.
+// use a fixed order. A query's result in causal attention depends only on the keys that it sees, so
+// a sequence may be computed in any number of pieces.
 //
 // # Errors
 //
@@ -268,6 +269,12 @@ type Engine interface {
 	// LinearBackward: dx [n,in] = dy [n,out]·W, added to dx if accumulate is set.
 	LinearBackward(dx, dy Tensor, w Linear, accumulate bool)
 
+	// Rotate applies rotary position embeddings to each head of x [n, heads·d], in place. Row i of
+	// rotations [n,d], which is Wide, holds the cosines of d/2 angles and then their sines. Angle j
+	// rotates the columns j and j + d/2 of each head in row i: (a, b) becomes (a·cos − b·sin,
+	// b·cos + a·sin). inverse negates the angles, which is the backward pass.
+	Rotate(x, rotations Tensor, inverse bool)
+
 	// AttentionForward: within each segment and head h (the h-th of `heads` equal column groups),
 	// out = softmax(q·kᵀ + bias)·v, scores not scaled, as in T5. q, out [nq, heads·d], k, v
 	// [nk, heads·d], bias may be nil. lse [nq, heads] becomes the log of the softmax denominators.
@@ -343,15 +350,6 @@ func LinearBackwardMasked(e Engine, dx, dy Tensor, w Linear, needed Mask) {
 		return
 	}
 	e.LinearBackward(dx, dy, w, false)
-}
-
-// Rotator is an Engine that can apply rotary position embeddings.
-type Rotator interface {
-	// Rotate rotates each head of x [n, heads·d] in place. Row i of rotations [n,d], which is Wide,
-	// holds the cosines of d/2 angles and then their sines. Angle j rotates the columns j and j + d/2
-	// of each head in row i: (a, b) becomes (a·cos − b·sin, b·cos + a·sin). inverse negates the
-	// angles, which is the backward pass.
-	Rotate(x, rotations Tensor, inverse bool)
 }
 
 // Observer is an Engine that attributes ops to named phases, for profiling.

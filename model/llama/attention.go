@@ -56,7 +56,7 @@ func (m *network) headNorm(w *attention, i int) nn.RMSNorm {
 // backward pass of both.
 func (m *network) rotate(qkv engine.Tensor, b *batch, inverse bool) {
 	c := &m.cfg
-	m.rotator.Rotate(m.heads(qkv, 0, c.Heads+c.KVHeads), b.rotations, inverse)
+	m.Engine.Rotate(m.heads(qkv, 0, c.Heads+c.KVHeads), b.rotations, inverse)
 	m.Engine.Scale(m.heads(qkv, 0, c.Heads), 1/math.Sqrt(float64(c.HeadDim)))
 }
 

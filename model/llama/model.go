@@ -20,7 +20,6 @@ import (
 type network struct {
 	*nn.Pass
 	cfg       Config
-	rotator   engine.Rotator
 	rotations rotations
 
 	embed  engine.Table

@@ -70,15 +70,6 @@ func TestBothConfigFormatsHaveOneDigest(t *testing.T) {
 	}
 }
 
-func TestEngineWithoutRotationIsRejected(t *testing.T) {
-	eng := struct{ engine.Engine }{portable.New[float32](1)}
-	defer eng.Close()
-	_, err := nn.New(eng, must(parse("", "")), Random(1), nn.Options{})
-	if err == nil || !strings.Contains(err.Error(), "cpu") {
-		t.Errorf("got %v, want the advice to use the CPU", err)
-	}
-}
-
 func load(t *testing.T, eng engine.Engine, maxElems int) *nn.Model {
 	t.Cleanup(func() { eng.Close() })
 	return must(nn.New(eng, must(parse("", "")), Random(1), nn.Options{MaxElems: maxElems}))

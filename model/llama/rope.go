@@ -54,7 +54,7 @@ func (r RoPE) frequencies(headDim int) []float32 {
 	return all
 }
 
-// rotations holds the operands of engine.Rotator for the positions that have been used.
+// rotations holds the operands of Engine.Rotate for the positions that have been used.
 type rotations struct {
 	frequencies []float32
 	table       []float32

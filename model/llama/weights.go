@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/nn"
 )
 
@@ -73,12 +72,6 @@ func (c Config) FeatureScale(w nn.Weights) (float64, error) {
 // Load implements nn.Architecture.
 func (c Config) Load(l *nn.Loader) nn.Network {
 	m := &network{Pass: l.Pass, cfg: c, rotations: rotations{frequencies: c.RoPE.frequencies(c.HeadDim)}}
-	var ok bool
-	if m.rotator, ok = l.Pass.Engine.(engine.Rotator); !ok {
-		l.Err = fmt.Errorf("%s models need rotary position embeddings, which only the CPU engines have; "+
-			"select the device cpu", c.ModelType)
-		return nil
-	}
 	m.embed, m.norm = l.Table(embeddings, c.VocabSize, c.Dim), l.RMSNorm(finalNorm, c.Dim, c.Eps)
 	if !c.Tied || l.Weights.Has(lmHead+".weight") {
 		m.head = l.Linear(nn.Shape{Out: c.VocabSize, In: c.Dim}, lmHead)

@@ -219,10 +219,9 @@ func (m *Engine) AddBias(y engine.Tensor, b engine.Table) {
 	m.record(Other, 0, began)
 }
 
-// Rotate requires that the measured engine is an engine.Rotator.
 func (m *Engine) Rotate(x, rotations engine.Tensor, inverse bool) {
 	began := time.Now()
-	m.Engine.(engine.Rotator).Rotate(x, rotations, inverse)
+	m.Engine.Rotate(x, rotations, inverse)
 	m.record(Other, 0, began)
 }
 

@@ -45,5 +45,3 @@ func (shapesOnly) NewTable(int, int, []float32) (engine.Table, error)    { retur
 func (shapesOnly) TableLinear(engine.Table) (engine.Linear, error)       { return nil, nil }
 func (shapesOnly) NewNormWeight([]float32) (engine.NormWeight, error)    { return nil, nil }
 func (shapesOnly) NewBias(int, int, int, []float32) (engine.Bias, error) { return nil, nil }
-
-func (shapesOnly) Rotate(_, _ engine.Tensor, _ bool) {}

@@ -43,9 +43,13 @@ func TestDecoders(t *testing.T) {
 		var want decoderGolden
 		readJSON(t, "decoders/"+kind+".json", &want)
 		t.Run(kind+"/tokens", func(t *testing.T) { checkDecoderTokens(t, dir, &want) })
-		for _, engine := range []string{"auto", "portable"} {
+		engines := []string{"auto", "portable"}
+		if device != model.CPU {
+			engines = engines[:1]
+		}
+		for _, engine := range engines {
 			t.Run(kind+"/"+engine, func(t *testing.T) {
-				checkDecoder(t, dir, &want, model.Options{Device: model.CPU, Engine: engine})
+				checkDecoder(t, dir, &want, model.Options{Device: device, Engine: engine})
 			})
 		}
 	}

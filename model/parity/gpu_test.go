@@ -24,6 +24,7 @@ func TestGPU(t *testing.T) {
 	t.Run("per-layer prompts", TestPerLayerPrompts)
 	t.Run("per-layer prompts in an encoder", TestPerLayerPromptsInEncoder)
 	t.Run("encoders", TestEncoders)
+	t.Run("decoders", TestDecoders)
 	t.Run("variants", TestVariants)
 	t.Run("weight gradients", TestWeightGradients)
 	t.Run("fine-tuning", TestFineTuning)

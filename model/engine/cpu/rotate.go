@@ -15,7 +15,7 @@ type rotateTask struct {
 	sign         float32
 }
 
-// Rotate implements engine.Rotator.
+// Rotate implements engine.Engine.
 func (e *rowOps) Rotate(x, rotations engine.Tensor, inverse bool) {
 	t := &rotateTask{x: *mat(x), rotations: *mat(rotations), sign: 1}
 	d := t.rotations.cols

@@ -151,3 +151,18 @@ func (m matrix) halves() (left, right matrix) {
 	right.p = m.at(0, int(left.cols))
 	return left, right
 }
+
+type rotateArgs struct {
+	x, rotations matrix
+	sign         float32
+}
+
+// Rotate implements engine.Engine.
+func (e *rowOps) Rotate(x, rotations engine.Tensor, inverse bool) {
+	a, d := rotateArgs{mat(x), mat(rotations), 1}, rotations.Cols()
+	a.x.check("Rotate", rotations.Rows(), x.Cols()/d*d)
+	if inverse {
+		a.sign = -1
+	}
+	chunked(e.executor, "rotate", a.x.rows*int32(x.Cols()/d), int32(d/2), a)
+}

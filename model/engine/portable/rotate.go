@@ -2,7 +2,7 @@ package portable
 
 import "github.com/dptune/dpt/model/engine"
 
-// Rotate implements engine.Rotator.
+// Rotate implements engine.Engine.
 func (e *rowOps[F]) Rotate(x, rotations engine.Tensor, inverse bool) {
 	t := rowsTask[F]{op: opRotate, y: *mat[F](x), x: *mat[F](rotations), s: 1}
 	check("Rotate", "x", &t.y, t.x.rows, t.y.cols/t.x.cols*t.x.cols)

@@ -10,14 +10,15 @@ import (
 
 // attentionCase is an attention over ragged segments, with random operands.
 type attentionCase struct {
-	heads, d int
-	biased   bool
-	lo, hi   int
-	bias     []float32
-	spec     engine.SegmentSpec
-	nq, nk   int
-	q, kv    []float32 // [nq, inner], [nk, 2·inner]
-	dout     []float32
+	heads, d    int
+	biased      bool
+	lo, hi      int
+	bias        []float32
+	spec        engine.SegmentSpec
+	nq, nk      int
+	q, kv       []float32 // [nq, inner], [nk, 2·inner]
+	dout        []float32
+	forwardOnly bool
 }
 
 func randomAttention(r *rand.Rand, self, causal, biased bool, lengths []int) attentionCase {
@@ -85,13 +86,42 @@ func (c attentionCase) run(t *testing.T, e engine.Engine, at placement) [][]floa
 		t.Errorf("Segments.Len is %d, want %d", seg.Len(), len(c.spec.Q))
 	}
 	e.AttentionForward(out, lse, q, k, v, seg, bias, c.heads)
-	e.AttentionBackward(dq, dk, dv, dout, out, lse, q, k, v, seg, bias, c.heads)
+	if !c.forwardOnly {
+		e.AttentionBackward(dq, dk, dv, dout, out, lse, q, k, v, seg, bias, c.heads)
+	}
 	return [][]float64{download(t, e, out), download(t, e, lse), download(t, e, dq), download(t, e, dkv)}
+}
+
+// pieces returns out and lse of causal segments whose queries are split into shorter segments.
+func (c attentionCase) pieces(t *testing.T, e engine.Engine) [][]float64 {
+	t.Helper()
+	whole := c.spec
+	c.spec, c.forwardOnly = engine.SegmentSpec{Causal: true}, true
+	for i, q := range whole.Q {
+		for at, n := 0, 1; at < q.Len; at, n = at+n, 3*n {
+			piece := engine.Span{Start: q.Start + at, Len: min(n, q.Len-at)}
+			kv, offset := whole.KV[i], whole.OffsetOf(i)+at
+			kv.Len = min(kv.Len, offset+piece.Len)
+			c.spec.Q, c.spec.KV = append(c.spec.Q, piece), append(c.spec.KV, kv)
+			c.spec.Offset = append(c.spec.Offset, offset)
+		}
+	}
+	return c.run(t, e, placement{})[:2]
 }
 
 func (s *suite) attention(t *testing.T) {
 	eng, many, ref := s.engine(t, 1), s.engine(t, 3), reference(t)
 	names := []string{"out", "lse", "dq", "dkv"}
+	t.Run("wide heads in pieces", func(t *testing.T) {
+		r := rand.New(rand.NewPCG(1, 3))
+		c := randomAttention(r, true, true, false, []int{70})
+		c.heads, c.d, c.forwardOnly = 1, 136, true
+		c.q, c.kv, c.dout = random(r, c.nq*c.d), random(r, c.nk*2*c.d), random(r, c.nq*c.d)
+		whole := c.run(t, eng, placement{})
+		for i, x := range c.pieces(t, eng) {
+			checkIdentical(t, names[i], x, whole[i])
+		}
+	})
 	for seed := range uint64(16) {
 		self, causal, biased := seed&1 == 0, seed&2 == 0, seed&4 == 0
 		lengths := [][]int{{1}, {1, 70, 3, 1, 129, 64}, {200, 2}, {65, 63, 1}}[seed/4]
@@ -105,6 +135,11 @@ func (s *suite) attention(t *testing.T) {
 			for _, at := range placements {
 				for i, x := range c.run(t, many, at) {
 					checkIdentical(t, fmt.Sprintf("%s with operands at %+v", names[i], at), x, got[i])
+				}
+			}
+			if causal {
+				for i, x := range c.pieces(t, eng) {
+					checkIdentical(t, names[i]+" in pieces", x, got[i])
 				}
 			}
 			for i := range lengths {

@@ -41,6 +41,18 @@ func mergeAttention(heads, d int) rowOp {
 	}}
 }
 
+// rotate uses arbitrary factors instead of cosines and sines, because the op is linear in them.
+func rotate(heads, d int) rowOp {
+	in := []operand{narrow(heads * d), wide(heads * d), wide(d)}
+	return rowOp{name: "Rotate", in: in, make: func(e engine.Engine, _ *rand.Rand) op {
+		return func(_ engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
+			e.Rotate(in[0], in[2], false)
+			e.Rotate(in[1], in[2], true)
+			return in[:2]
+		}
+	}}
+}
+
 func rowOps(r *rand.Rand) []rowOp {
 	d, f := 1+r.IntN(70), 1+r.IntN(300)
 	stack := []int{1 + r.IntN(9), 1 + r.IntN(130), 1 + r.IntN(70)}
@@ -102,6 +114,7 @@ func rowOps(r *rand.Rand) []rowOp {
 			}
 		}},
 		mergeAttention(1+d%19, 1+f%70),
+		rotate(1+f%7, 2*d),
 		{name: "ReLU", in: []operand{narrow(f), narrow(f)}, make: func(e engine.Engine, r *rand.Rand) op {
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy := in[0], in[1]

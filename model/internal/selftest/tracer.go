@@ -142,6 +142,11 @@ func (e *tracer) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulat
 	e.record("LinearBackward", dx)
 }
 
+func (e *tracer) Rotate(x, rotations engine.Tensor, inverse bool) {
+	e.Trainer.Rotate(x, rotations, inverse)
+	e.record("Rotate", x)
+}
+
 func (e *tracer) AttentionForward(out, lse, q, k, v engine.Tensor, seg engine.Segments, bias engine.Bias, heads int) {
 	e.Trainer.AttentionForward(out, lse, q, k, v, seg, bias, heads)
 	e.recordAttention("AttentionForward", out, lse)

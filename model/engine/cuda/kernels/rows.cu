@@ -359,3 +359,28 @@ KERNEL(add_parts, AddParts, 128) {
 	for (int i = 0; i < a.parts.rows; i++) sum += load(a.parts, i, col);
 	store(a.sum, 0, col, sum);
 }
+
+struct Rotate {
+	Matrix x, rotations;
+	float sign;
+};
+
+// rotate applies rotary position embeddings to x [n, heads·d], given the cosines and sines in
+// rotations [n,d]. Each thread rotates up to 8 pairs of one head.
+KERNEL(rotate, Rotate, 256) {
+	int d = a.rotations.cols, half = d / 2, heads = a.x.cols / d;
+	Chunk c = chunk_of(a.x.rows * heads, half);
+	if (!c.exists) return;
+	int row = c.row / heads, col = c.row % heads * d + c.col, count = half - c.col;
+	float low[8], high[8], cosines[8], sines[8];
+	load8(low, a.x, row, col, count);
+	load8(high, a.x, row, col + half, count);
+	load8(cosines, a.rotations, row, c.col, count);
+	load8(sines, a.rotations, row, c.col + half, count);
+	EACH(j, 8) {
+		float u = low[j], v = high[j], sine = a.sign * sines[j];
+		low[j] = u * cosines[j] - v * sine, high[j] = v * cosines[j] + u * sine;
+	}
+	store8(a.x, row, col, low, count);
+	store8(a.x, row, col + half, high, count);
+}
