@@ -13,6 +13,9 @@
 // In bfloat16 mode, narrow tensors are bfloat16, and so are packed weights if the CPU can multiply
 // them. Accumulators, the residual stream, norms and softmax statistics are always float32.
 //
+// In every mode, a weight or embedding table whose values are all bfloat16 numbers is stored in 16
+// bits. The matmul widens one slice at a time, so results are bitwise identical to float32 storage.
+//
 // # Determinism
 //
 // Float32 results are bitwise identical for every instruction set with fused multiply-add, and for

@@ -32,6 +32,7 @@ type product struct {
 // packed is a weight [k, n] stored as panels. If source is set, it is a lazy transpose.
 type packed struct {
 	k, n   int
+	dt     dtype // bfloat16 in every mode if that represents the values exactly
 	memory unsafe.Pointer
 	source *packed
 	cached bool // memory holds the current transpose of source
@@ -85,7 +86,11 @@ func (e *linearOps) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
 // TableLinear packs the table as a weight.
 func (e *linearOps) TableLinear(t engine.Table) (engine.Linear, error) {
 	w := t.(*table).w
-	return e.backend.pack(unsafe.Slice((*float32)(w.p), w.rows*w.cols), w.rows, w.cols)
+	values := make([]float32, w.rows*w.cols)
+	if err := download("TableLinear", values, &w); err != nil {
+		return nil, err
+	}
+	return e.backend.pack(values, w.rows, w.cols)
 }
 
 // LinearForward implements engine.Engine.

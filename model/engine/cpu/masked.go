@@ -42,7 +42,7 @@ type maskedTask struct {
 func (e *native) multiplyMasked(dx, dy *tensor, l *linear, m *mask) {
 	size := min(maxRows, dy.rows/e.pool.Workers()+1)
 	e.masked = maskedTask{e, dy.rows, size, C.dpt_masked{
-		dx: dx.mat(), dy: dy.mat(), w: (*C.float)(l.forward[0].memory),
+		dx: dx.mat(), dy: dy.mat(), w: l.forward[0].memory, dt: C.int(l.forward[0].dt),
 		in: C.long(l.in), out: C.long(l.out), needed: m.bits(),
 	}}
 

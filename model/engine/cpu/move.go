@@ -25,8 +25,9 @@ type moveOps struct {
 }
 
 // Upload implements engine.Engine.
-func (e *moveOps) Upload(dst engine.Tensor, src []float32) {
-	m := mat(dst)
+func (e *moveOps) Upload(dst engine.Tensor, src []float32) { upload(mat(dst), src) }
+
+func upload(m *tensor, src []float32) {
 	if len(src) != m.rows*m.cols {
 		panic(fmt.Sprintf("cpu: Upload: %d elements into %d×%d", len(src), m.rows, m.cols))
 	}
@@ -53,11 +54,11 @@ func toBF16(v float32) uint16 {
 
 // Download implements engine.Engine.
 func (e *moveOps) Download(dst []float64, src engine.Tensor) error {
-	return download(e.executor, "Download", dst, src)
+	return download("Download", dst, src)
 }
 
 // download copies src into a float32 or float64 slice.
-func download[F float32 | float64](e *executor, op string, dst []F, src engine.Tensor) error {
+func download[F float32 | float64](op string, dst []F, src engine.Tensor) error {
 	m := mat(src)
 	if len(dst) != m.rows*m.cols {
 		panic(fmt.Sprintf("cpu: %s: %d elements from %d×%d", op, len(dst), m.rows, m.cols))
@@ -169,5 +170,5 @@ func (t *embedBackwardTask) Do(part, worker int) {
 
 // DownloadFloat32 implements engine.Trainer.
 func (e *moveOps) DownloadFloat32(dst []float32, src engine.Tensor) error {
-	return download(e.executor, "DownloadFloat32", dst, src)
+	return download("DownloadFloat32", dst, src)
 }

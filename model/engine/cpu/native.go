@@ -4,9 +4,10 @@ package cpu
 
 // #include "kernels.h"
 //
-// static void dpt_matmul_run(const dpt_kernels *k, dpt_mat y, dpt_mat x, const void *w,
+// static void dpt_matmul_run(const dpt_kernels *k, dpt_mat y, dpt_mat x, const void *w, int dt,
 //		long depth, long n, bool add, long rows, long cols, void *scratch) {
-//	dpt_matmul a = {.y = y, .x = x, .w = w, .k = depth, .n = n, .add = add, .scratch = scratch};
+//	dpt_matmul a = {.y = y, .x = x, .w = w, .dt = dt, .k = depth, .n = n, .add = add};
+//	a.scratch = scratch;
 //	k->matmul[a.x.dt](&a, rows, cols);
 // }
 //
@@ -22,6 +23,7 @@ import "C"
 
 import (
 	"fmt"
+	"math"
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine/internal/pool"
@@ -59,10 +61,9 @@ func (e *native) numerics() string {
 // panelCols returns the width of a weight panel for the native matmul.
 func (e *native) panelCols() int { return int(e.kernels.panel) }
 
-// panelLayout returns the native layout of a weight [k, n].
-func (e *native) panelLayout(k, n int) C.dpt_layout {
-	dt := e.operand
-	v := 4 / dt.size()
+// panelLayout returns the native layout of a weight.
+func (e *native) panelLayout(w *packed) C.dpt_layout {
+	k, n, dt, v := w.k, w.n, w.dt, 4/w.dt.size()
 	return C.dpt_layout{
 		k:    C.long(k),
 		n:    C.long(n),
@@ -73,34 +74,60 @@ func (e *native) panelLayout(k, n int) C.dpt_layout {
 	}
 }
 
-// panelBytes returns the size of a panel with k rows.
-func (e *native) panelBytes(k int) int { return e.paddedRow(k) * e.panelCols() }
+// panelBytes returns the size of a panel of w.
+func (e *native) panelBytes(w *packed) int { return paddedRow(w.k, w.dt) * e.panelCols() }
 
 // paddedRow returns the size of k elements in bytes, rounded up to whole words.
-func (e *native) paddedRow(k int) int { return (k*e.operand.size() + 3) / 4 * 4 }
+func paddedRow(k int, dt dtype) int { return (k*dt.size() + 3) / 4 * 4 }
 
 // panels returns the number of panels of a weight with n columns.
 func (e *native) panels(n int) int { return (n + e.panelCols() - 1) / e.panelCols() }
 
 func (e *native) pack(w []float32, out, in int) (*linear, error) {
-	m := e.memory.hold(e.panels(out) * e.panelBytes(in))
-	if m == nil {
+	forward := &packed{k: in, n: out, dt: e.operand}
+	if fitsBF16(w) {
+		forward.dt = bf16
+	}
+	if forward.memory = e.memory.hold(e.panels(out) * e.panelBytes(forward)); forward.memory == nil {
 		return nil, fmt.Errorf("linear: no memory for %d×%d weights", out, in)
 	}
-	forward := &packed{k: in, n: out, memory: m}
-	backward := &packed{k: out, n: in, source: forward}
+	backward := &packed{k: out, n: in, dt: forward.dt, source: forward}
 	l := &linear{out: out, in: in, forward: []*packed{forward}, backward: []*packed{backward}}
-	return l, e.fill(l, w)
+	e.write(l, w)
+	return l, nil
+}
+
+// fitsBF16 reports whether bfloat16 represents w exactly. It excludes subnormals, which some
+// conversion instructions flush to zero.
+func fitsBF16(w []float32) bool {
+	for _, v := range w {
+		if bits := math.Float32bits(v); bits&0xffff != 0 || bits<<1-1 < 1<<24-1 {
+			return false
+		}
+	}
+	return true
 }
 
 func (e *native) fill(l *linear, w []float32) error {
+	if l.forward[0].dt == e.operand || fitsBF16(w) {
+		e.write(l, w)
+		return nil
+	}
+	wider, err := e.pack(w, l.out, l.in) // A weight moves to float32 at most once.
+	if err == nil {
+		*l = *wider
+	}
+	return err
+}
+
+// write packs w into the memory of l.
+func (e *native) write(l *linear, w []float32) {
 	l.backward[0].cached = false
-	layout, cols := e.panelLayout(l.in, l.out), e.panelCols()
+	layout, cols := e.panelLayout(l.forward[0]), e.panelCols()
 	e.run(e.panels(l.out), 2*len(w), pool.Func(func(i, _ int) {
 		C.dpt_pack_run(e.kernels, &layout, l.forward[0].memory, floats(w), C.long(l.in),
 			C.long(i*cols), C.long(min(l.out, (i+1)*cols)))
 	}))
-	return nil
 }
 
 // materialize reports whether the panels of all weights in a group are in memory. It caches lazy
@@ -110,7 +137,7 @@ func (e *native) materialize(group []*packed) bool {
 		if w.source == nil || w.cached {
 			continue
 		}
-		panels, bytes := e.panels(w.n), e.panelBytes(w.k)
+		panels, bytes := e.panels(w.n), e.panelBytes(w)
 		if w.memory == nil {
 			if panels*bytes > e.cacheRoom {
 				return false
@@ -170,10 +197,11 @@ func (e *native) multiply(p product) {
 	t.from, t.to = 0, e.panels(w.n)
 	t.plan()
 	work := 2 * rows * w.k * w.n * len(t.w)
-	t.xOffset = int(e.kernels.matmul_scratch) + align(e.panelBytes(w.k))
+	bytes := paddedRow(w.k, dt) * e.panelCols() // the largest panel of any weight in the group
+	t.xOffset = int(e.kernels.matmul_scratch) + align(bytes)
 	scratch := t.xOffset
 	if t.copied {
-		scratch += t.chunkRows * e.paddedRow(w.k)
+		scratch += t.chunkRows * paddedRow(w.k, dt)
 	}
 	e.reserve(scratch)
 
@@ -190,7 +218,6 @@ func (e *native) multiply(p product) {
 	}
 
 	// Otherwise, alternate between transposing some panels and multiplying by them.
-	bytes := e.panelBytes(w.k)
 	step := max(1, min(t.to, maxTransposed/(w.k*e.panelCols()*len(t.w))))
 	t.perWeight = step * bytes
 	e.memory.grow(&e.transposeBuf, t.perWeight*len(t.w))
@@ -225,10 +252,9 @@ func splitRows(rows int) (chunks, size int) {
 
 func (t *panelTask) Do(part, worker int) {
 	w := t.w[0]
-	bytes := t.e.panelBytes(w.k)
 	if t.phase == transposePanels {
-		panel := t.from + part%(t.to-t.from)
-		member := part / (t.to - t.from)
+		panel, member := t.from+part%(t.to-t.from), part/(t.to-t.from)
+		bytes := t.e.panelBytes(t.w[member])
 		t.e.transpose(t.w[member], panel, unsafe.Add(t.transposeBuf, member*t.perWeight+(panel-t.from)*bytes))
 		return
 	}
@@ -252,6 +278,7 @@ func (t *panelTask) Do(part, worker int) {
 		}
 		return
 	}
+	bytes := t.e.panelBytes(t.w[member])
 	var weights unsafe.Pointer
 	if t.transposeBuf == nil {
 		weights = unsafe.Add(t.w[member].memory, first*bytes)
@@ -266,14 +293,14 @@ func (t *panelTask) multiply(x tensor, row, member, first, last int, weights, sc
 	w, cols := t.w[member], t.e.panelCols()
 	col := first * cols
 	y := C.dpt_mat{p: t.y.at(row, member*t.yStep+col), ld: C.long(t.y.ld), dt: C.int(t.y.dt)}
-	C.dpt_matmul_run(t.e.kernels, y, x.mat(), weights, C.long(w.k), C.long(w.n), C.bool(t.accumulate),
-		C.long(x.rows), C.long(min(w.n, last*cols)-col), scratch)
+	C.dpt_matmul_run(t.e.kernels, y, x.mat(), weights, C.int(w.dt), C.long(w.k), C.long(w.n),
+		C.bool(t.accumulate), C.long(x.rows), C.long(min(w.n, last*cols)-col), scratch)
 }
 
 // transpose writes panel i of the lazy transpose w to memory.
 func (e *native) transpose(w *packed, i int, memory unsafe.Pointer) {
 	cols := e.panelCols()
-	C.dpt_transpose_panel(e.kernels, e.panelLayout(w.n, w.k), w.source.memory, C.long(i*cols),
+	C.dpt_transpose_panel(e.kernels, e.panelLayout(w.source), w.source.memory, C.long(i*cols),
 		C.long(min(cols, w.n-i*cols)), memory)
 }
 

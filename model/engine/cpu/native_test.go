@@ -4,6 +4,7 @@ package cpu
 
 import (
 	"bytes"
+	"errors"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -31,7 +32,7 @@ func (e *native) put(p unsafe.Pointer, i int, v float32) {
 
 // panelsOf is w packed in panels, element (i, j) of k×n being w[i*rs + j*cs].
 func panelsOf(e *native, w []float32, k, n, rs, cs int) []byte {
-	size, panelCols := e.panelBytes(k), e.panelCols()
+	size, panelCols := paddedRow(k, e.operand)*e.panelCols(), e.panelCols()
 	out := make([]byte, (n+panelCols-1)/panelCols*size)
 	for j := range n {
 		panel := unsafe.Pointer(&out[j/panelCols*size])
@@ -56,7 +57,7 @@ func TestPanels(t *testing.T) {
 				t.Errorf("%d×%d: packed weights differ", out, in)
 			}
 			want = panelsOf(e, w, out, in, in, 1)
-			size := e.panelBytes(out)
+			size := e.panelBytes(l.backward[0])
 			m := e.memory.alloc(size)
 			got := unsafe.Slice((*byte)(m), size)
 			for i := range e.panels(in) {
@@ -119,6 +120,49 @@ func TestPanelRows(t *testing.T) {
 				}
 				if !slices.Equal(gotDX, dx[c.first*s[1]:(c.first+c.n)*s[1]]) {
 					t.Errorf("%v, %+v: backward results differ", s, c)
+				}
+			}
+		}
+	})
+}
+
+// TestBF16Storage compares weights that are stored in bfloat16 with the same values in float32.
+func TestBF16Storage(t *testing.T) {
+	eachMode(t, func(t *testing.T, opt Options) {
+		e := open(opt)
+		defer e.Close()
+		if e.backend.(*native).operand == bf16 {
+			t.Skip("this mode stores all weights in bfloat16")
+		}
+		for _, s := range [][3]int{{1, 1, 1}, {7, 33, 65}, {200, 131, 1101}, {20, 1100, 128}} {
+			n, out, in := s[0], s[1], s[2]
+			r := rand.New(rand.NewPCG(1, 2))
+			inexact, exact, x := normal(r, out*in), normal(r, out*in), normal(r, n*in)
+			for i, v := range exact {
+				exact[i] = math.Float32frombits(math.Float32bits(v) &^ 0xffff)
+			}
+			copy(x, sparse(r, n/2*in, 0.05))
+			run := func(w engine.Linear) []float32 {
+				ws, all := e.NewWorkspace(), make([]float32, n*(out+2*in))
+				results, positive := ws.Tensor(engine.Wide, n, out+2*in), ws.Mask(n, in)
+				xt, y := ws.Tensor(engine.Narrow, n, in), ws.View(results, 0, n, 0, out)
+				e.Upload(xt, x)
+				e.ReLUForward(xt, xt, positive)
+				e.LinearForward(y, xt, w)
+				e.LinearBackward(ws.View(results, 0, n, out, in), y, w, false)
+				e.LinearBackwardMasked(ws.View(results, 0, n, out+in, in), y, w, positive)
+				return must(all, e.DownloadFloat32(all, results))
+			}
+			narrow := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{exact}}))
+			wide := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{inexact}}))
+			if narrow.(*linear).forward[0].dt != bf16 || wide.(*linear).forward[0].dt != f32 {
+				t.Fatalf("%v: want bfloat16 storage for exact values only", s)
+			}
+			for i, values := range [][]float32{exact, inexact} {
+				e.backend.(*native).cacheRoom = i * transposeCacheBytes
+				must(0, errors.Join(e.SetLinear(narrow, values), e.SetLinear(wide, values)))
+				if !slices.Equal(run(narrow), run(wide)) {
+					t.Errorf("%v: the results of update %d depend on the storage", s, i)
 				}
 			}
 		}

@@ -12,7 +12,7 @@ import (
 // weightStore holds the weights that need no packing.
 type weightStore struct{ memory *allocator }
 
-// table is an embedding table, in float32: it feeds the residual stream.
+// table is an embedding table or a bias. It feeds the residual stream, so it is never rounded.
 type table struct{ w tensor }
 
 func (t *table) Rows() int { return t.w.rows }
@@ -23,11 +23,15 @@ func (e *weightStore) NewTable(rows, cols int, w []float32) (engine.Table, error
 	if len(w) != rows*cols || rows < 1 || cols < 1 {
 		return nil, fmt.Errorf("table: %d elements, want %d×%d", len(w), rows, cols)
 	}
-	p, err := e.memory.keep(w)
-	if err != nil {
-		return nil, fmt.Errorf("table: %w", err)
+	t := &table{tensor{rows: rows, cols: cols, ld: cols, dt: f32}}
+	if rows > 1 && fitsBF16(w) { // The kernels read a bias as float32.
+		t.w.dt = bf16
 	}
-	return &table{tensor{rows: rows, cols: cols, ld: cols, dt: f32, p: p}}, nil
+	if t.w.p = e.memory.hold(len(w) * t.w.dt.size()); t.w.p == nil {
+		return nil, fmt.Errorf("table: no memory for %d elements", len(w))
+	}
+	upload(&t.w, w)
+	return t, nil
 }
 
 type normWeight struct {
@@ -69,8 +73,18 @@ func (e *weightStore) NewBias(heads, lo, hi int, values []float32) (engine.Bias,
 
 // SetTable implements engine.Trainer.
 func (e *weightStore) SetTable(t engine.Table, w []float32) error {
-	m := t.(*table).w
-	return setFloats("table", m.p, m.rows*m.cols, w)
+	m := &t.(*table).w
+	if m.dt == f32 {
+		return setFloats("table", m.p, m.rows*m.cols, w)
+	}
+	if len(w) != m.rows*m.cols {
+		return fmt.Errorf("table: %d new values, want %d", len(w), m.rows*m.cols)
+	}
+	p, err := e.memory.keep(w) // A trained table needs float32.
+	if err == nil {
+		m.p, m.dt = p, f32
+	}
+	return err
 }
 
 // SetNormWeight implements engine.Trainer.

@@ -111,11 +111,13 @@ typedef struct {
 // DPT_DOUBLE_ROWS is the tile height of matmul_double.
 #define DPT_DOUBLE_ROWS 5
 
-// dpt_matmul describes y = x·w or y += x·w for weights w packed in consecutive panels. x has
-// the weights' type; bfloat16 rows are zero-padded to an even length. Accumulation is in float32.
+// dpt_matmul describes y = x·w or y += x·w for weights w packed in consecutive panels. If x is
+// bfloat16, so is w, and the rows of x are zero-padded to an even length. If only w is bfloat16, the
+// result is bitwise identical to that of the same values in float32. Accumulation is in float32.
 typedef struct {
 	dpt_mat y, x;
 	const void *w;
+	int dt;    // the type of w
 	long k, n; // the shape of the whole weight
 	int add;
 	void *scratch; // matmul_scratch bytes, 64-byte aligned
@@ -124,7 +126,8 @@ typedef struct {
 // dpt_masked describes the needed elements of dx = dy·wᵀ in float32, for w [in,out] in panels.
 typedef struct {
 	dpt_mat dx, dy;
-	const float *w;
+	const void *w;
+	int dt; // the type of w
 	long in, out;
 	dpt_bits needed;
 } dpt_masked;
@@ -152,7 +155,7 @@ typedef struct {
 	// This function sets dst(at+i, j) = src(i0+j, j0+i) for i < rows and all j. It leaves padding
 	// untouched, and the dtypes must match.
 	void (*transpose_packed)(const dpt_layout *from, const void *src, long i0, long j0, long rows, const dpt_layout *to, void *dst, long at);
-	// The native matmuls are indexed by weight dtype, and NULL if the CPU lacks it. Results are
+	// The native matmuls are indexed by the dtype of x, and NULL if the CPU lacks it. Results are
 	// independent of the row count.
 	void (*matmul[2])(const dpt_matmul *p, long rows, long cols);
 	size_t matmul_scratch;

@@ -23,7 +23,7 @@ typedef struct {
 	long from, to, depth;
 	const char *x;  // the first row
 	long stride;    // bytes between rows of x
-	const float *w; // the panel
+	const float *w; // the panel, from step `from` on
 	tile_sums *sums;
 	const char *ahead; // weights to prefetch, at `pace` bytes per step
 	long pace;
@@ -36,7 +36,7 @@ typedef struct {
 INLINE void dense_tile(const int M, const int N, const int paired, const tile *t) {
 	vf s[TALL][VECTORS];
 	const char *x = t->x + 4 * t->from, *ahead = t->ahead;
-	const float *w = t->w + t->from * PANEL;
+	const float *w = t->w;
 	const long stride = t->stride, pace = t->pace;
 	tile_sums *sums = t->sums;
 	for (long start = t->from;; start += BLOCK) {
@@ -84,30 +84,57 @@ typedef void (*const tile_kernels[TALL + 1])(const tile *);
 	static void name##_6(const tile *t) { dense_tile(6, VECTORS, paired, t); } \
 	static tile_kernels name = {name##_0, name##_1, name##_2, name##_3, name##_4, name##_5, name##_6};
 
+// panel_words is the number of words in a column of a panel with k rows.
+INLINE long panel_words(long k, int dt) { return dt == DPT_BF16 ? (k + 1) / 2 : k; }
+
+// unpair converts the first or the second bfloat16 of each word to float32.
+INLINE vf unpair(vf pairs, int second) { return (vf)((vu)pairs << (second ? 0 : 16) & 0xffff0000); }
+
+// widen_panel converts n rows of a bfloat16 panel, rounded up to an even number, to float32.
+NOINLINE void widen_panel(float *to, const float *from, long n) {
+	for (; n > 0; n -= 2, from += PANEL, to += 2 * PANEL) {
+		UNROLL
+		for (int j = 0; j < PANEL; j += VL) {
+			vf pairs = loadf(from, j, VL);
+			storef(to, j, VL, unpair(pairs, 0));
+			storef(to, PANEL + j, VL, unpair(pairs, 1));
+		}
+	}
+}
+
+// dense_memory is the scratch memory of dense.
+typedef struct {
+	tile_sums tiles[DPT_MATMUL_ROWS / TALL];
+	float slice[SLICE * PANEL]; // widened weights
+} dense_memory;
+
 // dense multiplies rows [first, n). The tiles that use one slice of the weights share the work of
 // prefetching the next.
-static void dense(tile_kernels kernels, const dpt_matmul *p, long first, long n, long cols, tile_sums *sums) {
+static void dense(tile_kernels kernels, const dpt_matmul *p, long first, long n, long cols, dense_memory *x) {
 	if (first == n) return;
-	int paired = p->x.dt == DPT_BF16;
+	int paired = p->x.dt == DPT_BF16, widened = p->dt != p->x.dt;
 	long tiles = (n - first + TALL - 1) / TALL;
 	tile t = {
-		.depth = paired ? (p->k + 1) / 2 : p->k,
+		.depth = panel_words(p->k, p->x.dt),
 		.stride = p->x.ld * (paired ? 2 : 4),
-		.w = p->w,
-		.pace = least(64, (4 * PANEL + tiles - 1) / tiles),
+		.pace = least(64, ((widened ? 2 : 4) * PANEL + tiles - 1) / tiles),
 		.y = p->y,
 		.add = p->add,
 	};
-	for (long j = 0; j < cols; j += PANEL, t.w += t.depth * PANEL) {
+	const float *w = p->w;
+	for (long j = 0; j < cols; j += PANEL) {
 		t.cols = least(PANEL, cols - j);
 		for (t.from = 0; t.from < t.depth; t.from = t.to) {
 			t.to = least(t.from + SLICE, t.depth);
-			t.ahead = (const char *)(t.w + t.to * PANEL);
+			t.w = widened ? x->slice : w;
+			if (widened) widen_panel(x->slice, w, t.to - t.from);
+			w += panel_words(t.to - t.from, widened ? DPT_BF16 : DPT_F32) * PANEL;
+			t.ahead = (const char *)w;
 			for (long i = first; i < n; i += TALL, t.ahead += t.pace * (t.to - t.from)) {
 				long m = least(TALL, n - i);
 				t.x = at(&p->x, i, 0).p;
 				t.y.p = at(&p->y, i, j).p;
-				t.sums = t.depth > SLICE ? sums + i / TALL : sums;
+				t.sums = x->tiles + (t.depth > SLICE ? i / TALL : 0);
 				kernels[m == TALL && t.cols <= VL ? 0 : m](&t);
 			}
 		}

@@ -2,6 +2,7 @@
 
 INLINE size_t place(const dpt_layout *l, long i, long j) {
 	if (l->nb == PANEL && l->v == 1) return (j / PANEL * l->kpad + i) * PANEL + j % PANEL; // avoids slow divisions
+	if (l->nb == PANEL && l->v == 2) return (j / PANEL * l->kpad + (i & ~1)) * PANEL + j % PANEL * 2 + (i & 1);
 	return (size_t)(j / l->nb) * l->kpad * l->nb + i / l->v * l->nb * l->v + j % l->nb * l->v + i % l->v;
 }
 
@@ -88,12 +89,24 @@ INLINE void transpose_tile(char *dst, size_t to, const char *src, size_t from, i
 	for (int i = 0; i < 8; i++) _mm512_storeu_si512(dst + i * to, r[i]);
 }
 
-#define BF16_TILES 1
-
 #else
+
+// store_pairs stores VL rows as VL/2 rows of bfloat16 pairs, step bytes apart. Without AVX-512, only
+// values that need no rounding are packed in bfloat16.
+INLINE void store_pairs(char *dst, size_t step, const vu t[VL]) {
+	UNROLL
+	for (int i = 0; i < VL; i += 2) storef((float *)(dst + i / 2 * step), 0, VL, (vf)(t[i] >> 16 | t[i + 1]));
+}
 
 INLINE void transpose_tile(char *dst, size_t to, const char *src, size_t from, int dt) {
 	vu t[VL];
+	if (dt == DPT_BF16) {
+		UNROLL
+		for (int i = 0; i < VL; i++) t[i] = (vu)unpair(loadf((const float *)(src + i / 2 * from), 0, VL), i % 2);
+		transpose(t);
+		store_pairs(dst, to, t);
+		return;
+	}
 	UNROLL
 	for (int i = 0; i < VL; i++) t[i] = (vu)loadf((const float *)(src + i * from), 0, VL);
 	transpose(t);
@@ -102,10 +115,18 @@ INLINE void transpose_tile(char *dst, size_t to, const char *src, size_t from, i
 }
 
 INLINE void pack_tile(char *dst, size_t step, const float *w, long ld, int dt) {
-	transpose_tile(dst, step, (const char *)w, 4 * ld, dt);
+	if (dt == DPT_F32) {
+		transpose_tile(dst, step, (const char *)w, 4 * ld, dt);
+		return;
+	}
+	for (int half = 0; half < 2; half++) {
+		vu t[VL];
+		UNROLL
+		for (int i = 0; i < VL; i++) t[i] = (vu)loadf(w + i * ld, half * VL, VL);
+		transpose(t);
+		store_pairs(dst + half * VL / 2 * step, step, t);
+	}
 }
-
-#define BF16_TILES 0
 
 #endif
 
@@ -118,7 +139,7 @@ static void put(const dpt_layout *l, void *dst, long i, long j, float f) {
 }
 
 // tiled reports whether pack_tile and transpose_tile fit a layout.
-INLINE int tiled(const dpt_layout *l) { return l->nb % TILE == 0 && (l->dt == DPT_F32 ? l->v == 1 : BF16_TILES && l->v == 2); }
+INLINE int tiled(const dpt_layout *l) { return l->nb % TILE == 0 && (l->v == (l->dt == DPT_F32 ? 1 : 2)); }
 
 static void pack(const dpt_layout *to, void *dst, const float *w, long ld, long first, long last) {
 	long end = last == to->n ? (last + to->nb - 1) / to->nb * to->nb : last; // with padding
@@ -165,4 +186,3 @@ static void transpose_packed(const dpt_layout *from, const void *src, long i0, l
 }
 
 #undef TILE
-#undef BF16_TILES

@@ -20,7 +20,7 @@ typedef struct {
 
 // matmul_memory is the scratch memory of a matmul. It is too large for the stacks of some platforms.
 typedef struct {
-	tile_sums tiles[DPT_MATMUL_ROWS / TALL];
+	dense_memory dense;
 	float strip[DPT_MATMUL_ROWS * STRIP];
 	row_sum dots[DOTS];
 	uint32_t place[SPARSE_DEPTH + 1];
@@ -77,9 +77,20 @@ static void sort_nonzeros(matmul_memory *x, long n, long depth) {
 	memset(x->sorted + n, 0, AHEAD * sizeof *x->sorted);
 }
 
-// column is the address of column j of packed weights with `depth` rows.
+// column is the address of column j of packed weights with `depth` words per column.
 INLINE const float *column(const float *w, long depth, unsigned long j) {
 	return w + j / PANEL * depth * PANEL + j % PANEL;
+}
+
+// weight_row is the address of the row of w that a nonzero multiplies.
+INLINE const float *weight_row(const float *w, nonzero e, const int dt) {
+	return w + (dt == DPT_BF16 ? e.weights / (2 * PANEL) * PANEL : e.weights);
+}
+
+// load_weights loads VL columns of that row, starting at column j.
+INLINE vf load_weights(const float *w, long depth, nonzero e, int j, const int dt) {
+	vf v = loadf(column(weight_row(w, e, dt), depth, j), 0, VL);
+	return dt == DPT_BF16 ? unpair(v, e.weights / PANEL % 2) : v;
 }
 
 INLINE void prefetch_strip(const float *w, long depth) {
@@ -87,28 +98,29 @@ INLINE void prefetch_strip(const float *w, long depth) {
 }
 
 // add_strip adds the product of n nonzeros and `cols` columns of w to x->strip.
-INLINE void add_strip(matmul_memory *x, long n, const float *w, long depth, const long cols) {
+INLINE void add_strip(matmul_memory *x, long n, const float *w, long depth, const long cols, const int dt) {
 	for (long i = 0; i < n; i++) {
 		nonzero e = x->sorted[i];
 		float *sums = x->strip + e.strip;
-		prefetch_strip(w + x->sorted[i + AHEAD].weights, depth);
+		prefetch_strip(weight_row(w, x->sorted[i + AHEAD], dt), depth);
 		UNROLL
 		for (int j = 0; j < STRIP; j += VL)
 			if (j < cols)
-				storef(sums, j, VL, madd(splat(e.x), loadf(column(w + e.weights, depth, j), 0, VL), loadf(sums, j, VL)));
+				storef(sums, j, VL, madd(splat(e.x), load_weights(w, depth, e, j, dt), loadf(sums, j, VL)));
 	}
 }
 
 // sparse multiplies the given rows, whose n nonzeros are listed.
 static void sparse(const dpt_matmul *p, const long *index, long rows, long n, long cols) {
 	matmul_memory *x = p->scratch;
+	long depth = panel_words(p->k, p->dt);
 	sort_nonzeros(x, n, p->k);
 	for (long j = 0; j < cols; j += STRIP) {
 		memset(x->strip, 0, 4 * rows * STRIP);
-		if (cols - j >= STRIP)
-			add_strip(x, n, column(p->w, p->k, j), p->k, STRIP);
+		if (cols - j >= STRIP && p->dt == DPT_F32)
+			add_strip(x, n, column(p->w, depth, j), depth, STRIP, DPT_F32);
 		else
-			add_strip(x, n, column(p->w, p->k, j), p->k, cols - j);
+			add_strip(x, n, column(p->w, depth, j), depth, cols - j, p->dt);
 		for (long i = 0; i < rows; i++) store_sums(at(&p->y, index[i], j), x->strip + i * STRIP, least(STRIP, cols - j), p->add);
 	}
 }
@@ -127,24 +139,24 @@ static void matmul_f32(const dpt_matmul *p, long rows, long cols) {
 		}
 		// A run may include sparse rows only if their results overwrite it.
 		if (from == to || i - to >= (p->add ? 1 : DPT_DENSE_GAP)) {
-			dense(tiles_f32, p, from, to, cols, x->tiles);
+			dense(tiles_f32, p, from, to, cols, &x->dense);
 			from = i;
 		}
 		to = i + 1;
 	}
-	dense(tiles_f32, p, from, to, cols, x->tiles);
+	dense(tiles_f32, p, from, to, cols, &x->dense);
 	if (batch) sparse(p, index, batch, listed, cols);
 }
 
 // dot_strip adds `cols` terms to each of n dot products of x->strip and w.
-INLINE void dot_strip(matmul_memory *x, const nonzero *list, long n, const float *w, long depth, const long cols) {
+INLINE void dot_strip(matmul_memory *x, const nonzero *list, long n, const float *w, long depth, const long cols, const int dt) {
 	for (long i = 0; i < n; i++) {
 		row_sum s = x->dots[i];
-		const float *dy = x->strip + list[i].strip, *weights = w + list[i].weights;
-		prefetch_strip(w + list[i + AHEAD].weights, depth);
+		const float *dy = x->strip + list[i].strip;
+		prefetch_strip(weight_row(w, list[i + AHEAD], dt), depth);
 		UNROLL
 		for (int j = 0; j < STRIP; j += VL)
-			if (j < cols) sum_madd(&s, loadf(dy, j, VL), loadf(column(weights, depth, j), 0, VL));
+			if (j < cols) sum_madd(&s, loadf(dy, j, VL), load_weights(w, depth, list[i], j, dt));
 		x->dots[i] = s;
 	}
 }
@@ -154,7 +166,7 @@ static bool mask_is_dense(const dpt_masked *p, long i) { return list_mask(NULL, 
 static void masked(const dpt_masked *p, long first, long rows, void *scratch) {
 	matmul_memory *x = scratch;
 	float *dx = at(&p->dx, first, 0).p;
-	long listed = 0;
+	long listed = 0, depth = panel_words(p->in, p->dt);
 	for (long i = 0; i < rows; i++) {
 		if (mask_is_dense(p, first + i)) continue;
 		listed += list_mask(x->listed + listed, p, first, i);
@@ -167,10 +179,10 @@ static void masked(const dpt_masked *p, long first, long rows, void *scratch) {
 		memset(x->dots, 0, n * sizeof *x->dots);
 		for (long c = 0; c < p->out; c += STRIP) {
 			pack_panel((uint32_t *)x->strip, STRIP, &p->dy, first, rows, c, p->out - c, 0);
-			if (p->out - c >= STRIP)
-				dot_strip(x, list, n, column(p->w, p->in, c), p->in, STRIP);
+			if (p->out - c >= STRIP && p->dt == DPT_F32)
+				dot_strip(x, list, n, column(p->w, depth, c), depth, STRIP, DPT_F32);
 			else
-				dot_strip(x, list, n, column(p->w, p->in, c), p->in, p->out - c);
+				dot_strip(x, list, n, column(p->w, depth, c), depth, p->out - c, p->dt);
 		}
 		for (long i = 0; i < n; i++) dx[list[i].strip / STRIP * p->dx.ld + list[i].weights / PANEL] = sum_total(x->dots[i]);
 	}
