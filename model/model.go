@@ -37,7 +37,8 @@ type Options struct {
 
 	// MaxMemory is the approximate limit on activation memory, in bytes. Zero selects
 	// DefaultMaxMemory on a CPU and most of the free memory on a GPU. Larger batches are split into
-	// passes of at least one example, or one micro-batch with LoRA, which does not affect results.
+	// passes of at least one example, which does not affect results. With LoRA on a model that has an
+	// encoder, a pass has at least one micro-batch.
 	MaxMemory int64
 
 	// Interrupted, if set, is polled before each layer. If it returns true, the current call fails

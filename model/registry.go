@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/bert"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/llama"
@@ -101,6 +102,20 @@ func Digest(ckpt *checkpoint.Model) ([32]byte, error) {
 		return [32]byte{}, fmt.Errorf("digest of model %s: %w", ckpt.Name(), err)
 	}
 	return ckpt.Digest(arch.Canonical())
+}
+
+// ForPEFT returns an adapter that fits the checkpoint, with what [adapter.ExportPEFT] needs from
+// the weights: the keys and values of a decoder-only model's per-layer prompts.
+func ForPEFT(ckpt *checkpoint.Model, file adapter.File) (adapter.File, error) {
+	arch, err := ParseArchitecture(ckpt.File)
+	if decoder, ok := arch.(llama.Config); ok && file.Prefix.Size() > 0 {
+		x := *file.Prefix
+		if err = decoder.Info().CheckPrefix(&x, nil); err == nil {
+			x.KV, err = decoder.PrefixKV(ckpt, &x)
+		}
+		file.Prefix = &x
+	}
+	return file, err
 }
 
 // Shapes returns the names that OpenRandom accepts.

@@ -52,6 +52,16 @@ func (j *Job) export(e Export) error {
 	if err := os.Remove(filepath.Join(e.Dir, adapter.LegacyFileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	if j.Model.DecoderOnly && file.Prefix != nil {
+		m, err := openCheckpoint(j.Roots, j.ModelPath)
+		if err != nil {
+			return err
+		}
+		defer m.Close()
+		if file, err = model.ForPEFT(m, file); err != nil {
+			return err
+		}
+	}
 	return adapter.ExportPEFT(filepath.Join(e.Dir, "adapter"), file, hub.NameOf(j.Spec.Model), j.Model.Base, e.Facts...)
 }
 

@@ -19,7 +19,8 @@ from tokenizers import normalizers, pre_tokenizers, processors, trainers
 
 TESTDATA = pathlib.Path(__file__).resolve().parents[2] / "model/parity/testdata"
 PUBLISHED = "HuggingFaceTB/SmolLM2-135M-Instruct"
-EXAMPLES = [("What's 12 + 30?", "It is 42."), ("\n Où est la gare? ", "Là"), ("ok", "")]
+EXAMPLES = [("What's 12 + 30?", "It is 42."), ("\n Où est la gare? ", "Là"), ("ok", ""),
+            ("Why?", "So")]  # Four examples share the start of the chat template.
 PIECES = ["a", "The", " the", "'s", "'LL", "'", " ", "  ", "\n", "\r\n", "\t", "\v", "\x85", "\xa0", "\u3000", "\x04",
           "\x1c", "1", "2345", "½", "٣", ".", "?!", "e\u0301", "é", "東京", "🙂", "<|im_end|>", "<|im_start|>", "<think>"]
 SPLIT = (r"(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?\p{L}+|%s| ?[^\s\p{L}\p{N}]+[\r\n]*|"
@@ -43,6 +44,7 @@ VARIANTS = {
     "qwen3": ("qwen3", dict(num_key_value_heads=2, tie_word_embeddings=True, head_dim=6)),
 }
 PROMPT_LENGTH, RANK, ALPHA, NEW_TOKENS, BEAMS = 3, 2, 4, 6, 3
+RMS_LIMIT = 0.4
 SAMPLES = 200  # The goldens hold about this many elements of each gradient.
 
 
@@ -101,8 +103,31 @@ def load(path, dtype):
     return model
 
 
+def per_layer(model):
+    """Returns a PEFT prefix-tuning model whose keys and values come from per-layer DPT, and its rows."""
+    layers, dtype = model.model.layers, model.dtype
+    shape = len(layers), PROMPT_LENGTH, model.config.hidden_size
+    rows = pattern(shape, 256).to(dtype).requires_grad_()
+
+    def keys_and_values(tokens):
+        parts = []
+        for x, layer in zip(rows, layers):
+            a = layer.self_attn
+            x = layer.input_layernorm.weight * x / (1 + x.square().mean(-1, keepdim=True) / RMS_LIMIT**2).sqrt()
+            keys = a.k_proj(x).view(PROMPT_LENGTH, -1, a.head_dim)
+            parts += [getattr(a, "k_norm", lambda k: k)(keys).flatten(1), a.v_proj(x)]
+        return torch.cat(parts, 1).repeat(len(tokens), 1, 1)
+
+    config = peft.PrefixTuningConfig(task_type="CAUSAL_LM", num_virtual_tokens=PROMPT_LENGTH)
+    model = peft.get_peft_model(model, config).to(dtype).eval()
+    model.prompt_encoder["default"].forward = keys_and_values
+    return model, [rows]
+
+
 def adapted(model, method):
     """Returns a PEFT model and its parameters in the order of the flat vector."""
+    if method == "prefix":
+        return per_layer(model)
     if method == "prompt":
         config = peft.PromptTuningConfig(task_type="CAUSAL_LM", num_virtual_tokens=PROMPT_LENGTH)
     else:
@@ -149,7 +174,7 @@ def golden(path):
     texts = [dict(text=t, ids=encode(t), source=None if "<|" in t else source(t)) for t in random_texts(120)]
     examples = [dict(texts=[s, t], source=source(s), target=encode(t) + [chat.eos_token_id]) for s, t in EXAMPLES]
     out = dict(texts=texts, examples=examples)
-    for method in ("prompt", "lora"):
+    for method in ("prompt", "prefix", "lora"):
         model, params = adapted(load(path, torch.float32), method)
         _, grad32 = losses_and_gradient(model, params, examples)
         outputs = [generate(model, examples[0]["source"], beams) for beams in (1, BEAMS)]

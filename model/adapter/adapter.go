@@ -42,6 +42,7 @@ type Base struct {
 	Parameters       int         // Parameters is the number of the model's own weights, or 0 if they cannot be trained.
 	Features         int         // Features is the width of a head's input.
 	DecoderOnly      bool        // DecoderOnly is set if the target continues the source in one stack.
+	KVHeads, KVDim   int         // These are the heads and the width of a decoder-only model's keys.
 
 	// These fields describe the model to PEFT and in model cards.
 	ModelType     string // ModelType is model_type in config.json.

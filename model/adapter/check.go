@@ -92,10 +92,13 @@ func (p File) checkConfig() error {
 	switch {
 	case c == nil:
 		return nil
-	case (c.PEFTType == peftLoRA) != (p.LoRA != nil):
+	case (c.PEFTType == peftLoRA) != (p.LoRA != nil), c.PEFTType == peftPrefix && p.Prefix == nil:
 		return fmt.Errorf("%s has peft_type %s, but the tensors are those of %s",
 			adapterConfig, c.PEFTType, p.describe())
-	case c.TokenDim != 0 && c.TokenDim != p.Dim:
+	case c.PEFTType == peftPrefix && c.NumVirtualTokens != p.Prefix.Length:
+		return fmt.Errorf("%s has num_virtual_tokens %d, but the tensors have %d",
+			adapterConfig, c.NumVirtualTokens, p.Prefix.Length)
+	case c.PEFTType != peftPrefix && c.TokenDim != 0 && c.TokenDim != p.Dim:
 		return fmt.Errorf("%s has token_dim %d, but the tensors have %d", adapterConfig, c.TokenDim, p.Dim)
 	case p.LoRA == nil:
 		return nil
@@ -128,7 +131,7 @@ func (p File) Check(m Model, logger *slog.Logger) error {
 	if err := p.Validate(); err != nil {
 		return err
 	}
-	if p.Dim != m.Dim && (p.Length > 0 || p.Prefix != nil || p.FineTuned) {
+	if p.Dim != m.Dim && (p.Length > 0 || p.Prefix.Size() > 0 || p.FineTuned) {
 		return fmt.Errorf("embedding size is %d, want %d, the d_model of model %s", p.Dim, m.Dim, m.Name)
 	}
 	err := cmp.Or(m.CheckPrefix(p.Prefix, p.LoRA), p.checkLoRA(m.Base, logger), p.Head.CheckDim(m.Features))
@@ -159,7 +162,7 @@ func (c *peftConfig) describes(m Model) bool {
 	want, revision := *cmp.Or(c.BaseModel, new("")), *cmp.Or(c.Revision, new(""))
 	return (want == "" || strings.EqualFold(filepath.Base(want), filepath.Base(name))) &&
 		(len(revision) != len(commit) || revision == commit) &&
-		(c.NumAttentionHeads == nil || *c.NumAttentionHeads == m.Heads)
+		(c.NumAttentionHeads == nil || *c.NumAttentionHeads == m.Heads || *c.NumAttentionHeads == m.KVHeads)
 }
 
 // checkLoRA checks the modules against the model's layers and the config's targets.
@@ -203,7 +206,9 @@ func (o *Options) Inherit(saved File, explicit func(name string) bool) (names []
 		if layers = LayersDecoder; slices.ContainsFunc(x.Layers, elsewhere) {
 			layers = LayersAll
 		}
-		saved = saved.Layer(x.Layers[0].Name)
+		if x.Layers != nil {
+			saved = saved.Layer(x.Layers[0].Name)
+		}
 	}
 	if saved.LoRA != nil {
 		method, names = MethodLoRA, []string{"lora-r", "lora-alpha", "target-modules"}

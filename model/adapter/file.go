@@ -23,6 +23,7 @@ const (
 	tensorB      = "B"
 	tensorPrompt = "prompt"
 	tensorPEFT   = "prompt_embeddings"
+	tensorKV     = "past_key_values"
 )
 
 // adapterVersion is stored in the metadata under keyVersion. Change it when older builds would
@@ -36,7 +37,7 @@ const extendedVersion = "2"
 // a soft prompt of Length (c) embeddings, per-layer prompts, LoRA factors and a head.
 type File struct {
 	Length     int
-	Dim        int               // For a head alone, Read sets it to the head's width.
+	Dim        int               // For a head or keys and values alone, Read sets it to their width.
 	Embeddings []float32         // c×e, row-major: row i is virtual token i
 	Factors    []Factor          // sorted by name; nil if the embeddings themselves were trained
 	Prefix     *Prefix           // optional; excludes Embeddings and LoRA
@@ -116,8 +117,8 @@ func Write(path string, p File) error {
 }
 
 // Read reads a file written by Write. It also accepts a file with only "prompt", a
-// file with only "A" and "B", and a PEFT prompt-tuning or LoRA adapter (its directory or weights
-// file), or a run's output directory. Tensors may be F32, F16, BF16 or F64.
+// file with only "A" and "B", and a PEFT prompt-tuning, prefix-tuning or LoRA adapter (its
+// directory or weights file), or a run's output directory. Tensors may be F32, F16, BF16 or F64.
 //
 // The file may be untrusted: its sizes are checked before any tensor is read.
 func Read(path string) (File, error) { return ReadIn(nil, path) }
@@ -168,7 +169,7 @@ func readWeights(roots fsutil.Roots, path string, config *peftConfig) (p File, e
 	if err = checkLimits(f); err == nil {
 		p, err = readAdapter(f, config)
 	}
-	if err == nil && f.Has(tensorPEFT) {
+	if err == nil && f.Has(tensorPEFT) && p.Prefix == nil {
 		err = p.encoderRows(config)
 	}
 	if err != nil {

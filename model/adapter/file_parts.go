@@ -43,6 +43,12 @@ func (p File) Tensors(embeddings string) (tensors []Factor) {
 		for _, l := range x.Layers {
 			tensors = append(tensors, Factor{l.Name + prefixSuffix, []int{x.Length, p.Dim}, l.Rows})
 		}
+		if name := embeddings; x.KV != nil {
+			if name != tensorPEFT {
+				name = tensorKV
+			}
+			tensors = append(tensors, Factor{name, []int{x.Length, len(x.KV) / x.Length}, x.KV})
+		}
 	}
 	if l := p.LoRA; l != nil {
 		for _, m := range l.Modules {
@@ -100,6 +106,8 @@ func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string,
 			err = p.readModule(f, strings.TrimSuffix(name, loraA))
 		case strings.HasSuffix(name, prefixSuffix):
 			err = p.readLayer(f, strings.TrimSuffix(name, prefixSuffix))
+		case name == tensorKV, name == tensorPEFT && config != nil && config.PEFTType == peftPrefix:
+			err = p.readKV(f, name)
 		case name == headBias && f.Has(headWeight), isLayerFactor(f, name):
 		case strings.HasSuffix(name, loraB) && f.Has(strings.TrimSuffix(name, loraB)+loraA):
 		default:
@@ -165,7 +173,7 @@ func (p *File) readModule(f *checkpoint.File, name string) error {
 	return nil
 }
 
-const peftLoRA, featureExtraction = "LORA", "FEATURE_EXTRACTION"
+const peftLoRA, peftPrefix, featureExtraction = "LORA", "PREFIX_TUNING", "FEATURE_EXTRACTION"
 
 // loraConfig returns the adapter_config.json of a LoRA. It lists modules by their full names, which
 // describes any subset of the layers.

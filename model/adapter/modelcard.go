@@ -73,7 +73,7 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 		title += " for " + cell(task)
 	}
 	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen model.\n\n", title, p.describe())
-	if p.Prefix != nil {
+	if p.Prefix != nil && !p.LoadsInPEFT() {
 		b.WriteString("PEFT cannot load it, because its prefix tuning reaches only decoder self-attention and gives " +
 			"the prefix positions.\n\n")
 	}
@@ -133,7 +133,9 @@ func (p File) describe() string {
 	if p.Length > 0 {
 		parts = append(parts, fmt.Sprintf("%d virtual tokens of dimension %d", p.Length, p.Dim))
 	}
-	if x := p.Prefix; x != nil {
+	if x := p.Prefix; x != nil && x.Layers == nil {
+		parts = append(parts, fmt.Sprintf("the keys and values of %d virtual tokens", x.Length))
+	} else if x != nil {
 		parts = append(parts, fmt.Sprintf("prompts of %d rows at %d attention sublayers", x.Length, len(x.Layers)))
 	}
 	if l := p.LoRA; l != nil {

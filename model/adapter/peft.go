@@ -86,6 +86,14 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 	if p.LoRA != nil {
 		settings = p.loraConfig(model.TaskType, base, revision)
 	}
+	if x := p.Prefix; x != nil && x.KV != nil {
+		settings = map[string]any{
+			"peft_type": peftPrefix, "task_type": model.TaskType, "base_model_name_or_path": base, "revision": revision,
+			"num_virtual_tokens": x.Length, "num_layers": model.Layers, "num_attention_heads": model.KVHeads,
+			"token_dim": model.KVDim, "num_transformer_submodules": 1, "prefix_projection": false,
+			"inference_mode": true,
+		}
+	}
 	if p.LoRA != nil && p.Length > 0 {
 		return fmt.Errorf("export adapter %s: PEFT cannot combine a prompt with LoRA", dir)
 	}
@@ -97,7 +105,7 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 	}
 	format := map[string]string{"format": "pt"}
 	tensors := p.Tensors(tensorPEFT)
-	if p.Prefix != nil { // PEFT does not read this file, so it can keep the factors for Options.Init.
+	if p.Prefix != nil { // PEFT ignores the rows and their factors, which Options.Init needs.
 		tensors = append(tensors, p.Factors...)
 	}
 	if err := p.write(filepath.Join(dir, adapterWeights), tensors, format); err != nil {
@@ -116,9 +124,11 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 // LoadsInPEFT reports whether PEFT has a method for the adapter. If not, ExportPEFT writes only the
 // weights and a model card that applies them with Transformers.
 //
-// PEFT has none for a head without LoRA or for a Prefix. Its prefix tuning fills only the KV cache
-// of decoder self-attention, where the prefix takes positions and so receives T5's position bias.
-func (p File) LoadsInPEFT() bool { return p.LoRA != nil || p.Length > 0 && p.Head == nil }
+// PEFT has none for a head without LoRA or for a Prefix without KV. Its prefix tuning fills only
+// the KV cache of decoder self-attention, where a prefix would receive T5's position bias.
+func (p File) LoadsInPEFT() bool {
+	return p.LoRA != nil || p.Length > 0 && p.Head == nil || p.Prefix != nil && p.Prefix.KV != nil
+}
 
 // CausalLM is PEFT's task_type for a decoder-only model. An adapter for one has it in its metadata.
 const CausalLM = "CAUSAL_LM"
@@ -137,7 +147,7 @@ func known(count int) *int {
 }
 
 // readAdapterConfig reads adapter_config.json from dir, or returns nil if it is missing. It rejects
-// methods other than prompt tuning and LoRA.
+// methods other than prompt tuning, prefix tuning and LoRA.
 func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
 	data, err := readSmall(roots, filepath.Join(dir, adapterConfig))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -160,9 +170,9 @@ func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
 	if method.PEFTType == peftLoRA {
 		return parseLoRAConfig(data)
 	}
-	if method.PEFTType != "PROMPT_TUNING" {
-		return nil, fmt.Errorf("%s: peft_type %q, want %q or %q; other adapter types are not supported",
-			adapterConfig, method.PEFTType, "PROMPT_TUNING", peftLoRA)
+	if method.PEFTType != "PROMPT_TUNING" && method.PEFTType != peftPrefix {
+		return nil, fmt.Errorf("%s: peft_type %q, want %q, %q or %q; other adapter types are not supported",
+			adapterConfig, method.PEFTType, "PROMPT_TUNING", peftPrefix, peftLoRA)
 	}
 	if err := json.Unmarshal(data, &a); err != nil {
 		return nil, fmt.Errorf("%s: %w", adapterConfig, err)

@@ -41,9 +41,24 @@ const (
 // where g is the weight of [Attention.Norm], or 1. The sublayer projects this to a key and a value,
 // which every query sees without position bias. Models cache a Prefix by address, so it must not
 // change after its first use.
+//
+// A decoder-only model needs a prompt for every layer. Qwen3 also normalizes the keys. As in PEFT,
+// the keys are not rotated, and the text starts at position Length.
 type Prefix struct {
 	Length int
 	Layers []LayerPrompt
+	// KV holds the keys and values of a decoder-only model as PEFT's prefix tuning stores them:
+	// row-major [Length, layers, 2, Base.KVDim]. Models use it only if Layers is nil, in which case
+	// the prefix cannot be trained.
+	KV []float32
+}
+
+// Rows returns the length of x, which may be nil.
+func (x *Prefix) Rows() int {
+	if x == nil {
+		return 0
+	}
+	return x.Length
 }
 
 // LayerPrompt is the prompt of one attention sublayer.
@@ -75,7 +90,7 @@ func (x *Prefix) Validate(dim int) (err error) {
 	if x == nil {
 		return nil
 	}
-	if len(x.Layers) == 0 {
+	if len(x.Layers) == 0 && len(x.KV) == 0 {
 		return errors.New("the per-layer prompt has no layers, want at least one")
 	}
 	if x.Length > MaxPromptLength {
@@ -83,6 +98,9 @@ func (x *Prefix) Validate(dim int) (err error) {
 	}
 	for _, l := range x.Layers {
 		err = cmp.Or(err, checkTensor(l.Name+prefixSuffix, l.Rows, x.Length*dim))
+	}
+	if x.KV != nil {
+		err = cmp.Or(err, checkTensor(tensorKV, x.KV, len(x.KV)))
 	}
 	return err
 }
@@ -95,6 +113,16 @@ func (b Base) CheckPrefix(x *Prefix, lora *LoRA) error {
 	}
 	if lora != nil {
 		return errors.New("a per-layer prompt cannot be combined with LoRA")
+	}
+	if width := 2 * len(b.Attention) * b.KVDim; x.Layers == nil {
+		if !b.DecoderOnly {
+			return errors.New("PEFT's prefix tuning is supported only for decoder-only models")
+		}
+		if x.Length < 1 || len(x.KV) != x.Length*width {
+			return fmt.Errorf("the prefix has %d keys and values, want %d rows of %d", len(x.KV), x.Length, width)
+		}
+	} else if b.DecoderOnly && len(x.Layers) != len(b.Attention) {
+		return fmt.Errorf("found prompts for %d layers, want all %d", len(x.Layers), len(b.Attention))
 	}
 	for _, l := range x.Layers {
 		if !slices.ContainsFunc(b.Attention, func(a Attention) bool { return a.Name == l.Name }) {
@@ -134,6 +162,9 @@ func (b Base) prefixLayers(c Config) (names []string, _ error) {
 // initPrefix returns the initial factors of each layer's prompt.
 func (a *Adapter) initPrefix(o Options, start Start) (params []float32, _ error) {
 	saved, c := start.Saved, a.Prompt()
+	if o.Init != "" && saved.Prefix.Layers == nil {
+		return nil, errors.New("PEFT's prefix tuning stores keys and values, which cannot be trained as DPT; omit init")
+	}
 	if o.Init != "" && len(saved.Prefix.Layers) != len(a.layers) {
 		return nil, fmt.Errorf("it has prompts for %d attention sublayers, want %d; select its prompt layers and head",
 			len(saved.Prefix.Layers), len(a.layers))
@@ -203,6 +234,19 @@ func (p *File) readLayer(f *checkpoint.File, name string) error {
 			p.Factors = append(p.Factors, t)
 		}
 	}
+	return nil
+}
+
+// readKV reads the keys and values of a prefix, unless the file has the rows that they come from.
+func (p *File) readKV(f *checkpoint.File, name string) error {
+	if slices.ContainsFunc(f.Names(), func(n string) bool { return strings.HasSuffix(n, prefixSuffix) }) {
+		return nil
+	}
+	kv, err := readFactor(f, name)
+	if err := cmp.Or(err, kv.wantMatrix()); err != nil {
+		return err
+	}
+	p.Prefix, p.Dim = &Prefix{Length: kv.Shape[0], KV: kv.Data}, kv.Shape[1]
 	return nil
 }
 

@@ -80,7 +80,7 @@ func (m *network) attentionForward(ws engine.Workspace, layer int, b *batch, x n
 
 	keys := m.keys(b, layer, m.keysAndValues(s.qkv))
 	if b.keep != nil {
-		b.keep(layer, keys)
+		b.keep(keys)
 	}
 	s.out, s.lse = ws.Tensor(engine.Narrow, n, c.inner()), ws.Tensor(engine.Wide, n, c.Heads)
 	for h := range c.Heads {
@@ -91,8 +91,8 @@ func (m *network) attentionForward(ws engine.Workspace, layer int, b *batch, x n
 	return nn.Stream{X: s.norm.X, Delta: m.Output(s.out, w.o)}, s
 }
 
-// attentionBackward backpropagates dx through the sublayer, in place. If visit is not nil, it may
-// read or add to the gradient [key rows, 2·kv] of the keys and values that the layer attended to.
+// attentionBackward backpropagates dx through the sublayer, in place. visit may read or add to
+// the gradient [key rows, 2·kv] of the keys and values that the layer attended to.
 func (m *network) attentionBackward(
 	layer int, b *batch, s *attentionSaved, dx engine.Tensor, visit func(layer int, dkeys engine.Tensor),
 ) {
@@ -111,9 +111,7 @@ func (m *network) attentionBackward(
 		}
 		m.Engine.EmbedBackward(dkeys, term, rows)
 	}
-	if visit != nil {
-		visit(layer, dkeys)
-	}
+	visit(layer, dkeys)
 	m.Engine.GatherRows(m.keysAndValues(dqkv), dkeys, b.ownIndex)
 	m.rotate(dqkv, b, true)
 

@@ -6,16 +6,16 @@ import (
 )
 
 // batch is a ragged batch of token runs. Each run continues a context, whose keys and values have
-// already been computed: a prompt, or the cached start of a sequence.
+// already been computed: the stem, or the cached start of a sequence.
 type batch struct {
 	prompt  engine.Tensor   // the rows that negative IDs select
 	context []engine.Tensor // [rows, 2·kv] for each layer; nil if no run has a context
 	// inPlace is set if the context has room for each run right after the run's context. Otherwise
 	// each layer copies the contexts and the runs to a scratch tensor.
 	inPlace bool
-	// keep, if set, receives the keys and values [key rows, 2·kv] that a layer attends to. They are
-	// valid only during the call.
-	keep func(layer int, keys engine.Tensor)
+	// keep, if set, receives the keys and values [key rows, 2·kv] of each layer in turn, before
+	// attention reads them. They are valid only during the call.
+	keep func(keys engine.Tensor)
 
 	ids         []int32
 	angles      []float32
@@ -70,15 +70,6 @@ func (m *network) keys(b *batch, layer int, own engine.Tensor) engine.Tensor {
 	}
 	m.Engine.ScatterRows(keys, own, b.ownIndex)
 	return keys
-}
-
-// split returns the rows of in.Prompt.X that precede an example, and the example's tokens.
-func split(in *nn.Input, example int) (prompt engine.Span, source []int32) {
-	ids := in.IDs[in.Spans[example].Start:][:in.Spans[example].Len]
-	for ids[prompt.Len] < 0 {
-		prompt = engine.Span{Start: int(^ids[0]), Len: prompt.Len + 1}
-	}
-	return prompt, ids[prompt.Len:]
 }
 
 // complemented returns the index with which Engine.EmbedBackward adds to the rows of a span.

@@ -186,7 +186,12 @@ func (c Config) Info() nn.Info {
 		ModelType: c.ModelType, Dim: c.Dim, Features: c.Dim, Layers: c.Layers, Heads: c.Heads, DecoderOnly: true,
 		DefaultTargets: []string{"q_proj", "v_proj"}, TaskType: adapter.CausalLM, AutoClass: "AutoModelForCausalLM",
 	}
+	base.KVHeads, base.KVDim = c.KVHeads, c.kv()
 	for i := range c.Layers {
+		base.Attention = append(base.Attention, adapter.Attention{
+			Name: layerName(i) + "self_attn", Key: "k_proj", Value: "v_proj", Norm: layerName(i) + "input_layernorm",
+			Decoder: true,
+		})
 		for _, p := range c.projections(i) {
 			for j, name := range p.modules {
 				base.Decoder = append(base.Decoder, adapter.Module{Name: name, Out: p.Outs[j], In: p.In})

@@ -1,18 +1,62 @@
 package llama
 
 import (
+	"slices"
+	"weak"
+
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/nn"
 )
 
 // cache implements nn.Cache. It uses only KV rows, which a sequence divides equally among its
-// beams. A beam's rows hold the prompt, the source and the generated tokens.
+// beams. A beam's rows hold the per-layer prompts, the prompt, the source and the generated tokens.
 //
-// Prefill returns no logits, so scoring and decoding start by running the source's last token
-// again.
+// Prefill leaves the source's last token to scoring and decoding. It copies the keys and values
+// that an earlier sequence has in common with a new one, even if that sequence has ended. They are
+// bitwise identical to recomputed ones.
 type cache struct {
 	*network
-	kv []engine.Tensor // [KV rows, 2·kv] for each layer
+	kv     []engine.Tensor // [KV rows, 2·kv] for each layer
+	starts []start         // the prefilled sequences whose rows have not been overwritten
+}
+
+// start describes the prefilled rows of a sequence.
+type start struct {
+	adapter adapterID
+	tokens  []int32 // the source without its last token
+	rows    []int32 // the KV row that holds each position
+}
+
+// adapterID identifies the immutable parts of an adapter by their addresses, without keeping
+// them in memory.
+type adapterID struct {
+	prompt weak.Pointer[float32]
+	size   int
+	prefix weak.Pointer[adapter.Prefix]
+	lora   weak.Pointer[adapter.LoRA]
+}
+
+// startOf returns the start of a sequence in its own rows.
+func startOf(q *nn.Sequence) start {
+	id := adapterID{size: len(q.Prompt), prefix: weak.Make(q.Query.Prefix), lora: weak.Make(q.Query.LoRA)}
+	if id.size > 0 {
+		id.prompt = weak.Make(&q.Prompt[0])
+	}
+	return start{id, slices.Clone(q.Query.Source[:len(q.Query.Source)-1]), nn.AppendRows(nil, past(q, 0))}
+}
+
+// common returns the rows of the most positions that s has in common with any of the others.
+func (s start) common(others []start) (rows []int32) {
+	for _, o := range others {
+		if o.adapter != s.adapter {
+			continue
+		}
+		if n := len(s.rows) - len(s.tokens) + len(nn.CommonStart(s.tokens, o.tokens)); n > len(rows) {
+			rows = o.rows[:n]
+		}
+	}
+	return rows
 }
 
 // NewCache implements nn.Generator.
@@ -29,7 +73,7 @@ func (m *network) CacheElems(_, kvRows int) int { return kvRows * m.cfg.Layers *
 
 // PlanSequence implements nn.Generator.
 func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
-	context := c + len(q.Source)
+	context := q.Prefix.Rows() + c + len(q.Source)
 	// step estimates a step that computes the logits of n tokens from copies of the context.
 	step := func(n, copies int) int {
 		return m.Elems(0, nn.Pair{Target: make([]int32, n)}, nn.Mode{}) + copies*m.CacheElems(0, context)/m.cfg.Layers
@@ -38,9 +82,10 @@ func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
 	for _, t := range q.Targets {
 		longest, total = max(longest, len(t)), total+len(t)
 	}
-	prefill := m.Elems(c, nn.Pair{Source: make([]int32, context)}, nn.Mode{}) + m.CacheElems(0, c)
+	prefill := m.Elems(0, nn.Pair{Source: make([]int32, context)}, nn.Mode{}) + m.CacheElems(0, context)/m.cfg.Layers
 	score := step(max(longest, min(total, nn.ScoredTokens)), min(len(q.Targets), nn.ScoredTokens))
-	decode := step(q.Beams(), 0) + q.Beams()*m.CacheElems(0, context+q.MaxNew)/m.cfg.Layers // See Reorder.
+	// Decoding keeps all logits, and Reorder copies the rows of one layer.
+	decode := q.Beams() * (step(1, 0) + m.CacheElems(0, context+q.MaxNew)/m.cfg.Layers)
 	return nn.SequencePlan{KVRows: q.Beams() * (context + q.MaxNew), StepElems: max(prefill, score, decode)}
 }
 
@@ -52,17 +97,65 @@ func past(q *nn.Sequence, beam int) engine.Span {
 
 func lastSourceToken(q *nn.Sequence) []int32 { return q.Query.Source[len(q.Query.Source)-1:] }
 
-func (c *cache) Prefill(in *nn.Input, sequences []*nn.Sequence) {
-	b := &batch{context: c.promptContext(in)}
-	var rows []int32
-	for i, q := range sequences {
-		prompt, source := split(in, i)
-		c.add(b, prompt, source)
-		rows = nn.AppendRows(rows, engine.Span{Start: q.KVRows.Start, Len: in.Spans[i].Len})
+// rowCopy is a list of rows to copy within the cache.
+type rowCopy struct{ from, to []int32 }
+
+func (r *rowCopy) add(from, to []int32) {
+	r.from, r.to = append(r.from, from...), append(r.to, to[:len(from)]...)
+}
+
+// copyRows reads all rows before it writes any.
+func (c *cache) copyRows(kv engine.Tensor, r rowCopy) {
+	if len(r.from) > 0 {
+		c.Engine.ScatterRows(kv, c.Gather(c.Tmp, kv, r.from), c.Tmp.Index(r.to))
 	}
-	index := c.Batch.Index(rows)
-	b.keep = func(layer int, keys engine.Tensor) { c.Engine.ScatterRows(c.kv[layer], keys, index) }
-	c.forward(b, nil)
+}
+
+func (c *cache) Prefill(in *nn.Input, sequences []*nn.Sequence) {
+	var cached, computed rowCopy // copies from earlier passes, and from the runs of this one
+	var starts, sources []start  // The rows of sources are not the result of a copy in this pass.
+	var prefixed []start
+	b := &batch{prompt: in.Prompt.X, context: c.kv, inPlace: true}
+	for i, q := range sequences {
+		s := startOf(q)
+		source, known := s, q.Query.Prefix.Rows()
+		switch old, fresh := s.common(c.starts), s.common(sources); {
+		case len(fresh) > len(old):
+			computed.add(fresh, s.rows)
+			source.rows, known = slices.Concat(fresh, s.rows[len(fresh):]), len(fresh)
+		case len(old) > 0:
+			cached.add(old, s.rows)
+			known = len(old)
+		case known > 0:
+			prefixed = append(prefixed, s)
+		}
+		if end := in.Spans[i].Start + in.Spans[i].Len - 1; known < len(s.rows) {
+			c.add(b, engine.Span{Start: q.KVRows.Start, Len: known}, in.IDs[end-len(s.rows)+known:end])
+		}
+		starts, sources = append(starts, s), append(sources, source)
+	}
+
+	// This loop must not poll, because a step that preempts it could overwrite the cached rows.
+	for layer, kv := range c.kv {
+		c.Tmp.Reset()
+		c.copyRows(kv, cached)
+		for _, s := range prefixed {
+			keys, _ := c.prefixKeys(c.Tmp, layer, s.adapter.prefix.Value())
+			c.Engine.ScatterRows(kv, keys, c.Tmp.Index(s.rows[:keys.Rows()]))
+		}
+		if b.ids == nil {
+			c.copyRows(kv, computed)
+		}
+	}
+	c.starts = slices.DeleteFunc(c.starts, func(s start) bool {
+		return len(s.rows) == 0 || slices.ContainsFunc(sequences, func(q *nn.Sequence) bool {
+			return int(s.rows[0]) < q.KVRows.Start+q.KVRows.Len && q.KVRows.Start < int(s.rows[0])+len(s.rows)
+		})
+	})
+	if b.keep = func(kv engine.Tensor) { c.copyRows(kv, computed) }; b.ids != nil {
+		c.forward(b, nil)
+	}
+	c.starts = append(c.starts, starts...)
 }
 
 func (c *cache) Score(sequences []*nn.Sequence) engine.Tensor {
@@ -72,7 +165,7 @@ func (c *cache) Score(sequences []*nn.Sequence) engine.Tensor {
 			c.add(b, past(q, 0), lastSourceToken(q), t[:len(t)-1])
 		}
 	}
-	return c.allLogits(b)
+	return c.hidden(b)
 }
 
 func (c *cache) Next(sequences []*nn.Sequence) engine.Tensor {
@@ -86,14 +179,13 @@ func (c *cache) Next(sequences []*nn.Sequence) engine.Tensor {
 			c.add(b, past(q, beam), last)
 		}
 	}
-	return c.allLogits(b)
+	return c.hidden(b)
 }
 
-// allLogits returns the logits of every token of a batch.
-func (c *cache) allLogits(b *batch) engine.Tensor {
+// hidden returns the final hidden state of every token of a batch.
+func (c *cache) hidden(b *batch) engine.Tensor {
 	x, _ := c.forward(b, nil)
-	logits, _ := c.logits(x, nn.AppendRows(nil, engine.Span{Len: len(b.ids)}))
-	return logits
+	return c.finalNorm(x, nn.AppendRows(nil, engine.Span{Len: len(b.ids)})).Y
 }
 
 func (c *cache) Reorder(q *nn.Sequence, parents []int) {
@@ -102,15 +194,15 @@ func (c *cache) Reorder(q *nn.Sequence, parents []int) {
 		rows.Len++ // Next has added the current position.
 		return rows
 	}
-	var from, to []int32
+	var copies rowCopy
 	for beam, parent := range parents {
 		if beam != parent {
-			from, to = nn.AppendRows(from, filled(parent)), nn.AppendRows(to, filled(beam))
+			copies.add(nn.AppendRows(nil, filled(parent)), nn.AppendRows(nil, filled(beam)))
 		}
 	}
-	for i := 0; from != nil && i < len(c.kv); i++ {
+	for i := 0; copies.from != nil && i < len(c.kv); i++ {
 		c.Poll()
 		c.Tmp.Reset()
-		c.Engine.ScatterRows(c.kv[i], c.Gather(c.Tmp, c.kv[i], from), c.Tmp.Index(to))
+		c.copyRows(c.kv[i], copies)
 	}
 }

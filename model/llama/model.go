@@ -5,8 +5,8 @@
 //	         x = x + down(silu(gate(norm(x))) ∘ up(norm(x)))
 //
 // An example is its prompt, its source and its target, at consecutive positions. Under causal
-// attention, the prompt's keys and values do not depend on the example. A training call therefore
-// runs the prompt's forward pass once, and its backward pass once per micro-batch.
+// attention, the keys and values of a token do not depend on later ones, so examples that start
+// alike share them: see stem.go for training and generate.go for inference.
 package llama
 
 import (
@@ -28,11 +28,10 @@ type network struct {
 	head   *nn.Linear
 
 	// The backward passes need these results of training.
-	prompt, examples trace
-	final            nn.NormSaved
-	outputRows       []int32
-	promptKeys       []engine.Tensor // [c, 2·kv] for each layer
-	promptGrads      []engine.Tensor // [micro-batches·c, 2·kv] for each layer
+	stem       stem
+	examples   trace
+	final      nn.NormSaved
+	outputRows []int32
 }
 
 type layer struct {
@@ -80,84 +79,27 @@ func (m *network) backward(t trace, dx engine.Tensor, visit func(layer int, dkey
 	}
 }
 
-// logits applies the final norm and the output projection to some rows of the stream.
-func (m *network) logits(x nn.Stream, rows []int32) (engine.Tensor, nn.NormSaved) {
+// finalNorm normalizes some rows of the stream into scratch memory.
+func (m *network) finalNorm(x nn.Stream, rows []int32) nn.NormSaved {
 	m.Tmp.Reset()
 	n, d, index := len(rows), m.cfg.Dim, m.Tmp.Index(rows)
 	selected := nn.Stream{X: m.Tmp.Tensor(engine.Wide, n, d), Delta: m.Tmp.Tensor(engine.Wide, n, d)}
 	m.Engine.GatherRows(selected.X, x.X, index)
 	m.Engine.GatherRows(selected.Delta, x.Delta, index)
-	final := m.FinalNorm(m.Batch, m.Tmp.Tensor(engine.Narrow, n, d), selected, m.norm)
-	return m.Linear(m.Batch, engine.Wide, final.Y, m.head), final
+	return m.FinalNorm(m.Batch, m.Tmp.Tensor(engine.Narrow, n, d), selected, m.norm)
 }
 
-// runPrompts returns each layer's keys and values for prompts, which are the consecutive spans of
-// x. They are allocated like the trace; see forward.
-func (m *network) runPrompts(x engine.Tensor, spans []engine.Span, train engine.Workspace) ([]engine.Tensor, trace) {
-	b, all := &batch{prompt: x}, make([]engine.Tensor, len(m.layers))
-	for _, span := range spans {
-		m.add(b, engine.Span{}, complemented(span))
-	}
-	ws := train
-	if train == nil {
-		ws = m.Batch
-	}
-	b.keep = func(layer int, keys engine.Tensor) {
-		all[layer] = ws.Tensor(engine.Narrow, keys.Rows(), keys.Cols())
-		m.Engine.GatherRows(all[layer], keys, b.all)
-	}
-	_, t := m.forward(b, train)
-	return all, t
-}
-
-// promptContext returns the keys and values of in.Prompt.X, or nil if there is no prompt.
-func (m *network) promptContext(in *nn.Input) []engine.Tensor {
-	if in.Prompt.Rows == 0 {
-		return nil
-	}
-	if in.Train {
-		return m.promptKeys
-	}
-	var spans []engine.Span // Prompt.X holds the distinct prompts in the order of their first use.
-	for i := range in.Spans {
-		if span, _ := split(in, i); span.Len > 0 && !slices.Contains(spans, span) {
-			spans = append(spans, span)
-		}
-	}
-	keys, _ := m.runPrompts(in.Prompt.X, spans, nil)
-	return keys
-}
-
-// BeginPrompt implements nn.PromptAccumulator. It runs the prompt's forward pass.
-func (m *network) BeginPrompt(p *nn.Prompt) {
-	m.Part("prompt forward")
-	m.promptKeys, m.prompt = m.runPrompts(p.X, []engine.Span{{Len: p.Rows}}, m.Call)
-	m.promptGrads = m.promptGrads[:0]
-	for range m.layers {
-		m.promptGrads = append(m.promptGrads, m.Zeros(m.Call, p.DX.Rows(), 2*m.cfg.kv()))
-	}
-}
-
-// EndPrompt implements nn.PromptAccumulator. The prompt predicts no target, so its gradient comes
-// only from its keys and values.
-func (m *network) EndPrompt(p *nn.Prompt) {
-	m.Part("prompt backward")
-	rows := m.Call.Index(complemented(engine.Span{Len: p.Rows}))
-	for first := 0; first < p.DX.Rows(); first += p.Rows {
-		m.backward(m.prompt, m.Call.View(p.DX, first, p.Rows, 0, m.cfg.Dim), func(layer int, dkeys engine.Tensor) {
-			m.Engine.EmbedBackward(dkeys, m.Rows(m.promptGrads[layer], first, p.Rows), rows)
-		})
-	}
-}
+// Head implements nn.Generator.
+func (m *network) Head() *nn.Linear { return m.head }
 
 // Forward implements nn.Generator.
 func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
 	m.Part("decoder forward")
-	b := &batch{context: m.promptContext(in)}
+	b := &batch{context: m.stem.keys}
 	var rows []int32
-	for i, p := range pairs {
-		prompt, source := split(in, i)
-		run := m.add(b, prompt, source, p.UnmaskedTarget()[:len(p.Target)-1])
+	for _, p := range pairs {
+		source := p.Source[len(in.Prompt.Shared):]
+		run := m.add(b, engine.Span{Len: m.stem.rows}, source, p.UnmaskedTarget()[:len(p.Target)-1])
 		for j, id := range p.Target {
 			if id >= 0 {
 				rows = append(rows, int32(run.Start+len(source)-1+j))
@@ -169,32 +111,29 @@ func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
 		train = m.LayerSpace(0, true)
 	}
 	x, t := m.forward(b, train)
-	logits, final := m.logits(x, rows)
-	m.examples, m.final, m.outputRows = t, final, rows
-	return logits
+	m.examples, m.final, m.outputRows = t, m.finalNorm(x, rows), rows
+	return m.final.Y
 }
 
 // Backward implements nn.Generator.
-func (m *network) Backward(in *nn.Input, dlogits engine.Tensor) {
+func (m *network) Backward(_ *nn.Input, dhidden engine.Tensor) {
 	m.Part("decoder backward")
 	b := m.examples.batch
 	m.Examples = b.spec.Q
 	m.Tmp.Reset()
-	dselected, dx := m.Zeros(m.Tmp, dlogits.Rows(), m.cfg.Dim), m.Zeros(m.Batch, len(b.ids), m.cfg.Dim)
-	m.NormBackward(dselected, m.LinearBackward(engine.Wide, dlogits, nil, m.head), m.final, m.norm)
+	dselected, dx := m.Zeros(m.Tmp, dhidden.Rows(), m.cfg.Dim), m.Zeros(m.Batch, len(b.ids), m.cfg.Dim)
+	m.NormBackward(dselected, dhidden, m.final, m.norm)
 	m.Engine.ScatterRows(dx, dselected, m.Tmp.Index(m.outputRows))
-	if in.Prompt.Rows == 0 {
-		m.backward(m.examples, dx, nil)
-		return
-	}
-	// Each example has its own copy of the prompt's keys, so examples are summed in order.
+	// Each example has its own copy of the stem's keys, so examples are summed in order.
 	to := make([]int32, len(b.contextRows))
 	for i, keys := range b.spec.KV {
-		copy(to[keys.Start:], in.GradientIDs[in.Spans[i].Start:][:in.Prompt.Rows])
+		copy(to[keys.Start:], complemented(m.stem.gradRows(m.MicroBatch[i])))
 	}
 	index := m.Batch.Index(to)
 	m.backward(m.examples, dx, func(layer int, dkeys engine.Tensor) {
-		m.Engine.EmbedBackward(m.promptGrads[layer], dkeys, index)
+		if m.stem.rows > 0 {
+			m.Engine.EmbedBackward(m.stem.grads[layer], dkeys, index)
+		}
 	})
 }
 
@@ -209,7 +148,8 @@ func (*network) EncodeBackward(*nn.Input, engine.Tensor) { panic(noHead) }
 // Group implements nn.Generator.
 func (*network) Group(int, nn.Pair) int { return 0 }
 
-// Elems implements nn.Network. It omits the activations of the prompt, which all pairs share.
+// Elems implements nn.Network. It omits the activations of the prompt, which all pairs share, and
+// counts the shared start for each pair.
 func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	cfg := &m.cfg
 	d, qkv := cfg.Dim, cfg.inner()+2*cfg.kv()
@@ -223,6 +163,7 @@ func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 		}
 	}
 	scratch := d + max(3*cfg.FF, cfg.inner()+2*qkv+6*cfg.kv())
-	tokens := len(p.Source) + len(p.Target)
-	return tokens*(layers*layer+3*d+cfg.HeadDim+scratch) + c*6*cfg.kv() + len(p.Labels())*(cfg.VocabSize+d+3)
+	tokens, labels := len(p.Source)+len(p.Target), len(p.Labels())
+	logits := nn.LogitRows(labels, cfg.VocabSize)*cfg.VocabSize + labels*(2*d+3)
+	return tokens*(layers*layer+3*d+cfg.HeadDim+scratch) + c*6*cfg.kv() + logits
 }

@@ -75,10 +75,15 @@ func load(t *testing.T, eng engine.Engine, maxElems int) *nn.Model {
 	return must(nn.New(eng, must(parse("", "")), Random(1), nn.Options{MaxElems: maxElems}))
 }
 
-// adapters returns a prompt and a LoRA.
-func adapters() (prompt, lora adapter.Weights) {
+// adapters returns a prompt, per-layer prompts and a LoRA.
+func adapters() (prompt, prefix, lora adapter.Weights) {
+	prefix.Prefix = &adapter.Prefix{Length: 3}
+	for _, a := range must(parse("", "")).Info().Attention {
+		rows := nn.RandomTensor(1, a.Name, []int{3, 32}, 0, 0.2)
+		prefix.Prefix.Layers = append(prefix.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: rows})
+	}
 	c := must(must(parse("", "")).Info().LoRA(2, 2, []string{adapter.AllLinear}, true))
-	return adapter.Weights{Prompt: nn.RandomTensor(1, "prompt", []int{5, 32}, 0, 0.2)},
+	return adapter.Weights{Prompt: nn.RandomTensor(1, "prompt", []int{5, 32}, 0, 0.2)}, prefix,
 		adapter.Weights{LoRA: c.View(nn.RandomTensor(1, "lora", []int{c.Size()}, 0, 0.1))}
 }
 
@@ -102,12 +107,13 @@ func lossGrads(t *testing.T, m *nn.Model, w adapter.Weights, microBatches ...[]n
 
 func TestGradientsDoNotDependOnGrouping(t *testing.T) {
 	var pairs []nn.Pair
-	for i, n := range []int{1, 70, 9, 3, 33, 2, 18} {
-		pairs = append(pairs, nn.Pair{Source: ids(n), Target: ids(1 + i%4)})
+	for i, n := range []int{1, 70, 9, 3, 33, 2, 18, 5, 4, 6, 7, 8, 2, 3, 4, 5, 9, 1} {
+		shared := ids([]int{6, 6, 2, 0, 6}[i/4])
+		pairs = append(pairs, nn.Pair{Source: append(shared, ids(n)...), Target: ids(1 + i%4)})
 	}
-	microBatches := slices.Collect(slices.Chunk(pairs, 3))
-	prompt, lora := adapters()
-	for _, w := range []adapter.Weights{prompt, lora} {
+	microBatches := slices.Collect(slices.Chunk(pairs, 4))
+	prompt, prefix, lora := adapters()
+	for _, w := range []adapter.Weights{prompt, prefix, lora} {
 		wantLosses, wantGrads := lossGrads(t, load(t, portable.New[float32](1), 0), w, microBatches...)
 		for _, limit := range []int{0, 1, 200_000} {
 			m := load(t, portable.New[float32](3), limit)
@@ -118,20 +124,35 @@ func TestGradientsDoNotDependOnGrouping(t *testing.T) {
 				t.Errorf("LoRA %t: results change with a limit of %d elements", w.LoRA != nil, limit)
 			}
 		}
+
+		// Single examples share no tokens.
+		_, single := lossGrads(t, load(t, portable.New[float32](1), 0), w, slices.Collect(slices.Chunk(pairs, 1))...)
+		for i, grad := range wantGrads {
+			size := nn.RMS(grad)
+			for _, term := range single[4*i : min(4*i+4, len(single))] {
+				for j := range grad {
+					grad[j] -= term[j]
+				}
+			}
+			if d := nn.RMS(grad) / size; !(d < 1e-5) {
+				t.Errorf("LoRA %t: sharing changes the gradient of micro-batch %d by %.2g", w.LoRA != nil, i, d)
+			}
+		}
 	}
 }
 
 // Sequences with different adapters join a session at different steps, and preempt each other.
 func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
-	prompt, lora := adapters()
+	prompt, prefix, lora := adapters()
 	prompts, search := [][]float32{nil, prompt.Prompt, prompt.Prompt[32:]}, nn.DefaultSearch()
 	search.Beams = 3
 	var queries []nn.Query
-	for i, p := range []int{2, 0, 1, 2, 0, 1, 0} {
-		targets := [][]int32{ids(1), ids(4)}
-		queries = append(queries, nn.Query{Prompt: p, Source: ids(1 + 3*i), Targets: targets, MaxNew: 5})
+	for i, p := range []int{2, 0, 1, 2, 0, 1, 2, 0, 0, 0, 1, 0} {
+		targets, source := [][]int32{ids(1), ids(4)}, append(ids(20)[:i%4*3], ids(1+i%3*i)...)
+		queries = append(queries, nn.Query{Prompt: p, Source: source, Targets: targets, MaxNew: 5})
 	}
 	queries[2].Search, queries[4].LoRA = &search, lora.LoRA
+	queries[1].Prefix, queries[7].Prefix, queries[9].Prefix = prefix.Prefix, prefix.Prefix, prefix.Prefix
 	m := load(t, portable.New[float32](1), 1<<22)
 	session := nn.NewSession(m)
 	var all []*nn.Sequence
@@ -145,8 +166,8 @@ func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for i := range 12 {
-		step(all[:min(4+i, 6)], func() { step(all[6:], nil) })
+	for i := range 16 {
+		step(all[:min(7+i, 10)], func() { step(all[10:], nil) })
 	}
 	for i, q := range queries {
 		if want := must(m.Infer(prompts, []nn.Query{q}))[0]; !reflect.DeepEqual(all[i].Reply, want) {
@@ -155,10 +176,67 @@ func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
 	}
 }
 
+// Each sequence takes over the rows of the previous one, and computes only what differs.
+func TestPrefillReusesCachedStarts(t *testing.T) {
+	prompt, prefix, lora := adapters()
+	counter := &embedCounter{Trainer: portable.New[float32](1)}
+	m := load(t, counter, 1<<22)
+	session := nn.NewSession(m)
+	for i, c := range []struct {
+		w                adapter.Weights
+		shared, computed int
+	}{
+		{prompt, 9, 5 + 10}, {prompt, 9, 0}, {prompt, 4, 1}, {prompt, 9, 6}, {lora, 9, 10}, {lora, 12, 4},
+		{prefix, 9, 10}, {prefix, 0, 1}, {adapter.Weights{}, 0, 1}, {prompt, 0, 5 + 1},
+	} {
+		q := nn.Query{Source: append(ids(20)[:c.shared], 3, 4), Targets: [][]int32{ids(2)}}
+		q.Prefix, q.LoRA = c.w.Prefix, c.w.LoRA
+		seq := must(session.NewSequence(c.w.Prompt, q))
+		session.Start(seq, false)
+		counter.rows = 0
+		for !seq.Done() {
+			must(0, session.Step([]*nn.Sequence{seq}, nil))
+		}
+		if session.Release(seq); counter.rows-2 != c.computed { // Scoring runs two tokens.
+			t.Errorf("query %d: prefill computed %d rows, want %d", i, counter.rows-2, c.computed)
+		}
+		if want := must(m.Infer([][]float32{c.w.Prompt}, []nn.Query{q}))[0]; !reflect.DeepEqual(seq.Reply, want) {
+			t.Errorf("query %d: got %v, want %v", i, seq.Reply, want)
+		}
+	}
+}
+
+// embedCounter counts the rows that enter the first layer.
+type embedCounter struct {
+	engine.Trainer
+	rows int
+}
+
+func (e *embedCounter) EmbedForward(dst engine.Tensor, table engine.Table, prompt engine.Tensor, ids engine.Index) {
+	e.rows += ids.Len()
+	e.Trainer.EmbedForward(dst, table, prompt, ids)
+}
+
+func TestLogitsAreComputedInChunks(t *testing.T) {
+	const vocab = 1 << 13
+	arch := must(parse(`, "vocab_size": 8192, "hidden_size": 2, "intermediate_size": 2`, ""))
+	w, pairs := adapter.Weights{Prompt: []float32{1, 2}}, []nn.Pair{{Source: ids(2), Target: ids(29)}}
+	run := func(limit int) (results []any, peak int) {
+		eng := meter.New(portable.New[float32](1))
+		defer eng.Close()
+		losses, grads := lossGrads(t, must(nn.New(eng, arch, Random(1), nn.Options{MaxElems: limit})), w, pairs)
+		return []any{losses, grads}, int(eng.PeakElems())
+	}
+	want, _ := run(0)
+	if got, peak := run(16 * vocab); !reflect.DeepEqual(got, want) || peak > 16*vocab {
+		t.Errorf("got %v with %d elements, want %v with at most %d", got, peak, want, 16*vocab)
+	}
+}
+
 // TestMemoryEstimates checks that the estimates are tight upper bounds.
 func TestMemoryEstimates(t *testing.T) {
 	pair := nn.Pair{Source: ids(300), Target: ids(40)}
-	prompt, lora := adapters()
+	prompt, _, lora := adapters()
 	prompt.Prompt = prompt.Prompt[:32]
 	for mode, w := range map[nn.Mode]adapter.Weights{{}: {}, {Train: true}: prompt, {Train: true, LoRA: true}: lora} {
 		eng := meter.New(portable.New[float32](1))
@@ -179,8 +257,8 @@ func TestMaskedTargets(t *testing.T) {
 		masked.Target[i] = ^masked.Target[i]
 	}
 	turns := []nn.Pair{{Source: all[:3], Target: all[3:5]}, {Source: all[:9], Target: all[9:]}}
-	prompt, lora := adapters()
-	for _, w := range []adapter.Weights{prompt, lora} {
+	prompt, prefix, lora := adapters()
+	for _, w := range []adapter.Weights{prompt, prefix, lora} {
 		losses, grads := lossGrads(t, m, w, []nn.Pair{masked}, turns)
 		if got, want := losses[0][0], losses[1][0]+losses[1][1]; math.Abs(got-want) > 1e-9 {
 			t.Errorf("got a loss of %v, want %v", got, want)

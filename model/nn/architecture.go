@@ -61,7 +61,7 @@ type Info struct {
 	Pooling    Pooling
 	Generates  bool    // whether the Network is a Generator; otherwise it needs a head
 	EOS        []int32 // generation stops at any of these tokens
-	// PromptKV is the number of key and value gradients that a PromptAccumulator keeps for each prompt
+	// PromptKV is the number of key and value gradients that a PromptAccumulator keeps for each shared
 	// row and micro-batch, if it keeps them for all layers.
 	PromptKV int
 }

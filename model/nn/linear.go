@@ -94,8 +94,8 @@ func (p *Pass) trainableBackward(dx, dy, x engine.Tensor, w *Linear) {
 		}
 		h := p.down(x, r.a)
 		for lo, hi := 0, 0; lo < len(p.Examples); lo = hi {
-			i, first, n := p.microBatch[lo], p.Examples[lo].Start, 0
-			for ; hi < len(p.Examples) && p.microBatch[hi] == i; hi++ {
+			i, first, n := p.MicroBatch[lo], p.Examples[lo].Start, 0
+			for ; hi < len(p.Examples) && p.MicroBatch[hi] == i && (hi == lo || !p.perExample); hi++ {
 				n += p.Examples[hi].Len
 			}
 			p.Trainer.LinearWeightGradient(r.da[i], p.Rows(dh, first, n), p.Rows(x, first, n))

@@ -72,18 +72,21 @@ func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 // callEnd returns the end of the micro-batches, starting at lo, whose gradients are accumulated
 // together. Their accumulators fit in an additional quarter of Options.MaxElems.
 //
-// An engine sums a LoRA gradient over all rows of a micro-batch in one op, so with LoRA these
-// micro-batches must also fit in one pass.
+// These micro-batches have the same shared start. If an engine sums a LoRA gradient over all rows
+// of a micro-batch in one op, they must also fit in one pass.
 func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
-	hi := len(microBatches)
+	hi, shared := lo+1, m.sharedStart(microBatches[lo])
+	for hi < len(microBatches) && slices.Equal(m.sharedStart(microBatches[hi]), shared) {
+		hi++
+	}
 	if m.plan.limit > 0 {
 		// A PromptAccumulator needs about three times the prompt's size, and a head uses float64.
 		elems := 4*len(w.Prompt) + loraSize(w.LoRA) + 2*headSize(w.Head)
-		elems += len(w.Prompt) / m.info.Dim * m.info.PromptKV
+		elems += (w.Prefix.Rows() + len(w.Prompt)/m.info.Dim + len(shared)) * m.info.PromptKV
 		elems += w.Prefix.Size() + 2*m.pass.prefixElems(w.Prefix)
 		hi = min(hi, lo+max(1, m.plan.limit/4/max(elems, 1)))
 	}
-	if w.LoRA == nil {
+	if w.LoRA == nil || m.pass.perExample {
 		return hi
 	}
 	return m.plan.passEnd(lo, hi, func(i int) (elems int) {
@@ -92,6 +95,33 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 		}
 		return elems
 	})
+}
+
+// minSharing is the smallest micro-batch with a shared start. Fewer examples often agree by chance,
+// so that their shared start would differ from that of the next micro-batch.
+const minSharing = 4
+
+// sharedStart returns the tokens that a decoder-only model computes once for a micro-batch, such as
+// those of a system message and an instruction. It depends on nothing else, because it affects the
+// rounding of gradients.
+func (m *Model) sharedStart(pairs []Pair) []int32 {
+	if !m.info.DecoderOnly || len(pairs) < minSharing {
+		return nil
+	}
+	shared := pairs[0].Source
+	for _, p := range pairs {
+		shared = CommonStart(shared, p.Source[:len(p.Source)-1])
+	}
+	return shared
+}
+
+// CommonStart returns the longest start of a with which b also starts.
+func CommonStart(a, b []int32) []int32 {
+	n := 0
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return a[:n]
 }
 
 func (m *Model) elems(w adapter.Weights, p Pair, train bool) int {
@@ -114,11 +144,8 @@ func headSize(h *adapter.Head) int {
 func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32) error {
 	p, work, n := &m.pass, &m.work, len(microBatches)
 	prompt := m.uploadPrompt(w.Prompt)
-	deferred, _ := m.network.(PromptAccumulator)
 	if prompt.Rows > 0 {
-		if prompt.DX = p.Zeros(p.Call, n*prompt.Rows, m.info.Dim); deferred != nil {
-			deferred.BeginPrompt(prompt)
-		}
+		prompt.DX = p.Zeros(p.Call, n*prompt.Rows, m.info.Dim)
 	}
 	if w.Prefix != nil {
 		p.beginPrefixGradients(w.Prefix, n)
@@ -130,13 +157,17 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 	work.head = slices.Grow(work.head[:0], n*headSize(w.Head))[:n*headSize(w.Head)]
 	clear(work.head)
 
-	train := prompt.Rows > 0 || w.Prefix != nil || w.LoRA != nil || p.Trainer != nil
+	train := prompt.Rows > 0 || w.Prefix.Size() > 0 || w.LoRA != nil || p.Trainer != nil
+	if prompt.Shared = m.sharedStart(microBatches[0]); train {
+		prompt.MicroBatches = n
+	}
+	m.beginPrompt(prompt, w.Prefix)
 	m.arrange(w, microBatches)
 	for lo, hi := 0, len(work.pairs); lo < len(work.pairs); lo = hi {
-		if w.LoRA == nil {
+		if w.LoRA == nil || p.perExample {
 			hi = m.plan.passEnd(lo, len(work.pairs), func(i int) int { return m.elems(w, work.pairs[i], train) })
 		}
-		in := m.beginPass(prompt, w.Prefix, work.pairs[lo:hi])
+		in := m.beginPass(prompt, work.pairs[lo:hi])
 		if train {
 			p.train(in, work.microBatch[lo:hi])
 		}
@@ -150,7 +181,7 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 			return err
 		}
 	}
-	if prompt.Rows > 0 && deferred != nil {
+	if deferred, ok := m.network.(PromptAccumulator); ok && train {
 		deferred.EndPrompt(prompt)
 	}
 	return m.downloadGradients(w, prompt, grads)
@@ -169,7 +200,7 @@ func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]f
 		grads[i] = slices.Grow(grads[i][:0], c+w.Prefix.Size()+loraSize(w.LoRA)+h)
 		grads[i] = appendScaled(grads[i], dprompt[i*c:(i+1)*c], 1)
 	}
-	if x := w.Prefix; x != nil {
+	if x := w.Prefix; x.Size() > 0 {
 		rest, err := m.pass.fetch(m.pass.prefixGradients(x, n, m.info.Dim))
 		if err != nil {
 			return fmt.Errorf("gradient: %w", err)
@@ -207,14 +238,23 @@ func (m *Model) arrange(w adapter.Weights, microBatches [][]Pair) {
 	}
 }
 
+// beginPrompt prepares the passes of a call.
+func (m *Model) beginPrompt(prompt *Prompt, prefix *adapter.Prefix) {
+	if prompt.Prefix = prefix; prefix != nil {
+		m.pass.loadPrefixes(prefix)
+	}
+	if deferred, ok := m.network.(PromptAccumulator); ok {
+		deferred.BeginPrompt(prompt)
+	}
+}
+
 // beginPass releases the previous pass and lays out the sources of pairs.
-func (m *Model) beginPass(prompt *Prompt, prefix *adapter.Prefix, pairs []Pair) *Input {
+func (m *Model) beginPass(prompt *Prompt, pairs []Pair) *Input {
 	m.pass.begin()
 	m.pass.Part("encoder forward")
 	in := m.pass.layOut(prompt, len(pairs), func(i int) []int32 { return pairs[i].Source })
-	if prefix != nil {
-		m.pass.loadPrefixes(prefix)
-		in.Prefixes = slices.Repeat([]*adapter.Prefix{prefix}, len(pairs))
+	if prompt.Prefix != nil {
+		in.Prefixes = slices.Repeat([]*adapter.Prefix{prompt.Prefix}, len(pairs))
 	}
 	return in
 }
@@ -222,15 +262,14 @@ func (m *Model) beginPass(prompt *Prompt, prefix *adapter.Prefix, pairs []Pair) 
 // tokenPass computes the losses of the targets, and backpropagates them if in.Train is set.
 func (m *Model) tokenPass(in *Input, pairs []Pair, places []place, losses [][]float64) error {
 	p := &m.pass
-	logits := m.generator.Forward(in, pairs)
+	hidden := m.generator.Forward(in, pairs)
 	p.targets = p.targets[:0]
 	for _, pair := range pairs {
 		p.targets = append(p.targets, pair.Labels()...)
 	}
-	loss, logNorm, targets := p.crossEntropy(logits)
+	loss, dhidden := m.crossEntropy(hidden, in.Train)
 	if in.Train {
-		p.Engine.CrossEntropyBackward(logits, logits, logNorm, targets)
-		m.generator.Backward(in, logits)
+		m.generator.Backward(in, dhidden)
 	}
 	rest, err := p.fetch(loss)
 	if err != nil {
@@ -243,14 +282,47 @@ func (m *Model) tokenPass(in *Input, pairs []Pair, places []place, losses [][]fl
 	return nil
 }
 
-// crossEntropy returns the loss [n, 1] of each of p.targets, and the operands of its backward pass.
-func (p *Pass) crossEntropy(logits engine.Tensor) (loss, logNorm engine.Tensor, targets engine.Index) {
+// maxLogits bounds the number of logits that a loss keeps in memory.
+const maxLogits = 1 << 25
+
+// LogitRows returns how many of n rows of logits a loss computes at a time, at most.
+func LogitRows(n, vocabSize int) int { return min(n, max(1, maxLogits/vocabSize)) }
+
+// crossEntropy returns the loss [n, 1] of each of the pass's targets, given the hidden states that
+// predict them, and the gradient of those states if train is set. It computes the logits in chunks,
+// which does not affect results.
+func (m *Model) crossEntropy(hidden engine.Tensor, train bool) (loss, dhidden engine.Tensor) {
+	p, head, n := &m.pass, m.generator.Head(), hidden.Rows()
 	p.Part("loss")
-	n := logits.Rows()
-	loss, logNorm = p.Batch.Tensor(engine.Wide, n, 1), p.Batch.Tensor(engine.Wide, n, 1)
-	targets = p.Batch.Index(p.targets)
-	p.Engine.CrossEntropyForward(loss, logNorm, logits, targets)
-	return loss, logNorm, targets
+	loss = p.Batch.Tensor(engine.Wide, n, 1)
+	if train {
+		dhidden = p.Batch.Tensor(engine.Wide, n, hidden.Cols())
+	}
+	size := LogitRows(n, m.info.VocabSize)
+	if m.plan.limit > 0 {
+		size = min(size, max(1, m.plan.limit/2/m.info.VocabSize))
+	}
+	if head.trainable() {
+		size = n // The rounding of a weight gradient depends on how its rows are grouped.
+	}
+	for first := 0; first < n; first += size {
+		p.Poll()
+		rows, mark := min(size, n-first), p.Batch.Mark()
+		x, targets := p.Rows(hidden, first, rows), p.Batch.Index(p.targets[first:first+rows])
+		logits, logNorm := p.Linear(p.Batch, engine.Wide, x, head), p.Batch.Tensor(engine.Wide, rows, 1)
+		p.Engine.CrossEntropyForward(p.Rows(loss, first, rows), logNorm, logits, targets)
+		if train {
+			p.Engine.CrossEntropyBackward(logits, logits, logNorm, targets)
+			p.LinearBackwardInto(p.Rows(dhidden, first, rows), logits, x, head, false)
+		}
+		p.Batch.Release(mark)
+	}
+	return loss, dhidden
+}
+
+// logits projects final hidden states to the vocabulary.
+func (m *Model) logits(hidden engine.Tensor) engine.Tensor {
+	return m.pass.Linear(m.pass.Batch, engine.Wide, hidden, m.generator.Head())
 }
 
 // headPass classifies the pairs and accumulates the head's gradient. It backpropagates through the
@@ -291,11 +363,12 @@ func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err erro
 		return nil, err
 	}
 	prompt, work, out := m.uploadPrompt(w.Prompt), &m.work, make([][]float32, len(pairs))
+	m.beginPrompt(prompt, w.Prefix)
 	m.arrange(w, [][]Pair{pairs})
 	for lo, hi := 0, 0; lo < len(pairs); lo = hi {
 		hi = m.plan.passEnd(lo, len(pairs), func(i int) int { return m.elems(w, work.pairs[i], false) })
-		in := m.beginPass(prompt, w.Prefix, work.pairs[lo:hi])
-		rest, err := m.pass.fetch(m.generator.Forward(in, work.pairs[lo:hi]))
+		in := m.beginPass(prompt, work.pairs[lo:hi])
+		rest, err := m.pass.fetch(m.logits(m.generator.Forward(in, work.pairs[lo:hi])))
 		if err != nil {
 			return nil, err
 		}

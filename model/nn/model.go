@@ -40,7 +40,7 @@ func (p Pair) UnmaskedTarget() []int32 {
 type Options struct {
 	// MaxElems is the approximate limit on activation elements per pass, or 0 for no limit. Larger
 	// batches are split into passes, which does not affect results. A pass has at least one example
-	// or, when LoRA is trained, one micro-batch.
+	// or, when LoRA is trained on a model with an encoder, one micro-batch.
 	MaxElems int
 	// NoAbsorption disables weight absorption, so cross-attention always projects the encoder
 	// output to keys and values.
@@ -76,7 +76,7 @@ func New(eng engine.Engine, arch Architecture, w Weights, opt Options) (*Model, 
 		plan:  planner{limit: opt.MaxElems},
 		cache: eng.NewWorkspace(),
 	}
-	m.pass.lora.modules = map[string]*module{}
+	m.pass.lora.modules, m.pass.perExample = map[string]*module{}, m.info.DecoderOnly
 	l := &Loader{Pass: &m.pass, Weights: w, Options: opt}
 	if m.network = arch.Load(l); l.Err == nil {
 		l.loadPrefixLayers(&m.info)

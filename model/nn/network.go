@@ -30,12 +30,12 @@ type Mode struct {
 }
 
 // PromptAccumulator is a Network that defers part of the prompt's backward pass until all passes of
-// a call have run.
+// a call have run. Its methods are also called if the prompt has no rows.
 type PromptAccumulator interface {
 	// BeginPrompt allocates additional accumulators in Pass.Call. It may also run the part of the
 	// forward pass that all examples share.
 	BeginPrompt(p *Prompt)
-	// EndPrompt adds their contribution to p.DX.
+	// EndPrompt adds their contribution to the gradients. It is called only in training.
 	EndPrompt(p *Prompt)
 }
 
@@ -46,11 +46,13 @@ type Generator interface {
 	// order of their groups. With LoRA, all pairs must be in the same group. With a prefix, it is not
 	// called.
 	Group(c int, p Pair) int
-	// Forward returns the logits [Σ label counts, VocabSize] that predict the labels of pairs,
-	// whose sources are in.
+	// Head returns the layer that projects final hidden states to logits.
+	Head() *Linear
+	// Forward returns the final hidden states [Σ label counts, Dim] that predict the labels of pairs,
+	// whose sources are in. They may be in scratch memory, unless the head is trainable.
 	Forward(in *Input, pairs []Pair) engine.Tensor
 	// Backward is like EncodeBackward for the result of Forward.
-	Backward(in *Input, dlogits engine.Tensor)
+	Backward(in *Input, dhidden engine.Tensor)
 
 	// PlanSequence returns the needs of a query with a prompt of length c. It is safe for
 	// concurrent use.
@@ -72,10 +74,10 @@ type SequencePlan struct {
 type Cache interface {
 	// Prefill processes the sources of new sequences.
 	Prefill(in *Input, batch []*Sequence)
-	// Score returns the logits that predict the NextTargets of each sequence. The batch is sorted
-	// by group.
+	// Score returns the final hidden states that predict the NextTargets of each sequence. The batch
+	// is sorted by group.
 	Score(batch []*Sequence) engine.Tensor
-	// Next returns one row of logits for the next token of each beam of each sequence. It may
+	// Next returns the final hidden state for the next token of each beam of each sequence. It may
 	// reorder the batch, and the rows follow the new order.
 	Next(batch []*Sequence) engine.Tensor
 	// Reorder makes each beam i of a sequence continue from beam parents[i].
@@ -90,6 +92,12 @@ type Prompt struct {
 	// none is needed. Examples must be added sequentially, so that a sum depends neither on other
 	// micro-batches nor on pass boundaries.
 	DX engine.Tensor
+
+	MicroBatches int             // number of gradients to compute; 0 if no backward pass follows
+	Prefix       *adapter.Prefix // the per-layer prompts of all sources, or nil
+	// Shared holds tokens that all sources start with and continue. It is empty unless the model is
+	// decoder-only.
+	Shared []int32
 
 	spans []engine.Span // prompt rows of each source; nil if all sources share one prompt
 }

@@ -13,10 +13,13 @@ type Pass struct {
 	Trainer engine.Trainer // the same engine; nil if all weights and LoRA factors are frozen
 	// Examples holds each example's rows in the tensors that are being backpropagated, which tells
 	// linear layers how to split LoRA gradients by micro-batch. It starts as Input.Spans.
-	Examples []engine.Span
+	Examples   []engine.Span
+	MicroBatch []int // MicroBatch holds the index of each example's micro-batch in the call.
 	Memory
 
-	microBatch   []int // micro-batch of each example
+	// perExample is set if LoRA gradients are summed one example at a time, which lets passes split a
+	// micro-batch.
+	perExample   bool
 	lora         loraState
 	prefixLayers map[string]*prefixLayer // by name; the map is immutable
 	interrupted  func() bool
@@ -158,7 +161,7 @@ func (p *Pass) layOut(prompt *Prompt, n int, source func(i int) []int32) *Input 
 // train prepares in for a backward pass, given the micro-batch of each example.
 func (p *Pass) train(in *Input, microBatch []int) {
 	in.Train, in.GradientIDs = true, append(in.GradientIDs, in.IDs...)
-	p.Examples, p.microBatch = in.Spans, microBatch
+	p.Examples, p.MicroBatch = in.Spans, microBatch
 	for i, span := range in.Spans {
 		for r := range in.Prompt.Rows {
 			in.GradientIDs[span.Start+r] = ^int32(microBatch[i]*in.Prompt.Rows + r)

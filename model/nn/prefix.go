@@ -10,7 +10,8 @@ import (
 // This file applies per-layer prompts (adapter.Prefix). A sublayer attends to its own keys and to
 // the prefix separately, and merges the results. The prefix therefore needs no position bias, mask
 // or rows in a network's KV cache. A family only lists its sublayers in Info.Attention, and passes
-// Input.Prefixes to Pass.Segments.
+// Input.Prefixes to Pass.Segments. A family that has its own way to share keys and values uses
+// Pass.PrefixKeys and Pass.AddPrefixGradient instead.
 
 // prefixLayer is an attention sublayer that can take a prefix.
 type prefixLayer struct {
@@ -111,6 +112,15 @@ func (p *Pass) loadPrefixes(all ...*adapter.Prefix) {
 			p.Engine.ScatterRows(c.kv[l.index], l.keysAndValues(p.Tmp, projected), p.Tmp.Index(rows))
 			entry.has[l.index] = true
 		}
+		if x.Layers == nil {
+			p.Tmp.Reset()
+			all := p.Tmp.Tensor(engine.Narrow, x.Length, len(x.KV)/x.Length)
+			p.Engine.Upload(all, x.KV)
+			for i, kv := range c.kv {
+				p.Engine.ScatterRows(kv, Columns(p.Tmp, all, i, len(c.kv)), p.Tmp.Index(rows))
+				entry.has[i] = true
+			}
+		}
 		c.entries[x], c.used = entry, c.used+x.Length
 	}
 }
@@ -128,6 +138,18 @@ func (p *Pass) normPrefix(l *prefixLayer, rows []float32) NormSaved {
 // keys come from kv.
 func (p *Pass) HasPrefix(x *adapter.Prefix, kv *Linear) bool {
 	return x != nil && kv.prefix != nil && p.prefixes.entries[x].has[kv.prefix.index]
+}
+
+// PrefixKeys returns a view of the keys and values [x.Length, 2·width] of a prefix of the current
+// pass, for the sublayer whose keys come from kv. It is valid until the sublayer ends.
+func (p *Pass) PrefixKeys(x *adapter.Prefix, kv *Linear) engine.Tensor {
+	return p.Rows(p.prefixes.kv[kv.prefix.index], p.prefixes.entries[x].Start, x.Length)
+}
+
+// AddPrefixGradient accumulates a micro-batch's gradient of the result of PrefixKeys.
+func (p *Pass) AddPrefixGradient(kv *Linear, microBatch int, dkeys engine.Tensor) {
+	rows := engine.Span{Start: microBatch * dkeys.Rows(), Len: dkeys.Rows()}
+	p.addRows(kv.prefix.keysAndValues(p.Tmp, kv.prefix.grad), dkeys, AppendRows(nil, rows))
 }
 
 // attendToPrefixes merges attention to each segment's prefix into s.Out and s.LogNorm.
@@ -172,7 +194,7 @@ func (p *Pass) prefixBackward(dq, dout engine.Tensor, s *AttentionSaved, seg Seg
 	for i := range seg.queries {
 		spec.KV = append(spec.KV, engine.Span{Start: len(from), Len: span.Len})
 		from = AppendRows(from, span)
-		to = AppendRows(to, engine.Span{Start: p.microBatch[i] * span.Len, Len: span.Len})
+		to = AppendRows(to, engine.Span{Start: p.MicroBatch[i] * span.Len, Len: span.Len})
 	}
 	copies, dcopies := p.Gather(p.Tmp, p.prefixes.kv[l.index], from), p.Tmp.Tensor(engine.Narrow, len(from), l.width)
 	term := p.Tmp.Tensor(engine.Narrow, dq.Rows(), dq.Cols())

@@ -21,11 +21,11 @@ type Sequence struct {
 
 	// These fields are for the network's Cache.
 	Query              Query
+	Prompt             []float32   // It must not change during the session.
 	Group              int         // see SequencePlan
 	SourceRows, KVRows engine.Span // the sequence's rows in the cache
 	Position           int         // number of decoding steps so far
 
-	prompt []float32
 	// more, if set, is called once after the targets are scored and returns additional ones.
 	more func() [][]int32
 
@@ -47,7 +47,7 @@ func (m *Model) newSequence(prompt []float32, q Query) *Sequence {
 	}
 	plan.StepElems += 2 * m.pass.prefixElems(q.Prefix) // See loadPrefixes.
 	s := &Sequence{
-		Query: q, Group: plan.Group, prompt: prompt,
+		Query: q, Group: plan.Group, Prompt: prompt,
 		tokens: c + len(q.Source), stepElems: plan.StepElems, generated: q.MaxNew == 0,
 	}
 	s.SourceRows.Len, s.KVRows.Len = plan.SourceRows, plan.KVRows

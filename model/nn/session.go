@@ -188,13 +188,13 @@ func (s *Session) uploadPrompts(batch []*Sequence) *Prompt {
 	var all []float32
 	spans, seen := make([]engine.Span, len(batch)), map[*float32]engine.Span{}
 	for i, q := range batch {
-		if len(q.prompt) == 0 {
+		if len(q.Prompt) == 0 {
 			continue
 		}
-		key := &q.prompt[0]
-		if rows := len(q.prompt) / d; seen[key].Len != rows {
+		key := &q.Prompt[0]
+		if rows := len(q.Prompt) / d; seen[key].Len != rows {
 			seen[key] = engine.Span{Start: len(all) / d, Len: rows}
-			all = append(all, q.prompt...)
+			all = append(all, q.Prompt...)
 		}
 		spans[i] = seen[key]
 	}
@@ -215,7 +215,7 @@ func (s *Session) score(batch []*Sequence) error {
 	for _, q := range batch {
 		p.targets = append(p.targets, slices.Concat(q.NextTargets()...)...)
 	}
-	loss, _, _ := p.crossEntropy(s.cache.Score(batch))
+	loss, _ := s.m.crossEntropy(s.cache.Score(batch), false)
 	rest, err := p.fetch(loss)
 	if err != nil {
 		return fmt.Errorf("losses: %w", err)
@@ -239,7 +239,7 @@ func (s *Session) decode(batch []*Sequence) error {
 	p := &s.m.pass
 	p.begin()
 	p.Part("decoding")
-	logits := s.cache.Next(batch)
+	logits := s.m.logits(s.cache.Next(batch))
 	next := make([]int32, logits.Rows())
 	if err := p.Engine.Argmax(next, logits); err != nil {
 		return fmt.Errorf("next tokens: %w", err)

@@ -1,6 +1,8 @@
 package parity_test
 
 import (
+	"cmp"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -10,6 +12,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/nn"
 )
@@ -24,7 +27,7 @@ type decoderGolden struct {
 		Texts          [2]string
 		Source, Target []int32
 	}
-	Prompt, LoRA adapterGolden
+	Prompt, Prefix, LoRA adapterGolden
 }
 
 type adapterGolden struct {
@@ -130,9 +133,48 @@ func checkDecoder(t *testing.T, dir string, want *decoderGolden, o model.Options
 	t.Run("prompt", func(t *testing.T) {
 		checkDecoderAdapter(t, b, adapter.Weights{Prompt: pattern(promptLength*b.Dim(), 512)}, pairs, want.Prompt)
 	})
+	t.Run("prefix", func(t *testing.T) {
+		size, layers := promptLength*b.Dim(), b.Base().Attention
+		x, rows := &adapter.Prefix{Length: promptLength}, pattern(len(layers)*size, 256)
+		for i, a := range layers {
+			x.Layers = append(x.Layers, adapter.LayerPrompt{Name: a.Name, Rows: rows[i*size:][:size]})
+		}
+		checkDecoderAdapter(t, b, adapter.Weights{Prefix: x}, pairs, want.Prefix)
+
+		imported := throughPEFT(t, dir, b, adapter.File{Dim: b.Dim(), Prefix: x})
+		result, _, err := b.LossGrad(imported.Weights(), pairs)
+		if d := distance(result.Losses, want.Prefix.Losses); err != nil || !(d <= 1e-5) {
+			t.Errorf("the losses of the exported keys and values differ by %.2g, with error %v", d, err)
+		}
+	})
 	t.Run("lora", func(t *testing.T) {
 		checkDecoderAdapter(t, b, adapter.Weights{LoRA: lora.View(pattern(lora.Size(), 2048))}, pairs, want.LoRA)
 	})
+}
+
+// throughPEFT exports per-layer prompts, and reads them back from only the tensor that PEFT keeps.
+func throughPEFT(t *testing.T, dir string, b *model.Backbone, file adapter.File) adapter.File {
+	ckpt, err := checkpoint.OpenModel(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ckpt.Close()
+	out := t.TempDir()
+	if file, err = model.ForPEFT(ckpt, file); err == nil {
+		err = adapter.ExportPEFT(out, file, "", b.Base())
+	}
+	own, errRead := adapter.Read(out)
+	if err := cmp.Or(err, errRead); err != nil || own.Prefix.Size() != file.Prefix.Size() {
+		t.Fatalf("the exported rows do not read back: %v", err)
+	}
+	x := file.Prefix
+	tensors := []checkpoint.Tensor{checkpoint.F32("prompt_embeddings", []int{x.Length, len(x.KV) / x.Length}, x.KV)}
+	err = checkpoint.Write(filepath.Join(out, "adapter_model.safetensors"), tensors, nil)
+	imported, errRead := adapter.Read(out)
+	if err := cmp.Or(err, errRead, imported.Check(adapter.Model{Base: b.Base()}, slog.Default())); err != nil {
+		t.Fatal(err)
+	}
+	return imported
 }
 
 func checkDecoderAdapter(t *testing.T, b *model.Backbone, w adapter.Weights, pairs []model.Pair, want adapterGolden) {
@@ -154,7 +196,8 @@ func checkDecoderAdapter(t *testing.T, b *model.Backbone, w adapter.Weights, pai
 
 	search := nn.DefaultSearch()
 	search.Beams = beams
-	query := model.Query{Source: pairs[0].Source, Targets: [][]int32{pairs[0].Target}, MaxNew: newTokens, LoRA: w.LoRA}
+	query := model.Query{Source: pairs[0].Source, Targets: [][]int32{pairs[0].Target}, MaxNew: newTokens}
+	query.Prefix, query.LoRA = w.Prefix, w.LoRA
 	queries := []model.Query{query, query}
 	queries[1].Search = &search
 	replies, err := b.Infer([][]float32{w.Prompt}, queries)

@@ -103,6 +103,9 @@ func (g *Gradient) Tensors() ([]checkpoint.Tensor, error) {
 // factorGradients backpropagates the gradient of the embeddings to the prompt's factors, using the
 // same graph as training.
 func factorGradients(p adapter.File, grad []float32) (tensors []checkpoint.Tensor, err error) {
+	if p.Prefix != nil && p.Prefix.Layers == nil {
+		return nil, errors.New("the keys and values of PEFT's prefix tuning have no gradient; compute only the losses")
+	}
 	rest := grad
 	for _, t := range p.Tensors("prompt") {
 		tensors, rest = append(tensors, checkpoint.F32(t.Name, t.Shape, rest[:len(t.Data)])), rest[len(t.Data):]

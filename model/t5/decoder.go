@@ -13,8 +13,8 @@ type decoderSaved struct {
 	ff    nn.FeedForwardSaved
 }
 
-// decoderForward runs the decoder over whole targets (teacher forcing) and returns the logits [nt,
-// vocab] at all target positions. With train set it saves the operands of decoderBackward.
+// decoderForward runs the decoder over whole targets (teacher forcing) and returns the final
+// hidden states at all target positions. With train set it saves the operands of decoderBackward.
 func (m *network) decoderForward(in *decoderInput, train bool) engine.Tensor {
 	m.Part("decoder forward")
 	x := m.Batch.Tensor(engine.Wide, in.ids.Len(), m.cfg.DModel)
@@ -28,13 +28,12 @@ func (m *network) decoderForward(in *decoderInput, train bool) engine.Tensor {
 		s, saved.cross = m.crossAttentionForward(ws, &layer.cross, s, &in.cross, nil)
 		s, saved.ff = m.FeedForwardForward(ws, &layer.ff, s)
 	}
-	logits, final := m.logits(s, train)
-	in.final = final
-	return logits
+	in.final = m.finalNorm(s, train)
+	return in.final.Y
 }
 
-// logits normalizes the decoder's stream and projects it to the vocabulary: [n, vocab] in m.Batch.
-func (m *network) logits(s nn.Stream, train bool) (engine.Tensor, nn.NormSaved) {
+// finalNorm turns the decoder's stream into the input of the head.
+func (m *network) finalNorm(s nn.Stream, train bool) nn.NormSaved {
 	m.Poll()
 	m.Tmp.Reset()
 	y := m.InputSpace(m.Batch, m.head).Tensor(engine.Narrow, s.X.Rows(), m.cfg.DModel)
@@ -42,21 +41,20 @@ func (m *network) logits(s nn.Stream, train bool) (engine.Tensor, nn.NormSaved) 
 	if m.cfg.ScaleOutput {
 		m.Engine.Scale(y, m.cfg.outputScale())
 	}
-	return m.Linear(m.Batch, engine.Wide, y, m.head), saved
+	return saved
 }
 
 func (c Config) outputScale() float64 { return 1 / math.Sqrt(float64(c.DModel)) }
 
 // decoderBackward returns the gradient [ne, d_model] of the encoder's output for the gradient
-// dlogits [nt, vocab], or nil if nothing in the encoder is trained.
-func (m *network) decoderBackward(in *decoderInput, source *nn.Input, dlogits engine.Tensor) (denc engine.Tensor) {
+// dy of the final hidden states, or nil if nothing in the encoder is trained.
+func (m *network) decoderBackward(in *decoderInput, source *nn.Input, dy engine.Tensor) (denc engine.Tensor) {
 	m.Examples = in.spans
 	m.Tmp.Reset()
 	if m.trainsEncoder(source) {
 		denc = m.Zeros(m.Batch, in.sourceRows, m.cfg.DModel)
 	}
-	dx := m.Zeros(m.Batch, dlogits.Rows(), m.cfg.DModel)
-	dy := m.LinearBackward(engine.Wide, dlogits, in.final.Y, m.head)
+	dx := m.Zeros(m.Batch, dy.Rows(), m.cfg.DModel)
 	if m.cfg.ScaleOutput {
 		m.Engine.Scale(dy, m.cfg.outputScale())
 	}

@@ -101,14 +101,14 @@ func (m *network) EncodeBackward(input *nn.Input, dout engine.Tensor) {
 
 // BeginPrompt implements nn.PromptAccumulator.
 func (m *network) BeginPrompt(in *nn.Prompt) {
-	if m.sharesFirstLayer() {
+	if in.DX != nil && m.sharesFirstLayer() {
 		m.promptQKV = m.Zeros(m.Call, in.DX.Rows(), 3*m.cfg.inner())
 	}
 }
 
 // EndPrompt implements nn.PromptAccumulator.
 func (m *network) EndPrompt(in *nn.Prompt) {
-	if !m.sharesFirstLayer() {
+	if in.DX == nil || !m.sharesFirstLayer() {
 		return
 	}
 	m.Tmp.Reset()

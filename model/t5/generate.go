@@ -106,8 +106,7 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 		x, _ = c.crossAttentionForward(ws, &layer.cross, x, &cross, c.kv[i])
 		x, _ = c.FeedForwardForward(ws, &layer.ff, x)
 	}
-	logits, _ := c.logits(x, false)
-	return logits
+	return c.finalNorm(x, false).Y
 }
 
 // project fills the cross-attention KV cache of the sequences whose absorption has just ended.

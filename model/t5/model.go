@@ -48,6 +48,9 @@ type network struct {
 	promptQKV engine.Tensor
 }
 
+// Head implements nn.Generator.
+func (m *network) Head() *nn.Linear { return m.head }
+
 // Forward implements nn.Generator.
 func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
 	enc, absorbed := m.Encode(in), 0
@@ -60,9 +63,9 @@ func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
 }
 
 // Backward implements nn.Generator.
-func (m *network) Backward(in *nn.Input, dlogits engine.Tensor) {
+func (m *network) Backward(in *nn.Input, dhidden engine.Tensor) {
 	m.Part("decoder backward")
-	denc := m.decoderBackward(&m.target, in, dlogits)
+	denc := m.decoderBackward(&m.target, in, dhidden)
 	m.Part("encoder backward")
 	m.EncodeBackward(in, denc)
 }

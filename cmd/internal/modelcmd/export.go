@@ -108,7 +108,7 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 			"one, so only its tensors and model card are written. Use dpt predict or dpt serve, "+
 			"or train with --method head or lora and export with --format merged.")
 	}
-	base, err := describeBase(f.model, p, logger)
+	base, err := describeBase(f.model, &p, logger)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 			"with --method lora", f.adapter)
 	case merges && f.baseModel != "":
 		return cmd.Usagef("--base-model does not apply to the format %s, which includes its base model", f.format)
-	case !merges && p.Prefix != nil && p.Head == nil:
+	case !merges && p.Prefix != nil && p.Head == nil && !p.DecoderOnly():
 		return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
 			"model card of the run's adapter directory, or train with --prompt-layers input", f.adapter)
 	}
@@ -210,8 +210,9 @@ func openModel(dir string) (*checkpoint.Model, fs.FS, error) {
 }
 
 // describeBase describes the model in dir and checks that p fits it. Without one, it assumes a T5
-// of the adapter's width, whose other sizes PEFT infers when loading.
-func describeBase(dir string, p adapter.File, logger *slog.Logger) (adapter.Base, error) {
+// of the adapter's width, whose other sizes PEFT infers when loading. It adds to p what PEFT needs
+// from the model's weights.
+func describeBase(dir string, p *adapter.File, logger *slog.Logger) (adapter.Base, error) {
 	m, _, err := openModel(dir)
 	if err != nil {
 		return adapter.Base{}, err
@@ -234,7 +235,8 @@ func describeBase(dir string, p adapter.File, logger *slog.Logger) (adapter.Base
 	if err := p.Check(adapter.Model{Base: base, Name: hub.NameOf(dir), Digest: digest}, logger); err != nil {
 		return base, fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
-	return base, nil
+	*p, err = model.ForPEFT(m, *p)
+	return base, err
 }
 
 // writeDir creates --out atomically. With --force, a non-empty directory is updated in place.

@@ -25,8 +25,8 @@ func decoderJob(t *testing.T, flags ...string) (run string, args []string) {
 }
 
 func TestDecoderTrainsAndPredicts(t *testing.T) {
-	for _, method := range []string{"dpt", "lora"} {
-		run, args := decoderJob(t, "--method", method)
+	for _, method := range []string{"--prompt-layers=input", "--prompt-layers=all", "--method=lora"} {
+		run, args := decoderJob(t, method)
 		cmdtest.MustRun(t, nil, args...)
 		var outputs [2]string
 		for i, path := range []string{run, filepath.Join(run, "adapter")} {
@@ -37,6 +37,9 @@ func TestDecoderTrainsAndPredicts(t *testing.T) {
 		}
 		out := filepath.Join(t.TempDir(), "out")
 		cmdtest.MustRun(t, nil, "export", "--adapter", run, "--out", out)
+		if _, err := os.Stat(filepath.Join(out, "adapter_config.json")); err != nil {
+			t.Errorf("%s: PEFT cannot load the export: %v", method, err)
+		}
 		card, err := os.ReadFile(filepath.Join(out, "README.md"))
 		if err != nil || !bytes.Contains(card, []byte("apply_chat_template")) {
 			t.Errorf("the model card does not apply the chat template (%v)", err)
@@ -48,7 +51,6 @@ func TestDecoderRejectsUnsupportedJobs(t *testing.T) {
 	for flags, want := range map[string]string{
 		"--method ft":           "decoder-only",
 		"--head linear":         "decoder-only",
-		"--prompt-layers all":   "per-layer prompts",
 		"--max-source-length 8": "chat template",
 	} {
 		_, args := decoderJob(t, strings.Fields(flags)...)

@@ -15,7 +15,10 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/worker"
 )
 
 func TestReplicasAllHoldTheResult(t *testing.T) {
@@ -66,6 +69,41 @@ func TestFailoverPreservesResult(t *testing.T) {
 		c.start(id)             // It restarts with its previous state directory.
 	}
 	c.finish(prompt, job, "a", "b", "c")
+}
+
+func TestDecoderSurvivesTheLossOfAWorkerAndTheLeader(t *testing.T) {
+	for name, change := range map[string]func(*job.Settings){
+		"input prompt":      func(*job.Settings) {},
+		"per-layer prompts": func(s *job.Settings) { s.PromptLayers = adapter.LayersAll },
+		"LoRA":              func(s *job.Settings) { s.Method, s.Bottleneck = adapter.MethodLoRA, 0 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			if name != "LoRA" {
+				testutil.Extended(t)
+			}
+			s := settings()
+			s.Model, s.LR, s.MaxSourceLength = "../../../model/parity/testdata/decoders/qwen3", 0.01, 72
+			s.Shots, s.Epochs, s.BatchSize, s.MicroBatch = 16, 16, 16, 4 // Four examples share a start.
+			change(&s)
+			prompt, job := reference(t, s)
+			c := newReplicaSet(t, s, "a", "b", "c")
+			c.change = func(cfg *coordinator.Config) { cfg.Nodes = 3 }
+			var addrs []string
+			c.startWorkers(2, func(w *worker.Config) { addrs = w.Coordinators })
+			third := &cluster{t: t}
+			t.Cleanup(third.wg.Wait)
+			stop, _ := third.startWorker("lost", func(w *worker.Config) { w.Coordinators = addrs })
+			c.start("a", "b", "c")
+			leader := c.leads("")
+			c.awaitStep(leader, 3)
+			stop()
+			c.awaitStep(leader, 6)
+			c.kill(leader)
+			c.awaitStep(c.leads(leader), 7)
+			c.start(leader)
+			c.finish(prompt, job, "a", "b", "c")
+		})
+	}
 }
 
 func TestCleanStopHandsOver(t *testing.T) {

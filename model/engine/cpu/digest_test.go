@@ -190,7 +190,7 @@ func TestTrainingDigestOfEncoders(t *testing.T) {
 }
 
 // decoderDigest is like trainingDigest.
-const decoderDigest = "a51082811a3f8b34146d9a739f6c7c670d13fd7f53747e7014bacd059d53aeea"
+const decoderDigest = "c1ec18244f62023a2a559cbaeb3f0d1dc3699e48bda55550ecfe2d7824ff7723"
 
 // TestTrainingDigestOfDecoders covers RoPE and attention on single heads. The modes that have their
 // own numerics class are compared with the portable engine instead.
@@ -204,13 +204,19 @@ func TestTrainingDigestOfDecoders(t *testing.T) {
 	lora := must(arch.Info().LoRA(3, 5, []string{adapter.AllLinear}, true))
 	pairs := []nn.Pair{
 		{Source: slices.Repeat([]int32{6, 12, 71}, 7), Target: []int32{2, 1}},
-		{Source: []int32{5}, Target: []int32{0, 40, 74, 1}},
+		{Source: []int32{6, 12, 5}, Target: []int32{0, 40, 74, 1}},
 	}
-	gradients := func(e engine.Engine) [2][]float32 {
+	pairs = append(pairs, pairs...) // Four examples share their first two tokens.
+	prefix := &adapter.Prefix{Length: 2}
+	for _, a := range arch.Info().Attention {
+		prefix.Layers = append(prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: seeded(a.Name, 2*70)})
+	}
+	gradients := func(e engine.Engine) [3][]float32 {
 		defer e.Close()
-		r, losses := &training{frozen: must(nn.New(e, arch, seededWeights{}, nn.Options{}))}, make([]float64, 2)
-		return [2][]float32{
+		r, losses := &training{frozen: must(nn.New(e, arch, seededWeights{}, nn.Options{}))}, make([]float64, 4)
+		return [3][]float32{
 			r.gradient(adapter.Weights{Prompt: seeded("prompt", 3*70)}, pairs, losses),
+			r.gradient(adapter.Weights{Prefix: prefix}, pairs, losses),
 			r.gradient(adapter.Weights{LoRA: lora.View(seeded("lora", lora.Size()))}, pairs, losses),
 		}
 	}

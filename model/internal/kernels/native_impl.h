@@ -12,6 +12,7 @@
 #define BLOCK 128
 #define GROUP (16 * BLOCK)
 #define SLICE (4 * BLOCK) // steps of a panel that are applied to all rows while they are cached
+#define WIDENED (2 * BLOCK) // SLICE for weights that are widened, so that their copy stays in the L1 cache
 
 // tile_sums holds a tile's partial sums of completed blocks and groups.
 typedef struct {
@@ -105,7 +106,7 @@ NOINLINE void widen_panel(float *to, const float *from, long n) {
 // dense_memory is the scratch memory of dense.
 typedef struct {
 	tile_sums tiles[DPT_MATMUL_ROWS / TALL];
-	float slice[SLICE * PANEL]; // widened weights
+	float slice[WIDENED * PANEL];
 } dense_memory;
 
 // dense multiplies rows [first, n). The tiles that use one slice of the weights share the work of
@@ -113,7 +114,7 @@ typedef struct {
 static void dense(tile_kernels kernels, const dpt_matmul *p, long first, long n, long cols, dense_memory *x) {
 	if (first == n) return;
 	int paired = p->x.dt == DPT_BF16, widened = p->dt != p->x.dt;
-	long tiles = (n - first + TALL - 1) / TALL;
+	long tiles = (n - first + TALL - 1) / TALL, slice = widened ? WIDENED : SLICE;
 	tile t = {
 		.depth = panel_words(p->k, p->x.dt),
 		.stride = p->x.ld * (paired ? 2 : 4),
@@ -125,7 +126,7 @@ static void dense(tile_kernels kernels, const dpt_matmul *p, long first, long n,
 	for (long j = 0; j < cols; j += PANEL) {
 		t.cols = least(PANEL, cols - j);
 		for (t.from = 0; t.from < t.depth; t.from = t.to) {
-			t.to = least(t.from + SLICE, t.depth);
+			t.to = least(t.from + slice, t.depth);
 			t.w = widened ? x->slice : w;
 			if (widened) widen_panel(x->slice, w, t.to - t.from);
 			w += panel_words(t.to - t.from, widened ? DPT_BF16 : DPT_F32) * PANEL;
@@ -134,7 +135,7 @@ static void dense(tile_kernels kernels, const dpt_matmul *p, long first, long n,
 				long m = least(TALL, n - i);
 				t.x = at(&p->x, i, 0).p;
 				t.y.p = at(&p->y, i, j).p;
-				t.sums = x->tiles + (t.depth > SLICE ? i / TALL : 0);
+				t.sums = x->tiles + (t.depth > slice ? i / TALL : 0);
 				kernels[m == TALL && t.cols <= VL ? 0 : m](&t);
 			}
 		}

@@ -112,9 +112,12 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	}
 
 	if len(cfg.Attention) > 0 {
-		layer := adapter.LayerPrompt{Name: cfg.Attention[0].Name, Rows: prompt}
-		tuned.Prompt, tuned.LoRA = nil, nil
-		tuned.Prefix = &adapter.Prefix{Length: 4, Layers: []adapter.LayerPrompt{layer}}
+		tuned.Prompt, tuned.LoRA, tuned.Prefix = nil, nil, &adapter.Prefix{Length: 4}
+		for i, a := range cfg.Attention {
+			if i == 0 || cfg.DecoderOnly {
+				tuned.Prefix.Layers = append(tuned.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: prompt})
+			}
+		}
 		if err := m.LossGrads(tuned, [][]nn.Pair{pairs[1:]}, [][]float64{{0}}, grads); err != nil {
 			return cmp.Or(e.err, err)
 		}

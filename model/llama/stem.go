@@ -1,0 +1,108 @@
+package llama
+
+import (
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/nn"
+)
+
+// stem is what precedes the distinct tokens of all examples in a call: the per-layer prompts, the
+// input prompt and the shared start of the sources. Its forward pass runs once per call, and its
+// backward pass once per micro-batch.
+type stem struct {
+	trace // Its batch is nil if the stem has only per-layer prompts, which do not pass through layers.
+	rows  int
+	keys  []engine.Tensor // [rows, 2·kv] for each layer; nil if there are no rows
+	grads []engine.Tensor // [micro-batches·rows, 2·kv] for each layer
+}
+
+// gradRows returns the rows of grads that belong to a micro-batch.
+func (s *stem) gradRows(microBatch int) engine.Span {
+	return engine.Span{Start: microBatch * s.rows, Len: s.rows}
+}
+
+// BeginPrompt implements nn.PromptAccumulator. It runs the stem's forward pass.
+func (m *network) BeginPrompt(p *nn.Prompt) {
+	m.Part("prompt forward")
+	prefix := engine.Span{Len: p.Prefix.Rows()}
+	s := stem{rows: prefix.Len + p.Rows + len(p.Shared)}
+	for layer := 0; p.Prefix != nil && layer < len(m.layers); layer++ {
+		m.Tmp.Reset()
+		keys, _ := m.prefixKeys(m.Call, layer, p.Prefix)
+		s.keys = append(s.keys, keys)
+	}
+	if s.rows > prefix.Len {
+		b, all := &batch{prompt: p.X, context: s.keys}, nn.AppendRows(nil, engine.Span{Len: s.rows})
+		m.add(b, prefix, complemented(engine.Span{Len: p.Rows}), p.Shared)
+		s.keys, b.keep = nil, func(keys engine.Tensor) { s.keys = append(s.keys, m.Gather(m.Call, keys, all)) }
+		_, s.trace = m.forward(b, m.Call)
+		b.keep = nil
+	}
+	for range s.keys {
+		s.grads = append(s.grads, m.Zeros(m.Call, p.MicroBatches*s.rows, 2*m.cfg.kv()))
+	}
+	m.stem = s
+}
+
+// EndPrompt implements nn.PromptAccumulator. The stem predicts no target, so its gradient comes
+// only from its keys and values.
+func (m *network) EndPrompt(p *nn.Prompt) {
+	m.Part("prompt backward")
+	s := &m.stem
+	for i := range p.MicroBatches {
+		accumulated := func(layer int) engine.Tensor { return m.Rows(s.grads[layer], s.gradRows(i).Start, s.rows) }
+		if s.batch == nil {
+			for layer := range s.grads {
+				m.Tmp.Reset()
+				m.prefixBackward(layer, p.Prefix, i, accumulated(layer))
+			}
+			continue
+		}
+		m.Batch.Reset()
+		m.Examples, m.MicroBatch = s.batch.spec.Q, []int{i}
+		dx, all := m.Zeros(m.Batch, len(s.batch.ids), m.cfg.Dim), m.Batch.Index(complemented(s.gradRows(0)))
+		m.backward(s.trace, dx, func(layer int, dkeys engine.Tensor) {
+			if m.Engine.EmbedBackward(dkeys, accumulated(layer), all); p.Prefix != nil {
+				m.prefixBackward(layer, p.Prefix, i, m.Rows(dkeys, 0, p.Prefix.Length))
+			}
+		})
+		if p.Rows > 0 {
+			rows := nn.AppendRows(nil, engine.Span{Start: i * p.Rows, Len: p.Rows})
+			m.Engine.ScatterRows(p.DX, m.Rows(dx, 0, p.Rows), m.Batch.Index(rows))
+		}
+	}
+}
+
+// prefixKeys returns a layer's keys and values for per-layer prompts, in ws. As in PEFT's prefix
+// tuning, they take the first positions but are not rotated. If the keys are normalized, r
+// [length, KV heads] holds the statistics in scratch memory.
+func (m *network) prefixKeys(ws engine.Workspace, layer int, x *adapter.Prefix) (keys, r engine.Tensor) {
+	w := &m.layers[layer].attention
+	projected := m.PrefixKeys(x, w.qkv)
+	keys = m.Gather(ws, projected, nn.AppendRows(nil, engine.Span{Len: x.Length}))
+	if !m.cfg.normalizesQK() || x.Layers == nil {
+		return keys, nil
+	}
+	r = m.Tmp.Tensor(engine.Wide, x.Length, m.cfg.KVHeads)
+	for h := range m.cfg.KVHeads {
+		m.Engine.NormForward(m.heads(keys, h, 1), m.column(r, h), m.heads(projected, h, 1), w.kNorm.Weight, w.kNorm.Eps)
+	}
+	return keys, r
+}
+
+// prefixBackward accumulates a micro-batch's gradient dkeys of the result of prefixKeys.
+func (m *network) prefixBackward(layer int, x *adapter.Prefix, microBatch int, dkeys engine.Tensor) {
+	w, heads := &m.layers[layer].attention, m.cfg.KVHeads
+	if m.cfg.normalizesQK() {
+		_, r := m.prefixKeys(m.Tmp, layer, x)
+		projected, dprojected := m.PrefixKeys(x, w.qkv), m.Zeros(m.Tmp, x.Length, dkeys.Cols())
+		for h := range heads {
+			m.Engine.NormBackward(m.heads(dprojected, h, 1), m.heads(dkeys, h, 1), m.heads(projected, h, 1),
+				m.column(r, h), w.kNorm.Weight)
+		}
+		all := m.Tmp.Index(nn.AppendRows(nil, engine.Span{Len: x.Length}))
+		m.Engine.GatherRows(m.heads(dprojected, heads, heads), m.heads(dkeys, heads, heads), all)
+		dkeys = dprojected
+	}
+	m.AddPrefixGradient(w.qkv, microBatch, dkeys)
+}
