@@ -29,6 +29,7 @@ type ClassReport struct {
 	Support   int     `json:"support"` // Support is the number of examples that have the label.
 
 	hits, predicted int
+	unseen          bool // The label comes from the data, and not from the task config.
 }
 
 // Confusion counts the examples of one label that were predicted as another.
@@ -71,6 +72,16 @@ func (s *Split) Report(predictions []string) *Report {
 	return r
 }
 
+// Redact removes everything that quotes the data: the samples and the names of unseen labels.
+func (r *Report) Redact() {
+	r.Samples = nil
+	for i := range r.Classes {
+		if r.Classes[i].unseen {
+			r.Classes[i].Label = "(unseen label)"
+		}
+	}
+}
+
 func excerpt(text string) string {
 	if short := fmt.Sprintf("%.*s", sampleLength, text); len(short) < len(text) {
 		return short + "…"
@@ -105,7 +116,7 @@ func (s *Split) classReports(predictions []string) []ClassReport {
 		}
 		for _, label := range e.Unseen {
 			if _, ok := unseen[label]; !ok {
-				unseen[label], names, list = len(list), append(names, label), append(list, ClassReport{})
+				unseen[label], names, list = len(list), append(names, label), append(list, ClassReport{unseen: true})
 			}
 			list[unseen[label]].Support++
 		}

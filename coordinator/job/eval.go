@@ -225,7 +225,7 @@ func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err
 const reportedClasses = 100
 
 // Report returns the dataset.Report of predictions that Score accepts, as JSON. It returns nil for
-// a multi-task job. Sample predictions, which quote the data, are included only if samples is set.
+// a multi-task job. It quotes the data only if samples is set.
 func (s *EvalSet) Report(texts []string, samples bool) []byte {
 	if len(s.Splits) != 1 {
 		return nil
@@ -233,7 +233,7 @@ func (s *EvalSet) Report(texts []string, samples bool) []byte {
 	r := s.Splits[0].Report(texts)
 	r.Classes = r.Classes[:min(len(r.Classes), reportedClasses)]
 	if !samples {
-		r.Samples = nil
+		r.Redact()
 	}
 	return mustMarshal(r)
 }

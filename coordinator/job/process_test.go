@@ -138,3 +138,24 @@ func TestProcessRevealsNoContents(t *testing.T) {
 		}
 	}
 }
+
+// A label that only the validation file has is file contents too.
+func TestReportRevealsNoUnseenLabel(t *testing.T) {
+	data := t.TempDir()
+	testutil.WriteFile(t, filepath.Join(data, "train.csv"), []byte("x,y\n1,a\n2,b\n"))
+	testutil.WriteFile(t, filepath.Join(data, "val.csv"), []byte("x,y\n3,a\n4,hunter2\n"))
+	c, _ := pipeProcesses(io.Discard)
+	j := must(c.Load(t.Context(), "id", "name", request(t, func(s *job.Settings) {
+		d := dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y", Labels: []dataset.Label{{Data: "a"}, {Data: "b"}}}
+		s.Task, s.TaskConfigs, s.Data, s.Shots, s.EvalEvery = "t", []dataset.TaskConfig{d}, data, 0, 1
+	})))
+	for _, samples := range []bool{false, true} {
+		scores := must(j.Score(t.Context(), job.Scoring{
+			Set: job.FullSet, Outputs: []*coordpb.Output{{LossTokens: 1}, {LossTokens: 1}}, Samples: samples,
+		}))
+		if report := string(scores.Report); strings.Contains(report, "hunter2") != samples ||
+			strings.Contains(report, "(unseen label)") == samples {
+			t.Errorf("samples %t: got report %s", samples, report)
+		}
+	}
+}
