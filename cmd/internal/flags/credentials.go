@@ -1,6 +1,7 @@
 package flags
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -99,10 +100,17 @@ func (f *TLS) Publish(addr string) (withdraw func(), err error) {
 		return withdraw, err
 	}
 	lock := flock.New(path, flock.SetFlag(os.O_RDWR))
+	// FindLocal holds the lock only briefly, but a coordinator with the same port on another address
+	// holds it until it exits.
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	if _, err := lock.TryLockContext(ctx, 10*time.Millisecond); err != nil {
+		return withdraw, fmt.Errorf("another coordinator on this machine uses the same port: %w", err)
+	}
 	return func() {
 		os.Remove(path)
 		lock.Close()
-	}, lock.Lock()
+	}, nil
 }
 
 // FindLocal selects the credentials that a coordinator on this machine has published for the port
