@@ -152,6 +152,9 @@ func newEngine(o Options) (_ engine.Engine, why string, _ error) {
 		if err != nil {
 			failed = &EngineError{b.name, err}
 			reason = fmt.Sprintf("fallback after %v", failed)
+			if errors.Is(err, engine.ErrNoDriver) { // This is normal, so omit the advice.
+				reason = engine.ErrNoDriver.Error()
+			}
 			continue
 		}
 		if o.Engine == "" || o.Engine == auto {

@@ -6,6 +6,9 @@ import "errors"
 // succeed.
 var ErrOutOfMemory = errors.New("out of GPU memory")
 
+// ErrNoDriver indicates that the machine has no GPU driver.
+var ErrNoDriver = errors.New("no NVIDIA driver")
+
 // DeviceError reports that an accelerator failed to run an op. The inputs are not at fault.
 type DeviceError struct{ Err error }
 

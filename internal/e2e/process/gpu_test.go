@@ -37,7 +37,13 @@ func TestGPUJob(t *testing.T) {
 // missing.
 func TestGPUWithoutDriver(t *testing.T) {
 	t.Setenv("DPT_LIBCUDA", filepath.Join(t.TempDir(), "libcuda.so.1"))
-	start(t, "dpt-coord", smallJob(filepath.Join(t.TempDir(), "run"), "--local", "--steps", "2")...).mustEnd(0)
+	coord := start(t, "dpt-coord", smallJob(t.TempDir(), "--steps", "2", "--listen", "127.0.0.1:0")...)
+	cpu := start(t, "dpt-worker", "--coord", workerAddrOf(t, coord))
+	cpu.mustEnd(0)
+	coord.mustEnd(0)
+	if want := "(auto: no NVIDIA driver)"; !strings.Contains(cpu.stderr.String(), want) {
+		t.Errorf("got %q, want %q", cpu.stderr.String(), want)
+	}
 	w := start(t, "dpt-worker", "--gpu", "0")
 	w.mustEnd(1)
 	if want := "found no NVIDIA driver"; !strings.Contains(w.stderr.String(), want) {

@@ -17,6 +17,8 @@ import (
 	"unsafe"
 
 	"gorgonia.org/cu"
+
+	"github.com/dptune/dpt/model/engine"
 )
 
 // oldestDriver is CUDA 12.0 (driver 525), the minimum for the kernels and cuBLASLt 12.
@@ -60,8 +62,8 @@ func connect() error {
 	}
 	library, name, err := openLibrary(names...)
 	if err != nil {
-		return fmt.Errorf("found no NVIDIA driver (%w), want version 525 or later: install it, "+
-			"or give this container the machine's GPUs", err)
+		return fmt.Errorf("found %w (%w), want version 525 or later: install it, "+
+			"or give this container the machine's GPUs", engine.ErrNoDriver, err)
 	}
 	if library != connection.library {
 		if connection.devices > 0 {
