@@ -45,7 +45,7 @@ func (p *process) runTerm(ctx context.Context) error {
 		if n.Status().Over {
 			var queued bool
 			if n.View(func(m *fsm.Machine) { queued = len(m.Queue()) > 0 }); queued {
-				return errors.New("an attempt to resume the job was interrupted; enable resume again")
+				return errors.New("an attempt to resume the job was interrupted; pass --resume again")
 			}
 			return nil
 		}

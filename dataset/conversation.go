@@ -75,6 +75,9 @@ func readConversation(o rows.Object, field string) (history []tokenizer.Message,
 	}
 	o.Fields = map[string]json.RawMessage{field: raw}
 	for _, item := range o.Objects(field) {
+		if !item.Has("role") && item.Has("from") {
+			o.Fail("field %q is in the ShareGPT format; rename from and value to role and content", field)
+		}
 		m := tokenizer.Message{Role: item.Text("role"), Content: item.Text("content")}
 		if !slices.Contains(tokenizer.Roles(), m.Role) {
 			o.Fail("field %q is %s, want system, user or assistant", item.Path("role"), rows.Clip(m.Role))

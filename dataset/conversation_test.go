@@ -50,7 +50,7 @@ func TestInvalidConversations(t *testing.T) {
 		"[" + question + "]":                  "add the reply",
 		"[" + reply + "]":                     "message of the user",
 		`[{"role": "human", "content": "q"}]`: `"turns[0].role" is "human"`,
-		`[{"from": "human", "value": "q"}]`:   `"turns[0].role" is missing`,
+		`[{"from": "human", "value": "q"}]`:   "rename from and value",
 		`[{"role": "user", "content": "q", "weight": 0}]`:          `"turns[0].weight" is not supported`,
 		"[" + question + `, {"role": "assistant", "content": ""}]`: `"turns[1].content" is empty`,
 	} {

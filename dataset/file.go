@@ -88,6 +88,24 @@ func (t Task) withFile(split, file string, edit func(*spec)) Task {
 	return Task{&s}
 }
 
+// WithColumns returns a task that reads each field in from from the column at the same index of to.
+// Unless answer is empty, it reads the answers from that column.
+func (t Task) WithColumns(from, to []string, answer string) (Task, error) {
+	d, pairs := t.Config(), []string{"{{", "{{", "}}", "}}"}
+	for i, name := range from {
+		pairs = append(pairs, "{"+name+"}", "{"+to[i]+"}")
+	}
+	rename := strings.NewReplacer(pairs...).Replace
+	d.Source, d.Answer, d.Templates = rename(d.Source), cmp.Or(answer, d.Answer), maps.Clone(d.Templates)
+	for name, w := range d.Templates {
+		d.Templates[name] = TemplateConfig{rename(w.Source), w.Targets}
+	}
+	if d.Messages != "" && len(to) > 0 {
+		d.Messages, d.Answer = to[0], answer
+	}
+	return NewTask(d)
+}
+
 // InDirectory returns a task that finds its splits by their default names.
 func (t Task) InDirectory() Task { return t.withFile("", "", func(*spec) {}) }
 

@@ -47,11 +47,14 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
 	targets, words := 0, 0
 	strata, held := newHoldout(d, opt.Classify), false
+	required := append([]string{d.Answer}, strata.fields...)
 	_, err = d.scan(fsys, nil, func(o rows.Object) {
-		if _, ok := o.Find(d.Answer); !ok {
-			o.Fail("column %q is missing; the row has %s; if the file has no header, set columns; if it "+
-				"has another separator, set delimiter", d.Answer, o.FieldNames())
-			return
+		for _, name := range required {
+			if _, ok := o.Find(name); !ok {
+				o.Fail("column %q is missing; the row has %s; if the file has no header, set columns; if it "+
+					"has another separator, set delimiter", name, o.FieldNames())
+				return
+			}
 		}
 		if held = strata.next(o) || held; opt.Classify {
 			value, _ := labelText(o, d.Answer, nil)

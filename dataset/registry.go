@@ -16,6 +16,9 @@ var paperOrder = []string{"wsc", "wic", "boolq", "cb", "copa", "multirc", "recor
 // Pairs is the name of the built-in task that uses the fields "source" and "target" verbatim.
 const Pairs = "pairs"
 
+// Custom is the name of a task that was inferred from the columns of a file.
+const Custom = "custom"
+
 //go:embed tasks/*.toml
 var configs embed.FS
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/dptune/dpt/allreduce"
@@ -262,6 +263,11 @@ func (g *generation) reportFailure(err error) {
 		// Neither a neighbor nor the data is at fault, so this worker is.
 		defer g.session.abort(&localError{err})
 	}
-	g.session.Logger.Warn("generation failed", "generation", uint64(g.number), "step", f.Step, "reason", err)
+	if peer != nil && strings.Contains(f.Error, context.Canceled.Error()) { // The cause arrives as text.
+		g.session.Logger.Info("generation ended because a worker left it",
+			"generation", uint64(g.number), "step", f.Step)
+	} else {
+		g.session.Logger.Warn("generation failed", "generation", uint64(g.number), "step", f.Step, "reason", err)
+	}
 	_ = g.session.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: f}})
 }

@@ -153,7 +153,8 @@ func (j *Job) loadUntuned(t *training, s *Settings, logger *slog.Logger) (*EvalS
 		return j.loadEvalSet(template, false, s, logger)
 	}
 	if len(task.LabelNames()) > fewLabels || task.MultiLabel() { // Ranking would cost more than training.
-		logger.Info("skipping the untuned baseline, which requires mutually exclusive labels", "max_labels", fewLabels)
+		logger.Info("skipping the untuned baseline, which ranks only a few labels, one per row",
+			"labels", len(task.LabelNames()), "max_labels", fewLabels, "multi_label", task.MultiLabel())
 		return nil, nil
 	}
 	set, err := j.loadEvalSet(template, false, s, logger)

@@ -91,7 +91,7 @@ type StepPlan struct {
 func (p *planner) plan(t ids.Step, limit int) (*StepPlan, error) {
 	if t == 1 && p.fit != nil {
 		if limit > 0 && p.fit.Tokens+exampleTokens*len(p.fit.IDs) > limit {
-			return nil, errTooLarge("the training split", limit, "set shots, or give the coordinator more memory")
+			return nil, errTooLarge("the training split", limit, "set --shots, or give the coordinator more memory")
 		}
 		return p.fit, nil
 	}
@@ -102,7 +102,7 @@ func (p *planner) plan(t ids.Step, limit int) (*StepPlan, error) {
 		for _, at := range group {
 			e := encode(p.example(at))
 			if tokens += len(e.Source) + len(e.Target); limit > 0 && tokens > limit {
-				return nil, errTooLarge("the batch", limit, "lower batch-size or max-source-length")
+				return nil, errTooLarge("the batch", limit, "lower --batch-size or --max-source-length")
 			}
 			batches[i] = append(batches[i], e)
 		}

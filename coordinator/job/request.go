@@ -68,7 +68,7 @@ func (s *Settings) Extend(spec Spec, finished bool, steps int64, epochs int) err
 	case steps != 0 && epochs != 0:
 		return errors.New("specify either steps or epochs")
 	case total == 0 && finished:
-		return errors.New("it has finished; specify more steps or epochs to extend it")
+		return errors.New("it has finished; pass more --steps or --epochs to extend it")
 	case total == spec.Steps && !finished: // An interrupted extension is run again.
 	case total != 0 && total <= spec.Steps:
 		return fmt.Errorf("got a total of %d steps, want more than its %d", total, spec.Steps)

@@ -92,6 +92,9 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 		}
 		if !field.Anonymous && !reflect.DeepEqual(a, b) {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			if strings.HasSuffix(name, "_digest") || name == "task_descriptions" {
+				a, b = fmt.Sprintf("%.12v", a), fmt.Sprintf("%.12v", b)
+			}
 			diffs = append(diffs, fmt.Sprintf("%s is %v, want %v", name, a, b))
 		}
 	}

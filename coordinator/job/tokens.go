@@ -79,7 +79,7 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 		log.Warn("examples are truncated to the model's maximum length; use a model for longer texts",
 			"sources", sources, "tokens", s.MaxSourceLength)
 	} else if sources+targets > 0 {
-		log.Warn("examples are truncated; increase max-source-length or max-target-length",
+		log.Warn("examples are truncated; increase --max-source-length or --max-target-length",
 			"sources", sources, "targets", targets)
 	}
 	if names := task.UnsuitableMetrics(references.String()); names != nil {

@@ -101,7 +101,7 @@ func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
 		return err
 	case other != nil && !overwrite:
 		return fmt.Errorf("output directory %s holds another job's outputs (%s, task %s, %s at step %d); use "+
-			"another directory or enable overwrite",
+			"another --out, or pass --overwrite",
 			dir, other.JobID, other.Settings.Task, other.Status, other.Step)
 	case err != nil || other != nil:
 		for _, name := range job.OutputNames {

@@ -422,8 +422,8 @@ func (r *recorder) checkJob() error {
 			"output or state directory, or delete %s",
 			r.opts.StateDir, failure.Step, failure.Reason, diff, r.opts.StateDir)
 	case r.opts.Node.Alone():
-		return mismatchf("state directory %s holds another job: %s; restore the original settings, enable "+
-			"overwrite to start over, enable resume to add steps, or use another output or state directory",
+		return mismatchf("state directory %s holds another job: %s; restore the original settings, or pass "+
+			"--overwrite to start over, --resume to add steps, or another --out or --state-dir",
 			r.opts.StateDir, diff)
 	}
 	return mismatchf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+

@@ -282,7 +282,7 @@ func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services
 	if !slices.Contains(images, c.Image) {
 		t.Errorf("%s: image %s, want one of %v", o.GetName(), c.Image, images)
 	}
-	help, err := runProgram(t, slices.Concat(c.Command, c.Args, []string{"--help"})...)
+	help, err := runProgram(t, slices.Concat(c.Command, c.Args, []string{"--help-all"})...)
 	if err != nil {
 		t.Errorf("%s: %v %v: %v: %s", o.GetName(), c.Command, c.Args, err, help)
 	}

@@ -108,7 +108,7 @@ func Float32Config(data []byte) (config map[string]any, _ error) {
 func GGUF(path, name string, lora *adapter.LoRA, arch nn.Architecture, ckpt *checkpoint.Model, files fs.FS) error {
 	family, ok := arch.(gguf.Architecture)
 	if !ok {
-		return fmt.Errorf("GGUF export supports only decoder-only models, not %s; use the format merged",
+		return fmt.Errorf("GGUF export supports only decoder-only models, not %s; export for Transformers",
 			arch.Info().ModelType)
 	}
 	tok, err := tokenizer.OpenFS(files, ckpt.Name())

@@ -48,7 +48,7 @@ func (f *File) SetTokenizer(t tokenizer.Tokenizer, size int, stop []int32) error
 	// llama.cpp infers from the name of the pre-tokenizer whether whole words skip the merges.
 	pre := map[string]string{"gpt2": "gpt-2", "smollm": "smollm", "llama3": "llama-bpe", "qwen": "qwen2"}[v.Splitter]
 	if v.WholeWords != (pre == "llama-bpe") {
-		return fmt.Errorf("llama.cpp has no %s tokenizer with ignore_merges %t; use the format merged",
+		return fmt.Errorf("llama.cpp has no %s tokenizer with ignore_merges %t; export for Transformers",
 			pre, v.WholeWords)
 	}
 	kinds := slices.Repeat([]int32{normalToken}, len(v.Pieces))

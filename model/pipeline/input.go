@@ -208,8 +208,11 @@ func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 		return nil, errors.New("no task is configured; pass plain text, or use an adapter that records its task")
 	}
 	e, err := schema.Task.Example(schema.Template, row)
+	if err != nil && schema.Task.Name() != dataset.Custom {
+		err = fmt.Errorf("task %s: %w", schema.Task.Name(), err)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("task %s: %w", schema.Task.Name(), err)
+		return nil, err
 	}
 	e.Target = "" // A conversation may include its reply.
 	return p.checkedInput(schema, e)

@@ -35,6 +35,9 @@ func dataCommand() *cli.Command {
 		"Benchmark training steps with the sequence lengths of real examples, using the same number of batches "+
 			"from each task.")
 	cmd.Short = "Benchmark steps on real examples"
+	cmd.Common = []string{
+		"model", "task", "data", "batch", "micro-batch", "method", "gpu", "dtype", "threads", "json",
+	}
 	cmd.Examples = []cli.Example{{
 		Command: "dpt bench data --shape t5-base --data ./superglue --tokenizer spiece.model --task boolq,copa",
 	}}

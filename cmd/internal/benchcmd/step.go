@@ -15,6 +15,10 @@ func stepCommand() *cli.Command {
 	cmd := cli.NewCommand("dpt bench step", "[--shape NAME] [--batch N] [--source-length N]",
 		"Benchmark training steps on random examples of a fixed length. No files are needed.")
 	cmd.Short = "Benchmark a step with fixed sequence lengths"
+	cmd.Common = []string{
+		"shape", "model", "batch", "micro-batch", "method", "source-length", "target-length", "gpu", "dtype",
+		"threads", "json",
+	}
 	cmd.Examples = []cli.Example{{
 		Command: "dpt bench step --shape t5-base --batch 8 --source-length 256 --without absorption",
 	}}

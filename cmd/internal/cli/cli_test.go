@@ -109,7 +109,7 @@ func TestAlias(t *testing.T) {
 		if err := c.Parse(strings.Fields(args)); err != nil || lr != 1e-3 || !c.Changed("lr") {
 			t.Errorf("%s: %v, lr %g, Changed(lr) %v, want 0.001, true", args, err, lr, c.Changed("lr"))
 		}
-		if help := c.Help(80); !strings.Contains(help, "rate; also --learning-rate (default") {
+		if help := c.Help(80, true); !strings.Contains(help, "rate; also --learning-rate (default") {
 			t.Errorf("the help omits the alias:\n%s", help)
 		}
 		err := c.Parse([]string{"--learning_rate", "0"})
@@ -132,7 +132,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--prompt p -x", "unknown flag -x in -x"},
 		{"--prompt p ---nodes", "bad flag ---nodes, want --name or --name=value"},
 		{"--prompt p --nodes", "--nodes has no value, want N (workers to wait for, N)"},
-		{"--prompt p stray", "unexpected argument stray, want flags only"},
+		{"--prompt p stray", "unexpected argument stray; the usage is prog sub --prompt FILE [flags]"},
 		{"--prompt p False", "unexpected argument False; write a Boolean flag as --name=false"},
 		{"--prompt p --nodes 0", "--nodes 0: want at least 1"},
 		{"--prompt p --nodes two", "--nodes two: want an integer"},
@@ -185,14 +185,14 @@ func TestInvalidValueIsNotStored(t *testing.T) {
 func TestHelp(t *testing.T) {
 	s := newSettings()
 	for _, width := range []int{50, 72, 100} {
-		help := s.command().Help(width)
+		help := s.command().Help(width, true)
 		for line := range strings.Lines(help) {
 			if n := utf8.RuneCountInString(strings.TrimRight(line, "\n")); n > width {
 				t.Errorf("width %d: %d columns in %q", width, n, line)
 			}
 		}
 	}
-	help := s.command().Help(100)
+	help := s.command().Help(100, true)
 	at := -1
 	for _, part := range []string{
 		"Usage: prog sub --prompt FILE [flags]\n", "Does one thing",

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,8 +23,11 @@ type Command struct {
 	About    string // About is the paragraph before the flags.
 	Notes    string // Notes holds optional paragraphs after the flags.
 	Examples []Example
-	Engines  []string // Engines is printed by --version. Only the root's value is used.
-	MaxArgs  int      // MaxArgs is the maximum number of positional arguments.
+	// Common lists the flags or subcommands that --help shows, if it omits any. --help-all shows all,
+	// and also the notes and the part of each flag's description after its first semicolon.
+	Common  []string
+	Engines []string // Engines is printed by --version. Only the root's value is used.
+	MaxArgs int      // MaxArgs is the maximum number of positional arguments.
 	// CommandLineOnly ignores the environment and rejects --config. Set it when the arguments do
 	// not come from the user who started this process.
 	CommandLineOnly bool
@@ -45,6 +49,9 @@ type Command struct {
 	aliases    map[string]string // aliases maps alternative names to flag names.
 	hints      map[string]string // hints maps unsupported flags to advice.
 	help       bool
+	helpAll    bool
+	runDir     bool // runDir is set by AcceptRunDir.
+	skipped    int  // skipped counts the arguments that became flags.
 	version    bool
 	config     string
 }
@@ -55,7 +62,7 @@ type Example struct {
 	Command string
 }
 
-// NewCommand returns a command with the flags --config, --help and --version.
+// NewCommand returns a command with the flags --config, --help, --help-all and --version.
 func NewCommand(name, synopsis, about string) *Command {
 	c := &Command{
 		Name: name, Synopsis: synopsis, About: about, aliases: map[string]string{}, hints: map[string]string{},
@@ -71,7 +78,9 @@ func NewCommand(name, synopsis, about string) *Command {
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 	}
 	c.cobra.SetFlagErrorFunc(c.flagError)
-	c.cobra.SetHelpFunc(func(cc *cobra.Command, _ []string) { cc.Print(c.Help(Width(cc.OutOrStdout()))) })
+	c.cobra.SetHelpFunc(func(cc *cobra.Command, _ []string) {
+		cc.Print(c.Help(Width(cc.OutOrStdout()), c.helpAll))
+	})
 	c.set = c.cobra.Flags()
 	c.set.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		name = strings.ReplaceAll(name, "_", "-")
@@ -81,6 +90,7 @@ func NewCommand(name, synopsis, about string) *Command {
 		return pflag.NormalizedName(name)
 	})
 	c.set.BoolVarP(&c.help, "help", "h", false, "print this help and exit")
+	c.set.BoolVar(&c.helpAll, "help-all", false, "print the help with all flags and exit")
 	c.set.BoolVar(&c.version, "version", false, "print version, commit, Go version and engines, and exit")
 	c.set.StringVar(&c.config, "config", "", "read flags from a TOML `FILE` (batch-size = 8); environment variables "+
 		"(DPT_BATCH_SIZE=8) override the file, and the command line overrides both")
@@ -100,8 +110,12 @@ func (c *Command) Group(title string) *Group {
 	return g
 }
 
-// Hint registers advice for a flag that similar tools have but this command does not.
+// Hint registers advice for a flag or subcommand that similar tools have but this command does not.
+// The empty name stands for an unexpected argument.
 func (c *Command) Hint(name, advice string) { c.hints[name] = advice }
+
+// AcceptRunDir lets the path of a directory as the first argument stand for --out.
+func (c *Command) AcceptRunDir() { c.runDir = true }
 
 // Exclusive makes it a usage error to set both flags.
 func (c *Command) Exclusive(a, b string) { c.exclusive = append(c.exclusive, [2]string{a, b}) }
@@ -111,13 +125,16 @@ func (c *Command) Parse(args []string) error {
 	if err := c.cobra.ParseFlags(args); err != nil {
 		return c.usageError(c.explain(err))
 	}
-	if c.help || c.version {
+	if c.help || c.helpAll || c.version {
 		return c.Usagef("--help and --version are not supported here")
 	}
 	return c.validate()
 }
 
 func (c *Command) execute(cc *cobra.Command, _ []string) error {
+	if c.helpAll {
+		return pflag.ErrHelp
+	}
 	if c.version {
 		return c.printVersion()
 	}
@@ -128,7 +145,7 @@ func (c *Command) execute(cc *cobra.Command, _ []string) error {
 }
 
 func (c *Command) flagError(_ *cobra.Command, err error) error {
-	if c.help { // The user may be looking for the right flag.
+	if c.help || c.helpAll { // The user may be looking for the right flag.
 		return pflag.ErrHelp
 	}
 	if _, unknown := errors.AsType[*pflag.NotExistError](err); unknown && c.dynamicErr != nil {
@@ -149,15 +166,18 @@ func (c *Command) validate() error {
 	if err := c.readSources(); err != nil {
 		return err
 	}
-	if c.set.NArg() > c.MaxArgs {
-		extra := c.set.Arg(c.MaxArgs)
+	if dir := c.Arg(0); c.runDir && !c.Changed("out") && !c.Changed("coord") && ExistingDir(dir) == nil &&
+		(c.MaxArgs == 0 || strings.ContainsAny(dir, "/.")) { // A bare word may be the name of a job.
+		c.skipped = 1
+		_ = c.set.Set("out", dir) // The flag accepts any directory.
+	}
+	if len(c.Args()) > c.MaxArgs {
+		extra := c.Arg(c.MaxArgs)
 		if strings.EqualFold(extra, "true") || strings.EqualFold(extra, "false") {
 			return c.Usagef("unexpected argument %s; write a Boolean flag as --name=%s", extra, strings.ToLower(extra))
 		}
-		if c.MaxArgs == 0 {
-			return c.Usagef("unexpected argument %s, want flags only", quoteIfNeeded(extra))
-		}
-		return c.Usagef("unexpected argument %s, want at most %d", quoteIfNeeded(extra), c.MaxArgs)
+		return c.Usagef("unexpected argument %s; %s", quoteIfNeeded(extra),
+			cmp.Or(c.hints[""], "the usage is "+c.Name+" "+c.Synopsis))
 	}
 	for _, pair := range c.exclusive {
 		if c.Changed(pair[0]) && c.Changed(pair[1]) {
@@ -182,10 +202,10 @@ func (c *Command) Has(name string) bool { return c.set.Lookup(name) != nil }
 func (c *Command) Changed(name string) bool { return c.set.Changed(name) }
 
 // Args returns the positional arguments.
-func (c *Command) Args() []string { return c.set.Args() }
+func (c *Command) Args() []string { return c.set.Args()[c.skipped:] }
 
 // Arg returns positional argument i, or "" if there is none.
-func (c *Command) Arg(i int) string { return c.set.Arg(i) }
+func (c *Command) Arg(i int) string { return c.set.Arg(c.skipped + i) }
 
 // CommandLine returns the invocation of the running command, quoted for a POSIX shell.
 func (c *Command) CommandLine() string {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -15,8 +16,10 @@ import (
 // maxWidth is the maximum width of the help in columns.
 const maxWidth = 100
 
-// Help returns the help text, wrapped to width columns.
-func (c *Command) Help(width int) string {
+// Help returns the help text, wrapped to width columns. Unless all is set, it covers only
+// Command.Common.
+func (c *Command) Help(width int, all bool) string {
+	all = all || c.Common == nil
 	var b strings.Builder
 	const usage = "Usage: "
 	b.WriteString(usage)
@@ -24,12 +27,14 @@ func (c *Command) Help(width int) string {
 	b.WriteString("\n")
 	writeWrapped(&b, c.About, 0, width)
 	if len(c.children) > 0 {
-		c.writeCommands(&b, width)
+		c.writeCommands(&b, width, all)
+	} else if all {
+		writeFlags(&b, c.allGroups(), width, (*Flag).text)
 	} else {
-		c.writeFlags(&b, width)
+		writeFlags(&b, []*Group{c.commonGroup()}, width, (*Flag).summary)
 	}
 	for paragraph := range strings.SplitSeq(strings.TrimSpace(c.Notes), "\n\n") {
-		if paragraph != "" {
+		if paragraph != "" && all {
 			b.WriteString("\n")
 			writeWrapped(&b, paragraph, 0, width)
 		}
@@ -42,23 +47,31 @@ func (c *Command) Help(width int) string {
 	return b.String() + formatExamples(c.Examples, width)
 }
 
-func (c *Command) writeCommands(b *strings.Builder, width int) {
-	for _, group := range c.cobra.Groups() {
-		b.WriteString("\n" + group.Title + ":\n")
-		for _, child := range c.children {
-			if cc := child.cobra; cc.GroupID == group.ID {
-				fmt.Fprintf(b, "  %-*s ", cc.NamePadding(), cc.Name())
-				writeWrapped(b, cc.Short, cc.NamePadding()+3, width)
-			}
+func (c *Command) writeCommands(b *strings.Builder, width int, all bool) {
+	var heading string
+	var omitted []string
+	for _, child := range c.children {
+		cc := child.cobra
+		if !all && !slices.Contains(c.Common, cc.Name()) {
+			omitted = append(omitted, cc.Name())
+			continue
 		}
+		if cc.GroupID != heading {
+			heading = cc.GroupID
+			b.WriteString("\n" + heading + ":\n")
+		}
+		fmt.Fprintf(b, "  %-*s ", cc.NamePadding(), cc.Name())
+		writeWrapped(b, cc.Short, cc.NamePadding()+3, width)
 	}
 	b.WriteString("\n")
+	if omitted != nil {
+		writeWrapped(b, "--help-all also describes "+strings.Join(omitted, ", ")+".", 0, width)
+	}
 	writeWrapped(b, fmt.Sprintf(`Run "%s help COMMAND" for details, or "%[1]s version" for the build.`, c.Name),
 		0, width)
 }
 
-func (c *Command) writeFlags(b *strings.Builder, width int) {
-	groups := c.allGroups()
+func writeFlags(b *strings.Builder, groups []*Group, width int, text func(*Flag) string) {
 	column := 0
 	for _, g := range groups {
 		for _, f := range g.flags {
@@ -78,7 +91,7 @@ func (c *Command) writeFlags(b *strings.Builder, width int) {
 			} else {
 				b.WriteString("\n" + strings.Repeat(" ", column))
 			}
-			writeWrapped(b, f.text(), column, width)
+			writeWrapped(b, text(f), column, width)
 		}
 	}
 }
@@ -86,14 +99,29 @@ func (c *Command) writeFlags(b *strings.Builder, width int) {
 // allGroups returns the command's groups followed by the built-in flags.
 func (c *Command) allGroups() []*Group {
 	return append(c.groups[:len(c.groups):len(c.groups)], &Group{title: "Help", flags: []*Flag{
-		{flag: c.set.Lookup("config")}, {flag: c.set.Lookup("help")}, {flag: c.set.Lookup("version")},
+		{flag: c.set.Lookup("config")}, {flag: c.set.Lookup("help")}, {flag: c.set.Lookup("help-all")},
+		{flag: c.set.Lookup("version")},
 	}})
+}
+
+// commonGroup returns the flags in Command.Common, in its order, and --help-all.
+func (c *Command) commonGroup() *Group {
+	byName, common := map[string]*Flag{}, &Group{title: "Common flags"}
+	for _, g := range c.allGroups() {
+		for _, f := range g.flags {
+			byName[f.flag.Name] = f
+		}
+	}
+	for _, name := range append(slices.Clip(c.Common), "help-all") {
+		common.flags = append(common.flags, byName[name])
+	}
+	return common
 }
 
 func formatExamples(examples []Example, width int) string {
 	b := new(strings.Builder)
 	for i, e := range examples {
-		if i > 0 {
+		if i > 0 && e.Text != "" {
 			b.WriteString("\n")
 		}
 		if e.Text != "" {
@@ -143,6 +171,17 @@ func (f *Flag) text() string {
 	if len(f.aliases) > 0 {
 		usage += "; also --" + strings.Join(f.aliases, ", --")
 	}
+	return f.withDefault(usage)
+}
+
+// summary returns the flag's description up to its first semicolon, and any default.
+func (f *Flag) summary() string {
+	_, usage := pflag.UnquoteUsage(f.flag)
+	usage, _, _ = strings.Cut(usage, "; ")
+	return strings.TrimSuffix(f.withDefault(usage), " (default: none)")
+}
+
+func (f *Flag) withDefault(usage string) string {
 	switch {
 	case f.required:
 		return usage + " (required)"

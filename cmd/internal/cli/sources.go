@@ -35,7 +35,7 @@ func (c *Command) readSources() error {
 	for _, name := range append(names, slices.Sorted(maps.Keys(c.aliases))...) {
 		// An empty variable counts as unset, because a manifest cannot always omit one.
 		value := os.Getenv(envName(name))
-		if c.Changed(name) || value == "" || name == "help" || name == "version" {
+		if c.Changed(name) || value == "" || strings.HasPrefix(name, "help") || name == "version" {
 			continue
 		}
 		if err := c.set.Set(name, value); err != nil {
@@ -80,7 +80,7 @@ func (c *Command) readTable(path string, table map[string]any) error {
 	c.set.Visit(func(f *pflag.Flag) { given[f.Name] = true })
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		f := c.set.Lookup(name)
-		if f == nil || f.Name == "config" || f.Name == "help" || f.Name == "version" {
+		if f == nil || f.Name == "config" || strings.HasPrefix(f.Name, "help") || f.Name == "version" {
 			text := fmt.Sprintf("--config %s: unknown setting %s", path, quoteIfNeeded(name))
 			if near := c.nearest(name); near != "" {
 				text += ", did you mean " + near + "?"

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // NewParent returns a command that only has subcommands, such as "dpt" or "dpt data".
@@ -14,6 +15,8 @@ func NewParent(name, about string) *Command {
 	c.set.SetInterspersed(false)
 	c.cobra.RunE = func(_ *cobra.Command, args []string) error {
 		switch {
+		case c.helpAll:
+			return pflag.ErrHelp
 		case c.version || len(args) > 0 && args[0] == "version":
 			return c.printVersion()
 		case len(args) == 0:
@@ -79,6 +82,9 @@ func (c *Command) printVersion() error {
 }
 
 func (c *Command) unknownCommand(name string) error {
+	if advice := c.hints[name]; advice != "" {
+		return c.Usagef("unknown command %s; %s", name, advice)
+	}
 	if near := Nearest(name, c.childNames()); near != "" {
 		return c.Usagef("unknown command %s, did you mean %s?", quoteIfNeeded(name), near)
 	}

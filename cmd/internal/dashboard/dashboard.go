@@ -42,6 +42,9 @@ const requestTimeout = 10 * time.Second
 
 // Dashboard serves the web UI. It is safe for concurrent use.
 type Dashboard struct {
+	// Name is shown for a job outside a queue, which has only an ID. Set it before Register.
+	Name string
+
 	jobs     atomic.Pointer[coordpb.JobsClient]
 	replicas atomic.Pointer[coordpb.ReplicasClient]
 	list     jobList

@@ -39,6 +39,7 @@ type view struct {
 	Other       *coordpb.Job         // Other is the job that With names.
 	Replicas    *coordpb.ReplicaList // Replicas is nil without replication.
 
+	name       string    // See Dashboard.Name.
 	now        time.Time // now is the end of the timeline.
 	list       *coordpb.JobList
 	otherSteps []*coordpb.JobStep
@@ -56,6 +57,7 @@ func (d *Dashboard) newView(r *http.Request) *view {
 	return &view{
 		Selected: r.FormValue("job"),
 		With:     r.FormValue("with"),
+		name:     d.Name,
 		now:      time.Now(),
 		sweeps:   &d.sweeps,
 	}
@@ -162,22 +164,30 @@ func (v *view) Report() *dataset.Report {
 	return &r
 }
 
+// NameOf returns the display name of a job.
+func (v *view) NameOf(j *coordpb.Job) string {
+	if j.Name == j.Id && len(v.list.GetJobs()) <= 1 {
+		return cmp.Or(v.name, j.Name)
+	}
+	return j.Name
+}
+
 // Title returns the job's display name.
 func (v *view) Title() string {
 	switch {
-	case v.Job != nil && (v.Job.Name != v.Job.Id || len(v.list.GetJobs()) > 1):
-		return v.Job.Name
+	case v.Job != nil && (v.NameOf(v.Job) != v.Job.Id || len(v.list.GetJobs()) > 1):
+		return v.NameOf(v.Job)
 	case v.setting("task") != "":
 		return v.setting("task") // A job outside a queue has no name.
 	}
-	return "Distributed prompt tuning"
+	return "Dashboard"
 }
 
 // About summarizes the job's task, method and model.
 func (v *view) About() string {
 	var list []string
 	for _, name := range []string{"task", "method"} {
-		if s := v.setting(name); s != "" && (name != "task" || s != v.Title()) {
+		if s := v.setting(name); s != "" && (name != "task" || s != v.Title() && s != dataset.Custom) {
 			list = append(list, s)
 		}
 	}

@@ -19,6 +19,10 @@ func batchesCommand() *cli.Command {
 		"Print the batches that training would use with the same flags. Each JSON line holds one example's step, "+
 			"micro-batch, ID, and source and target token IDs.")
 	cmd.Short = "Print the token IDs of a job's batches"
+	cmd.Common = []string{
+		"data", "text-column", "label-column", "target-column", "task", "model", "batch-size", "seed", "first",
+		"count",
+	}
 	cmd.Examples = []cli.Example{{
 		Command: "dpt data batches --task cb --data ./superglue --tokenizer ./t5-base --count 3",
 	}}

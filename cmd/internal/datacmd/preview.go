@@ -35,6 +35,10 @@ func previewCommand() *cli.Command {
 			"rate, label distribution, duplicates and overlap with the training split. The template and lengths "+
 			"are those that training would use with the same flags.")
 	cmd.Short = "Show examples, token lengths and label counts"
+	cmd.Common = []string{
+		"data", "text-column", "label-column", "target-column", "task", "model", "max-source-length",
+		"max-target-length", "examples",
+	}
 	cmd.Examples = []cli.Example{{Command: "dpt data preview --task reviews/reviews.toml --model ./t5-base"}}
 	cmd.Group("Examples").Int(&f.show, "examples", "show the first `N` examples", cli.AtLeast(0))
 	flags := jobflags.Bind(cmd, s)

@@ -22,9 +22,9 @@ type Coordinator struct {
 }
 
 // BindAddrs adds only --coord.
-func (f *Coordinator) BindAddrs(g *cli.Group) {
+func (f *Coordinator) BindAddrs(g *cli.Group) *cli.Flag {
 	f.Addrs = []string{"127.0.0.1:7070"}
-	g.Strings(&f.Addrs, "coord", "connect to any of the coordinator replicas at `ADDRESS,...`", cli.HostPort)
+	return g.Strings(&f.Addrs, "coord", "connect to any of the coordinator replicas at `ADDRESS,...`", cli.HostPort)
 }
 
 // Bind adds --coord and the TLS flags, and returns the group that contains --coord.

@@ -5,15 +5,19 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
+	"text/tabwriter"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/pipeline"
@@ -29,18 +33,26 @@ type evalFlags struct {
 	predictions string
 	analyze     bool
 	submission  string
+	json        bool
+	columns     columnFlags
+	run         *outputs.JobFile // run is nil unless the adapter is in a run's directory.
 }
 
 // Eval returns the "dpt eval" command.
 func Eval() *cli.Command {
 	f := evalFlags{split: "val"}
-	cmd := cli.NewCommand("dpt eval", "[RUN] --data PATH [--split SPLIT]",
-		"Predict a split and print one JSON object per task with its metrics, in percent, and the mean "+
-			"token loss. Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or "+
-			"--submission.")
+	cmd := cli.NewCommand("dpt eval", "RUN [--data PATH] [--split SPLIT]",
+		"Print the metrics of an adapter, in percent, and its mean loss. A terminal shows a table, and a pipe gets "+
+			"one JSON object per task.")
+	cmd.Notes = "Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or --submission."
 	cmd.Short = "Evaluate an adapter on a dataset split"
+	cmd.Common = []string{
+		"data", "split", "text-column", "label-column", "limit", "report", "predictions", "json",
+		"model", "gpu",
+	}
+	cmd.Hint("", "pass the file to evaluate with --data")
 	cmd.Examples = []cli.Example{
-		{Command: "dpt eval runs/cb --data ./superglue"},
+		{Command: "dpt eval runs/support --data test.csv --report"},
 		{Text: "Write files for the SuperGLUE leaderboard:",
 			Command: "dpt eval runs/cb --data ./superglue --split test --submission ./submission"},
 	}
@@ -50,19 +62,22 @@ func Eval() *cli.Command {
 	g.String(&f.task, "task", "evaluate `TASK`: "+strings.Join(dataset.Tasks(), ", ")+
 		", a task config FILE.toml, or a "+
 		"comma-separated list", jobflags.CheckTasks).DefaultText("the adapter's task")
-	g.String(&f.data, "data", "read `PATH`: a data file, a directory with splits or one subdirectory per task, or a "+
-		"Hugging Face Hub name", models.CheckData).
-		DefaultText("the directory of FILE.toml, or toy data for the embedded model")
+	g.String(&f.data, "data", "evaluate `PATH`: a data file, a directory, or a dataset on the hub; a directory "+
+		"holds the splits, or one subdirectory per task", models.CheckData).DefaultText("the data of RUN or FILE.toml")
+	f.columns.bindInputs(g)
+	f.columns.bindAnswer(g)
 	g.Choice(&f.split, "split", "evaluate `SPLIT`: train, val, validation or test",
 		"train", "val", "validation", "test").DefaultText("val, or all rows of a file")
 	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config").
 		DefaultText("the adapter's template, or dpt")
-	g.Int(&f.limit, "limit", "evaluate a fixed random sample of `N` examples; 0 means all", cli.AtLeast(0))
+	g.Int(&f.limit, "limit", "evaluate a fixed random sample of `N` examples; 0 means all", cli.AtLeast(0)).
+		DefaultText("all")
 	f.bindLengths(cmd)
 	g = cmd.Group("Output")
 	g.String(&f.predictions, "predictions",
 		"write each example's ID, prediction, predicted label and references to `FILE` as JSON lines",
 		cli.NewFile)
+	g.Bool(&f.json, "json", "print JSON even on a terminal")
 	g.Bool(&f.analyze, "report", "add per-class precision and recall, frequent confusions and sample predictions")
 	g.String(&f.submission, "submission", "write files for SuperGLUE's leaderboard, such as CB.jsonl, to `DIR`",
 		cli.NotEmpty)
@@ -71,11 +86,15 @@ func Eval() *cli.Command {
 			return err
 		}
 		if f.task == "" && f.adapter == "" {
-			return cmd.Usagef("--task is missing; choose one of %s", strings.Join(dataset.Tasks(), ", "))
+			return cmd.Usagef("--task is missing; pass a run directory as RUN, or one of the tasks %s",
+				strings.Join(dataset.Tasks(), ", "))
 		}
 		tasks, err := f.readTasks(cmd)
 		if err != nil {
 			return err
+		}
+		if f.adapter != "" {
+			f.run, _ = outputs.ReadJobFile(filepath.Dir(f.adapter)) // An adapter need not be in a run's directory.
 		}
 		if err := f.checkData(cmd, tasks); err != nil {
 			return err
@@ -89,7 +108,7 @@ func Eval() *cli.Command {
 			return err
 		}
 		defer pipe.Close()
-		if b := pipe.Backbone(); f.data == "" {
+		if b := pipe.Backbone(); f.data == "" && !f.usesRunData() {
 			logger := cli.DefaultLog().Logger(std.Err)
 			if err := job.CheckEmbeddedData(f.model, b.VocabSize(), b.Dim(), logger); err != nil {
 				return err
@@ -116,11 +135,15 @@ func Eval() *cli.Command {
 
 // checkData validates the data flags.
 func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
-	for _, task := range tasks {
-		if _, err := task.Fields(dataset.Template(f.template)); err != nil {
+	for i, task := range tasks {
+		_, err := task.Fields(dataset.Template(f.template))
+		if err != nil {
 			return cmd.Usagef("--template %s: %s", f.template, err)
 		}
-		if f.data == "" && !task.Embedded() {
+		if tasks[i], err = f.columns.rename(cmd, task, dataset.Template(f.template)); err != nil {
+			return err
+		}
+		if f.data == "" && (!task.Embedded() && !f.usesRunData() || tasks[i] != task) {
 			return cmd.Usagef("--data is missing; pass the file or directory to evaluate")
 		}
 	}
@@ -145,6 +168,10 @@ func (f *evalFlags) report(split evalSplit, result pipeline.Evaluation, std cli.
 	var report *dataset.Report
 	if f.analyze {
 		report = split.Report(result.Outputs)
+	}
+	if cli.IsTerminal(std.Out) && !f.json {
+		_, err := io.WriteString(std.Out, reportTable(result, split, report))
+		return err
 	}
 	line, err := reportLine(result, split, report)
 	if err != nil {
@@ -203,6 +230,37 @@ func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error
 		return nil, cmd.Usagef("--task is missing and %s does not record its task; pass --task TASK", f.adapter)
 	}
 	return tasks, nil
+}
+
+// reportTable formats the metrics and the report, which may be nil, for a terminal.
+func reportTable(result pipeline.Evaluation, split evalSplit, report *dataset.Report) string {
+	var b strings.Builder
+	table := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
+	fmt.Fprintf(table, "Scores on the %s of %s:\n", format.Count(len(split.Eval), "example"), split.title)
+	for _, m := range result.Metrics {
+		fmt.Fprintf(table, "  %s\t%6.2f\n", m.Name, m.Value)
+	}
+	fmt.Fprintf(table, "  loss\t%8.4f\n", result.Loss)
+	if report == nil {
+		report = &dataset.Report{}
+	}
+	for i, c := range report.Classes {
+		if i == 0 {
+			fmt.Fprint(table, "\nClass, weakest first\tprecision\trecall\t   F1\tsupport\n")
+		}
+		fmt.Fprintf(table, "  %s\t%9.1f\t%6.1f\t%5.1f\t%7d\n", c.Label, c.Precision, c.Recall, c.F1, c.Support)
+	}
+	for i, c := range report.Confusions {
+		if i == 0 {
+			fmt.Fprint(table, "\nLabel\tpredicted as\texamples\n")
+		}
+		fmt.Fprintf(table, "  %s\t%s\t%8d\n", c.Label, c.Predicted, c.Count)
+	}
+	_ = table.Flush() // A strings.Builder does not fail.
+	for _, s := range report.Samples {
+		fmt.Fprintf(&b, "\nInput:      %s\nTarget:     %s\nPrediction: %s\n", s.Source, s.Target, s.Prediction)
+	}
+	return b.String()
 }
 
 // reportLine encodes the metrics, loss and split details as one JSON object.

@@ -3,15 +3,18 @@ package infercmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
+	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
 )
@@ -22,7 +25,8 @@ const allRows = "all"
 // evalSplit is a split to evaluate.
 type evalSplit struct {
 	*dataset.Split
-	overlap int // overlap counts the examples whose input the adapter was trained on.
+	title   string // title names the split in messages.
+	overlap int    // overlap counts the examples whose input the adapter was trained on.
 }
 
 // load reads each task's split, applies --limit, and warns about whatever distorts its scores.
@@ -44,18 +48,26 @@ func (f *evalFlags) load(
 	if err != nil {
 		return nil, err
 	}
-	var run *outputs.JobFile
-	if f.adapter != "" {
-		run, _ = outputs.ReadJobFile(filepath.Dir(f.adapter)) // An adapter need not be in a run's directory.
-	}
+	run := f.run
 	for _, task := range tasks {
-		split, err := f.loadSplit(fsys, file, task, cmd.Changed("split"), logger)
+		var split *dataset.Split
+		if f.usesRunData() {
+			split, err = f.loadRunSplit(task)
+		} else {
+			split, err = f.loadSplit(fsys, file, task, cmd.Changed("split"), logger)
+		}
 		if err != nil {
-			return nil, err
+			return nil, f.columns.explain(err)
+		}
+		title := "split " + split.Name
+		if split.Name == allRows || file != "" && !cmd.Changed("split") {
+			title = f.data
+		} else if task.Name() != dataset.Custom {
+			title += " of " + task.Name()
 		}
 		if !split.Labeled && f.predictions == "" && f.submission == "" {
-			return nil, fmt.Errorf("split %s of %s has no labels; choose a labeled split, or pass --submission DIR "+
-				"or --predictions FILE", split.Name, task.Name())
+			return nil, fmt.Errorf("%s has no labels in column %q; choose a labeled --split or another "+
+				"--label-column, or pass --predictions FILE or --submission DIR", title, task.Config().Answer)
 		}
 		if f.submission != "" && task.SubmissionFile() == "" {
 			return nil, fmt.Errorf("--submission: task %s is not part of SuperGLUE; use --predictions FILE",
@@ -68,7 +80,7 @@ func (f *evalFlags) load(
 			}
 		}
 		sample, _ := split.Sample(f.limit)
-		s := evalSplit{Split: sample}
+		s := evalSplit{Split: sample, title: title}
 		if s.Labeled && s.Name != "train" && f.adapter != "" {
 			s.overlap = s.Overlap(trainingOf(run, fsys, file, task, s.Template))
 		}
@@ -76,6 +88,41 @@ func (f *evalFlags) load(
 		splits = append(splits, s)
 	}
 	return splits, nil
+}
+
+var errCrossValidated = errors.New("the run has no validation split, because it was cross-validated and then " +
+	"fitted to all rows; dpt describe RUN shows those scores; pass --data FILE with other rows, and no --split")
+
+// crossValidated reports whether the validation split is requested of a run that has none.
+func (f *evalFlags) crossValidated() bool {
+	return f.run != nil && f.run.Settings.EvalSplit == job.CrossValidation && strings.HasPrefix(f.split, "val")
+}
+
+// usesRunData reports whether the data is that of the run, which this machine still has.
+func (f *evalFlags) usesRunData() bool {
+	return f.data == "" && f.task == "" && f.run != nil && f.run.Request != nil &&
+		cli.Existing(f.run.Request.Data) == nil
+}
+
+// loadRunSplit reads a split of the run's data.
+func (f *evalFlags) loadRunSplit(task dataset.Task) (*dataset.Split, error) {
+	if f.crossValidated() {
+		return nil, errCrossValidated
+	}
+	s := f.run.Request
+	own, err := job.ParseTasks(task.Name(), s.TaskConfigs...) // Adapters do not record the names of files.
+	if err != nil {
+		return nil, err
+	}
+	fsys, task, err := s.OpenSplit(nil, own[0], f.split)
+	if err != nil {
+		return nil, err
+	}
+	split, err := dataset.Load(fsys, task, f.split, dataset.Template(f.template))
+	if err != nil {
+		return nil, fmt.Errorf("%w; pass the file to evaluate with --data", err)
+	}
+	return split, nil
 }
 
 // loadSplit reads a split of the data set in fsys or, if file is not empty, of the one to which
@@ -91,7 +138,9 @@ func (f *evalFlags) loadSplit(
 		task, whole = task.WholeFile(fsys, file, name)
 	default:
 		var err error
-		if task, err = task.InFile(fsys, file, name); err != nil {
+		if task, err = task.InFile(fsys, file, name); errors.Is(err, fs.ErrNotExist) && f.crossValidated() {
+			return nil, errCrossValidated
+		} else if err != nil {
 			return nil, fmt.Errorf("%w; omit --split to evaluate all of its rows", err)
 		}
 		for _, found := range task.Config().Files {

@@ -1,15 +1,14 @@
 package infercmd
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -32,26 +31,33 @@ type predictFlags struct {
 	data       string
 	showSource bool
 	search     generationFlags
+	columns    columnFlags
 	fields     map[string]*string // values of the per-field flags
 }
 
 // Predict returns the "dpt predict" command.
 func Predict() *cli.Command {
-	f := predictFlags{format: "jsonl", fields: map[string]*string{}}
-	cmd := cli.NewCommand("dpt predict", "[RUN [TEXT]] [--FIELD TEXT ...] [< inputs.jsonl]",
-		"Run inference on the fields given as flags, or on each line of standard input. A line is an object with "+
-			"the task's fields, or a JSON string if the task has at most one. If the task has labels, the result is "+
-			"the most probable label and the probability of each label; otherwise it is the generated text. An "+
-			`object with the string "source" bypasses the template.`)
+	f := predictFlags{fields: map[string]*string{}}
+	cmd := cli.NewCommand("dpt predict", "RUN [TEXT | FILE] [--FIELD TEXT ...]",
+		"Predict labels or generate text for TEXT, for each row of a data file, or for each line of standard input. "+
+			"A line is plain text, or a JSON object with the task's fields. A terminal shows the most probable "+
+			"labels, and a pipe gets JSON lines.")
 	cmd.Short = "Predict labels or generate text"
-	cmd.Notes = "Each field of the task is available as a flag, such as --premise and --hypothesis for cb. On a " +
+	cmd.Common = []string{
+		"top-k", "format", "text-column", "max-target-length", "num-beams", "do-sample", "temperature", "model",
+		"gpu",
+	}
+	cmd.Hint("", "enclose TEXT in quotes")
+	cmd.Notes = `A line may also be a JSON string. An object with the string "source" bypasses the template.` +
+		"\n\nEach field of the task is available as a flag, such as --premise and --hypothesis for cb. On a " +
 		"terminal, the command prompts for the fields.\n\nWith --format csv or tsv, the header names the fields. " +
-		"Rows are written back with label and probability columns, or an output column.\n\nWithout --adapter, the " +
+		"Rows are written back with label and probability columns, or an output column.\n\nWithout RUN, the " +
 		"base model is used on its own."
 	cmd.Examples = []cli.Example{
+		{Command: `dpt predict runs/support "Where is my card?"`},
+		{Command: "dpt predict runs/support new.csv > predictions.jsonl"},
+		{Command: "dpt predict runs/support --format csv < new.csv > labeled.csv"},
 		{Command: `dpt predict runs/cb --premise "It rains." --hypothesis "It is wet."`},
-		{Command: "dpt predict runs/cb --format csv < rows.csv > answers.csv"},
-		{Command: `echo '"is the sky blue?"' | dpt predict --model ./t5-large`},
 	}
 	cmd.MaxArgs = 2
 	f.bind(cmd)
@@ -63,7 +69,10 @@ func Predict() *cli.Command {
 	g = cmd.Group("Input and output")
 	g.String(&f.data, "data", "read the rows of `FILE`, in any format that training reads", cli.ExistingFile).
 		DefaultText("standard input")
-	g.Choice(&f.format, "format", "set the input and output format", "jsonl", "csv", "tsv")
+	g.Choice(&f.format, "format", "read standard input in this format; text takes each line literally, jsonl "+
+		"also prints JSON on a terminal, and csv and tsv print the rows with their predictions",
+		"text", "jsonl", "csv", "tsv").DefaultText("text or JSON")
+	f.columns.bindInputs(g)
 	g.Bool(&f.showSource, "show-source", "include the encoder input in the output")
 	f.bindLengths(cmd)
 	f.search.bind(cmd)
@@ -79,54 +88,105 @@ func Predict() *cli.Command {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}
-		search, err := f.search.search(cmd)
-		if err != nil {
-			return err
-		}
 		if schemaErr == nil { // bindFields saw only unparsed arguments.
 			schema, schemaErr = loadSchema(f.adapter, f.task, f.template)
 		}
 		if schemaErr != nil {
 			return schemaErr
 		}
-		pipe, err := f.open(ctx, pipeline.Config{Schema: schema, Generation: search}, std.Err)
-		if err != nil {
-			return err
-		}
-		defer pipe.Close()
-		p := &predictor{Pipeline: pipe, showSource: f.showSource, out: std.Out}
-		if f.data != "" {
-			if len(cmd.Args()) == 2 || f.givenFields(cmd) != nil || f.format != "jsonl" {
-				return cmd.Usagef("--data cannot be combined with TEXT, fields or --format; it prints JSON lines")
-			}
-			return p.predictFile(ctx, f.data)
-		}
-		if args := cmd.Args(); len(args) == 2 {
-			if len(schema.Fields) > 1 {
-				return cmd.Usagef("task %s has several fields; replace TEXT with --%s, or with JSON on standard input",
-					schema.Task.Name(), strings.Join(schema.Fields, " and --"))
-			}
-			if f.givenFields(cmd) != nil {
-				return cmd.Usagef("TEXT and --%s are mutually exclusive", schema.Fields[0])
-			}
-			return p.predictRow(ctx, map[string]string{cmp.Or(cmp.Or(schema.Fields...), "source"): args[1]})
-		}
-		if row := f.givenFields(cmd); row != nil {
-			return p.predictRow(ctx, row)
-		}
-		if f.format != "jsonl" {
-			return p.predictTable(ctx, std.In, f.format)
-		}
-		if in, ok := std.In.(*os.File); ok && term.IsTerminal(int(in.Fd())) {
-			return p.interact(ctx, std)
-		}
-		in, err := schema.Task.Config().DecodeInput(std.In)
-		if err != nil {
-			return err
-		}
-		return p.predictLines(ctx, newLineReader(ctx, "standard input", in))
+		return f.run(ctx, cmd, schema, std)
 	}
 	return cmd
+}
+
+// run predicts the input that the arguments select.
+func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeline.Schema, std cli.IO) error {
+	search, err := f.search.search(cmd, schema.Labels != nil)
+	if err != nil {
+		return err
+	}
+	if f.columns.text != nil {
+		task, err := f.columns.rename(cmd, schema.Task, schema.Template)
+		if err != nil {
+			return err
+		}
+		if schema, err = pipeline.NewSchema(task, schema.Template); err != nil {
+			return err
+		}
+	}
+	row, err := f.resolveInput(cmd, schema)
+	if err != nil {
+		return err
+	}
+	pipe, err := f.open(ctx, pipeline.Config{Schema: schema, Generation: search}, std.Err)
+	if err != nil {
+		return err
+	}
+	defer pipe.Close()
+	p := &predictor{
+		Pipeline: pipe, showSource: f.showSource, format: f.format, out: std.Out,
+		readable: cli.IsTerminal(std.Out) && f.format != "jsonl", single: row != nil,
+	}
+	if cmd.Changed("top-k") && search.TopK == nil {
+		p.top = &f.search.TopK
+	}
+	name, in := "standard input", std.In
+	switch file, _ := in.(*os.File); {
+	case row != nil:
+		return p.predictRow(ctx, row)
+	case f.data != "" && f.format == "" && !holdsLines(f.data, schema) || f.data != "" && f.format == "jsonl":
+		return f.columns.explain(p.predictFile(ctx, f.data))
+	case f.data != "":
+		if file, err = os.Open(f.data); err != nil {
+			return err
+		}
+		defer file.Close()
+		name, in = f.data, file
+	case f.format == "" && file != nil && term.IsTerminal(int(file.Fd())):
+		return p.interact(ctx, std)
+	}
+	if f.format == "csv" || f.format == "tsv" {
+		return f.columns.explain(p.predictTable(ctx, name, in))
+	}
+	if in, err = schema.Task.Config().DecodeInput(in); err != nil {
+		return err
+	}
+	return p.predictLines(ctx, newLineReader(ctx, name, in))
+}
+
+// resolveInput returns the row that TEXT or the fields' flags define, if any. It sets f.data if the
+// second argument is a file.
+func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (map[string]string, error) {
+	row, text, hasText := f.givenFields(cmd), cmd.Arg(1), len(cmd.Args()) == 2
+	exists, isData := cli.ExistingFile(text) == nil, dataset.IsDataFile(text)
+	switch {
+	case row != nil && (hasText || f.data != "") || hasText && f.data != "":
+		return nil, cmd.Usagef("TEXT, FILE, --data and the fields' flags are mutually exclusive; pass only one")
+	case !hasText:
+		return row, nil
+	case exists && (isData || f.format != ""):
+		f.data = text
+		return nil, nil
+	case exists:
+		return nil, cmd.Usagef("%s is a file of an unknown format; pass --format, or pipe the text if you meant "+
+			"that", text)
+	case isData && !strings.Contains(text, " "):
+		return nil, cmd.Usagef("%s: no such file; correct the path, or pipe the text if you meant that", text)
+	case len(schema.Fields) > 1:
+		return nil, cmd.Usagef("task %s has several fields; replace TEXT with --%s, or with JSON on standard input",
+			schema.Task.Name(), strings.Join(schema.Fields, " and --"))
+	}
+	return map[string]string{cmp.Or(cmp.Or(schema.Fields...), "source"): text}, nil
+}
+
+// holdsLines reports whether a file has one text per line, instead of a table.
+func holdsLines(path string, schema *pipeline.Schema) bool {
+	dialect := schema.Task.Config().Dialect
+	if !strings.EqualFold(filepath.Ext(path), ".txt") || len(schema.Fields) > 1 || dialect.Columns != nil {
+		return false
+	}
+	names, _ := dataset.Columns(path, dialect) // Plain text need not be a valid table.
+	return !slices.Contains(names, cmp.Or(cmp.Or(schema.Fields...), "source"))
 }
 
 // bindFields adds a flag for each task field. It must find the task in args before they are parsed.
@@ -228,87 +288,4 @@ func (f *predictFlags) givenFields(cmd *cli.Command) map[string]string {
 		}
 	}
 	return row
-}
-
-// predictor reads inputs and writes predictions in the supported formats.
-type predictor struct {
-	*pipeline.Pipeline
-	showSource bool
-	out        io.Writer
-}
-
-// write prints predictions as JSON lines.
-func (p *predictor) write(inputs []*pipeline.Input, predictions []pipeline.Prediction) error {
-	var out bytes.Buffer
-	enc := json.NewEncoder(&out)
-	enc.SetEscapeHTML(false)
-	for i, a := range predictions {
-		var line any = a
-		if p.showSource {
-			line = struct {
-				Source string              `json:"source"`
-				Answer pipeline.Prediction `json:"answer"`
-			}{inputs[i].Source, a}
-		}
-		if err := enc.Encode(line); err != nil {
-			return err
-		}
-	}
-	_, err := p.out.Write(out.Bytes())
-	return err
-}
-
-func (p *predictor) predictRow(ctx context.Context, row map[string]string) error {
-	input, err := p.rowInput(row)
-	if err != nil {
-		return err
-	}
-	predictions, err := p.Predict(ctx, input)
-	if err != nil {
-		return err
-	}
-	return p.write([]*pipeline.Input{input}, predictions)
-}
-
-// predictLines batches the lines that are already available, which gives full throughput for files
-// and low latency for interactive pipes.
-func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
-	var inputs []*pipeline.Input
-	pre := p.Preprocessor()
-	flush := func() error {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		if len(inputs) == 0 {
-			return nil
-		}
-		predictions, err := p.Predict(ctx, inputs...)
-		if err != nil {
-			return fmt.Errorf("%s: lines %d to %d: %w", in.name, in.number-len(inputs)+1, in.number, err)
-		}
-		err = p.write(inputs, predictions)
-		inputs = inputs[:0]
-		return err
-	}
-	for {
-		line, err := in.next()
-		if err == io.EOF {
-			return flush()
-		} else if err != nil {
-			return err
-		}
-		input, err := pre.ParseInput(p.Schema(), dataset.WithoutNaN(line))
-		if err != nil {
-			err = in.errorf("%w", err)
-			// Flush the preceding valid lines, excluding the invalid one from their line range.
-			in.number--
-			return errors.Join(flush(), err)
-		}
-		inputs = append(inputs, input)
-		if len(inputs) == pipeline.BatchSize || in.wouldBlock() {
-			if err := flush(); err != nil {
-				return err
-			}
-		}
-	}
 }

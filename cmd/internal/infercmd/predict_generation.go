@@ -1,6 +1,8 @@
 package infercmd
 
 import (
+	"strings"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/pipeline"
@@ -23,13 +25,22 @@ func (f *generationFlags) bind(cmd *cli.Command) {
 		"false", "true", "never")
 	g.Bool(&f.Sample, "do-sample", "sample tokens instead of decoding greedily")
 	g.Float(&f.Temperature, "temperature", "set the sampling temperature", cli.MoreThan(0.0))
-	g.Int(&f.TopK, "top-k", "sample from the `N` most probable tokens; 0 means all", cli.AtLeast(0))
+	g.Int(&f.TopK, "top-k", "print the `N` most probable labels, or sample from that many tokens; 0 means all",
+		cli.AtLeast(0)).DefaultText("5 labels on a terminal, all in JSON, 50 tokens")
 	g.Float(&f.TopP, "top-p", "sample from the smallest set of tokens with total probability `P`")
 	g.Uint64(&f.Seed, "seed", "seed the sampler").DefaultText("a random seed for each input")
 }
 
-// search returns the validated generation config.
-func (f *generationFlags) search(cmd *cli.Command) (pipeline.GenerationConfig, error) {
+// flagNames converts the names of Transformers in an error to flags.
+var flagNames = strings.NewReplacer(
+	"temperature", "--temperature", "top_k", "--top-k", "top_p", "--top-p", "seed", "--seed",
+	"do_sample", "--do-sample", "num_beams", "--num-beams", "length_penalty", "--length-penalty",
+	"early_stopping", "--early-stopping",
+)
+
+// search returns the validated generation config. For a classifier that does not sample,
+// --top-k is not part of it.
+func (f *generationFlags) search(cmd *cli.Command, classifies bool) (pipeline.GenerationConfig, error) {
 	stop := pipeline.EarlyStopping(f.earlyStopping)
 	cfg := pipeline.GenerationConfig{
 		NumBeams:      ifSet(cmd, "num-beams", &f.Beams),
@@ -41,8 +52,13 @@ func (f *generationFlags) search(cmd *cli.Command) (pipeline.GenerationConfig, e
 		TopP:          ifSet(cmd, "top-p", &f.TopP),
 		Seed:          ifSet(cmd, "seed", &f.Seed),
 	}
+	if classifies && !f.Sample {
+		if cfg.TopK = nil; cfg.Temperature != nil || cfg.TopP != nil || cfg.Seed != nil {
+			return cfg, cmd.Usagef("--temperature, --top-p and --seed have no effect on classification; omit them")
+		}
+	}
 	if _, err := cfg.Search(); err != nil {
-		return cfg, cmd.Usagef("%s", err)
+		return cfg, cmd.Usagef("%s", flagNames.Replace(err.Error()))
 	}
 	return cfg, nil
 }

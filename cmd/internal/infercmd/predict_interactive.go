@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/dataset"
 )
 
 // interact prompts for fields on a terminal and prints predictions until the input ends.
@@ -46,7 +48,9 @@ func (p *predictor) interact(ctx context.Context, std cli.IO) error {
 
 // about returns the session's banner.
 func (p *predictor) about() string {
-	if task := p.Schema().Task.Name(); task != "" {
+	if task := p.Schema().Task.Name(); task == dataset.Custom {
+		return "Enter a row"
+	} else if task != "" {
 		return "Task " + task
 	}
 	return "No task is set, so the source is passed to the model unchanged"
@@ -62,9 +66,6 @@ func (p *predictor) formatPrediction(ctx context.Context, row map[string]string)
 	if err != nil {
 		return "", err
 	}
-	text := "-> " + predictions[0].String()
-	if p.showSource {
-		text = "source: " + input.Source + "\n" + text
-	}
-	return text, nil
+	p.single = true
+	return strings.TrimSuffix(p.render(input, predictions[0]), "\n"), nil
 }

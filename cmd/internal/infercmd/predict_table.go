@@ -17,14 +17,14 @@ import (
 )
 
 // predictTable copies a CSV or TSV file with a header, appending prediction columns.
-func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string) error {
-	in, err := p.Schema().Task.Config().OpenTable(cli.ContextReader(ctx, r), format, p.fields())
+func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) error {
+	in, err := p.Schema().Task.Config().OpenTable(cli.ContextReader(ctx, r), p.format, p.fields())
 	if err != nil {
-		return fmt.Errorf("standard input: %w", err)
+		return fmt.Errorf("%s: %w", name, err)
 	}
 	out, header := csv.NewWriter(p.out), in.Columns
 	if out.Comma = in.Comma; header == nil {
-		return errors.New("standard input is empty, want a header line with the field names")
+		return fmt.Errorf("%s is empty, want a header line with the field names", name)
 	}
 	columns := []string{"output"}
 	if p.Schema().Labels != nil {
@@ -50,7 +50,7 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 			if errors.Is(err, io.EOF) {
 				break
 			} else if err != nil {
-				err = fmt.Errorf("standard input: line %d: %w", in.Line(), err)
+				err = fmt.Errorf("%s: line %d: %w", name, in.Line(), err)
 				return errors.Join(p.writeRecords(ctx, out, rows, inputs), err)
 			}
 			fields := map[string]string{}
@@ -59,7 +59,7 @@ func (p *predictor) predictTable(ctx context.Context, r io.Reader, format string
 			}
 			input, err := p.rowInput(fields)
 			if err != nil {
-				err = fmt.Errorf("standard input: line %d: %w", in.Line(), err)
+				err = fmt.Errorf("%s: line %d: %w", name, in.Line(), err)
 				return errors.Join(p.writeRecords(ctx, out, rows, inputs), err)
 			}
 			rows, inputs = append(rows, row), append(inputs, input)
@@ -82,7 +82,7 @@ func (p *predictor) fields() []string {
 	return []string{"source"}
 }
 
-// predictFile prints a JSON line for each row of a data file.
+// predictFile predicts each row of a data file.
 func (p *predictor) predictFile(ctx context.Context, path string) error {
 	schema, pre := p.Schema(), p.Preprocessor()
 	if schema.Fields == nil {

@@ -31,6 +31,7 @@ func Score() *cli.Command {
 		`Read {"source", "target"} objects as JSON lines and print {"loss", "tokens"} for each: the mean token loss, `+
 			`as in Transformers, and the target length including </s>. A final line covers all target tokens.`)
 	cmd.Short = "Compute losses, logits and gradients of source-target pairs"
+	cmd.Common = []string{"data", "model", "grad", "logits", "gpu"}
 	cmd.Notes = `All outputs are float32 safetensors. --grad writes the gradient of the overall loss: "prompt" ` +
 		`[c, e] and one tensor per trained factor, such as "dA" [e, b] and "dB" [b, c]. --weight-grad writes one ` +
 		`tensor per model weight and cannot be used with --adapter. --logits writes "logits.0", "logits.1", ... ` +

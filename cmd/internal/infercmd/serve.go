@@ -54,17 +54,16 @@ func newServeFlags() *serveFlags {
 }
 
 func (f *serveFlags) command() *cli.Command {
-	cmd := cli.NewCommand("dpt serve", "[RUN] [--adapter NAME=PATH ...] [--adapter-dir DIR]",
-		"Serve any number of adapters on one model over HTTP. Requests for different adapters are batched together, "+
-			"and results are bitwise identical to dpt predict.")
+	cmd := cli.NewCommand("dpt serve", "RUN [--adapter NAME=PATH ...] [--adapter-dir DIR]",
+		"Serve any number of adapters on one model, with a web page and APIs that the OpenAI and Hugging Face "+
+			"clients accept. Requests are batched together, and results are bitwise identical to dpt predict.")
 	cmd.Notes = "Adapters are reloaded when their files change, without affecting requests in flight. --adapter-dir " +
 		"may contain NAME.safetensors files, PEFT adapters and run directories; a run's best adapter is served while " +
 		"it trains.\n\nWithout TLS, only loopback addresses are allowed unless --insecure is set. With TLS, clients " +
 		"need a certificate with the user role, or a token from --token-file."
 	cmd.Examples = []cli.Example{
-		{Command: "dpt serve runs/cb --adapter-dir runs"},
-		{Text: "Send a request:", Command: `curl localhost:8080/v1/classify -d '{"adapter": "cb", "inputs": ` +
-			`[{"premise": "It rains.", "hypothesis": "It is wet."}]}'`},
+		{Command: "dpt serve runs/support"},
+		{Command: `curl localhost:8080/v1/classify -d '{"inputs": ["Where is my card?"]}'`},
 	}
 	cmd.MaxArgs = 1
 	f.bindModel(cmd)
@@ -104,7 +103,7 @@ func checkNamedAdapter(v string) error {
 
 func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
 	if len(cmd.Args()) == 0 && len(f.adapters) == 0 && f.adapterDir == "" {
-		return cmd.Usagef("no adapter specified; pass --adapter NAME=PATH or --adapter-dir DIR")
+		return cmd.Usagef("no adapter specified; pass a run directory, --adapter NAME=PATH or --adapter-dir DIR")
 	}
 	if err := f.pipelineFlags.check(ctx, cmd, stderr); err != nil {
 		return err
@@ -160,6 +159,13 @@ func Serve() *cli.Command {
 	f := newServeFlags()
 	cmd := f.command()
 	cmd.Short = "Serve adapters over HTTP"
+	cmd.Common = []string{
+		"listen", "adapter", "adapter-dir", "token-file", "tls-cert", "tls-key", "tls-ca", "insecure",
+		"max-target-length", "gpu",
+	}
+	cmd.Hint("port", "use --listen 127.0.0.1:PORT")
+	cmd.Hint("host", "use --listen HOST:PORT")
+	cmd.Hint("", "serve more runs with --adapter NAME=PATH or --adapter-dir DIR")
 	cmd.Run = func(ctx context.Context, std cli.IO) (err error) {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/dashboard"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/httpserver"
+	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/sweep"
 )
@@ -22,14 +23,16 @@ func Dashboard() *cli.Command {
 	var f flags.Coordinator
 	listen := "127.0.0.1:0"
 	log := cli.DefaultLog()
-	cmd := cli.NewCommand("dpt dashboard", "--coord ADDRESS",
+	cmd := cli.NewCommand("dpt dashboard", "[RUN_DIR | --coord ADDRESS]",
 		"Serve a dashboard on this machine and print its URL. The command connects to the coordinator with its own "+
-			"certificate, so the browser needs none. With --out, it can also show and compare completed runs.")
+			"certificate, so the browser needs none. With RUN_DIR, it can also show and compare completed runs.")
 	cmd.Short = "Monitor jobs in a browser"
+	cmd.AcceptRunDir()
+	cmd.Common = []string{"out", "coord", "listen"}
 	cmd.Examples = []cli.Example{
 		{Command: "dpt dashboard --coord trainer:7070 --insecure"},
-		{Text: "Show a local sweep with its tables and figures:", Command: "dpt dashboard --out runs/table1"},
-		{Text: "Show all runs in a directory:", Command: "dpt dashboard --out runs"},
+		{Text: "Show a local sweep with its tables and figures:", Command: "dpt dashboard runs/table1"},
+		{Text: "Show all runs in a directory:", Command: "dpt dashboard runs"},
 	}
 	g := f.BindWithDir(cmd)
 	g.String(&listen, "listen", "listen on the loopback `ADDRESS`; port 0 picks a free port", cli.HostPort)
@@ -65,6 +68,9 @@ func Dashboard() *cli.Command {
 func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, page *dashboard.Dashboard) error {
 	if _, err := os.Stat(filepath.Join(f.Dir, sweep.GridFile)); f.Dir != "" && err == nil {
 		page.WatchSweep(f.Dir)
+	}
+	if f.Dir != "" {
+		page.Name = models.RunName(f.Dir)
 	}
 	if offline, err := isOffline(f); err != nil {
 		return err

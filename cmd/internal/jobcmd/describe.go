@@ -24,10 +24,11 @@ import (
 // Describe returns the "dpt describe" command.
 func Describe() *cli.Command {
 	var f flags.Coordinator
-	cmd := cli.NewCommand("dpt describe", "[--coord ADDRESS | --out DIR] [JOB]",
+	cmd := cli.NewCommand("dpt describe", "[RUN_DIR | --coord ADDRESS] [JOB]",
 		"Show a job's progress, evaluations, settings and workers. JOB is a name or ID. With --out, it defaults to "+
 			"the most recent job.")
 	cmd.Short = "Show the details of a job"
+	cmd.AcceptRunDir()
 	cmd.MaxArgs = 1
 	cmd.Examples = []cli.Example{
 		{Command: "dpt describe --coord trainer:7070 --insecure rte-1"},

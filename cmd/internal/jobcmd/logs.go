@@ -22,10 +22,11 @@ func Logs() *cli.Command {
 	var f flags.Coordinator
 	var follow bool
 	tail := 20
-	cmd := cli.NewCommand("dpt logs", "[--coord ADDRESS | --out DIR] [JOB]",
+	cmd := cli.NewCommand("dpt logs", "[RUN_DIR | --coord ADDRESS] [JOB]",
 		"Print a job's recent steps, its evaluations, and the worker events seen by the current leader. JOB is a "+
 			"name or ID. With --out, it defaults to the most recent job.")
 	cmd.Short = "Print a job's steps, evaluations and events"
+	cmd.AcceptRunDir()
 	cmd.MaxArgs = 1
 	cmd.Examples = []cli.Example{{Command: "dpt logs --coord trainer:7070 --insecure -f rte-1"}}
 	g := f.BindWithDir(cmd)

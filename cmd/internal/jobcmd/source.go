@@ -31,6 +31,9 @@ func newStatusSource(cmd *cli.Command, f *flags.Coordinator, cfg client.Config, 
 	}
 	return func(ctx context.Context) (*rundir.Status, error) {
 		list, err := c.List(ctx, details, cmd.Args()...)
+		if err != nil && !cmd.Changed("coord") && len(cmd.Args()) == 0 {
+			err = fmt.Errorf("%w; for another coordinator, pass --coord, and for a local run, its directory", err)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -26,10 +26,11 @@ const refreshInterval = time.Second
 func Status() *cli.Command {
 	var f flags.Coordinator
 	var asJSON, watch bool
-	cmd := cli.NewCommand("dpt status", "[--coord ADDRESS | --out DIR] [JOB ...]",
+	cmd := cli.NewCommand("dpt status", "[RUN_DIR | --coord ADDRESS] [JOB ...]",
 		"List completed, running and queued jobs, optionally filtered by name or ID. With --out, list the runs in a "+
 			"local directory, even if no coordinator is running. A sweep's runs can also be selected by number.")
 	cmd.Short = "List jobs and their progress"
+	cmd.AcceptRunDir()
 	cmd.MaxArgs = 1 << 12
 	cmd.Examples = []cli.Example{
 		{Command: "dpt status --coord trainer:7070 --insecure --watch"},

@@ -22,6 +22,10 @@ func Submit() *cli.Command {
 		"Submit a job to a coordinator that runs with --queue, and print the job's ID. Model and data paths must "+
 			"exist on the coordinator's machine. Resubmitting the same job has no effect.")
 	cmd.Short = "Submit a job to a coordinator's queue"
+	cmd.Common = []string{
+		"coord", "name", "wait", "fetch", "data", "text-column", "label-column", "target-column", "task", "model",
+		"method", "epochs", "lr",
+	}
 	cmd.Examples = []cli.Example{
 		{Command: "dpt submit --coord trainer:7070 --name rte-1 --task rte --data /data/superglue " +
 			"--model /models/t5-large --insecure"},

@@ -2,9 +2,11 @@ package jobflags
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -29,7 +31,7 @@ type columnFlags struct {
 }
 
 func (f *Flags) bindColumns() {
-	c, g := &f.columns, f.group("Columns (instead of --task)")
+	c, g := &f.columns, f.group("Columns (instead of a task)")
 	g.Strings(&c.text, "text-column", "read the input from column `NAME`; may be repeated")
 	g.String(&c.label, "label-column", "predict the labels in column `NAME`", oneColumn(&c.label))
 	g.String(&c.target, "target-column", "generate the text in column `NAME`", oneColumn(&c.target))
@@ -56,6 +58,60 @@ func oneColumn(current *string) cli.Check[string] {
 
 func (f *Flags) hasColumns() bool { return slices.ContainsFunc(f.columns.flagNames, f.cmd.Changed) }
 
+// trainingFile returns data if it is a data file, or else the first file in that directory that is
+// named as a training split. It returns "" if there is none.
+func trainingFile(data string) string {
+	entries, err := os.ReadDir(data)
+	if err != nil && dataset.IsDataFile(data) {
+		return data
+	}
+	for _, e := range entries {
+		if dataset.IsDataFile(e.Name()) && dataset.SplitOfFile(e.Name()) == "train" {
+			return filepath.Join(data, e.Name())
+		}
+	}
+	return ""
+}
+
+func describeColumns(file string, names []string) string {
+	return fmt.Sprintf("%s has the columns %.40q", file, names[:min(len(names), 20)])
+}
+
+// keysToFlags converts the keys of a task config in the advice of package dataset to flags.
+var keysToFlags = strings.NewReplacer(
+	"set columns", "set --columns", "set delimiter", "set --delimiter", "set encoding", "set --encoding",
+	"set quot", "set --quot", "or quoting", "or --quoting", "use it as a target column", "pass it as --target-column",
+	"the text and label columns", "--text-column and --label-column",
+)
+
+// explain makes an error in the training file name the flag that fixes it.
+func (f *Flags) explain(err error, file string) error {
+	c := f.columns
+	names, _ := dataset.Columns(file, c.dialect) // err covers a file that cannot be read.
+	flags := append([]string{"label", "target", "messages"}, slices.Repeat([]string{"text"}, len(c.text))...)
+	for i, name := range append([]string{c.label, c.target, c.messages}, c.text...) {
+		outer, _, _ := strings.Cut(name, ".")
+		if name != "" && names != nil && !slices.Contains(names, name) && !slices.Contains(names, outer) {
+			return f.cmd.Usagef("--%s-column %s: %s; choose one, or set --columns if the file has no header, or "+
+				"--delimiter if it has another separator", flags[i], name, describeColumns(file, names))
+		}
+	}
+	if text := keysToFlags.Replace(err.Error()); text != err.Error() {
+		return errors.New(text)
+	}
+	return err
+}
+
+// ColumnTask defines the task of the column flags, for the flags of BindShared. It reports whether
+// any is set. model names one of the models that will train on the task.
+func (f *Flags) ColumnTask(ctx context.Context, model string, log *slog.Logger, w io.Writer) (bool, error) {
+	if !f.hasColumns() && !dataset.IsDataFile(f.settings.Data) {
+		return false, nil
+	}
+	f.settings.Model = model
+	return true, f.inferTask(ctx, log, w)
+}
+
 // checkColumns validates the column flags, and selects the conversations of a file if there are no
 // others.
 func (f *Flags) checkColumns() error {
@@ -70,7 +126,7 @@ func (f *Flags) checkColumns() error {
 	}
 	answer, isFile := c.label+c.target, dataset.IsDataFile(s.Data)
 	switch {
-	case f.cmd.Changed("task"):
+	case f.cmd.Changed("task") || f.cmd.Changed("tasks"):
 		return f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
 	case s.Data == "":
 		return f.cmd.Usagef("--data is missing; pass the file that has these columns")
@@ -83,15 +139,16 @@ func (f *Flags) checkColumns() error {
 	case c.messages == "" && (len(c.text) == 0 || answer == ""):
 		const remedy = "pass --text-column NAME, and --label-column NAME to classify or --target-column NAME to " +
 			"generate text"
-		if !isFile {
+		file := trainingFile(s.Data)
+		if file == "" {
 			return f.cmd.Usagef(remedy)
 		}
-		names, err := dataset.Columns(s.Data, c.dialect)
+		names, err := dataset.Columns(file, c.dialect)
 		if err != nil {
-			return err
+			return f.explain(err, file)
 		}
 		if len(c.text)+len(answer) > 0 || !slices.Contains(names, messagesColumn) {
-			return f.cmd.Usagef("%s has the columns %.40q; %s", s.Data, names[:min(len(names), 20)], remedy)
+			return f.cmd.Usagef("%s; %s", describeColumns(file, names), remedy)
 		}
 		c.messages = messagesColumn
 	}
@@ -114,7 +171,9 @@ func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) er
 		return err
 	}
 	c, s := f.columns, f.settings
-	d := dataset.TaskConfig{Name: "custom", Answer: c.label + c.target, Messages: c.messages, Dialect: c.dialect}
+	d := dataset.TaskConfig{
+		Name: dataset.Custom, Answer: c.label + c.target, Messages: c.messages, Dialect: c.dialect,
+	}
 	var parts []string
 	for _, name := range c.text {
 		parts = append(parts, name+": {"+name+"}")
@@ -140,8 +199,11 @@ func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) er
 	d, err = dataset.InferConfig(fsys, d, dataset.Inference{
 		File: file, Classify: c.label != "", HasVal: s.ValData != "", Logger: log,
 	})
+	if err != nil {
+		return f.explain(err, trainingFile(filepath.Join(dir, file)))
+	}
 	s.Task, s.TaskConfigs = d.Name, []dataset.TaskConfig{d}
-	if err == nil && s.Model == "" {
+	if s.Model == "" {
 		s.Model, err = chooseEncoder(fsys, d, log)
 	}
 	if err != nil || !d.Holdout {

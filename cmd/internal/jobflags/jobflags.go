@@ -18,6 +18,9 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
+// fromRecipe describes the default of a flag that a recipe can set.
+const fromRecipe = "from the recipe"
+
 // Flags holds the flags that are bound to a job's settings.
 type Flags struct {
 	cmd      *cli.Command
@@ -31,12 +34,12 @@ type Flags struct {
 func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	f := &Flags{cmd: cmd, settings: s, hasTask: true}
 	g := f.group("Job")
-	g.String(&s.Model, "model", "train on "+models.Usage).
-		DefaultText("a sentence encoder with --label-column, otherwise an embedded tiny T5").Alias("model-name-or-path")
+	g.String(&s.Model, "model", "adapt "+models.Usage+"; without one, SuperGLUE tasks use an embedded tiny T5").
+		DefaultText("a sentence encoder with --label-column").Alias("model-name-or-path")
 	f.bindData(g)
-	g.String(&s.Task, "task", "`TASK`: "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+" (source and "+
-		"target columns), or a task config FILE.toml; a comma-separated list trains one adapter on a mixture",
-		CheckTasks)
+	g.String(&s.Task, "task", "train on a SuperGLUE `TASK` or a task config FILE.toml; the built-in tasks are "+
+		strings.Join(dataset.Tasks(), ", ")+" and "+dataset.Pairs+" (source and target columns); a comma-separated "+
+		"list trains one adapter on a mixture", CheckTasks).DefaultText("the column flags, or rte")
 	g.Choice(&s.Mixture, "mixture",
 		"sample multiple tasks in proportion to their sizes, or equally",
 		job.Mixtures...).DefaultText("proportional")
@@ -51,19 +54,19 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 
 	g = f.group("Prompt")
 	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodNames()...).
-		DefaultText("head for an encoder, otherwise dpt")
+		DefaultText(fromRecipe)
 	g.Int(&s.PromptLength, "prompt-length", "use `N` virtual tokens (c in the paper)",
-		cli.Between(1, 1<<16)).Alias("num-virtual-tokens")
+		cli.Between(1, 1<<16)).Alias("num-virtual-tokens").DefaultText(fromRecipe)
 	g.Choice(&s.PromptLayers, "prompt-layers", "prepend DPT's prompt to the source (input), or give each attention "+
 		"sublayer of the decoder, or all of them, its own prompt of extra keys and values", adapter.PromptLayers...).
-		DefaultText("from the recipe")
+		DefaultText(fromRecipe)
 	bottleneck, bottleneckDefault := bottleneckHelp()
 	g.Int(&s.Bottleneck, "bottleneck", bottleneck, cli.Between(1, 1<<20)).
 		DefaultText(bottleneckDefault + ", per-layer dpt 4")
 	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
 		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
 		"embeddings followed by such tokens (labels)", adapter.InitFroms...).
-		DefaultText(initFromDefault())
+		DefaultText(fromRecipe + ", or " + initFromDefault())
 	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", cli.MoreThan(0.0))
 	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
 		cli.NotEmpty).DefaultText("--init-from")
@@ -72,15 +75,16 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 
 	g = f.group("LoRA")
 	g.Int(&s.LoRARank, "lora-r", "set the rank of the updates", cli.AtLeast(1)).
-		DefaultText("the recipe's, or 8").Alias("lora-rank")
+		DefaultText(fromRecipe + ", or 8").Alias("lora-rank")
 	g.Float(&s.LoRAAlpha, "lora-alpha", "scale the updates by this value divided by the rank", cli.MoreThan(0.0)).
 		DefaultText("the rank")
-	g.String(&s.LoRATargets, "target-modules", "adapt the comma-separated `MODULES` (q, k, v, o, wi, wi_0, wi_1, wo) "+
-		"or all-linear", cli.NotEmpty).DefaultText("the recipe's, or q,v").Alias("lora-target-modules")
+	g.String(&s.LoRATargets, "target-modules", "adapt all-linear or the comma-separated `MODULES`, named as in "+
+		"Transformers: q,v in T5, query,value in BERT, and q_proj,v_proj in Llama and Qwen", cli.NotEmpty).
+		DefaultText(fromRecipe + ", or those two").Alias("lora-target-modules")
 
 	g = f.group("Head")
 	g.Choice(&s.Head, "head", "predict with a classifier on the encoder output (linear) or with the decoder (lm)",
-		job.Heads...).DefaultText("auto with --recipe fast, otherwise lm")
+		job.Heads...).DefaultText(fromRecipe)
 	g.Float(&s.HeadLR, "head-lr", "set the peak learning rate of a linear head", cli.MoreThan(0.0)).DefaultText("0.005")
 	g.Choice(&s.ClassWeights, "class-weights", "weight the loss of a linear head by inverse class frequency (balanced)",
 		adapter.ClassWeightings...).DefaultText("none")
@@ -92,6 +96,7 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 func BindShared(cmd *cli.Command, s *job.Settings) *Flags {
 	f := &Flags{cmd: cmd, settings: s}
 	f.bindData(f.group("Data"))
+	f.bindColumns()
 	f.bindTraining()
 	return f
 }
@@ -105,39 +110,43 @@ func (f *Flags) group(title string) *cli.Group {
 func (f *Flags) bindData(g *cli.Group) {
 	s := f.settings
 	g.String(&s.Tokenizer, "tokenizer", "load the tokenizer from `FILE` or a directory").DefaultText("the model's")
-	g.String(&s.Data, "data", "read the splits from `PATH`: a directory, its per-task subdirectories, a Hugging Face "+
-		"Hub name such as superglue or, with --text-column, the training file").
-		DefaultText("the directory of FILE.toml, or toy data for the embedded model")
+	g.String(&s.Data, "data", "train on `PATH`: a CSV, JSON or Parquet file, a directory, or a dataset on the hub; "+
+		"a directory holds the splits, or one subdirectory per task; without it, a task config uses its own "+
+		"directory, and the embedded model uses toy data")
 	g.String(&s.ValData, "val-data", "validate on the file or directory `PATH`", cli.NotEmpty).
-		DefaultText("the validation split of --data")
+		DefaultText("part of --data")
 	g.String(&s.Template, "template", "format examples with template `NAME`: dpt, paper, t5, or one from "+
-		"the task config", cli.NotEmpty)
+		"the task config", cli.NotEmpty).DefaultText(fromRecipe)
 }
 
 func (f *Flags) bindTraining() {
 	s := f.settings
-	g := f.group("Training")
-	g.Choice(&s.Recipe, "recipe", "override the defaults shown here with the authors' protocol (paper) or a "+
-		"small budget (fast); explicit flags take precedence", job.Recipes...).
-		DefaultText("paper for SuperGLUE, fast for other tasks, demo for the embedded model or data")
-	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs")
+	g, recipe := f.group("Training"), "demo for the embedded model or data, paper for T5 on SuperGLUE, otherwise fast"
+	if !f.hasTask {
+		recipe = "demo for the embedded model or data, otherwise paper"
+	}
+	g.Choice(&s.Recipe, "recipe", "take the defaults from the authors' protocol (paper) or a "+
+		"small budget (fast); explicit flags take precedence", job.Recipes...).DefaultText(recipe)
+	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs").
+		DefaultText(fromRecipe)
 	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs",
-		cli.AtLeast(int64(0))).Alias("max-steps")
-	g.Int(&s.BatchSize, "batch-size", "set the global batch size across all workers", cli.Between(1, 1<<16))
+		cli.AtLeast(int64(0))).Alias("max-steps").DefaultText("--epochs")
+	g.Int(&s.BatchSize, "batch-size", "set the global batch size; it is shared by all workers", cli.Between(1, 1<<16)).
+		DefaultText(fromRecipe)
 	g.Int(&s.MicroBatch, "micro-batch", "assign work in units of `N` examples, at most --batch-size",
-		cli.AtLeast(1))
+		cli.AtLeast(1)).DefaultText(fromRecipe)
 	g.Choice(&s.Optimizer, "optimizer", "update with AdamW (adamw), or orthogonalize the momentum of the low-rank "+
-		"factors of DPT and LoRA (muon)", optim.Optimizers...).DefaultText("from the recipe")
-	g.Float(&s.LR, "lr", "set the peak learning rate; the recipe adjusts it to the method", cli.AtLeast(0.0)).
-		Alias("learning-rate")
+		"factors of DPT and LoRA (muon)", optim.Optimizers...).DefaultText(fromRecipe)
+	g.Float(&s.LR, "lr", "set the peak learning rate", cli.AtLeast(0.0)).
+		Alias("learning-rate").DefaultText(fromRecipe)
 	g.Float(&s.Warmup, "warmup", "warm up for this fraction of the steps, or this many steps if above 1; the rate "+
 		"then decays linearly to 0", cli.AtLeast(0.0)).Alias("warmup-ratio")
 	g.Float(&s.WeightDecay, "weight-decay", "set the decoupled weight decay", cli.AtLeast(0.0))
 	g.Float(&s.MaxGradNorm, "max-grad-norm", "clip the global gradient norm; 0 disables clipping", cli.AtLeast(0.0))
-	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens, including </s> but not the prompt",
-		cli.AtLeast(1)).DefaultText("512 with --recipe fast, otherwise 256")
+	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens; </s> counts, but not the prompt",
+		cli.AtLeast(1)).DefaultText(fromRecipe)
 	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets and generated outputs to `N` tokens",
-		cli.AtLeast(1))
+		cli.AtLeast(1)).DefaultText(fromRecipe)
 
 	f.cmd.Hint("per-device-train-batch-size", "use --batch-size for the global batch size and --micro-batch for "+
 		"the examples processed at a time")
@@ -147,12 +156,12 @@ func (f *Flags) bindTraining() {
 
 	g = f.group("Evaluation")
 	g.Int64(&s.EvalEvery, "eval-every", "evaluate every `N` steps; 0 evaluates every epoch and -1 never",
-		cli.AtLeast(int64(-1))).Alias("eval-steps")
+		cli.AtLeast(int64(-1))).Alias("eval-steps").DefaultText(fromRecipe)
 	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
 	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
-		"(the task's first metric) or mean", cli.NotEmpty).DefaultText("the recipe's").Alias("metric-for-best-model")
-	g.Bool(&s.EvalFirst, "eval-first", "also evaluate before the first step")
+		"(the task's first metric) or mean", cli.NotEmpty).DefaultText(fromRecipe).Alias("metric-for-best-model")
+	g.Bool(&s.EvalFirst, "eval-first", "also evaluate before the first step").DefaultText(fromRecipe)
 	g.Int(&s.Patience, "patience", "stop after `N` consecutive evaluations without improvement; 0 disables early "+
 		"stopping; does not change the learning rate schedule", cli.AtLeast(0))
 }
@@ -164,6 +173,9 @@ func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error 
 	saved, inherited, err := f.readInit(ctx, w)
 	if err != nil {
 		return err
+	}
+	if v := f.settings.ValData; v != "" && cli.Existing(v) != nil && cli.Existing(f.settings.Data) == nil {
+		return f.cmd.Usagef("--val-data %s: no such file or directory; correct the path, or omit the flag", v)
 	}
 	if err := f.readTasks(ctx, log, w); err != nil {
 		return err
@@ -182,7 +194,7 @@ func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error 
 		log.Warn("a flag has no effect, because the head is fitted without gradient steps; "+
 			"add --epochs, or choose --method lora or dpt", "flag", "--"+name)
 	}
-	if f.hasColumns() && !f.columns.needsHoldout && s.OnlyFitsHead() && s.EvalSplit == "" {
+	if f.hasTask && f.hasColumns() && !f.columns.needsHoldout && s.OnlyFitsHead() && s.EvalSplit == "" {
 		s.TaskConfigs[0].Holdout = false // The fit cross-validates, so it can use all rows.
 	}
 	err = cmp.Or(err, s.Validate())

@@ -22,7 +22,7 @@ func methodHelp() string {
 	for _, m := range methods() {
 		parts = append(parts, m.Name+" ("+m.Summary+")")
 	}
-	return "select the method: " + english.WordSeries(parts, "or")
+	return "select the method; the choices are " + english.WordSeries(parts, "or")
 }
 
 // bottleneckHelp describes --bottleneck and its default, which depends on the method.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -59,7 +60,7 @@ func (f *Flags) readTasks(ctx context.Context, log *slog.Logger, w io.Writer) er
 		return nil
 	}
 	isFile := dataset.IsDataFile(f.settings.Data) && cli.ExistingDir(f.settings.Data) != nil
-	if f.hasColumns() || isFile && !f.cmd.Changed("task") {
+	if f.hasColumns() || !f.cmd.Changed("task") && (isFile || lacksDefaultTask(f.settings.Data)) {
 		return f.inferTask(ctx, log, w)
 	}
 	if isFile {
@@ -84,6 +85,12 @@ func (f *Flags) readTasks(ctx context.Context, log *slog.Logger, w io.Writer) er
 		f.settings.Data = t.Dir
 	}
 	return nil
+}
+
+// lacksDefaultTask reports whether a directory has a training file without the fields of RTE.
+func lacksDefaultTask(dir string) bool {
+	names, err := dataset.Columns(trainingFile(dir), dataset.Dialect{})
+	return err == nil && !slices.Contains(names, "premise")
 }
 
 // CheckTasks validates a value of --task.

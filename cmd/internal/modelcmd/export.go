@@ -187,6 +187,9 @@ func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 			logger.Info("format the model's inputs as in training", "task", task.Name(), "template", template)
 		}
 	}
+	if f.format == formatGGUF && !base.DecoderOnly {
+		return fmt.Errorf("--format gguf needs a decoder-only model, not %s; use --format merged", base.ModelType)
+	}
 	if f.format == formatMerged {
 		return f.writeDir(func(dir string) error { return export.Transformers(dir, p.LoRA, m, files) })
 	}

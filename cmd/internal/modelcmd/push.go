@@ -16,8 +16,8 @@ import (
 func Push() *cli.Command {
 	message, private := "", false
 	log := cli.DefaultLog()
-	cmd := cli.NewCommand("dpt push", "DIR OWNER/NAME[@BRANCH]",
-		"Upload an adapter and its model card to the Hugging Face Hub as one commit, and print the commit URL. DIR "+
+	cmd := cli.NewCommand("dpt push", "RUN OWNER/NAME[@BRANCH]",
+		"Upload an adapter and its model card to the Hugging Face Hub as one commit, and print the commit URL. RUN "+
 			"is an adapter, a model, or a run directory, whose best adapter is used. The repository is "+
 			"created if needed.")
 	cmd.Short = "Upload an adapter to the Hugging Face Hub"
@@ -27,11 +27,11 @@ func Push() *cli.Command {
 	cmd.Examples = []cli.Example{{Command: "dpt push runs/cb me/t5-base-cb-dpt --private"}}
 	g := cmd.Group("Repository")
 	g.Bool(&private, "private", "make a new repository private")
-	g.String(&message, "message", "use `TEXT` as the commit message", cli.NotEmpty).DefaultText("Upload DIR with dpt")
+	g.String(&message, "message", "use `TEXT` as the commit message", cli.NotEmpty).DefaultText("Upload RUN with dpt")
 	log.Bind(cmd.Group("Logging"))
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if len(cmd.Args()) != 2 {
-			return cmd.Usagef("found %d arguments, want a directory and the name of a repository", len(cmd.Args()))
+			return cmd.Usagef("pass a run directory and a repository, as in dpt push runs/cb OWNER/NAME")
 		}
 		dir, err := adapterIn(cmd.Args()[0])
 		if err != nil {

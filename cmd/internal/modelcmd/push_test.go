@@ -46,7 +46,7 @@ func TestPush(t *testing.T) {
 	for args, want := range map[string]string{
 		"push " + run + " o/n":           "use a token with write access",
 		"push " + t.TempDir() + " o/n":   "found no adapter and no model",
-		"push " + run:                    "want a directory and the name of a repository",
+		"push " + run:                    "pass a run directory and a repository",
 		"push " + run + " not/a/name/of": "invalid hub name",
 	} {
 		code, _, errs := cmdtest.Run(t, nil, strings.Fields(args)...)

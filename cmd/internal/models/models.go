@@ -22,7 +22,7 @@ import (
 )
 
 // Usage is the help text for a model flag. Callers prefix it with a verb.
-const Usage = "`MODEL`: a Transformers model directory, or a Hugging Face Hub name such as " +
+const Usage = "`MODEL`: a Transformers directory or a Hugging Face Hub name; a name looks like " +
 	"google-t5/t5-small[@REVISION]"
 
 // Check accepts an existing directory or a valid hub name.
@@ -201,7 +201,7 @@ func RunArg(cmd *cli.Command, flag string) (string, error) {
 		return "", cmd.Usagef("unexpected argument %q; pass either RUN or --adapter", run)
 	}
 	if err := CheckRun(run); err != nil {
-		return "", cmd.Usagef("%s: %s", run, err)
+		return "", cmd.Usagef("%s: %s; the first argument is the --out of dpt train", run, err)
 	}
 	return run, nil
 }

@@ -29,7 +29,12 @@ func NewBar(w io.Writer) *Bar { return &Bar{Line: &Line{w: cli.Raw(w)}} }
 // Show implements Display.
 func (b *Bar) Show(u *coordpb.JobUpdate) {
 	now := time.Now()
-	b.apply(u, now)
+	if b.apply(u, now) {
+		fmt.Fprintln(b.Above(), b.plan())
+	}
+	if b.firstEstimate() {
+		fmt.Fprintf(b.Above(), "Estimated time: %s.\n", format.Duration(b.job.SecondsLeft))
+	}
 	if b.waiting.IsZero() {
 		b.hinted = false
 	} else if !b.hinted && now.Sub(b.waiting) >= hintDelay {
@@ -72,7 +77,7 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 			"computing features", fmt.Sprintf("%d of %d examples", c.Fit.Encoded, c.Fit.Examples),
 		}
 	case e != nil:
-		return e.Done, e.Examples, []string{
+		return done, total, []string{
 			fmt.Sprintf("evaluating step %d", e.Step),
 			fmt.Sprintf("%d of %d examples", e.Done, e.Examples),
 			loss,

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/internal/testutil"
@@ -16,6 +17,8 @@ func TestOneLineOnATerminal(t *testing.T) {
 		for name, draw := range map[string]func(*testutil.Terminal) (above func(string), again func(), stop func()){
 			"job": func(w *testutil.Terminal) (func(string), func(), func()) {
 				b := NewBar(w.File)
+				b.apply(running(), time.Now()) // The plan and the estimate have already been printed.
+				b.firstEstimate()
 				return func(s string) { fmt.Fprintln(b.Above(), s) }, func() { b.Show(running()) }, b.Stop
 			},
 			"command": func(w *testutil.Terminal) (func(string), func(), func()) {

@@ -40,7 +40,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 	if first {
 		l.Logger.Info("job", "job", l.job.Name, "task", l.spec.Task, "model", tiny.NameOf(l.spec.Model),
 			"method", l.spec.Method, "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
-			"batch", l.spec.BatchSize, "step", l.job.Step, "steps", l.job.TotalSteps)
+			"batch", l.spec.BatchSize, "lr", l.spec.LR, "step", l.job.Step, "steps", l.job.TotalSteps)
 	}
 	for i, e := range u.Evaluations {
 		if l.loggedBefore(e) {
@@ -53,7 +53,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 			"metrics", jobview.Score(e), "best", l.job.GetBest().GetStep() == e.Step)
 	}
 	if s := l.step; s != nil && (first || s.Step != before.GetStep()) &&
-		(now.Sub(l.lastLogged) >= lineInterval || s.Step == l.job.GetTotalSteps()) {
+		(l.firstEstimate() || now.Sub(l.lastLogged) >= lineInterval || s.Step == l.job.GetTotalSteps()) {
 		l.lastLogged = now
 		args := []any{
 			"step", s.Step, "of", l.job.GetTotalSteps(), "epoch", s.Epoch, "loss", round(s.Loss, 4),

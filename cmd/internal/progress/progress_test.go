@@ -2,6 +2,7 @@ package progress
 
 import (
 	"bytes"
+	"encoding/json"
 	"io"
 	"log/slog"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
 )
 
@@ -24,6 +26,29 @@ func running() *coordpb.JobUpdate {
 		Steps:       []*coordpb.JobStep{{Step: 123_456, Epoch: 31, Loss: 0.25, TokensPerSecond: 98_765, Workers: 1}},
 		Evaluations: []*coordpb.JobEvaluation{{Step: 120_000, Metrics: []byte(`{"accuracy":87.5,"f1":80}`)}},
 		Cluster:     &coordpb.Cluster{},
+	}
+}
+
+func TestBarStartsWithThePlan(t *testing.T) {
+	var out strings.Builder
+	b, u := NewBar(&out), running()
+	u.Job.Spec, _ = json.Marshal(job.Spec{
+		AdapterConfig: job.AdapterConfig{Method: "lora"}, OptimizerConfig: job.OptimizerConfig{LR: 0.001},
+		Parameters: 7, Steps: 30, StepsPerEpoch: 20, BatchSize: 8,
+	})
+	b.Show(u)
+	u.Cluster.Evaluation = &coordpb.EvaluationProgress{Examples: 10}
+	b.Show(u)
+	for _, want := range []string{
+		"Training lora (7 parameters) on embedded: 30 steps of 8 examples, 1.5 epochs, learning rate 0.001.\n",
+		"Estimated time: 1h02m.\n",
+	} {
+		if strings.Count(out.String(), want) != 1 {
+			t.Errorf("got %q, want %q once", &out, want)
+		}
+	}
+	if done, total, _ := b.parts(); done != u.Job.Step || total != u.Job.TotalSteps {
+		t.Errorf("an evaluation moves the bar to %d of %d", done, total)
 	}
 }
 

@@ -3,11 +3,14 @@ package progress
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // Display presents a job's progress. Implementations are not safe for concurrent use.
@@ -20,12 +23,13 @@ type Display interface {
 
 // state accumulates the updates of the current job.
 type state struct {
-	job     *coordpb.Job
-	spec    job.Spec
-	step    *coordpb.JobStep
-	eval    *coordpb.JobEvaluation
-	cluster *coordpb.Cluster
-	waiting time.Time // waiting is when the job became blocked, or zero.
+	job       *coordpb.Job
+	spec      job.Spec
+	step      *coordpb.JobStep
+	eval      *coordpb.JobEvaluation
+	cluster   *coordpb.Cluster
+	estimated bool      // estimated is set once firstEstimate has returned true.
+	waiting   time.Time // waiting is when the job became blocked, or zero.
 }
 
 // apply merges an update and reports whether it is the first to include the job's spec.
@@ -58,6 +62,25 @@ func (s *state) apply(u *coordpb.JobUpdate, now time.Time) (started bool) {
 		}
 	}
 	return started
+}
+
+// plan describes the job's resolved model, method and budget.
+func (s *state) plan() string {
+	spec := s.spec
+	model, _, _ := strings.Cut(tiny.NameOf(spec.Model), "@")
+	text := fmt.Sprintf("Training %s (%s) on %s: ", spec.Method, format.Count(spec.Parameters, "parameter"), model)
+	if spec.FitExamples() > 0 && spec.Steps == 1 {
+		return text + "one fit to " + format.Count(spec.TrainExamples, "example") + "."
+	}
+	return text + fmt.Sprintf("%s of %s, %.1f epochs, learning rate %g.", format.Count(spec.Steps, "step"),
+		format.Count(spec.BatchSize, "example"), float64(spec.Steps)/float64(max(1, spec.StepsPerEpoch)), spec.LR)
+}
+
+// firstEstimate reports whether the remaining time has just become known.
+func (s *state) firstEstimate() bool {
+	first := !s.estimated && s.job.GetSecondsLeft() > 0
+	s.estimated = s.estimated || first
+	return first
 }
 
 // left formats the estimated remaining time, or returns "" if it is unknown.

@@ -25,7 +25,7 @@ func TestReference(t *testing.T) {
 	for i, program := range programs() {
 		for _, path := range commandPaths(program.Cobra()) {
 			fmt.Fprintf(&text, "\n## %s\n\n```text\n", path)
-			args := append(strings.Fields(path)[1:], "--help")
+			args := append(strings.Fields(path)[1:], "--help-all")
 			if code := cli.Run(t.Context(), programs()[i], args, cli.IO{Out: &text, Err: &text}); code != 0 {
 				t.Fatalf("%s --help: exit code %d", path, code)
 			}

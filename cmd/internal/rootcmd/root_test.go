@@ -91,9 +91,9 @@ func TestFailures(t *testing.T) {
 		{"prompt: other model", "", []string{"predict", "--adapter", other}, misfit},
 		{"prompt: not one", "", []string{"predict", "--adapter", pairs}, pairs},
 		{"prompt: not one, and a field", "", []string{"predict", "--adapter", pairs, "--premise", "a"}, pairs},
-		{"source: number", "\"a\"\n5\n", []string{"predict"},
+		{"source: number", "\"a\"\n5\n", []string{"predict", "--format", "jsonl"},
 			"standard input: line 2: found 5, want a text"},
-		{"source: null", "null", []string{"predict"}, "line 1: found null, want a text"},
+		{"source: null", "null", []string{"predict", "--format", "jsonl"}, "line 1: found null, want a text"},
 		{"tokenize: null", " null", []string{"tokenize", "--tokenizer", "byte"}, "line 1: found null"},
 		{"tokenize: object", "\"a\"\n\"b\"\n{}", []string{"tokenize", "--tokenizer", "byte"},
 			"line 3: found object, want a JSON string"},
@@ -118,10 +118,10 @@ func TestFailures(t *testing.T) {
 }
 
 func TestHelp(t *testing.T) {
-	overview := cmdtest.MustRun(t, nil, "--help")
+	overview := cmdtest.MustRun(t, nil, "--help-all")
 	for _, s := range New().Cobra().Commands() {
 		if !strings.Contains(overview, s.Short) {
-			t.Errorf("dpt --help lacks %s", s.Name())
+			t.Errorf("dpt --help-all lacks %s", s.Name())
 		}
 		help := cmdtest.MustRun(t, nil, s.Name(), "--help")
 		if again := cmdtest.MustRun(t, nil, "help", s.Name()); again != help {

@@ -68,10 +68,18 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 	if err != nil {
 		return g, err
 	}
-	if f.tasks != nil {
+	if f.columns {
+		g.Tasks = []string{s.Task}
+	} else if f.tasks != nil {
 		if err := f.applyTasks(&g, &s); err != nil {
 			return g, err
 		}
+	}
+	// The recipe was applied before the tasks were known, so it may have chosen a template of
+	// SuperGLUE.
+	lacks := func(d dataset.TaskConfig) bool { return d.Templates[dataset.Template(s.Template)].Source == "" }
+	if !cmd.Changed("template") && slices.ContainsFunc(s.TaskConfigs, lacks) {
+		s.Template = string(dataset.DPT)
 	}
 	if f.methods != nil {
 		if err := g.RestrictMethods(f.methods); err != nil {

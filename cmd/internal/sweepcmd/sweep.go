@@ -26,6 +26,7 @@ import (
 	"github.com/dptune/dpt/coordinator/sweep/report"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 const pollInterval = 500 * time.Millisecond
@@ -37,6 +38,7 @@ type sweepFlags struct {
 	seeds, shots, lengths, bottlenecks []string
 	lrs                                []string
 	nodes                              int
+	columns                            bool // columns is set if the column flags define the task.
 	devices                            localworkers.Devices
 	log                                cli.Log
 }
@@ -50,6 +52,10 @@ func Sweep() *cli.Command {
 			"the backbone once. Each completed run is appended to DIR/results.jsonl and updates the report. Rerun "+
 			"the command to resume an interrupted sweep.")
 	cmd.Short = "Run a hyperparameter sweep or one of the paper's experiments"
+	cmd.Common = []string{
+		"preset", "out", "models", "data", "tasks", "text-column", "label-column", "target-column", "methods",
+		"lrs", "seeds", "recipe", "steps", "nodes", "coord",
+	}
 	cmd.Notes = "The presets use the paper's tasks and sizes with three seeds: table1 (Tables 1, 3 and 4), fewshot " +
 		"(Figure 4), bottleneck (Figures 5 and 10), length (Figures 6 and 11), short (Figure 7), overparam (Figure " +
 		"8) and rank (Figures 3 and 9, one seed). The custom preset runs dpt on all tasks unless flags " +
@@ -79,7 +85,7 @@ func Sweep() *cli.Command {
 		checkRate).DefaultText("--lr")
 	g.String(&f.out, "out", "write the results and the report to `DIR`", cli.NotEmpty).Required()
 	g = cmd.Group("Cluster")
-	f.BindAddrs(g)
+	f.BindAddrs(g).DefaultText("local workers")
 	f.Addrs = nil
 	g.Int(&f.nodes, "nodes", "start `N` local workers, unless --coord is set", cli.Between(1, 1<<8)).
 		Alias("workers")
@@ -111,7 +117,10 @@ func (f *sweepFlags) prepare(
 	if err := shared.Check(ctx, logger, io.Discard); err != nil {
 		return grid, err
 	}
-	if s.EvalEvery < 0 {
+	if f.columns, err = shared.ColumnTask(ctx, cmp.Or(cmp.Or(f.models...), tiny.Name), logger, io.Discard); err != nil {
+		return grid, err
+	}
+	if s.Model = ""; s.EvalEvery < 0 {
 		return grid, cmd.Usagef("--eval-every -1: a sweep compares evaluations, want 0 or a number of steps")
 	}
 	if cmd.Changed("nodes") && len(f.Addrs) > 0 {

@@ -161,7 +161,7 @@ func (o *options) run(
 	}
 	cfg.StartJobProcess = jobprocess.Starter(sysmem.Limit() / 4 * 3) // Leave room for the coordinator.
 	var watchers sync.WaitGroup
-	var page dashboard.Dashboard
+	page := dashboard.Dashboard{Name: models.RunName(cfg.Out)}
 	cfg.Jobs = func(jobs coordpb.JobsClient) {
 		page.Watch(jobs)
 		watchers.Go(func() {
@@ -227,6 +227,9 @@ func (o *options) run(
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
 			stopped.Step, stopped.Total, again)
 	case isPermanent(err):
+		if bad, ok := errors.AsType[*job.SettingError](err); ok {
+			return cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
+		}
 		return cli.Permanent(err)
 	case err != nil || cfg.Queue:
 		return err
@@ -323,6 +326,10 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 			"the raft log, evaluate, and write the adapter. The defaults depend on --recipe. "+
 			"Without --model and --data, an embedded tiny model and dataset are used.")
 	cmd.Short = "Coordinate distributed training"
+	cmd.Common = []string{
+		"nodes", "listen", "local", "gpus", "queue", "peers", "data", "text-column", "label-column",
+		"target-column", "task", "model", "method", "recipe", "epochs", "out", "http",
+	}
 	cmd.Engines = model.Engines()
 
 	jobFlags := jobflags.Bind(cmd, s)
@@ -393,14 +400,14 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 
 func bindOutput(cmd *cli.Command, cfg *coordinator.Config, o *options, log *cli.Log) {
 	g := cmd.Group("Output")
-	g.String(&cfg.Out, "out", "write the adapter, metrics and job.json to `DIR`").
+	g.String(&cfg.Out, "out", "write the adapter and metrics to `DIR`").
 		DefaultText("runs/TASK").Alias("output-dir")
 	g.String(&cfg.StateDir, "state-dir",
 		"store the raft log and large trainer states in `DIR`; reuse it to resume").
 		DefaultText("OUT/state").Alias("data-dir")
 	g.Bool(&cfg.Overwrite, "overwrite", "start over if --out holds a different or ended job")
 	g.Bool(&cfg.Resume, "resume", "continue the failed job in --out, or extend the job to more --steps or --epochs")
-	g.Bool(&o.dryRun, "dry-run", "estimate the job's time and memory from a 20-second sample instead of training")
+	g.Bool(&o.dryRun, "dry-run", "estimate the time and memory instead of training; takes 20 seconds")
 	g.Bool(&cfg.LogExamples, "log-examples", "write each step's example ids to metrics.jsonl")
 	log.Bind(g)
 }

@@ -14,12 +14,18 @@ func Train() *cli.Command { return build(newTrainCommand) }
 func newTrainCommand(
 	s *job.Settings, cfg *coordinator.Config, o *options, log *cli.Log,
 ) (*cli.Command, *jobflags.Flags) {
-	cmd := cli.NewCommand("dpt train", "[flags]",
-		"Train an adapter for a frozen model on this machine. The defaults shown are the paper's; --recipe "+
-			"adjusts them for your own data. Without --model and --data, an embedded tiny model and dataset are "+
-			"used. Press Ctrl-C to stop, and rerun the command to resume. To train on several machines, use "+
-			"dpt-coord.")
+	cmd := cli.NewCommand("dpt train", "--data FILE [flags]",
+		"Train an adapter for a frozen model on this machine. A recipe chooses the defaults that suit the model and "+
+			"the data. Press Ctrl-C to stop, and rerun the command to resume.")
+	cmd.Notes = "Without --model and --data, an embedded tiny model and dataset are used. To train on several " +
+		"machines, use dpt-coord."
 	cmd.Short = "Train an adapter locally"
+	cmd.Common = []string{
+		"data", "text-column", "label-column", "target-column", "val-data", "task", "model", "method", "epochs",
+		"lr", "batch-size", "gpus", "out", "overwrite", "dry-run", "dashboard",
+	}
+	cmd.Hint("", "pass the training file with --data")
+	cmd.Hint("gpu", "pass the number of GPUs with --gpus")
 	jobFlags := jobflags.Bind(cmd, s)
 
 	o.local = true
@@ -31,10 +37,10 @@ func newTrainCommand(
 	o.http.BindDashboard(cmd.Group("Monitoring"))
 	bindOutput(cmd, cfg, o, log)
 	cmd.Examples = []cli.Example{
-		{Text: "Train on the embedded model and data:", Command: "dpt train --task cb"},
-		{Text: "Train T5-Base on ReCoRD with a GPU:",
-			Command: "dpt train --gpus 1 --dtype bf16 --model ~/models/t5-base --task record --data ~/superglue " +
-				"--out runs/record"},
+		{Command: "dpt train --data train.csv --text-column text --label-column category --out runs/support"},
+		{Command: "dpt train --data rows.csv --text-column text --target-column title --model google/flan-t5-small"},
+		{Command: "dpt train --data chats.jsonl --model HuggingFaceTB/SmolLM2-135M-Instruct --method lora"},
+		{Command: "dpt train --data superglue --task rte --model google-t5/t5-base --gpus 1"},
 	}
 	return cmd, jobFlags
 }

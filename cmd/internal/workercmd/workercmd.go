@@ -72,6 +72,7 @@ func newCommand() *cli.Command {
 			"coordinator prints. The backbone is downloaded from it and cached if necessary. Workers can be stopped "+
 			"and restarted at any time, and retry while the coordinator is unreachable.")
 	cmd.Short = "Run a training worker"
+	cmd.Common = []string{"coord", "token", "gpu", "cpu", "dtype", "threads", "listen", "advertise"}
 	cmd.Engines = model.Engines()
 	g := cmd.Group("Cluster")
 	g.Strings(&f.coord, "coord", "connect to the coordinator replicas at `ADDRESS,...`, or to a name that resolves "+

@@ -145,6 +145,8 @@ func (s *Server) parseRequest(r *http.Request) (
 ) {
 	if err = readJSON(r, &req); err == nil {
 		err = req.check(r.URL.Path)
+	} else if req.Inputs == nil && strings.HasPrefix(err.Error(), "unknown field") {
+		err = badRequest(`%v, and the texts or rows belong in "inputs", as in {"inputs": ["text"]}`, err)
 	}
 	if err != nil {
 		return req, nil, nil, nil, err

@@ -42,14 +42,28 @@ async function choose() {
     label.append(Object.assign(element("textarea"), { name }));
     return label;
   }));
+  showCurl();
   return [];
 }
 
-async function predict() {
+// formRequest returns the path and the body of the request for the form's current content.
+function formRequest() {
   const p = adapters[by("adapter").selectedIndex];
   const input = Object.fromEntries([...by("fields").querySelectorAll("textarea")].map((t) => [t.name, t.value]));
+  return [p.labels ? "v1/classify" : "v1/generate", { adapter: p.id, inputs: [input] }];
+}
+
+function showCurl() {
+  const [path, body] = formRequest();
+  const token = by("token").value && ' -H "Authorization: Bearer $TOKEN"';
+  const data = JSON.stringify(body).replaceAll("'", "'\\''");
+  by("curl").textContent = `curl ${new URL(path, location)}${token} -d '${data}'`;
+  by("example").hidden = false;
+}
+
+async function predict() {
   const began = performance.now();
-  const response = await request(p.labels ? "v1/classify" : "v1/generate", { adapter: p.id, inputs: [input] });
+  const response = await request(...formRequest());
   let note = Math.round(performance.now() - began) + " ms";
   const output = response.outputs[0];
   const parts = [element("p", (output.label ?? output) || "(empty)", "text")];
@@ -75,4 +89,5 @@ for (const [id, type, action] of [["form", "submit", predict], ["login", "submit
     show(action);
   });
 }
+by("fields").addEventListener("input", showCurl);
 show(list);

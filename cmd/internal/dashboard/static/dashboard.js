@@ -230,13 +230,23 @@ function legend(name, index) {
   if (!chart) return;
   const [x, ...values] = chart.data;
   const at = index ?? x.length - 1;
-  const text = series.map((s, i) => {
-    if (s.star || s.name === '' && series[i + 1]?.color === s.color) return '';
+  const entry = (...children) => {
+    const span = document.createElement('span');
+    span.append(...children);
+    return span;
+  };
+  const entries = series.flatMap((s, i) => {
     let k = at;
     while (k >= 0 && values[i][k] == null) k--;
-    return k < 0 ? '' : `${s.name} ${format(values[i][k])}`.trim() + (units[name] ?? '');
-  }).filter(Boolean).join(' · ');
-  $(`${name}-legend`).textContent = index == null || x[at] == null ? text : `step ${x[at]}: ${text}`;
+    if (k < 0 || s.star || s.name === '' && series[i + 1]?.color === s.color) return [];
+    const swatch = Object.assign(document.createElement('i'), { className: s.dash ? 'dash' : '' });
+    swatch.style.color = `var(${s.color})`;
+    return [entry(swatch, `${s.name} ${format(values[i][k])}`.trim() + (units[name] ?? '')), ' '];
+  });
+  if (index != null && x[at] != null) entries.unshift(entry(`step ${x[at]}:`), ' ');
+  const element = $(`${name}-legend`);
+  element.style.minHeight = index == null ? '' : `${element.offsetHeight}px`; // Keep the chart still.
+  element.replaceChildren(...entries);
 }
 
 let drawPending = false;

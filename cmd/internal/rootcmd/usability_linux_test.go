@@ -1,0 +1,28 @@
+package rootcmd
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+func TestOutputOnATerminal(t *testing.T) {
+	classifier(t)
+	for args, want := range map[string]string{
+		"predict runs/a cold":                 `^ *\d+\.\d%  (no|yes)\n *\d+\.\d%  (no|yes)\n$`,
+		"predict runs/a new.csv --top-k 1":    `^a cold\n +\d+\.\d%  \w+\n5\n +\d+\.\d%  \w+\n$`,
+		"predict runs/a cold --format jsonl":  `^\{"label"`,
+		"eval runs/a --data train.csv":        `^Scores on the 30 examples of train.csv:\n  accuracy +\d+\.\d\d\n`,
+		"eval runs/a --data train.csv --json": `^\{"accuracy"`,
+	} {
+		var errs strings.Builder
+		w := testutil.NewTerminal(t, 200)
+		cli.Run(t.Context(), New(), strings.Fields(args), cli.IO{In: strings.NewReader(""), Out: w.File, Err: &errs})
+		if out := strings.Join(w.Lines(), "\n") + "\n"; !regexp.MustCompile(want).MatchString(out) {
+			t.Errorf("%s on a terminal: got %q and %q, want %s", args, out, &errs, want)
+		}
+	}
+}

@@ -1,0 +1,139 @@
+package rootcmd
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+func TestHelpFitsOnAScreen(t *testing.T) {
+	t.Setenv("COLUMNS", "100")
+	flag := regexp.MustCompile(`(?m)^  (-., |    )--[a-z-]+( [^ ]+)?(  |$)`)
+	for i, program := range programs() {
+		for _, path := range commandPaths(program.Cobra()) {
+			var help strings.Builder
+			cli.Run(t.Context(), programs()[i], append(strings.Fields(path)[1:], "-h"), cli.IO{Out: &help, Err: &help})
+			flags, lines := len(flag.FindAllString(help.String(), -1)), strings.Count(help.String(), "\n")
+			if flags > 20 || lines > 50 || !strings.HasPrefix(help.String(), "Usage: ") {
+				t.Errorf("%s -h has %d flags in %d lines, want at most 20 in 50:\n%s", path, flags, lines, &help)
+			}
+		}
+	}
+}
+
+func TestHelpShowsNoDefaultThatARecipeReplaces(t *testing.T) {
+	help := strings.Join(strings.Fields(strings.ReplaceAll(
+		cmdtest.MustRun(t, nil, "train", "--help-all"), "\n      --", "|")), " ")
+	files, _ := filepath.Glob("../../../coordinator/job/recipes/*.toml")
+	checked := 0
+	for _, file := range files {
+		for _, key := range regexp.MustCompile(`(?m)^([a-z-]+) =`).FindAllSubmatch(testutil.ReadFile(t, file), -1) {
+			entry := regexp.MustCompile(`\|` + string(key[1]) + ` [^(]*(\([^|]*)?`).FindString(help)
+			if checked++; entry != "" && !strings.Contains(entry, "default: from the recipe") {
+				t.Errorf("%s sets %s, whose help is %q", file, key[1], entry)
+			}
+		}
+	}
+	if checked == 0 {
+		t.Error("found no recipes")
+	}
+}
+
+// classifier trains a cross-validated head in a new working directory, which also has some files.
+func classifier(t *testing.T) (model string) {
+	model, err := filepath.Abs(encoders + "bert")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(t.TempDir())
+	var rows string
+	for i := range 30 {
+		rows += strings.Repeat("o", 1+i) + []string{" cold,no\n", " ok,yes\n"}[i%2]
+	}
+	for name, text := range map[string]string{
+		"train.csv": "text,label\n" + rows, "other.csv": "query,intent\n" + rows, "new.csv": "text\na cold\n5\n",
+		"new.txt": "a cold\n5\n", "notes": "a cold\n5\n",
+	} {
+		cmdtest.WriteFile(t, ".", name, text)
+	}
+	cmdtest.MustRun(t, nil, "train", "--model", model, "--data", "train.csv", "--text-column", "text",
+		"--label-column", "label", "--threads", "1", "--out", "runs/a")
+	return model
+}
+
+func TestObviousInputs(t *testing.T) {
+	model := classifier(t)
+	run := func(stdin, args string) string {
+		code, out, errs := cmdtest.RunExact(t, strings.NewReader(stdin), strings.Fields(args)...)
+		if code != 0 {
+			t.Errorf("dpt %s: %s", args, errs)
+		}
+		return out
+	}
+	want := run(`{"text": "a cold"}`+"\n"+`"5"`, "predict runs/a")
+	for _, args := range []string{"", "--format text", "new.csv", "new.txt", "--data new.csv", "notes --format text"} {
+		if got := run("a cold\n5\n", "predict runs/a "+args); got != want || strings.Count(got, "\n") != 2 {
+			t.Errorf("predict %s: got %q, want %q", args, got, want)
+		}
+	}
+	for _, pair := range [][2]string{
+		{"predict runs/a other.csv --text-column query", "predict runs/a train.csv"},
+		{"eval runs/a --data other.csv --text-column query --label-column intent", "eval runs/a --data train.csv"},
+		{"eval runs/a --split train", "eval runs/a --data train.csv --split train"},
+		{"status runs/a", "status --out runs/a"},
+	} {
+		got, _, _ := strings.Cut(run("", pair[0]), "seen_in_training")
+		if want := run("", pair[1]); len(got) < 20 || !strings.HasPrefix(want, strings.TrimRight(got, "}\n")) {
+			t.Errorf("%s: got %q, want %q", pair[0], got, want)
+		}
+	}
+	run("", "sweep --preset custom --methods head --seeds 1 --steps 2 --batch-size 4 --nodes 1 --out grid --models "+
+		model+" --data train.csv --text-column text --label-column label")
+}
+
+func TestMistakesHaveRemedies(t *testing.T) {
+	const columns = " --text-column text --label-column label"
+	train := fmt.Sprintf("train --threads 1 --model %s --data ", classifier(t))
+	for _, c := range []struct{ args, stdin, want string }{
+		{"train train.csv", "", "--data"},
+		{train + "train.csv", "", `["label" "text"]; pass --text-column`},
+		{train + ".", "", `["label" "text"]; pass --text-column`},
+		{train + "nope.csv" + columns, "", "--data nope.csv: no such file"},
+		{train + "train.csv --task rte", "", "pass the directory"},
+		{train + "train.csv --text-column txt --label-column label", "", "--text-column txt: train.csv has"},
+		{train + "train.csv --text-column text --label-column y", "", "--label-column y: train.csv has"},
+		{train + "train.csv --text-column label --label-column text", "", "--label-column are swapped"},
+		{train + "train.csv --val-data nope.csv" + columns, "", "--val-data nope.csv"},
+		{train + "train.csv --out runs/a --seed 7" + columns, "", "--overwrite"},
+		{"resume runs/a", "", "--steps"},
+		{"eval runs/a", "", "cross-validated"},
+		{"eval runs/a --data train.csv --split val", "", "cross-validated"},
+		{"eval runs/a new.csv", "", "--data"},
+		{"eval runs/a --data new.csv", "", "--predictions"},
+		{"eval runs/a --data other.csv", "", "--text-column"},
+		{"predict runs/b a", "", "the --out of dpt train"},
+		{"predict runs/a two words", "", "quotes"},
+		{"predict runs/a nope.csv", "", "no such file"},
+		{"predict runs/a notes", "", "--format"},
+		{"predict runs/a other.csv", "", "--text-column"},
+		{"predict runs/a", "id,text\n1,a\n", "--format csv"},
+		{"predict runs/a", `{"text": "a`, "--format text"},
+		{"predict runs/a", `[{"text": "a"}]`, "pass the file as an argument"},
+		{"predict --task cb", "a", "premise"},
+		{"predict --temperature 2 --task pairs", "a", "require --do-sample"},
+		{"serve runs/a --port 80", "", "--listen"},
+		{"export runs/a --format gguf", "", "--format merged"},
+		{"merge runs/a", "", "dpt export RUN --format merged"},
+	} {
+		code, out, errs := cmdtest.RunExact(t, strings.NewReader(c.stdin), strings.Fields(c.args)...)
+		if code == 0 || out != "" || !strings.Contains(errs, c.want) {
+			t.Errorf("dpt %s: got status %d, %q and %q, want an error with %q", c.args, code, out, errs, c.want)
+		}
+	}
+}
