@@ -31,7 +31,7 @@ func TestReport(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := s.Report([]string{"?", "b", "b", "a", "b", "b"})
-	want := []ClassReport{{"a", 100, 25, 40, 4, 1, 1}, {"b", 50, 100, 400.0 / 6, 2, 2, 4}}
+	want := []ClassReport{{"a", 100, 25, 40, 4, 1, 1, false}, {"b", 50, 100, 400.0 / 6, 2, 2, 4, false}}
 	if !slices.Equal(r.Classes, want) {
 		t.Errorf("got %v, want %v", r.Classes, want)
 	}
