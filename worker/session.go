@@ -31,6 +31,8 @@ const (
 	leaveGrace = time.Second
 	// maxUnfinished limits session.unfinished, so that a coordinator cannot cause a goroutine leak.
 	maxUnfinished = 64
+	// sessionWindow is the flow-control window in bytes. It is the most that gRPC would choose.
+	sessionWindow = 16 << 20
 	// welcomeTimeout bounds the wait for the first response. A replica delays it by up to two
 	// seconds during an election.
 	welcomeTimeout = 4 * time.Second
@@ -71,6 +73,8 @@ func (w *worker) session(ctx context.Context, replica dial.Target) (joined bool,
 		grpc.WithDefaultCallOptions(
 			grpc.MaxCallRecvMsgSize(coordpb.MaxMessage),
 			grpc.MaxCallSendMsgSize(coordpb.MaxMessage)),
+		// Without fixed windows, gRPC answers every plan with a ping to estimate the bandwidth.
+		grpc.WithInitialWindowSize(sessionWindow), grpc.WithInitialConnWindowSize(sessionWindow),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{
 			Time:    10 * time.Second,
 			Timeout: 10 * time.Second,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"unsafe"
 )
 
@@ -17,40 +18,33 @@ func (s *State) Write(w io.Writer) error {
 	if err := s.check(); err != nil {
 		return fmt.Errorf("encode state: %w", err)
 	}
-	chunk := make([]byte, 0, min(chunkSize, StateSize(len(s.Params))))
-	chunk = append(chunk, stateMagic...)
-	chunk = binary.LittleEndian.AppendUint32(chunk, stateVersion)
-	chunk = binary.LittleEndian.AppendUint64(chunk, uint64(s.Step))
-	chunk = binary.LittleEndian.AppendUint64(chunk, uint64(len(s.Params)))
+	header := append(make([]byte, 0, stateHeader), stateMagic...)
+	header = binary.LittleEndian.AppendUint32(header, stateVersion)
+	header = binary.LittleEndian.AppendUint64(header, uint64(s.Step))
+	header = binary.LittleEndian.AppendUint64(header, uint64(len(s.Params)))
+	if _, err := w.Write(header); err != nil {
+		return fmt.Errorf("write state: %w", err)
+	}
 	for _, part := range s.parts() {
-		for len(part) > 0 {
-			n := min(len(part), (cap(chunk)-len(chunk))/4)
-			chunk = appendFloats(chunk, part[:n])
-			if part = part[n:]; len(part) == 0 {
-				break
-			}
-			if _, err := w.Write(chunk); err != nil {
+		for chunk := range slices.Chunk(part, chunkSize/4) {
+			if _, err := w.Write(littleEndian(chunk)); err != nil {
 				return fmt.Errorf("write state: %w", err)
 			}
-			chunk = chunk[:0]
 		}
-	}
-	if _, err := w.Write(chunk); err != nil {
-		return fmt.Errorf("write state: %w", err)
 	}
 	return nil
 }
 
-// appendFloats appends x in little-endian order. Where that is the native order, it copies memory,
+// littleEndian returns the encoding of x. Where that is the native order, it shares x's memory,
 // because every step encodes the whole state for its digest.
-func appendFloats(dst []byte, x []float32) []byte {
+func littleEndian(x []float32) (b []byte) {
 	if binary.NativeEndian.Uint16([]byte{1, 0}) == 1 {
-		return append(dst, unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(x))), 4*len(x))...)
+		return unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(x))), 4*len(x))
 	}
 	for _, v := range x {
-		dst = binary.LittleEndian.AppendUint32(dst, math.Float32bits(v))
+		b = binary.LittleEndian.AppendUint32(b, math.Float32bits(v))
 	}
-	return dst
+	return b
 }
 
 // Read decodes a state with the same parameter count into s, in place, and reads no further. It

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"time"
@@ -257,6 +258,9 @@ func (o *options) serve(
 	ctx context.Context, cfg coordinator.Config, secure *auth.Transport, log cli.Log, stderr io.Writer,
 ) (*coordinator.Result, error) {
 	defer cfg.Listener.Close()
+	// A coordinator's heap is small, and each step copies the trainer state several times. Untouched
+	// memory, which is not resident, keeps the garbage collector from running every few steps.
+	defer runtime.KeepAlive(make([]byte, 32<<20))
 	release, err := outputs.Claim(cfg.Out)
 	if err != nil {
 		return nil, err
