@@ -256,7 +256,8 @@ function draw() {
   requestAnimationFrame(() => {
     drawPending = false;
     const shown = zoom?.steps ?? steps;
-    $('charts').hidden = steps.step.length === 0 && evaluations.length === 0;
+    const onePoint = steps.step.at(-1) === 1 && !other && $('head').querySelector('.pill.finished'); // A fitted head has no curve.
+    $('charts').hidden = Boolean(onePoint) || steps.step.length === 0 && evaluations.length === 0;
     if ($('charts').hidden) return;
     const last = Math.max(steps.step.at(-1) ?? 1, other?.step.at(-1) ?? 1, 2);
     for (const [name, make] of Object.entries(charts)) {
