@@ -180,6 +180,9 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 	}
 	if len(d.Metrics) == 0 && d.Rules == "" {
 		d.Metrics = []string{"em", "f1"}
+		if d.Messages != "" { // A reply rarely matches its reference exactly.
+			d.Metrics = []string{"rougeL", "rouge1", "rouge2"}
+		}
 		if len(d.Labels) > 0 {
 			d.Metrics = []string{"accuracy", "f1_macro"}
 		}

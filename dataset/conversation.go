@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -37,12 +38,15 @@ func Conversation(messages []tokenizer.Message) Example {
 	return Example{Source: strings.Join(lines, "\n"), Messages: messages, Label: -1}
 }
 
+var listOfObjects = regexp.MustCompile(`^\[\s*\{`)
+
 // parseConversation adds the example for a row of a conversational task. During inference, a text
 // may stand for one message of the user.
 func parseConversation(b *builder, o rows.Object) {
 	field := b.spec.Messages
 	var text string
-	if raw, _ := o.Find(field); b.inference && json.Unmarshal(raw, &text) == nil && text != "" && text[0] != '[' {
+	raw, _ := o.Find(field)
+	if b.inference && json.Unmarshal(raw, &text) == nil && text != "" && !listOfObjects.MatchString(text) {
 		b.eval = append(b.eval, Conversation([]tokenizer.Message{{Role: tokenizer.User, Content: text}}))
 		return
 	}

@@ -64,9 +64,6 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 			column.counts[value]++
 		} else {
 			target := fieldText(rows.NewObject(o.Fields, o.Loose), d.Answer) // Parsing reports errors.
-			if d.Messages != "" {
-				_, target = readConversation(rows.NewObject(o.Fields, o.Loose), d.Messages)
-			}
 			targets, words = targets+1, words+len(strings.Fields(target))
 		}
 	})

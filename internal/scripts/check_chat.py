@@ -113,6 +113,10 @@ def check(model, work):
         dpt("train", *flags, "--out", work / "runs" / method,
             *f"--method {method} --steps 4 --batch-size 2 --lr 0.003 --threads 1 --quiet".split())
     replies = check_serving(work / "runs", requests, tokenizer)
+    adapter, card = work / "runs/lora/adapter", {}
+    code = re.search(r"```python\n(.*?)```", (adapter / "README.md").read_text(), re.S)[1]
+    exec(code.replace("ADAPTER", str(adapter)), card)
+    assert all(card["encode"](dict(messages=m)) == encode(tokenizer, m) for m in requests)
 
     dpt("export", work / "runs/lora", "--format", "merged", "--out", work / "merged")
     dpt("export", work / "runs/lora", "--format", "gguf", "--out", work / "model.gguf")

@@ -18,6 +18,7 @@ import huggingface_hub
 import jsonschema
 import openai
 import openapi_spec_validator
+import transformers
 import yaml
 
 import bench_inference
@@ -49,6 +50,13 @@ def train(work, name):
     exec(code.replace("ADAPTER", str(run / "adapter")), card)
     theirs = [card["predict"](text=x) for x, _ in ROWS]
     assert theirs == [p if name == "text" else p["label"] for p in ours], (ours, theirs)
+    if name == "text":
+        merged = dpt("export", run, "--format", "merged", "--out", work / "merged").strip()
+        model = transformers.AutoModelForSeq2SeqLM.from_pretrained(merged)
+        tokenizer = transformers.AutoTokenizer.from_pretrained(merged)
+        ids = model.generate(**tokenizer("translate English to German: " + ROWS[0][0], return_tensors="pt"),
+                             max_new_tokens=16)
+        assert tokenizer.decode(ids[0], skip_special_tokens=True) == ours[0]
     return ours[0]
 
 

@@ -69,7 +69,7 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 		fmt.Fprintf(&b, "base_model: %s\n", name)
 	}
 	fmt.Fprintf(&b, "tags:\n- %s\n- %s\n---\n\n", tag, model.ModelType)
-	if task := p.Metadata["task"]; task != "" {
+	if task := p.Metadata["task"]; task != "" && task != "custom" {
 		title += " for " + cell(task)
 	}
 	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen model.\n\n", title, p.describe())

@@ -77,3 +77,20 @@ func TestConversationsTrainAndExport(t *testing.T) {
 		}
 	}
 }
+
+func TestMergedT5EqualsItsAdapter(t *testing.T) {
+	dir := t.TempDir()
+	run, merged := filepath.Join(dir, "run"), filepath.Join(dir, "merged")
+	pairs := cmdtest.WriteFile(t, dir, "train.jsonl", strings.Repeat(`{"source": "a b", "target": "c"}`+"\n", 2))
+	cmdtest.MustRun(t, nil, "train", "--model", cmdtest.ModelDir, "--task", "pairs", "--data", dir, "--method", "lora",
+		"--target-modules", "all-linear", "--steps", "3", "--batch-size", "2", "--threads", "1", "--out", run)
+	cmdtest.MustRun(t, nil, "export", run, "--format", "merged", "--out", merged)
+	loss := func(args ...string) float64 {
+		out := cmdtest.MustRun(t, nil, append([]string{"score", "--data", pairs}, args...)...)
+		return cmdtest.JSONLines[struct{ Loss float64 }](t, out)[0].Loss
+	}
+	got, want, base := loss("--model", merged), loss(run), loss()
+	if !cmdtest.Near(got, want, 1e-4) || cmdtest.Near(base, want, 0.01) {
+		t.Errorf("got a loss of %v, want the adapter's %v and not the base model's %v", got, want, base)
+	}
+}
