@@ -37,6 +37,8 @@ type recipe struct {
 	// Rates holds the learning rate without a linear head, by optimizer and by method or "per-layer".
 	// Only the base recipe has it.
 	Rates map[string]map[string]float64
+	// DecoderRates overrides Rates for decoder-only models.
+	DecoderRates map[string]map[string]float64 `toml:"decoder-rates"`
 	// Family applies last. It has the same tables as Linear for each kind of backbone.
 	Family map[string]map[string]map[string]any
 }
@@ -153,8 +155,12 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 			s.InitFrom = "" // Per-layer prompts have only one initialization.
 		}
 	}
-	lr, ok := base.Rates[cmp.Or(s.Optimizer, optim.AdamW)][variant]
-	if ok && !explicit("lr") && !s.linearHead(tasks) && family[s.Method]["lr"] == nil {
+	optimizer := cmp.Or(s.Optimizer, optim.AdamW)
+	lr := base.Rates[optimizer][variant]
+	if s.Family == FamilyDecoder {
+		lr = cmp.Or(base.DecoderRates[optimizer][variant], lr)
+	}
+	if lr > 0 && !explicit("lr") && !s.linearHead(tasks) && family[s.Method]["lr"] == nil {
 		s.LR = lr
 	}
 	if !explicit("micro-batch") {

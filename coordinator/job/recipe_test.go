@@ -201,3 +201,20 @@ func TestGenerationRecipe(t *testing.T) {
 		}
 	}
 }
+
+func TestDecoderRecipe(t *testing.T) {
+	for _, c := range []struct{ method, explicit, want string }{
+		{"dpt", "", "all muon 0.1"},
+		{"dpt", "prompt-layers", " muon 0.03"},
+		{"dpt", "prompt-layers optimizer", "  0.01"},
+		{"lora", "", "  0.003"},
+	} {
+		s := job.DefaultSettings()
+		s.Recipe, s.Task, s.Method, s.Family = "fast", "pairs", c.method, job.FamilyDecoder
+		explicit := func(name string) bool { return slices.Contains(strings.Fields(c.explicit), name) }
+		err := errors.Join(s.ApplyRecipe(explicit), s.Validate())
+		if got := fmt.Sprintf("%s %s %v", s.PromptLayers, s.Optimizer, s.LR); err != nil || got != c.want {
+			t.Errorf("%+v: got %q (%v)", c, got, err)
+		}
+	}
+}
