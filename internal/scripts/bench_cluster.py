@@ -1,4 +1,4 @@
-"""Runs the scaling and preemption benchmarks of BENCHMARKS.md and appends to their result files.
+"""Runs the cluster benchmarks of BENCHMARKS.md and appends to their result files.
 
 Requires root, iproute2, internal/scripts/requirements.txt, and the programs and process.test in bin/.
 """
@@ -222,21 +222,34 @@ def measure_preemption(args, system, kills):
             "times": [round(r["time"] - records[WARMUP - 1]["time"], 2) for r in records[WARMUP:]]}
 
 
+def measure_speedup(superglue, workers):
+    """Trains T5-Small on WiC with the fast recipe and single-threaded local workers."""
+    with tempfile.TemporaryDirectory() as out:
+        subprocess.run([BIN / "dpt", "train", "--model=google-t5/t5-small", "--recipe=fast", "--task=wic",
+                        f"--data={superglue}", f"--steps={WARMUP + 20}", "--eval-every=-1", "--threads=1",
+                        f"--nodes={workers}", f"--out={out}"], check=True, capture_output=True)
+        records = [json.loads(line) for line in open(f"{out}/metrics.jsonl")]
+    return {"workers": workers, "digest": records[-1]["state_digest"][:16],
+            "steps_ms": [round(1000 * r["seconds"], 1) for r in records[WARMUP:]]}
+
+
 def measurements(args):
     for cell in args.cells:
         for fields in itertools.product(*(field.split(",") for field in cell.split(":"))):
             if args.benchmark == "scaling":
                 yield measure_scaling(args, int(fields[0]), float(fields[1]), int(fields[2]), fields[3])
+            elif args.benchmark == "speedup":
+                yield measure_speedup(fields[0], int(fields[1]))
             else:
                 yield measure_preemption(args, fields[0], int(fields[1]))
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("benchmark", choices=["scaling", "preemption"])
+    parser.add_argument("benchmark", choices=["scaling", "speedup", "preemption"])
     parser.add_argument("cells", nargs="+", help=(
-        "measure COMPUTE_MS:RTT_MS:WORKERS:direct|doubling|ring|ddp for scaling, or "
-        "dpt|torchrun|torchrun-fork:KILLS for preemption; each field may be a comma-separated list"))
+        "measure COMPUTE_MS:RTT_MS:WORKERS:auto|direct|doubling|ring|ddp for scaling, SUPERGLUE_DIR:WORKERS "
+        "for speedup, or dpt|torchrun|torchrun-fork:KILLS for preemption; each field may be a comma-separated list"))
     parser.add_argument("--mtu", type=int, default=1500, help="set the MTU, up to 9000")
     parser.add_argument("--tcp", default="cubic", help="set the congestion control algorithm")
     parser.add_argument("--loss", type=float, default=0, help="drop this share of the packets")

@@ -1,5 +1,6 @@
 """Renders the cluster benchmarks' tables in BENCHMARKS.md and their plots in docs/images."""
 
+import collections
 import json
 import pathlib
 import statistics
@@ -12,8 +13,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 RESULTS = ROOT / "docs/results/cluster"
 
 SCALING = {
-    "doubling": ("dpt, doubling (default)", {"color": "#0072b2", "marker": "o"}),
-    "ring": ("dpt, ring", {"color": "#009e73", "marker": "s"}),
+    "auto": ("dpt", {"color": "#0072b2", "marker": "o"}),
     "ddp": ("PyTorch DDP, Gloo", {"color": "#d55e00", "marker": "^"}),
     "simulation": ("dpt, simulated (no CPU cost)", {"color": "#777777", "linestyle": "--"}),
 }
@@ -33,40 +33,53 @@ def save(figure, name):
 
 
 def scaling():
-    def key(r):
-        return r.get("system", "simulation"), r["compute_ms"], r["rtt_ms"], r["workers"]
+    runs = collections.defaultdict(list)
+    for r in read("scaling") + read("simulation"):
+        network = "NAT" if r.get("nat") else f"{r['loss']:.0%} loss" if r.get("loss") else ""
+        runs[r.get("system", "simulation"), r["compute_ms"], r["rtt_ms"], r["workers"], network].append(r)
+    times = {k: [r.get("step_ms") or statistics.mean(r["steps_ms"]) for r in rs] for k, rs in runs.items()}
 
-    def efficiency(step, system, compute):
-        # One worker does no all-reduce, so its fastest run is the baseline for every network.
-        baseline = ("doubling" if system == "ring" else system, compute, 1)
-        return 100 * min(t for (s, c, _, n), t in times.items() if (s, c, n) == baseline) / step
+    def efficiency(key):
+        # One worker does no all-reduce, so it is the baseline for every network and algorithm.
+        baseline = key[0] if key[0] in SCALING else "auto", key[1], 1
+        alone = min(statistics.median(t) for (s, c, _, n, _), t in times.items() if (s, c, n) == baseline)
+        return 100 * alone / statistics.median(times[key])
 
-    def cell(step, system, compute):
-        return f"{step:,.0f} ({efficiency(step, system, compute):.0f}%)" if step else "not run"
+    def cell(*key):
+        t = times.get(key)
+        return f"{statistics.median(t):,.0f} ± {(max(t) - min(t)) / 2:.0f} ({efficiency(key):.0f}%)" if t else "not run"
 
-    runs = [r | {"step_ms": statistics.mean(r["steps_ms"])} for r in read("scaling")]
-    standard = {key(r): r for r in runs if (r["mtu"], r["tcp"], r["idle_restart"]) == (9000, "cubic", 1)}
-    times = {key(r): r["step_ms"] for r in [*standard.values(), *read("simulation")]}
-    sections.write_table("scaling", ["Delay, ms", "RTT, ms", "Workers", "Doubling", "Ring", "DDP", "Simulated", "CPU, ms"], [
-        [c, f"{rtt:g}", n, *(cell(times.get((s, c, rtt, n)), s, c) for s in SCALING), r["cpu_ms"]]
-        for (system, c, rtt, n), r in sorted(standard.items()) if system == "doubling"])
-    sections.write_table("tcp", ["MTU", "`tcp_slow_start_after_idle`", "Step, ms"], [
-        [r["mtu"], r["idle_restart"], cell(r["step_ms"], "doubling", 1000)]
-        for r in runs if key(r) == ("doubling", 1000, 80, 16)])
+    def cpu(*key):
+        return f"{statistics.median(r['cpu_ms'] for r in runs[key]):.0f}" if key in runs else "not run"
+
+    settings = sorted(k[1:] for k in times if k[0] == "auto")
+    sections.write_table("wan", ["Workers", "Network", "dpt", "DDP"], [
+        [s[2], s[3], cell("auto", *s), cell("ddp", *s)] for s in settings if s[1] == 80])
+    sections.write_table("lan", ["Workers", "dpt", "DDP", "CPU ms, dpt", "CPU ms, DDP"], [
+        [s[2], cell("auto", *s), cell("ddp", *s), cpu("auto", *s), cpu("ddp", *s)] for s in settings if s[1] < 1])
+    sections.write_table("algorithms", ["Workers", "RTT, ms", "Direct", "Doubling", "Ring"], [
+        [s[2], f"{s[1]:g}", cell("direct" if ("direct", *s) in times else "auto", *s), cell("doubling", *s),
+         cell("ring", *s)] for s in sorted(k[1:] for k in times if k[0] == "doubling")])
+    alone = statistics.median(statistics.mean(r["steps_ms"]) for r in read("speedup") if r["workers"] == 1)
+    rows = []
+    for n in sorted({r["workers"] for r in read("speedup")}):
+        t = sorted(statistics.mean(r["steps_ms"]) for r in read("speedup") if r["workers"] == n)
+        rows.append([n, ", ".join(f"{x:.0f}" for x in t), f"{alone / statistics.median(t):.2f}"])
+    sections.write_table("speedup", ["Workers", "Step of each run, ms", "Speedup of the median"], rows)
 
     figure, axes = plt.subplots(1, 2, figsize=(9, 3.7), sharey=True, layout="constrained")
     panels = [(75, 0.2, "75 ms steps, LAN (limited by the two cores)"), (1000, 80, "1 s steps, 80 ms round trip")]
     for ax, (compute, rtt, title) in zip(axes, panels):
         for system, (label, style) in SCALING.items():
-            points = sorted((k[3], efficiency(t, system, compute))
-                            for k, t in times.items() if k[:3] == (system, compute, rtt))
+            points = sorted((k[3], efficiency(k)) for k in times
+                            if k[:3] == (system, compute, rtt) and k[3] <= 16 and not k[4])
             ax.plot(*zip(*points), label=label, **style)
         ax.set_xscale("log", base=2)
         ax.xaxis.set_major_formatter("{x:g}")
         ax.set(title=title, xlabel="Workers", ylim=(0, 105))
     axes[0].set_ylabel("Weak-scaling efficiency, %")
     axes[0].legend(frameon=False, loc="lower left")
-    figure.supxlabel("A fixed delay replaces the T5 pass. All processes share two cores. Emulated network, MTU 9000.",
+    figure.supxlabel("A fixed delay replaces the T5 pass. All processes share two cores. Emulated network, MTU 1500.",
                      fontsize=9)
     save(figure, "scaling")
 
@@ -88,8 +101,8 @@ def preemption():
     ax.set(xlabel="Time, s", ylabel="Cumulative time lost, s")
     ax.legend(loc="upper left", framealpha=1)
     save(figure, "preemption")
-    sections.write_table("preemption",
-                ["System", "Undisturbed, s", "With kills, s", "Lost per kill, s", "Goodput", "Identical result"], rows)
+    header = ["System", "Undisturbed, s", "With kills, s", "Lost per kill, s", "Goodput", "Identical result"]
+    sections.write_table("preemption", header, rows)
 
 
 plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "axes.spines.top": False,

@@ -19,7 +19,7 @@ var scalingFile = flag.String("scaling", "", "write the simulated scaling curves
 func TestWeakScaling(t *testing.T) {
 	const compute, rtt, hops = time.Second, 80 * time.Millisecond, 2
 	want := (compute + hops*rtt/2).Seconds()
-	if got := simulatedStepSeconds(t, 1<<hops, compute, rtt); got < 0.98*want || got > 1.02*want {
+	if got := simulatedStepSeconds(t, 8, compute, rtt); got < 0.98*want || got > 1.02*want {
 		t.Errorf("got %.3f s per step, want %.3f s within 2%%", got, want)
 	}
 }
