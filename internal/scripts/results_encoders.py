@@ -11,6 +11,7 @@ one thread. Its CPU time covers loading and training, and excludes the test spli
 
 import collections
 import csv
+import functools
 import json
 import os
 import pathlib
@@ -18,6 +19,7 @@ import random
 import shutil
 import subprocess
 import sys
+import urllib.request
 
 import sections
 
@@ -118,6 +120,53 @@ def compare(name):
     return {"model": model, "rows": len(lines(root / "train.jsonl")), "dpt": ours, "python": theirs}
 
 
+def serving():
+    """Classifies Banking77's test texts in requests of 32, and returns texts per CPU second of three rounds."""
+    import huggingface_hub
+    import numpy
+    import onnxruntime
+    import psutil
+    import tokenizers
+
+    import bench_inference
+
+    out, _ = train("serving", prepare("few-1"))
+    texts = [text for text, _ in read("banking77")[1]]
+    random.Random(1).shuffle(texts)
+    requests = [texts[i:i + 32] for i in range(0, 960, 32)]
+    model = functools.partial(huggingface_hub.hf_hub_download, "Xenova/all-MiniLM-L6-v2")
+    tokenizer, options = tokenizers.Tokenizer.from_file(model("tokenizer.json")), onnxruntime.SessionOptions()
+    tokenizer.enable_padding()
+    options.intra_op_num_threads = 1
+    session = onnxruntime.InferenceSession(model("onnx/model.onnx"), options)
+
+    def onnx(batch):
+        encoded = tokenizer.encode_batch(batch)
+        fields = {"input_ids": "ids", "attention_mask": "attention_mask", "token_type_ids": "type_ids"}
+        session.run(None, {name: numpy.array([getattr(e, f) for e in encoded]) for name, f in fields.items()})
+
+    def post(batch):
+        body = json.dumps({"adapter": "serving", "inputs": batch}).encode()
+        urllib.request.urlopen(url + "v1/classify", body).read()
+
+    def rate(process, classify, batches):
+        before = sum(process.cpu_times()[:2])
+        for batch in batches:
+            classify(batch)
+        return round(960 / (sum(process.cpu_times()[:2]) - before))
+
+    ordered = sorted(texts[:960], key=lambda text: len(tokenizer.encode(text)))
+    with bench_inference.serve(DPT, out, "--threads", "1") as (url, server):
+        systems = {
+            "`dpt serve`, including HTTP and the head": (psutil.Process(server.pid), post, requests),
+            "ONNX Runtime, the same requests": (psutil.Process(), onnx, requests),
+            "ONNX Runtime, all texts sorted by length": (
+                psutil.Process(), onnx, [ordered[i:i + 32] for i in range(0, 960, 32)]),
+        }
+        rounds = [{name: rate(*system) for name, system in systems.items()} for _ in range(3)]
+    return {name: [r[name] for r in rounds] for name in systems}
+
+
 def render():
     done, page = {p.stem: json.loads(p.read_text()) for p in RESULTS.glob("*.json")}, ROOT / "docs/results.md"
     rows = []
@@ -132,6 +181,8 @@ def render():
              *(f"{e['accuracy']:.1f}, {e['loss']:.3f}" for e in (r["validation"][0], r["validation"][-1])),
              f"{r['cpu_seconds'] / 60:.1f}"] for r in (done[name] for name in SEARCH if name in done)]
     sections.write_table("encoder-search", ["Flags", "Fitted head", "Last step", "CPU minutes"], rows, page)
+    rows = [[name, ", ".join(map(str, rates))] for name, rates in done["serving"].items()]
+    sections.write_table("encoder-serving", ["System", "Texts per CPU second, three rounds"], rows, page)
 
 
 if __name__ == "__main__":
@@ -141,6 +192,6 @@ if __name__ == "__main__":
     RESULTS.mkdir(exist_ok=True)
     for experiment in sys.argv[4:]:
         result = train(experiment, prepare("banking77"), SEARCH[experiment])[1] if experiment in SEARCH \
-            else compare(experiment)
+            else serving() if experiment == "serving" else compare(experiment)
         (RESULTS / f"{experiment}.json").write_text(json.dumps(result, indent=1) + "\n")
     render()

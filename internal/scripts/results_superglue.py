@@ -70,6 +70,11 @@ def minutes(run):
     return run["cpu_seconds"] / 60
 
 
+def share(run):
+    """Returns the run's steps as a percentage of the paper's 100 epochs."""
+    return run["steps"] / run["steps_per_epoch"]
+
+
 def average(system, task, value):
     runs = load(f"{system}-{task}-*")
     return mean(map(value, runs)) if runs else None
@@ -100,6 +105,7 @@ def scores():
         row("Ours: `paper`, DPT, final", ours("paper", final)),
         row("Ours: `fast`, best", ours("fast", best)),
         row("Ours: `fast`, final", ours("fast", final)),
+        ["Steps of `fast`, % of the paper's", *(f"{v:.2g}" for v in ours("fast", share)), ""],
         row("CPU minutes of `paper`, DPT", ours("paper", minutes)),
         row("CPU minutes of `fast`", ours("fast", minutes)),
         seeds("Seeds of `paper`, DPT", "paper"),
@@ -110,7 +116,8 @@ def scores():
 def summary():
     """Selects the rows of the score table that the README shows."""
     header, rows = scores()
-    shown = ("Majority class", "Untuned model", "Paper: DPT", "Ours: `fast`, best", "Ours: `fast`, final")
+    shown = ("Majority class", "Untuned model", "Paper: DPT", "Ours: `fast`, best", "Ours: `fast`, final",
+             "Steps of `fast`, % of the paper's", "CPU minutes of `fast`")
     return header, [row for row in rows if row[0] in shown]
 
 
@@ -137,7 +144,7 @@ def wsc():
 def runs():
     return ["Flags", "Untuned", "Best", "Final", "Steps", "Share of the paper's steps", "CPU minutes"], [
         [f"`{r['flags']}`", *cells([untuned(r), best(r), final(r)]), r["steps"],
-         f"{r['steps'] / r['steps_per_epoch']:.3g}%", *cells([minutes(r)])]
+         f"{share(r):.3g}%", *cells([minutes(r)])]
         for r in load("*")
     ]
 
