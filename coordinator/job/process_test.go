@@ -146,7 +146,8 @@ func TestReportRevealsNoUnseenLabel(t *testing.T) {
 	testutil.WriteFile(t, filepath.Join(data, "val.csv"), []byte("x,y\n3,a\n4,hunter2\n"))
 	c, _ := pipeProcesses(io.Discard)
 	j := must(c.Load(t.Context(), "id", "name", request(t, func(s *job.Settings) {
-		d := dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y", Labels: []dataset.Label{{Data: "a"}, {Data: "b"}}}
+		d := dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y"}
+		d.Labels = []dataset.Label{{Data: "a"}, {Data: "b"}}
 		s.Task, s.TaskConfigs, s.Data, s.Shots, s.EvalEvery = "t", []dataset.TaskConfig{d}, data, 0, 1
 	})))
 	for _, samples := range []bool{false, true} {
