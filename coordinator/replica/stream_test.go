@@ -33,7 +33,7 @@ func TestInvalidHandshake(t *testing.T) {
 	replicatest.AwaitLeadership(t, n)
 	for name, say := range map[string]struct{ sent, helloResponse string }{
 		"web":     {"GET / HTTP/1.1\r\n\r\n", ""},
-		"newer":   {"dptraft\x09", "the peer uses protocol 9"},
+		"newer":   {"dptraft\x7f", "the peer uses protocol 127"},
 		"garbage": {replica.Handshake + strings.Repeat("\xff", 4096), ""},
 	} {
 		c, err := net.Dial("tcp", addr)

@@ -53,7 +53,7 @@ func TestLargeBatchStaysInTheProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := j.Plan(t.Context(), 1); err == nil || !strings.Contains(redact.Message(err), "lower batch-size") {
+	if _, err := j.Plan(t.Context(), 1); err == nil || !strings.Contains(redact.Message(err), "lower --batch-size") {
 		t.Errorf("got %v, want a batch that is too large", err)
 	}
 }
