@@ -252,7 +252,8 @@ def disfl_peft():
     start = time.process_time()
     for step in lines(ours / "metrics.jsonl"):
         optimizer.zero_grad()
-        rows = [splits["train"][int(e["id"])] for e in examples if e["step"] == step["step"]]
+        rows = [splits["train"][int(e["id"].rpartition(":")[2]) - 1]
+                for e in examples if e["step"] == step["step"]]
         seq2seq_loss(model, tokenizer, rows).backward()
         torch.nn.utils.clip_grad_norm_(params, 1)
         optimizer.param_groups[0]["lr"] = step["lr"]
