@@ -16,8 +16,11 @@ import (
 // queueSize limits the plans and evaluation chunks queued for a generation.
 const queueSize = 64
 
-// errUnreportable wraps errors that end a generation without a Failure message, because the session
-// itself has failed.
+// outboxSize limits the messages that a generation has yet to send.
+const outboxSize = 4
+
+// errUnreportable ends a generation without a Failure message, because the session itself has
+// failed.
 var errUnreportable = errors.New("cannot reach the coordinator")
 
 // generation is this worker's membership in one ring. It runs on its own goroutine until it fails
@@ -35,6 +38,8 @@ type generation struct {
 
 	state  []byte                           // The initial state, if it is inline; released by run.
 	queue  chan *coordpb.CoordinatorMessage // Plans and evaluation requests.
+	outbox chan *coordpb.WorkerMessage      // Messages for the coordinator; see startSending.
+	sent   chan struct{}                    // Closed when sending has stopped.
 	cancel context.CancelFunc               // Stops the generation; set by start.
 	done   chan struct{}                    // Closed when the generation has ended.
 
@@ -53,6 +58,8 @@ func newGeneration(s *session, t *trainer, m *coordpb.StartGeneration) *generati
 		resume:    m.ResumeStep,
 		state:     m.State,
 		queue:     make(chan *coordpb.CoordinatorMessage, queueSize),
+		outbox:    make(chan *coordpb.WorkerMessage, outboxSize),
+		sent:      make(chan struct{}),
 		done:      make(chan struct{}),
 	}
 	if m.StateSize > 0 {
@@ -132,9 +139,11 @@ func (g *generation) run(stopped context.Context) {
 
 	err := g.fetchState(ctx)
 	if err == nil {
+		flush := g.startSending()
 		err = g.serve(ctx, stepIO{
 			ring: awaitRing, progress: g.sendProgress, fitProgress: g.sendFitProgress, blobs: g.session.blobs,
 		})
+		flush()
 	}
 	if ctx.Err() != nil {
 		err = context.Cause(ctx) // Report why the join failed rather than the resulting cancellation.
@@ -215,11 +224,28 @@ func (g *generation) takeChunks(m *coordpb.CoordinatorMessage) (
 	}
 }
 
+// startSending sends the outbox in the background until flush is called or the session fails. On a
+// WAN, a report with the trainer state takes several round trips, which would otherwise delay this
+// worker's next step, and so everyone's.
+func (g *generation) startSending() (flush func()) {
+	go func() {
+		defer close(g.sent)
+		for m := range g.outbox {
+			if g.session.send(m) != nil {
+				return // The reader reports stream errors.
+			}
+		}
+	}()
+	return func() { close(g.outbox); <-g.sent }
+}
+
 func (g *generation) send(m *coordpb.WorkerMessage) error {
-	if err := g.session.send(m); err != nil {
-		return fmt.Errorf("%w: %w", errUnreportable, err)
+	select {
+	case g.outbox <- m:
+		return nil
+	case <-g.sent:
+		return errUnreportable
 	}
-	return nil
 }
 
 // sendProgress reports how many micro-batches are done and how many are in progress.
