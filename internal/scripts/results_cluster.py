@@ -57,9 +57,9 @@ def scaling():
         [s[2], s[3], cell("auto", *s), cell("ddp", *s)] for s in settings if s[1] == 80])
     sections.write_table("lan", ["Workers", "dpt", "DDP", "CPU ms, dpt", "CPU ms, DDP"], [
         [s[2], cell("auto", *s), cell("ddp", *s), cpu("auto", *s), cpu("ddp", *s)] for s in settings if s[1] < 1])
-    sections.write_table("algorithms", ["Workers", "RTT, ms", "Direct", "Doubling", "Ring"], [
-        [s[2], f"{s[1]:g}", cell("direct" if ("direct", *s) in times else "auto", *s), cell("doubling", *s),
-         cell("ring", *s)] for s in sorted(k[1:] for k in times if k[0] == "doubling")])
+    sections.write_table("algorithms", ["Workers", "RTT, ms", "Direct", "Doubling"], [
+        [s[2], f"{s[1]:g}", cell("auto", *s), cell("doubling", *s)]
+        for s in sorted(k[1:] for k in times if k[0] == "doubling")])
     alone = statistics.median(statistics.mean(r["steps_ms"]) for r in read("speedup") if r["workers"] == 1)
     rows = []
     for n in sorted({r["workers"] for r in read("speedup")}):

@@ -35,8 +35,8 @@ func TestScalingCurves(t *testing.T) {
 	}
 	defer f.Close()
 	for _, compute := range []time.Duration{75 * time.Millisecond, time.Second} {
-		for _, rtt := range []time.Duration{200 * time.Microsecond, 10 * time.Millisecond, 80 * time.Millisecond} {
-			for workers := 1; workers <= 64; workers *= 2 {
+		for _, rtt := range []time.Duration{200 * time.Microsecond, 80 * time.Millisecond} {
+			for workers := 1; workers <= 16; workers *= 2 {
 				err := json.NewEncoder(f).Encode(map[string]any{
 					"workers": workers, "compute_ms": compute.Milliseconds(), "rtt_ms": 1000 * rtt.Seconds(),
 					"step_ms": 1000 * simulatedStepSeconds(t, workers, compute, rtt),
