@@ -130,8 +130,8 @@ func TestTokenLifecycle(t *testing.T) {
 		t.Errorf("renewal after the token has expired: %v", err)
 	}
 	// A certificate does not revive a different token.
-	stranger := j.dial(j.mustJoin(other).ForPeer(auth.Replica).ClientCredentials("", false))
-	_, err = coordpb.NewTokensClient(stranger).Join(t.Context(), &coordpb.JoinRequest{Token: token})
+	foreign := j.dial(j.mustJoin(other).ForPeer(auth.Replica).ClientCredentials("", false))
+	_, err = coordpb.NewTokensClient(foreign).Join(t.Context(), &coordpb.JoinRequest{Token: token})
 	if err == nil || !strings.Contains(err.Error(), "expired") {
 		t.Errorf("expired token with another token's certificate: got %v", err)
 	}
