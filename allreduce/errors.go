@@ -3,14 +3,43 @@ package allreduce
 import (
 	"errors"
 	"fmt"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 )
 
 // ErrClosed indicates that the local node or ring was closed, either by Close or by joining a later
 // generation.
 var ErrClosed = errors.New("closed")
 
-// ErrLeft indicates that a peer closed its ring gracefully while it was still needed.
+// ErrLeft indicates that a member closed its ring or canceled its call while it was still needed.
+// The errors of the members that abort as a result match it too.
 var ErrLeft = errors.New("the peer left the ring")
+
+// remoteError is a failure that another member reported.
+type remoteError struct {
+	reason string
+	left   bool // left is set if the root cause is ErrLeft.
+}
+
+func (e remoteError) Error() string        { return e.reason }
+func (e remoteError) Is(target error) bool { return e.left && target == ErrLeft }
+
+// status returns e as the status of a stream. Only a departure has a detail.
+func (e remoteError) status() error {
+	s := status.New(codes.Aborted, e.reason)
+	if e.left {
+		s, _ = s.WithDetails(new(emptypb.Empty)) // It fails only for the code OK.
+	}
+	return s.Err()
+}
+
+// abortOf is the inverse of [remoteError.status].
+func abortOf(err error) remoteError {
+	s := status.Convert(err)
+	return remoteError{s.Message(), len(s.Details()) > 0}
+}
 
 // Action is the operation on a peer during which an error occurred.
 type Action string

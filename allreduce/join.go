@@ -188,8 +188,7 @@ func (r *Ring) connect(ctx context.Context, o *outLink) error {
 			r.node.log.Debug("all-reduce peer is not ready; retrying",
 				"job", r.job, "generation", r.generation, "in", delay, "reason", peer)
 		case codes.Aborted:
-			peer.Aborted = true
-			peer.Err = errors.New(status.Convert(err).Message())
+			peer.Err, peer.Aborted = abortOf(err), true
 			return peer
 		default:
 			if ctx.Err() == nil {

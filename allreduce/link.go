@@ -106,7 +106,7 @@ func (r *Ring) claimLink(h hello) (*inLink, error) {
 	defer r.mu.Unlock()
 	switch {
 	case r.err != nil:
-		return nil, status.Error(codes.Aborted, r.reasonFor(r.err))
+		return nil, r.abortFor(r.err).status()
 	case h.size != len(r.members):
 		return nil, status.Errorf(codes.FailedPrecondition, "generation %d has %d members at the receiver and %d "+
 			"at the sender",
@@ -147,7 +147,7 @@ func (r *Ring) serve(i *inLink, stream grpc.ServerStream) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.err != nil && !r.graceful {
-		return status.Error(codes.Aborted, r.reasonFor(r.err))
+		return r.abortFor(r.err).status()
 	}
 	return nil
 }
@@ -163,7 +163,7 @@ func (r *Ring) watch(o *outLink) {
 	case err == io.EOF:
 		peer.Err = ErrLeft
 	case status.Code(err) == codes.Aborted:
-		peer.Err, peer.Aborted = errors.New(status.Convert(err).Message()), true
+		peer.Err, peer.Aborted = abortOf(err), true
 	default:
 		peer.Err = plainError(err)
 	}

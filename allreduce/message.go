@@ -14,7 +14,7 @@ import (
 //	 0  magic "dpr" and format version 2
 //	 4  kind: 1 reduce, 2 gather, 3 abort
 //	 5  reserved, zero
-//	 6  hop, uint16
+//	 6  hop, uint16; in an abort, 1 if a member left and otherwise 0
 //	 8  job tag, uint64: a prefix of the SHA-256 of the job ID
 //	16  generation, uint64
 //	24  step, uint64
@@ -35,6 +35,8 @@ const (
 
 	// maxReason bounds the reason in an abort, in bytes.
 	maxReason = 512
+	// abortLeft is the hop of an abort whose cause is ErrLeft.
+	abortLeft = 1
 	// maxHops is the limit on hops per phase, whose index has 16 bits.
 	maxHops = 1<<16 - 1
 	// maxMembers is the largest ring whose schedule fits maxHops.

@@ -261,7 +261,7 @@ func (r *Ring) handle(i *inLink, m message) error {
 			"job", r.job, "generation", r.generation, "message_generation", m.generation)
 		return nil
 	case m.kind == kindAbort:
-		peer := r.peerError(i.rank, Receiving, errors.New(m.reason()))
+		peer := r.peerError(i.rank, Receiving, remoteError{m.reason(), m.hop == abortLeft})
 		peer.Aborted = true
 		return peer
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/internal/dial"
@@ -133,26 +134,24 @@ func (r *Ring) run() {
 
 // abortMessage encodes the message that notifies peers of a failure.
 func (r *Ring) abortMessage(err error) []byte {
-	reason := r.reasonFor(err)
-	b := appendHeader(make([]byte, 0, headerSize+len(reason)), header{
-		kind:       kindAbort,
-		job:        r.tag,
-		generation: r.generation,
-		from:       r.rank,
-		count:      len(reason),
-	})
-	b = append(b, reason...)
+	e := r.abortFor(err)
+	h := header{kind: kindAbort, job: r.tag, generation: r.generation, from: r.rank, count: len(e.reason)}
+	if e.left {
+		h.hop = abortLeft
+	}
+	b := append(appendHeader(make([]byte, 0, headerSize+len(e.reason)), h), e.reason...)
 	seal(b)
 	return b
 }
 
-// reasonFor returns the abort reason to send for err. A peer's abort is forwarded unchanged to
-// preserve the root cause.
-func (r *Ring) reasonFor(err error) string {
+// abortFor returns what peers are told about err. A peer's abort is forwarded unchanged to preserve
+// the root cause.
+func (r *Ring) abortFor(err error) remoteError {
+	left := errors.Is(err, ErrLeft) || errors.Is(err, ErrClosed) || errors.Is(err, context.Canceled)
 	if peer, ok := errors.AsType[*PeerError](err); ok && peer.Aborted {
-		return clipReason(peer.Err.Error())
+		return remoteError{clipReason(peer.Err.Error()), left}
 	}
-	return clipReason(fmt.Sprintf("rank %d (%s): %v", r.rank, r.members[r.rank].ID, err))
+	return remoteError{clipReason(fmt.Sprintf("rank %d (%s): %v", r.rank, r.members[r.rank].ID, err)), left}
 }
 
 // peerError wraps err with the peer's identity and the current position in the schedule.
@@ -192,5 +191,5 @@ func plainError(err error) error {
 	if !ok {
 		return err
 	}
-	return fmt.Errorf("%s (%v)", dial.Reason(err), s.Code())
+	return remoteError{fmt.Sprintf("%s (%v)", dial.Reason(err), s.Code()), s.Code() == codes.Canceled}
 }

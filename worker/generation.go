@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/dptune/dpt/allreduce"
@@ -289,7 +288,7 @@ func (g *generation) reportFailure(err error) {
 		// Neither a neighbor nor the data is at fault, so this worker is.
 		defer g.session.abort(&localError{err})
 	}
-	if peer != nil && strings.Contains(f.Error, context.Canceled.Error()) { // The cause arrives as text.
+	if errors.Is(err, allreduce.ErrLeft) {
 		g.session.Logger.Info("generation ended because a worker left it",
 			"generation", uint64(g.number), "step", f.Step)
 	} else {
