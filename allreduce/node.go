@@ -110,7 +110,7 @@ func NewNode(config Config) (*Node, error) {
 		return nil, errors.New("all-reduce node: want a listener or a registrar, and not both")
 	}
 	setDefault(&config.MaxMessageBytes, 16<<20)
-	setDefault(&config.maxDirect, 32)
+	setDefault(&config.maxDirect, connlimit.MaxMesh)
 	setDefault(&config.maxShort, math.MaxInt)
 	setDefault(&config.maxPending, 64)
 	setDefault(&config.pendingTimeout, 30*time.Second)

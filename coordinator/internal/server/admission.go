@@ -20,13 +20,11 @@ const (
 	maxSessions = 8192
 	// maxTunnels limits the ends of relayed all-reduce connections.
 	maxTunnels = 8192
-	// maxMesh is the most workers that all connect to each other by default.
-	maxMesh = 32
 )
 
 // limitPending bounds the resources that unauthenticated connections can consume.
 func limitPending(l net.Listener, nodes int, logger *slog.Logger) *connlimit.Listener {
-	mesh := min(nodes, maxMesh)
+	mesh := min(nodes, connlimit.MaxMesh)
 	return connlimit.Listen(l, connlimit.Options{
 		MaxPending:       max(maxPending, 2*nodes, mesh*mesh),
 		HandshakeTimeout: handshakeTimeout,
