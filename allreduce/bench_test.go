@@ -143,7 +143,7 @@ func cpuTime() time.Duration {
 func BenchmarkAllReduceProcesses(b *testing.B) {
 	ctx := context.Background()
 	node := newTestNode(b, nil)
-	members := []Member{{"0", node.Addr()}}
+	members := []Member{{ID: "0", Addr: node.Addr()}}
 	var inputs []*json.Encoder
 	var outputs []*bufio.Scanner
 	for rank := 1; rank < benchSize; rank++ {
@@ -172,7 +172,7 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 		if !lines.Scan() {
 			b.Fatalf("a member's process printed no address: %v", lines.Err())
 		}
-		members = append(members, Member{fmt.Sprint(rank), lines.Text()})
+		members = append(members, Member{ID: fmt.Sprint(rank), Addr: lines.Text()})
 		inputs, outputs = append(inputs, json.NewEncoder(stdin)), append(outputs, lines)
 	}
 	for _, in := range inputs {

@@ -293,7 +293,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 	addr := lis.Addr().String()
 	lis.Close()
 	first := newTestNode(t, nil)
-	members := []Member{{"a", first.Addr()}, {"b", addr}}
+	members := []Member{{ID: "a", Addr: first.Addr()}, {ID: "b", Addr: addr}}
 
 	short, cancel := context.WithCancel(ctx)
 	failed := make(chan error)
@@ -340,13 +340,15 @@ func TestAddressThatIsNotReached(t *testing.T) {
 	gone.Close()
 	a := newTestNode(t, func(c *Config) { c.reachTimeout = time.Millisecond })
 	b := newTestNode(t, nil)
-	if err := a.Reach(ctx, b.Addr()); err != nil {
+	if err := a.Reach(ctx, Member{Addr: b.Addr()}); err != nil {
 		t.Errorf("reachable node: %v", err)
 	}
-	if err := a.Reach(ctx, gone.Addr().String()); err == nil || !strings.Contains(err.Error(), "refused") {
+	if err := a.Reach(ctx, Member{Addr: gone.Addr().String()}); err == nil ||
+		!strings.Contains(err.Error(), "refused") {
 		t.Errorf("closed port: got %v, want connection refused", err)
 	}
-	_, err = a.Join(ctx, testJob, 1, 0, []Member{{"a", a.Addr()}, {"b", gone.Addr().String()}}, AlgorithmAuto)
+	members := []Member{{ID: "a", Addr: a.Addr()}, {ID: "b", Addr: gone.Addr().String()}}
+	_, err = a.Join(ctx, testJob, 1, 0, members, AlgorithmAuto)
 	if peer := peerErrorOf(t, err); peer.ID != "b" || peer.Action != Joining || peer.Aborted ||
 		!strings.Contains(err.Error(), "not reached within") {
 		t.Errorf("got %v, want an error reporting b as unreachable", err)

@@ -52,7 +52,8 @@ func newFakePeer(t testing.TB, victim *Node) *fakePeer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &fakePeer{t: t, members: []Member{{"victim", victim.Addr()}, {"fake", lis.Addr().String()}}}
+	members := []Member{{ID: "victim", Addr: victim.Addr()}, {ID: "fake", Addr: lis.Addr().String()}}
+	p := &fakePeer{t: t, members: members}
 	server := grpc.NewServer(grpc.WaitForHandlers(true))
 	server.RegisterService(&serviceDesc, p)
 	served := make(chan struct{})

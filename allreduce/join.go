@@ -12,8 +12,6 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-
-	"github.com/dptune/dpt/internal/dial"
 )
 
 // The delay between attempts to reach a peer doubles from retryFirst up to retryMax.
@@ -153,7 +151,7 @@ func (r *Ring) firstError(err error) error {
 
 // connect opens the stream to a peer, retrying while it is unavailable.
 func (r *Ring) connect(ctx context.Context, o *outLink) error {
-	conn, err := dial.Client(r.members[o.rank].Addr, r.node.dial, dialOptions(r.node.config)...)
+	conn, err := r.node.client(r.members[o.rank])
 	if err != nil {
 		return r.peerError(o.rank, Joining, err)
 	}

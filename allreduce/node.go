@@ -33,9 +33,9 @@ type Config struct {
 	ServerOptions []grpc.ServerOption
 	// Dial connects to a peer. The default tries each of its TCP addresses in turn.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Relay, if set, connects to a peer that Dial cannot reach, such as one behind NAT. The peer must
-	// pass its end of the connection to [Node.Serve].
-	Relay func(ctx context.Context, addr string) (net.Conn, error)
+	// Relay, if set, connects to a peer that Dial cannot reach, such as one behind NAT, by its ID. The
+	// peer must pass its end of the connection to [Node.Serve].
+	Relay func(ctx context.Context, id string) (net.Conn, error)
 	// DialOptions apply to peer connections, which are unencrypted unless credentials are given.
 	DialOptions []grpc.DialOption
 	// Refusal, if set, returns and clears the permanent error of the latest connection to addr,

@@ -5,17 +5,15 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/dptune/dpt/internal/dial"
 )
 
 // reachMethod is deliberately not implemented: an Unimplemented status proves that the node is
 // reachable.
 const reachMethod = "/" + serviceName + "/Reach"
 
-// Reach checks that the node at addr (HOST:PORT) accepts a connection made the same way as in Join.
-func (n *Node) Reach(ctx context.Context, addr string) error {
-	conn, err := dial.Client(addr, n.dial, dialOptions(n.config)...)
+// Reach checks that a peer accepts a connection made the same way as in Join.
+func (n *Node) Reach(ctx context.Context, peer Member) error {
+	conn, err := n.client(peer)
 	if err != nil {
 		return err
 	}
@@ -28,7 +26,7 @@ func (n *Node) Reach(ctx context.Context, addr string) error {
 		return nil
 	}
 	if n.config.Refusal != nil {
-		if refused := n.config.Refusal(addr); refused != nil {
+		if refused := n.config.Refusal(peer.Addr); refused != nil {
 			return refused
 		}
 	}

@@ -29,7 +29,8 @@ func TestJoinEndsAtARefusal(t *testing.T) {
 			return refused
 		}
 	})
-	_, err = node.Join(context.Background(), testJob, 1, 0, []Member{{"a", node.Addr()}, {"b", unused}}, AlgorithmAuto)
+	members := []Member{{ID: "a", Addr: node.Addr()}, {ID: "b", Addr: unused}}
+	_, err = node.Join(context.Background(), testJob, 1, 0, members, AlgorithmAuto)
 	if peer := peerErrorOf(t, err); peer.Rank != 1 || peer.ID != "b" || peer.Action != Joining ||
 		!errors.Is(err, refused) {
 		t.Errorf("join: %v, want a PeerError about b with the refusal", err)

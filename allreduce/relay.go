@@ -5,6 +5,10 @@ import (
 	"fmt"
 	"net"
 	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/dptune/dpt/internal/dial"
 )
 
 const (
@@ -15,10 +19,21 @@ const (
 	relayMemory = 10 * time.Minute
 )
 
+// client returns an unconnected gRPC client for a peer.
+func (n *Node) client(peer Member) (*grpc.ClientConn, error) {
+	connect := func(ctx context.Context, _ string) (net.Conn, error) { return n.dial(ctx, peer) }
+	return dial.Client(peer.Addr, connect, dialOptions(n.config)...)
+}
+
 // dial connects to a peer directly or, if that fails, through Config.Relay.
-func (n *Node) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (n *Node) dial(ctx context.Context, peer Member) (net.Conn, error) {
+	addr := peer.Addr
 	if n.config.Relay == nil {
 		return n.config.Dial(ctx, addr)
+	}
+	if peer.Relayed {
+		conn, err := n.config.Relay(ctx, peer.ID)
+		return conn, plainError(err)
 	}
 	direct, known := n.directFailure(addr), true
 	if direct == nil {
@@ -30,7 +45,7 @@ func (n *Node) dial(ctx context.Context, addr string) (net.Conn, error) {
 		}
 		direct, known = err, false
 	}
-	conn, err := n.config.Relay(ctx, addr)
+	conn, err := n.config.Relay(ctx, peer.ID)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {

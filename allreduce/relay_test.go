@@ -21,9 +21,9 @@ func TestRelay(t *testing.T) {
 			dialed.Add(1)
 			return nil, errors.New("no route")
 		}
-		config.Relay = func(_ context.Context, addr string) (net.Conn, error) {
-			for _, n := range c.nodes {
-				if n.Addr() == addr {
+		config.Relay = func(_ context.Context, id string) (net.Conn, error) {
+			for i, n := range c.nodes {
+				if c.members[i].ID == id {
 					near, far := net.Pipe()
 					n.Serve(far)
 					return near, nil
@@ -42,7 +42,8 @@ func TestRelay(t *testing.T) {
 		}
 	}
 	const want = "no route; through the relay: no such peer"
-	if err := c.nodes[0].Reach(ctx, "gone:1"); err == nil || !strings.Contains(err.Error(), want) {
+	if err := c.nodes[0].Reach(ctx, Member{ID: "gone", Addr: "gone:1"}); err == nil ||
+		!strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 }

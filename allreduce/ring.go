@@ -16,6 +16,9 @@ import (
 type Member struct {
 	ID   string
 	Addr string // Addr is the HOST:PORT of the member's node.
+	// Relayed makes peers use Config.Relay without trying Addr. Set it if Addr may lead to another
+	// node, as when two private networks use the same address.
+	Relayed bool
 }
 
 // Ring is one rank's view of a generation, created by Node.Join. After AllReduce returns an error,
@@ -188,7 +191,7 @@ func (r *Ring) repeatLocked(earlier *PeerError) *PeerError {
 // plainError formats a gRPC status without gRPC's prefixes.
 func plainError(err error) error {
 	s, ok := status.FromError(err)
-	if !ok {
+	if err == nil || !ok {
 		return err
 	}
 	return remoteError{fmt.Sprintf("%s (%v)", dial.Reason(err), s.Code()), s.Code() == codes.Canceled}

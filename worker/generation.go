@@ -65,9 +65,13 @@ func newGeneration(s *session, t *trainer, m *coordpb.StartGeneration) *generati
 		g.stateBlob = ids.Blob{Digest: ids.Digest(m.StateDigest), Size: m.StateSize}
 	}
 	for _, p := range m.Members {
-		g.members = append(g.members, allreduce.Member{ID: p.Id, Addr: p.RingAddr})
+		g.members = append(g.members, memberOf(p))
 	}
 	return g
+}
+
+func memberOf(m *coordpb.Member) allreduce.Member {
+	return allreduce.Member{ID: m.GetId(), Addr: m.GetRingAddr(), Relayed: m.GetRelayed()}
 }
 
 // start runs the generation in the background. It first waits for the canceled previous generation

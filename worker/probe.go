@@ -24,8 +24,8 @@ func (s *session) probe(ctx context.Context, m *coordpb.Probe) {
 		defer s.probing.Add(-1)
 		bounded, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
-		response := &coordpb.ProbeResult{RingAddr: m.RingAddr}
-		if err := s.ring.Reach(bounded, m.RingAddr); err != nil {
+		response := &coordpb.ProbeResult{WorkerId: m.Member.GetId()}
+		if err := s.ring.Reach(bounded, memberOf(m.Member)); err != nil {
 			response.Error = err.Error()
 		}
 		if ctx.Err() == nil {

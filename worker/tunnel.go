@@ -66,12 +66,12 @@ func (t *tunnels) start(f func()) (started bool) {
 }
 
 // relay implements allreduce.Config.Relay.
-func (w *worker) relay(ctx context.Context, addr string) (net.Conn, error) {
+func (w *worker) relay(ctx context.Context, id string) (net.Conn, error) {
 	t := w.tunnels.Load()
 	if t == nil {
 		return nil, errNoSession
 	}
-	return t.open(ctx, &coordpb.TunnelFrame{RingAddr: addr})
+	return t.open(ctx, &coordpb.TunnelFrame{WorkerId: id})
 }
 
 var errNoSession = errors.New("not connected to a coordinator")

@@ -1026,7 +1026,7 @@ func (x *CachedContribution) GetInProgress() bool {
 // Probe asks a worker to test a new worker's ring address.
 type Probe struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	RingAddr      string                 `protobuf:"bytes,1,opt,name=ring_addr,json=ringAddr,proto3" json:"ring_addr,omitempty"`
+	Member        *Member                `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1061,18 +1061,18 @@ func (*Probe) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{9}
 }
 
-func (x *Probe) GetRingAddr() string {
+func (x *Probe) GetMember() *Member {
 	if x != nil {
-		return x.RingAddr
+		return x.Member
 	}
-	return ""
+	return nil
 }
 
 // ProbeResult answers a Probe.
 type ProbeResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	RingAddr      string                 `protobuf:"bytes,1,opt,name=ring_addr,json=ringAddr,proto3" json:"ring_addr,omitempty"`
-	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"` // Empty on success.
+	WorkerId      string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"` // The worker that was probed.
+	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`                       // Empty on success.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1107,9 +1107,9 @@ func (*ProbeResult) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *ProbeResult) GetRingAddr() string {
+func (x *ProbeResult) GetWorkerId() string {
 	if x != nil {
-		return x.RingAddr
+		return x.WorkerId
 	}
 	return ""
 }
@@ -1166,10 +1166,10 @@ func (x *TunnelRequest) GetTicket() string {
 	return ""
 }
 
-// TunnelFrame opens a tunnel with a ring address or a ticket, or carries its data.
+// TunnelFrame opens a tunnel with the ID of its target or a ticket, or carries its data.
 type TunnelFrame struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	RingAddr      string                 `protobuf:"bytes,1,opt,name=ring_addr,json=ringAddr,proto3" json:"ring_addr,omitempty"`
+	WorkerId      string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
 	Ticket        string                 `protobuf:"bytes,2,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"` // At most MaxTunnelFrame bytes.
 	unknownFields protoimpl.UnknownFields
@@ -1206,9 +1206,9 @@ func (*TunnelFrame) Descriptor() ([]byte, []int) {
 	return file_coord_proto_rawDescGZIP(), []int{12}
 }
 
-func (x *TunnelFrame) GetRingAddr() string {
+func (x *TunnelFrame) GetWorkerId() string {
 	if x != nil {
-		return x.RingAddr
+		return x.WorkerId
 	}
 	return ""
 }
@@ -1276,6 +1276,7 @@ type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	RingAddr      string                 `protobuf:"bytes,2,opt,name=ring_addr,json=ringAddr,proto3" json:"ring_addr,omitempty"`
+	Relayed       bool                   `protobuf:"varint,3,opt,name=relayed,proto3" json:"relayed,omitempty"` // Another worker has the same address, so peers must use a tunnel.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1322,6 +1323,13 @@ func (x *Member) GetRingAddr() string {
 		return x.RingAddr
 	}
 	return ""
+}
+
+func (x *Member) GetRelayed() bool {
+	if x != nil {
+		return x.Relayed
+	}
+	return false
 }
 
 // StartGeneration ends whatever the worker is doing and forms a new ring.
@@ -2811,23 +2819,24 @@ const file_coord_proto_rawDesc = "" +
 	"\vmicro_batch\x18\x02 \x01(\x05R\n" +
 	"microBatch\x12\x1f\n" +
 	"\vin_progress\x18\x03 \x01(\bR\n" +
-	"inProgress\"$\n" +
-	"\x05Probe\x12\x1b\n" +
-	"\tring_addr\x18\x01 \x01(\tR\bringAddr\"@\n" +
+	"inProgress\";\n" +
+	"\x05Probe\x12,\n" +
+	"\x06member\x18\x02 \x01(\v2\x14.dpt.coord.v1.MemberR\x06memberJ\x04\b\x01\x10\x02\"@\n" +
 	"\vProbeResult\x12\x1b\n" +
-	"\tring_addr\x18\x01 \x01(\tR\bringAddr\x12\x14\n" +
+	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\"'\n" +
 	"\rTunnelRequest\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\tR\x06ticket\"V\n" +
 	"\vTunnelFrame\x12\x1b\n" +
-	"\tring_addr\x18\x01 \x01(\tR\bringAddr\x12\x16\n" +
+	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x16\n" +
 	"\x06ticket\x18\x02 \x01(\tR\x06ticket\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\"\x1c\n" +
 	"\x06Notice\x12\x12\n" +
-	"\x04text\x18\x01 \x01(\tR\x04text\"5\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\"O\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
-	"\tring_addr\x18\x02 \x01(\tR\bringAddr\"\x8d\x02\n" +
+	"\tring_addr\x18\x02 \x01(\tR\bringAddr\x12\x18\n" +
+	"\arelayed\x18\x03 \x01(\bR\arelayed\"\x8d\x02\n" +
 	"\x0fStartGeneration\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3051,23 +3060,24 @@ var file_coord_proto_depIdxs = []int32{
 	11, // 23: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
 	6,  // 24: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
 	8,  // 25: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
-	14, // 26: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
-	17, // 27: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
-	16, // 28: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
-	18, // 29: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
-	18, // 30: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
-	21, // 31: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
-	16, // 32: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
-	29, // 33: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
-	0,  // 34: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
-	12, // 35: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
-	1,  // 36: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
-	12, // 37: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
-	36, // [36:38] is the sub-list for method output_type
-	34, // [34:36] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	14, // 26: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
+	14, // 27: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
+	17, // 28: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
+	16, // 29: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
+	18, // 30: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
+	18, // 31: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
+	21, // 32: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
+	16, // 33: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
+	29, // 34: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
+	0,  // 35: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
+	12, // 36: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
+	1,  // 37: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
+	12, // 38: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
+	37, // [37:39] is the sub-list for method output_type
+	35, // [35:37] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_coord_proto_init() }

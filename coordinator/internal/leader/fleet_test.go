@@ -205,7 +205,7 @@ func (f *fleet) connect(i int, ready *coordpb.Ready) {
 		}
 	}
 	for _, o := range probers {
-		result := &coordpb.ProbeResult{RingAddr: w.Addr}
+		result := &coordpb.ProbeResult{WorkerId: w.ID}
 		f.send(o, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_ProbeResult{ProbeResult: result}})
 	}
 }

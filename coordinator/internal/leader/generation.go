@@ -87,7 +87,7 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 	}
 	jr.started, jr.expected, jr.rejections = true, 0, nil
 	status := jr.node.Status()
-	messages := startGenerationMessages(jr.gen.number, members, step, state, blob, jr.cfg.AllReduce)
+	messages := jr.startGenerationMessages(members, step, state, blob)
 	for r, m := range messages {
 		w := members[r]
 		jr.gen.rankOf[w] = r

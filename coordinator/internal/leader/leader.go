@@ -276,7 +276,7 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 			l.run.reject(w, "%s is incompatible: %s", w, entry.TruncateReason(b.Incompatible.Error))
 		}
 	case *coordpb.WorkerMessage_ProbeResult:
-		l.workers.RecordProbe(w, b.ProbeResult.RingAddr, entry.TruncateReason(b.ProbeResult.Error))
+		l.workers.RecordProbe(w, b.ProbeResult.WorkerId, entry.TruncateReason(b.ProbeResult.Error))
 		l.run.rejoin()
 	case *coordpb.WorkerMessage_Leave:
 		w.Close(codes.OK, "")

@@ -56,21 +56,22 @@ func welcomeMessage(cfg *Options, jobID string, j *job.Handle) *coordpb.Coordina
 
 // startGenerationMessages returns one message per rank. Each carries the trainer state after step
 // resume, either inline or as a blob reference.
-func startGenerationMessages(number ids.Generation, ranks []*tracker.Worker, resume ids.Step,
-	state []byte, blob ids.Blob, algorithm string) []*coordpb.CoordinatorMessage {
+func (jr *jobRun) startGenerationMessages(
+	ranks []*tracker.Worker, resume ids.Step, state []byte, blob ids.Blob,
+) []*coordpb.CoordinatorMessage {
 	members := make([]*coordpb.Member, len(ranks))
 	for r, w := range ranks {
-		members[r] = &coordpb.Member{Id: w.ID, RingAddr: w.Addr}
+		members[r] = jr.workers.Member(w)
 	}
 	list := make([]*coordpb.CoordinatorMessage, len(ranks))
 	for r := range ranks {
 		m := &coordpb.StartGeneration{
-			Generation: uint64(number),
+			Generation: uint64(jr.gen.number),
 			Rank:       int32(r),
 			Members:    members,
 			ResumeStep: int64(resume),
 			State:      state,
-			AllReduce:  algorithm,
+			AllReduce:  jr.cfg.AllReduce,
 		}
 		if blob.Size > 0 {
 			m.StateSize, m.StateDigest = blob.Size, blob.Digest[:]

@@ -55,7 +55,7 @@ func TestStallDiagnosis(t *testing.T) {
 	// Readmit worker 1 so that it is the newer of the two.
 	f.leader.workers.Reject(f.sessions[1], "")
 	f.leader.workers.Admit(f.sessions[1])
-	f.leader.workers.RecordProbe(f.sessions[2], f.sessions[1].Addr, "")
+	f.leader.workers.RecordProbe(f.sessions[2], f.sessions[1].ID, "")
 	// A propagated failure must not count against either worker.
 	f.leader.run.recordFailure(f.sessions[0], g, &coordpb.Failure{PeerId: f.sessions[3].ID, Propagated: true})
 	f.leader.workers.QuarantineSuspects(f.leader.run.failures, false)

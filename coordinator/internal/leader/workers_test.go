@@ -39,12 +39,12 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 	}
 	answer := func(by, about *tracker.Worker, reason string) {
 		f.send(by, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_ProbeResult{
-			ProbeResult: &coordpb.ProbeResult{RingAddr: about.Addr, Error: reason},
+			ProbeResult: &coordpb.ProbeResult{WorkerId: about.ID, Error: reason},
 		}})
 	}
 	bad := newcomer(2)
 	for _, w := range f.sessions[:2] {
-		if m := (<-w.Outbox).GetProbe(); m.GetRingAddr() != bad.Addr {
+		if m := (<-w.Outbox).GetProbe(); m.GetMember().GetRingAddr() != bad.Addr {
 			t.Fatalf("%s received %v, want a probe of %s", w, m, bad.Addr)
 		}
 		if f.leader.run.gen.regroup || bad.State(time.Now()) != tracker.Probing {

@@ -6,10 +6,12 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"net"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -66,7 +68,7 @@ type sessions struct {
 
 	mu      sync.Mutex
 	refused connlimit.LogLimiter     // Limits warnings about protocol mismatches.
-	targets map[string][]chan string // The sessions that accept tunnels, by ring address.
+	targets map[string][]chan string // The sessions that accept tunnels, by worker ID.
 	pending map[string]pendingTunnel // The requested tunnels, by ticket.
 }
 
@@ -80,6 +82,9 @@ func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	}
 	connlimit.AdmitCaller(ctx)
 	w := tracker.NewWorker(hello, end)
+	if p, ok := peer.FromContext(ctx); ok {
+		w.Origin, _, _ = net.SplitHostPort(p.Addr.String()) // It stays empty for other networks.
+	}
 	if err := s.leader.Post(ctx, leader.Event{Worker: w, Hello: hello}); err != nil {
 		return err
 	}
@@ -188,7 +193,7 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 		case m := <-w.Outbox:
 			if tickets == nil {
 				tickets = make(chan string)
-				defer s.listen(w.Addr, tickets)()
+				defer s.listen(w.ID, tickets)()
 			}
 			if finished, err := deliver(stream, m); finished || err != nil {
 				return err

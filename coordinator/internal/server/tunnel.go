@@ -89,8 +89,8 @@ func (s *sessions) pair(ctx context.Context, own tunnelEnd) (tunnelEnd, error) {
 				requested.accepted <- own
 				return requested.caller, nil
 			}
-			if target = s.offerTunnel(frame.GetRingAddr(), ticket, pending); target == nil {
-				return nil, status.Error(codes.NotFound, "no connected worker has this address")
+			if target = s.offerTunnel(frame.GetWorkerId(), ticket, pending); target == nil {
+				return nil, status.Error(codes.NotFound, "no connected worker has this ID")
 			}
 			connlimit.AdmitCaller(ctx)
 		case target <- ticket:
@@ -106,11 +106,11 @@ func (s *sessions) pair(ctx context.Context, own tunnelEnd) (tunnelEnd, error) {
 }
 
 // offerTunnel records a pending tunnel and returns the ticket channel of the newest session with
-// the given ring address, or nil.
-func (s *sessions) offerTunnel(addr, ticket string, p pendingTunnel) chan<- string {
+// the given worker ID, or nil.
+func (s *sessions) offerTunnel(id, ticket string, p pendingTunnel) chan<- string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	list := s.targets[addr]
+	list := s.targets[id]
 	if len(list) == 0 {
 		return nil
 	}
@@ -127,18 +127,18 @@ func (s *sessions) takeTunnel(ticket string) (p pendingTunnel, ok bool) {
 	return p, ok
 }
 
-// listen delivers the tickets of the tunnels that are requested to a ring address, until stop is
-// called. Two sessions share an address only while a worker reconnects.
-func (s *sessions) listen(addr string, tickets chan string) (stop func()) {
+// listen delivers the tickets of the tunnels that are requested to a worker, until stop is
+// called. Two sessions share an ID only while a worker reconnects.
+func (s *sessions) listen(id string, tickets chan string) (stop func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.targets[addr] = append(s.targets[addr], tickets)
+	s.targets[id] = append(s.targets[id], tickets)
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.targets[addr] = slices.DeleteFunc(s.targets[addr], func(c chan string) bool { return c == tickets })
-		if len(s.targets[addr]) == 0 {
-			delete(s.targets, addr)
+		s.targets[id] = slices.DeleteFunc(s.targets[id], func(c chan string) bool { return c == tickets })
+		if len(s.targets[id]) == 0 {
+			delete(s.targets, id)
 		}
 	}
 }

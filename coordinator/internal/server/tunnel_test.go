@@ -15,7 +15,7 @@ func TestTunnelTickets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &sessions{targets: map[string][]chan string{}, pending: map[string]pendingTunnel{}}
 		tickets := make(chan string)
-		stop := s.listen("w:1", tickets)
+		stop := s.listen("w", tickets)
 		open := func(first *coordpb.TunnelFrame, want codes.Code) (own, other tunnelEnd) {
 			own = make(tunnelEnd, 1)
 			own <- first
@@ -26,7 +26,7 @@ func TestTunnelTickets(t *testing.T) {
 			return own, other
 		}
 		var caller, callerPeer tunnelEnd
-		go func() { caller, callerPeer = open(&coordpb.TunnelFrame{RingAddr: "w:1"}, codes.OK) }()
+		go func() { caller, callerPeer = open(&coordpb.TunnelFrame{WorkerId: "w"}, codes.OK) }()
 		accept := &coordpb.TunnelFrame{Ticket: <-tickets}
 		open(&coordpb.TunnelFrame{Ticket: "guess"}, codes.NotFound)
 		target, targetPeer := open(accept, codes.OK)
@@ -36,13 +36,13 @@ func TestTunnelTickets(t *testing.T) {
 		open(accept, codes.NotFound)
 
 		go func() { accept.Ticket = <-tickets }()
-		open(&coordpb.TunnelFrame{RingAddr: "w:1"}, codes.DeadlineExceeded)
+		open(&coordpb.TunnelFrame{WorkerId: "w"}, codes.DeadlineExceeded)
 		synctest.Wait()
 		open(accept, codes.NotFound)
 
-		open(&coordpb.TunnelFrame{RingAddr: "elsewhere:22"}, codes.NotFound)
+		open(&coordpb.TunnelFrame{WorkerId: "elsewhere:22"}, codes.NotFound)
 		stop()
-		open(&coordpb.TunnelFrame{RingAddr: "w:1"}, codes.NotFound)
+		open(&coordpb.TunnelFrame{WorkerId: "w"}, codes.NotFound)
 		if len(s.pending)+len(s.targets) != 0 {
 			t.Errorf("leaked %v and %v", s.pending, s.targets)
 		}

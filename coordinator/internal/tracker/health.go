@@ -93,13 +93,13 @@ type crashHistory struct {
 	last  time.Time
 }
 
-// machine returns the host part of the ring address.
+// machine returns the host part of the ring address, qualified by the network that it is on.
 func (w *Worker) machine() string {
 	host, _, err := net.SplitHostPort(w.Addr)
 	if err != nil {
-		return w.Addr
+		host = w.Addr
 	}
-	return host
+	return w.Origin + " " + host
 }
 
 // RecordExit counts an early exit as a crash of the worker's host.

@@ -31,19 +31,19 @@ func (t *Tracker) startProbe(w *Worker) {
 		peer := t.ready[(at+1+i)%len(t.ready)]
 		if peer != w && peer.state != Suspended && len(p.pending) < maxProbers {
 			p.pending[peer] = true
-			m := &coordpb.Probe{RingAddr: w.Addr}
+			m := &coordpb.Probe{Member: t.Member(w)}
 			peer.Send(&coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Probe{Probe: m}})
 		}
 	}
 	t.resolveProbe(w, p.since)
 }
 
-// RecordProbe records a peer's attempt to reach addr. An empty failure means success, and one
-// success is sufficient.
-func (t *Tracker) RecordProbe(peer *Worker, addr, failure string) {
+// RecordProbe records a peer's attempt to reach the worker id. An empty failure means success, and
+// one success is sufficient.
+func (t *Tracker) RecordProbe(peer *Worker, id, failure string) {
 	for _, w := range t.ready {
 		switch {
-		case w.Addr != addr || w.state != Probing || !w.probe.pending[peer]:
+		case w.ID != id || w.state != Probing || !w.probe.pending[peer]:
 		case failure == "":
 			w.state, w.probe = Ready, nil
 		default:

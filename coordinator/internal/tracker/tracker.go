@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
 // Tracker holds the connected workers. It is not safe for concurrent use.
@@ -17,13 +19,16 @@ type Tracker struct {
 
 	logger  *slog.Logger
 	workers map[string]*Worker      // Keyed by ID.
+	addrs   map[string]int          // The number of workers with each ring address.
 	ready   []*Worker               // The admitted workers, sorted by ID.
 	crashes map[string]crashHistory // Keyed by host.
 }
 
 // New returns an empty tracker.
 func New(logger *slog.Logger) *Tracker {
-	return &Tracker{logger: logger, workers: map[string]*Worker{}, crashes: map[string]crashHistory{}}
+	return &Tracker{
+		logger: logger, workers: map[string]*Worker{}, addrs: map[string]int{}, crashes: map[string]crashHistory{},
+	}
 }
 
 // All returns the connected workers by ID. The caller must not modify the map.
@@ -49,7 +54,8 @@ func (t *Tracker) IsReady(id string) bool { return t.workers[id] != nil && t.wor
 func (t *Tracker) Has(w *Worker) bool { return t.workers[w.ID] == w }
 
 // Conflict returns the previous session if w is a reconnect, or an error if another worker has the
-// same ID or ring address.
+// same ID, or the same ring address on the same machine. Machines on different private networks may
+// have the same address; see [Tracker.Member].
 func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 	if o := t.workers[w.ID]; o != nil {
 		if o.Host == w.Host && o.Addr == w.Addr {
@@ -58,7 +64,7 @@ func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 		return nil, fmt.Errorf("the worker id %s of %s is taken by %s; every worker needs an id of its own", w.ID, w, o)
 	}
 	for _, o := range t.workers {
-		if o.Addr == w.Addr {
+		if o.Addr == w.Addr && o.Host == w.Host && o.Origin == w.Origin {
 			return nil, fmt.Errorf("the ring address %s of worker %s is taken by %s; "+
 				"every worker needs an address of its own", w.Addr, w.ID, o)
 		}
@@ -67,7 +73,19 @@ func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 }
 
 // Add registers a worker. The caller must first resolve any Conflict.
-func (t *Tracker) Add(w *Worker) { t.workers[w.ID] = w }
+func (t *Tracker) Add(w *Worker) {
+	t.workers[w.ID] = w
+	if t.addrs[w.Addr]++; t.addrs[w.Addr] > 1 {
+		t.logger.Info("workers share a ring address, so the leader relays their all-reduce traffic",
+			"worker", w.ID, "ring", w.Addr)
+	}
+}
+
+// Member tells peers how to reach w. An address that several workers have could lead to any of
+// them, so it is not dialed.
+func (t *Tracker) Member(w *Worker) *coordpb.Member {
+	return &coordpb.Member{Id: w.ID, RingAddr: w.Addr, Relayed: t.addrs[w.Addr] > 1}
+}
 
 // Remove unregisters w, unless a newer session has replaced it.
 func (t *Tracker) Remove(w *Worker) {
@@ -75,6 +93,9 @@ func (t *Tracker) Remove(w *Worker) {
 		return
 	}
 	delete(t.workers, w.ID)
+	if t.addrs[w.Addr]--; t.addrs[w.Addr] == 0 {
+		delete(t.addrs, w.Addr)
+	}
 	t.removeReady(w)
 }
 

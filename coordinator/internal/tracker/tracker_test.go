@@ -48,6 +48,25 @@ func TestConflict(t *testing.T) {
 	}
 }
 
+// Machines on different private networks may have the same address, and even the same name.
+func TestSharedAddress(t *testing.T) {
+	tr := New(slog.New(slog.DiscardHandler))
+	a, b, c := testWorker("a", "h", "ip:1"), testWorker("b", "other", "ip:1"), testWorker("c", "h", "ip:1")
+	c.Origin = "192.0.2.1"
+	for i, w := range []*Worker{a, b, c} {
+		if _, err := tr.Conflict(w); err != nil {
+			t.Fatal(err)
+		}
+		if tr.Add(w); tr.Member(a).Relayed != (i > 0) {
+			t.Errorf("with %d workers at the address, got %v", i+1, tr.Member(a))
+		}
+	}
+	tr.Remove(b)
+	if tr.Remove(c); tr.Member(a).Relayed {
+		t.Error("a worker is relayed after the others have left")
+	}
+}
+
 func TestReadyIsSorted(t *testing.T) {
 	tr := New(slog.New(slog.DiscardHandler))
 	workers := map[string]*Worker{}
@@ -233,7 +252,7 @@ func TestStateTransitions(t *testing.T) {
 		}{
 			{func() { tr.Add(w) }, Loading},
 			{func() { tr.Admit(w) }, Probing},
-			{func() { tr.RecordProbe(peer, w.Addr, "refused") }, Unreachable},
+			{func() { tr.RecordProbe(peer, w.ID, "refused") }, Unreachable},
 			{wait, Probing},
 			{wait, Ready},
 			{func() { w.Suspend(Workload{}) }, Suspended},

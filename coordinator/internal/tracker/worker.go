@@ -21,6 +21,7 @@ const outboxSize = 64
 type Worker struct {
 	ID, Host, Version string
 	Addr              string // Addr is the worker's ring address.
+	Origin            string // Origin is the IP address that its session comes from, after any NAT.
 	Outbox            chan *coordpb.CoordinatorMessage
 	End               context.CancelCauseFunc // End terminates the stream.
 

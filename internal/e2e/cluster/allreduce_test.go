@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"sync/atomic"
 	"testing"
 
@@ -61,4 +63,22 @@ func TestOutboundOnlyWorkers(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Workers behind different NATs may have the same private address, which leads to one of them.
+func TestWorkersWithTheSameAddress(t *testing.T) {
+	if l, err := net.Listen("tcp", "127.0.0.2:0"); err != nil || l.Close() != nil {
+		t.Skip("the loopback interface has only one address")
+	}
+	prompt, job := reference(t, settings())
+	c := startCoordinatorWith(t, settings(), 3, t.TempDir(), "", func(cfg *coordinator.Config) { cfg.MinNodes = 3 })
+	var addrs []string
+	c.startWorkers(3, func(cfg *worker.Config) {
+		addrs = append(addrs, cfg.Listener.Addr().String())
+		nat := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(len(addrs)))}}
+		cfg.Advertise = addrs[0]
+		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return nat.DialContext(ctx, "tcp", addr) }
+	})
+	c.finish()
+	c.mustEqual(prompt, job)
 }
