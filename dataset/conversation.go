@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -82,8 +83,9 @@ func readConversation(o rows.Object, field string) (history []tokenizer.Message,
 		if !item.Has("role") && item.Has("from") {
 			o.Fail("field %q is in the ShareGPT format; rename from and value to role and content", field)
 		}
-		m := tokenizer.Message{Role: item.Text("role"), Content: item.Text("content")}
-		if !slices.Contains(tokenizer.Roles(), m.Role) {
+		role, ok := tokenizer.ParseRole(item.Text("role"))
+		m := tokenizer.Message{Role: role, Content: readContent(item)}
+		if !ok {
 			o.Fail("field %q is %s, want system, user or assistant", item.Path("role"), rows.Clip(m.Role))
 		}
 		if m.Role == tokenizer.Assistant && m.Content == "" {
@@ -103,4 +105,18 @@ func readConversation(o rows.Object, field string) (history []tokenizer.Message,
 		o.Fail("field %q must end with a message of the user and the assistant's reply", field)
 	}
 	return history, reply
+}
+
+// readContent returns the text of a message, which may be a list of parts.
+func readContent(message rows.Object) string {
+	raw, _ := message.Find("content")
+	if !bytes.HasPrefix(raw, []byte("[")) {
+		return message.Text("content")
+	}
+	var text tokenizer.Content
+	if json.Unmarshal(raw, &text) != nil {
+		message.Fail(`field %q has a part that is not text; keep only those like {"type": "text", "text": "..."}`,
+			message.Path("content"))
+	}
+	return string(text)
 }

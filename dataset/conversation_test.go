@@ -43,6 +43,21 @@ func TestConversationsInEveryFormat(t *testing.T) {
 	}
 }
 
+// Training accepts the messages that the server accepts.
+func TestMessageParts(t *testing.T) {
+	parts := `[{"type": "text", "text": "a"}, {"type": "text", "text": "b"}]`
+	row := `{"turns": [{"role": "developer", "content": ` + parts + "}, " + question +
+		`, {"role": "assistant", "content": ` + parts + "}]}"
+	train, err := LoadTraining(fstest.MapFS{"train.jsonl": {Data: []byte(row)}}, conversationTask(t), DPT)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []tokenizer.Message{{Role: "system", Content: "a\nb"}, {Role: "user", Content: "q"}}
+	if e := train.At(0); !reflect.DeepEqual(e.Messages, want) || e.Target != "a\nb" {
+		t.Errorf("got %+v, want the reply to %v", e, want)
+	}
+}
+
 func TestInvalidConversations(t *testing.T) {
 	for list, want := range map[string]string{
 		`"hello"`:                             "array of objects",
@@ -50,7 +65,8 @@ func TestInvalidConversations(t *testing.T) {
 		"[" + question + "]":                  "add the reply",
 		"[" + reply + "]":                     "message of the user",
 		`[{"role": "human", "content": "q"}]`: `"turns[0].role" is "human"`,
-		`[{"from": "human", "value": "q"}]`:   "rename from and value",
+		`[{"role": "user", "content": [{"type": "image_url"}]}]`:   `"turns[0].content" has a part that is not text`,
+		`[{"from": "human", "value": "q"}]`:                        "rename from and value",
 		`[{"role": "user", "content": "q", "weight": 0}]`:          `"turns[0].weight" is not supported`,
 		"[" + question + `, {"role": "assistant", "content": ""}]`: `"turns[1].content" is empty`,
 	} {

@@ -2,10 +2,12 @@ package tokenizer
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"sort"
+	"strings"
 )
 
 // These are the roles of messages.
@@ -20,6 +22,34 @@ func Roles() []string { return []string{System, User, Assistant} }
 
 // Message is one turn of a conversation.
 type Message struct{ Role, Content string }
+
+// ParseRole returns the role with the given name in OpenAI's message format.
+func ParseRole(name string) (role string, ok bool) {
+	if name == "developer" { // This is the newer name for it.
+		return System, true
+	}
+	return name, slices.Contains(Roles(), name)
+}
+
+// Content is the text of a message, which JSON may split into a list of text parts.
+type Content string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (c *Content) UnmarshalJSON(data []byte) error {
+	var parts []struct{ Type, Text string }
+	if json.Unmarshal(data, &parts) != nil {
+		return json.Unmarshal(data, (*string)(c))
+	}
+	var texts []string
+	for _, part := range parts {
+		if part.Type != "text" {
+			return errors.New("a message part is not text")
+		}
+		texts = append(texts, part.Text)
+	}
+	*c = Content(strings.Join(texts, "\n"))
+	return nil
+}
 
 // CheckConversation returns an error unless t's chat template can encode the messages. The last
 // must be the user's, or else the assistant's reply to it.

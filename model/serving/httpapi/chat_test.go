@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/prompt"
@@ -51,7 +52,7 @@ func TestConversations(t *testing.T) {
 			wg.Go(func() {
 				chunks := post[completionResponse](f, "v1/chat/completions", `{"model": "`+d.Name+`", "stream": true,
 					"stream_options": {"include_usage": true}, "messages": [`+exchange+`]}`)
-				var got content
+				var got tokenizer.Content
 				for _, c := range chunks[:len(chunks)-1] {
 					got += c.Choices[0].Delta.Content
 				}

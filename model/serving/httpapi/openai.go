@@ -3,12 +3,9 @@ package httpapi
 import (
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -36,8 +33,8 @@ type completion struct {
 }
 
 type message struct {
-	Role    string  `json:"role,omitempty"`
-	Content content `json:"content"`
+	Role    string            `json:"role,omitempty"`
+	Content tokenizer.Content `json:"content"`
 }
 
 // UnmarshalJSON implements json.Unmarshaler. Clients send a reply back with all of its optional
@@ -49,26 +46,6 @@ func (m *message) UnmarshalJSON(data []byte) error {
 	}
 	type plain message
 	return messageOptions.decode(fields, (*plain)(m))
-}
-
-// content is a string, which a request may split into a list of text parts.
-type content string
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (c *content) UnmarshalJSON(data []byte) error {
-	var parts []struct{ Type, Text string }
-	if json.Unmarshal(data, &parts) != nil {
-		return json.Unmarshal(data, (*string)(c))
-	}
-	var texts []string
-	for _, part := range parts {
-		if part.Type != "text" {
-			return errors.New("a message part is not text")
-		}
-		texts = append(texts, part.Text)
-	}
-	*c = content(strings.Join(texts, "\n"))
-	return nil
 }
 
 type choice struct {
@@ -135,16 +112,14 @@ func conversation(messages []message) (out []tokenizer.Message, _ error) {
 		return nil, badRequest("messages has %d elements, want 1 to %d", len(messages), maxMessages)
 	}
 	for i, m := range messages {
-		if m.Role == "developer" { // This is OpenAI's newer name for it.
-			m.Role = tokenizer.System
-		}
-		if !slices.Contains(tokenizer.Roles(), m.Role) {
+		role, ok := tokenizer.ParseRole(m.Role)
+		if !ok {
 			return nil, badRequest("message %d has the role %.40q, want system, user or assistant", i, m.Role)
 		}
-		if m.Role == tokenizer.User && m.Content == "" {
+		if role == tokenizer.User && m.Content == "" {
 			return nil, badRequest("message %d has no content", i)
 		}
-		out = append(out, tokenizer.Message{Role: m.Role, Content: string(m.Content)})
+		out = append(out, tokenizer.Message{Role: role, Content: string(m.Content)})
 	}
 	return out, nil
 }
@@ -213,7 +188,7 @@ type completionWriter struct {
 }
 
 func (c *completionWriter) add(index int, text string, finishReason *string) {
-	out, m := choice{Index: index, FinishReason: finishReason}, &message{c.role, content(text)}
+	out, m := choice{Index: index, FinishReason: finishReason}, &message{c.role, tokenizer.Content(text)}
 	switch {
 	case !c.chat:
 		c.res.Object, out.Text = "text_completion", &text
