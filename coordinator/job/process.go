@@ -175,8 +175,8 @@ func (c *connection) call(ctx context.Context, call *Call) (*Reply, error) {
 		return new(Reply), context.Cause(ctx)
 	case err := <-done:
 		if err != nil {
-			return reply, fmt.Errorf("%w %v; check the job's files with dpt data preview, or give the coordinator "+
-				"more memory", errCrashed, cmp.Or(c.kill(), err))
+			return reply, fmt.Errorf("%w %v; see the coordinator's log, check the job's files with dpt data "+
+				"preview, or give the coordinator more memory", errCrashed, cmp.Or(c.kill(), err))
 		}
 		if reply.Failure != nil {
 			return reply, reply.Failure

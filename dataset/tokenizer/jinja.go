@@ -69,7 +69,10 @@ func (r renderRequest) run() (results []rendered, _ error) {
 	cmd := exec.Command(self, subprocessArg)
 	cmd.Stdin = bytes.NewReader(input)
 	output, err := cmd.Output()
-	if _, ended := errors.AsType[*exec.ExitError](err); ended {
+	if exit, ended := errors.AsType[*exec.ExitError](err); ended {
+		if cause, _, _ := bytes.Cut(exit.Stderr, []byte("\n")); len(cause) > 0 {
+			err = fmt.Errorf("%w: %.200s", err, cause)
+		}
 		return nil, fmt.Errorf("it crashed or needed more than %d MiB or %d seconds of CPU time (%v); "+
 			"replace the template, or use another model", maxChatMemory>>20, maxChatSeconds, err)
 	} else if err != nil {

@@ -112,7 +112,7 @@ func startQueue(f *testing.F) coordpb.JobsClient {
 	run("coordinator", func() error {
 		_, err := coordinator.Run(ctx, coordinator.Config{
 			Queue: true, Nodes: 1, Listener: listeners[0], Out: out, Logger: logger,
-			StartJobProcess: Starter(512 << 20),
+			StartJobProcess: Starter(512<<20, logger),
 		})
 		return err
 	})

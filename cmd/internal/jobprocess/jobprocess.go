@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -64,9 +65,20 @@ type pipes struct {
 
 func (p pipes) Close() error { return p.close() }
 
+// head keeps the start of a stream. For a crash, that is the cause and the goroutine that failed.
+type head []byte
+
+func (h *head) Write(p []byte) (int, error) {
+	const limit = 4 << 10
+	*h = append(*h, p[:min(len(p), limit-len(*h))]...)
+	return len(p), nil
+}
+
 // Starter returns a value for [job.Cache.StartProcess] whose processes may use limit bytes. The
 // limit applies only on Linux. It returns nil unless the program called [MainIfSubprocess].
-func Starter(limit int64) func() (io.ReadWriteCloser, error) {
+//
+// The report of a crash may quote the job's files, so it goes to logger and not into the error.
+func Starter(limit int64, logger *slog.Logger) func() (io.ReadWriteCloser, error) {
 	if !supported {
 		return nil
 	}
@@ -76,6 +88,8 @@ func Starter(limit int64) func() (io.ReadWriteCloser, error) {
 			return nil, err
 		}
 		cmd := exec.Command(self, subprocessArg, fmt.Sprint(limit))
+		var stderr head
+		cmd.Stderr = &stderr
 		stdin, errIn := cmd.StdinPipe()
 		stdout, errOut := cmd.StdoutPipe()
 		if err = errors.Join(errIn, errOut); err == nil {
@@ -86,7 +100,11 @@ func Starter(limit int64) func() (io.ReadWriteCloser, error) {
 		}
 		return pipes{stdout, stdin, sync.OnceValue(func() error {
 			_ = cmd.Process.Kill() // It may have ended already.
-			return fmt.Errorf("crashed or needed more than %d MiB (%v)", limit>>20, cmd.Wait())
+			err := cmd.Wait()
+			if len(stderr) > 0 {
+				logger.Error("a job's process crashed", "reason", err, "stderr", string(stderr))
+			}
+			return fmt.Errorf("crashed or needed more than %d MiB (%v)", limit>>20, err)
 		})}, nil
 	}
 }

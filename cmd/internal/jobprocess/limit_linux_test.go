@@ -2,6 +2,7 @@ package jobprocess
 
 import (
 	"bytes"
+	"io"
 	"log/slog"
 	"math"
 	"path/filepath"
@@ -29,7 +30,8 @@ func load(t *testing.T, rows []byte, limit int64, change func(*job.Settings)) (*
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &job.Cache{Logger: slog.New(slog.DiscardHandler), StartProcess: Starter(limit)}
+	logger := slog.New(slog.DiscardHandler)
+	c := &job.Cache{Logger: logger, StartProcess: Starter(limit, logger)}
 	return c.Load(t.Context(), "id", "name", request)
 }
 
@@ -41,6 +43,19 @@ func TestMemoryLimit(t *testing.T) {
 	_, err := load(t, bytes.Repeat(row, 100_000), 16<<20, func(*job.Settings) {})
 	if err == nil || !strings.Contains(err.Error(), "more than 16 MiB") || job.IsUnavailable(err) {
 		t.Errorf("got %v, want a permanent error that names the limit", err)
+	}
+}
+
+func TestCrashIsLogged(t *testing.T) {
+	var log bytes.Buffer
+	t.Setenv("GOMEMLIMIT", "secret") // The runtime reports this as a fatal error.
+	conn, err := Starter(math.MaxInt64, slog.New(slog.NewTextHandler(&log, nil)))()
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _ = io.ReadAll(conn)
+	if err := conn.Close(); strings.Contains(err.Error(), "secret") || !strings.Contains(log.String(), "secret") {
+		t.Errorf("got the error %q and the log %q, want the cause only in the log", err, &log)
 	}
 }
 

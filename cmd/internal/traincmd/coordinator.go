@@ -160,7 +160,7 @@ func (o *options) run(
 	cfg.FindModel = func(ctx context.Context, model string) (string, error) {
 		return models.Find(ctx, model, logger, io.Discard)
 	}
-	cfg.StartJobProcess = jobprocess.Starter(sysmem.Limit() / 4 * 3) // Leave room for the coordinator.
+	cfg.StartJobProcess = jobprocess.Starter(sysmem.Limit()/4*3, cfg.Logger) // Leave room for the coordinator.
 	var watchers sync.WaitGroup
 	page := dashboard.Dashboard{Name: models.RunName(cfg.Out)}
 	cfg.Jobs = func(jobs coordpb.JobsClient) {
