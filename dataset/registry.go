@@ -3,6 +3,7 @@ package dataset
 import (
 	"embed"
 	"fmt"
+	"log/slog"
 	"path"
 	"slices"
 	"strings"
@@ -18,6 +19,23 @@ const Pairs = "pairs"
 
 // Custom is the name of a task that was inferred from the columns of a file.
 const Custom = "custom"
+
+// TaskAttr returns the log attribute for the named task. It is empty, which handlers omit, for
+// Custom, because users have not chosen that name.
+func TaskAttr(name string) slog.Attr {
+	if name == Custom {
+		return slog.Attr{}
+	}
+	return slog.String("task", name)
+}
+
+// TaskPhrase refers to the named task in a sentence: "task cb" or, for Custom, "the task".
+func TaskPhrase(name string) string {
+	if name == Custom {
+		return "the task"
+	}
+	return "task " + name
+}
 
 //go:embed tasks/*.toml
 var configs embed.FS

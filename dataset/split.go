@@ -63,7 +63,7 @@ func (s Skipped) Warn(log *slog.Logger) {
 
 // Warn logs the skipped rows, the labels that the task lacks, and the result of Overlap.
 func (s *Split) Warn(overlap int, log *slog.Logger) {
-	log = log.With("task", s.Task.Name(), "split", s.Name)
+	log = log.With(TaskAttr(s.Task.Name()), "split", s.Name)
 	s.Skipped.Warn(log)
 	empty := 0
 	for _, e := range s.Eval {

@@ -123,7 +123,8 @@ func (t Task) template(name Template) (Template, error) {
 		for _, n := range t.Templates() {
 			names = append(names, string(n))
 		}
-		return "", fmt.Errorf("task %s has no template %q, want one of %s", t.Name(), name, strings.Join(names, ", "))
+		return "", fmt.Errorf("%s has no template %q, want one of %s",
+			TaskPhrase(t.Name()), name, strings.Join(names, ", "))
 	}
 	return name, nil
 }

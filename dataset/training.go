@@ -61,7 +61,7 @@ func (t *Training) At(i int) Example {
 // Describe logs the number of examples and classes, the smallest class, and the skipped rows. It
 // warns if more than a tenth of the inputs are duplicates.
 func (t *Training) Describe(log *slog.Logger) {
-	t.Skipped.Warn(log.With("task", t.Task.Name(), "split", splitTrain))
+	t.Skipped.Warn(log.With(TaskAttr(t.Task.Name()), "split", splitTrain))
 	if !t.Task.spec.superGLUE { // ReCoRD has an example per answer.
 		inputs, empty := map[[16]byte]bool{}, 0
 		for i := range t.Len() {
@@ -70,14 +70,14 @@ func (t *Training) Describe(log *slog.Logger) {
 				empty++
 			}
 		}
-		warnEmpty(log.With("task", t.Task.Name(), "split", splitTrain), empty)
+		warnEmpty(log.With(TaskAttr(t.Task.Name()), "split", splitTrain), empty)
 		if n := t.Len() - len(inputs); 10*n > t.Len() {
 			log.Warn("many training inputs are duplicates, so they weigh more in training; "+
 				"a holdout or a fold keeps all copies together",
-				"task", t.Task.Name(), "duplicates", n, "distinct", len(inputs))
+				TaskAttr(t.Task.Name()), "duplicates", n, "distinct", len(inputs))
 		}
 	}
-	attrs := []any{"task", t.Task.Name(), "examples", t.Len()}
+	attrs := []any{TaskAttr(t.Task.Name()), "examples", t.Len()}
 	if names := t.Task.LabelNames(); names != nil {
 		counts := make([]int, len(names))
 		for i := range t.Len() {

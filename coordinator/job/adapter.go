@@ -2,7 +2,6 @@ package job
 
 import (
 	"cmp"
-	"fmt"
 	"regexp"
 	"slices"
 
@@ -61,7 +60,7 @@ func (s Settings) validateHead() error {
 		setting.Require(len(tasks) == 1,
 			"head", HeadLinear, "lm for several tasks, because a head has one set of classes"),
 		setting.Require(len(tasks[0].Labels(dataset.DPT)) > 0,
-			"head", HeadLinear, fmt.Sprintf("lm, because task %s generates text", tasks[0])))
+			"head", HeadLinear, "lm, because "+dataset.TaskPhrase(tasks[0].Name())+" generates text"))
 }
 
 // classCounts describes the labels to a linear head. It returns nil if there is no head.

@@ -100,7 +100,7 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 			return nil, err
 		}
 		if train.Describe(logger); task.Config().Holdout {
-			logger.Warn("holding out a tenth of the training inputs for validation", "task", task.Name())
+			logger.Warn("holding out a tenth of the training inputs for validation", dataset.TaskAttr(task.Name()))
 		}
 		t.parts, names = append(t.parts, train), append(names, task.Name())
 		t.template = train.Template

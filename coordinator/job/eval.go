@@ -80,7 +80,7 @@ func (s Settings) validateMetric() error {
 	tasks, _ := ParseTasks(s.Task, s.TaskConfigs...) // Load reports an invalid task.
 	for _, task := range tasks {
 		if valid := append(task.Metrics(), metricFirst, metricMean); !slices.Contains(valid, s.MetricForBest) {
-			want := fmt.Sprintf("one of %s for task %s", strings.Join(valid, ", "), task)
+			want := fmt.Sprintf("one of %s for %s", strings.Join(valid, ", "), dataset.TaskPhrase(task.Name()))
 			return &SettingError{Name: "metric-for-best", Found: s.MetricForBest, Want: want}
 		}
 	}

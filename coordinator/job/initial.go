@@ -158,8 +158,8 @@ func (j *Job) labels() ([]string, error) {
 		}
 	}
 	if len(labels) == 0 {
-		return nil, fmt.Errorf("cannot initialize from labels: task %s has no labels; use vocabulary, gaussian, "+
-			"uniform or a text", j.Spec.Task)
+		return nil, fmt.Errorf("cannot initialize from labels: %s has no labels; use vocabulary, gaussian, "+
+			"uniform or a text", dataset.TaskPhrase(j.Spec.Task))
 	}
 	return labels, nil
 }

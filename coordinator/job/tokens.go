@@ -70,7 +70,7 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 			targets++
 		}
 	}
-	log = log.With("task", task.Name(), "checked", n)
+	log = log.With(dataset.TaskAttr(task.Name()), "checked", n)
 	if unknown > 0 {
 		log.Warn("examples contain unknown tokens; if the text that they replace matters, "+
 			"use a model whose tokenizer covers it, such as mT5 or ByT5", "examples", unknown)

@@ -72,6 +72,6 @@ func (schema *Schema) fieldList() string {
 	if len(schema.Fields) == 0 {
 		return `a text, or an object with the string "source"`
 	}
-	return fmt.Sprintf(`a text, an object with the string "source", or one with the fields of task %s: %s`,
-		schema.Task.Name(), strings.Join(schema.Fields, ", "))
+	return fmt.Sprintf(`a text, an object with the string "source", or one with the fields of %s: %s`,
+		dataset.TaskPhrase(schema.Task.Name()), strings.Join(schema.Fields, ", "))
 }

@@ -85,7 +85,7 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 	if split == "train" {
 		train, err := dataset.LoadTraining(fsys, task, dataset.Template(f.settings.Template))
 		if err == nil {
-			train.Skipped.Warn(log.With("task", task.Name(), "split", split))
+			train.Skipped.Warn(log.With(dataset.TaskAttr(task.Name()), "split", split))
 		}
 		return train, err
 	}

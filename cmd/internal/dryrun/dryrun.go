@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -171,9 +172,12 @@ func pairsOf(examples []*coordpb.Example) []model.Pair {
 
 // Print writes a human-readable report.
 func (e *Estimate) Print(w io.Writer) error {
-	s := e.Spec
-	fmt.Fprintf(w, "Job:         %s, %d examples; method %s trains %d parameters for model %s\n",
-		s.Task, s.TrainExamples, s.Method, s.Parameters, tiny.NameOf(s.Model))
+	s, task := e.Spec, ""
+	if s.Task != dataset.Custom {
+		task = s.Task + ", "
+	}
+	fmt.Fprintf(w, "Job:         %s%d examples; method %s trains %d parameters for model %s\n",
+		task, s.TrainExamples, s.Method, s.Parameters, tiny.NameOf(s.Model))
 	fmt.Fprintf(w, "Steps:       %d of %d examples, %s each: %s\n",
 		e.Steps, s.BatchSize, formatDuration(e.StepTime), formatDuration(e.Training()))
 	total := e.Training() + e.Evaluating()

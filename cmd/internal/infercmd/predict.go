@@ -173,8 +173,8 @@ func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (
 	case isData && !strings.Contains(text, " "):
 		return nil, cmd.Usagef("%s: no such file; correct the path, or pipe the text if you meant that", text)
 	case len(schema.Fields) > 1:
-		return nil, cmd.Usagef("task %s has several fields; replace TEXT with --%s, or with JSON on standard input",
-			schema.Task.Name(), strings.Join(schema.Fields, " and --"))
+		return nil, cmd.Usagef("%s has several fields; replace TEXT with --%s, or with JSON on standard input",
+			dataset.TaskPhrase(schema.Task.Name()), strings.Join(schema.Fields, " and --"))
 	}
 	return map[string]string{cmp.Or(cmp.Or(schema.Fields...), "source"): text}, nil
 }

@@ -3,6 +3,7 @@ package infercmd_test
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/hub/hubtest"
 )
 
@@ -57,6 +60,9 @@ func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, pred
 	if code != 0 || strings.Count(next, "\n") != suggestions {
 		t.Fatalf("got exit code %d, want 0 and %d suggestions:\n%s%s", code, suggestions, log, summary)
 	}
+	if strings.Contains(log, "task="+dataset.Custom) {
+		t.Errorf("the log has a task name that the user did not choose:\n%s", log)
+	}
 	for line := range strings.Lines(next) {
 		args := strings.Fields(line)[1:]
 		switch args[0] {
@@ -65,10 +71,12 @@ func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, pred
 				t.Errorf("serve returned %s, want %s", got, prediction)
 			}
 			continue
+		case "predict":
+			args[2] = fillIn(t, args[2], row)
 		case "train":
 			args = append(args, strings.Fields("--eval-every -1"+tinyJob)...)
 		}
-		code, out, stderr := cmdtest.RunExact(t, strings.NewReader(row), args...)
+		code, out, stderr := cmdtest.RunExact(t, nil, args...)
 		if code != 0 || out == "" {
 			t.Fatalf("%s: exit code %d: %s", line, code, stderr)
 		}
@@ -84,6 +92,25 @@ func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, pred
 		}
 	}
 	return log, prediction
+}
+
+// fillIn returns the value of a suggested command's placeholder for a row.
+func fillIn(t *testing.T, placeholder, row string) string {
+	var fields map[string]any
+	if err := json.Unmarshal([]byte(row), &fields); err != nil {
+		t.Fatal(err)
+	}
+	for _, text := range fields {
+		if placeholder == "TEXT" && len(fields) == 1 {
+			return fmt.Sprint(text)
+		}
+	}
+	if placeholder != "FILE" || len(fields) == 1 {
+		t.Fatalf("got the placeholder %s for the row %s", placeholder, row)
+	}
+	path := filepath.Join(t.TempDir(), "new.jsonl")
+	testutil.WriteFile(t, path, []byte(row))
+	return path
 }
 
 func TestSuggestedTransfer(t *testing.T) {

@@ -184,7 +184,7 @@ func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 	for _, task := range tasks {
 		template := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
 		if fields, _ := task.Fields(name); len(fields) != 1 || template != "{"+fields[0]+"}" {
-			logger.Info("format the model's inputs as in training", "task", task.Name(), "template", template)
+			logger.Info("format the model's inputs as in training", dataset.TaskAttr(task.Name()), "template", template)
 		}
 	}
 	if f.format == formatGGUF && !base.DecoderOnly {

@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/jobview"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -38,7 +39,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 	now, before := time.Now(), l.step
 	first := l.apply(u, now)
 	if first {
-		l.Logger.Info("job", "job", l.job.Name, "task", l.spec.Task, "model", tiny.NameOf(l.spec.Model),
+		l.Logger.Info("job", "job", l.job.Name, dataset.TaskAttr(l.spec.Task), "model", tiny.NameOf(l.spec.Model),
 			"method", l.spec.Method, "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
 			"batch", l.spec.BatchSize, "lr", l.spec.LR, "step", l.job.Step, "steps", l.job.TotalSteps)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // scoreRow is a row of the summary's table.
@@ -95,7 +96,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		return err
 	}
 	writeWeaknesses(w, report)
-	warnIfNoGain(w, best.metrics, baselines, res.Spec.MetricForBest)
+	warnIfNoGain(w, best.metrics, baselines, res.Spec)
 	return nil
 }
 
@@ -114,14 +115,25 @@ func writeWeaknesses(w io.Writer, r dataset.Report) {
 	}
 }
 
-// warnIfNoGain compares the named metric, or the first one if there is no such metric.
-func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, metric string) {
-	m := best[max(0, slices.IndexFunc(best, func(m dataset.Metric) bool { return m.Name == metric }))]
+// warnIfNoGain compares the metric that selects the best state, or else the first one.
+func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec job.Spec) {
+	m := best[max(0, slices.IndexFunc(best, func(m dataset.Metric) bool { return m.Name == spec.MetricForBest }))]
 	for _, b := range baselines {
 		if v, ok := b.metrics.Get(m.Name); ok && m.Value <= v {
 			fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
-			fmt.Fprintln(w, "Try more --steps, another --lr or --head, --method lora, or a larger --model.")
+			fmt.Fprintf(w, "Try more --steps, another --lr, %sor a larger --model.\n", moreCapacity(spec.Method))
 			return
 		}
 	}
+}
+
+// moreCapacity suggests how to train more parameters than a method does, as an item of a list.
+func moreCapacity(method string) string {
+	switch method {
+	case adapter.MethodFull:
+		return ""
+	case adapter.MethodLoRA:
+		return "a higher --lora-r, --target-modules all-linear, "
+	}
+	return "--method lora, "
 }

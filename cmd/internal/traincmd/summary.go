@@ -171,7 +171,7 @@ func nextCommands(s job.Settings, run string, sum Summary) []string {
 	split := cmp.Or(sum.EvalSplit, "train")
 	list := [][]string{
 		slices.Concat([]string{dpt, "eval", run}, tokenizer, splitFlags(s, split)),
-		slices.Concat([]string{dpt, "predict", run}, tokenizer), // It prompts for the task's fields.
+		slices.Concat([]string{dpt, "predict", run, inputPlaceholder(s)}, tokenizer),
 		slices.Concat([]string{dpt, "serve", run}, tokenizer),
 	}
 	if split == job.CrossValidation { // Every row of the data has been trained on.
@@ -187,6 +187,16 @@ func nextCommands(s job.Settings, run string, sum Summary) []string {
 		commands[i] = cli.ShellJoin(words)
 	}
 	return commands
+}
+
+// inputPlaceholder names the input of dpt predict, which is a file if the task has several fields.
+func inputPlaceholder(s job.Settings) string {
+	if tasks, err := job.ParseTasks(s.Task, s.TaskConfigs...); err == nil {
+		if fields, _ := tasks[0].Fields(dataset.Template(s.Template)); len(fields) > 1 {
+			return "FILE"
+		}
+	}
+	return "TEXT"
 }
 
 // splitFlags returns the flags with which dpt eval reads a split. They include any file that the

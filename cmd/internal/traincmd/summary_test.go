@@ -58,4 +58,19 @@ func TestSummary(t *testing.T) {
 	}
 }
 
+func TestNoGainAdviceFitsTheMethod(t *testing.T) {
+	metrics := dataset.Metrics{{Name: "accuracy", Value: 50}}
+	for method, want := range map[string]string{
+		"dpt": "--lr, --method lora, or", "lora": "--lr, a higher --lora-r, --target-modules all-linear, or",
+		"ft": "--lr, or",
+	} {
+		var spec job.Spec
+		var b strings.Builder
+		spec.Method = method
+		if warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, spec); !strings.Contains(b.String(), want) {
+			t.Errorf("%s: got %q, want %q in it", method, &b, want)
+		}
+	}
+}
+
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }

@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/internal/redact"
 )
@@ -195,7 +196,7 @@ func (l *Leader) startRun(j *job.Handle) {
 		l.unblock(j.ID)
 	}
 	l.logger.Info("job started",
-		"job", j.ID, "task", j.Spec.Task, "method", j.Spec.Method, "steps", j.Spec.Steps)
+		"job", j.ID, dataset.TaskAttr(j.Spec.Task), "method", j.Spec.Method, "steps", j.Spec.Steps)
 	l.welcomeAll()
 }
 
