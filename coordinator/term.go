@@ -24,6 +24,9 @@ func (p *process) startTerm(ctx context.Context) *term {
 	return &term{stop: stop, task: start(func() error { defer stop(nil); return p.runTerm(ctx) })}
 }
 
+// ErrResumeInterrupted reports that a job must be run with Config.Resume again.
+var ErrResumeInterrupted = errors.New("an attempt to resume the job was interrupted")
+
 // runTerm runs the event loop for one term. See [leader.Leader.Run] for its result.
 func (p *process) runTerm(ctx context.Context) error {
 	n := p.node
@@ -45,7 +48,7 @@ func (p *process) runTerm(ctx context.Context) error {
 		if n.Status().Over {
 			var queued bool
 			if n.View(func(m *fsm.Machine) { queued = len(m.Queue()) > 0 }); queued {
-				return errors.New("an attempt to resume the job was interrupted; pass --resume again")
+				return ErrResumeInterrupted
 			}
 			return nil
 		}

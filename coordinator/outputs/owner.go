@@ -92,6 +92,12 @@ func ReadJobFile(dir string) (*JobFile, error) {
 	return f, nil
 }
 
+// These errors reject a directory that belongs to another job. The caller adds the remedy.
+var (
+	ErrOtherOutputs = errors.New("holds another job's outputs")
+	ErrOtherState   = errors.New("holds another job")
+)
+
 // takeOver claims dir for a job. It removes stale temporary files and, if overwrite is set, another
 // job's outputs. The caller must hold the lock.
 func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
@@ -100,9 +106,8 @@ func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
 	case err != nil && !overwrite:
 		return err
 	case other != nil && !overwrite:
-		return fmt.Errorf("output directory %s holds another job's outputs (%s, task %s, %s at step %d); use "+
-			"another --out, or pass --overwrite",
-			dir, other.JobID, other.Settings.Task, other.Status, other.Step)
+		return fmt.Errorf("output directory %s %w (%s, task %s, %s at step %d)",
+			dir, ErrOtherOutputs, other.JobID, other.Settings.Task, other.Status, other.Step)
 	case err != nil || other != nil:
 		for _, name := range job.OutputNames {
 			if name == "job.json" || name == "metrics.jsonl" {

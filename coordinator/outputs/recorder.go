@@ -422,9 +422,7 @@ func (r *recorder) checkJob() error {
 			"output or state directory, or delete %s",
 			r.opts.StateDir, failure.Step, failure.Reason, diff, r.opts.StateDir)
 	case r.opts.Node.Alone():
-		return mismatchf("state directory %s holds another job: %s; restore the original settings, or pass "+
-			"--overwrite to start over, --resume to add steps, or another --out or --state-dir",
-			r.opts.StateDir, diff)
+		return mismatchf("state directory %s %w: %s", r.opts.StateDir, ErrOtherState, diff)
 	}
 	return mismatchf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
 		"needs the same settings, data and model", r.opts.StateDir, r.opts.Node.ID(), diff)
@@ -435,5 +433,7 @@ type mismatchError struct{ error }
 
 // Permanent reports that a retry with the same settings would fail again.
 func (mismatchError) Permanent() bool { return true }
+
+func (e mismatchError) Unwrap() error { return e.error }
 
 func mismatchf(format string, args ...any) error { return mismatchError{fmt.Errorf(format, args...)} }

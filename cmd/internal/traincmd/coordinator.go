@@ -231,9 +231,9 @@ func (o *options) run(
 		if bad, ok := errors.AsType[*job.SettingError](err); ok {
 			return cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
 		}
-		return cli.Permanent(err)
+		return cli.Permanent(withRemedy(err))
 	case err != nil || cfg.Queue:
-		return err
+		return withRemedy(err)
 	}
 	return summarize(std.Out, s, res, time.Since(start), log.JSON())
 }
@@ -414,6 +414,20 @@ func bindOutput(cmd *cli.Command, cfg *coordinator.Config, o *options, log *cli.
 	g.Bool(&o.dryRun, "dry-run", "estimate the time and memory instead of training; takes 20 seconds")
 	g.Bool(&cfg.LogExamples, "log-examples", "write each step's example ids to metrics.jsonl")
 	log.Bind(g)
+}
+
+// withRemedy adds the flags that resolve an error of the coordinator.
+func withRemedy(err error) error {
+	switch {
+	case errors.Is(err, outputs.ErrOtherOutputs):
+		return fmt.Errorf("%w; use another --out, or pass --overwrite", err)
+	case errors.Is(err, outputs.ErrOtherState):
+		return fmt.Errorf("%w; restore the original settings, or pass --overwrite to start over, --resume to add "+
+			"steps, or another --out or --state-dir", err)
+	case errors.Is(err, coordinator.ErrResumeInterrupted):
+		return fmt.Errorf("%w; pass --resume again", err)
+	}
+	return err
 }
 
 // isPermanent reports whether the same command would fail again.
