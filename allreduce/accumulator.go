@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
+	"slices"
 )
 
 const (
@@ -35,17 +36,7 @@ func (a *Accumulator) length() int { return len(a.words) }
 func (a *Accumulator) Reset() { clear(a.words) }
 
 // Equal reports whether both hold the same integers.
-func (a *Accumulator) Equal(b *Accumulator) bool {
-	if len(a.words) != len(b.words) {
-		return false
-	}
-	for i := range a.words {
-		if a.words[i] != b.words[i] {
-			return false
-		}
-	}
-	return true
-}
+func (a *Accumulator) Equal(b *Accumulator) bool { return slices.Equal(a.words, b.words) }
 
 // Limit returns the bound to pass to Add and AddFloat64 so that the given total number of
 // contributions per element, across all ranks, cannot overflow. It is 2^31/contributions rounded

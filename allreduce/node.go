@@ -22,14 +22,11 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// Config configures a Node. Exactly one of Listener and Registrar must be set.
+// Config configures a Node. Listener is required.
 type Config struct {
-	// Listener is served by the node's own gRPC server, which Close stops.
+	// Listener is served by the node's gRPC server, which Close stops.
 	Listener net.Listener
-	// Registrar is a gRPC server that has not started yet. The caller configures its message size,
-	// windows and credentials, and stops it after Close.
-	Registrar grpc.ServiceRegistrar
-	// ServerOptions, such as credentials, apply to the node's own server.
+	// ServerOptions, such as credentials, apply to the node's server.
 	ServerOptions []grpc.ServerOption
 	// Dial connects to a peer. The default tries each of its TCP addresses in turn.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -66,7 +63,7 @@ type Config struct {
 type Node struct {
 	config  Config
 	log     *slog.Logger
-	server  *grpc.Server  // server is nil with a Registrar.
+	server  *grpc.Server
 	served  chan struct{} // served is closed when server stops.
 	relayed chan net.Conn // relayed passes connections from Serve to server.
 	buffers bufferPool
@@ -106,8 +103,8 @@ type admission struct {
 
 // NewNode returns a node that serves until Close.
 func NewNode(config Config) (*Node, error) {
-	if (config.Listener == nil) == (config.Registrar == nil) {
-		return nil, errors.New("all-reduce node: want a listener or a registrar, and not both")
+	if config.Listener == nil {
+		return nil, errors.New("all-reduce node: Config.Listener is required")
 	}
 	setDefault(&config.MaxMessageBytes, 16<<20)
 	setDefault(&config.maxDirect, connlimit.MaxMesh)
@@ -131,11 +128,6 @@ func NewNode(config Config) (*Node, error) {
 		relayed: make(chan net.Conn),
 
 		unreachable: make(map[string]failedDial),
-	}
-	if config.Registrar != nil {
-		config.Registrar.RegisterService(&serviceDesc, n)
-		close(n.served)
-		return n, nil
 	}
 	n.server = grpc.NewServer(serverOptions(config)...)
 	n.server.RegisterService(&serviceDesc, n)
@@ -171,18 +163,13 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// Addr returns the listener's address, or "" with a Registrar.
-func (n *Node) Addr() string {
-	if n.config.Listener == nil {
-		return ""
-	}
-	return n.config.Listener.Addr().String()
-}
+// Addr returns the listener's address.
+func (n *Node) Addr() string { return n.config.Listener.Addr().String() }
 
 // Traffic returns the message bytes sent and received across all generations.
 func (n *Node) Traffic() (sent, received uint64) { return n.sent.Load(), n.received.Load() }
 
-// Close closes all rings, stops the node's own server and waits for its goroutines, which takes at
+// Close closes all rings, stops the node's server and waits for its goroutines, which takes at
 // most about two seconds. It is idempotent and always returns nil.
 func (n *Node) Close() error {
 	n.mu.Lock()
@@ -202,12 +189,10 @@ func (n *Node) Close() error {
 		<-r.finished
 	}
 	n.handlers.Wait()
-	if n.server != nil {
-		// A graceful stop lets the streams' last statuses reach the peers.
-		linger := time.AfterFunc(n.config.linger, n.server.Stop)
-		n.server.GracefulStop()
-		linger.Stop()
-	}
+	// A graceful stop lets the streams' last statuses reach the peers.
+	linger := time.AfterFunc(n.config.linger, n.server.Stop)
+	n.server.GracefulStop()
+	linger.Stop()
 	<-n.served
 	return nil
 }

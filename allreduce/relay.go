@@ -82,7 +82,7 @@ func (n *Node) directFailure(addr string) error {
 }
 
 // Serve treats a connection that a peer's Config.Relay requested like one from Config.Listener,
-// including authentication. It closes conn if the node is closed or has no listener.
+// including authentication. It closes conn if the node is closed.
 func (n *Node) Serve(conn net.Conn) {
 	select {
 	case n.relayed <- conn:

@@ -315,31 +315,8 @@ func TestChunksLargerThanEveryWindow(t *testing.T) {
 	}
 }
 
-func TestNodeOnACallersServer(t *testing.T) {
-	noLeaks(t)
-	ctx := testContext(t)
-	c := &cluster{t: t}
-	for i := range 2 {
-		lis, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		server := grpc.NewServer()
-		node, err := NewNode(Config{Registrar: server})
-		if err != nil {
-			t.Fatal(err)
-		}
-		var serving sync.WaitGroup
-		serving.Go(func() { _ = server.Serve(lis) })
-		t.Cleanup(func() { node.Close(); server.Stop(); serving.Wait() })
-		c.nodes = append(c.nodes, node)
-		c.members = append(c.members, Member{ID: fmt.Sprint(i), Addr: lis.Addr().String()})
-	}
-	rings := c.join(ctx, 1)
-	accs, sums := randomAccumulators(rand.New(rand.NewPCG(17, 18)), 2, 100)
-	c.each(func(i int) error { return rings[i].AllReduce(ctx, 1, accs[i]) })
-	checkSums(t, accs, sums)
+func TestNodeNeedsAListener(t *testing.T) {
 	if _, err := NewNode(Config{}); err == nil {
-		t.Error("a node without a listener or registrar was accepted")
+		t.Error("a node without a listener was accepted")
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -102,7 +101,6 @@ type Backbone struct {
 	name     string
 	digest   [32]byte
 	numerics string // fixed after loading, because LoRA factors add weight shapes to the engine
-	loading  Loading
 	why      string // see newEngine
 	eng      engine.Engine
 	device   engine.Accelerator // the unwrapped engine; nil on a CPU
@@ -113,14 +111,6 @@ type Backbone struct {
 	opt    Options
 	layout []nn.Parameter // nil unless the architecture is an nn.FineTunable
 	full   *fullTraining  // created on first use
-}
-
-// Loading holds the duration of each phase of Open. Hashing and packing run concurrently.
-type Loading struct {
-	Mapping time.Duration // opening the files and reading their headers
-	Digest  time.Duration // hashing the weights
-	Packing time.Duration // opening the engine and packing weights for it
-	Whole   time.Duration
 }
 
 // Open loads a model directory written by Transformers' save_pretrained. To load a model by its
@@ -135,12 +125,10 @@ func Open(dir string, opt Options) (*Backbone, error) {
 // Load loads the checkpoint that openCheckpoint returns, and closes it once the engine has copied
 // the weights.
 func Load(openCheckpoint func() (*checkpoint.Model, error), opt Options) (*Backbone, error) {
-	began := time.Now()
 	ckpt, err := openCheckpoint()
 	if err != nil {
 		return nil, err
 	}
-	mapped := time.Since(began)
 	b, err := load(ckpt, opt)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open model %s: %w", ckpt.Name(), err), ckpt.Close())
@@ -148,7 +136,6 @@ func Load(openCheckpoint func() (*checkpoint.Model, error), opt Options) (*Backb
 	if err := ckpt.Close(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open model %s: %w", ckpt.Name(), err), b.Close())
 	}
-	b.loading.Mapping, b.loading.Whole = mapped, time.Since(began)
 	return b, nil
 }
 
@@ -168,16 +155,9 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	}
 	var digest [32]byte
 	var failed error
-	var digesting time.Duration
 	var wg sync.WaitGroup
-	wg.Go(func() {
-		began := time.Now()
-		digest, failed = ckpt.Digest(arch.Canonical())
-		digesting = time.Since(began)
-	})
-	began := time.Now()
+	wg.Go(func() { digest, failed = ckpt.Digest(arch.Canonical()) })
 	b, err := newBackbone(ckpt.Name(), arch, ckpt, opt)
-	packing := time.Since(began)
 	wg.Wait()
 	if err != nil {
 		return nil, err
@@ -185,7 +165,7 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	if failed != nil {
 		return nil, errors.Join(failed, b.Close())
 	}
-	b.digest, b.loading = digest, Loading{Digest: digesting, Packing: packing}
+	b.digest = digest
 	return b, nil
 }
 
@@ -273,9 +253,6 @@ func (b *Backbone) Numerics() string { return b.numerics }
 
 // Digest identifies the architecture and weights, regardless of sharding.
 func (b *Backbone) Digest() [32]byte { return b.digest }
-
-// Loading returns the duration of each phase of Open.
-func (b *Backbone) Loading() Loading { return b.loading }
 
 // Close releases the engine. The Backbone must not be used afterwards.
 func (b *Backbone) Close() error { return errors.Join(b.full.close(), b.eng.Close()) }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/internal/blobsync"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/fsutil"
 )
@@ -21,7 +20,6 @@ import (
 type writer struct {
 	dir         string
 	job         *job.Handle
-	blobs       *blobsync.Sync
 	logExamples bool
 	metrics     *os.File
 	size        int64    // The length of metrics.jsonl through its last complete line.
@@ -44,7 +42,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
 	held, err := lock(path)
-	w := &writer{lock: held, dir: dir, job: j, blobs: o.Blobs, logExamples: o.LogExamples, metrics: f, adapterStep: -1}
+	w := &writer{lock: held, dir: dir, job: j, logExamples: o.LogExamples, metrics: f, adapterStep: -1}
 	defer func() {
 		if err != nil {
 			f.Close()

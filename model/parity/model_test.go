@@ -132,7 +132,7 @@ func TestGradient(t *testing.T) {
 			within(t, "prompt", relativeNorm(embeddings, given("prompt", length, e)), 1e-6)
 
 			var dP []float32
-			loss, grad, err := graph.Gradient(params, meanLoss(b, in.pairs(), &dP))
+			loss, grad, err := meanLoss(b, graph, params, in.pairs(), &dP)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -162,23 +162,28 @@ func parameters(t *testing.T, cfg prompt.Config, values map[string][]float32) []
 	return params
 }
 
-// meanLoss is the batch's mean token loss, as Transformers defines it, and its gradient, which it
-// also stores in last unless that is nil.
-func meanLoss(b *model.Backbone, pairs []model.Pair, last *[]float32) prompt.Loss {
-	return func(soft []float32) (float64, []float32, error) {
-		result, grad, err := b.LossGrad(adapter.Weights{Prompt: soft}, pairs)
-		if err != nil {
-			return 0, nil, err
-		}
-		mean := make([]float32, len(grad))
-		for i, g := range grad {
-			mean[i] = g / float32(result.Tokens)
-		}
-		if last != nil {
-			*last = mean
-		}
-		return result.Loss / float64(result.Tokens), mean, nil
+// meanLoss returns the batch's mean token loss, as Transformers defines it, and its gradient with
+// respect to params. It stores the gradient of the prompt in dP unless that is nil.
+func meanLoss(
+	b *model.Backbone, graph *prompt.Graph, params []float32, pairs []model.Pair, dP *[]float32,
+) (float64, []float32, error) {
+	soft, err := graph.Embeddings(params)
+	if err != nil {
+		return 0, nil, err
 	}
+	result, grad, err := b.LossGrad(adapter.Weights{Prompt: soft}, pairs)
+	if err != nil {
+		return 0, nil, err
+	}
+	mean := make([]float32, len(grad))
+	for i, g := range grad {
+		mean[i] = g / float32(result.Tokens)
+	}
+	if dP != nil {
+		*dP = mean
+	}
+	grad, err = graph.Backward(params, mean)
+	return result.Loss / float64(result.Tokens), grad, err
 }
 
 // TestGoldensDetectChanges: the goldens reveal a small mistake: with one token changed, no result

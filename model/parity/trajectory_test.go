@@ -112,7 +112,7 @@ func follow(t *testing.T, name string, want trajectory, pairs []model.Pair) {
 		for j, index := range step.Examples {
 			chosen[j] = pairs[index]
 		}
-		loss, grad, err := graph.Gradient(state.Params, meanLoss(b, chosen, nil))
+		loss, grad, err := meanLoss(b, graph, state.Params, chosen, nil)
 		if err != nil {
 			t.Fatalf("step %d: %v", i+1, err)
 		}

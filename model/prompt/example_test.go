@@ -20,16 +20,16 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	distance := func(rows []float32) (loss float64, gradient []float32, err error) {
-		gradient = make([]float32, len(rows))
-		for i, v := range rows {
-			loss += float64((v - 1) * (v - 1))
-			gradient[i] = 2 * (v - 1)
-		}
-		return loss, gradient, nil
-	}
 	for range 200 {
-		_, gradient, err := graph.Gradient(params, distance)
+		rows, err := graph.Embeddings(params)
+		if err != nil {
+			log.Fatal(err)
+		}
+		upstream := make([]float32, len(rows)) // This is the gradient of the squared distance from 1.
+		for i, v := range rows {
+			upstream[i] = 2 * (v - 1)
+		}
+		gradient, err := graph.Backward(params, upstream)
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -3,7 +3,6 @@ package prompt
 import (
 	"fmt"
 	"runtime"
-	"runtime/debug"
 	"slices"
 	"sync"
 
@@ -11,11 +10,6 @@ import (
 	"gorgonia.org/gorgonia"
 	"gorgonia.org/tensor"
 )
-
-// Loss runs the frozen backbone. prompt is c×e row-major, a row per virtual
-// token, and may be read only until Loss returns. grad is the gradient of loss
-// with respect to prompt in the same layout.
-type Loss func(prompt []float32) (loss float64, grad []float32, err error)
 
 // Graph computes prompts and gradients for one Config. It is reusable but not safe for concurrent
 // use.
@@ -182,25 +176,6 @@ func (g *Graph) Embeddings(params []float32) (rows []float32, err error) {
 	}
 	p, err := floats(g.embed.values[g.prompt], g.cfg.Dim*g.cfg.Length)
 	return slices.Clone(p), err
-}
-
-// Gradient computes the prompt from params, calls loss once, and returns the loss and the result of
-// Backward. Errors and panics in loss are returned as errors.
-func (g *Graph) Gradient(params []float32, loss Loss) (value float64, grad []float32, err error) {
-	rows, err := g.Embeddings(params)
-	if err != nil {
-		return 0, nil, err
-	}
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("prompt: the loss function panicked: %v\n%s", r, debug.Stack())
-		}
-	}()
-	if value, grad, err = loss(rows); err != nil {
-		return 0, nil, fmt.Errorf("prompt: compute the gradient: %w", err)
-	}
-	grad, err = g.Backward(params, grad)
-	return value, grad, err
 }
 
 // Backward returns a newly allocated gradient with respect to params, given the row-major c×e

@@ -117,7 +117,7 @@ func TestMethodsEmbeddings(t *testing.T) {
 func TestMethodsGradientByDifferences(t *testing.T) {
 	for _, cfg := range others {
 		params := scrambled(cfg)
-		_, grad, err := newGraph(t, cfg).Gradient(params, bumpy)
+		_, grad, err := newGraph(t, cfg).gradient(params, bumpy)
 		if err != nil {
 			t.Fatalf("%+v: %v", cfg, err)
 		}
@@ -161,7 +161,7 @@ func TestMethodsGradientByDifferences(t *testing.T) {
 func TestProbeHasNoGradientBelowZero(t *testing.T) {
 	cfg := Config{Method: "svd", Dim: 6, Length: 4, Bottleneck: 4}
 	params := scrambled(cfg)
-	_, grad, err := newGraph(t, cfg).Gradient(params, bumpy)
+	_, grad, err := newGraph(t, cfg).gradient(params, bumpy)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,15 +186,15 @@ func TestMethodsDeterminism(t *testing.T) {
 	} {
 		params := initial(cfg, 5, 0.3)
 		first := newGraph(t, cfg)
-		_, want, err := first.Gradient(params, bumpy)
+		_, want, err := first.gradient(params, bumpy)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, g := range []*Graph{first, newGraph(t, cfg)} {
-			if _, _, err := g.Gradient(initial(cfg, 9, 2), bumpy); err != nil {
+			if _, _, err := g.gradient(initial(cfg, 9, 2), bumpy); err != nil {
 				t.Fatal(err)
 			}
-			if _, got, err := g.Gradient(params, bumpy); err != nil || !slices.Equal(got, want) {
+			if _, got, err := g.gradient(params, bumpy); err != nil || !slices.Equal(got, want) {
 				t.Errorf("%+v: the gradient differs (%v)", cfg, err)
 			}
 		}

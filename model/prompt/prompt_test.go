@@ -1,7 +1,6 @@
 package prompt
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"runtime"
@@ -85,7 +84,7 @@ func TestGradientByHand(t *testing.T) {
 			t.Fatal(err)
 		}
 		var seen, dP []float32
-		value, grad, err := g.Gradient(params, func(x []float32) (float64, []float32, error) {
+		value, grad, err := g.gradient(params, func(x []float32) (float64, []float32, error) {
 			loss, grad, err := bumpy(x)
 			seen, dP = slices.Clone(x), grad
 			return loss, grad, err
@@ -121,7 +120,7 @@ func TestGradientByDifferences(t *testing.T) {
 	for _, cfg := range []Config{dpt(3, 2, 5), dpt(16, 4, 6)} {
 		g := newGraph(t, cfg)
 		params := initial(cfg, 3, 0.7)
-		_, grad, err := g.Gradient(params, bumpy)
+		_, grad, err := g.gradient(params, bumpy)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -134,7 +133,7 @@ func TestGradientByDifferences(t *testing.T) {
 				for i := range x {
 					x[i] += h * dir[i]
 				}
-				v, _, err := g.Gradient(x, bumpy)
+				v, _, err := g.gradient(x, bumpy)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -157,7 +156,7 @@ func TestGradientByDifferences(t *testing.T) {
 func TestDeterminism(t *testing.T) {
 	cfg := dpt(130, 10, 100)
 	params := initial(cfg, 5, 0.1)
-	_, want, err := newGraph(t, cfg).Gradient(params, bumpy)
+	_, want, err := newGraph(t, cfg).gradient(params, bumpy)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,10 +172,10 @@ func TestDeterminism(t *testing.T) {
 					return
 				}
 				for range 3 {
-					if _, _, err := g.Gradient(initial(cfg, 9, 2), bumpy); err != nil {
+					if _, _, err := g.gradient(initial(cfg, 9, 2), bumpy); err != nil {
 						t.Error(err)
 					}
-					_, got, err := g.Gradient(params, bumpy)
+					_, got, err := g.gradient(params, bumpy)
 					if err != nil || !slices.Equal(got, want) {
 						t.Errorf("the gradient differs (%v)", err)
 					}
@@ -187,38 +186,34 @@ func TestDeterminism(t *testing.T) {
 	}
 }
 
-var errBoom = errors.New("boom")
+// lossFunc stands for the backbone. It returns a loss and its gradient with respect to the prompt.
+type lossFunc func(prompt []float32) (loss float64, grad []float32, err error)
+
+// gradient runs the forward pass, the loss and the backward pass.
+func (g *Graph) gradient(params []float32, loss lossFunc) (value float64, grad []float32, err error) {
+	rows, err := g.Embeddings(params)
+	if err == nil {
+		value, grad, err = loss(rows)
+	}
+	if err == nil {
+		grad, err = g.Backward(params, grad)
+	}
+	return value, grad, err
+}
 
 func TestGradientErrors(t *testing.T) {
 	cfg := dpt(3, 2, 4)
 	g := newGraph(t, cfg)
 	params := initial(cfg, 1, 1)
-	for _, c := range []struct {
-		name string
-		loss Loss
-		want string
-	}{
-		{"error", func([]float32) (float64, []float32, error) {
-			return 0, nil, fmt.Errorf("wrapped: %w", errBoom)
-		}, "prompt: compute the gradient: wrapped: boom"},
-		{"panic", func([]float32) (float64, []float32, error) { panic("ouch") }, "the loss function panicked: ouch"},
-		{"short", func([]float32) (float64, []float32, error) {
-			return 0, make([]float32, 11), nil
-		}, "gradient of 11 elements, want 12 (4×3)"},
-	} {
-		_, grad, err := g.Gradient(params, c.loss)
-		if err == nil || !strings.Contains(err.Error(), c.want) || grad != nil {
-			t.Errorf("%s: error %v, want one with %q", c.name, err, c.want)
-		}
-		if c.name == "error" && !errors.Is(err, errBoom) {
-			t.Errorf("%s: %v does not wrap the loss's error", c.name, err)
-		}
-		// The graph still works.
-		if _, _, err := g.Gradient(params, bumpy); err != nil {
-			t.Errorf("after %s: %v", c.name, err)
-		}
+	const want = "gradient of 11 elements, want 12 (4×3)"
+	grad, err := g.Backward(params, make([]float32, 11))
+	if err == nil || !strings.Contains(err.Error(), want) || grad != nil {
+		t.Errorf("error %v, want one with %q", err, want)
 	}
-	if _, _, err := g.Gradient(params[1:], bumpy); err == nil ||
+	if _, _, err := g.gradient(params, bumpy); err != nil {
+		t.Errorf("after an error: %v", err)
+	}
+	if _, _, err := g.gradient(params[1:], bumpy); err == nil ||
 		!strings.Contains(err.Error(), "13 parameters, want 14") {
 		t.Errorf("error %v", err)
 	}
@@ -236,7 +231,7 @@ func TestNoGrowth(t *testing.T) {
 	grad := make([]float32, cfg.Dim*cfg.Length)
 	run := func(n int) (heap uint64, objects uint64) {
 		for range n {
-			if _, _, err := g.Gradient(params, func([]float32) (float64, []float32, error) {
+			if _, _, err := g.gradient(params, func([]float32) (float64, []float32, error) {
 				return 1, grad, nil
 			}); err != nil {
 				t.Fatal(err)

@@ -1,4 +1,4 @@
-// Package bench measures the speed of training steps and of model loading.
+// Package bench measures the speed of training steps.
 package bench
 
 import (
