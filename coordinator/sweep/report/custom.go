@@ -67,17 +67,7 @@ func (g *grid) customFigure(model string) *figure {
 		f.caption, f.panels = fmt.Sprintf("Scores by task, %s.", modelName(model)), [][]panel{{p}}
 	case 1:
 		x, ticks := over[0].axis(rows)
-		f.panels = inLines(2, g.taskPanels(func(t string) panel {
-			return panel{
-				title:   taskHeading(t),
-				x:       over[0].name,
-				y:       "score",
-				percent: true,
-				ticks:   ticks,
-				log:     over[0].log && ticks[0].value > 0,
-				series:  linesByMethod(rows, x, g.cellOf(t)),
-			}
-		}))
+		f.panels = g.scorePanels(over[0].name, rows, x, ticks, over[0].log && ticks[0].value > 0)
 		f.caption = fmt.Sprintf("Scores over the %s, %s.", over[0].name, modelName(model))
 	default:
 		f.panels = inLines(1, g.taskPanels(func(t string) panel { return g.parallelPanel(rows, t, over) }))

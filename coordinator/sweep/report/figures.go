@@ -222,6 +222,24 @@ func (g *grid) fewShotFigure(model string) *figure {
 	}
 }
 
+// scorePanel plots a task's scores over a property of the rows, with a line for each method.
+func (g *grid) scorePanel(task, name string, rows []row, x func(row) float64, ticks []tick, log bool) panel {
+	return panel{
+		title:   taskHeading(task),
+		x:       name,
+		y:       "score",
+		percent: true,
+		ticks:   ticks,
+		log:     log,
+		series:  linesByMethod(rows, x, g.cellOf(task)),
+	}
+}
+
+// scorePanels arranges a scorePanel for each task.
+func (g *grid) scorePanels(name string, rows []row, x func(row) float64, ticks []tick, log bool) [][]panel {
+	return inLines(2, g.taskPanels(func(t string) panel { return g.scorePanel(t, name, rows, x, ticks, log) }))
+}
+
 // bottleneckFigure reproduces Figures 5 and 10: DPT's score by bottleneck, with the other methods
 // as baselines.
 func (g *grid) bottleneckFigure(model string) *figure {
@@ -230,14 +248,7 @@ func (g *grid) bottleneckFigure(model string) *figure {
 	bottleneck := func(k row) float64 { return float64(k.bottleneck) }
 	ticks := ticksOf(swept, bottleneck)
 	panels := g.taskPanels(func(t string) panel {
-		p := panel{
-			title:   taskHeading(t),
-			x:       "bottleneck b",
-			y:       "score",
-			percent: true,
-			ticks:   ticks,
-			series:  linesByMethod(swept, bottleneck, g.cellOf(t)),
-		}
+		p := g.scorePanel(t, "bottleneck b", swept, bottleneck, ticks, false)
 		for _, k := range rows {
 			s := g.cells[k][t]
 			if k.method == prompt.DPT || len(s) == 0 || len(ticks) == 0 {
@@ -264,22 +275,11 @@ func (g *grid) bottleneckFigure(model string) *figure {
 func (g *grid) lengthFigure(model string) *figure {
 	rows := g.rowsOf(model)
 	length := func(k row) float64 { return float64(k.length) }
-	ticks := ticksOf(rows, length)
-	panels := g.taskPanels(func(t string) panel {
-		return panel{
-			title:   taskHeading(t),
-			x:       "prompt length c",
-			y:       "score",
-			percent: true,
-			ticks:   ticks,
-			series:  linesByMethod(rows, length, g.cellOf(t)),
-		}
-	})
 	return &figure{
 		name: "figure6-length",
 		caption: fmt.Sprintf("Effect of the prompt's length c, %s (as the paper's figures 6 and 11).",
 			modelName(model)),
-		panels: inLines(2, panels),
+		panels: g.scorePanels("prompt length c", rows, length, ticksOf(rows, length), false),
 	}
 }
 
@@ -312,22 +312,10 @@ func (g *grid) shortPromptFigure(model string) *figure {
 func (g *grid) overparametrizedFigure(model string) *figure {
 	rows := g.rowsOf(model)
 	bottleneck := func(k row) float64 { return float64(k.bottleneck) }
-	ticks := ticksOf(rows, bottleneck)
-	panels := g.taskPanels(func(t string) panel {
-		return panel{
-			title:   taskHeading(t),
-			x:       "bottleneck b",
-			y:       "score",
-			percent: true,
-			ticks:   ticks,
-			log:     true,
-			series:  linesByMethod(rows, bottleneck, g.cellOf(t)),
-		}
-	})
 	return &figure{
 		name:    "figure8-overparam",
 		caption: fmt.Sprintf("Large bottlenecks, %s (as the paper's figure 8).", modelName(model)),
-		panels:  inLines(2, panels),
+		panels:  g.scorePanels("bottleneck b", rows, bottleneck, ticksOf(rows, bottleneck), true),
 	}
 }
 
