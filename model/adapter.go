@@ -125,9 +125,7 @@ func (b *Backbone) Logits(w adapter.Weights, pairs []Pair) (logits [][]float32, 
 func newResult(w adapter.Weights, pairs []Pair) Result {
 	res := Result{Losses: make([]float64, len(pairs)), Counts: make([]int, len(pairs))}
 	for i, p := range pairs {
-		if res.Counts[i] = len(p.Labels()); w.Head != nil {
-			res.Counts[i] = 1
-		}
+		res.Counts[i] = w.LossTerms(len(p.Labels()))
 	}
 	return res
 }

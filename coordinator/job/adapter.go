@@ -31,7 +31,7 @@ func (s Settings) linearHead(tasks []dataset.Task) bool {
 		return s.Head == HeadLinear
 	case s.NeedsHead() || task.MultiLabel():
 		return true
-	case s.Head != HeadAuto || s.FineTunes() || len(tasks) > 1 || task.Config().Rules != "" || task.Embedded():
+	case s.Head != HeadAuto || !s.AllowsHead() || len(tasks) > 1 || task.Config().Rules != "" || task.Embedded():
 		return false
 	}
 	// Mean pooling captures the relation between two texts poorly, whereas label words can use what

@@ -52,7 +52,7 @@ func (j *Job) export(e Export) error {
 	if err := os.Remove(filepath.Join(e.Dir, adapter.LegacyFileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if j.Model.DecoderOnly && file.Prefix != nil {
+	if file.NeedsKV() {
 		m, err := openCheckpoint(j.Roots, j.ModelPath)
 		if err != nil {
 			return err

@@ -94,7 +94,7 @@ func (l *loader) requireHead() error {
 	if err != nil {
 		return err
 	}
-	if s.FineTunes() || s.Head == HeadLM || len(tasks) > 1 || tasks[0].LabelNames() == nil {
+	if !s.AllowsHead() || s.Head == HeadLM || len(tasks) > 1 || tasks[0].LabelNames() == nil {
 		return fmt.Errorf("model %s is an encoder, which only trains an adapter with a linear head on one "+
 			"classification task; for anything else, choose a model that generates text, such as google/flan-t5-small",
 			s.Model)
@@ -125,7 +125,7 @@ func (l *loader) checkDecoderOnly() error {
 		return fmt.Errorf("the tokenizer is not one for %s models; use the model's own tokenizer", l.Model.ModelType)
 	case !l.Model.DecoderOnly:
 		return nil
-	case s.FineTunes() || s.NeedsHead() || s.Head == HeadLinear:
+	case !s.Suits(l.Model.Base) || s.Head == HeadLinear:
 		return fmt.Errorf("model %s is decoder-only, and supports neither full fine-tuning nor a linear head; "+
 			"choose method dpt or lora, which can rank labels", s.Model)
 	case !slices.Contains(l.Model.EOS, tok.EOSID()):

@@ -202,11 +202,8 @@ var (
 func variantsByName() map[string]Variant {
 	named := map[string]Variant{"respt-10": shortRespt}
 	for _, m := range adapter.Methods() {
-		p := Variant{Method: m.Name}
-		if m.Prompt != nil {
-			p.Length = paperLength
-		}
-		named[m.Name] = p
+		o := adapter.Options{Method: m.Name, PromptLength: paperLength}
+		named[m.Name] = Variant{Method: m.Name, Length: o.PromptRows()}
 	}
 	named[prompt.DPT] = dpt
 	return named
@@ -285,8 +282,7 @@ func (g *Grid) RestrictMethods(methods []string) error {
 		}
 		n := len(kept)
 		for _, p := range g.Variants {
-			if p.Method == want.Method &&
-				(p.Method != prompt.ResPT || g.Preset != "table1" || p.Length == want.Length) {
+			if p.Method == want.Method && (g.Preset != "table1" || p.Length == want.Length) {
 				kept = append(kept, p)
 			}
 		}

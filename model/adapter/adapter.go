@@ -18,6 +18,31 @@ type Weights struct {
 	Head   *Head // replaces the decoder
 }
 
+// AdaptsBackbone reports whether training w needs a backward pass through the model.
+func (w Weights) AdaptsBackbone() bool {
+	return len(w.Prompt) > 0 || w.Prefix.Size() > 0 || w.LoRA != nil
+}
+
+// LossTerms returns the number of terms in the loss of an example with the given number of target
+// tokens. A head has one, however many classes apply.
+func (w Weights) LossTerms(tokens int) int {
+	if w.Head != nil {
+		return 1
+	}
+	return tokens
+}
+
+// CheckParts returns an error unless the model can apply the combination of parts in w.
+func (b Base) CheckParts(w Weights) error {
+	if w.Head == nil && !b.Generates {
+		return fmt.Errorf("a %s encoder cannot generate or score text; use an adapter with a linear head", b.ModelType)
+	}
+	if b.DecoderOnly && (w.Head != nil || len(w.Prompt) > 0 && w.LoRA != nil) {
+		return fmt.Errorf("a %s model takes either a prompt or LoRA, and no linear head", b.ModelType)
+	}
+	return nil
+}
+
 // checkTensor checks that a tensor has the given number of elements and that all are finite.
 func checkTensor(name string, data []float32, size int) error {
 	if size < 1 || len(data) != size {
@@ -41,6 +66,7 @@ type Base struct {
 	DefaultTargets   []string    // DefaultTargets are PEFT's default LoRA targets.
 	Parameters       int         // Parameters is the number of the model's own weights, or 0 if they cannot be trained.
 	Features         int         // Features is the width of a head's input.
+	Generates        bool        // Generates is set if the model has a decoder. Otherwise it needs a head.
 	DecoderOnly      bool        // DecoderOnly is set if the target continues the source in one stack.
 	KVHeads, KVDim   int         // These are the heads and the width of a decoder-only model's keys.
 

@@ -71,6 +71,36 @@ func (p File) Mergeable() bool {
 	return len(p.Tensors("")) == len(File{LoRA: p.LoRA, Head: p.Head}.Tensors(""))
 }
 
+// Loader is the software, other than this module, that can run an exported adapter.
+type Loader int
+
+const (
+	// PEFT loads the directory that ExportPEFT writes.
+	PEFT Loader = iota
+	// SentenceTransformers loads a head and any LoRA once they are merged into a model.
+	SentenceTransformers
+	// ModelCard means that only the code in the model card applies the per-layer prompts.
+	ModelCard
+	// NoLoader means that the adapter has a prompt and a head, which no standard loader can run.
+	NoLoader
+)
+
+// Loader returns what can run the whole adapter.
+func (p File) Loader() Loader {
+	switch {
+	case p.Head != nil && p.Mergeable():
+		return SentenceTransformers
+	case p.Head != nil:
+		return NoLoader
+	case p.Prefix != nil && !p.DecoderOnly():
+		return ModelCard
+	}
+	return PEFT
+}
+
+// NeedsKV reports whether ExportPEFT needs Prefix.KV, which is computed from the model's weights.
+func (p File) NeedsKV() bool { return p.Prefix != nil && p.DecoderOnly() }
+
 // write writes tensors with p's metadata, extra, and the settings of the LoRA and the head.
 func (p File) write(path string, tensors []Factor, extra map[string]string) error {
 	metadata := p.withMetadata(extra)

@@ -70,6 +70,20 @@ func (o Options) HasFactors() bool { return o.Method == prompt.DPT || o.Method =
 // NeedsHead reports whether the method trains nothing but a linear head.
 func (o Options) NeedsHead() bool { return o.Method == MethodHead }
 
+// AllowsHead reports whether the method can be combined with a linear head.
+func (o Options) AllowsHead() bool { return !o.FineTunes() }
+
+// Suits reports whether a model supports the method.
+func (o Options) Suits(base Base) bool {
+	return !(o.FineTunes() && base.Parameters == 0 || o.NeedsHead() && base.DecoderOnly)
+}
+
+// TransfersPrompt reports whether the method has a prompt that can start from a saved one.
+func (o Options) TransfersPrompt() bool {
+	m := o.promptMethod()
+	return m != nil && slices.Contains(m.Inits, prompt.InitFile)
+}
+
 // PerLayer reports whether attention sublayers have their own prompts.
 func (o Options) PerLayer() bool { return o.PromptLayers != "" && o.PromptLayers != LayersInput }
 
@@ -177,7 +191,7 @@ func (o Options) validatePrompt() error {
 // ValidateHead checks the options against the presence of a linear head.
 func (o Options) ValidateHead(linear bool) error {
 	if linear {
-		return setting.Require(!o.FineTunes(),
+		return setting.Require(o.AllowsHead(),
 			"head", "linear", "lm with method ft; use method lora to adapt the encoder")
 	}
 	const none = "none without a linear head"

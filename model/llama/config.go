@@ -183,7 +183,8 @@ func (c Config) normalizesQK() bool { return c.ModelType == "qwen3" }
 // Info implements nn.Architecture.
 func (c Config) Info() nn.Info {
 	base := adapter.Base{
-		ModelType: c.ModelType, Dim: c.Dim, Features: c.Dim, Layers: c.Layers, Heads: c.Heads, DecoderOnly: true,
+		ModelType: c.ModelType, Dim: c.Dim, Features: c.Dim, Layers: c.Layers, Heads: c.Heads,
+		Generates: true, DecoderOnly: true,
 		DefaultTargets: []string{"q_proj", "v_proj"}, TaskType: adapter.CausalLM, AutoClass: "AutoModelForCausalLM",
 	}
 	base.KVHeads, base.KVDim = c.KVHeads, c.kv()
@@ -199,7 +200,7 @@ func (c Config) Info() nn.Info {
 		}
 	}
 	return nn.Info{
-		Base: base, VocabSize: c.VocabSize, MaxLength: c.Positions, Generates: true, EOS: c.EOS,
+		Base: base, VocabSize: c.VocabSize, MaxLength: c.Positions, EOS: c.EOS,
 		PromptKV: c.Layers * 2 * c.kv(),
 	}
 }

@@ -59,7 +59,6 @@ type Info struct {
 	MaxLength  int // maximum number of source tokens, or 0 if there is no limit
 	TokenTypes int // number of token types, or 0; see tokenizer.SecondType
 	Pooling    Pooling
-	Generates  bool    // whether the Network is a Generator; otherwise it needs a head
 	EOS        []int32 // generation stops at any of these tokens
 	// PromptKV is the number of key and value gradients that a PromptAccumulator keeps for each shared
 	// row and micro-batch, if it keeps them for all layers.

@@ -23,6 +23,14 @@ type Query struct {
 	Head   *adapter.Head   // if set, classifies the source; Targets and MaxNew are ignored
 }
 
+// parts returns the adapter of the query, without its prompt.
+func (q *Query) parts() adapter.Weights {
+	return adapter.Weights{Prefix: q.Prefix, LoRA: q.LoRA, Head: q.Head}
+}
+
+// Mode describes the passes of the query.
+func (q *Query) Mode() Mode { return modeOf(q.parts(), false) }
+
 // Reply is the result of a Query.
 type Reply struct {
 	Losses []float64 // summed token cross-entropy of each target, or -log p of each class of a head

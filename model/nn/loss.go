@@ -86,7 +86,7 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 		elems += w.Prefix.Size() + 2*m.pass.prefixElems(w.Prefix)
 		hi = min(hi, lo+max(1, m.plan.limit/4/max(elems, 1)))
 	}
-	if w.LoRA == nil || m.pass.perExample {
+	if m.splitsMicroBatches(w) {
 		return hi
 	}
 	return m.plan.passEnd(lo, hi, func(i int) (elems int) {
@@ -96,6 +96,9 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 		return elems
 	})
 }
+
+// splitsMicroBatches reports whether a pass may end inside a micro-batch; see callEnd.
+func (m *Model) splitsMicroBatches(w adapter.Weights) bool { return w.LoRA == nil || m.pass.perExample }
 
 // minSharing is the smallest micro-batch with a shared start. Fewer examples often agree by chance,
 // so that their shared start would differ from that of the next micro-batch.
@@ -124,13 +127,17 @@ func CommonStart(a, b []int32) []int32 {
 	return a[:n]
 }
 
+// modeOf describes a pass with the adapter w to a network.
+func modeOf(w adapter.Weights, train bool) Mode {
+	return Mode{Train: train, LoRA: w.LoRA != nil, Prefix: w.Prefix != nil}
+}
+
 func (m *Model) elems(w adapter.Weights, p Pair, train bool) int {
 	if w.Head != nil {
 		p.Target = nil
 	}
-	mode := Mode{Train: train, LoRA: w.LoRA != nil, Prefix: w.Prefix != nil}
 	copies := 2 * m.pass.prefixElems(w.Prefix) / max(len(m.info.Attention), 1) // See prefixBackward.
-	return m.network.Elems(len(w.Prompt)/m.info.Dim, p, mode) + copies
+	return m.network.Elems(len(w.Prompt)/m.info.Dim, p, modeOf(w, train)) + copies
 }
 
 func headSize(h *adapter.Head) int {
@@ -157,14 +164,14 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 	work.head = slices.Grow(work.head[:0], n*headSize(w.Head))[:n*headSize(w.Head)]
 	clear(work.head)
 
-	train := prompt.Rows > 0 || w.Prefix.Size() > 0 || w.LoRA != nil || p.Trainer != nil
+	train := w.AdaptsBackbone() || p.Trainer != nil
 	if prompt.Shared = m.sharedStart(microBatches[0]); train {
 		prompt.MicroBatches = n
 	}
 	m.beginPrompt(prompt, w.Prefix)
 	m.arrange(w, microBatches)
 	for lo, hi := 0, len(work.pairs); lo < len(work.pairs); lo = hi {
-		if w.LoRA == nil || p.perExample {
+		if m.splitsMicroBatches(w) {
 			hi = m.plan.passEnd(lo, len(work.pairs), func(i int) int { return m.elems(w, work.pairs[i], train) })
 		}
 		in := m.beginPass(prompt, work.pairs[lo:hi])

@@ -40,8 +40,7 @@ func (m *Model) newSequence(prompt []float32, q Query) *Sequence {
 	var plan SequencePlan
 	if q.Head != nil {
 		q.Targets, q.MaxNew = nil, 0
-		mode := Mode{LoRA: q.LoRA != nil, Prefix: q.Prefix != nil}
-		plan.StepElems = m.network.Elems(c, Pair{Source: q.Source}, mode)
+		plan.StepElems = m.network.Elems(c, Pair{Source: q.Source}, q.Mode())
 	} else {
 		plan = m.generator.PlanSequence(c, q)
 	}

@@ -10,13 +10,8 @@ import (
 
 // checkAdapter validates the shapes of the prompts and the head.
 func (c *Info) checkAdapter(w adapter.Weights) error {
-	if w.Head == nil && !c.Generates {
-		return fmt.Errorf("a %s encoder cannot generate or score text; use an adapter with a linear head", c.ModelType)
-	}
-	if c.DecoderOnly && (w.Head != nil || len(w.Prompt) > 0 && w.LoRA != nil) {
-		return fmt.Errorf("a %s model takes either a prompt or LoRA, and no linear head", c.ModelType)
-	}
-	return cmp.Or(c.checkPrompt(w.Prompt), c.CheckPrefix(w.Prefix, w.LoRA), w.Head.CheckDim(c.Features))
+	return cmp.Or(
+		c.CheckParts(w), c.checkPrompt(w.Prompt), c.CheckPrefix(w.Prefix, w.LoRA), w.Head.CheckDim(c.Features))
 }
 
 func (c *Info) checkPrompt(prompt []float32) error {
@@ -99,8 +94,7 @@ func (c *Info) checkQuery(q Query) error {
 	if q.MaxNew < 0 {
 		return fmt.Errorf("%d new tokens, want 0 or more", q.MaxNew)
 	}
-	parts := adapter.Weights{Prefix: q.Prefix, LoRA: q.LoRA, Head: q.Head}
-	if err := cmp.Or(c.checkSource(q.Source), c.checkAdapter(parts)); err != nil {
+	if err := cmp.Or(c.checkSource(q.Source), c.checkAdapter(q.parts())); err != nil {
 		return err
 	}
 	for i, t := range q.Targets {

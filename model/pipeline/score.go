@@ -6,10 +6,8 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/objective"
-	"github.com/dptune/dpt/model/prompt"
 )
 
 // Pair encodes raw texts for scoring, and reports whether either was truncated. If the adapter has
@@ -48,7 +46,7 @@ func (p *Pipeline) PromptGradient() *Gradient {
 		lossGrad: func(pairs []model.Pair) (model.Result, []float32, error) {
 			return p.backbone.LossGrad(file.Weights(), pairs)
 		},
-		split: func(mean []float32) ([]checkpoint.Tensor, error) { return factorGradients(file, mean) },
+		split: file.Gradients,
 	}
 }
 
@@ -98,48 +96,4 @@ func (g *Gradient) Tensors() ([]checkpoint.Tensor, error) {
 		mean[i] = float32(v / float64(g.tokens))
 	}
 	return g.split(mean)
-}
-
-// factorGradients backpropagates the gradient of the embeddings to the prompt's factors, using the
-// same graph as training.
-func factorGradients(p adapter.File, grad []float32) (tensors []checkpoint.Tensor, err error) {
-	if p.Prefix != nil && p.Prefix.Layers == nil {
-		return nil, errors.New("the keys and values of PEFT's prefix tuning have no gradient; compute only the losses")
-	}
-	rest := grad
-	for _, t := range p.Tensors("prompt") {
-		tensors, rest = append(tensors, checkpoint.F32(t.Name, t.Shape, rest[:len(t.Data)])), rest[len(t.Data):]
-	}
-	if p.Prefix == nil {
-		return appendFactorGradients(tensors, "", p, grad[:len(p.Embeddings)])
-	}
-	for _, l := range p.Prefix.Layers {
-		if tensors, err = appendFactorGradients(tensors, l.Name+".", p.Layer(l.Name), grad[:len(l.Rows)]); err != nil {
-			return nil, err
-		}
-		grad = grad[len(l.Rows):]
-	}
-	return tensors, nil
-}
-
-// appendFactorGradients appends the gradients of the factors of one prompt, if it has any.
-func appendFactorGradients(
-	tensors []checkpoint.Tensor, scope string, p adapter.File, grad []float32,
-) ([]checkpoint.Tensor, error) {
-	cfg, params, ok := p.Prompt()
-	if !ok || len(p.Factors) == 0 {
-		return tensors, nil
-	}
-	graph, err := prompt.NewGraph(cfg)
-	if err != nil {
-		return nil, err
-	}
-	factors, err := graph.Backward(params, grad)
-	if err != nil {
-		return nil, err
-	}
-	for _, t := range cfg.Tensors() {
-		tensors = append(tensors, checkpoint.F32(scope+"d"+t.Name, t.Shape, factors[t.Offset:t.Offset+t.Size()]))
-	}
-	return tensors, nil
 }

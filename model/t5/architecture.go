@@ -39,7 +39,7 @@ func (c Config) Info() nn.Info {
 	base := adapter.Base{
 		ModelType: c.ModelType, Dim: c.DModel, Features: c.DModel, Layers: c.NumLayers, Heads: c.NumHeads,
 		DefaultTargets: []string{"q", "v"}, TaskType: "SEQ_2_SEQ_LM",
-		AutoClass: "AutoModelForSeq2SeqLM", EncoderClass: "AutoModelForTextEncoding",
+		Generates: !c.EncoderOnly, AutoClass: "AutoModelForSeq2SeqLM", EncoderClass: "AutoModelForTextEncoding",
 	}
 	for _, p := range c.Parameters(true) {
 		name := strings.TrimSuffix(p.Name, ".weight")
@@ -66,7 +66,7 @@ func (c Config) Info() nn.Info {
 		attention("decoder", i, 0, "SelfAttention", "")
 		attention("decoder", i, 1, "EncDecAttention", "encoder.final_layer_norm")
 	}
-	return nn.Info{Base: base, VocabSize: c.VocabSize, Generates: !c.EncoderOnly, EOS: c.EOSTokenIDs}
+	return nn.Info{Base: base, VocabSize: c.VocabSize, EOS: c.EOSTokenIDs}
 }
 
 // Canonical implements nn.Architecture for a Config from Parse.

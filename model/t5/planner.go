@@ -12,7 +12,10 @@ type planner struct {
 // adapter that needs them, LoRA or a prefix, disables it.
 func (m *network) plan(projects bool) planner { return planner{&m.cfg, m.opt.NoAbsorption || projects} }
 
-func (m *network) planQuery(q *nn.Query) planner { return m.plan(q.LoRA != nil || q.Prefix != nil) }
+func (m *network) planQuery(q *nn.Query) planner { return m.plan(needsProjection(q.Mode())) }
+
+// needsProjection reports whether the adapter rules out weight absorption.
+func needsProjection(mode nn.Mode) bool { return mode.LoRA || mode.Prefix }
 
 // Pairs that use absorption run before the others.
 const (
@@ -31,7 +34,7 @@ func (m *network) Group(c int, p nn.Pair) int {
 // Elems implements nn.Network.
 func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	cfg := &m.cfg
-	elems := m.plan((mode.LoRA || mode.Prefix) && len(p.Target) > 0).pairElems(c, p, mode.Train)
+	elems := m.plan(needsProjection(mode) && len(p.Target) > 0).pairElems(c, p, mode.Train)
 	if mode.Train && mode.LoRA { // The inputs of linear layers are saved too.
 		elems += (c+len(p.Source))*cfg.NumLayers*(2*cfg.DModel+cfg.DFF) +
 			len(p.Target)*cfg.NumDecoderLayers*(3*cfg.DModel+cfg.DFF)

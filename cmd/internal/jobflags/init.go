@@ -62,12 +62,13 @@ func (f *Flags) inheritTask(saved *adapter.File) (names []string) {
 	// The adapted layers depend on the head, whereas an input prompt transfers to either kind.
 	sameLabels := trained != nil && slices.Equal(trained[0].LabelNames(), tasks[0].LabelNames())
 	if !f.cmd.Changed("head") && (sameLabels || saved.Length == 0) && !s.NeedsHead() && len(tasks) == 1 {
-		switch {
-		case saved.Head != nil && tasks[0].LabelNames() != nil:
+		switch linear := saved.Head != nil; {
+		case linear && tasks[0].LabelNames() != nil:
 			s.Head, names = job.HeadLinear, append(names, "head")
-		case saved.Head == nil && trained != nil && !tasks[0].MultiLabel():
+		case linear || tasks[0].MultiLabel(): // The task needs the other kind.
+		case trained != nil:
 			s.Head, names = job.HeadLM, append(names, "head")
-		case saved.Head == nil && !tasks[0].MultiLabel(): // The model decides; see job.Settings.Head.
+		default: // The model decides; see job.Settings.Head.
 			names = append(names, "head")
 		}
 	}

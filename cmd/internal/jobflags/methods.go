@@ -7,19 +7,21 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/prompt"
 )
 
-// methods returns the methods sorted by name, as --method lists its choices.
-func methods() []adapter.Method {
-	list := adapter.Methods()
-	slices.SortFunc(list, func(a, b adapter.Method) int { return strings.Compare(a.Name, b.Name) })
+// promptMethods returns the prompt parameterizations sorted by name, as --method lists them.
+func promptMethods() []prompt.Method {
+	list := prompt.Methods()
+	slices.SortFunc(list, func(a, b prompt.Method) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
 
 // methodHelp describes --method.
 func methodHelp() string {
 	var parts []string
-	for _, m := range methods() {
+	for _, name := range adapter.MethodNames() {
+		m, _ := adapter.LookupMethod(name)
 		parts = append(parts, m.Name+" ("+m.Summary+")")
 	}
 	return "select the method; the choices are " + english.WordSeries(parts, "or")
@@ -28,13 +30,11 @@ func methodHelp() string {
 // bottleneckHelp describes --bottleneck and its default, which depends on the method.
 func bottleneckHelp() (text, defaultText string) {
 	var meanings, defaults []string
-	for _, m := range methods() {
-		if m.Prompt == nil || m.Prompt.Bottleneck == nil {
-			continue
+	for _, m := range promptMethods() {
+		if b := m.Bottleneck; b != nil {
+			meanings = append(meanings, b.Meaning)
+			defaults = append(defaults, m.Name+" "+b.DefaultText)
 		}
-		b := m.Prompt.Bottleneck
-		meanings = append(meanings, b.Meaning)
-		defaults = append(defaults, m.Name+" "+b.DefaultText)
 	}
 	return "set the inner dimension: " + strings.Join(meanings, ", "), strings.Join(defaults, ", ")
 }
@@ -42,10 +42,8 @@ func bottleneckHelp() (text, defaultText string) {
 // initFromDefault describes the default of --init-from, which depends on the method.
 func initFromDefault() string {
 	byStart := map[string][]string{}
-	for _, m := range methods() {
-		if m.Prompt != nil {
-			byStart[m.Prompt.DefaultInit] = append(byStart[m.Prompt.DefaultInit], m.Name)
-		}
+	for _, m := range promptMethods() {
+		byStart[m.DefaultInit] = append(byStart[m.DefaultInit], m.Name)
 	}
 	var parts []string
 	for _, from := range adapter.InitFroms {

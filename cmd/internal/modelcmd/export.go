@@ -103,7 +103,7 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 	if f.format != formatPEFT {
 		return f.exportModel(p, logger)
 	}
-	if p.Head != nil {
+	if p.Loader() != adapter.PEFT {
 		fmt.Fprintln(stderr, "Warning: PEFT cannot run a linear head, and no standard loader can run a prompt with "+
 			"one, so only its tensors and model card are written. Use dpt predict or dpt serve, "+
 			"or train with --method head or lora and export with --format merged.")
@@ -122,7 +122,7 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 	case f.format != "":
 	case strings.EqualFold(filepath.Ext(f.out), ".gguf"):
 		f.format = formatGGUF
-	case p.Head != nil && p.Mergeable():
+	case p.Loader() == adapter.SentenceTransformers:
 		f.format = formatMerged
 	default:
 		f.format = formatPEFT
@@ -136,7 +136,7 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 			"with --method lora", f.adapter)
 	case merges && f.baseModel != "":
 		return cmd.Usagef("--base-model does not apply to the format %s, which includes its base model", f.format)
-	case !merges && p.Prefix != nil && p.Head == nil && !p.DecoderOnly():
+	case !merges && p.Loader() == adapter.ModelCard:
 		return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
 			"model card of the run's adapter directory, or train with --prompt-layers input", f.adapter)
 	}
@@ -145,7 +145,8 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 			f.out = models.RunName(f.adapter) + ".gguf"
 		}
 	}
-	if f.model == "" && (merges || p.Head != nil || p.DecoderOnly()) { // describeBase can assume a T5.
+	// In the other cases, describeBase can assume a T5.
+	if f.model == "" && (merges || p.Loader() != adapter.PEFT || p.DecoderOnly()) {
 		f.model, err = adapter.BaseModel(path)
 		if f.model = hub.NameOf(f.model); err == nil && f.model == "" && p.DecoderOnly() {
 			err = fmt.Errorf("adapter %s does not name its model; pass it with --model", f.adapter)
@@ -177,7 +178,7 @@ func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 	if err := p.Check(base, logger); err != nil {
 		return fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
-	if p.Head != nil && f.format == formatMerged {
+	if p.Loader() == adapter.SentenceTransformers && f.format == formatMerged {
 		return f.writeDir(func(dir string) error { return sentence.Export(dir, p, arch, m, files) })
 	}
 	tasks, name, _ := dataset.DescribedTasks(p.Metadata) // The export does not depend on them.

@@ -19,7 +19,6 @@ import (
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
-	"github.com/dptune/dpt/model/prompt"
 )
 
 // Summary is the job result that is printed with --log-format json.
@@ -98,13 +97,8 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	fmt.Fprintf(&b, "Time:    %s\n", describeTime(res, elapsed))
 	if sum.Model != "" {
 		fmt.Fprintf(&b, "Model:   %s (for Transformers)\n", sum.Model)
-	} else if file, err := adapter.Read(sum.AdapterFile); err == nil && file.Head != nil {
-		fmt.Fprintf(&b, "Adapter: %s (%s)\n", sum.AdapterFile, describeLoader(file))
-	} else if s.PerLayer() {
-		fmt.Fprintf(&b, "Adapter: %s\nExport:  %s (with code for Transformers; PEFT cannot load per-layer prompts)\n",
-			sum.AdapterFile, sum.Adapter)
 	} else {
-		fmt.Fprintf(&b, "Adapter: %s\nPEFT:    %s (for Hugging Face PEFT)\n", sum.AdapterFile, sum.Adapter)
+		writeAdapter(&b, sum)
 	}
 	fmt.Fprintf(&b, "Details: %s\n", filepath.Join(res.Out, "{job.json,metrics.jsonl,eval.jsonl}"))
 	b.WriteString("Next:\n")
@@ -149,12 +143,20 @@ func describeTime(res *coordinator.Result, elapsed time.Duration) string {
 		format.Duration(elapsed.Seconds()), text, format.Duration(rest))
 }
 
-// describeLoader tells how a classifier runs elsewhere. PEFT would drop its head.
-func describeLoader(file adapter.File) string {
-	if file.Mergeable() {
-		return "dpt export converts it for sentence-transformers"
+// writeAdapter prints the paths of the adapter, and tells how it runs elsewhere.
+func writeAdapter(w io.Writer, sum Summary) {
+	file, _ := adapter.Read(sum.AdapterFile) // The paths are worth printing even if this fails.
+	fmt.Fprint(w, "Adapter: ", sum.AdapterFile)
+	switch file.Loader() {
+	case adapter.SentenceTransformers:
+		fmt.Fprintln(w, " (dpt export converts it for sentence-transformers)")
+	case adapter.NoLoader:
+		fmt.Fprintln(w, " (no standard loader can run a prompt with a linear head)")
+	case adapter.ModelCard:
+		fmt.Fprintf(w, "\nExport:  %s (with code for Transformers; PEFT cannot load per-layer prompts)\n", sum.Adapter)
+	case adapter.PEFT:
+		fmt.Fprintf(w, "\nPEFT:    %s (for Hugging Face PEFT)\n", sum.Adapter)
 	}
-	return "no standard loader can run a prompt with a linear head"
 }
 
 // nextCommands suggests commands that use the result. They assume that dpt is in the same directory
@@ -225,8 +227,7 @@ func splitFlags(s job.Settings, split string) []string {
 
 // initFlags returns the flags that initialize from the trained prompt, if the method supports it.
 func initFlags(s job.Settings, sum Summary) []string {
-	method, err := adapter.LookupMethod(s.Method)
-	if err != nil || method.Prompt == nil || !slices.Contains(method.Prompt.Inits, prompt.InitFile) {
+	if !s.TransfersPrompt() {
 		return nil
 	}
 	return []string{"--init", sum.AdapterFile}
