@@ -22,14 +22,16 @@ LOGITS, LOSS, GRADIENT, TRAJECTORY = 1e-4, 1e-5, 1e-4, 1e-3
 # if all inputs are at least CLEAR from 0.
 KINKS, CLEAR = 5e-3, 3e-6
 
-SMALL = dict(cross=4, echo=0.05, vocab_size=32128, d_model=512, d_kv=64, num_heads=8, num_layers=6, num_decoder_layers=6)
+SMALL = dict(cross=4, echo=0.05, vocab_size=32128, d_model=512, d_kv=64, num_heads=8, num_layers=6,
+             num_decoder_layers=6)
 MODELS = {
     "v1.0": dict(SMALL, d_ff=2048, feed_forward_proj="relu", tie_word_embeddings=True),
     "v1.0 in shards": dict(SMALL, d_ff=2048, feed_forward_proj="relu", tie_word_embeddings=True, max_shard_size="50MB"),
     "v1.1": dict(SMALL, d_ff=1024, num_heads=6, num_layers=8, num_decoder_layers=8, feed_forward_proj="gated-gelu",
                  tie_word_embeddings=False),
     # A small, fast model with T5's vocabulary, biased toward the label "1".
-    "quick": dict(loud=(1, 209), cross=4, echo=0.05, vocab_size=32128, d_model=64, d_kv=16, num_heads=4, d_ff=128, num_layers=2, num_decoder_layers=2,
+    "quick": dict(loud=(1, 209), cross=4, echo=0.05, vocab_size=32128, d_model=64, d_kv=16, num_heads=4, d_ff=128,
+                  num_layers=2, num_decoder_layers=2,
                   feed_forward_proj="relu", tie_word_embeddings=True),
 }
 
@@ -37,14 +39,19 @@ MODELS = {
 SETTINGS = dict(lr=0.3, weight_decay=1e-5, warmup=0.1, max_norm=1.0)
 
 HARD = [
-    "", " ", "   ", "\t\n\r", "a", " a", "a ", "a  b", "▁", "▁▁a ▁", "ＦＵＬＬ ｗｉｄｔｈ １２３　！", "ﬁﬂﬃ ſt ĳ", "e\u0301 n\u0303 a\u0308\u0301",
-    "한국어 조선말 각", "日本語、中文。", "العربية עברית", "👩\u200d👩\u200d👧\u200d👦 🏳️\u200d🌈 👍🏽 🇩🇪", "zero\u200bwidth\u200c\u200d\ufeffjoin",
-    "\u00ad soft\u00adhyphen", "\u0000\u0001\u001f\u007f\u0085", "½ ² ℃ ™ … ‥ ㎏", "\u2028\u2029\u00a0\u3000", "\U0010ffff \ufffd \ue000",
+    "", " ", "   ", "\t\n\r", "a", " a", "a ", "a  b", "▁", "▁▁a ▁", "ＦＵＬＬ ｗｉｄｔｈ １２３　！", "ﬁﬂﬃ ſt ĳ",
+    "e\u0301 n\u0303 a\u0308\u0301",
+    "한국어 조선말 각", "日本語、中文。", "العربية עברית", "👩\u200d👩\u200d👧\u200d👦 🏳️\u200d🌈 👍🏽 🇩🇪",
+    "zero\u200bwidth\u200c\u200d\ufeffjoin",
+    "\u00ad soft\u00adhyphen", "\u0000\u0001\u001f\u007f\u0085", "½ ² ℃ ™ … ‥ ㎏", "\u2028\u2029\u00a0\u3000",
+    "\U0010ffff \ufffd \ue000",
     "a" * 100_000, "ab " * 5_000, "<", "<extra_id", "</s", "x" + "\u0301" * 300,
 ]
 SPECIAL = [
-    "<extra_id_0>", "a <extra_id_0> b", "a<extra_id_1>b", "<extra_id_99><extra_id_98>", "  <extra_id_3>  c ", "</s>", "end</s>", "end </s> more",
-    "<pad>", "a <pad> b", "<unk>", "x<unk>y", "<extra_id_100>", "<EXTRA_ID_0>", "</s></s>", "one <extra_id_0> two <extra_id_1> three </s>",
+    "<extra_id_0>", "a <extra_id_0> b", "a<extra_id_1>b", "<extra_id_99><extra_id_98>", "  <extra_id_3>  c ", "</s>",
+    "end</s>", "end </s> more",
+    "<pad>", "a <pad> b", "<unk>", "x<unk>y", "<extra_id_100>", "<EXTRA_ID_0>", "</s></s>",
+    "one <extra_id_0> two <extra_id_1> three </s>",
 ]
 
 
@@ -79,7 +86,8 @@ class Bench:
 
     def soft(self, name, method, length, bottleneck, std, seed=3):
         """A prompt file of a method for a model, as the program reads and writes it, and the prompt in PyTorch."""
-        soft = reference.start(method, MODELS[name]["d_model"], length, bottleneck, std, torch.Generator().manual_seed(seed))
+        soft = reference.start(method, MODELS[name]["d_model"], length, bottleneck, std,
+                               torch.Generator().manual_seed(seed))
         path = self.work / f"{method}-{name.replace(' ', '-')}-{length}-{std}-{seed}.safetensors"
         # "prompt" is a trained tensor for pt and a derived one for the other methods.
         save_file({**soft.state_dict(), "prompt": soft().detach().contiguous()}, path)
@@ -151,7 +159,8 @@ def score(bench):
             wrong = sum(p["tokens"] != c for p, c in zip(printed, counts + [sum(counts)]))
             bench.report.equal(what + "tokens", wrong, len(printed))
             if front is not None:
-                _gradients(bench, what, grad, reference.gradients(model, A, B, pairs), GRADIENT if name == "v1.1" else KINKS)
+                _gradients(bench, what, grad, reference.gradients(model, A, B, pairs),
+                           GRADIENT if name == "v1.1" else KINKS)
     _clear_gradients(bench, examples)
 
 
@@ -198,8 +207,10 @@ def finetune(bench):
                 bench.report.within(f"finetune, {name}: gradient of {len(grads)} weights, worst {which}", far, bound)
             worst = max(worst, relative(loss, want.loss))
             by_program.take(grads)
-            save_file({n: by_program.weights[n].detach().contiguous() for n in stored}, driven / "model.safetensors", metadata={"format": "pt"})
-        bench.report.within(f"finetune, {name}: losses of {FULL_STEPS} steps of AdamW on all weights", worst, TRAJECTORY)
+            save_file({n: by_program.weights[n].detach().contiguous() for n in stored}, driven / "model.safetensors",
+                      metadata={"format": "pt"})
+        bench.report.within(f"finetune, {name}: losses of {FULL_STEPS} steps of AdamW on all weights", worst,
+                            TRAJECTORY)
 
 
 FULL_STEPS, FULL_SETTINGS, FULL_NORM = 5, dict(lr=1e-3, weight_decay=1e-2), 1.0
@@ -242,12 +253,13 @@ def predict(bench):
     for name in ("v1.0", "v1.1", "quick"):
         path, A, B = bench.prompt(name, length=20, bottleneck=10, std=0.3)
         for front, soft in ((None, None), (path, reference.product(A, B))):
-            _predict(bench, f"predict, {name}, {'no prompt' if front is None else 'prompt'}", name, front, soft, sources, limit)
+            _predict(bench, f"predict, {name}, {'no prompt' if front is None else 'prompt'}", name, front, soft,
+                     sources, limit)
 
 
 def _predict(bench, what, name, front, soft, sources, limit, max_source=256):
-    args = ["predict", "--model", bench.model(name), "--max-target-length", limit, "--max-source-length", max_source, "--cpu",
-            "--threads", bench.programs.threads]
+    args = ["predict", "--model", bench.model(name), "--max-target-length", limit, "--max-source-length", max_source,
+            "--cpu", "--threads", bench.programs.threads]
     got = bench.programs.dpt(*args, *([] if front is None else ["--adapter", front]), lines=sources)
     ids = [bench.ids(s, max_source) for s in sources]
     outputs, margin = reference.greedy(bench.reference(name), soft, ids, limit)
@@ -276,12 +288,15 @@ def train(bench):
         files[workers] = (out / "adapter.safetensors").read_bytes()
         if workers == 2:
             soft = reference.Decomposed(A, B)
-            _compare(bench, "train, ReCoRD, 2 workers: ", metrics, steps, bench.replay("v1.0", "record", metrics, soft, max_source, max_target))
+            _compare(bench, "train, ReCoRD, 2 workers: ", metrics, steps,
+                     bench.replay("v1.0", "record", metrics, soft, max_source, max_target))
             got = load_file(out / "adapter.safetensors")
             # Adam divides by small second moments, so the parameters drift apart sooner than the losses.
-            bench.report.within("train, ReCoRD, 2 workers: final prompt", distance(got["prompt"], soft().detach()), 1e-2)
+            bench.report.within("train, ReCoRD, 2 workers: final prompt", distance(got["prompt"], soft().detach()),
+                                1e-2)
     for workers in (1, 4):
-        bench.report.equal(f"train, ReCoRD: adapter.safetensors of {workers} and of 2 workers", int(files[workers] != files[2]), 1)
+        bench.report.equal(f"train, ReCoRD: adapter.safetensors of {workers} and of 2 workers",
+                           int(files[workers] != files[2]), 1)
 
 
 def methods(bench):
@@ -299,14 +314,16 @@ def methods(bench):
         bench.report.within(what + "final prompt", distance(got["prompt"], soft().detach()), 1e-2)
         if method != "pt":
             wrong = sum(got[k].shape != v.shape for k, v in soft.state_dict().items())
-            bench.report.equal(what + "trained tensors in the file", wrong + abs(len(got) - 1 - len(soft.state_dict())), len(got) - 1)
+            bench.report.equal(what + "trained tensors in the file", wrong + abs(len(got) - 1 - len(soft.state_dict())),
+                               len(got) - 1)
 
 
 def _job(bench, name, task, init, length, bottleneck, steps, max_source, max_target):
     width = ["--bottleneck", bottleneck] if bottleneck else []
-    return [*width, "--model", bench.model(name), "--data", bench.data, "--task", task, "--init", init, "--prompt-length", length,
-            "--steps", steps, "--batch-size", 8, "--micro-batch", 2, "--lr", SETTINGS["lr"],
-            "--weight-decay", SETTINGS["weight_decay"], "--warmup", SETTINGS["warmup"], "--max-grad-norm", SETTINGS["max_norm"],
+    return [*width, "--model", bench.model(name), "--data", bench.data, "--task", task, "--init", init,
+            "--prompt-length", length, "--steps", steps, "--batch-size", 8, "--micro-batch", 2, "--lr", SETTINGS["lr"],
+            "--weight-decay", SETTINGS["weight_decay"], "--warmup", SETTINGS["warmup"],
+            "--max-grad-norm", SETTINGS["max_norm"],
             "--max-source-length", max_source, "--max-target-length", max_target, "--seed", 7]
 
 
@@ -315,12 +332,13 @@ def _compare(bench, what, metrics, steps, replayed):
     losses = [relative(m["loss"], r[0]) for m, r in zip(metrics, replayed)]
     bench.report.within(what + "loss of any step", max(losses), TRAJECTORY)
     bench.report.within(what + "learning rate", max(abs(m["lr"] - r[1]) for m, r in zip(metrics, replayed)), 1e-9)
-    bench.report.within(what + "gradient norm", max(relative(m["grad_norm"], r[2]) for m, r in zip(metrics, replayed)), 1e-2)
+    bench.report.within(what + "gradient norm", max(relative(m["grad_norm"], r[2]) for m, r in zip(metrics, replayed)),
+                        1e-2)
     bench.report.note("losses " + " ".join(f"{m['loss']:.4f}" for m in metrics))
 
 
 def export(bench):
-    """dpt export --format peft: PEFT with the adapter gives dpt's logits and greedy outputs, for every method's prompts"""
+    """dpt export --format peft: PEFT with the adapter gives dpt's logits and greedy outputs, for every method"""
     from peft import PeftModel
 
     limit, examples = 24, bench.examples()
@@ -338,16 +356,20 @@ def export(bench):
         peft = PeftModel.from_pretrained(reference.load(bench.model("v1.0")), out).eval()
         with torch.no_grad():
             logits = peft(input_ids=ids, attention_mask=mask, labels=reference.labels([t for _, t in pairs])).logits
-            outputs = peft.generate(input_ids=ids, attention_mask=mask, max_new_tokens=limit, do_sample=False, num_beams=1)
+            outputs = peft.generate(input_ids=ids, attention_mask=mask, max_new_tokens=limit, do_sample=False,
+                                    num_beams=1)
         want = reference.score(bench.reference("v1.0"), soft().detach(), pairs)[2]
         ours = bench.programs.score(bench.model("v1.0"), texts, bench.work, path)[2]
         for what, rows in (("PyTorch", want), ("dpt score", ours)):
             farthest = max((logits[i, : len(w)] - w).abs().max().item() for i, w in enumerate(rows))
             bench.report.within(f"export, {method}, PEFT's logits and those of {what}", farthest, LOGITS)
-        lines = bench.programs.dpt("predict", "--model", bench.model("v1.0"), "--adapter", path, "--max-target-length", limit,
-                                   "--max-source-length", width, "--cpu", "--threads", bench.programs.threads, lines=[s for s, _ in texts])
+        lines = bench.programs.dpt("predict", "--model", bench.model("v1.0"), "--adapter", path,
+                                   "--max-target-length", limit,
+                                   "--max-source-length", width, "--cpu", "--threads", bench.programs.threads,
+                                   lines=[s for s, _ in texts])
         spoken = [fast.decode(row.tolist(), skip_special_tokens=True) for row in outputs]
-        bench.report.equal(f"export, {method}, PEFT's greedy outputs and those of dpt predict", sum(a != b for a, b in zip(spoken, lines)), len(texts))
+        bench.report.equal(f"export, {method}, PEFT's greedy outputs and those of dpt predict",
+                           sum(a != b for a, b in zip(spoken, lines)), len(texts))
         # Outputs that do not depend on the prompt would say nothing about it.
         bare = reference.greedy(bench.reference("v1.0"), None, [s for s, _ in pairs], limit)[0]
         moved = sum(fast.decode(b, skip_special_tokens=True) != s for b, s in zip(bare, spoken))
@@ -363,27 +385,33 @@ def tasks(bench):
         init, A, B = bench.prompt("quick", length, bottleneck, std=0.5)
         flags = _job(bench, "quick", task, init, length, bottleneck, steps, max_source, max_target)
         metrics = bench.programs.train(out, 2, *flags, "--eval-split", "train", "--eval-every", steps // 2)
-        _compare(bench, f"{task}: ", metrics, steps, bench.replay("quick", task, metrics, reference.Decomposed(A, B), max_source, max_target))
+        _compare(bench, f"{task}: ", metrics, steps,
+                 bench.replay("quick", task, metrics, reference.Decomposed(A, B), max_source, max_target))
 
         prompt = out / "final.safetensors"
-        scores = bench.programs.dpt("eval", "--model", bench.model("quick"), "--adapter", prompt, "--task", task, "--data", bench.data,
-                                    "--split", "train", "--max-target-length", max_target, "--cpu", "--threads", bench.programs.threads)[0]
+        scores = bench.programs.dpt("eval", "--model", bench.model("quick"), "--adapter", prompt, "--task", task,
+                                    "--data", bench.data,
+                                    "--split", "train", "--max-target-length", max_target, "--cpu",
+                                    "--threads", bench.programs.threads)[0]
         evaluations = [json.loads(line) for line in (out / "eval.jsonl").read_text().splitlines()]
         want = {**evaluations[-1]["metrics"], "loss": evaluations[-1]["loss"], "examples": evaluations[-1]["examples"]}
-        bench.report.equal(f"{task}: evaluations of the run", int([e["step"] for e in evaluations] != [0, steps // 2, steps]), 1)
+        bench.report.equal(f"{task}: evaluations of the run",
+                           int([e["step"] for e in evaluations] != [0, steps // 2, steps]), 1)
         wrong = sum(scores.get(k) != v for k, v in want.items())
         bench.report.equal(f"{task}: dpt eval and the run's own last evaluation", wrong, len(want))
         bench.report.note(json.dumps(scores))
 
         sources = list(dict.fromkeys(e.source for e in superglue.train(bench.data, task)))
-        _predict(bench, f"{task}: dpt predict", "quick", prompt, load_file(prompt)["prompt"], sources, max_target, max_source)
+        _predict(bench, f"{task}: dpt predict", "quick", prompt, load_file(prompt)["prompt"], sources, max_target,
+                 max_source)
         if task in ("boolq", "cb", "copa", "rte", "wic"):
             _accuracy(bench, task, prompt, max_source)
 
 
 def _accuracy(bench, task, prompt, max_source):
     """dpt eval's accuracy of one-token answers, of which some are right even for a random model."""
-    got = bench.programs.dpt("eval", "--model", bench.model("quick"), "--adapter", prompt, "--task", task, "--data", bench.data,
+    got = bench.programs.dpt("eval", "--model", bench.model("quick"), "--adapter", prompt, "--task", task,
+                             "--data", bench.data,
                              "--split", "train", "--max-source-length", max_source, "--max-target-length", 1, "--cpu",
                              "--threads", bench.programs.threads)[0]["accuracy"]
     examples = superglue.train(bench.data, task)
@@ -403,4 +431,5 @@ def distance(got, want):
     return ((got - want).norm() / want.norm()).item()
 
 
-ALL = {"tokenize": tokenize, "score": score, "finetune": finetune, "predict": predict, "train": train, "methods": methods, "export": export, "tasks": tasks, "odd": odd.check}
+ALL = {"tokenize": tokenize, "score": score, "finetune": finetune, "predict": predict, "train": train,
+       "methods": methods, "export": export, "tasks": tasks, "odd": odd.check}

@@ -25,7 +25,8 @@ labels = ["bad", "so-so", "very good"]
 """
 LABELS = ["bad", "so-so", "very good"]
 BATCH, EPOCHS, MAX_SOURCE, MAX_TARGET = 16, 3, 40, 4
-WORDS = ["good", "bad", "the", "soup", "was", "caf\u00e9", "\u65e5\u672c", "don't", "1,000", "\u201cfine\u201d", "  ", "a,b", '"x"', "\U0001f600", "&amp;", "it's"]
+WORDS = ["good", "bad", "the", "soup", "was", "caf\u00e9", "\u65e5\u672c", "don't", "1,000", "\u201cfine\u201d", "  ",
+         "a,b", '"x"', "\U0001f600", "&amp;", "it's"]
 
 
 def rows(rng, count):
@@ -57,19 +58,23 @@ def main():
             (place / "reviews.toml").write_text(DESCRIPTION)
             file = place / f"train.{name}"
             write(str(file))
-            data = datasets.load_dataset({"jsonl": "json"}.get(name, name), data_files=str(file), split="train", cache_dir=str(place / "cache"))
+            data = datasets.load_dataset({"jsonl": "json"}.get(name, name), data_files=str(file), split="train",
+                                         cache_dir=str(place / "cache"))
 
             def encode(row):
                 source = "review: {text} price: {price} new: {new}".format(**row)
                 out = tokenizer(source, max_length=MAX_SOURCE, truncation=True)
-                out["labels"] = tokenizer(text_target=LABELS[row["stars"]], max_length=MAX_TARGET, truncation=True)["input_ids"]
+                out["labels"] = tokenizer(text_target=LABELS[row["stars"]], max_length=MAX_TARGET,
+                                          truncation=True)["input_ids"]
                 return out
 
             data = data.map(encode, remove_columns=data.column_names)
             steps = -(-len(data) // BATCH)
             out = subprocess.run(
-                [args.dpt, "data", "batches", "--task", place / "reviews.toml", "--tokenizer", args.tokenizer, "--batch-size", str(BATCH),
-                 "--max-source-length", str(MAX_SOURCE), "--max-target-length", str(MAX_TARGET), "--count", str(EPOCHS * steps)],
+                [args.dpt, "data", "batches", "--task", place / "reviews.toml", "--tokenizer", args.tokenizer,
+                 "--batch-size", str(BATCH),
+                 "--max-source-length", str(MAX_SOURCE), "--max-target-length", str(MAX_TARGET),
+                 "--count", str(EPOCHS * steps)],
                 check=True, capture_output=True, text=True).stdout
         lines = [json.loads(line) for line in out.splitlines()]
         for epoch in range(EPOCHS):
@@ -81,7 +86,8 @@ def main():
             for i, x in enumerate(batch):
                 source = want["input_ids"][i][want["attention_mask"][i] == 1].tolist()
                 target = [t for t in want["labels"][i].tolist() if t != -100]
-                assert (x["source"], x["target"]) == (source, target), f"{name}: step {step}, example {x['id']}: {x}, want {source} and {target}"
+                assert (x["source"], x["target"]) == (source, target), \
+                    f"{name}: step {step}, example {x['id']}: {x}, want {source} and {target}"
         assert first in (None, out), f"{name}: the batches differ from those of the first format"
         first = out
         print(f"{name}: {EPOCHS * steps} batches of {len(data)} examples agree with datasets {datasets.__version__}")

@@ -136,9 +136,11 @@ def trajectory(out, name, model, seed, std, max_norm, texts, extra, method="dpt"
     print(f"trajectory {name}: loss {steps[0][0]:.4f} to {steps[-1][0]:.4f}, norms",
           f"{min(s[2] for s in steps):.3f} to {max(s[2] for s in steps):.3f},",
           f"{sum(s[2] > max_norm for s in steps)} steps clipped, float32 against float64:",
-          f"losses {drift:.1e},", *(f"{k} {((v - final64[k]).norm() / final64[k].norm()).item():.1e}" for k, v in final.items()))
+          f"losses {drift:.1e},",
+          *(f"{k} {((v - final64[k]).norm() / final64[k].norm()).item():.1e}" for k, v in final.items()))
     if method == "svd":
-        print(f"trajectory {name}: {(final['Sigma'] > 0).sum().item()} of {final['Sigma'].numel()} entries of Sigma stay positive")
+        print(f"trajectory {name}: {(final['Sigma'] > 0).sum().item()} of {final['Sigma'].numel()} "
+              "entries of Sigma stay positive")
     assert 0 < sum(s[2] > max_norm for s in steps) < STEPS, "clipping must bite, but not always"
     # The 1e-3 bound is meaningful only if float32 itself tracks float64.
     assert drift < 1e-4, f"trajectory {name} drifts by {drift}; choose another seed"
@@ -190,7 +192,8 @@ def main():
     here = pathlib.Path(__file__).resolve().parents[2] / "model/parity"
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--out", type=pathlib.Path, default=here / "testdata")
-    parser.add_argument("--data", type=pathlib.Path, default=pathlib.Path(os.environ.get("DPT_TEST_DATA", "data")) / "fewglue")
+    parser.add_argument("--data", type=pathlib.Path,
+                        default=pathlib.Path(os.environ.get("DPT_TEST_DATA", "data")) / "fewglue")
     args = parser.parse_args()
     torch.set_num_threads(1)
     torch.use_deterministic_algorithms(True)

@@ -61,7 +61,8 @@ def beams(directory, dtype, pairs, prompt, search):
         source = model.get_input_embeddings()(torch.tensor([pair["source"]]))
         embeddings = torch.cat([prompt[None].to(dtype), source], dim=1)
         with torch.inference_mode():
-            ids = model.generate(inputs_embeds=embeddings, max_new_tokens=LIMIT, do_sample=False, use_cache=False, **search)[0, 1:].tolist()
+            ids = model.generate(inputs_embeds=embeddings, max_new_tokens=LIMIT, do_sample=False, use_cache=False,
+                                 **search)[0, 1:].tolist()
         outputs.append(ids[: ids.index(1)] if 1 in ids else ids)
     return outputs
 

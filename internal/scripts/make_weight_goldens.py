@@ -1,4 +1,4 @@
-"""Writes testdata/*/weights.*: gradients with respect to all weights of the tiny T5s, and five steps of full fine-tuning.
+"""Writes testdata/*/weights.*: gradients of all weights of the tiny T5s, and five steps of full fine-tuning.
 
     python make_weight_goldens.py [--out testdata]
 
@@ -64,7 +64,8 @@ def goldens(directory):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--out", type=pathlib.Path, default=pathlib.Path(__file__).resolve().parents[2] / "model/parity/testdata")
+    parser.add_argument("--out", type=pathlib.Path,
+                        default=pathlib.Path(__file__).resolve().parents[2] / "model/parity/testdata")
     args = parser.parse_args()
     torch.set_num_threads(1)
     torch.use_deterministic_algorithms(True)

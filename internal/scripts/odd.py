@@ -9,7 +9,8 @@ import shutil
 import torch
 import transformers
 from safetensors.torch import load_file, save_file
-from transformers import AddedToken, AutoModelForSeq2SeqLM, AutoTokenizer, ByT5Tokenizer, MT5Config, MT5ForConditionalGeneration
+from transformers import (AddedToken, AutoModelForSeq2SeqLM, AutoTokenizer, ByT5Tokenizer, MT5Config,
+                          MT5ForConditionalGeneration)
 from transformers import T5Config, T5ForConditionalGeneration, UMT5Config, UMT5ForConditionalGeneration
 
 import reference
@@ -38,7 +39,8 @@ CHOICES = {
     "files": ["safetensors", "shards", "bin", "old bin", "bin shards"],
 }
 DRAWN = 30
-BASE = dict(family="t5", feed_forward_proj="relu", d_model=16, d_kv=4, num_heads=3, d_ff=20, num_layers=2, num_decoder_layers=2,
+BASE = dict(family="t5", feed_forward_proj="relu", d_model=16, d_kv=4, num_heads=3, d_ff=20, num_layers=2,
+            num_decoder_layers=2,
             relative_attention_num_buckets=8, relative_attention_max_distance=16, layer_norm_epsilon=1e-6, tied=True,
             dtype="f32", files="safetensors")
 # Single deviations from a plain model. "refused" is a substring of the expected error.
@@ -49,7 +51,8 @@ SINGLE = {
     "the table under the encoder's name": dict(rename={"shared.weight": "encoder.embed_tokens.weight"}),
     "the table three times": dict(copies=["encoder.embed_tokens.weight", "decoder.embed_tokens.weight"]),
     "the table as lm_head too": dict(copies=["lm_head.weight"]),
-    "an unused cross-attention bias": dict(extra={"decoder.block.0.layer.1.EncDecAttention.relative_attention_bias.weight": (8, 3)}),
+    "an unused cross-attention bias": dict(
+        extra={"decoder.block.0.layer.1.EncDecAttention.relative_attention_bias.weight": (8, 3)}),
     "an encoder's own table": dict(extra={"encoder.embed_tokens.weight": (384, 16)}, refused="differ"),
     "a tensor left over": dict(extra={"encoder.adapter.weight": (3, 3)}, refused="unexpected"),
     "GELU without a gate": dict(feed_forward_proj="gelu", refused="feed_forward_proj"),
@@ -58,11 +61,14 @@ SINGLE = {
     "beams by default": dict(generation={"num_beams": 4, "max_length": 7}),
     "T5's vocabulary": dict(tokens=[]),
     "added tokens": dict(tokens=["<sep>", "New York", "naïve"]),
-    "added special tokens": dict(tokens=[AddedToken("[Q]", special=True), AddedToken("[A]", special=True, lstrip=True, rstrip=True)]),
-    "added tokens with flags": dict(tokens=[AddedToken("art", single_word=True, normalized=False), AddedToken("##", rstrip=True, normalized=False),
+    "added special tokens": dict(tokens=[AddedToken("[Q]", special=True),
+                                         AddedToken("[A]", special=True, lstrip=True, rstrip=True)]),
+    "added tokens with flags": dict(tokens=[AddedToken("art", single_word=True, normalized=False),
+                                            AddedToken("##", rstrip=True, normalized=False),
                                             AddedToken("<l>", lstrip=True, normalized=False)]),
     "added tokens beside spiece.model": dict(tokens=["<sep>", "New York"], sentencepiece=True),
-    "added tokens in special_tokens_map.json": dict(tokens=[], special_map=["<sep>", "[Q]"], refused="special_tokens_map.json"),
+    "added tokens in special_tokens_map.json": dict(tokens=[], special_map=["<sep>", "[Q]"],
+                                                    refused="special_tokens_map.json"),
     "added tokens, normalized": dict(tokens=["cafe\u0301", "Ｔ５"]),
 }
 TEXTS = [
@@ -94,7 +100,8 @@ def write(directory, seed, tokenizer, fields):
     words = "tokens" in fields
     config_class, model_class = FAMILIES[fields["family"]]
     config = config_class(vocab_size=32128 if words else 384, decoder_start_token_id=0,
-                          **{k: v for k, v in fields.items() if k in CHOICES and k not in ("family", "tied", "dtype", "files")})
+                          **{k: v for k, v in fields.items()
+                             if k in CHOICES and k not in ("family", "tied", "dtype", "files")})
     model = model_class(config)
     generator = torch.Generator().manual_seed(seed)
     with torch.no_grad():
@@ -125,7 +132,8 @@ def write(directory, seed, tokenizer, fields):
     save(directory, tensors, fields["files"])
 
     # config.json as published: whether the output is scaled goes by tie_word_embeddings.
-    change(directory / "config.json", {"tie_word_embeddings": fields["tied"]} | fields.get("config", {}), drop="scale_decoder_outputs")
+    change(directory / "config.json", {"tie_word_embeddings": fields["tied"]} | fields.get("config", {}),
+           drop="scale_decoder_outputs")
     change(directory / "generation_config.json", fields.get("generation", {}) |
            {k: v for k, v in fields.get("config", {}).items() if k.endswith("token_id")})
     if not words:
@@ -137,7 +145,8 @@ def write(directory, seed, tokenizer, fields):
     if "sentencepiece" in fields:
         shutil.copyfile(tokenizer / "spiece.model", directory / "spiece.model")
     if "special_map" in fields:
-        (directory / "special_tokens_map.json").write_text(json.dumps({"additional_special_tokens": fields["special_map"]}))
+        (directory / "special_tokens_map.json").write_text(
+            json.dumps({"additional_special_tokens": fields["special_map"]}))
 
 
 def save(directory, tensors, files):
@@ -158,7 +167,8 @@ def save(directory, tensors, files):
         store(directory / file, {name: tensors[name] for name in part})
         where |= dict.fromkeys(part, file)
     size = sum(t.numel() * t.element_size() for t in tensors.values())
-    (directory / f"{stem}.{end}.index.json").write_text(json.dumps({"metadata": {"total_size": size}, "weight_map": where}))
+    (directory / f"{stem}.{end}.index.json").write_text(json.dumps({"metadata": {"total_size": size},
+                                                                    "weight_map": where}))
 
 
 def change(path, fields, drop=None):
@@ -176,7 +186,7 @@ def load(directory, fields):
         # Version 5 forces true when it reads, and would scale the decoder's output; the published models do not.
         model.config.tie_word_embeddings = False
     model.get_input_embeddings = lambda: model.encoder.embed_tokens  # a prompt goes before the encoder's own embeddings
-    return model, AutoTokenizer.from_pretrained(directory) if "tokens" in fields else ByT5Tokenizer.from_pretrained(directory)
+    return model, (AutoTokenizer if "tokens" in fields else ByT5Tokenizer).from_pretrained(directory)
 
 
 def check(bench):
@@ -224,7 +234,8 @@ def _check(bench, name, fields, number, directory):
     want = [tokenizer.decode(o, skip_special_tokens=True) for o in outputs]
     wrong = sum(g != w for g, w in zip(got, want))
     bench.report.line(loss <= 1e-5 and off <= 1e-4 and wrong == 0, f"odd, {name}",
-                      f"loss {loss:.1e} (bound 1e-05), dP {off:.1e} (bound 1e-04), {len(want) - wrong} of {len(want)} outputs")
+                      f"loss {loss:.1e} (bound 1e-05), dP {off:.1e} (bound 1e-04), "
+                      f"{len(want) - wrong} of {len(want)} outputs")
     for g, w in zip(got, want):
         if g != w:
             bench.report.note(f"got {g[:80]!r}, want {w[:80]!r}")

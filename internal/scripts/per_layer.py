@@ -119,7 +119,8 @@ def check(dpt, name="google/flan-t5-small"):
             factors = load_file(f"{out}/adapter.safetensors")
             loss, want = gradients(directory, factors, pairs, torch.float64)
             ours, single = load_file(f"{out}/grad.safetensors"), gradients(directory, factors, pairs, torch.float32)[1]
-            errors = [((flat(g, want) - flat(want, want)).norm() / flat(want, want).norm()).item() for g in (ours, single)]
+            errors = [((flat(g, want) - flat(want, want)).norm() / flat(want, want).norm()).item()
+                      for g in (ours, single)]
             print(f"{layers}: loss error {abs(json.loads(scores.splitlines()[-1])['loss'] / loss - 1):.1e}, "
                   f"gradient error {errors[0]:.1e} (PyTorch in float32: {errors[1]:.1e})")
             assert errors[0] <= max(1e-5, errors[1])

@@ -18,7 +18,8 @@ class Programs:
         self.directory, self.threads = pathlib.Path(directory).resolve(), threads
         for name in ("dpt", "dpt-coord", "dpt-worker"):
             if not (self.directory / name).is_file():
-                raise SystemExit(f"{self.directory / name} is not there; build it with: go build -o {directory} ./cmd/...")
+                raise SystemExit(f"{self.directory / name} is not there; "
+                                 f"build it with: go build -o {directory} ./cmd/...")
 
     def dpt(self, *args, lines=None):
         """Runs dpt; lines are the JSON values of its standard input. Returns those of its standard output."""
@@ -44,13 +45,15 @@ class Programs:
             args += ["--adapter", prompt, "--grad", grad]
         printed = self.dpt(*args)
         rows = load_file(logits)
-        return printed, load_file(grad) if prompt is not None else None, [rows[f"logits.{i}"] for i in range(len(pairs))]
+        logits = [rows[f"logits.{i}"] for i in range(len(pairs))]
+        return printed, load_file(grad) if prompt is not None else None, logits
 
     def weight_gradients(self, model, pairs, work):
         """dpt score --weight-grad: the mean token loss of (source, target) texts and its gradient by weight."""
         data, grad = work / "pairs.jsonl", work / "weight-grad.safetensors"
         data.write_text("".join(json.dumps({"source": s, "target": t}) + "\n" for s, t in pairs))
-        printed = self.dpt("score", "--model", model, "--data", data, "--weight-grad", grad, "--cpu", "--threads", self.threads)
+        printed = self.dpt("score", "--model", model, "--data", data, "--weight-grad", grad, "--cpu",
+                           "--threads", self.threads)
         return printed[-1]["loss"], load_file(grad)
 
     def train(self, out, workers, *flags):

@@ -46,9 +46,12 @@ class Report:
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--bin", type=pathlib.Path, default=HERE.parents[1] / "bin", help="directory of dpt, dpt-coord, dpt-worker")
-    parser.add_argument("--data", type=pathlib.Path, default=DATA / "fewglue", help="SuperGLUE's files, TASK/train.jsonl")
-    parser.add_argument("--tokenizer", type=pathlib.Path, default=DATA / "t5-tokenizer", help="directory of T5's spiece.model and tokenizer.json")
+    parser.add_argument("--bin", type=pathlib.Path, default=HERE.parents[1] / "bin",
+                        help="directory of dpt, dpt-coord, dpt-worker")
+    parser.add_argument("--data", type=pathlib.Path, default=DATA / "fewglue",
+                        help="SuperGLUE's files, TASK/train.jsonl")
+    parser.add_argument("--tokenizer", type=pathlib.Path, default=DATA / "t5-tokenizer",
+                        help="directory of T5's spiece.model and tokenizer.json")
     parser.add_argument("--work", type=pathlib.Path, help="keep models and runs here (default: a temporary directory)")
     parser.add_argument("--only", help=f"some of the checks: {','.join(checks.ALL)}")
     parser.add_argument("--threads", type=int, default=1, help="CPU threads of PyTorch and of each worker")
