@@ -75,9 +75,14 @@ func ParseJobName(name string) (n JobName, is bool) {
 	return JobName{Key: m[1], Table: m[2], Task: m[3], Method: method, Seed: m[5]}, true
 }
 
-// ModelKey returns the last element of a model's path, sanitized for use in a file name.
+var pinnedCommit = regexp.MustCompile(`(@[0-9a-f]{7})[0-9a-f]{33}$`)
+
+// ModelName returns a model's path, or its hub name with an abbreviated commit.
+func ModelName(model string) string { return pinnedCommit.ReplaceAllString(model, "$1") }
+
+// ModelKey returns the last element of [ModelName], sanitized for use in a file name.
 func ModelKey(model string) string {
-	name := strings.TrimRight(model, "/")
+	name := strings.TrimRight(ModelName(model), "/")
 	if i := strings.LastIndexByte(name, '/'); i >= 0 {
 		name = name[i+1:]
 	}
@@ -112,6 +117,13 @@ type Grid struct {
 
 	Shard    Shard        `json:"shard,omitzero"` // Shard restricts ShardRuns and Total.
 	Settings job.Settings `json:"settings"`       // Each Run overrides its own fields of Settings.
+
+	// Explicit reports whether the user chose a setting, as for [job.Settings.ApplyRecipe]. Each run
+	// takes the others from the recipe for its own model, task and method. If Explicit is nil, the
+	// recipe supplies only the prompt initialization and a learning rate that has its default value.
+	Explicit func(name string) bool `json:"-"`
+	// Families holds the [job.Settings.Family] of the models that are not directories.
+	Families map[string]string `json:"-"`
 }
 
 // Runs lists the runs of all shards. Seeds vary fastest, so table cells complete one at a time.
@@ -137,20 +149,27 @@ func (g Grid) ShardRuns() []Run { return selectShard(g.Shard, g.Runs()) }
 // Total is the number of runs in the sweep or its shard.
 func (g Grid) Total() int { return len(g.ShardRuns()) }
 
-// settings returns the job settings for a run.
-func (g Grid) settings(run Run) job.Settings {
+// RunSettings returns the job settings for a run.
+func (g Grid) RunSettings(run Run) job.Settings {
 	s := g.Settings
 	s.Model, s.Task, s.Method, s.Shots, s.Seed = run.Model, run.Task, run.Method, run.Shots, run.Seed
-	if run.PromptLength > 0 {
-		s.PromptLength = run.PromptLength
+	s.PromptLength, s.Bottleneck = cmp.Or(run.PromptLength, s.PromptLength), run.Bottleneck
+	s.Family, s.InitFrom = g.Families[run.Model], ""
+	explicit := func(name string) bool {
+		switch {
+		case name == "method", name == "prompt-length" && run.PromptLength > 0:
+			return true
+		case g.Explicit != nil:
+			return g.Explicit(name)
+		}
+		return name != "init-from" && (name != "lr" || g.Settings.LR != job.DefaultSettings().LR)
 	}
-	s.Bottleneck = run.Bottleneck
-	// The shared settings are already resolved, except for those that depend on the method. An
-	// invalid task is reported when the job is submitted.
-	customLR := s.LR != job.DefaultSettings().LR
-	s.InitFrom = ""
-	_ = s.ApplyRecipe(func(name string) bool { return name != "init-from" && (name != "lr" || customLR) })
+	if !explicit("recipe") {
+		s.Recipe = ""
+	}
+	_ = s.ApplyRecipe(explicit) // An invalid task is reported when the job is submitted.
 	s.LR = cmp.Or(run.LR, s.LR)
+	s.EvalUntuned = false // The baseline would be the same in every run, and is not part of a Result.
 	return s
 }
 
@@ -306,6 +325,20 @@ func (g *Grid) VaryLengths(lengths []int) {
 		p.Length = c
 		return true
 	})
+}
+
+// UseRecipeSizes leaves the prompt length and the bottleneck to the recipe, except where lengths or
+// bottlenecks are swept.
+func (g *Grid) UseRecipeSizes(lengths, bottlenecks bool) {
+	for i := range g.Variants {
+		p := &g.Variants[i]
+		if !lengths && *p != shortRespt {
+			p.Length = 0
+		}
+		if !bottlenecks {
+			p.Bottleneck = 0
+		}
+	}
 }
 
 // VaryBottlenecks sweeps the bottleneck of DPT.

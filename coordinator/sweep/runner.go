@@ -189,7 +189,7 @@ func (r *Runner) submit(ctx context.Context, run Run) (string, error) {
 			attempt--
 		}
 	}
-	return names[attempt], r.Jobs.Submit(ctx, names[attempt], r.Grid.settings(run))
+	return names[attempt], r.Jobs.Submit(ctx, names[attempt], r.Grid.RunSettings(run))
 }
 
 // resultOf reads a run's result out of its finished job.

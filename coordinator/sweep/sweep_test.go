@@ -122,7 +122,7 @@ func TestVaryLearningRates(t *testing.T) {
 	g.VaryLearningRates([]Rate{{"", 0.1}, {"pt", 0.5}, {"", 0.03}, {"ft", 1e-5}})
 	var got []string
 	for _, r := range g.Runs() {
-		got = append(got, fmt.Sprint(r.Key(), " ", g.settings(r).LR))
+		got = append(got, fmt.Sprint(r.Key(), " ", g.RunSettings(r).LR))
 	}
 	want := []string{
 		"embedded-rte-ft-lr0.00001-seed1 1e-05",
@@ -138,7 +138,7 @@ func TestVaryLearningRates(t *testing.T) {
 	}
 	g.Variants = []Variant{pt, dpt}
 	g.VaryLearningRates([]Rate{{"pt", 0.5}})
-	if lr := g.settings(g.Runs()[1]).LR; lr != 0.3 {
+	if lr := g.RunSettings(g.Runs()[1]).LR; lr != 0.3 {
 		t.Errorf("dpt has the learning rate %v, want the shared 0.3", lr)
 	}
 }

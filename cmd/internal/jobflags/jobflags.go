@@ -122,9 +122,6 @@ func (f *Flags) bindData(g *cli.Group) {
 func (f *Flags) bindTraining() {
 	s := f.settings
 	g, recipe := f.group("Training"), "demo for the embedded model or data, paper for T5 on SuperGLUE, otherwise fast"
-	if !f.hasTask {
-		recipe = "demo for the embedded model or data, otherwise paper"
-	}
 	g.Choice(&s.Recipe, "recipe", "take the defaults from the authors' protocol (paper) or a "+
 		"small budget (fast); explicit flags take precedence", job.Recipes...).DefaultText(recipe)
 	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs").
@@ -183,9 +180,11 @@ func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error 
 	inherited = append(inherited, f.inheritTask(saved)...)
 	explicit := func(name string) bool { return f.cmd.Changed(name) || slices.Contains(inherited, name) }
 	s := f.settings
-	if err := f.findFamily(ctx, log, w); err != nil {
+	family, err := FindFamily(ctx, s.Model, log, w)
+	if err != nil {
 		return err
 	}
+	s.Family = cmp.Or(family, s.Family)
 	err = s.ApplyRecipe(explicit)
 	if _, isSetting := errors.AsType[*job.SettingError](err); err != nil && !isSetting {
 		return f.cmd.Usagef("%s", err)

@@ -42,17 +42,17 @@ func chooseEncoder(fsys fs.FS, d dataset.TaskConfig, log *slog.Logger) (string, 
 	return name, nil
 }
 
-// findFamily sets the family of a hub model, on which the recipe depends.
-func (f *Flags) findFamily(ctx context.Context, log *slog.Logger, w io.Writer) error {
-	s := f.settings
-	if !hub.IsName(s.Model) {
-		return nil
+// FindFamily returns the [job.Settings.Family] of a model on the hub, which selects the recipe's
+// values. It returns "" for a directory, and if the model's config cannot be read.
+func FindFamily(ctx context.Context, model string, log *slog.Logger, w io.Writer) (family string, err error) {
+	if !hub.IsName(model) {
+		return "", nil
 	}
-	arch, err := models.Architecture(ctx, s.Model, log, w)
+	arch, err := models.Architecture(ctx, model, log, w)
 	if _, refused := errors.AsType[*hub.RefusedError](err); err == nil {
-		s.Family = job.FamilyOf(arch.Info())
+		family = job.FamilyOf(arch.Info())
 	} else if !refused && ctx.Err() == nil { // Loading the model reports a refusal with its remedy.
-		log.Warn("cannot read the model's config; using the recipe for T5", "model", s.Model, "reason", err)
+		log.Warn("cannot read the model's config; using the recipe for T5", "model", model, "reason", err)
 	}
-	return context.Cause(ctx)
+	return family, context.Cause(ctx)
 }

@@ -104,6 +104,11 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 	if f.bottlenecks != nil {
 		g.VaryBottlenecks(parseNumbers(f.bottlenecks))
 	}
+	// The paper's sizes belong to its experiments. Other grids train what dpt train would.
+	fast := s.Recipe == "fast" || !cmd.Changed("recipe") && len(s.TaskConfigs) > 0
+	if f.preset == "custom" && f.models != nil && fast {
+		g.UseRecipeSizes(f.lengths != nil, f.bottlenecks != nil)
+	}
 	var rates []sweep.Rate
 	for _, text := range f.lrs {
 		r, err := parseRate(text)
@@ -123,7 +128,7 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 		}
 	}
 	s.Model, s.Task, s.Method, s.Shots, s.Seed = "", "", "", 0, 0 // These vary by run.
-	g.Settings = s
+	g.Settings, g.Explicit = s, cmd.Changed
 	if err := g.Validate(); err != nil {
 		return g, cmd.Usagef("%s", err)
 	}

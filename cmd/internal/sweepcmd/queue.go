@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
+	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -33,13 +34,17 @@ func (f *sweepFlags) startLocalQueue(
 	if !logger.Enabled(ctx, slog.LevelDebug) { // The coordinator is too verbose for many short jobs.
 		logger = cli.WarningsOnly(logger)
 	}
+	sweeping, muteWorkers := context.WithCancel(ctx)
 	cfg := local.Config{
 		Config: coordinator.Config{
 			Queue: true, Nodes: f.nodes, Listener: listener, CommitWindow: 1,
 			Out: filepath.Join(f.out, sweep.RunsDir), StateDir: filepath.Join(f.out, "state"),
 			Version: cli.Version(), Logger: logger.With("from", "coordinator"),
+			FindModel: func(ctx context.Context, model string) (string, error) {
+				return models.Find(ctx, model, logger, stderr)
+			},
 		},
-		RunWorker: localworkers.Runner(ctx, f.nodes, &f.devices, &f.Security, f.log, stderr),
+		RunWorker: localworkers.Runner(sweeping, f.nodes, &f.devices, &f.Security, f.log, stderr),
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
@@ -49,6 +54,7 @@ func (f *sweepFlags) startLocalQueue(
 		}
 	})
 	return func() {
+		muteWorkers()
 		cancel()
 		running.Wait()
 	}, nil

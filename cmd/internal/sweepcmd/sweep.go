@@ -144,6 +144,12 @@ func (f *sweepFlags) prepare(
 	if err != nil {
 		return grid, err
 	}
+	grid.Families = map[string]string{}
+	for _, model := range grid.Models {
+		if grid.Families[model], err = jobflags.FindFamily(ctx, model, logger, io.Discard); err != nil {
+			return grid, err
+		}
+	}
 	// A remote coordinator's data may not exist on this machine.
 	_, missing := os.Stat(grid.Settings.Data)
 	if data := grid.Settings.Data; len(f.Addrs) == 0 && !hub.IsDataURL(data) || data != "" && missing == nil {

@@ -2,6 +2,8 @@ package sweepcmd
 
 import (
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -62,6 +64,49 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 		has(sweep.Variant{Method: "dpt", Length: c.length})
 		has(sweep.Variant{Method: "respt", Length: c.short})
 		has(sweep.Variant{Method: "ft", LR: c.tuning})
+	}
+}
+
+// A run has the settings that dpt train resolves for its model, task and method.
+func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
+	type resolved struct {
+		layers, optimizer string
+		length, micro     int
+		lr                float64
+	}
+	task := filepath.Join(t.TempDir(), "rewrite.toml")
+	if err := os.WriteFile(task, []byte("name = 'rewrite'\nsource = '{a}'\nanswer = 'b'\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		task, method, family, args string
+		want                       resolved
+	}{
+		{task, "dpt", job.FamilyEncoderDecoder, "", resolved{"all", "muon", 10, 2, 0.3}},
+		{task, "dpt", job.FamilyDecoder, "", resolved{"all", "muon", 10, 8, 0.1}},
+		{task, "pt", job.FamilyEncoderDecoder, "--micro-batch 4", resolved{"", "", 10, 4, 0.3}},
+		{"rte", "dpt", job.FamilyEncoderDecoder, "", resolved{"", "", 100, 2, 0.3}},
+		{"rte", "ft", job.FamilyEncoderDecoder, "", resolved{"", "", 100, 8, 1e-4}},
+		{"rte", "ft", job.FamilyEncoderDecoder, "--lr 0.3", resolved{"", "", 100, 8, 0.3}},
+	} {
+		cmd, s := cli.NewCommand("dpt sweep", "", ""), job.DefaultSettings()
+		shared := jobflags.BindShared(cmd, &s)
+		if err := cmd.Parse(append(strings.Fields(c.args), "--data", filepath.Dir(task))); err != nil {
+			t.Fatal(err)
+		}
+		if err := shared.Check(t.Context(), nil, io.Discard); err != nil {
+			t.Fatal(err)
+		}
+		f := sweepFlags{preset: "custom", models: []string{"m"}, tasks: []string{c.task}, methods: []string{c.method}}
+		g, err := f.grid(cmd, s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.Families = map[string]string{"m": c.family}
+		r := g.RunSettings(g.Runs()[0])
+		if got := (resolved{r.PromptLayers, r.Optimizer, r.PromptLength, r.MicroBatch, r.LR}); got != c.want {
+			t.Errorf("%s on %s, %s %s: got %+v, want %+v", c.method, c.task, c.family, c.args, got, c.want)
+		}
 	}
 }
 

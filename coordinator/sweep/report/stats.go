@@ -210,7 +210,7 @@ func modelName(model string) string {
 	if model == "" {
 		return "embedded tiny T5"
 	}
-	return model
+	return sweep.ModelName(model)
 }
 
 // countText is a number of parameters as the paper writes it: 11K, 60M.

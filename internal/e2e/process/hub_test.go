@@ -11,10 +11,13 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -107,6 +110,32 @@ func TestTrainFromHub(t *testing.T) {
 				t.Errorf("later runs requested %q, want no requests", more)
 			}
 		})
+	}
+}
+
+// A local sweep downloads its model, and ends without a warning about its coordinator.
+func TestSweepFromHub(t *testing.T) {
+	t.Parallel()
+	files := map[string][]byte{}
+	for _, name := range []string{"config.json", "tokenizer_config.json", "model.safetensors"} {
+		files[name] = testutil.ReadFile(t, tinyModel, name)
+	}
+	data, out := filepath.Join(t.TempDir(), "data"), t.TempDir()
+	if err := os.CopyFS(data, testutil.HeadSplits(mini.FS(), 4, 1, 1)); err != nil {
+		t.Fatal(err)
+	}
+	p := startIn(t, []string{"HF_HOME=" + t.TempDir(), "HF_ENDPOINT=" + hubtest.New(t, files).URL}, "dpt",
+		"sweep", "--preset", "custom", "--models", "o/n", "--data", data, "--tasks", "cb", "--seeds", "1",
+		"--prompt-lengths", "3", "--bottlenecks", "2", "--steps", "1", "--max-source-length", "24",
+		"--max-target-length", "2", "--out", out)
+	p.mustEnd(0)
+	results, err := sweep.Read(out)
+	want := regexp.MustCompile(`^n_[0-9a-f]{7}-cb-dpt-c3-b2-seed1$`)
+	if err != nil || len(results) != 1 || !want.MatchString(results[0].Key) {
+		t.Errorf("got results %+v, %v, want one with a key like %s", results, err, want)
+	}
+	if log := p.stderr.String(); strings.Contains(log, "no coordinator available") {
+		t.Errorf("the sweep printed %q", log)
 	}
 }
 
