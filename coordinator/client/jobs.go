@@ -18,23 +18,12 @@ import (
 
 // Submit appends a job to the queue. It is idempotent: resubmitting the same name and settings
 // returns the existing job. Paths in s refer to the coordinator's file system.
-func (c *Client) Submit(ctx context.Context, name string, s job.Settings) (j *coordpb.Job, err error) {
+func (c *Client) Submit(ctx context.Context, name string, s job.Settings) (*coordpb.Job, error) {
 	settings, err := s.Request()
 	if err != nil {
 		return nil, err
 	}
-	err = c.do(ctx, c.unary(func(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
-		jobs := coordpb.NewJobsClient(conn)
-		// The coordinator limits the size of a connection's first request.
-		if len(settings) > coordpb.MaxFirstSettings {
-			if _, err := jobs.List(ctx, &coordpb.ListJobs{Names: []string{name}}); err != nil {
-				return err
-			}
-		}
-		j, err = jobs.Submit(ctx, &coordpb.SubmitJob{Name: name, Settings: settings})
-		return err
-	}))
-	return j, err
+	return coordpb.NewJobsClient(c).Submit(ctx, &coordpb.SubmitJob{Name: name, Settings: settings})
 }
 
 // NotFoundError reports that no job has the requested name or ID.
