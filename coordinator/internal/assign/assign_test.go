@@ -121,6 +121,38 @@ func TestAssignIsCompleteAndBalanced(t *testing.T) {
 	}
 }
 
+// The search's lower bound never exceeds the optimum, and equals it for one equal task per rank.
+func TestPigeonholeBound(t *testing.T) {
+	bound := func(costs []int, speeds []float64) float64 {
+		d := newAssignment(Work{Costs: costs, Speeds: speeds})
+		var tasks []task
+		for i := range costs {
+			tasks = append(tasks, task{micro: i})
+		}
+		for r, speed := range speeds {
+			d.pace[r] = 1 / speed
+		}
+		slices.SortFunc(tasks, d.searchOrder)
+		return d.pigeonholeBound(tasks)
+	}
+	if got := bound([]int{100, 100, 100}, []float64{1.25, 1, 1.5}); got != 100 {
+		t.Errorf("got a bound of %v, want the slowest rank's 100", got)
+	}
+	r := rand.New(rand.NewPCG(5, 6))
+	for range 1000 {
+		costs, speeds := make([]int, 1+r.IntN(6)), make([]float64, 1+r.IntN(5))
+		for i := range costs {
+			costs[i] = 1 + r.IntN(100)
+		}
+		for i := range speeds {
+			speeds[i] = 0.1 + r.Float64()
+		}
+		if got, best := bound(costs, speeds), bestEnd(costs, speeds); got > best*(1+1e-12) {
+			t.Fatalf("costs %v, speeds %v: got a bound of %v, want at most %v", costs, speeds, got, best)
+		}
+	}
+}
+
 // On small problems, the makespan is within 10% of optimal, and within 1% on average.
 func TestAssignIsNearOptimal(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))

@@ -24,7 +24,7 @@ func (d *assignment) search() {
 	slices.SortFunc(tasks, d.searchOrder)
 	s := searcher{assignment: d, tasks: tasks, ranks: make([]int, len(tasks)), loads: slices.Clone(d.inProgress)}
 
-	// The lower bound is the total work divided by the total speed. The upper bound is the current
+	// One lower bound is the total work divided by the total speed. The upper bound is the current
 	// makespan.
 	var total, speed float64
 	for r := range d.byRank {
@@ -32,7 +32,7 @@ func (d *assignment) search() {
 		total += d.loads[r]
 		speed += d.Speeds[r]
 	}
-	s.lowerBound = total / speed
+	s.lowerBound = max(total/speed, d.pigeonholeBound(tasks))
 	if s.try(0, 0); s.found == nil {
 		return
 	}
@@ -42,6 +42,22 @@ func (d *assignment) search() {
 	for i, p := range tasks {
 		d.add(p, s.found[i])
 	}
+}
+
+// pigeonholeBound returns a lower bound on the makespan of tasks, which are sorted longest first.
+// Among the k longest tasks, either two share a rank, or one runs on a rank that is no faster than
+// the k-th fastest. With one task per rank, this usually proves the greedy result optimal.
+func (d *assignment) pigeonholeBound(tasks []task) (bound float64) {
+	pace := slices.Sorted(slices.Values(d.pace))
+	for k, p := range tasks[:min(len(tasks), len(pace))] {
+		cost := float64(d.Costs[p.micro])
+		end := cost * pace[k]
+		if k > 0 {
+			end = min(end, (cost+float64(d.Costs[tasks[k-1].micro]))*pace[0])
+		}
+		bound = max(bound, end)
+	}
+	return bound
 }
 
 // searchOrder sorts the longest tasks first, and each audit after its micro-batch.
