@@ -4,6 +4,7 @@ Requires root, iproute2, internal/scripts/requirements.txt, and the programs and
 """
 
 import argparse
+import concurrent.futures
 import contextlib
 import ctypes
 import datetime
@@ -222,15 +223,22 @@ def measure_preemption(args, system, kills):
             "times": [round(r["time"] - records[WARMUP - 1]["time"], 2) for r in records[WARMUP:]]}
 
 
-def measure_speedup(superglue, workers):
-    """Trains T5-Small on WiC with the fast recipe and single-threaded local workers."""
-    with tempfile.TemporaryDirectory() as out:
-        subprocess.run([BIN / "dpt", "train", "--model=google-t5/t5-small", "--recipe=fast", "--task=wic",
-                        f"--data={superglue}", f"--steps={WARMUP + 20}", "--eval-every=-1", "--threads=1",
-                        f"--nodes={workers}", f"--out={out}"], check=True, capture_output=True)
-        records = [json.loads(line) for line in open(f"{out}/metrics.jsonl")]
-    return {"workers": workers, "digest": records[-1]["state_digest"][:16],
-            "steps_ms": [round(1000 * r["seconds"], 1) for r in records[WARMUP:]]}
+def measure_speedup(superglue, workers, jobs):
+    """Trains T5-Small on WiC with the fast recipe and single-threaded local workers.
+
+    Concurrent jobs never communicate, so they show how much the cores slow each other down.
+    """
+    def train(_):
+        with tempfile.TemporaryDirectory() as out:
+            subprocess.run([BIN / "dpt", "train", "--model=google-t5/t5-small", "--recipe=fast", "--task=wic",
+                            f"--data={superglue}", f"--steps={WARMUP + 20}", "--eval-every=-1", "--threads=1",
+                            f"--nodes={workers}", f"--out={out}"], check=True, capture_output=True)
+            return [json.loads(line) for line in open(f"{out}/metrics.jsonl")]
+
+    with concurrent.futures.ThreadPoolExecutor(jobs) as pool:
+        runs = list(pool.map(train, range(jobs)))
+    return {"workers": workers, "jobs": jobs, "digest": runs[0][-1]["state_digest"][:16],
+            "steps_ms": [round(1000 * r["seconds"], 1) for records in runs for r in records[WARMUP:]]}
 
 
 def measurements(args):
@@ -239,7 +247,7 @@ def measurements(args):
             if args.benchmark == "scaling":
                 yield measure_scaling(args, int(fields[0]), float(fields[1]), int(fields[2]), fields[3])
             elif args.benchmark == "speedup":
-                yield measure_speedup(fields[0], int(fields[1]))
+                yield measure_speedup(fields[0], *map(int, fields[1].split("x")))
             else:
                 yield measure_preemption(args, fields[0], int(fields[1]))
 
@@ -248,7 +256,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("benchmark", choices=["scaling", "speedup", "preemption"])
     parser.add_argument("cells", nargs="+", help=(
-        "measure COMPUTE_MS:RTT_MS:WORKERS:auto|direct|doubling|ring|ddp for scaling, SUPERGLUE_DIR:WORKERS "
+        "measure COMPUTE_MS:RTT_MS:WORKERS:auto|direct|doubling|ring|ddp for scaling, SUPERGLUE_DIR:WORKERSxJOBS "
         "for speedup, or dpt|torchrun|torchrun-fork:KILLS for preemption; each field may be a comma-separated list"))
     parser.add_argument("--mtu", type=int, default=1500, help="set the MTU, up to 9000")
     parser.add_argument("--tcp", default="cubic", help="set the congestion control algorithm")

@@ -34,7 +34,7 @@ import sections
 from results_decoders import MODEL, batches_of, padded
 
 BATCH, PROMPT, SOURCE, TARGET = 16, 100, 24, 8
-WARMUP, MEASURED = 2, 2  # steps
+WARMUP, MEASURED = 1, 3  # steps
 QUESTIONS, SLOTS, NEW_TOKENS = 64, 32, 32
 PORT = 18471
 QWEN = dict(vocab_size=151936, hidden_size=1536, intermediate_size=8960, num_hidden_layers=28, num_attention_heads=12,

@@ -58,14 +58,15 @@ def scaling():
     sections.write_table("lan", ["Workers", "dpt", "DDP", "CPU ms, dpt", "CPU ms, DDP"], [
         [s[2], cell("auto", *s), cell("ddp", *s), cpu("auto", *s), cpu("ddp", *s)] for s in settings if s[1] < 1])
     sections.write_table("algorithms", ["Workers", "RTT, ms", "Direct", "Doubling"], [
-        [s[2], f"{s[1]:g}", cell("auto", *s), cell("doubling", *s)]
+        [s[2], f"{s[1]:g}", cell("direct" if ("direct", *s) in times else "auto", *s), cell("doubling", *s)]
         for s in sorted(k[1:] for k in times if k[0] == "doubling")])
-    alone = statistics.median(statistics.mean(r["steps_ms"]) for r in read("speedup") if r["workers"] == 1)
-    rows = []
-    for n in sorted({r["workers"] for r in read("speedup")}):
-        t = sorted(statistics.mean(r["steps_ms"]) for r in read("speedup") if r["workers"] == n)
-        rows.append([n, ", ".join(f"{x:.0f}" for x in t), f"{alone / statistics.median(t):.2f}"])
-    sections.write_table("speedup", ["Workers", "Step of each run, ms", "Speedup of the median"], rows)
+    steps = collections.defaultdict(list)
+    for r in read("speedup"):
+        steps[r["jobs"], r["workers"]].append(statistics.mean(r["steps_ms"]))
+    sections.write_table("speedup", ["Jobs", "Workers per job", "Step of each run, ms", "Relative throughput"], [
+        [jobs, workers, ", ".join(f"{x:.0f}" for x in sorted(t)),
+         f"{jobs * statistics.median(steps[1, 1]) / statistics.median(t):.2f}"]
+        for (jobs, workers), t in sorted(steps.items())])
 
     figure, axes = plt.subplots(1, 2, figsize=(9, 3.7), sharey=True, layout="constrained")
     panels = [(75, 0.2, "75 ms steps, LAN (limited by the two cores)"), (1000, 80, "1 s steps, 80 ms round trip")]

@@ -5,8 +5,7 @@ Usage: results_custom.py DPT DATA WORK [EXPERIMENT...]
 
 DPT is the binary. DATA holds the published files in banking77/,
 poem-sentiment/, disfl-qa/ and superglue/. WORK receives the runs. Each experiment writes
-EXPERIMENT.json in docs/results/custom. The baselines need torch, transformers, peft and scikit-learn,
-and the plot needs matplotlib.
+EXPERIMENT.json in docs/results/custom. The baselines need torch, transformers, peft and scikit-learn.
 """
 
 import collections
@@ -31,19 +30,13 @@ RESULTS = ROOT / "docs/results/custom"
 os.environ["OMP_NUM_THREADS"] = "1"
 
 # Each run is a data set and training flags.
-SHORT = "--steps 300 --eval-every 300"
 INPUT = "--prompt-layers input --optimizer adamw"
 RUNS = {
-    "banking77-dpt": ("banking77", ""),
-    "banking77-lora": ("banking77", "--method lora"),
+    "banking77-head": ("banking77", "--method head"),
     "poem-dpt": ("poem", ""),
+    "poem-lora": ("poem", "--method lora"),
     "disfl-dpt": ("disfl", INPUT),
     "disfl-lora": ("disfl", "--method lora --steps 60 --eval-every -1 --micro-batch 16"),
-    "search-head": ("banking77", f"--method head {SHORT}"),
-    "search-dpt-a": ("banking77", "--steps 300 --eval-every 150"),
-    "search-dpt-b": ("banking77", f"--lr 1 --prompt-length 4 {SHORT}"),
-    "search-dpt-c": ("banking77", f"--lr 0.3 --prompt-length 8 --init-from uniform {SHORT}"),
-    "search-lora-b": ("banking77", f"--method lora --lr 4e-3 --lora-r 8 {SHORT}"),
     **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags} {INPUT}")
        for data, size, flags in [("poem", "few", "--shots 32"),
                                  ("poem", "few-longer", "--shots 32 --steps 60 --eval-every 60"),
@@ -194,7 +187,7 @@ def parity():
     """Runs the model cards' code, and compares its predictions and gradients with ours."""
     import torch
     result = {}
-    for name in ("poem-dpt", "banking77-lora"):
+    for name in ("poem-dpt", "poem-lora"):
         adapter, rows, card = WORK / "export" / name, read(RUNS[name][0])["val"][:32], {}
         subprocess.run([DPT, "export", "--adapter", WORK / "runs" / name / "adapter.safetensors", "--base-model", MODEL,
                         "--out", adapter, "--force"], check=True)
@@ -267,28 +260,10 @@ def disfl_peft():
     return result
 
 
-def plot():
-    """Draws validation accuracy against CPU time, which is apportioned to evaluations by step."""
-    import matplotlib.pyplot as plt
-    plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "0"})
-    _, ax = plt.subplots(figsize=(7, 3.5), layout="tight")
-    for path in [*sorted(RESULTS.glob("banking77-*.json")), *(RESULTS / f"search-{n}.json" for n in ("head", "lora-b"))]:
-        run = json.loads(path.read_text())
-        minutes = [run["cpu_seconds"] / 60 * e["step"] / run["steps"] for e in run["validation"]]
-        ax.plot(minutes, [e["accuracy"] for e in run["validation"]], "o-", label=run["flags"] or "no flags (DPT)")
-    svm = json.loads((RESULTS / "baselines.json").read_text())["banking77-svm-unweighted"]
-    ax.axhline(svm["val"]["accuracy"], color="gray", linestyle="--", label="TF-IDF + SVM")
-    ax.set(title="Banking77", xlabel="CPU minutes (prorated by step)", ylabel="validation accuracy (%)", xlim=0)
-    ax.legend()
-    plt.savefig(RESULTS / "banking77.svg", metadata={"Date": None})
-
-
 TABLES = {
     "banking77": ["val accuracy", "test accuracy"],
-    "earlier": ["val accuracy", "test accuracy"],
     "poem": ["val f1_macro", "test f1_macro", "test accuracy"],
     "disfl": ["val em", "val f1", "test em", "test f1"],
-    "search": ["val accuracy", "val loss"],
     "heads": ["val accuracy", "val f1_macro"],
 }
 
@@ -303,7 +278,7 @@ def table_rows():
         rows["disfl-lora"]["val"] = peft["ours"]
     for name, r in rows.items():
         if r.get("validation"):  # The best step has the highest mean of the metrics.
-            r["val"] = max(r["validation"], key=lambda e: sum(e.values()) - e["step"]) | {"loss": r.get("loss")}
+            r["val"] = max(r["validation"], key=lambda e: sum(e.values()) - e["step"])
         if f"test-{name}" in files:
             r["test"] = files[f"test-{name}"]
     return rows
@@ -319,7 +294,7 @@ def tables():
                 table.append([
                     name.removeprefix(group + "-"), f"`{r['flags']}`" if r.get("flags") else "", r.get("steps", ""),
                     f"{r['cpu_seconds'] / 60:.1f}" if "cpu_seconds" in r else "",
-                    *(f"{r[split][metric]:.{3 if metric == 'loss' else 1}f}" if split in r else ""
+                    *(f"{r[split][metric]:.1f}" if split in r else ""
                       for split, metric in map(str.split, columns))])
         header = ["System", "Flags", "Steps", "CPU minutes", *columns]
         sections.write_table(group, header, table, ROOT / "docs" / "results.md")
@@ -327,9 +302,9 @@ def tables():
 
 OTHERS = {
     **{f"test-{name}": functools.partial(test, name)
-       for name in ("banking77-dpt", "banking77-lora", "poem-dpt", "disfl-dpt")},
+       for name in ("banking77-head", "poem-dpt", "poem-lora", "disfl-dpt")},
     "test-disfl-untuned": lambda: test_scores("disfl"),
-    "baselines": baselines, "parity": parity, "disfl-peft": disfl_peft, "plot": plot, "tables": tables,
+    "baselines": baselines, "parity": parity, "disfl-peft": disfl_peft, "tables": tables,
 }
 
 if __name__ == "__main__":

@@ -10,6 +10,8 @@ one thread. Its CPU time covers loading and training, and excludes the test spli
 """
 
 import collections
+import concurrent.futures
+import contextlib
 import csv
 import functools
 import json
@@ -28,10 +30,17 @@ RESULTS = ROOT / "docs/results/encoders"
 os.environ.update(OMP_NUM_THREADS="1", OPENBLAS_NUM_THREADS="1", TOKENIZERS_PARALLELISM="false")
 
 # These experiments use the default flags, and run the Python pipeline with the same encoder.
-COMPARISONS = ["banking77", "poem", "nusax", "goemotions-10k", "few-1", "few-2", "few-3"]
+COMPARISONS = ["banking77", "poem", "nusax", "goemotions", "goemotions-10k"]
 # These report the validation holdout of Banking77.
-LORA = "--method lora --steps 300 --eval-every 300"
-SEARCH = {f"lora-{lr}": f"{LORA} --lr {lr}" for lr in ("3e-4", "1e-3", "3e-3", "1e-2")}
+SEARCH = {
+    f"{method}-{lr}{suffix}": f"--method {method} --steps 300 --eval-every 300 --lr {lr}{head}"
+    for method, rates in (("lora", ("1e-4", "3e-4", "1e-3", "3e-3")), ("dpt", ("0.01", "0.03", "0.1", "0.3")))
+    for suffix, head in (("", " --head-lr 0.005"), ("-slow", " --head-lr 1e-4"))
+    for lr in rates
+}
+# These also report Banking77's test split.
+MPNET = "--model sentence-transformers/all-mpnet-base-v2"
+LARGE = {"mpnet": MPNET, "mpnet-lora": f"{MPNET} --method lora --epochs 1 --eval-every -1"}
 
 
 def read(name):
@@ -46,10 +55,10 @@ def read(name):
         return [[(r[1], "class " + r[2]) for r in tsv(f"poem-sentiment/{s}.tsv")] for s in ("train", "test")]
     if name == "nusax":
         return [[(r[1], r[2]) for r in table(f"nusax-indonesian/{s}.csv")[1:]] for s in ("train", "test")]
-    if name == "goemotions-10k":
+    if name.startswith("goemotions"):
         train, test = ([(r[0], ["class " + c for c in r[1].split(",")]) for r in tsv(f"goemotions/{s}.tsv")]
                        for s in ("train", "test"))
-        return train[:10000], test
+        return train[:10000] if name.endswith("-10k") else train, test
     train, test = (table(f"banking77/{s}.csv")[1:] for s in ("train", "test"))
     if name.startswith("few-"):
         random.Random(int(name[4:])).shuffle(train)
@@ -81,8 +90,12 @@ def run(*command):
 def train(name, root, flags=""):
     out = WORK / "runs" / name
     shutil.rmtree(out, ignore_errors=True)
-    _, seconds = run(DPT, "train", "--data", root / "train.jsonl", "--text-column", "text", "--label-column", "label",
-                     "--threads", 1, "--out", out, *flags.split())
+    data = ["--data", root / "train.jsonl", "--text-column", "text", "--label-column", "label"]
+    if "--eval-every -1" in flags:  # Unlike column flags, a task config holds out no rows.
+        labels = json.dumps(sorted({r["label"] for r in lines(root / "train.jsonl")}))
+        (root / "task.toml").write_text(f'name = "intents"\nsource = "{{text}}"\nanswer = "label"\nlabels = {labels}\n')
+        data = ["--task", root / "task.toml"]
+    _, seconds = run(DPT, "train", *data, "--threads", 1, "--out", out, *flags.split())
     scores = [{"step": e["step"], "loss": e["loss"], **e["metrics"]} for e in lines(out / "eval.jsonl")]
     return out, {"flags": flags, "cpu_seconds": seconds, "validation": scores}
 
@@ -109,11 +122,60 @@ def peer(model, root):
         **{f"f1_{a}": 100 * metrics.f1_score(want, got, average=a, zero_division=0) for a in ("micro", "macro")}}}))
 
 
+def setfit(sample):
+    """Trains SetFit for one epoch of 10 pairs per example, and then its default head."""
+    import datasets
+    import torch
+    from setfit import SetFitModel, Trainer, TrainingArguments
+
+    torch.set_flush_denormal(True)
+    (texts, labels), (test, want) = (map(list, zip(*rows)) for rows in read(f"few-{sample}"))
+    model = SetFitModel.from_pretrained("sentence-transformers/all-MiniLM-L6-v2", device="cpu")
+    arguments = TrainingArguments(output_dir=str(WORK / "setfit"), num_iterations=5, batch_size=16, num_epochs=1,
+                                  save_strategy="no", report_to="none", show_progress_bar=False)
+    before = sum(os.times()[:2])
+    Trainer(model, arguments, datasets.Dataset.from_dict({"text": texts, "label": labels})).train()
+    seconds = round(sum(os.times()[:2]) - before, 1)
+    correct = sum(got == y for got, y in zip(model.predict(test), want))
+    return {"cpu_seconds": seconds, "test": {"accuracy": 100 * int(correct) / len(want)}}
+
+
+def million():
+    """Fits a head to a million rows of 384 features, and returns each process's peak RSS.
+
+    The encoder is MiniLM's embeddings with one narrow random layer, which keeps the run short.
+    """
+    import psutil
+    import transformers
+
+    root, name = WORK / "million", "sentence-transformers/all-MiniLM-L6-v2"
+    transformers.AutoModel.from_pretrained(name, num_hidden_layers=1, intermediate_size=64,
+                                           ignore_mismatched_sizes=True).save_pretrained(root / "model")
+    transformers.AutoTokenizer.from_pretrained(name).save_pretrained(root / "model")
+    rows, rng = [(text.split(), label) for text, label in read("nusax")[0]], random.Random(1)
+    with open(root / "train.jsonl", "w") as f:
+        for words, label in rng.choices(rows, k=1_000_000):
+            print(json.dumps({"text": " ".join(rng.choices(words, k=2)), "label": label}), file=f)
+    peaks = {}
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        training = pool.submit(train, "million", root, f"--model {root / 'model'}")
+        while not concurrent.futures.wait([training], timeout=0.2).done:
+            for child in psutil.Process().children(recursive=True):
+                with contextlib.suppress(psutil.Error):
+                    peaks[child.pid] = max(peaks.get(child.pid, 0), child.memory_info().rss)
+    return {"cpu_seconds": training.result()[1]["cpu_seconds"],
+            "peak_rss_gib": [round(peak / 2**30, 2) for peak in peaks.values()]}
+
+
+def train_and_test(name, root, flags=""):
+    out, result = train(name, root, flags)
+    scores = json.loads(run(DPT, "eval", out, "--data", root / "test.jsonl", "--threads", 1)[0].splitlines()[0])
+    return out, result | {"test": {k: scores[k] for k in ("accuracy", "f1_micro", "f1_macro") if k in scores}}
+
+
 def compare(name):
     root = prepare(name)
-    out, ours = train(name, root)
-    scores = json.loads(run(DPT, "eval", out, "--data", root / "test.jsonl", "--threads", 1)[0].splitlines()[0])
-    ours["test"] = {k: scores[k] for k in ("accuracy", "f1_micro", "f1_macro") if k in scores}
+    out, ours = train_and_test(name, root)
     folder = pathlib.Path(json.loads((out / "job.json").read_text())["settings"]["model"]).parents[1].name
     model = folder.removeprefix("models--").replace("--", "/")
     theirs = json.loads(run(sys.executable, __file__, "--peer", model, root)[0])
@@ -167,6 +229,16 @@ def serving():
     return {name: [r[name] for r in rounds] for name in systems}
 
 
+def measure(name):
+    if name in SEARCH:
+        return train(name, prepare("banking77"), SEARCH[name])[1]
+    if name in LARGE:
+        return train_and_test(name, prepare("banking77"), LARGE[name])[1]
+    if name.startswith("setfit-"):
+        return setfit(name.removeprefix("setfit-"))
+    return {"serving": serving, "million": million}.get(name, lambda: compare(name))()
+
+
 def render():
     done, page = {p.stem: json.loads(p.read_text()) for p in RESULTS.glob("*.json")}, ROOT / "docs/results.md"
     rows = []
@@ -177,10 +249,18 @@ def render():
         rows.append([name, f"{done[name]['rows']:,}", *cells, " / ".join(f"{r['cpu_seconds']:.0f}" for r in both)])
     header = ["Data set", "Rows", "Accuracy or micro-F1", "Macro-F1", "CPU seconds"]
     sections.write_table("encoders", header, rows, page)
-    rows = [[f"`{r['flags']}`",
+    rows = [[f"`{r['flags'].replace(' --steps 300 --eval-every 300', '')}`",
              *(f"{e['accuracy']:.1f}, {e['loss']:.3f}" for e in (r["validation"][0], r["validation"][-1])),
              f"{r['cpu_seconds'] / 60:.1f}"] for r in (done[name] for name in SEARCH if name in done)]
     sections.write_table("encoder-search", ["Flags", "Fitted head", "Last step", "CPU minutes"], rows, page)
+    rows = [[f"`{r['flags'].replace('sentence-transformers/', '')}`",
+             f"{r['test']['accuracy']:.2f}",
+             f"{r['cpu_seconds'] / 60:.1f}"] for r in (done[name] for name in LARGE if name in done)]
+    sections.write_table("encoder-large", ["Flags", "Test accuracy", "CPU minutes"], rows, page)
+    rows = [[n, *(f"{r['test']['accuracy']:.1f} in {r['cpu_seconds']:.0f} s"
+                  for r in (done[f"few-{n}"]["dpt"], done[f"few-{n}"]["python"], done[f"setfit-{n}"]))]
+            for n in (1, 2, 3) if f"setfit-{n}" in done]
+    sections.write_table("encoder-few", ["Sample", "dpt", "scikit-learn", "SetFit"], rows, page)
     rows = [[name, ", ".join(map(str, rates))] for name, rates in done["serving"].items()]
     sections.write_table("encoder-serving", ["System", "Texts per CPU second, three rounds"], rows, page)
 
@@ -191,7 +271,5 @@ if __name__ == "__main__":
     DPT, DATA, WORK = sys.argv[1], *map(pathlib.Path, sys.argv[2:4])
     RESULTS.mkdir(exist_ok=True)
     for experiment in sys.argv[4:]:
-        result = train(experiment, prepare("banking77"), SEARCH[experiment])[1] if experiment in SEARCH \
-            else serving() if experiment == "serving" else compare(experiment)
-        (RESULTS / f"{experiment}.json").write_text(json.dumps(result, indent=1) + "\n")
+        (RESULTS / f"{experiment}.json").write_text(json.dumps(measure(experiment), indent=1) + "\n")
     render()
