@@ -157,6 +157,44 @@ def held_out():
     return ["Flags", "Held-out accuracy", "Held-out loss", "CPU minutes"], list(map(row, load("search/*")))
 
 
+METHODS = dict(dpt="DPT, rank 2", pt="Prompt tuning", respt="Residual prompt tuning", ft="Full fine-tuning")
+
+
+def swept(method, task):
+    """Returns the runs of run_sweep.sh on a whole training set, by learning rate."""
+    paths = sorted(ROOT.glob("docs/results/sweeps/*/results.jsonl"))
+    runs = [json.loads(line) for path in paths for line in path.open()]
+    return {r["lr"]: r for r in runs if (r["method"], r["task"]) == (method, task) and "shots" not in r}
+
+
+def final_loss(run):
+    return run["evaluations"][-1]["loss"]
+
+
+def tuned(method):
+    return min(swept(method, "rte").values(), key=final_loss)
+
+
+def rates():
+    def row(method):
+        return ", ".join(f"{lr:g}: " + ("**{:.4f}**" if r == tuned(method) else "{:.4f}").format(final_loss(r))
+                         for lr, r in sorted(swept(method, "rte").items()))
+
+    return ["Method", "RTE's validation loss by learning rate"], [
+        [name, row(method)] for method, name in METHODS.items() if swept(method, "rte")]
+
+
+def methods():
+    def cell(method, task):
+        r = swept(method, task).get(tuned(method)["lr"])
+        return f"{first(r['metrics']):.1f}, {final_loss(r):.3f}" if r else "not run"
+
+    tasks = ("cb", "rte", "wic")
+    return ["Method", "Parameters", "Rate", *(TASKS[task] for task in tasks)], [
+        [name, f"{tuned(method)['trainable_parameters']:,}", f"{tuned(method)['lr']:g}",
+         *(cell(method, task) for task in tasks)] for method, name in METHODS.items() if swept(method, "rte")]
+
+
 def plot():
     import matplotlib.pyplot as plt
 
@@ -200,7 +238,7 @@ def plot():
 
 
 def render():
-    for table in (scores, wsc, base, runs, held_out):
+    for table in (scores, methods, rates, wsc, base, runs, held_out):
         sections.write_table(table.__name__, *table(), ROOT / "docs" / "results.md")
     sections.write_table("superglue", *summary(), ROOT / "README.md")
     plot()
