@@ -245,8 +245,11 @@ func (c *labelColumn) check(classes map[string]int, d *TaskConfig) error {
 	case fractions > 0 && texts < fractions:
 		return fmt.Errorf("has continuous scores, with %d distinct values; regression is not supported, so bin them "+
 			"into classes or, %s", len(classes), remedy)
-	case len(classes) < 2:
-		return fmt.Errorf("has %d distinct labels, want at least 2", len(classes))
+	case len(classes) == 0:
+		return errors.New("has no labels; check that the file has rows below its header, and that they are labeled")
+	case len(classes) == 1:
+		return errors.New("has only one distinct label, want at least 2; choose another column, or add examples " +
+			"of the other classes")
 	case len(classes) > maxInferredLabels || len(classes) > 3 && 2*singletons > len(classes):
 		return fmt.Errorf("has %d labels, of which %d occur once, so it probably holds texts or IDs; check whether "+
 			"the text and label columns are swapped, use it as a target column or, %s",

@@ -59,7 +59,7 @@ func (t *Training) At(i int) Example {
 }
 
 // Describe logs the number of examples and classes, the smallest class, and the skipped rows. It
-// warns if more than a tenth of the inputs are duplicates.
+// warns if more than a tenth of the inputs are duplicates, or if a class has only one example.
 func (t *Training) Describe(log *slog.Logger) {
 	t.Skipped.Warn(log.With(TaskAttr(t.Task.Name()), "split", splitTrain))
 	if !t.Task.spec.superGLUE { // ReCoRD has an example per answer.
@@ -88,6 +88,10 @@ func (t *Training) Describe(log *slog.Logger) {
 		n := slices.Min(counts)
 		attrs = append(attrs, "classes", len(names),
 			"smallest_class", names[slices.Index(counts, n)], "smallest_class_size", n)
+		if n == 1 && t.Len() > 2*len(names) {
+			log.Warn("a class has only one example, so it cannot be validated and will rarely be predicted; "+
+				"check its spelling, or add examples", "class", names[slices.Index(counts, n)])
+		}
 		if t.Task.MultiLabel() {
 			attrs = append(attrs, "multi_label", true)
 		}

@@ -249,7 +249,8 @@ func (w *worker) warnUnreachable(err error) {
 	}
 	w.warned = time.Now()
 	w.Logger.Warn("no coordinator available; retrying",
-		"coordinator", strings.Join(w.Coordinators, ","), "reason", dial.Reason(err))
+		"coordinator", strings.Join(w.Coordinators, ","), "reason", dial.Reason(err),
+		"remedy", "start the coordinator, or correct its address")
 }
 
 // roundError lists the failures of one round of connection attempts.

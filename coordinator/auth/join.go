@@ -177,7 +177,8 @@ func (m *Member) request(ctx context.Context, cc *ClientCredentials, csr []byte)
 		}
 	}
 	if len(refusals) == len(m.cfg.Addrs) {
-		return nil, &JoinError{errors.New(strings.Join(refusals, "; "))}
+		return nil, &JoinError{fmt.Errorf("%s; use the address and the token that the coordinator printed, or no "+
+			"token if it listens only on loopback", strings.Join(refusals, "; "))}
 	}
 	return nil, err
 }

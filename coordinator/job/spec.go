@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -95,8 +96,16 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 			if strings.HasSuffix(name, "_digest") || name == "task_descriptions" {
 				a, b = fmt.Sprintf("%.12v", a), fmt.Sprintf("%.12v", b)
 			}
-			diffs = append(diffs, fmt.Sprintf("%s is %v, want %v", name, a, b))
+			at := len(diffs)
+			if name == "method" { // Many other differences follow from this one.
+				at = 0
+			}
+			diffs = slices.Insert(diffs, at, fmt.Sprintf("%s is %v, want %v", name, a, b))
 		}
+	}
+	const shown = 6
+	if len(diffs) > shown+1 {
+		diffs = append(diffs[:shown], fmt.Sprintf("and %d more differences", len(diffs)-shown))
 	}
 	return strings.Join(diffs, "; "), nil
 }

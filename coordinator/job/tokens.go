@@ -73,10 +73,11 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	log = log.With(dataset.TaskAttr(task.Name()), "checked", n)
 	if unknown > 0 {
 		log.Warn("examples contain unknown tokens; if the text that they replace matters, "+
-			"use a model whose tokenizer covers it, such as mT5 or ByT5", "examples", unknown)
+			"use a model whose tokenizer covers it, such as a multilingual or byte-level one", "examples", unknown)
 	}
 	if sources > 0 && s.MaxSourceLength == j.lengthLimit() {
-		log.Warn("examples are truncated to the model's maximum length; use a model for longer texts",
+		log.Warn("examples are truncated to the model's maximum length, even if --max-source-length is larger; "+
+			"use a model for longer texts, such as intfloat/e5-small-v2 for 512 tokens, or a T5 for more",
 			"sources", sources, "tokens", s.MaxSourceLength)
 	} else if sources+targets > 0 {
 		log.Warn("examples are truncated; increase --max-source-length or --max-target-length",

@@ -2,6 +2,7 @@ package job
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 
 	"github.com/dptune/dpt/model/adapter"
@@ -26,5 +27,18 @@ func TestLoRASpecOfTheFirstRelease(t *testing.T) {
 		if diff, err := DiffSpec(stored, want); err != nil || (diff == "") != same {
 			t.Errorf("rank %d: got the difference %q, %v", rank, diff, err)
 		}
+	}
+}
+
+func TestDiffSpecNamesTheMethodFirst(t *testing.T) {
+	have := Spec{AdapterConfig: AdapterConfig{Method: "head"}}
+	want := Spec{
+		TrainExamples: 1, EvalExamples: 1, Parameters: 1, Epochs: 1, StepsPerEpoch: 1, Steps: 1, WarmupSteps: 1,
+		AdapterConfig: AdapterConfig{Method: "lora"},
+	}
+	diff, err := DiffSpec(have.Canonical(), want)
+	if err != nil || !strings.HasPrefix(diff, "method is head, want lora; ") ||
+		!strings.HasSuffix(diff, "; and 2 more differences") {
+		t.Errorf("got %q, %v, want the method, five other differences and a count of the rest", diff, err)
 	}
 }

@@ -104,6 +104,9 @@ func (c Config) FitExamples() int {
 	return c.Head.Fit.Examples
 }
 
+// WeightsClasses reports whether a head's loss is weighted by class.
+func (c Config) WeightsClasses() bool { return c.Head != nil && c.Head.ClassWeights != nil }
+
 // VirtualTokens returns the number of tokens that the adapter adds to each example.
 func (c Config) VirtualTokens() int {
 	if c.PromptLayers != "" {

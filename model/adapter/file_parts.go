@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"regexp"
 	"slices"
@@ -96,6 +97,14 @@ func (p File) Loader() Loader {
 		return ModelCard
 	}
 	return PEFT
+}
+
+// WarnIfUntrained logs a warning if the adapter is the initial state of its run.
+func (p File) WarnIfUntrained(log *slog.Logger, path string) {
+	if p.Metadata["step"] == "0" {
+		log.Warn("the adapter is from step 0, before its run trained it; if that run was interrupted, "+
+			"repeat its command to resume it", "adapter", path)
+	}
 }
 
 // NeedsKV reports whether ExportPEFT needs Prefix.KV, which is computed from the model's weights.

@@ -245,7 +245,7 @@ func (c *Client) statusError(resp *http.Response, r Repo) error {
 	case code == http.StatusUnauthorized:
 		text += ": the repository does not exist or the token lacks access; check the name and HF_TOKEN"
 	case code == http.StatusForbidden:
-		text += ": the repository may be gated; accept its terms on the hub and check HF_TOKEN"
+		text += ": check the name; if the repository is gated, accept its terms on the hub and check HF_TOKEN"
 	case code == http.StatusNotFound:
 		text += ": check the repository name, revision and file"
 	}

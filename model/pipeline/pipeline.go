@@ -89,6 +89,7 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 		if file, err = adapter.Read(cfg.Adapter); err != nil {
 			return nil, err
 		}
+		file.WarnIfUntrained(cmp.Or(cfg.Logger, slog.Default()), cfg.Adapter)
 	}
 	p := &Pipeline{
 		schema: &Schema{},

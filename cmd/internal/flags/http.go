@@ -1,7 +1,6 @@
 package flags
 
 import (
-	"fmt"
 	"log/slog"
 	"net"
 
@@ -57,9 +56,9 @@ func (f *HTTP) Open(
 	if f.addr == "" {
 		return nil, nil
 	}
-	l, err := net.Listen("tcp", f.addr)
+	l, err := cli.Listen("http", f.addr)
 	if err != nil {
-		return nil, fmt.Errorf("--http %s: %w", f.addr, err)
+		return nil, err
 	}
 	host, _, _ := net.SplitHostPort(f.addr)
 	p := httpserver.Start(l, httpserver.Config{

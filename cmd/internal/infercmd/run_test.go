@@ -65,3 +65,18 @@ func TestRunDirectory(t *testing.T) {
 		t.Errorf("got exit code %d and %q, want an error that names the base model", code, stderr)
 	}
 }
+
+// A run that was interrupted before its first step leaves its initial adapter.
+func TestUntrainedAdapterIsReported(t *testing.T) {
+	for step, want := range map[string]bool{"0": true, "1": false} {
+		run, p := t.TempDir(), cmdtest.NewPrompt(t)
+		p.Metadata = map[string]string{"step": step, "max_target_length": "2"}
+		cmdtest.WritePrompt(t, run, "adapter.safetensors", p)
+		for _, args := range [][]string{{"predict", run, "a"}, {"export", run, "--out", filepath.Join(run, "out")}} {
+			code, _, stderr := cmdtest.Run(t, nil, args...)
+			if code != 0 || strings.Contains(stderr, "from step 0") != want {
+				t.Errorf("%s at step %s: got exit code %d and %q, want a warning: %t", args[0], step, code, stderr, want)
+			}
+		}
+	}
+}

@@ -5,9 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -202,9 +200,9 @@ func Serve() *cli.Command {
 			}
 			return nil
 		})
-		listener, err := net.Listen("tcp", f.listen)
+		listener, err := cli.Listen("listen", f.listen)
 		if err != nil {
-			return fmt.Errorf("--listen %s: %w", f.listen, err)
+			return err
 		}
 		defer listener.Close()
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -45,9 +44,9 @@ func Dashboard() *cli.Command {
 		if err := connectDashboard(ctx, cmd, &f, &page); err != nil {
 			return err
 		}
-		l, err := net.Listen("tcp", listen)
+		l, err := cli.Listen("listen", listen)
 		if err != nil {
-			return fmt.Errorf("--listen %s: %w", listen, err)
+			return err
 		}
 		server := httpserver.Start(l, httpserver.Config{
 			Program: "dpt", Version: cli.Version(), Logger: log.Logger(std.Err),

@@ -84,6 +84,17 @@ func Export() *cli.Command {
 	return cmd
 }
 
+// notForPEFT explains why PEFT cannot load an export, by what can.
+var notForPEFT = map[adapter.Loader]string{
+	adapter.SentenceTransformers: "PEFT cannot run a linear head, so only its tensors and model card are written. " +
+		"Export with --format merged for sentence-transformers.",
+	adapter.NoLoader: "PEFT cannot run a linear head, and no standard loader can run a prompt with one, so only " +
+		"its tensors and model card are written. Use dpt predict or dpt serve, or train with --method head or lora " +
+		"and export with --format merged.",
+	adapter.ModelCard: "PEFT cannot run per-layer prompts for this model. Use the code in the model card, dpt " +
+		"predict or dpt serve, or train with --prompt-layers input or --method lora.",
+}
+
 func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
 	path, err := models.FindRun(ctx, f.adapter, stderr)
 	if err != nil {
@@ -97,16 +108,15 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 		return err
 	}
 	logger := cli.DefaultLog().Logger(stderr)
+	p.WarnIfUntrained(logger, path)
 	if f.model, err = models.Find(ctx, f.model, logger, stderr); err != nil {
 		return err
 	}
 	if f.format != formatPEFT {
 		return f.exportModel(p, logger)
 	}
-	if p.Loader() != adapter.PEFT {
-		fmt.Fprintln(stderr, "Warning: PEFT cannot run a linear head, and no standard loader can run a prompt with "+
-			"one, so only its tensors and model card are written. Use dpt predict or dpt serve, "+
-			"or train with --method head or lora and export with --format merged.")
+	if why, ok := notForPEFT[p.Loader()]; ok {
+		fmt.Fprintln(stderr, "Warning:", why)
 	}
 	base, err := describeBase(f.model, &p, logger)
 	if err != nil {

@@ -291,9 +291,9 @@ func (o *options) serve(
 func (o *options) openListeners(
 	ctx context.Context, cmd *cli.Command, cfg *coordinator.Config, secure *auth.Transport,
 ) error {
-	listener, err := net.Listen("tcp", o.listen)
+	listener, err := cli.Listen("listen", o.listen)
 	if err != nil {
-		return fmt.Errorf("--listen %s: %w", o.listen, err)
+		return err
 	}
 	cfg.Listener = listener
 	if r := cfg.Replication; r != nil {

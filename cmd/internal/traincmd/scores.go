@@ -15,6 +15,12 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
+const (
+	majorityRow = "majority class"
+	// imbalancedShare is the majority class's percentage from which class weights are suggested.
+	imbalancedShare = 70
+)
+
 // scoreRow is a row of the summary's table.
 type scoreRow struct {
 	name    string
@@ -38,7 +44,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 	}
 	var baselines, trained []scoreRow
 	if res.Majority != nil {
-		baselines = append(baselines, scoreRow{name: "majority class", metrics: res.Majority})
+		baselines = append(baselines, scoreRow{name: majorityRow, metrics: res.Majority})
 	}
 	if res.Untuned != nil {
 		name := "untuned model"
@@ -115,15 +121,32 @@ func writeWeaknesses(w io.Writer, r dataset.Report) {
 	}
 }
 
-// warnIfNoGain compares the metric that selects the best state, or else the first one.
+// warnIfNoGain compares the metric that selects the best state, or else the first one. With class
+// weights it compares macro-F1, because they trade accuracy for it.
 func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec job.Spec) {
-	m := best[max(0, slices.IndexFunc(best, func(m dataset.Metric) bool { return m.Name == spec.MetricForBest }))]
+	name := spec.MetricForBest
+	if spec.WeightsClasses() {
+		name = "f1_macro"
+	}
+	m := best[max(0, slices.IndexFunc(best, func(m dataset.Metric) bool { return m.Name == name }))]
 	for _, b := range baselines {
-		if v, ok := b.metrics.Get(m.Name); ok && m.Value <= v {
+		v, ok := b.metrics.Get(m.Name)
+		if !ok || m.Value > v {
+			continue
+		}
+		share, _ := b.metrics.Get("accuracy")
+		switch majority := b.name == majorityRow; {
+		case majority && share == 100:
+			fmt.Fprintln(w, "Warning: all validation examples have the same label, so these scores say nothing.")
+			fmt.Fprintln(w, "Add examples of the other classes, or pass --val-data.")
+		case majority && share >= imbalancedShare && spec.FitExamples() > 0 && !spec.WeightsClasses():
+			fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
+			fmt.Fprintln(w, "The classes are imbalanced. Try --class-weights balanced, or add rare examples.")
+		default:
 			fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
 			fmt.Fprintf(w, "Try more --steps, another --lr, %sor a larger --model.\n", moreCapacity(spec.Method))
-			return
 		}
+		return
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // The summary compares the best metrics with the initial ones and the majority baseline.
@@ -69,6 +70,31 @@ func TestNoGainAdviceFitsTheMethod(t *testing.T) {
 		spec.Method = method
 		if warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, spec); !strings.Contains(b.String(), want) {
 			t.Errorf("%s: got %q, want %q in it", method, &b, want)
+		}
+	}
+}
+
+func TestNoGainAdviceFitsTheClasses(t *testing.T) {
+	scores := func(accuracy, f1 float64) dataset.Metrics {
+		return dataset.Metrics{{Name: "accuracy", Value: accuracy}, {Name: "f1_macro", Value: f1}}
+	}
+	for _, c := range []struct {
+		majority, best dataset.Metrics
+		weights        []float64
+		want           string
+	}{
+		{scores(97, 49), scores(97, 49), nil, "--class-weights balanced"},
+		{scores(97, 49), scores(90, 65), []float64{1, 30}, ""},
+		{scores(97, 49), scores(60, 40), []float64{1, 30}, "f1_macro does not beat"},
+		{scores(50, 33), scores(50, 33), nil, "more --steps"},
+		{scores(100, 100), scores(100, 100), nil, "the same label"},
+	} {
+		var spec job.Spec
+		var b strings.Builder
+		spec.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}, ClassWeights: c.weights}
+		warnIfNoGain(&b, c.best, []scoreRow{{name: majorityRow, metrics: c.majority}}, spec)
+		if !strings.Contains(b.String(), c.want) || (b.Len() == 0) != (c.want == "") {
+			t.Errorf("%v against %v: got %q, want %q", c.best, c.majority, &b, c.want)
 		}
 	}
 }

@@ -22,7 +22,7 @@ func newTrainCommand(
 	cmd.Short = "Train an adapter locally"
 	cmd.Common = []string{
 		"data", "text-column", "label-column", "target-column", "val-data", "task", "model", "method", "epochs",
-		"lr", "batch-size", "gpus", "out", "overwrite", "dry-run", "dashboard",
+		"lr", "batch-size", "class-weights", "gpus", "out", "overwrite", "dry-run", "dashboard",
 	}
 	cmd.Hint("", "pass the training file with --data")
 	cmd.Hint("gpu", "pass the number of GPUs with --gpus")

@@ -155,9 +155,9 @@ func (f *workerFlags) run(
 		port.AddCheck("worker", w.Ready)
 		observer = w
 	}
-	listener, err := net.Listen("tcp", f.listen)
+	listener, err := cli.Listen("listen", f.listen)
 	if err != nil {
-		return fmt.Errorf("--listen %s: %w", f.listen, err)
+		return err
 	}
 	defer listener.Close()
 	resolver := addressResolver{logger: logger}

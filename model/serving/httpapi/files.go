@@ -173,5 +173,6 @@ func (f *Files) read(name, path string) error {
 		return err
 	}
 	f.logger.Info("adapter loaded", "adapter", name, "from", from, "step", p.Metadata["step"], "reload", reload)
+	p.WarnIfUntrained(f.logger, from)
 	return nil
 }

@@ -136,7 +136,12 @@ func (s *Server) handler() http.Handler {
 		mux.Handle("GET /"+name, servePage(name))
 	}
 	mux.Handle("GET /{$}", servePage("page.html"))
-	return mux
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, pattern := mux.Handler(r)
+		if mux.ServeHTTP(w, r); pattern == "" { // The mux has written its 404 or 405 as plain text.
+			fmt.Fprintln(w, "Send a POST request to /v1/classify or /v1/generate. /openapi.yaml lists all endpoints.")
+		}
+	})
 }
 
 // endpoint wraps f with authorization, request limits, JSON errors and metrics.

@@ -271,8 +271,9 @@ func TestBadRequests(t *testing.T) {
 		{"v1/completions", `{"model":"cb","prompt":7}`, 400, "must be a string or a list of strings"},
 		{"v1/generate", `{"adapter":"cb","inputs":["` + strings.Repeat("a", 5000) + `"]}`, 413, "than 4096 bytes"},
 		{"v1/completions", `{"model":"cb","prompt":[null]}`, 400, "must be a string or a list of strings"},
-		{"v1/classify", `{"inputs":"a"}`, 400, "inputs cannot be a JSON string"},
-		{"v1/no", `{}`, 404, ""},
+		{"v1/classify", `{"inputs":"a"}`, 400, "inputs cannot be a JSON string; pass an array"},
+		{"v1/no", `{}`, 404, "/v1/classify"},
+		{"v1/models", `{}`, 405, "/openapi.yaml lists"},
 	} {
 		code, text := f.send("POST", test.path, test.body)
 		if code != test.code || !strings.Contains(text, test.want) {
