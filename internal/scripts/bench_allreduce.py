@@ -39,7 +39,8 @@ def main():
         ours, mpi = pathlib.Path(dir, "allreduce.test"), pathlib.Path(dir, "allreduce")
         subprocess.run([args.go, "test", "-c", "-o", ours, "./allreduce"], cwd=ROOT, check=True)
         subprocess.run(["mpicc", "-O2", "-o", mpi, HERE / "bench_allreduce.c"], check=True)
-        programs = {"dpt": lambda: run_dpt(ours, args.steps), "Gloo": lambda: run_gloo(args.steps), "Open MPI": lambda: run_mpi(mpi, args.steps)}
+        programs = {"dpt": lambda: run_dpt(ours, args.steps), "Gloo": lambda: run_gloo(args.steps),
+                    "Open MPI": lambda: run_mpi(mpi, args.steps)}
         got = {name: [] for name in programs}
         for r in range(args.rounds):
             for name, program in programs.items():
@@ -51,17 +52,19 @@ def main():
 
 
 def run_dpt(program, steps):
-    out = subprocess.run([program, "-test.run", "^$", "-test.bench", "^BenchmarkAllReduceProcesses$", "-test.benchtime", f"{steps}x"],
+    out = subprocess.run([program, "-test.run", "^$", "-test.bench", "^BenchmarkAllReduceProcesses$",
+                          "-test.benchtime", f"{steps}x"],
                          cwd=ROOT / "allreduce", check=True, stdout=subprocess.PIPE, text=True).stdout
     metric = lambda name: float(re.search(rf"([0-9.e+-]+) {name}\b", out).group(1))
     return {"p50": metric("p50-ms"), "p99": metric("p99-ms"), "cpu": metric("cpu-ms"), "version": "this commit"}
 
 
 def run_mpi(program, steps):
-    command = ["mpirun", "--oversubscribe", "--mca", "btl", "tcp,self", "--mca", "btl_tcp_if_include", "lo", "-np", str(RANKS)]
+    command = ["mpirun", "--oversubscribe", "--mca", "btl", "tcp,self", "--mca", "btl_tcp_if_include", "lo"]
+    command += ["-np", str(RANKS)]
     if os.geteuid() == 0:
         command.insert(1, "--allow-run-as-root")
-    return json.loads(subprocess.run(command + [program, str(LENGTH), str(steps)], check=True, stdout=subprocess.PIPE).stdout)
+    return json.loads(subprocess.check_output(command + [program, str(LENGTH), str(steps)]))
 
 
 def run_gloo(steps):
@@ -99,7 +102,8 @@ def gloo_rank(rank, port, steps, results):
     result = {"cpu": 1e3 * (cpu_time() - began) / steps}
     if rank == 0:
         times.sort()
-        result |= {"p50": 1e3 * times[steps // 2], "p99": 1e3 * times[steps * 99 // 100], "version": f"PyTorch {torch.__version__}"}
+        result |= {"p50": 1e3 * times[steps // 2], "p99": 1e3 * times[steps * 99 // 100],
+                   "version": f"PyTorch {torch.__version__}"}
     dist.barrier()
     results.put(result)
     dist.destroy_process_group()
@@ -111,7 +115,8 @@ def cpu_time():
 
 
 def report(args, got):
-    medians = {name: {key: statistics.median(g[key] for g in rounds) for key in ("p50", "p99", "cpu")} for name, rounds in got.items()}
+    medians = {name: {key: statistics.median(g[key] for g in rounds) for key in ("p50", "p99", "cpu")}
+               for name, rounds in got.items()}
     lines = [
         "## All-reduce of T5-Large's prompt", "",
         f"{datetime.date.today()}, {sections.cpu()}, {os.cpu_count()} threads.",

@@ -43,10 +43,11 @@ def main():
 
 def bench(go, pattern, times):
     """Returns the metrics of the matching benchmarks, by name and unit."""
-    out = subprocess.run([go, "test", "-run", "^$", "-bench", pattern, "-benchtime", f"{times}x", "-timeout", "60m", "./coordinator/internal/leader"],
-                         cwd=sections.FILE.parent, check=True, stdout=subprocess.PIPE, text=True).stdout
-    return {re.sub(r"-\d+$", "", line.split()[0]): {unit: float(value) for value, unit in re.findall(r"([0-9.e+-]+) (\S+)", line.split(None, 2)[2])}
-            for line in out.splitlines() if line.startswith("Benchmark")}
+    out = subprocess.check_output([go, "test", "-run", "^$", "-bench", pattern, "-benchtime", f"{times}x", "-timeout",
+                                   "60m", "./coordinator/internal/leader"], cwd=sections.FILE.parent, text=True)
+    rows = [line.split(None, 2) for line in out.splitlines() if line.startswith("Benchmark")]
+    return {re.sub(r"-\d+$", "", name): {unit: float(v) for v, unit in re.findall(r"([0-9.e+-]+) (\S+)", values)}
+            for name, _, values in rows}
 
 
 if __name__ == "__main__":

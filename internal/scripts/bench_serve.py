@@ -60,7 +60,7 @@ def main():
                 for name, command in commands(args, directory).items():
                     result, texts[name] = measure(args, command, tokens)
                     servers[name].append(result)
-                    print(f"{tokens} tokens, {name}: {result[0]:.2f} requests/s, {result[1]:.2f} s of processor time each",
+                    print(f"{tokens} tokens, {name}: {result[0]:.2f} requests/s, {result[1]:.2f} CPU seconds each",
                           flush=True)
                 equal += [ours == theirs for ours, theirs in zip(*texts.values())]
     sections.write("serving", report(args, results, equal), args.out)
@@ -68,8 +68,9 @@ def main():
 
 def commands(args, directory):
     return {
-        "dpt serve": [args.dpt, "serve", "--model", args.model, "--adapter-dir", directory, "--threads", str(args.threads),
-                      "--listen", "127.0.0.1:8181", "--timeout", "1h", *args.dpt_flags.split()],
+        "dpt serve": [args.dpt, "serve", "--model", args.model, "--adapter-dir", directory,
+                      "--threads", str(args.threads), "--listen", "127.0.0.1:8181", "--timeout", "1h",
+                      *args.dpt_flags.split()],
         "PEFT": [sys.executable, __file__, "peft", args.model, directory, str(args.threads)],
     }
 
@@ -200,8 +201,9 @@ def report(args, results, equal):
         "",
         textwrap.fill(
             f"{datetime.date.today()}, {sections.cpu()}, {args.threads} threads. {args.clients} clients request "
-            f"greedy outputs from {args.name} in float32, with {args.words + 1}-token inputs and {args.prompts} different "
-            f"{LENGTH}-token prompts. Rounds: {args.rounds}, of {args.requests} requests each (`internal/scripts/bench_serve.py`). "
+            f"greedy outputs from {args.name} in float32, with {args.words + 1}-token inputs and "
+            f"{args.prompts} different {LENGTH}-token prompts. Rounds: {args.rounds}, of {args.requests} requests "
+            "each (`internal/scripts/bench_serve.py`). "
             "PEFT cannot mix prompts in a batch, so its server switches adapters for each request.", 100),
         "",
         "| output tokens | server | median requests/s | all rounds | CPU time per request |",
@@ -213,7 +215,8 @@ def report(args, results, equal):
         for name, rounds in servers.items():
             speeds.append(statistics.median(v for v, _ in rounds))
             used = statistics.median(v for _, v in rounds)
-            lines.append(f"| {tokens} | {name} | {speeds[-1]:.2f} | {', '.join(f'{v:.2f}' for v, _ in rounds)} | {used:.2f} s |")
+            each = ", ".join(f"{v:.2f}" for v, _ in rounds)
+            lines.append(f"| {tokens} | {name} | {speeds[-1]:.2f} | {each} | {used:.2f} s |")
         times.append(f"{speeds[0] / speeds[1]:.1f}")
     lines += ["", f"`dpt serve` has {' / '.join(times)} times the throughput. "
               f"{sum(equal)} of {len(equal)} compared outputs are equal."]

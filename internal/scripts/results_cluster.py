@@ -47,7 +47,9 @@ def scaling():
 
     def cell(*key):
         t = times.get(key)
-        return f"{statistics.median(t):,.0f} ± {(max(t) - min(t)) / 2:.0f} ({efficiency(key):.0f}%)" if t else "not run"
+        if not t:
+            return "not run"
+        return f"{statistics.median(t):,.0f} ± {(max(t) - min(t)) / 2:.0f} ({efficiency(key):.0f}%)"
 
     def cpu(*key):
         return f"{statistics.median(r['cpu_ms'] for r in runs[key]):.0f}" if key in runs else "not run"

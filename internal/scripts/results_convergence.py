@@ -24,6 +24,8 @@ VARIANTS = {
     "input_muon": ("Input DPT, Muon", "--prompt-layers input --optimizer muon"),
     "all_adamw": ("Per-layer DPT, AdamW", "--prompt-layers all --optimizer adamw"),
     "all_muon": ("Per-layer DPT, Muon", "--prompt-layers all --optimizer muon"),
+    "long_muon": ("Per-layer DPT, 32 rows, rank 5, Muon",
+                  "--prompt-layers all --optimizer muon --prompt-length 32 --bottleneck 5"),
     "lora_adamw": ("LoRA, AdamW", "--method lora --optimizer adamw"),
 }
 
@@ -67,7 +69,8 @@ def report():
             for steps in sorted({r["steps"] for r in mine}, reverse=True):
                 runs = [r for r in mine if r["steps"] == steps]
                 best = min(runs, key=lambda r: r["loss"])
-                losses = [f"{r['rate']:g}: " + ("**{:.3f}**" if r is best else "{:.3f}").format(r["loss"]) for r in runs]
+                losses = [f"{r['rate']:g}: " + ("**{:.3f}**" if r is best else "{:.3f}").format(r["loss"])
+                          for r in runs]
                 seconds = statistics.median(r["cpu_seconds"] for r in runs)
                 rows.append([label, f"{best['parameters']:,}", steps, f"{seconds:.0f}", ", ".join(losses)])
                 for r in runs:
