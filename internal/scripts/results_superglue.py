@@ -33,7 +33,8 @@ def collect(run, out, *flags):
         "cpu_seconds": round(sum(map(float, Path(run + ".time").read_text().split()))),
         **{key: job["settings"][key] for key in ("task", "seed", "steps", "steps_per_epoch")},
         **{key: job.get(key) for key in ("state_digest", "majority", "untuned")},
-        "evaluations": [{k: e[k] for k in ("step", "loss", "metrics", "probe") if k in e} for e in evaluations],
+        "evaluations": [{k: e[k] for k in ("step", "examples", "loss", "metrics", "probe") if k in e}
+                        for e in evaluations],
     }
     Path(out).write_text(json.dumps(result) + "\n")
 
@@ -54,12 +55,21 @@ def majority(run):
     return first(run["majority"])
 
 
+def whole(run):
+    """Returns the evaluations on the whole split, as opposed to a sample of it."""
+    size = max(e.get("examples", 0) for e in run["evaluations"])
+    return [e for e in run["evaluations"] if e.get("examples", 0) == size]
+
+
 def untuned(run):
+    """Returns the baseline on the whole split. A run that samples takes it from the short run."""
+    if len(whole(run)) < len(run["evaluations"]):
+        run = load(f"short-{run['task']}-*")[0]
     return first(run["untuned"])
 
 
 def best(run):
-    return max(curve(run))
+    return max(first(e["metrics"]) for e in whole(run))
 
 
 def final(run):
