@@ -75,7 +75,8 @@ func TestUntrainedAdapterIsReported(t *testing.T) {
 		for _, args := range [][]string{{"predict", run, "a"}, {"export", run, "--out", filepath.Join(run, "out")}} {
 			code, _, stderr := cmdtest.Run(t, nil, args...)
 			if code != 0 || strings.Contains(stderr, "from step 0") != want {
-				t.Errorf("%s at step %s: got exit code %d and %q, want a warning: %t", args[0], step, code, stderr, want)
+				t.Errorf("%s at step %s: got exit code %d and %q, want a warning: %t",
+					args[0], step, code, stderr, want)
 			}
 		}
 	}
