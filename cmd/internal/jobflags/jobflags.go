@@ -85,7 +85,8 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 	g = f.group("Head")
 	g.Choice(&s.Head, "head", "predict with a classifier on the encoder output (linear) or with the decoder (lm)",
 		job.Heads...).DefaultText(fromRecipe)
-	g.Float(&s.HeadLR, "head-lr", "set the peak learning rate of a linear head", cli.MoreThan(0.0)).DefaultText("0.005")
+	g.Float(&s.HeadLR, "head-lr", "set the peak learning rate of a linear head", cli.MoreThan(0.0)).
+		DefaultText("from the recipe, or 0.005")
 	g.Choice(&s.ClassWeights, "class-weights", "weight the loss of a linear head by inverse class frequency (balanced)",
 		adapter.ClassWeightings...).DefaultText("none")
 	f.bindTraining()
