@@ -172,7 +172,7 @@ def gradient_error(adapter, rows, loss, tensors):
     errors = torch.stack([(a - b).norm() for a, b in zip(ours.values(), theirs)])
     norms = torch.stack([b.norm() for b in theirs])
     return {"loss": abs(total["loss"] / loss.item() - 1), "gradient": (errors.norm() / norms.norm()).item(),
-            "worst_tensor": (errors / norms).max().item()}
+            "worst_tensor": (errors / norms)[norms > 0].max().item()}
 
 
 def to_float64(model):
