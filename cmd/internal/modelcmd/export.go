@@ -84,15 +84,13 @@ func Export() *cli.Command {
 	return cmd
 }
 
-// notForPEFT explains why PEFT cannot load an export, by what can.
+// notForPEFT explains why PEFT cannot load an exported head, by what can.
 var notForPEFT = map[adapter.Loader]string{
 	adapter.SentenceTransformers: "PEFT cannot run a linear head, so only its tensors and model card are written. " +
 		"Export with --format merged for sentence-transformers.",
 	adapter.NoLoader: "PEFT cannot run a linear head, and no standard loader can run a prompt with one, so only " +
 		"its tensors and model card are written. Use dpt predict or dpt serve, or train with --method head or lora " +
 		"and export with --format merged.",
-	adapter.ModelCard: "PEFT cannot run per-layer prompts for this model. Use the code in the model card, dpt " +
-		"predict or dpt serve, or train with --prompt-layers input or --method lora.",
 }
 
 func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
