@@ -164,6 +164,8 @@ func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (
 		return nil, cmd.Usagef("TEXT, FILE, --data and the fields' flags are mutually exclusive; pass only one")
 	case !hasText:
 		return row, nil
+	case text == "":
+		return nil, cmd.Usagef("TEXT is empty; pass a text or a file, or omit it to read standard input")
 	case exists && (isData || f.format != ""):
 		f.data = text
 		return nil, nil

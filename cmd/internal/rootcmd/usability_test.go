@@ -136,4 +136,9 @@ func TestMistakesHaveRemedies(t *testing.T) {
 			t.Errorf("dpt %s: got status %d, %q and %q, want an error with %q", c.args, code, out, errs, c.want)
 		}
 	}
+	// An unset shell variable is the usual source of an empty argument.
+	code, out, errs := cmdtest.RunExact(t, strings.NewReader(""), "predict", "runs/a", "")
+	if code == 0 || out != "" || !strings.Contains(errs, "TEXT is empty") {
+		t.Errorf("an empty TEXT: got status %d, %q and %q, want an error", code, out, errs)
+	}
 }
