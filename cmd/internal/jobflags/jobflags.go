@@ -122,9 +122,10 @@ func (f *Flags) bindData(g *cli.Group) {
 
 func (f *Flags) bindTraining() {
 	s := f.settings
-	g, recipe := f.group("Training"), "demo for the embedded model or data, paper for T5 on SuperGLUE, otherwise fast"
+	g := f.group("Training")
 	g.Choice(&s.Recipe, "recipe", "take the defaults from the authors' protocol (paper) or a "+
-		"small budget (fast); explicit flags take precedence", job.Recipes...).DefaultText(recipe)
+		"small budget (fast); explicit flags take precedence", job.Recipes...).
+		DefaultText("demo for the embedded model or data, paper for T5 on SuperGLUE, otherwise fast")
 	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs").
 		DefaultText(fromRecipe)
 	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs",

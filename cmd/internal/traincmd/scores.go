@@ -135,15 +135,16 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 			continue
 		}
 		share, _ := b.metrics.Get("accuracy")
-		switch majority := b.name == majorityRow; {
-		case majority && share == 100:
+		majority := b.name == majorityRow
+		if majority && share == 100 {
 			fmt.Fprintln(w, "Warning: all validation examples have the same label, so these scores say nothing.")
 			fmt.Fprintln(w, "Add examples of the other classes, or pass --val-data.")
-		case majority && share >= imbalancedShare && spec.FitExamples() > 0 && !spec.WeightsClasses():
-			fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
+			return
+		}
+		fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
+		if majority && share >= imbalancedShare && spec.FitExamples() > 0 && !spec.WeightsClasses() {
 			fmt.Fprintln(w, "The classes are imbalanced. Try --class-weights balanced, or add rare examples.")
-		default:
-			fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
+		} else {
 			fmt.Fprintf(w, "Try more --steps, another --lr, %sor a larger --model.\n", moreCapacity(spec.Method))
 		}
 		return
