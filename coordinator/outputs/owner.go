@@ -96,6 +96,8 @@ func ReadJobFile(dir string) (*JobFile, error) {
 var (
 	ErrOtherOutputs = errors.New("holds another job's outputs")
 	ErrOtherState   = errors.New("holds another job")
+	// ErrShorterJob is an ErrOtherState for a job that resuming would extend to the configured one.
+	ErrShorterJob = fmt.Errorf("%w with fewer steps", ErrOtherState)
 )
 
 // takeOver claims dir for a job. It removes stale temporary files and, if overwrite is set, another

@@ -405,8 +405,12 @@ func (r *recorder) checkJob() error {
 	var diff string
 	var err error
 	var failure *fsm.Failure
+	other := ErrOtherState
 	r.view(func(m *fsm.Machine) {
 		diff, err = job.DiffSpec(m.Spec(), r.job.Spec)
+		if diff != "" && job.CheckResume(m.Spec(), r.job.Spec) == nil {
+			other = ErrShorterJob
+		}
 		failure = m.Failure()
 	})
 	switch {
@@ -422,7 +426,7 @@ func (r *recorder) checkJob() error {
 			"output or state directory, or delete %s",
 			r.opts.StateDir, failure.Step, failure.Reason, diff, r.opts.StateDir)
 	case r.opts.Node.Alone():
-		return mismatchf("state directory %s %w: %s", r.opts.StateDir, ErrOtherState, diff)
+		return mismatchf("state directory %s %w: %s", r.opts.StateDir, other, diff)
 	}
 	return mismatchf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
 		"needs the same settings, data and model", r.opts.StateDir, r.opts.Node.ID(), diff)

@@ -421,9 +421,12 @@ func withRemedy(err error) error {
 	switch {
 	case errors.Is(err, outputs.ErrOtherOutputs):
 		return fmt.Errorf("%w; use another --out, or pass --overwrite", err)
+	case errors.Is(err, outputs.ErrShorterJob):
+		return fmt.Errorf("%w; pass --resume to add steps, --overwrite to start over, or another --out or "+
+			"--state-dir", err)
 	case errors.Is(err, outputs.ErrOtherState):
-		return fmt.Errorf("%w; restore the original settings, or pass --overwrite to start over, --resume to add "+
-			"steps, or another --out or --state-dir", err)
+		return fmt.Errorf("%w; restore the original data and settings, or pass --overwrite to start over, or "+
+			"another --out or --state-dir", err)
 	case errors.Is(err, coordinator.ErrResumeInterrupted):
 		return fmt.Errorf("%w; pass --resume again", err)
 	}

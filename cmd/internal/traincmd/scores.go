@@ -142,9 +142,12 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 			return
 		}
 		fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
-		if majority && share >= imbalancedShare && spec.FitExamples() > 0 && !spec.WeightsClasses() {
+		switch fits := spec.FitExamples() > 0; {
+		case fits && majority && share >= imbalancedShare && !spec.WeightsClasses():
 			fmt.Fprintln(w, "The classes are imbalanced. Try --class-weights balanced, or add rare examples.")
-		} else {
+		case fits && spec.Steps == 1: // The fit has converged, and has no learning rate.
+			fmt.Fprintln(w, "Add examples, or try --method lora or a larger --model with another --out.")
+		default:
 			fmt.Fprintf(w, "Try more --steps, another --lr, %sor a larger --model.\n", moreCapacity(spec.Method))
 		}
 		return

@@ -74,6 +74,17 @@ func TestNoGainAdviceFitsTheMethod(t *testing.T) {
 	}
 }
 
+func TestNoGainAdviceForAFittedHeadOmitsGradientFlags(t *testing.T) {
+	metrics := dataset.Metrics{{Name: "accuracy", Value: 50}}
+	var spec job.Spec
+	var b strings.Builder
+	spec.Steps, spec.Head = 1, &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}}
+	warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, spec)
+	if got := b.String(); !strings.Contains(got, "--method lora") || strings.Contains(got, "--lr") {
+		t.Errorf("got %q, want --method lora and no --lr", got)
+	}
+}
+
 func TestNoGainAdviceFitsTheClasses(t *testing.T) {
 	scores := func(accuracy, f1 float64) dataset.Metrics {
 		return dataset.Metrics{{Name: "accuracy", Value: accuracy}, {Name: "f1_macro", Value: f1}}
