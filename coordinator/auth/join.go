@@ -82,7 +82,8 @@ func (m *Member) join(ctx context.Context) error {
 		}
 		if ctx.Err() == nil && time.Since(warned) >= joinWarning {
 			warned = time.Now()
-			m.log.Warn("cannot join the cluster yet; retrying", "reason", dial.Reason(err))
+			m.log.Warn("cannot join the cluster yet; retrying", "reason", dial.Reason(err),
+				"remedy", "start the coordinator, or correct its address")
 		}
 		select {
 		case <-time.After(joinRetry):

@@ -111,7 +111,8 @@ func (c *Command) Group(title string) *Group {
 }
 
 // Hint registers advice for a flag or subcommand that similar tools have but this command does not.
-// The empty name stands for an unexpected argument.
+// The empty name stands for an unexpected argument. For a flag that the command has, the advice
+// follows the error for an invalid value.
 func (c *Command) Hint(name, advice string) { c.hints[name] = advice }
 
 // AcceptRunDir lets the path of a directory as the first argument stand for --out.
@@ -257,11 +258,14 @@ func (c *Command) explain(err error) string {
 		metavar, usage := pflag.UnquoteUsage(missing.GetFlag())
 		return fmt.Sprintf("--%s has no value, want %s (%s)", missing.GetFlag().Name, metavar, usage)
 	case errors.As(err, &invalid):
-		var bad *badValue
-		if errors.As(err, &bad) {
-			return fmt.Sprintf("--%s %s: %s", invalid.GetFlag().Name, quoteIfNeeded(invalid.GetValue()), bad.want)
+		name, want := invalid.GetFlag().Name, "want true or false"
+		if bad, ok := errors.AsType[*badValue](err); ok {
+			want = bad.want
 		}
-		return fmt.Sprintf("--%s %s: want true or false", invalid.GetFlag().Name, quoteIfNeeded(invalid.GetValue()))
+		if advice := c.hints[name]; advice != "" {
+			want += "; " + advice
+		}
+		return fmt.Sprintf("--%s %s: %s", name, quoteIfNeeded(invalid.GetValue()), want)
 	case errors.As(err, &syntax):
 		return fmt.Sprintf("bad flag %s, want --name or --name=value", quoteIfNeeded(syntax.GetSpecifiedFlag()))
 	}

@@ -170,8 +170,8 @@ func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (
 		f.data = text
 		return nil, nil
 	case exists:
-		return nil, cmd.Usagef("%s is a file of an unknown format; pass --format, or pipe the text if you meant "+
-			"that", text)
+		return nil, cmd.Usagef("%s is a file of an unknown format; save a spreadsheet as CSV, pass --format for "+
+			"a text file, or pipe the name if it is the text", text)
 	case isData && !strings.Contains(text, " "):
 		return nil, cmd.Usagef("%s: no such file; correct the path, or pipe the text if you meant that", text)
 	case len(schema.Fields) > 1:

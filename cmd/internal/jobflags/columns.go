@@ -184,9 +184,6 @@ func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) er
 	file := ""
 	if dataset.IsDataFile(s.Data) {
 		s.Data, file = filepath.Dir(s.Data), filepath.Base(s.Data)
-	} else if cli.ExistingFile(s.Data) == nil && !strings.EqualFold(filepath.Ext(s.Data), ".zip") {
-		return f.cmd.Usagef("--data %s has an unknown format; use the extension .csv, .tsv, .txt, .json, .jsonl "+
-			"or .parquet", s.Data)
 	}
 	dir, err := models.FindData(ctx, s.Data, []string{d.Name}, log, w)
 	if err != nil {

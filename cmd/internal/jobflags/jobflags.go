@@ -151,6 +151,10 @@ func (f *Flags) bindTraining() {
 		"the examples processed at a time")
 	f.cmd.Hint("gradient-accumulation-steps", "use --batch-size; gradients are accumulated over micro-batches "+
 		"automatically")
+	f.cmd.Hint("train-file", "use --data")
+	f.cmd.Hint("dataset-name", "use --data")
+	f.cmd.Hint("validation-file", "use --val-data")
+	f.cmd.Hint("max-seq-length", "use --max-source-length")
 	f.cmd.Hint("warmup-steps", "use --warmup with a step count above 1")
 
 	g = f.group("Evaluation")
@@ -169,6 +173,10 @@ func (f *Flags) bindTraining() {
 // hub becomes a URL for [FindData]. Warnings about the data go to log, and download progress to w.
 func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error {
 	f.settings.Data = models.DataURL(f.settings.Data)
+	if data := f.settings.Data; cli.ExistingFile(data) == nil && !models.IsDataPath(data) {
+		return f.cmd.Usagef("--data %s has an unknown format; save a spreadsheet as CSV, or use the extension .csv, "+
+			".tsv, .txt, .json, .jsonl or .parquet", data)
+	}
 	saved, inherited, err := f.readInit(ctx, w)
 	if err != nil {
 		return err

@@ -55,6 +55,9 @@ func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w i
 		if !strings.Contains(name, "@") {
 			err = fmt.Errorf("%w; no local directory has that name either", err)
 		}
+		if !strings.Contains(name, "/") {
+			err = fmt.Errorf("%w; add the owner, as in sentence-transformers/all-MiniLM-L6-v2", err)
+		}
 		return "", cli.Permanent(err)
 	}
 	return dir, err
@@ -91,9 +94,14 @@ func GetData(ctx context.Context, name, dir string, subsets []string, logger *sl
 	})
 }
 
+// IsDataPath reports whether name has the extension of a data file or an archive.
+func IsDataPath(name string) bool {
+	return dataset.IsDataFile(name) || strings.EqualFold(filepath.Ext(name), ".zip")
+}
+
 // DataURL is like [hub.DataURL], but takes the name of a data file or an archive for a path.
 func DataURL(data string) string {
-	if dataset.IsDataFile(data) || strings.EqualFold(filepath.Ext(data), ".zip") {
+	if IsDataPath(data) {
 		return data
 	}
 	return hub.DataURL(data)

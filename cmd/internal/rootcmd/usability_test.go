@@ -58,7 +58,7 @@ func classifier(t *testing.T) (model string) {
 	}
 	for name, text := range map[string]string{
 		"train.csv": "text,label\n" + rows, "other.csv": "query,intent\n" + rows, "new.csv": "text\na cold\n5\n",
-		"new.txt": "a cold\n5\n", "notes": "a cold\n5\n",
+		"new.txt": "a cold\n5\n", "notes": "a cold\n5\n", "book.xlsx": "PK",
 	} {
 		cmdtest.WriteFile(t, ".", name, text)
 	}
@@ -97,6 +97,27 @@ func TestObviousInputs(t *testing.T) {
 		model+" --data train.csv --text-column text --label-column label")
 }
 
+func TestResumeIsSuggestedOnlyIfItWorks(t *testing.T) {
+	head := "train --threads 1 --data train.csv --text-column text --label-column label --model " + classifier(t)
+	steps := head + " --out runs/b --steps "
+	cmdtest.MustRun(t, nil, strings.Fields(steps+"2")...)
+	for _, c := range []struct {
+		args string
+		want bool
+	}{
+		{head + " --out runs/a --steps 2", false}, // Gradient steps need a holdout, which changes the data.
+		{steps + "3 --seed 7", false},
+		{steps + "3", true},
+	} {
+		code, _, errs := cmdtest.RunExact(t, nil, strings.Fields(c.args)...)
+		resumed, _, _ := cmdtest.RunExact(t, nil, strings.Fields(c.args+" --resume")...)
+		if code == 0 || strings.Contains(errs, "--resume") != c.want || (resumed == 0) != c.want {
+			t.Errorf("dpt %s: got status %d and %q, and status %d with --resume; want resumable to be %t",
+				c.args, code, errs, resumed, c.want)
+		}
+	}
+}
+
 func TestMistakesHaveRemedies(t *testing.T) {
 	const columns = " --text-column text --label-column label"
 	train := fmt.Sprintf("train --threads 1 --model %s --data ", classifier(t))
@@ -110,7 +131,12 @@ func TestMistakesHaveRemedies(t *testing.T) {
 		{train + "train.csv --text-column text --label-column y", "", "--label-column y: train.csv has"},
 		{train + "train.csv --text-column label --label-column text", "", "--label-column are swapped"},
 		{train + "train.csv --val-data nope.csv" + columns, "", "--val-data nope.csv"},
-		{train + "train.csv --out runs/a --seed 7" + columns, "", "--overwrite"},
+		{train + "book.xlsx", "", "as CSV"},
+		{train + "book.xlsx" + columns, "", "as CSV"},
+		{"train --train_file train.csv", "", "use --data"},
+		{train + "train.csv --out runs/a --seed 7" + columns, "", "or pass --overwrite to start over, or another"},
+		{"sweep --out s --lr 0.1,0.3", "", "use --lrs"},
+		{"sweep --out s --data book.xlsx", "", "as CSV"},
 		{"resume runs/a", "", "--steps"},
 		{"eval runs/a", "", "cross-validated"},
 		{"eval runs/a --data train.csv --split val", "", "cross-validated"},
@@ -121,6 +147,7 @@ func TestMistakesHaveRemedies(t *testing.T) {
 		{"predict runs/a two words", "", "quotes"},
 		{"predict runs/a nope.csv", "", "no such file"},
 		{"predict runs/a notes", "", "--format"},
+		{"predict runs/a book.xlsx", "", "as CSV"},
 		{"predict runs/a other.csv", "", "--text-column"},
 		{"predict runs/a", "id,text\n1,a\n", "--format csv"},
 		{"predict runs/a", `{"text": "a`, "--format text"},

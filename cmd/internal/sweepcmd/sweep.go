@@ -83,6 +83,7 @@ func Sweep() *cli.Command {
 		number(1)).DefaultText("the preset's")
 	g.Strings(&f.lrs, "lrs", "try the learning rates `[METHOD=]X,...`, for all methods or for one",
 		checkRate).DefaultText("--lr")
+	cmd.Hint("lr", "use --lrs to try several rates")
 	g.String(&f.out, "out", "write the results and the report to `DIR`", cli.NotEmpty).Required()
 	g = cmd.Group("Cluster")
 	f.BindAddrs(g).DefaultText("local workers")

@@ -63,7 +63,7 @@ func connect() error {
 	library, name, err := openLibrary(names...)
 	if err != nil {
 		return fmt.Errorf("found %w (%w), want version 525 or later: install it, "+
-			"or give this container the machine's GPUs", engine.ErrNoDriver, err)
+			"give this container the machine's GPUs, or use the CPU", engine.ErrNoDriver, err)
 	}
 	if library != connection.library {
 		if connection.devices > 0 {
