@@ -26,6 +26,8 @@ VARIANTS = {
     "all_muon": ("Per-layer DPT, Muon", "--prompt-layers all --optimizer muon"),
     "long_muon": ("Per-layer DPT, 32 rows, rank 5, Muon",
                   "--prompt-layers all --optimizer muon --prompt-length 32 --bottleneck 5"),
+    "longer_muon": ("Per-layer DPT, 60 rows, rank 5, Muon",
+                    "--prompt-layers all --optimizer muon --prompt-length 60 --bottleneck 5"),
     "lora_adamw": ("LoRA, AdamW", "--method lora --optimizer adamw"),
 }
 
