@@ -35,7 +35,7 @@ from results_decoders import MODEL, batches_of, padded
 
 BATCH, PROMPT, SOURCE, TARGET = 16, 100, 24, 8
 WARMUP, MEASURED = 1, 3  # steps
-QUESTIONS, SLOTS, NEW_TOKENS = 64, 32, 32
+QUESTIONS, SLOTS, NEW_TOKENS, ROUNDS = 64, 32, 32, 3
 PORT = 18471
 QWEN = dict(vocab_size=151936, hidden_size=1536, intermediate_size=8960, num_hidden_layers=28, num_attention_heads=12,
             num_key_value_heads=2, tie_word_embeddings=True, eos_token_id=2)
@@ -147,6 +147,7 @@ def llama_cpp(server, path, prompts):
             return list(pool.map(complete, prompts)), cpu_seconds(process) - start
     finally:
         process.terminate()
+        process.wait()  # Otherwise its CPU time would count toward the next command.
 
 
 def generation(run, server):
@@ -156,24 +157,33 @@ def generation(run, server):
         subprocess.run([custom.DPT, "export", run, "--format", kind, "--out", out, "--force"], check=True)
     lines = [json.dumps({"text": q}) + "\n" for q in questions]
     predict = lambda lines: custom.dpt("predict", run, "--max-target-length", NEW_TOKENS, stdin="".join(lines))
-    (_, loading), (out, seconds) = predict([]), predict(lines)
-    results = {"dpt predict": ([json.loads(line) for line in out.splitlines()], seconds - loading)}
-
     tokenizer, model = load_tokenizer(merged), transformers.AutoModelForCausalLM.from_pretrained(merged)
     prompts = tokenizer.apply_chat_template(
         [[{"role": "user", "content": q}] for q in questions], add_generation_prompt=True, return_dict=False)
-    start, texts = time.process_time(), []
-    for i in range(0, QUESTIONS, SLOTS):
-        batch = tokenizer.pad({"input_ids": prompts[i:i + SLOTS]}, return_tensors="pt")
-        ids = model.generate(**batch, max_new_tokens=NEW_TOKENS, do_sample=False)
-        texts += tokenizer.batch_decode(ids[:, batch["input_ids"].shape[1]:], skip_special_tokens=True)
-    results[f"Transformers, batches of {SLOTS}"] = texts, time.process_time() - start
-    results[f"llama-server, {SLOTS} slots"] = llama_cpp(server, gguf, prompts)
-    ours = results["dpt predict"][0]
-    table = [[name, f"{seconds:.1f}", sum(a.strip() == b.strip() for a, b in zip(ours, texts))]
-             for name, (texts, seconds) in results.items()]
+
+    def with_dpt():
+        (_, loading), (out, seconds) = predict([]), predict(lines)
+        return [json.loads(line) for line in out.splitlines()], seconds - loading
+
+    def with_transformers():
+        start, texts = time.process_time(), []
+        for i in range(0, QUESTIONS, SLOTS):
+            batch = tokenizer.pad({"input_ids": prompts[i:i + SLOTS]}, return_tensors="pt")
+            ids = model.generate(**batch, max_new_tokens=NEW_TOKENS, do_sample=False)
+            texts += tokenizer.batch_decode(ids[:, batch["input_ids"].shape[1]:], skip_special_tokens=True)
+        return texts, time.process_time() - start
+
+    systems = {
+        "dpt predict": with_dpt,
+        f"Transformers, batches of {SLOTS}": with_transformers,
+        f"llama-server, {SLOTS} slots": lambda: llama_cpp(server, gguf, prompts),
+    }
+    rounds = [[measure() for measure in systems.values()] for _ in range(ROUNDS)]
+    equal = lambda texts: sum(a.strip() == b.strip() for a, b in zip(rounds[0][0][0], texts))
+    table = [[name, ", ".join(f"{seconds:.1f}" for _, seconds in runs), min(equal(texts) for texts, _ in runs)]
+             for name, runs in zip(systems, zip(*rounds))]
     print(table)
-    sections.write_table("decoder-generation", ["System", "CPU seconds", "Outputs equal to ours"], table)
+    sections.write_table("decoder-generation", ["System", "CPU seconds by round", "Outputs equal to ours"], table)
 
 
 def memory():

@@ -2,7 +2,8 @@
 
     python bench_finetune.py ../../bin/dpt SUPERGLUE
 
-Both run on one thread and get the same batches. The first step is not timed.
+Both run on one thread and get the same batches. The first step is not timed. The systems alternate
+for three rounds.
 """
 
 import ctypes
@@ -20,7 +21,7 @@ import reference
 import sections
 
 DPT, DATA = sys.argv[1:]
-MODEL, STEPS = "google-t5/t5-small", 5
+MODEL, STEPS, ROUNDS = "google-t5/t5-small", 5, 3
 JOB = f"--model {MODEL} --data {DATA} --task cb --recipe fast --method ft".split()
 
 
@@ -47,7 +48,6 @@ def torch_seconds(model, optimizer, pairs, group):
 
 
 def main():
-    rows = [["dpt", (dpt_seconds(1 + STEPS) - dpt_seconds(1)) / STEPS]]
     plan = subprocess.check_output([DPT, "data", "batches", *JOB, "--count", str(1 + STEPS)])
     examples = [json.loads(line) for line in plan.splitlines()]
     batches = [[(e["source"], e["target"]) for e in examples if e["step"] == s + 1] for s in range(1 + STEPS)]
@@ -58,12 +58,18 @@ def main():
     model = transformers.AutoModelForSeq2SeqLM.from_pretrained(MODEL, use_cache=False).eval()
     optimizer = torch.optim.AdamW(model.parameters(), lr=1e-4, fused=True)
     torch_seconds(model, optimizer, batches[0], 16)
-    for name, group in ("Transformers, one padded batch", 16), ("Transformers, four groups sorted by length", 4):
-        rows.append([name, sum(torch_seconds(model, optimizer, b, group) for b in batches[1:]) / STEPS])
-    table = "\n".join(f"| {name} | {seconds:.1f} |" for name, seconds in rows)
+    peer = lambda group: sum(torch_seconds(model, optimizer, b, group) for b in batches[1:])
+    systems = {
+        "dpt": lambda: dpt_seconds(1 + STEPS) - dpt_seconds(1),
+        "Transformers, one padded batch": lambda: peer(16),
+        "Transformers, four groups sorted by length": lambda: peer(4),
+    }
+    rounds = [[f"{measure() / STEPS:.1f}" for measure in systems.values()] for _ in range(ROUNDS)]
+    table = "\n".join(f"| {name} | {', '.join(seconds)} |" for name, seconds in zip(systems, zip(*rounds)))
     print(table)
     sections.write("fine-tuning", f"{sections.cpu()}, PyTorch {torch.__version__}, Transformers "
-                   f"{transformers.__version__}.\n\n| System | CPU seconds per step |\n|---|---|\n{table}")
+                   f"{transformers.__version__}.\n\n| System | CPU seconds per step, by round |\n"
+                   f"|---|---|\n{table}")
 
 
 if __name__ == "__main__":
