@@ -9,7 +9,7 @@ A result is named SYSTEM-TASK-SEED.json. docs/results.md lists the systems.
 import json
 import sys
 from pathlib import Path
-from statistics import mean
+from statistics import mean, stdev
 
 import sections
 
@@ -205,6 +205,26 @@ def methods():
          *(cell(method, task) for task in tasks)] for method, name in METHODS.items() if swept(method, "rte")]
 
 
+def few_shot():
+    """Compares the prompts by the number of training rows. dpt eval wrote the untuned scores."""
+    sweep = ROOT / "docs/results/sweeps/fewshot"
+    runs = [json.loads(line) for line in (sweep / "results.jsonl").open()]
+
+    def cell(task, shots, method):
+        seeds = [r for r in runs if (r["task"], r["shots"], r["method"]) == (task, shots, method)]
+        accuracies = [first(r["metrics"]) for r in seeds]
+        return f"{mean(accuracies):.1f} ± {stdev(accuracies):.1f}, {mean(map(final_loss, seeds)):.3f}"
+
+    def baseline(task):
+        r = json.loads((sweep / f"untuned-{task}.json").read_text())
+        return f"{first(r['metrics']):.1f}, {r['loss']:.3f}"
+
+    columns = [(task, method) for task in ("cb", "rte") for method in ("dpt", "pt")]
+    return ["Training rows", *(f"{TASKS[task]}, {method.upper()}" for task, method in columns)], [
+        ["0 (untuned)", *(baseline(task) for task, _ in columns)],
+        *([shots, *(cell(task, shots, method) for task, method in columns)] for shots in (8, 16, 32))]
+
+
 def plot():
     import matplotlib.pyplot as plt
 
@@ -248,7 +268,7 @@ def plot():
 
 
 def render():
-    for table in (scores, methods, rates, wsc, base, runs, held_out):
+    for table in (scores, methods, rates, few_shot, wsc, base, runs, held_out):
         sections.write_table(table.__name__, *table(), ROOT / "docs" / "results.md")
     sections.write_table("superglue", *summary(), ROOT / "README.md")
     plot()
