@@ -26,6 +26,7 @@ type scoreRow struct {
 	name    string
 	metrics dataset.Metrics
 	loss    string
+	sampled bool // sampled reports whether the scores cover only a part of the split.
 }
 
 // writeScores prints the initial, best and final evaluations below the baselines, and warns if the
@@ -35,10 +36,10 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		return nil
 	}
 	rowOf := func(name string, e fsm.Evaluation) scoreRow {
-		if e.Examples < int64(res.Spec.EvalExamples) {
-			name += fmt.Sprintf(", sample of %d", e.Examples)
-		}
 		row := scoreRow{name: name, loss: fmt.Sprintf("%.4f", e.Loss)}
+		if row.sampled = e.Examples < int64(res.Spec.EvalExamples); row.sampled {
+			row.name += fmt.Sprintf(", sample of %d", e.Examples)
+		}
 		err = errors.Join(err, json.Unmarshal(e.Metrics, &row.metrics))
 		return row
 	}
@@ -142,6 +143,9 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 			return
 		}
 		fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
+		if b.sampled {
+			fmt.Fprintln(w, "A sample can score a few points above the whole split, so a small gap is inconclusive.")
+		}
 		switch fits := spec.FitExamples() > 0; {
 		case fits && majority && share >= imbalancedShare && !spec.WeightsClasses():
 			fmt.Fprintln(w, "The classes are imbalanced. Try --class-weights balanced, or add rare examples.")

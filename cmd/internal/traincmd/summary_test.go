@@ -57,6 +57,14 @@ func TestSummary(t *testing.T) {
 			t.Errorf("the summary is\n%swant %q in it", text.String(), want)
 		}
 	}
+	// The warning is qualified only if the baseline was evaluated on a sample.
+	for examples, want := range map[int64]bool{4: true, 8: false} {
+		res.Spec.EvalExamples, res.Untuned.Examples = 8, examples
+		text.Reset()
+		if err := writeScores(&text, res); err != nil || strings.Contains(text.String(), "inconclusive") != want {
+			t.Errorf("a baseline on %d of 8 examples: got %v and\n%s", examples, err, text.String())
+		}
+	}
 }
 
 func TestNoGainAdviceFitsTheMethod(t *testing.T) {
