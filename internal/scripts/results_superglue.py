@@ -15,6 +15,7 @@ import sections
 
 ROOT = Path(__file__).resolve().parents[2]
 RESULTS = ROOT / "docs/results/superglue"
+SWEEPS = ROOT / "docs/results/sweeps"
 
 TASKS = dict(wsc="WSC", wic="WiC", boolq="BoolQ", cb="CB", copa="COPA", multirc="MultiRC", rte="RTE")
 # These are the T5-Small rows of Table 1 in Xiao et al. (2023), and T5-Base's scores on CB.
@@ -62,8 +63,8 @@ def whole(run):
 
 
 def untuned(run):
-    """Returns the baseline on the whole split. A run that samples takes it from the short run."""
-    if len(whole(run)) < len(run["evaluations"]):
+    """Returns the baseline on the whole split. The recipe samples a large split, unlike its short run."""
+    if run["task"] in ("boolq", "multirc") and "--steps" not in run["flags"]:
         run = load(f"short-{run['task']}-*")[0]
     return first(run["untuned"])
 
@@ -170,11 +171,13 @@ def held_out():
 METHODS = dict(dpt="DPT, rank 2", pt="Prompt tuning", respt="Residual prompt tuning", ft="Full fine-tuning")
 
 
+def sweep_runs():
+    return [json.loads(line) for path in sorted(SWEEPS.glob("*/results.jsonl")) for line in path.open()]
+
+
 def swept(method, task):
     """Returns the runs of run_sweep.sh on a whole training set, by learning rate."""
-    paths = sorted(ROOT.glob("docs/results/sweeps/*/results.jsonl"))
-    runs = [json.loads(line) for path in paths for line in path.open()]
-    return {r["lr"]: r for r in runs if (r["method"], r["task"]) == (method, task) and "shots" not in r}
+    return {r["lr"]: r for r in sweep_runs() if (r["method"], r["task"]) == (method, task) and "shots" not in r}
 
 
 def final_loss(run):
@@ -182,7 +185,8 @@ def final_loss(run):
 
 
 def tuned(method):
-    return min(swept(method, "rte").values(), key=final_loss)
+    """Returns the best run on RTE. Of losses that are equal as printed, the higher rate wins."""
+    return min(swept(method, "rte").values(), key=lambda r: (round(final_loss(r), 4), -r["lr"]))
 
 
 def rates():
@@ -207,22 +211,18 @@ def methods():
 
 def few_shot():
     """Compares the prompts by the number of training rows. dpt eval wrote the untuned scores."""
-    sweep = ROOT / "docs/results/sweeps/fewshot"
-    runs = [json.loads(line) for line in (sweep / "results.jsonl").open()]
+    runs = [r for r in sweep_runs() if "shots" in r]
+    columns = [(task, shots) for task in ("cb", "rte") for shots in (8, 16, 32)]
 
-    def cell(task, shots, method):
-        seeds = [r for r in runs if (r["task"], r["shots"], r["method"]) == (task, shots, method)]
-        accuracies = [first(r["metrics"]) for r in seeds]
-        return f"{mean(accuracies):.1f} ± {stdev(accuracies):.1f}, {mean(map(final_loss, seeds)):.3f}"
+    def cell(*key):
+        seeds = [first(r["metrics"]) for r in runs if (r["method"], r["lr"], r["task"], r["shots"]) == key]
+        return f"{mean(seeds):.1f} ± {stdev(seeds):.1f}" if seeds else "not run"
 
-    def baseline(task):
-        r = json.loads((sweep / f"untuned-{task}.json").read_text())
-        return f"{first(r['metrics']):.1f}, {r['loss']:.3f}"
-
-    columns = [(task, method) for task in ("cb", "rte") for method in ("dpt", "pt")]
-    return ["Training rows", *(f"{TASKS[task]}, {method.upper()}" for task, method in columns)], [
-        ["0 (untuned)", *(baseline(task) for task, _ in columns)],
-        *([shots, *(cell(task, shots, method) for task, method in columns)] for shots in (8, 16, 32))]
+    baselines = [json.loads((SWEEPS / f"fewshot/untuned-{task}.json").read_text())["accuracy"] for task, _ in columns]
+    return ["T5-Base", "Rate", *(f"{TASKS[task]}, {shots}" for task, shots in columns)], [
+        ["Untuned model", "", *cells(baselines)],
+        *([METHODS[method], f"{lr:g}", *(cell(method, lr, *column) for column in columns)]
+          for method, lr in sorted({(r["method"], r["lr"]) for r in runs}))]
 
 
 def plot():
