@@ -75,6 +75,12 @@ func (f blobDisk) update(change func(*disk) error) error {
 	return change(f.view)
 }
 
+func (d *disk) eraseBlobs() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	clear(d.files)
+}
+
 // blobFile is a file that is being written. It exists once it is synced.
 type blobFile struct {
 	blobDisk

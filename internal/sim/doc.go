@@ -20,7 +20,8 @@
 // # Runs
 //
 // PlanOf derives a cluster, a job and a fault schedule from a seed, and Run executes it. Every
-// fault is eventually repaired, after which the job must finish within a bounded time.
+// fault is eventually repaired, after which the job must finish within a bounded time. A separate
+// test leaves the leader unreachable, and requires the other replicas to finish without it.
 //
 // # Invariants
 //

@@ -83,6 +83,9 @@ func (w *world) inject(f Fault) {
 			w.replace(p, f)
 			return // replace starts the new process.
 		}
+	case LostBlobs:
+		p.crash(false, string(f.Kind))
+		p.mount.disk.eraseBlobs()
 	case Stop:
 		w.mu.Lock()
 		p.stopping = true
@@ -92,7 +95,7 @@ func (w *world) inject(f Fault) {
 		p.crash(false, string(f.Kind))
 		// A corrupt blob is restored from another replica. Do not corrupt blobs if a disk is also
 		// lost, because that could destroy all copies.
-		loses := func(f Fault) bool { return f.Kind == LostDisk || f.Kind == Replace }
+		loses := func(f Fault) bool { return f.Kind == LostDisk || f.Kind == LostBlobs || f.Kind == Replace }
 		files := !slices.ContainsFunc(w.plan.Faults, loses)
 		w.mu.Lock()
 		what, undo := w.disk(f.Host).flipBit(p.rand("bit flip"), files)

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 )
 
@@ -40,6 +42,61 @@ func TestWorkOutlivesTheLeader(t *testing.T) {
 		want := settings.Shots * settings.Epochs / settings.MicroBatch
 		if got := int(computed.Load()); got != want {
 			t.Errorf("window %d: %d micro-batches were computed, want each of %d once:\n%s", window, got, want, trace)
+		}
+	}
+}
+
+// A new leader that lacks the committed blob finds it through the report of a follower. That report
+// is sent once, and here it arrives during the takeover, while the leader waits for a dead replica.
+func TestLeaderWithoutBlobs(t *testing.T) {
+	const ms, outage = time.Millisecond, 10 * time.Minute
+	for seed := range uint64(100) {
+		plan := Plan{Seed: seed, Replicas: 3, Workers: 1, CommitEvery: 1, Large: true, SlowTakeover: 500 * ms}
+		plan.Faults = []Fault{
+			{At: 1500 * ms, For: 3000 * ms, Kind: Crash, Host: "c1"},
+			{At: 7000 * ms, For: outage, Kind: Hang, Host: Leader},
+			{At: 7001 * ms, For: 10 * ms, Kind: LostBlobs, Host: "c1"},
+			{At: 7001 * ms, For: 10 * ms, Kind: Crash, Host: "c2"},
+			{At: 7001 * ms, For: 10 * ms, Kind: Crash, Host: "c3"},
+		}
+		rep := runPlan(t, plan, Options{
+			References:  references(t),
+			ComputeTime: func(string, []model.Pair) time.Duration { return time.Second },
+		})
+		trace := strings.Join(rep.Trace, "\n")
+		if len(rep.Violations) > 0 || rep.Took > outage {
+			t.Fatalf("seed %d took %v, want less than the outage: %q\n%s", seed, rep.Took, rep.Violations, trace)
+		}
+		if strings.Contains(trace, "c1.3 starts generation 3 of 1 workers after step 1") {
+			return
+		}
+	}
+	t.Error("the replica that lost its blobs was never elected")
+}
+
+// The faults of a seed are all repaired, which hides a job that depends on one replica. Here the
+// leader also hangs for longer than the job needs.
+func TestMajoritySuffices(t *testing.T) {
+	const outage = 10 * time.Minute
+	plans := 4
+	if testutil.IsExtended() && !raceEnabled {
+		plans = 100
+	}
+	// A bootstrap needs all replicas, and a replica that lost data does not count toward a majority.
+	needsAll := func(f Fault) bool {
+		return f.At < time.Second || slices.Contains([]Kind{BitFlip, LostDisk, LostBlobs, Replace}, f.Kind)
+	}
+	for seed := uint64(1); plans > 0; seed++ {
+		plan := PlanOf(seed)
+		if plan.Replicas == 1 || plan.usesQueue() {
+			continue
+		}
+		plans--
+		plan.Faults, plan.FailingWrite = slices.DeleteFunc(plan.Faults, needsAll), nil
+		at := between(seededRand(seed, "outage"), time.Second, faultWindow)
+		plan.Faults = append(plan.Faults, Fault{At: at, For: outage, Kind: Hang, Host: Leader})
+		if rep := mustPass(t, plan); rep.Took > outage {
+			t.Errorf("seed %d waits for the replica that hangs:\n%s", seed, strings.Join(rep.Trace, "\n"))
 		}
 	}
 }

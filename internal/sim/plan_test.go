@@ -26,6 +26,7 @@ type Plan struct {
 	Large        bool          // All trainer states are stored as blobs.
 	Byzantine    Byzantine     // The behavior of an extra Byzantine worker, if any.
 	SlowSync     time.Duration // The maximum extra latency of a log append.
+	SlowTakeover time.Duration // The pause between a replica's election and the start of its event loop.
 	Faults       []Fault
 	AllReduce    string // The all-reduce algorithm, or "" for the default.
 	// OutboundOnly names the workers whose inbound connections time out, as behind NAT.
@@ -73,9 +74,11 @@ const (
 	// BitFlip kills a coordinator and flips a bit on its disk. If it then refuses to run, the bit
 	// is restored.
 	BitFlip Kind = "bit flip"
-	// LostDisk kills one of three replicas and erases its disk. A plan has at most one LostDisk or
-	// Replace, because losing a majority loses the job.
+	// LostDisk kills one of three replicas and erases its disk. A plan has at most one LostDisk,
+	// LostBlobs or Replace, because losing a majority loses the job.
 	LostDisk Kind = "lost disk"
+	// LostBlobs kills one of three replicas and erases its blobs, but not its log.
+	LostBlobs Kind = "lost blobs"
 	// Replace permanently removes one of three replicas and adds a new one after Fault.For.
 	Replace Kind = "replace"
 	// Garbage sends random bytes to a host's port.
@@ -180,13 +183,18 @@ func PlanOf(seed uint64) Plan {
 		p.Evaluate = p.Evaluate || p.Byzantine == WrongEvaluation
 	}
 	if r := seededRand(seed, "lost disk"); p.Replicas > 1 && r.IntN(2) == 0 {
-		p.Faults = append(p.Faults, Fault{
+		f := Fault{
 			At:   between(r, 500*time.Millisecond, faultWindow),
 			For:  between(r, 50*time.Millisecond, 2*time.Second),
 			Host: pick(r, append(p.coordinators(), Leader)),
 			Kind: pick(r, []Kind{LostDisk, Replace}),
-		})
+		}
+		if p.Large && r.IntN(2) == 0 {
+			f.Kind = LostBlobs
+		}
+		p.Faults = append(p.Faults, f)
 	}
+	p.SlowTakeover = pick(seededRand(seed, "takeover"), []time.Duration{0, 0, 500 * time.Millisecond})
 	if r := seededRand(seed, "failing write"); r.IntN(8) == 0 {
 		p.FailingWrite = map[string]int{pick(r, p.coordinators()): 1 + r.IntN(1+r.IntN(firstWrites))}
 	}

@@ -305,7 +305,7 @@ type logHandler struct {
 }
 
 func (h *logHandler) Enabled(_ context.Context, l slog.Level) bool {
-	return h.p.world.Log || l >= slog.LevelError
+	return h.p.world.Log || l >= slog.LevelError || l == slog.LevelInfo && h.p.world.plan.SlowTakeover > 0
 }
 
 func (h *logHandler) Handle(_ context.Context, r slog.Record) error {
@@ -315,6 +315,9 @@ func (h *logHandler) Handle(_ context.Context, r slog.Record) error {
 	}
 	r.Attrs(func(a slog.Attr) bool { text += " " + a.String(); return true })
 	h.p.world.checkLog(h.p, r.Level, r.Message, text)
+	if r.Message == "this replica leads" {
+		h.p.world.sleep(h.p.world.plan.SlowTakeover)
+	}
 	return nil
 }
 

@@ -17,11 +17,14 @@ import (
 // maxHeld limits the number of blobs in a replica's report.
 const maxHeld = 64
 
-// BeginTerm discards the reports from earlier terms, because followers may have restarted since.
+// BeginTerm discards the uploads and transfers of earlier terms.
+//
+// It keeps the reports. A follower reports once per term, possibly before this call, and its report
+// may be the only way to find a blob. A stale report cannot count toward a quorum, because it names
+// an offer of an earlier generation.
 func (s *Sync) BeginTerm() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	clear(s.holders)
 	clear(s.uploads)
 	clear(s.transfers)
 }
