@@ -206,9 +206,14 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 		return err
 	}
 	defer withdraw()
+	show := func(p sweep.Progress) { drawSweep(line, p) }
+	if line == nil {
+		log := progressLog{logger: logger}
+		show = func(p sweep.Progress) { log.show(p, time.Now()) }
+	}
 	runner := &sweep.Runner{
 		Jobs: queue{c}, Grid: grid, Results: results, Logger: logger, Poll: pollInterval,
-		OnProgress: func(p sweep.Progress) { drawSweep(line, p) },
+		OnProgress: show,
 		Finished: func(done, total int) {
 			if _, err := report.Write(f.out); err != nil && done > 0 {
 				logger.Warn("failed to render the report", "reason", err)
@@ -251,6 +256,23 @@ func drawSweep(line *progress.Line, p sweep.Progress) {
 		}
 	}
 	line.Draw(done, int64(p.Total)*unitsPerRun, parts...)
+}
+
+// progressLog logs the current run when it starts and then periodically. It replaces the progress
+// line if there is no terminal.
+type progressLog struct {
+	logger *slog.Logger
+	run    string
+	at     time.Time
+}
+
+func (l *progressLog) show(p sweep.Progress, now time.Time) {
+	const interval = 30 * time.Second
+	if p.Job == nil || p.Run == l.run && now.Sub(l.at) < interval {
+		return
+	}
+	l.run, l.at = p.Run, now
+	l.logger.Info("run in progress", "run", p.Run, "step", p.Job.Progress(), "of", p.Job.TotalSteps)
 }
 
 // These defaults apply to the embedded model, on which the paper's 100 epochs would take hours.

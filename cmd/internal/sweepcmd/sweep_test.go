@@ -2,14 +2,19 @@ package sweepcmd
 
 import (
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/sweep"
 )
@@ -133,5 +138,19 @@ func TestSweepChecksSplits(t *testing.T) {
 	g.Settings.Template = "t5"
 	if err := checkSplits(g); err == nil || !strings.Contains(err.Error(), `no template "t5"`) {
 		t.Errorf("error is %v, want one about the template", err)
+	}
+}
+
+func TestProgressLogReportsNewRunsAndLongOnes(t *testing.T) {
+	var text strings.Builder
+	log := progressLog{logger: slog.New(slog.NewTextHandler(&text, nil))}
+	log.show(sweep.Progress{}, time.Unix(0, 0))
+	for step, run := range []string{"a", "a", "a", "b", "b"} {
+		j := &coordpb.Job{Step: int64(step), TotalSteps: 9}
+		log.show(sweep.Progress{Run: run, Job: j}, time.Unix(20*int64(step), 0))
+	}
+	got := regexp.MustCompile(`run=.*`).FindAllString(text.String(), -1)
+	if want := []string{"run=a step=0 of=9", "run=a step=2 of=9", "run=b step=3 of=9"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
