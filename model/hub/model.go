@@ -72,10 +72,10 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 }
 
 // Architecture returns the architecture of a model. It downloads only configuration files, and none
-// if they are cached.
+// if they are cached. An unsupported model is a [ConfigError].
 func (c *Client) Architecture(ctx context.Context, r Repo) (nn.Architecture, error) {
 	if commit, known := c.Commit(r); known && missingFrom(c.snapshot(r, commit), false) == nil {
-		return model.ReadArchitecture(c.snapshot(r, commit))
+		return readArchitecture(c.snapshot(r, commit))
 	}
 	if c.Offline {
 		return nil, errOffline
@@ -89,7 +89,18 @@ func (c *Client) Architecture(ctx context.Context, r Repo) (nn.Architecture, err
 	if err != nil {
 		return nil, err
 	}
-	return model.ReadArchitecture(dir)
+	return readArchitecture(dir)
+}
+
+// ConfigError reports that a model's config is available, but invalid or unsupported.
+type ConfigError struct{ error }
+
+func readArchitecture(dir string) (nn.Architecture, error) {
+	arch, err := model.ReadArchitecture(dir)
+	if err != nil {
+		return nil, ConfigError{err}
+	}
+	return arch, nil
 }
 
 // unverified returns the model and tokenizer files in dir that may be corrupt, or all of them.

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
@@ -43,12 +44,16 @@ func chooseEncoder(fsys fs.FS, d dataset.TaskConfig, log *slog.Logger) (string, 
 }
 
 // FindFamily returns the [job.Settings.Family] of a model on the hub, which selects the recipe's
-// values. It returns "" for a directory, and if the model's config cannot be read.
+// values. It returns "" for a directory and if the config is unavailable, and an error if the model
+// is unsupported.
 func FindFamily(ctx context.Context, model string, log *slog.Logger, w io.Writer) (family string, err error) {
 	if !hub.IsName(model) {
 		return "", nil
 	}
 	arch, err := models.Architecture(ctx, model, log, w)
+	if _, unsupported := errors.AsType[hub.ConfigError](err); unsupported {
+		return "", cli.Permanent(fmt.Errorf("model %s: %w", model, err))
+	}
 	if _, refused := errors.AsType[*hub.RefusedError](err); err == nil {
 		family = job.FamilyOf(arch.Info())
 	} else if !refused && ctx.Err() == nil { // Loading the model reports a refusal with its remedy.

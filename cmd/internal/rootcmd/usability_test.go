@@ -59,6 +59,7 @@ func classifier(t *testing.T) (model string) {
 	for name, text := range map[string]string{
 		"train.csv": "text,label\n" + rows, "other.csv": "query,intent\n" + rows, "new.csv": "text\na cold\n5\n",
 		"new.txt": "a cold\n5\n", "notes": "a cold\n5\n", "book.xlsx": "PK",
+		"semicolons.csv": "text;label\na, b;c\n",
 	} {
 		cmdtest.WriteFile(t, ".", name, text)
 	}
@@ -124,6 +125,7 @@ func TestMistakesHaveRemedies(t *testing.T) {
 	for _, c := range []struct{ args, stdin, want string }{
 		{"train train.csv", "", "--data"},
 		{train + "train.csv", "", `["label" "text"]; pass --text-column`},
+		{train + "semicolons.csv", "", `["label" "text"]; pass --text-column`},
 		{train + ".", "", `["label" "text"]; pass --text-column`},
 		{train + "nope.csv" + columns, "", "--data nope.csv: no such file"},
 		{train + "train.csv --task rte", "", "pass the directory"},
@@ -167,5 +169,17 @@ func TestMistakesHaveRemedies(t *testing.T) {
 	code, out, errs := cmdtest.RunExact(t, strings.NewReader(""), "predict", "runs/a", "")
 	if code == 0 || out != "" || !strings.Contains(errs, "TEXT is empty") {
 		t.Errorf("an empty TEXT: got status %d, %q and %q, want an error", code, out, errs)
+	}
+}
+
+func TestHubModelsThatCannotBeTrained(t *testing.T) {
+	classifier(t)
+	serveData(t, map[string][]byte{"config.json": []byte(`{"model_type": "gpt2"}`)})
+	for model, want := range map[string]string{"o/n": `model_type is "gpt2", want one of`, "n": "add the owner"} {
+		code, _, errs := cmdtest.RunExact(t, nil,
+			"train", "--model", model, "--data", "train.csv", "--text-column", "text", "--label-column", "label")
+		if code == 0 || !strings.Contains(errs, want) || strings.Contains(errs, "recipe") {
+			t.Errorf("--model %s: got status %d and %q, want only an error with %q", model, code, errs, want)
+		}
 	}
 }

@@ -71,7 +71,8 @@ func firstLine(r *bufio.Reader) []byte {
 }
 
 // delimiter returns the first likely delimiter that splits line into a header with one of the
-// task's fields or, unless the dialect has its own, into as many fields as it has columns.
+// task's fields or, unless the dialect has its own, into as many fields as it has columns. If
+// neither is known, it returns the first one that splits the header of a CSV file.
 func (opt Options) delimiter(line []byte, format string) string {
 	usual := "\t"
 	if format == ".csv" {
@@ -81,6 +82,9 @@ func (opt Options) delimiter(line []byte, format string) string {
 		s := scanner{r: bytes.NewReader(line), comma: comma, quote: cmp.Or(opt.Quote, `"`)[0], maxRow: len(line)}
 		record, err := s.scan()
 		fits := len(record) == len(opt.Columns) && cmp.Or(opt.Delimiter, comma) == comma
+		if opt.AllColumns && opt.Fields == nil && opt.Columns == nil && opt.Delimiter == "" && format == ".csv" {
+			fits = len(record) > 1
+		}
 		if err == nil && (fits || slices.ContainsFunc(record, opt.isField)) {
 			return comma
 		}
