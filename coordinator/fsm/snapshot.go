@@ -238,6 +238,8 @@ func (e Evaluation) Proto() *fsmpb.EvaluationCommitted {
 		Report:   e.Report,
 		Untuned:  e.Untuned,
 		Sample:   sample,
+
+		BaselineSampleMetrics: e.BaselineSampleMetrics,
 	}
 }
 
@@ -258,6 +260,8 @@ func evaluationOf(e *fsmpb.EvaluationCommitted) Evaluation {
 		Report:   e.Report,
 		Untuned:  e.Untuned,
 		Sample:   sample,
+
+		BaselineSampleMetrics: e.BaselineSampleMetrics,
 	}
 }
 

@@ -29,6 +29,9 @@ type Evaluation struct {
 	Untuned  bool    // The model was evaluated without its adapter.
 	// Sample is set if this evaluation of the whole split has replaced one of a sample.
 	Sample *Selection
+	// BaselineSampleMetrics is like Metrics, for the examples of the untuned baseline. It is set if
+	// the baseline covers a sample and this evaluation the whole split.
+	BaselineSampleMetrics []byte
 }
 
 // Selection holds the values by which the best state is chosen.

@@ -2,6 +2,7 @@ package job
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -97,6 +98,7 @@ type EvalSet struct {
 	examples   []dataset.Example
 	splitOf    []int              // splitOf holds the index in Splits of each example.
 	tokens     []*coordpb.Example // tokens caches the tokenized examples.
+	origin     []int              // origin holds, for a sample, the index of each example in the whole set.
 }
 
 // loadEvalSet reads the evaluation splits of the job's tasks. The set is empty without evaluation.
@@ -132,6 +134,7 @@ func (s *EvalSet) sample(n int) *EvalSet {
 		part, indices := split.Sample(n)
 		for _, i := range indices {
 			sub.examples, sub.splitOf = append(sub.examples, s.examples[first+i]), append(sub.splitOf, k)
+			sub.origin = append(sub.origin, first+i)
 		}
 		sub.Splits, first = append(sub.Splits, part), first+len(split.Eval)
 	}
@@ -220,6 +223,24 @@ func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err
 		score += s.job.Spec.selectionScore(metrics)
 	}
 	return all, score / float64(len(s.Splits)), nil
+}
+
+// baselineSampleMetrics scores those predictions for j.Eval that the untuned baseline also covers,
+// as JSON. It returns nil unless the baseline covers a sample of the same examples.
+func (j *Job) baselineSampleMetrics(texts []string) ([]byte, error) {
+	sample := j.Eval.sample(j.Spec.EvalSample)
+	if j.Untuned == nil || sample == j.Eval || !slices.Equal(sample.origin, j.Untuned.origin) {
+		return nil, nil
+	}
+	var selected []string
+	for _, i := range sample.origin {
+		selected = append(selected, texts[i])
+	}
+	metrics, _, err := sample.Score(selected)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(metrics)
 }
 
 // reportedClasses bounds the size of a report, which is stored in the log.

@@ -115,6 +115,7 @@ type Scoring struct {
 type Scores struct {
 	Loss, Score            float64
 	Metrics, Report, Probe []byte
+	BaselineSampleMetrics  []byte
 }
 
 // Score decodes and scores the outputs of an evaluation.

@@ -145,6 +145,11 @@ func (j *Job) score(s Scoring) (*Scores, error) {
 	if scores.Metrics, err = json.Marshal(metrics); err != nil || s.Set == UntunedSet {
 		return scores, err
 	}
+	if set == j.Eval {
+		if scores.BaselineSampleMetrics, err = j.baselineSampleMetrics(texts); err != nil {
+			return nil, err
+		}
+	}
 	scores.Report = set.Report(texts, s.Samples)
 	if s.Params != nil {
 		probe, errProbe := j.Adapter.Probe(s.Params)

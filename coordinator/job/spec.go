@@ -55,6 +55,9 @@ type Spec struct {
 	OptimizerConfig
 }
 
+// OnlyFitsHead reports whether the job ends after the step that fits its head.
+func (s Spec) OnlyFitsHead() bool { return s.FitExamples() > 0 && s.Steps == 1 }
+
 // Canonical returns the canonical JSON encoding of the spec.
 func (s Spec) Canonical() []byte { return mustMarshal(s) }
 

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"encoding/json"
 	"log/slog"
 	"math"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/dataset"
 )
 
 // Training at this rate ruins the fitted head, so the workers must return to an earlier state.
@@ -30,6 +32,14 @@ func TestBestStateIsReportedOnTheWholeSplit(t *testing.T) {
 		if (e.Sample != nil) != best || e.Examples != map[bool]int64{true: 12, false: 6}[best] {
 			t.Errorf("step %d: got %d examples and the sample %v", e.Step, e.Examples, e.Sample)
 		} else if best {
+			// The sample's own evaluation selected this state, and must agree with the whole split's.
+			var onSample dataset.Metrics
+			if err := json.Unmarshal(e.BaselineSampleMetrics, &onSample); err != nil {
+				t.Fatal(err)
+			}
+			if got := onSample.Primary(); got != e.Sample.Score || got == e.Score {
+				t.Errorf("the baseline's examples score %v, want %v and not the split's %v", got, e.Sample.Score, e.Score)
+			}
 			checkInference(t, s, filepath.Join(out, "adapter.safetensors"), e.Loss)
 			stored, err := outputs.ReadJob(out)
 			if err != nil || stored.Best.Examples != 12 || math.Abs(stored.Best.Loss-e.Loss) > 1e-12 {

@@ -69,7 +69,7 @@ func (s *state) plan() string {
 	spec := s.spec
 	model, _, _ := strings.Cut(tiny.NameOf(spec.Model), "@")
 	text := fmt.Sprintf("Training %s (%s) on %s: ", spec.Method, format.Count(spec.Parameters, "parameter"), model)
-	if spec.FitExamples() > 0 && spec.Steps == 1 {
+	if spec.OnlyFitsHead() {
 		return text + "one fit to " + format.Count(spec.TrainExamples, "example") + "."
 	}
 	return text + fmt.Sprintf("%s of %s, %.1f epochs, learning rate %g.", format.Count(spec.Steps, "step"),

@@ -26,7 +26,9 @@ type scoreRow struct {
 	name    string
 	metrics dataset.Metrics
 	loss    string
-	sampled bool // sampled reports whether the scores cover only a part of the split.
+	// rival holds, for a baseline, the best state's metrics on the same examples, unless they are
+	// the whole split.
+	rival dataset.Metrics
 }
 
 // writeScores prints the initial, best and final evaluations below the baselines, and warns if the
@@ -37,7 +39,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 	}
 	rowOf := func(name string, e fsm.Evaluation) scoreRow {
 		row := scoreRow{name: name, loss: fmt.Sprintf("%.4f", e.Loss)}
-		if row.sampled = e.Examples < int64(res.Spec.EvalExamples); row.sampled {
+		if e.Examples < int64(res.Spec.EvalExamples) {
 			row.name += fmt.Sprintf(", sample of %d", e.Examples)
 		}
 		err = errors.Join(err, json.Unmarshal(e.Metrics, &row.metrics))
@@ -60,6 +62,11 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		switch e.Step {
 		case res.AdapterStep:
 			best = rowOf(fmt.Sprintf("best (step %d)", e.Step), e)
+			if res.Untuned != nil && len(e.BaselineSampleMetrics) > 0 {
+				part := rowOf(best.name, fsm.Evaluation{Metrics: e.BaselineSampleMetrics, Examples: res.Untuned.Examples})
+				part.loss, baselines[len(baselines)-1].rival = "", part.metrics
+				trained = append(trained, part)
+			}
 			trained = append(trained, best)
 			if len(e.Report) > 0 {
 				err = errors.Join(err, json.Unmarshal(e.Report, &report))
@@ -132,7 +139,11 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 	m := best[max(0, slices.IndexFunc(best, func(m dataset.Metric) bool { return m.Name == name }))]
 	for _, b := range baselines {
 		v, ok := b.metrics.Get(m.Name)
-		if !ok || m.Value > v {
+		ours, sampled := b.rival.Get(m.Name)
+		if !sampled {
+			ours = m.Value
+		}
+		if !ok || ours > v {
 			continue
 		}
 		share, _ := b.metrics.Get("accuracy")
@@ -143,13 +154,10 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 			return
 		}
 		fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
-		if b.sampled {
-			fmt.Fprintln(w, "A sample can score a few points above the whole split, so a small gap is inconclusive.")
-		}
 		switch fits := spec.FitExamples() > 0; {
 		case fits && majority && share >= imbalancedShare && !spec.WeightsClasses():
 			fmt.Fprintln(w, "The classes are imbalanced. Try --class-weights balanced, or add rare examples.")
-		case fits && spec.Steps == 1: // The fit has converged, and has no learning rate.
+		case spec.OnlyFitsHead(): // The fit has converged, and has no learning rate.
 			fmt.Fprintln(w, "Add examples, or try --method lora or a larger --model with another --out.")
 		default:
 			fmt.Fprintf(w, "Try more --steps, another --lr, %sor a larger --model.\n", moreCapacity(spec.Method))

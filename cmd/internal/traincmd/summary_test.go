@@ -3,6 +3,7 @@ package traincmd
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -57,12 +58,21 @@ func TestSummary(t *testing.T) {
 			t.Errorf("the summary is\n%swant %q in it", text.String(), want)
 		}
 	}
-	// The warning is qualified only if the baseline was evaluated on a sample.
-	for examples, want := range map[int64]bool{4: true, 8: false} {
-		res.Spec.EvalExamples, res.Untuned.Examples = 8, examples
+	// A sampled baseline is compared with the same examples, and not with the whole split's 87.5.
+	best := slices.IndexFunc(res.Evaluations, func(e fsm.Evaluation) bool { return e.Step == res.AdapterStep })
+	res.Spec.EvalExamples, res.Untuned.Examples, res.Evaluations[best].Examples = 8, 4, 8
+	for _, c := range []struct {
+		untuned, trained string
+		warns            bool
+	}{{"90.00", "100.00", false}, {"75.00", "75.00", true}} {
+		res.Untuned.Metrics = []byte(`{"accuracy":` + c.untuned + `}`)
+		res.Evaluations[best].BaselineSampleMetrics = []byte(`{"accuracy":` + c.trained + `}`)
 		text.Reset()
-		if err := writeScores(&text, res); err != nil || strings.Contains(text.String(), "inconclusive") != want {
-			t.Errorf("a baseline on %d of 8 examples: got %v and\n%s", examples, err, text.String())
+		err := writeScores(&text, res)
+		rows := "best (step 20), sample of 4 " + c.trained + " best (step 20) 87.50"
+		if got := oneLine(text.String()); err != nil || !strings.Contains(got, rows) ||
+			strings.Contains(got, "Warning") != c.warns {
+			t.Errorf("%+v: got %v and\n%s", c, err, text.String())
 		}
 	}
 }
