@@ -136,6 +136,7 @@ func (r *Runner) endRun(t *tally, run Run, j *coordpb.Job) error {
 	r.Logger.Info("run finished",
 		"run", run.Key(),
 		"score", math.Round(100*x.Headline())/100,
+		"best_step", x.BestStep,
 		"done", t.done,
 		"of", t.total,
 		"left", t.remaining())

@@ -228,6 +228,9 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 		return fmt.Errorf("%w; %d of %d runs are finished; to resume, run: %s",
 			runErr, results.Len(), grid.Total(), cmd.CommandLine())
 	}
+	if runErr != nil && results.Len() == 0 {
+		return runErr
+	}
 	path, err := report.Write(f.out)
 	if err := errors.Join(runErr, err); err != nil {
 		return err

@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/internal/format"
@@ -21,6 +22,10 @@ func Write(dir string) (string, error) {
 	}
 	d := document{
 		Title: "Sweep " + g.Preset, Intro: fmt.Sprintf("%d of %d runs are finished.", len(results), g.Total()),
+	}
+	if n := len(slices.DeleteFunc(slices.Clone(results), func(r sweep.Result) bool { return r.BestStep > 0 })); n > 0 {
+		d.Intro += fmt.Sprintf(" In %s, training did not improve on the initial state, whose score is shown; try more "+
+			"steps or other learning rates.", format.Count(n, "run"))
 	}
 	if err := d.addScores(dir, g.Preset, newGrid(results)); err != nil {
 		return "", err

@@ -232,8 +232,10 @@ func TestSettings(t *testing.T) {
 			Parameters: 640,
 			Metrics:    dataset.Metrics{{Name: "accuracy", Value: score}},
 			Score:      score,
+			BestStep:   int64(10*r.LR) - 1, // The lower rate does not improve on step 0.
 			Settings: &job.Spec{
 				Epochs:          5,
+				Steps:           int64(10*r.LR) - 1,
 				OptimizerConfig: job.OptimizerConfig{LR: r.LR},
 				TrainExamples:   250,
 				TrainDigest:     "0123456789abcdef",
@@ -250,10 +252,10 @@ func TestSettings(t *testing.T) {
 	}
 	text := render(t, dir)
 	for _, want := range []string{
-		"6 of 6 runs are finished",
+		"6 of 6 runs are finished. In 3 runs, training did not improve",
 		"| model | models/t5-base, SHA-256 fedcba |",
 		"| training data | cb: 250 examples, SHA-256 0123456789ab |",
-		"| epochs | 5 |",
+		"| epochs | 5; by steps |",
 		"| learning rate | DPT 0.1; DPT 0.5 |",
 		"| batch size | 16 |",
 	} {

@@ -29,7 +29,12 @@ var shownSettings = []struct {
 		return fmt.Sprintf("%s/%s: %d examples, SHA-256 %s",
 			r.Task, s.EvalSplit, s.EvalExamples, shortDigest(s.EvalDigest))
 	}},
-	{"epochs", func(_ sweep.Result, s *job.Spec) string { return fmt.Sprint(s.Epochs) }},
+	{"epochs", func(_ sweep.Result, s *job.Spec) string {
+		if s.Steps != int64(s.Epochs)*s.StepsPerEpoch {
+			return "by steps"
+		}
+		return fmt.Sprint(s.Epochs)
+	}},
 	{"steps", func(_ sweep.Result, s *job.Spec) string {
 		if s.Steps == int64(s.Epochs)*s.StepsPerEpoch {
 			return "by epochs"
