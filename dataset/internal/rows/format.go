@@ -102,10 +102,21 @@ func decode(f fs.File, r io.Reader, name, encoding string) (_ fs.File, _ io.Read
 		}
 		f, r = nil, sysmem.LimitReader(plain)
 	}
-	if format != ".parquet" {
-		r, err = decodeText(r, encoding)
+	if format == ".parquet" {
+		return f, r, format, nil
 	}
-	return f, r, format, err
+	if r, err = decodeText(r, encoding); err != nil {
+		return nil, nil, "", err
+	}
+	text := bufio.NewReader(r)
+	if head, _ := text.Peek(4); len(head) == 4 && encoding == "" { // The parser reports a read error.
+		for i, order := range []string{"be", "le"} {
+			if head[i] == 0 && head[i+2] == 0 && head[1-i] != 0 {
+				return nil, nil, "", redact.SafeError("the text looks like UTF-16; set encoding to utf-16" + order)
+			}
+		}
+	}
+	return f, text, format, nil
 }
 
 // RandomAccess returns f if it supports random access, and otherwise reads r into memory.
