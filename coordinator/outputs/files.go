@@ -38,6 +38,8 @@ type EvalLine struct {
 	// Sample is set if the line covers the whole split, whereas the job's other lines cover a sample.
 	// It holds this step's values on that sample.
 	Sample *fsm.Selection `json:"sample,omitempty"`
+	// BaselineSampleMetrics is like Metrics, for the sample on which the untuned model was scored.
+	BaselineSampleMetrics json.RawMessage `json:"baseline_sample_metrics,omitempty"`
 	// Stale counts the evaluations since the best one. Only jobs with early stopping have it.
 	Stale int `json:"without_improvement,omitempty"`
 }

@@ -164,6 +164,8 @@ func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 			Probe:    e.Probe,
 			Report:   e.Report,
 			Sample:   e.Sample,
+
+			BaselineSampleMetrics: e.BaselineSampleMetrics,
 		}
 		if w.job.Spec.Patience > 0 {
 			l.Stale = fsm.Stale(all[:i+1])

@@ -137,6 +137,9 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 		name = "f1_macro"
 	}
 	m := best[max(0, slices.IndexFunc(best, func(m dataset.Metric) bool { return m.Name == name }))]
+	if m.Value == 0 { // Exact match can stay at zero while F1 improves.
+		m = best[len(best)-1]
+	}
 	for _, b := range baselines {
 		v, ok := b.metrics.Get(m.Name)
 		ours, sampled := b.rival.Get(m.Name)

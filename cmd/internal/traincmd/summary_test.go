@@ -129,3 +129,14 @@ func TestNoGainAdviceFitsTheClasses(t *testing.T) {
 }
 
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
+
+func TestGainWithoutExactMatches(t *testing.T) {
+	scores := func(f1 float64) dataset.Metrics { return dataset.Metrics{{Name: "em"}, {Name: "f1", Value: f1}} }
+	for f1, want := range map[float64]string{40: "", 10: "Warning: the best f1 does not beat the untuned model."} {
+		var text strings.Builder
+		warnIfNoGain(&text, scores(f1), []scoreRow{{name: "untuned model", metrics: scores(14)}}, job.Spec{})
+		if got, _, _ := strings.Cut(text.String(), "\n"); got != want {
+			t.Errorf("F1 %v: got %q, want %q", f1, got, want)
+		}
+	}
+}
