@@ -204,7 +204,7 @@ func TestStartRefuses(t *testing.T) {
 		},
 		{
 			func(s *job.Settings) { s.Method, s.Bottleneck = "pt", 4 },
-			"bottleneck: 4, want none with method pt",
+			"bottleneck: 4, want it omitted with method pt",
 		},
 		{
 			func(s *job.Settings) { s.InitFrom = "x" },
@@ -212,11 +212,11 @@ func TestStartRefuses(t *testing.T) {
 		},
 		{
 			func(s *job.Settings) { s.InitFrom, s.InitText = "uniform", "a" },
-			"init-from: uniform, want none when init or init-text is set",
+			"init-from: uniform, want it omitted when init or init-text is set",
 		},
 		{
 			func(s *job.Settings) { s.Init, s.InitText = "f", "a" },
-			"init-text: a, want none when init is set",
+			"init-text: a, want it omitted when init is set",
 		},
 		{
 			func(s *job.Settings) { s.Method, s.InitText = "svd", "a" },

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
+	"github.com/dptune/dpt/model/prompt"
 )
 
 // Recipes lists the values of Settings.Recipe. A recipe is a named set of defaults.
@@ -169,12 +170,22 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	return nil
 }
 
-// UnusedSettings returns the names of the explicit settings that have no effect because the job
-// only fits its head.
-func (s Settings) UnusedSettings(explicit func(name string) bool) []string {
-	return slices.DeleteFunc(slices.Clone(stepSettings), func(name string) bool {
-		return !s.OnlyFitsHead() || !explicit(name)
-	})
+// UnusedSettings maps the name of each explicit setting that has no effect to the reason.
+func (s Settings) UnusedSettings(explicit func(name string) bool) map[string]string {
+	unused := map[string]string{}
+	add := func(applies bool, reason string, names ...string) {
+		for _, name := range names {
+			if applies && explicit(name) {
+				unused[name] = reason
+			}
+		}
+	}
+	add(s.OnlyFitsHead(), "the head is fitted without gradient steps; add --epochs, or choose --method lora or dpt",
+		stepSettings...)
+	add(s.Initialization() == prompt.InitUniform, "the initialization is uniform; add --init-from gaussian", "init-std")
+	add(s.PromptRows() == 0, "method "+s.Method+" has no prompt; omit the flag", "prompt-length", "init-std")
+	add(s.Steps > 0, "--steps overrides it; pass only one of them", "epochs")
+	return unused
 }
 
 // OnlyFitsHead reports whether the job ends after the step that fits its head.

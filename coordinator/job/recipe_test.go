@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -175,7 +176,7 @@ func TestEncoderRecipe(t *testing.T) {
 			got += " only"
 		}
 		if unused := s.UnusedSettings(isExplicit); len(unused) > 0 {
-			got += fmt.Sprint(" ", unused)
+			got += fmt.Sprint(" ", slices.Sorted(maps.Keys(unused)))
 		}
 		if got != want || s.Head != job.HeadLinear {
 			t.Errorf("with %q: got %q and head %s, want %q and a linear head", explicit, got, s.Head, want)
@@ -215,6 +216,26 @@ func TestDecoderRecipe(t *testing.T) {
 		err := errors.Join(s.ApplyRecipe(explicit), s.Validate())
 		if got := fmt.Sprintf("%s %s %v", s.PromptLayers, s.Optimizer, s.LR); err != nil || got != c.want {
 			t.Errorf("%+v: got %q (%v)", c, got, err)
+		}
+	}
+}
+
+func TestUnusedSettings(t *testing.T) {
+	explicit := func(name string) bool { return name == "prompt-length" || name == "init-std" || name == "epochs" }
+	for _, c := range []struct {
+		method, from string
+		steps        int64
+		want         []string
+	}{
+		{"dpt", "gaussian", 0, nil},
+		{"dpt", "uniform", 5, []string{"epochs", "init-std"}},
+		{"lora", "", 0, []string{"init-std", "prompt-length"}},
+		{"ft", "", 0, []string{"init-std", "prompt-length"}},
+	} {
+		s := job.DefaultSettings()
+		s.Method, s.InitFrom, s.Steps = c.method, c.from, c.steps
+		if got := slices.Sorted(maps.Keys(s.UnusedSettings(explicit))); !slices.Equal(got, c.want) {
+			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }

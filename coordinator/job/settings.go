@@ -120,7 +120,7 @@ func (s Settings) Validate() error {
 		s.Options.Validate(),
 		s.OptimizerConfig.Validate(),
 		setting.Require(s.Optimizer != optim.Muon || s.HasFactors(),
-			"optimizer", s.Optimizer, "adamw, because method "+s.Method+" has no low-rank factors"),
+			"optimizer", s.Optimizer, "it omitted, because only the methods dpt and lora have low-rank factors"),
 		setting.Require(s.Epochs >= 1, "epochs", s.Epochs, "at least 1"),
 		setting.Require(s.Steps >= 0, "steps", s.Steps, "at least 0"),
 		setting.Between("batch-size", s.BatchSize, 1, 1<<16),

@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
@@ -98,6 +99,9 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 			if strings.HasSuffix(name, "_digest") || name == "task_descriptions" {
 				a, b = fmt.Sprintf("%.12v", a), fmt.Sprintf("%.12v", b)
+			}
+			if field.Type.Kind() == reflect.String {
+				a, b = cmp.Or(fmt.Sprint(a), "the default"), cmp.Or(fmt.Sprint(b), "the default")
 			}
 			at := len(diffs)
 			if name == "method" { // Many other differences follow from this one.

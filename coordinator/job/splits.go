@@ -41,9 +41,9 @@ func (s Settings) validateValData() error {
 	}
 	holdsOut := slices.ContainsFunc(s.TaskConfigs, func(d dataset.TaskConfig) bool { return d.Holdout })
 	return cmp.Or(
-		setting.Require(!holdsOut, "val-data", s.ValData, "none, because the task config sets holdout"),
+		setting.Require(!holdsOut, "val-data", s.ValData, "it omitted, because the task config sets holdout"),
 		setting.Require(s.EvalEvery >= 0 && s.EvalSplit != "train",
-			"val-data", s.ValData, "none unless the job evaluates the validation split"),
+			"val-data", s.ValData, "it omitted unless the job evaluates the validation split"),
 		setting.Require(!strings.Contains(s.Task, ",") || !dataset.IsDataFile(s.ValData),
 			"val-data", s.ValData, "a directory with one subdirectory per task"))
 }

@@ -320,7 +320,7 @@ func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
 	saved := start.Saved
 	if o.Init != "" && (saved.LoRA != nil) != (a.LoRA != nil) ||
 		(saved.Length > 0 || saved.Prefix != nil) && a.promptSize == 0 {
-		return nil, fmt.Errorf("it does not fit method %s; select its own method", a.Method)
+		return nil, fmt.Errorf("it does not fit method %s; omit the method to use its own", a.Method)
 	}
 	if o.Init != "" && (saved.Prefix != nil) != (a.layers != nil) {
 		return nil, fmt.Errorf("it does not fit the prompt layers %q; select those that it was trained with",

@@ -218,11 +218,11 @@ func (o *Options) Inherit(saved File, explicit func(name string) bool) (names []
 	if layers != "" && method != prompt.DPT { // The file has the rows without their factors.
 		method, bottleneck = prompt.DPT, 0
 	}
-	if !explicit("prompt-layers") {
-		o.PromptLayers, names = layers, append(names, "prompt-layers")
-	}
 	if !explicit("method") {
 		o.Method = method
+	}
+	if !explicit("prompt-layers") && (layers == "" || o.Method == method) {
+		o.PromptLayers, names = layers, append(names, "prompt-layers")
 	}
 	if saved.Length > 0 && !explicit("prompt-length") {
 		o.PromptLength, names = saved.Length, append(names, "prompt-length")

@@ -126,7 +126,7 @@ func (o Options) Initialization() string {
 // Validate checks the options that do not depend on the model or the task. It returns the first
 // violation, a *setting.Error.
 func (o Options) Validate() error {
-	lora, other := o.Method == MethodLoRA, "none unless the method is "+MethodLoRA
+	lora, other := o.Method == MethodLoRA, "it omitted unless the method is "+MethodLoRA
 	names := MethodNames()
 	return cmp.Or(
 		setting.Require(slices.Contains(names, o.Method), "method", o.Method, "one of "+strings.Join(names, ", ")),
@@ -153,21 +153,21 @@ func (o Options) validateLayers() error {
 	const why = ", because per-layer prompts are not token embeddings"
 	return cmp.Or(
 		setting.Require(o.Method == prompt.DPT, "prompt-layers", o.PromptLayers, "input unless the method is dpt"),
-		setting.Require(o.InitText == "", "init-text", o.InitText, "none"+why),
+		setting.Require(o.InitText == "", "init-text", o.InitText, "it omitted"+why),
 		setting.Require(o.InitFrom == "" || o.InitFrom == prompt.InitGaussian, "init-from", o.InitFrom, "gaussian"+why))
 }
 
 // validatePrompt checks the prompt's size and initialization against the method.
 func (o Options) validatePrompt() error {
-	m, none := o.promptMethod(), "none with method "+o.Method
+	m, omit := o.promptMethod(), "it omitted with method "+o.Method
 	bottleneck := setting.Require(o.Bottleneck == 0 || m != nil && m.Bottleneck != nil,
-		"bottleneck", o.Bottleneck, none)
+		"bottleneck", o.Bottleneck, omit)
 	if m == nil {
-		none += ", which starts from the model's weights"
+		omit += ", which starts from the model's weights"
 		return cmp.Or(
-			setting.Require(o.Init == "" || !o.FineTunes(), "init", o.Init, none),
-			setting.Require(o.InitText == "", "init-text", o.InitText, none),
-			setting.Require(o.InitFrom == "", "init-from", o.InitFrom, none),
+			setting.Require(o.Init == "" || !o.FineTunes(), "init", o.Init, omit),
+			setting.Require(o.InitText == "", "init-text", o.InitText, omit),
+			setting.Require(o.InitFrom == "", "init-from", o.InitFrom, omit),
 			bottleneck)
 	}
 	supported := slices.DeleteFunc(slices.Clone(InitFroms), func(s string) bool { return !slices.Contains(m.Inits, s) })
@@ -181,9 +181,9 @@ func (o Options) validatePrompt() error {
 		setting.Between("prompt-length", o.PromptLength, 1, MaxPromptLength),
 		bottleneck,
 		setting.Require(o.InitFrom == "" || name == "init-from",
-			"init-from", o.InitFrom, "none when init or init-text is set"),
+			"init-from", o.InitFrom, "it omitted when init or init-text is set"),
 		setting.OneOf("init-from", o.InitFrom, InitFroms),
-		setting.Require(o.Init == "" || o.InitText == "", "init-text", o.InitText, "none when init is set"),
+		setting.Require(o.Init == "" || o.InitText == "", "init-text", o.InitText, "it omitted when init is set"),
 		setting.Require(slices.Contains(m.Inits, o.Initialization()),
 			name, found, strings.Join(supported, " or ")+" with method "+o.Method))
 }
@@ -194,11 +194,11 @@ func (o Options) ValidateHead(linear bool) error {
 		return setting.Require(o.AllowsHead(),
 			"head", "linear", "lm with method ft; use method lora to adapt the encoder")
 	}
-	const none = "none without a linear head"
+	const omit = "it omitted without a linear head"
 	return cmp.Or(
 		setting.Require(!o.NeedsHead(), "head", "lm", "linear, because method head trains nothing else"),
-		setting.Require(o.HeadLR == 0, "head-lr", o.HeadLR, none),
-		setting.Require(o.ClassWeights != balanced, "class-weights", o.ClassWeights, none))
+		setting.Require(o.HeadLR == 0, "head-lr", o.HeadLR, omit),
+		setting.Require(o.ClassWeights != balanced, "class-weights", o.ClassWeights, omit))
 }
 
 // Classes describes the training labels of a job with a linear head.

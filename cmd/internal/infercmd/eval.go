@@ -86,7 +86,8 @@ func Eval() *cli.Command {
 			return err
 		}
 		if f.task == "" && f.adapter == "" {
-			return cmd.Usagef("--task is missing; pass a run directory as RUN, or one of the tasks %s",
+			return cmd.Usagef("--task is missing; pass a run directory as RUN, a task config FILE.toml, or one of "+
+				"the tasks %s",
 				strings.Join(dataset.Tasks(), ", "))
 		}
 		tasks, err := f.readTasks(cmd)

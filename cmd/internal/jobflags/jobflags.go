@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 
@@ -199,16 +200,16 @@ func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error 
 	if _, isSetting := errors.AsType[*job.SettingError](err); err != nil && !isSetting {
 		return f.cmd.Usagef("%s", err)
 	}
-	for _, name := range s.UnusedSettings(f.cmd.Changed) {
-		log.Warn("a flag has no effect, because the head is fitted without gradient steps; "+
-			"add --epochs, or choose --method lora or dpt", "flag", "--"+name)
-	}
 	if f.hasTask && f.hasColumns() && !f.columns.needsHoldout && s.OnlyFitsHead() && s.EvalSplit == "" {
 		s.TaskConfigs[0].Holdout = false // The fit cross-validates, so it can use all rows.
 	}
 	err = cmp.Or(err, s.Validate())
 	if bad, ok := errors.AsType[*job.SettingError](err); ok {
 		return f.cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
+	}
+	unused := s.UnusedSettings(f.cmd.Changed)
+	for _, name := range slices.Sorted(maps.Keys(unused)) {
+		log.Warn("a flag has no effect, because "+unused[name], "flag", "--"+name)
 	}
 	return err
 }

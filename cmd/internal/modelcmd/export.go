@@ -49,7 +49,8 @@ func Export() *cli.Command {
 	cmd.Short = "Export for PEFT, Transformers, llama.cpp or Ollama"
 	cmd.Notes = "merged and gguf are complete float32 models with the tokenizer and any LoRA merged into the " +
 		"weights. A classifier with a linear head is a sentence-transformers model. gguf needs a decoder-only " +
-		"model. Prompts cannot be merged; train with --method lora or head instead."
+		"model. Prompts cannot be merged; train with --method lora or head instead. peft accepts per-layer " +
+		"prompts only for decoder-only models."
 	cmd.Examples = []cli.Example{
 		{Command: "dpt export runs/support --out support-model"},
 		{Command: "dpt export runs/chat --format gguf --out chat.gguf"},
@@ -140,8 +141,11 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 	case p.FineTuned && merges:
 		return fmt.Errorf("%s is already a Transformers model; use that directory", path)
 	case merges && !p.Mergeable():
-		return fmt.Errorf("%s has a prompt, which cannot be merged into the weights; use --format peft, or train "+
-			"with --method lora", f.adapter)
+		remedy := "train with --method lora"
+		if p.Loader() != adapter.ModelCard {
+			remedy = "use --format peft, or " + remedy
+		}
+		return fmt.Errorf("%s has a prompt, which cannot be merged into the weights; %s", f.adapter, remedy)
 	case merges && f.baseModel != "":
 		return cmd.Usagef("--base-model does not apply to the format %s, which includes its base model", f.format)
 	case !merges && p.Loader() == adapter.ModelCard:

@@ -59,7 +59,7 @@ func classifier(t *testing.T) (model string) {
 	for name, text := range map[string]string{
 		"train.csv": "text,label\n" + rows, "other.csv": "query,intent\n" + rows, "new.csv": "text\na cold\n5\n",
 		"new.txt": "a cold\n5\n", "notes": "a cold\n5\n", "book.xlsx": "PK",
-		"semicolons.csv": "text;label\na, b;c\n",
+		"semicolons.csv": "text;label\na, b;c\n", "le.csv": "t\x00e\x00", "be.csv": "\x00t\x00e",
 	} {
 		cmdtest.WriteFile(t, ".", name, text)
 	}
@@ -126,6 +126,10 @@ func TestMistakesHaveRemedies(t *testing.T) {
 		{"train train.csv", "", "--data"},
 		{train + "train.csv", "", `["label" "text"]; pass --text-column`},
 		{train + "semicolons.csv", "", `["label" "text"]; pass --text-column`},
+		{train + "le.csv" + columns, "", "set --encoding to utf-16le"},
+		{train + "be.csv", "", "set --encoding to utf-16be"},
+		{train + "train.csv --out runs/a --steps 2 --method lora --lora-r 2 --head lm --head-lr 1" + columns, "",
+			"--head-lr: 1, want it omitted"},
 		{train + ".", "", `["label" "text"]; pass --text-column`},
 		{train + "nope.csv" + columns, "", "--data nope.csv: no such file"},
 		{train + "train.csv --task rte", "", "pass the directory"},

@@ -180,7 +180,8 @@ func (srv *Server) token(id string) (t fsm.Token, found bool) {
 }
 
 func tokenError(id, problem string) error {
-	return fmt.Errorf("join token %s %s; run dpt token create on the coordinator's machine for a new one", id, problem)
+	return fmt.Errorf("join token %s %s; run dpt token create --coord ADDRESS on the coordinator's machine for a "+
+		"new one", id, problem)
 }
 
 func formatUnix(seconds int64) string { return time.Unix(seconds, 0).UTC().Format(time.RFC3339) }
