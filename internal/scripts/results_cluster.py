@@ -88,7 +88,10 @@ def scaling():
 
 
 def preemption():
-    runs = {(r["system"], bool(r["kills"])): r for r in read("preemption")}
+    rounds = collections.defaultdict(list)
+    for r in read("preemption"):
+        rounds[r["system"], bool(r["kills"])].append(r)
+    runs = {key: sorted(rs, key=lambda r: r["times"][-1])[len(rs) // 2] for key, rs in rounds.items()}
     figure, ax = plt.subplots(figsize=(7, 3), layout="constrained")
     rows = []
     for system, (label, color) in PREEMPTION.items():
@@ -96,8 +99,10 @@ def preemption():
             continue
         baseline, killed = runs[system, False], runs[system, True]
         before, after = baseline["times"][-1], killed["times"][-1]
-        rows.append([label, f"{before:.1f}", f"{after:.1f}", f"{(after - before) / len(killed['kills']):.1f}",
-                     f"{before / after:.1%}", "yes" if baseline["digest"] == killed["digest"] else "no"])
+        both = rounds[system, False], rounds[system, True]
+        rows.append([label, *(", ".join(f"{r['times'][-1]:.1f}" for r in rs) for rs in both),
+                     f"{(after - before) / len(killed['kills']):.1f}", f"{before / after:.1%}",
+                     "yes" if len({r["digest"] for rs in both for r in rs}) == 1 else "no"])
         ax.plot(killed["times"], [a - b for a, b in zip(killed["times"], baseline["times"])], label=label, color=color)
     ax.vlines(runs["dpt", True]["kills"], 0, 1, transform=ax.get_xaxis_transform(), colors="#777777",
               linestyles=":", label="Worker killed")

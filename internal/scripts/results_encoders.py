@@ -19,6 +19,7 @@ import os
 import pathlib
 import random
 import shutil
+import statistics
 import subprocess
 import sys
 import urllib.request
@@ -179,6 +180,12 @@ def compare(name):
     folder = pathlib.Path(json.loads((out / "job.json").read_text())["settings"]["model"]).parents[1].name
     model = folder.removeprefix("models--").replace("--", "/")
     theirs = json.loads(run(sys.executable, __file__, "--peer", model, root)[0])
+    ours["rounds"], theirs["rounds"] = [ours["cpu_seconds"]], [theirs["cpu_seconds"]]
+    for _ in range(2 if name in COMPARISONS else 0):
+        ours["rounds"].append(train(name, root)[1]["cpu_seconds"])
+        theirs["rounds"].append(json.loads(run(sys.executable, __file__, "--peer", model, root)[0])["cpu_seconds"])
+    for result in ours, theirs:
+        result["cpu_seconds"] = statistics.median(result["rounds"])
     return {"model": model, "rows": len(lines(root / "train.jsonl")), "dpt": ours, "python": theirs}
 
 
@@ -246,8 +253,9 @@ def render():
         both = done[name]["dpt"], done[name]["python"]
         overall = "f1_micro" if "f1_micro" in both[0]["test"] else "accuracy"
         cells = [" / ".join(f"{r['test'][m]:.1f}" for r in both) for m in (overall, "f1_macro")]
-        rows.append([name, f"{done[name]['rows']:,}", *cells, " / ".join(f"{r['cpu_seconds']:.0f}" for r in both)])
-    header = ["Data set", "Rows", "Accuracy or micro-F1", "Macro-F1", "CPU seconds"]
+        seconds = " / ".join(", ".join(f"{s:.0f}" for s in r.get("rounds", [r["cpu_seconds"]])) for r in both)
+        rows.append([name, f"{done[name]['rows']:,}", *cells, seconds])
+    header = ["Data set", "Rows", "Accuracy or micro-F1", "Macro-F1", "CPU seconds by round"]
     sections.write_table("encoders", header, rows, page)
     rows = [[f"`{r['flags'].replace(' --steps 300 --eval-every 300', '')}`",
              *(f"{e['accuracy']:.1f}, {e['loss']:.3f}" for e in (r["validation"][0], r["validation"][-1])),
