@@ -38,7 +38,7 @@ func TestBestStateIsReportedOnTheWholeSplit(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := onSample.Primary(); got != e.Sample.Score || got == e.Score {
-				t.Errorf("the baseline's examples score %v, want %v and not the split's %v", got, e.Sample.Score, e.Score)
+				t.Errorf("the sample scores %v, want %v and not the split's %v", got, e.Sample.Score, e.Score)
 			}
 			checkInference(t, s, filepath.Join(out, "adapter.safetensors"), e.Loss)
 			stored, err := outputs.ReadJob(out)

@@ -63,7 +63,8 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		case res.AdapterStep:
 			best = rowOf(fmt.Sprintf("best (step %d)", e.Step), e)
 			if res.Untuned != nil && len(e.BaselineSampleMetrics) > 0 {
-				part := rowOf(best.name, fsm.Evaluation{Metrics: e.BaselineSampleMetrics, Examples: res.Untuned.Examples})
+				sample := fsm.Evaluation{Metrics: e.BaselineSampleMetrics, Examples: res.Untuned.Examples}
+				part := rowOf(best.name, sample)
 				part.loss, baselines[len(baselines)-1].rival = "", part.metrics
 				trained = append(trained, part)
 			}
