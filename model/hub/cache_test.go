@@ -50,6 +50,9 @@ func TestLoadRepairsCorruptFiles(t *testing.T) {
 			}
 		}
 		c.Offline = false
+		if _, err := c.Architecture(t.Context(), Repo{Kind: Models, Name: "o/n"}); err != nil {
+			t.Errorf("no architecture with a corrupt %s: %v", name, err)
+		}
 		if _, err := load(); err != nil || !bytes.Equal(testutil.ReadFile(t, path), want) {
 			t.Errorf("%s was not repaired: %v", name, err)
 		}

@@ -75,7 +75,15 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 // if they are cached. An unsupported model is a [ConfigError].
 func (c *Client) Architecture(ctx context.Context, r Repo) (nn.Architecture, error) {
 	if commit, known := c.Commit(r); known && missingFrom(c.snapshot(r, commit), false) == nil {
-		return readArchitecture(c.snapshot(r, commit))
+		dir := c.snapshot(r, commit)
+		if arch, err := model.ReadArchitecture(dir); err == nil {
+			return arch, nil
+		}
+		// A corrupt cache must not be mistaken for an unsupported model.
+		if _, err := c.Fetch(ctx, r, commit, c.unverified(r, dir, false)); err != nil {
+			return nil, err
+		}
+		return readArchitecture(dir)
 	}
 	if c.Offline {
 		return nil, errOffline
