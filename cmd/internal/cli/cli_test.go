@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -442,6 +443,45 @@ func TestAliasInEnvironment(t *testing.T) {
 	c.Group("Flags").String(&dir, "state-dir", "").Alias("data-dir")
 	if err := c.Parse(nil); err != nil || dir != "old" {
 		t.Errorf("got %q, %v; want the value of DPT_DATA_DIR", dir, err)
+	}
+}
+
+func TestMisspelledVariableIsReported(t *testing.T) {
+	for _, tc := range []struct {
+		variable, want string
+		args           []string
+	}{
+		{variable: "DPT_BATCHSIZE", want: "DPT_BATCH_SIZE"},
+		{variable: "DPT_batch_size", want: "DPT_BATCH_SIZE"},
+		{variable: "DPT_BATCH_SIZE"},
+		{variable: "DPT_BATCHSIZE", args: []string{"--batch-size", "4"}},
+		{variable: "DPT_LISTEN"}, // This one may be meant for another command.
+	} {
+		t.Run(tc.variable, func(t *testing.T) {
+			t.Setenv(tc.variable, "8")
+			var size string
+			log := DefaultLog()
+			c := NewCommand("prog", "", "")
+			c.Group("Flags").String(&size, "batch-size", "")
+			log.Bind(c.Group("Logging"))
+			c.Run = func(context.Context, IO) error { return nil }
+			var stderr bytes.Buffer
+			args := append(tc.args, "--log-format", "json")
+			if code := Run(t.Context(), c, args, IO{Out: io.Discard, Err: &stderr}); code != ExitDone {
+				t.Fatalf("got exit code %d: %s", code, &stderr)
+			}
+			var got struct {
+				DidYouMean string `json:"did_you_mean"`
+			}
+			if stderr.Len() > 0 {
+				if err := json.Unmarshal(stderr.Bytes(), &got); err != nil {
+					t.Fatalf("%s: %v", &stderr, err)
+				}
+			}
+			if got.DidYouMean != tc.want {
+				t.Errorf("got %q, want the suggestion %q", &stderr, tc.want)
+			}
+		})
 	}
 }
 

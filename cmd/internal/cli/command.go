@@ -48,6 +48,7 @@ type Command struct {
 	groups     []*Group
 	aliases    map[string]string // aliases maps alternative names to flag names.
 	hints      map[string]string // hints maps unsupported flags to advice.
+	log        *Log              // log holds the logging flags, if the command has them.
 	help       bool
 	helpAll    bool
 	runDir     bool // runDir is set by AcceptRunDir.
@@ -142,6 +143,7 @@ func (c *Command) execute(cc *cobra.Command, _ []string) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
+	c.warnOfMisspelledVariables(cc.ErrOrStderr())
 	return c.Run(cc.Context(), IO{In: cc.InOrStdin(), Out: cc.OutOrStdout(), Err: cc.ErrOrStderr()})
 }
 

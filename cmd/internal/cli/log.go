@@ -28,6 +28,7 @@ func DefaultLog() Log { return Log{Level: "info"} }
 
 // Bind adds --log-format, --log-level and --quiet to the group.
 func (l *Log) Bind(g *Group) {
+	g.cmd.log = l
 	g.Choice(&l.Format, "log-format", "set the log format: lines is human-readable; text and json are structured "+
 		"and give durations in seconds", formatLines, formatText, formatJSON).
 		DefaultText("lines on a terminal, else text")

@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"slices"
@@ -35,7 +36,7 @@ func (c *Command) readSources() error {
 	for _, name := range append(names, slices.Sorted(maps.Keys(c.aliases))...) {
 		// An empty variable counts as unset, because a manifest cannot always omit one.
 		value := os.Getenv(envName(name))
-		if c.Changed(name) || value == "" || strings.HasPrefix(name, "help") || name == "version" {
+		if c.Changed(name) || value == "" || commandLineOnly(name) {
 			continue
 		}
 		if err := c.set.Set(name, value); err != nil {
@@ -47,6 +48,33 @@ func (c *Command) readSources() error {
 	}
 	return c.readFile(c.config)
 }
+
+// warnOfMisspelledVariables reports the environment variables that resemble a flag of this command
+// but name none. Other unknown variables may be meant for another command, and are not reported.
+func (c *Command) warnOfMisspelledVariables(w io.Writer) {
+	if c.CommandLineOnly {
+		return
+	}
+	log := DefaultLog()
+	if c.log != nil {
+		log = *c.log
+	}
+	for _, entry := range slices.Sorted(slices.Values(os.Environ())) {
+		variable, value, _ := strings.Cut(entry, "=")
+		rest, ok := strings.CutPrefix(variable, environmentPrefix)
+		name := strings.ToLower(strings.ReplaceAll(rest, "_", "-"))
+		if !ok || value == "" || c.Has(name) && variable == envName(name) {
+			continue
+		}
+		if near := c.nearest(name); near != "" && !c.Changed(near) && !commandLineOnly(near) {
+			log.Logger(w).Warn("ignoring an environment variable that names no flag of this command",
+				"variable", variable, "did_you_mean", envName(near))
+		}
+	}
+}
+
+// commandLineOnly reports whether the named flag requests information instead of setting a value.
+func commandLineOnly(name string) bool { return strings.HasPrefix(name, "help") || name == "version" }
 
 // readFile fills unset flags from a TOML file. The table named after the command overrides
 // top-level keys, and other commands' tables are ignored.
@@ -80,7 +108,7 @@ func (c *Command) readTable(path string, table map[string]any) error {
 	c.set.Visit(func(f *pflag.Flag) { given[f.Name] = true })
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		f := c.set.Lookup(name)
-		if f == nil || f.Name == "config" || strings.HasPrefix(f.Name, "help") || f.Name == "version" {
+		if f == nil || f.Name == "config" || commandLineOnly(f.Name) {
 			text := fmt.Sprintf("--config %s: unknown setting %s", path, quoteIfNeeded(name))
 			if near := c.nearest(name); near != "" {
 				text += ", did you mean " + near + "?"
