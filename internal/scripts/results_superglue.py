@@ -63,8 +63,8 @@ def whole(run):
 
 
 def untuned(run):
-    """Returns the baseline on the whole split. The recipe samples a large split, unlike its short run."""
-    if run["task"] in ("boolq", "multirc") and "--steps" not in run["flags"]:
+    """Returns the baseline on the whole split. Runs that record "examples" sample a large split."""
+    if run["task"] in ("boolq", "multirc") and "examples" in run["evaluations"][0]:
         run = load(f"short-{run['task']}-*")[0]
     return first(run["untuned"])
 
@@ -74,7 +74,8 @@ def best(run):
 
 
 def final(run):
-    return curve(run)[-1]
+    """Returns the score of the last step, or None if that was evaluated only on a sample."""
+    return curve(run)[-1] if run["evaluations"][-1] in whole(run) else None
 
 
 def minutes(run):
@@ -209,6 +210,16 @@ def methods():
          *(cell(method, task) for task in tasks)] for method, name in METHODS.items() if swept(method, "rte")]
 
 
+def selection():
+    """Shows how much the number of evaluations adds to the best score of the runs that have 100."""
+    def row(run):
+        flags, points = run["flags"].removeprefix("--model google-t5/t5-small --recipe paper "), curve(run)
+        return [f"`{flags}`", *cells([max(points), mean(max(points[start::10]) for start in range(10))])]
+
+    return ["Run of the `paper` recipe", "Best of 100", "Best of 10"], [
+        row(run) for run in load("paper-*") + load("shots-*")]
+
+
 def few_shot():
     """Compares the prompts by the number of training rows. dpt eval wrote the untuned scores."""
     runs = [r for r in sweep_runs() if "shots" in r]
@@ -268,7 +279,7 @@ def plot():
 
 
 def render():
-    for table in (scores, methods, rates, few_shot, wsc, base, runs, held_out):
+    for table in (scores, selection, methods, rates, few_shot, wsc, base, runs, held_out):
         sections.write_table(table.__name__, *table(), ROOT / "docs" / "results.md")
     sections.write_table("superglue", *summary(), ROOT / "README.md")
     plot()
