@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"log/slog"
 	"net/url"
 	"slices"
 	"strings"
@@ -173,6 +174,35 @@ func TestRevocationEvictsWorkers(t *testing.T) {
 	models := coordpb.NewModelsClient(j.dial(member.ForPeer(auth.Replica).ClientCredentials("", false)))
 	if _, err := models.Describe(t.Context(), &coordpb.DescribeModel{}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("model download: got %v, want PermissionDenied", err)
+	}
+}
+
+func TestJoinWaitsForCoordinator(t *testing.T) {
+	token, err := auth.ParseToken(startJoinable(t).create(time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+	addrs := []string{"127.0.0.1:1"}
+	connect := func(creds credentials.TransportCredentials) (grpc.ClientConnInterface, error) {
+		return client.New(client.Config{Addrs: addrs, Credentials: creds, RetryTimeout: time.Nanosecond})
+	}
+	var log testutil.Output
+	cfg := auth.JoinConfig{
+		Addrs: addrs, Connect: connect, Token: token, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	done := make(chan error, 1)
+	go func() {
+		_, err := auth.Join(ctx, cfg)
+		done <- err
+	}()
+	if !log.Await("start the coordinator, or correct its address") {
+		t.Errorf("got the log %q, want a warning with a remedy", log.String())
+	}
+	cancel()
+	if err := <-done; !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want Join to retry until it is canceled", err)
 	}
 }
 

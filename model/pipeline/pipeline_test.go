@@ -54,6 +54,23 @@ func TestTruncation(t *testing.T) {
 	}
 }
 
+func TestChatWithEncoderDecoder(t *testing.T) {
+	p := open(t, Config{})
+	user := tokenizer.Message{Role: tokenizer.User, Content: "abc"}
+	reply := tokenizer.Message{Role: tokenizer.Assistant, Content: "d"}
+	if in, err := p.Chat(user); err != nil || in.Source != "abc" || in.Tokens() != 4 {
+		t.Errorf("got %+v, %v; want the message's three bytes and </s>", in, err)
+	}
+	for want, messages := range map[string][]tokenizer.Message{
+		"must have the role user": {user, reply},
+		"only decoder-only":       {user, reply, user},
+	} {
+		if _, err := p.Chat(messages...); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got error %v, want %q", err, want)
+		}
+	}
+}
+
 func TestSetAdapter(t *testing.T) {
 	p := open(t, Config{})
 	row := map[string]string{"premise": "a", "hypothesis": "b"}
