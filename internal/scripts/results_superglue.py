@@ -220,9 +220,32 @@ def selection():
         row(run) for run in load("paper-*") + load("shots-*")]
 
 
+def few_shot_setting(run):
+    return run["prompt_length"], run["method"], run["lr"]
+
+
+def few_shot_search():
+    """Compares the rates and prompt lengths on 16 training rows."""
+    runs = [r for r in sweep_runs() if r.get("shots") == 16]
+
+    def row(setting):
+        own = [r for r in runs if few_shot_setting(r) == setting]
+        tasks = [[r for r in own if r["task"] == task] for task in ("cb", "rte")]
+        length, method, lr = setting
+        name = f"DPT, rank {own[0]['bottleneck']}" if method == "dpt" else METHODS[method]
+        return [name, length, f"{own[0]['trainable_parameters']:,}", f"{lr:g}",
+                *(f"{mean(first(r['metrics']) for r in seeds):.1f}, {mean(map(final_loss, seeds)):.3f}"
+                  for seeds in tasks)]
+
+    return ["T5-Base, 16 examples", "Prompt rows", "Parameters", "Rate", "CB", "RTE"], [
+        row(setting) for setting in sorted(set(map(few_shot_setting, runs)))]
+
+
 def few_shot():
     """Compares the prompts by the number of training rows. dpt eval wrote the untuned scores."""
     runs = [r for r in sweep_runs() if "shots" in r]
+    complete = {few_shot_setting(r) for r in runs if r["shots"] != 16}
+    runs = [r for r in runs if few_shot_setting(r) in complete]
     columns = [(task, shots) for task in ("cb", "rte") for shots in (8, 16, 32)]
 
     def cell(*key):
@@ -279,7 +302,7 @@ def plot():
 
 
 def render():
-    for table in (scores, selection, methods, rates, few_shot, wsc, base, runs, held_out):
+    for table in (scores, selection, methods, rates, few_shot, few_shot_search, wsc, base, runs, held_out):
         sections.write_table(table.__name__, *table(), ROOT / "docs" / "results.md")
     sections.write_table("superglue", *summary(), ROOT / "README.md")
     plot()
