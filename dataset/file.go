@@ -174,7 +174,7 @@ func (d TaskConfig) ReadRows(file string, fields []string, visit func(Row) error
 	}
 	defer f.Close()
 	opt := d.readOptions(fields)
-	opt.Keys, opt.AllTables = splitNames[splitTest], true
+	opt.Keys, opt.AllTables, opt.EmptyRows = splitNames[splitTest], true, true
 	reader, err := rows.Open(f, f, file, opt)
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
@@ -231,7 +231,9 @@ func (d TaskConfig) OpenTable(r io.Reader, format string, fields []string) (*Tab
 	if err != nil {
 		return nil, err
 	}
-	return rows.OpenTable(r, "."+format, d.readOptions(fields))
+	opt := d.readOptions(fields)
+	opt.EmptyRows = true
+	return rows.OpenTable(r, "."+format, opt)
 }
 
 // readOptions returns the options for reading the given fields.

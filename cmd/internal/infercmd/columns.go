@@ -1,11 +1,16 @@
 package infercmd
 
 import (
+	"errors"
 	"fmt"
+	"io"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/pipeline"
 )
 
 // columnFlags maps the fields of an adapter's task to the columns of a file that names them
@@ -46,10 +51,34 @@ func (f *columnFlags) rename(cmd *cli.Command, task dataset.Task, template datas
 	return task, nil
 }
 
-// explain adds the remedy to an error, which may be nil, about a missing column.
+// dialectAdvice matches the advice of package dataset to set an option that only training has.
+var dialectAdvice = regexp.MustCompile(`; set (encoding|quote|quoting|columns) .*`)
+
+// explain adds the remedy to an error in a data file, which may be nil.
 func (f *columnFlags) explain(err error) error {
-	if err != nil && strings.Contains(err.Error(), `" is missing`) {
+	switch {
+	case err == nil:
+	case strings.Contains(err.Error(), `" is missing`):
 		return fmt.Errorf("%w; if the columns have other names than in training, pass --text-column", err)
+	case dialectAdvice.MatchString(err.Error()):
+		return errors.New(dialectAdvice.ReplaceAllString(err.Error(),
+			"; convert the file to the format and encoding of the training data, or to JSON objects in UTF-8"))
 	}
 	return err
+}
+
+// warnIfHeaderless reports a table that is read by position, as the training data was, because a
+// header with other names cannot be told from a row.
+func warnIfHeaderless(path string, schema *pipeline.Schema, stderr io.Writer) {
+	dialect := schema.Task.Config().Dialect
+	positions := dialect.Columns
+	if positions == nil {
+		return
+	}
+	dialect.Columns = nil
+	header, _ := dataset.Columns(path, dialect) // Reading the rows reports any error.
+	if slices.ContainsFunc(schema.Fields, func(field string) bool { return !slices.Contains(header, field) }) {
+		cli.DefaultLog().Logger(stderr).Warn("reading the file without a header, as in training; if it has one, "+
+			"pass --text-column", "file", path, "columns", strings.Join(positions, ","))
+	}
 }

@@ -130,6 +130,9 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 	if cmd.Changed("top-k") && search.TopK == nil {
 		p.top = &f.search.TopK
 	}
+	if f.data != "" && f.format != "text" {
+		warnIfHeaderless(f.data, schema, std.Err)
+	}
 	name, in := "standard input", std.In
 	switch file, _ := in.(*os.File); {
 	case row != nil:

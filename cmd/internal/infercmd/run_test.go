@@ -1,27 +1,18 @@
 package infercmd_test
 
 import (
+	"encoding/csv"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 func TestRunDirectory(t *testing.T) {
-	task, err := dataset.NewTask(dataset.TaskConfig{
-		Name: "notes", Source: "note: {text}", Answer: "label",
-		Labels: []dataset.Label{{Data: "early"}, {Data: "late"}},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	run, p := t.TempDir(), cmdtest.NewPrompt(t)
-	p.Metadata = dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
-	p.Metadata["max_source_length"], p.Metadata["max_target_length"] = "8", "2"
-	cmdtest.WritePrompt(t, run, "adapter.safetensors", p)
-
+	run, p := notesRun(t, dataset.Dialect{})
 	const text, table = "The lamp is on and the road goes on.", "text,label\na,late\n"
 	got := cmdtest.MustRun(t, nil, "predict", run, text)
 	for length, same := range map[string]bool{"8": true, "256": false} {
@@ -63,6 +54,72 @@ func TestRunDirectory(t *testing.T) {
 	if code, _, stderr := cmdtest.RunExact(t, nil, "predict", run, text); code == 0 ||
 		!strings.Contains(stderr, "moved-model") {
 		t.Errorf("got exit code %d and %q, want an error that names the base model", code, stderr)
+	}
+}
+
+// notesRun returns a run directory and its adapter, which classifies the column "text".
+func notesRun(t *testing.T, dialect dataset.Dialect) (string, adapter.File) {
+	t.Helper()
+	task, err := dataset.NewTask(dataset.TaskConfig{
+		Name: "notes", Source: "note: {text}", Answer: "label", Dialect: dialect,
+		Labels: []dataset.Label{{Data: "early"}, {Data: "late"}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	run, p := t.TempDir(), cmdtest.NewPrompt(t)
+	p.Metadata = dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
+	p.Metadata["max_source_length"], p.Metadata["max_target_length"] = "8", "2"
+	cmdtest.WritePrompt(t, run, "adapter.safetensors", p)
+	return run, p
+}
+
+// Callers join the predictions to their rows by position.
+func TestEmptyCellsOfOneColumnArePredicted(t *testing.T) {
+	run, _ := notesRun(t, dataset.Dialect{})
+	for text, want := range map[string]int{
+		"text\na\n\n\nb\n": 4, "text\r\n\r\n\"a\n\nb\"\r\n\r\n": 2, "text,id\na,1\n\nb,2\n": 2,
+	} {
+		file := cmdtest.WriteFile(t, run, "rows.csv", text)
+		if got := cmdtest.MustRun(t, nil, "predict", run, file); strings.Count(got, "\n") != want {
+			t.Errorf("%q: got %s, want %d predictions", text, got, want)
+		}
+		got := cmdtest.MustRun(t, nil, "predict", run, file, "--format", "csv")
+		if records, err := csv.NewReader(strings.NewReader(got)).ReadAll(); err != nil || len(records) != 1+want {
+			t.Errorf("%q: got %s, %v; want a header and %d rows", text, got, err, want)
+		}
+	}
+}
+
+func TestReadingWithoutHeaderIsReported(t *testing.T) {
+	run, _ := notesRun(t, dataset.Dialect{Columns: []string{"text", "label"}})
+	for _, tc := range []struct {
+		text  string
+		flags []string
+		warns bool
+	}{
+		{text: "id,message\n7,a\n", warns: true},
+		{text: "id,message\n7,a\n", flags: []string{"--text-column", "message"}},
+		{text: "id,text\n7,a\n"},
+	} {
+		file := cmdtest.WriteFile(t, run, "rows.csv", tc.text)
+		code, _, stderr := cmdtest.Run(t, nil, append([]string{"predict", run, file}, tc.flags...)...)
+		if code != 0 || strings.Contains(stderr, "without a header") != tc.warns {
+			t.Errorf("%+v: got exit code %d and %q", tc, code, stderr)
+		}
+	}
+}
+
+func TestRemediesDoNotNameOptionsOfTraining(t *testing.T) {
+	run, _ := notesRun(t, dataset.Dialect{})
+	for _, text := range []string{"text,label\ncaf\xe9,late\n", "text,label\n\"a\"b,late\n"} {
+		file := cmdtest.WriteFile(t, run, "rows.csv", text)
+		for _, args := range [][]string{{"predict", run, file}, {"eval", run, "--data", file}} {
+			code, _, stderr := cmdtest.Run(t, nil, args...)
+			if code == 0 || strings.Contains(stderr, "; set ") || !strings.Contains(stderr, "convert the file") {
+				t.Errorf("%s of %q: got exit code %d and %q, want advice to convert it", args[0], text, code, stderr)
+			}
+		}
 	}
 }
 

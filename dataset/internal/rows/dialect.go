@@ -61,6 +61,9 @@ type Options struct {
 	Keys, Splits []string
 	AllTables    bool
 
+	// EmptyRows reads an empty line between the rows of a table with one column as an empty cell.
+	EmptyRows bool
+
 	MaxRow int // MaxRow is the size limit of a row in bytes.
 }
 

@@ -24,7 +24,8 @@ type Table struct {
 
 	scanner
 	opt   Options
-	first []string // first is the first record of a file without a header, until Read returns it.
+	ahead []string // ahead is a record that has been scanned, until Read returns it.
+	empty int      // empty counts the empty rows before ahead.
 }
 
 // OpenTable reads the header of decoded text. format is the file's extension, such as ".csv". Input
@@ -105,7 +106,7 @@ func (t *Table) readHeader() error {
 	if names := t.opt.Columns; names != nil && (t.opt.Fields == nil || slices.ContainsFunc(t.opt.Fields, lacks)) {
 		// One cell that repeats its column's name marks a header whose other columns are renamed.
 		if t.Columns = names; len(record) != len(names) || t.namedCells(record) == 0 {
-			t.first = record
+			t.ahead = record
 		}
 	}
 	for i, name := range t.Columns {
@@ -131,10 +132,18 @@ func (t *Table) namedCells(record []string) (n int) {
 // Read returns the next record, with one field per column, or io.EOF. A record may omit trailing
 // columns that the task does not use.
 func (t *Table) Read() (record []string, err error) {
-	if record, t.first = t.first, nil; record == nil {
+	if record, t.ahead = t.ahead, nil; record == nil {
+		previous := t.lines
 		if record, err = t.scan(); err != nil {
 			return nil, err
 		}
+		if t.opt.EmptyRows && len(t.Columns) == 1 {
+			t.empty = t.start - previous - 1
+		}
+	}
+	if t.empty > 0 {
+		t.empty, t.ahead = t.empty-1, record
+		return []string{""}, nil
 	}
 	if n := len(record); n > len(t.Columns) || slices.ContainsFunc(t.Columns[n:], t.opt.uses) {
 		return nil, errors.New("the line and the header have different numbers of fields; check delimiter and quoting")
