@@ -115,6 +115,10 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 		if err != nil {
 			return g, err
 		}
+		if n := len(rates); n > 0 && r.Method == "" && rates[n-1].Method != "" {
+			return g, cmd.Usagef("--lrs: %s is ambiguous after a method's rate; write %s=%[1]s, or list the rates "+
+				"for all methods first", text, rates[n-1].Method)
+		}
 		rates = append(rates, r)
 	}
 	tuning := func(r sweep.Rate) bool { return r.Method == "" || r.Method == adapter.MethodFull }

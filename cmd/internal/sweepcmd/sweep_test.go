@@ -72,6 +72,16 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 	}
 }
 
+func TestAmbiguousRatesAreRejected(t *testing.T) {
+	for rates, want := range map[string]bool{"pt=1,3": true, "3,pt=1": false, "pt=1,pt=3": false} {
+		f := sweepFlags{preset: "table1", lrs: strings.Split(rates, ",")}
+		_, err := f.grid(cli.NewCommand("dpt sweep", "", ""), job.DefaultSettings())
+		if (err != nil) != want || want && !strings.Contains(err.Error(), "write pt=3,") {
+			t.Errorf("--lrs %s: got %v, want an error: %t", rates, err, want)
+		}
+	}
+}
+
 // A run has the settings that dpt train resolves for its model, task and method.
 func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 	type resolved struct {

@@ -204,7 +204,7 @@ func TestTables(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "models/t5-base,pt,100,0,0,,11240,cb,accuracy,2,57,1.4142135623730951,56,58\n"
+	want := "models/t5-base,pt,100,,0,,11240,cb,accuracy,2,57,1.4142135623730951,56,58\n"
 	if !strings.Contains(string(table), want) {
 		t.Errorf("tables.csv lacks %q:\n%s", want, table)
 	}

@@ -113,6 +113,14 @@ func percent(v float64) string {
 	return strconv.FormatFloat(v, 'f', 2, 64)
 }
 
+// sizeText formats a size, or returns "" if the sweep did not set it.
+func sizeText(size int) string {
+	if size == 0 {
+		return ""
+	}
+	return strconv.Itoa(size)
+}
+
 // csv encodes every cell and every row's average as CSV.
 func (g *grid) csv() ([]byte, error) {
 	var b bytes.Buffer
@@ -125,8 +133,8 @@ func (g *grid) csv() ([]byte, error) {
 		named := []string{
 			k.model,
 			k.method,
-			strconv.Itoa(k.length),
-			strconv.Itoa(k.bottleneck),
+			sizeText(k.length),
+			sizeText(k.bottleneck),
 			strconv.Itoa(k.shots),
 			rateText(k),
 			strconv.FormatInt(g.parameters[k], 10),
