@@ -2,6 +2,7 @@ package job
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
 
@@ -51,6 +52,9 @@ func (s Settings) validateHead() error {
 	if err := setting.OneOf("head", s.Head, Heads); err != nil || unknown != nil {
 		return err
 	}
+	if s.Family == FamilyEncoder && !oneClassification(tasks) { // No head can help.
+		return s.errEncoder()
+	}
 	if !s.linearHead(tasks) {
 		return cmp.Or(s.ValidateHead(false), setting.Require(!slices.ContainsFunc(tasks, dataset.Task.MultiLabel),
 			"head", HeadLM, "linear for a multi-label task"))
@@ -61,6 +65,16 @@ func (s Settings) validateHead() error {
 			"head", HeadLinear, "lm for several tasks, because a head has one set of classes"),
 		setting.Require(len(tasks[0].Labels(dataset.DPT)) > 0,
 			"head", HeadLinear, "lm, because "+dataset.TaskPhrase(tasks[0].Name())+" generates text"))
+}
+
+func oneClassification(tasks []dataset.Task) bool {
+	return len(tasks) == 1 && tasks[0].LabelNames() != nil
+}
+
+// errEncoder returns the error for a job that needs a model that generates text.
+func (s Settings) errEncoder() error {
+	return fmt.Errorf("model %s is an encoder, which only trains an adapter with a linear head on one classification "+
+		"task; for anything else, choose a model that generates text, such as google/flan-t5-small", s.Model)
 }
 
 // classCounts describes the labels to a linear head. It returns nil if there is no head.

@@ -94,10 +94,8 @@ func (l *loader) requireHead() error {
 	if err != nil {
 		return err
 	}
-	if !s.AllowsHead() || s.Head == HeadLM || len(tasks) > 1 || tasks[0].LabelNames() == nil {
-		return fmt.Errorf("model %s is an encoder, which only trains an adapter with a linear head on one "+
-			"classification task; for anything else, choose a model that generates text, such as google/flan-t5-small",
-			s.Model)
+	if !s.AllowsHead() || s.Head == HeadLM || !oneClassification(tasks) {
+		return s.errEncoder()
 	}
 	s.Head, s.EvalUntuned = HeadLinear, false // An encoder alone predicts nothing.
 	return s.validateHead()

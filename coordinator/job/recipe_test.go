@@ -184,6 +184,20 @@ func TestEncoderRecipe(t *testing.T) {
 	}
 }
 
+// No value of head helps, so the error must not suggest one.
+func TestEncoderCannotGenerate(t *testing.T) {
+	for _, head := range []string{job.HeadLinear, job.HeadLM} {
+		s := job.DefaultSettings()
+		s.Model, s.Data, s.Family, s.Task, s.Head = "model", "data", job.FamilyEncoder, "record", head
+		if err := s.ApplyRecipe(func(name string) bool { return name == "head" }); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Validate(); err == nil || !strings.Contains(err.Error(), "choose a model that generates text") {
+			t.Errorf("head %s: got %v, want an error that asks for another model", head, err)
+		}
+	}
+}
+
 func TestGenerationRecipe(t *testing.T) {
 	for _, c := range []struct{ task, method, explicit, want string }{
 		{"pairs", "dpt", "", "all muon 0.3 "},

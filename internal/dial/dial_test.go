@@ -178,6 +178,8 @@ func TestReason(t *testing.T) {
 		{"no leader", "no leader"},
 		{`connection error: desc = "transport: Error while dialing: a \"b\" c"`, `a "b" c`},
 		{`connection error: desc = "transport: authentication handshake failed: no"`, "no"},
+		{`connection error: desc = "error reading server preface: http2: frame too large"`,
+			"the server does not speak gRPC; check the port"},
 		{"connection error: desc = torn", "connection error: desc = torn"},
 	} {
 		if got := Reason(unavailable(test.message)); got != test.want {

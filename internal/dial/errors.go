@@ -91,6 +91,9 @@ func Reason(err error) string {
 	for _, prefix := range []string{"transport: ", "Error while dialing: ", "authentication handshake failed: "} {
 		desc = strings.TrimPrefix(desc, prefix)
 	}
+	if strings.Contains(desc, "http2: frame too large") {
+		return "the server does not speak gRPC; check the port"
+	}
 	return desc
 }
 

@@ -65,8 +65,12 @@ func FromEnvironment(logger *slog.Logger) (*Client, error) {
 		}
 		token = string(data)
 	}
+	endpoint := strings.TrimRight(cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), "/")
+	if !strings.Contains(endpoint, "://") {
+		return nil, errors.New("HF_ENDPOINT has no scheme; start it with https:// or http://")
+	}
 	return &Client{
-		Endpoint: strings.TrimRight(cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), "/"),
+		Endpoint: endpoint,
 		Token:    strings.TrimSpace(token),
 		Offline:  isTrue(os.Getenv("HF_HUB_OFFLINE")) || isTrue(os.Getenv("TRANSFORMERS_OFFLINE")),
 		Cache:    cmp.Or(os.Getenv("HF_HUB_CACHE"), os.Getenv("HUGGINGFACE_HUB_CACHE"), filepath.Join(home, "hub")),

@@ -343,6 +343,10 @@ func TestFromEnvironment(t *testing.T) {
 		c.Endpoint != "https://huggingface.co" {
 		t.Errorf("token %q, cache %s, offline %v, endpoint %s", c.Token, c.Cache, c.Offline, c.Endpoint)
 	}
+	t.Setenv("HF_ENDPOINT", "mirror:80")
+	if _, err := FromEnvironment(nil); err == nil || !strings.Contains(err.Error(), "HF_ENDPOINT has no scheme") {
+		t.Errorf("got %v, want an error that names the variable", err)
+	}
 	t.Setenv("HF_ENDPOINT", "http://mirror/")
 	t.Setenv("HF_HUB_OFFLINE", "1")
 	t.Setenv("HF_TOKEN", "def")

@@ -246,7 +246,11 @@ func (c *Command) explain(err error) string {
 	switch {
 	case errors.As(err, &unknown):
 		if short := unknown.GetSpecifiedShortnames(); short != "" {
-			return fmt.Sprintf("unknown flag -%s in -%s", unknown.GetSpecifiedName(), short)
+			text := fmt.Sprintf("unknown flag -%s in -%s", unknown.GetSpecifiedName(), short)
+			if c.MaxArgs > 0 {
+				text += "; put -- before an argument that starts with a hyphen"
+			}
+			return text
 		}
 		name := unknown.GetSpecifiedName()
 		if advice := c.hints[strings.ReplaceAll(name, "_", "-")]; advice != "" {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -86,7 +87,7 @@ func (c *Command) readFile(path string) error {
 	var all map[string]any
 	if err := toml.Unmarshal(data, &all); err != nil {
 		if parse, ok := errors.AsType[toml.ParseError](err); ok {
-			return c.Usagef("--config %s: line %d: %s", path, parse.Position.Line, parse.Message)
+			return c.Usagef("--config %s: line %d: %s; the file must be TOML", path, parse.Position.Line, parse.Message)
 		}
 		return c.Usagef("--config %s: %v", path, err)
 	}
@@ -112,6 +113,8 @@ func (c *Command) readTable(path string, table map[string]any) error {
 			text := fmt.Sprintf("--config %s: unknown setting %s", path, quoteIfNeeded(name))
 			if near := c.nearest(name); near != "" {
 				text += ", did you mean " + near + "?"
+			} else {
+				text += "; " + cmp.Or(c.hints[name], "remove it, or move it to its command's table, such as [train]")
 			}
 			return c.Usagef("%s", text)
 		}

@@ -152,6 +152,7 @@ func (f *Flags) bindTraining() {
 		"the examples processed at a time")
 	f.cmd.Hint("gradient-accumulation-steps", "use --batch-size; gradients are accumulated over micro-batches "+
 		"automatically")
+	f.cmd.Hint("answer", "it is a key of a task config; pass such a file with --task")
 	f.cmd.Hint("train-file", "use --data")
 	f.cmd.Hint("dataset-name", "use --data")
 	f.cmd.Hint("validation-file", "use --val-data")

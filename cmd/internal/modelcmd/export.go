@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -137,11 +138,17 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 		f.format = formatPEFT
 	}
 	merges := f.format != formatPEFT
-	switch {
+	switch ext := strings.ToLower(filepath.Ext(f.out)); {
+	case slices.Contains([]string{".onnx", ".pt", ".pth", ".bin", ".safetensors", ".zip"}, ext):
+		return cmd.Usagef("--out %s: there is no export to a %s file; pass the name of a directory, or FILE.gguf",
+			f.out, ext)
 	case p.FineTuned && merges:
 		return fmt.Errorf("%s is already a Transformers model; use that directory", path)
 	case merges && !p.Mergeable():
 		remedy := "train with --method lora"
+		if f.format == formatGGUF && !p.DecoderOnly() {
+			remedy = "train a decoder-only model with --method lora"
+		}
 		if p.Loader() != adapter.ModelCard {
 			remedy = "use --format peft, or " + remedy
 		}

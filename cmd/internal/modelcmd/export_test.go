@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
@@ -38,6 +39,13 @@ func TestExport(t *testing.T) {
 	want := []string{"README.md", "adapter_config.json", "adapter_model.safetensors", "notes.txt"}
 	if names := listDir(t, empty); !slices.Equal(names, want) {
 		t.Errorf("after --force: %v", names)
+	}
+
+	for name, want := range map[string]string{"a.onnx": "no export to a .onnx file", "a.gguf": "decoder-only model"} {
+		code, _, errs := cmdtest.Run(t, nil, "export", "--adapter", file, "--out", filepath.Join(dir, name))
+		if code == 0 || !strings.Contains(errs, want) {
+			t.Errorf("--out %s: exit %d, stderr %q, want an error with %q", name, code, errs, want)
+		}
 	}
 
 	// PEFT's own file reads as a prompt.
